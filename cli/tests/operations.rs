@@ -165,7 +165,10 @@ async fn a_fourth_node_takes_its_share_and_another_is_removed() {
     let cluster = Cluster::start(1, 3);
     let client = cluster.connect("a1").await;
     // Enough data to be worth a move: the table that the load writes to is small.
-    client.batch_execute("CREATE TABLE bulk (n bigint, device text, v double)").await.unwrap();
+    client
+        .batch_execute("CREATE TABLE bulk (n bigint, device text, v double precision)")
+        .await
+        .unwrap();
     let distribute = "SELECT create_distributed_hypertable('bulk', 'n', 'device', \
                       replication_factor => 2, chunk_time_interval => 20000)";
     client.batch_execute(distribute).await.unwrap();

@@ -76,7 +76,7 @@ const DECIMAL_DIGITS_MAX: i32 = 38;
 
 /// A type by its entry in `pg_type`, with the modifier of its declaration.
 ///
-/// - It is one of [`TYPES`] or an array of one, and [`ColumnType`] has no variant for it.
+/// - It is one of `TYPES` or an array of one, and [`ColumnType`] has no variant for it.
 /// - The modifier is as in `pg_attribute.atttypmod`, or -1 without one. That of an array belongs to its elements.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]

@@ -4,10 +4,11 @@
 //! kernel. A row without a kernel is a function that exists but is not supported: 0A000. Access nodes and data nodes
 //! compute with the same kernels; a plan names them with the prefix `pg.`.
 //!
+//! ```text
+//! Function::new("int4pl", |args| args.binary(|a: i32, b: i32| a.checked_add(b).ok_or_else(out_of_range)))
 //! ```
-//! // An entry of a family's table. The kernel sees no NULL unless it asks for them.
-//! // Function::new("int4pl", |args| args.binary(|a: i32, b: i32| a.checked_add(b).ok_or_else(out_of_range)))
-//! ```
+//!
+//! A kernel sees no NULL unless it asks for them with [`Function::takes_null`].
 
 pub mod aggregate;
 mod arguments;

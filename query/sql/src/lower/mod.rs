@@ -1,7 +1,7 @@
 //! Planner: turns a bound query into a logical plan of DataFusion without subquery expressions, outer references and implicit
 //! casts.
 //!
-//! A correlated subquery is planned **once for all values of the outer columns that it reads**, its [`Domain`], and joined to
+//! A correlated subquery is planned **once for all values of the outer columns that it reads**, its `Domain`, and joined to
 //! the outer rows:
 //!
 //! ```text

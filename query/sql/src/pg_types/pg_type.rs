@@ -271,7 +271,11 @@ mod tests {
                 assert_eq!(column.to_arrow(), catalog().arrow_type(declared), "{column}");
                 let shown = PgType::of_column(column);
                 assert_eq!(shown.to_column(), Some(column));
-                assert_eq!(column.to_string(), format_type(shown), "{column}");
+                // PostgreSQL calls a column `bpchar` if it has no length, but the type `character`.
+                let without_length = element.oid == PgType::BPCHAR.oid && shown.modifier < 0;
+                let name = format_type(shown);
+                let name = if without_length { name.replace("character", "bpchar") } else { name };
+                assert_eq!(column.to_string(), name);
                 let field = hypertide_proto::schema::Column::new("x", column).to_field();
                 assert_eq!(PgType::of_arrow_field(&field), shown, "{column}");
             }

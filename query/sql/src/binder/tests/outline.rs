@@ -185,7 +185,7 @@ fn refusals() {
         ("SELECT id INTO x FROM orders", "SELECT INTO in this place is not supported"),
         (
             "WITH a AS (DELETE FROM orders) SELECT 1",
-            "a statement that changes rows in this place is not supported",
+            "WITH clause containing a data-modifying statement must be at the top level",
         ),
     ];
     for (sql, expected) in cases {

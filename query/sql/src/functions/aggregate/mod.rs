@@ -8,7 +8,7 @@
 //! ```
 //!
 //! So the same partial results serve several calls, data nodes compute them, and zone maps answer `count`, `sum`, `min` and
-//! `max` of plain columns. Functions that DataFusion does not have, or computes in another way, are in [`own_function`].
+//! `max` of plain columns. Functions that DataFusion does not have, or computes in another way, are in `own_function`.
 
 mod collect;
 mod first_last;

@@ -2,7 +2,7 @@
 //!
 //! 1. Candidates are the entries of this name that can take this number of arguments. An exact match of all types wins.
 //! 2. `name(x)` with the name of a type is a cast, unless the cast needs a function.
-//! 3. Candidates that the arguments reach by implicit casts remain. [`Selection`] chooses the best of several.
+//! 3. Candidates that the arguments reach by implicit casts remain. `Selection` chooses the best of several.
 
 use std::borrow::Cow;
 

@@ -55,7 +55,7 @@ impl JsonKind {
 pub struct JsonSlice<'a>(&'a str);
 
 impl<'a> JsonSlice<'a> {
-    /// Returns the value of a text that [`super::check`] or [`super::canonical`] accepts.
+    /// Returns the value of a text that [`super::check`] or [`super::canonical()`] accepts.
     #[must_use]
     pub fn new(text: &'a str) -> Self {
         Self(text.trim_matches(BLANKS))
