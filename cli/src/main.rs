@@ -141,6 +141,11 @@ impl Verb {
     }
 }
 
+/// Plans and messages are many small allocations that one thread makes and another frees, for which the allocator of the C
+/// library is slow.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 fn main() -> ExitCode {
     let cli = Cli::parse();
     // Directories hold users' data, so only their owner may read them. Set before any thread starts.

@@ -81,7 +81,7 @@ const FOLDER_ORDERS: [(&str, &[&str]); 2] = [
             "data_node",
         ],
     ),
-    ("query/sql/src/", &["pg_types", "parser", "functions", "binder", "lower", "udf"]),
+    ("query/sql/src/", &["pg_types", "parser", "functions", "binder", "lower"]),
 ];
 
 /// Files whose functions depend only on their input; a directory ends with `/`.

@@ -20,9 +20,9 @@ mod tests;
 
 use std::fmt;
 
-use datafusion::sql::sqlparser::ast::{ObjectType, Statement as Ast};
 use hypertide_meta::catalog::{Catalog, Command, Privilege, Role, RoleChange, Table};
 use hypertide_sql::parser::{AdminFunction, Statement, unsupported_statement};
+use sqlparser::ast::{ObjectType, Statement as Ast};
 
 use crate::Error;
 

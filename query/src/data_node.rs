@@ -47,7 +47,7 @@ use crate::{
     },
     metrics,
     planner::{
-        context::{self, SessionTemplate, runtime_env},
+        context::{fragment_context, runtime_env},
         rules::{group_by_ids, short_circuit},
     },
     worker_pool::{WorkerPool, cores},
@@ -70,7 +70,7 @@ pub struct FragmentService {
 struct Inner {
     node: Arc<DataNode>,
     channels: Channels,
-    template: SessionTemplate,
+    context: Arc<TaskContext>,
     pool: WorkerPool,
 }
 
@@ -87,6 +87,7 @@ struct Job {
     totals: Arc<ScanTotals>,
     chunks: usize,
     deadline: Instant,
+    reports_plan: bool,
 }
 
 impl FragmentService {
@@ -97,8 +98,8 @@ impl FragmentService {
         memory_bytes: usize,
     ) -> Result<Self, Error> {
         let pool = WorkerPool::per_core("fragment").map_err(DataFusionError::IoError)?;
-        let template = SessionTemplate::new(runtime_env(memory_bytes)?)?;
-        let inner = Inner { node, channels, template, pool };
+        let context = fragment_context(runtime_env(memory_bytes)?);
+        let inner = Inner { node, channels, context, pool };
         Ok(Self { inner: Arc::new(inner) })
     }
 
@@ -127,8 +128,7 @@ impl Inner {
             return Err(RpcError::new(Code::Version, message));
         }
         let deadline = Instant::now() + Duration::from_millis(request.deadline_ms.into());
-        let context = context::fragment_context(&self.template, &request.settings)
-            .map_err(|error| rpc_error(&error))?;
+        let context = Arc::clone(&self.context);
         let plan =
             physical_plan_from_bytes_with_extension_codec(&request.plan, &context, &FragmentCodec)
                 .map_err(|error| RpcError::new(Code::Invalid, format_args!("plan: {error}")))?;
@@ -144,7 +144,14 @@ impl Inner {
         let (plan, chunks) = bind(&plan, &binding, cores()).map_err(|error| rpc_error(&error))?;
         let plan = short_circuit(&plan).map_err(|error| rpc_error(&error))?;
         self.resolve(&chunks, &request, deadline).await?;
-        Ok(Job { plan, context, totals, chunks: chunks.len(), deadline })
+        Ok(Job {
+            plan,
+            context,
+            totals,
+            chunks: chunks.len(),
+            deadline,
+            reports_plan: request.reports_plan,
+        })
     }
 
     /// Groups by numbered texts where a column has few distinct ones. This may read the headers of chunk files.
@@ -242,7 +249,7 @@ impl Inner {
             blocks_skipped: totals.blocks_skipped,
             bytes_read: totals.bytes_read,
             bytes_skipped: totals.bytes_skipped,
-            plan: plan_lines(job.plan.as_ref()),
+            plan: if job.reports_plan { plan_lines(job.plan.as_ref()) } else { String::new() },
         };
         metrics::fragment_done(started.elapsed(), done.rows, done.bytes_read);
         let last = ExecuteReply { metrics: Some(done), ..held.unwrap_or_default() };

@@ -7,7 +7,6 @@ use metrics::{counter, describe_counter, describe_gauge, describe_histogram, gau
 use crate::Error;
 
 const STATEMENTS: &str = "hypertide_statements_total";
-const PLANNED: &str = "hypertide_sql_statements_total";
 const STATEMENT_SECONDS: &str = "hypertide_statement_seconds";
 const SESSIONS: &str = "hypertide_sessions";
 const ROWS_WRITTEN: &str = "hypertide_rows_written_total";
@@ -21,7 +20,6 @@ const SUCCESS: &str = "00000";
 /// Registers the help texts of the metrics.
 pub fn describe_metrics() {
     describe_counter!(STATEMENTS, "Completed statements, by SQLSTATE");
-    describe_counter!(PLANNED, "Planned queries, by planner and by what the binder lacked");
     describe_histogram!(
         STATEMENT_SECONDS,
         "Time until a statement completed or began to return rows"
@@ -39,13 +37,6 @@ pub(crate) fn statement<T>(took: Duration, outcome: &Result<T, Error>) {
     let state = outcome.as_ref().map_or_else(|error| error.state.0, |_| SUCCESS);
     counter!(STATEMENTS, "sqlstate" => state).increment(1);
     histogram!(STATEMENT_SECONDS).record(took);
-}
-
-/// Records a query that a planner planned, and what the binder refused in it. Names that the user chose are left out: they
-/// follow a quote or a parenthesis.
-pub(crate) fn planned(planner: &'static str, refusal: &str) {
-    let reason = refusal.split(['"', '(']).next().unwrap_or_default().trim_end();
-    counter!(PLANNED, "planner" => planner, "reason" => reason.to_owned()).increment(1);
 }
 
 /// Records committed rows.

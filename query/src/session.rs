@@ -12,19 +12,19 @@
 pub(crate) mod change_setting;
 mod engine;
 pub(crate) mod exported_snapshots;
+pub(crate) mod frame;
 mod notice;
 pub(crate) mod plan_query;
-pub(crate) mod query_environment;
 pub(crate) mod resolve_table;
 pub(crate) mod roles;
 mod session_functions;
 mod session_schema;
 mod staging;
-pub(crate) mod statement_session;
 pub(crate) mod transaction_block;
 pub(crate) mod write_queue;
 
 pub use engine::{Engine, EngineConfig};
+pub(crate) use frame::Frame;
 pub use notice::Notice;
 
 use std::{
@@ -37,32 +37,24 @@ use std::{
 };
 
 use arrow::datatypes::SchemaRef;
-use datafusion::{execution::memory_pool::MemoryReservation, prelude::SessionContext};
+use datafusion::execution::memory_pool::MemoryReservation;
 use hypertide_meta::{
     Image,
     catalog::{Command, Outcome},
 };
 use hypertide_proto::ids::WriteId;
-use hypertide_sql::{
-    parser::Statement,
-    pg_types::{pg_type::PgType, time_zone::Zone},
-};
+use hypertide_sql::{parser::Statement, pg_types::pg_type::PgType};
 
 use crate::{
     Error, OwnRows, Snapshot, SqlState, TransactionStatus,
-    access::{Object, Rights, right_of_command},
+    access::{Object, right_of_command},
     backends::Backend,
     metrics,
     settings::{REPEATABLE_READ, Settings},
-    system_catalog::{
-        pg_catalog::{self, Viewer},
-        search_path::SearchPath,
-        views,
-    },
+    system_catalog::search_path::SearchPath,
     write::writer::{Committed, WriteTag, Writer},
 };
-use query_environment::{CurrentStatement, ONLY_BINDER, PLANNER, QueryEnvironment};
-use statement_session::session_context;
+use frame::CurrentStatement;
 use transaction_block::TransactionBlock;
 
 /// Limit for a statement when `statement_timeout` is off.
@@ -81,28 +73,6 @@ pub struct Prepared {
     pub(crate) statement: Arc<Statement>,
     /// Accounts for the memory of the parsed statement.
     pub(crate) _memory: Arc<MemoryReservation>,
-}
-
-/// Execution context of one statement.
-pub(crate) struct Frame {
-    /// Snapshot that the statement reads.
-    pub(crate) snapshot: Snapshot,
-    /// DataFusion session of the statement.
-    pub(crate) ctx: SessionContext,
-    /// Deadline of the statement.
-    pub(crate) deadline: Instant,
-    /// The session's time zone.
-    pub(crate) zone: Zone,
-    /// Schemas of names without a schema.
-    pub(crate) path: SearchPath,
-    /// Rights of the role that runs the statement.
-    pub(crate) rights: Arc<Rights>,
-}
-
-impl std::fmt::Debug for Frame {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Frame").field("csn", &self.snapshot.csn).finish_non_exhaustive()
-    }
 }
 
 /// One SQL session.
@@ -371,29 +341,7 @@ impl Session {
 
     /// Creates the execution context of a statement over this snapshot.
     pub(crate) fn frame_of(&self, snapshot: Snapshot) -> Result<Frame, Error> {
-        self.frame_until(snapshot, self.deadline())
-    }
-
-    /// Same as [`Session::frame_of`], for a statement that has already begun.
-    fn frame_until(&self, snapshot: Snapshot, deadline: Instant) -> Result<Frame, Error> {
-        let rights = self.rights(&snapshot.image)?;
-        let ctx = session_context(&self.engine, &self.settings, &snapshot, &rights, deadline)?;
-        let path = self.search_path();
-        let environment = QueryEnvironment {
-            path: path.clone(),
-            statement: self.current.clone(),
-            rights: Some(Arc::clone(&rights)),
-            transaction_start: self.transaction_start(),
-            falls_back: self.settings.get(PLANNER) != Some(ONLY_BINDER),
-        };
-        ctx.state_ref().write().config_mut().set_extension(Arc::new(environment));
-        let viewer =
-            Viewer { rights: Arc::clone(&rights), backends: Arc::clone(&self.engine.backends) };
-        pg_catalog::register_pg_catalog(&ctx, &snapshot.image, &path, &viewer);
-        session_functions::register(self, &snapshot, &ctx);
-        exported_snapshots::register(self, &rights, &ctx);
-        views::register_views(&ctx, &self.engine.catalog, &snapshot, &rights)?;
-        Ok(Frame { snapshot, ctx, deadline, zone: self.settings.zone(), path, rights })
+        Frame::new(self, snapshot, self.deadline())
     }
 
     /// Returns the schemas in which the session looks for names without a schema.
@@ -417,7 +365,7 @@ impl Session {
         deadline: Instant,
     ) -> Result<Frame, Error> {
         let snapshot = self.snapshot().await?;
-        self.frame_until(Snapshot { own, ..snapshot }, deadline)
+        Frame::new(self, Snapshot { own, ..snapshot }, deadline)
     }
 
     /// Records that the log entry at `index` holds a change of this session.

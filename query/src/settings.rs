@@ -82,7 +82,6 @@ const KNOWN: &[Known] = &[
         "linearizable",
         Kind::Enum(&["local", "session", "linearizable"]),
     ),
-    Known("hypertide.sql_planner", "auto", Kind::Enum(&["auto", "new"])),
     Known("hypertide.write_id", "", Kind::WriteId),
     Known("idle_in_transaction_session_timeout", "1min", Kind::Millis),
     Known("idle_session_timeout", "0", Kind::Millis),

@@ -5,7 +5,7 @@
 //! pause. Each pool has more threads than there are cores: the system then divides the cores among statements that
 //! compute for long and all others.
 
-use std::{fmt, future::Future, io, num::NonZero, panic, thread};
+use std::{fmt, future::Future, io, num::NonZero, panic, sync::LazyLock, thread};
 
 use tokio::{
     runtime::{Builder, Handle, Runtime},
@@ -83,7 +83,10 @@ impl fmt::Debug for WorkerPool {
 
 /// Returns the number of cores.
 pub(crate) fn cores() -> usize {
-    thread::available_parallelism().map_or(1, NonZero::get)
+    // Asking the system reads several files of the control group.
+    static CORES: LazyLock<usize> =
+        LazyLock::new(|| thread::available_parallelism().map_or(1, NonZero::get));
+    *CORES
 }
 
 #[cfg(test)]

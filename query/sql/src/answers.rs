@@ -9,8 +9,8 @@ use datafusion::{
     execution::{SessionState, SessionStateBuilder},
     physical_plan::collect,
     prelude::SessionConfig,
-    sql::sqlparser::ast,
 };
+use sqlparser::ast;
 use tokio::runtime::{Builder, Runtime};
 
 use crate::{
@@ -27,7 +27,6 @@ use crate::{
         time_zone::Zone,
     },
     recorded::assert_answers,
-    udf,
 };
 
 const ZONE: &str = "Europe/Berlin";
@@ -45,10 +44,6 @@ impl Schema for NoTables {
     fn function(&self, _name: &str, _arguments: &[PgType]) -> Option<SessionFunction> {
         None
     }
-
-    fn similar_table(&self, _name: &str) -> Option<String> {
-        None
-    }
 }
 
 /// Runs statements.
@@ -61,9 +56,7 @@ impl Session {
     fn new(partitions: usize, batch_rows: usize) -> Self {
         let config =
             SessionConfig::new().with_target_partitions(partitions).with_batch_size(batch_rows);
-        let mut state =
-            SessionStateBuilder::new_with_default_features().with_config(config).build();
-        udf::register(&mut state).unwrap();
+        let state = SessionStateBuilder::new().with_config(config).build();
         Self { state, runtime: Builder::new_current_thread().build().unwrap() }
     }
 

@@ -6,10 +6,9 @@
 use std::fmt;
 
 use arrow::error::ArrowError;
-use datafusion::{
-    common::SchemaError, error::DataFusionError, sql::sqlparser::parser::ParserError,
-};
+use datafusion::error::DataFusionError;
 use hypertide_proto::error::{Code, RpcError};
+use sqlparser::parser::ParserError;
 
 /// A five-letter SQLSTATE as in PostgreSQL's appendix A.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -110,6 +109,13 @@ impl From<Error> for DataFusionError {
     }
 }
 
+/// Returns the name that is nearest to an unknown one, if it is near enough to be a typing error; for hints.
+pub fn nearest_name<'a>(unknown: &str, names: impl Iterator<Item = &'a str>) -> Option<&'a str> {
+    let allowed = 1..=unknown.len() / 4;
+    let distances = names.map(|name| (strsim::osa_distance(name, unknown), name));
+    distances.filter(|(distance, _)| allowed.contains(distance)).min().map(|(_, name)| name)
+}
+
 /// Turns `Expected: an expression, found: FROM at Line: 1, Column: 8` into PostgreSQL's form.
 fn syntax_error(text: &str, sql: &str) -> Error {
     let (what, place) = text.split_once(" at Line: ").unwrap_or((text, ""));
@@ -141,57 +147,27 @@ fn position(place: &str, sql: &str) -> Option<usize> {
 
 impl From<DataFusionError> for Error {
     fn from(error: DataFusionError) -> Self {
-        match error {
-            DataFusionError::SQL(error, _) => Self::syntax(&error, ""),
-            DataFusionError::ArrowError(error, _) => (*error).into(),
-            DataFusionError::SchemaError(error, _) => schema_error(&error),
-            DataFusionError::Plan(message) => plan_error(&message),
-            DataFusionError::NotImplemented(message) => not_implemented(&message),
-            DataFusionError::ResourcesExhausted(message) => out_of_memory(&message),
-            DataFusionError::Execution(message) => execution_error(&message),
-            DataFusionError::Configuration(message) => Self::of("22023", message),
-            DataFusionError::Diagnostic(_, inner) | DataFusionError::Context(_, inner) => {
-                (*inner).into()
-            }
-            DataFusionError::Collection(errors) => errors
-                .into_iter()
-                .next()
-                .map_or_else(|| Self::of("XX000", "unknown error"), Self::from),
-            DataFusionError::Shared(shared) => shared_error(&shared),
-            DataFusionError::External(error) => external_error(error.as_ref()),
-            DataFusionError::IoError(error) => match error.kind() {
-                std::io::ErrorKind::StorageFull => Self::of("53100", error),
-                _ => Self::of("58030", error),
-            },
-            other => Self::of("XX000", other),
-        }
+        datafusion_error(&error)
     }
 }
 
-/// Converts an error behind an `Arc`, which other holders share, so that it cannot be taken apart.
-fn shared_error(error: &DataFusionError) -> Error {
+/// Converts an error of DataFusion. The binder has checked names and types, so errors about them are internal ones.
+fn datafusion_error(error: &DataFusionError) -> Error {
     match error {
         DataFusionError::ArrowError(error, _) => arrow_error(error),
-        DataFusionError::Plan(message) => plan_error(message),
-        DataFusionError::NotImplemented(message) => not_implemented(message),
+        DataFusionError::NotImplemented(message) => Error::of("0A000", message),
         DataFusionError::ResourcesExhausted(message) => out_of_memory(message),
         DataFusionError::Execution(message) => execution_error(message),
         DataFusionError::External(error) => external_error(error.as_ref()),
-        DataFusionError::Shared(error) => shared_error(error),
+        DataFusionError::Shared(error) => datafusion_error(error),
         DataFusionError::Diagnostic(_, inner) | DataFusionError::Context(_, inner) => {
-            shared_error(inner)
+            datafusion_error(inner)
         }
+        DataFusionError::IoError(error) => match error.kind() {
+            std::io::ErrorKind::StorageFull => Error::of("53100", error),
+            _ => Error::of("58030", error),
+        },
         other => Error::of("XX000", other),
-    }
-}
-
-fn not_implemented(message: &str) -> Error {
-    const SUBQUERIES: [&str; 4] = ["InSubquery(", "Exists(", "ScalarSubquery(", "SetComparison("];
-    let planned = message.strip_prefix("Physical plan does not support logical expression ");
-    // The text goes on with all parts of the expression.
-    match planned.is_some_and(|expr| SUBQUERIES.iter().any(|kind| expr.starts_with(kind))) {
-        true => Error::unsupported("a subquery in this place").with_hint("Join its rows instead."),
-        false => Error::of("0A000", message),
     }
 }
 
@@ -217,7 +193,7 @@ fn external_error(error: &(dyn std::error::Error + Send + Sync + 'static)) -> Er
         return error.clone().into();
     }
     if let Some(error) = error.downcast_ref::<DataFusionError>() {
-        return shared_error(error);
+        return datafusion_error(error);
     }
     if let Some(error) = error.downcast_ref::<ArrowError>() {
         return arrow_error(error);
@@ -225,90 +201,10 @@ fn external_error(error: &(dyn std::error::Error + Send + Sync + 'static)) -> Er
     Error::of("XX000", error)
 }
 
-fn schema_error(error: &SchemaError) -> Error {
-    match error {
-        SchemaError::FieldNotFound { field, .. } => {
-            let message = match &field.relation {
-                Some(table) => format!("column {}.{} does not exist", table.table(), field.name),
-                None => format!("column \"{}\" does not exist", field.name),
-            };
-            Error::of("42703", message)
-        }
-        SchemaError::AmbiguousReference { field } => {
-            Error::of("42702", format_args!("column reference \"{}\" is ambiguous", field.name))
-        }
-        other => Error::of("42701", other),
-    }
-}
-
-/// Maps planning errors to SQLSTATEs by their text: DataFusion has no error codes for them.
-fn plan_error(message: &str) -> Error {
-    let between = |before: &str, after: &str| {
-        message
-            .split_once(before)
-            .and_then(|(_, rest)| rest.split_once(after))
-            .map(|(name, _)| name)
-    };
-    if message.starts_with("table '") && message.contains("' not found") {
-        let name = between("table '", "'").unwrap_or_default();
-        return Error::no_relation(name.rsplit('.').next().unwrap_or(name));
-    }
-    if let Some(name) = between("Invalid function '", "'") {
-        return Error::of("42883", format_args!("function {name} does not exist"))
-            .with_hint("No function of that name and argument types exists.");
-    }
-    if let Some(name) = between("table function '", "' not found") {
-        return Error::of("42883", format_args!("function {name} does not exist"));
-    }
-    if let Some(call) = between("No function matches the given name and argument types '", "'") {
-        let message = format_args!("function {} does not exist", call.to_lowercase());
-        return Error::of("42883", message)
-            .with_hint("No function matches the given name and argument types. You might need to add explicit type casts.");
-    }
-    if message.starts_with("Column in SELECT must be in GROUP BY")
-        && let Some(column) = between("column \"", "\" must appear")
-    {
-        let message = format_args!(
-            "column \"{column}\" must appear in the GROUP BY clause or be used in an aggregate function"
-        );
-        return Error::of("42803", message);
-    }
-    let lower = message.to_ascii_lowercase();
-    let state = [
-        // A rule of the planner has broken the plan.
-        ("does not satisfy", "XX000"),
-        ("wrong number of fields", "XX000"),
-        ("must appear in the group by", "42803"),
-        ("must be in group by", "42803"),
-        ("aggregate function calls cannot", "42803"),
-        ("ambiguous", "42702"),
-        ("cannot coerce", "42883"),
-        ("cannot infer common argument type", "42883"),
-        ("no field named", "42703"),
-        ("not found", "42704"),
-        ("failed to coerce", "42883"),
-        ("not supported", "0A000"),
-        ("unsupported", "0A000"),
-        ("not implemented", "0A000"),
-        ("placeholder", "42P02"),
-        ("duplicate", "42701"),
-        ("already exists", "42P07"),
-        ("cast", "42846"),
-        ("type", "42804"),
-    ]
-    .iter()
-    .find(|(words, _)| lower.contains(words))
-    .map_or("42601", |(_, state)| state);
-    Error::of(state, message)
-}
-
 fn execution_error(message: &str) -> Error {
     let lower = message.to_ascii_lowercase();
     if lower.contains("divide by zero") || lower.contains("division by zero") {
         return Error::of("22012", "division by zero");
-    }
-    if let Some((_, reason)) = message.split_once("coercion failed with: Error during planning: ") {
-        return Error::of("42883", reason);
     }
     let state = [
         ("overflow", "22003"),
@@ -420,41 +316,6 @@ mod tests {
         assert_eq!(error.state, SqlState("42601"));
         assert_eq!(error.message, "syntax error at or near \"from\"");
         assert_eq!(error.position, Some(15));
-    }
-
-    #[test]
-    fn names_that_do_not_exist() {
-        let error =
-            Error::from(DataFusionError::Plan("table 'hypertide.public.nope' not found".into()));
-        assert_eq!(
-            (error.state.0, error.message.as_str()),
-            ("42P01", "relation \"nope\" does not exist")
-        );
-        let message = "Invalid function 'flor'.\nDid you mean 'floor'?".to_owned();
-        let error = Error::from(DataFusionError::Plan(message));
-        assert_eq!(
-            (error.state.0, error.message.as_str()),
-            ("42883", "function flor does not exist")
-        );
-    }
-
-    #[test]
-    fn wrong_arguments_are_no_failure_of_the_planner() {
-        let message = "Function 'last' user-defined coercion failed with: Error during planning: last \
-                       takes a value and a time";
-        let error = Error::from(DataFusionError::Execution(message.to_owned()));
-        assert_eq!(
-            (error.state.0, error.message.as_str()),
-            ("42883", "last takes a value and a time")
-        );
-    }
-
-    #[test]
-    fn subqueries_that_cannot_be_planned_are_named_in_short() {
-        let message = "Physical plan does not support logical expression Exists(Exists { … })";
-        let error = Error::from(DataFusionError::NotImplemented(message.to_owned()));
-        assert_eq!(error.state.0, "0A000");
-        assert_eq!(error.message, "a subquery in this place is not supported");
     }
 
     #[test]

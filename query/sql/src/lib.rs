@@ -1,7 +1,7 @@
 //! PostgreSQL's SQL, as plans of DataFusion: types, parser, functions, binder and planner.
 //!
 //! This crate knows neither the replicated catalog nor data nodes. A folder imports only from those before it in this
-//! order, which `cli/tests/tidy.rs` enforces: `pg_types`, `parser`, `functions`, `binder`, `lower`, `udf`.
+//! order, which `cli/tests/tidy.rs` enforces: `pg_types`, `parser`, `functions`, `binder`, `lower`.
 
 #[cfg(test)]
 mod answers;
@@ -13,9 +13,8 @@ pub mod parser;
 pub mod pg_types;
 #[cfg(test)]
 mod recorded;
-pub mod udf;
 
-pub use error::{Error, SqlState};
+pub use error::{Error, SqlState, nearest_name};
 
 /// Name of the only database of a cluster.
 pub const DATABASE: &str = "hypertide";

@@ -10,15 +10,7 @@ use arrow::{
     array::{ArrayRef, RecordBatch, StringBuilder, StructArray},
     datatypes::{DataType, Field, Schema, SchemaRef},
 };
-use datafusion::{
-    common::ScalarValue,
-    datasource::MemTable,
-    sql::sqlparser::ast::{
-        DataType as SqlType, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments,
-        Ident, ObjectName, Query, SelectItem, SetExpr, Statement as Ast, TableAlias, TableFactor,
-        TableFunctionArgs, TableWithJoins, Value, ValueWithSpan, VisitMut, visit_expressions_mut,
-    },
-};
+use datafusion::{common::ScalarValue, datasource::MemTable};
 use hypertide_proto::schema::ColumnType;
 use hypertide_sql::{
     parser::{self, AdminFunction, set::SettingScope},
@@ -27,6 +19,11 @@ use hypertide_sql::{
         text_output::{TextColumn, TextStyle},
     },
 };
+use sqlparser::ast::{
+    DataType as SqlType, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments, Ident,
+    ObjectName, Query, SelectItem, SetExpr, Statement as Ast, TableAlias, TableFactor,
+    TableFunctionArgs, TableWithJoins, Value, ValueWithSpan, VisitMut, visit_expressions_mut,
+};
 
 use super::{
     call_per_row::{Over, take_over},
@@ -34,8 +31,7 @@ use super::{
 };
 use crate::{
     Error, Session,
-    planner::computed_tables::{self, Tables},
-    session::{Frame, change_setting::set_one, plan_query},
+    session::{Frame, change_setting::set_one, frame::ComputedTables, plan_query},
 };
 
 /// A function call taken out of its query.
@@ -291,7 +287,7 @@ fn take_factor(factor: &mut TableFactor, calls: &mut Vec<Taken>) -> Result<(), E
     Ok(())
 }
 
-/// Refers to rows that [`register`] provides, with an alias.
+/// Refers to rows that [`Frame::add_computed`] provides, with an alias.
 pub(crate) fn table_factor(name: &str, alias: &str) -> TableFactor {
     TableFactor::Table {
         name: ObjectName::from(vec![Ident::new(name)]),
@@ -351,7 +347,7 @@ impl Call {
         }
         let frame = session.frame().await?;
         let expressions: Vec<Expr> = plain.iter().map(|(_, expr)| expr.clone()).collect();
-        let computed = plan_query::evaluate(&frame.ctx, &expressions, values).await?;
+        let computed = plan_query::evaluate(&frame, &expressions, values).await?;
         let values = plain.into_iter().map(|(name, _)| name).zip(computed).collect();
         let arguments = Arguments { values, inner };
         let columns = registry::run(self.name, session, &frame, arguments).await?;
@@ -479,7 +475,7 @@ pub(crate) async fn run_all(
     session: &mut Session,
     calls: &[Taken],
     values: &[ScalarValue],
-) -> Result<Tables, Error> {
+) -> Result<ComputedTables, Error> {
     let mut tables = Vec::with_capacity(calls.len());
     for call in calls {
         let (table, batch) = match call {
@@ -500,19 +496,15 @@ pub(crate) async fn register_empty(frame: &Frame, calls: &[Taken]) -> Result<(),
             Taken::Over(table, over) => (table, over.schema(frame).await?),
         };
         let rows = MemTable::try_new(schema, vec![Vec::new()])?;
-        computed_tables::register(&frame.ctx, vec![(table.clone(), Arc::new(rows))]);
+        frame.add_computed(vec![(table.clone(), Arc::new(rows))]);
     }
     Ok(())
 }
 
-/// Adds the parameters of the statement that are arguments of calls.
-pub(crate) fn add_parameters(calls: &[Taken], types: &mut HashMap<usize, Option<ColumnType>>) {
-    for name in calls.iter().flat_map(placeholders) {
-        let number = name.strip_prefix('$').and_then(|number| number.parse::<usize>().ok());
-        if let Some(number) = number.and_then(|number| number.checked_sub(1)) {
-            types.entry(number).or_insert(None);
-        }
-    }
+/// Returns the parameters of the statement that are arguments of calls, by number from 0.
+pub(crate) fn parameters(calls: &[Taken]) -> impl Iterator<Item = usize> {
+    let number = |name: String| name.strip_prefix('$')?.parse::<usize>().ok()?.checked_sub(1);
+    calls.iter().flat_map(placeholders).filter_map(number)
 }
 
 fn placeholders(call: &Taken) -> Vec<String> {

@@ -13,12 +13,10 @@ use arrow::{
     compute::{concat, concat_batches, take},
     datatypes::{Field, FieldRef, Schema, SchemaRef},
 };
-use datafusion::{
-    common::ScalarValue,
-    sql::sqlparser::ast::{
-        Expr, GroupByExpr, Ident, Query, SelectItem, SetExpr, Statement as Ast, TableWithJoins,
-        Value, WildcardAdditionalOptions, visit_expressions, visit_expressions_mut,
-    },
+use datafusion::common::ScalarValue;
+use sqlparser::ast::{
+    Expr, GroupByExpr, Ident, Query, SelectItem, SetExpr, Statement as Ast, TableWithJoins, Value,
+    WildcardAdditionalOptions, visit_expressions, visit_expressions_mut,
 };
 
 use futures::TryStreamExt as _;
@@ -30,8 +28,7 @@ use super::{
 };
 use crate::{
     Error, Session,
-    planner::computed_tables::{self, Tables},
-    session::{Frame, plan_query},
+    session::{Frame, frame::ComputedTables, plan_query},
 };
 
 /// Prefix of the column names that connect the inner and the outer query.
@@ -263,12 +260,12 @@ impl Over {
     pub(crate) async fn run(
         &self,
         session: &mut Session,
-        tables: &Tables,
+        tables: &ComputedTables,
         values: &[ScalarValue],
     ) -> Result<RecordBatch, Error> {
         let frame = session.frame().await?;
-        computed_tables::register(&frame.ctx, tables.clone());
-        let plan = plan_query::plan_query(&frame.ctx, &self.query, values).await?;
+        frame.add_computed(tables.clone());
+        let plan = plan_query::plan_query(&frame, &self.query, values).await?;
         let found = plan.execute(&frame.ctx).await?;
         let schema: SchemaRef = found.schema();
         let kept = self.kept(&schema);
@@ -302,9 +299,8 @@ impl Over {
 
     /// Returns the result columns without running anything.
     pub(crate) async fn schema(&self, frame: &Frame) -> Result<SchemaRef, Error> {
-        let found = plan_query::describe_query(&frame.ctx, &self.query, &[]).await?;
-        let found = found.ok_or_else(|| Error::unsupported("this query over a function's rows"))?;
-        Ok(self.schema_of(&self.kept(&found.columns)))
+        let found = plan_query::describe_query(frame, &self.query, &[]).await?;
+        Ok(self.schema_of(&self.kept(&found.columns())))
     }
 
     /// Returns the names of the statement's parameters in the inner query.

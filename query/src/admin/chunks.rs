@@ -19,7 +19,8 @@ use hypertide_sql::{
     parser::regclass,
     pg_types::{
         calendar::{DAY_MICROS, SECOND_MICROS},
-        time_zone::Zone,
+        interval::Interval,
+        time_zone::{OffsetCursor, Zone},
     },
 };
 
@@ -28,7 +29,6 @@ use crate::{
     Error, Session,
     session::{Frame, resolve_table::find_named},
 };
-use hypertide_sql::udf::moved;
 
 /// Parameters of `show_chunks`, in order.
 pub(crate) const SHOW_PARAMETERS: &[&str] =
@@ -258,11 +258,12 @@ fn ago(
     zone: Zone,
     now: i64,
 ) -> Result<i64, Error> {
+    let back = Interval::from(span).negated()?;
     if column_type == ColumnType::TimestampTz {
-        return Ok(moved(zone, now, span, -1)?);
+        return Ok(back.added_to_instant(now, &mut OffsetCursor::new(zone))?);
     }
     let local = now + i64::from(zone.offset_at(now)) * SECOND_MICROS;
-    let moment = moved(Zone::UTC, local, span, -1)?;
+    let moment = back.added_to_timestamp(local)?;
     Ok(match column_type {
         ColumnType::Date => moment.div_euclid(DAY_MICROS) * DAY_MICROS,
         _ => moment,

@@ -6,16 +6,14 @@ use arrow::{
     array::{ArrayRef, BooleanArray, Int32Array, StringArray},
     datatypes::{DataType, Field},
 };
-use datafusion::{
-    common::ScalarValue,
-    sql::sqlparser::ast::{Expr, FunctionArg, FunctionArgExpr, FunctionArguments, ObjectName},
-};
+use datafusion::common::ScalarValue;
 use hypertide_meta::catalog::{Command, HypertableSpec, Outcome, Reject, Rule, Table, TableKind};
 use hypertide_proto::partition::PARTITIONS_MAX;
 use hypertide_sql::{
     parser::{fold, regclass},
     pg_types::calendar::DAY_MICROS,
 };
+use sqlparser::ast::{Expr, FunctionArg, FunctionArgExpr, FunctionArguments, ObjectName};
 
 use super::call::Arguments;
 use crate::{
@@ -223,7 +221,7 @@ async fn builder_arguments(
         }
     }
     let expressions: Vec<Expr> = found.iter().map(|(_, expr)| expr.clone()).collect();
-    let values = plan_query::evaluate(&frame.ctx, &expressions, &[]).await?;
+    let values = plan_query::evaluate(frame, &expressions, &[]).await?;
     let values = found.into_iter().map(|(name, _)| name).zip(values).collect();
     Ok(Arguments::new(values))
 }

@@ -20,7 +20,7 @@ use arrow::{
     array::{ArrayRef, BooleanArray, Int64Array, StringArray},
     datatypes::{DataType, Field},
 };
-use datafusion::prelude::SessionContext;
+use datafusion::execution::TaskContext;
 use futures::{FutureExt, StreamExt, future::BoxFuture, stream};
 use hypertide_meta::{
     Image,
@@ -37,7 +37,7 @@ use super::{call::Arguments, move_chunk::find_chunk};
 use crate::{
     Engine, Error, Session,
     distributed::count_rows,
-    planner::catalog::advice,
+    planner::stored_table::advice,
     session::{Frame, resolve_table::find_named},
 };
 
@@ -96,7 +96,7 @@ pub(crate) async fn run(
         let visit = Visit {
             engine: Arc::clone(&session.engine),
             image: Arc::clone(&frame.snapshot.image),
-            ctx: frame.ctx.clone(),
+            task: Arc::clone(frame.ctx.task()),
             deadline: frame.deadline,
             node,
             checksums,
@@ -155,7 +155,7 @@ struct Seen {
 struct Visit {
     engine: Arc<Engine>,
     image: Arc<Image>,
-    ctx: SessionContext,
+    task: Arc<TaskContext>,
     deadline: Instant,
     node: NodeId,
     checksums: bool,
@@ -223,7 +223,7 @@ impl Visit {
             return seen;
         }
         let limit = READ_TIMEOUT.min(self.deadline.saturating_duration_since(Instant::now()));
-        let counted = count_rows(&self.ctx, &self.image, chunk, self.node);
+        let counted = count_rows(&self.task, &self.image, chunk, self.node);
         match tokio::time::timeout(limit, counted).await {
             Ok(Ok(rows)) => seen.rows = Some(rows),
             Ok(Err(error)) => note(&mut seen, Error::from(error)),

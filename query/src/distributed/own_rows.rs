@@ -41,18 +41,18 @@ impl OwnRows {
 #[cfg(test)]
 mod tests {
     use arrow::array::RecordBatch;
-    use datafusion::prelude::SessionContext;
     use hypertide_sql::parser::one_statement;
 
     use crate::{
-        Error, planner::context::written_context, session::plan_query::plan_query,
+        Error,
+        session::{Frame, plan_query::plan_query},
         tests::cluster::Cluster,
     };
 
-    fn rows(cluster: &Cluster, ctx: &SessionContext) -> usize {
+    fn rows(cluster: &Cluster, frame: &Frame) -> usize {
         let reading = async {
-            let plan = plan_query(ctx, &one_statement("SELECT time FROM h")?, &[]).await?;
-            let batches = plan.collect(ctx).await?;
+            let plan = plan_query(frame, &one_statement("SELECT time FROM h")?, &[]).await?;
+            let batches = plan.collect(&frame.ctx).await?;
             Ok::<_, Error>(batches.iter().map(RecordBatch::num_rows).sum())
         };
         cluster.block_on(reading).unwrap()
@@ -73,12 +73,13 @@ mod tests {
         }
         let frame = cluster.block_on(session.frame()).unwrap();
         cluster.run(&mut session, "INSERT INTO h VALUES ('2024-01-01'), ('2024-03-01')");
-        assert_eq!(rows(&cluster, &frame.ctx), 1);
-        let written = written_context(&frame.ctx).unwrap();
+        assert_eq!(rows(&cluster, &frame), 1);
+        let mut written = frame.clone();
+        written.ctx = frame.ctx.with_written_rows();
         assert_eq!(rows(&cluster, &written), 3, "a check of unique keys sees them all");
         cluster.run(&mut session, "DELETE FROM h WHERE time = '2024-01-01'");
-        assert_eq!(rows(&cluster, &frame.ctx), 1, "a later delete does not count either");
+        assert_eq!(rows(&cluster, &frame), 1, "a later delete does not count either");
         let frame = cluster.block_on(session.frame()).unwrap();
-        assert_eq!(rows(&cluster, &frame.ctx), 1);
+        assert_eq!(rows(&cluster, &frame), 1);
     }
 }

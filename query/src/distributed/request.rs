@@ -135,7 +135,7 @@ fn request(
         access_rpc: statement.catalog.rpc(),
         deadline_ms: u32::try_from(left.as_millis()).unwrap_or(u32::MAX),
         trace: statement.trace.clone(),
-        settings: statement.settings.clone(),
+        reports_plan: statement.reports_plans,
     })
 }
 

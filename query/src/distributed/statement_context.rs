@@ -1,6 +1,6 @@
 //! Facts about a statement that its execution nodes need.
 
-use std::{collections::BTreeMap, fmt, sync::Arc, time::Instant};
+use std::{fmt, sync::Arc, time::Instant};
 
 use datafusion::{
     common::internal_datafusion_err, execution::memory_pool::MemoryReservation,
@@ -33,8 +33,8 @@ pub(crate) struct StatementContext {
     pub(crate) snapshot: Snapshot,
     /// Deadline of the statement.
     pub(crate) deadline: Instant,
-    /// Settings that affect the result of expressions; they are sent with every fragment.
-    pub(crate) settings: BTreeMap<String, String>,
+    /// True if data nodes report their plans with the metrics of each operator, for EXPLAIN.
+    pub(crate) reports_plans: bool,
     /// True if filters, aggregates and other operators may run on data nodes.
     pub(crate) pushdown: bool,
     /// True if scans may answer from zone maps and skip rows that cannot reach the result.

@@ -1,4 +1,4 @@
-//! Scalar functions that read the catalog image of an access node. Data nodes have none, so these functions stay where
+//! Scalar functions that read the catalog image or the session. Data nodes have neither, so these functions stay where
 //! the statement was planned.
 
 use std::{
@@ -16,19 +16,18 @@ use datafusion::{
         Volatility,
     },
 };
-use hypertide_sql::udf::{as_text, differs_as_text};
 
 /// Computes the result for one row.
 type Apply = Arc<dyn Fn(&[ScalarValue]) -> Result<ScalarValue> + Send + Sync>;
 
-/// Returns true if a function reads the catalog.
+/// Returns true if a function reads the catalog or the session.
 pub(crate) fn reads_catalog(function: &ScalarUDF) -> bool {
     function.inner().downcast_ref::<CatalogFunction>().is_some()
 }
 
-/// A function over a catalog image. It works value by value, since catalogs are small.
+/// A function over a catalog image or a session. It works value by value, since catalogs are small.
 pub(crate) struct CatalogFunction {
-    name: &'static str,
+    name: String,
     return_type: DataType,
     apply: Apply,
     signature: Signature,
@@ -36,16 +35,16 @@ pub(crate) struct CatalogFunction {
 
 impl CatalogFunction {
     /// Creates the function with this name and result type.
-    pub(crate) fn udf(name: &'static str, return_type: DataType, apply: Apply) -> ScalarUDF {
+    pub(crate) fn udf(name: &str, return_type: DataType, apply: Apply) -> ScalarUDF {
         let any = vec![TypeSignature::Nullary, TypeSignature::VariadicAny];
         let signature = Signature::one_of(any, Volatility::Stable);
-        ScalarUDF::from(Self { name, return_type, apply, signature })
+        ScalarUDF::from(Self { name: name.to_owned(), return_type, apply, signature })
     }
 }
 
 impl fmt::Debug for CatalogFunction {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.name)
+        f.write_str(&self.name)
     }
 }
 
@@ -65,7 +64,7 @@ impl Hash for CatalogFunction {
 
 impl ScalarUDFImpl for CatalogFunction {
     fn name(&self) -> &str {
-        self.name
+        &self.name
     }
 
     fn signature(&self) -> &Signature {
@@ -80,14 +79,8 @@ impl ScalarUDFImpl for CatalogFunction {
         let all_scalar =
             arguments.args.iter().all(|value| matches!(value, ColumnarValue::Scalar(_)));
         let rows = if all_scalar { 1 } else { arguments.number_rows };
-        let read = |value: &ColumnarValue| {
-            let array = value.to_array(rows)?;
-            Ok(match differs_as_text(array.data_type()) {
-                true => as_text(&array, &arguments.config_options),
-                false => array,
-            })
-        };
-        let arrays = arguments.args.iter().map(read).collect::<Result<Vec<_>>>()?;
+        let arrays = arguments.args.iter().map(|value| value.to_array(rows));
+        let arrays = arrays.collect::<Result<Vec<_>>>()?;
         let mut results = Vec::with_capacity(rows);
         for row in 0..rows {
             let values = arrays.iter().map(|array| ScalarValue::try_from_array(array, row));

@@ -1,73 +1,215 @@
-//! The DataFusion session of one statement.
+//! The context in which DataFusion plans and runs the queries of one statement.
 //!
-//! Creating one must cost well under a millisecond. So everything that does not depend on the statement (functions,
-//! optimizer rules, configuration) is built once per engine and cloned; the clones share the functions and rules.
+//! DataFusion's own `SessionState` is not used, for two reasons. Creating one for each statement copies all its tables of
+//! functions. And for each async method of a service that holds one, the compiler proves again that every type in `Expr` and
+//! `LogicalPlan` is `Send`, which made this crate take 160 s to compile instead of 25 s.
 
-use std::{collections::BTreeMap, fmt, sync::Arc};
+use std::{any::Any, collections::HashMap, fmt, sync::Arc};
 
+use async_trait::async_trait;
 use datafusion::{
-    common::config::Dialect,
+    catalog::{CatalogProviderList, MemoryCatalogProviderList, Session},
+    common::{DFSchema, config::TableOptions},
+    error::Result,
     execution::{
-        SessionState, SessionStateBuilder, TaskContext,
-        context::SessionContext,
+        TaskContext,
         memory_pool::FairSpillPool,
         object_store::ObjectStoreUrl,
         runtime_env::{RuntimeEnv, RuntimeEnvBuilder},
     },
-    logical_expr::registry::FunctionRegistry,
+    logical_expr::{
+        AggregateUDF, Expr, HigherOrderUDF, LogicalPlan, ScalarUDF, WindowUDF,
+        execution_props::ExecutionProps,
+        physical_planning_context::PhysicalPlanningContext,
+        registry::{ExtensionTypeRegistryRef, MemoryExtensionTypeRegistry},
+    },
+    physical_expr::{PhysicalExpr, create_physical_expr},
+    physical_plan::ExecutionPlan,
+    physical_planner::{DefaultPhysicalPlanner, PhysicalPlanner as _},
     prelude::SessionConfig,
 };
-use hypertide_sql::{DATABASE, udf};
+use hypertide_sql::functions::aggregate::{aggregate_functions, window_functions};
 
-use super::{
-    catalog::{ImageCatalog, ImageCatalogs, SqlTypes},
-    rules,
-};
-use crate::{
-    Error, OwnRows, Snapshot, access::Rights, distributed::StatementContext, worker_pool::cores,
-};
+use super::rules::{PhysicalRule, physical_rules};
+use crate::{OwnRows, distributed::StatementContext, worker_pool::cores};
 
 /// Part of the free disk space that queries may use: one in this number.
 const SPILL_SHARE: u64 = 4;
 /// Rows of a batch between operators.
 const BATCH_ROWS: usize = 8192;
-/// Setting that holds the session's time zone.
-pub(crate) const TIME_ZONE: &str = "timezone";
 
-/// Creates the context in which a statement that writes looks for rows with the keys of new ones. Unlike its queries,
-/// this must find what the statement has written so far, also in chunks that were created for it.
-pub(crate) fn written_context(ctx: &SessionContext) -> Result<SessionContext, Error> {
-    let mut state = ctx.state();
-    let mut statement = StatementContext::clone(StatementContext::of(state.config())?.as_ref());
-    let snapshot = &mut statement.snapshot;
-    snapshot.own = snapshot.own.take().map(OwnRows::with_later);
-    snapshot.image = statement.catalog.image();
-    set_tables(&mut state, snapshot, None);
-    state.config_mut().set_extension(Arc::new(statement));
-    Ok(SessionContext::new_with_state(state))
+/// Rules and configuration that all statements of an access node share.
+#[derive(Clone)]
+pub(crate) struct PlannerSetup {
+    config: SessionConfig,
+    runtime: Arc<RuntimeEnv>,
+    rules: Vec<PhysicalRule>,
+    properties: ExecutionProps,
+    extension_types: ExtensionTypeRegistryRef,
+    table_options: TableOptions,
 }
 
-/// Sets the tables that queries find. Without rights, they find all of them.
-pub(crate) fn set_tables(
-    state: &mut SessionState,
-    snapshot: &Snapshot,
-    rights: Option<Arc<Rights>>,
-) {
-    let tables = ImageCatalog::new(snapshot, rights);
-    state.register_catalog_list(Arc::new(ImageCatalogs::new(Arc::new(tables))));
-}
-
-/// Creates the context in which a data node runs a fragment: the access node's functions under the statement's
-/// settings.
-pub(crate) fn fragment_context(
-    template: &SessionTemplate,
-    settings: &BTreeMap<String, String>,
-) -> datafusion::error::Result<Arc<TaskContext>> {
-    let mut state = template.state();
-    if let Some(zone) = settings.get(TIME_ZONE) {
-        set_zone(&mut state, zone)?;
+impl PlannerSetup {
+    /// Creates the setup for queries that take their memory from `runtime` and use up to `partitions` cores each.
+    pub(crate) fn new(runtime: Arc<RuntimeEnv>, partitions: usize) -> Arc<Self> {
+        let config = configuration(partitions);
+        let mut properties = ExecutionProps::new();
+        // Otherwise DataFusion builds default options for each function call that it plans.
+        properties.config_options = Some(Arc::clone(config.options()));
+        Arc::new(Self {
+            config,
+            runtime,
+            rules: physical_rules(),
+            properties,
+            extension_types: Arc::new(MemoryExtensionTypeRegistry::default()),
+            table_options: TableOptions::default(),
+        })
     }
-    Ok(state.task_ctx())
+}
+
+impl fmt::Debug for PlannerSetup {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("PlannerSetup").finish_non_exhaustive()
+    }
+}
+
+/// Context of the queries of one statement; cheap to create and to clone.
+#[derive(Clone, Debug)]
+pub(crate) struct QueryContext {
+    setup: Arc<PlannerSetup>,
+    statement: Arc<StatementContext>,
+    task: Arc<TaskContext>,
+}
+
+impl QueryContext {
+    /// Creates the context of a statement. It has no tables of functions, since a plan holds the functions that it calls.
+    pub(crate) fn new(setup: &Arc<PlannerSetup>, statement: StatementContext) -> Self {
+        let statement = Arc::new(statement);
+        let config = setup.config.clone().with_extension(Arc::clone(&statement));
+        let task = task_context(config, Arc::clone(&setup.runtime), Vec::new(), Vec::new());
+        Self { setup: Arc::clone(setup), statement, task }
+    }
+
+    /// Returns the snapshot, deadline and other facts of the statement.
+    pub(crate) fn statement(&self) -> &StatementContext {
+        &self.statement
+    }
+
+    /// Returns the context in which plans run.
+    pub(crate) fn task(&self) -> &Arc<TaskContext> {
+        &self.task
+    }
+
+    /// Returns the context in which a statement that writes looks for rows with the keys of new ones. Unlike its queries,
+    /// this must find what the statement has written so far, also in chunks that were created for it.
+    pub(crate) fn with_written_rows(&self) -> Self {
+        let mut statement = self.statement().clone();
+        statement.snapshot.own = statement.snapshot.own.take().map(OwnRows::with_later);
+        statement.snapshot.image = statement.catalog.image();
+        Self::new(&self.setup, statement)
+    }
+
+    /// Returns the context in which data nodes also report their plans with the metrics of each operator.
+    pub(crate) fn with_plan_reports(&self) -> Self {
+        Self::new(&self.setup, StatementContext { reports_plans: true, ..self.statement().clone() })
+    }
+}
+
+#[async_trait]
+impl Session for QueryContext {
+    fn session_id(&self) -> &str {
+        &self.statement.trace
+    }
+
+    fn config(&self) -> &SessionConfig {
+        self.task.session_config()
+    }
+
+    /// Returns an empty list: the binder has resolved all names.
+    fn catalog_list(&self) -> Arc<dyn CatalogProviderList> {
+        Arc::new(MemoryCatalogProviderList::new())
+    }
+
+    fn physical_optimizers(&self) -> &[PhysicalRule] {
+        &self.setup.rules
+    }
+
+    async fn create_physical_plan(&self, plan: &LogicalPlan) -> Result<Arc<dyn ExecutionPlan>> {
+        DefaultPhysicalPlanner::default().create_physical_plan(plan, self).await
+    }
+
+    fn create_physical_expr(&self, expr: Expr, schema: &DFSchema) -> Result<Arc<dyn PhysicalExpr>> {
+        let context = PhysicalPlanningContext::default();
+        create_physical_expr(&expr, schema, &self.setup.properties, &context)
+    }
+
+    fn scalar_functions(&self) -> &HashMap<String, Arc<ScalarUDF>> {
+        self.task.scalar_functions()
+    }
+
+    fn higher_order_functions(&self) -> &HashMap<String, Arc<HigherOrderUDF>> {
+        self.task.higher_order_functions()
+    }
+
+    fn aggregate_functions(&self) -> &HashMap<String, Arc<AggregateUDF>> {
+        self.task.aggregate_functions()
+    }
+
+    fn window_functions(&self) -> &HashMap<String, Arc<WindowUDF>> {
+        self.task.window_functions()
+    }
+
+    fn extension_type_registry(&self) -> &ExtensionTypeRegistryRef {
+        &self.setup.extension_types
+    }
+
+    fn runtime_env(&self) -> &Arc<RuntimeEnv> {
+        &self.setup.runtime
+    }
+
+    fn execution_props(&self) -> &ExecutionProps {
+        &self.setup.properties
+    }
+
+    fn as_any(&self) -> &dyn Any {
+        self
+    }
+
+    fn table_options(&self) -> &TableOptions {
+        &self.setup.table_options
+    }
+
+    fn table_options_mut(&mut self) -> &mut TableOptions {
+        &mut Arc::make_mut(&mut self.setup).table_options
+    }
+
+    fn task_ctx(&self) -> Arc<TaskContext> {
+        Arc::clone(&self.task)
+    }
+}
+
+/// Creates the context in which a data node decodes and runs all fragments. No setting of a session belongs to it: a
+/// function that needs the time zone has it as an argument.
+pub(crate) fn fragment_context(runtime: Arc<RuntimeEnv>) -> Arc<TaskContext> {
+    task_context(configuration(cores()), runtime, aggregate_functions(), window_functions())
+}
+
+fn task_context(
+    config: SessionConfig,
+    runtime: Arc<RuntimeEnv>,
+    aggregates: Vec<Arc<AggregateUDF>>,
+    windows: Vec<Arc<WindowUDF>>,
+) -> Arc<TaskContext> {
+    Arc::new(TaskContext::new(
+        None,
+        String::new(),
+        config,
+        HashMap::new(),
+        HashMap::new(),
+        aggregates.into_iter().map(|function| (function.name().to_owned(), function)).collect(),
+        windows.into_iter().map(|function| (function.name().to_owned(), function)).collect(),
+        runtime,
+    ))
 }
 
 /// Creates the environment of all plans of a node, which together use at most `memory_bytes`.
@@ -75,7 +217,7 @@ pub(crate) fn fragment_context(
 /// It knows no object store, not even the one for local files that DataFusion adds: no plan may read or write files,
 /// wherever it comes from. Large sorts and joins write to the system's temporary directory. They leave most of its
 /// space free, since a node whose Raft log lies on the same disk stops when that is full.
-pub(crate) fn runtime_env(memory_bytes: usize) -> datafusion::error::Result<Arc<RuntimeEnv>> {
+pub(crate) fn runtime_env(memory_bytes: usize) -> Result<Arc<RuntimeEnv>> {
     let memory = Arc::new(FairSpillPool::new(memory_bytes));
     let disk = nix::sys::statvfs::statvfs(&std::env::temp_dir()).map_err(std::io::Error::from)?;
     let free_bytes = disk.blocks_available() * disk.fragment_size();
@@ -87,59 +229,13 @@ pub(crate) fn runtime_env(memory_bytes: usize) -> datafusion::error::Result<Arc<
     Ok(runtime)
 }
 
-/// Functions, rules and configuration that all statements of a node share.
-///
-/// The [`SessionState`] stays behind a trait object to keep this crate quick to compile. Services hold a template, and
-/// the compiler proves for each of their async methods that all they hold is `Send` and `Sync`. Through a plain field
-/// it would walk into every type of `Expr` and `LogicalPlan` each time, which made the crate take 160 s instead of 25
-/// s.
-#[derive(Clone)]
-pub(crate) struct SessionTemplate(Arc<dyn Fn() -> SessionState + Send + Sync>);
-
-impl SessionTemplate {
-    /// Registers the functions and rules of the product; queries take their memory from `runtime`.
-    pub(crate) fn new(runtime: Arc<RuntimeEnv>) -> datafusion::error::Result<Self> {
-        let mut state = SessionStateBuilder::new_with_default_features()
-            .with_config(configuration())
-            .with_runtime_env(runtime)
-            .with_physical_optimizer_rules(rules::physical_rules())
-            .with_type_planner(Arc::new(SqlTypes))
-            .build();
-        for rule in rules::analyzer_rules() {
-            state.add_analyzer_rule(rule);
-        }
-        udf::register(&mut state)?;
-        Ok(Self(Arc::new(move || state.clone())))
-    }
-
-    /// Returns a state of its own for one statement.
-    pub(crate) fn state(&self) -> SessionState {
-        (self.0)()
-    }
-}
-
-impl fmt::Debug for SessionTemplate {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("SessionTemplate").finish_non_exhaustive()
-    }
-}
-
-fn configuration() -> SessionConfig {
-    let mut config = SessionConfig::new()
-        .with_target_partitions(cores())
-        .with_batch_size(BATCH_ROWS)
-        .with_information_schema(false)
-        .with_create_default_catalog_and_schema(false)
-        .with_default_catalog_and_schema(DATABASE, hypertide_meta::catalog::DEFAULT_SCHEMA);
+fn configuration(partitions: usize) -> SessionConfig {
+    let mut config =
+        SessionConfig::new().with_target_partitions(partitions).with_batch_size(BATCH_ROWS);
     let options = config.options_mut();
-    options.sql_parser.dialect = Dialect::PostgreSQL;
-    // Columns are Utf8 in segments and on the wire; string views would have to be copied each time.
-    options.sql_parser.map_string_types_to_utf8view = false;
-    options.execution.time_zone = "UTC".parse().ok();
     // Operators that move to the data nodes take the distribution with them that an interleaved union requires.
     options.optimizer.prefer_existing_union = true;
-    // The analyzer rules replace casts and operators by functions. The planner keeps the old schema of a union above
-    // them, which may differ in nullability and metadata.
+    // After constants are folded, the inputs of a union may differ from its schema in nullability and metadata.
     options.execution.skip_physical_aggregate_schema_check = true;
     // A dynamic filter works within one process only, but its producer and consumer may run on two
     // nodes.
@@ -148,25 +244,4 @@ fn configuration() -> SessionConfig {
     options.optimizer.enable_join_dynamic_filter_pushdown = false;
     options.optimizer.enable_aggregate_dynamic_filter_pushdown = false;
     config
-}
-
-/// Sets the time zone and replaces the functions that hold a copy of it.
-pub(crate) fn set_zone(state: &mut SessionState, zone: &str) -> datafusion::error::Result<()> {
-    let current = state.config_options().execution.time_zone.as_ref();
-    if current.is_some_and(|current| current.as_str() == zone) {
-        return Ok(());
-    }
-    state.config_mut().options_mut().execution.time_zone = Some(zone.parse()?);
-    let options = Arc::clone(state.config_options());
-    let fresh: Vec<_> = state
-        .scalar_functions()
-        .values()
-        // `to_timestamp` counts from an instant. In a local time zone, it would take that for a time of day.
-        .filter(|function| !function.name().starts_with("to_timestamp"))
-        .filter_map(|function| function.inner().with_updated_config(&options))
-        .collect();
-    for function in fresh {
-        state.register_udf(Arc::new(function))?;
-    }
-    Ok(())
 }

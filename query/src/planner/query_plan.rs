@@ -9,11 +9,9 @@ use arrow::{
 use datafusion::{
     error::DataFusionError,
     execution::SendableRecordBatchStream,
-    logical_expr::LogicalPlan,
     physical_plan::{ExecutionPlan, stream::RecordBatchStreamAdapter},
-    prelude::SessionContext,
 };
-use futures::StreamExt as _;
+use futures::{StreamExt as _, TryStreamExt as _, future::BoxFuture};
 use hypertide_sql::{
     binder::tree::{BoundQuery, OutputColumn},
     lower::{Environment, LoweredQuery, Strictness, lower_query},
@@ -21,100 +19,24 @@ use hypertide_sql::{
     pg_types::pg_type::PgType,
 };
 
-use super::{
-    column_names::ColumnNames,
-    query_task::{self, UnoptimizedPlan},
-    retry_stream::retry_before_rows,
-};
+use super::{context::QueryContext, query_task, retry_stream::retry_before_rows};
 use crate::Error;
 
 /// Class of the SQLSTATEs for values that a function or cast does not accept.
 const DATA_EXCEPTION: &str = "22";
-
-/// A planned query.
-#[derive(Clone, Debug)]
-pub(crate) enum QueryPlan {
-    /// Query that the binder understood.
-    Bound(Arc<BoundPlan>),
-    /// Query that DataFusion's SQL planner planned, and the names of its columns.
-    Planned(LogicalPlan, Arc<ColumnNames>),
-}
-
-impl QueryPlan {
-    /// Returns the plan by which the query runs.
-    pub(crate) async fn physical(
-        &self,
-        ctx: &SessionContext,
-    ) -> Result<Arc<dyn ExecutionPlan>, Error> {
-        query_task::physical_plan(ctx, self.unoptimized()).await
-    }
-
-    /// Returns a plan whose errors are final: it computes subqueries only for the rows that need them.
-    pub(crate) async fn strict_physical(
-        &self,
-        ctx: &SessionContext,
-    ) -> Result<Arc<dyn ExecutionPlan>, Error> {
-        match self {
-            Self::Bound(bound) if bound.lowered.strict_differs => {
-                let strict = lower_query(&bound.query, &bound.environment, Strictness::Strict)?;
-                query_task::physical_plan(ctx, UnoptimizedPlan::Lowered(strict.plan)).await
-            }
-            _ => self.physical(ctx).await,
-        }
-    }
-
-    fn unoptimized(&self) -> UnoptimizedPlan {
-        match self {
-            Self::Bound(bound) => UnoptimizedPlan::Lowered(bound.lowered.plan.clone()),
-            Self::Planned(plan, _) => UnoptimizedPlan::Planned(plan.clone()),
-        }
-    }
-
-    /// Runs the query and returns its rows as they are computed.
-    pub(crate) async fn execute(
-        &self,
-        ctx: &SessionContext,
-    ) -> Result<SendableRecordBatchStream, Error> {
-        let rows = query_task::execute(ctx, self.unoptimized()).await;
-        match self {
-            Self::Planned(_, names) => Ok(names.rename_stream(rows?)),
-            Self::Bound(bound) if !bound.lowered.strict_differs => {
-                Ok(named(rows?, bound.columns()))
-            }
-            Self::Bound(bound) => {
-                let rows = match rows {
-                    Err(error) if is_data_exception(&error) => bound.execute_strictly(ctx).await?,
-                    rows => rows?,
-                };
-                let (bound, ctx) = (Arc::clone(bound), ctx.clone());
-                let columns = bound.columns();
-                let again = |error| -> futures::future::BoxFuture<'static, _> {
-                    Box::pin(async move { bound.repeat(&ctx, error).await })
-                };
-                Ok(named(retry_before_rows(rows, again), columns))
-            }
-        }
-    }
-
-    /// Runs the query and returns all of its rows.
-    pub(crate) async fn collect(&self, ctx: &SessionContext) -> Result<Vec<RecordBatch>, Error> {
-        use futures::TryStreamExt as _;
-        Ok(self.execute(ctx).await?.try_collect().await?)
-    }
-}
 
 /// A bound query with its plan.
 ///
 /// The plan is *eager*: it computes subqueries also for keys that no outer row has. If an expression fails for such a key,
 /// the query runs again with a strict plan, whose error counts.
 #[derive(Debug)]
-pub(crate) struct BoundPlan {
+pub(crate) struct QueryPlan {
     query: BoundQuery,
     environment: Environment,
     lowered: LoweredQuery,
 }
 
-impl BoundPlan {
+impl QueryPlan {
     /// Plans a bound query.
     pub(crate) fn new(query: BoundQuery, environment: Environment) -> Result<Self, Error> {
         check_columns(query.output.len())?;
@@ -137,18 +59,66 @@ impl BoundPlan {
         Arc::new(Schema::new(fields.collect::<Vec<_>>()))
     }
 
+    /// Returns the plan by which the query runs.
+    pub(crate) async fn physical(
+        &self,
+        ctx: &QueryContext,
+    ) -> Result<Arc<dyn ExecutionPlan>, Error> {
+        query_task::physical_plan(ctx, self.lowered.plan.clone()).await
+    }
+
+    /// Returns a plan whose errors are final: it computes subqueries only for the rows that need them.
+    pub(crate) async fn strict_physical(
+        &self,
+        ctx: &QueryContext,
+    ) -> Result<Arc<dyn ExecutionPlan>, Error> {
+        if !self.lowered.strict_differs {
+            return self.physical(ctx).await;
+        }
+        let strict = lower_query(&self.query, &self.environment, Strictness::Strict)?;
+        query_task::physical_plan(ctx, strict.plan).await
+    }
+
+    /// Runs the query and returns its rows as they are computed.
+    pub(crate) async fn execute(
+        self: &Arc<Self>,
+        ctx: &QueryContext,
+    ) -> Result<SendableRecordBatchStream, Error> {
+        let rows = query_task::execute(ctx, self.lowered.plan.clone()).await;
+        if !self.lowered.strict_differs {
+            return Ok(named(rows?, self.columns()));
+        }
+        let rows = match rows {
+            Err(error) if is_data_exception(&error) => self.execute_strictly(ctx).await?,
+            rows => rows?,
+        };
+        let plan = Arc::clone(self);
+        let ctx = ctx.clone();
+        let again = |error| -> BoxFuture<'static, _> {
+            Box::pin(async move { plan.repeat(&ctx, error).await })
+        };
+        Ok(named(retry_before_rows(rows, again), self.columns()))
+    }
+
+    /// Runs the query and returns all of its rows.
+    pub(crate) async fn collect(
+        self: &Arc<Self>,
+        ctx: &QueryContext,
+    ) -> Result<Vec<RecordBatch>, Error> {
+        Ok(self.execute(ctx).await?.try_collect().await?)
+    }
+
     async fn execute_strictly(
         &self,
-        ctx: &SessionContext,
+        ctx: &QueryContext,
     ) -> Result<SendableRecordBatchStream, Error> {
-        let strict = lower_query(&self.query, &self.environment, Strictness::Strict)?;
-        query_task::execute(ctx, UnoptimizedPlan::Lowered(strict.plan)).await
+        query_task::execute_physical(ctx, self.strict_physical(ctx).await?).await
     }
 
     /// Runs the query with the strict plan if that may help against the error of the eager one.
     async fn repeat(
         &self,
-        ctx: &SessionContext,
+        ctx: &QueryContext,
         error: DataFusionError,
     ) -> Result<SendableRecordBatchStream, DataFusionError> {
         let error = Arc::new(error);

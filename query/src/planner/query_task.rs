@@ -6,20 +6,21 @@
 use std::sync::Arc;
 
 use datafusion::{
+    catalog::Session as _,
     error::DataFusionError,
-    execution::{SendableRecordBatchStream, SessionState, TaskContext},
+    execution::SendableRecordBatchStream,
     logical_expr::LogicalPlan,
     physical_plan::{ExecutionPlan, execute_stream, stream::RecordBatchReceiverStreamBuilder},
-    prelude::SessionContext,
-    sql::{parser::Statement as DfStatement, sqlparser::ast::Statement as Ast},
 };
 use futures::{StreamExt, future::BoxFuture};
 use hypertide_sql::{
     lower,
-    parser::limits::{EXPRESSION_BYTES, check_columns, check_expressions},
+    parser::limits::{EXPRESSION_BYTES, check_expressions},
 };
+use sqlparser::ast::Statement as Ast;
 
-use crate::{Error, distributed::StatementContext, worker_pool::WorkerPool};
+use super::context::QueryContext;
+use crate::Error;
 
 /// Batches that a query may be ahead of its reader.
 const BATCHES_AHEAD: usize = 2;
@@ -31,80 +32,38 @@ pub(crate) const PLANNER_FAILED: &str = "the planner does not support this form 
 /// Work on the query threads. Boxed, so that the compiler proves once that it is `Send`.
 pub(crate) type Work<T> = BoxFuture<'static, Result<T, DataFusionError>>;
 
-/// Logical plan that no rule has optimized yet.
-#[derive(Clone, Debug)]
-pub(crate) enum UnoptimizedPlan {
-    /// Plan of DataFusion's SQL planner. Its rules also complete the types.
-    Planned(LogicalPlan),
-    /// Plan of a bound query, which needs fewer rules.
-    Lowered(LogicalPlan),
-}
-
-impl From<LogicalPlan> for UnoptimizedPlan {
-    fn from(plan: LogicalPlan) -> Self {
-        Self::Planned(plan)
-    }
-}
-
-fn query_threads(ctx: &SessionContext) -> Result<Arc<WorkerPool>, Error> {
-    Ok(Arc::clone(&StatementContext::of(ctx.state_ref().read().config())?.queries))
-}
-
 /// Runs planning or execution on the query threads.
 pub(crate) async fn on_query_threads<T: Send + 'static>(
-    ctx: &SessionContext,
+    ctx: &QueryContext,
     work: Work<T>,
 ) -> Result<T, Error> {
-    let queries = query_threads(ctx)?;
+    let queries = &ctx.statement().queries;
     Ok(queries.run(work).await.map_err(DataFusionError::IoError)??)
 }
 
 /// Refuses a statement that is too large to plan, and charges the plans of others to the memory of all queries.
-pub(crate) fn charge_plans(ctx: &SessionContext, ast: &Ast) -> Result<(), Error> {
+pub(crate) fn charge_plans(ctx: &QueryContext, ast: &Ast) -> Result<(), Error> {
     let bytes = check_expressions(ast)? * EXPRESSION_BYTES;
-    let memory = Arc::clone(&StatementContext::of(ctx.state_ref().read().config())?.plans);
+    let memory = &ctx.statement().plans;
     // The plans of a statement follow one another, so that the memory of the largest suffices for all.
     memory.try_grow(bytes.saturating_sub(memory.size()))?;
     Ok(())
 }
 
-/// Plans a statement with DataFusion's SQL planner.
-pub(crate) async fn plan_statement(ctx: &SessionContext, ast: Ast) -> Result<LogicalPlan, Error> {
-    charge_plans(ctx, &ast)?;
-    let plan = on_query_threads(ctx, planning(ctx.state(), ast)).await?;
-    check_columns(plan.schema().fields().len())?;
-    Ok(plan)
-}
-
-fn planning(state: SessionState, ast: Ast) -> Work<LogicalPlan> {
-    Box::pin(async move {
-        let plan = state.statement_to_plan(DfStatement::Statement(Box::new(ast))).await;
-        plan.map_err(not_planned)
-    })
-}
-
 /// Returns the plan by which a query would run.
 pub(crate) async fn physical_plan(
-    ctx: &SessionContext,
-    plan: impl Into<UnoptimizedPlan>,
+    ctx: &QueryContext,
+    plan: LogicalPlan,
 ) -> Result<Arc<dyn ExecutionPlan>, Error> {
-    let (state, plan) = (ctx.state(), plan.into());
-    on_query_threads(ctx, Box::pin(async move { physical_planning(&state, plan).await })).await
+    on_query_threads(ctx, physical_planning(ctx.clone(), plan)).await
 }
 
-async fn physical_planning(
-    state: &SessionState,
-    plan: UnoptimizedPlan,
-) -> Result<Arc<dyn ExecutionPlan>, DataFusionError> {
-    let planned = match plan {
-        UnoptimizedPlan::Planned(plan) => state.create_physical_plan(&plan).await,
-        UnoptimizedPlan::Lowered(plan) => {
-            let plan = lower::optimize(plan, Arc::clone(state.config_options()));
-            let plan = plan.map_err(|error| not_planned(error.into()))?;
-            state.query_planner().create_physical_plan(&plan, state).await
-        }
-    };
-    planned.map_err(not_planned)
+fn physical_planning(ctx: QueryContext, plan: LogicalPlan) -> Work<Arc<dyn ExecutionPlan>> {
+    Box::pin(async move {
+        let plan = lower::optimize(plan, Arc::clone(ctx.config().options()));
+        let plan = plan.map_err(|error| not_planned(error.into()))?;
+        ctx.create_physical_plan(&plan).await.map_err(not_planned)
+    })
 }
 
 /// Returns the error for a statement that DataFusion failed to plan. Planning has no effects, so an error of its own there
@@ -122,34 +81,32 @@ pub(crate) fn not_planned(error: DataFusionError) -> DataFusionError {
 
 /// Runs a query and returns its rows as they are computed.
 pub(crate) async fn execute(
-    ctx: &SessionContext,
-    plan: impl Into<UnoptimizedPlan>,
+    ctx: &QueryContext,
+    plan: LogicalPlan,
 ) -> Result<SendableRecordBatchStream, Error> {
-    let (state, plan) = (ctx.state(), plan.into());
-    let starting = Box::pin(async move {
-        let plan = physical_planning(&state, plan).await?;
-        execute_stream(plan, state.task_ctx())
-    });
+    let planning = physical_planning(ctx.clone(), plan);
+    let task = Arc::clone(ctx.task());
+    let starting = Box::pin(async move { execute_stream(planning.await?, task) });
     let rows = on_query_threads(ctx, starting).await?;
     passed_on(ctx, rows)
 }
 
 /// Runs a plan that [`physical_plan`] returned.
 pub(crate) async fn execute_physical(
-    ctx: &SessionContext,
+    ctx: &QueryContext,
     plan: Arc<dyn ExecutionPlan>,
 ) -> Result<SendableRecordBatchStream, Error> {
-    let context: Arc<TaskContext> = ctx.task_ctx();
+    let context = Arc::clone(ctx.task());
     let rows = on_query_threads(ctx, Box::pin(async move { execute_stream(plan, context) })).await;
     passed_on(ctx, rows?)
 }
 
 /// Computes the rows of a stream in a task on the query threads, which ends with the returned stream.
 fn passed_on(
-    ctx: &SessionContext,
+    ctx: &QueryContext,
     mut rows: SendableRecordBatchStream,
 ) -> Result<SendableRecordBatchStream, Error> {
-    let queries = query_threads(ctx)?;
+    let queries = &ctx.statement().queries;
     let mut passed = RecordBatchReceiverStreamBuilder::new(rows.schema(), BATCHES_AHEAD);
     let output = passed.tx();
     let passing = async move {

@@ -1,13 +1,13 @@
-//! Hypertide's optimizer rules: the meaning of text constants and local times, and push-down to data nodes.
+//! Hypertide's rules for physical plans, most of which push work down to the data nodes.
 //!
-//! [Analyzer rules](analyzer) make a statement mean the same on every node. Physical rules run after DataFusion's own,
-//! because they need the finished plan: where partitions are merged, which aggregate is partial and which final, and
-//! which sorts have a limit. After each rule the plan can run and returns the same rows. With push-down off, fragments
+//! They run after DataFusion's own, because they need the finished plan: where partitions are merged, which aggregate is
+//! partial and which final, and which sorts have a limit.
+//!
+//! After each rule the plan can run and returns the same rows. With push-down off, fragments
 //! stay as small as the first physical rule makes them. One more rule, [`group_by_ids`], runs on the data node that
 //! executes a fragment, and [`keep_source_order`] only on plans of INSERT.
 
 mod aggregate;
-mod analyzer;
 mod filter_and_project;
 mod group_by_dictionary;
 mod joins;
@@ -23,15 +23,17 @@ mod tests;
 
 use std::sync::Arc;
 
-pub(crate) use analyzer::analyzer_rules;
 pub(crate) use group_by_dictionary::group_by_ids;
 pub(crate) use short_circuit::short_circuit;
 pub(crate) use source_order::keep_source_order;
 
 use datafusion::physical_optimizer::{PhysicalOptimizerRule, optimizer::PhysicalOptimizer};
 
+/// A rule of the physical optimizer.
+pub(crate) type PhysicalRule = Arc<dyn PhysicalOptimizerRule + Send + Sync>;
+
 /// Returns the physical rules in order.
-pub(crate) fn physical_rules() -> Vec<Arc<dyn PhysicalOptimizerRule + Send + Sync>> {
+pub(crate) fn physical_rules() -> Vec<PhysicalRule> {
     let mut rules = PhysicalOptimizer::new().rules;
     // DataFusion's last rule checks that the plan can run, so it must come after Hypertide's rules.
     let check = rules.pop();

@@ -17,8 +17,8 @@ use crate::{
     Error,
     backends::Backends,
     distributed::{LatencyTracker, Suspects},
-    planner::context::{SessionTemplate, runtime_env},
-    worker_pool::WorkerPool,
+    planner::context::{PlannerSetup, runtime_env},
+    worker_pool::{WorkerPool, cores},
     write::{staged_catalog::StagedCatalog, write_context::WriteContext},
 };
 
@@ -55,8 +55,8 @@ pub struct Engine {
     pub(crate) sessions: Arc<WorkerPool>,
     /// Threads that plan and run queries.
     pub(crate) queries: Arc<WorkerPool>,
-    /// Functions, rules and configuration that every statement shares.
-    pub(crate) template: SessionTemplate,
+    /// Rules and configuration that every statement shares.
+    pub(crate) planner: Arc<PlannerSetup>,
     /// Data nodes that failed recently.
     pub(crate) suspects: Suspects,
     /// Response times of the data nodes.
@@ -79,7 +79,7 @@ impl Engine {
         config: EngineConfig,
     ) -> Result<Arc<Self>, Error> {
         let runtime = runtime_env(config.memory_bytes)?;
-        let template = SessionTemplate::new(Arc::clone(&runtime))?;
+        let planner = PlannerSetup::new(Arc::clone(&runtime), cores());
         let (suspects, latencies, write_queues) =
             (Suspects::default(), LatencyTracker::default(), WriteQueues::default());
         let exported_snapshots = ExportedSnapshots::default();
@@ -92,7 +92,7 @@ impl Engine {
             config,
             sessions: Arc::new(sessions),
             queries: Arc::new(queries),
-            template,
+            planner,
             suspects,
             latencies,
             write_queues,

@@ -8,28 +8,21 @@
 
 use std::{
     collections::BTreeMap,
-    hash::{Hash, Hasher},
     sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
     time::Duration,
 };
 
-use arrow::datatypes::DataType;
-use datafusion::{
-    common::ScalarValue,
-    error::Result,
-    logical_expr::{
-        ColumnarValue, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility,
-    },
-    prelude::SessionContext,
-};
 use hypertide_meta::{CatalogWriter, Image};
 use hypertide_proto::{client::Channels, wire::storage::HoldSnapshotRequest};
 
+use super::Frame;
 use crate::{
-    Engine, Error, Session,
-    access::{Object, Right, Rights},
+    Error, Session,
+    access::{Object, Right},
 };
 
+/// Name of the function that exports a snapshot.
+pub(super) const EXPORT_FUNCTION: &str = "pg_export_snapshot";
 /// Time for which data nodes keep the data of a snapshot after the last request to do so.
 const LEASE: Duration = Duration::from_secs(60);
 /// Pause between two renewals of a lease. Several may fail before the lease ends, and data nodes keep old versions for
@@ -82,77 +75,24 @@ pub(crate) fn import(session: &mut Session, name: &str) -> Result<(), Error> {
     Ok(())
 }
 
-/// Registers `pg_export_snapshot()` for a statement.
-pub(crate) fn register(session: &Session, rights: &Arc<Rights>, ctx: &SessionContext) {
-    let view = session.repeats_reads().then(|| session.block.settled_view().cloned()).flatten();
-    let engine = Arc::clone(&session.engine);
-    let signature = Signature::nullary(Volatility::Stable);
-    let rights = Arc::clone(rights);
-    ctx.register_udf(ScalarUDF::from(Export { view, engine, rights, signature }));
-}
-
-/// Returns true for `pg_export_snapshot`.
-pub(crate) fn is_export(function: &ScalarUDF) -> bool {
-    function.inner().is::<Export>()
-}
-
-/// The function `pg_export_snapshot()`.
-#[derive(Debug)]
-struct Export {
-    view: Option<Arc<Image>>,
-    engine: Arc<Engine>,
-    rights: Arc<Rights>,
-    signature: Signature,
-}
-
-impl Export {
-    fn index(&self) -> Option<u64> {
-        self.view.as_ref().map(|view| view.applied)
+/// Exports the snapshot of a statement and returns its name. As data nodes keep old rows for it, this is not for roles that
+/// cannot read them.
+pub(super) fn export(frame: &Frame) -> Result<String, Error> {
+    frame.rights.check(Right::Read, Object::Function(EXPORT_FUNCTION))?;
+    let view = frame.facts.fixed_view.as_ref().ok_or_else(|| {
+        let message =
+            "pg_export_snapshot() requires a transaction with isolation level REPEATABLE READ";
+        Error::of("25001", message)
+    })?;
+    let engine = &frame.engine;
+    if engine.exported_snapshots.add(view) {
+        tokio::spawn(hold(
+            Arc::downgrade(view),
+            Arc::clone(&engine.catalog),
+            engine.channels.clone(),
+        ));
     }
-}
-
-impl PartialEq for Export {
-    fn eq(&self, other: &Self) -> bool {
-        self.index() == other.index()
-    }
-}
-
-impl Eq for Export {}
-
-impl Hash for Export {
-    fn hash<H: Hasher>(&self, state: &mut H) {
-        self.index().hash(state);
-    }
-}
-
-impl ScalarUDFImpl for Export {
-    fn name(&self) -> &str {
-        "pg_export_snapshot"
-    }
-
-    fn signature(&self) -> &Signature {
-        &self.signature
-    }
-
-    fn return_type(&self, _arguments: &[DataType]) -> Result<DataType> {
-        Ok(DataType::Utf8)
-    }
-
-    /// Exports the snapshot. As data nodes keep old rows for it, this is not for roles that cannot read them.
-    fn invoke_with_args(&self, _arguments: ScalarFunctionArgs) -> Result<ColumnarValue> {
-        self.rights.check(Right::Read, Object::Function(self.name()))?;
-        let view = self.view.as_ref().ok_or_else(|| {
-            let message =
-                "pg_export_snapshot() requires a transaction with isolation level REPEATABLE READ";
-            Error::of("25001", message)
-        })?;
-        if self.engine.exported_snapshots.add(view) {
-            let (catalog, channels) =
-                (Arc::clone(&self.engine.catalog), self.engine.channels.clone());
-            tokio::spawn(hold(Arc::downgrade(view), catalog, channels));
-        }
-        Ok(ColumnarValue::Scalar(ScalarValue::Utf8(Some(view.applied.to_string()))))
-    }
+    Ok(view.applied.to_string())
 }
 
 /// Asks the data nodes to keep what a snapshot sees, for as long as the snapshot exists. A node that cannot be reached

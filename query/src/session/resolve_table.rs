@@ -2,13 +2,13 @@
 
 use std::{ops::ControlFlow, sync::Arc};
 
-use datafusion::sql::sqlparser::{
-    ast::{Expr, Function, ObjectName, ObjectNamePart, visit_expressions, visit_expressions_mut},
-    tokenizer::Span,
-};
 use hypertide_meta::{Image, catalog::Table};
 use hypertide_proto::schema::Column;
 use hypertide_sql::parser::{self, parse_expression};
+use sqlparser::{
+    ast::{Expr, Function, ObjectName, ObjectNamePart, visit_expressions, visit_expressions_mut},
+    tokenizer::Span,
+};
 
 use super::Frame;
 use crate::{

@@ -1,45 +1,39 @@
 //! Tables and functions that the binder finds in a session.
 //!
-//! Providers of tables are asynchronous, and the binder is not. So all tables that a query may name are looked up before it is
+//! Some views ask other nodes, and the binder cannot wait. So all tables that a query may name are looked up before it is
 //! bound; an error, such as a missing right, counts only if the binder really asks for the table.
 
 use std::{collections::HashMap, ops::ControlFlow, sync::Arc};
 
-use datafusion::{
-    catalog::TableProvider,
-    datasource::provider_as_source,
-    execution::SessionState,
-    sql::sqlparser::ast::{
-        Expr, ObjectName, Query, SetExpr, TableFactor, TableFunctionArgs, VisitMut, VisitorMut,
-    },
-};
-use hypertide_meta::{Image, catalog::Table};
+use datafusion::{catalog::TableProvider, datasource::provider_as_source};
 use hypertide_sql::{
-    DATABASE,
     binder::schema::{ColumnDefinition, Schema, SessionFunction, TableDefinition},
     functions::find_function,
+    nearest_name,
     parser::fold,
     pg_types::{
         catalog::{ResolvedFunction, catalog, resolve_function},
         pg_type::PgType,
     },
 };
+use sqlparser::ast::{
+    Expr, ObjectName, Query, SetExpr, TableFactor, TableFunctionArgs, VisitMut, VisitorMut,
+};
 
 use super::{
-    query_environment::QueryEnvironment,
+    Frame,
     resolve_table::{default_of, find_named},
     session_functions,
 };
 use crate::{
     Error,
     access::{Object, Right},
-    distributed::StatementContext,
-    planner::{catalog::ImageTable, computed_tables::ComputedTables},
-    system_catalog::{pg_catalog::object_names, search_path::SearchPath},
+    planner::stored_table::StoredTable,
+    system_catalog::{
+        pg_catalog::{self, PG_CATALOG, object_names},
+        views,
+    },
 };
-
-/// Functions whose values the binder takes from the transaction, although sessions register them for DataFusion's planner.
-const TIMES: [&str; 2] = ["now", "transaction_timestamp"];
 
 /// SQLSTATE of a table that does not exist.
 const UNDEFINED_TABLE: &str = "42P01";
@@ -51,44 +45,25 @@ type Found = Result<Option<Arc<TableDefinition>>, Error>;
 
 /// Tables that a query names, and the functions of its session.
 pub(crate) struct SessionSchema<'a> {
-    state: &'a SessionState,
+    frame: &'a Frame,
     tables: HashMap<Name, Found>,
 }
 
 impl<'a> SessionSchema<'a> {
     /// Looks up the tables of a query or another statement. References to computed rows become plain names of tables.
-    pub(crate) async fn load(
-        state: &'a SessionState,
-        path: &SearchPath,
-        query: &mut impl VisitMut,
-    ) -> Result<Self, Error> {
-        let computed = ComputedTables::of(state.config());
-        let mut named = NamedTables { computed: &computed, names: Vec::new() };
+    pub(crate) async fn load(frame: &'a Frame, query: &mut impl VisitMut) -> Self {
+        let mut named = NamedTables { frame, names: Vec::new() };
         // The visitor never stops early.
         let _ = query.visit(&mut named);
         let NamedTables { mut names, .. } = named;
         names.sort_unstable();
         names.dedup();
-        let statement = StatementContext::of(state.config())?;
-        let image = statement.snapshot.defining();
         let mut tables = HashMap::with_capacity(names.len());
         for (schema, name) in names {
-            let found = match (&schema, computed.table(&name)) {
-                (None, Some(rows)) => Ok(Some(definition_of("", &name, rows))),
-                _ => {
-                    let schema = schema
-                        .as_deref()
-                        .or_else(|| path.schema_of(image, &name))
-                        .map(str::to_owned);
-                    match schema {
-                        Some(schema) => find_table(state, image, &schema, &name).await,
-                        None => Ok(None),
-                    }
-                }
-            };
+            let found = find_table(frame, schema.as_deref(), &name).await;
             tables.insert((schema, name), found);
         }
-        Ok(Self { state, tables })
+        Self { frame, tables }
     }
 }
 
@@ -111,20 +86,13 @@ impl Schema for SessionSchema<'_> {
         schema: Option<&str>,
         name: &str,
     ) -> Result<Option<Arc<TableDefinition>>, hypertide_sql::Error> {
-        let config = self.state.config();
-        let statement = StatementContext::of(config).map_err(hypertide_sql::Error::from)?;
-        let (image, environment) = (&statement.snapshot.image, QueryEnvironment::of(config));
-        let table = match find_named(image, schema, name, &environment.path) {
+        let table = match find_named(&self.frame.snapshot.image, schema, name, &self.frame.path) {
             Ok(table) => table,
             Err(error) if error.state.0 == UNDEFINED_TABLE => return Ok(None),
             Err(error) => return Err(error.into_inner()),
         };
-        if let Some(rights) = &environment.rights {
-            let allowed = rights.check(Right::Write, Object::Table(&table));
-            allowed.map_err(Error::into_inner)?;
-        }
-        let rows = ImageTable::new(Arc::clone(image), Table::clone(&table));
-        Ok(Some(definition_of_table(&table, Arc::new(rows))))
+        self.frame.rights.check(Right::Write, Object::Table(&table)).map_err(Error::into_inner)?;
+        Ok(Some(StoredTable::definition(&table)))
     }
 
     fn default_value(
@@ -132,9 +100,7 @@ impl Schema for SessionSchema<'_> {
         table: &TableDefinition,
         column: usize,
     ) -> Result<Option<Expr>, hypertide_sql::Error> {
-        let statement =
-            StatementContext::of(self.state.config()).map_err(hypertide_sql::Error::from)?;
-        let table = statement.snapshot.image.catalog.table_named(&table.schema, &table.name);
+        let table = self.frame.snapshot.image.catalog.table_named(&table.schema, &table.name);
         let column = table.and_then(|table| table.columns.columns.get(column));
         column.map_or(Ok(None), default_of).map_err(Error::into_inner)
     }
@@ -142,11 +108,10 @@ impl Schema for SessionSchema<'_> {
     /// Finds a function of the session. Functions of PostgreSQL have the argument and result types of its catalog; if there is
     /// a kernel, that one computes them.
     fn function(&self, name: &str, arguments: &[PgType]) -> Option<SessionFunction> {
-        let udf = self.state.scalar_functions().get(name)?;
-        if !session_functions::is_of_session(udf) || TIMES.contains(&name) {
-            return None;
-        }
-        let udf = Arc::clone(udf);
+        let Frame { snapshot, path, rights, .. } = self.frame;
+        let udf = session_functions::find(name, self.frame)
+            .or_else(|| pg_catalog::find_function(name, &snapshot.image, path, rights));
+        let udf = Arc::new(udf?);
         if let Some((argument, result)) = object_names::signature(name) {
             return Some(SessionFunction { udf, arguments: vec![argument], result });
         }
@@ -165,38 +130,35 @@ impl Schema for SessionSchema<'_> {
         }
     }
 
-    fn similar_table(&self, _name: &str) -> Option<String> {
-        None
+    fn similar_table(&self, name: &str) -> Option<String> {
+        let image = &self.frame.snapshot.image;
+        let names = image.catalog.tables().map(|table| table.name.as_str());
+        let visible = names.filter(|name| self.frame.path.schema_of(image, name).is_some());
+        nearest_name(name, visible).map(str::to_owned)
     }
 }
 
-/// Finds a table, a view or a system table by its schema.
-async fn find_table(state: &SessionState, image: &Image, schema: &str, name: &str) -> Found {
-    let catalog = state.catalog_list().catalog(DATABASE);
-    let Some(provider) = catalog.and_then(|catalog| catalog.schema(schema)) else {
+/// Finds computed rows, a system table, a view or a table, and checks the right to read it.
+async fn find_table(frame: &Frame, schema: Option<&str>, name: &str) -> Found {
+    let Frame { snapshot, rights, engine, .. } = frame;
+    if let (None, Some(rows)) = (schema, frame.computed_table(name)) {
+        return Ok(Some(definition_of("", name, rows)));
+    }
+    let Some(schema) = schema.or_else(|| frame.path.schema_of(snapshot.defining(), name)) else {
         return Ok(None);
     };
-    let Some(rows) = provider.table(name).await? else { return Ok(None) };
-    Ok(Some(match image.catalog.table_named(schema, name) {
-        Some(table) => definition_of_table(table, rows),
-        None => definition_of(schema, name, rows),
-    }))
-}
-
-fn definition_of_table(table: &Table, rows: Arc<dyn TableProvider>) -> Arc<TableDefinition> {
-    let columns = table.columns.columns.iter().map(|column| ColumnDefinition {
-        name: column.name.clone(),
-        pg_type: PgType::of_column(column.column_type),
-        nullable: column.nullable,
-    });
-    let primary = table.columns.keys.iter().find(|key| key.primary);
-    Arc::new(TableDefinition {
-        schema: table.schema.clone(),
-        name: table.name.clone(),
-        columns: columns.collect(),
-        primary_key: primary.map(|key| table.columns.key_positions(key)).unwrap_or_default(),
-        source: provider_as_source(rows),
-    })
+    let rows = if schema == PG_CATALOG {
+        pg_catalog::find_table(name, &snapshot.image, rights, &engine.backends)?
+    } else if views::is_schema(schema) {
+        views::find_view(schema, name, engine.catalog.as_ref(), snapshot, rights).await?
+    } else {
+        let Some(table) = snapshot.defining().catalog.table_named(schema, name) else {
+            return Ok(None);
+        };
+        rights.check(Right::Read, Object::Table(table))?;
+        return Ok(Some(StoredTable::definition(table)));
+    };
+    Ok(rows.map(|rows| definition_of(schema, name, rows)))
 }
 
 /// Defines a view, a system table or computed rows. Their fields tell the types.
@@ -218,7 +180,7 @@ fn definition_of(schema: &str, name: &str, rows: Arc<dyn TableProvider>) -> Arc<
 
 /// Collects the names in FROM clauses. Some are those of common table expressions.
 struct NamedTables<'a> {
-    computed: &'a ComputedTables,
+    frame: &'a Frame,
     names: Vec<Name>,
 }
 
@@ -267,7 +229,7 @@ impl VisitorMut for NamedTables<'_> {
             (&args, name.0.as_slice())
             && let Some(only) = only.as_ident()
             && arguments.is_empty()
-            && self.computed.names().contains(only.value.as_str())
+            && self.frame.computed_table(&only.value).is_some()
         {
             *args = None;
         }

@@ -16,10 +16,8 @@ use std::{collections::BTreeSet, sync::Arc, time::Instant};
 
 use arrow::{array::RecordBatch, datatypes::SchemaRef};
 use datafusion::{
-    common::ScalarValue,
-    execution::memory_pool::MemoryConsumer,
+    common::ScalarValue, execution::memory_pool::MemoryConsumer,
     physical_plan::stream::RecordBatchStreamAdapter,
-    sql::sqlparser::ast::{SetExpr, Statement as Ast, TableFactor, TableObject, Values},
 };
 use futures::TryStreamExt as _;
 use hypertide_meta::{Image, catalog::Table};
@@ -33,6 +31,7 @@ use hypertide_sql::{
     pg_types::pg_type::PgType,
 };
 use hypertide_storage::batch::bytes_of;
+use sqlparser::ast::{SetExpr, Statement as Ast, TableFactor, TableObject, Values};
 
 use super::{
     describe::Description,
@@ -83,9 +82,8 @@ pub(crate) struct ChangedRows {
 
 impl TableChange<'_> {
     /// Plans a query of the change.
-    pub(crate) async fn plan(&self, query: BoundQuery) -> Result<QueryPlan, Error> {
-        let plan = plan_query::plan_bound(&self.frame.ctx, query, self.values).await?;
-        Ok(QueryPlan::Bound(plan))
+    pub(crate) async fn plan(&self, query: BoundQuery) -> Result<Arc<QueryPlan>, Error> {
+        plan_query::plan_bound(self.frame, query, self.values).await
     }
 
     /// Refuses a change of existing rows if the statement has written others before: a tombstone could delete these, too.
@@ -150,7 +148,7 @@ fn changed_table(ast: &Ast, image: &Image, path: &SearchPath) -> Option<Arc<Tabl
         },
         Ast::Update(update) => of_factor(&update.table.relation),
         Ast::Delete(delete) => {
-            use datafusion::sql::sqlparser::ast::FromTable::{WithFromKeyword, WithoutKeyword};
+            use sqlparser::ast::FromTable::{WithFromKeyword, WithoutKeyword};
             let (WithFromKeyword(from) | WithoutKeyword(from)) = &delete.from;
             from.first().and_then(|from| of_factor(&from.relation))
         }
@@ -190,8 +188,8 @@ async fn once(
     let mut snapshot = session.fresh_snapshot().await?;
     snapshot.own = Some(writer.written());
     let frame = session.frame_of(snapshot)?;
-    let parameters = plan_query::declared_parameters(&frame.ctx);
-    let bound = plan_query::bind_change(&frame.ctx, ast, parameters).await?;
+    let parameters = frame.declared_parameters();
+    let bound = plan_query::bind_change(&frame, ast, parameters).await?;
     let parts = bound.steps.iter().map(|step| &step.part).chain([&bound.body]);
     for part in parts {
         if let Part::Change(change) = part {
@@ -299,10 +297,10 @@ impl RunningStatement<'_> {
     /// Runs a query and returns its columns and rows.
     async fn collect(&self, query: BoundQuery) -> Result<(SchemaRef, Vec<RecordBatch>), Error> {
         let ctx = &self.frame.ctx;
-        let plan = plan_query::plan_bound(ctx, query, self.values).await?;
-        let mut rows = QueryPlan::Bound(plan).execute(ctx).await?;
+        let plan = plan_query::plan_bound(self.frame, query, self.values).await?;
+        let mut rows = plan.execute(ctx).await?;
         let memory = MemoryConsumer::new("rows that a changing statement returns");
-        let memory = memory.register(&ctx.runtime_env().memory_pool);
+        let memory = memory.register(ctx.task().memory_pool());
         let (mut kept, mut count) = (Vec::new(), 0);
         while let Some(batch) = rows.try_next().await? {
             count += batch.num_rows();
@@ -325,7 +323,7 @@ pub(crate) async fn describe(
     if first_change(ast).is_none() {
         return Err(unsupported_statement(ast).into());
     }
-    let bound = plan_query::bind_change(&frame.ctx, ast, hints.to_vec()).await?;
+    let bound = plan_query::bind_change(frame, ast, hints.to_vec()).await?;
     let query = match bound.body {
         Part::Query(query) => Some(query),
         Part::Change(change) => change.returning.map(|returning| returning.query),
@@ -334,7 +332,7 @@ pub(crate) async fn describe(
         None => None,
         Some(query) => {
             let values = plan_query::nulls(&bound.parameters)?;
-            Some(plan_query::plan_bound(&frame.ctx, query, &values).await?.columns())
+            Some(plan_query::plan_bound(frame, query, &values).await?.columns())
         }
     };
     Ok((bound.parameters, columns))

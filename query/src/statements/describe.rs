@@ -1,27 +1,19 @@
 //! Determines the parameter types and result columns of a statement without running it.
 
-use std::{collections::HashMap, ops::ControlFlow};
+use std::ops::ControlFlow;
 
 use arrow::datatypes::SchemaRef;
-use datafusion::{
-    logical_expr::LogicalPlan,
-    sql::sqlparser::ast::{Expr, Statement as Ast, Value, visit_expressions},
-};
-use hypertide_proto::schema::ColumnType;
 use hypertide_sql::{
     binder::statement::first_change,
     parser::{Statement, table_name},
     pg_types::{pg_type::PgType, type_names::named_type},
 };
+use sqlparser::ast::{Expr, Statement as Ast, Value, visit_expressions};
 
 use super::{change, prepared, query, run};
 use crate::{
     Error, Session,
     admin::call::{self, Taken},
-    planner::{
-        column_names::{ColumnNames, columns_of},
-        rewrite::forget_values,
-    },
     session::{Frame, plan_query},
 };
 
@@ -67,41 +59,20 @@ pub(crate) async fn describe(
 }
 
 async fn plan(frame: &Frame, ast: &Ast, hints: &[Option<PgType>]) -> Result<Description, Error> {
-    match ast {
-        _ if first_change(ast).is_some() => return change::describe(frame, ast, hints).await,
-        Ast::Explain { statement, .. } => {
-            let (parameters, _) = Box::pin(plan(frame, statement, hints)).await?;
-            return Ok((parameters, Some(query::explain_schema())));
-        }
-        _ => {
-            query::check(ast)?;
-            let mut query = ast.clone();
-            let calls = call::take(&mut query)?;
-            call::register_empty(frame, &calls).await?;
-            let hints = with_call_parameters(&calls, ast, hints);
-            if let Some(found) = plan_query::describe_query(&frame.ctx, &query, &hints).await? {
-                return Ok((found.parameters, Some(found.columns)));
-            }
-        }
+    if first_change(ast).is_some() {
+        return change::describe(frame, ast, hints).await;
     }
-    let hints = &with_casts(ast, hints);
-    let without_values = forget_values(ast);
-    describe_by_datafusion(frame, without_values.as_ref().unwrap_or(ast), hints).await
-}
-
-/// Describes a query with DataFusion's SQL planner.
-async fn describe_by_datafusion(
-    frame: &Frame,
-    ast: &Ast,
-    hints: &[Option<PgType>],
-) -> Result<Description, Error> {
-    let mut ast = ast.clone();
-    let calls = call::take(&mut ast)?;
-    let names = ColumnNames::of(&ast);
-    let plan = plan_query::plan(&frame.ctx, ast).await?;
-    let mut types = types_of(&plan)?;
-    call::add_parameters(&calls, &mut types);
-    Ok((parameters(types, hints)?, Some(names.rename(&columns_of(&plan)))))
+    if let Ast::Explain { statement, .. } = ast {
+        let (parameters, _) = Box::pin(plan(frame, statement, hints)).await?;
+        return Ok((parameters, Some(query::explain_schema())));
+    }
+    query::check(ast)?;
+    let mut query = ast.clone();
+    let calls = call::take(&mut query)?;
+    call::register_empty(frame, &calls).await?;
+    let hints = with_call_parameters(&calls, ast, hints);
+    let plan = plan_query::describe_query(frame, &query, &hints).await?;
+    Ok((plan.parameters().to_vec(), Some(plan.columns())))
 }
 
 /// Returns the types that the client declared, plus those of parameters of administrative functions, which the binder does
@@ -111,10 +82,8 @@ fn with_call_parameters(
     ast: &Ast,
     hints: &[Option<PgType>],
 ) -> Vec<Option<PgType>> {
-    let mut used = HashMap::new();
-    call::add_parameters(calls, &mut used);
     let (mut types, cast) = (hints.to_vec(), with_casts(ast, hints));
-    for at in used.into_keys().filter(|at| *at < PARAMETERS_MAX) {
+    for at in call::parameters(calls).filter(|at| *at < PARAMETERS_MAX) {
         if types.len() <= at {
             types.resize(at + 1, None);
         }
@@ -147,39 +116,4 @@ fn with_casts(ast: &Ast, hints: &[Option<PgType>]) -> Vec<Option<PgType>> {
         ControlFlow::<()>::Continue(())
     });
     types
-}
-
-/// Returns the types of the parameters that the planner determined, by number from 0.
-pub(crate) fn types_of(plan: &LogicalPlan) -> Result<HashMap<usize, Option<ColumnType>>, Error> {
-    let mut types = HashMap::new();
-    for (name, data_type) in plan.get_parameter_types()? {
-        let number = name.strip_prefix('$').and_then(|number| number.parse::<usize>().ok());
-        let number = number
-            .and_then(|number| number.checked_sub(1))
-            .filter(|number| *number < PARAMETERS_MAX);
-        let number = number
-            .ok_or_else(|| Error::of("42P02", format_args!("there is no parameter {name}")))?;
-        types.insert(number, data_type.as_ref().and_then(ColumnType::from_arrow));
-    }
-    Ok(types)
-}
-
-/// Returns the type of every parameter, in order: the declared type, else the one that the planner determined, else
-/// text.
-pub(crate) fn parameters(
-    types: HashMap<usize, Option<ColumnType>>,
-    hints: &[Option<PgType>],
-) -> Result<Vec<PgType>, Error> {
-    let greatest = types.keys().copied().max();
-    if let Some(number) = greatest.filter(|number| *number >= PARAMETERS_MAX) {
-        return Err(Error::of("42P02", format_args!("there is no parameter ${}", number + 1)));
-    }
-    let count = greatest.map_or(0, |number| number + 1).max(hints.len());
-    let parameter = |number: usize| {
-        let hint = hints.get(number).copied().flatten();
-        let found = types.get(&number).copied().flatten();
-        let found = found.map(|column| PgType::of(PgType::of_column(column).oid));
-        hint.or(found).unwrap_or(PgType::TEXT)
-    };
-    Ok((0..count).map(parameter).collect())
 }

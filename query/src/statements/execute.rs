@@ -2,15 +2,12 @@
 
 use std::sync::Arc;
 
-use datafusion::{
-    common::ScalarValue,
-    execution::SendableRecordBatchStream,
-    sql::sqlparser::ast::{Expr, Value},
-};
+use datafusion::{common::ScalarValue, execution::SendableRecordBatchStream};
 use hypertide_sql::{
     parser::{ParsedSize, parse, role::without_password, split},
     pg_types::pg_type::PgType,
 };
+use sqlparser::ast::{Expr, Value};
 
 use super::{copy::from::CopyIn, describe, record_batches, run, transaction};
 use crate::{Error, Prepared, Reply, Session, TransactionStatus, session::plan_query};
@@ -87,7 +84,7 @@ impl Session {
     pub(crate) async fn object_oid(&mut self, pg_type: PgType, name: &str) -> Result<u32, Error> {
         let frame = self.frame().await?;
         let name = [Expr::value(Value::SingleQuotedString(name.to_owned()))];
-        let found = plan_query::evaluate_arguments(&frame.ctx, &name, &[pg_type], &[]).await?;
+        let found = plan_query::evaluate_arguments(&frame, &name, &[pg_type], &[]).await?;
         match found.as_slice() {
             [ScalarValue::UInt32(Some(oid))] => Ok(*oid),
             other => Err(Error::of("XX000", format_args!("a name has the OID {other:?}"))),

@@ -14,7 +14,6 @@ use arrow::{
 use datafusion::{
     common::ScalarValue,
     execution::memory_pool::{MemoryConsumer, MemoryReservation},
-    sql::sqlparser::ast::{SetExpr, Statement as Ast, Values},
 };
 use futures::TryStreamExt as _;
 use hypertide_meta::catalog::Table;
@@ -24,6 +23,7 @@ use hypertide_sql::{
     pg_types::pg_type::PgType,
 };
 use hypertide_storage::batch::bytes_of;
+use sqlparser::ast::{SetExpr, Statement as Ast, Values};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::{
@@ -85,7 +85,7 @@ pub(crate) async fn insert(
 ) -> Result<ChangedRows, Error> {
     let TableChange { frame, table, values, deadline, .. } = change;
     let policy = policy_of(table, insertion.conflict.as_ref())?;
-    let pool = &frame.ctx.runtime_env().memory_pool;
+    let pool = frame.ctx.task().memory_pool();
     let keyed = policy.as_ref().map(|policy| {
         let written = WrittenKeys::new(pool);
         Keyed { frame, table, policy, values, written }
@@ -102,10 +102,11 @@ pub(crate) async fn insert(
             let plan = change.plan(query.clone()).await?;
             let ordered = keep_source_order(&plan.strict_physical(&frame.ctx).await?)?;
             let mut stream = query_task::execute_physical(&frame.ctx, ordered).await?;
-            let columns: Vec<&Column> = table.columns.columns.iter().collect();
             let whole = |rows: &RecordBatch| {
-                let arrays = plan_query::in_column_types(&plan, rows, &columns, frame.zone)?;
-                rows_of(table, rows.num_rows(), arrays)
+                let arrays = rows.columns().iter().zip(&table.columns.columns);
+                let arrays = arrays
+                    .map(|(values, column)| plan_query::in_column_type(values, column, frame.zone));
+                rows_of(table, rows.num_rows(), arrays.collect::<Result<_, _>>()?)
             };
             let mut batches = Batches::new(stream.schema());
             while let Some(batch) = stream.try_next().await? {
@@ -195,7 +196,7 @@ async fn literal_column(
     (list, number): (&Values, usize),
 ) -> Result<ArrayRef, Error> {
     let frame = change.frame;
-    let types = plan_query::declared_parameters(&frame.ctx);
+    let types = frame.declared_parameters();
     let default = default_of(column)?;
     let own_type = PgType::of_column(column.column_type).oid;
     let has_own_type =
@@ -215,10 +216,7 @@ async fn literal_column(
     let cells: Vec<Cell> = cells.collect();
     let computed = match computed.is_empty() {
         true => None,
-        false => {
-            let target = (column, frame.zone);
-            Some(plan_query::evaluate_for(&frame.ctx, target, &computed, change.values).await?)
-        }
+        false => Some(plan_query::evaluate_for(frame, column, &computed, change.values).await?),
     };
     let inputs =
         Inputs { parameters: change.values, computed: computed.as_ref(), zone: frame.zone };
@@ -235,8 +233,7 @@ pub(crate) async fn fill(frame: &Frame, column: &Column, rows: usize) -> Result<
     }
     let count = if volatile_function(&default).is_some() { rows } else { 1 };
     let expressions = vec![default; count];
-    let column = (column, frame.zone);
-    let values = plan_query::evaluate_for(&frame.ctx, column, &expressions, &[]).await?;
+    let values = plan_query::evaluate_for(frame, column, &expressions, &[]).await?;
     match count == rows {
         true => Ok(values),
         false => Ok(take(&values, &UInt32Array::from_value(0, rows), None)?),

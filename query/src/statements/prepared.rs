@@ -2,14 +2,12 @@
 
 use std::sync::Arc;
 
-use datafusion::{
-    common::ScalarValue,
-    sql::sqlparser::ast::{DataType as SqlType, Expr, Ident, Statement as Ast},
-};
+use datafusion::common::ScalarValue;
 use hypertide_sql::{
     parser::{ParsedSize, Statement, fold},
     pg_types::{pg_type::PgType, type_names::named_type},
 };
+use sqlparser::ast::{DataType as SqlType, Expr, Ident, Statement as Ast};
 
 use super::{describe, run};
 use crate::{Error, Prepared, Reply, Session, session::plan_query};
@@ -77,7 +75,7 @@ pub(crate) async fn execute(
         arguments => {
             let frame = session.frame().await?;
             let types = &prepared.parameters;
-            plan_query::evaluate_arguments(&frame.ctx, arguments, types, outer).await?
+            plan_query::evaluate_arguments(&frame, arguments, types, outer).await?
         }
     };
     Box::pin(run::run(session, &prepared, values)).await

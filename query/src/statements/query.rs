@@ -6,19 +6,16 @@ use arrow::{
     array::{ArrayRef, RecordBatch, StringArray},
     datatypes::{DataType, Field, Schema, SchemaRef},
 };
-use datafusion::{
-    common::ScalarValue,
-    prelude::SessionContext,
-    sql::sqlparser::ast::{SetExpr, Statement as Ast, UtilityOption},
-};
+use datafusion::common::ScalarValue;
 use hypertide_sql::{parser::unsupported_statement, pg_types::boolean::parse_bool};
+use sqlparser::ast::{SetExpr, Statement as Ast, UtilityOption};
 
 use super::{run::rows, stale_snapshot_retry::StaleSnapshotRetry};
 use crate::{
     Error, Reply, Session,
     admin::call,
     distributed::explain_lines,
-    planner::{computed_tables, query_plan::QueryPlan, query_task},
+    planner::{context::QueryContext, query_plan::QueryPlan, query_task},
     session::plan_query::plan_query,
 };
 
@@ -46,11 +43,11 @@ pub(crate) async fn run(
         (false, false) => {
             let tables = call::run_all(session, &calls, &values).await?;
             let frame = session.frame().await?;
-            computed_tables::register(&frame.ctx, tables);
+            frame.add_computed(tables);
             frame
         }
     };
-    let plan = plan_query(&frame.ctx, &ast, &values).await?;
+    let plan = plan_query(&frame, &ast, &values).await?;
     if let Some(explain) = explain {
         return explain.run(&frame.ctx, &plan).await;
     }
@@ -123,11 +120,12 @@ impl Explain {
         Ok(Some(explain))
     }
 
-    async fn run(&self, ctx: &SessionContext, plan: &QueryPlan) -> Result<Reply, Error> {
+    async fn run(&self, ctx: &QueryContext, plan: &QueryPlan) -> Result<Reply, Error> {
         let plan = plan.physical(ctx).await?;
         if self.analyze {
             use futures::TryStreamExt as _;
-            let mut stream = query_task::execute_physical(ctx, Arc::clone(&plan)).await?;
+            let mut stream =
+                query_task::execute_physical(&ctx.with_plan_reports(), Arc::clone(&plan)).await?;
             while stream.try_next().await?.is_some() {}
         }
         let lines = explain_lines(plan.as_ref(), self.analyze, self.verbose);

@@ -83,7 +83,7 @@ pub(crate) async fn put(
     if table.columns.keys.is_empty() {
         return writer.write(table, rows, deadline).await;
     }
-    let written = WrittenKeys::new(&frame.ctx.runtime_env().memory_pool);
+    let written = WrittenKeys::new(frame.ctx.task().memory_pool());
     let (policy, values) = (&Policy::Refuse, &[]);
     let mut keyed = Keyed { frame, table, policy, values, written };
     Box::pin(keyed.put(writer, rows, deadline)).await.map(|_| ())

@@ -6,11 +6,7 @@ use arrow::{
     array::{ArrayRef, RecordBatch, StringArray},
     datatypes::{DataType, Field, Schema, SchemaRef},
 };
-use datafusion::{
-    common::ScalarValue,
-    physical_plan::stream::RecordBatchStreamAdapter,
-    sql::sqlparser::ast::{Ident, ObjectType, Statement as Ast},
-};
+use datafusion::{common::ScalarValue, physical_plan::stream::RecordBatchStreamAdapter};
 use hypertide_sql::{
     binder::statement::first_change,
     parser::{
@@ -19,6 +15,7 @@ use hypertide_sql::{
         table_name, unsupported_statement,
     },
 };
+use sqlparser::ast::{Ident, ObjectType, Statement as Ast};
 
 use super::{
     change, copy,

@@ -10,9 +10,9 @@ use std::time::Instant;
 use arrow::datatypes::SchemaRef;
 use datafusion::{
     common::ScalarValue, error::DataFusionError, execution::SendableRecordBatchStream,
-    sql::sqlparser::ast::Statement as Ast,
 };
 use futures::future::BoxFuture;
+use sqlparser::ast::Statement as Ast;
 
 use crate::{
     Error, OwnRows, Session,
@@ -73,6 +73,6 @@ impl StaleSnapshotRetry {
 
     async fn run(&mut self) -> Result<SendableRecordBatchStream, Error> {
         let frame = self.session.fresh_frame(self.own.clone(), self.deadline).await?;
-        plan_query(&frame.ctx, &self.ast, &self.values).await?.execute(&frame.ctx).await
+        plan_query(&frame, &self.ast, &self.values).await?.execute(&frame.ctx).await
     }
 }

@@ -1,9 +1,9 @@
 //! BEGIN, COMMIT, ROLLBACK and savepoints, and the end of the implicit block that statements of one message share.
 
-use datafusion::sql::sqlparser::ast::{
+use hypertide_sql::parser::{Statement, fold, set::SettingScope};
+use sqlparser::ast::{
     Ident, Statement as Ast, TransactionAccessMode, TransactionIsolationLevel, TransactionMode,
 };
-use hypertide_sql::parser::{Statement, fold, set::SettingScope};
 
 use crate::{
     Error, Reply, Session, TransactionStatus,

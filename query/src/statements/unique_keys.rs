@@ -24,7 +24,7 @@ use arrow::{
 use datafusion::{
     common::{Column as Named, ScalarValue, TableReference},
     execution::memory_pool::{MemoryConsumer, MemoryPool, MemoryReservation},
-    logical_expr::{Expr as Logical, lit},
+    logical_expr::{Expr as Logical, LogicalPlanBuilder, lit},
 };
 use futures::TryStreamExt as _;
 use hypertide_meta::catalog::{Chunk, Table};
@@ -40,14 +40,16 @@ use hypertide_sql::{
 use hypertide_storage::Tombstone;
 
 use super::update_delete::{
-    in_column_type,
     matched_rows::Matched,
     tombstones::{reserving, taking},
 };
 use crate::{
     Error,
-    planner::{context::written_context, query_plan::QueryPlan, query_task},
-    session::{Frame, plan_query},
+    planner::{query_task, stored_table::StoredTable},
+    session::{
+        Frame,
+        plan_query::{self, in_column_type},
+    },
     write::{deliver::contended, row_checks::check_rows, writer::Writer},
 };
 
@@ -297,8 +299,8 @@ impl Keyed<'_> {
         let ConflictUpdate { rows, query, assigned } = &update.clause;
         rows.set_rows(&[conflicts(&old, &excluded_rows)?])?;
         let ctx = &self.frame.ctx;
-        let plan = plan_query::plan_bound(ctx, query.clone(), self.values).await?;
-        let results = QueryPlan::Bound(plan).collect(ctx).await?;
+        let plan = plan_query::plan_bound(self.frame, query.clone(), self.values).await?;
+        let results = plan.collect(ctx).await?;
         let Some(schema) = results.first().map(RecordBatch::schema) else {
             return none();
         };
@@ -494,10 +496,10 @@ async fn existing(frame: &Frame, table: &Table, rows: &RecordBatch) -> Result<Re
             None => near,
         });
     }
-    let name = TableReference::partial(table.schema.clone(), table.name.clone());
-    let ctx = written_context(&frame.ctx)?;
-    let found = ctx.table(name).await?.filter(filter.unwrap_or_else(|| lit(true)))?;
-    let mut stream = query_task::execute(&ctx, found.into_unoptimized_plan()).await?;
+    let source = Arc::clone(&StoredTable::definition(table).source);
+    let scan = LogicalPlanBuilder::scan(TableReference::bare(table.name.as_str()), source, None)?;
+    let plan = scan.filter(filter.unwrap_or_else(|| lit(true)))?.build()?;
+    let mut stream = query_task::execute(&frame.ctx.with_written_rows(), plan).await?;
     let (mut kept, mut count) = (Vec::new(), 0);
     while let Some(batch) = stream.try_next().await? {
         let batch = plain(table, &batch)?;

@@ -17,12 +17,7 @@ use arrow::{
     compute::{concat_batches, filter_record_batch},
     datatypes::{Field, Int32Type, Schema},
 };
-use hypertide_proto::schema::Column;
-use hypertide_sql::{
-    binder::statement::{MatchingRows, MergeKind, MergedRows},
-    functions::io::assign,
-    pg_types::time_zone::Zone,
-};
+use hypertide_sql::binder::statement::{MatchingRows, MergeKind, MergedRows};
 
 use super::{
     change::{ChangedRows, TableChange},
@@ -30,6 +25,7 @@ use super::{
 };
 use crate::{
     Error,
+    session::plan_query::in_column_type,
     write::{row_checks::check_rows, writer::Writer},
 };
 use matched_rows::{Matched, Reading, identifying_columns, read_rows, too_many};
@@ -185,16 +181,4 @@ fn beside(rows: &RecordBatch, others: &[ArrayRef]) -> Result<RecordBatch, Error>
     fields.extend(others.iter().map(field));
     let columns = rows.columns().iter().chain(others).cloned().collect();
     Ok(RecordBatch::try_new(Arc::new(Schema::new(fields)), columns)?)
-}
-
-/// Returns the values that the binder has converted to the type of a column in the Arrow type in which the table stores them.
-pub(crate) fn in_column_type(
-    values: &ArrayRef,
-    column: &Column,
-    zone: Zone,
-) -> Result<ArrayRef, Error> {
-    match *values.data_type() == column.column_type.to_arrow() {
-        true => Ok(Arc::clone(values)),
-        false => Ok(assign(values, column, zone)?),
-    }
 }

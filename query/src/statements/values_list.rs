@@ -5,15 +5,13 @@ use arrow::{
     array::{Array, ArrayRef},
     compute::interleave,
 };
-use datafusion::{
-    common::ScalarValue,
-    sql::sqlparser::ast::{DataType as SqlType, Expr, UnaryOperator, Value},
-};
+use datafusion::common::ScalarValue;
 use hypertide_proto::schema::{Column, ColumnType};
 use hypertide_sql::{
     functions::io::{ValueBuilder, assign},
     pg_types::{pg_type::PgType, time_zone::Zone, type_names::column_type},
 };
+use sqlparser::ast::{DataType as SqlType, Expr, UnaryOperator, Value};
 
 use crate::Error;
 

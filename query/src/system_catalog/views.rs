@@ -12,17 +12,9 @@ mod jobs;
 mod rows;
 pub(crate) mod timescale;
 
-use std::{
-    fmt,
-    sync::{Arc, LazyLock},
-};
+use std::sync::{Arc, LazyLock};
 
-use async_trait::async_trait;
-use datafusion::{
-    catalog::{SchemaProvider, TableProvider},
-    error::Result,
-    prelude::SessionContext,
-};
+use datafusion::catalog::TableProvider;
 use hypertide_meta::{CatalogWriter, Image, catalog::Catalog};
 use hypertide_proto::wire::meta::StatusReply;
 
@@ -33,21 +25,27 @@ use crate::{
 pub(crate) use activity::activity;
 use rows::Rows;
 
-/// Registers the views for a statement that reads this snapshot.
-pub(crate) fn register_views(
-    ctx: &SessionContext,
-    source: &Arc<dyn CatalogWriter>,
+/// Computes the rows of a view for a statement that reads this snapshot; `None` if there is no such view.
+pub(crate) async fn find_view(
+    schema: &str,
+    name: &str,
+    source: &dyn CatalogWriter,
     snapshot: &Snapshot,
-    rights: &Arc<Rights>,
-) -> Result<(), Error> {
-    let Some(catalog) = ctx.catalog(hypertide_sql::DATABASE) else { return Ok(()) };
-    for (name, views) in SCHEMAS {
-        let (source, image) = (Arc::clone(source), Arc::clone(&snapshot.image));
-        let view = Arc::clone(snapshot.view.as_ref().unwrap_or(&image));
-        let rights = Arc::clone(rights);
-        catalog.register_schema(name, Arc::new(Views { source, image, view, rights, views }))?;
-    }
-    Ok(())
+    rights: &Rights,
+) -> Result<Option<Arc<dyn TableProvider>>, Error> {
+    let Some(maker) = maker_of(schema, name) else { return Ok(None) };
+    rights.check(maker.right(), Object::View(name))?;
+    let rows = match maker {
+        Maker::Image(rows) => rows(&snapshot.image),
+        Maker::View(rows) => rows(snapshot.view.as_ref().unwrap_or(&snapshot.image)),
+        Maker::Cluster(rows) => rows(&snapshot.image, &source.status().await),
+    };
+    Ok(Some(rows.into_table()?))
+}
+
+fn maker_of(schema: &str, name: &str) -> Option<Maker> {
+    let (_, views) = SCHEMAS.iter().find(|(known, _)| *known == schema)?;
+    views.iter().find(|(known, _)| *known == name).map(|(_, maker)| *maker)
 }
 
 /// Schemas that consist of views.
@@ -66,8 +64,7 @@ pub(crate) fn is_schema(schema: &str) -> bool {
 
 /// Returns true for a view.
 pub(crate) fn is_view(schema: &str, name: &str) -> bool {
-    let views = SCHEMAS.iter().filter(|(known, _)| *known == schema);
-    views.flat_map(|(_, views)| views.iter()).any(|(known, _)| *known == name)
+    maker_of(schema, name).is_some()
 }
 
 /// A view as `pg_catalog` shows it.
@@ -100,9 +97,7 @@ pub(crate) fn view_definitions() -> &'static [ViewDefinition] {
 
 /// Returns the right that reading a view needs; `None` if there is no such view.
 pub(crate) fn right_to_read(schema: &str, name: &str) -> Option<Right> {
-    let views = SCHEMAS.iter().filter(|(known, _)| *known == schema);
-    let mut views = views.flat_map(|(_, views)| views.iter());
-    views.find(|(known, _)| *known == name).map(|(_, maker)| maker.right())
+    maker_of(schema, name).map(Maker::right)
 }
 
 /// Name of a view and the function that computes its rows.
@@ -159,42 +154,3 @@ const CLUSTER: &[View] = &[
     ("rebalancing", Maker::Cluster(cluster::rebalancing)),
     ("replicas", Maker::Cluster(cluster::replicas)),
 ];
-
-/// A schema that consists of views.
-struct Views {
-    source: Arc<dyn CatalogWriter>,
-    image: Arc<Image>,
-    view: Arc<Image>,
-    rights: Arc<Rights>,
-    views: &'static [View],
-}
-
-impl fmt::Debug for Views {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Views")
-    }
-}
-
-#[async_trait]
-impl SchemaProvider for Views {
-    fn table_names(&self) -> Vec<String> {
-        self.views.iter().map(|(name, _)| (*name).to_owned()).collect()
-    }
-
-    async fn table(&self, name: &str) -> Result<Option<Arc<dyn TableProvider>>> {
-        let Some((_, maker)) = self.views.iter().find(|(known, _)| *known == name) else {
-            return Ok(None);
-        };
-        self.rights.check(maker.right(), Object::View(name))?;
-        let rows = match maker {
-            Maker::Image(rows) => rows(&self.image),
-            Maker::View(rows) => rows(&self.view),
-            Maker::Cluster(rows) => rows(&self.image, &self.source.status().await),
-        };
-        rows.into_table().map(Some)
-    }
-
-    fn table_exist(&self, name: &str) -> bool {
-        self.views.iter().any(|(known, _)| *known == name)
-    }
-}

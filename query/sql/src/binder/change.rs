@@ -15,7 +15,7 @@
 
 use std::sync::Arc;
 
-use datafusion::sql::sqlparser::{
+use sqlparser::{
     ast::{self, AssignmentTarget, Expr, ObjectName, SelectItem, Spanned as _, TableWithJoins},
     tokenizer::Location,
 };

@@ -36,12 +36,10 @@ use std::{
 };
 
 pub use change::{Assignment, ChangeScope, ValuePlace};
-use datafusion::{
-    logical_expr::Volatility,
-    sql::sqlparser::{ast::Query, tokenizer::Location},
-};
+use datafusion::logical_expr::Volatility;
 pub use operand::byte_position;
 pub use rows_table::RowsTable;
+use sqlparser::{ast::Query, tokenizer::Location};
 
 use self::{
     names::SubqueryNames,

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use datafusion::sql::sqlparser::ast::{
+use sqlparser::ast::{
     AccessExpr, BinaryOperator, Expr, Function, Ident, ObjectName, ObjectNamePart, Query,
     TrimWhereField, Value,
 };

@@ -1,7 +1,8 @@
 //! Bound expressions with their place in the statement, and errors that point to it.
 
 use arrow::datatypes::DataType;
-use datafusion::{common::ScalarValue, sql::sqlparser::tokenizer::Location};
+use datafusion::common::ScalarValue;
+use sqlparser::tokenizer::Location;
 
 use super::tree::{ColumnId, Scalar, ScalarKind};
 use crate::{Error, pg_types::pg_type::PgType};

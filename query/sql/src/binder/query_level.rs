@@ -1,7 +1,7 @@
 //! State of a query whose parts are being bound: its tables, and the aggregates, window functions and functions that
 //! return rows, which become relations of their own.
 
-use datafusion::sql::sqlparser::tokenizer::Location;
+use sqlparser::tokenizer::Location;
 
 use super::{
     operand::{BindError, Bound},

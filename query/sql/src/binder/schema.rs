@@ -2,10 +2,8 @@
 
 use std::{fmt, sync::Arc};
 
-use datafusion::{
-    logical_expr::{ScalarUDF, TableSource},
-    sql::sqlparser::ast::Expr,
-};
+use datafusion::logical_expr::{ScalarUDF, TableSource};
+use sqlparser::ast::Expr;
 
 use crate::{Error, pg_types::pg_type::PgType};
 
@@ -41,10 +39,14 @@ pub trait Schema {
     ///
     /// The binder also asks for the functions that read and write names of objects: `regclassin`, `regclassout` and the same
     /// of `regnamespace`, `regprocedure` and `regrole`.
-    fn function(&self, name: &str, arguments: &[PgType]) -> Option<SessionFunction>;
+    fn function(&self, _name: &str, _arguments: &[PgType]) -> Option<SessionFunction> {
+        None
+    }
 
     /// Returns a table with a name similar to an unknown one, for a hint.
-    fn similar_table(&self, name: &str) -> Option<String>;
+    fn similar_table(&self, _name: &str) -> Option<String> {
+        None
+    }
 }
 
 /// A function of the session.

@@ -19,7 +19,7 @@ mod update_delete;
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use datafusion::sql::sqlparser::ast::{Cte, Query, SetExpr, Statement, With};
+use sqlparser::ast::{Cte, Query, SetExpr, Statement, With};
 
 pub use self::{
     insert::{Arbiter, Conflict, ConflictUpdate, Insertion, is_literal_insert},

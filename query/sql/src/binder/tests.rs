@@ -10,10 +10,8 @@ mod outline;
 use std::sync::Arc;
 
 use arrow::datatypes::{DataType, Field, Schema as ArrowSchema};
-use datafusion::{
-    logical_expr::{LogicalTableSource, ScalarUDF, Volatility, create_udf},
-    sql::sqlparser::ast::Statement,
-};
+use datafusion::logical_expr::{LogicalTableSource, ScalarUDF, Volatility, create_udf};
+use sqlparser::ast::Statement;
 
 use super::{
     Environment, bind_query,
@@ -128,10 +126,6 @@ impl Schema for TestSchema {
             _ => return None,
         };
         Some(SessionFunction { udf: function(name, result), arguments, result })
-    }
-
-    fn similar_table(&self, _name: &str) -> Option<String> {
-        None
     }
 }
 

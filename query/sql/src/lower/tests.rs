@@ -16,8 +16,8 @@ use datafusion::{
     logical_expr::LogicalPlan,
     physical_plan::collect,
     prelude::SessionConfig,
-    sql::sqlparser::{ast::Statement, dialect::PostgreSqlDialect, parser::Parser},
 };
+use sqlparser::{ast::Statement, dialect::PostgreSqlDialect, parser::Parser};
 
 use super::{Environment, Strictness, lower_query, optimize};
 use crate::{
@@ -36,7 +36,6 @@ use crate::{
         time_zone::Zone,
         type_names::named_type,
     },
-    udf,
 };
 
 /// Name that only generated queries use.
@@ -57,10 +56,6 @@ impl Schema for Database {
     fn function(&self, _name: &str, _arguments: &[PgType]) -> Option<SessionFunction> {
         None
     }
-
-    fn similar_table(&self, _name: &str) -> Option<String> {
-        None
-    }
 }
 
 impl Database {
@@ -68,9 +63,7 @@ impl Database {
     fn new() -> Self {
         let tables = include_str!("tests/tables.txt").trim_end().split("\n\n").map(table);
         let config = SessionConfig::new().with_target_partitions(2).with_batch_size(2);
-        let mut state =
-            SessionStateBuilder::new_with_default_features().with_config(config).build();
-        udf::register(&mut state).unwrap();
+        let state = SessionStateBuilder::new().with_config(config).build();
         Self { tables: tables.collect(), state, time_zone: "UTC" }
     }
 

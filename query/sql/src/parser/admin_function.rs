@@ -1,6 +1,6 @@
 //! Functions that change or list the catalog, by their names. They run before the query that calls them.
 
-use datafusion::sql::sqlparser::ast::ObjectName;
+use sqlparser::ast::ObjectName;
 
 use super::names::table_name;
 

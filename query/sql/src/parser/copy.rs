@@ -1,6 +1,6 @@
 //! Parses COPY: the table or query, the direction, and the options in the new and the old syntax.
 
-use datafusion::sql::sqlparser::{
+use sqlparser::{
     ast::{ObjectName, Query},
     parser::Parser,
     tokenizer::Token,
@@ -148,10 +148,8 @@ pub(super) fn parse_copy(parser: &mut Parser<'_>, sql: &str) -> Result<Copy, Err
 
 /// Parses a list of names in parentheses.
 fn names(parser: &mut Parser<'_>, sql: &str) -> Result<Vec<String>, Error> {
-    let list = parser.parse_parenthesized_column_list(
-        datafusion::sql::sqlparser::parser::IsOptional::Mandatory,
-        false,
-    );
+    let list =
+        parser.parse_parenthesized_column_list(sqlparser::parser::IsOptional::Mandatory, false);
     Ok(list.map_err(|error| syntax_error(&error, sql))?.iter().map(fold).collect())
 }
 

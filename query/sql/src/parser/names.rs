@@ -1,6 +1,6 @@
 //! Names of tables and columns.
 
-use datafusion::sql::sqlparser::{
+use sqlparser::{
     ast::{Ident, ObjectName, ObjectNamePart},
     tokenizer::Token,
 };

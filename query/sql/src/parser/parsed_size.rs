@@ -3,7 +3,7 @@
 //! Tokens and syntax trees may take hundreds of times the memory of their text: `1,` is two tokens and a node, and
 //! `(SELECT 1)` a whole query. The parser cannot be stopped halfway, so the session reserves this memory before it begins.
 
-use datafusion::sql::sqlparser::{
+use sqlparser::{
     ast::{
         Expr, FunctionArg, Join, ObjectNamePart, Query, Select, SelectItem, SetExpr, TableWithJoins,
     },

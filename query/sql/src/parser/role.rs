@@ -9,7 +9,7 @@ mod tests;
 
 use std::{borrow::Cow, fmt, mem::discriminant};
 
-use datafusion::sql::sqlparser::{parser::Parser, tokenizer::Token};
+use sqlparser::{parser::Parser, tokenizer::Token};
 
 use super::tokens::{unexpected, word};
 use crate::Error;

@@ -1,6 +1,6 @@
 //! Parses SET, RESET, SHOW and DISCARD.
 
-use datafusion::sql::sqlparser::{parser::Parser, tokenizer::Token};
+use sqlparser::{parser::Parser, tokenizer::Token};
 
 use super::{
     statement::Statement,

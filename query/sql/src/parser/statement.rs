@@ -1,6 +1,6 @@
 //! Parses one statement.
 
-use datafusion::sql::sqlparser::{
+use sqlparser::{
     ast::{self, Expr, SelectItem, SetExpr},
     keywords::Keyword,
     parser::{Parser, ParserError},

@@ -14,7 +14,7 @@ mod rewrite;
 #[cfg(test)]
 mod tests;
 
-use datafusion::sql::sqlparser::{
+use sqlparser::{
     parser::{Parser, ParserError},
     tokenizer::Token,
 };

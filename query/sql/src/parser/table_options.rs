@@ -1,6 +1,6 @@
 //! Parses `ALTER TABLE … SET (…)` and `RESET (…)`.
 
-use datafusion::sql::sqlparser::{
+use sqlparser::{
     ast::ObjectName,
     keywords::Keyword,
     parser::{Parser, ParserError},

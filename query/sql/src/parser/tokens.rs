@@ -1,6 +1,6 @@
 //! Tokens of a statement, as the parsers of this folder read them.
 
-use datafusion::sql::sqlparser::{parser::Parser, tokenizer::Token};
+use sqlparser::{parser::Parser, tokenizer::Token};
 
 use super::syntax::syntax_error;
 use crate::Error;

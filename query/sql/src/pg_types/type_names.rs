@@ -1,10 +1,10 @@
 //! Maps SQL type names to PostgreSQL types with modifiers, and to column types.
 
-use datafusion::sql::sqlparser::ast::{
+use hypertide_proto::schema::ColumnType;
+use sqlparser::ast::{
     ArrayElemTypeDef, CharacterLength, DataType as SqlType, ExactNumberInfo, IntervalFields,
     ObjectName, TimezoneInfo,
 };
-use hypertide_proto::schema::ColumnType;
 
 use super::{
     catalog::{
@@ -253,7 +253,7 @@ fn unknown(name: &str) -> Error {
 
 #[cfg(test)]
 mod tests {
-    use datafusion::sql::sqlparser::{dialect::PostgreSqlDialect, parser::Parser};
+    use sqlparser::{dialect::PostgreSqlDialect, parser::Parser};
 
     use super::*;
     use crate::pg_types::catalog::format_type;

@@ -1,8 +1,8 @@
 //! Counts the rows of one replica of a chunk, for checks that compare replicas.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
-use datafusion::{error::Result, physical_plan::ExecutionPlan, prelude::SessionContext};
+use datafusion::{error::Result, execution::TaskContext, physical_plan::ExecutionPlan};
 use futures::TryStreamExt;
 use hypertide_meta::{Image, catalog::Chunk};
 use hypertide_proto::ids::NodeId;
@@ -14,7 +14,7 @@ use crate::distributed::{
 
 /// Counts the rows of a chunk that the statement's snapshot sees, reading only the replica on this node.
 pub(crate) async fn count_rows(
-    ctx: &SessionContext,
+    task: &Arc<TaskContext>,
     image: &Image,
     chunk: &Chunk,
     node: NodeId,
@@ -28,7 +28,7 @@ pub(crate) async fn count_rows(
         ..ScanPlan::default()
     };
     let scan = ChunkScanExec::planned(ScanSpec::of(table, Some(&[])), plan);
-    let mut rows = RemoteFragmentExec::scan(&scan).execute(0, ctx.task_ctx())?;
+    let mut rows = RemoteFragmentExec::scan(&scan).execute(0, Arc::clone(task))?;
     let mut sum = 0;
     while let Some(batch) = rows.try_next().await? {
         sum += batch.num_rows() as u64;

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use arrow::array::{BooleanArray, Int64Array, RecordBatch, StringArray, TimestampMicrosecondArray};
 use datafusion::{
-    common::{DFSchema, ToDFSchema, cast::as_boolean_array},
-    execution::context::SessionContext,
-    logical_expr::Expr,
+    common::cast::as_boolean_array,
+    logical_expr::{Expr, LogicalPlan, expr_rewriter::unnormalize_col, lit, utils::conjunction},
+    physical_expr::planner::logical2physical,
 };
 use hypertide_meta::catalog::{Chunk, Dimension, Hypertable, Rule, Table, TableKind};
 use hypertide_proto::{
@@ -15,9 +15,20 @@ use hypertide_proto::{
     schema::{Column, ColumnType, TableSchema},
     time::{DAY_MICROS, TimeRange},
 };
+use hypertide_sql::{
+    Error,
+    binder::{
+        self, bind_query,
+        schema::{Schema, TableDefinition},
+    },
+    lower::{self, Strictness, lower_query, optimize},
+    parser::one_statement,
+};
 use proptest::prelude::*;
+use sqlparser::ast::Statement as Ast;
 
 use super::{condition, predicate};
+use crate::planner::stored_table::StoredTable;
 
 const PARTITIONS: u16 = 3;
 const INTERVAL: i64 = DAY_MICROS;
@@ -61,30 +72,43 @@ fn table() -> Table {
     }
 }
 
-fn session() -> SessionContext {
-    let runtime = Arc::new(datafusion::execution::runtime_env::RuntimeEnv::default());
-    let state = crate::planner::context::SessionTemplate::new(runtime)
-        .expect("the template is valid")
-        .state();
-    SessionContext::new_with_state(state)
+/// Schema in which every name stands for [`table`].
+struct OneTable;
+
+impl Schema for OneTable {
+    fn table(
+        &self,
+        _schema: Option<&str>,
+        _name: &str,
+    ) -> Result<Option<Arc<TableDefinition>>, Error> {
+        Ok(Some(StoredTable::definition(&table())))
+    }
 }
 
-fn schema() -> DFSchema {
-    table().columns.to_arrow().as_ref().clone().to_dfschema().expect("it is a schema")
-}
-
-/// Prepares a filter as the planner does: with coerced types and folded constants.
+/// Returns a condition as the scan gets it from the optimizer: with casts and folded constants.
 fn filter(sql: &str) -> Expr {
-    let (session, schema) = (session(), schema());
-    let parsed = session.parse_sql_expr(sql, &schema).expect("it is parsed");
-    let info = datafusion::logical_expr::simplify::SimplifyContext::builder()
-        .with_schema(Arc::new(schema.clone()))
-        .with_config_options(Arc::clone(session.state().config_options()))
-        .with_current_time()
-        .build();
-    let simplifier = datafusion::optimizer::simplify_expressions::ExprSimplifier::new(info);
-    let coerced = simplifier.coerce(parsed, &schema).expect("its types fit");
-    simplifier.simplify(coerced).expect("it is simplified")
+    let text = format!("SELECT * FROM t WHERE {sql}");
+    let Ast::Query(query) = one_statement(&text).unwrap() else { panic!("{text} is no query") };
+    let session = binder::Environment { text: &text, time_zone: "UTC", ..Default::default() };
+    let query = bind_query(&query, &OneTable, &session).unwrap();
+    let environment = lower::Environment {
+        parameters: Vec::new(),
+        transaction_start: 1000 * DAY_MICROS,
+        statement_start: 1000 * DAY_MICROS,
+        time_zone: "UTC".to_owned(),
+    };
+    let plan = lower_query(&query, &environment, Strictness::Eager).unwrap().plan;
+    let mut plan = &optimize(plan, Arc::default()).unwrap();
+    while let [input] = plan.inputs()[..] {
+        plan = input;
+    }
+    match plan {
+        LogicalPlan::TableScan(scan) => {
+            unnormalize_col(conjunction(scan.filters.clone()).unwrap_or(lit(true)))
+        }
+        LogicalPlan::EmptyRelation(_) => lit(false),
+        other => panic!("{other} is no scan"),
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -112,7 +136,7 @@ fn passes(filter: &Expr, row: &Row) -> bool {
             Arc::new(Int64Array::from(vec![row.value])),
         ],
     );
-    let expr = session().create_physical_expr(filter.clone(), &schema()).expect("it is planned");
+    let expr = logical2physical(filter, &table().columns.to_arrow());
     let result = expr.evaluate(&batch.expect("a row")).expect("it is evaluated");
     let array = result.into_array(1).expect("one row");
     let array: &BooleanArray = as_boolean_array(&array).expect("a filter is boolean");

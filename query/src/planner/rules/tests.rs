@@ -88,7 +88,7 @@ async fn both(cluster: &Cluster, sql: &str) -> Result<Answer, String> {
 
 const ROWS: &str = "SELECT to_timestamp(86400 * 100 + i * 1800), \
                     CASE i % 4 WHEN 0 THEN 'Seattle' WHEN 1 THEN 'New York' WHEN 2 THEN 'Berlin' \
-                    ELSE NULL END, CAST(i % 37 AS DOUBLE) / 3, i % 5 FROM generate_series(0, 383) AS s (i)";
+                    ELSE NULL END, CAST(i % 37 AS float8) / 3, i % 5 FROM generate_series(0, 383) AS s (i)";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dead_node_is_replaced_by_other_replicas() {

@@ -10,7 +10,6 @@ use arrow_flight::{encode::FlightDataEncoderBuilder, flight_service_server::Flig
 use bytes::Bytes;
 use datafusion::{
     common::ScalarValue, error::DataFusionError, execution::SendableRecordBatchStream,
-    sql::sqlparser::ast::Statement as Ast,
 };
 use futures::{
     StreamExt, TryStreamExt,
@@ -18,6 +17,7 @@ use futures::{
 };
 use hypertide_meta::Image;
 use hypertide_sql::parser::Statement;
+use sqlparser::ast::Statement as Ast;
 use tokio::{task::AbortHandle, time::timeout_at};
 use tonic::metadata::MetadataMap;
 

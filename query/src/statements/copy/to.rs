@@ -3,9 +3,6 @@
 use std::sync::Arc;
 
 use arrow::{array::RecordBatch, datatypes::SchemaRef};
-use datafusion::sql::sqlparser::ast::{
-    Expr, Ident, ObjectName, SelectItem, SetExpr, Statement as Ast,
-};
 use futures::{StreamExt as _, TryStreamExt as _};
 use hypertide_sql::{
     parser::{
@@ -17,6 +14,7 @@ use hypertide_sql::{
         text_output::{TextColumn, TextStyle},
     },
 };
+use sqlparser::ast::{Expr, Ident, ObjectName, SelectItem, SetExpr, Statement as Ast};
 
 use crate::{
     CopyLines, CopyOut, Error, Reply, Session,
@@ -33,7 +31,7 @@ pub(crate) async fn run(session: &mut Session, copy: &Copy) -> Result<Reply, Err
         Source::Table(name, columns) => of_table(session, &frame, name, columns)?,
     };
     query::check(&ast)?;
-    let rows = plan_query::plan_query(&frame.ctx, &ast, &[]).await?.execute(&frame.ctx).await?;
+    let rows = plan_query::plan_query(&frame, &ast, &[]).await?.execute(&frame.ctx).await?;
     let rows = StaleSnapshotRetry::new(session, &frame, ast, Vec::new()).guard(rows);
     let schema = rows.schema();
     let columns = schema.fields().len();
@@ -74,17 +72,14 @@ fn of_table(
             |name: &String| SelectItem::UnnamedExpr(Expr::Identifier(Ident::with_quote('"', name)));
         select.projection = columns.iter().map(item).collect();
         let mut relation = call::table_factor("", &table.name);
-        if let datafusion::sql::sqlparser::ast::TableFactor::Table { name, args, .. } =
-            &mut relation
-        {
+        if let sqlparser::ast::TableFactor::Table { name, args, .. } = &mut relation {
             *name = ObjectName::from(vec![
                 Ident::with_quote('"', &table.schema),
                 Ident::with_quote('"', &table.name),
             ]);
             *args = None;
         }
-        select.from =
-            vec![datafusion::sql::sqlparser::ast::TableWithJoins { relation, joins: Vec::new() }];
+        select.from = vec![sqlparser::ast::TableWithJoins { relation, joins: Vec::new() }];
     }
     Ok(ast)
 }

@@ -7,15 +7,15 @@ use arrow::{
     compute::cast,
     datatypes::DataType,
 };
-use datafusion::sql::sqlparser::ast::{
-    AlterColumnOperation, AlterTable, AlterTableOperation, ColumnDef, ColumnOption,
-    ColumnOptionDef, Ident, RenameTableNameKind,
-};
 use hypertide_meta::catalog::{Command, Table, TableChange};
 use hypertide_proto::schema::{Column, Key};
 use hypertide_sql::{
     parser::{self, fold, table_name},
     pg_types::{stored_form::to_stored, text_output::write_text},
+};
+use sqlparser::ast::{
+    AlterColumnOperation, AlterTable, AlterTableOperation, ColumnDef, ColumnOption,
+    ColumnOptionDef, Ident, RenameTableNameKind,
 };
 
 use super::create_table::{check_default, column, key_of};
@@ -97,7 +97,7 @@ async fn changes_of(
         AlterTableOperation::AddColumn {
             if_not_exists, column_def, column_position: None, ..
         } => {
-            let column = added(session, (frame, table), column_def).await?;
+            let column = added((frame, table), column_def).await?;
             let exists = table.columns.column(&column.name).is_some();
             if exists && *if_not_exists {
                 let (name, table) = (&column.name, &table.name);
@@ -130,7 +130,7 @@ async fn changes_of(
             table_name: RenameTableNameKind::To(name) | RenameTableNameKind::As(name),
         } => vec![TableChange::Rename { to: table_name(name)?.1 }],
         AlterTableOperation::AlterColumn { column_name, op } => {
-            vec![column_change(session, (frame, table), column_name, op).await?]
+            vec![column_change((frame, table), column_name, op).await?]
         }
         AlterTableOperation::AddConstraint { constraint, .. } => {
             let key = key_of(&table.name, &table.columns.keys, constraint)?;
@@ -148,7 +148,6 @@ async fn changes_of(
 }
 
 async fn column_change(
-    session: &Session,
     (frame, table): (&Frame, &Table),
     name: &Ident,
     operation: &AlterColumnOperation,
@@ -162,8 +161,7 @@ async fn column_change(
             let known = table.columns.column(&column);
             let known = known.ok_or_else(|| Error::no_column(&column, &table.name))?;
             let default = Some(value.to_string());
-            check_default(session, frame, &Column { default: default.clone(), ..known.clone() })
-                .await?;
+            check_default(frame, &Column { default: default.clone(), ..known.clone() }).await?;
             TableChange::SetDefault { column, default }
         }
         AlterColumnOperation::SetDataType { .. }
@@ -186,11 +184,7 @@ fn unsupported(operation: &str) -> Error {
 }
 
 /// Creates a column to be added, with the value that existing rows have in it.
-async fn added(
-    session: &Session,
-    (frame, table): (&Frame, &Table),
-    definition: &ColumnDef,
-) -> Result<Column, Error> {
+async fn added((frame, table): (&Frame, &Table), definition: &ColumnDef) -> Result<Column, Error> {
     for ColumnOptionDef { option, .. } in &definition.options {
         if matches!(option, ColumnOption::PrimaryKey(_) | ColumnOption::Unique(_)) {
             return Err(Error::unsupported("PRIMARY KEY or UNIQUE in ADD COLUMN")
@@ -199,7 +193,7 @@ async fn added(
     }
     let mut column = column(definition)?;
     let Some(default) = resolve_table::default_of(&column)? else { return Ok(column) };
-    check_default(session, frame, &column).await?;
+    check_default(frame, &column).await?;
     if let Some(name) = resolve_table::volatile_function(&default) {
         let (column, table) = (&column.name, &table.name);
         let message = format_args!(
@@ -209,8 +203,7 @@ async fn added(
         return Err(Error::of("0A000", message)
             .with_hint("Add the column without a default, then set the default for new rows."));
     }
-    let target = (&column, session.settings.zone());
-    let value = plan_query::evaluate_for(&frame.ctx, target, &[default], &[]).await?;
+    let value = plan_query::evaluate_for(frame, &column, &[default], &[]).await?;
     column.older = as_text(&value, &column)?;
     Ok(column)
 }
@@ -271,7 +264,7 @@ async fn check_unique(session: &mut Session, table: &Table, key: &Key) -> Result
         "SELECT {columns} FROM {schema}.{name} WHERE {there} GROUP BY {columns} \
          HAVING count(*) > 1 LIMIT 1"
     );
-    let plan = plan_query::plan_query(&frame.ctx, &parser::one_statement(&sql)?, &[]).await?;
+    let plan = plan_query::plan_query(&frame, &parser::one_statement(&sql)?, &[]).await?;
     let found = plan.collect(&frame.ctx).await?;
     let Some(row) = found.iter().find(|batch| batch.num_rows() > 0) else { return Ok(()) };
     let style = session.settings.text_style();
@@ -296,7 +289,7 @@ async fn check_nulls(session: &mut Session, table: &Table, column: &str) -> Resu
     };
     let (schema, name) = (quoted(&now.schema), quoted(&now.name));
     let sql = format!("SELECT 1 FROM {schema}.{name} WHERE {} IS NULL LIMIT 1", quoted(column));
-    let plan = plan_query::plan_query(&frame.ctx, &parser::one_statement(&sql)?, &[]).await?;
+    let plan = plan_query::plan_query(&frame, &parser::one_statement(&sql)?, &[]).await?;
     let found = plan.collect(&frame.ctx).await?;
     if found.iter().all(|batch| batch.num_rows() == 0) {
         return Ok(());

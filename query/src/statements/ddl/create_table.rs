@@ -1,14 +1,14 @@
 //! CREATE TABLE and CREATE INDEX.
 
-use datafusion::sql::sqlparser::ast::{
-    ColumnDef, ColumnOption, ColumnOptionDef, CreateIndex, CreateTable, CreateTableOptions, Expr,
-    Ident, IndexColumn, NullsDistinctOption, SqlOption, TableConstraint,
-};
 use hypertide_meta::catalog::{Command, Outcome, Table, TableChange};
 use hypertide_proto::schema::{Column, Key, SchemaError, TableSchema};
 use hypertide_sql::{
     parser::{fold, table_name},
     pg_types::type_names,
+};
+use sqlparser::ast::{
+    ColumnDef, ColumnOption, ColumnOptionDef, CreateIndex, CreateTable, CreateTableOptions, Expr,
+    Ident, IndexColumn, NullsDistinctOption, SqlOption, TableConstraint,
 };
 
 use crate::{
@@ -48,7 +48,7 @@ pub(crate) async fn run(session: &mut Session, create: &CreateTable) -> Result<R
         Error::of(state, error)
     })?;
     for column in columns.columns.iter().filter(|column| column.default.is_some()) {
-        check_default(session, &frame, column).await?;
+        check_default(&frame, column).await?;
     }
     let command = Command::CreateTable {
         schema,
@@ -224,14 +224,9 @@ pub(super) fn column(definition: &ColumnDef) -> Result<Column, Error> {
 }
 
 /// Refuses a default that cannot be evaluated, or not assigned to the column.
-pub(super) async fn check_default(
-    session: &Session,
-    frame: &Frame,
-    column: &Column,
-) -> Result<(), Error> {
+pub(super) async fn check_default(frame: &Frame, column: &Column) -> Result<(), Error> {
     let Some(default) = resolve_table::default_of(column)? else { return Ok(()) };
-    let target = (column, session.settings.zone());
-    let value = plan_query::evaluate_for(&frame.ctx, target, &[default], &[]).await;
+    let value = plan_query::evaluate_for(frame, column, &[default], &[]).await;
     value.map(|_| ()).map_err(|error| match error.state.0 {
         "42703" => Error::of("0A000", "cannot use column reference in DEFAULT expression"),
         _ => error,
@@ -247,7 +242,7 @@ pub(crate) async fn create_index(
     let path = &session.search_path();
     let found = resolve_table::find(&snapshot.image, &index.table_name, path)?;
     for column in &index.columns {
-        if let datafusion::sql::sqlparser::ast::Expr::Identifier(name) = &column.column.expr
+        if let sqlparser::ast::Expr::Identifier(name) = &column.column.expr
             && found.columns.column(&fold(name)).is_none()
         {
             return Err(Error::of(

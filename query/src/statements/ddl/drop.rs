@@ -1,9 +1,9 @@
 //! DROP TABLE and TRUNCATE.
 
-use datafusion::sql::sqlparser::ast::{ObjectName, Truncate};
 use hypertide_meta::catalog::{Command, Outcome};
 use hypertide_proto::ids::TableId;
 use hypertide_sql::parser::table_name;
+use sqlparser::ast::{ObjectName, Truncate};
 
 use crate::{Error, Reply, Session, admin::chunks::tell_dropped, session::resolve_table::find};
 

@@ -2,15 +2,13 @@
 //!
 //! PostgreSQL's storage parameters are accepted but have no effect.
 
-use datafusion::{
-    common::ScalarValue,
-    sql::sqlparser::{keywords::Keyword, parser::Parser, tokenizer::Token},
-};
+use datafusion::common::ScalarValue;
 use hypertide_meta::catalog::{Command, Compression, Hypertable, OrderBy, Table};
 use hypertide_sql::{
     parser::{self, table_options::TableOptions},
     pg_types::boolean::parse_bool,
 };
+use sqlparser::{keywords::Keyword, parser::Parser, tokenizer::Token};
 
 use crate::{Error, Reply, Session, admin::create_hypertable, session::resolve_table::find};
 

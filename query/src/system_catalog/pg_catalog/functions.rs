@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use arrow::datatypes::DataType;
-use datafusion::{common::ScalarValue, error::Result, prelude::SessionContext};
+use datafusion::{common::ScalarValue, error::Result, logical_expr::ScalarUDF};
 
 use super::{
     object_names,
@@ -11,13 +11,6 @@ use super::{
     privileges, roles,
 };
 use crate::planner::catalog_function::CatalogFunction;
-
-/// Converts the name of a relation to its OID; replaces `'name'::regclass`.
-pub(super) const REGCLASS: &str = "pg_regclass_oid";
-/// Converts the OID of a relation to its name; replaces `oid::regclass`.
-pub(super) const REGCLASS_NAME: &str = "pg_regclass_name";
-/// Lists the predefined roles of which a role is a member; replaces the subquery by which psql's `\du` does that.
-pub(super) const MEMBERSHIPS: &str = "pg_memberships";
 
 type Values<'a> = &'a [ScalarValue];
 
@@ -28,8 +21,6 @@ enum Body {
     Flag(fn(&Relations, Values<'_>) -> Option<bool>),
     Number(fn(&Relations, Values<'_>) -> Option<i64>),
     Oid(fn(&Relations, Values<'_>) -> Option<i64>),
-    /// Returns a text or an error.
-    Checked(fn(&Relations, Values<'_>) -> std::result::Result<Option<String>, crate::Error>),
     /// Returns a boolean or an error.
     CheckedFlag(fn(&Relations, Values<'_>) -> std::result::Result<Option<bool>, crate::Error>),
     /// Returns an OID or an error.
@@ -54,7 +45,6 @@ const FUNCTIONS: &[(&str, Body)] = &[
     ("has_database_privilege", Body::CheckedFlag(privileges::database)),
     ("has_function_privilege", Body::CheckedFlag(privileges::function)),
     ("pg_has_role", Body::CheckedFlag(privileges::membership)),
-    (MEMBERSHIPS, Body::Text(roles::memberships)),
     ("pg_get_userbyid", Body::Text(userbyid)),
     ("format_type", Body::Text(format_type)),
     // Expressions are stored as text.
@@ -65,9 +55,6 @@ const FUNCTIONS: &[(&str, Body)] = &[
     ("pg_relation_size", Body::Number(|_, _| None)),
     ("pg_total_relation_size", Body::Number(|_, _| None)),
     ("pg_database_size", Body::Number(|_, _| None)),
-    ("pg_size_pretty", Body::Text(|_, values| number(values, 0).map(size_pretty))),
-    ("quote_ident", Body::Text(|_, values| text(values, 0).map(|name| oid::quoted(&name)))),
-    ("format", Body::Checked(super::format::format)),
     // There are no advisory locks. Connection pools call this function when a connection is
     // returned.
     ("pg_advisory_unlock_all", Body::Text(|_, _| Some(String::new()))),
@@ -93,8 +80,6 @@ const FUNCTIONS: &[(&str, Body)] = &[
     ("regrolein", Body::CheckedOid(object_names::role_in)),
     ("regroleout", Body::Text(object_names::role_out)),
     ("to_regtype", Body::Number(|_, values| oid::of_type_name(text(values, 0)?.trim()))),
-    (REGCLASS, Body::Number(regclass)),
-    (REGCLASS_NAME, Body::Text(regclass_name)),
 ];
 
 fn constraint_definition(image: &Relations, values: Values<'_>) -> Option<String> {
@@ -107,19 +92,18 @@ fn index_definition(image: &Relations, values: Values<'_>) -> Option<String> {
     Some(oid::index_definition(table, key))
 }
 
-/// Registers the functions.
-pub(super) fn register(ctx: &SessionContext, image: &Arc<Relations>) {
-    for (name, body) in FUNCTIONS {
-        let image = Arc::clone(image);
-        let apply = move |values: &[ScalarValue]| body.apply(&image, values);
-        ctx.register_udf(CatalogFunction::udf(name, body.return_type(), Arc::new(apply)));
-    }
+/// Finds a function by its name.
+pub(super) fn find(name: &str, relations: impl FnOnce() -> Relations) -> Option<ScalarUDF> {
+    let (_, body) = FUNCTIONS.iter().find(|(known, _)| *known == name)?;
+    let relations = relations();
+    let apply = move |values: &[ScalarValue]| body.apply(&relations, values);
+    Some(CatalogFunction::udf(name, body.return_type(), Arc::new(apply)))
 }
 
 impl Body {
     const fn return_type(self) -> DataType {
         match self {
-            Self::Text(_) | Self::Checked(_) => DataType::Utf8,
+            Self::Text(_) => DataType::Utf8,
             Self::Flag(_) | Self::CheckedFlag(_) => DataType::Boolean,
             Self::Number(_) => DataType::Int64,
             Self::Oid(_) | Self::CheckedOid(_) => DataType::UInt32,
@@ -133,7 +117,6 @@ impl Body {
             Self::Number(body) => ScalarValue::Int64(body(image, values)),
             Self::Oid(body) => ScalarValue::UInt32(body(image, values).and_then(as_oid)),
             Self::CheckedOid(body) => ScalarValue::UInt32(body(image, values)?.and_then(as_oid)),
-            Self::Checked(body) => ScalarValue::Utf8(body(image, values)?),
             Self::CheckedFlag(body) => ScalarValue::Boolean(body(image, values)?),
         })
     }
@@ -157,19 +140,6 @@ pub(super) fn text(values: Values<'_>, at: usize) -> Option<String> {
     }
 }
 
-/// Formats a size in the largest unit in which it is at least ten, as PostgreSQL does.
-fn size_pretty(bytes: i64) -> String {
-    const STEP: i64 = 1024;
-    let mut size = bytes;
-    for unit in ["bytes", "kB", "MB", "GB", "TB"] {
-        if size.unsigned_abs() < 10 * STEP.unsigned_abs() || unit == "TB" {
-            return format!("{size} {unit}");
-        }
-        size = size.saturating_add(STEP / 2) / STEP;
-    }
-    format!("{bytes} bytes")
-}
-
 fn table_is_visible(image: &Relations, values: Values<'_>) -> Option<bool> {
     image.sees(number(values, 0)?)
 }
@@ -185,9 +155,4 @@ fn format_type(_: &Relations, values: Values<'_>) -> Option<String> {
 
 fn regclass(image: &Relations, values: Values<'_>) -> Option<i64> {
     oid::of_name(image, &text(values, 0)?)
-}
-
-fn regclass_name(image: &Relations, values: Values<'_>) -> Option<String> {
-    let oid = number(values, 0)?;
-    Some(oid::name(image, oid).unwrap_or_else(|| oid.to_string()))
 }

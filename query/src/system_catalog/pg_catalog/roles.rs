@@ -12,7 +12,7 @@ use hypertide_meta::{
 
 use super::{
     functions::{number, text},
-    oid::{self, Relations},
+    oid,
     tables::{Cell, Row},
 };
 
@@ -132,11 +132,4 @@ pub(super) fn argument(image: &Image, values: &[ScalarValue]) -> Option<Role> {
         let oid = number(values, 0)?;
         image.catalog.roles().find(|role| of_role(role) == oid)
     })
-}
-
-/// Returns the predefined roles of which a role is a member, as the text of an array.
-pub(super) fn memberships(relations: &Relations, values: &[ScalarValue]) -> Option<String> {
-    let privileges = argument(relations, values).map(|role| role.privileges).unwrap_or_default();
-    let names: Vec<&str> = privileges.into_iter().map(Privilege::name).collect();
-    Some(format!("{{{}}}", names.join(",")))
 }

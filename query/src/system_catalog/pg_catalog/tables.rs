@@ -319,11 +319,6 @@ pub(super) fn names() -> impl Iterator<Item = &'static str> {
     defined.chain([super::ACTIVITY])
 }
 
-/// Returns true if a table never has rows.
-pub(super) fn always_empty(name: &str) -> bool {
-    EMPTY.iter().any(|(known, _)| *known == name)
-}
-
 /// Builds the table with this name.
 pub(super) fn build(name: &str, image: &Image) -> Option<RecordBatch> {
     let filled = FILLED.iter().find(|(known, ..)| *known == name);

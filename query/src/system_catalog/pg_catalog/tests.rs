@@ -162,7 +162,7 @@ ORDER BY pg_catalog.pg_get_expr(c.relpartbound, c.oid) = 'DEFAULT', c.oid::pg_ca
 const TABLE: &str = "CREATE TABLE conditions (time timestamptz NOT NULL UNIQUE, \
                      place varchar(20) DEFAULT 'here', level numeric(8,2))";
 
-/// Cluster with one table, and a session whose queries only the binder may plan.
+/// Cluster with one table, and a session.
 struct Client {
     cluster: Cluster,
     session: Session,
@@ -173,10 +173,7 @@ impl Client {
         let cluster = Cluster::start(1);
         let session = cluster.session();
         let mut client = Self { cluster, session };
-        for sql in [TABLE, "SET hypertide.sql_planner = 'new'"] {
-            let answer = client.run(sql);
-            assert!(!answer.contains("ERROR"), "{answer}");
-        }
+        assert_eq!(client.run(TABLE), "CREATE TABLE\n");
         client
     }
 

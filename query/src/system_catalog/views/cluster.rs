@@ -19,7 +19,7 @@ use super::{
     },
     timescale::{hypertables_of, node_names},
 };
-use crate::planner::catalog::advice;
+use crate::planner::stored_table::advice;
 
 /// `timescaledb_experimental.chunk_replication_status`.
 pub(super) fn chunk_replication_status(image: &Image) -> Rows {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use datafusion::sql::sqlparser::ast::{Expr, Spanned as _};
+use sqlparser::ast::{Expr, Spanned as _};
 
 use super::{call::CallSyntax, condition::MOVE_TO_FROM};
 use crate::{

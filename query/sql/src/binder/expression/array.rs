@@ -1,6 +1,6 @@
 //! Arrays, subscripts and row constructors.
 
-use datafusion::sql::sqlparser::ast::{Array, Expr, Subscript};
+use sqlparser::ast::{Array, Expr, Subscript};
 
 use super::cast::title;
 use crate::{

@@ -1,6 +1,6 @@
 //! Function calls: their syntax, and the functions that compute a value or return rows.
 
-use datafusion::sql::sqlparser::{
+use sqlparser::{
     ast::{
         BinaryOperator, DuplicateTreatment, Expr, Function, FunctionArg, FunctionArgExpr,
         FunctionArgOperator, FunctionArgumentClause, FunctionArgumentList, FunctionArguments,

@@ -1,12 +1,10 @@
 //! Casts, and conversions to the type that a place wants.
 
 use arrow::datatypes::DataType;
-use datafusion::{
-    common::ScalarValue,
-    sql::sqlparser::{
-        ast::{CastKind, DataType as SqlType, Expr, Ident, Spanned as _},
-        tokenizer::Location,
-    },
+use datafusion::common::ScalarValue;
+use sqlparser::{
+    ast::{CastKind, DataType as SqlType, Expr, Ident, Spanned as _},
+    tokenizer::Location,
 };
 
 use crate::{

@@ -1,9 +1,7 @@
 //! Comparisons with several values: IN, BETWEEN, IS DISTINCT FROM and arrays.
 
-use datafusion::{
-    common::ScalarValue,
-    sql::sqlparser::ast::{BinaryOperator, Expr},
-};
+use datafusion::common::ScalarValue;
+use sqlparser::ast::{BinaryOperator, Expr};
 
 use super::{
     cast::title,

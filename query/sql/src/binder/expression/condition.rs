@@ -1,11 +1,9 @@
 //! CASE, COALESCE and their kin, and tests for NULL and truth.
 
-use datafusion::{
-    common::ScalarValue,
-    sql::sqlparser::{
-        ast::{CaseWhen, Expr},
-        tokenizer::Location,
-    },
+use datafusion::common::ScalarValue;
+use sqlparser::{
+    ast::{CaseWhen, Expr},
+    tokenizer::Location,
 };
 
 use super::comparison::compared_type;

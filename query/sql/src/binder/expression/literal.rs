@@ -1,11 +1,9 @@
 //! Literals and parameters.
 
-use datafusion::{
-    common::ScalarValue,
-    sql::sqlparser::{
-        ast::{DateTimeField, Expr, Interval, TypedString, Value, ValueWithSpan},
-        tokenizer::Location,
-    },
+use datafusion::common::ScalarValue;
+use sqlparser::{
+    ast::{DateTimeField, Expr, Interval, TypedString, Value, ValueWithSpan},
+    tokenizer::Location,
 };
 
 use crate::{

@@ -18,7 +18,7 @@ pub(super) use cast::title;
 pub(super) use comparison::is_ordered;
 pub(super) use operator::logic;
 
-use datafusion::sql::sqlparser::ast::{CastKind, Expr, UnaryOperator};
+use sqlparser::ast::{CastKind, Expr, UnaryOperator};
 
 use self::array::row;
 use super::{

@@ -1,6 +1,6 @@
 //! Operators: overload resolution, logic, and the operators that are functions.
 
-use datafusion::sql::sqlparser::ast::{BinaryOperator, Expr, UnaryOperator, Value};
+use sqlparser::ast::{BinaryOperator, Expr, UnaryOperator, Value};
 
 use super::{cast::title, comparison::compared_type};
 use crate::{

@@ -1,6 +1,6 @@
 //! Names of columns and tables in expressions, whole rows, and fields of records.
 
-use datafusion::sql::sqlparser::{
+use sqlparser::{
     ast::{AccessExpr, Expr, Ident, ObjectName, Subscript},
     tokenizer::Location,
 };

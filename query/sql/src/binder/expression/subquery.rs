@@ -1,6 +1,6 @@
 //! Subqueries in expressions.
 
-use datafusion::sql::sqlparser::ast::{Expr, Query, Spanned as _};
+use sqlparser::ast::{Expr, Query, Spanned as _};
 
 use super::operator::negate_if;
 use crate::{

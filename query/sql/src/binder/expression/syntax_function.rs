@@ -1,6 +1,6 @@
 //! Functions with a syntax of their own: EXTRACT, SUBSTRING, TRIM, AT TIME ZONE, LIKE, `current_date` and their kin.
 
-use datafusion::sql::sqlparser::{
+use sqlparser::{
     ast::{
         CeilFloorKind, DateTimeField, Expr, ExtractSyntax, Function, FunctionArg, FunctionArgExpr,
         FunctionArgumentList, FunctionArguments, Parens, Query, SetExpr, Value, Values,

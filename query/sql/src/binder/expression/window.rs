@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use datafusion::sql::sqlparser::{
+use sqlparser::{
     ast::{
         Expr, NamedWindowDefinition, NamedWindowExpr, WindowFrame, WindowFrameBound,
         WindowFrameUnits, WindowSpec, WindowType,

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use datafusion::sql::sqlparser::{
+use sqlparser::{
     ast::{
         Expr, FunctionArg, FunctionArgExpr, Ident, ObjectName, Query, SetExpr, Spanned as _,
         TableAlias, TableAliasColumnDef, TableFactor, TableFunctionArgs, TableWithJoins,

@@ -2,10 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use datafusion::{
-    common::ScalarValue,
-    sql::sqlparser::ast::{Expr, Join, JoinConstraint, JoinOperator, TableAlias},
-};
+use datafusion::common::ScalarValue;
+use sqlparser::ast::{Expr, Join, JoinConstraint, JoinOperator, TableAlias};
 
 use super::{
     filter,

@@ -13,7 +13,7 @@ mod target;
 mod values;
 mod with;
 
-use datafusion::sql::sqlparser::ast::{
+use sqlparser::ast::{
     Expr, Fetch, LimitClause, Offset, OrderBy, OrderByExpr, OrderByKind, Query, SetExpr, Table,
     Value,
 };

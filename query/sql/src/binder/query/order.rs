@@ -1,8 +1,6 @@
 //! ORDER BY, LIMIT and OFFSET, and the types that have an order.
 
-use datafusion::sql::sqlparser::ast::{
-    Expr, OrderByExpr, OrderByOptions, OrderBySort, Spanned as _,
-};
+use sqlparser::ast::{Expr, OrderByExpr, OrderByOptions, OrderBySort, Spanned as _};
 
 use super::{RowCount, Tail, target::Targets};
 use crate::{

@@ -1,6 +1,6 @@
 //! WITH RECURSIVE: a first term, and a recursive term over the rows of the last step.
 
-use datafusion::sql::sqlparser::ast::{Query, SetExpr, SetOperator, SetQuantifier};
+use sqlparser::ast::{Query, SetExpr, SetOperator, SetQuantifier};
 
 use super::{
     ColumnRows, Rows, Tail, map, tail_of,

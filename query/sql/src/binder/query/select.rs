@@ -7,7 +7,7 @@
 
 use std::collections::BTreeSet;
 
-use datafusion::sql::sqlparser::{
+use sqlparser::{
     ast::{
         DataType, Distinct, Expr, Ident, ObjectName, Select, SelectFlavor, SelectItem,
         SelectItemQualifiedWildcardKind, TypedString, Value, ValueWithSpan,

@@ -1,6 +1,6 @@
 //! UNION, INTERSECT and EXCEPT.
 
-use datafusion::sql::sqlparser::ast::{SetExpr, SetOperator, SetQuantifier};
+use sqlparser::ast::{SetExpr, SetOperator, SetQuantifier};
 
 use super::{
     Rows, Tail, map, ordered,

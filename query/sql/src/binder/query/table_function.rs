@@ -1,6 +1,6 @@
 //! Functions in FROM.
 
-use datafusion::sql::sqlparser::{
+use sqlparser::{
     ast::{
         Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgumentList, FunctionArguments,
         ObjectName, TableAlias, TableAliasColumnDef,

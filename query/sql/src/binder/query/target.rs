@@ -1,6 +1,6 @@
 //! Output columns of a query while it is bound, and the references of ORDER BY, GROUP BY and DISTINCT ON to them.
 
-use datafusion::sql::sqlparser::ast::{Expr, Ident, UnaryOperator, Value};
+use sqlparser::ast::{Expr, Ident, UnaryOperator, Value};
 
 use super::integer_literal;
 use crate::{

@@ -1,6 +1,6 @@
 //! VALUES and TABLE as queries.
 
-use datafusion::sql::sqlparser::ast::Values;
+use sqlparser::ast::Values;
 
 use super::{
     Rows, Tail,

@@ -9,7 +9,7 @@ use std::{
     sync::Arc,
 };
 
-use datafusion::sql::sqlparser::{
+use sqlparser::{
     ast::{
         Cte, CteAsMaterialized, ObjectName, TableAlias, TableAliasColumnDef, Visit, With,
         visit_relations,

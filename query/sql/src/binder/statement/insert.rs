@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use arrow::datatypes::DataType;
-use datafusion::sql::sqlparser::ast::{
+use sqlparser::ast::{
     self, ConflictTarget, DataType as SqlType, Expr, Insert, ObjectName, OnConflict,
     OnConflictAction, OnInsert, Query, SetExpr, Spanned as _, Statement, TableAliasWithoutColumns,
     TableObject, TypedString, UnaryOperator, Value, Values,

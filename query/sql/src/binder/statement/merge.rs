@@ -11,12 +11,10 @@
 
 use std::collections::BTreeSet;
 
-use datafusion::{
-    common::ScalarValue,
-    sql::sqlparser::ast::{
-        Merge, MergeAction, MergeClause, MergeClauseKind, MergeInsertExpr, MergeInsertKind,
-        MergeUpdateExpr, MergeUpdateKind, TableFactor, TableWithJoins,
-    },
+use datafusion::common::ScalarValue;
+use sqlparser::ast::{
+    Merge, MergeAction, MergeClause, MergeClauseKind, MergeInsertExpr, MergeInsertKind,
+    MergeUpdateExpr, MergeUpdateKind, TableFactor, TableWithJoins,
 };
 
 use super::{

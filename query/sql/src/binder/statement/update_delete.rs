@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use datafusion::sql::sqlparser::ast::{
+use sqlparser::ast::{
     self, Delete, Expr, FromTable, SelectItem, TableAlias, TableFactor, TableWithJoins, Update,
     UpdateTableFromKind,
 };

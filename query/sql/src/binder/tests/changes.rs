@@ -1,6 +1,6 @@
 //! Expressions of INSERT, UPDATE, DELETE and RETURNING.
 
-use datafusion::sql::sqlparser::ast::{SelectItem, SetExpr, Statement, TableWithJoins};
+use sqlparser::ast::{SelectItem, SetExpr, Statement, TableWithJoins};
 
 use super::TestSchema;
 use crate::{

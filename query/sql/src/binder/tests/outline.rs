@@ -2,7 +2,7 @@
 
 use std::{ops::ControlFlow, thread};
 
-use datafusion::sql::sqlparser::{
+use sqlparser::{
     ast::{Expr, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, visit_expressions_mut},
     dialect::PostgreSqlDialect,
     parser::Parser,

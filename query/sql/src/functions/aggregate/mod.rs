@@ -28,6 +28,12 @@ use std::sync::Arc;
 
 use datafusion::{
     common::DFSchema,
+    functions_aggregate::{
+        array_agg, count,
+        first_last::{first_value_udaf, last_value_udaf},
+        min_max,
+    },
+    functions_window::all_default_window_functions,
     logical_expr::{AggregateUDF, Expr, WindowUDF},
 };
 use own_function::{DEFINITIONS, OwnFunction};
@@ -71,16 +77,25 @@ pub struct OrderKey {
     pub nulls_first: bool,
 }
 
-/// Returns the own aggregate functions, which access nodes and data nodes register.
+/// Returns all aggregate functions that plans use. Data nodes find them by name.
 #[must_use]
 pub fn aggregate_functions() -> Vec<Arc<AggregateUDF>> {
     let sums = [CheckedSum::default(), CheckedSum::widening()];
     let sums = sums.into_iter().map(|sum| Arc::new(AggregateUDF::from(sum)));
-    DEFINITIONS.iter().map(OwnFunction::udaf).chain(sums).collect()
+    let builtin = [
+        count::count_udaf(),
+        min_max::min_udaf(),
+        min_max::max_udaf(),
+        array_agg::array_agg_udaf(),
+        first_value_udaf(),
+        last_value_udaf(),
+    ];
+    DEFINITIONS.iter().map(OwnFunction::udaf).chain(sums).chain(builtin).collect()
 }
 
-/// Returns the own window functions, which access nodes and data nodes register.
+/// Returns all window functions that plans use. Data nodes find them by name.
 #[must_use]
 pub fn window_functions() -> Vec<Arc<WindowUDF>> {
-    row_offset::functions().map(|function| Arc::new(WindowUDF::from(function))).collect()
+    let own = row_offset::functions().map(|function| Arc::new(WindowUDF::from(function)));
+    all_default_window_functions().into_iter().chain(own).collect()
 }

@@ -2,7 +2,7 @@
 
 use std::fmt::Display;
 
-use datafusion::sql::sqlparser::{dialect::PostgreSqlDialect, parser::Parser, tokenizer::Token};
+use sqlparser::{dialect::PostgreSqlDialect, parser::Parser, tokenizer::Token};
 
 use crate::{
     Error,

@@ -9,8 +9,8 @@ use datafusion::{
     execution::context::ExecutionProps,
     logical_expr::{Expr, lit, physical_planning_context::PhysicalPlanningContext},
     physical_expr::create_physical_expr,
-    sql::sqlparser::{dialect::PostgreSqlDialect, parser::Parser},
 };
+use sqlparser::{dialect::PostgreSqlDialect, parser::Parser};
 
 use super::*;
 use crate::{

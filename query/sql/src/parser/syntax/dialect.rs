@@ -6,7 +6,7 @@ mod prefix;
 
 use std::any::TypeId;
 
-use datafusion::sql::sqlparser::{
+use sqlparser::{
     ast::{DescribeAlias, Expr, Statement},
     dialect::{Dialect, PostgreSqlDialect, Precedence},
     keywords::Keyword,

@@ -2,7 +2,7 @@
 
 use std::{collections::HashSet, sync::LazyLock};
 
-use datafusion::sql::sqlparser::{ast::Ident, keywords::Keyword, tokenizer::Token};
+use sqlparser::{ast::Ident, keywords::Keyword, tokenizer::Token};
 
 /// Words that are names only in quotes.
 const RESERVED: &str = "\

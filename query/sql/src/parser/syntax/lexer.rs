@@ -8,7 +8,7 @@ mod operator;
 
 use std::{borrow::Cow, ops::Range};
 
-use datafusion::sql::sqlparser::{
+use sqlparser::{
     keywords::Keyword,
     tokenizer::{Location, Span, Token, TokenWithSpan},
 };

@@ -13,7 +13,7 @@
 
 use std::ops::Range;
 
-use datafusion::sql::sqlparser::{
+use sqlparser::{
     keywords::Keyword,
     parser::ParserError,
     tokenizer::{Token, TokenWithSpan, Word},

@@ -2,7 +2,7 @@
 
 use std::ops::ControlFlow;
 
-use datafusion::sql::sqlparser::{
+use sqlparser::{
     ast::{Expr, Statement, Value, visit_expressions_mut},
     tokenizer::Token,
 };

@@ -6,7 +6,7 @@ use super::*;
 use crate::pg_types::{pg_type::PgType, type_names::named_type};
 
 fn type_of(name: &str) -> PgType {
-    use datafusion::sql::sqlparser::{dialect::PostgreSqlDialect, parser::Parser};
+    use sqlparser::{dialect::PostgreSqlDialect, parser::Parser};
     let mut parser = Parser::new(&PostgreSqlDialect {}).try_with_sql(name).unwrap();
     named_type(&parser.parse_data_type().unwrap()).unwrap()
 }

@@ -131,10 +131,19 @@ fn no_function(reason: NoMatch, name: &str, arguments: &[PgType], names: &[&str]
         NoMatch::Several => Error::of("42725", format_args!("function {call} is not unique"))
             .with_hint(several_candidates("function")),
         NoMatch::None => Error::of("42883", format_args!("function {call} does not exist"))
-            .with_hint(
-                "No function matches the given name and argument types. \
-                 You might need to add explicit type casts.",
-            ),
+            .with_hint(no_candidate(name)),
+    }
+}
+
+/// Returns the hint for a call that no function takes: the nearest name if there is no function of this one.
+fn no_candidate(name: &str) -> String {
+    let names = catalog().all_procedures().iter().map(|procedure| procedure.name);
+    let is_unknown = catalog().procedures(name).is_empty();
+    match is_unknown.then(|| crate::nearest_name(name, names)).flatten() {
+        Some(nearest) => format!("Perhaps you meant to call the function \"{nearest}\"."),
+        None => "No function matches the given name and argument types. \
+                 You might need to add explicit type casts."
+            .to_owned(),
     }
 }
 

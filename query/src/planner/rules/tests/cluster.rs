@@ -12,12 +12,11 @@ use std::{
 
 use arrow::{
     array::{Array, RecordBatch, UInt64Array},
-    compute::{cast, take_record_batch},
+    compute::take_record_batch,
 };
 use datafusion::{
     common::ScalarValue,
     physical_plan::{ExecutionPlan, collect},
-    prelude::SessionContext,
 };
 use futures::{StreamExt, stream, stream::BoxStream};
 use hypertide_meta::{
@@ -39,7 +38,11 @@ use hypertide_proto::{
         fragments_server::{Fragments, FragmentsServer},
     },
 };
-use hypertide_sql::{parser::one_statement, pg_types::numeric::Numeric};
+use hypertide_sql::{
+    functions::io::assign,
+    parser::{one_statement, set::SettingScope},
+    pg_types::{numeric::Numeric, time_zone::Zone},
+};
 use hypertide_storage::{
     ChunkSpec, DataNode, NodeConfig, Part, StoreConfig,
     batch::{Encoded, encode},
@@ -51,13 +54,14 @@ use tokio_stream::wrappers::TcpListenerStream;
 use tonic::{Request, Response, Status, service::Routes};
 
 use crate::{
-    Engine, EngineConfig, Error, FragmentService, Snapshot,
+    Engine, EngineConfig, Error, FragmentService, Session,
+    access::SUPERUSER,
     distributed::explain_lines,
-    planner::prune::hash_key,
+    planner::{context::PlannerSetup, prune::hash_key},
     session::{
+        Frame,
+        frame::{PUSHDOWN, SUMMARIES},
         plan_query::plan_query,
-        query_environment::QueryEnvironment,
-        statement_session::{Choices, chosen_context},
     },
 };
 
@@ -206,6 +210,9 @@ impl Cluster {
         init_cluster(&channels, std::slice::from_ref(&access), soon()).await.expect("it forms");
         tokio::time::timeout(PATIENCE, meta.ready()).await.expect("soon").expect("ready");
         let engine = Engine::new(meta, channels, EngineConfig::default()).expect("it is made");
+        // Plans are compared as text, so they must not depend on the number of cores.
+        let planner = PlannerSetup::new(Arc::clone(&engine.runtime), 2);
+        let engine = Arc::new(Engine { planner, ..Engine::clone(&engine) });
         let mut cluster = Self { engine, data: BTreeMap::new(), access, version_age, ordered, dir };
         for number in 1..=nodes {
             cluster.start_data(&format!("d{number}"), bind().await).await;
@@ -301,14 +308,14 @@ impl Cluster {
     pub(super) async fn insert(&self, table: &str, query: &str) {
         let image = self.engine.catalog.barrier(soon()).await.expect("a barrier");
         let table = image.catalog.table_named("public", table).expect("it exists").clone();
-        let plain = SessionContext::new().sql(query).await.expect("it is planned");
-        let batches = plain.collect().await.expect("it runs");
+        let batches = self.query(query, false).await.expect("it runs").rows;
         let txn = self.engine.catalog.begin().id();
         let schema = table.columns.to_arrow();
         let mut parts: BTreeMap<u64, (Chunk, Vec<Encoded>)> = BTreeMap::new();
         for batch in batches {
-            let columns = batch.columns().iter().zip(schema.fields());
-            let columns = columns.map(|(c, field)| cast(c, field.data_type()).expect("it fits"));
+            let columns = batch.columns().iter().zip(&table.columns.columns);
+            let columns =
+                columns.map(|(values, column)| assign(values, column, Zone::UTC).expect("it fits"));
             let batch = RecordBatch::try_new(Arc::clone(&schema), columns.collect());
             let batch = batch.expect("the columns are the table's");
             for (chunk, rows) in self.split(&table, &batch).await {
@@ -392,19 +399,13 @@ impl Cluster {
         }
     }
 
-    /// Creates a session that reads the newest snapshot.
-    pub(super) async fn session(&self, pushdown: bool, summaries: bool) -> SessionContext {
-        let image = self.engine.catalog.barrier(soon()).await.expect("a barrier");
-        let snapshot =
-            Snapshot { csn: image.snapshot(), image, own: None, view: None, dropped_too: false };
-        let choices = Choices { zone: "UTC", pushdown, hedged: true, summaries };
-        let session = chosen_context(&self.engine, choices, &snapshot, soon()).expect("a session");
-        // Plans are compared as text, so they must not depend on the number of cores.
-        let state = session.state_ref();
-        state.write().config_mut().options_mut().execution.target_partitions = 2;
-        let environment = QueryEnvironment { falls_back: false, ..QueryEnvironment::default() };
-        state.write().config_mut().set_extension(Arc::new(environment));
-        session
+    /// Creates the context of a statement that reads the newest snapshot.
+    pub(super) async fn frame(&self, pushdown: bool, summaries: bool) -> Frame {
+        let mut session = Session::new(Arc::clone(&self.engine), SUPERUSER);
+        for (name, on) in [(PUSHDOWN, pushdown), (SUMMARIES, summaries)] {
+            session.settings.set(name, &on.to_string(), SettingScope::Session).expect("a setting");
+        }
+        session.frame().await.expect("a snapshot")
     }
 
     /// Plans and runs a query; returns the plan and its rows.
@@ -419,12 +420,13 @@ impl Cluster {
         pushdown: bool,
         summaries: bool,
     ) -> Result<Answer, String> {
-        let session = self.session(pushdown, summaries).await;
+        let frame = self.frame(pushdown, summaries).await;
         let text = |error: Error| error.to_string();
         let ast = one_statement(sql).map_err(|error| error.to_string())?;
-        let plan = plan_query(&session, &ast, &[]).await.map_err(text)?;
-        let plan = plan.physical(&session).await.map_err(text)?;
-        let rows = collect(Arc::clone(&plan), session.task_ctx()).await;
+        let plan = plan_query(&frame, &ast, &[]).await.map_err(text)?;
+        let plan = plan.physical(&frame.ctx).await.map_err(text)?;
+        let rows =
+            collect(Arc::clone(&plan), Arc::clone(frame.ctx.with_plan_reports().task())).await;
         Ok(Answer { plan, rows: rows.map_err(|error| Error::from(error).to_string())? })
     }
 }

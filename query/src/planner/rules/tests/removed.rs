@@ -57,8 +57,7 @@ async fn read_in(
     again: bool,
 ) -> Result<Vec<String>, Error> {
     let ast = parser::one_statement(sql)?;
-    let mut stream =
-        plan_query::plan_query(&frame.ctx, &ast, &[]).await?.execute(&frame.ctx).await?;
+    let mut stream = plan_query::plan_query(frame, &ast, &[]).await?.execute(&frame.ctx).await?;
     if again {
         stream = StaleSnapshotRetry::new(session, frame, ast, Vec::new()).guard(stream);
     }

@@ -26,8 +26,8 @@ fn rows(from: i64, count: i64) -> String {
         "SELECT to_timestamp({from} + (i / 3) * 60), \
          CASE i % 5 WHEN 0 THEN NULL WHEN 1 THEN 'a' ELSE 'host_' || (i % 5) END, \
          CASE WHEN i % 11 = 0 THEN NULL ELSE CAST((i * 37) % 101 - 50 AS INT) END, \
-         CASE i % 97 WHEN 0 THEN CAST('NaN' AS DOUBLE) WHEN 1 THEN 0.0 WHEN 2 THEN -0.0 \
-         ELSE CAST((i * 13) % 1000 AS DOUBLE) / 7 END, \
+         CASE i % 97 WHEN 0 THEN CAST('NaN' AS float8) WHEN 1 THEN 0.0 WHEN 2 THEN -0.0 \
+         ELSE CAST((i * 13) % 1000 AS float8) / 7 END, \
          CASE i % 7 WHEN 0 THEN NULL ELSE 'note ' || (i % 13) END, \
          i % 3 = 0, CAST(i * 1000003 AS BIGINT) \
          FROM generate_series(0, {count} - 1) AS s (i)"
@@ -197,14 +197,14 @@ fn scans_end_early_and_say_so() {
     // read.
     let plan = run("SELECT time FROM cpu LIMIT 5");
     let (fragments, context) = runtime.block_on(async {
-        let session = cluster.session(true, true).await;
+        let frame = cluster.frame(true, true).await;
         let mut fragments = Vec::new();
         plan.apply(|node| {
             fragments.extend(node.is::<RemoteFragmentExec>().then(|| Arc::clone(node)));
             Ok(TreeNodeRecursion::Continue)
         })
         .expect("it is walked");
-        (fragments, session.task_ctx())
+        (fragments, Arc::clone(frame.ctx.task()))
     });
     let [fragments] = &fragments[..] else { panic!("one scan is pushed down") };
     runtime.block_on(collect_partitioned(Arc::clone(fragments), context)).expect("it runs");

@@ -1,6 +1,6 @@
 //! Functions with a syntax of their own.
 
-use datafusion::sql::sqlparser::{
+use sqlparser::{
     ast::{
         Expr, ExtractSyntax, FunctionArg, FunctionArgExpr, FunctionArgumentList, FunctionArguments,
         Ident, ObjectName, TrimWhereField,

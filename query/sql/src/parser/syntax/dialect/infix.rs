@@ -1,6 +1,6 @@
 //! Operators after an operand that sqlparser does not have, or reads differently.
 
-use datafusion::sql::sqlparser::{
+use sqlparser::{
     ast::{BinaryOperator, Expr},
     keywords::Keyword,
     parser::{Parser, ParserError},

@@ -1,6 +1,6 @@
 //! Beginnings of expressions: literals, names, calls, signs and parentheses.
 
-use datafusion::sql::sqlparser::{
+use sqlparser::{
     ast::{
         CastKind, DataType, Expr, Function, FunctionArguments, Ident, Interval, ObjectName, Query,
         TypedString, UnaryOperator, Value,

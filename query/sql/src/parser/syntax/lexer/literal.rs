@@ -1,6 +1,6 @@
 //! Quoted literals and names: `'…'`, `E'…'`, `U&'…'`, `B'…'`, `X'…'`, `N'…'`, `$…$`, `"…"` and `U&"…"`.
 
-use datafusion::sql::sqlparser::tokenizer::Token;
+use sqlparser::tokenizer::Token;
 
 use super::{Lexer, is_name_part, is_name_start, is_space, shortened};
 use crate::Error;

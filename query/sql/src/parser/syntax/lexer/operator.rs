@@ -1,6 +1,6 @@
 //! Tokens of operators.
 
-use datafusion::sql::sqlparser::tokenizer::Token;
+use sqlparser::tokenizer::Token;
 
 /// Returns the token of an operator.
 pub(super) fn operator_token(operator: &str) -> Token {

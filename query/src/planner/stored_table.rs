@@ -1,25 +1,21 @@
-//! DataFusion table over a catalog image: its columns, and a scan of the chunks that the filters do not exclude.
+//! A table whose rows lie on data nodes: its columns, and a scan of the chunks that the filters do not exclude.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::{collections::BTreeSet, sync::Arc};
 
 use async_trait::async_trait;
 use datafusion::{
     arrow::datatypes::SchemaRef,
     catalog::{Session, TableProvider},
+    datasource::provider_as_source,
     error::{DataFusionError, Result},
     logical_expr::{Expr, TableProviderFilterPushDown, TableType},
     physical_plan::ExecutionPlan,
 };
-use hypertide_meta::{
-    Image,
-    catalog::{Chunk, ChunkState, Table},
-};
-use hypertide_proto::{
-    error::{Code, RpcError},
-    ids::NodeId,
+use hypertide_meta::catalog::{Chunk, ChunkState, Table};
+use hypertide_proto::error::{Code, RpcError};
+use hypertide_sql::{
+    binder::schema::{ColumnDefinition, TableDefinition},
+    pg_types::pg_type::PgType,
 };
 
 use crate::{
@@ -31,29 +27,44 @@ use crate::{
     planner::prune,
 };
 
-/// A hypertable or a reference table.
+/// A hypertable or a reference table. It holds only the definition, so that a plan stays valid while chunks change; each
+/// scan finds the chunks in the snapshot of its statement.
 #[derive(Debug)]
-pub(crate) struct ImageTable {
-    image: Arc<Image>,
+pub(crate) struct StoredTable {
     table: Table,
     schema: SchemaRef,
 }
 
-impl ImageTable {
-    /// Creates the table; `image` locates its rows.
-    pub(crate) fn new(image: Arc<Image>, table: Table) -> Self {
-        let schema = table.columns.to_arrow();
-        Self { image, table, schema }
+impl StoredTable {
+    /// Defines a table of the catalog for the binder.
+    pub(crate) fn definition(table: &Table) -> Arc<TableDefinition> {
+        let columns = table.columns.columns.iter().map(|column| ColumnDefinition {
+            name: column.name.clone(),
+            pg_type: PgType::of_column(column.column_type),
+            nullable: column.nullable,
+        });
+        let primary = table.columns.keys.iter().find(|key| key.primary);
+        Arc::new(TableDefinition {
+            schema: table.schema.clone(),
+            name: table.name.clone(),
+            columns: columns.collect(),
+            primary_key: primary.map(|key| table.columns.key_positions(key)).unwrap_or_default(),
+            source: provider_as_source(Arc::new(Self {
+                table: table.clone(),
+                schema: table.columns.to_arrow(),
+            })),
+        })
     }
 
     /// Assigns the chunks to nodes, if possible without those that failed recently or that the leader calls silent.
     fn route(&self, chunks: &[ScanChunk], statement: &StatementContext) -> Result<Vec<Fragment>> {
+        let catalog = &statement.snapshot.image.catalog;
         let mut avoided = statement.suspects.now();
-        let silent = self.image.catalog.data_nodes().filter(|node| !node.serves());
+        let silent = catalog.data_nodes().filter(|node| !node.serves());
         avoided.extend(silent.map(|node| node.id()));
         route(chunks, &avoided).or_else(|_| route(chunks, &BTreeSet::new())).map_err(|error| {
             let message = format_args!("table \"{}\": {error}", self.table.name);
-            let chunk = self.image.catalog.chunk(error.0);
+            let chunk = catalog.chunk(error.0);
             match chunk.filter(|chunk| chunk.state == ChunkState::Damaged) {
                 // A damaged chunk stays unreadable until an operator acts.
                 Some(chunk) => Error::of("XX001", message).with_hint(advice(chunk)).into(),
@@ -68,7 +79,7 @@ impl ImageTable {
     /// because they would otherwise miss rows.
     fn dropped<'a>(&self, snapshot: &'a Snapshot) -> Result<Vec<&'a Chunk>> {
         let before = snapshot.view.iter().flat_map(|view| view.catalog.chunks_of(self.table.id));
-        let gone = before.filter(|chunk| self.image.catalog.chunk(chunk.id).is_none());
+        let gone = before.filter(|chunk| snapshot.image.catalog.chunk(chunk.id).is_none());
         let gone: Vec<&Chunk> = gone.collect();
         match gone.first().filter(|_| !snapshot.dropped_too) {
             None => Ok(gone),
@@ -82,14 +93,10 @@ impl ImageTable {
             }
         }
     }
-
-    fn names(&self) -> BTreeMap<NodeId, String> {
-        self.image.catalog.data_nodes().map(|node| (node.id(), node.name.clone())).collect()
-    }
 }
 
 #[async_trait]
-impl TableProvider for ImageTable {
+impl TableProvider for StoredTable {
     fn schema(&self) -> SchemaRef {
         Arc::clone(&self.schema)
     }
@@ -116,7 +123,8 @@ impl TableProvider for ImageTable {
     ) -> Result<Arc<dyn ExecutionPlan>> {
         let statement = StatementContext::of(session.config())?;
         let dropped = self.dropped(&statement.snapshot)?;
-        let all = || self.image.catalog.chunks_of(self.table.id).chain(dropped.iter().copied());
+        let catalog = &statement.snapshot.image.catalog;
+        let all = || catalog.chunks_of(self.table.id).chain(dropped.iter().copied());
         let kept = prune::prune(&self.table, filters, all());
         let excluded = all().count() - kept.len();
         let spec = ScanSpec {
@@ -130,7 +138,7 @@ impl TableProvider for ImageTable {
         let fragments = self.route(&chunks, &statement)?;
         let plan = ScanPlan {
             fragments,
-            names: self.names(),
+            names: catalog.data_nodes().map(|node| (node.id(), node.name.clone())).collect(),
             excluded,
             rows,
             pushdown: statement.pushdown,

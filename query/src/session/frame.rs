@@ -1,0 +1,136 @@
+//! Execution context of one statement: its snapshot, and the facts of its session that give names and times their meaning.
+
+use std::{
+    collections::BTreeMap,
+    fmt,
+    sync::{Arc, Mutex, PoisonError},
+    time::Instant,
+};
+
+use chrono::{DateTime, Utc};
+use datafusion::{datasource::MemTable, execution::memory_pool::MemoryConsumer};
+use hypertide_proto::schema::UTC;
+use hypertide_sql::pg_types::{pg_type::PgType, time_zone::Zone};
+use uuid::Uuid;
+
+use super::session_functions::SessionFacts;
+use crate::{
+    Engine, Error, Session, Snapshot, access::Rights, distributed::StatementContext,
+    planner::context::QueryContext, system_catalog::search_path::SearchPath,
+};
+
+/// Setting that turns off push-down to data nodes.
+pub(crate) const PUSHDOWN: &str = "hypertide.enable_pushdown";
+/// Setting that turns off hedged reads, which send slow fragments to a second replica.
+const HEDGED: &str = "hypertide.enable_hedged_reads";
+/// Setting that turns off answers from zone maps and scans that end early.
+pub(crate) const SUMMARIES: &str = "hypertide.enable_summaries";
+
+/// Rows that were computed before the query that reads them is planned, such as the results of administrative functions.
+/// The query refers to them by these names, as table functions without arguments.
+pub(crate) type ComputedTables = Vec<(String, Arc<MemTable>)>;
+
+/// Execution context of one statement.
+#[derive(Clone)]
+pub(crate) struct Frame {
+    /// Snapshot that the statement reads.
+    pub(crate) snapshot: Snapshot,
+    /// Context in which its queries run.
+    pub(crate) ctx: QueryContext,
+    /// Deadline of the statement.
+    pub(crate) deadline: Instant,
+    /// The session's time zone.
+    pub(crate) zone: Zone,
+    /// Schemas of names without a schema.
+    pub(crate) path: SearchPath,
+    /// Rights of the role that runs the statement.
+    pub(crate) rights: Arc<Rights>,
+    pub(super) engine: Arc<Engine>,
+    pub(super) statement: CurrentStatement,
+    /// Start of the transaction in microseconds since the Unix epoch.
+    pub(super) transaction_start: i64,
+    pub(super) facts: Arc<SessionFacts>,
+    computed: Arc<Mutex<BTreeMap<String, Arc<MemTable>>>>,
+}
+
+impl Frame {
+    /// Creates the context of a session's statement that reads `snapshot` and must end before `deadline`.
+    pub(super) fn new(
+        session: &Session,
+        snapshot: Snapshot,
+        deadline: Instant,
+    ) -> Result<Self, Error> {
+        let Session { engine, settings, .. } = session;
+        let plans = MemoryConsumer::new("the plans of a statement");
+        let statement = StatementContext {
+            catalog: Arc::clone(&engine.catalog),
+            channels: engine.channels.clone(),
+            suspects: engine.suspects.clone(),
+            latencies: engine.latencies.clone(),
+            queries: Arc::clone(&engine.queries),
+            plans: Arc::new(plans.register(&engine.runtime.memory_pool)),
+            hedged: settings.on(HEDGED),
+            snapshot: snapshot.clone(),
+            deadline,
+            reports_plans: false,
+            pushdown: settings.on(PUSHDOWN),
+            summaries: settings.on(SUMMARIES),
+            trace: Uuid::new_v4().simple().to_string(),
+        };
+        Ok(Self {
+            rights: session.rights(&snapshot.image)?,
+            snapshot,
+            ctx: QueryContext::new(&engine.planner, statement),
+            deadline,
+            zone: settings.zone(),
+            path: session.search_path(),
+            engine: Arc::clone(engine),
+            statement: session.current.clone(),
+            transaction_start: session.transaction_start(),
+            facts: Arc::new(SessionFacts::of(session)),
+            computed: Arc::default(),
+        })
+    }
+
+    /// Returns the types of the running statement's parameters.
+    pub(crate) fn declared_parameters(&self) -> Vec<Option<PgType>> {
+        self.statement.parameters.iter().copied().map(Some).collect()
+    }
+
+    /// Adds computed rows for the statement's queries.
+    pub(crate) fn add_computed(&self, tables: ComputedTables) {
+        self.computed.lock().unwrap_or_else(PoisonError::into_inner).extend(tables);
+    }
+
+    /// Returns the computed rows with this name.
+    pub(super) fn computed_table(&self, name: &str) -> Option<Arc<MemTable>> {
+        self.computed.lock().unwrap_or_else(PoisonError::into_inner).get(name).cloned()
+    }
+
+    /// Returns the name of the session's time zone.
+    pub(super) fn zone_name(&self) -> &str {
+        self.facts.settings.get("timezone").unwrap_or(UTC)
+    }
+}
+
+impl fmt::Debug for Frame {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Frame").field("csn", &self.snapshot.csn).finish_non_exhaustive()
+    }
+}
+
+/// The statement that a session prepares or runs.
+#[derive(Clone, Debug)]
+pub(super) struct CurrentStatement {
+    /// SQL text, to which the positions of errors refer.
+    pub(super) text: Arc<str>,
+    /// Types of its parameters.
+    pub(super) parameters: Arc<[PgType]>,
+    pub(super) began: DateTime<Utc>,
+}
+
+impl Default for CurrentStatement {
+    fn default() -> Self {
+        Self { text: Arc::from(""), parameters: Arc::from([]), began: Utc::now() }
+    }
+}
