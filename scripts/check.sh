@@ -14,7 +14,7 @@ step() {
 }
 
 # Fails if the last build took more than three times as long for `query` as for `meta`; 1.6 times is normal.
-# It was 12 times while async methods held DataFusion's session state: see `SessionTemplate` in query/src/planner/context.rs.
+# It was 12 times while async methods held DataFusion's plans and expressions, whose `Send` the compiler proves anew for each.
 compile_times() {
     awk -F '[:,]' '
         /^const UNIT_DATA/ { units = 1 }

@@ -15,9 +15,10 @@ use std::{
 
 use arrow_flight::encode::FlightDataEncoderBuilder;
 use datafusion::{
+    common::tree_node::TreeNode as _,
     error::DataFusionError,
     execution::TaskContext,
-    physical_plan::{ExecutionPlan, execute_stream},
+    physical_plan::{ExecutionPlan, aggregates::AggregateExec, execute_stream},
 };
 use datafusion_proto::bytes::physical_plan_from_bytes_with_extension_codec;
 use futures::{Stream, StreamExt, TryStreamExt};
@@ -48,7 +49,7 @@ use crate::{
     metrics,
     planner::{
         context::{fragment_context, runtime_env},
-        rules::{group_by_ids, short_circuit},
+        rules::{filter_by_join_keys, group_by_ids, short_circuit, yield_in_joins},
     },
     worker_pool::{WorkerPool, cores},
 };
@@ -97,7 +98,7 @@ impl FragmentService {
         channels: Channels,
         memory_bytes: usize,
     ) -> Result<Self, Error> {
-        let pool = WorkerPool::per_core("fragment").map_err(DataFusionError::IoError)?;
+        let pool = WorkerPool::shared("fragment").map_err(DataFusionError::IoError)?;
         let context = fragment_context(runtime_env(memory_bytes)?);
         let inner = Inner { node, channels, context, pool };
         Ok(Self { inner: Arc::new(inner) })
@@ -140,9 +141,12 @@ impl Inner {
             own: own_rows(&request),
             totals: Arc::clone(&totals),
         };
+        let plan = filter_by_join_keys(&plan).map_err(|error| rpc_error(&error))?;
         let plan = self.grouped_by_ids(plan).await?;
         let (plan, chunks) = bind(&plan, &binding, cores()).map_err(|error| rpc_error(&error))?;
-        let plan = short_circuit(&plan).map_err(|error| rpc_error(&error))?;
+        let plan = yield_in_joins(&plan)
+            .and_then(|plan| short_circuit(&plan))
+            .map_err(|error| rpc_error(&error))?;
         self.resolve(&chunks, &request, deadline).await?;
         Ok(Job {
             plan,
@@ -159,6 +163,14 @@ impl Inner {
         &self,
         plan: Arc<dyn ExecutionPlan>,
     ) -> Result<Arc<dyn ExecutionPlan>, RpcError> {
+        let groups_texts = plan.exists(|node| {
+            let has_texts =
+                || node.schema().fields().iter().any(|field| field.data_type().is_string());
+            Ok(node.is::<AggregateExec>() && has_texts())
+        });
+        if !groups_texts.map_err(|error| rpc_error(&error))? {
+            return Ok(plan);
+        }
         let store = Arc::clone(self.node.store());
         let few = move |spec: &ScanSpec, at: usize| few_texts(&store, spec, at);
         let grouped = tokio::task::spawn_blocking(move || group_by_ids(plan, &few)).await;

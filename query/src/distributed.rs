@@ -31,8 +31,8 @@ pub(crate) use failover::{LatencyTracker, Suspects, fresh_snapshot_may_do, rpc_e
 pub use own_rows::OwnRows;
 pub(crate) use remote_fragment::{RemoteFragmentExec, Spread};
 pub(crate) use scan::{
-    AnswerExec, Binding, ChunkScanExec, ScanOrder, ScanPlan, ScanSpec, ScanTotals, State,
-    TextsExec, bind, count_rows,
+    AnswerExec, Binding, ChunkScanExec, JoinKeysExec, KeyFilter, ScanOrder, ScanPlan, ScanRows,
+    ScanSpec, ScanTotals, State, TextsExec, bind, count_rows, fixes_value, scanned_field,
 };
 pub use snapshot::Snapshot;
 pub(crate) use statement_context::StatementContext;

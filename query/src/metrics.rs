@@ -8,6 +8,7 @@ use crate::Error;
 
 const STATEMENTS: &str = "hypertide_statements_total";
 const STATEMENT_SECONDS: &str = "hypertide_statement_seconds";
+const PLAN_CACHE_LOOKUPS: &str = "hypertide_plan_cache_lookups_total";
 const SESSIONS: &str = "hypertide_sessions";
 const ROWS_WRITTEN: &str = "hypertide_rows_written_total";
 const FRAGMENTS: &str = "hypertide_fragments_total";
@@ -24,6 +25,7 @@ pub fn describe_metrics() {
         STATEMENT_SECONDS,
         "Time until a statement completed or began to return rows"
     );
+    describe_counter!(PLAN_CACHE_LOOKUPS, "Lookups in the plan cache, by outcome");
     describe_gauge!(SESSIONS, "Open sessions over PostgreSQL and Flight SQL");
     describe_counter!(ROWS_WRITTEN, "Rows committed by statements");
     describe_counter!(FRAGMENTS, "Fragments completed on this data node, by outcome");
@@ -37,6 +39,11 @@ pub(crate) fn statement<T>(took: Duration, outcome: &Result<T, Error>) {
     let state = outcome.as_ref().map_or_else(|error| error.state.0, |_| SUCCESS);
     counter!(STATEMENTS, "sqlstate" => state).increment(1);
     histogram!(STATEMENT_SECONDS).record(took);
+}
+
+/// Records a lookup in the plan cache.
+pub(crate) fn plan_cache_lookup(found: bool) {
+    counter!(PLAN_CACHE_LOOKUPS, "outcome" => if found { "hit" } else { "miss" }).increment(1);
 }
 
 /// Records committed rows.

@@ -2,6 +2,8 @@
 
 pub(crate) mod catalog_function;
 pub(crate) mod context;
+mod filtered_scan;
+mod plan_cache;
 pub(crate) mod prune;
 pub(crate) mod query_plan;
 pub(crate) mod query_task;

@@ -25,18 +25,10 @@ pub(crate) struct WorkerPool {
 }
 
 impl WorkerPool {
-    /// Starts one thread for each core.
-    pub(crate) fn per_core(name: &str) -> io::Result<Self> {
-        Self::start(name, cores())
-    }
-
     /// Starts more threads than there are cores, for tasks that may compute for long without a pause.
     pub(crate) fn shared(name: &str) -> io::Result<Self> {
         let (least, most) = SHARED_THREADS;
-        Self::start(name, (4 * cores()).clamp(least, most.max(cores())))
-    }
-
-    fn start(name: &str, threads: usize) -> io::Result<Self> {
+        let threads = (4 * cores()).clamp(least, most.max(cores()));
         let runtime = Builder::new_multi_thread()
             .worker_threads(threads)
             .thread_name(name)
@@ -57,6 +49,9 @@ impl WorkerPool {
         &self,
         work: impl Future<Output = T> + Send + 'static,
     ) -> io::Result<T> {
+        if Handle::current().id() == self.handle.id() {
+            return Ok(work.await);
+        }
         let mut task = JoinSet::new();
         task.spawn_on(work, &self.handle);
         match task.join_next().await {

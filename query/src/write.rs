@@ -42,6 +42,7 @@ mod chunk_buffer;
 pub(crate) mod commit_guard;
 pub(crate) mod deliver;
 mod dictionary;
+pub(crate) mod edge_cache;
 pub(crate) mod row_checks;
 pub(crate) mod split_by_chunk;
 pub(crate) mod staged_catalog;

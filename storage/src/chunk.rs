@@ -376,6 +376,7 @@ impl Replicas {
 
     /// Returns transactions with pending rows in any of these chunks (all chunks if empty), with the age of each.
     pub(crate) fn pending(&self, chunks: &[ChunkId], now: Instant) -> Vec<(TxnId, Duration)> {
+        let chunks: BTreeSet<&ChunkId> = chunks.iter().collect();
         let concerned = |pending: &Pending| {
             chunks.is_empty() || pending.parts.keys().any(|(chunk, _)| chunks.contains(chunk))
         };

@@ -49,6 +49,9 @@ pub(crate) struct Args {
     /// Print the first statement of each query instead of running it.
     #[arg(long)]
     show: bool,
+    /// Measure the time that the server takes to plan each statement, instead of running it.
+    #[arg(long)]
+    planning: bool,
     /// Output format.
     #[arg(long, value_enum, default_value = "table")]
     format: Format,
@@ -75,7 +78,16 @@ struct Source {
 /// Name of a query, and the function that generates its text.
 type Query = (&'static str, fn(&mut Source) -> String);
 
-const QUERIES: [Query; 12] = [
+const QUERIES: [Query; 14] = [
+    ("constant", |_| "SELECT 1".to_owned()),
+    ("point", |source| {
+        let host = source.hosts(1);
+        format!(
+            "SELECT time, usage_user FROM {} WHERE {host} AND time = '{}'",
+            source.table,
+            stamp(source.first)
+        )
+    }),
     ("single-groupby-1-1-1", |source| source.per_minute(1, 1, 1)),
     ("single-groupby-5-8-1", |source| source.per_minute(5, 8, 1)),
     ("double-groupby-1", |source| source.per_host_and_hour(1)),
@@ -197,8 +209,9 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
         let wanted = args.warmup as usize + args.runs as usize;
         let statements: Vec<String> = (0..wanted).map(|_| text(&mut source)).collect();
         let (warm, timed) = statements.split_at(args.warmup as usize);
-        measure(&clients, warm).await.with_context(|| format!("run {name}"))?;
-        let mut measured = measure(&clients, timed).await.with_context(|| format!("run {name}"))?;
+        measure(&clients, warm, args.planning).await.with_context(|| format!("run {name}"))?;
+        let mut measured =
+            measure(&clients, timed, args.planning).await.with_context(|| format!("run {name}"))?;
         measured.times.sort();
         let at = |share: f64| millis(percentile(&measured.times, share));
         listing.push(vec![
@@ -276,7 +289,11 @@ struct Measured {
 }
 
 /// Runs the statements, distributed over the clients.
-async fn measure(clients: &[Arc<Client>], statements: &[String]) -> anyhow::Result<Measured> {
+async fn measure(
+    clients: &[Arc<Client>],
+    statements: &[String],
+    planning: bool,
+) -> anyhow::Result<Measured> {
     let mut tasks = JoinSet::new();
     for (at, client) in clients.iter().enumerate() {
         let client = Arc::clone(client);
@@ -284,6 +301,10 @@ async fn measure(clients: &[Arc<Client>], statements: &[String]) -> anyhow::Resu
         tasks.spawn(async move {
             let mut measured = Measured::default();
             for statement in own {
+                if planning {
+                    measured.times.push(planning_time(&client, &statement).await?);
+                    continue;
+                }
                 let start = Instant::now();
                 let messages = client.simple_query(&statement).await.context(statement)?;
                 measured.times.push(start.elapsed());
@@ -301,6 +322,16 @@ async fn measure(clients: &[Arc<Client>], statements: &[String]) -> anyhow::Resu
         all.rows += one.rows;
     }
     Ok(all)
+}
+
+/// Asks the server how long it takes to plan a statement.
+async fn planning_time(client: &Client, statement: &str) -> anyhow::Result<Duration> {
+    let lines = client.simple_query(&format!("EXPLAIN (SUMMARY) {statement}")).await?;
+    let millis = lines.iter().find_map(|message| {
+        let SimpleQueryMessage::Row(line) = message else { return None };
+        line.get(0)?.strip_prefix("Planning Time: ")?.strip_suffix(" ms")?.parse::<f64>().ok()
+    });
+    Ok(Duration::try_from_secs_f64(millis.context("the plan has no planning time")? / 1e3)?)
 }
 
 /// Returns the least of the sorted times that is not exceeded by this share of them.

@@ -75,7 +75,13 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
         all.add(update_until(&clients, &args, end.min(from + PROGRESS_INTERVAL)).await?);
         let errors: usize = all.errors.values().sum();
         let rate = rate(all.times.len() - before, from.elapsed());
-        say!("{:4} s: {rate:.0} updates/s, {errors} errors", start.elapsed().as_secs());
+        let (_, recent) = all.times.split_at_mut(before);
+        recent.sort_unstable();
+        let [median, slow] = [0.5, 0.99].map(|share| millis(percentile(recent, share)));
+        let seconds = start.elapsed().as_secs();
+        say!(
+            "{seconds:4} s: {rate:.0} updates/s, median {median} ms, 99 % {slow} ms, {errors} errors"
+        );
     }
     all.times.sort_unstable();
     let at = |share| millis(percentile(&all.times, share));
@@ -113,11 +119,11 @@ async fn update_until(
     end: Instant,
 ) -> anyhow::Result<Updates> {
     let mut tasks = JoinSet::new();
-    for (number, client) in (0..).zip(clients) {
+    for client in clients {
         let (client, rows) = (Arc::clone(client), args.rows);
         let sql = format!("UPDATE {} SET n = n + 1, seen = now() WHERE id = ", args.table);
         tasks.spawn(async move {
-            let (mut updates, mut rng) = (Updates::default(), StdRng::seed_from_u64(number));
+            let (mut updates, mut rng) = (Updates::default(), StdRng::from_os_rng());
             while Instant::now() < end {
                 let statement = format!("{sql}{}", rng.random_range(1..=rows));
                 let start = Instant::now();

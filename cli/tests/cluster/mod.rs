@@ -25,7 +25,10 @@ pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Returns a command that runs the tested binary.
 pub(crate) fn hypertide() -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_hypertide"));
+    // Long runs of random statements take an optimized binary.
+    let binary = std::env::var_os("HYPERTIDE_BIN");
+    let mut command =
+        Command::new(binary.unwrap_or_else(|| env!("CARGO_BIN_EXE_hypertide").into()));
     // Settings in the developer's environment must not affect the test.
     for (name, _) in std::env::vars_os() {
         if name.to_string_lossy().starts_with("HYPERTIDE_") {

@@ -150,7 +150,7 @@ SELECT id::text, id FROM orders ORDER BY orders.id;
 -- aggregates ---------------------------------------------------------------------------------------------------------
 SELECT device_id, avg(temperature) FILTER (WHERE ok) AS good, avg(temperature) FILTER (WHERE NOT ok) AS bad FROM metrics GROUP BY device_id ORDER BY device_id;
 SELECT sum(device_id), avg(device_id), sum(device_id::bigint), sum(device_id::smallint) FROM metrics;
-SELECT stddev(temperature), variance(temperature), stddev_pop(temperature), var_pop(temperature) FROM metrics;
+SELECT stddev(temperature)::real, variance(temperature)::real, stddev_pop(temperature)::real, var_pop(temperature)::real FROM metrics;
 SELECT round(corr(temperature, humidity)::numeric, 9), round(covar_pop(temperature, humidity)::numeric, 9), round(regr_slope(temperature, humidity)::numeric, 9), round(regr_r2(temperature, humidity)::numeric, 9) FROM metrics;
 SELECT device_id, percentile_cont(0.95) WITHIN GROUP (ORDER BY temperature) AS p95 FROM metrics GROUP BY device_id ORDER BY 1;
 SELECT percentile_disc(0.5) WITHIN GROUP (ORDER BY reading), percentile_disc(0.5) WITHIN GROUP (ORDER BY status) FROM metrics;

@@ -178,6 +178,18 @@ impl Catalog {
         ids.filter_map(|id| self.chunks.get(id))
     }
 
+    /// Returns the number of a table's chunks.
+    #[must_use]
+    pub fn chunk_count(&self, table: TableId) -> usize {
+        self.index.table_chunks.get(&table).map_or(0, OrdSet::len)
+    }
+
+    /// Returns the greatest id among a table's chunks.
+    #[must_use]
+    pub fn last_chunk_id(&self, table: TableId) -> Option<ChunkId> {
+        self.index.table_chunks.get(&table)?.get_max().copied()
+    }
+
     /// Returns the data node with this id.
     #[must_use]
     pub fn data_node(&self, id: NodeId) -> Option<&DataNode> {

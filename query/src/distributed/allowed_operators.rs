@@ -8,9 +8,11 @@ use datafusion::physical_plan::{
     aggregates::AggregateExec,
     coalesce_partitions::CoalescePartitionsExec,
     filter::FilterExec,
+    joins::HashJoinExec,
     limit::{GlobalLimitExec, LocalLimitExec},
     projection::ProjectionExec,
     sorts::{sort::SortExec, sort_preserving_merge::SortPreservingMergeExec},
+    windows::{BoundedWindowAggExec, WindowAggExec},
 };
 use hypertide_proto::error::{Code, RpcError};
 
@@ -31,6 +33,9 @@ fn is_sent(node: &dyn ExecutionPlan) -> bool {
         || node.is::<FilterExec>()
         || node.is::<ProjectionExec>()
         || node.is::<AggregateExec>()
+        || node.is::<HashJoinExec>()
+        || node.is::<BoundedWindowAggExec>()
+        || node.is::<WindowAggExec>()
         || node.is::<SortExec>()
         || node.is::<SortPreservingMergeExec>()
         || node.is::<CoalescePartitionsExec>()

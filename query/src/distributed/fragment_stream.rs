@@ -17,16 +17,14 @@ use std::{
 
 use arrow::{array::RecordBatch, datatypes::SchemaRef};
 use datafusion::{
-    common::{
-        internal_datafusion_err,
-        tree_node::{Transformed, TreeNode},
-    },
+    common::internal_datafusion_err,
     error::Result,
     execution::{SendableRecordBatchStream, TaskContext},
     physical_plan::{
         ExecutionPlan,
         coalesce_partitions::CoalescePartitionsExec,
         filter::FilterExec,
+        joins::HashJoinExec,
         metrics::{Count, MetricBuilder},
         projection::ProjectionExec,
         sorts::{sort::SortExec, sort_preserving_merge::SortPreservingMergeExec},
@@ -75,6 +73,9 @@ fn given_by(plan: &Arc<dyn ExecutionPlan>) -> Gives {
         return Gives::Made;
     }
     let children = plan.children();
+    if plan.is::<HashJoinExec>() && children.iter().all(|side| given_by(side) == Gives::Rows) {
+        return Gives::Rows;
+    }
     let [input] = children.as_slice() else { return Gives::Made };
     let sorts = plan.is::<SortExec>() || plan.is::<SortPreservingMergeExec>();
     let passes = plan.is::<FilterExec>()
@@ -85,6 +86,11 @@ fn given_by(plan: &Arc<dyn ExecutionPlan>) -> Gives {
         given if passes => given,
         _ => Gives::Made,
     }
+}
+
+/// Returns true if a plan gives the same rows on every replica.
+pub(super) fn is_repeatable(plan: &Arc<dyn ExecutionPlan>) -> bool {
+    given_by(plan) != Gives::Made
 }
 
 /// Part of a fragment that is requested separately, with its position among the fragments and pieces.
@@ -143,8 +149,8 @@ impl RemoteFragmentExec {
             .ok_or_else(|| internal_datafusion_err!("there is no fragment {partition}"))?;
         let gives = given_by(self.inner());
         let groups = match gives {
-            Gives::Rows => groups(&whole.chunks, PIECE_ROWS),
-            Gives::Sorted | Gives::Made => vec![whole.chunks.clone()],
+            Gives::Rows if self.is_divisible() => groups(&whole.chunks, PIECE_ROWS),
+            Gives::Rows | Gives::Sorted | Gives::Made => vec![whole.chunks.clone()],
         };
         let piece = |(number, chunks)| {
             let fragment = Fragment { node: whole.node, chunks };
@@ -161,6 +167,11 @@ impl RemoteFragmentExec {
     ) -> Result<SendableRecordBatchStream> {
         let statement = StatementContext::of(context.session_config())?;
         let node = piece.fragment.node;
+        for scan in self.scans() {
+            for filter in &scan.spec().key_filters {
+                filter.complete().await;
+            }
+        }
         let plan = self.encode(&piece.fragment)?;
         let began = Instant::now();
         let mut opening = pin!(self.ask(&statement, &piece, plan, &context));
@@ -211,13 +222,9 @@ impl RemoteFragmentExec {
 
     /// Encodes the plan with the chunks of one node.
     fn encode(&self, fragment: &Fragment) -> Result<bytes::Bytes> {
-        let plan = Arc::clone(self.inner()).transform_up(|node| {
-            Ok(match node.downcast_ref::<ChunkScanExec>() {
-                Some(scan) => Transformed::yes(Arc::new(scan.of_chunks(&fragment.chunks)) as _),
-                None => Transformed::no(node),
-            })
-        })?;
-        physical_plan_to_bytes_with_extension_codec(plan.data, &FragmentCodec)
+        let chunks = self.with_references(fragment).chunks;
+        let plan = self.map_scans(|scan| scan.for_node(chunks.iter()))?;
+        physical_plan_to_bytes_with_extension_codec(plan, &FragmentCodec)
     }
 
     /// Sends the plan to the node and buffers as much of the response as necessary.
@@ -229,7 +236,7 @@ impl RemoteFragmentExec {
         context: &TaskContext,
     ) -> Result<BufferedAnswer, RpcError> {
         let place = Place { reports: self.reports().clone(), at: (piece.partition, piece.number) };
-        let rows = send(statement, &piece.fragment, plan, place).await?;
+        let rows = send(statement, &self.with_references(&piece.fragment), plan, place).await?;
         let keep = match piece.gives {
             Gives::Made if piece.replicated() => Keep::Whole,
             Gives::Made | Gives::Rows | Gives::Sorted => Keep::Beginning,

@@ -1,6 +1,6 @@
 //! Operator that runs a fragment of the plan on the data nodes that hold its chunks, with one partition per node.
 //!
-//! All nodes run the same fragment; only the chunks of its scan differ. `run.rs` has the execution and the failover.
+//! All nodes run the same fragment; only the chunks of its scans differ. `fragment_stream.rs` has the execution and the failover.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -9,7 +9,10 @@ use std::{
 };
 
 use datafusion::{
-    common::{DataFusionError, Statistics, tree_node::TreeNodeRecursion},
+    common::{
+        DataFusionError, Statistics,
+        tree_node::{Transformed, TreeNode, TreeNodeRecursion},
+    },
     error::Result,
     execution::{SendableRecordBatchStream, TaskContext},
     physical_expr::PhysicalExpr,
@@ -26,11 +29,11 @@ use datafusion::{
 use hypertide_proto::ids::NodeId;
 
 use super::{
-    ChunkScanExec, ScanPlan,
+    ChunkScanExec, ScanPlan, ScanRows,
     failover::hedge::Slow,
-    fragment_stream::Reports,
+    fragment_stream::{Reports, is_repeatable},
     request::NodeReport,
-    route::{Fragment, ScanChunk, buckets_apart, route},
+    route::{Fragment, ScanChunk, buckets_apart, chunks_read, route},
 };
 
 /// Condition on how chunks are spread over nodes, without which a fragment's result would change.
@@ -59,6 +62,8 @@ impl Spread {
 pub(crate) struct RemoteFragmentExec {
     inner: Arc<dyn ExecutionPlan>,
     fragments: Vec<Fragment>,
+    /// Chunks of reference tables that each node reads beside its own.
+    references: Vec<ScanChunk>,
     names: BTreeMap<NodeId, String>,
     excluded: usize,
     pushdown: bool,
@@ -83,6 +88,7 @@ impl RemoteFragmentExec {
         Self {
             inner,
             fragments,
+            references: Vec::new(),
             names,
             excluded,
             pushdown,
@@ -101,6 +107,97 @@ impl RemoteFragmentExec {
         let properties = properties_of(&inner, self.fragments.len());
         let spread = self.spread.max(spread);
         Self { inner, spread, properties, ..self.clone() }
+    }
+
+    /// Returns the same fragment over other rows; see [`ChunkScanExec::with_rows`].
+    pub(crate) fn with_rows(&self, rows: &ScanRows) -> Result<Self> {
+        Ok(Self {
+            inner: self.map_scans(|scan| scan.with_rows(rows))?,
+            fragments: rows.plan.fragments.clone(),
+            names: rows.plan.names.clone(),
+            excluded: rows.plan.excluded,
+            reports: Reports::default(),
+            metrics: ExecutionPlanMetricsSet::new(),
+            ..self.clone()
+        })
+    }
+
+    /// Returns the chunk of a fragment that reads only a reference table, and gives the same rows on every node.
+    pub(crate) fn reference_chunk(&self) -> Option<&ScanChunk> {
+        let first = chunks_read(&self.fragments).next();
+        first.filter(|chunk| chunk.time.is_none() && is_repeatable(&self.inner))
+    }
+
+    /// Returns a fragment whose nodes also read a reference table; `None` if one of them has no replica of it in sync.
+    pub(crate) fn with_reference(&self, reference: &ScanChunk) -> Option<Self> {
+        let mut both = self.clone();
+        both.references.push(reference.clone());
+        for chunk in both.fragments.iter_mut().flat_map(|fragment| &mut fragment.chunks) {
+            // Only a node with both can take over.
+            chunk.replicas.retain(|node| reference.replicas.contains(node));
+        }
+        self.fragments
+            .iter()
+            .all(|fragment| reference.replicas.contains(&fragment.node))
+            .then_some(both)
+    }
+
+    /// Returns a fragment that also reads the chunks of another one, equal buckets on the same node; `None` if they do not
+    /// lie so.
+    pub(crate) fn with_buckets_of(&self, other: &Self) -> Option<Self> {
+        let all = || self.fragments.iter().chain(&other.fragments);
+        let chunks: Vec<ScanChunk> = all().flat_map(|fragment| fragment.chunks.clone()).collect();
+        // Nodes that neither side has chosen may have failed.
+        let unused = self.names.keys().filter(|node| all().all(|fragment| fragment.node != **node));
+        let fragments = route(&chunks, &unused.copied().collect()).ok()?;
+        let spread = self.spread.max(other.spread).max(Spread::Buckets);
+        let excluded = self.excluded + other.excluded;
+        let both = spread.allows(&fragments).then(|| Self {
+            fragments,
+            spread,
+            excluded,
+            references: Vec::new(),
+            ..self.clone()
+        })?;
+        self.references
+            .iter()
+            .chain(&other.references)
+            .try_fold(both, |both, reference| both.with_reference(reference))
+    }
+
+    /// Returns all chunks that the node of a fragment reads.
+    pub(super) fn with_references(&self, fragment: &Fragment) -> Fragment {
+        Fragment { node: fragment.node, chunks: [&fragment.chunks[..], &self.references].concat() }
+    }
+
+    /// Returns true if each chunk may be requested separately.
+    pub(super) fn is_divisible(&self) -> bool {
+        self.spread == Spread::Any || self.scans().len() == 1
+    }
+
+    /// Returns the scans of the fragment's plan.
+    pub(super) fn scans(&self) -> Vec<&ChunkScanExec> {
+        let mut scans = Vec::new();
+        let mut open = vec![&self.inner];
+        while let Some(node) = open.pop() {
+            scans.extend(node.downcast_ref::<ChunkScanExec>());
+            open.extend(node.children());
+        }
+        scans
+    }
+
+    /// Returns the fragment's plan with other scans.
+    pub(super) fn map_scans(
+        &self,
+        change: impl Fn(&ChunkScanExec) -> ChunkScanExec,
+    ) -> Result<Arc<dyn ExecutionPlan>> {
+        let plan = Arc::clone(&self.inner).transform_up(|node| {
+            Ok(match node.downcast_ref::<ChunkScanExec>() {
+                Some(scan) => Transformed::yes(Arc::new(change(scan)) as _),
+                None => Transformed::no(node),
+            })
+        });
+        Ok(plan?.data)
     }
 
     /// Returns true if further operators may be pushed into the fragment.
@@ -197,11 +294,6 @@ fn properties_of(inner: &Arc<dyn ExecutionPlan>, nodes: usize) -> Arc<PlanProper
         Boundedness::Bounded,
     );
     Arc::new(properties.with_scheduling_type(SchedulingType::Cooperative))
-}
-
-/// Returns the chunks of all fragments.
-pub(crate) fn chunks_read(fragments: &[Fragment]) -> impl Iterator<Item = &ScanChunk> {
-    fragments.iter().flat_map(|fragment| &fragment.chunks)
 }
 
 impl DisplayAs for RemoteFragmentExec {

@@ -61,6 +61,11 @@ pub(crate) struct Fragment {
     pub(crate) chunks: Vec<ScanChunk>,
 }
 
+/// Returns the chunks of all fragments.
+pub(crate) fn chunks_read(fragments: &[Fragment]) -> impl Iterator<Item = &ScanChunk> {
+    fragments.iter().flat_map(|fragment| &fragment.chunks)
+}
+
 /// Error for a chunk without an in-sync replica on an allowed node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("chunk {0} has no replica that can be read")]

@@ -39,6 +39,8 @@ pub(crate) struct StatementContext {
     pub(crate) pushdown: bool,
     /// True if scans may answer from zone maps and skip rows that cannot reach the result.
     pub(crate) summaries: bool,
+    /// True if the statement uses the plan cache.
+    pub(crate) caches_plans: bool,
     /// Trace id: names the statement in the logs of all nodes.
     pub(crate) trace: String,
 }

@@ -9,11 +9,14 @@ use std::{
 
 use arrow::{array::new_empty_array, datatypes::DataType};
 use datafusion::{
-    common::ScalarValue,
+    common::{
+        ScalarValue,
+        tree_node::{TreeNode, TreeNodeRecursion},
+    },
     error::Result,
     logical_expr::{
-        ColumnarValue, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, TypeSignature,
-        Volatility,
+        ColumnarValue, Expr, LogicalPlan, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature,
+        TypeSignature, Volatility,
     },
 };
 
@@ -23,6 +26,18 @@ type Apply = Arc<dyn Fn(&[ScalarValue]) -> Result<ScalarValue> + Send + Sync>;
 /// Returns true if a function reads the catalog or the session.
 pub(crate) fn reads_catalog(function: &ScalarUDF) -> bool {
     function.inner().downcast_ref::<CatalogFunction>().is_some()
+}
+
+/// Returns true if a plan calls a function that reads the catalog or the session.
+pub(crate) fn calls_catalog_function(plan: &LogicalPlan) -> bool {
+    let mut found = false;
+    let mut look = |part: &Expr| {
+        found |= matches!(part, Expr::ScalarFunction(call) if reads_catalog(&call.func));
+        Ok(TreeNodeRecursion::Continue)
+    };
+    let walk = plan.apply(|node| node.apply_expressions(|expr| expr.apply(&mut look)));
+    walk.expect("looking at an expression cannot fail");
+    found
 }
 
 /// A function over a catalog image or a session. It works value by value, since catalogs are small.

@@ -28,22 +28,30 @@ use datafusion::{
     physical_planner::{DefaultPhysicalPlanner, PhysicalPlanner as _},
     prelude::SessionConfig,
 };
-use hypertide_sql::functions::aggregate::{aggregate_functions, window_functions};
+use hypertide_sql::{
+    functions::aggregate::{aggregate_functions, window_functions},
+    lower::{self, only_projects},
+};
 
-use super::rules::{PhysicalRule, physical_rules};
+use super::{
+    plan_cache::PlanCache,
+    rules::{PhysicalRule, all_rules, own_rules},
+};
 use crate::{OwnRows, distributed::StatementContext, worker_pool::cores};
 
 /// Part of the free disk space that queries may use: one in this number.
 const SPILL_SHARE: u64 = 4;
 /// Rows of a batch between operators.
-const BATCH_ROWS: usize = 8192;
+pub(super) const BATCH_ROWS: usize = 8192;
 
-/// Rules and configuration that all statements of an access node share.
+/// Rules, configuration and cached plans that all statements of an access node share.
 #[derive(Clone)]
 pub(crate) struct PlannerSetup {
     config: SessionConfig,
     runtime: Arc<RuntimeEnv>,
-    rules: Vec<PhysicalRule>,
+    all_rules: Arc<[PhysicalRule]>,
+    own_rules: Arc<[PhysicalRule]>,
+    cache: Arc<PlanCache>,
     properties: ExecutionProps,
     extension_types: ExtensionTypeRegistryRef,
     table_options: TableOptions,
@@ -59,7 +67,9 @@ impl PlannerSetup {
         Arc::new(Self {
             config,
             runtime,
-            rules: physical_rules(),
+            all_rules: all_rules().into(),
+            own_rules: own_rules().into(),
+            cache: Arc::default(),
             properties,
             extension_types: Arc::new(MemoryExtensionTypeRegistry::default()),
             table_options: TableOptions::default(),
@@ -77,6 +87,7 @@ impl fmt::Debug for PlannerSetup {
 #[derive(Clone, Debug)]
 pub(crate) struct QueryContext {
     setup: Arc<PlannerSetup>,
+    rules: Arc<[PhysicalRule]>,
     statement: Arc<StatementContext>,
     task: Arc<TaskContext>,
 }
@@ -87,12 +98,17 @@ impl QueryContext {
         let statement = Arc::new(statement);
         let config = setup.config.clone().with_extension(Arc::clone(&statement));
         let task = task_context(config, Arc::clone(&setup.runtime), Vec::new(), Vec::new());
-        Self { setup: Arc::clone(setup), statement, task }
+        Self { setup: Arc::clone(setup), rules: Arc::clone(&setup.all_rules), statement, task }
     }
 
     /// Returns the snapshot, deadline and other facts of the statement.
     pub(crate) fn statement(&self) -> &StatementContext {
         &self.statement
+    }
+
+    /// Returns the plans of earlier statements; `None` if the session has turned the cache off.
+    pub(super) fn plan_cache(&self) -> Option<&PlanCache> {
+        self.statement.caches_plans.then_some(&self.setup.cache)
     }
 
     /// Returns the context in which plans run.
@@ -130,12 +146,20 @@ impl Session for QueryContext {
         Arc::new(MemoryCatalogProviderList::new())
     }
 
+    fn optimize(&self, plan: &LogicalPlan) -> Result<LogicalPlan> {
+        Ok(lower::optimize(plan.clone(), Arc::clone(self.config().options()))?)
+    }
+
     fn physical_optimizers(&self) -> &[PhysicalRule] {
-        &self.setup.rules
+        &self.rules
     }
 
     async fn create_physical_plan(&self, plan: &LogicalPlan) -> Result<Arc<dyn ExecutionPlan>> {
-        DefaultPhysicalPlanner::default().create_physical_plan(plan, self).await
+        let mut context = self.clone();
+        if only_projects(plan) {
+            context.rules = Arc::clone(&self.setup.own_rules);
+        }
+        DefaultPhysicalPlanner::default().create_physical_plan(plan, &context).await
     }
 
     fn create_physical_expr(&self, expr: Expr, schema: &DFSchema) -> Result<Arc<dyn PhysicalExpr>> {

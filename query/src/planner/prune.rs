@@ -9,7 +9,7 @@ use datafusion::{
     common::ScalarValue,
     logical_expr::{BinaryExpr, Expr, Operator, expr::InList},
 };
-use hypertide_meta::catalog::{Chunk, Rule, Table, TableKind};
+use hypertide_meta::catalog::{Rule, Table, TableKind};
 use hypertide_proto::{
     partition::{HashKey, hash},
     predicate::{Predicate, Term, Test, Value},
@@ -17,6 +17,8 @@ use hypertide_proto::{
     time::{DAY_MICROS, TimeRange},
 };
 use hypertide_sql::functions::KERNEL_PREFIX;
+
+use crate::distributed::scalar::value_of;
 
 const DAY_NANOS: i128 = 86_400_000_000_000;
 /// Greatest number of days in a month.
@@ -50,6 +52,24 @@ impl Condition {
                 .is_none_or(|slice| ranges.iter().any(|range| range.overlaps(slice))),
             Self::All(parts) => parts.iter().all(|part| part.may_hold(slices)),
             Self::Any(parts) => parts.iter().any(|part| part.may_hold(slices)),
+        }
+    }
+
+    /// Returns a time range outside of which no row matches; `None` if no row matches at all.
+    pub(crate) fn time_span(&self) -> Option<TimeRange> {
+        match self {
+            Self::Within { dimension: 0, ranges } => {
+                TimeRange::new(ranges.first()?.start(), ranges.last()?.end())
+            }
+            Self::Always | Self::Within { .. } => Some(TimeRange::ALL),
+            Self::All(parts) => parts
+                .iter()
+                .try_fold(TimeRange::ALL, |span, part| span.intersection(&part.time_span()?)),
+            Self::Any(parts) => {
+                let spans: Vec<TimeRange> = parts.iter().filter_map(Self::time_span).collect();
+                let start = spans.iter().map(|span| span.start()).min()?;
+                TimeRange::new(start, spans.iter().map(|span| span.end()).max()?)
+            }
         }
     }
 
@@ -123,16 +143,6 @@ fn cut(a: &[TimeRange], b: &[TimeRange]) -> Vec<TimeRange> {
 pub(crate) fn condition(table: &Table, filters: &[Expr]) -> Condition {
     let scope = Scope { table };
     filters.iter().fold(Condition::Always, |all, filter| all.and(scope.condition(filter)))
-}
-
-/// Returns the chunks that may contain a row that passes all filters.
-pub(crate) fn prune<'a>(
-    table: &Table,
-    filters: &[Expr],
-    chunks: impl Iterator<Item = &'a Chunk>,
-) -> Vec<&'a Chunk> {
-    let condition = condition(table, filters);
-    chunks.filter(|chunk| condition.may_hold(&chunk.slices)).collect()
 }
 
 /// The table that the filters' columns belong to.
@@ -522,20 +532,7 @@ fn equal_value(table: &Table, expr: &Expr, value: &ScalarValue) -> Option<Value>
     if value.data_type() != column_type.to_arrow() {
         return None;
     }
-    if let Some(value) = integer(value) {
-        return Some(Value::Int(value));
-    }
-    Some(match value {
-        ScalarValue::Utf8(Some(value)) => Value::Text(value.clone()),
-        ScalarValue::Boolean(Some(value)) => Value::Bool(*value),
-        ScalarValue::Binary(Some(value)) => Value::Bytes(value.clone()),
-        ScalarValue::Float64(Some(value)) => Value::Float(*value),
-        ScalarValue::Float32(Some(value)) => Value::Float(f64::from(*value)),
-        ScalarValue::Date32(Some(value)) => Value::Int((*value).into()),
-        ScalarValue::TimestampMicrosecond(Some(value), _) => Value::Int((*value).into()),
-        ScalarValue::Decimal128(Some(value), ..) => Value::Int(*value),
-        _ => return None,
-    })
+    value_of(value)
 }
 
 #[cfg(test)]

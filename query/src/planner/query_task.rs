@@ -6,20 +6,16 @@
 use std::sync::Arc;
 
 use datafusion::{
-    catalog::Session as _,
     error::DataFusionError,
     execution::SendableRecordBatchStream,
     logical_expr::LogicalPlan,
     physical_plan::{ExecutionPlan, execute_stream, stream::RecordBatchReceiverStreamBuilder},
 };
 use futures::{StreamExt, future::BoxFuture};
-use hypertide_sql::{
-    lower,
-    parser::limits::{EXPRESSION_BYTES, check_expressions},
-};
+use hypertide_sql::parser::limits::{EXPRESSION_BYTES, check_expressions};
 use sqlparser::ast::Statement as Ast;
 
-use super::context::QueryContext;
+use super::{context::QueryContext, plan_cache};
 use crate::Error;
 
 /// Batches that a query may be ahead of its reader.
@@ -27,7 +23,7 @@ const BATCHES_AHEAD: usize = 2;
 
 /// Message for a statement on which the planner fails with an error of its own. Each of them is a defect; the fuzz test
 /// looks for it.
-pub(crate) const PLANNER_FAILED: &str = "the planner does not support this form of the statement";
+const PLANNER_FAILED: &str = "the planner does not support this form of the statement";
 
 /// Work on the query threads. Boxed, so that the compiler proves once that it is `Send`.
 pub(crate) type Work<T> = BoxFuture<'static, Result<T, DataFusionError>>;
@@ -59,11 +55,7 @@ pub(crate) async fn physical_plan(
 }
 
 fn physical_planning(ctx: QueryContext, plan: LogicalPlan) -> Work<Arc<dyn ExecutionPlan>> {
-    Box::pin(async move {
-        let plan = lower::optimize(plan, Arc::clone(ctx.config().options()));
-        let plan = plan.map_err(|error| not_planned(error.into()))?;
-        ctx.create_physical_plan(&plan).await.map_err(not_planned)
-    })
+    Box::pin(async move { plan_cache::physical_plan(&plan, &ctx).await.map_err(not_planned) })
 }
 
 /// Returns the error for a statement that DataFusion failed to plan. Planning has no effects, so an error of its own there
@@ -84,11 +76,7 @@ pub(crate) async fn execute(
     ctx: &QueryContext,
     plan: LogicalPlan,
 ) -> Result<SendableRecordBatchStream, Error> {
-    let planning = physical_planning(ctx.clone(), plan);
-    let task = Arc::clone(ctx.task());
-    let starting = Box::pin(async move { execute_stream(planning.await?, task) });
-    let rows = on_query_threads(ctx, starting).await?;
-    passed_on(ctx, rows)
+    start(ctx, physical_planning(ctx.clone(), plan)).await
 }
 
 /// Runs a plan that [`physical_plan`] returned.
@@ -96,17 +84,20 @@ pub(crate) async fn execute_physical(
     ctx: &QueryContext,
     plan: Arc<dyn ExecutionPlan>,
 ) -> Result<SendableRecordBatchStream, Error> {
-    let context = Arc::clone(ctx.task());
-    let rows = on_query_threads(ctx, Box::pin(async move { execute_stream(plan, context) })).await;
-    passed_on(ctx, rows?)
+    start(ctx, Box::pin(async { Ok(plan) })).await
 }
 
-/// Computes the rows of a stream in a task on the query threads, which ends with the returned stream.
-fn passed_on(
+async fn start(
     ctx: &QueryContext,
-    mut rows: SendableRecordBatchStream,
+    planning: Work<Arc<dyn ExecutionPlan>>,
 ) -> Result<SendableRecordBatchStream, Error> {
-    let queries = &ctx.statement().queries;
+    let task = Arc::clone(ctx.task());
+    let starting = async move { Ok(in_own_task(execute_stream(planning.await?, task)?)) };
+    on_query_threads(ctx, Box::pin(starting)).await
+}
+
+/// Computes the rows of a stream in a task on the current threads, which ends with the returned stream.
+fn in_own_task(mut rows: SendableRecordBatchStream) -> SendableRecordBatchStream {
     let mut passed = RecordBatchReceiverStreamBuilder::new(rows.schema(), BATCHES_AHEAD);
     let output = passed.tx();
     let passing = async move {
@@ -118,6 +109,6 @@ fn passed_on(
         }
         Ok(())
     };
-    passed.spawn_on(passing, queries.handle());
-    Ok(passed.build())
+    passed.spawn(passing);
+    passed.build()
 }

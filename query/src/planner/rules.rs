@@ -3,44 +3,90 @@
 //! They run after DataFusion's own, because they need the finished plan: where partitions are merged, which aggregate is
 //! partial and which final, and which sorts have a limit.
 //!
-//! After each rule the plan can run and returns the same rows. With push-down off, fragments
-//! stay as small as the first physical rule makes them. One more rule, [`group_by_ids`], runs on the data node that
-//! executes a fragment, and [`keep_source_order`] only on plans of INSERT.
+//! After each rule the plan can run and returns the same rows. With push-down off, fragments stay as small as the first rule
+//! makes them. A data node applies [`filter_by_join_keys`], [`group_by_ids`], [`yield_in_joins()`] and [`short_circuit()`] to
+//! the fragments that it receives. [`keep_source_order`] is for plans of INSERT only.
 
-mod aggregate;
-mod filter_and_project;
+mod column_source;
 mod group_by_dictionary;
-mod joins;
+mod join_keys;
 mod push_down;
 mod remote_scan;
-mod scan_filters;
-mod scan_hints;
 mod short_circuit;
-mod sort_and_limit;
 mod source_order;
 #[cfg(test)]
 mod tests;
+mod yield_in_joins;
 
 use std::sync::Arc;
 
 pub(crate) use group_by_dictionary::group_by_ids;
+pub(crate) use join_keys::filter_by_join_keys;
 pub(crate) use short_circuit::short_circuit;
 pub(crate) use source_order::keep_source_order;
+pub(crate) use yield_in_joins::yield_in_joins;
 
-use datafusion::physical_optimizer::{PhysicalOptimizerRule, optimizer::PhysicalOptimizer};
+use datafusion::{
+    common::config::ConfigOptions,
+    error::Result,
+    physical_optimizer::{PhysicalOptimizerRule, optimizer::PhysicalOptimizer},
+    physical_plan::{
+        ExecutionPlan, ReplaceChildrenOptions, execution_plan::ChildrenPropertiesMode,
+    },
+};
 
 /// A rule of the physical optimizer.
 pub(crate) type PhysicalRule = Arc<dyn PhysicalOptimizerRule + Send + Sync>;
 
-/// Returns the physical rules in order.
-pub(crate) fn physical_rules() -> Vec<PhysicalRule> {
+/// Returns DataFusion's physical rules, followed by [`own_rules`].
+pub(crate) fn all_rules() -> Vec<PhysicalRule> {
     let mut rules = PhysicalOptimizer::new().rules;
-    // DataFusion's last rule checks that the plan can run, so it must come after Hypertide's rules.
-    let check = rules.pop();
-    rules.push(Arc::new(remote_scan::ScanRemotely)); // first: every other step enlarges a fragment
-    rules.push(Arc::new(push_down::PushWork)); // needs the fragments
-    rules.push(Arc::new(joins::YieldInJoins)); // after the rules that look for operators
-    rules.extend(check);
-    rules.push(Arc::new(short_circuit::ShortCircuit)); // hides conditions, also from the check
+    rules.extend(own_rules());
     rules
+}
+
+/// Returns Hypertide's physical rules in order.
+pub(crate) fn own_rules() -> Vec<PhysicalRule> {
+    let rules = [
+        // First: every other step enlarges a fragment.
+        PlanRewrite("scan_remotely", remote_scan::scan_remotely),
+        PlanRewrite("push_down", push_down::push_down),
+        // For the joins that stay on the access node.
+        PlanRewrite("filter_by_join_keys", filter_by_join_keys),
+        // After the rules that look for operators.
+        PlanRewrite("yield_in_joins", yield_in_joins),
+        // Last, since it hides conditions.
+        PlanRewrite("short_circuit", short_circuit),
+    ];
+    rules.into_iter().map(|rule| Arc::new(rule) as PhysicalRule).collect()
+}
+
+/// A physical plan, or a part of one.
+type Plan = Arc<dyn ExecutionPlan>;
+
+/// Rule that consists of a name and a function.
+#[derive(Debug)]
+struct PlanRewrite(&'static str, fn(&Plan) -> Result<Plan>);
+
+impl PhysicalOptimizerRule for PlanRewrite {
+    fn optimize(&self, plan: Plan, _config: &ConfigOptions) -> Result<Plan> {
+        (self.1)(&plan)
+    }
+
+    fn name(&self) -> &str {
+        self.0
+    }
+
+    fn schema_check(&self) -> bool {
+        true
+    }
+}
+
+/// Returns an operator over other inputs.
+fn with_inputs(node: &Plan, inputs: Vec<Plan>) -> Result<Plan> {
+    if node.children().into_iter().zip(&inputs).all(|(old, new)| Arc::ptr_eq(old, new)) {
+        return Ok(Arc::clone(node));
+    }
+    let options = ReplaceChildrenOptions::new(ChildrenPropertiesMode::Recompute);
+    Arc::clone(node).replace_children(inputs, options)
 }

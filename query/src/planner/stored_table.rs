@@ -4,11 +4,11 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use async_trait::async_trait;
 use datafusion::{
-    arrow::datatypes::SchemaRef,
+    arrow::datatypes::{Fields, Schema, SchemaRef},
     catalog::{Session, TableProvider},
-    datasource::provider_as_source,
+    datasource::{provider_as_source, source_as_provider},
     error::{DataFusionError, Result},
-    logical_expr::{Expr, TableProviderFilterPushDown, TableType},
+    logical_expr::{Expr, TableProviderFilterPushDown, TableScan, TableType},
     physical_plan::ExecutionPlan,
 };
 use hypertide_meta::catalog::{Chunk, ChunkState, Table};
@@ -21,17 +21,18 @@ use hypertide_sql::{
 use crate::{
     Error, Snapshot,
     distributed::{
-        ChunkScanExec, ScanPlan, ScanSpec, StatementContext,
+        ChunkScanExec, ScanPlan, ScanRows, ScanSpec, StatementContext,
         route::{Fragment, ScanChunk, route},
+        scanned_field,
     },
     planner::prune,
 };
 
 /// A hypertable or a reference table. It holds only the definition, so that a plan stays valid while chunks change; each
 /// scan finds the chunks in the snapshot of its statement.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct StoredTable {
-    table: Table,
+    table: Arc<Table>,
     schema: SchemaRef,
 }
 
@@ -43,6 +44,7 @@ impl StoredTable {
             pg_type: PgType::of_column(column.column_type),
             nullable: column.nullable,
         });
+        let fields: Fields = table.columns.columns.iter().map(scanned_field).collect();
         let primary = table.columns.keys.iter().find(|key| key.primary);
         Arc::new(TableDefinition {
             schema: table.schema.clone(),
@@ -50,10 +52,43 @@ impl StoredTable {
             columns: columns.collect(),
             primary_key: primary.map(|key| table.columns.key_positions(key)).unwrap_or_default(),
             source: provider_as_source(Arc::new(Self {
-                table: table.clone(),
-                schema: table.columns.to_arrow(),
+                table: Arc::new(table.clone()),
+                schema: Arc::new(Schema::new(fields)),
             })),
         })
+    }
+
+    /// Returns the table that a plan scans; `None` for views and computed rows.
+    pub(super) fn of_scan(scan: &TableScan) -> Option<Self> {
+        source_as_provider(&scan.source).ok()?.downcast_ref::<Self>().cloned()
+    }
+
+    /// Returns the definition in the catalog.
+    pub(super) const fn table(&self) -> &Arc<Table> {
+        &self.table
+    }
+
+    /// Finds the chunks that may hold rows which pass the filters, and the nodes that read them. Looks only at the chunks
+    /// within the filters' time range.
+    pub(super) fn rows(&self, filters: &[Expr], statement: &StatementContext) -> Result<ScanRows> {
+        let catalog = &statement.snapshot.image.catalog;
+        let condition = prune::condition(&self.table, filters);
+        let dropped = self.dropped(&statement.snapshot)?;
+        let total = catalog.chunk_count(self.table.id) + dropped.len();
+        let span = condition.time_span();
+        let within = span.iter().flat_map(|span| catalog.chunks_overlapping(self.table.id, span));
+        let kept = within.chain(dropped).filter(|chunk| condition.may_hold(&chunk.slices));
+        let mut chunks: Vec<_> = kept.map(|chunk| ScanChunk::new(&self.table, chunk)).collect();
+        chunks.sort_by_key(|chunk| chunk.id);
+        let plan = ScanPlan {
+            fragments: self.route(&chunks, statement)?,
+            names: catalog.data_nodes().map(|node| (node.id(), node.name.clone())).collect(),
+            excluded: total - chunks.len(),
+            rows: chunks.iter().map(|chunk| chunk.rows).sum(),
+            pushdown: statement.pushdown,
+            summaries: statement.summaries,
+        };
+        Ok(ScanRows { predicate: prune::predicate(&self.table, filters), plan: Arc::new(plan) })
     }
 
     /// Assigns the chunks to nodes, if possible without those that failed recently or that the leader calls silent.
@@ -122,29 +157,8 @@ impl TableProvider for StoredTable {
         _limit: Option<usize>,
     ) -> Result<Arc<dyn ExecutionPlan>> {
         let statement = StatementContext::of(session.config())?;
-        let dropped = self.dropped(&statement.snapshot)?;
-        let catalog = &statement.snapshot.image.catalog;
-        let all = || catalog.chunks_of(self.table.id).chain(dropped.iter().copied());
-        let kept = prune::prune(&self.table, filters, all());
-        let excluded = all().count() - kept.len();
-        let spec = ScanSpec {
-            predicate: prune::predicate(&self.table, filters),
-            ..ScanSpec::of(&self.table, projection)
-        };
-        let rows = kept.iter().map(|chunk| chunk.rows).sum();
-        let chunks: Vec<ScanChunk> =
-            kept.into_iter().map(|chunk| ScanChunk::new(&self.table, chunk)).collect();
-        let spec = spec.of_chunks(&chunks);
-        let fragments = self.route(&chunks, &statement)?;
-        let plan = ScanPlan {
-            fragments,
-            names: catalog.data_nodes().map(|node| (node.id(), node.name.clone())).collect(),
-            excluded,
-            rows,
-            pushdown: statement.pushdown,
-            summaries: statement.summaries,
-        };
-        Ok(Arc::new(ChunkScanExec::planned(spec, plan)))
+        let spec = ScanSpec::of(&self.table, projection);
+        Ok(Arc::new(ChunkScanExec::planned(spec, &self.rows(filters, &statement)?)))
     }
 }
 

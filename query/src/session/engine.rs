@@ -19,7 +19,7 @@ use crate::{
     distributed::{LatencyTracker, Suspects},
     planner::context::{PlannerSetup, runtime_env},
     worker_pool::{WorkerPool, cores},
-    write::{staged_catalog::StagedCatalog, write_context::WriteContext},
+    write::{edge_cache::EdgeCache, staged_catalog::StagedCatalog, write_context::WriteContext},
 };
 
 /// Memory up to which a statement is parsed even if none is left: it may be the end of a transaction.
@@ -63,6 +63,8 @@ pub struct Engine {
     pub(crate) latencies: LatencyTracker,
     /// Per-table queue of statements that retry after a write conflict.
     pub(crate) write_queues: WriteQueues,
+    /// Irregular chunk edges of the tables.
+    pub(crate) edges: EdgeCache,
     /// Snapshots exported to other sessions.
     pub(crate) exported_snapshots: ExportedSnapshots,
     /// Connections and calls of clients.
@@ -96,6 +98,7 @@ impl Engine {
             suspects,
             latencies,
             write_queues,
+            edges: EdgeCache::default(),
             exported_snapshots,
             backends: Arc::default(),
             staged: None,
@@ -123,6 +126,7 @@ impl Engine {
             channels: self.channels.clone(),
             memory_pool: Arc::clone(&self.runtime.memory_pool),
             commit_deadline: self.config.commit_deadline,
+            edges: self.edges.clone(),
             staged: self.staged.clone(),
         })
     }

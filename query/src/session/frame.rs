@@ -23,6 +23,8 @@ use crate::{
 pub(crate) const PUSHDOWN: &str = "hypertide.enable_pushdown";
 /// Setting that turns off hedged reads, which send slow fragments to a second replica.
 const HEDGED: &str = "hypertide.enable_hedged_reads";
+/// Setting that turns off the plan cache.
+const PLAN_CACHE: &str = "hypertide.enable_plan_cache";
 /// Setting that turns off answers from zone maps and scans that end early.
 pub(crate) const SUMMARIES: &str = "hypertide.enable_summaries";
 
@@ -45,11 +47,13 @@ pub(crate) struct Frame {
     pub(crate) path: SearchPath,
     /// Rights of the role that runs the statement.
     pub(crate) rights: Arc<Rights>,
-    pub(super) engine: Arc<Engine>,
+    pub(crate) engine: Arc<Engine>,
     pub(super) statement: CurrentStatement,
     /// Start of the transaction in microseconds since the Unix epoch.
     pub(super) transaction_start: i64,
     pub(super) facts: Arc<SessionFacts>,
+    /// Strongest use that binding has made of the catalog so far.
+    catalog_use: Arc<Mutex<CatalogUse>>,
     computed: Arc<Mutex<BTreeMap<String, Arc<MemTable>>>>,
 }
 
@@ -75,6 +79,7 @@ impl Frame {
             reports_plans: false,
             pushdown: settings.on(PUSHDOWN),
             summaries: settings.on(SUMMARIES),
+            caches_plans: settings.on(PLAN_CACHE),
             trace: Uuid::new_v4().simple().to_string(),
         };
         Ok(Self {
@@ -88,6 +93,7 @@ impl Frame {
             statement: session.current.clone(),
             transaction_start: session.transaction_start(),
             facts: Arc::new(SessionFacts::of(session)),
+            catalog_use: Arc::default(),
             computed: Arc::default(),
         })
     }
@@ -107,6 +113,16 @@ impl Frame {
         self.computed.lock().unwrap_or_else(PoisonError::into_inner).get(name).cloned()
     }
 
+    /// Returns how the queries that were bound in this frame depend on its catalog image.
+    pub(crate) fn catalog_use(&self) -> CatalogUse {
+        *self.catalog_use.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn note_catalog_use(&self, new: CatalogUse) {
+        let mut known = self.catalog_use.lock().unwrap_or_else(PoisonError::into_inner);
+        *known = new.max(*known);
+    }
+
     /// Returns the name of the session's time zone.
     pub(super) fn zone_name(&self) -> &str {
         self.facts.settings.get("timezone").unwrap_or(UTC)
@@ -117,6 +133,18 @@ impl fmt::Debug for Frame {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Frame").field("csn", &self.snapshot.csn).finish_non_exhaustive()
     }
+}
+
+/// Dependence of a bound query on the catalog image that it was bound with.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum CatalogUse {
+    /// The query names nothing in the catalog.
+    #[default]
+    None,
+    /// It holds definitions of tables, and the rights to read them were checked.
+    Definitions,
+    /// It holds rows of system tables, or functions that read the image.
+    Content,
 }
 
 /// The statement that a session prepares or runs.

@@ -49,8 +49,15 @@ pub(crate) async fn plan_query(
     ast: &Ast,
     values: &[ScalarValue],
 ) -> Result<Arc<QueryPlan>, Error> {
-    let query = bind_query(frame, ast, &[], frame.declared_parameters()).await?;
-    plan_bound(frame, query, values).await
+    let owned = frame.clone();
+    let ast = ast.clone();
+    let values = values.to_vec();
+    // One task for both steps: waking another thread takes as long as planning a short query.
+    let work = async move {
+        let query = bind_query(&owned, ast, &[], owned.declared_parameters()).await?;
+        Ok(plan_bound(&owned, query, &values).await?)
+    };
+    query_task::on_query_threads(&frame.ctx, Box::pin(work)).await
 }
 
 /// Plans a query to learn its parameter types and result columns. `hints` are the declared types.
@@ -59,7 +66,7 @@ pub(crate) async fn describe_query(
     ast: &Ast,
     hints: &[Option<PgType>],
 ) -> Result<Arc<QueryPlan>, Error> {
-    let query = bind_query(frame, ast, &[], hints.to_vec()).await?;
+    let query = bind_query(frame, ast.clone(), &[], hints.to_vec()).await?;
     let values = nulls(&query.parameters)?;
     plan_bound(frame, query, &values).await
 }
@@ -67,18 +74,18 @@ pub(crate) async fn describe_query(
 /// Binds a query. Its first columns get the types of the targets.
 async fn bind_query(
     frame: &Frame,
-    ast: &Ast,
+    ast: Ast,
     targets: &[&Column],
     parameters: Vec<Option<PgType>>,
 ) -> Result<BoundQuery, Error> {
-    let Ast::Query(query) = ast else { return Err(unsupported_statement(ast).into()) };
-    query_task::charge_plans(&frame.ctx, ast)?;
+    query_task::charge_plans(&frame.ctx, &ast)?;
+    let Ast::Query(query) = ast else { return Err(unsupported_statement(&ast).into()) };
     let target = |column: &&Column| Assignment {
         column: column.name.clone(),
         pg_type: PgType::of_column(column.column_type),
     };
     let targets: Vec<Assignment> = targets.iter().map(target).collect();
-    bind(frame, query.clone(), parameters, move |query, schema, environment| {
+    bind(frame, query, parameters, move |query, schema, environment| {
         let mut binder = Binder::new(schema, environment);
         let mut bound = binder.bind_insert_query(query, &targets)?;
         bound.parameters = binder.parameter_types()?;
@@ -210,7 +217,7 @@ pub(crate) async fn evaluate_for(
     for some in expressions.chunks(EVALUATED_AT_ONCE) {
         let targets = vec![column; some.len()];
         let query =
-            bind_query(frame, &select_of(some)?, &targets, frame.declared_parameters()).await?;
+            bind_query(frame, select_of(some)?, &targets, frame.declared_parameters()).await?;
         let batches = plan_bound(frame, query, values).await?.collect(&frame.ctx).await?;
         for value in only_row(&batches)?.columns() {
             results.push(in_column_type(value, column, frame.zone)?);
@@ -234,7 +241,7 @@ pub(crate) fn in_column_type(
 /// Returns the batch with the row of a result that has one.
 fn only_row(batches: &[RecordBatch]) -> Result<&RecordBatch, Error> {
     let batch = batches.iter().find(|batch| batch.num_rows() == 1);
-    batch.ok_or_else(|| Error::of("XX000", "expression returned no value"))
+    batch.ok_or_else(|| Error::unsupported("a set-returning function in place of a single value"))
 }
 
 /// Evaluates the arguments of EXECUTE as values of these types. `values` are the parameters of EXECUTE itself.

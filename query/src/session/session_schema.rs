@@ -21,7 +21,7 @@ use sqlparser::ast::{
 };
 
 use super::{
-    Frame,
+    frame::{CatalogUse, Frame},
     resolve_table::{default_of, find_named},
     session_functions,
 };
@@ -112,6 +112,7 @@ impl Schema for SessionSchema<'_> {
         let udf = session_functions::find(name, self.frame)
             .or_else(|| pg_catalog::find_function(name, &snapshot.image, path, rights));
         let udf = Arc::new(udf?);
+        self.frame.note_catalog_use(CatalogUse::Content);
         if let Some((argument, result)) = object_names::signature(name) {
             return Some(SessionFunction { udf, arguments: vec![argument], result });
         }
@@ -144,6 +145,7 @@ async fn find_table(frame: &Frame, schema: Option<&str>, name: &str) -> Found {
     if let (None, Some(rows)) = (schema, frame.computed_table(name)) {
         return Ok(Some(definition_of("", name, rows)));
     }
+    frame.note_catalog_use(CatalogUse::Definitions);
     let Some(schema) = schema.or_else(|| frame.path.schema_of(snapshot.defining(), name)) else {
         return Ok(None);
     };
@@ -158,6 +160,7 @@ async fn find_table(frame: &Frame, schema: Option<&str>, name: &str) -> Found {
         rights.check(Right::Read, Object::Table(table))?;
         return Ok(Some(StoredTable::definition(table)));
     };
+    frame.note_catalog_use(CatalogUse::Content);
     Ok(rows.map(|rows| definition_of(schema, name, rows)))
 }
 

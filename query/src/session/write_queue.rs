@@ -1,9 +1,11 @@
 //! Per-table write queue: after a conflict, retries take turns instead of aborting each other.
 //!
-//! Transactions that change the same rows refuse each other at the data nodes. A statement that lost such a conflict
-//! and may be retried waits here for its turn. While one waits, other statements that change the same table queue up
-//! behind it. So if many sessions of this access node change one row, they succeed one after the other instead of
-//! mostly failing.
+//! Transactions that change the same rows refuse each other at the data nodes. A statement that keeps losing such conflicts
+//! waits here for its turn. While one waits or runs, new statements that change the same table wait behind it. So if many
+//! sessions of this access node change one row, they succeed one after the other instead of mostly failing.
+//!
+//! New statements do not wait for each other. Otherwise a single conflict would leave a busy table with a queue that never
+//! ends.
 
 use std::{
     collections::BTreeMap,
@@ -34,15 +36,30 @@ impl WriteQueues {
         Turn { _guard: queue.lock_owned().await }
     }
 
-    /// Waits for a turn if other statements are queued; otherwise returns `None` at once.
-    pub(crate) async fn join(&self, table: TableId) -> Option<Turn> {
-        let waited_for = {
-            let queues = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-            queues.get(&table).is_some_and(|queue| Arc::strong_count(queue) > 1)
-        };
-        match waited_for {
-            true => Some(self.wait(table).await),
-            false => None,
+    /// Lets a new statement wait until the retries that are queued now have had their turns.
+    pub(crate) async fn yield_to_retries(&self, table: TableId) {
+        let queue = self.0.lock().unwrap_or_else(PoisonError::into_inner).get(&table).cloned();
+        if let Some(queue) = queue {
+            drop(queue.lock().await);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn new_statements_wait_for_retries_but_not_for_each_other() {
+        let queues = WriteQueues::default();
+        let turn = queues.wait(TableId(1)).await;
+        let mut waiting = Box::pin(queues.yield_to_retries(TableId(1)));
+        assert!((&mut waiting).now_or_never().is_none());
+        assert!(queues.yield_to_retries(TableId(2)).now_or_never().is_some());
+        drop(turn);
+        assert!(waiting.now_or_never().is_some());
+        assert!(queues.yield_to_retries(TableId(1)).now_or_never().is_some());
     }
 }

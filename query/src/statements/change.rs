@@ -8,7 +8,7 @@
 //! error in them undoes the changes.
 //!
 //! If two transactions change the same rows, the first to commit wins. The other statement runs again at a new snapshot, up to
-//! five times, if its transaction has not written anything before. Otherwise it fails with SQLSTATE 40001.
+//! seven times, if its transaction has not written anything before. Otherwise it fails with SQLSTATE 40001.
 
 mod conflict_retries;
 
@@ -66,8 +66,8 @@ pub(crate) struct TableChange<'a> {
     /// Values of the statement's parameters.
     pub(crate) values: &'a [ScalarValue],
     pub(crate) deadline: Instant,
-    /// True if an earlier part of the statement wrote rows to the table. This part does not see them.
-    pub(crate) has_new_rows: bool,
+    /// True if an earlier part of the statement changed rows of the table. This part does not see that.
+    pub(crate) is_changed_already: bool,
 }
 
 /// Rows that a part of a statement changed.
@@ -76,8 +76,6 @@ pub(crate) struct ChangedRows {
     pub(crate) count: u64,
     /// The rows for RETURNING: deleted ones as they were, others in their new form.
     pub(crate) rows: Vec<RecordBatch>,
-    /// True if rows were written to the table.
-    pub(crate) has_written: bool,
 }
 
 impl TableChange<'_> {
@@ -86,9 +84,10 @@ impl TableChange<'_> {
         plan_query::plan_bound(self.frame, query, self.values).await
     }
 
-    /// Refuses a change of existing rows if the statement has written others before: a tombstone could delete these, too.
+    /// Refuses a change of existing rows if the statement has changed the table before. A tombstone could delete the new
+    /// rows, too, and a row that is deleted already would be changed a second time.
     pub(crate) fn check_order(&self, changed_rows: u64) -> Result<(), Error> {
-        match self.has_new_rows && changed_rows > 0 {
+        match self.is_changed_already && changed_rows > 0 {
             true => Err(Error::unsupported(format_args!(
                 "changing rows of table \"{}\" after another part of the statement wrote to it",
                 self.table.name
@@ -107,8 +106,12 @@ pub(crate) async fn run(
 ) -> Result<Reply, Error> {
     let write_id = session.take_write_id()?;
     let tag: Option<WriteTag> = write_id.map(|id| (id, content_hash(sql, &values)));
-    let image = session.fresh_snapshot().await?.image;
-    let table = changed_table(ast, &image, &session.search_path());
+    let path = session.search_path();
+    // The local catalog suffices to choose the write queue; each attempt takes a read barrier of its own.
+    let table = match changed_table(ast, &session.engine.catalog.image(), &path) {
+        Some(table) => Some(table),
+        None => changed_table(ast, &session.fresh_snapshot().await?.image, &path),
+    };
     let mut attempts = match table.filter(|table| !adds_rows_only(ast, table)) {
         Some(table) => Attempts::begin(session, table.id).await,
         // The table does not exist, or no other transaction can be in the way.
@@ -266,9 +269,9 @@ impl RunningStatement<'_> {
             Part::Change(change) => change,
         };
         let table = table_of(self.frame, change)?;
-        let has_new_rows = self.written.contains(&table.id);
+        let is_changed_already = self.written.contains(&table.id);
         let (frame, values, deadline) = (self.frame, self.values, self.deadline);
-        let target = TableChange { frame, table, values, deadline, has_new_rows };
+        let target = TableChange { frame, table, values, deadline, is_changed_already };
         let returns_rows = change.returning.is_some();
         let changed = match &change.action {
             Action::Update(rows) => update_delete::update(&target, writer, rows).await?,
@@ -281,7 +284,7 @@ impl RunningStatement<'_> {
                 insert::insert(&target, writer, rows, kept).await?
             }
         };
-        if changed.has_written {
+        if changed.count > 0 {
             self.written.insert(target.table.id);
         }
         let returned = match &change.returning {

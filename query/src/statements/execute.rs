@@ -24,18 +24,27 @@ impl Session {
         sql: &str,
         hints: &[Option<PgType>],
     ) -> Result<Prepared, Error> {
-        let result = self.prepare_in_block(sql, hints).await;
+        let mut prepared = self.parse(sql)?;
+        let result = describe::describe(self, &prepared.statement, sql, hints).await;
+        (prepared.parameters, prepared.columns) = self.end_preparing(sql, result)?;
+        Ok(prepared)
+    }
+
+    /// Parses a statement without parameters that runs at once. Its columns stay unknown until then, which saves planning it
+    /// twice.
+    pub(crate) fn parse(&mut self, sql: &str) -> Result<Prepared, Error> {
+        let result = self.parse_in_block(sql);
+        self.end_preparing(sql, result)
+    }
+
+    fn end_preparing<T>(&mut self, sql: &str, result: Result<T, Error>) -> Result<T, Error> {
         if result.is_err() {
             self.fail();
         }
         result.map_err(|error| error.at(sql))
     }
 
-    async fn prepare_in_block(
-        &mut self,
-        sql: &str,
-        hints: &[Option<PgType>],
-    ) -> Result<Prepared, Error> {
+    fn parse_in_block(&mut self, sql: &str) -> Result<Prepared, Error> {
         self.note_statement(sql);
         let size = ParsedSize::of(sql);
         let memory = self.engine.reserve_for_parsing(size.tokens + size.tree)?;
@@ -52,13 +61,12 @@ impl Session {
         }
         let text = Arc::from(sql);
         self.note_text(&text);
-        let (parameters, columns) = describe::describe(self, &statement, sql, hints).await?;
         let memory = Arc::new(memory);
         let sql = match statement.may_hold_password() {
             true => Arc::from(without_password(sql)),
             false => text,
         };
-        Ok(Prepared { sql, parameters, columns, statement, _memory: memory })
+        Ok(Prepared { sql, parameters: Vec::new(), columns: None, statement, _memory: memory })
     }
 
     /// Runs a statement.

@@ -121,7 +121,7 @@ pub(crate) async fn insert(
     }
     let Sink { kept, rows, .. } = sink;
     let rows_kept = kept.unwrap_or_default();
-    Ok(ChangedRows { count: rows as u64, rows: rows_kept, has_written: rows > 0 })
+    Ok(ChangedRows { count: rows as u64, rows: rows_kept })
 }
 
 fn rows_of(table: &Table, count: usize, columns: Vec<ArrayRef>) -> Result<RecordBatch, Error> {

@@ -1,23 +1,22 @@
 //! Queries and EXPLAIN.
 
-use std::sync::Arc;
+mod explain;
 
-use arrow::{
-    array::{ArrayRef, RecordBatch, StringArray},
-    datatypes::{DataType, Field, Schema, SchemaRef},
-};
-use datafusion::common::ScalarValue;
-use hypertide_sql::{parser::unsupported_statement, pg_types::boolean::parse_bool};
-use sqlparser::ast::{SetExpr, Statement as Ast, UtilityOption};
+use std::{ops::ControlFlow, sync::Arc};
 
-use super::{run::rows, stale_snapshot_retry::StaleSnapshotRetry};
+use datafusion::{common::ScalarValue, execution::SendableRecordBatchStream};
+use hypertide_sql::parser::unsupported_statement;
+use sqlparser::ast::{SetExpr, Statement as Ast, visit_relations};
+
+use super::stale_snapshot_retry::StaleSnapshotRetry;
 use crate::{
     Error, Reply, Session,
     admin::call,
-    distributed::explain_lines,
-    planner::{context::QueryContext, query_plan::QueryPlan, query_task},
-    session::plan_query::plan_query,
+    planner::query_plan::QueryPlan,
+    session::{Frame, frame::CatalogUse, plan_query::plan_query},
 };
+use explain::Explain;
+pub(crate) use explain::explain_schema;
 
 /// Runs a query or an EXPLAIN.
 pub(crate) async fn run(
@@ -25,39 +24,79 @@ pub(crate) async fn run(
     ast: &Ast,
     values: Vec<ScalarValue>,
 ) -> Result<Reply, Error> {
-    let mut ast = ast.clone();
-    let explain = Explain::of(&ast)?;
-    if let Ast::Explain { statement, .. } = ast {
-        ast = *statement;
-    }
-    check(&ast)?;
-    let calls = call::take(&mut ast)?;
-    let shown = explain.as_ref().is_some_and(|explain| !explain.analyze);
-    let frame = match (calls.is_empty(), shown) {
-        (true, _) => session.frame().await?,
-        (false, true) => {
-            let frame = session.frame().await?;
-            call::register_empty(&frame, &calls).await?;
-            frame
-        }
-        (false, false) => {
-            let tables = call::run_all(session, &calls, &values).await?;
-            let frame = session.frame().await?;
-            frame.add_computed(tables);
-            frame
-        }
+    let explain = Explain::of(ast)?;
+    let written = match ast {
+        Ast::Explain { statement, .. } => statement,
+        query => query,
     };
-    let plan = plan_query(&frame, &ast, &values).await?;
-    if let Some(explain) = explain {
-        return explain.run(&frame.ctx, &plan).await;
+    check(written)?;
+    let mut query = written.clone();
+    let calls = call::take(&mut query)?;
+    if calls.is_empty() && explain.is_none() {
+        return run_plain(session, query, values).await;
     }
-    let mut stream = plan.execute(&frame.ctx).await?;
-    // A query with function calls must not run again, since some functions change the catalog. Neither must one with a
-    // fixed snapshot.
-    if calls.is_empty() && frame.snapshot.view.is_none() {
-        stream = StaleSnapshotRetry::new(session, &frame, ast, values).guard(stream);
+    let mut frame = session.frame().await?;
+    call::register_empty(&frame, &calls).await?;
+    if !calls.is_empty() && explain.as_ref().is_none_or(|explain| explain.analyze) {
+        // A query that cannot be planned must have no effects.
+        plan_query(&frame, &query, &values).await?;
+        let tables = call::run_all(session, &calls, &values).await?;
+        frame = session.frame().await?;
+        frame.add_computed(tables);
     }
-    Ok(Reply::Rows { schema: stream.schema(), stream, tag: "SELECT", counted: true })
+    match explain {
+        Some(explain) => explain.run(&frame, &query, &values).await,
+        None => Ok(reply(plan_query(&frame, &query, &values).await?.execute(&frame.ctx).await?)),
+    }
+}
+
+/// Runs a query that calls no administrative function, and so may be planned and run more than once.
+async fn run_plain(
+    session: &mut Session,
+    query: Ast,
+    values: Vec<ScalarValue>,
+) -> Result<Reply, Error> {
+    if session.repeats_reads() {
+        let frame = session.frame().await?;
+        return Ok(reply(plan_query(&frame, &query, &values).await?.execute(&frame.ctx).await?));
+    }
+    let (frame, plan) = plan_beside_barrier(session, &query, &values).await?;
+    let stream = plan.execute(&frame.ctx).await?;
+    Ok(reply(StaleSnapshotRetry::new(session, &frame, query, values).guard(stream)))
+}
+
+/// Plans a query with the local catalog while the read barrier is under way, and again if the barrier shows that this
+/// catalog was too old. A query that uses no catalog, such as `SELECT 1`, takes no barrier.
+async fn plan_beside_barrier(
+    session: &mut Session,
+    query: &Ast,
+    values: &[ScalarValue],
+) -> Result<(Frame, Arc<QueryPlan>), Error> {
+    let local = session.near_snapshot();
+    let local = session.frame_of(local)?;
+    let planning = plan_query(&local, query, values);
+    let names_tables = visit_relations(query, |_| ControlFlow::Break(())).is_break();
+    let (frame, plan) = if names_tables {
+        tokio::join!(session.frame(), planning)
+    } else {
+        let plan = planning.await;
+        if local.catalog_use() == CatalogUse::None {
+            return Ok((local, plan?));
+        }
+        (session.frame().await, plan)
+    };
+    let frame = frame?;
+    let is_valid = local.catalog_use() <= CatalogUse::Definitions
+        && local.snapshot.image.catalog.shares_definitions(&frame.snapshot.image.catalog);
+    let plan = match is_valid || Arc::ptr_eq(&local.snapshot.image, &frame.snapshot.image) {
+        true => plan?,
+        false => plan_query(&frame, query, values).await?,
+    };
+    Ok((frame, plan))
+}
+
+fn reply(stream: SendableRecordBatchStream) -> Reply {
+    Reply::Rows { schema: stream.schema(), stream, tag: "SELECT", counted: true }
 }
 
 /// Refuses queries that would write or lock rows.
@@ -76,60 +115,5 @@ pub(crate) fn check(ast: &Ast) -> Result<(), Error> {
         }
         _ if !query.locks.is_empty() => Err(Error::unsupported("SELECT … FOR UPDATE or FOR SHARE")),
         _ => Ok(()),
-    }
-}
-
-/// Options of EXPLAIN.
-struct Explain {
-    analyze: bool,
-    verbose: bool,
-}
-
-/// Result column of EXPLAIN.
-pub(crate) fn explain_schema() -> SchemaRef {
-    Arc::new(Schema::new(vec![Field::new("QUERY PLAN", DataType::Utf8, true)]))
-}
-
-impl Explain {
-    fn of(ast: &Ast) -> Result<Option<Self>, Error> {
-        let Ast::Explain { analyze, verbose, format, options, .. } = ast else { return Ok(None) };
-        if let Some(format) = format {
-            return Err(Error::unsupported(format_args!("EXPLAIN in format {format}")));
-        }
-        let mut explain = Self { analyze: *analyze, verbose: *verbose };
-        for UtilityOption { name, arg } in options.iter().flatten() {
-            let value = arg.as_ref().map(ToString::to_string);
-            let on = value
-                .as_deref()
-                .is_none_or(|value| parse_bool(value.trim_matches('\'')).unwrap_or(true));
-            match name.value.to_ascii_lowercase().as_str() {
-                "analyze" => explain.analyze = on,
-                "verbose" => explain.verbose = on,
-                "costs" | "buffers" | "timing" | "summary" | "settings" | "wal" => {}
-                "format"
-                    if value.as_deref().is_some_and(|value| value.eq_ignore_ascii_case("text")) => {
-                }
-                other => {
-                    return Err(Error::of(
-                        "42601",
-                        format_args!("unrecognized EXPLAIN option \"{other}\""),
-                    ));
-                }
-            }
-        }
-        Ok(Some(explain))
-    }
-
-    async fn run(&self, ctx: &QueryContext, plan: &QueryPlan) -> Result<Reply, Error> {
-        let plan = plan.physical(ctx).await?;
-        if self.analyze {
-            use futures::TryStreamExt as _;
-            let mut stream =
-                query_task::execute_physical(&ctx.with_plan_reports(), Arc::clone(&plan)).await?;
-            while stream.try_next().await?.is_some() {}
-        }
-        let lines = explain_lines(plan.as_ref(), self.analyze, self.verbose);
-        let lines: ArrayRef = Arc::new(StringArray::from(lines));
-        Ok(rows(RecordBatch::try_new(explain_schema(), vec![lines])?, "EXPLAIN", false))
     }
 }

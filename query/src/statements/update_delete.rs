@@ -57,7 +57,7 @@ pub(crate) async fn update(
     }
     let sets_key = unique_keys::sets_key(&change.table, &rows.assigned);
     replace(change, writer, &old, (&new, sets_key)).await?;
-    Ok(ChangedRows { count: old.count(), rows: returned, has_written: old.count() > 0 })
+    Ok(ChangedRows { count: old.count(), rows: returned })
 }
 
 /// Deletes the matching rows. Returns them only for RETURNING.
@@ -75,7 +75,7 @@ pub(crate) async fn delete(
             change.check_order(count)?;
             let tombstones = tombstones::taking(change.frame, &change.table, &old).await?;
             writer.reserve(&change.table, tombstones, change.deadline).await?;
-            return Ok(ChangedRows { count, rows: old.batches, has_written: false });
+            return Ok(ChangedRows { count, rows: old.batches });
         }
         if returning || rows.has_row_ids {
             return Err(too_many("DELETE"));
@@ -126,8 +126,7 @@ pub(crate) async fn merge(
     }
     let old = Matched { batches: old, columns, by, complete: true };
     replace(change, writer, &old, (&new, true)).await?;
-    let has_written = new.iter().any(|batch| batch.num_rows() > 0);
-    Ok(ChangedRows { count: read.count(), rows: Vec::new(), has_written })
+    Ok(ChangedRows { count: read.count(), rows: Vec::new() })
 }
 
 /// Refuses a row that several source rows change. The last column holds the ids of old rows.

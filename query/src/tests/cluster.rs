@@ -117,18 +117,6 @@ impl Cluster {
         self.runtime.block_on(future)
     }
 
-    /// Same as [`Cluster::run`], but returns `None` if the statement takes longer than `limit`.
-    pub(crate) fn run_within(
-        &self,
-        session: &mut Session,
-        sql: &str,
-        limit: Duration,
-    ) -> Option<String> {
-        let running = async { tokio::time::timeout(limit, run(session, sql, String::new())).await };
-        let result = self.block_on(running).ok()?;
-        Some(result.unwrap_or_else(|error| shown(&error)))
-    }
-
     /// Runs a statement and returns its output, including notices and errors. Text after ` <<< ` is the data of a COPY.
     pub(crate) fn run(&self, session: &mut Session, sql: &str) -> String {
         let (sql, data) = match sql.split_once(" <<< ") {

@@ -167,11 +167,17 @@ fn long_results_are_refused_before_they_take_memory() {
         "rpad('x', 1000000000, 'ab')",
         "replace(repeat('x', 100000), 'x', repeat('y', 100000))",
         "regexp_replace(repeat('x', 100000), 'x', repeat('y', 100000), 'g')",
+        "array_to_string(array_fill(1, ARRAY[100000]), repeat('y', 100000))",
+    ] {
+        let refused = value(&cluster, &format!("SELECT {call}"));
+        assert!(refused.contains("requested length too large"), "{call}: {refused}");
+    }
+    for call in [
         "generate_series(1, 1000000000)",
         "generate_series(DATE '0001-01-01', DATE '9999-01-01', INTERVAL '1 microsecond')",
     ] {
         let refused = value(&cluster, &format!("SELECT {call}"));
-        assert!(refused.contains("requested length too large"), "{call}: {refused}");
+        assert!(refused.contains("more than"), "{call}: {refused}");
     }
     let many = "SELECT count(repeat('x', 40000000 + n)) FROM (VALUES (1), (2), (3), (4), (5), (6), (7)) t (n)";
     assert!(value(&cluster, many).contains("requested length too large"));

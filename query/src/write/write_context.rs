@@ -6,7 +6,7 @@ use datafusion::execution::memory_pool::MemoryPool;
 use hypertide_meta::CatalogWriter;
 use hypertide_proto::client::Channels;
 
-use super::staged_catalog::StagedCatalog;
+use super::{edge_cache::EdgeCache, staged_catalog::StagedCatalog};
 
 /// Handles that a transaction needs to write rows. They come from the engine of its session.
 #[derive(Debug)]
@@ -19,6 +19,8 @@ pub(crate) struct WriteContext {
     pub(crate) memory_pool: Arc<dyn MemoryPool>,
     /// Longest time that a step of the write may take.
     pub(crate) commit_deadline: Duration,
+    /// Irregular chunk edges of the tables.
+    pub(crate) edges: EdgeCache,
     /// The same object as `catalog`, in a transaction block with DDL.
     pub(crate) staged: Option<Arc<StagedCatalog>>,
 }

@@ -22,7 +22,7 @@ use hypertide_proto::{
     decision::Decision,
     ids::{ChunkId, Epoch, Rid, TableId, WriteId},
 };
-use hypertide_storage::batch::{Encoded, encode};
+use hypertide_storage::batch::{Encoded, bytes_of, encode};
 use tokio::task::{JoinHandle, JoinSet};
 
 use super::{
@@ -47,6 +47,8 @@ mod reserve;
 const KEPT_BYTES_MAX: usize = 256 << 20;
 /// Parts of one transaction being encoded at a time.
 const ENCODINGS_MAX: usize = 4;
+/// Size of rows up to which the task of the session checks and splits them itself.
+const INLINE_BYTES_MAX: usize = 16 << 10;
 /// Approximate limit, in bytes, for collected rows that have not been encoded.
 const GATHERED_BYTES_MAX: usize = 32 << 20;
 /// Pause before a delivery or proposal is retried.
@@ -242,7 +244,7 @@ impl Writer {
         let deadline = deadline.min(Instant::now() + self.context.commit_deadline);
         let (cut, edges) = (Arc::clone(table), self.edges(table));
         let mut gathers = std::mem::take(&mut self.gathers);
-        let (gathers, groups, parts) = blocking(move || {
+        let (gathers, groups, parts) = compute(bytes_of(&rows), move || {
             check_rows(&cut, &rows)?;
             let groups = split(&cut, &edges, &rows)?;
             let parts = gather(&mut gathers, &cut, &stored_rows(&rows)?, &groups)?;
@@ -261,7 +263,7 @@ impl Writer {
     fn edges(&mut self, table: &Table) -> Arc<Edges> {
         let edges = self.edges.entry(table.id).or_insert_with(|| {
             let image = self.context.catalog.image();
-            Arc::new(Edges::of(table, image.catalog.chunks_of(table.id)))
+            self.context.edges.get(table, &image.catalog)
         });
         Arc::clone(edges)
     }
@@ -501,6 +503,14 @@ pub(crate) async fn blocking<T: Send + 'static>(
         Ok(result) => result,
         Err(error) => Err(Error::of("XX000", error)),
     }
+}
+
+/// Runs work on rows of this size: at once if that is quicker than waking a blocking thread.
+pub(crate) async fn compute<T: Send + 'static>(
+    bytes: usize,
+    work: impl FnOnce() -> Result<T, Error> + Send + 'static,
+) -> Result<T, Error> {
+    if bytes <= INLINE_BYTES_MAX { work() } else { blocking(work).await }
 }
 
 #[cfg(test)]

@@ -1,7 +1,8 @@
 //! Names, types and errors of queries, compared with the answers of a PostgreSQL server.
 //!
 //! Each line of the files in `tests/` has a query, the position of its error (or nothing), and the answer: names and types of the columns,
-//! then those of the parameters; or the error. A composite type is shown as `record`.
+//! then those of the parameters; or the error. A composite type is shown as `record`. Hints that name
+//! the nearest table or function are our own.
 
 mod changes;
 mod invariants;

@@ -49,7 +49,7 @@ pub fn key_kernel(pg_type: PgType) -> Option<(&'static str, DataType)> {
         PgType::INTERVAL => ("interval_key", DataType::Decimal128(38, 0)),
         PgType::JSONB => ("jsonb_key", DataType::Binary),
         PgType::BPCHAR => ("bpchar_key", DataType::Utf8),
-        PgType::TIMETZ => ("timetz_key", DataType::Binary),
+        PgType::TIMETZ => ("timetz_key", DataType::Int64),
         PgType::RECORD => ("record_key", DataType::Binary),
         PgType { oid: INET | CIDR, .. } => ("network_key", DataType::Binary),
         _ if catalog().element_of(of).is_some() => ("array_key", DataType::Binary),

@@ -18,6 +18,7 @@ mod datetime;
 mod expression;
 mod function_codec;
 mod general;
+mod growth;
 pub mod io;
 mod json;
 mod number;

@@ -1,6 +1,6 @@
 //! Values of expressions that are the same for all rows.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use arrow::{
     array::{RecordBatch, RecordBatchOptions},
@@ -17,8 +17,15 @@ use datafusion::{
 
 use crate::Error;
 
+/// Properties with options. Without them, DataFusion builds default options for each function call that it plans.
+static PROPERTIES: LazyLock<ExecutionProps> = LazyLock::new(|| {
+    let mut properties = ExecutionProps::new();
+    properties.config_options = Some(Arc::default());
+    properties
+});
+
 /// Computes an expression without columns; `None` if it has columns or calls volatile functions.
-pub(super) fn constant_value(expr: &Expr) -> Result<Option<ScalarValue>, Error> {
+pub fn constant_value(expr: &Expr) -> Result<Option<ScalarValue>, Error> {
     if let Expr::Literal(value, _) = expr {
         return Ok(Some(value.clone()));
     }
@@ -26,7 +33,7 @@ pub(super) fn constant_value(expr: &Expr) -> Result<Option<ScalarValue>, Error> 
         return Ok(None);
     }
     let context = PhysicalPlanningContext::default();
-    let expr = create_physical_expr(expr, &DFSchema::empty(), &ExecutionProps::new(), &context)?;
+    let expr = create_physical_expr(expr, &DFSchema::empty(), &PROPERTIES, &context)?;
     let one = RecordBatchOptions::new().with_row_count(Some(1));
     let row = RecordBatch::try_new_with_options(Arc::new(Schema::empty()), Vec::new(), &one)?;
     Ok(Some(match expr.evaluate(&row)? {

@@ -68,15 +68,8 @@ impl Lowering<'_> {
         aggregate: &Aggregate,
         domain: &Domain,
     ) -> Result<Rows, Error> {
-        match &aggregate.grouping_sets {
-            Some(sets) if !aggregate.keys.is_empty() => {
-                return self.grouping_sets(aggregate, sets, domain);
-            }
-            // Each would give a row of its own for all rows together.
-            Some(sets) if sets.len() > 1 => {
-                return Err(Error::unsupported("GROUPING SETS with several empty sets only"));
-            }
-            _ => {}
+        if let Some(sets) = &aggregate.grouping_sets {
+            return self.grouping_sets(aggregate, sets, domain);
         }
         let groups = self.groups(aggregate, domain)?;
         if !aggregate.keys.is_empty() || groups.domain.is_empty() {
@@ -110,6 +103,8 @@ impl Lowering<'_> {
         for (id, call) in &aggregate.aggregates {
             results.push((*id, scope.aggregate(call, &mut grouping)?));
         }
+        // Without grouping sets, no key is left out.
+        results.extend(aggregate.grouping_calls.iter().map(|(id, _)| (*id, lit(0_i32))));
         for column in rows.domain.values() {
             grouping.keys.add(Expr::Column(column.column.clone()));
         }

@@ -35,7 +35,8 @@ impl Lowering<'_> {
         domain: &Domain,
     ) -> Result<Rows, Error> {
         let input = aggregate.input.outer_columns();
-        if input.iter().any(|id| domain.position(*id).is_some())
+        if aggregate.keys.is_empty()
+            || input.iter().any(|id| domain.position(*id).is_some())
             || expressions(aggregate).iter().any(|scalar| domain.reads(scalar))
         {
             return self.relation(&one_by_one(aggregate, sets)?, domain);
@@ -94,8 +95,8 @@ impl Lowering<'_> {
 /// Returns grouping sets as a union of plain groupings. A set without keys then has a row for each outer row.
 fn one_by_one(aggregate: &Aggregate, sets: &[Vec<usize>]) -> Result<Relation, Error> {
     let Aggregate { input, keys, grouping_calls, aggregates, .. } = aggregate;
-    if input.any(&mut is_volatile) {
-        return Err(Error::unsupported("GROUPING SETS over volatile functions of outer columns"));
+    if sets.len() > 1 && input.any(&mut is_volatile) {
+        return Err(Error::unsupported("this form of GROUPING SETS over volatile functions"));
     }
     let groups = sets.iter().map(|set| {
         let (mut grouped, mut add) = (Vec::new(), Vec::new());

@@ -39,12 +39,13 @@ mod tests;
 
 mod window;
 
+pub use constant::constant_value;
 use datafusion::{
     common::ScalarValue,
     logical_expr::{Expr, LogicalPlan},
     prelude::lit,
 };
-pub use optimizer::optimize;
+pub use optimizer::{only_projects, optimize};
 
 use self::{domain::Domain, materialized::Materialized, recursive::WorkTable, rows::project};
 use crate::{

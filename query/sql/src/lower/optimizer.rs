@@ -55,10 +55,31 @@ fn rules() -> Rules {
     ]
 }
 
+/// Rules for a plan that [`only_projects`].
+fn projection_rules() -> Rules {
+    vec![
+        Arc::new(SimplifyExpressions::new()),
+        Arc::new(CommonSubexprEliminate::new()),
+        Arc::new(OptimizeProjections::new()),
+    ]
+}
+
 /// Optimizes the plan of a bound query.
 pub fn optimize(plan: LogicalPlan, options: Arc<ConfigOptions>) -> Result<LogicalPlan, Error> {
     let context = OptimizerContext::new_with_config_options(options);
-    Ok(Optimizer::with_rules(rules()).optimize(plan, &context, |_, _| {})?)
+    let rules = if only_projects(&plan) { projection_rules() } else { rules() };
+    Ok(Optimizer::with_rules(rules).optimize(plan, &context, |_, _| {})?)
+}
+
+/// Returns true for a plan that only computes columns for each row of a scan, or for a single row. Most rules of both
+/// optimizers have nothing to do there, but would take longer than running the plan.
+#[must_use]
+pub fn only_projects(plan: &LogicalPlan) -> bool {
+    match plan {
+        LogicalPlan::Projection(projection) => only_projects(&projection.input),
+        LogicalPlan::TableScan(_) | LogicalPlan::EmptyRelation(_) => true,
+        _ => false,
+    }
 }
 
 /// Push-down of filters, but not below aggregates that give a row for no rows: DataFusion moves a condition without columns,

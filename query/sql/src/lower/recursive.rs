@@ -4,9 +4,12 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use arrow::datatypes::{Field, Schema, SchemaRef};
 use datafusion::{
-    common::{Column, TableReference},
-    datasource::{cte_worktable::CteWorkTable, provider_as_source},
-    logical_expr::{LogicalPlan, RecursiveQuery, TableScanBuilder},
+    common::{
+        Column, TableReference,
+        tree_node::{TreeNode, TreeNodeRecursion},
+    },
+    datasource::{cte_worktable::CteWorkTable, provider_as_source, source_as_provider},
+    logical_expr::{Expr, LogicalPlan, RecursiveQuery, TableScanBuilder},
 };
 
 use super::{
@@ -60,7 +63,7 @@ impl Lowering<'_> {
             start.rows = self.complete(start.rows, domain)?;
         }
         for (expr, column) in start.columns.iter_mut().zip(columns) {
-            *expr = self.relabeled(expr.clone(), column.pg_type)?;
+            *expr = self.relabeled(&start.rows, expr.clone(), column.pg_type)?;
         }
         let start = self.named(start, columns)?;
         let fields = start.plan.schema().fields();
@@ -82,11 +85,12 @@ impl Lowering<'_> {
             step.rows = self.complete(step.rows, domain)?;
         }
         for (expr, column) in step.columns.iter_mut().zip(columns) {
-            *expr = self.relabeled(expr.clone(), column.pg_type)?;
+            *expr = self.relabeled(&step.rows, expr.clone(), column.pg_type)?;
         }
         let step = self.named(step, columns)?;
         let step = self.materialized.wrap(step.plan, self.materialized.depth);
         self.materialized.depth -= 1;
+        check_read_once(&step, &name)?;
 
         let query = RecursiveQuery::try_new(
             name,
@@ -99,13 +103,11 @@ impl Lowering<'_> {
         Ok(rows)
     }
 
-    /// Gives a column the Arrow type that both terms have.
-    fn relabeled(
-        &self,
-        expr: datafusion::logical_expr::Expr,
-        pg_type: PgType,
-    ) -> Result<datafusion::logical_expr::Expr, Error> {
-        io::relabel(&self.calls, TypedExpr { expr, pg_type }, PgType::of(pg_type.oid))
+    /// Gives a column the Arrow field that both terms have. DataFusion requires equal metadata, too.
+    fn relabeled(&self, rows: &Rows, expr: Expr, pg_type: PgType) -> Result<Expr, Error> {
+        let expr = io::relabel(&self.calls, TypedExpr { expr, pg_type }, PgType::of(pg_type.oid))?;
+        let result = rows.data_type(&expr)?;
+        self.calls.call("without_metadata", vec![TypedExpr { expr, pg_type }], result)
     }
 
     /// Plans the rows of the last step.
@@ -114,8 +116,10 @@ impl Lowering<'_> {
         recursion: u32,
         columns: &[(ColumnId, PgType)],
     ) -> Result<Rows, Error> {
-        let table = self.work_tables.iter().find(|table| table.recursion == recursion).cloned();
-        let table = table.ok_or_else(|| Error::of("XX000", "a recursion has no first term"))?;
+        let table = self.work_tables.last().filter(|table| table.recursion == recursion).cloned();
+        let table = table.ok_or_else(|| {
+            Error::unsupported("reading a recursive query in the recursive term of another one")
+        })?;
         let name = TableReference::bare(self.table_name());
         let source = CteWorkTable::new(&table.name, Arc::clone(&table.schema));
         let source = provider_as_source(Arc::new(source));
@@ -130,5 +134,25 @@ impl Lowering<'_> {
             column.column.relation = Some(name.clone());
         }
         self.renamed_table(rows)
+    }
+}
+
+/// Refuses a recursive term that scans its work table twice. DataFusion gives the rows to the first scan only.
+fn check_read_once(step: &LogicalPlan, work_table: &str) -> Result<(), Error> {
+    let mut scans = 0;
+    step.apply(|node| {
+        if let LogicalPlan::TableScan(scan) = node
+            && let Ok(provider) = source_as_provider(&scan.source)
+            && provider
+                .downcast_ref::<CteWorkTable>()
+                .is_some_and(|table| table.name() == work_table)
+        {
+            scans += 1;
+        }
+        Ok(TreeNodeRecursion::Continue)
+    })?;
+    match scans > 1 {
+        true => Err(Error::unsupported("reading a recursive query twice in its recursive term")),
+        false => Ok(()),
     }
 }

@@ -109,6 +109,11 @@ const NAMES: [(&str, AdminFunction); 39] = {
 };
 
 impl AdminFunction {
+    /// Returns the names of all these functions.
+    pub fn names() -> impl Iterator<Item = &'static str> {
+        NAMES.iter().map(|(name, _)| *name)
+    }
+
     /// Finds the function that a call names; `None` if it is another one.
     pub fn of(name: &ObjectName) -> Option<Self> {
         let (schema, name) = table_name(name).ok()?;

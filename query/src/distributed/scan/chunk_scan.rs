@@ -3,7 +3,11 @@
 //! On the access node a scan is *planned*: it knows its chunks and their replicas. On a data node it is *bound* to
 //! the chunk store; only a bound scan can run.
 
-use std::{collections::BTreeMap, fmt, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    sync::Arc,
+};
 
 use datafusion::{
     common::{
@@ -24,14 +28,15 @@ use datafusion::{
         stream::{RecordBatchReceiverStreamBuilder, RecordBatchStreamAdapter},
     },
 };
-use futures::stream;
-use hypertide_proto::ids::NodeId;
+use futures::{TryStreamExt as _, future::join_all, stream};
+use hypertide_proto::{ids::NodeId, predicate::Predicate};
 
 use super::{
+    KeyFilter,
     scan_reader::{Bound, Reader},
     scan_spec::ScanSpec,
 };
-use crate::distributed::route::{Fragment, ScanChunk};
+use crate::distributed::route::{Fragment, ScanChunk, chunks_read};
 
 /// Number of batches that a scan may read ahead of its consumer.
 const BATCHES_AHEAD: usize = 8;
@@ -53,11 +58,25 @@ pub(crate) struct ScanPlan {
     pub(crate) summaries: bool,
 }
 
+/// The part of a scan that depends on the constants of a statement and on its snapshot.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ScanRows {
+    pub(crate) predicate: Predicate,
+    pub(crate) plan: Arc<ScanPlan>,
+}
+
+impl ScanRows {
+    fn applied_to(&self, spec: &ScanSpec) -> ScanSpec {
+        let chunks = chunks_read(&self.plan.fragments);
+        ScanSpec { predicate: self.predicate.clone(), ..spec.of_chunks(chunks) }
+    }
+}
+
 /// Operator that scans chunks of one table.
 #[derive(Clone, Debug)]
 pub(crate) struct ChunkScanExec {
     spec: ScanSpec,
-    plan: ScanPlan,
+    plan: Arc<ScanPlan>,
     bound: Option<Arc<Bound>>,
     properties: Arc<PlanProperties>,
     metrics: ExecutionPlanMetricsSet,
@@ -84,17 +103,16 @@ fn equivalences_of(spec: &ScanSpec) -> EquivalenceProperties {
 
 impl ChunkScanExec {
     /// Creates the access node's scan, with one partition per data node.
-    pub(crate) fn planned(spec: ScanSpec, plan: ScanPlan) -> Self {
-        let nodes = plan.fragments.len();
-        Self::new(spec, plan, nodes)
+    pub(crate) fn planned(spec: ScanSpec, rows: &ScanRows) -> Self {
+        Self::new(rows.applied_to(&spec), Arc::clone(&rows.plan), rows.plan.fragments.len())
     }
 
     /// Creates the scan of a received plan.
     pub(crate) fn received(spec: ScanSpec, partitions: usize) -> Self {
-        Self::new(spec, ScanPlan::default(), partitions)
+        Self::new(spec, Arc::default(), partitions)
     }
 
-    fn new(spec: ScanSpec, plan: ScanPlan, partitions: usize) -> Self {
+    fn new(spec: ScanSpec, plan: Arc<ScanPlan>, partitions: usize) -> Self {
         let properties = Self::properties_of(&spec, partitions);
         let metrics = ExecutionPlanMetricsSet::new();
         Self { spec, plan, bound: None, properties, metrics }
@@ -113,25 +131,38 @@ impl ChunkScanExec {
 
     /// Returns the same scan with this number of partitions.
     pub(crate) fn with_partitions(&self, partitions: usize) -> Self {
-        Self::new(self.spec.clone(), self.plan.clone(), partitions)
+        Self::new(self.spec.clone(), Arc::clone(&self.plan), partitions)
     }
 
-    /// Returns the same scan, restricted to these chunks.
-    pub(crate) fn of_chunks(&self, chunks: &[ScanChunk]) -> Self {
-        let spec = self.spec.of_chunks(chunks);
-        Self::new(spec, self.plan.clone(), self.properties.partitioning.partition_count())
+    /// Returns the scan for a data node: restricted to its own chunks among these, and with the keys of joins.
+    pub(crate) fn for_node<'a>(&self, chunks: impl Iterator<Item = &'a ScanChunk>) -> Self {
+        let mut own: BTreeSet<_> = self.spec.chunks.iter().map(|chunk| chunk.id).collect();
+        let spec = self.spec.of_chunks(chunks.filter(|chunk| own.remove(&chunk.id)));
+        self.with_same_properties(spec.with_known_keys(), &self.plan)
+    }
+
+    /// Returns the same scan over other rows. They must lie on as many nodes, and their conditions must fix the same columns.
+    pub(crate) fn with_rows(&self, rows: &ScanRows) -> Self {
+        self.with_same_properties(rows.applied_to(&self.spec), &rows.plan)
+    }
+
+    /// Returns a scan that shares the properties of this one, so that the operators above need not derive theirs again.
+    fn with_same_properties(&self, spec: ScanSpec, plan: &Arc<ScanPlan>) -> Self {
+        let properties = Arc::clone(&self.properties);
+        let metrics = ExecutionPlanMetricsSet::new();
+        Self { spec, plan: Arc::clone(plan), bound: None, properties, metrics }
     }
 
     /// Returns the same scan with another specification.
     pub(crate) fn with_leaf(&self, spec: ScanSpec) -> Self {
-        Self::new(spec, self.plan.clone(), self.properties.partitioning.partition_count())
+        Self::new(spec, Arc::clone(&self.plan), self.properties.partitioning.partition_count())
     }
 
     /// Binds the scan to a store, with at most `cores` partitions.
     pub(crate) fn bind(&self, bound: Bound, cores: usize) -> Self {
         let partitions = self.spec.useful_partitions().clamp(1, cores.max(1));
         let bound = Some(Arc::new(bound));
-        Self { bound, ..Self::new(self.spec.clone(), self.plan.clone(), partitions) }
+        Self { bound, ..Self::new(self.spec.clone(), Arc::clone(&self.plan), partitions) }
     }
 
     /// Returns the part of the scan that is sent to data nodes.
@@ -199,6 +230,18 @@ impl ExecutionPlan for ChunkScanExec {
         let mut channel = RecordBatchReceiverStreamBuilder::new(Arc::clone(&schema), BATCHES_AHEAD);
         if self.spec.chunks.is_empty() {
             return Ok(channel.build());
+        }
+        if !self.spec.key_filters.is_empty() {
+            let mut scan = self.clone();
+            let start = async move {
+                join_all(scan.spec.key_filters.iter().map(KeyFilter::complete)).await;
+                scan.spec = scan.spec.with_known_keys();
+                scan.execute(partition, context)
+            };
+            return Ok(Box::pin(RecordBatchStreamAdapter::new(
+                schema,
+                stream::once(start).try_flatten(),
+            )));
         }
         let Some(bound) = self.bound.clone() else {
             return internal_err!("a scan of chunks runs on data nodes only");

@@ -8,7 +8,7 @@ use hypertide_meta::{Image, catalog::Chunk};
 use hypertide_proto::ids::NodeId;
 
 use crate::distributed::{
-    ChunkScanExec, RemoteFragmentExec, ScanPlan, ScanSpec,
+    ChunkScanExec, RemoteFragmentExec, ScanPlan, ScanRows, ScanSpec,
     route::{Fragment, ScanChunk},
 };
 
@@ -27,7 +27,8 @@ pub(crate) async fn count_rows(
         names: name.into_iter().collect::<BTreeMap<_, _>>(),
         ..ScanPlan::default()
     };
-    let scan = ChunkScanExec::planned(ScanSpec::of(table, Some(&[])), plan);
+    let all = ScanRows { plan: Arc::new(plan), ..ScanRows::default() };
+    let scan = ChunkScanExec::planned(ScanSpec::of(table, Some(&[])), &all);
     let mut rows = RemoteFragmentExec::scan(&scan).execute(0, Arc::clone(task))?;
     let mut sum = 0;
     while let Some(batch) = rows.try_next().await? {

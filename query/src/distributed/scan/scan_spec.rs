@@ -17,6 +17,7 @@ use hypertide_proto::{
 use hypertide_storage::{Asked, Latest, LatestBy};
 use serde::{Deserialize, Serialize};
 
+use super::KeyFilter;
 use crate::distributed::route::ScanChunk;
 
 /// Up to this limit, a single partition reads all rows.
@@ -68,6 +69,9 @@ pub(crate) struct ScanSpec {
     /// Columns whose terms of the predicate no filter above the scan repeats, so the scan must test them on every
     /// row.
     pub(crate) tested: Vec<Column>,
+    /// Filters of joins above the scan, on the same node. They become part of the predicate when they are complete.
+    #[serde(skip)]
+    pub(crate) key_filters: Vec<KeyFilter>,
     /// Order in which rows are needed, so that the scan can stop before it has read all.
     pub(crate) order: Option<ScanOrder>,
     /// Number of rows needed; any rows will do.
@@ -116,6 +120,7 @@ impl ScanSpec {
             rows_only,
             predicate: Predicate::default(),
             tested: Vec::new(),
+            key_filters: Vec::new(),
             order: None,
             limit: None,
             answer: None,
@@ -126,10 +131,10 @@ impl ScanSpec {
 
     /// Returns the same scan, restricted to these chunks. If an order is given, the chunks with the first rows come
     /// first.
-    pub(crate) fn of_chunks(&self, chunks: &[ScanChunk]) -> Self {
+    pub(crate) fn of_chunks<'a>(&self, chunks: impl IntoIterator<Item = &'a ScanChunk>) -> Self {
         let leaf_chunk =
             |chunk: &ScanChunk| ScannedChunk { id: chunk.id, time: chunk.time, last: chunk.last };
-        let mut chunks: Vec<ScannedChunk> = chunks.iter().map(leaf_chunk).collect();
+        let mut chunks: Vec<ScannedChunk> = chunks.into_iter().map(leaf_chunk).collect();
         let descending = match (&self.order, &self.latest) {
             (Some(order), _) => Some(order.descending),
             (None, Some(latest)) => latest.by.as_ref().map(|by| by.descending),
@@ -142,6 +147,14 @@ impl ScanSpec {
             }
         }
         Self { chunks, ..self.clone() }
+    }
+
+    /// Returns the same scan with the key filters in its predicate.
+    pub(super) fn with_known_keys(mut self) -> Self {
+        for filter in std::mem::take(&mut self.key_filters) {
+            self.predicate.terms.extend(filter.terms());
+        }
+        self
     }
 
     /// Returns true if the scan outputs every row that passes the predicate, regardless of what operators above need.
@@ -236,7 +249,7 @@ impl ScanSpec {
     /// Returns the columns that have the same value in every output row.
     pub(crate) fn constants(&self) -> impl Iterator<Item = &str> {
         let tested = |term: &&Term| self.tested.iter().any(|column| column.name == term.column);
-        let one = |term: &&Term| matches!(&term.test, Test::In(values) if values.len() == 1);
+        let one = |term: &&Term| fixes_value(term);
         self.predicate.terms.iter().filter(tested).filter(one).map(|term| term.column.as_str())
     }
 
@@ -251,8 +264,18 @@ impl ScanSpec {
         if self.rows_only {
             return Arc::new(Schema::empty());
         }
-        self.schema_of(Column::to_field, |_| DataType::UInt32)
+        self.schema_of(scanned_field, |_| DataType::UInt32)
     }
+}
+
+/// Returns the field of a column in plans. It has no metadata, which every operator would copy and compare.
+pub(crate) fn scanned_field(column: &Column) -> Field {
+    Field::new(&column.name, column.column_type.to_arrow(), true)
+}
+
+/// Returns true if a term allows only one value of its column.
+pub(crate) fn fixes_value(term: &Term) -> bool {
+    matches!(&term.test, Test::In(values) if values.len() == 1)
 }
 
 impl fmt::Display for ScanSpec {
@@ -277,6 +300,9 @@ impl fmt::Display for ScanSpec {
         }
         if !prune.is_empty() {
             write!(f, ", prune={}", shown(prune))?;
+        }
+        for filter in &self.key_filters {
+            write!(f, ", {} among the join's keys", filter.column)?;
         }
         if let Some(ScanOrder { column, descending }) = &self.order {
             write!(f, ", order={column}{}", if *descending { " desc" } else { "" })?;

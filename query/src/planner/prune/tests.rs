@@ -8,7 +8,7 @@ use datafusion::{
     logical_expr::{Expr, LogicalPlan, expr_rewriter::unnormalize_col, lit, utils::conjunction},
     physical_expr::planner::logical2physical,
 };
-use hypertide_meta::catalog::{Chunk, Dimension, Hypertable, Rule, Table, TableKind};
+use hypertide_meta::catalog::{Dimension, Hypertable, Rule, Table, TableKind};
 use hypertide_proto::{
     ids::{DimensionId, NodeId, TableId},
     partition::{HashKey, bucket, bucket_range, hash},
@@ -213,6 +213,8 @@ proptest! {
         for row in rows {
             if passes(&filter, &row) {
                 prop_assert!(condition.may_hold(&row.slices()), "{sql}: {filter} loses {row:?}");
+                let span = condition.time_span();
+                prop_assert!(span.is_some_and(|span| span.contains(row.time)), "{sql}: {span:?}");
             }
         }
     }
@@ -262,8 +264,7 @@ fn reference_tables_are_never_pruned() {
     let table = Table { kind: TableKind::Reference, ..table() };
     let condition = condition(&table, &[filter("time > now() AND location = 'x'")]);
     assert!(condition.may_hold(&[]));
-    let none: Vec<&Chunk> = Vec::new();
-    assert_eq!(super::prune(&table, &[], none.into_iter()).len(), 0);
+    assert_eq!(condition.time_span(), Some(TimeRange::ALL));
 }
 
 #[test]

@@ -21,7 +21,7 @@ use datafusion::{
     },
 };
 
-use super::{
+use super::push_down::{
     aggregate::with_limit_of,
     scan_hints::{column_below, scan_below, with_scan},
 };

@@ -18,7 +18,6 @@ use arrow::{
 use datafusion::{
     common::{
         cast::as_boolean_array,
-        config::ConfigOptions,
         tree_node::{Transformed, TreeNode, TreeNodeRecursion},
     },
     error::Result,
@@ -28,7 +27,6 @@ use datafusion::{
         expressions::{BinaryExpr, CastExpr},
     },
     physical_expr_common::physical_expr::is_volatile,
-    physical_optimizer::PhysicalOptimizerRule,
     physical_plan::{
         ExecutionPlan, ReplaceChildrenOptions,
         execution_plan::ChildrenPropertiesMode,
@@ -36,28 +34,6 @@ use datafusion::{
         projection::{ProjectionExec, ProjectionExpr},
     },
 };
-
-/// Optimizer rule. It must be the last one, because the others look into conditions.
-#[derive(Debug)]
-pub(super) struct ShortCircuit;
-
-impl PhysicalOptimizerRule for ShortCircuit {
-    fn optimize(
-        &self,
-        plan: Arc<dyn ExecutionPlan>,
-        _config: &ConfigOptions,
-    ) -> Result<Arc<dyn ExecutionPlan>> {
-        short_circuit(&plan)
-    }
-
-    fn name(&self) -> &str {
-        "short_circuit"
-    }
-
-    fn schema_check(&self) -> bool {
-        true
-    }
-}
 
 /// Prepares the filters and projections of a plan that is about to run.
 pub(crate) fn short_circuit(plan: &Arc<dyn ExecutionPlan>) -> Result<Arc<dyn ExecutionPlan>> {

@@ -13,7 +13,7 @@ use datafusion::{
     },
 };
 
-use super::filter_and_project::with_input;
+use super::with_inputs;
 use crate::distributed::RemoteFragmentExec;
 
 /// Removes the repartitioning between the source and the end of a plan, if the operators between them keep the order of
@@ -31,7 +31,7 @@ pub(crate) fn keep_source_order(plan: &Arc<dyn ExecutionPlan>) -> Result<Arc<dyn
         return Ok(Arc::clone(plan));
     }
     let kept = keep_source_order(input)?;
-    if Arc::ptr_eq(&kept, input) { Ok(Arc::clone(plan)) } else { with_input(plan, kept) }
+    if Arc::ptr_eq(&kept, input) { Ok(Arc::clone(plan)) } else { with_inputs(plan, vec![kept]) }
 }
 
 /// Returns true if an operator only spreads the rows of one stream over the cores. The rows of a table have no order of

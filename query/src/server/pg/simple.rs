@@ -51,8 +51,7 @@ impl Connection {
         if let Some(tag) = self.deallocate(sql) {
             return Ok(self.writer.complete(tag)?);
         }
-        let preparing = self.session.prepare(sql, &[]);
-        let prepared = self.watch.over(&mut self.reader, preparing).await??;
+        let prepared = self.session.parse(sql)?;
         let executing = self.session.execute(&prepared, Vec::new());
         let reply = self.watch.over(&mut self.reader, executing).await??;
         self.notices()?;

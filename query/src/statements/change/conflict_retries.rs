@@ -7,7 +7,9 @@ use hypertide_proto::ids::TableId;
 use crate::{Error, Session, session::write_queue::Turn};
 
 /// Maximum number of retries after a conflict with another transaction.
-const RETRIES: u32 = 5;
+const RETRIES: u32 = 7;
+/// Retries that do not take a turn, since most conflicts are chance and a turn holds up all writers of the table.
+const FREE_RETRIES: u32 = 2;
 /// Base of the random pause before a retry, in milliseconds. The longest possible pause doubles with every retry.
 const RETRY_PAUSE_MS: u64 = 10;
 
@@ -24,8 +26,10 @@ impl Attempts {
     /// Prepares the first run. Queues up if other statements already wait for their turn to change the table.
     pub(crate) async fn begin(session: &Session, table: TableId) -> Self {
         let first = session.block.writer().is_none() && !session.repeats_reads();
-        let turn = if first { session.engine.write_queues.join(table).await } else { None };
-        Self { table, first, retries: 0, turn }
+        if first {
+            session.engine.write_queues.yield_to_retries(table).await;
+        }
+        Self { table, first, retries: 0, turn: None }
     }
 
     /// Returns true if the statement should run again after this error, and waits for its turn before that.
@@ -37,11 +41,14 @@ impl Attempts {
         // The next run must not see what the failed run wrote.
         drop(session.block.take_writer());
         self.retries += 1;
+        if self.retries <= FREE_RETRIES {
+            return true;
+        }
         if self.turn.is_none() {
             self.turn = Some(session.engine.write_queues.wait(self.table).await);
         }
         let random = uuid::Uuid::new_v4().as_u64_pair().0;
-        let pause = random % (RETRY_PAUSE_MS << self.retries);
+        let pause = random % (RETRY_PAUSE_MS << (self.retries - FREE_RETRIES));
         tokio::time::sleep(Duration::from_millis(pause)).await;
         true
     }

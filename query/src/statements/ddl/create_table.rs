@@ -251,6 +251,10 @@ pub(crate) async fn create_index(
             ));
         }
     }
+    if let Some(sqlparser::ast::IndexType::Custom(method)) = &index.using {
+        let message = format!("access method \"{}\" does not exist", fold(method));
+        return Err(Error::of("42704", message));
+    }
     if index.unique {
         return create_unique_index(session, index, &found).await;
     }

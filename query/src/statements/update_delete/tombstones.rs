@@ -25,9 +25,9 @@ use crate::{
     distributed::scalar::value_of,
     session::Frame,
     write::{
-        split_by_chunk::{Edges, places, split},
+        split_by_chunk::{places, split},
         stored_rows::stored_rows,
-        writer::blocking,
+        writer::compute,
     },
 };
 
@@ -52,8 +52,8 @@ pub(crate) async fn taking(
     let columns = rows.by.clone();
     let place = |position: &usize| rows.columns.iter().position(|at| at == position);
     let places_of: Vec<usize> = columns.iter().filter_map(place).collect();
-    blocking(move || {
-        let edges = Edges::of(&of, image.catalog.chunks_of(of.id));
+    let edges = frame.engine.edges.get(table, &image.catalog);
+    compute(batches.iter().map(bytes_of).sum(), move || {
         let mut chunks: BTreeMap<ChunkId, (Chunk, Taking)> = BTreeMap::new();
         for batch in &batches {
             let all = places(&of, batch)?;

@@ -19,7 +19,7 @@ use hypertide_proto::{
 use proptest::prelude::*;
 
 use super::*;
-use crate::planner::prune::prune;
+use crate::planner::prune::condition;
 
 const INTERVAL: i64 = 1000;
 
@@ -126,7 +126,7 @@ proptest! {
                     None => col("place").is_null(),
                 };
                 let filters = [col("time").eq(lit(moment)), place];
-                prop_assert_eq!(prune(&table, &filters, std::iter::once(&chunk)).len(), 1);
+                prop_assert!(condition(&table, &filters).may_hold(&chunk.slices));
             }
         }
         let mut keys: Vec<&Vec<i64>> = groups.iter().map(|group| &group.key).collect();

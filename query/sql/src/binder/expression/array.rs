@@ -115,13 +115,13 @@ impl Binder<'_> {
         Ok(Box::new(converted.ok_or_else(error).at(start)?.scalar))
     }
 
-    /// Binds `j['a'][0]`, which is `j -> 'a' -> 0`.
+    /// Binds `j['a'][0]`, which is `j #> ARRAY['a', '0']`.
     fn bind_json_subscripts(
         &mut self,
         value: Operand,
         subscripts: &[&Subscript],
     ) -> Bound<Operand> {
-        let mut value = value;
+        let mut path = Vec::new();
         for subscript in subscripts {
             let Subscript::Index { index } = subscript else {
                 let error = Error::of("0A000", "jsonb subscript does not support slices");
@@ -140,9 +140,10 @@ impl Binder<'_> {
                 return Err(BindError::new(start, error));
             };
             let index = self.cast(index, wanted, CastContext::Implicit)?;
-            value = self.operate("->", value, index)?;
+            path.push(self.cast(index, PgType::TEXT, CastContext::Explicit)?.scalar);
         }
-        Ok(value)
+        let path = Operand::new(ScalarKind::Array(path), PgType::TEXT_ARRAY, value.start);
+        self.operate("#>", value, path)
     }
 }
 

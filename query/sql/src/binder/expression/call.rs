@@ -420,6 +420,7 @@ fn call_syntax<'a>(function: &'a Function, parts: &[&Ident]) -> Bound<CallSyntax
     for argument in args {
         add_argument(&mut syntax, argument)?;
     }
+    refuse(syntax.has_star && duplicate_treatment.is_some(), "*")?;
     for clause in clauses {
         match clause {
             FunctionArgumentClause::OrderBy(keys) => syntax.order = keys,

@@ -196,6 +196,9 @@ impl Binder<'_> {
             }
         }
         let mut grouped = grouped_columns(&keys, &grouping);
+        if grouping.sets.is_some() {
+            check_grouping_sets(self.level(), &keys)?;
+        }
         let mut level = std::mem::take(self.level_mut());
         let regrouped = self.regroup_all(&mut level, targets, having, &mut grouped);
         let grouping_calls = find_grouping_calls(&level, &keys);
@@ -373,6 +376,24 @@ fn grouped_columns(keys: &[(ColumnId, Scalar)], grouping: &Grouping) -> GroupedC
         }
     };
     GroupedColumns { computed, columns, in_all_sets, dependent: BTreeSet::new() }
+}
+
+/// Refuses grouping sets in which one column would have to be NULL in one place and keep its value in another.
+fn check_grouping_sets(level: &QueryLevel, keys: &[(ColumnId, Scalar)]) -> Result<(), Error> {
+    let mut ids = BTreeSet::new();
+    if !keys.iter().all(|(id, _)| ids.insert(*id)) {
+        return Err(Error::unsupported("one column under two names in GROUPING SETS"));
+    }
+    let mut reads_column = false;
+    for argument in &level.direct_arguments {
+        argument.each_column(&mut |id| reads_column |= level.scope.name_of(id).is_some());
+    }
+    match reads_column {
+        true => {
+            Err(Error::unsupported("a column as direct argument of an aggregate in GROUPING SETS"))
+        }
+        false => Ok(()),
+    }
 }
 
 /// Finds the keys that the arguments of `grouping` mean.

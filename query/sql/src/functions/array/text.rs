@@ -10,6 +10,7 @@ use arrow::{
 use super::element::{element_type, list_of, positions};
 use crate::{
     Error,
+    functions::growth::Growth,
     functions::{Arguments, Function},
     pg_types::{
         text_output::{TextColumn, TextStyle},
@@ -36,6 +37,7 @@ fn joined(args: &Arguments, replaces_null: bool) -> Result<ArrayRef, Error> {
     let zone = args.reader::<&str>(2 + usize::from(replaces_null))?.value(0);
     let style = TextStyle { zone: Zone::parse(zone).unwrap_or(Zone::UTC), ..TextStyle::default() };
     let elements = TextColumn::of_type(lists.values(), element_type(args, 0)?, style);
+    let growth = Growth::default();
     args.each_row(&mut |row| {
         let Some(delimiter) = delimiters.value(row).filter(|_| lists.is_valid(row)) else {
             return Ok(None);
@@ -43,6 +45,7 @@ fn joined(args: &Arguments, replaces_null: bool) -> Result<ArrayRef, Error> {
         let replacement = replacements.as_ref().and_then(|texts| texts.value(row));
         let (mut out, mut first) = (Vec::new(), true);
         for at in positions(lists, row) {
+            growth.add(delimiter.len() + replacement.map_or(0, str::len))?;
             let before = out.len();
             if !first {
                 out.extend_from_slice(delimiter.as_bytes());

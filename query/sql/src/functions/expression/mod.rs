@@ -22,6 +22,8 @@ pub(super) const FUNCTIONS: &[&[Function]] =
 const FIELD_AND_ROW: &[Function] = &[
     Function::new("record_field", record_field).takes_null(),
     Function::new("single_row", single_row).takes_null(),
+    // The result of a function has no field metadata, unlike a column.
+    Function::new("without_metadata", |args| args.array(0)).takes_null(),
     Function::new("row_count", row_count),
 ];
 

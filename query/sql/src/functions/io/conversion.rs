@@ -130,6 +130,11 @@ pub(super) fn relabeled(array: &ArrayRef, target: &DataType) -> Result<ArrayRef,
             Arc::new(ListArray::try_new(Arc::clone(field), offsets, values, nulls)?)
         }
         (DataType::Null | DataType::Utf8View | DataType::LargeUtf8, _) => cast(array, target)?,
+        (DataType::Struct(_), _) | (_, DataType::Struct(_)) => {
+            return Err(Error::unsupported(
+                "combining records whose fields differ or are not known",
+            ));
+        }
         (source, _) => {
             let message = format_args!("values of {source} are no values of {target}");
             return Err(Error::of("XX000", message));

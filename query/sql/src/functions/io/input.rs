@@ -53,7 +53,6 @@ pub(super) const FUNCTIONS: &[Function] = &[
     Function::new("varcharin", |args| args.array(0)),
     Function::new("bpcharin", |args| args.array(0)),
     Function::new("namein", |args| args.unary(read_name)),
-    Function::new("charin", |args| args.unary(read_char)),
     Function::new("byteain", |args| args.unary(parse_bytea)),
     Function::new("uuid_in", |args| args.unary(parse_uuid)),
     Function::new("json_in", |args| args.unary(|text: &str| json::check(text).map(|()| text))),
@@ -73,11 +72,6 @@ pub(super) const FUNCTIONS: &[Function] = &[
 /// Cuts a name to the length that PostgreSQL keeps.
 fn read_name(text: &str) -> Result<&str, Error> {
     Ok(text.split_at(text.floor_char_boundary(NAME_BYTES_MAX)).0)
-}
-
-/// Returns the first character, for the type `"char"`.
-fn read_char(text: &str) -> Result<&str, Error> {
-    Ok(text.split_at(text.chars().next().map_or(0, char::len_utf8)).0)
 }
 
 /// Reads dates and times, with the session's zone and the start of the transaction as last arguments.

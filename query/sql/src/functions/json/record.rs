@@ -103,7 +103,17 @@ impl<'a> RecordObjects<'a> {
         let DataType::Struct(fields) = data_type else {
             return Err(Error::of("XX000", format_args!("a record cannot be of type {data_type}")));
         };
+        if fields.is_empty() {
+            return Err(Error::unsupported("populating a record without a column definition list"));
+        }
         let base = base.and_then(|base| base.as_struct_opt());
+        if let Some(base) = base.filter(|base| base.num_columns() > 0) {
+            let wanted = fields.iter().map(|field| field.data_type());
+            if !wanted.eq(base.fields().iter().map(|field| field.data_type())) {
+                let message = "function return row and query-specified return row do not match";
+                return Err(Error::of("42804", message));
+            }
+        }
         let mut columns = Vec::with_capacity(fields.len());
         for (at, field) in fields.iter().enumerate() {
             let members = self.members(field)?;

@@ -5,11 +5,10 @@ use arrow::array::ArrayRef;
 use super::{
     super::{Arguments, Function},
     concatenation::TextValues,
-    padding::VALUE_BYTES_MAX,
     quoting::{quote_identifier, quote_literal},
     substring::{Sequence as _, to_count},
 };
-use crate::{Error, pg_types::text_input::parse_integer};
+use crate::{Error, functions::growth::Growth, pg_types::text_input::parse_integer};
 
 const PERCENT_HINT: &str = "For a single \"%\" use \"%%\".";
 
@@ -172,9 +171,7 @@ impl Formatter<'_> {
         let left_aligned = place.left_aligned || width < 0;
         let width = to_count(i64::from(width).abs());
         let missing = if width == 0 { 0 } else { width.saturating_sub(value.length()) };
-        if missing > VALUE_BYTES_MAX {
-            return Err(Error::of("54000", "requested length too large"));
-        }
+        Growth::default().add(out.len() + value.len() + missing)?;
         let blanks = " ".repeat(missing);
         let (before, behind) =
             if left_aligned { ("", blanks.as_str()) } else { (blanks.as_str(), "") };

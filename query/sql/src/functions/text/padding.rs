@@ -4,23 +4,29 @@ use super::{
     super::Function,
     substring::{Sequence as _, to_count},
 };
-use crate::Error;
-
-/// Greatest size of a value in bytes.
-pub(super) const VALUE_BYTES_MAX: usize = (1 << 30) - 5;
-/// Greatest size of a character in bytes.
-const CHARACTER_BYTES_MAX: usize = 4;
+use crate::{Error, functions::growth::Growth};
 
 pub(super) const FUNCTIONS: &[Function] = &[
-    Function::new("lpad", |args| args.ternary(|text, length, fill| pad(text, length, fill, true))),
-    Function::new("rpad", |args| args.ternary(|text, length, fill| pad(text, length, fill, false))),
+    Function::new("lpad", |args| {
+        let growth = Growth::default();
+        args.ternary(|text, length, fill| pad(&growth, text, length, fill, true))
+    }),
+    Function::new("rpad", |args| {
+        let growth = Growth::default();
+        args.ternary(|text, length, fill| pad(&growth, text, length, fill, false))
+    }),
     Function::new("lpad_text_int4", |args| {
-        args.binary(|text, length| pad(text, length, " ", true))
+        let growth = Growth::default();
+        args.binary(|text, length| pad(&growth, text, length, " ", true))
     }),
     Function::new("rpad_text_int4", |args| {
-        args.binary(|text, length| pad(text, length, " ", false))
+        let growth = Growth::default();
+        args.binary(|text, length| pad(&growth, text, length, " ", false))
     }),
-    Function::new("repeat", |args| args.binary(repeat)),
+    Function::new("repeat", |args| {
+        let growth = Growth::default();
+        args.binary(|text, count| repeat(&growth, text, count))
+    }),
     Function::new("btrim", |args| {
         args.binary(|text: &str, set: &str| Ok(text.trim_matches(|one| set.contains(one))))
     }),
@@ -35,21 +41,21 @@ pub(super) const FUNCTIONS: &[Function] = &[
     Function::new("rtrim1", |args| args.unary(|text: &str| Ok(text.trim_end_matches(' ')))),
 ];
 
-fn too_long() -> Error {
-    Error::of("54000", "requested length too large")
-}
-
 /// Cuts a text to a number of characters, or fills it up on one side.
-fn pad(text: &str, length: i32, fill: &str, on_the_left: bool) -> Result<String, Error> {
+fn pad(
+    growth: &Growth,
+    text: &str,
+    length: i32,
+    fill: &str,
+    on_the_left: bool,
+) -> Result<String, Error> {
     let length = to_count(length.into());
     let (kept, rest) = text.divide(length);
     let missing = match rest.is_empty() && !fill.is_empty() {
         true => length - kept.length(),
         false => 0,
     };
-    if missing > 0 && length > VALUE_BYTES_MAX / CHARACTER_BYTES_MAX {
-        return Err(too_long());
-    }
+    growth.add(missing.saturating_mul(fill.len()) / fill.length().max(1))?;
     let added = fill.chars().cycle().take(missing);
     Ok(match on_the_left {
         true => added.chain(kept.chars()).collect(),
@@ -58,10 +64,8 @@ fn pad(text: &str, length: i32, fill: &str, on_the_left: bool) -> Result<String,
 }
 
 /// Returns a text several times.
-fn repeat(text: &str, count: i32) -> Result<String, Error> {
+fn repeat(growth: &Growth, text: &str, count: i32) -> Result<String, Error> {
     let count = to_count(count.into());
-    match text.len().checked_mul(count) {
-        Some(..=VALUE_BYTES_MAX) => Ok(text.repeat(count)),
-        _ => Err(too_long()),
-    }
+    growth.add(text.len().saturating_mul(count))?;
+    Ok(text.repeat(count))
 }

@@ -5,10 +5,13 @@ use std::borrow::Cow;
 use memchr::memmem;
 
 use super::super::Function;
-use crate::Error;
+use crate::{Error, functions::growth::Growth};
 
 pub(super) const FUNCTIONS: &[Function] = &[
-    Function::new("replace_text", |args| args.ternary(replace)),
+    Function::new("replace_text", |args| {
+        let growth = Growth::default();
+        args.ternary(|text, from, to| replace(&growth, text, from, to))
+    }),
     Function::new("translate", |args| args.ternary(translate)),
     Function::new("text_reverse", |args| {
         args.unary(|text: &str| Ok(text.chars().rev().collect::<String>()))
@@ -16,9 +19,17 @@ pub(super) const FUNCTIONS: &[Function] = &[
 ];
 
 /// Replaces all occurrences of a text.
-fn replace<'a>(text: &'a str, from: &str, to: &str) -> Result<Cow<'a, str>, Error> {
+fn replace<'a>(
+    growth: &Growth,
+    text: &'a str,
+    from: &str,
+    to: &str,
+) -> Result<Cow<'a, str>, Error> {
     if from.is_empty() || memmem::find(text.as_bytes(), from.as_bytes()).is_none() {
         return Ok(text.into());
+    }
+    if to.len() > from.len() {
+        growth.add(text.matches(from).count().saturating_mul(to.len() - from.len()))?;
     }
     Ok(text.replace(from, to).into())
 }

@@ -29,7 +29,8 @@ pub(super) const FUNCTIONS: &[Function] = &[
             Ok([truncate(name, NAME_BYTES_MAX - suffix.len()), &suffix].concat())
         })
     }),
-    Function::new("text_char", |args| args.unary(|text: &str| Ok(write_byte(first_byte(text))))),
+    Function::new("charin", read_char),
+    Function::new("text_char", read_char),
     Function::new("chartoi4", |args| {
         args.unary(|text: &str| Ok(i32::from(first_byte(text).cast_signed())))
     }),
@@ -48,6 +49,11 @@ pub(super) const FUNCTIONS: &[Function] = &[
 /// Cuts a text to a number of bytes, before the character that does not fit.
 fn truncate(text: &str, bytes: usize) -> &str {
     text.split_at(text.floor_char_boundary(bytes)).0
+}
+
+/// Reads values of the type `"char"`.
+fn read_char(args: &Arguments) -> Result<ArrayRef, Error> {
+    args.unary(|text: &str| Ok(write_byte(first_byte(text))))
 }
 
 /// Returns the first byte of a text, or the byte that `\ooo` stands for.

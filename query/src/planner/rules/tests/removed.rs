@@ -20,7 +20,7 @@ use crate::{
 };
 
 const DAYS: i64 = 4;
-const ROWS: &str = "SELECT to_timestamp(d.value * 86400 + s.value * 100), 'l' || (s.value % 7), s.value / 2.0, s.value \
+const ROWS: &str = "SELECT to_timestamp(d * 86400 + s * 100), 'l' || (s % 7), s / 2.0, s \
      FROM generate_series(0, 3) AS d, generate_series(1, 200) AS s";
 const COUNT: &str =
     "SELECT count(*), count(DISTINCT location), min(time), sum(humidity) FROM conditions";

@@ -26,10 +26,10 @@ fn rows(from: i64, count: i64) -> String {
         "SELECT to_timestamp({from} + (i / 3) * 60), \
          CASE i % 5 WHEN 0 THEN NULL WHEN 1 THEN 'a' ELSE 'host_' || (i % 5) END, \
          CASE WHEN i % 11 = 0 THEN NULL ELSE CAST((i * 37) % 101 - 50 AS INT) END, \
-         CASE i % 97 WHEN 0 THEN CAST('NaN' AS float8) WHEN 1 THEN 0.0 WHEN 2 THEN -0.0 \
+         CASE i % 97 WHEN 0 THEN CAST('NaN' AS float8) WHEN 1 THEN 0.0 WHEN 2 THEN '-0' \
          ELSE CAST((i * 13) % 1000 AS float8) / 7 END, \
          CASE i % 7 WHEN 0 THEN NULL ELSE 'note ' || (i % 13) END, \
-         i % 3 = 0, CAST(i * 1000003 AS BIGINT) \
+         i % 3 = 0, i::bigint * 1000003 \
          FROM generate_series(0, {count} - 1) AS s (i)"
     )
 }

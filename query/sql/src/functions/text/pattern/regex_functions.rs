@@ -15,7 +15,7 @@ use super::{
     regex::{Match, Options, Regex},
     similar_pattern::to_regex,
 };
-use crate::Error;
+use crate::{Error, functions::growth::Growth};
 
 pub(in super::super) const FUNCTIONS: &[Function] = &[
     Function::new("textregexeq", |args| compare(args, "", false)),
@@ -336,6 +336,7 @@ fn extract_match(args: &Arguments) -> Result<ArrayRef, Error> {
 fn replace_by_flags(args: &Arguments) -> Result<ArrayRef, Error> {
     let text = args.reader::<&str>(0)?;
     let new = args.reader::<&str>(2)?;
+    let growth = Growth::default();
     let mut patterns = Patterns::with_flags(args, 3, |pattern, flags| {
         let error = |error: Error| match flags.starts_with(|first: char| first.is_ascii_digit()) {
             true => error.with_hint(
@@ -349,7 +350,14 @@ fn replace_by_flags(args: &Arguments) -> Result<ArrayRef, Error> {
     args.each_row(&mut |row| {
         let pattern = patterns.get(row)?;
         let number = usize::from(!pattern.global);
-        Ok(replace_matches(&mut pattern.regex, text.value(row), new.value(row), Some(0), number))
+        replace_matches(
+            &growth,
+            &mut pattern.regex,
+            text.value(row),
+            new.value(row),
+            Some(0),
+            number,
+        )
     })
 }
 
@@ -357,6 +365,7 @@ fn replace_by_flags(args: &Arguments) -> Result<ArrayRef, Error> {
 fn replace_by_number(args: &Arguments) -> Result<ArrayRef, Error> {
     let text = args.reader::<&str>(0)?;
     let new = args.reader::<&str>(2)?;
+    let growth = Growth::default();
     let mut patterns = Patterns::with_flags(args, 5, compile)?;
     let start = Number::new(args, 3, "start", 1)?;
     let number = Number::new(args, 4, "n", 1)?;
@@ -365,30 +374,34 @@ fn replace_by_number(args: &Arguments) -> Result<ArrayRef, Error> {
         let start = start.value(row, 1)?;
         let number = number.value(row, 0)?;
         let regex = &mut patterns.get(row)?.regex;
-        Ok(replace_matches(regex, text, new.value(row), place_of(text, start), number))
+        replace_matches(&growth, regex, text, new.value(row), place_of(text, start), number)
     })
 }
 
 /// Replaces the match with this number from `start` on, or all if the number is 0.
 fn replace_matches<'a>(
+    growth: &Growth,
     regex: &mut Regex,
     text: &'a str,
     new: &str,
     start: Option<usize>,
     number: usize,
-) -> Cow<'a, str> {
-    let Some(start) = start else { return text.into() };
+) -> Result<Cow<'a, str>, Error> {
+    let Some(start) = start else { return Ok(text.into()) };
+    let references = new.matches('\\').count();
     let (skipped, count) = if number == 0 { (0, usize::MAX) } else { (number - 1, 1) };
     let mut result = String::new();
     let mut copied = 0;
     for found in regex.matches(text, start).skip(skipped).take(count) {
         result.push_str(text.get(copied..found.span.start).unwrap_or_default());
+        // A reference to a group adds at most the whole match.
+        growth.add(new.len() + references.saturating_mul(found.span.len()))?;
         write_replacement(new, text, &found, &mut result);
         copied = found.span.end;
     }
     match text.get(copied..) {
-        Some(rest) if copied > 0 || !result.is_empty() => (result + rest).into(),
-        _ => text.into(),
+        Some(rest) if copied > 0 || !result.is_empty() => Ok((result + rest).into()),
+        _ => Ok(text.into()),
     }
 }
 

@@ -201,7 +201,7 @@ fn last_by(
 }
 
 /// Finds the scan below projections and, with `filters`, also below filters.
-pub(super) fn scan_below(plan: &Arc<dyn ExecutionPlan>, filters: bool) -> Option<&ChunkScanExec> {
+pub(crate) fn scan_below(plan: &Arc<dyn ExecutionPlan>, filters: bool) -> Option<&ChunkScanExec> {
     if let Some(scan) = plan.downcast_ref::<ChunkScanExec>() {
         return Some(scan);
     }
@@ -213,7 +213,7 @@ pub(super) fn scan_below(plan: &Arc<dyn ExecutionPlan>, filters: bool) -> Option
 }
 
 /// Returns the scan column that an expression refers to without changing it.
-pub(super) fn column_below<'a>(
+pub(crate) fn column_below<'a>(
     plan: &'a Arc<dyn ExecutionPlan>,
     expr: &Arc<dyn PhysicalExpr>,
 ) -> Option<&'a schema::Column> {
@@ -237,7 +237,7 @@ fn column_at(plan: &Arc<dyn ExecutionPlan>, at: usize) -> Option<&schema::Column
 }
 
 /// Replaces the scan at the bottom of a plan, if there is one.
-pub(super) fn with_scan(
+pub(crate) fn with_scan(
     plan: &Arc<dyn ExecutionPlan>,
     change: &dyn Fn(&ScanSpec) -> ScanSpec,
 ) -> Result<Arc<dyn ExecutionPlan>> {

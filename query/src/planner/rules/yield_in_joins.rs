@@ -3,15 +3,10 @@
 use std::sync::Arc;
 
 use datafusion::{
-    common::{
-        config::ConfigOptions,
-        tree_node::{Transformed, TransformedResult, TreeNode},
-    },
+    common::tree_node::{Transformed, TransformedResult, TreeNode},
     error::Result,
-    physical_optimizer::PhysicalOptimizerRule,
     physical_plan::{
-        ExecutionPlan, ReplaceChildrenOptions,
-        execution_plan::ChildrenPropertiesMode,
+        ExecutionPlan,
         joins::{
             CrossJoinExec, HashJoinExec, NestedLoopJoinExec, PiecewiseMergeJoinExec,
             SortMergeJoinExec, SymmetricHashJoinExec,
@@ -19,20 +14,14 @@ use datafusion::{
     },
 };
 
+use super::{Plan, with_inputs};
 use crate::distributed::YieldExec;
 
-/// Optimizer rule that puts a [`YieldExec`] above every join. A join that compares rows one by one may never output
+/// Puts a [`YieldExec`] above every join. A join that compares rows one by one may never output
 /// any, so it also gets one below it, at its second input.
-#[derive(Debug)]
-pub(super) struct YieldInJoins;
-
-impl PhysicalOptimizerRule for YieldInJoins {
-    fn optimize(
-        &self,
-        plan: Arc<dyn ExecutionPlan>,
-        _config: &ConfigOptions,
-    ) -> Result<Arc<dyn ExecutionPlan>> {
-        plan.transform_up(|node| {
+pub(crate) fn yield_in_joins(plan: &Plan) -> Result<Plan> {
+    Arc::clone(plan)
+        .transform_up(|node| {
             if !is_join(node.as_ref()) {
                 return Ok(Transformed::no(node));
             }
@@ -43,15 +32,6 @@ impl PhysicalOptimizerRule for YieldInJoins {
             Ok(Transformed::yes(Arc::new(YieldExec::above(node))))
         })
         .data()
-    }
-
-    fn name(&self) -> &str {
-        "yield_in_joins"
-    }
-
-    fn schema_check(&self) -> bool {
-        true
-    }
 }
 
 fn is_join(node: &dyn ExecutionPlan) -> bool {
@@ -75,6 +55,5 @@ fn with_yielding_probe(join: Arc<dyn ExecutionPlan>) -> Result<Arc<dyn Execution
     if let Some(probe) = inputs.pop() {
         inputs.push(Arc::new(YieldExec::below(probe)));
     }
-    let options = ReplaceChildrenOptions::new(ChildrenPropertiesMode::Recompute);
-    join.replace_children(inputs, options)
+    with_inputs(&join, inputs)
 }

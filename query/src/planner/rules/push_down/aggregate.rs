@@ -8,25 +8,22 @@ use std::sync::Arc;
 
 use datafusion::{
     error::Result,
-    physical_expr::{PhysicalExpr, expressions::Column},
     physical_plan::{
-        ExecutionPlan, Partitioning,
+        ExecutionPlan, ExecutionPlanProperties, Partitioning,
         aggregates::{AggregateExec, AggregateMode},
         coalesce_partitions::CoalescePartitionsExec,
-        filter::FilterExec,
-        projection::ProjectionExec,
         repartition::RepartitionExec,
+        union::UnionExec,
     },
 };
 
 use super::{
+    below_exchange,
     filter_and_project::{can_travel, with_input},
-    push_down::{fragment_below, gathered, on_one_node},
-    scan_hints,
+    fragment_below, gathered, on_one_node, scan_hints,
 };
-use crate::distributed::{
-    AnswerExec, ChunkScanExec, RemoteFragmentExec, Spread, route::buckets_apart,
-};
+use crate::distributed::{AnswerExec, RemoteFragmentExec, Spread, route::buckets_apart};
+use crate::planner::rules::{Plan, column_source::is_hash_column};
 
 /// Moves an aggregate into the fragment below it.
 pub(super) fn push(node: &Arc<dyn ExecutionPlan>) -> Result<Option<Arc<dyn ExecutionPlan>>> {
@@ -46,9 +43,34 @@ fn push_partial(
     node: &Arc<dyn ExecutionPlan>,
     aggregate: &AggregateExec,
 ) -> Result<Option<Arc<dyn ExecutionPlan>>> {
-    let Some(fragment) = fragment_below(aggregate.input()) else { return Ok(None) };
+    let Some(fragment) = fragment_below(aggregate.input()) else {
+        return push_below_union(node, aggregate.input());
+    };
     let inner = summarized(fragment, with_input(node, Arc::clone(fragment.inner()))?)?;
     Ok(Some(Arc::new(fragment.with_inner(inner, Spread::Any))))
+}
+
+/// Computes a partial aggregate for each input of a UNION ALL, on the data nodes where possible.
+fn push_below_union(partial: &Plan, input: &Plan) -> Result<Option<Plan>> {
+    if let Some(repartition) = input.downcast_ref::<RepartitionExec>()
+        && matches!(repartition.partitioning(), Partitioning::RoundRobinBatch(_))
+    {
+        return push_below_union(partial, repartition.input());
+    }
+    let branches = input.children();
+    let is_union =
+        input.is::<UnionExec>() && branches.iter().all(|branch| branch.schema() == input.schema());
+    if !is_union
+        || input.output_ordering().is_some()
+        || !branches.iter().any(|branch| fragment_below(branch).is_some())
+    {
+        return Ok(None);
+    }
+    let aggregated = branches.into_iter().map(|branch| {
+        let aggregate = with_input(partial, Arc::clone(branch))?;
+        Ok(push(&aggregate)?.unwrap_or(aggregate))
+    });
+    UnionExec::try_new(aggregated.collect::<Result<_>>()?).map(Some)
 }
 
 /// Lets the scan below a partial aggregate use zone maps, if that is enabled.
@@ -77,12 +99,10 @@ fn push_final(aggregate: &AggregateExec) -> Result<Option<Arc<dyn ExecutionPlan>
     Ok(Some(Arc::new(fragment.with_inner(inner, spread))))
 }
 
-/// Moves a single-step aggregate, which DataFusion plans if the input has one partition and so comes from one node.
+/// Moves a single-step aggregate, which DataFusion plans if each group lies in one partition of the input.
 fn push_single(aggregate: &AggregateExec) -> Result<Option<Arc<dyn ExecutionPlan>>> {
     let Some(fragment) = below_exchange(aggregate.input()) else { return Ok(None) };
-    if !on_one_node(fragment) {
-        return Ok(None);
-    }
+    let Some(spread) = whole_groups(aggregate, fragment) else { return Ok(None) };
     let single = gathered(fragment.inner());
     let inner = if aggregate.aggr_expr().iter().any(|expr| !expr.order_bys().is_empty()) {
         remade(aggregate, AggregateMode::Single, single)?
@@ -102,7 +122,7 @@ fn push_single(aggregate: &AggregateExec) -> Result<Option<Arc<dyn ExecutionPlan
         )?;
         Arc::new(with_limit_of(aggregate, last))
     };
-    Ok(Some(Arc::new(fragment.with_inner(inner, Spread::OneNode))))
+    Ok(Some(Arc::new(fragment.with_inner(inner, spread))))
 }
 
 /// Returns the same aggregate in another mode over another input.
@@ -124,22 +144,8 @@ fn remade(
 
 /// Lets a copy of an aggregate end as early as the aggregate itself, if a LIMIT above needs only some groups.
 #[expect(deprecated, reason = "the methods that replace it are private to DataFusion")]
-pub(super) fn with_limit_of(aggregate: &AggregateExec, copy: AggregateExec) -> AggregateExec {
+pub(crate) fn with_limit_of(aggregate: &AggregateExec, copy: AggregateExec) -> AggregateExec {
     copy.with_limit_options(aggregate.limit_options())
-}
-
-/// Finds the fragment below an exchange that brings equal groups together.
-fn below_exchange(input: &Arc<dyn ExecutionPlan>) -> Option<&RemoteFragmentExec> {
-    if let Some(coalesce) = input.downcast_ref::<CoalescePartitionsExec>() {
-        return (coalesce.fetch().is_none()).then(|| below_exchange(coalesce.input())).flatten();
-    }
-    if let Some(repartition) = input.downcast_ref::<RepartitionExec>()
-        && matches!(repartition.partitioning(), Partitioning::Hash(..))
-        && !repartition.preserve_order()
-    {
-        return below_exchange(repartition.input());
-    }
-    fragment_below(input)
 }
 
 /// Returns how far the fragment may be spread so that each group lies on one node; `None` if groups are split
@@ -152,29 +158,6 @@ fn whole_groups(partial: &AggregateExec, fragment: &RemoteFragmentExec) -> Optio
     if group_by.has_grouping_set() || !buckets_apart(fragment.fragments()) {
         return None;
     }
-    let by_space = group_by.expr().iter().any(|(expr, _)| is_space(expr, partial.input()));
+    let by_space = group_by.expr().iter().any(|(expr, _)| is_hash_column(expr, partial.input()));
     by_space.then_some(Spread::Buckets)
-}
-
-/// Returns true if an expression over `input` is the unchanged hash column of the scan below.
-fn is_space(expr: &Arc<dyn PhysicalExpr>, input: &Arc<dyn ExecutionPlan>) -> bool {
-    let Some(column) = expr.downcast_ref::<Column>() else { return false };
-    let at = column.index();
-    if let Some(scan) = input.downcast_ref::<ChunkScanExec>() {
-        let read = scan.spec().columns.get(at).map(|column| column.name.as_str());
-        return read.is_some() && read == scan.spec().space.as_deref();
-    }
-    if let Some(projection) = input.downcast_ref::<ProjectionExec>() {
-        let below = projection.expr().get(at);
-        return below.is_some_and(|below| is_space(&below.expr, projection.input()));
-    }
-    if let Some(filter) = input.downcast_ref::<FilterExec>() {
-        let at = match filter.projection() {
-            Some(kept) => kept.get(at).copied(),
-            None => Some(at),
-        };
-        let below = at.map(|at| Arc::new(Column::new("", at)) as Arc<dyn PhysicalExpr>);
-        return below.is_some_and(|below| is_space(&below, filter.input()));
-    }
-    false
 }

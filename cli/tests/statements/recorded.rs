@@ -8,10 +8,6 @@
 //! To record answers, run this test with `HYPERTIDE_RECORD_FROM` set to the connection string of a PostgreSQL server
 //! whose cluster was made with `initdb --encoding UTF8 --locale C.UTF-8`; each script gets a new database there.
 
-#![allow(clippy::indexing_slicing, reason = "a test may fail by panicking")]
-
-mod cluster;
-
 use std::{
     collections::BTreeSet,
     fmt::Write as _,
@@ -19,86 +15,18 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use cluster::{Cluster, connect};
-use tokio_postgres::{Client, NoTls, SimpleQueryMessage};
+use tokio_postgres::Client;
+
+use crate::{
+    answer::{ANSWER, answer, is_for_hypertide_only, new_database, statements},
+    cluster::{Cluster, connect},
+};
 
 /// Connection string of the server whose answers are recorded.
 const RECORD_FROM: &str = "HYPERTIDE_RECORD_FROM";
-/// Statements that start so are sent to Hypertide only.
-const HYPERTIDE_ONLY: &str = "SELECT create_hypertable(";
-/// Starts the answer to a statement in a file of answers.
-const ANSWER: &str = "--> ";
-
-/// Splits a script into statements, without comments before them. A statement ends with a semicolon at the end of a line.
-fn statements(script: &str) -> Vec<String> {
-    let mut all = Vec::new();
-    let mut current = String::new();
-    for line in script.lines() {
-        if current.is_empty() && (line.is_empty() || line.starts_with("--")) {
-            continue;
-        }
-        current.push_str(line);
-        if line.ends_with(';') {
-            all.push(std::mem::take(&mut current));
-        } else {
-            current.push('\n');
-        }
-    }
-    assert!(current.is_empty(), "the last statement has no end: {current}");
-    all
-}
-
-/// Returns true if the statement orders its own result, not just that of a subquery.
-fn is_ordered(statement: &str) -> bool {
-    let mut depth = 0_i32;
-    let upper = statement.to_ascii_uppercase();
-    upper.char_indices().any(|(at, letter)| {
-        depth += i32::from(letter == '(') - i32::from(letter == ')');
-        depth == 0 && upper[at..].starts_with("ORDER BY")
-    })
-}
-
-/// Runs a statement and returns its answer as text.
-async fn answer(client: &Client, statement: &str) -> String {
-    let mut text = String::new();
-    // Only a prepared statement has the types of its columns.
-    if let Ok(prepared) = client.prepare(statement).await {
-        for column in prepared.columns() {
-            let _ = write!(text, "{} {}, ", column.name(), column.type_().name());
-        }
-    }
-    let answer = client.simple_query(statement).await;
-    let messages = match answer {
-        Ok(messages) => messages,
-        Err(error) => {
-            let error = error.as_db_error().unwrap_or_else(|| panic!("{statement}: {error}"));
-            return format!("{ANSWER}error {}\n", error.code().code());
-        }
-    };
-    let mut rows = Vec::new();
-    let mut count = 0;
-    for message in messages {
-        match message {
-            SimpleQueryMessage::Row(row) => {
-                let value = |at| {
-                    row.get(at).map_or("NULL".to_owned(), |text| text.escape_debug().to_string())
-                };
-                rows.push((0..row.len()).map(value).collect::<Vec<_>>().join(" | "));
-            }
-            SimpleQueryMessage::CommandComplete(rows) => count = rows,
-            _ => {}
-        }
-    }
-    if !is_ordered(statement) {
-        rows.sort();
-    }
-    let mut answer = format!("{ANSWER}{}{count}\n", text);
-    rows.into_iter().for_each(|row| answer.push_str(&(row + "\n")));
-    answer
-}
 
 /// Returns the scripts, sorted by name.
-fn scripts() -> Vec<PathBuf> {
+pub(crate) fn scripts() -> Vec<PathBuf> {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/postgres");
     let entries = fs::read_dir(directory).expect("the scripts are part of the repository");
     let mut paths: Vec<PathBuf> =
@@ -111,21 +39,11 @@ fn scripts() -> Vec<PathBuf> {
 
 /// Records the answers of a PostgreSQL server to a script.
 async fn record(server: &str, script: &Path) {
-    let open = async |database: &str| {
-        let parameters = format!("{server} dbname={database}");
-        let (client, connection) =
-            tokio_postgres::connect(&parameters, NoTls).await.expect("the server answers");
-        tokio::spawn(connection);
-        client
-    };
-    let admin = open("postgres").await;
-    admin.batch_execute("DROP DATABASE IF EXISTS recorded").await.expect("it is dropped");
-    admin.batch_execute("CREATE DATABASE recorded").await.expect("it is created");
-    let client = open("recorded").await;
+    let client = new_database(server, "recorded").await;
     let mut out = String::new();
     let text = fs::read_to_string(script).expect("the script can be read");
     for statement in statements(&text) {
-        if !statement.starts_with(HYPERTIDE_ONLY) {
+        if !is_for_hypertide_only(&statement) {
             let answer = answer(&client, &statement).await;
             let _ = write!(out, "{statement}\n{answer}\n");
         }
@@ -154,7 +72,7 @@ async fn differences(client: &Client, script: &Path) -> Vec<(String, String)> {
     let mut answers = recorded(script).into_iter();
     let mut differing = Vec::new();
     for statement in statements(&text) {
-        if statement.starts_with(HYPERTIDE_ONLY) {
+        if is_for_hypertide_only(&statement) {
             client.batch_execute(&statement).await.expect("the table becomes a hypertable");
             continue;
         }
@@ -178,7 +96,7 @@ fn check(script: &Path, differing: &[(String, String)]) -> Result<(), String> {
     let path = script.with_extension("differs");
     let found: BTreeSet<String> =
         differing.iter().map(|(statement, _)| one_line(statement)).collect();
-    if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
+    if std::env::var_os("UPDATE_GOLDENFILES").is_some() && (path.exists() || !found.is_empty()) {
         let lines: String =
             differing.iter().map(|(statement, _)| one_line(statement) + "\n").collect();
         fs::write(&path, lines).expect("the list can be written");
@@ -207,7 +125,7 @@ async fn answers_are_those_of_postgresql() {
     let mut failures = Vec::new();
     for script in scripts() {
         // Each script finds an empty database.
-        let cluster = Cluster::start(1, 1);
+        let cluster = Cluster::start(1, 3);
         let client = connect(&cluster.endpoint("a1", "pg")).await;
         let differing = differences(&client, &script).await;
         failures.extend(check(&script, &differing).err());

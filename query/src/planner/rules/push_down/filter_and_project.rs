@@ -1,29 +1,21 @@
 //! Push-down of filters and projections, which look at one row at a time and so may run anywhere.
 //!
 //! Volatile functions stay on the access node: `random()` would otherwise return other values after a failover.
-//! Expressions that depend on the rest of the plan, such as scalar subqueries, or on the catalog stay as well: data
-//! nodes have neither.
+//! Functions that read the catalog or the session stay as well, since data nodes have neither.
 
 use std::sync::Arc;
 
 use datafusion::{
-    common::tree_node::{TreeNode, TreeNodeRecursion},
+    common::tree_node::TreeNodeRecursion,
     error::Result,
-    physical_expr::{
-        ScalarFunctionExpr, expressions::DynamicFilterPhysicalExpr,
-        scalar_subquery::ScalarSubqueryExpr,
-    },
-    physical_expr_common::physical_expr::is_volatile,
-    physical_plan::{
-        ExecutionPlan, ReplaceChildrenOptions, execution_plan::ChildrenPropertiesMode,
-        filter::FilterExec, projection::ProjectionExec,
-    },
+    physical_expr::{PhysicalExpr, ScalarFunctionExpr},
+    physical_plan::{ExecutionPlan, filter::FilterExec, projection::ProjectionExec},
 };
 
-use super::{push_down::fragment_below, scan_filters};
+use super::{fragment_below, scan_filters};
 use crate::{
     distributed::{ChunkScanExec, Spread},
-    planner::catalog_function,
+    planner::{catalog_function, rules::with_inputs},
 };
 
 /// Moves a filter or projection into the fragment below it.
@@ -54,18 +46,19 @@ fn input_of(node: &Arc<dyn ExecutionPlan>) -> Option<&Arc<dyn ExecutionPlan>> {
 /// Returns true if all expressions of the operator have the same result on a data node.
 pub(super) fn can_travel(node: &Arc<dyn ExecutionPlan>) -> Result<bool> {
     let mut travels = true;
-    node.apply_expressions(&mut |root| {
-        travels &= !is_volatile(root);
-        root.apply(|part| {
-            let function = part.downcast_ref::<ScalarFunctionExpr>().map(ScalarFunctionExpr::fun);
-            let bound = function.is_some_and(catalog_function::reads_catalog)
-                || part.downcast_ref::<ScalarSubqueryExpr>().is_some()
-                || part.downcast_ref::<DynamicFilterPhysicalExpr>().is_some();
-            travels &= !bound;
-            Ok(TreeNodeRecursion::Continue)
-        })
+    node.apply_expressions(&mut |expr| {
+        travels &= !needs_access_node(expr);
+        Ok(TreeNodeRecursion::Continue)
     })?;
     Ok(travels)
+}
+
+/// Returns true if an expression is volatile or reads the catalog.
+pub(super) fn needs_access_node(expr: &Arc<dyn PhysicalExpr>) -> bool {
+    let function = expr.downcast_ref::<ScalarFunctionExpr>().map(ScalarFunctionExpr::fun);
+    expr.is_volatile_node()
+        || function.is_some_and(catalog_function::reads_catalog)
+        || expr.children().into_iter().any(needs_access_node)
 }
 
 /// Returns the operator over another input.
@@ -73,6 +66,5 @@ pub(super) fn with_input(
     node: &Arc<dyn ExecutionPlan>,
     input: Arc<dyn ExecutionPlan>,
 ) -> Result<Arc<dyn ExecutionPlan>> {
-    let options = ReplaceChildrenOptions::new(ChildrenPropertiesMode::Recompute);
-    Arc::clone(node).replace_children(vec![input], options)
+    with_inputs(node, vec![input])
 }

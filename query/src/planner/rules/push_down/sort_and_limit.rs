@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use datafusion::{
     error::Result,
-    physical_expr_common::physical_expr::is_volatile,
     physical_plan::{
         ExecutionPlan, ExecutionPlanProperties,
         coalesce_partitions::CoalescePartitionsExec,
@@ -16,8 +15,7 @@ use datafusion::{
 };
 
 use super::{
-    push_down::{fragment_below, gathered, on_one_node},
-    scan_hints,
+    filter_and_project::needs_access_node, fragment_below, gathered, on_one_node, scan_hints,
 };
 use crate::distributed::{RemoteFragmentExec, Spread};
 
@@ -65,7 +63,7 @@ fn push_sort(sort: &SortExec) -> Result<Option<Arc<dyn ExecutionPlan>>> {
     let Some(fragment) = fragment_below(input) else { return Ok(None) };
     // Not checked with `can_travel`: a sort with a limit has a dynamic filter, but the data node
     // creates its own.
-    if sort.expr().iter().any(|by| is_volatile(&by.expr)) {
+    if sort.expr().iter().any(|by| needs_access_node(&by.expr)) {
         return Ok(None);
     }
     let parts = fragment.inner().output_partitioning().partition_count();

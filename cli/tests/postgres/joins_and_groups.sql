@@ -1,0 +1,35 @@
+-- Joins, windows and unions that run on the data nodes, grouping sets, and forms that once gave wrong answers.
+CREATE TABLE reading (time timestamptz NOT NULL, device int NOT NULL, level int);
+SELECT create_distributed_hypertable('reading', 'time', 'device');
+CREATE TABLE alarm (time timestamptz NOT NULL, device int NOT NULL, code text);
+SELECT create_distributed_hypertable('alarm', 'time', 'device');
+CREATE TABLE device (id int PRIMARY KEY, parent int, site text);
+INSERT INTO reading SELECT timestamptz '2024-01-01' + n * interval '11 hours', n % 7, nullif(n % 5, 0) FROM generate_series(1, 60) n;
+INSERT INTO alarm SELECT timestamptz '2024-01-01' + n * interval '11 hours', n % 7, 'c' || n % 2 FROM generate_series(0, 75, 3) n;
+INSERT INTO device VALUES (1, NULL, 'north'), (2, 1, 'north'), (3, 2, 'south'), (9, 1, NULL);
+SELECT site, count(*), sum(level) FROM reading JOIN device ON id = device GROUP BY 1 ORDER BY 1;
+SELECT id, count(level) FROM device LEFT JOIN reading ON id = device GROUP BY 1 ORDER BY 1;
+SELECT count(*), count(id) FROM reading LEFT JOIN device ON id = device AND site = 'north';
+SELECT count(*) FROM reading WHERE device NOT IN (SELECT id FROM device);
+SELECT count(*) FROM reading WHERE device NOT IN (SELECT parent FROM device);
+SELECT code, count(*) FROM reading JOIN alarm USING (time, device) GROUP BY 1 ORDER BY 1;
+SELECT count(*), count(code), count(level) FROM reading FULL JOIN alarm USING (time, device);
+SELECT count(*) FROM reading r JOIN alarm a ON a.device = r.level;
+SELECT device, level - lag(level) OVER (PARTITION BY device ORDER BY time) FROM reading ORDER BY time DESC LIMIT 8;
+SELECT device, count(*) FROM (SELECT device FROM reading UNION ALL SELECT device FROM alarm) u GROUP BY 1 ORDER BY 1;
+WITH RECURSIVE below AS (SELECT id FROM device WHERE id = 1 UNION ALL SELECT d.id FROM device d JOIN below b ON d.parent = b.id) SELECT * FROM below ORDER BY 1;
+-- The second of each pair reuses the plan of the first.
+SELECT count(*), max(level) FROM reading WHERE device = 1 AND time >= '2024-01-10';
+SELECT count(*), max(level) FROM reading WHERE device = 4 AND time >= '2024-01-25';
+SELECT site FROM device WHERE id = 1;
+SELECT site FROM device WHERE id = 3;
+SELECT site, grouping(site), count(*) FROM device GROUP BY site ORDER BY 1;
+SELECT count(*) FROM device GROUP BY GROUPING SETS ((), ());
+SELECT count(*) FROM device WHERE false GROUP BY GROUPING SETS (());
+SELECT array[timetz '10:00+02'] < array[timetz '10:00+01'];
+SELECT ('7'::jsonb)[0], ('[4, 5]'::jsonb)['1'], ('{"0": {"a": 6}}'::jsonb)[0]['a'], ('[4, 5]'::jsonb)[-1], ('[4]'::jsonb)[NULL];
+SELECT '\102'::"char";
+SELECT count(DISTINCT *) FROM device;
+SELECT * FROM jsonb_populate_recordset(row(7), '[{"site": "east"}]') AS d (site text);
+CREATE TABLE counted (n int DEFAULT generate_series(4, 5));
+CREATE INDEX ON device USING trie (site);
