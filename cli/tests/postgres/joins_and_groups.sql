@@ -33,3 +33,4 @@ SELECT count(DISTINCT *) FROM device;
 SELECT * FROM jsonb_populate_recordset(row(7), '[{"site": "east"}]') AS d (site text);
 CREATE TABLE counted (n int DEFAULT generate_series(4, 5));
 CREATE INDEX ON device USING trie (site);
+SELECT device FROM reading ORDER BY 1 LIMIT 2 OFFSET 9223372036854775807;

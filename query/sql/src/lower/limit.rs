@@ -22,6 +22,9 @@ use crate::{
     pg_types::pg_type::PgType,
 };
 
+/// More rows than any query can produce. Larger bounds would overflow when the optimizer adds them up.
+const ROWS_MAX: i64 = 1 << 52;
+
 /// Number of rows in LIMIT or OFFSET.
 #[derive(Clone, Copy)]
 enum Bound<'s> {
@@ -100,7 +103,7 @@ impl Lowering<'_> {
         let value = self.expression(&nothing, scalar, &Domain::none())?;
         Ok(match constant_value(&value)? {
             None => Bound::Computed(scalar),
-            Some(ScalarValue::Int64(Some(rows @ 0..))) => Bound::Rows(rows),
+            Some(ScalarValue::Int64(Some(rows @ 0..))) => Bound::Rows(rows.min(ROWS_MAX)),
             Some(ScalarValue::Int64(Some(_))) => {
                 return Err(Error::of(state, format_args!("{clause} must not be negative")));
             }

@@ -55,7 +55,8 @@ fn pad(
         true => length - kept.length(),
         false => 0,
     };
-    growth.add(missing.saturating_mul(fill.len()) / fill.length().max(1))?;
+    // As in PostgreSQL, each character counts with its greatest size.
+    growth.add(missing.saturating_mul(char::MAX.len_utf8()))?;
     let added = fill.chars().cycle().take(missing);
     Ok(match on_the_left {
         true => added.chain(kept.chars()).collect(),
