@@ -10,7 +10,7 @@
 //!
 //! - Each statement looks up its role again, so that ALTER ROLE, GRANT and DROP ROLE take effect at the next one.
 //! - A table is checked where its name is resolved. Queries resolve names in the catalog of their snapshot
-//!   ([`crate::planner::catalog`]), so that no path to the rows of a table avoids the check.
+//!   (`session/session_schema.rs`), so that no path to the rows of a table avoids the check.
 //! - A kind of statement, a function or a command without a decision in this file does not compile or is left to
 //!   superusers.
 //! - Privileges apply to all tables. [`Rights::allows`] gets the table, so that it can decide on single ones later.

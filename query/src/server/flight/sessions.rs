@@ -53,8 +53,8 @@ struct Open {
 
 /// A session that several calls use in turn.
 ///
-/// It stays behind a trait object to keep this crate quick to compile, for the same reason as
-/// [`SessionTemplate`](crate::planner::context::SessionTemplate).
+/// It stays behind a trait object to keep this crate quick to compile; see
+/// [`crate::planner::context`].
 #[derive(Clone)]
 struct SharedSession(Arc<dyn Fn() -> Arc<AsyncMutex<Session>> + Send + Sync>);
 
