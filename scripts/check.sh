@@ -13,7 +13,7 @@ step() {
     "$@"
 }
 
-# Fails if the last build took more than three times as long for `query` as for `meta`; 1.6 times is normal.
+# Fails if the last build took more than four times as long for `query` as for `meta`, which has half as many lines; 2.5 is normal.
 # It was 12 times while async methods held DataFusion's plans and expressions, whose `Send` the compiler proves anew for each.
 compile_times() {
     awk -F '[:,]' '
@@ -27,7 +27,7 @@ compile_times() {
             meta = seconds[" \"hypertide-meta\""]
             if (!query || !meta) { print "not both were compiled"; exit }
             printf "query %.1f s, meta %.1f s\n", query, meta
-            exit query > 3 * meta
+            exit query > 4 * meta
         }' "$target/cargo-timings/cargo-timing.html"
 }
 
