@@ -34,3 +34,4 @@ SELECT * FROM jsonb_populate_recordset(row(7), '[{"site": "east"}]') AS d (site 
 CREATE TABLE counted (n int DEFAULT generate_series(4, 5));
 CREATE INDEX ON device USING trie (site);
 SELECT device FROM reading ORDER BY 1 LIMIT 2 OFFSET 9223372036854775807;
+SELECT id, ARRAY(SELECT count(DISTINCT level) FROM reading WHERE device < id GROUP BY device ORDER BY 1) FROM device ORDER BY 1;

@@ -48,7 +48,7 @@ fn rules() -> Rules {
         Arc::new(PushDownLimit::new()),
         Arc::new(PushDownFilters(PushDownFilter::new())),
         Arc::new(EliminateAggregateDistinct::new()),
-        Arc::new(SingleDistinctToGroupBy::new()),
+        Arc::new(DistinctAsGroups(SingleDistinctToGroupBy::new())),
         Arc::new(EliminateGroupByConstant::new()),
         Arc::new(CommonSubexprEliminate::new()),
         Arc::new(OptimizeProjections::new()),
@@ -79,6 +79,35 @@ pub fn only_projects(plan: &LogicalPlan) -> bool {
         LogicalPlan::Projection(projection) => only_projects(&projection.input),
         LogicalPlan::TableScan(_) | LogicalPlan::EmptyRelation(_) => true,
         _ => false,
+    }
+}
+
+/// `count(DISTINCT x)` as two aggregates, but not over rows with functional dependencies. DataFusion would take a key that
+/// determines some columns of the input to determine all columns of the first aggregate, and drop other keys from the second.
+#[derive(Debug)]
+struct DistinctAsGroups(SingleDistinctToGroupBy);
+
+impl OptimizerRule for DistinctAsGroups {
+    fn name(&self) -> &str {
+        self.0.name()
+    }
+
+    fn apply_order(&self) -> Option<ApplyOrder> {
+        self.0.apply_order()
+    }
+
+    fn rewrite(
+        &self,
+        plan: LogicalPlan,
+        config: &dyn OptimizerConfig,
+    ) -> datafusion::common::Result<Transformed<LogicalPlan>> {
+        if let LogicalPlan::Aggregate(aggregate) = &plan
+            && aggregate.group_expr.len() > 1
+            && !aggregate.input.schema().functional_dependencies().is_empty()
+        {
+            return Ok(Transformed::no(plan));
+        }
+        self.0.rewrite(plan, config)
     }
 }
 
