@@ -199,7 +199,11 @@ impl BoundAccess {
                 return Ok(());
             }
             let memory_bytes = settings.shared.memory_bytes;
-            let config = EngineConfig { memory_bytes, ..EngineConfig::default() };
+            let config = EngineConfig {
+                dir: Some(settings.dir.clone()),
+                memory_bytes,
+                ..EngineConfig::default()
+            };
             let catalog = Arc::clone(&node);
             let engine = Engine::new(catalog, channels, config).context("start the SQL engine")?;
             health.set_probe(reaches_majority(&node));

@@ -196,7 +196,13 @@ impl Run {
             (Doing::Swap, "registers", REGISTERS, 0),
         ] {
             if workload.does(doing) {
-                make(table, "key bigint, value bigint", "key").await?;
+                if doing == Doing::Count {
+                    // An ordinary table, so that concurrent increments commit in groups.
+                    let columns = "time timestamptz NOT NULL, key bigint PRIMARY KEY, value bigint";
+                    sql.run(&format!("CREATE TABLE {table} ({columns})")).await?;
+                } else {
+                    make(table, "key bigint, value bigint", "key").await?;
+                }
                 let row = |key| format!("({}, {key}, {value})", client::updates::day(4, key));
                 let rows: Vec<String> = (0..count).map(row).collect();
                 sql.run(&format!("INSERT INTO {table} VALUES {}", rows.join(", "))).await?;

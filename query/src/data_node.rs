@@ -99,7 +99,7 @@ impl FragmentService {
         memory_bytes: usize,
     ) -> Result<Self, Error> {
         let pool = WorkerPool::shared("fragment").map_err(DataFusionError::IoError)?;
-        let context = fragment_context(runtime_env(memory_bytes)?);
+        let context = fragment_context(runtime_env(memory_bytes, Some(node.store().dir()))?);
         let inner = Inner { node, channels, context, pool };
         Ok(Self { inner: Arc::new(inner) })
     }

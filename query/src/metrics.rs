@@ -11,6 +11,8 @@ const STATEMENT_SECONDS: &str = "hypertide_statement_seconds";
 const PLAN_CACHE_LOOKUPS: &str = "hypertide_plan_cache_lookups_total";
 const SESSIONS: &str = "hypertide_sessions";
 const ROWS_WRITTEN: &str = "hypertide_rows_written_total";
+const COMMIT_GROUPS: &str = "hypertide_commit_groups_total";
+const GROUPED_STATEMENTS: &str = "hypertide_grouped_statements_total";
 const FRAGMENTS: &str = "hypertide_fragments_total";
 const FRAGMENT_SECONDS: &str = "hypertide_fragment_seconds";
 const FRAGMENT_ROWS: &str = "hypertide_fragment_rows_total";
@@ -28,6 +30,8 @@ pub fn describe_metrics() {
     describe_counter!(PLAN_CACHE_LOOKUPS, "Lookups in the plan cache, by outcome");
     describe_gauge!(SESSIONS, "Open sessions over PostgreSQL and Flight SQL");
     describe_counter!(ROWS_WRITTEN, "Rows committed by statements");
+    describe_counter!(COMMIT_GROUPS, "Groups in which single-row changes were committed");
+    describe_counter!(GROUPED_STATEMENTS, "Statements in these groups");
     describe_counter!(FRAGMENTS, "Fragments completed on this data node, by outcome");
     describe_histogram!(FRAGMENT_SECONDS, "Run time of fragments");
     describe_counter!(FRAGMENT_ROWS, "Rows returned by fragments");
@@ -49,6 +53,12 @@ pub(crate) fn plan_cache_lookup(found: bool) {
 /// Records committed rows.
 pub(crate) fn rows_written(rows: u64) {
     counter!(ROWS_WRITTEN).increment(rows);
+}
+
+/// Records a committed group of single-row changes.
+pub(crate) fn group_committed(statements: usize) {
+    counter!(COMMIT_GROUPS).increment(1);
+    counter!(GROUPED_STATEMENTS).increment(statements as u64);
 }
 
 /// Records a fragment that succeeded.

@@ -15,6 +15,7 @@ pub(crate) mod exported_snapshots;
 pub(crate) mod frame;
 mod notice;
 pub(crate) mod plan_query;
+pub(crate) mod point_changes;
 pub(crate) mod resolve_table;
 pub(crate) mod roles;
 mod session_functions;
@@ -299,10 +300,7 @@ impl Session {
         let image = self.engine.catalog.image();
         match self.block.settled_view() {
             Some(_) => self.snapshot_of(image),
-            None => {
-                let csn = image.snapshot();
-                Snapshot { image, csn, own: None, view: None, dropped_too: false }
-            }
+            None => Snapshot::newest_of(image),
         }
     }
 

@@ -3,7 +3,11 @@
 //! Every setting has a row in [`KNOWN`]: its name as SHOW prints it, its default and the values it accepts. Names
 //! with another prefix (`myapp.user`) accept any text, as in PostgreSQL.
 
-use std::collections::BTreeMap;
+use std::{
+    borrow::Cow,
+    collections::{BTreeMap, HashMap},
+    sync::LazyLock,
+};
 
 use hypertide_sql::{
     parser::set::{AUTHORIZATION, ROLE, SettingScope},
@@ -26,6 +30,10 @@ enum Kind {
     Text,
     /// on, off and their spellings.
     Bool,
+    /// off in any spelling; the behaviour that on asks for is not supported.
+    Off,
+    /// A value of `extra_float_digits` that asks for the shortest exact text.
+    FloatDigits,
     /// Milliseconds, or a number with a unit.
     Millis,
     /// An integer within these bounds.
@@ -44,6 +52,17 @@ enum Kind {
     WriteId,
     /// Read-only.
     Fixed,
+}
+
+impl Kind {
+    /// Returns the words of which a value must be one; none if others are accepted.
+    const fn words(self) -> &'static [&'static str] {
+        match self {
+            Self::Enum(words) => words,
+            Self::Isolation => ISOLATION,
+            _ => &[],
+        }
+    }
 }
 
 /// Definition of a setting: name, default, accepted values.
@@ -73,7 +92,7 @@ const KNOWN: &[Known] = &[
     Known("default_transaction_isolation", READ_COMMITTED, Kind::Isolation),
     Known("default_transaction_read_only", "off", Kind::Bool),
     Known("escape_string_warning", "on", Kind::Bool),
-    Known("extra_float_digits", "1", Kind::Int(-15, 3)),
+    Known("extra_float_digits", "1", Kind::FloatDigits),
     Known("hypertide.enable_hedged_reads", "on", Kind::Bool),
     Known("hypertide.enable_plan_cache", "on", Kind::Bool),
     Known("hypertide.enable_pushdown", "on", Kind::Bool),
@@ -146,7 +165,7 @@ const KNOWN: &[Known] = &[
     Known("transaction_deferrable", "off", Kind::Bool),
     Known("transaction_isolation", READ_COMMITTED, Kind::Isolation),
     Known("transaction_read_only", "off", Kind::Bool),
-    Known("transform_null_equals", "off", Kind::Bool),
+    Known("transform_null_equals", "off", Kind::Off),
     Known("work_mem", "4MB", Kind::Text),
     Known("xmloption", "content", Kind::Text),
 ];
@@ -164,8 +183,36 @@ pub struct Settings {
     ordinary: bool,
 }
 
+/// A setting as `pg_settings` shows it. Values are numbers of `unit`, if there is one.
+#[derive(Debug)]
+pub(crate) struct SettingDescription {
+    pub(crate) name: &'static str,
+    pub(crate) value: String,
+    /// Value to which RESET returns.
+    pub(crate) initial: String,
+    pub(crate) default: String,
+    pub(crate) unit: Option<&'static str>,
+    /// PostgreSQL's name for the kind of values: `bool`, `integer`, `enum` or `string`.
+    pub(crate) type_name: &'static str,
+    /// Least and greatest value of an integer.
+    pub(crate) bounds: Option<(i64, i64)>,
+    /// Values of an enum.
+    pub(crate) words: &'static [&'static str],
+    pub(crate) is_fixed: bool,
+}
+
 fn known(name: &str) -> Option<&'static Known> {
-    KNOWN.iter().find(|known| known.0.eq_ignore_ascii_case(name))
+    static BY_NAME: LazyLock<HashMap<String, &Known>> =
+        LazyLock::new(|| KNOWN.iter().map(|known| (known.0.to_ascii_lowercase(), known)).collect());
+    BY_NAME.get(folded(name).as_ref()).copied()
+}
+
+/// Returns a name in lower case. Each statement reads many settings, so this avoids a copy where it can.
+fn folded(name: &str) -> Cow<'_, str> {
+    match name.bytes().any(|byte| byte.is_ascii_uppercase()) {
+        true => name.to_ascii_lowercase().into(),
+        false => name.into(),
+    }
 }
 
 impl Settings {
@@ -183,12 +230,12 @@ impl Settings {
     /// Returns the current value, or `None` if there is no such setting. Names are case-insensitive.
     #[must_use]
     pub fn get(&self, name: &str) -> Option<&str> {
-        let lower = name.to_ascii_lowercase();
+        let lower = &*folded(name);
         if self.ordinary && lower == "is_superuser" {
             return Some("off");
         }
-        let set = self.local.get(&lower).or_else(|| self.changed.get(&lower));
-        set.map(String::as_str).or_else(|| known(name).map(|known| known.1))
+        let set = self.local.get(lower).or_else(|| self.changed.get(lower));
+        set.map(String::as_str).or_else(|| known(lower).map(|known| known.1))
     }
 
     /// Sets a value after checking it. The error is 42704 for an unknown setting, 22023 for an invalid value.
@@ -273,6 +320,36 @@ impl Settings {
         KNOWN.iter().map(|known| (known.0, self.get(known.0).unwrap_or(known.1)))
     }
 
+    /// Describes all defined settings.
+    pub(crate) fn describe(&self) -> impl Iterator<Item = SettingDescription> {
+        KNOWN.iter().map(|Known(name, default, kind)| {
+            let shown = |value: Option<&str>| {
+                let value = value.unwrap_or(default);
+                let millis = parse_millis(value).filter(|_| matches!(kind, Kind::Millis));
+                millis.map_or_else(|| value.to_owned(), |millis| millis.to_string())
+            };
+            let (type_name, bounds) = match *kind {
+                Kind::Bool | Kind::Off => ("bool", None),
+                Kind::Millis => ("integer", Some((0, MILLIS_MAX))),
+                Kind::Int(min, max) => ("integer", Some((min, max))),
+                Kind::FloatDigits => ("integer", Some((1, 3))),
+                Kind::Enum(_) | Kind::Isolation => ("enum", None),
+                _ => ("string", None),
+            };
+            SettingDescription {
+                name,
+                value: shown(self.get(name)),
+                initial: shown(self.initial(&name.to_ascii_lowercase())),
+                default: shown(None),
+                unit: matches!(kind, Kind::Millis).then_some("ms"),
+                type_name,
+                bounds,
+                words: kind.words(),
+                is_fixed: matches!(kind, Kind::Fixed),
+            }
+        })
+    }
+
     /// Returns true if a boolean setting is on.
     #[must_use]
     pub fn on(&self, name: &str) -> bool {
@@ -331,7 +408,7 @@ fn unknown(name: &str) -> Error {
     let lower = name.to_ascii_lowercase();
     let nearest = KNOWN
         .iter()
-        .map(|known| (distance(&lower, &known.0.to_ascii_lowercase()), known.0))
+        .map(|known| (strsim::levenshtein(&lower, &known.0.to_ascii_lowercase()), known.0))
         .min()
         .filter(|(distance, name)| *distance <= name.len() / 2);
     error.hint = nearest.map(|(_, name)| format!("Perhaps you meant \"{name}\"."));
@@ -340,25 +417,6 @@ fn unknown(name: &str) -> Error {
 
 fn fixed(name: &str) -> Error {
     Error::new(SqlState("55P02"), format_args!("parameter \"{name}\" cannot be changed"))
-}
-
-/// Edit distance: letters to insert, remove or replace to turn one word into the other.
-fn distance(a: &str, b: &str) -> usize {
-    let mut row: Vec<usize> = (0..=b.len()).collect();
-    for (i, x) in a.bytes().enumerate() {
-        let mut diagonal = i;
-        let mut left = i + 1;
-        if let Some(first) = row.first_mut() {
-            *first = left;
-        }
-        for (cell, y) in row.iter_mut().skip(1).zip(b.bytes()) {
-            let replaced = diagonal + usize::from(x != y);
-            diagonal = *cell;
-            left = replaced.min(diagonal + 1).min(left + 1);
-            *cell = left;
-        }
-    }
-    row.last().copied().unwrap_or(0)
 }
 
 /// Parses a duration such as `250`, `250ms`, `5s`, `2min`, `1h` or `1d` into milliseconds.
@@ -384,6 +442,11 @@ fn check(known: &Known, value: &str) -> Result<String, Error> {
     let kept = match kind {
         Kind::Text => Some(value.to_owned()),
         Kind::Bool => parse_bool(value).map(|on| if on { "on" } else { "off" }.to_owned()),
+        Kind::Off | Kind::FloatDigits if is_unsupported(*kind, value) => {
+            return Err(Error::unsupported(format_args!("{name} = {value}")));
+        }
+        Kind::Off => parse_bool(value).map(|_| "off".to_owned()),
+        Kind::FloatDigits => one_of(&["1", "2", "3"], value.trim()),
         Kind::Millis => parse_millis(value).map(|_| value.trim().to_owned()),
         Kind::Int(min, max) => value
             .trim()
@@ -411,14 +474,19 @@ fn check(known: &Known, value: &str) -> Result<String, Error> {
     kept.ok_or_else(|| {
         let message = format_args!("invalid value for parameter \"{name}\": \"{value}\"");
         let mut error = Error::new(SqlState("22023"), message);
-        let words = match kind {
-            Kind::Enum(words) => words,
-            Kind::Isolation => ISOLATION,
-            _ => return error,
-        };
-        error.hint = Some(format!("Available values: {}.", words.join(", ")));
+        if !kind.words().is_empty() {
+            error.hint = Some(format!("Available values: {}.", kind.words().join(", ")));
+        }
         error
     })
+}
+
+/// Returns true for a value that PostgreSQL accepts, and that would change the answers to queries.
+fn is_unsupported(kind: Kind, value: &str) -> bool {
+    match kind {
+        Kind::FloatDigits => matches!(value.trim().parse(), Ok(-15..=0)),
+        _ => parse_bool(value) == Some(true),
+    }
 }
 
 /// Refuses SERIALIZABLE instead of silently providing a weaker level.

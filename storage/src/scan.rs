@@ -16,8 +16,7 @@
 //! - [`Scan::answer`] removes the blocks that zone maps answer completely. [`Scan::ordered`] reads the most promising
 //!   blocks first, while its reader excludes useless rows with [`Scan::narrow`] (scan/listed.rs). [`Scan::latest`]
 //!   returns the last rows of each key (scan/latest.rs).
-//! - [`Scan::top`] returns the first rows of an order, and stops as soon as no other block can hold a better one
-//!   (scan/top.rs).
+//! - [`Scan::top`] also skips the rows that are worse than a given number of others (scan/top.rs).
 //! - A batch may be empty: a scan that finds nothing for a while returns one, so that its reader can cancel it.
 //!
 //! Measured with the TSBS `cpu` table, a chunk of 432,000 rows of 100 hosts (`cargo bench -p hypertide-storage --
@@ -51,11 +50,12 @@ pub(crate) use self::blocks::older;
 use self::{
     blocks::Blocks,
     latest::Finder,
-    top::{Best, Ranked},
+    top::{BestRows, Ranked},
 };
 pub use self::{
     latest::{Latest, LatestBy, Seen},
     listed::{Answer, Asked, ColumnAnswer},
+    top::Top,
 };
 use crate::{
     Error,
@@ -109,17 +109,6 @@ impl OwnParts {
     pub(crate) fn known(self) -> usize {
         if self.parts == u32::MAX { 0 } else { self.parts as usize }
     }
-}
-
-/// The rows that an ordered scan returns.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Top {
-    /// Column to order by: an integer, decimal, timestamp or date. Nulls come last.
-    pub column: String,
-    /// True to return the greatest values first.
-    pub descending: bool,
-    /// Maximum number of rows.
-    pub rows: usize,
 }
 
 /// Counters of a scan.
@@ -177,8 +166,6 @@ enum Progress {
     },
     /// Recent rows, followed by these blocks from last to first.
     Listed(Vec<Ranked>),
-    /// The best rows, in order.
-    Top(Box<Best>),
 }
 
 /// A running scan: an iterator over batches of some thousand rows. Dropping it stops the scan.
@@ -196,6 +183,8 @@ pub struct Scan {
     narrowed: Vec<Term>,
     /// Selects the useful rows in a scan for the last rows of each key.
     finder: Option<Finder>,
+    /// Selects the useful rows in a top-k scan.
+    best: Option<BestRows>,
     stats: ScanStats,
     ended: bool,
     on_damage: OnDamage,
@@ -227,6 +216,7 @@ impl Scan {
             left: u64::MAX,
             narrowed: Vec::new(),
             finder: None,
+            best: None,
             stats,
             ended: false,
             on_damage,
@@ -238,17 +228,6 @@ impl Scan {
     pub fn limit(mut self, rows: u64) -> Self {
         self.left = rows;
         self
-    }
-
-    /// Limits the scan to the first rows of an order, and returns them in that order. Memory is bounded by a few times
-    /// their number. Fails if the column cannot be ordered by, or was not requested. Call this before taking the first
-    /// batch.
-    pub fn top(mut self, top: &Top) -> Result<Self, Error> {
-        self.left = self.left.min(top.rows as u64);
-        let mut best = Best::new(self.request.chunk, &self.request.columns, top)?;
-        best.look_at(self.blocks_of_interest());
-        self.progress = Progress::Top(Box::new(best));
-        Ok(self)
     }
 
     /// Summarizes all visible rows from zone maps, regardless of the predicate; `None` if that would not be exact.
@@ -268,10 +247,8 @@ impl Scan {
     }
 
     fn advance(&mut self) -> Result<Option<RecordBatch>, Error> {
-        match &self.progress {
-            Progress::Top(_) => return self.advance_top(),
-            Progress::Listed(_) => return self.advance_listed(),
-            Progress::Forward { .. } => {}
+        if matches!(self.progress, Progress::Listed(_)) {
+            return self.advance_listed();
         }
         for _ in 0..BLOCKS_A_CALL {
             let Some((candidate, block)) = self.next_block() else {
@@ -375,37 +352,6 @@ impl Scan {
                 return Some((csn, slice));
             }
         }
-    }
-
-    /// Returns the next of the best rows, once every block that may hold one has been read.
-    fn advance_top(&mut self) -> Result<Option<RecordBatch>, Error> {
-        for _ in 0..BLOCKS_A_CALL {
-            // Recent rows first: they are most likely the best.
-            let slice = self.next_recent_slice();
-            let Progress::Top(best) = &mut self.progress else { return Ok(None) };
-            let better: Vec<Term> = best.better().into_iter().collect();
-            let read = match (slice, best.is_done()) {
-                (Some(slice), _) => self.blocks.select(slice, &better, &mut self.stats)?,
-                (None, true) => return best.next_batch(),
-                (None, false) => match best.next_block() {
-                    Ok((candidate, block)) => {
-                        self.blocks.read(&candidate.at(block), &better, &mut self.stats)?
-                    }
-                    Err(left) => {
-                        for (candidate, block) in left {
-                            self.stats.blocks_skipped += 1;
-                            self.stats.bytes_skipped +=
-                                self.blocks.bytes_of(&candidate.segment, block);
-                        }
-                        None
-                    }
-                },
-            };
-            if let Some(rows) = read {
-                best.take(rows)?;
-            }
-        }
-        Ok(Some(RecordBatch::new_empty(Arc::clone(&self.request.columns))))
     }
 
     /// Truncates a batch to the number of rows that may still be returned; `None` if that is zero.

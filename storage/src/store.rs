@@ -10,6 +10,7 @@
 //! exactly once.
 
 use std::{
+    path::Path,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicBool, Ordering},
@@ -495,6 +496,12 @@ impl ChunkStore {
     #[must_use]
     pub fn failed_tasks(&self) -> Vec<FailedTask> {
         self.inner.retries.failed()
+    }
+
+    /// Returns the data directory.
+    #[must_use]
+    pub fn dir(&self) -> &Path {
+        &self.inner.config.dir
     }
 
     /// Returns the free space of the disk in bytes.

@@ -1,7 +1,7 @@
 //! Answers `count`, `min`, `max` and `sum` of a chunk from zone maps alone, without reading a block.
 //!
 //! A summary exists only if it is exact: every row of every segment is visible at the snapshot, and no other row is.
-//! `first` and `last` by time use a scan with [`crate::Top`] of one row instead, which reads only the blocks that hold
+//! `first` and `last` by time use [`crate::Scan::latest`] instead, which reads only the blocks that hold
 //! it.
 
 use std::{collections::BTreeMap, sync::Arc};

@@ -45,6 +45,7 @@ use crate::{
     segment::Segment,
 };
 
+mod dead_blocks;
 mod list;
 mod log;
 

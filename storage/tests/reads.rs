@@ -316,7 +316,9 @@ impl Model {
         let Some((scan, all, predicate)) = self.scan(store, false) else { return };
         let rows = 1 + self.below(20) as usize;
         let top = Top { column: "time".into(), descending, rows };
-        let found: Vec<i64> = rest(scan.top(&top).unwrap()).iter().map(|row| row.0).collect();
+        let found = rest(scan.top(top));
+        assert!(contains(&all, &sorted(found.clone())), "{predicate}: rows that are not there");
+        let found = first(found.iter().map(|row| row.0), rows, descending);
         assert_eq!(found, first(all.iter().map(|row| row.0), rows, descending), "{predicate}");
         // The same for a reader that sorts, and excludes rows that it no longer needs.
         let Some((scan, all, predicate)) = self.scan(store, false) else { return };

@@ -12,7 +12,8 @@ use hypertide_proto::{
     predicate::{Predicate, Term, Test, Value},
 };
 use hypertide_storage::{
-    ChunkStore, CompressionSpec, Error, OLDER_ROWS_KEY, Scan, ScanRequest, StoreConfig, Top,
+    ChunkStore, CompressionSpec, Error, OLDER_ROWS_KEY, OwnParts, Scan, ScanRequest, StoreConfig,
+    Top,
 };
 
 mod support;
@@ -266,9 +267,8 @@ async fn the_last_rows_come_first_and_the_rest_is_not_read() {
                 [(true, 1), (true, 7), (false, 1), (false, 100), (true, 30_000), (false, 99_999)]
             {
                 let asked = ScanRequest { predicate: predicate.clone(), ..request(1, snapshot) };
-                let mut scan = store.scan(asked).unwrap().top(&top(descending, rows)).unwrap();
-                let found: Vec<i64> =
-                    scan.by_ref().flat_map(|b| rows_in(&b.unwrap())).map(|row| row.0).collect();
+                let mut scan = store.scan(asked).unwrap().top(top(descending, rows));
+                let found = first_times(&mut scan, descending, rows);
                 let mut expected = times.clone();
                 if descending {
                     expected.reverse();
@@ -282,16 +282,39 @@ async fn the_last_rows_come_first_and_the_rest_is_not_read() {
             }
         }
     }
-    let scan = |top: &Top| store.scan(request(1, 99)).unwrap().top(top);
-    assert_eq!(scan(&top(true, 0)).unwrap().count(), 0);
-    let unordered = Top { column: "device".into(), descending: true, rows: 1 };
-    assert!(
-        scan(&unordered).unwrap_err().to_string().contains("cannot scan in the order of column")
-    );
     let absent = Top { column: "absent".into(), descending: true, rows: 1 };
-    assert!(
-        scan(&absent).unwrap_err().to_string().contains("orders the rows but was not requested")
-    );
+    let error = store.scan(request(1, 99)).unwrap().top(absent).find_map(Result::err).unwrap();
+    assert!(error.to_string().contains("orders the rows but was not requested"), "{error}");
+}
+
+/// Returns the first times in an order among the rows of a scan.
+fn first_times(scan: &mut Scan, descending: bool, rows: usize) -> Vec<i64> {
+    let mut times: Vec<i64> = scan.flat_map(|b| rows_in(&b.unwrap())).map(|row| row.0).collect();
+    times.sort_unstable_by_key(|time| if descending { -time } else { *time });
+    times.truncate(rows);
+    times
+}
+
+#[tokio::test]
+async fn cached_last_rows_follow_snapshot_and_columns() {
+    let dir = tempfile::tempdir().unwrap();
+    let (store, all) = series(dir.path()).await;
+    let top = || Top { column: "time".into(), descending: true, rows: 2 };
+    let predicate = only("device", Test::In(vec![Value::Text("d1".into())]));
+    for snapshot in [15u64, 25, 15, 99, 25] {
+        let asked = ScanRequest { predicate: predicate.clone(), ..request(1, snapshot) };
+        let columns = Arc::new(Schema::new(vec![schema().field(0).clone()]));
+        let times = store.scan(ScanRequest { columns, ..asked.clone() }).unwrap().top(top());
+        assert!(times.map(Result::unwrap).all(|batch| batch.num_columns() == 1));
+        let scan = store.scan(asked).unwrap().top(top());
+        let mut found: Vec<Row> = scan.flat_map(|batch| rows_in(&batch.unwrap())).collect();
+        found.sort_by_key(|row| -row.0);
+        let visible = |row: &&Row| row.1 == "d1" && row.0 / 1_000_000 * 10 <= snapshot as i64;
+        let mut expected: Vec<Row> = all.iter().filter(visible).cloned().collect();
+        expected.sort_by_key(|row| -row.0);
+        assert_eq!(found[..2], expected[..2], "at {snapshot}");
+        assert!(found.len() < 10, "{} rows were decoded", found.len());
+    }
 }
 
 #[tokio::test]
@@ -422,8 +445,8 @@ fn check_without(store: &ChunkStore, gone: &Gone, all: &[Row]) {
     times.sort_unstable();
     for (descending, rows) in [(true, 9), (false, 9), (true, 20_000)] {
         let top = Top { column: "time".into(), descending, rows };
-        let scan = store.scan(request(1, 99)).unwrap().top(&top).unwrap();
-        let found: Vec<i64> = scan.flat_map(|b| rows_in(&b.unwrap())).map(|row| row.0).collect();
+        let found =
+            first_times(&mut store.scan(request(1, 99)).unwrap().top(top), descending, rows);
         let mut expected = times.clone();
         if descending {
             expected.reverse();
@@ -472,6 +495,31 @@ async fn deleted_rows_stay_out_of_every_way_to_read() {
     assert_eq!(summary.rows, 54_000);
     let texts = (Value::Text("d0".into()), Value::Text("d2".into()));
     assert_eq!(summary.columns["device"].extremes, Some(Some(texts)));
+}
+
+#[tokio::test]
+async fn a_block_of_deleted_rows_is_skipped_from_the_second_scan_on_and_only_after_the_delete() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = ChunkStore::open(StoreConfig { background: false, ..config(dir.path()) }).unwrap();
+    let rows: Vec<Row> = (0..100).map(|i| (i, "d1".into(), None)).collect();
+    store.prepare(txn(1), vec![part(1, 0, &rows)]).await.unwrap();
+    store.decide(&[commit(1, 10, &[(1, 0)])]).unwrap();
+    store.flush(&[]).unwrap();
+    let scanned = |request: ScanRequest| {
+        let mut scan = store.scan(request).unwrap();
+        let rows: usize = scan.by_ref().map(|batch| batch.unwrap().num_rows()).sum();
+        (rows, scan.stats().blocks_skipped)
+    };
+    let gone = Gone { snapshot: 10, device: "d1".into(), until: 1000 };
+    store.prepare(txn(2), vec![delete(1, 0, &gone)]).await.unwrap();
+    let own = ScanRequest { own: Some(OwnParts::all(txn(2))), ..request(1, 15) };
+    assert_eq!(scanned(own), (0, 0));
+    assert_eq!(scanned(request(1, 15)), (100, 0), "the delete is not committed");
+    store.decide(&[commit(2, 20, &[(1, 10)])]).unwrap();
+    store.flush(&[]).unwrap();
+    assert_eq!(scanned(request(1, 25)), (0, 0));
+    assert_eq!(scanned(request(1, 25)), (0, 1));
+    assert_eq!(scanned(request(1, 19)), (100, 0));
 }
 
 /// Creates a store whose chunks, from 1 on, have one segment each.

@@ -29,7 +29,7 @@ pub(crate) struct Args {
     /// Number of rows in the table.
     #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..))]
     rows: u32,
-    /// Number of connections.
+    /// Number of connections. Concurrent updates commit in groups, so more connections give a higher rate.
     #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u16).range(1..=1024))]
     clients: u16,
     /// Duration in seconds.

@@ -35,3 +35,31 @@ CREATE TABLE counted (n int DEFAULT generate_series(4, 5));
 CREATE INDEX ON device USING trie (site);
 SELECT device FROM reading ORDER BY 1 LIMIT 2 OFFSET 9223372036854775807;
 SELECT id, ARRAY(SELECT count(DISTINCT level) FROM reading WHERE device < id GROUP BY device ORDER BY 1) FROM device ORDER BY 1;
+-- A key that determines some columns below an aggregate does not determine the others above it.
+SELECT id, count(*) FROM (SELECT d.id, device, level FROM (SELECT DISTINCT id FROM device) d, reading GROUP BY 1, 2, 3) q GROUP BY id, device;
+SELECT id, level FROM (SELECT d.id, level FROM (SELECT DISTINCT id FROM device) d, reading GROUP BY 1, 2) q ORDER BY id, level DESC LIMIT 7;
+SELECT count(*) FROM device e LEFT JOIN (SELECT d.id, level FROM (SELECT DISTINCT id FROM device) d, reading GROUP BY 1, 2) q ON q.id = e.id;
+WITH q AS MATERIALIZED (SELECT d.id, level FROM (SELECT DISTINCT id FROM device) d, reading GROUP BY 1, 2) SELECT id, count(*) FROM q GROUP BY id, level;
+-- Frames that are always empty, and distances beyond the type of the key.
+SELECT id, sum(id) OVER w, count(*) OVER w, first_value(id) OVER w, max(id) OVER w FROM device WINDOW w AS (ORDER BY id ROWS BETWEEN 1 PRECEDING AND 3 PRECEDING) ORDER BY 1;
+SELECT id, array_agg(id) OVER (ORDER BY id ROWS BETWEEN 2 FOLLOWING AND 1 FOLLOWING), avg(id) OVER (ORDER BY id GROUPS BETWEEN 2 FOLLOWING AND 0 FOLLOWING) FROM device ORDER BY 1;
+SELECT time, count(*) OVER (ORDER BY time RANGE BETWEEN '40 hours' PRECEDING AND '1 day' PRECEDING) FROM reading ORDER BY 1 LIMIT 5;
+SELECT id, count(*) OVER (ORDER BY id::int2 RANGE BETWEEN CURRENT ROW AND 100000 FOLLOWING), sum(id) OVER (ORDER BY id ROWS 9223372036854775807 PRECEDING) FROM device ORDER BY 1;
+SELECT id, count(*) OVER w, count(*) FILTER (WHERE id = 1 + 1) OVER w, sum(id) FILTER (WHERE parent > 1) OVER w FROM device WINDOW w AS (PARTITION BY id / 2.0 ORDER BY -id) ORDER BY 1;
+SELECT (d.*) AS ignored, d.* AS too FROM device d ORDER BY 1;
+MERGE INTO device USING alarm ON id = device;
+INSERT INTO device (VALUES ('20', NULL, 'far'), (21, 20, NULL)) RETURNING *;
+INSERT INTO device AS d (WITH n AS (SELECT 20 AS id) SELECT id FROM n) ON CONFLICT DO NOTHING;
+WITH RECURSIVE r (n) AS (SELECT 1 UNION ALL (WITH a AS (SELECT n + 1 AS n FROM r WHERE n < 4), b AS MATERIALIZED (SELECT * FROM a) SELECT * FROM b)) SELECT * FROM r;
+WITH RECURSIVE r (n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM r WHERE n < 3) SELECT * FROM r a, r b WHERE a.n < b.n;
+-- Limits beyond 32 bits.
+SELECT id FROM device LIMIT 2 OFFSET 5000000000;
+SELECT id FROM device WHERE id % 2 = 0 LIMIT 5000000000;
+SELECT level FROM reading WHERE device = 1 ORDER BY time DESC LIMIT 9223372036854775807 OFFSET 3;
+SELECT count(*) FROM (SELECT DISTINCT level FROM reading LIMIT 4294967297) l;
+-- Reordering joins keeps a key that spans tables, and keeps each key's treatment of NULL.
+SELECT count(*) FROM device a CROSS JOIN device b JOIN device c ON a.id + b.id = c.id AND a.site = c.site;
+SELECT count(*) FROM device a JOIN device b ON a.parent IS NOT DISTINCT FROM b.parent JOIN device c ON c.site = b.site;
+SELECT count(*) FROM device a JOIN device b ON a.parent = b.parent JOIN device c ON c.parent IS NOT DISTINCT FROM b.parent;
+SELECT count(*) FROM device a JOIN device b ON a.id IS NOT DISTINCT FROM b.id WHERE a.parent = b.parent;
+SELECT count(*) FROM device a LEFT JOIN device b ON a.id IS NOT DISTINCT FROM b.id WHERE a.parent = b.parent;

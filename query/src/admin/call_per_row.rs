@@ -6,7 +6,11 @@
 //! is part of an expression, such as `count(compress_chunk(c))`, the outer query computes the expression from the
 //! results.
 
-use std::{collections::HashMap, ops::ControlFlow, sync::Arc};
+use std::{
+    collections::{HashMap, HashSet},
+    ops::ControlFlow,
+    sync::Arc,
+};
 
 use arrow::{
     array::{ArrayRef, RecordBatch, UInt64Array},
@@ -269,6 +273,7 @@ impl Over {
         let found = plan.execute(&frame.ctx).await?;
         let schema: SchemaRef = found.schema();
         let kept = self.kept(&schema);
+        let result_schema = self.schema_of(&kept)?;
         let rows = concat_batches(&schema, &found.try_collect::<Vec<_>>().await?)?;
         let mut repeats: Option<Vec<usize>> = None;
         let mut results = Vec::with_capacity(self.calls.len());
@@ -294,13 +299,13 @@ impl Over {
         let kept_arrays = kept_arrays.map(|array| take(array, &again, None));
         let kept_arrays: Vec<ArrayRef> = kept_arrays.collect::<Result<_, _>>()?;
         let arrays = self.in_order(&kept_arrays, &results);
-        Ok(RecordBatch::try_new(self.schema_of(&kept), arrays)?)
+        Ok(RecordBatch::try_new(result_schema, arrays)?)
     }
 
     /// Returns the result columns without running anything.
     pub(crate) async fn schema(&self, frame: &Frame) -> Result<SchemaRef, Error> {
         let found = plan_query::describe_query(frame, &self.query, &[]).await?;
-        Ok(self.schema_of(&self.kept(&found.columns())))
+        self.schema_of(&self.kept(&found.columns()))
     }
 
     /// Returns the names of the statement's parameters in the inner query.
@@ -324,13 +329,24 @@ impl Over {
         schema.fields().iter().take(kept).cloned().collect()
     }
 
-    fn schema_of(&self, kept: &[FieldRef]) -> SchemaRef {
+    /// Returns the result columns. They become those of a table, so their names must differ.
+    fn schema_of(&self, kept: &[FieldRef]) -> Result<SchemaRef, Error> {
         let calls = self.calls.iter().map(|call| {
             let field = registry::columns(call.name).into_iter().next();
             field.map(|field: Field| Arc::new(field.with_name(&call.column)))
         });
         let calls: Vec<FieldRef> = calls.flatten().collect();
-        Arc::new(Schema::new(self.in_order(kept, &calls)))
+        let fields = self.in_order(kept, &calls);
+        let mut names = HashSet::new();
+        if let Some(name) =
+            fields.iter().map(|field| field.name()).find(|name| !names.insert(*name))
+        {
+            let error = Error::unsupported(format_args!(
+                "a second column \"{name}\" next to an administration function"
+            ));
+            return Err(error.with_hint("Give it another name with AS."));
+        }
+        Ok(Arc::new(Schema::new(fields)))
     }
 
     fn in_order<T: Clone>(&self, kept: &[T], calls: &[T]) -> Vec<T> {

@@ -24,6 +24,11 @@ pub struct Snapshot {
 }
 
 impl Snapshot {
+    /// Creates the snapshot of all commits that an image has, for a statement outside of a transaction block.
+    pub(crate) fn newest_of(image: Arc<Image>) -> Self {
+        Self { csn: image.snapshot(), image, own: None, view: None, dropped_too: false }
+    }
+
     /// Image that defines the tables of a query: the newest, or that of the view if dropped chunks are readable.
     pub(crate) fn defining(&self) -> &Arc<Image> {
         self.view.as_ref().filter(|_| self.dropped_too).unwrap_or(&self.image)

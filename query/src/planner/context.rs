@@ -4,12 +4,22 @@
 //! functions. And for each async method of a service that holds one, the compiler proves again that every type in `Expr` and
 //! `LogicalPlan` is `Send`, which made this crate take 160 s to compile instead of 25 s.
 
-use std::{any::Any, collections::HashMap, fmt, sync::Arc};
+use std::{
+    any::Any,
+    collections::HashMap,
+    fmt, fs, io,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Instant,
+};
 
 use async_trait::async_trait;
 use datafusion::{
     catalog::{CatalogProviderList, MemoryCatalogProviderList, Session},
-    common::{DFSchema, config::TableOptions},
+    common::{
+        DFSchema,
+        config::{SpillCompression, TableOptions},
+    },
     error::Result,
     execution::{
         TaskContext,
@@ -37,8 +47,10 @@ use super::{
     plan_cache::PlanCache,
     rules::{PhysicalRule, all_rules, own_rules},
 };
-use crate::{OwnRows, distributed::StatementContext, worker_pool::cores};
+use crate::{OwnRows, Snapshot, distributed::StatementContext, worker_pool::cores};
 
+/// Folder in the directory of a node for rows that do not fit into the memory of queries.
+const SPILL_DIR: &str = "spill";
 /// Part of the free disk space that queries may use: one in this number.
 const SPILL_SHARE: u64 = 4;
 /// Rows of a batch between operators.
@@ -123,6 +135,11 @@ impl QueryContext {
         statement.snapshot.own = statement.snapshot.own.take().map(OwnRows::with_later);
         statement.snapshot.image = statement.catalog.image();
         Self::new(&self.setup, statement)
+    }
+
+    /// Returns the context in which queries read another snapshot, until another deadline.
+    pub(crate) fn at(&self, snapshot: Snapshot, deadline: Instant) -> Self {
+        Self::new(&self.setup, StatementContext { snapshot, deadline, ..self.statement().clone() })
     }
 
     /// Returns the context in which data nodes also report their plans with the metrics of each operator.
@@ -239,24 +256,43 @@ fn task_context(
 /// Creates the environment of all plans of a node, which together use at most `memory_bytes`.
 ///
 /// It knows no object store, not even the one for local files that DataFusion adds: no plan may read or write files,
-/// wherever it comes from. Large sorts and joins write to the system's temporary directory. They leave most of its
-/// space free, since a node whose Raft log lies on the same disk stops when that is full.
-pub(crate) fn runtime_env(memory_bytes: usize) -> Result<Arc<RuntimeEnv>> {
+/// wherever it comes from. Large sorts and aggregates write to a folder in `node_dir`, which is emptied now, or without one to the
+/// system's temporary directory. They leave most of the disk's space free, since a node stops when that is full.
+pub(crate) fn runtime_env(memory_bytes: usize, node_dir: Option<&Path>) -> Result<Arc<RuntimeEnv>> {
     let memory = Arc::new(FairSpillPool::new(memory_bytes));
-    let disk = nix::sys::statvfs::statvfs(&std::env::temp_dir()).map_err(std::io::Error::from)?;
+    let spill_dir = match node_dir {
+        Some(dir) => empty_spill_dir(dir)?,
+        None => std::env::temp_dir(),
+    };
+    let disk = nix::sys::statvfs::statvfs(&spill_dir).map_err(io::Error::from)?;
     let free_bytes = disk.blocks_available() * disk.fragment_size();
     let runtime = RuntimeEnvBuilder::new()
         .with_memory_pool(memory)
+        .with_temp_file_path(spill_dir)
         .with_max_temp_directory_size(free_bytes / SPILL_SHARE)
         .build_arc()?;
     runtime.deregister_object_store(ObjectStoreUrl::local_filesystem().as_ref())?;
     Ok(runtime)
 }
 
+/// Creates the folder for spill files, without those that a crash has left.
+fn empty_spill_dir(node_dir: &Path) -> io::Result<PathBuf> {
+    let dir = node_dir.join(SPILL_DIR);
+    let emptied = match fs::remove_dir_all(&dir) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+        _ => fs::create_dir(&dir),
+    };
+    emptied.map_err(|error| {
+        io::Error::new(error.kind(), format!("create {}: {error}", dir.display()))
+    })?;
+    Ok(dir)
+}
+
 fn configuration(partitions: usize) -> SessionConfig {
     let mut config =
         SessionConfig::new().with_target_partitions(partitions).with_batch_size(BATCH_ROWS);
     let options = config.options_mut();
+    options.execution.spill_compression = SpillCompression::Lz4Frame;
     // Operators that move to the data nodes take the distribution with them that an interleaved union requires.
     options.optimizer.prefer_existing_union = true;
     // After constants are folded, the inputs of a union may differ from its schema in nullability and metadata.

@@ -19,7 +19,9 @@ use hypertide_sql::{
     pg_types::pg_type::PgType,
 };
 
-use super::{context::QueryContext, query_task, retry_stream::retry_before_rows};
+use super::{
+    context::QueryContext, query_task, retry_stream::retry_before_rows, row_program::RowProgram,
+};
 use crate::Error;
 
 /// Class of the SQLSTATEs for values that a function or cast does not accept.
@@ -57,6 +59,11 @@ impl QueryPlan {
         };
         let fields = self.query.output.iter().zip(planned).map(field);
         Arc::new(Schema::new(fields.collect::<Vec<_>>()))
+    }
+
+    /// Returns the query in a form that runs over rows in memory; `None` unless it only filters and projects one table.
+    pub(crate) fn row_program(&self, ctx: &QueryContext) -> Result<Option<RowProgram>, Error> {
+        Ok(RowProgram::of(&self.lowered.plan, ctx).map_err(query_task::not_planned)?)
     }
 
     /// Returns the plan by which the query runs.

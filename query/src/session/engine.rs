@@ -1,6 +1,6 @@
 //! State shared by all SQL sessions of an access node.
 
-use std::{sync::Arc, time::Duration};
+use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use datafusion::{
     error::DataFusionError,
@@ -12,7 +12,9 @@ use datafusion::{
 use hypertide_meta::CatalogWriter;
 use hypertide_proto::client::Channels;
 
-use super::{exported_snapshots::ExportedSnapshots, write_queue::WriteQueues};
+use super::{
+    exported_snapshots::ExportedSnapshots, point_changes::PointQueues, write_queue::WriteQueues,
+};
 use crate::{
     Error,
     backends::Backends,
@@ -26,8 +28,10 @@ use crate::{
 const SMALL_STATEMENT_BYTES: usize = 256 << 10;
 
 /// Limits of an access node's sessions.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct EngineConfig {
+    /// Directory of the node, below which queries spill; `None` for the system's temporary directory.
+    pub dir: Option<PathBuf>,
     /// Memory that all queries together may use before they spill or fail.
     pub memory_bytes: usize,
     /// Longest time that a read barrier, a prepare or a commit may take.
@@ -36,7 +40,7 @@ pub struct EngineConfig {
 
 impl Default for EngineConfig {
     fn default() -> Self {
-        Self { memory_bytes: 2 << 30, commit_deadline: Duration::from_secs(30) }
+        Self { dir: None, memory_bytes: 2 << 30, commit_deadline: Duration::from_secs(30) }
     }
 }
 
@@ -63,6 +67,8 @@ pub struct Engine {
     pub(crate) latencies: LatencyTracker,
     /// Per-table queue of statements that retry after a write conflict.
     pub(crate) write_queues: WriteQueues,
+    /// Per-table queue of single-row changes that commit in groups.
+    pub(crate) point_queues: PointQueues,
     /// Irregular chunk edges of the tables.
     pub(crate) edges: EdgeCache,
     /// Snapshots exported to other sessions.
@@ -80,7 +86,7 @@ impl Engine {
         channels: Channels,
         config: EngineConfig,
     ) -> Result<Arc<Self>, Error> {
-        let runtime = runtime_env(config.memory_bytes)?;
+        let runtime = runtime_env(config.memory_bytes, config.dir.as_deref())?;
         let planner = PlannerSetup::new(Arc::clone(&runtime), cores());
         let (suspects, latencies, write_queues) =
             (Suspects::default(), LatencyTracker::default(), WriteQueues::default());
@@ -98,6 +104,7 @@ impl Engine {
             suspects,
             latencies,
             write_queues,
+            point_queues: PointQueues::default(),
             edges: EdgeCache::default(),
             exported_snapshots,
             backends: Arc::default(),

@@ -9,6 +9,7 @@ use std::{
 
 use chrono::{DateTime, Utc};
 use datafusion::{datasource::MemTable, execution::memory_pool::MemoryConsumer};
+use hypertide_meta::Image;
 use hypertide_proto::schema::UTC;
 use hypertide_sql::pg_types::{pg_type::PgType, time_zone::Zone};
 use uuid::Uuid;
@@ -96,6 +97,12 @@ impl Frame {
             catalog_use: Arc::default(),
             computed: Arc::default(),
         })
+    }
+
+    /// Returns the context in which queries read the newest rows of a catalog image, until another deadline.
+    pub(crate) fn at(&self, image: Arc<Image>, deadline: Instant) -> Self {
+        let snapshot = Snapshot::newest_of(image);
+        Self { ctx: self.ctx.at(snapshot.clone(), deadline), snapshot, deadline, ..self.clone() }
     }
 
     /// Returns the types of the running statement's parameters.

@@ -45,6 +45,11 @@ pub(super) fn find(name: &str, frame: &Frame) -> Option<ScalarUDF> {
             let apply = move |values: &[ScalarValue]| Ok(current_setting(&facts.settings, values)?);
             CatalogFunction::udf(name, DataType::Utf8, Arc::new(apply))
         }
+        "current_schemas" => {
+            let frame = frame.clone();
+            let apply = move |values: &[ScalarValue]| Ok(current_schemas(&frame, values));
+            CatalogFunction::udf(name, DataType::new_list(DataType::Utf8, true), Arc::new(apply))
+        }
         exported_snapshots::EXPORT_FUNCTION => {
             let frame = frame.clone();
             let apply = move |_: &[ScalarValue]| Ok(exported_snapshots::export(&frame)?.into());
@@ -89,4 +94,14 @@ fn current_setting(settings: &Settings, values: &[ScalarValue]) -> Result<Scalar
         Err(_) if missing_ok => Ok(ScalarValue::Utf8(None)),
         value => Ok(value?.into()),
     }
+}
+
+/// `current_schemas(include_implicit)`.
+fn current_schemas(frame: &Frame, values: &[ScalarValue]) -> ScalarValue {
+    let [ScalarValue::Boolean(Some(with_implied))] = values else {
+        return ScalarValue::new_null_list(DataType::Utf8, true, 1);
+    };
+    let schemas = frame.path.existing(&frame.snapshot.image, *with_implied);
+    let schemas: Vec<ScalarValue> = schemas.into_iter().map(ScalarValue::from).collect();
+    ScalarValue::List(ScalarValue::new_list_nullable(&schemas, &DataType::Utf8))
 }

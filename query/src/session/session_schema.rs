@@ -150,7 +150,13 @@ async fn find_table(frame: &Frame, schema: Option<&str>, name: &str) -> Found {
         return Ok(None);
     };
     let rows = if schema == PG_CATALOG {
-        pg_catalog::find_table(name, &snapshot.image, rights, &engine.backends)?
+        pg_catalog::find_table(
+            name,
+            &snapshot.image,
+            rights,
+            &engine.backends,
+            &frame.facts.settings,
+        )?
     } else if views::is_schema(schema) {
         views::find_view(schema, name, engine.catalog.as_ref(), snapshot, rights).await?
     } else {

@@ -37,13 +37,13 @@ use super::{
     describe::Description,
     insert::{self, content_hash, literals_of},
     repeated_write::result_of_failed,
-    update_delete,
+    update_delete::{self, group_commit},
 };
 use crate::{
-    Error, Reply, Session,
+    Error, Reply, Session, TransactionStatus,
     access::{Object, Right},
     planner::query_plan::QueryPlan,
-    session::{Frame, plan_query, resolve_table::find_named},
+    session::{Frame, plan_query, point_changes::PointOutcome, resolve_table::find_named},
     system_catalog::search_path::SearchPath,
     write::writer::{WriteTag, Writer},
 };
@@ -115,11 +115,12 @@ pub(crate) async fn run(
     let mut attempts = match table.filter(|table| !adds_rows_only(ast, table)) {
         Some(table) => Attempts::begin(session, table.id).await,
         // The table does not exist, or no other transaction can be in the way.
-        None => return Box::pin(once(session, ast, &values, tag)).await,
+        None => return Box::pin(once(session, ast, &values, tag, false)).await,
     };
     let (command, returns_rows) = command_of(ast);
+    let mut may_group = tag.is_none() && session.status() == TransactionStatus::Idle;
     loop {
-        match Box::pin(once(session, ast, &values, tag)).await {
+        match Box::pin(once(session, ast, &values, tag, std::mem::take(&mut may_group))).await {
             Err(error) => {
                 let attempts = &mut attempts;
                 let failed =
@@ -180,11 +181,13 @@ pub(crate) fn command_of(ast: &Ast) -> (&'static str, bool) {
     }
 }
 
+/// Runs the statement at a new snapshot. With `may_group`, it may commit together with those of other sessions.
 async fn once(
     session: &mut Session,
     ast: &Ast,
     values: &[ScalarValue],
     tag: Option<WriteTag>,
+    may_group: bool,
 ) -> Result<Reply, Error> {
     let mut writer = session.take_writer()?;
     let deadline = session.deadline();
@@ -206,6 +209,17 @@ async fn once(
         literals: literals_of(ast),
         written: BTreeSet::new(),
     };
+    let (command, _) = command_of(ast);
+    if let (true, [], Part::Change(change)) = (may_group, bound.steps.as_slice(), &bound.body) {
+        match group_commit::run(&statement.target_of(change)?, change).await? {
+            PointOutcome::Committed { rows, index } => {
+                session.changed_at(index);
+                return Ok(Reply::Done(format!("{command} {rows}")));
+            }
+            PointOutcome::Failed(error) => return Err(error),
+            PointOutcome::Alone => {}
+        }
+    }
     for step in &bound.steps {
         let done = statement.run(&mut writer, &step.part).await?;
         if let (Some(table), Some((_, rows))) = (&step.rows, done.returned) {
@@ -214,7 +228,6 @@ async fn once(
     }
     let PartResult { count, returned } = statement.run(&mut writer, &bound.body).await?;
     let count = session.end_write(writer, count, tag).await?;
-    let (command, _) = command_of(ast);
     Ok(match returned {
         None => Reply::Done(format!("{command} {count}")),
         Some((schema, rows)) => {
@@ -258,7 +271,14 @@ struct PartResult {
     returned: Option<(SchemaRef, Vec<RecordBatch>)>,
 }
 
-impl RunningStatement<'_> {
+impl<'a> RunningStatement<'a> {
+    fn target_of(&self, change: &BoundChange) -> Result<TableChange<'a>, Error> {
+        let Self { frame, values, deadline, .. } = *self;
+        let table = table_of(frame, change)?;
+        let is_changed_already = self.written.contains(&table.id);
+        Ok(TableChange { frame, table, values, deadline, is_changed_already })
+    }
+
     async fn run(&mut self, writer: &mut Writer, part: &Part) -> Result<PartResult, Error> {
         let change = match part {
             Part::Query(query) => {
@@ -268,10 +288,7 @@ impl RunningStatement<'_> {
             }
             Part::Change(change) => change,
         };
-        let table = table_of(self.frame, change)?;
-        let is_changed_already = self.written.contains(&table.id);
-        let (frame, values, deadline) = (self.frame, self.values, self.deadline);
-        let target = TableChange { frame, table, values, deadline, is_changed_already };
+        let target = self.target_of(change)?;
         let returns_rows = change.returning.is_some();
         let changed = match &change.action {
             Action::Update(rows) => update_delete::update(&target, writer, rows).await?,

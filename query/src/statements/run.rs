@@ -114,7 +114,9 @@ async fn run_sql(
             Box::pin(change::run(session, ast, &prepared.sql, values)).await
         }
         Ast::Query(_) | Ast::Explain { .. } => query::run(session, ast, values).await,
-        Ast::StartTransaction { modes, .. } => transaction::begin(session, modes),
+        Ast::StartTransaction { modes, begin, .. } => {
+            transaction::begin(session, modes, if *begin { "BEGIN" } else { "START TRANSACTION" })
+        }
         Ast::Commit { chain: false, .. } => transaction::commit(session).await,
         Ast::Rollback { chain: false, savepoint: None } => Ok(transaction::rollback(session).await),
         Ast::Rollback { savepoint: Some(name), .. } => {

@@ -22,11 +22,15 @@ pub(crate) fn ends_block(statement: &Statement) -> bool {
     }
 }
 
-/// Runs BEGIN.
-pub(crate) fn begin(session: &mut Session, modes: &[TransactionMode]) -> Result<Reply, Error> {
+/// Runs BEGIN or START TRANSACTION; `tag` is the one that the client wrote.
+pub(crate) fn begin(
+    session: &mut Session,
+    modes: &[TransactionMode],
+    tag: &str,
+) -> Result<Reply, Error> {
     if session.block.is_explicit() {
         session.notice("WARNING", "25001", "there is already a transaction in progress");
-        return Ok(Reply::Done("BEGIN".into()));
+        return Ok(Reply::Done(tag.into()));
     }
     let modes: Vec<_> = modes.iter().map(mode).collect::<Result<_, _>>()?;
     if session.block.status() == TransactionStatus::Idle {
@@ -42,7 +46,7 @@ pub(crate) fn begin(session: &mut Session, modes: &[TransactionMode]) -> Result<
     for (name, value) in modes {
         session.settings.set(name, value, SettingScope::Local)?;
     }
-    Ok(Reply::Done("BEGIN".into()))
+    Ok(Reply::Done(tag.into()))
 }
 
 /// Returns the setting and the value that a transaction mode stands for.

@@ -173,8 +173,7 @@ impl Keyed<'_> {
             _ => Vec::new(),
         };
         tombstones.extend(free_places(self.frame, self.table, writer, (&written, deadline)).await?);
-        writer.reserve(self.table, tombstones, deadline).await?;
-        writer.write(self.table, written.clone(), deadline).await?;
+        writer.replace(self.table, tombstones, std::slice::from_ref(&written), deadline).await?;
         Ok(written)
     }
 

@@ -4,6 +4,7 @@
 //! then identify these rows in their chunks, by the values that the query read. New versions of rows are written like the rows
 //! of an INSERT, to the chunks in which they now belong. One commit record makes both visible.
 
+pub(crate) mod group_commit;
 pub(crate) mod matched_rows;
 mod predicate_delete;
 #[cfg(test)]
@@ -17,7 +18,11 @@ use arrow::{
     compute::{concat_batches, filter_record_batch},
     datatypes::{Field, Int32Type, Schema},
 };
-use hypertide_sql::binder::statement::{MatchingRows, MergeKind, MergedRows};
+use hypertide_meta::catalog::Table;
+use hypertide_sql::{
+    binder::statement::{MatchingRows, MergeKind, MergedRows},
+    pg_types::time_zone::Zone,
+};
 
 use super::{
     change::{ChangedRows, TableChange},
@@ -44,20 +49,31 @@ pub(crate) async fn update(
     }
     let (mut new, mut returned) = (Vec::new(), Vec::new());
     for batch in &old.batches {
-        let mut columns: Vec<ArrayRef> = batch.columns().iter().take(all).cloned().collect();
-        let (values, others) = batch.columns().split_at(all + rows.assigned.len());
-        for (at, value) in rows.assigned.iter().zip(values.iter().skip(all)) {
-            let column = change.table.columns.columns.get(*at).expect("it is a column's position");
-            let place = columns.get_mut(*at).expect("there is an array for each column");
-            *place = in_column_type(value, column, change.frame.zone)?;
-        }
-        let batch = RecordBatch::try_new(change.table.columns.to_arrow(), columns)?;
+        let others = batch.columns().split_at(all + rows.assigned.len()).1;
+        let batch = new_versions(&change.table, batch, &rows.assigned, change.frame.zone)?;
         returned.push(beside(&batch, others)?);
         new.push(batch);
     }
     let sets_key = unique_keys::sets_key(&change.table, &rows.assigned);
     replace(change, writer, &old, (&new, sets_key)).await?;
     Ok(ChangedRows { count: old.count(), rows: returned })
+}
+
+/// Returns rows after an update. `rows` has the columns of the table, then new values for those at the positions `assigned`.
+fn new_versions(
+    table: &Table,
+    rows: &RecordBatch,
+    assigned: &[usize],
+    zone: Zone,
+) -> Result<RecordBatch, Error> {
+    let (old, values) = rows.columns().split_at(table.columns.columns.len());
+    let mut columns = old.to_vec();
+    for (at, value) in assigned.iter().zip(values) {
+        let column = table.columns.columns.get(*at).expect("it is a column's position");
+        let place = columns.get_mut(*at).expect("there is an array for each column");
+        *place = in_column_type(value, column, zone)?;
+    }
+    Ok(RecordBatch::try_new(table.columns.to_arrow(), columns)?)
 }
 
 /// Deletes the matching rows. Returns them only for RETURNING.
@@ -74,7 +90,7 @@ pub(crate) async fn delete(
             let count = old.count();
             change.check_order(count)?;
             let tombstones = tombstones::taking(change.frame, &change.table, &old).await?;
-            writer.reserve(&change.table, tombstones, change.deadline).await?;
+            writer.replace(&change.table, tombstones, &[], change.deadline).await?;
             return Ok(ChangedRows { count, rows: old.batches });
         }
         if returning || rows.has_row_ids {
@@ -87,7 +103,7 @@ pub(crate) async fn delete(
     };
     let count = reading.count().await?;
     change.check_order(count)?;
-    writer.reserve(&change.table, exact.tombstones(change.frame), change.deadline).await?;
+    writer.replace(&change.table, exact.tombstones(change.frame), &[], change.deadline).await?;
     Ok(ChangedRows { count, ..ChangedRows::default() })
 }
 
@@ -160,11 +176,7 @@ async fn replace(
         let rows = (&new, *deadline);
         tombstones.extend(unique_keys::free_places(frame, table, writer, rows).await?);
     }
-    writer.reserve(table, tombstones, *deadline).await?;
-    for rows in new.iter().filter(|rows| rows.num_rows() > 0) {
-        writer.write(table, rows.clone(), *deadline).await?;
-    }
-    Ok(())
+    writer.replace(table, tombstones, new, *deadline).await
 }
 
 /// Removes the computed columns that follow the columns of the table.

@@ -3,6 +3,8 @@
 //! ```text
 //! tables      tables of `pg_catalog`, built from the catalog image when a query uses them
 //! roles       accounts; `privileges`: functions that tell what they may do
+//! routines    functions, operators and casts
+//! settings    `pg_settings`
 //! functions   `format_type`, `pg_table_is_visible` ...
 //! ```
 //!
@@ -10,11 +12,15 @@
 //! on it. Unique keys appear as indexes and constraints. Tables for features that do not exist here, such as policies
 //! and inheritance, are defined but always empty.
 
+mod cells;
+mod empty_tables;
 mod functions;
 pub(crate) mod object_names;
 mod oid;
 mod privileges;
 mod roles;
+mod routines;
+mod settings;
 mod tables;
 #[cfg(test)]
 mod tests;
@@ -29,7 +35,7 @@ use hypertide_meta::Image;
 
 use super::{search_path::SearchPath, views};
 use crate::{
-    Error,
+    Error, Settings,
     access::{Object, Right, Rights},
     backends::Backends,
 };
@@ -41,6 +47,8 @@ pub(crate) const PG_CATALOG: &str = "pg_catalog";
 const ACCOUNTS: &str = "pg_authid";
 /// Table of the backends of this access node.
 const ACTIVITY: &str = "pg_stat_activity";
+/// Table of the session's settings.
+const SETTINGS: &str = "pg_settings";
 
 /// Returns the right that reading a table of `pg_catalog` or a view needs; `None` if it does not exist.
 fn right_to_read(schema: &str, name: &str) -> Option<Right> {
@@ -62,14 +70,17 @@ pub(crate) fn find_table(
     image: &Image,
     rights: &Rights,
     backends: &Backends,
+    settings: &Settings,
 ) -> Result<Option<Arc<dyn TableProvider>>, Error> {
     if let Some(right) = right_to_read(PG_CATALOG, name) {
         rights.check(right, Object::View(name))?;
     }
-    if name == ACTIVITY {
-        return Ok(Some(views::activity(backends, rights)?));
-    }
-    let Some(batch) = tables::build(name, image) else { return Ok(None) };
+    let batch = match name {
+        ACTIVITY => return Ok(Some(views::activity(backends, rights)?)),
+        SETTINGS => settings::build(settings),
+        _ => tables::build(name, image),
+    };
+    let Some(batch) = batch else { return Ok(None) };
     Ok(Some(Arc::new(MemTable::try_new(batch.schema(), vec![vec![batch]])?)))
 }
 

@@ -2,6 +2,8 @@
 //!
 //! All statements and functions use it, so that a name means the same table to all of them.
 
+use std::collections::BTreeSet;
+
 use hypertide_meta::{Image, catalog::DEFAULT_SCHEMA};
 
 use super::{
@@ -38,25 +40,34 @@ impl SearchPath {
         Self { schemas: schemas.collect() }
     }
 
-    /// Returns the first schema that has a relation of this name. `pg_catalog` comes first unless the setting names it.
+    /// Returns the first schema that has a relation of this name.
     pub(crate) fn schema_of(&self, image: &Image, name: &str) -> Option<&str> {
-        let implied = !self.schemas.iter().any(|schema| schema == PG_CATALOG);
-        let first = implied.then_some(PG_CATALOG).into_iter();
-        let mut searched = first.chain(self.schemas.iter().map(String::as_str));
-        searched.find(|schema| is_system(schema, name) || is_table(image, schema, name))
+        self.searched(true).find(|schema| is_system(schema, name) || is_table(image, schema, name))
     }
 
     /// Returns the schema that receives new tables: the first one that exists.
     pub(crate) fn creation_schema(&self, image: &Image) -> Option<&str> {
-        let exists = |schema: &&str| {
-            let mut tables = image.catalog.tables();
-            *schema == DEFAULT_SCHEMA
-                || *schema == PG_CATALOG
-                || views::is_schema(schema)
-                || tables.any(|table| table.schema == **schema)
-        };
-        self.schemas.iter().map(String::as_str).find(exists)
+        self.searched(false).find(|schema| exists(image, schema))
     }
+
+    /// Returns the schemas of the path that exist, each once. `with_implied` is as for [`SearchPath::searched`].
+    pub(crate) fn existing(&self, image: &Image, with_implied: bool) -> Vec<&str> {
+        let mut seen = BTreeSet::new();
+        let schemas = self.searched(with_implied);
+        schemas.filter(|schema| exists(image, schema) && seen.insert(*schema)).collect()
+    }
+
+    /// Returns the schemas in order. With `with_implied`, `pg_catalog` comes first unless the setting names it.
+    fn searched(&self, with_implied: bool) -> impl Iterator<Item = &str> {
+        let implied = with_implied && !self.schemas.iter().any(|schema| schema == PG_CATALOG);
+        implied.then_some(PG_CATALOG).into_iter().chain(self.schemas.iter().map(String::as_str))
+    }
+}
+
+fn exists(image: &Image, schema: &str) -> bool {
+    [DEFAULT_SCHEMA, PG_CATALOG].contains(&schema)
+        || views::is_schema(schema)
+        || image.catalog.tables().any(|table| table.schema == schema)
 }
 
 /// Returns true for a table of `pg_catalog` and for a view, which no statement can change.

@@ -2,40 +2,57 @@
 //!
 //! A statement is cancelled by dropping its future. After its commit record was sent to the Raft log, the client
 //! would then see an error although the rows may be committed. So from that point on the statement runs to its end,
-//! which the deadline of the commit bounds.
+//! which the deadline of the commit bounds. Commit and cancellation may begin on two threads at once; the first wins.
 
 use std::{
     future::Future,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::{Arc, OnceLock},
 };
 
+use crate::Error;
+
 tokio::task_local! {
-    static RAISED: Arc<AtomicBool>;
+    static GUARD: CommitGuard;
 }
 
-/// Flag that is raised once the guarded work must not be dropped.
+/// Decides between the commit and the cancellation of one statement.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct CommitGuard(Arc<AtomicBool>);
+pub(crate) struct CommitGuard(Arc<OnceLock<Ending>>);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Ending {
+    Commit,
+    Cancel,
+}
 
 impl CommitGuard {
-    /// Runs work that may raise this guard.
+    /// Returns the guard of the calling task. Work without one gets a guard that nobody cancels.
+    pub(crate) fn current() -> Self {
+        GUARD.try_with(Self::clone).unwrap_or_default()
+    }
+
+    /// Runs work under this guard.
     pub(crate) fn over<F: Future>(&self, work: F) -> impl Future<Output = F::Output> + use<F> {
-        RAISED.scope(Arc::clone(&self.0), work)
+        GUARD.scope(self.clone(), work)
     }
 
-    /// Returns true if the work must not be dropped.
-    pub(crate) fn raised(&self) -> bool {
-        self.0.load(Ordering::Relaxed)
+    /// Forbids cancellation from now on. Fails if the statement was cancelled before.
+    pub(crate) fn begin_commit(&self) -> Result<(), Error> {
+        match self.0.get_or_init(|| Ending::Commit) {
+            Ending::Commit => Ok(()),
+            Ending::Cancel => Err(Error::of("57014", "canceling statement due to user request")),
+        }
     }
-}
 
-/// Raises the guard of the calling task, if it has one.
-pub(crate) fn raise() {
-    // Work without a guard cannot be cancelled.
-    let _ = RAISED.try_with(|raised| raised.store(true, Ordering::Relaxed));
+    /// Returns true if the statement can no longer commit.
+    pub(crate) fn is_cancelled(&self) -> bool {
+        self.0.get() == Some(&Ending::Cancel)
+    }
+
+    /// Forbids the commit from now on, and returns true. Returns false if it has begun, so that the work must not be dropped.
+    pub(crate) fn cancel(&self) -> bool {
+        *self.0.get_or_init(|| Ending::Cancel) == Ending::Cancel
+    }
 }
 
 #[cfg(test)]
@@ -43,11 +60,13 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn work_raises_its_own_shield_only() {
-        raise();
-        let (one, other) = (CommitGuard::default(), CommitGuard::default());
-        other.over(async {}).await;
-        one.over(async { raise() }).await;
-        assert_eq!((one.raised(), other.raised()), (true, false));
+    async fn the_first_of_commit_and_cancellation_wins() {
+        let commit = || async { CommitGuard::current().begin_commit().is_ok() };
+        assert!(commit().await);
+        let (committed, cancelled) = (CommitGuard::default(), CommitGuard::default());
+        assert!(committed.over(commit()).await);
+        assert!(!committed.cancel());
+        assert!(cancelled.cancel());
+        assert!(!cancelled.over(commit()).await);
     }
 }

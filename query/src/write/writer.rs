@@ -53,6 +53,8 @@ const INLINE_BYTES_MAX: usize = 16 << 10;
 const GATHERED_BYTES_MAX: usize = 32 << 20;
 /// Pause before a delivery or proposal is retried.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
+/// Time to wait for another transaction to release its reservations.
+const RESERVED_PATIENCE: Duration = Duration::from_secs(1);
 
 /// Write id and the hash of the written rows, for recognising a repeated write.
 pub(crate) type WriteTag = (WriteId, u128);
@@ -171,6 +173,8 @@ pub(crate) struct Writer {
     hopeless: bool,
     /// Start of the wait for another transaction's reservations.
     held_up: Option<Instant>,
+    /// Longest time of that wait.
+    reserved_patience: Duration,
     ended: bool,
 }
 
@@ -195,8 +199,14 @@ impl Writer {
             unsure: false,
             hopeless: false,
             held_up: None,
+            reserved_patience: RESERVED_PATIENCE,
             ended: false,
         }
+    }
+
+    /// Sets the time to wait for rows that another transaction has reserved, after which the writer fails with 40001.
+    pub(crate) fn set_patience(&mut self, patience: Duration) {
+        self.reserved_patience = patience;
     }
 
     /// Returns everything written up to the last [`Writer::flush`], from which [`Writer::again`] can restart.
@@ -279,6 +289,12 @@ impl Writer {
 
     /// Sends encoded parts, and waits until at most `most` parts are still being encoded.
     async fn send_encoded(&mut self, most: usize, deadline: Instant) -> Result<(), Error> {
+        let fresh = self.keep_encoded(most).await?;
+        self.send_fresh(fresh, deadline).await
+    }
+
+    /// Keeps encoded parts until at most `most` parts are still being encoded, and returns their numbers.
+    async fn keep_encoded(&mut self, most: usize) -> Result<BTreeMap<ChunkId, Vec<u32>>, Error> {
         let mut fresh: BTreeMap<ChunkId, Vec<u32>> = BTreeMap::new();
         while let Some((_, work)) = self.encoding.front()
             && (self.encoding.len() > most || work.is_finished())
@@ -290,7 +306,16 @@ impl Writer {
                 fresh.entry(chunk).or_default().push(number);
             }
         }
-        self.send_fresh(fresh, deadline).await
+        Ok(fresh)
+    }
+
+    /// Starts encoding all collected rows.
+    fn encode_gathered(&mut self) {
+        for (place, mut gather) in std::mem::take(&mut self.gathers) {
+            self.encode(place, move || {
+                Ok(gather.finish()?.map(|rows| encode(&rows)).transpose()?)
+            });
+        }
     }
 
     /// Waits until all rows are durable on every replica, so that the transaction can read them. Fails with 40001 if a
@@ -302,12 +327,7 @@ impl Writer {
 
     /// Like [`Writer::flush`], but notes a closed chunk.
     async fn flush_parts(&mut self, deadline: Instant) -> Result<(), Error> {
-        for (place, mut gather) in std::mem::take(&mut self.gathers) {
-            self.encode(place, move || match gather.finish()? {
-                Some(rows) => Ok(Some(encode(&rows)?)),
-                None => Ok(None),
-            });
-        }
+        self.encode_gathered();
         self.send_encoded(0, deadline).await?;
         self.land().await;
         self.cover(Members::All, deadline).await

@@ -155,7 +155,7 @@ fn scans(criterion: &mut Criterion) {
     let top = Top { column: "time".into(), descending: true, rows: 1 };
     group.bench_function("last row of a series, warm", |bencher| {
         bencher.iter(|| {
-            assert_eq!(count(scan(&store, &last, vec![host()]).top(&top).unwrap()), 1);
+            assert_eq!(count(scan(&store, &last, vec![host()]).top(top.clone())), 1);
         });
     });
     drop(store);

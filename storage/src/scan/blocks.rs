@@ -18,17 +18,31 @@ use hypertide_proto::{
     schema::OLDER_BYTES_KEY,
 };
 
-use super::{OLDER_ROWS_KEY, ScanRequest, ScanStats, Source, latest::Runs};
+use super::{OLDER_ROWS_KEY, ScanRequest, ScanStats, Source};
 use crate::{
     Error, batch, exact,
     segment::{self, Segment},
-    store::file::{ChunkFile, segment_error},
+    store::{
+        cache::RowsName,
+        file::{ChunkFile, segment_error},
+    },
     tombstone::Deletes,
 };
 
 /// Maximum size of the extents kept from one block to the next, in bytes. In tables with many columns some are read
 /// again.
 const KEPT_BYTES_MAX: usize = 32 << 20;
+/// Maximum number of chosen rows of a block that are kept in the cache of rows.
+const CACHED_ROWS_MAX: usize = 64;
+
+/// Chooses the useful rows of a block by one column, before the others are decoded.
+pub(super) trait RowChoice {
+    /// Returns the name of that column; `None` if the choice needs none.
+    fn by(&self) -> Option<&str>;
+
+    /// Selects the useful rows among the remaining ones. `values` is the column that [`RowChoice::by`] names.
+    fn useful(&mut self, left: &BooleanBuffer, values: Option<&ArrayRef>) -> BooleanBuffer;
+}
 
 /// A block with its matching series.
 #[derive(Clone, Debug)]
@@ -178,7 +192,7 @@ impl Blocks {
         more: &[Term],
         stats: &mut ScanStats,
     ) -> Result<Option<RecordBatch>, Error> {
-        let read = self.read_runs(place, more, None, stats);
+        let read = self.read_chosen(place, more, None, stats);
         #[cfg(feature = "bug_truncate_on_checksum_error")]
         if hypertide_proto::planted::shown("bug_truncate_on_checksum_error")
             && let Err(Error::Damaged { .. }) = read
@@ -188,15 +202,20 @@ impl Blocks {
         read
     }
 
-    /// Like [`Blocks::read`], but returns only the useful rows of `runs`.
-    pub(super) fn read_runs(
+    /// Like [`Blocks::read`], but returns only the rows that `choice` finds useful.
+    pub(super) fn read_chosen(
         &mut self,
         place: &Place,
         more: &[Term],
-        runs: Option<&Runs>,
+        choice: Option<&mut dyn RowChoice>,
         stats: &mut ScanStats,
     ) -> Result<Option<RecordBatch>, Error> {
         let Place { segment, block, series } = place;
+        if self.deletes.as_ref().is_some_and(|deletes| deletes.is_dead((segment.key(), *block))) {
+            stats.blocks_skipped += 1;
+            stats.bytes_skipped += self.bytes_of(segment, *block);
+            return Ok(None);
+        }
         let range = segment.block_rows(*block);
         let rows = usize::try_from(range.end - range.start).unwrap_or(usize::MAX);
         let mut left = Selection::all(rows);
@@ -209,9 +228,10 @@ impl Blocks {
         self.leave_out_failing(place, more, (&mut left, &mut decoded), stats)?;
         // Last, because comparing rows with deleted ones takes longest.
         self.leave_out_deleted(place, (&mut left, &decoded), stats)?;
-        if let Some(runs) = runs.filter(|_| left.count() > 0) {
-            let values = self.deciding(place, runs, &mut decoded, stats)?;
-            left.and(&runs.of_use(&left.bits(), values.as_ref()));
+        let is_chosen = choice.is_some();
+        if let Some(choice) = choice.filter(|_| left.count() > 0) {
+            let values = self.deciding(place, choice.by(), &mut decoded, stats)?;
+            left.and(&choice.useful(&left.bits(), values.as_ref()));
         }
         stats.rows_skipped += (rows - left.count()) as u64;
         if left.count() == 0 {
@@ -219,11 +239,27 @@ impl Blocks {
             self.forget(&before);
             return Ok(None);
         }
+        let read = match is_chosen && left.count() <= CACHED_ROWS_MAX {
+            true => self.cached_rows(place, &left, &decoded, stats)?,
+            false => self.remaining_rows(place, &left, &decoded, stats)?,
+        };
+        self.forget(&before);
+        Ok(Some(read))
+    }
+
+    /// Decodes the requested columns that are not in `decoded` yet, and returns the remaining rows.
+    fn remaining_rows(
+        &mut self,
+        place: &Place,
+        left: &Selection,
+        decoded: &BTreeMap<usize, ArrayRef>,
+        stats: &mut ScanStats,
+    ) -> Result<RecordBatch, Error> {
         let columns = Arc::clone(&self.columns);
         let mut arrays: Vec<ArrayRef> = Vec::with_capacity(columns.fields().len());
         for field in columns.fields() {
-            arrays.push(match segment.schema().column_with_name(field.name()) {
-                None => older(field, rows)?,
+            arrays.push(match place.segment.schema().column_with_name(field.name()) {
+                None => older(field, left.rows)?,
                 Some((position, stored)) => match decoded.get(&position) {
                     Some(array) => Arc::clone(array),
                     None => {
@@ -233,9 +269,34 @@ impl Blocks {
                 },
             });
         }
-        self.forget(&before);
-        let arrays = left.apply(arrays)?;
-        assemble(self.chunk, &columns, arrays, left.count()).map(Some)
+        assemble(self.chunk, &columns, left.apply(arrays)?, left.count())
+    }
+
+    /// Like [`Blocks::remaining_rows`], but from the cache of rows if possible.
+    fn cached_rows(
+        &mut self,
+        place: &Place,
+        left: &Selection,
+        decoded: &BTreeMap<usize, ArrayRef>,
+        stats: &mut ScanStats,
+    ) -> Result<RecordBatch, Error> {
+        let file = Arc::clone(self.file.as_ref().expect("a scan with segments has a file"));
+        let name = RowsName {
+            segment: place.segment.key(),
+            block: place.block,
+            rows: left.bits().set_indices().collect(),
+            columns: Arc::clone(&self.columns),
+        };
+        if let Some(rows) = file.row_cache().get(&name) {
+            return Ok(rows);
+        }
+        let rows = self.remaining_rows(place, left, decoded, stats)?;
+        // A copy, since a slice would keep the whole block in memory.
+        let all = Int32Array::from_iter_values(0..rows.num_rows() as i32);
+        let copy = compute::take_record_batch(&rows, &all);
+        let copy = copy.map_err(|error| Error::Invalid(format!("cannot copy rows: {error}")))?;
+        file.row_cache().put(name, &copy);
+        Ok(copy)
     }
 
     /// Returns the rows of an in-memory batch that are not deleted and pass the predicate and `more`; `None` if there
@@ -303,16 +364,19 @@ impl Blocks {
         }
         let Some(deletes) = self.deletes.clone() else { return Ok(()) };
         let csns = self.csns(place, stats)?;
-        let kept = deletes.kept(&csns, Some(&left.bits()), |name| {
+        let mut column = |name: &str| {
             let found = segment.schema().column_with_name(name);
             let Some((position, stored)) = found else { return Ok(None) };
             match decoded.get(&position) {
                 Some(array) => Ok(Some(Arc::clone(array))),
                 None => self.decode(place, (position, stored.data_type().clone()), stats).map(Some),
             }
-        })?;
-        if let Some(kept) = kept {
+        };
+        if let Some(kept) = deletes.kept(&csns, Some(&left.bits()), &mut column)? {
             left.and(kept.values());
+        }
+        if left.count() == 0 {
+            deletes.examine((segment.key(), *block), &csns, column)?;
         }
         Ok(())
     }
@@ -369,21 +433,18 @@ impl Blocks {
         Ok(())
     }
 
-    /// Returns the column that orders the rows of a key; `None` if there is no order.
+    /// Returns the column with this name, which orders the rows; `None` if there is no order.
     fn deciding(
         &mut self,
         place: &Place,
-        runs: &Runs,
+        name: Option<&str>,
         decoded: &mut BTreeMap<usize, ArrayRef>,
         stats: &mut ScanStats,
     ) -> Result<Option<ArrayRef>, Error> {
         let schema = Arc::clone(place.segment.schema());
-        let Some(name) = runs.by() else { return Ok(None) };
+        let Some(name) = name else { return Ok(None) };
         let Some((position, stored)) = schema.column_with_name(name) else {
-            let unasked = |_| {
-                Error::Invalid(format!("column \"{name}\" orders the rows but was not requested"))
-            };
-            let field = self.columns.field_with_name(name).map_err(unasked)?;
+            let field = self.columns.field_with_name(name).map_err(|_| not_requested(name))?;
             let rows = place.segment.block_rows(place.block);
             return older(field, (rows.end - rows.start) as usize).map(Some);
         };
@@ -450,6 +511,15 @@ impl Blocks {
             self.leave_segment();
         }
     }
+}
+
+/// Returns a column by which a scan chooses among rows.
+pub(super) fn requested<'a>(rows: &'a RecordBatch, name: &str) -> Result<&'a ArrayRef, Error> {
+    rows.column_by_name(name).ok_or_else(|| not_requested(name))
+}
+
+fn not_requested(column: &str) -> Error {
+    Error::Invalid(format!("column \"{column}\" orders the rows but was not requested"))
 }
 
 fn mask_of(rows: usize, ranges: &[Range<usize>]) -> BooleanBuffer {

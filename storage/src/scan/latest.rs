@@ -2,26 +2,32 @@
 //!
 //! Scans that share a [`Seen`] share the best value found so far for each key. A segment's key index tells which keys a
 //! block holds. Runs whose best possible row is worse than a known one are skipped, and so are blocks of only such
-//! runs. Without an index, all rows are returned.
+//! runs. Recent rows, and those of segments without an index, are compared one by one.
 
 use std::{
-    collections::{BTreeMap, btree_map::Entry},
+    collections::{BTreeMap, HashMap, btree_map::Entry},
     fmt,
     ops::Range,
     sync::{Arc, Mutex, PoisonError},
 };
 
 use arrow::{
-    array::{Array, ArrayRef, BooleanArray, BooleanBufferBuilder, RecordBatch},
+    array::{Array, ArrayRef, BooleanBufferBuilder, RecordBatch},
     buffer::BooleanBuffer,
-    compute::filter_record_batch,
-    row::{RowConverter, SortField},
+    row::{RowConverter, Rows, SortField},
 };
 use hypertide_proto::predicate::Value;
 use serde::{Deserialize, Serialize};
 
-use super::{Candidate, Scan, top::number};
+use super::{
+    Candidate, Scan,
+    blocks::{RowChoice, requested},
+    top::number,
+};
 use crate::{Error, segment::Segment};
+
+/// Number of keys up to which rows without an index are compared.
+const COMPARED_KEYS_MAX: usize = 1 << 17;
 
 /// Selects the useful rows of a scan.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -75,6 +81,11 @@ impl Seen {
                 value
             }
         }
+    }
+
+    /// Returns false if there are so many keys that comparing rows one by one would take too much memory.
+    fn has_room(&self) -> bool {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).len() < COMPARED_KEYS_MAX
     }
 
     /// Records a key and returns true if it is new.
@@ -170,40 +181,38 @@ impl Finder {
         Ok(Use::Runs(Runs { by: by.cloned(), seen: Arc::clone(&self.seen), keys, runs }))
     }
 
-    /// Selects the useful rows of a batch. If there are key columns, all rows are kept, since the reader compares them
-    /// individually anyway.
-    pub(super) fn select(&self, rows: RecordBatch) -> Result<Option<RecordBatch>, Error> {
-        let Some(by) = self.latest.by.as_ref().filter(|_| self.latest.keys.is_empty()) else {
-            return Ok(Some(rows));
-        };
-        let values = rows.column_by_name(&by.column).ok_or_else(|| {
-            Error::Invalid(format!(
-                "column \"{}\" orders the rows but was not requested",
-                by.column
-            ))
-        })?;
-        let numbers = (0..rows.num_rows()).filter_map(|row| number(values, row));
-        let best = if by.descending { numbers.max() } else { numbers.min() };
-        let Some(best) = best else { return Ok(None) };
-        if self.seen.offer(&[], best, by.descending) != best {
+    /// Selects the useful rows of a batch; `None` keeps all.
+    pub(super) fn useful(&self, rows: &RecordBatch) -> Result<Option<BooleanBuffer>, Error> {
+        let Some(by) = self.latest.by.as_ref().filter(|_| self.seen.has_room()) else {
             return Ok(None);
+        };
+        let values = requested(rows, &by.column)?;
+        let columns = self.latest.keys.iter().map(|name| requested(rows, name).cloned());
+        let columns = columns.collect::<Result<Vec<_>, _>>()?;
+        let keys = (!columns.is_empty()).then(|| encoded_keys(&columns)).transpose()?;
+        let key_of = |row: usize| keys.as_ref().map_or(&[][..], |keys| keys.row(row).data());
+        let mut best: HashMap<&[u8], i128> = HashMap::new();
+        for row in 0..rows.num_rows() {
+            let Some(value) = number(values, row) else { continue };
+            let known = best.entry(key_of(row)).or_insert(value);
+            *known = if by.descending { value.max(*known) } else { value.min(*known) };
         }
-        let kept =
-            BooleanBuffer::collect_bool(rows.num_rows(), |row| number(values, row) == Some(best));
-        let kept = filter_record_batch(&rows, &BooleanArray::new(kept, None));
-        kept.map(Some)
-            .map_err(|error| Error::Invalid(format!("cannot select the last rows: {error}")))
+        best.retain(|key, value| self.seen.offer(key, *value, by.descending) == *value);
+        let wins =
+            |row| best.get(key_of(row)).is_some_and(|best| number(values, row) == Some(*best));
+        Ok(Some(match best.is_empty() {
+            true => BooleanBuffer::new_unset(rows.num_rows()),
+            false => BooleanBuffer::collect_bool(rows.num_rows(), wins),
+        }))
     }
 }
 
-impl Runs {
-    /// Returns the column that orders the rows of a key.
-    pub(super) fn by(&self) -> Option<&str> {
+impl RowChoice for Runs {
+    fn by(&self) -> Option<&str> {
         self.by.as_ref().map(|by| by.column.as_str())
     }
 
-    /// Selects the useful rows among the remaining ones; `values` is the column that orders them.
-    pub(super) fn of_use(&self, left: &BooleanBuffer, values: Option<&ArrayRef>) -> BooleanBuffer {
+    fn useful(&mut self, left: &BooleanBuffer, values: Option<&ArrayRef>) -> BooleanBuffer {
         let mut kept = BooleanBufferBuilder::new(left.len());
         kept.append_n(left.len(), false);
         for (range, run) in &self.runs {
@@ -270,13 +279,14 @@ fn run_keys(segment: &Segment, names: &[String]) -> Result<Option<KeyBytes>, Err
     }
     let columns: Option<Vec<ArrayRef>> = names.iter().map(|name| segment.run_keys(name)).collect();
     let Some(columns) = columns else { return Ok(None) };
-    key_bytes(&columns).map(|keys| Some(Arc::new(keys)))
+    let keys = encoded_keys(&columns)?;
+    Ok(Some(Arc::new(keys.iter().map(|key| key.as_ref().to_vec()).collect())))
 }
 
-fn key_bytes(columns: &[ArrayRef]) -> Result<Vec<Vec<u8>>, Error> {
+/// Encodes keys as bytes, which are the same for plain values and for those of dictionaries.
+fn encoded_keys(columns: &[ArrayRef]) -> Result<Rows, Error> {
     let fields = columns.iter().map(|column| SortField::new(column.data_type().clone()));
     let convert = |fields: Vec<SortField>| RowConverter::new(fields)?.convert_columns(columns);
-    let keys = convert(fields.collect())
-        .map_err(|error| Error::Invalid(format!("cannot compare keys: {error}")))?;
-    Ok(keys.iter().map(|key| key.as_ref().to_vec()).collect())
+    convert(fields.collect())
+        .map_err(|error| Error::Invalid(format!("cannot compare keys: {error}")))
 }

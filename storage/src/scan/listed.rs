@@ -2,14 +2,20 @@
 
 use std::{cmp::Ordering, sync::Arc};
 
-use arrow::{array::RecordBatch, datatypes::SchemaRef};
+use arrow::{
+    array::{BooleanArray, RecordBatch},
+    buffer::BooleanBuffer,
+    compute::filter_record_batch,
+    datatypes::SchemaRef,
+};
 use hypertide_proto::predicate::{Term, Value};
 use serde::{Deserialize, Serialize};
 
 use super::{
     BLOCKS_A_CALL, Candidate, Progress, Scan,
-    latest::{Finder, Use},
-    top,
+    blocks::{RowChoice as _, requested},
+    latest::Use,
+    top::{self, BestRows},
 };
 use crate::{Error, exact, segment::Segment};
 
@@ -54,6 +60,10 @@ impl Scan {
     pub fn ordered(mut self, column: &str, descending: bool) -> Self {
         let blocks = self.blocks_of_interest();
         self.progress = Progress::Listed(top::ranked(blocks, column, descending));
+        if descending {
+            // Later commits usually hold later times.
+            self.recent.as_mut_slice().reverse();
+        }
         self
     }
 
@@ -141,7 +151,7 @@ impl Scan {
         for _ in 0..BLOCKS_A_CALL {
             let read = match self.next_recent_slice() {
                 Some(slice) => {
-                    let rows = self.blocks.select(slice, &self.narrowed, &mut self.stats)?;
+                    let rows = self.blocks.select(slice, &self.useful_terms(), &mut self.stats)?;
                     self.of_use(rows)?
                 }
                 None => {
@@ -166,31 +176,51 @@ impl Scan {
             return Ok(None);
         }
         let place = candidate.at(block);
+        let terms = self.useful_terms();
+        if let Some(best) = &mut self.best {
+            return self.blocks.read_chosen(&place, &terms, Some(best), &mut self.stats);
+        }
         let use_of = match &mut self.finder {
             Some(finder) => finder.use_of(candidate, block)?,
-            None => return self.blocks.read(&place, &self.narrowed, &mut self.stats),
+            None => Use::Unknown,
         };
         match use_of {
             Use::None => {
                 self.pass_over(&candidate.segment, block);
                 Ok(None)
             }
-            Use::Runs(runs) => {
-                self.blocks.read_runs(&place, &self.narrowed, Some(&runs), &mut self.stats)
+            Use::Runs(mut runs) => {
+                self.blocks.read_chosen(&place, &terms, Some(&mut runs), &mut self.stats)
             }
             Use::Unknown => {
-                let rows = self.blocks.read(&place, &self.narrowed, &mut self.stats)?;
+                let rows = self.blocks.read(&place, &terms, &mut self.stats)?;
                 self.of_use(rows)
             }
         }
     }
 
-    /// Selects the useful rows, if the scan looks for the last rows of each key.
-    fn of_use(&self, rows: Option<RecordBatch>) -> Result<Option<RecordBatch>, Error> {
-        match (rows, &self.finder) {
-            (Some(rows), Some(finder)) => Finder::select(finder, rows),
-            (rows, _) => Ok(rows),
+    /// Returns the terms beside the predicate that a row must pass to be useful.
+    fn useful_terms(&self) -> Vec<Term> {
+        self.narrowed.iter().cloned().chain(self.best.as_ref().and_then(BestRows::term)).collect()
+    }
+
+    /// Selects the useful rows, if the scan looks for the first rows of an order or for the last rows of each key.
+    fn of_use(&mut self, rows: Option<RecordBatch>) -> Result<Option<RecordBatch>, Error> {
+        let Some(rows) = rows else { return Ok(None) };
+        let useful = match (&self.finder, &mut self.best) {
+            (Some(finder), _) => finder.useful(&rows)?,
+            (None, Some(best)) => {
+                let values = best.by().map(|name| requested(&rows, name)).transpose()?;
+                Some(best.useful(&BooleanBuffer::new_set(rows.num_rows()), values))
+            }
+            (None, None) => None,
+        };
+        let Some(useful) = useful else { return Ok(Some(rows)) };
+        if useful.count_set_bits() == 0 {
+            return Ok(None);
         }
+        let kept = filter_record_batch(&rows, &BooleanArray::new(useful, None));
+        kept.map(Some).map_err(|error| Error::Invalid(format!("cannot select rows: {error}")))
     }
 
     /// Counts a skipped block.
@@ -206,7 +236,7 @@ impl Scan {
             let zone = segment.block_zone(block, &term.column);
             zone.is_none_or(|zone| term.test.may_pass(zone))
         };
-        let may = self.narrowed.iter().all(passes);
+        let may = self.useful_terms().iter().all(passes);
         if !may {
             self.pass_over(segment, block);
         }

@@ -1,17 +1,23 @@
-//! Bounded LRU cache of extents that were read and verified.
+//! Bounded LRU caches for what was read from segments. Names of segments are never reused, and a segment never changes, so
+//! entries never need invalidation.
 //!
-//! It holds encoded extents, not decoded blocks: the same memory holds many times the rows, and a hit still saves the
-//! lookup in the file, the copy and the checksum. Only the decoding remains. An extent is identified by file, segment
-//! and number, which are never reused, so entries never need invalidation.
+//! - The cache of extents holds encoded bytes, not decoded blocks: the same memory holds many times the rows, and a hit still
+//!   saves the lookup in the file, the copy and the checksum. Only the decoding remains.
+//! - The cache of rows holds the few rows of a block that a scan for last values has chosen. Dashboards ask for the same ones
+//!   again and again, and each would cost the decoding of a whole block for every column.
 
 use std::{
     collections::{BTreeMap, HashMap},
+    hash::Hash,
     sync::{Mutex, MutexGuard, PoisonError},
 };
 
+use arrow::{array::RecordBatch, datatypes::SchemaRef};
 use bytes::Bytes;
 
-/// A single extent may take at most the budget divided by this number.
+use crate::segment::SegmentKey;
+
+/// A single entry may take at most the budget divided by this number.
 const SHARE: usize = 8;
 /// Estimated memory overhead of an entry, in bytes.
 const ENTRY_BYTES: usize = 128;
@@ -19,76 +25,116 @@ const ENTRY_BYTES: usize = 128;
 /// Unique name of an extent: file, segment, number.
 pub(crate) type ExtentName = ([u8; 16], u64, usize);
 
-/// Counters of the extent cache.
+/// Verified extents.
+pub(crate) type ExtentCache = LruCache<ExtentName, Bytes>;
+/// Decoded rows.
+pub(crate) type RowCache = LruCache<RowsName, RecordBatch>;
+
+/// Unique name of some rows of a block.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct RowsName {
+    pub(crate) segment: SegmentKey,
+    pub(crate) block: usize,
+    /// Positions in the block.
+    pub(crate) rows: Vec<usize>,
+    /// The requested columns, with the values for rows that lack one.
+    pub(crate) columns: SchemaRef,
+}
+
+/// A value that a cache can hold. Cloning it is cheap.
+pub(crate) trait Cached: Clone {
+    /// Returns the approximate memory of an entry with this value, in bytes.
+    fn entry_bytes(&self) -> usize;
+}
+
+impl Cached for Bytes {
+    fn entry_bytes(&self) -> usize {
+        self.len() + ENTRY_BYTES
+    }
+}
+
+impl Cached for RecordBatch {
+    fn entry_bytes(&self) -> usize {
+        let positions = 2 * self.num_rows() * size_of::<usize>();
+        self.get_array_memory_size() + positions + (1 + self.num_columns()) * ENTRY_BYTES
+    }
+}
+
+/// Counters of a cache.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CacheStats {
-    /// Extents found in the cache.
+    /// Entries found in the cache.
     pub hits: u64,
-    /// Extents that had to be read from a file.
+    /// Entries that had to be read from a file.
     pub misses: u64,
-    /// Size of the cached extents, in bytes.
+    /// Size of the entries, in bytes.
     pub bytes: usize,
 }
 
-#[derive(Debug, Default)]
-struct State {
-    entries: HashMap<ExtentName, (Bytes, u64)>,
+#[derive(Debug)]
+struct State<K, V> {
+    entries: HashMap<K, (V, u64)>,
     /// Names in order of last use.
-    order: BTreeMap<u64, ExtentName>,
+    order: BTreeMap<u64, K>,
     clock: u64,
     stats: CacheStats,
 }
 
-/// Extents in memory; the least recently used are dropped first.
+/// Values in memory; the least recently used are dropped first.
 #[derive(Debug)]
-pub(crate) struct ExtentCache {
+pub(crate) struct LruCache<K, V> {
     limit: usize,
-    state: Mutex<State>,
+    state: Mutex<State<K, V>>,
 }
 
-impl ExtentCache {
+impl<K: Clone + Eq + Hash, V: Cached> LruCache<K, V> {
+    /// Creates a cache of at most `limit` bytes.
     pub(crate) fn new(limit: usize) -> Self {
-        Self { limit, state: Mutex::default() }
+        let (entries, order) = Default::default();
+        Self {
+            limit,
+            state: Mutex::new(State { entries, order, clock: 0, stats: CacheStats::default() }),
+        }
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, State<K, V>> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) fn get(&self, name: &ExtentName) -> Option<Bytes> {
+    pub(crate) fn get(&self, name: &K) -> Option<V> {
         let mut state = self.lock();
         state.clock += 1;
         let State { entries, order, clock, stats } = &mut *state;
-        let Some((bytes, used)) = entries.get_mut(name) else {
+        let Some((value, used)) = entries.get_mut(name) else {
             stats.misses += 1;
             return None;
         };
         stats.hits += 1;
-        order.remove(used);
-        order.insert(*clock, *name);
+        let name = order.remove(used).expect("every entry has a place in the order");
+        order.insert(*clock, name);
         *used = *clock;
-        Some(bytes.clone())
+        Some(value.clone())
     }
 
-    /// Adds verified bytes, unless they are too large for the budget.
-    pub(crate) fn put(&self, name: ExtentName, bytes: &Bytes) {
-        if size(bytes) > self.limit / SHARE {
+    /// Adds a value, unless it is too large for the budget.
+    pub(crate) fn put(&self, name: K, value: &V) {
+        if value.entry_bytes() > self.limit / SHARE {
             return;
         }
         let mut state = self.lock();
         state.clock += 1;
         let State { entries, order, clock, stats } = &mut *state;
-        if let Some((old, used)) = entries.insert(name, (bytes.clone(), *clock)) {
+        if let Some((old, used)) = entries.insert(name.clone(), (value.clone(), *clock)) {
             order.remove(&used);
-            stats.bytes -= size(&old);
+            stats.bytes -= old.entry_bytes();
         }
         order.insert(*clock, name);
-        stats.bytes += size(bytes);
+        stats.bytes += value.entry_bytes();
         while stats.bytes > self.limit
             && let Some((_, oldest)) = order.pop_first()
         {
             if let Some((gone, _)) = entries.remove(&oldest) {
-                stats.bytes -= size(&gone);
+                stats.bytes -= gone.entry_bytes();
             }
         }
     }
@@ -96,10 +142,6 @@ impl ExtentCache {
     pub(crate) fn stats(&self) -> CacheStats {
         self.lock().stats
     }
-}
-
-fn size(bytes: &Bytes) -> usize {
-    bytes.len() + ENTRY_BYTES
 }
 
 #[cfg(test)]

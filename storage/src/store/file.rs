@@ -521,6 +521,11 @@ impl ChunkFile {
         Ok(bytes)
     }
 
+    /// Returns the store's cache of decoded rows.
+    pub(crate) fn row_cache(&self) -> &super::cache::RowCache {
+        &self.limits.rows
+    }
+
     /// Reads an extent from the file and verifies it.
     pub(crate) fn read_extent(&self, segment: u64, extent: usize) -> Result<Bytes, Error> {
         let what = match self.raw_extent(segment, extent)? {

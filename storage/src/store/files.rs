@@ -9,7 +9,7 @@ use std::{
 use hypertide_proto::ids::ChunkId;
 
 use super::{
-    cache::{CacheStats, ExtentCache},
+    cache::{CacheStats, ExtentCache, RowCache},
     disk::{Disk, failed, sync_dir},
     draft::Draft,
     file::{ChunkFile, Known, New},
@@ -43,6 +43,8 @@ pub(crate) struct FileLimits {
     pub(crate) deletes: Arc<Memory>,
     /// Cache of extents.
     pub(crate) cache: Arc<ExtentCache>,
+    /// Cache of rows.
+    pub(crate) rows: Arc<RowCache>,
 }
 
 /// The chunk files of a store.

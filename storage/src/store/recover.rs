@@ -33,7 +33,7 @@ use super::{
     Inner, StoreConfig,
     admit::decode_part,
     aside,
-    cache::ExtentCache,
+    cache::{ExtentCache, RowCache},
     disk::{Disk, sync_dir},
     file::stored,
     files::{FileLimits, Files},
@@ -73,7 +73,9 @@ pub(super) fn open(
     let cache = Arc::new(ExtentCache::new(config.cache_bytes));
     let open = OpenFiles::new(config.open_files_max);
     let directory = Memory::new(config.directory_bytes);
-    let limits = FileLimits { open, directory, deletes: Memory::new(config.deletes_bytes), cache };
+    let rows = Arc::new(RowCache::new(config.cache_bytes / 2));
+    let limits =
+        FileLimits { open, directory, deletes: Memory::new(config.deletes_bytes), cache, rows };
     let files = Files::open(Arc::clone(&disk), config.dir.join("chunks"), &node, limits)?;
     if !node.settled() {
         node.settle(disk.as_ref(), &config.dir)?;

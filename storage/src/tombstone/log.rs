@@ -27,7 +27,12 @@ use arrow::{
 use hypertide_proto::ids::Csn;
 use serde::{Deserialize, Serialize};
 
-use super::{Column, Delete, Listed, Tombstone, converter, list::Values, plain};
+use super::{
+    Column, Delete, Listed, Tombstone, converter,
+    dead_blocks::{BlockFinding, BlockName, DeadBlocks},
+    list::Values,
+    plain,
+};
 use crate::{Error, scan::older, segment::Segment, tables};
 
 /// Cost of a delete that a predicate defines.
@@ -44,7 +49,10 @@ const ROW_BYTES: usize = 96;
 
 /// The deletes of a chunk whose rows are still stored.
 #[derive(Debug, Default)]
-pub(crate) struct DeleteLog(RwLock<Log>);
+pub(crate) struct DeleteLog {
+    log: RwLock<Log>,
+    dead_blocks: DeadBlocks,
+}
 
 #[derive(Clone, Debug, Default)]
 struct Log {
@@ -59,6 +67,8 @@ struct Log {
     unbounded: Option<Csn>,
     /// Approximate memory of the tables, in bytes.
     bytes: usize,
+    /// Cost of the deletes that were added since the log was created.
+    added_cost: u64,
 }
 
 /// Listed rows with the same columns.
@@ -79,6 +89,7 @@ struct RowDeletes(Vec<RowDelete>);
 /// The deletes that a scan sees. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Deletes {
+    /// If the chunk has a file, its log comes first.
     logs: Vec<Arc<DeleteLog>>,
     /// Later deletes are ignored.
     snapshot: Csn,
@@ -133,6 +144,7 @@ fn table_of<'a>(tables: &'a mut Vec<Table>, columns: &[FieldRef]) -> &'a mut Tab
 impl Log {
     /// Adds listed rows, each with the commit and the snapshot of its delete.
     fn list(&mut self, values: &Values, deleted: impl Iterator<Item = RowDelete>) {
+        self.added_cost += values.rows.len() as u64;
         let Self { commits, tables, bytes, .. } = self;
         let table = table_of(tables, &values.columns);
         for (row, (csn, snapshot)) in values.rows.iter().zip(deleted) {
@@ -149,6 +161,7 @@ impl Log {
         let bare = || Arc::new(Delete { csn, tombstone: tombstone.without_rows() });
         let Some(listed) = &tombstone.listed else {
             *self.commits.entry(csn).or_default() += PREDICATE_COST;
+            self.added_cost += PREDICATE_COST;
             self.passing.push(bare());
             return Ok(());
         };
@@ -171,11 +184,11 @@ impl Log {
 
 impl DeleteLog {
     fn read(&self) -> RwLockReadGuard<'_, Log> {
-        self.0.read().unwrap_or_else(PoisonError::into_inner)
+        self.log.read().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn write(&self) -> RwLockWriteGuard<'_, Log> {
-        self.0.write().unwrap_or_else(PoisonError::into_inner)
+        self.log.write().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Creates a log of these deletes.
@@ -266,14 +279,16 @@ impl DeleteLog {
         let bytes =
             rows.map(|(row, RowDeletes(deaths))| deaths.len() * (row.len() + ROW_BYTES)).sum();
         let commits = log.commits.iter().filter(|(csn, _)| keep(**csn));
-        Self(RwLock::new(Log {
+        let log = RwLock::new(Log {
             commits: commits.map(|(csn, cost)| (*csn, *cost)).collect(),
             passing: kept(&log.passing),
             bounds: kept(&log.bounds),
             unbounded: log.unbounded.filter(|_| !tables.is_empty()),
             tables,
             bytes,
-        }))
+            added_cost: 0,
+        });
+        Self { log, dead_blocks: DeadBlocks::default() }
     }
 
     /// Returns all deletes in their stored form. Equal logs give equal runs.
@@ -431,6 +446,34 @@ impl Deletes {
     pub(crate) fn concern_block(&self, segment: &Segment, block: usize) -> bool {
         let first = segment.block_csn_range(block).map_or(Csn(0), |(first, _)| first);
         self.any(first, |tombstone| tombstone.concerns_block(segment, block))
+    }
+
+    /// Returns true if all rows of a block are known to be deleted.
+    pub(crate) fn is_dead(&self, block: BlockName) -> bool {
+        self.logs.first().is_some_and(|log| log.dead_blocks.is_dead(block, self.snapshot))
+    }
+
+    /// Finds out for [`Deletes::is_dead`] whether all rows of a block are deleted, unless that was done recently. The other
+    /// arguments are those of [`Deletes::kept`].
+    pub(crate) fn examine(
+        &self,
+        block: BlockName,
+        csns: &[u64],
+        column: impl FnMut(&str) -> Result<Option<ArrayRef>, Error>,
+    ) -> Result<(), Error> {
+        let Some(log) = self.logs.first() else { return Ok(()) };
+        let added_cost = log.read().added_cost;
+        if !log.dead_blocks.is_due(block, added_cost) {
+            return Ok(());
+        }
+        // The finding is for all readers, so it must not rest on the deletes of this reader's open transaction.
+        let kept = Self::at(self.snapshot, [Arc::clone(log)]).kept(csns, None, column)?;
+        let finding = match kept.is_some_and(|kept| kept.true_count() == 0) {
+            true => BlockFinding::DeadSince(self.snapshot),
+            false => BlockFinding::AliveUntil(added_cost + csns.len() as u64),
+        };
+        log.dead_blocks.note(block, finding);
+        Ok(())
     }
 
     /// Returns true if a delete may concern rows of which the oldest was committed at `first`.

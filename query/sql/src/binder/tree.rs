@@ -223,14 +223,11 @@ pub struct Frame {
 }
 
 impl Frame {
-    /// Returns true if an end of the frame is at an interval from the current row.
-    pub(crate) fn has_interval(&self) -> bool {
-        [&self.start, &self.end].into_iter().any(|bound| match bound {
-            FrameBound::Preceding(distance) | FrameBound::Following(distance) => {
-                distance.pg_type.oid == PgType::INTERVAL.oid
-            }
-            _ => false,
-        })
+    /// Returns true if an end of the frame is at a distance from the value of the current row's sort key.
+    pub(crate) fn has_range_distance(&self) -> bool {
+        let is_distance =
+            |bound| matches!(bound, &FrameBound::Preceding(_) | &FrameBound::Following(_));
+        self.unit == FrameUnit::Range && (is_distance(&self.start) || is_distance(&self.end))
     }
 }
 

@@ -23,7 +23,7 @@ use crate::{
 };
 
 /// More rows than any query can produce. Larger bounds would overflow when the optimizer adds them up.
-const ROWS_MAX: i64 = 1 << 52;
+pub(super) const ROWS_MAX: i64 = 1 << 52;
 
 /// Number of rows in LIMIT or OFFSET.
 #[derive(Clone, Copy)]

@@ -28,6 +28,7 @@ use datafusion::{
 use super::{
     Lowering,
     domain::Domain,
+    optimizer::without_dependencies,
     rows::{Rows, project},
     scalar::{has_subquery, has_volatile},
 };
@@ -99,7 +100,7 @@ impl Source {
 }
 
 fn new_scan(plan: &LogicalPlan, name: &str) -> MaterializedCteScan {
-    MaterializedCteScan::new(MaterializedCteId::next(), name, Arc::clone(plan.schema()))
+    MaterializedCteScan::new(MaterializedCteId::next(), name, without_dependencies(plan.schema()))
 }
 
 fn scan_plan(scan: &MaterializedCteScan) -> LogicalPlan {
@@ -169,7 +170,8 @@ impl Lowering<'_> {
         }
         let key = Arc::as_ptr(definition);
         let inline = !definition.is_materialized && is_simple(&definition.relation);
-        if inline || reads_last_step(&definition.relation) {
+        let is_in_step = !self.work_tables.is_empty();
+        if inline || is_in_step && reads_last_step(&definition.relation, &mut Vec::new()) {
             let rows = self.relation(&definition.relation, &Domain::none())?;
             let column = |(id, defined): &(ColumnId, ColumnId)| {
                 Some((*id, rows.columns.get(defined)?.clone()))
@@ -240,9 +242,18 @@ fn is_simple(relation: &Relation) -> bool {
     simple
 }
 
-fn reads_last_step(relation: &Relation) -> bool {
-    let mut reads = matches!(relation, Relation::LastStep { .. });
-    relation.each_input(&mut |input| reads = reads || reads_last_step(input));
+/// Returns true if a relation reads the last step of a recursion around it. `own` are the recursions within it.
+fn reads_last_step(relation: &Relation, own: &mut Vec<u32>) -> bool {
+    let mut reads = match relation {
+        Relation::LastStep { recursion, .. } => !own.contains(recursion),
+        Relation::Shared { definition, .. } => reads_last_step(&definition.relation, own),
+        Relation::Recursive(recursive) => {
+            own.push(recursive.recursion);
+            false
+        }
+        _ => false,
+    };
+    relation.each_input(&mut |input| reads = reads || reads_last_step(input, own));
     reads
 }
 

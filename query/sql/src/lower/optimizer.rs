@@ -3,8 +3,11 @@
 use std::sync::Arc;
 
 use datafusion::{
-    common::{config::ConfigOptions, tree_node::Transformed},
-    logical_expr::{Expr, LogicalPlan},
+    common::{
+        DFSchema, DFSchemaRef, FunctionalDependencies, NullEquality, config::ConfigOptions,
+        tree_node::Transformed,
+    },
+    logical_expr::{Expr, JoinType, LogicalPlan},
     optimizer::{
         ApplyOrder, Optimizer, OptimizerConfig, OptimizerContext, OptimizerRule,
         common_subexpr_eliminate::CommonSubexprEliminate,
@@ -35,22 +38,26 @@ fn rules() -> Rules {
     vec![
         Arc::new(OptimizeUnions::new()),
         Arc::new(SimplifyExpressions::new()),
+        Arc::new(ForgetDependencies),
         Arc::new(ReplaceDistinctWithAggregate::new()),
+        Arc::new(ForgetDependencies),
         Arc::new(EliminateJoin::new()),
-        Arc::new(ExtractEquijoinPredicate::new()),
+        Arc::new(ExtractJoinKeys(ExtractEquijoinPredicate::new())),
+        Arc::new(ForgetDependencies),
         Arc::new(EliminateDuplicatedExpr::new()),
         Arc::new(EliminateFilter::new()),
-        Arc::new(EliminateCrossJoin::new()),
+        Arc::new(Guarded { rule: EliminateCrossJoin::new(), skip: has_fragile_join }),
         Arc::new(EliminateLimit::new()),
         Arc::new(PropagateEmptyRelation::new()),
         Arc::new(FilterNullJoinKeys::default()),
         Arc::new(EliminateOuterJoin::new()),
         Arc::new(PushDownLimit::new()),
-        Arc::new(PushDownFilters(PushDownFilter::new())),
+        Arc::new(Guarded { rule: PushDownFilter::new(), skip: filters_total }),
         Arc::new(EliminateAggregateDistinct::new()),
-        Arc::new(DistinctAsGroups(SingleDistinctToGroupBy::new())),
+        Arc::new(SingleDistinctToGroupBy::new()),
         Arc::new(EliminateGroupByConstant::new()),
         Arc::new(CommonSubexprEliminate::new()),
+        Arc::new(ForgetDependencies),
         Arc::new(OptimizeProjections::new()),
     ]
 }
@@ -82,41 +89,63 @@ pub fn only_projects(plan: &LogicalPlan) -> bool {
     }
 }
 
-/// `count(DISTINCT x)` as two aggregates, but not over rows with functional dependencies. DataFusion would take a key that
-/// determines some columns of the input to determine all columns of the first aggregate, and drop other keys from the second.
+/// Removes the functional dependencies from the schemas of a plan.
+///
+/// DataFusion derives wrong ones: a key that determines some columns below an aggregate is taken to determine all columns above
+/// it. Its rules then drop keys of GROUP BY and ORDER BY, DISTINCT, or a whole join. Each rebuilt node derives them again, so
+/// this rule must precede every rule that reads them.
 #[derive(Debug)]
-struct DistinctAsGroups(SingleDistinctToGroupBy);
+struct ForgetDependencies;
 
-impl OptimizerRule for DistinctAsGroups {
+impl OptimizerRule for ForgetDependencies {
     fn name(&self) -> &str {
-        self.0.name()
+        "forget_dependencies"
     }
 
     fn apply_order(&self) -> Option<ApplyOrder> {
-        self.0.apply_order()
+        Some(ApplyOrder::BottomUp)
     }
 
     fn rewrite(
         &self,
-        plan: LogicalPlan,
-        config: &dyn OptimizerConfig,
-    ) -> datafusion::common::Result<Transformed<LogicalPlan>> {
-        if let LogicalPlan::Aggregate(aggregate) = &plan
-            && aggregate.group_expr.len() > 1
-            && !aggregate.input.schema().functional_dependencies().is_empty()
-        {
+        mut plan: LogicalPlan,
+        _config: &dyn OptimizerConfig,
+    ) -> datafusion::error::Result<Transformed<LogicalPlan>> {
+        if plan.schema().functional_dependencies().is_empty() {
             return Ok(Transformed::no(plan));
         }
-        self.0.rewrite(plan, config)
+        let schema = match &mut plan {
+            LogicalPlan::Aggregate(node) => &mut node.schema,
+            LogicalPlan::EmptyRelation(node) => &mut node.schema,
+            LogicalPlan::Join(node) => &mut node.schema,
+            LogicalPlan::Projection(node) => &mut node.schema,
+            LogicalPlan::RecursiveQuery(node) => &mut node.schema,
+            LogicalPlan::SubqueryAlias(node) => &mut node.schema,
+            LogicalPlan::Union(node) => &mut node.schema,
+            LogicalPlan::Unnest(node) => &mut node.schema,
+            LogicalPlan::Window(node) => &mut node.schema,
+            // Other nodes show the schema of their input, or one that never has dependencies.
+            _ => return Ok(Transformed::no(plan)),
+        };
+        *schema = without_dependencies(schema);
+        Ok(Transformed::yes(plan))
     }
 }
 
-/// Push-down of filters, but not below aggregates that give a row for no rows: DataFusion moves a condition without columns,
-/// such as `1 = 2`, below all aggregates.
-#[derive(Debug)]
-struct PushDownFilters(PushDownFilter);
+/// Returns a schema without its functional dependencies; see [`ForgetDependencies`].
+pub(super) fn without_dependencies(schema: &DFSchema) -> DFSchemaRef {
+    let schema = schema.clone().with_functional_dependencies(FunctionalDependencies::empty());
+    Arc::new(schema.expect("an empty list fits every schema"))
+}
 
-impl OptimizerRule for PushDownFilters {
+/// Turns the equalities of a join's filter into keys.
+///
+/// A join compares all its keys in one way. DataFusion adds `a = b` to keys from `IS NOT DISTINCT FROM`, where NULL then matches
+/// NULL. This rule leaves `a IS NOT NULL` in the filter for each such key.
+#[derive(Debug)]
+struct ExtractJoinKeys(ExtractEquijoinPredicate);
+
+impl OptimizerRule for ExtractJoinKeys {
     fn name(&self) -> &str {
         self.0.name()
     }
@@ -130,12 +159,69 @@ impl OptimizerRule for PushDownFilters {
         plan: LogicalPlan,
         config: &dyn OptimizerConfig,
     ) -> datafusion::error::Result<Transformed<LogicalPlan>> {
-        if let LogicalPlan::Filter(filter) = &plan
-            && let LogicalPlan::Aggregate(aggregate) = &*filter.input
-            && matches!(aggregate.group_expr.as_slice(), [] | [Expr::GroupingSet(_)])
-        {
-            return Ok(Transformed::no(plan));
+        let keys_before = match &plan {
+            LogicalPlan::Join(join) if join.null_equality == NullEquality::NullEqualsNull => {
+                join.on.len()
+            }
+            _ => return self.0.rewrite(plan, config),
+        };
+        let mut rewritten = self.0.rewrite(plan, config)?;
+        if let LogicalPlan::Join(join) = &mut rewritten.data {
+            let not_null =
+                join.on.iter().skip(keys_before).map(|(key, _)| key.clone().is_not_null());
+            join.filter = join.filter.take().into_iter().chain(not_null).reduce(Expr::and);
         }
-        self.0.rewrite(plan, config)
+        Ok(rewritten)
     }
+}
+
+/// A rule that is skipped for the plans whose meaning it would change.
+#[derive(Debug)]
+struct Guarded<R> {
+    rule: R,
+    skip: fn(&LogicalPlan) -> bool,
+}
+
+impl<R: OptimizerRule> OptimizerRule for Guarded<R> {
+    fn name(&self) -> &str {
+        self.rule.name()
+    }
+
+    fn apply_order(&self) -> Option<ApplyOrder> {
+        self.rule.apply_order()
+    }
+
+    fn rewrite(
+        &self,
+        plan: LogicalPlan,
+        config: &dyn OptimizerConfig,
+    ) -> datafusion::error::Result<Transformed<LogicalPlan>> {
+        if (self.skip)(&plan) { Ok(Transformed::no(plan)) } else { self.rule.rewrite(plan, config) }
+    }
+}
+
+/// Returns true for a filter above an aggregate that gives a row for no rows. DataFusion moves a condition without columns,
+/// such as `1 = 2`, below all aggregates.
+fn filters_total(plan: &LogicalPlan) -> bool {
+    let LogicalPlan::Filter(filter) = plan else { return false };
+    let LogicalPlan::Aggregate(aggregate) = &*filter.input else { return false };
+    matches!(aggregate.group_expr.as_slice(), [] | [Expr::GroupingSet(_)])
+}
+
+/// Returns true if the plan has an inner join that does not survive reordering.
+///
+/// DataFusion drops a join key such as `a.x + b.x = c.x` if it joins `c` before `b`. It also compares all keys like those of the
+/// topmost join, which mixes up `=` and `IS NOT DISTINCT FROM`.
+fn has_fragile_join(plan: &LogicalPlan) -> bool {
+    if let LogicalPlan::Join(join) = plan
+        && join.join_type == JoinType::Inner
+    {
+        let mut keys = join.on.iter().flat_map(|(left, right)| [left, right]);
+        if join.null_equality == NullEquality::NullEqualsNull
+            || keys.any(|key| key.column_refs().len() > 1)
+        {
+            return true;
+        }
+    }
+    plan.inputs().into_iter().any(has_fragile_join)
 }

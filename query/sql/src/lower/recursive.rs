@@ -88,6 +88,7 @@ impl Lowering<'_> {
             *expr = self.relabeled(&step.rows, expr.clone(), column.pg_type)?;
         }
         let step = self.named(step, columns)?;
+        check_same_types(&start.plan, &step.plan)?;
         let step = self.materialized.wrap(step.plan, self.materialized.depth);
         self.materialized.depth -= 1;
         check_read_once(&step, &name)?;
@@ -134,6 +135,17 @@ impl Lowering<'_> {
             column.column.relation = Some(name.clone());
         }
         self.renamed_table(rows)
+    }
+}
+
+/// Refuses terms whose columns have different Arrow types. Only records can: they do not keep their fields in an array.
+fn check_same_types(start: &LogicalPlan, step: &LogicalPlan) -> Result<(), Error> {
+    let mut fields = start.schema().fields().iter().zip(step.schema().fields());
+    match fields.all(|(one, other)| one.data_type().equals_datatype(other.data_type())) {
+        true => Ok(()),
+        false => Err(Error::unsupported(
+            "WITH RECURSIVE over records whose fields differ or are unknown",
+        )),
     }
 }
 

@@ -15,8 +15,9 @@ use super::{
     Lowering,
     constant::constant_value,
     domain::Domain,
+    limit::ROWS_MAX,
     rows::{NodeExprs, Rows},
-    scalar::Scope,
+    scalar::{Scope, has_subquery},
 };
 use crate::{
     Error,
@@ -24,6 +25,9 @@ use crate::{
     functions::aggregate::{WindowRequest, plan_window},
     pg_types::pg_type::PgType,
 };
+
+/// Nanoseconds of 24 hours.
+const DAY_NANOS: i64 = 86_400_000_000_000;
 
 impl Lowering<'_> {
     /// Plans window functions.
@@ -39,18 +43,46 @@ impl Lowering<'_> {
         for (_, call) in calls {
             call.each_scalar(&mut |scalar| scalars.push(scalar));
         }
-        let (mut rows, subqueries) = self.attach(rows, &scalars, domain)?;
+        let (rows, subqueries) = self.attach(rows, &scalars, domain)?;
+        let scope = Scope { lowering: self, rows: &rows, domain, subqueries: &subqueries };
+        let windows = calls.iter().map(|(_, call)| scope.window(call));
+        let mut windows = windows.collect::<Result<Vec<_>, _>>()?;
+        let mut rows = self.keys_as_columns(rows, &mut windows)?;
         let scope = Scope { lowering: self, rows: &rows, domain, subqueries: &subqueries };
         let mut functions = NodeExprs::default();
         let mut add = |call| functions.add(call);
         let mut results = Vec::new();
-        for (id, call) in calls {
-            let window = scope.window(call)?;
+        for ((id, call), window) in calls.iter().zip(&windows) {
             let request = scope.request(&call.call)?;
-            results.push((*id, plan_window(request, &window, &self.calls, &mut add)?));
+            results.push((*id, plan_window(request, window, &self.calls, &mut add)?));
         }
         rows.plan = window_plan(rows.plan, functions.into_vec())?;
         self.extend(rows, results)
+    }
+
+    /// Computes the keys of windows below them. DataFusion would extract a key that several functions share for only some of
+    /// them, and then panic because their windows differ.
+    fn keys_as_columns(
+        &mut self,
+        rows: Rows,
+        windows: &mut [WindowRequest],
+    ) -> Result<Rows, Error> {
+        let keys = windows.iter_mut().flat_map(|window| {
+            window.partition.iter_mut().chain(window.order.iter_mut().map(|sort| &mut sort.expr))
+        });
+        let keys: Vec<&mut Expr> = keys.filter(|key| !matches!(key, Expr::Column(_))).collect();
+        let mut computed: Vec<Expr> = Vec::new();
+        for key in &keys {
+            if !computed.contains(key) {
+                computed.push(Expr::clone(key));
+            }
+        }
+        let (rows, columns) = self.as_columns(rows, computed.clone())?;
+        for key in keys {
+            let found = computed.iter().zip(&columns).find(|(expr, _)| *expr == key);
+            *key = Expr::Column(found.expect("every key was computed").1.clone());
+        }
+        Ok(rows)
     }
 
     /// Plans sort keys. Peers, the rows that are equal by all keys, matter if the order is that of a window.
@@ -89,9 +121,11 @@ impl Lowering<'_> {
     /// Returns the distance of a frame's end, which must be constant.
     fn distance(&self, distance: &Scalar) -> Result<ScalarValue, Error> {
         let nothing = Rows::new(LogicalPlanBuilder::empty(true).build()?, BTreeMap::new());
-        let value = self.expression(&nothing, distance, &Domain::none())?;
-        let value = constant_value(&value)?;
-        value.ok_or_else(|| Error::unsupported("a frame whose size differs between rows"))
+        let varying = || Error::unsupported("a window frame whose size is not a constant");
+        if !distance.outer_columns().is_empty() || has_subquery(distance) {
+            return Err(varying());
+        }
+        constant_value(&self.expression(&nothing, distance, &Domain::none())?)?.ok_or_else(varying)
     }
 }
 
@@ -113,11 +147,19 @@ impl Scope<'_> {
         let order = order.collect::<Result<_, _>>()?;
         let mut order = self.lowering.sort_exprs(self.rows, &call.order, order, true)?;
         if let (Some(frame), Some(sort)) = (&call.frame, order.first_mut())
-            && frame.has_interval()
-            && self.rows.data_type(&sort.expr)? == DataType::Date32
+            && frame.has_range_distance()
         {
-            // An interval can be added to a timestamp, but not to a date.
-            sort.expr = cast(sort.expr.clone(), DataType::Timestamp(TimeUnit::Microsecond, None));
+            // The type of the key must hold its sum with the distance.
+            match self.rows.data_type(&sort.expr)? {
+                DataType::Date32 => {
+                    sort.expr =
+                        cast(sort.expr.clone(), DataType::Timestamp(TimeUnit::Microsecond, None));
+                }
+                DataType::Int16 | DataType::Int32 => {
+                    sort.expr = cast(sort.expr.clone(), DataType::Int64)
+                }
+                _ => {}
+            }
         }
         let frame = match &call.frame {
             Some(frame) => self.frame(frame, &call.order, &order)?,
@@ -168,12 +210,20 @@ impl Scope<'_> {
             })
         };
         let (start, end) = (bound(&frame.start, "starting")?, bound(&frame.end, "ending")?);
-        let frame = WindowFrame::new_bounds(units, start, end);
         if order.is_empty() && units == WindowFrameUnits::Range {
             // All rows are peers.
             return Ok(WindowFrame::new(None));
         }
-        Ok(frame)
+        if may_start_after_end(&start, &end) {
+            if units == WindowFrameUnits::Range {
+                // Not quite empty: a row whose key is NULL still has its peers.
+                return Err(Error::unsupported("a RANGE frame that can start after its end"));
+            }
+            // DataFusion refuses such a frame. One far behind the last row is empty, too.
+            let far = || WindowFrameBound::Following(ROWS_MAX.cast_unsigned().into());
+            return Ok(WindowFrame::new_bounds(WindowFrameUnits::Rows, far(), far()));
+        }
+        Ok(WindowFrame::new_bounds(units, start, end))
     }
 
     /// Returns a distance between values of the sort key, in the Arrow type that can be added to them.
@@ -196,8 +246,14 @@ impl Scope<'_> {
                 let what = "a window frame of days or months in a local time zone";
                 return Err(Error::unsupported(what).with_hint("Write the distance in hours."));
             }
+            // Every day has 24 hours here. Without days, DataFusion orders the distances of both ends rightly.
+            let time = i64::from(days)
+                .checked_mul(DAY_NANOS)
+                .and_then(|days| days.checked_add(nanoseconds));
             return match key_type {
-                DataType::Timestamp(..) => Ok(distance),
+                DataType::Timestamp(..) => {
+                    Ok(time.map_or(distance, |time| ScalarValue::new_interval_mdn(months, 0, time)))
+                }
                 _ => Err(Error::unsupported("RANGE with an interval for this type")),
             };
         }
@@ -220,12 +276,31 @@ impl Scope<'_> {
     }
 }
 
+/// Returns true for a frame such as `BETWEEN 1 PRECEDING AND 3 PRECEDING`.
+fn may_start_after_end(start: &WindowFrameBound, end: &WindowFrameBound) -> bool {
+    let (near, far) = match (start, end) {
+        (WindowFrameBound::Preceding(far), WindowFrameBound::Preceding(near))
+        | (WindowFrameBound::Following(near), WindowFrameBound::Following(far)) => (near, far),
+        _ => return false,
+    };
+    match (near, far) {
+        // Each part counts by itself, since a month may be shorter or longer than 30 days.
+        (
+            ScalarValue::IntervalMonthDayNano(Some(near)),
+            ScalarValue::IntervalMonthDayNano(Some(far)),
+        ) => {
+            near.months > far.months || (near.days, near.nanoseconds) > (far.days, far.nanoseconds)
+        }
+        _ => !near.is_null() && !far.is_null() && near > far,
+    }
+}
+
 /// Returns a number of rows or groups.
 fn row_distance(distance: &ScalarValue, end: &str) -> Result<ScalarValue, Error> {
     let distance = distance.cast_to(&DataType::Int64)?;
     match distance {
         ScalarValue::Int64(Some(distance @ 0..)) => {
-            Ok(ScalarValue::UInt64(Some(distance.cast_unsigned())))
+            Ok(ScalarValue::UInt64(Some(distance.min(ROWS_MAX).cast_unsigned())))
         }
         _ => Err(Error::of("22013", format_args!("frame {end} offset must not be negative"))),
     }

@@ -253,7 +253,7 @@ impl ExecutionPlan for ChunkScanExec {
         if reader.waits() {
             let batches = stream::try_unfold(reader, |mut reader| async move {
                 let read = SpawnedTask::spawn_blocking(move || {
-                    let batch = reader.next_batch(&|| false)?;
+                    let batch = reader.next_for_sort()?;
                     Ok::<_, DataFusionError>(batch.map(|batch| (batch, reader)))
                 });
                 read.join()

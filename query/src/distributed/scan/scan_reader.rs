@@ -7,6 +7,7 @@ use std::sync::{
 
 use arrow::{
     array::{RecordBatch, RecordBatchOptions},
+    compute::concat_batches,
     datatypes::SchemaRef,
 };
 use datafusion::{
@@ -16,15 +17,18 @@ use datafusion::{
 };
 use hypertide_proto::{error::RpcError, ids::Csn, predicate::Term};
 use hypertide_sql::pg_types::stored_form::from_stored;
-use hypertide_storage::{ChunkStore, Scan, ScanRequest, ScanStats, Seen};
+use hypertide_storage::{ChunkStore, Scan, ScanRequest, ScanStats, Seen, Top};
 use tokio::sync::mpsc;
 
 use super::{
     bind::Above,
     dictionary_groups::Numbered,
-    scan_spec::{ScanSpec, ScannedChunk},
+    scan_spec::{ScanOrder, ScanSpec, ScannedChunk},
 };
 use crate::OwnRows;
+
+/// Number of rows up to which the batches of a top-k scan are combined.
+const COMBINED_ROWS: usize = 256;
 
 /// Totals over the scans of a fragment, updated while they run.
 #[derive(Debug, Default)]
@@ -152,38 +156,55 @@ impl Reader {
         Ok(())
     }
 
+    /// Returns the next rows for a sort that narrows the scan. A top-k scan finds its own threshold within a chunk, so its
+    /// few rows of each block are combined: handing over a batch takes longer than reading them.
+    pub(super) fn next_for_sort(&mut self) -> Result<Option<RecordBatch>> {
+        let Some(first) = self.next_batch(&|| false)? else { return Ok(None) };
+        if self.spec.order.as_ref().is_none_or(|order| order.rows.is_none()) {
+            return Ok(Some(first));
+        }
+        let mut rows = first.num_rows();
+        let mut batches = vec![first];
+        while rows < COMBINED_ROWS && self.scan.is_some() {
+            let more = self.next_of_chunk()?;
+            rows += more.as_ref().map_or(0, RecordBatch::num_rows);
+            batches.extend(more);
+        }
+        Ok(Some(concat_batches(&self.schema, &batches)?))
+    }
+
     /// Returns the next rows; `None` at the end, or if `left` reports that the consumer is gone.
     pub(super) fn next_batch(&mut self, left: &dyn Fn() -> bool) -> Result<Option<RecordBatch>> {
         loop {
-            let wanted = self.wanted();
-            let Some(mut scan) = self.scan.take().filter(|_| wanted > 0) else {
-                match self.next_chunk()? {
-                    Some(chunk) => self.scan = Some(self.open(chunk)?),
-                    None => return Ok(None),
-                }
-                continue;
-            };
-            if self.bound.above.threshold.is_some() {
-                scan.narrow(self.useful()?);
+            if self.scan.is_none() {
+                let Some(chunk) = self.next_chunk()? else { return Ok(None) };
+                self.scan = Some(self.open(chunk)?);
             }
-            let before = scan.stats();
-            let batch = scan.next();
-            self.bound.binding.totals.add(before, scan.stats());
-            let Some(batch) = batch else { continue };
-            self.scan = Some(scan);
-            let batch = batch.map_err(store_error)?;
-            if batch.num_rows() == 0 {
+            match self.next_of_chunk()? {
                 // Empty batches are not sent, so a closed receiver must be detected here.
-                if left() {
-                    return Ok(None);
-                }
-                continue;
+                None if !left() => {}
+                batch => return Ok(batch),
             }
-            let rows = usize::try_from(wanted).unwrap_or(usize::MAX).min(batch.num_rows());
-            self.bound.given.fetch_add(rows as u64, Ordering::Relaxed);
-            self.rows.add(rows);
-            return self.fit(batch.slice(0, rows)).map(Some);
         }
+    }
+
+    /// Reads a little more of the current chunk, and closes it at its end. Returns the rows, if there were any.
+    fn next_of_chunk(&mut self) -> Result<Option<RecordBatch>> {
+        let wanted = self.wanted();
+        let Some(mut scan) = self.scan.take().filter(|_| wanted > 0) else { return Ok(None) };
+        if self.bound.above.threshold.is_some() {
+            scan.narrow(self.useful()?);
+        }
+        let before = scan.stats();
+        let batch = scan.next();
+        self.bound.binding.totals.add(before, scan.stats());
+        let Some(batch) = batch else { return Ok(None) };
+        self.scan = Some(scan);
+        let batch = batch.map_err(store_error)?;
+        let rows = usize::try_from(wanted).unwrap_or(usize::MAX).min(batch.num_rows());
+        self.bound.given.fetch_add(rows as u64, Ordering::Relaxed);
+        self.rows.add(rows);
+        (rows > 0).then(|| self.fit(batch.slice(0, rows))).transpose()
     }
 
     /// Returns the next chunk that may hold needed rows.
@@ -213,8 +234,11 @@ impl Reader {
         let mut scan = scan.knowing(self.spec.tested_schema());
         if let Some(latest) = &self.spec.latest {
             scan = scan.latest(latest.clone(), Arc::clone(&self.bound.seen));
-        } else if let Some(order) = &self.spec.order {
-            scan = scan.ordered(&order.column, order.descending);
+        } else if let Some(ScanOrder { column, descending, rows }) = self.spec.order.clone() {
+            scan = match rows {
+                Some(rows) => scan.top(Top { column, descending, rows }),
+                None => scan.ordered(&column, descending),
+            };
         } else if let (Some(asked), Some(answers)) = (&self.spec.answer, &self.bound.above.answers)
         {
             answers.add(self.partition, scan.answer(asked));

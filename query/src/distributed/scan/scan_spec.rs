@@ -41,6 +41,8 @@ pub(crate) struct ScanOrder {
     pub(crate) column: String,
     /// True if the greatest values come first.
     pub(crate) descending: bool,
+    /// Number of rows needed, beside those that tie with the last one; `None` if a filter above may drop any of them.
+    pub(crate) rows: Option<usize>,
 }
 
 /// Part of a scan that is sent to the data nodes.
@@ -304,8 +306,9 @@ impl fmt::Display for ScanSpec {
         for filter in &self.key_filters {
             write!(f, ", {} among the join's keys", filter.column)?;
         }
-        if let Some(ScanOrder { column, descending }) = &self.order {
+        if let Some(ScanOrder { column, descending, rows }) = &self.order {
             write!(f, ", order={column}{}", if *descending { " desc" } else { "" })?;
+            rows.map_or(Ok(()), |rows| write!(f, ", first={rows}"))?;
         }
         if let Some(limit) = self.limit {
             write!(f, ", limit={limit}")?;

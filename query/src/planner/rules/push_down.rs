@@ -17,6 +17,7 @@ use datafusion::{
     physical_plan::{
         ExecutionPlan, ExecutionPlanProperties, Partitioning,
         coalesce_partitions::CoalescePartitionsExec,
+        limit::GlobalLimitExec,
         repartition::RepartitionExec,
         sorts::{sort::SortExec, sort_preserving_merge::SortPreservingMergeExec},
     },
@@ -39,7 +40,7 @@ pub(super) fn push_down(planned: &Plan) -> Result<Plan> {
     let inputs = inputs.map(|(input, order)| sorted_as(order, push_down(input)?));
     let inputs = inputs.collect::<Result<Vec<_>>>()?;
     let node = with_inputs(planned, inputs.clone())?;
-    for step in STEPS {
+    for step in STEPS.iter().filter(|_| limits_can_travel(&node)) {
         if let Some(pushed) = step(&node)? {
             // The operators above a single partition rely on seeing all rows.
             let was_single = planned.output_partitioning().partition_count() == 1;
@@ -55,6 +56,12 @@ pub(super) fn push_down(planned: &Plan) -> Result<Plan> {
     let inputs = inputs.into_iter().zip(planned.children());
     let inputs = inputs.map(|(input, planned)| hashed_as(planned, input));
     with_inputs(&node, inputs.collect::<Result<_>>()?)
+}
+
+/// Returns false for an operator whose limit or offset exceeds the 32 bits that DataFusion's wire format has for them.
+fn limits_can_travel(node: &Plan) -> bool {
+    let skip = node.downcast_ref::<GlobalLimitExec>().map_or(0, GlobalLimitExec::skip);
+    u32::try_from(skip.saturating_add(node.fetch().unwrap_or(0))).is_ok()
 }
 
 /// Sorts an input that no longer shows the order which the operator above requires. DataFusion leaves out sorts by columns

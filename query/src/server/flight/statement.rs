@@ -251,7 +251,7 @@ pub(super) async fn while_wanted<T: Send + 'static>(
     let wanted = Wanted { shield, task: running.abort_handle() };
     let done = match until_cancelled(deadline.into(), &mut running).await {
         Ok(done) => done,
-        Err(_) if wanted.shield.raised() => running.await,
+        Err(_) if !wanted.shield.cancel() => running.await,
         Err(error) => return Err(error),
     };
     done.map_err(|error| {
@@ -299,7 +299,7 @@ struct Wanted {
 
 impl Drop for Wanted {
     fn drop(&mut self) {
-        if !self.shield.raised() {
+        if self.shield.cancel() {
             self.task.abort();
         }
     }

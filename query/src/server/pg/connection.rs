@@ -87,7 +87,7 @@ impl Watch {
             fault = self.ended() => fault,
             stop = reader.closed() => Fault::from(stop),
         };
-        if !shield.raised() {
+        if shield.cancel() {
             return Err(interrupted);
         }
         let done = work.await.map_err(panicked)?;

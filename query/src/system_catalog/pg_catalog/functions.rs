@@ -8,7 +8,7 @@ use datafusion::{common::ScalarValue, error::Result, logical_expr::ScalarUDF};
 use super::{
     object_names,
     oid::{self, Relations},
-    privileges, roles,
+    privileges, roles, routines,
 };
 use crate::planner::catalog_function::CatalogFunction;
 
@@ -21,6 +21,8 @@ enum Body {
     Flag(fn(&Relations, Values<'_>) -> Option<bool>),
     Number(fn(&Relations, Values<'_>) -> Option<i64>),
     Oid(fn(&Relations, Values<'_>) -> Option<i64>),
+    /// Returns a text or an error.
+    CheckedText(fn(&Relations, Values<'_>) -> std::result::Result<Option<String>, crate::Error>),
     /// Returns a boolean or an error.
     CheckedFlag(fn(&Relations, Values<'_>) -> std::result::Result<Option<bool>, crate::Error>),
     /// Returns an OID or an error.
@@ -37,6 +39,8 @@ const FUNCTIONS: &[(&str, Body)] = &[
     ("pg_opclass_is_visible", Body::Flag(|_, _| Some(true))),
     ("pg_opfamily_is_visible", Body::Flag(|_, _| Some(true))),
     ("pg_conversion_is_visible", Body::Flag(|_, _| Some(true))),
+    ("pg_statistics_obj_is_visible", Body::Flag(|_, _| Some(true))),
+    ("pg_ts_config_is_visible", Body::Flag(|_, _| Some(true))),
     ("pg_relation_is_publishable", Body::Flag(|_, _| Some(false))),
     ("has_table_privilege", Body::CheckedFlag(privileges::table)),
     ("has_any_column_privilege", Body::CheckedFlag(privileges::table)),
@@ -49,7 +53,7 @@ const FUNCTIONS: &[(&str, Body)] = &[
     ("format_type", Body::Text(format_type)),
     // Expressions are stored as text.
     ("pg_get_expr", Body::Text(|_, values| text(values, 0))),
-    ("pg_encoding_to_char", Body::Text(|_, _| Some("UTF8".to_owned()))),
+    ("pg_encoding_to_char", Body::CheckedText(encoding_name)),
     // Chunks are stored on data nodes; the catalog does not know their size.
     ("pg_table_size", Body::Number(|_, _| None)),
     ("pg_relation_size", Body::Number(|_, _| None)),
@@ -65,9 +69,15 @@ const FUNCTIONS: &[(&str, Body)] = &[
     ("pg_get_indexdef", Body::Text(index_definition)),
     ("pg_get_viewdef", Body::Text(|_, _| None)),
     ("pg_get_statisticsobjdef_columns", Body::Text(|_, _| None)),
-    ("pg_get_function_arguments", Body::Text(|_, _| None)),
-    ("pg_get_function_identity_arguments", Body::Text(|_, _| None)),
-    ("pg_get_function_result", Body::Text(|_, _| None)),
+    ("pg_get_function_arguments", Body::Text(|_, values| function_arguments(values, true))),
+    (
+        "pg_get_function_identity_arguments",
+        Body::Text(|_, values| function_arguments(values, false)),
+    ),
+    ("pg_get_function_result", Body::Text(function_result)),
+    // There are no rules and triggers.
+    ("pg_get_ruledef", Body::Text(|_, _| None)),
+    ("pg_get_triggerdef", Body::Text(|_, _| None)),
     ("pg_get_functiondef", Body::Text(|_, _| None)),
     ("pg_get_serial_sequence", Body::Text(|_, _| None)),
     ("pg_get_partkeydef", Body::Text(|_, _| None)),
@@ -87,9 +97,24 @@ fn constraint_definition(image: &Relations, values: Values<'_>) -> Option<String
     Some(oid::constraint_definition(table, key))
 }
 
+/// Returns the definition of an index, or of its column with the number in the second argument.
 fn index_definition(image: &Relations, values: Values<'_>) -> Option<String> {
     let (table, key) = oid::key(image, number(values, 0)?)?;
-    Some(oid::index_definition(table, key))
+    Some(match number(values, 1) {
+        None | Some(0) => oid::index_definition(table, key),
+        Some(wanted) => {
+            let column = oid::key_columns(table, key).zip(1..).find(|(_, at)| *at == wanted);
+            column.map(|(name, _)| name).unwrap_or_default()
+        }
+    })
+}
+
+fn function_arguments(values: Values<'_>, with_defaults: bool) -> Option<String> {
+    Some(routines::arguments(routines::procedure(number(values, 0)?)?, with_defaults))
+}
+
+fn function_result(_: &Relations, values: Values<'_>) -> Option<String> {
+    Some(routines::result(routines::procedure(number(values, 0)?)?))
 }
 
 /// Finds a function by its name.
@@ -103,7 +128,7 @@ pub(super) fn find(name: &str, relations: impl FnOnce() -> Relations) -> Option<
 impl Body {
     const fn return_type(self) -> DataType {
         match self {
-            Self::Text(_) => DataType::Utf8,
+            Self::Text(_) | Self::CheckedText(_) => DataType::Utf8,
             Self::Flag(_) | Self::CheckedFlag(_) => DataType::Boolean,
             Self::Number(_) => DataType::Int64,
             Self::Oid(_) | Self::CheckedOid(_) => DataType::UInt32,
@@ -113,6 +138,7 @@ impl Body {
     fn apply(self, image: &Relations, values: Values<'_>) -> Result<ScalarValue> {
         Ok(match self {
             Self::Text(body) => ScalarValue::Utf8(body(image, values)),
+            Self::CheckedText(body) => ScalarValue::Utf8(body(image, values)?),
             Self::Flag(body) => ScalarValue::Boolean(body(image, values)),
             Self::Number(body) => ScalarValue::Int64(body(image, values)),
             Self::Oid(body) => ScalarValue::UInt32(body(image, values).and_then(as_oid)),
@@ -137,6 +163,17 @@ pub(super) fn text(values: Values<'_>, at: usize) -> Option<String> {
     match values.get(at)?.cast_to(&DataType::Utf8) {
         Ok(ScalarValue::Utf8(value)) => value,
         _ => None,
+    }
+}
+
+fn encoding_name(
+    _: &Relations,
+    values: Values<'_>,
+) -> std::result::Result<Option<String>, crate::Error> {
+    match number(values, 0) {
+        None => Ok(None),
+        Some(oid::UTF8) => Ok(Some("UTF8".to_owned())),
+        Some(other) => Err(crate::Error::unsupported(format_args!("encoding number {other}"))),
     }
 }
 

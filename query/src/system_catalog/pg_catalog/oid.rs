@@ -23,6 +23,8 @@ use crate::{
 pub(super) const ROLE: i64 = 10;
 /// OID of the only database.
 pub(super) const DATABASE: i64 = 5;
+/// Number of the only encoding.
+pub(super) const UTF8: i64 = 6;
 /// OID of the table access method.
 pub(super) const HEAP: i64 = 2;
 /// OID of the index access method; keys are reported as B-tree indexes.
@@ -40,7 +42,16 @@ const SCHEMAS: i64 = 1_500_000_000;
 const SCHEMAS_COUNT: u64 = 500_000_000;
 
 /// PostgreSQL system relations that queries refer to by `regclass`.
-const SYSTEM: [(&str, i64); 9] = [
+const SYSTEM: [(&str, i64); 18] = [
+    ("pg_cast", 2605),
+    ("pg_largeobject", 2613),
+    ("pg_opclass", 2616),
+    ("pg_operator", 2617),
+    ("pg_opfamily", 2753),
+    ("pg_rewrite", 2618),
+    ("pg_trigger", 2620),
+    ("pg_extension", 3079),
+    ("pg_tablespace", 1213),
     ("pg_type", 1247),
     ("pg_attribute", 1249),
     ("pg_proc", 1255),
@@ -111,10 +122,16 @@ pub(super) fn key(image: &Image, oid: i64) -> Option<(&Table, &Key)> {
 }
 
 /// Returns the columns of a key in SQL syntax.
+pub(super) fn key_columns<'a>(
+    table: &'a Table,
+    key: &Key,
+) -> impl Iterator<Item = String> + use<'a> {
+    let positions = table.columns.key_positions(key).into_iter();
+    positions.filter_map(|at| table.columns.columns.get(at)).map(|column| quoted(&column.name))
+}
+
 fn columns(table: &Table, key: &Key) -> String {
-    let positions = table.columns.key_positions(key);
-    let names = positions.iter().filter_map(|at| table.columns.columns.get(*at));
-    names.map(|column| quoted(&column.name)).collect::<Vec<_>>().join(", ")
+    key_columns(table, key).collect::<Vec<_>>().join(", ")
 }
 
 /// Returns the CREATE INDEX statement for a key.

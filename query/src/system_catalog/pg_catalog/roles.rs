@@ -11,9 +11,9 @@ use hypertide_meta::{
 };
 
 use super::{
+    cells::{Cell, Row},
     functions::{number, text},
     oid,
-    tables::{Cell, Row},
 };
 
 /// Columns of `pg_roles`.

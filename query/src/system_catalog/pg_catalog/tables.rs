@@ -3,67 +3,18 @@
 //! Columns are declared as `name:type`, with PostgreSQL's types; lists of access rights are of texts. The tables have the
 //! columns that tools use, not all of PostgreSQL's.
 
-use std::sync::Arc;
-
-use arrow::{
-    array::{
-        ArrayRef, BooleanArray, Float32Array, Int16Array, Int32Array, Int64Array, ListArray,
-        RecordBatch, RecordBatchOptions, StringArray, TimestampMicrosecondArray, UInt32Array,
-        new_null_array,
-    },
-    datatypes::{DataType, Int16Type, Schema},
-};
+use arrow::array::RecordBatch;
 use hypertide_meta::{Image, catalog::Table};
-use hypertide_proto::schema::{Key, UTC};
-use hypertide_sql::{
-    DATABASE,
-    pg_types::{catalog::catalog, pg_type::PgType},
-};
+use hypertide_proto::schema::Key;
+use hypertide_sql::{DATABASE, pg_types::catalog::catalog};
 
-use super::{oid, roles};
+use super::{
+    cells::{Cell, Row, batch, row},
+    empty_tables::EMPTY,
+    oid, roles, routines,
+};
 use crate::access::SUPERUSER;
 
-/// A value in a row.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Cell {
-    Null,
-    Number(i64),
-    Flag(bool),
-    Text(String),
-    Numbers(Vec<i64>),
-}
-
-impl From<i64> for Cell {
-    fn from(value: i64) -> Self {
-        Self::Number(value)
-    }
-}
-
-impl From<bool> for Cell {
-    fn from(value: bool) -> Self {
-        Self::Flag(value)
-    }
-}
-
-impl From<Vec<i64>> for Cell {
-    fn from(values: Vec<i64>) -> Self {
-        Self::Numbers(values)
-    }
-}
-
-impl From<&str> for Cell {
-    fn from(value: &str) -> Self {
-        Self::Text(value.to_owned())
-    }
-}
-
-impl From<Option<&str>> for Cell {
-    fn from(value: Option<&str>) -> Self {
-        value.map_or(Self::Null, Self::from)
-    }
-}
-
-pub(super) type Row = Vec<Cell>;
 /// Name, columns, and the function that computes the rows.
 type Definition = (&'static str, &'static str, fn(&Image) -> Vec<Row>);
 
@@ -138,6 +89,11 @@ const FILLED: &[Definition] = &[
         "schemaname:name tablename:name indexname:name tablespace:name indexdef:text",
         index_list,
     ),
+    ("pg_proc", routines::PROCEDURES, routines::procedures),
+    ("pg_aggregate", routines::AGGREGATES, routines::aggregates),
+    ("pg_operator", routines::OPERATORS, routines::operators),
+    ("pg_cast", routines::CASTS, routines::casts),
+    ("pg_language", routines::LANGUAGES, routines::languages),
     ("pg_user", roles::USERS, roles::users),
     ("pg_am", "oid:oid amname:name amhandler:regproc amtype:char", methods),
     (
@@ -154,169 +110,10 @@ const FILLED: &[Definition] = &[
     ("pg_views", "schemaname:name viewname:name viewowner:name definition:text", view_list),
 ];
 
-/// Tables that are defined but never have rows.
-const EMPTY: &[(&str, &str)] = &[
-    (
-        "pg_aggregate",
-        "aggfnoid:regproc aggkind:char aggnumdirectargs:int2 aggtransfn:regproc \
-         aggfinalfn:regproc aggcombinefn:regproc aggserialfn:regproc aggdeserialfn:regproc \
-         aggmtransfn:regproc aggminvtransfn:regproc aggmfinalfn:regproc aggfinalextra:bool \
-         aggmfinalextra:bool aggfinalmodify:char aggmfinalmodify:char aggsortop:oid \
-         aggtranstype:oid aggtransspace:int4 aggmtranstype:oid aggmtransspace:int4 \
-         agginitval:text aggminitval:text",
-    ),
-    (
-        "pg_collation",
-        "oid:oid collname:name collnamespace:oid collowner:oid collprovider:char \
-         collisdeterministic:bool collencoding:int4 collcollate:text collctype:text \
-         colliculocale:text collversion:text",
-    ),
-    (
-        "pg_conversion",
-        "oid:oid conname:name connamespace:oid conowner:oid conforencoding:int4 \
-         contoencoding:int4 conproc:regproc condefault:bool",
-    ),
-    ("pg_db_role_setting", "setdatabase:oid setrole:oid setconfig:_text"),
-    (
-        "pg_default_acl",
-        "oid:oid defaclrole:oid defaclnamespace:oid defaclobjtype:char defaclacl:_text",
-    ),
-    (
-        "pg_depend",
-        "classid:oid objid:oid objsubid:int4 refclassid:oid refobjid:oid refobjsubid:int4 \
-         deptype:char",
-    ),
-    ("pg_description", "objoid:oid classoid:oid objsubid:int4 description:text"),
-    ("pg_enum", "oid:oid enumtypid:oid enumsortorder:float4 enumlabel:name"),
-    (
-        "pg_event_trigger",
-        "oid:oid evtname:name evtevent:name evtowner:oid evtfoid:oid evtenabled:char \
-         evttags:_text",
-    ),
-    (
-        "pg_extension",
-        "oid:oid extname:name extowner:oid extnamespace:oid extrelocatable:bool \
-         extversion:text extconfig:_oid extcondition:_text",
-    ),
-    (
-        "pg_foreign_data_wrapper",
-        "oid:oid fdwname:name fdwowner:oid fdwhandler:oid fdwvalidator:oid fdwacl:_text \
-         fdwoptions:_text",
-    ),
-    (
-        "pg_foreign_server",
-        "oid:oid srvname:name srvowner:oid srvfdw:oid srvtype:text srvversion:text \
-         srvacl:_text srvoptions:_text",
-    ),
-    ("pg_foreign_table", "ftrelid:oid ftserver:oid ftoptions:_text"),
-    ("pg_inherits", "inhrelid:oid inhparent:oid inhseqno:int4 inhdetachpending:bool"),
-    (
-        "pg_language",
-        "oid:oid lanname:name lanowner:oid lanispl:bool lanpltrusted:bool lanplcallfoid:oid \
-         laninline:oid lanvalidator:oid lanacl:_text",
-    ),
-    (
-        "pg_matviews",
-        "schemaname:name matviewname:name matviewowner:name tablespace:name hasindexes:bool \
-         ispopulated:bool definition:text",
-    ),
-    (
-        "pg_opclass",
-        "oid:oid opcmethod:oid opcname:name opcnamespace:oid opcowner:oid opcfamily:oid \
-         opcintype:oid opcdefault:bool opckeytype:oid",
-    ),
-    (
-        "pg_operator",
-        "oid:oid oprname:name oprnamespace:oid oprowner:oid oprkind:char oprcanmerge:bool \
-         oprcanhash:bool oprleft:oid oprright:oid oprresult:oid oprcom:oid oprnegate:oid \
-         oprcode:regproc oprrest:regproc oprjoin:regproc",
-    ),
-    ("pg_opfamily", "oid:oid opfmethod:oid opfname:name opfnamespace:oid opfowner:oid"),
-    (
-        "pg_partitioned_table",
-        "partrelid:oid partstrat:char partnatts:int2 partdefid:oid partattrs:_int2 \
-         partclass:_oid partcollation:_oid partexprs:pg_node_tree",
-    ),
-    (
-        "pg_policy",
-        "oid:oid polname:name polrelid:oid polcmd:char polpermissive:bool polroles:_oid \
-         polqual:pg_node_tree polwithcheck:pg_node_tree",
-    ),
-    (
-        "pg_proc",
-        "oid:oid proname:name pronamespace:oid proowner:oid prolang:oid procost:float4 \
-         prorows:float4 provariadic:oid prosupport:regproc prokind:char prosecdef:bool \
-         proleakproof:bool proisstrict:bool proretset:bool provolatile:char proparallel:char \
-         pronargs:int2 pronargdefaults:int2 prorettype:oid proargtypes:_oid \
-         proallargtypes:_oid proargmodes:_char proargnames:_text proargdefaults:pg_node_tree \
-         protrftypes:_oid prosrc:text probin:text prosqlbody:pg_node_tree proconfig:_text \
-         proacl:_text",
-    ),
-    (
-        "pg_publication",
-        "oid:oid pubname:name pubowner:oid puballtables:bool pubinsert:bool pubupdate:bool \
-         pubdelete:bool pubtruncate:bool pubviaroot:bool",
-    ),
-    ("pg_publication_namespace", "oid:oid pnpubid:oid pnnspid:oid"),
-    ("pg_publication_rel", "oid:oid prpubid:oid prrelid:oid prqual:pg_node_tree prattrs:_int2"),
-    (
-        "pg_range",
-        "rngtypid:oid rngsubtype:oid rngmultitypid:oid rngcollation:oid rngsubopc:oid \
-         rngcanonical:regproc rngsubdiff:regproc",
-    ),
-    (
-        "pg_rewrite",
-        "oid:oid rulename:name ev_class:oid ev_type:char ev_enabled:char is_instead:bool \
-         ev_qual:pg_node_tree ev_action:pg_node_tree",
-    ),
-    ("pg_seclabel", "objoid:oid classoid:oid objsubid:int4 provider:text label:text"),
-    (
-        "pg_sequence",
-        "seqrelid:oid seqtypid:oid seqstart:int8 seqincrement:int8 seqmax:int8 seqmin:int8 \
-         seqcache:int8 seqcycle:bool",
-    ),
-    ("pg_shdescription", "objoid:oid classoid:oid description:text"),
-    (
-        "pg_statistic_ext",
-        "oid:oid stxrelid:oid stxname:name stxnamespace:oid stxowner:oid stxstattarget:int4 \
-         stxkeys:_int2 stxkind:_char stxexprs:pg_node_tree",
-    ),
-    (
-        "pg_subscription",
-        "oid:oid subdbid:oid subskiplsn:pg_lsn subname:name subowner:oid subenabled:bool \
-         subbinary:bool substream:bool subtwophasestate:char subdisableonerr:bool \
-         subconninfo:text subslotname:name subsynccommit:text subpublications:_text",
-    ),
-    ("pg_transform", "oid:oid trftype:oid trflang:oid trffromsql:regproc trftosql:regproc"),
-    (
-        "pg_trigger",
-        "oid:oid tgrelid:oid tgparentid:oid tgname:name tgfoid:oid tgtype:int2 tgenabled:char \
-         tgisinternal:bool tgconstrrelid:oid tgconstrindid:oid tgconstraint:oid \
-         tgdeferrable:bool tginitdeferred:bool tgnargs:int2 tgattr:_int2 tgargs:bytea \
-         tgqual:pg_node_tree tgoldtable:name tgnewtable:name",
-    ),
-    ("pg_ts_config", "oid:oid cfgname:name cfgnamespace:oid cfgowner:oid cfgparser:oid"),
-    (
-        "pg_ts_dict",
-        "oid:oid dictname:name dictnamespace:oid dictowner:oid dicttemplate:oid \
-         dictinitoption:text",
-    ),
-    (
-        "pg_ts_parser",
-        "oid:oid prsname:name prsnamespace:oid prsstart:regproc prstoken:regproc \
-         prsend:regproc prsheadline:regproc prslextype:regproc",
-    ),
-    (
-        "pg_ts_template",
-        "oid:oid tmplname:name tmplnamespace:oid tmplinit:regproc tmpllexize:regproc",
-    ),
-    ("pg_user_mapping", "oid:oid umuser:oid umserver:oid umoptions:_text"),
-];
-
 /// Returns the names of all tables.
 pub(super) fn names() -> impl Iterator<Item = &'static str> {
     let defined = FILLED.iter().map(|(name, ..)| *name).chain(EMPTY.iter().map(|(name, _)| *name));
-    defined.chain([super::ACTIVITY])
+    defined.chain([super::ACTIVITY, super::SETTINGS])
 }
 
 /// Builds the table with this name.
@@ -327,76 +124,6 @@ pub(super) fn build(name: &str, image: &Image) -> Option<RecordBatch> {
     }
     let (_, columns) = EMPTY.iter().find(|(known, _)| *known == name)?;
     batch(columns, &[])
-}
-
-/// Builds a table from the declaration of its columns.
-fn batch(columns: &str, rows: &[Row]) -> Option<RecordBatch> {
-    let columns = columns.split_ascii_whitespace().filter_map(|column| column.split_once(':'));
-    let (mut fields, mut arrays) = (Vec::new(), Vec::new());
-    for (at, (name, type_name)) in columns.enumerate() {
-        let pg_type = PgType::of(catalog().type_named(type_name)?.oid);
-        let data_type = catalog().arrow_type(pg_type);
-        let cells: Vec<&Cell> = rows.iter().map(|row| row.get(at).unwrap_or(&Cell::Null)).collect();
-        arrays.push(column(&cells, &data_type));
-        fields.push(pg_type.field(name, data_type));
-    }
-    let options = RecordBatchOptions::new().with_row_count(Some(rows.len()));
-    RecordBatch::try_new_with_options(Arc::new(Schema::new(fields)), arrays, &options).ok()
-}
-
-/// Builds a column. A cell of another type is NULL.
-fn column(cells: &[&Cell], data_type: &DataType) -> ArrayRef {
-    let numbers = || {
-        cells.iter().map(|cell| match cell {
-            Cell::Number(number) => Some(*number),
-            _ => None,
-        })
-    };
-    match data_type {
-        DataType::Boolean => {
-            let flags = cells.iter().map(|cell| match cell {
-                Cell::Flag(flag) => Some(*flag),
-                _ => None,
-            });
-            Arc::new(flags.collect::<BooleanArray>())
-        }
-        DataType::Utf8 => {
-            let texts = cells.iter().map(|cell| match cell {
-                Cell::Text(text) => Some(text.as_str()),
-                _ => None,
-            });
-            Arc::new(texts.collect::<StringArray>())
-        }
-        DataType::Int16 => Arc::new(numbers().map(narrow::<i16>).collect::<Int16Array>()),
-        DataType::Int32 => Arc::new(numbers().map(narrow::<i32>).collect::<Int32Array>()),
-        DataType::Int64 => Arc::new(numbers().collect::<Int64Array>()),
-        DataType::UInt32 => Arc::new(numbers().map(narrow::<u32>).collect::<UInt32Array>()),
-        DataType::Float32 => {
-            let floats = numbers().map(|number| number.map(|number| number as f32));
-            Arc::new(floats.collect::<Float32Array>())
-        }
-        DataType::Timestamp(..) => {
-            let times = numbers().collect::<TimestampMicrosecondArray>();
-            Arc::new(times.with_timezone(UTC))
-        }
-        DataType::List(item) if *item.data_type() == DataType::Int16 => {
-            let lists = cells.iter().map(|cell| match cell {
-                Cell::Numbers(numbers) => Some(numbers.iter().map(|number| narrow(Some(*number)))),
-                _ => None,
-            });
-            Arc::new(ListArray::from_iter_primitive::<Int16Type, _, _>(lists))
-        }
-        other => new_null_array(other, cells.len()),
-    }
-}
-
-fn narrow<T: TryFrom<i64>>(number: Option<i64>) -> Option<T> {
-    number.and_then(|number| T::try_from(number).ok())
-}
-
-/// Creates a row from values of different types.
-macro_rules! row {
-    ($($cell:expr),* $(,)?) => { vec![$(Cell::from($cell)),*] };
 }
 
 /// Returns the names of all schemas.
@@ -645,8 +372,8 @@ fn types(_image: &Image) -> Vec<Row> {
             oid::ROLE,
             i64::from(entry.length),
             matches!(entry.length, 1 | 2 | 4 | 8),
-            entry.kind.to_string().as_str(),
-            entry.category.to_string().as_str(),
+            entry.kind,
+            entry.category,
             entry.preferred,
             true,
             ",",
@@ -664,8 +391,7 @@ fn types(_image: &Image) -> Vec<Row> {
 }
 
 fn databases(_image: &Image) -> Vec<Row> {
-    const UTF8: i64 = 6;
-    vec![row![oid::DATABASE, DATABASE, oid::ROLE, UTF8, "c", false, true, -1, 1663, "C", "C",]]
+    vec![row![oid::DATABASE, DATABASE, oid::ROLE, oid::UTF8, "c", false, true, -1, 1663, "C", "C",]]
 }
 
 fn methods(_image: &Image) -> Vec<Row> {

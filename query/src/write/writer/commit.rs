@@ -9,7 +9,7 @@ use hypertide_meta::{
 use hypertide_proto::{decision::Decision, ids::ChunkId, time::TimeRange};
 
 use super::{Committed, RETRY_DELAY, Share, WriteTag, Writer, closed_concurrently, repartitioned};
-use crate::{Error, metrics, write::commit_guard};
+use crate::{Error, metrics, write::commit_guard::CommitGuard};
 
 /// Time to learn the outcome of a transaction whose commit got no answer.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -107,7 +107,7 @@ impl Writer {
             #[cfg(feature = "bug_no_dedupe")]
             let write = write.filter(|_| !hypertide_proto::planted::shown("bug_no_dedupe"));
             let record = self.record(write);
-            commit_guard::raise();
+            CommitGuard::current().begin_commit()?;
             #[cfg(feature = "bug_reply_before_apply")]
             if hypertide_proto::planted::shown("bug_reply_before_apply") {
                 let context = std::sync::Arc::clone(&self.context);

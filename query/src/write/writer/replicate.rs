@@ -29,8 +29,7 @@ use crate::{
 const DELIVERIES_MAX: usize = 8;
 /// Pause between two looks at the catalog while a delivery is in flight.
 const LOOK_DELAY: Duration = Duration::from_millis(100);
-/// Time to wait for another transaction to release its reservations, and the pause between attempts.
-const RESERVED_PATIENCE: Duration = Duration::from_secs(1);
+/// Pause between two attempts to reserve rows that another transaction holds.
 const RESERVED_DELAY: Duration = Duration::from_millis(4);
 /// Time for the leader to replace a data node without disk space, or to seal the chunk.
 const FULL_PATIENCE: Duration = Duration::from_secs(5);
@@ -106,7 +105,7 @@ impl Writer {
             }
             Some(Ok(Delivery { outcome: Err(error), .. })) if error.reserved => {
                 let since = *self.held_up.get_or_insert_with(Instant::now);
-                if since.elapsed() > RESERVED_PATIENCE {
+                if since.elapsed() > self.reserved_patience {
                     self.failed.get_or_insert(error.error);
                 }
             }

@@ -14,20 +14,45 @@ use super::{BTreeMap, Members, Share, Writer, closed_concurrently, contended, sp
 use crate::Error;
 
 impl Writer {
-    /// Adds tombstones and waits until they are durable on every replica.
-    pub(crate) async fn reserve(
+    /// Adds tombstones and the rows that follow them, and waits until the tombstones are durable on every replica. A few rows
+    /// travel with the tombstones, which saves a round of fsyncs.
+    pub(crate) async fn replace(
         &mut self,
         table: &Arc<Table>,
         tombstones: Vec<(Chunk, Tombstone)>,
+        rows: &[RecordBatch],
         deadline: Instant,
     ) -> Result<(), Error> {
-        if tombstones.is_empty() {
+        let reserves = !tombstones.is_empty();
+        if reserves {
+            // A tombstone may delete rows of its own transaction, but only those in parts with smaller numbers.
+            self.flush(deadline.min(Instant::now() + self.context.commit_deadline)).await?;
+            self.keep_tombstones(table, tombstones)?;
+        }
+        for rows in rows.iter().filter(|rows| rows.num_rows() > 0) {
+            self.write(table, rows.clone(), deadline).await?;
+        }
+        if !reserves {
             return Ok(());
         }
+        self.encode_gathered();
+        self.keep_encoded(0).await?;
+        while !self.under_way.is_empty() {
+            self.join_one().await;
+        }
         let deadline = deadline.min(Instant::now() + self.context.commit_deadline);
-        // A tombstone may delete rows of its own transaction, but only those in parts with smaller
-        // numbers.
-        self.flush(deadline).await?;
+        for members in [Members::First, Members::All] {
+            let covered = self.cover(members, deadline).await;
+            covered.map_err(|error| self.closed.take().map_or(error, closed_concurrently))?;
+        }
+        Ok(())
+    }
+
+    fn keep_tombstones(
+        &mut self,
+        table: &Arc<Table>,
+        tombstones: Vec<(Chunk, Tombstone)>,
+    ) -> Result<(), Error> {
         for (chunk, tombstone) in tombstones {
             let part = tombstone.encode()?;
             self.keep_bytes(&part)?;
@@ -47,10 +72,6 @@ impl Writer {
                 share.chunk = newer.unwrap_or(&share.chunk).clone();
                 share.keyed = Some(share.chunk.epoch);
             }
-        }
-        for members in [Members::First, Members::All] {
-            let covered = self.cover(members, deadline).await;
-            covered.map_err(|error| self.closed.take().map_or(error, closed_concurrently))?;
         }
         Ok(())
     }

@@ -30,8 +30,9 @@ use crate::{
 
 /// `"any"`, the type of parameters that take all values.
 const ANY: Oid = 2276;
-/// First OID of functions that are not PostgreSQL's. They belong to the schema `public`.
-const FIRST_OWN_OID: Oid = 16_384;
+/// Function of `information_schema` with which drivers list the columns of a key. It returns the elements `x` of an array with
+/// their positions `n`.
+const EXPAND_ARRAY: &str = "_pg_expandarray";
 
 /// Parts of a call as written.
 #[derive(Debug)]
@@ -128,6 +129,10 @@ impl Binder<'_> {
         if let Some(value) = self.session_call(syntax, &mut operands)? {
             return Ok(CallValue::One(value));
         }
+        if let (EXPAND_ARRAY, [array]) = (syntax.name.as_str(), operands.as_slice()) {
+            check_plain(syntax)?;
+            return self.expand_array(array, syntax.start).map(CallValue::One);
+        }
         // The sort keys of WITHIN GROUP are the last arguments.
         let keys = self.bind_sort_keys(syntax.within_group)?;
         let types = operands.iter().map(Operand::pg_type);
@@ -162,6 +167,16 @@ impl Binder<'_> {
                 self.bind_window_call(syntax, &call, operands).map(CallValue::One)
             }
         }
+    }
+
+    /// Binds [`EXPAND_ARRAY`] as two functions whose rows advance together.
+    fn expand_array(&mut self, array: &Operand, start: Location) -> Bound<Operand> {
+        let arguments = vec![self.copy(array)];
+        let element = self.call_named("unnest", arguments, start)?;
+        let arguments = vec![self.copy(array), Operand::text("1", start)];
+        let position = self.call_named("generate_subscripts", arguments, start)?;
+        let fields = vec![("x".to_owned(), element.scalar), ("n".to_owned(), position.scalar)];
+        Ok(Operand::new(ScalarKind::Row(fields), PgType::RECORD, start))
     }
 
     fn bind_argument(&mut self, argument: Argument<'_>) -> Bound<Operand> {
@@ -495,11 +510,10 @@ fn function_name(parts: &[&Ident]) -> Bound<String> {
         [schema, name] => (fold(schema), fold(name)),
         _ => return Err(Error::unsupported("a function of another database").into()),
     };
-    let procedures = catalog().procedures(&name);
-    let is_own = procedures.iter().any(|procedure| procedure.oid >= FIRST_OWN_OID);
     match schema.as_str() {
         "pg_catalog" => Ok(name),
-        "public" if is_own => Ok(name),
+        "information_schema" if name == EXPAND_ARRAY => Ok(name),
+        _ if catalog().procedures(&name).iter().any(|known| known.schema() == schema) => Ok(name),
         _ => {
             let message = format_args!("function {schema}.{name} does not exist");
             Err(Error::of("42883", message).into())

@@ -25,7 +25,7 @@ use crate::{
     Error,
     binder::{
         Binder, Origin,
-        names::{column_name, refuse, syntax_error},
+        names::{column_name, refuse, syntax_error, without_brackets},
         operand::{BindError, Bound, NOWHERE, Operand, PointTo as _},
         query_level::{Clause, QueryLevel, SetCall},
         scope::ScopeColumn,
@@ -99,6 +99,13 @@ impl Binder<'_> {
         let mut targets = Vec::with_capacity(items.len());
         for item in items {
             match item {
+                // As in PostgreSQL, neither parentheses nor an alias make a record of `t.*`.
+                SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, alias: _ }
+                    if starred_table(expr).is_some() =>
+                {
+                    let table = starred_table(expr).expect("the guard has found it");
+                    targets.extend(self.table_columns(table)?);
+                }
                 SelectItem::UnnamedExpr(expr) => {
                     let value = self.bind(expr)?;
                     let name = column_name(expr, &self.subquery_names);
@@ -416,6 +423,14 @@ fn named_literal(expr: &Expr, alias: &Ident) -> Bound<Expr> {
         value: ValueWithSpan { value, span: alias.span },
         uses_odbc_syntax: false,
     }))
+}
+
+/// Returns the table of `table.*`, which may stand in parentheses.
+fn starred_table(expr: &Expr) -> Option<&ObjectName> {
+    match without_brackets(expr) {
+        Expr::QualifiedWildcard(table, _) => Some(table),
+        _ => None,
+    }
 }
 
 fn check_wildcard(options: &WildcardAdditionalOptions) -> Bound<()> {

@@ -86,6 +86,9 @@ impl Binder<'_> {
             merge;
         refuse(!*into, &table.to_string())?;
         refuse(output.is_some(), "RETURNING")?;
+        if clauses.is_empty() {
+            return Err(Error::of("42601", "syntax error at end of input").into());
+        }
         let (definition, alias) = self.bind_changed_table(table)?;
         let mut scope = ChangeScope::open(self, &definition, &alias);
         let source = bind_source(&mut scope, source)?;

@@ -6,9 +6,10 @@
 //! | `FROM ONLY t` | `FROM t`, since no table has children |
 //! | `FROM ROWS FROM (f(), g())` | `FROM "ROWS FROM" (f(), g())` |
 //! | `FROM f() AS (a int)` | `FROM f() AS f (a int)` |
-//! | `SELECT t.*::text` | `SELECT (t.*)::text` |
+//! | `SELECT t.*::text, t.* AS a` | `SELECT (t.*)::text, (t.*) AS a` |
 //! | `SELECT (r).*` | [`OPERAND_END`] before the last two |
 //! | `INSERT … OVERRIDING USER VALUE` | without these words, since no column has an identity |
+//! | `INSERT INTO t (VALUES …)` | without the parentheses |
 //! | `BEGIN … DEFERRABLE`, `VACUUM ANALYZE t` | without the options, which have no effect |
 
 use std::ops::Range;
@@ -128,7 +129,7 @@ impl Rewrite<'_> {
             Keyword::INSERT
                 if matches!(self.token(at, -1), None | Some(Token::LParen | Token::RParen)) =>
             {
-                return self.check_insert(at);
+                return self.insert(at);
             }
             Keyword::ONLY => self.only(at),
             Keyword::TABLE if self.begins_query(at) && self.begins_name(at + 1) => {
@@ -204,14 +205,26 @@ impl Rewrite<'_> {
         }
     }
 
-    /// Refuses INSERT without INTO, and an alias without AS.
-    fn check_insert(&self, at: usize) -> Result<(), ParserError> {
+    /// Refuses INSERT without INTO, and an alias without AS. Removes parentheses that sqlparser takes for a list of columns.
+    fn insert(&mut self, at: usize) -> Result<(), ParserError> {
         if self.word(at, 1) != Some(Keyword::INTO) {
             return self.unexpected(at + 1);
         }
         let mut after = at + 3;
         while self.is(after, 0, &Token::Period) {
             after += 2;
+        }
+        let open = if self.word(after, 0) == Some(Keyword::AS) { after + 2 } else { after };
+        let is_values =
+            self.word(open, 1) == Some(Keyword::VALUES) && self.is(open, 2, &Token::LParen);
+        if self.is(open, 0, &Token::LParen)
+            && (is_values || self.word(open, 1) == Some(Keyword::WITH))
+        {
+            let close = self.closing(open);
+            if matches!(self.word(close, 1), None | Some(Keyword::ON | Keyword::RETURNING)) {
+                self.remove(open..open + 1);
+                self.remove(close..close + 1);
+            }
         }
         let is_overriding = self.token(after, 0).is_some_and(|token| is_word(token, "overriding"));
         match self.word(after, 0) {
@@ -313,7 +326,7 @@ impl Rewrite<'_> {
         }
         let goes_on = match self.token(at, 1) {
             None | Some(Token::Comma | Token::RParen | Token::SemiColon) => false,
-            Some(Token::Word(word)) => INFIX.contains(&word.keyword),
+            Some(Token::Word(word)) => word.keyword == Keyword::AS || INFIX.contains(&word.keyword),
             Some(_) => true,
         };
         if goes_on {

@@ -25,6 +25,9 @@ pub use resolve::{resolve_function, resolve_operator};
 use super::pg_type::{Oid, PgType};
 use crate::Error;
 
+/// First OID of functions that are not PostgreSQL's.
+const FIRST_OWN_OID: Oid = 16_384;
+
 /// Entry of `pg_type`.
 #[derive(Debug)]
 pub struct TypeEntry {
@@ -95,6 +98,14 @@ pub struct Procedure {
     pub volatility: char,
     /// For aggregates: number of direct arguments before WITHIN GROUP, if it is an ordered-set or hypothetical-set one.
     pub direct_arguments: Option<usize>,
+}
+
+impl Procedure {
+    /// Returns the name of the function's schema. Those of TimescaleDB belong to `public`.
+    #[must_use]
+    pub const fn schema(&self) -> &'static str {
+        if self.oid < FIRST_OWN_OID { "pg_catalog" } else { "public" }
+    }
 }
 
 /// Entry of `pg_operator`.

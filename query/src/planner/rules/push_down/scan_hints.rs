@@ -31,10 +31,13 @@ const BIGINT_SUM: &str = "pg.sum_int8";
 pub(super) fn ordered(
     plan: &Arc<dyn ExecutionPlan>,
     sort: &LexOrdering,
+    fetch: usize,
 ) -> Result<Arc<dyn ExecutionPlan>> {
     let first = sort.first();
     let Some(column) = column_below(plan, &first.expr) else { return Ok(Arc::clone(plan)) };
-    let order = ScanOrder { column: column.name.clone(), descending: first.options.descending };
+    let rows = scan_below(plan, false).map(|_| fetch);
+    let order =
+        ScanOrder { column: column.name.clone(), descending: first.options.descending, rows };
     let numeric = gives_order(column.column_type);
     let column = column.clone();
     with_scan(plan, &|spec| {

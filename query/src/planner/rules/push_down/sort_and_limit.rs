@@ -67,9 +67,9 @@ fn push_sort(sort: &SortExec) -> Result<Option<Arc<dyn ExecutionPlan>>> {
         return Ok(None);
     }
     let parts = fragment.inner().output_partitioning().partition_count();
-    let input = match fragment.summaries() && sort.fetch().is_some() {
-        true => scan_hints::ordered(fragment.inner(), sort.expr())?,
-        false => Arc::clone(fragment.inner()),
+    let input = match sort.fetch().filter(|_| fragment.summaries()) {
+        Some(fetch) => scan_hints::ordered(fragment.inner(), sort.expr(), fetch)?,
+        None => Arc::clone(fragment.inner()),
     };
     let sorted: Arc<dyn ExecutionPlan> = Arc::new(
         SortExec::new(sort.expr().clone(), input)

@@ -107,7 +107,7 @@ async fn data_nodes_refuse_plans_that_read_or_write_files() {
 
 #[test]
 fn plans_find_no_local_files() {
-    let runtime = crate::planner::context::runtime_env(1 << 20).expect("it is made");
+    let runtime = crate::planner::context::runtime_env(1 << 20, None).expect("it is made");
     assert!(runtime.object_store(ObjectStoreUrl::local_filesystem()).is_err());
 }
 

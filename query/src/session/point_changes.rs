@@ -1,0 +1,127 @@
+//! Per-table queue of statements that change one row and wait for the next group commit.
+
+use std::{
+    collections::{BTreeMap, VecDeque, btree_map::Entry},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
+
+use datafusion::common::ScalarValue;
+use hypertide_meta::catalog::Table;
+use hypertide_proto::ids::TableId;
+use tokio::sync::oneshot;
+
+use super::Frame;
+use crate::{Error, planner::row_program::RowProgram, write::commit_guard::CommitGuard};
+
+/// Maximum number of statements in a group.
+const GROUP_STATEMENTS_MAX: usize = 256;
+
+/// An UPDATE or DELETE of the row with a given primary key.
+#[derive(Debug)]
+pub(crate) struct PointChange {
+    pub(crate) frame: Frame,
+    /// The definition with which the statement was bound.
+    pub(crate) table: Arc<Table>,
+    /// Values of the primary key.
+    pub(crate) key: Vec<ScalarValue>,
+    /// Tests the condition, and computes the old columns followed by the new values.
+    pub(crate) program: RowProgram,
+    /// Positions of the columns that get the new values; `None` for DELETE.
+    pub(crate) assigned: Option<Vec<usize>>,
+    pub(crate) guard: CommitGuard,
+    pub(crate) reply: oneshot::Sender<PointOutcome>,
+}
+
+/// The end of a statement's part in a group.
+#[derive(Clone, Debug)]
+pub(crate) enum PointOutcome {
+    /// The statement changed this many rows. `index` is that of the group's log entry; 0 if the group changed nothing.
+    Committed {
+        rows: u64,
+        index: u64,
+    },
+    /// The statement had no effect and must run by itself.
+    Alone,
+    Failed(Error),
+}
+
+/// Queues of all tables. A table has an entry exactly while a [`GroupTurn`] exists for it. A session has at most one waiting
+/// statement.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct PointQueues(Arc<Mutex<Queues>>);
+
+type Queues = BTreeMap<TableId, VecDeque<PointChange>>;
+
+/// The duty to commit the waiting statements of a table, one group after the other.
+#[derive(Debug)]
+pub(crate) struct GroupTurn {
+    queues: PointQueues,
+    /// `None` after the queue has run empty.
+    table: Option<TableId>,
+}
+
+impl PointQueues {
+    fn lock(&self) -> MutexGuard<'_, Queues> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Adds a statement. Returns the turn if nobody works on the table's queue yet.
+    pub(crate) fn join(&self, change: PointChange) -> Option<GroupTurn> {
+        let table = change.table.id;
+        match self.lock().entry(table) {
+            Entry::Occupied(queue) => {
+                queue.into_mut().push_back(change);
+                None
+            }
+            Entry::Vacant(place) => {
+                place.insert([change].into());
+                Some(GroupTurn { queues: self.clone(), table: Some(table) })
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+impl PointQueues {
+    /// Takes the turn of a table, so that its statements wait.
+    pub(crate) fn take_turn(&self, table: TableId) -> Option<GroupTurn> {
+        let was_free = self.lock().insert(table, VecDeque::new()).is_none();
+        was_free.then(|| GroupTurn { queues: self.clone(), table: Some(table) })
+    }
+
+    /// Returns the number of waiting statements.
+    pub(crate) fn waiting(&self, table: TableId) -> usize {
+        self.lock().get(&table).map_or(0, VecDeque::len)
+    }
+}
+
+impl GroupTurn {
+    /// Returns the statements that wait now, in order of arrival; `None` ends the turn.
+    pub(crate) fn next_group(&mut self) -> Option<Vec<PointChange>> {
+        let mut queues = self.queues.lock();
+        let queue = queues.get_mut(&self.table?).expect("the entry lasts as long as the turn");
+        if queue.is_empty() {
+            queues.remove(&self.table.take()?);
+            return None;
+        }
+        Some(queue.drain(..queue.len().min(GROUP_STATEMENTS_MAX)).collect())
+    }
+}
+
+impl Drop for GroupTurn {
+    /// Releases the waiting statements after a panic, or when the node stops.
+    fn drop(&mut self) {
+        let waiting = self.table.and_then(|table| self.queues.lock().remove(&table));
+        for change in waiting.into_iter().flatten() {
+            change.end(PointOutcome::Alone);
+        }
+    }
+}
+
+impl PointChange {
+    /// Hands the outcome to the statement's session.
+    pub(crate) fn end(self, outcome: PointOutcome) {
+        // An error means that the statement was cancelled.
+        let _ = self.reply.send(outcome);
+    }
+}
