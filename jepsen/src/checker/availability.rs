@@ -2,8 +2,8 @@
 //! data node stops while the leader's clock is behind, or two access nodes run heavy statements.
 //!
 //! - From the start of such a fault to its end, acknowledgements are never more than [`PAUSE_SECONDS`] apart.
-//! - Of the statements sent later than [`PAUSE_SECONDS`] after the start, at least [`OK_PERCENT`] succeed. A few could
-//!   succeed even without a failover, because they need no chunk of the affected node.
+//! - Of the statements sent later than [`PAUSE_SECONDS`] after the start and ended during the fault, at least
+//!   [`OK_PERCENT`] succeed. A few could succeed even without a failover, because they need no chunk of the affected node.
 
 use super::{Verdict, clean::expected, evidence::Evidence, violation};
 use crate::{
@@ -52,7 +52,8 @@ fn judge(
     verdict.fact(pause <= limit_us, || {
         violation(format_args!("no {word} succeeded for {} ms {during}", pause / 1000), &[])
     });
-    let later = ops.iter().filter(|op| (start_us + limit_us..end_us).contains(&op.start_us));
+    // A statement that outlasts this fault may fail because of the next one.
+    let later = ops.iter().filter(|op| op.start_us >= start_us + limit_us && op.end_us <= end_us);
     let later: Vec<&&Op> = later.filter(|op| !expected(op)).collect();
     let failed: Vec<u64> =
         later.iter().filter(|op| op.outcome != Outcome::Ok).map(|op| op.id).collect();
@@ -111,6 +112,18 @@ mod tests {
         assert_eq!(plant.verdict("C21").found, 1);
         plant.evidence.config.slack = 4.0;
         assert_eq!(plant.verdict("C21").checked, 0, "the fault was too short for such a machine");
+    }
+
+    #[test]
+    fn writes_that_fail_after_the_fault_are_not_blamed_on_it() {
+        let mut plant = plant();
+        for second in 0..40 {
+            plant.insert(second, second * SECOND, second * SECOND + 10);
+        }
+        for id in 100..105 {
+            plant.failed_insert(id, 29 * SECOND, 41 * SECOND);
+        }
+        assert_eq!(plant.verdict("C21").found, 0);
     }
 
     #[test]
