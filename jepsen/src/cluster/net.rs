@@ -143,7 +143,7 @@ pub(crate) enum Verdict {
     Lose,
     /// Connections are reset.
     Reset,
-    /// Packets beyond 16 KB per second are dropped.
+    /// Packets beyond 2 KB per second are dropped. Under a light workload, links carry little more than that.
     Rate,
 }
 
@@ -170,7 +170,7 @@ impl Rule {
             Verdict::Lose => format!("{from} numgen random mod 100 < 20 counter drop"),
             Verdict::Reset => format!("{from} ip protocol tcp counter reject with tcp reset"),
             Verdict::Rate => {
-                format!("{from} limit rate over 16 kbytes/second burst 8 kbytes counter drop")
+                format!("{from} limit rate over 2 kbytes/second burst 2 kbytes counter drop")
             }
         }
     }
