@@ -51,5 +51,6 @@ else
     step cargo test --workspace --bins --lib --tests
 fi
 step cargo test --workspace --doc
-RUSTDOCFLAGS="-D warnings" step cargo doc --workspace --no-deps --document-private-items
+# With --examples, dependencies get the features that tests need, so that the work of clippy on them is used again.
+RUSTDOCFLAGS="-D warnings" step cargo doc --workspace --lib --bins --examples --no-deps --document-private-items
 step demo
