@@ -1,19 +1,23 @@
 //! The copy of the catalog's definitions that data nodes store. It is rebuilt only when the definitions change.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Mutex, PoisonError};
 
 use bytes::Bytes;
-use hypertide_proto::wire;
+use hypertide_proto::wire::{self, meta::HeartbeatRequest};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{catalog::Catalog, node::Image};
 
+/// Size of the piece that one reply to a heartbeat carries, in bytes. It bounds the traffic of the leader to each data node,
+/// and arrives within the time limit of a heartbeat even while all nodes need a new copy.
+const PIECE_BYTES: usize = 256 << 10;
+
 /// Serialised definitions at a log index.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Definitions {
-    pub(crate) index: u64,
-    pub(crate) body: Bytes,
-    pub(crate) hash: u64,
+    index: u64,
+    body: Bytes,
+    hash: u64,
 }
 
 impl Definitions {
@@ -22,26 +26,78 @@ impl Definitions {
         Self { index: image.applied, hash: xxh3_64(&body), body }
     }
 
-    pub(crate) fn to_wire(&self) -> wire::meta::Definitions {
-        wire::meta::Definitions { index: self.index, body: self.body.clone() }
+    /// Returns the piece that a data node needs next; `None` if it stores these definitions.
+    pub(crate) fn next_piece(&self, held: HeldDefinitions) -> Option<wire::meta::Definitions> {
+        let Self { index, body, hash } = self;
+        let received = usize::try_from(held.incoming_bytes).ok();
+        let start = received.filter(|bytes| held.incoming_hash == *hash && *bytes < body.len());
+        let start = start.unwrap_or(0);
+        let end = body.len().min(start + PIECE_BYTES);
+        (held.saved_hash != *hash).then(|| wire::meta::Definitions {
+            index: *index,
+            body: body.slice(start..end),
+            hash: *hash,
+            offset: start as u64,
+            has_more: end < body.len(),
+        })
     }
 }
 
-/// Cache of the latest definitions, with the catalog from which they were made.
+/// The definitions that a data node has, according to its heartbeat.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct HeldDefinitions {
+    saved_hash: u64,
+    incoming_hash: u64,
+    incoming_bytes: u64,
+}
+
+impl HeldDefinitions {
+    pub(crate) const fn of(heartbeat: &HeartbeatRequest) -> Self {
+        let HeartbeatRequest { definitions_hash, incoming_hash, incoming_bytes, .. } = *heartbeat;
+        Self { saved_hash: definitions_hash, incoming_hash, incoming_bytes }
+    }
+}
+
+/// Cache of the latest definitions, with a catalog that has them.
 #[derive(Debug, Default)]
-pub(crate) struct Latest(Mutex<Option<(Catalog, Arc<Definitions>)>>);
+pub(crate) struct Latest(Mutex<Option<(Catalog, Definitions)>>);
 
 impl Latest {
     /// Returns the definitions of an image, from the cache if they have not changed.
-    pub(crate) fn of(&self, image: &Image) -> Arc<Definitions> {
+    pub(crate) fn of(&self, image: &Image) -> Definitions {
         let mut latest = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((catalog, known)) = &*latest
-            && catalog.shares_definitions(&image.catalog)
-        {
-            return Arc::clone(known);
-        }
-        let made = Arc::new(Definitions::of(image));
-        *latest = Some((image.catalog.clone(), Arc::clone(&made)));
-        made
+        let definitions = match latest.take() {
+            Some((catalog, known)) if catalog.has_definitions_of(&image.catalog) => {
+                Definitions { index: image.applied, ..known }
+            }
+            _ => Definitions::of(image),
+        };
+        *latest = Some((image.catalog.clone(), definitions.clone()));
+        definitions
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn large_definitions_go_on_where_the_data_node_is() {
+        let definitions = Definitions { index: 1, body: vec![0; PIECE_BYTES + 5].into(), hash: 7 };
+        let next = |saved_hash, incoming_hash, incoming_bytes: usize| {
+            let incoming_bytes = incoming_bytes as u64;
+            let piece = definitions.next_piece(HeldDefinitions {
+                saved_hash,
+                incoming_hash,
+                incoming_bytes,
+            });
+            piece.map(|piece| (piece.offset as usize, piece.body.len(), piece.has_more))
+        };
+        let first = Some((0, PIECE_BYTES, true));
+        assert_eq!(next(0, 0, 0), first);
+        assert_eq!(next(0, 7, PIECE_BYTES), Some((PIECE_BYTES, 5, false)));
+        assert_eq!(next(0, 6, PIECE_BYTES), first, "it has the start of older ones");
+        assert_eq!(next(0, 7, usize::MAX), first);
+        assert_eq!(next(7, 0, 0), None);
     }
 }

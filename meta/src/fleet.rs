@@ -1,9 +1,10 @@
 //! The latest reports of the data nodes, kept in memory. On the leader, also the task that writes their progress to the
 //! log.
 //!
-//! A heartbeat costs as much as it reports. Comparisons of all reported chunks with the catalog are rare, and take
-//! copies of the reports, which share their content: heartbeats do not wait for them.
+//! A heartbeat costs as much as it reports. Periodic comparisons with the catalog cost as much as has changed, except for
+//! those of a plan. They take copies of the reports, which share their content: heartbeats do not wait for them.
 
+mod replica_search;
 mod unlisted;
 
 use std::{
@@ -26,6 +27,7 @@ use crate::{
         plan::{SeenChunk, SeenCompression, SeenNode},
     },
 };
+use replica_search::ReplicaSearch;
 use unlisted::Unlisted;
 
 /// Time of silence after which a data node counts as down.
@@ -64,6 +66,7 @@ struct Heard {
     chunks: ReportedChunks,
     /// Time of the last search for chunks that the node should not have.
     searched: Option<Instant>,
+    strange: ReplicaSearch,
     damaged: BTreeSet<ChunkId>,
     disk: DiskReport,
     unlisted: Unlisted,
@@ -97,6 +100,7 @@ impl Fleet {
             pid: 0,
             chunks: ReportedChunks::new(),
             searched: None,
+            strange: ReplicaSearch::default(),
             damaged: BTreeSet::new(),
             disk: DiskReport::default(),
             unlisted: Unlisted::default(),
@@ -178,11 +182,14 @@ impl Fleet {
         due
     }
 
-    /// Returns the chunks that a node reported but should not have, according to this catalog. Replicas that left are
-    /// not among them, because they may return.
+    /// Returns the chunks that a node reported but should not have, according to this catalog, in order. Replicas that left
+    /// are not among them, because they may return.
     pub(crate) fn strange(&self, rid: Rid, catalog: &Catalog) -> Vec<ChunkId> {
-        let chunks = self.reported_by(rid);
-        chunks.keys().copied().filter(|id| !wanted(catalog, *id, rid)).collect()
+        let take = |heard: &mut Heard| (std::mem::take(&mut heard.strange), heard.chunks.clone());
+        let Some((mut search, chunks)) = self.with_heard(rid, take) else { return Vec::new() };
+        let found = search.run(catalog, &chunks, |id, _| (!wanted(catalog, id, rid)).then_some(()));
+        self.with_heard(rid, |heard| heard.strange = search);
+        found.into_iter().map(|(id, ())| id).collect()
     }
 
     /// Forgets chunks that a node is told to delete.
@@ -196,17 +203,17 @@ impl Fleet {
 
     /// Returns the summary of a disk's latest report.
     pub(crate) fn summary(&self, rid: Rid) -> Summary {
-        let nodes = self.lock();
-        let Some(heard) = nodes.get(&rid.node).filter(|heard| heard.rid == rid) else {
+        let copy = |heard: &mut Heard| (heard.at, heard.pid, heard.disk, heard.chunks.clone());
+        let Some((at, pid, disk, chunks)) = self.with_heard(rid, copy) else {
             return Summary::default();
         };
         Summary {
-            up: heard.at.elapsed() < SILENCE_MAX,
-            pid: heard.pid,
-            chunks: heard.chunks.len() as u64,
-            bytes: heard.chunks.values().map(|at| at.bytes + at.recent_bytes).sum(),
-            rows: heard.chunks.values().map(|progress| progress.rows).sum(),
-            free_bytes: heard.disk.free_bytes,
+            up: at.elapsed() < SILENCE_MAX,
+            pid,
+            chunks: chunks.len() as u64,
+            bytes: chunks.values().map(|at| at.bytes + at.recent_bytes).sum(),
+            rows: chunks.values().map(|progress| progress.rows).sum(),
+            free_bytes: disk.free_bytes,
         }
     }
 
@@ -257,6 +264,13 @@ impl Fleet {
         seen.collect()
     }
 
+    /// Returns true if some replica is corrupt or missing. Visits all nodes, but no chunks.
+    pub(crate) fn has_faults(&self) -> bool {
+        let is_faulty =
+            |heard: &Heard| !heard.damaged.is_empty() || heard.unlisted.missing().next().is_some();
+        self.lock().values().any(is_faulty)
+    }
+
     /// Returns the replicas that were reported to have corrupt data.
     pub(crate) fn damaged(&self) -> Vec<(ChunkId, Rid)> {
         let nodes = self.lock();
@@ -267,29 +281,34 @@ impl Fleet {
         nodes.values().flat_map(of).collect()
     }
 
-    /// Returns the progress that is not yet in the log, split into commands of bounded size.
-    fn unlogged(&self, catalog: &Catalog) -> Vec<(Rid, Vec<(ChunkId, Csn)>)> {
-        let mut commands = Vec::new();
+    /// Returns the progress that is not yet in the log, split into commands of bounded size. `searches` is kept from one call
+    /// to the next.
+    fn unlogged(
+        &self,
+        catalog: &Catalog,
+        searches: &mut BTreeMap<Rid, ReplicaSearch>,
+    ) -> Vec<(Rid, Vec<(ChunkId, Csn)>)> {
+        let (mut commands, mut earlier) = (Vec::new(), std::mem::take(searches));
         for (rid, chunks) in self.reported() {
-            let news = chunks.iter().filter_map(|(id, progress)| {
+            let mut search = earlier.remove(&rid).unwrap_or_default();
+            let news = search.run(catalog, &chunks, |id, progress| {
                 // Compare with the log, not with earlier reports: the progress of a returning replica must be recorded
                 // again.
-                let chunk = catalog.chunk(*id)?;
+                let chunk = catalog.chunk(id)?;
                 let csn = Csn(progress.applied_csn).min(chunk.last_csn);
                 let learns = chunk.members().chain(chunk.complete_left()).any(|other| other == rid);
-                let logged = catalog.applied(*id, rid).unwrap_or_default();
-                (learns && csn > logged).then_some((*id, csn))
+                let logged = catalog.applied(id, rid).unwrap_or_default();
+                (learns && csn > logged).then_some(csn)
             });
-            let news: Vec<(ChunkId, Csn)> = news.collect();
+            searches.insert(rid, search);
             commands.extend(news.chunks(PROGRESS_CHUNKS).map(|part| (rid, part.to_vec())));
         }
         commands
     }
 
-    fn reported_by(&self, rid: Rid) -> ReportedChunks {
-        let nodes = self.lock();
-        let heard = nodes.get(&rid.node).filter(|heard| heard.rid == rid);
-        heard.map(|heard| heard.chunks.clone()).unwrap_or_default()
+    /// Calls a function with the latest report of a disk, if there is one.
+    fn with_heard<T>(&self, rid: Rid, call: impl FnOnce(&mut Heard) -> T) -> Option<T> {
+        self.lock().get_mut(&rid.node).filter(|heard| heard.rid == rid).map(call)
     }
 
     /// Returns a copy of the reported chunks of every disk.
@@ -304,21 +323,25 @@ impl Fleet {
 
 /// On the leader, writes to the log what data nodes have made durable, so that the catalog can forget decisions.
 pub(crate) async fn report_progress(node: Weak<MetaNode>) {
-    let mut pause = PROGRESS_INTERVAL;
+    let (mut pause, mut searches) = (PROGRESS_INTERVAL, BTreeMap::new());
     loop {
         tokio::time::sleep(pause).await;
         let Some(node) = node.upgrade() else { return };
         if !node.member().is_ok_and(|member| member.leader.here()) {
+            searches.clear();
             continue;
         }
         let (began, reader) = (Instant::now(), Arc::clone(&node));
-        let comparing = move || reader.fleet().unlogged(&reader.image().catalog);
-        let unlogged = tokio::task::spawn_blocking(comparing).await.unwrap_or_else(|error| {
-            tracing::error!(
-                "could not compare the progress of the data nodes with the log: {error}"
-            );
-            Vec::new()
-        });
+        let comparing =
+            move || (reader.fleet().unlogged(&reader.image().catalog, &mut searches), searches);
+        let unlogged;
+        (unlogged, searches) =
+            tokio::task::spawn_blocking(comparing).await.unwrap_or_else(|error| {
+                tracing::error!(
+                    "could not compare the progress of the data nodes with the log: {error}"
+                );
+                Default::default()
+            });
         pause = PROGRESS_INTERVAL.max(began.elapsed() * WALK_PAUSE);
         for (rid, applied) in unlogged {
             let command = Command::Progress { rid, applied };
@@ -395,7 +418,7 @@ mod tests {
         assert!(fleet.hear(rid(1), heartbeat(true, &[(1, 5)])));
         let catalog = Catalog::default();
         assert_eq!(fleet.strange(rid(1), &catalog), [ChunkId(1)]);
-        assert!(fleet.unlogged(&catalog).is_empty());
+        assert!(fleet.unlogged(&catalog, &mut BTreeMap::new()).is_empty());
         fleet.forget(NodeId(1), &[ChunkId(1)]);
         assert!(fleet.strange(rid(1), &catalog).is_empty());
     }

@@ -31,6 +31,7 @@ use crate::{
     Error,
     catalog::{Catalog, Command, Outcome},
     commit::{Failure, Origin, UNIT_COMMANDS_MAX},
+    definitions::HeldDefinitions,
     enter::Claim,
     members::members_of,
     memory::now_ms,
@@ -187,7 +188,7 @@ impl MetaService {
                 format_args!("data node {rid} is not registered"),
             ));
         }
-        let kept = request.definitions_hash;
+        let held = HeldDefinitions::of(&request);
         let is_informed = request.revocations_version == image.catalog.revocations_version();
         let resync = !self.node.fleet().hear(rid, request);
         let leader = member.leader.view().leader;
@@ -198,19 +199,23 @@ impl MetaService {
             leader: leader.unwrap_or(AccessId(0)).0,
             dropped: dropped.into_iter().map(|chunk| chunk.0).collect(),
             dropped_csn: dropped_csn.0,
-            definitions: self.definitions(member, &image, kept),
+            definitions: self.definitions(member, &image, held),
             revoked: (!is_informed).then(|| revocations(&image.catalog)),
         })
     }
 
-    /// Returns the definitions for a data node that stores an older copy. Only the leader does so, because its catalog
+    /// Returns a piece of the definitions for a data node that stores an older copy. Only the leader does so, because its catalog
     /// is the newest.
-    fn definitions(&self, member: &Member, image: &Image, kept: u64) -> Option<Definitions> {
+    fn definitions(
+        &self,
+        member: &Member,
+        image: &Image,
+        held: HeldDefinitions,
+    ) -> Option<Definitions> {
         if !member.leader.here() {
             return None;
         }
-        let latest = self.node.definitions().of(image);
-        (latest.hash != kept).then(|| latest.to_wire())
+        self.node.definitions().of(image).next_piece(held)
     }
 
     /// Returns the chunks that a node reported and must delete, and a snapshot from which on the catalog has no replica
@@ -232,7 +237,8 @@ impl MetaService {
             return (Vec::new(), Csn(0));
         };
         let still = fleet.strange(rid, &image.catalog);
-        let dropped: Vec<ChunkId> = strange.into_iter().filter(|id| still.contains(id)).collect();
+        let is_still = |id: &ChunkId| still.binary_search(id).is_ok();
+        let dropped: Vec<ChunkId> = strange.into_iter().filter(is_still).collect();
         fleet.forget(rid.node, &dropped);
         (dropped, image.snapshot())
     }

@@ -36,7 +36,7 @@ use hypertide_proto::{
         },
     },
 };
-use hypertide_storage::{ChunkStore, DataNode};
+use hypertide_storage::{ChunkStore, DataNode, Shortcuts};
 use tokio::{sync::mpsc, task::AbortHandle};
 use tonic::{Request, Response, Status};
 
@@ -49,7 +49,7 @@ use crate::{
     metrics,
     planner::{
         context::{fragment_context, runtime_env},
-        rules::{filter_by_join_keys, group_by_ids, short_circuit, yield_in_joins},
+        rules::{filter_by_join_keys, group_by_ids, group_by_runs, short_circuit, yield_in_joins},
     },
     worker_pool::{WorkerPool, cores},
 };
@@ -139,6 +139,10 @@ impl Inner {
             store: Arc::clone(self.node.store()),
             snapshot: Csn(request.snapshot),
             own: own_rows(&request),
+            shortcuts: Shortcuts {
+                bloom_filters: request.uses_bloom_filters,
+                filter_cache: request.uses_filter_cache,
+            },
             totals: Arc::clone(&totals),
         };
         let plan = filter_by_join_keys(&plan).map_err(|error| rpc_error(&error))?;
@@ -146,6 +150,7 @@ impl Inner {
         let (plan, chunks) = bind(&plan, &binding, cores()).map_err(|error| rpc_error(&error))?;
         let plan = yield_in_joins(&plan)
             .and_then(|plan| short_circuit(&plan))
+            .and_then(group_by_runs)
             .map_err(|error| rpc_error(&error))?;
         self.resolve(&chunks, &request, deadline).await?;
         Ok(Job {

@@ -18,6 +18,7 @@ mod own_rows;
 mod remote_fragment;
 mod request;
 pub(crate) mod route;
+mod run_aggregate;
 pub(crate) mod scalar;
 mod scan;
 pub(crate) mod snapshot;
@@ -30,6 +31,7 @@ pub(crate) use explain::{explain_lines, plan_lines};
 pub(crate) use failover::{LatencyTracker, Suspects, fresh_snapshot_may_do, rpc_error};
 pub use own_rows::OwnRows;
 pub(crate) use remote_fragment::{RemoteFragmentExec, Spread};
+pub(crate) use run_aggregate::RunAggregateExec;
 pub(crate) use scan::{
     AnswerExec, Binding, ChunkScanExec, JoinKeysExec, KeyFilter, ScanOrder, ScanPlan, ScanRows,
     ScanSpec, ScanTotals, State, TextsExec, bind, count_rows, fixes_value, scanned_field,

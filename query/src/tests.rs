@@ -3,4 +3,5 @@
 pub(crate) mod cluster;
 mod compatibility;
 mod functions;
+mod memory;
 mod scripts;

@@ -15,9 +15,9 @@ FILL_HOSTS = "INSERT INTO hosts VALUES " + ", ".join(f"('host_{n}', 'site_{n % 2
 def parameters(random, rows):
     """Returns random values for all parameters of the queries."""
     seconds = rows // HOSTS * 10
-    start = START + timedelta(seconds=random.randrange(max(seconds - 12 * 3600, 1)))
+    start = START + timedelta(seconds=random.randrange(max(seconds - 48 * 3600, 1)))
     values = {f"host{at}": f"host_{host}" for at, host in enumerate(random.sample(range(HOSTS), 8))}
-    values |= {f"hour{hours}": start + timedelta(hours=hours) for hours in (0, 1, 8, 12)}
+    values |= {f"hour{hours}": start + timedelta(hours=hours) for hours in (0, 1, 8, 12, 48)}
     return values | {"site": f"site_{random.randrange(20)}"}
 
 
@@ -66,6 +66,10 @@ QUERIES = {
         "lastpoint": "SELECT DISTINCT ON (hostname) * FROM cpu ORDER BY hostname, time DESC",
         "groupby-orderby-limit": "SELECT date_trunc('minute', time) AS bucket, max(usage_user) FROM cpu "
                                  "WHERE time < %(hour12)s GROUP BY bucket ORDER BY bucket DESC LIMIT 5",
+    },
+    "Averages over two days": {
+        "double-groupby-1-48": _averages(1, f"WHERE {_hours(48)}"),
+        "double-groupby-all-48": _averages(10, f"WHERE {_hours(48)}"),
     },
     "The two queries of the demo": {
         "hour-by-host": _averages(1, "") + " LIMIT 100",

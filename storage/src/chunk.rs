@@ -38,7 +38,8 @@ use hypertide_proto::{
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::{
-    ChunkReport, ChunkSpec, ChunkState, OwnParts, Tombstone,
+    ChunkSpec, OwnParts, Tombstone,
+    compact::SEGMENTS_MAX,
     store::memory::Charge,
     tables::{CommitRow, Compressed, PartKey, Point},
     tombstone::{Delete, DeleteLog},
@@ -46,12 +47,16 @@ use crate::{
 
 mod own_deletes;
 mod removed;
+mod replica_map;
+mod reports;
 mod reserved;
 mod settled;
 
 pub(crate) use own_deletes::{OwnDeletes, without_own};
 pub(crate) use removed::Presence;
 use removed::Removed;
+use replica_map::ReplicaMap;
+pub(crate) use replica_map::StoreVersion;
 pub(crate) use reserved::{Contention, last_reserved};
 
 /// Number of commits in memory after which a chunk is flushed. Each scan visits all of them.
@@ -246,7 +251,7 @@ pub(crate) struct View {
 /// All replicas of a data node.
 #[derive(Debug, Default)]
 pub(crate) struct Replicas {
-    chunks: BTreeMap<ChunkId, Replica>,
+    chunks: ReplicaMap,
     pending: BTreeMap<TxnId, Pending>,
     /// Corrupt parts in the journal whose transactions are undecided.
     lost: BTreeMap<TxnId, BTreeSet<PartKey>>,
@@ -260,7 +265,7 @@ pub(crate) struct Replicas {
 impl Replicas {
     /// Registers a chunk file found at the start.
     pub(crate) fn restore(&mut self, chunk: ChunkId, stored: Stored) {
-        let replica = self.chunks.entry(chunk).or_default();
+        let replica = self.chunks.get_or_create(chunk);
         replica.stored = stored;
         replica.applied = stored.flushed;
         replica.forget_reserved(stored.deleted);
@@ -293,7 +298,7 @@ impl Replicas {
     /// Adds a part that [`Replicas::admit`] found new.
     pub(crate) fn prepare(&mut self, spec: ChunkSpec, rows: Arc<Rows>, now: Instant) {
         let key = rows.key;
-        self.chunks.entry(key.chunk).or_default().spec = Some(spec);
+        self.chunks.get_or_create(key.chunk).spec = Some(spec);
         let pending = self.pending.entry(key.txn);
         let pending = pending.or_insert_with(|| Pending {
             parts: BTreeMap::new(),
@@ -333,7 +338,7 @@ impl Replicas {
         }
         let (mut removed, mut kept) = (Vec::new(), false);
         for (chunk, (parts, lost)) in by_chunk {
-            let replica = self.chunks.entry(chunk).or_default();
+            let replica = self.chunks.get_or_create(chunk);
             let keys = parts.iter().map(|rows| rows.key).chain(lost.iter().copied());
             let prev = prev_of(links, chunk);
             // A commit without a link to this chunk does not belong to it: the rows went to a later generation, or the
@@ -413,7 +418,7 @@ impl Replicas {
     /// Returns chunks whose applied commits take at least `bytes`, are older than `age`, or are very many; largest first.
     pub(crate) fn due(&self, bytes: usize, age: Duration, now: Instant) -> Vec<ChunkId> {
         let mut due = Vec::new();
-        for (chunk, replica) in &self.chunks {
+        for (chunk, replica) in self.chunks.active() {
             let ready = || replica.commits.range(..=replica.applied.csn).map(|(_, commit)| commit);
             let size: usize = ready().map(|commit| commit.bytes).sum();
             let old = ready().any(|commit| now.saturating_duration_since(commit.since) >= age);
@@ -427,13 +432,16 @@ impl Replicas {
         due.into_iter().map(|(_, chunk)| chunk).collect()
     }
 
-    /// Returns chunks with more than `segments` segments, and the number of segments of each.
-    pub(crate) fn crowded(&self, segments: u64) -> BTreeMap<ChunkId, u64> {
-        let count = |replica: &Replica| replica.stored.segments;
+    /// Returns the chunks with so many segments that a merge is due, and the number of segments of each.
+    pub(crate) fn crowded(&self) -> BTreeMap<ChunkId, u64> {
         let stays = |replica: &Replica| !replica.wrong() && replica.removed.is_none();
-        let crowded =
-            self.chunks.iter().filter(|(_, replica)| count(replica) > segments && stays(replica));
-        crowded.map(|(chunk, replica)| (*chunk, count(replica))).collect()
+        let crowded = self.chunks.active().filter(|(_, one)| one.is_crowded() && stays(one));
+        crowded.map(|(chunk, replica)| (*chunk, replica.stored.segments)).collect()
+    }
+
+    /// Lets periodic tasks skip the replicas that are idle now, until these change again.
+    pub(crate) fn forget_idle(&mut self) {
+        self.chunks.forget_idle();
     }
 
     /// Records that commits up to `stored.flushed` are in segments, and drops them from memory.
@@ -453,6 +461,8 @@ impl Replicas {
             assert_eq!(stored.flushed, replica.stored.flushed, "a rewrite takes in no commit");
             replica.stored = stored;
             replica.deleted_at = replica.deleted_at.split_off(&stored.horizon.next());
+            // A transaction with an older snapshot can no longer read the chunk.
+            replica.forget_reserved(stored.horizon);
         }
     }
 
@@ -489,7 +499,7 @@ impl Replicas {
     /// Adopts commits copied from another replica and drops them from memory. Later commits continue from there.
     pub(crate) fn arrived(&mut self, chunk: ChunkId, arrival: Arrival) -> Released {
         let Arrival { spec, stored, whole, txns, at } = arrival;
-        let replica = self.chunks.entry(chunk).or_default();
+        let replica = self.chunks.get_or_create(chunk);
         let before = replica.stored.flushed.csn;
         assert!(before <= stored.flushed.csn, "what is in a file is not taken back");
         replica.spec = Some(spec);
@@ -520,7 +530,7 @@ impl Replicas {
 
     /// Returns all chunks of which this node holds anything.
     pub(crate) fn chunks(&self) -> Vec<ChunkId> {
-        self.chunks.keys().copied().collect()
+        self.chunks.all().map(|(chunk, _)| *chunk).collect()
     }
 
     /// Drops a chunk.
@@ -596,7 +606,7 @@ impl Replicas {
 
     /// Marks a chunk as damaged; the first reason is kept.
     pub(crate) fn mark_damaged(&mut self, chunk: ChunkId, what: &str) {
-        let replica = self.chunks.entry(chunk).or_default();
+        let replica = self.chunks.get_or_create(chunk);
         replica.damaged.get_or_insert_with(|| what.to_owned());
     }
 
@@ -620,26 +630,17 @@ impl Replicas {
 
     /// Returns the chunks with corrupt bytes.
     pub(crate) fn damaged(&self) -> Vec<ChunkId> {
-        let damaged =
-            self.chunks.iter().filter(|(_, replica)| replica.wrong() && replica.removed.is_none());
+        let damaged = self
+            .chunks
+            .active()
+            .filter(|(_, replica)| replica.wrong() && replica.removed.is_none());
         damaged.map(|(chunk, _)| *chunk).collect()
-    }
-
-    /// Reports these chunks (all if empty), except those that the catalog has removed.
-    pub(crate) fn report(&self, chunks: &[ChunkId]) -> Vec<ChunkReport> {
-        let report = |(chunk, replica): (&ChunkId, &Replica)| {
-            replica.removed.is_none().then(|| replica.report(*chunk))
-        };
-        if chunks.is_empty() {
-            return self.chunks.iter().filter_map(report).collect();
-        }
-        let known = chunks.iter().filter_map(|chunk| Some((chunk, self.chunks.get(chunk)?)));
-        known.filter_map(report).collect()
     }
 
     /// Checks the invariants listed at the top of this file.
     pub(crate) fn check(&self) -> Result<(), String> {
-        for (chunk, replica) in &self.chunks {
+        self.chunks.check()?;
+        for (chunk, replica) in self.chunks.all() {
             if replica.stored.flushed.csn > replica.applied.csn {
                 return Err(format!("chunk {chunk} is flushed further than applied"));
             }
@@ -707,6 +708,16 @@ impl Replica {
         self.damaged.is_some() || self.suspect.is_some()
     }
 
+    fn is_crowded(&self) -> bool {
+        self.stored.segments > SEGMENTS_MAX as u64
+    }
+
+    /// Returns true if there is nothing to flush, purge, merge, repair or delete.
+    fn is_idle(&self) -> bool {
+        let is_settled = self.commits.is_empty() && self.stored.deletes == 0 && !self.is_crowded();
+        is_settled && !self.wrong() && self.removed.is_none()
+    }
+
     /// Applies commits for as long as the next one is durable and follows the last applied one.
     fn advance(&mut self) {
         use std::ops::Bound::{Excluded, Unbounded};
@@ -740,37 +751,6 @@ impl Replica {
             held = *csn;
         }
         held
-    }
-
-    fn report(&self, chunk: ChunkId) -> ChunkReport {
-        let recent_rows: u64 = self.commits.values().map(|commit| commit.rows).sum();
-        let recent = self.commits.values().flat_map(|commit| &commit.parts);
-        let recent_bytes = recent.map(|rows| rows.journal_bytes).sum();
-        let stored_rows = self.stored.flushed.rows - self.stored.removed;
-        let state = match self.stored.compressed {
-            None => ChunkState::Plain,
-            Some(compressed) if compressed.rows == stored_rows && recent_rows == 0 => {
-                ChunkState::Compressed
-            }
-            Some(_) => ChunkState::Partial,
-        };
-        ChunkReport {
-            chunk,
-            rows: stored_rows + recent_rows,
-            state,
-            compressed_csn: match state {
-                ChunkState::Compressed => self.applied.csn,
-                _ => self.stored.compressed.map_or(Csn(0), |compressed| compressed.csn),
-            },
-            before_bytes: self.stored.compressed.map_or(0, |compressed| compressed.before),
-            after_bytes: self.stored.compressed.map_or(0, |compressed| compressed.after),
-            segment_bytes: self.stored.bytes,
-            segments: self.stored.segments,
-            recent_rows,
-            recent_bytes,
-            applied_csn: self.applied.csn,
-            chain: self.applied.chain,
-        }
     }
 }
 

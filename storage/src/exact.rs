@@ -67,14 +67,8 @@ fn compare(test: &Test, array: &dyn Array) -> Option<BooleanBuffer> {
         DataType::Date32 => integers::<Date32Type>(test, array),
         DataType::Timestamp(..) => integers::<TimestampMicrosecondType>(test, array),
         DataType::Decimal128(..) => integers::<Decimal128Type>(test, array),
-        DataType::Float32 => {
-            let values = array.as_primitive::<Float32Type>().values();
-            floats(test, values.len(), |row| values.get(row).map(|value| f64::from(*value)))
-        }
-        DataType::Float64 => {
-            let values = array.as_primitive::<Float64Type>().values();
-            floats(test, values.len(), |row| values.get(row).copied())
-        }
+        DataType::Float32 => floats(test, array.as_primitive::<Float32Type>().values()),
+        DataType::Float64 => floats(test, array.as_primitive::<Float64Type>().values()),
         DataType::Utf8 => byte_strings::<Utf8Type>(test, array, |value| match value {
             Value::Text(text) => Some(text.as_bytes()),
             _ => None,
@@ -141,11 +135,9 @@ where
     };
     let mut asked: Vec<i128> = values_of(test).iter().map(integer).collect::<Option<_>>()?;
     let values: &[T::Native] = array.as_primitive::<T>().values();
-    let collect =
-        |passes: &dyn Fn(&T::Native) -> bool| values.iter().map(passes).collect::<BooleanBuffer>();
     let Some((min, max)) = bounds(test, &asked) else {
         asked.sort_unstable();
-        return Some(collect(&|value| asked.binary_search(&(*value).into()).is_ok()));
+        return Some(mask_of(values, |value| asked.binary_search(&value.into()).is_ok()));
     };
     // Clamps the bounds to the range of the column's type; the result may be empty.
     let least: i128 = T::Native::MIN_TOTAL_ORDER.into();
@@ -154,27 +146,42 @@ where
     let narrow = |value: i128| T::Native::try_from(value).ok();
     match (min <= max).then(|| narrow(min).zip(narrow(max))).flatten() {
         None => Some(BooleanBuffer::new_unset(values.len())),
-        Some((min, max)) => {
-            let rows = values.len();
-            let passes = |row: usize| values.get(row).is_some_and(|v| *v >= min && *v <= max);
-            Some(BooleanBuffer::collect_bool(rows, passes))
-        }
+        Some((min, max)) => Some(mask_of(values, |value| (value >= min) & (value <= max))),
     }
 }
 
-fn floats(test: &Test, rows: usize, value: impl Fn(usize) -> Option<f64>) -> Option<BooleanBuffer> {
+fn floats<T: Copy + Into<f64>>(test: &Test, values: &[T]) -> Option<BooleanBuffer> {
     let float = |value: &Value| match value {
         Value::Float(value) => Some(*value),
         _ => None,
     };
     let asked: Vec<f64> = values_of(test).iter().map(float).collect::<Option<_>>()?;
-    let passes = |row| {
-        let Some(value) = value(row) else { return false };
-        holds(test, &asked, |other| {
-            value.partial_cmp(other).unwrap_or_else(|| value.is_nan().cmp(&other.is_nan()))
-        })
+    let below = |bound: f64| mask_of(values, |value| value.into() < bound);
+    let up_to = |bound: f64| mask_of(values, |value| value.into() <= bound);
+    // The processor's comparisons are false for NaN, which is the greatest float here. So they are right for `<` and `<=`.
+    Some(match (test, asked.as_slice()) {
+        (Test::Lt(_), [bound]) if !bound.is_nan() => below(*bound),
+        (Test::LtEq(_), [bound]) if !bound.is_nan() => up_to(*bound),
+        (Test::Gt(_), [bound]) if !bound.is_nan() => !&up_to(*bound),
+        (Test::GtEq(_), [bound]) if !bound.is_nan() => !&below(*bound),
+        _ => mask_of(values, |value| {
+            let value: f64 = value.into();
+            holds(test, &asked, |other| {
+                value.partial_cmp(other).unwrap_or_else(|| value.is_nan().cmp(&other.is_nan()))
+            })
+        }),
+    })
+}
+
+/// Returns one bit for each value. Tests 64 values at a time, without branches and bounds checks.
+fn mask_of<T: Copy>(values: &[T], passes: impl Fn(T) -> bool) -> BooleanBuffer {
+    let word = |values: &[T]| {
+        let bits = values.iter().enumerate().map(|(at, value)| u64::from(passes(*value)) << at);
+        bits.fold(0, |word, bit| word | bit).to_le()
     };
-    Some(BooleanBuffer::collect_bool(rows, passes))
+    let (whole, rest) = values.as_chunks::<64>();
+    let words: Vec<u64> = whole.iter().map(|values| word(values)).chain([word(rest)]).collect();
+    BooleanBuffer::new(words.into(), 0, values.len())
 }
 
 fn byte_strings<T: ByteArrayType<Offset = i32>>(
@@ -215,12 +222,8 @@ fn dictionary<K: ArrowDictionaryKeyType>(test: &Test, array: &dyn Array) -> Opti
     let array = array.as_dictionary::<K>();
     let entries = compare(test, array.values().as_ref())?;
     let keys = array.keys().values();
-    let passes = |row: usize| {
-        let key = keys.get(row).map_or(usize::MAX, |key| key.as_usize());
-        // The key of a null row is arbitrary and may exceed the dictionary.
-        key < entries.len() && entries.value(key)
-    };
-    Some(BooleanBuffer::collect_bool(keys.len(), passes))
+    // The key of a null row is arbitrary and may exceed the dictionary.
+    Some(mask_of(keys, |key| key.as_usize() < entries.len() && entries.value(key.as_usize())))
 }
 
 #[cfg(test)]

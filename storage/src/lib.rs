@@ -42,7 +42,7 @@ pub use node::{DataNode, Membership, NodeConfig, TransferStats};
 pub use remains::{RemainingReplica, Remains};
 pub use scan::{
     Answer, Asked, ColumnAnswer, Latest, LatestBy, OwnParts, Scan, ScanRequest, ScanStats, Seen,
-    Top,
+    Shortcuts, Top,
 };
 pub use store::{
     ChunkReport, ChunkSpec, ChunkState, ChunkStore, Part, StoreConfig,

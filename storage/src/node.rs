@@ -32,6 +32,7 @@ use crate::{
 };
 
 mod heartbeat;
+mod incoming_definitions;
 mod registration;
 mod revocations;
 mod sending;

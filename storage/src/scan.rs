@@ -5,7 +5,7 @@
 //!
 //! ```text
 //! segments   excluded by zone map, or because no series in them matches
-//! blocks     excluded by zone map, or because they hold no matching series
+//! blocks     excluded by zone map, because they hold no matching series, by the filter cache or by a Bloom filter
 //! rows       the columns of the predicate are decoded, and rows that fail it are excluded      (scan/blocks.rs)
 //! columns    the other columns are decoded, only where rows remain
 //! ```
@@ -35,6 +35,7 @@
 mod blocks;
 mod latest;
 mod listed;
+mod numbers;
 mod top;
 
 use std::{ops::Range, sync::Arc};
@@ -43,7 +44,6 @@ use arrow::{array::RecordBatch, datatypes::SchemaRef};
 use hypertide_proto::{
     ids::{ChunkId, Csn, TxnId},
     predicate::{Predicate, Term},
-    schema::OLDER_ROWS_KEY,
 };
 
 pub(crate) use self::blocks::older;
@@ -53,6 +53,7 @@ use self::{
     top::{BestRows, Ranked},
 };
 pub use self::{
+    blocks::Shortcuts,
     latest::{Latest, LatestBy, Seen},
     listed::{Answer, Asked, ColumnAnswer},
     top::Top,
@@ -82,7 +83,7 @@ pub struct ScanRequest {
     /// Pending rows that are visible, too.
     pub own: Option<OwnParts>,
     /// The requested columns, as the table currently declares them. If older rows lack a column, it is null for them,
-    /// or has the value given by [`OLDER_ROWS_KEY`].
+    /// or has the value given by [`OLDER_ROWS_KEY`](crate::OLDER_ROWS_KEY).
     pub columns: SchemaRef,
     /// Rows that fail the predicate are excluded. If a segment lacks the column of a term, the caller must check that
     /// term.
@@ -227,6 +228,13 @@ impl Scan {
     #[must_use]
     pub fn limit(mut self, rows: u64) -> Self {
         self.left = rows;
+        self
+    }
+
+    /// Restricts the ways in which the scan skips blocks. It uses all of them by default.
+    #[must_use]
+    pub fn with_shortcuts(mut self, shortcuts: Shortcuts) -> Self {
+        self.blocks.shortcuts = shortcuts;
         self
     }
 

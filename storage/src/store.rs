@@ -31,7 +31,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     ChunkSummary, CompressionSpec, Error, Scan, ScanRequest,
-    chunk::{Decided, OwnDeletes, Presence, Replicas, Rows, View, without_own},
+    chunk::{Decided, OwnDeletes, Presence, Replicas, Rows, StoreVersion, View, without_own},
     compact::{self, Goal, REWRITE_PATIENCE},
     journal::{Change, Journal},
     scan::{Recent, Source},
@@ -480,6 +480,16 @@ impl ChunkStore {
         self.inner.replicas().report(chunks)
     }
 
+    /// Reports the replicas that may have changed after a version, and returns the current version.
+    pub(crate) fn report_changes(&self, since: StoreVersion) -> (Vec<ChunkReport>, StoreVersion) {
+        self.inner.replicas().report_changes(since)
+    }
+
+    /// Includes these chunks in the next reports of changes.
+    pub(crate) fn report_again(&self, chunks: &[ChunkId]) {
+        self.inner.replicas().report_again(chunks);
+    }
+
     /// Returns the size of a chunk's file on disk in bytes; 0 if it has no file yet.
     pub fn file_bytes(&self, chunk: ChunkId) -> Result<u64, Error> {
         self.inner.check_open()?;
@@ -568,6 +578,10 @@ impl ChunkStore {
 
     pub(crate) fn definitions(&self) -> Option<Definitions> {
         self.inner.node.definitions()
+    }
+
+    pub(crate) fn definitions_hash(&self) -> u64 {
+        self.inner.node.definitions_hash()
     }
 
     pub(crate) fn save_definitions(&self, definitions: Definitions) -> Result<(), Error> {

@@ -39,8 +39,9 @@ use crate::{
 pub(crate) type Definition = TableDefinition<'static, &'static [u8], &'static [u8]>;
 
 /// Version of all on-disk formats of the store. Increment it with every incompatible change.
-pub(crate) const FORMAT: u32 = 5;
-/// The oldest version that can still be read. In version 4, the header of a chunk's file holds all deletes.
+pub(crate) const FORMAT: u32 = 6;
+/// The oldest version that can still be read. In version 4, the header of a chunk's file holds all deletes. Before
+/// version 6, segments have no Bloom filters.
 const FORMAT_OLDEST: u32 = 4;
 
 pub(crate) const IDENTITY: Definition = TableDefinition::new("identity");

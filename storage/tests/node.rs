@@ -133,7 +133,8 @@ async fn heartbeats_report_a_disk_that_does_not_respond() {
     node.ready().await.unwrap();
     let held = machine.hold_syncs();
     access.with(|script| {
-        script.definitions = Some(Definitions { index: 1, body: vec![1].into() });
+        script.definitions =
+            Some(Definitions { index: 1, body: vec![1].into(), ..Default::default() });
         script.heartbeats.clear();
     });
     let mut client = Channels::default().storage(&rpc).unwrap();

@@ -2,6 +2,7 @@
 //! and updated.
 
 mod ahead;
+mod chunks;
 mod cpu;
 mod gen_csv;
 mod generate;
@@ -29,6 +30,8 @@ pub(crate) enum Verb {
     Query(query::Args),
     /// Update single rows of an ordinary table, and print the updates per second and all errors.
     Update(update::Args),
+    /// Create very many chunks, and print the times of statements on one of them and the processor time of idle nodes.
+    Chunks(chunks::Args),
 }
 
 /// Runs the verb.
@@ -38,5 +41,6 @@ pub(crate) async fn run(verb: Verb) -> anyhow::Result<()> {
         Verb::Load(args) => load::run(args).await,
         Verb::Query(args) => query::run(args).await,
         Verb::Update(args) => update::run(args).await,
+        Verb::Chunks(args) => chunks::run(args).await,
     }
 }

@@ -67,12 +67,19 @@ impl Watch {
     }
 }
 
+impl Usage {
+    /// Returns the processor time of all processes in seconds.
+    pub(crate) fn seconds(&self) -> f64 {
+        self.spent.iter().map(|spent| spent.seconds).sum()
+    }
+}
+
 impl fmt::Display for Usage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut table = Table::new();
         table.load_style(NOTHING);
         table.set_header(["process", "cpu s", "cpu s per million rows", "peak rss MiB"]);
-        let all: f64 = self.spent.iter().map(|spent| spent.seconds).sum();
+        let all = self.seconds();
         for Spent { name, seconds, peak_mib } in &self.spent {
             let cells = [
                 name.clone(),

@@ -63,3 +63,10 @@ SELECT count(*) FROM device a JOIN device b ON a.parent IS NOT DISTINCT FROM b.p
 SELECT count(*) FROM device a JOIN device b ON a.parent = b.parent JOIN device c ON c.parent IS NOT DISTINCT FROM b.parent;
 SELECT count(*) FROM device a JOIN device b ON a.id IS NOT DISTINCT FROM b.id WHERE a.parent = b.parent;
 SELECT count(*) FROM device a LEFT JOIN device b ON a.id IS NOT DISTINCT FROM b.id WHERE a.parent = b.parent;
+SELECT jsonb_populate_record(1, '{"site": "east"}');
+SELECT json_populate_recordset(array[1], '[]');
+SELECT * FROM jsonb_populate_record(NULL::record, '{"site": "east"}') AS d (site text);
+SELECT max(nullif(id, 1)) OVER (ORDER BY id) AS m FROM device ORDER BY m;
+SELECT max(id) OVER (ORDER BY id DESC ROWS 1 PRECEDING) AS m FROM device ORDER BY m;
+SELECT min(id) OVER (ORDER BY id ROWS BETWEEN 1 FOLLOWING AND UNBOUNDED FOLLOWING) AS m FROM device ORDER BY m NULLS FIRST;
+SELECT max(level + 0) OVER w, min(time) FILTER (WHERE level > 1) OVER w, cume_dist() OVER w FROM reading x WINDOW w AS (PARTITION BY device, level ORDER BY (-1, device) NOT IN (SELECT level, x.device FROM reading r WHERE -1 >= 1)) ORDER BY 1, 2 LIMIT 3;

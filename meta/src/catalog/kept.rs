@@ -13,10 +13,11 @@ use hypertide_proto::{
     ids::{ChunkId, Generation, TableId},
     time::TimeRange,
 };
+use imbl::{OrdMap, ordmap::DiffItem};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Catalog, Chunk, Counters, DataNode, DiskState, Health, Job, Role, RowKey, Table, TableKind,
+    Catalog, Chunk, Counters, DataNode, DiskState, Health, Job, Role, Table, TableKind,
     row::{RowError, decode, encode},
 };
 
@@ -69,12 +70,13 @@ impl Catalog {
             counters: self.counters.of_definitions(),
             tables: tables.collect(),
             data_nodes: nodes.collect(),
+            access_nodes: self.access_nodes.clone(),
             jobs: jobs.collect(),
             roles: roles.collect(),
-            ..self.clone()
+            revoked: self.revoked.clone(),
+            ..Self::default()
         };
-        let keys = kept.row_keys().filter(is_definition);
-        let rows = keys.filter_map(|key| Some((key.to_bytes(), kept.row(&key)?)));
+        let rows = kept.rows();
         encode(&rows.collect::<Vec<_>>())
     }
 
@@ -95,6 +97,19 @@ impl Catalog {
             && self.roles.ptr_eq(&other.roles)
             && self.revoked.ptr_eq(&other.revoked)
             && self.counters.of_definitions() == other.counters.of_definitions()
+    }
+
+    /// Returns true if the definitions of two catalogs are equal. Visits only the rows that they do not share.
+    #[must_use]
+    pub fn has_definitions_of(&self, other: &Self) -> bool {
+        self.shares_definitions(other)
+            || are_alike(&self.tables, &other.tables, Table::of_definitions)
+                && are_alike(&self.jobs, &other.jobs, Job::of_definitions)
+                && are_alike(&self.data_nodes, &other.data_nodes, DataNode::of_definitions)
+                && are_alike(&self.roles, &other.roles, Role::of_definitions)
+                && self.access_nodes == other.access_nodes
+                && self.revoked == other.revoked
+                && self.counters.of_definitions() == other.counters.of_definitions()
     }
 }
 
@@ -154,21 +169,14 @@ impl Counters {
     }
 }
 
-fn is_definition(key: &RowKey) -> bool {
-    match key {
-        RowKey::Counters
-        | RowKey::Table(_)
-        | RowKey::Data(_)
-        | RowKey::Access(_)
-        | RowKey::Job(_)
-        | RowKey::Role(_)
-        | RowKey::Revoked(_) => true,
-        RowKey::Chunk(_)
-        | RowKey::Tail(_)
-        | RowKey::Ended(..)
-        | RowKey::Decided(_)
-        | RowKey::Write(_)
-        | RowKey::Order(..)
-        | RowKey::Token(_) => false,
-    }
+/// Returns true if two maps have the same keys, and the same values as far as `kept` keeps them.
+fn are_alike<K: Ord, V: PartialEq>(
+    one: &OrdMap<K, V>,
+    other: &OrdMap<K, V>,
+    kept: fn(&V) -> V,
+) -> bool {
+    one.diff(other).all(|change| match change {
+        DiffItem::Update { old: (_, old), new: (_, new) } => kept(old) == kept(new),
+        DiffItem::Add(..) | DiffItem::Remove(..) => false,
+    })
 }

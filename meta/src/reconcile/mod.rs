@@ -9,6 +9,7 @@ mod compression;
 pub mod detect;
 mod even;
 pub mod plan;
+mod plan_timer;
 mod progress;
 mod rewrite;
 pub(crate) mod run;

@@ -4,8 +4,8 @@
 //! leadership, running tasks may finish, because the catalog accepts or refuses each of their steps by its current
 //! state.
 //!
-//! Every round visits all data nodes. Only a plan visits all chunks: it runs on a thread of its own, and pauses after
-//! it keep it from using more than a fifth of a core, however many chunks there are.
+//! Every round visits all data nodes. Only a plan visits all chunks: it runs on a thread of its own, and
+//! [`PlanTimer`] keeps it rare while there is nothing to do.
 
 use std::{
     collections::BTreeMap,
@@ -24,6 +24,7 @@ use tonic::Request;
 use super::{
     detect::{SUSPECT_AFTER, Sign, judge, judge_disk},
     plan::{Action, Reason, Scene, SeenCompression, plan},
+    plan_timer::PlanTimer,
     progress::Phase,
     rewrite,
     standing::Standing,
@@ -34,7 +35,6 @@ use crate::{
     catalog::{
         Chunk, ChunkOrigin, Command, DataNode, DiskState, Health, Held, Joiner, Loss, Outcome,
     },
-    fleet::WALK_PAUSE,
     memory::now_ms,
     node::{CatalogWriter, Image, MetaNode},
 };
@@ -68,8 +68,7 @@ struct Watch {
     standing: Standing,
     probes: BTreeMap<NodeId, bool>,
     rates: WriteRates,
-    /// End and duration of the last plan.
-    planned: Option<(Instant, Duration)>,
+    timer: PlanTimer,
     round: u32,
 }
 
@@ -99,9 +98,17 @@ async fn round(node: &Arc<MetaNode>, watch: &mut Watch) {
         keep_time(node, &image).await;
         run_jobs(node, &image).await;
     }
-    let rested = watch.planned.is_none_or(|(end, took)| end.elapsed() >= took * WALK_PAUSE);
-    if changed || (rested && watch.round.is_multiple_of(ROUNDS_PER_PLAN)) {
+    let now = Instant::now();
+    watch.timer.observe(&image.catalog, now);
+    let has_jobs = !node.jobs().is_idle();
+    if has_jobs || node.fleet().has_faults() {
+        watch.timer.alert(now);
+    }
+    if changed || (watch.timer.is_due(now) && watch.round.is_multiple_of(ROUNDS_PER_PLAN)) {
         let (image, actions) = next_actions(node, watch, leads).await;
+        if !actions.is_empty() {
+            watch.timer.alert(Instant::now());
+        }
         for action in actions {
             perform(node, &image, action).await;
         }
@@ -257,7 +264,7 @@ async fn next_actions(
         tracing::error!("could not plan the replicas of the chunks: {error}");
         Vec::new()
     });
-    watch.planned = Some((Instant::now(), began.elapsed()));
+    watch.timer.note_plan(began, Instant::now());
     (image, actions)
 }
 

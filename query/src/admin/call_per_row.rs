@@ -45,7 +45,7 @@ pub(crate) struct Over {
     query: Ast,
     /// The calls, in the order of their arguments.
     calls: Vec<RowCall>,
-    /// Order of the result columns: the kept column or the call with this number, or a wildcard.
+    /// Order of the result columns.
     order: Vec<Place>,
 }
 
@@ -59,9 +59,11 @@ struct RowCall {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Place {
-    Kept(usize),
+    /// The next kept column.
+    Kept,
+    /// The call with this number.
     Called(usize),
-    /// Any number of kept columns.
+    /// The kept columns from the first wildcard to the last. Their number is known only after binding.
     Wildcard,
 }
 
@@ -92,7 +94,7 @@ fn take_plain(outer: &mut Query, table: &str) -> Result<Over, Error> {
             let Some((expr, name, alias)) = called(&item) else {
                 order.push(match &item {
                     SelectItem::Wildcard(_) | SelectItem::QualifiedWildcard(..) => Place::Wildcard,
-                    _ => Place::Kept(kept.len()),
+                    _ => Place::Kept,
                 });
                 kept.push(item);
                 continue;
@@ -103,10 +105,14 @@ fn take_plain(outer: &mut Query, table: &str) -> Result<Over, Error> {
         }
         select.projection = kept.into_iter().chain(arguments).collect();
     }
-    // A wildcard has an unknown number of columns. So the columns of the query come first, then the calls.
-    if order.contains(&Place::Wildcard) {
-        order = vec![Place::Wildcard];
-        order.extend((0..calls.len()).map(Place::Called));
+    let is_wildcard = |place: &Place| *place == Place::Wildcard;
+    if let Some(first) = order.iter().position(is_wildcard)
+        && let Some(last) = order.iter().rposition(is_wildcard)
+        && order.drain(first..last).any(|place| matches!(place, Place::Called(_)))
+    {
+        return Err(Error::unsupported(
+            "an administration function between two * in a select list",
+        ));
     }
     *outer = all_of(table)?;
     Ok(Over { query: Ast::Query(Box::new(inner)), calls, order })
@@ -141,7 +147,7 @@ fn take_nested(outer: &mut Query, table: &str) -> Result<Over, Error> {
         return Err(error);
     }
     let kept = keep_columns(outer);
-    let order = (0..kept.len()).map(Place::Kept).chain((0..calls.len()).map(Place::Called));
+    let order = kept.iter().map(|_| Place::Kept).chain((0..calls.len()).map(Place::Called));
     let order = order.collect();
     if let SetExpr::Select(select) = inner.body.as_mut() {
         select.projection = kept.into_iter().chain(arguments).collect();
@@ -350,12 +356,17 @@ impl Over {
     }
 
     fn in_order<T: Clone>(&self, kept: &[T], calls: &[T]) -> Vec<T> {
-        let places = self.order.iter().map(|place| match place {
-            Place::Kept(at) => kept.get(*at..*at + 1),
-            Place::Called(at) => calls.get(*at..*at + 1),
-            Place::Wildcard => Some(kept),
-        });
-        places.flat_map(Option::unwrap_or_default).cloned().collect()
+        let single = self.order.iter().filter(|place| **place == Place::Kept).count();
+        let starred = kept.len().saturating_sub(single);
+        let (mut kept, mut ordered) = (kept.iter().cloned(), Vec::new());
+        for place in &self.order {
+            match place {
+                Place::Kept => ordered.extend(kept.next()),
+                Place::Called(at) => ordered.extend(calls.get(*at).cloned()),
+                Place::Wildcard => ordered.extend(kept.by_ref().take(starred)),
+            }
+        }
+        ordered
     }
 }
 

@@ -136,6 +136,8 @@ fn request(
         deadline_ms: u32::try_from(left.as_millis()).unwrap_or(u32::MAX),
         trace: statement.trace.clone(),
         reports_plan: statement.reports_plans,
+        uses_bloom_filters: statement.shortcuts.bloom_filters,
+        uses_filter_cache: statement.shortcuts.filter_cache,
     })
 }
 

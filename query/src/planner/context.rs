@@ -142,6 +142,16 @@ impl QueryContext {
         Self::new(&self.setup, StatementContext { snapshot, deadline, ..self.statement().clone() })
     }
 
+    /// Returns the context in which joins sort both sides and merge them. Sorts can spill to disk, hash tables cannot.
+    pub(crate) fn with_merge_joins(&self) -> Self {
+        let mut setup = PlannerSetup::clone(&self.setup);
+        // DataFusion plans merge joins only for several partitions.
+        let partitions = setup.config.target_partitions().max(2);
+        setup.config = setup.config.with_target_partitions(partitions);
+        setup.config.options_mut().optimizer.prefer_hash_join = false;
+        Self::new(&Arc::new(setup), self.statement().clone())
+    }
+
     /// Returns the context in which data nodes also report their plans with the metrics of each operator.
     pub(crate) fn with_plan_reports(&self) -> Self {
         Self::new(&self.setup, StatementContext { reports_plans: true, ..self.statement().clone() })

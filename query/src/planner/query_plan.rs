@@ -9,6 +9,7 @@ use arrow::{
 use datafusion::{
     error::DataFusionError,
     execution::SendableRecordBatchStream,
+    logical_expr::LogicalPlan,
     physical_plan::{ExecutionPlan, stream::RecordBatchStreamAdapter},
 };
 use futures::{StreamExt as _, TryStreamExt as _, future::BoxFuture};
@@ -21,21 +22,36 @@ use hypertide_sql::{
 
 use super::{
     context::QueryContext, query_task, retry_stream::retry_before_rows, row_program::RowProgram,
+    rules::keep_source_order,
 };
 use crate::Error;
 
 /// Class of the SQLSTATEs for values that a function or cast does not accept.
 const DATA_EXCEPTION: &str = "22";
+/// SQLSTATE of a statement that needs more memory than its node has.
+const OUT_OF_MEMORY: &str = "53200";
 
 /// A bound query with its plan.
 ///
-/// The plan is *eager*: it computes subqueries also for keys that no outer row has. If an expression fails for such a key,
-/// the query runs again with a strict plan, whose error counts.
+/// The query runs by the fastest plan first. If that fails before the first row, it may run again by another one:
+///
+/// - The first plan is *eager*: it computes subqueries also for keys that no outer row has. If an expression fails for such a
+///   key, a *strict* plan follows, whose error counts.
+/// - The first plan joins by hash tables. If it runs out of memory, a plan with merge joins follows.
 #[derive(Debug)]
 pub(crate) struct QueryPlan {
     query: BoundQuery,
     environment: Environment,
     lowered: LoweredQuery,
+}
+
+/// The properties in which a plan differs from the fastest one.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct PlanVariant {
+    strict: bool,
+    merge_joins: bool,
+    /// True if rows keep the order of their source.
+    source_order: bool,
 }
 
 impl QueryPlan {
@@ -74,37 +90,23 @@ impl QueryPlan {
         query_task::physical_plan(ctx, self.lowered.plan.clone()).await
     }
 
-    /// Returns a plan whose errors are final: it computes subqueries only for the rows that need them.
-    pub(crate) async fn strict_physical(
-        &self,
-        ctx: &QueryContext,
-    ) -> Result<Arc<dyn ExecutionPlan>, Error> {
-        if !self.lowered.strict_differs {
-            return self.physical(ctx).await;
-        }
-        let strict = lower_query(&self.query, &self.environment, Strictness::Strict)?;
-        query_task::physical_plan(ctx, strict.plan).await
-    }
-
     /// Runs the query and returns its rows as they are computed.
     pub(crate) async fn execute(
         self: &Arc<Self>,
         ctx: &QueryContext,
     ) -> Result<SendableRecordBatchStream, Error> {
-        let rows = query_task::execute(ctx, self.lowered.plan.clone()).await;
-        if !self.lowered.strict_differs {
-            return Ok(named(rows?, self.columns()));
-        }
-        let rows = match rows {
-            Err(error) if is_data_exception(&error) => self.execute_strictly(ctx).await?,
-            rows => rows?,
-        };
-        let plan = Arc::clone(self);
-        let ctx = ctx.clone();
-        let again = |error| -> BoxFuture<'static, _> {
-            Box::pin(async move { plan.repeat(&ctx, error).await })
-        };
-        Ok(named(retry_before_rows(rows, again), self.columns()))
+        let rows = Arc::clone(self).run(ctx.clone(), PlanVariant::default()).await?;
+        Ok(named(rows, self.columns()))
+    }
+
+    /// Runs the query of an INSERT: with rows in the order of their source, and strictly, since a query cannot run
+    /// again once rows of it are written.
+    pub(crate) async fn execute_for_insert(
+        self: &Arc<Self>,
+        ctx: &QueryContext,
+    ) -> Result<SendableRecordBatchStream, Error> {
+        let variant = PlanVariant { strict: true, merge_joins: false, source_order: true };
+        Arc::clone(self).run(ctx.clone(), variant).await
     }
 
     /// Runs the query and returns all of its rows.
@@ -115,31 +117,77 @@ impl QueryPlan {
         Ok(self.execute(ctx).await?.try_collect().await?)
     }
 
-    async fn execute_strictly(
-        &self,
-        ctx: &QueryContext,
-    ) -> Result<SendableRecordBatchStream, Error> {
-        query_task::execute_physical(ctx, self.strict_physical(ctx).await?).await
+    /// Runs a variant of the plan, and others as long as they may help against its error.
+    fn run(
+        self: Arc<Self>,
+        ctx: QueryContext,
+        variant: PlanVariant,
+    ) -> BoxFuture<'static, Result<SendableRecordBatchStream, Error>> {
+        Box::pin(async move {
+            let has_fallback = |state| self.fallback(variant, state).is_some();
+            let rows = match self.start(&ctx, variant).await {
+                Ok(rows) if has_fallback(DATA_EXCEPTION) || has_fallback(OUT_OF_MEMORY) => rows,
+                Ok(rows) => return Ok(rows),
+                Err(error) => {
+                    let Some(next) = self.fallback(variant, error.state.0) else {
+                        return Err(error);
+                    };
+                    return self.run(ctx, next).await;
+                }
+            };
+            Ok(retry_before_rows(rows, move |error| Box::pin(self.repeat(ctx, variant, error))))
+        })
     }
 
-    /// Runs the query with the strict plan if that may help against the error of the eager one.
-    async fn repeat(
+    async fn start(
         &self,
         ctx: &QueryContext,
+        variant: PlanVariant,
+    ) -> Result<SendableRecordBatchStream, Error> {
+        let plan = match variant.strict && self.lowered.strict_differs {
+            true => lower_query(&self.query, &self.environment, Strictness::Strict)?.plan,
+            false => self.lowered.plan.clone(),
+        };
+        let merging = variant.merge_joins.then(|| ctx.with_merge_joins());
+        let ctx = merging.as_ref().unwrap_or(ctx);
+        if !variant.source_order {
+            return query_task::execute(ctx, plan).await;
+        }
+        let ordered = keep_source_order(&query_task::physical_plan(ctx, plan).await?)?;
+        query_task::execute_physical(ctx, ordered).await
+    }
+
+    /// Runs the query again if another variant may help against an error.
+    async fn repeat(
+        self: Arc<Self>,
+        ctx: QueryContext,
+        failed: PlanVariant,
         error: DataFusionError,
     ) -> Result<SendableRecordBatchStream, DataFusionError> {
         let error = Arc::new(error);
         let known = Error::from(DataFusionError::Shared(Arc::clone(&error)));
-        if is_data_exception(&known) {
-            tracing::debug!(error = %known, "running a query again with a strict plan");
-            return Ok(self.execute_strictly(ctx).await?);
-        }
-        Err(Arc::into_inner(error).unwrap_or_else(|| known.into()))
+        let Some(next) = self.fallback(failed, known.state.0) else {
+            return Err(Arc::into_inner(error).unwrap_or_else(|| known.into()));
+        };
+        tracing::debug!(error = %known, ?next, "running a query again with another plan");
+        Ok(self.run(ctx, next).await?)
+    }
+
+    /// Returns the variant to run after one has failed with this SQLSTATE.
+    fn fallback(&self, failed: PlanVariant, state: &str) -> Option<PlanVariant> {
+        let next = match state {
+            OUT_OF_MEMORY => PlanVariant { merge_joins: has_join(&self.lowered.plan), ..failed },
+            _ if state.starts_with(DATA_EXCEPTION) && self.lowered.strict_differs => {
+                PlanVariant { strict: true, ..failed }
+            }
+            _ => failed,
+        };
+        (next != failed).then_some(next)
     }
 }
 
-fn is_data_exception(error: &Error) -> bool {
-    error.state.0.starts_with(DATA_EXCEPTION)
+fn has_join(plan: &LogicalPlan) -> bool {
+    matches!(plan, LogicalPlan::Join(_)) || plan.inputs().into_iter().any(has_join)
 }
 
 /// Gives the columns of a stream their names and types.

@@ -28,7 +28,11 @@ pub(crate) fn retry_before_rows(
         let rows: Rest = loop {
             match rows.next().await {
                 Some(Ok(batch)) if batch.num_rows() == 0 => {}
-                Some(Err(error)) => break again(error).await?.boxed(),
+                Some(Err(error)) => {
+                    // Frees the memory of the failed plan.
+                    drop(rows);
+                    break again(error).await?.boxed();
+                }
                 first => break stream::iter(first).chain(rows).boxed(),
             }
         };

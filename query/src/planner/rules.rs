@@ -4,11 +4,12 @@
 //! partial and which final, and which sorts have a limit.
 //!
 //! After each rule the plan can run and returns the same rows. With push-down off, fragments stay as small as the first rule
-//! makes them. A data node applies [`filter_by_join_keys`], [`group_by_ids`], [`yield_in_joins()`] and [`short_circuit()`] to
-//! the fragments that it receives. [`keep_source_order`] is for plans of INSERT only.
+//! makes them. A data node applies [`filter_by_join_keys`], [`group_by_ids`], [`yield_in_joins()`], [`short_circuit()`] and
+//! [`group_by_runs()`] to the fragments that it receives. [`keep_source_order`] is for plans of INSERT only.
 
 mod column_source;
 mod group_by_dictionary;
+mod group_by_runs;
 mod join_keys;
 mod push_down;
 mod remote_scan;
@@ -21,6 +22,7 @@ mod yield_in_joins;
 use std::sync::Arc;
 
 pub(crate) use group_by_dictionary::group_by_ids;
+pub(crate) use group_by_runs::group_by_runs;
 pub(crate) use join_keys::filter_by_join_keys;
 pub(crate) use short_circuit::short_circuit;
 pub(crate) use source_order::keep_source_order;

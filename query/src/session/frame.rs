@@ -12,6 +12,7 @@ use datafusion::{datasource::MemTable, execution::memory_pool::MemoryConsumer};
 use hypertide_meta::Image;
 use hypertide_proto::schema::UTC;
 use hypertide_sql::pg_types::{pg_type::PgType, time_zone::Zone};
+use hypertide_storage::Shortcuts;
 use uuid::Uuid;
 
 use super::session_functions::SessionFacts;
@@ -24,10 +25,16 @@ use crate::{
 pub(crate) const PUSHDOWN: &str = "hypertide.enable_pushdown";
 /// Setting that turns off hedged reads, which send slow fragments to a second replica.
 const HEDGED: &str = "hypertide.enable_hedged_reads";
+/// Setting that replaces hash joins by merge joins.
+const HASH_JOINS: &str = "enable_hashjoin";
 /// Setting that turns off the plan cache.
 const PLAN_CACHE: &str = "hypertide.enable_plan_cache";
 /// Setting that turns off answers from zone maps and scans that end early.
 pub(crate) const SUMMARIES: &str = "hypertide.enable_summaries";
+/// Setting that turns off the Bloom filters of blocks.
+pub(crate) const BLOOM_FILTERS: &str = "hypertide.enable_bloom_filters";
+/// Setting that turns off the cache of blocks in which no row passed a filter.
+pub(crate) const FILTER_CACHE: &str = "hypertide.enable_filter_cache";
 
 /// Rows that were computed before the query that reads them is planned, such as the results of administrative functions.
 /// The query refers to them by these names, as table functions without arguments.
@@ -80,13 +87,18 @@ impl Frame {
             reports_plans: false,
             pushdown: settings.on(PUSHDOWN),
             summaries: settings.on(SUMMARIES),
+            shortcuts: Shortcuts {
+                bloom_filters: settings.on(BLOOM_FILTERS),
+                filter_cache: settings.on(FILTER_CACHE),
+            },
             caches_plans: settings.on(PLAN_CACHE),
             trace: Uuid::new_v4().simple().to_string(),
         };
+        let ctx = QueryContext::new(&engine.planner, statement);
         Ok(Self {
             rights: session.rights(&snapshot.image)?,
             snapshot,
-            ctx: QueryContext::new(&engine.planner, statement),
+            ctx: if settings.on(HASH_JOINS) { ctx } else { ctx.with_merge_joins() },
             deadline,
             zone: settings.zone(),
             path: session.search_path(),

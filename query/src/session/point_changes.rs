@@ -16,10 +16,19 @@ use crate::{Error, planner::row_program::RowProgram, write::commit_guard::Commit
 /// Maximum number of statements in a group.
 const GROUP_STATEMENTS_MAX: usize = 256;
 
-/// An UPDATE or DELETE of the row with a given primary key.
+/// A statement that waits for its group.
 #[derive(Debug)]
 pub(crate) struct PointChange {
+    /// The context in which the statement was bound.
     pub(crate) frame: Frame,
+    pub(crate) plan: PointPlan,
+    pub(crate) guard: CommitGuard,
+    pub(crate) reply: oneshot::Sender<PointOutcome>,
+}
+
+/// An UPDATE or DELETE of the row with a given primary key.
+#[derive(Debug)]
+pub(crate) struct PointPlan {
     /// The definition with which the statement was bound.
     pub(crate) table: Arc<Table>,
     /// Values of the primary key.
@@ -28,8 +37,6 @@ pub(crate) struct PointChange {
     pub(crate) program: RowProgram,
     /// Positions of the columns that get the new values; `None` for DELETE.
     pub(crate) assigned: Option<Vec<usize>>,
-    pub(crate) guard: CommitGuard,
-    pub(crate) reply: oneshot::Sender<PointOutcome>,
 }
 
 /// The end of a statement's part in a group.
@@ -42,6 +49,8 @@ pub(crate) enum PointOutcome {
     },
     /// The statement had no effect and must run by itself.
     Alone,
+    /// The statement had no effect, because definitions have changed since it was bound.
+    Outdated,
     Failed(Error),
 }
 
@@ -67,7 +76,7 @@ impl PointQueues {
 
     /// Adds a statement. Returns the turn if nobody works on the table's queue yet.
     pub(crate) fn join(&self, change: PointChange) -> Option<GroupTurn> {
-        let table = change.table.id;
+        let table = change.plan.table.id;
         match self.lock().entry(table) {
             Entry::Occupied(queue) => {
                 queue.into_mut().push_back(change);

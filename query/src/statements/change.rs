@@ -11,6 +11,7 @@
 //! seven times, if its transaction has not written anything before. Otherwise it fails with SQLSTATE 40001.
 
 mod conflict_retries;
+mod in_group;
 
 use std::{collections::BTreeSet, sync::Arc, time::Instant};
 
@@ -37,13 +38,13 @@ use super::{
     describe::Description,
     insert::{self, content_hash, literals_of},
     repeated_write::result_of_failed,
-    update_delete::{self, group_commit},
+    update_delete,
 };
 use crate::{
-    Error, Reply, Session, TransactionStatus,
+    Error, Prepared, Reply, Session, TransactionStatus,
     access::{Object, Right},
     planner::query_plan::QueryPlan,
-    session::{Frame, plan_query, point_changes::PointOutcome, resolve_table::find_named},
+    session::{Frame, plan_query, resolve_table::find_named},
     system_catalog::search_path::SearchPath,
     write::writer::{WriteTag, Writer},
 };
@@ -101,31 +102,36 @@ impl TableChange<'_> {
 pub(crate) async fn run(
     session: &mut Session,
     ast: &Ast,
-    sql: &str,
+    prepared: &Prepared,
     values: Vec<ScalarValue>,
 ) -> Result<Reply, Error> {
     let write_id = session.take_write_id()?;
-    let tag: Option<WriteTag> = write_id.map(|id| (id, content_hash(sql, &values)));
+    let tag: Option<WriteTag> = write_id.map(|id| (id, content_hash(&prepared.sql, &values)));
     let path = session.search_path();
     // The local catalog suffices to choose the write queue; each attempt takes a read barrier of its own.
     let table = match changed_table(ast, &session.engine.catalog.image(), &path) {
         Some(table) => Some(table),
         None => changed_table(ast, &session.fresh_snapshot().await?.image, &path),
     };
-    let mut attempts = match table.filter(|table| !adds_rows_only(ast, table)) {
-        Some(table) => Attempts::begin(session, table.id).await,
+    let Some(table) = table.filter(|table| !adds_rows_only(ast, table)) else {
         // The table does not exist, or no other transaction can be in the way.
-        None => return Box::pin(once(session, ast, &values, tag, false)).await,
+        return Box::pin(once(session, ast, &values, tag)).await;
     };
+    let mut attempts = Attempts::begin(session, table.id).await;
     let (command, returns_rows) = command_of(ast);
-    let mut may_group = tag.is_none() && session.status() == TransactionStatus::Idle;
+    let is_transaction = tag.is_none() && session.status() == TransactionStatus::Idle;
+    if is_transaction
+        && in_group::may_join(ast, &table)
+        && let Some(rows) = in_group::run(session, &prepared.statement, &values).await?
+    {
+        return Ok(Reply::Done(format!("{command} {rows}")));
+    }
     loop {
-        match Box::pin(once(session, ast, &values, tag, std::mem::take(&mut may_group))).await {
+        match Box::pin(once(session, ast, &values, tag)).await {
             Err(error) => {
                 let attempts = &mut attempts;
-                let failed =
-                    result_of_failed(session, error, attempts, tag, command, returns_rows).await;
-                if let Some(result) = failed {
+                let failed = result_of_failed(session, error, attempts, tag, command, returns_rows);
+                if let Some(result) = Box::pin(failed).await {
                     return result;
                 }
             }
@@ -181,13 +187,12 @@ pub(crate) fn command_of(ast: &Ast) -> (&'static str, bool) {
     }
 }
 
-/// Runs the statement at a new snapshot. With `may_group`, it may commit together with those of other sessions.
+/// Runs the statement at a new snapshot.
 async fn once(
     session: &mut Session,
     ast: &Ast,
     values: &[ScalarValue],
     tag: Option<WriteTag>,
-    may_group: bool,
 ) -> Result<Reply, Error> {
     let mut writer = session.take_writer()?;
     let deadline = session.deadline();
@@ -210,16 +215,6 @@ async fn once(
         written: BTreeSet::new(),
     };
     let (command, _) = command_of(ast);
-    if let (true, [], Part::Change(change)) = (may_group, bound.steps.as_slice(), &bound.body) {
-        match group_commit::run(&statement.target_of(change)?, change).await? {
-            PointOutcome::Committed { rows, index } => {
-                session.changed_at(index);
-                return Ok(Reply::Done(format!("{command} {rows}")));
-            }
-            PointOutcome::Failed(error) => return Err(error),
-            PointOutcome::Alone => {}
-        }
-    }
     for step in &bound.steps {
         let done = statement.run(&mut writer, &step.part).await?;
         if let (Some(table), Some((_, rows))) = (&step.rows, done.returned) {

@@ -33,7 +33,6 @@ use super::{
 };
 use crate::{
     Error,
-    planner::{query_task, rules::keep_source_order},
     session::{
         Frame, plan_query,
         resolve_table::{default_of, volatile_function},
@@ -100,8 +99,7 @@ pub(crate) async fn insert(
         }
         Some(query) => {
             let plan = change.plan(query.clone()).await?;
-            let ordered = keep_source_order(&plan.strict_physical(&frame.ctx).await?)?;
-            let mut stream = query_task::execute_physical(&frame.ctx, ordered).await?;
+            let mut stream = plan.execute_for_insert(&frame.ctx).await?;
             let whole = |rows: &RecordBatch| {
                 let arrays = rows.columns().iter().zip(&table.columns.columns);
                 let arrays = arrays

@@ -30,6 +30,8 @@ use crate::{
 };
 
 /// Executes a prepared statement.
+///
+/// The futures of all kinds are boxed: otherwise each statement would allocate and copy the state of the largest.
 pub(crate) async fn run(
     session: &mut Session,
     prepared: &Prepared,
@@ -60,10 +62,12 @@ pub(crate) async fn run(
             session.named.clear();
             Ok(Reply::Done("DISCARD ALL".into()))
         }
-        Statement::Copy(copy) if copy.from => copy::from::begin(session, copy, &prepared.sql).await,
-        Statement::Copy(copy) => copy::to::run(session, copy).await,
-        Statement::TableOptions(options) => table_options::run(session, options).await,
-        Statement::Role(statement) => role::run(session, statement).await,
+        Statement::Copy(copy) if copy.from => {
+            Box::pin(copy::from::begin(session, copy, &prepared.sql)).await
+        }
+        Statement::Copy(copy) => Box::pin(copy::to::run(session, copy)).await,
+        Statement::TableOptions(options) => Box::pin(table_options::run(session, options)).await,
+        Statement::Role(statement) => Box::pin(role::run(session, statement)).await,
         Statement::Sql(ast) => run_sql(session, ast, prepared, values).await,
     }
 }
@@ -108,12 +112,24 @@ async fn run_sql(
     prepared: &Prepared,
     values: Vec<ScalarValue>,
 ) -> Result<Reply, Error> {
-    let done = |tag: &str| Ok(Reply::Done(tag.to_owned()));
     match ast {
         _ if first_change(ast).is_some() => {
-            Box::pin(change::run(session, ast, &prepared.sql, values)).await
+            Box::pin(change::run(session, ast, prepared, values)).await
         }
-        Ast::Query(_) | Ast::Explain { .. } => query::run(session, ast, values).await,
+        Ast::Query(_) | Ast::Explain { .. } => Box::pin(query::run(session, ast, values)).await,
+        _ => Box::pin(run_utility(session, ast, prepared, values)).await,
+    }
+}
+
+/// Runs a statement that is neither a query nor a change of rows.
+async fn run_utility(
+    session: &mut Session,
+    ast: &Ast,
+    prepared: &Prepared,
+    values: Vec<ScalarValue>,
+) -> Result<Reply, Error> {
+    let done = |tag: &str| Ok(Reply::Done(tag.to_owned()));
+    match ast {
         Ast::StartTransaction { modes, begin, .. } => {
             transaction::begin(session, modes, if *begin { "BEGIN" } else { "START TRANSACTION" })
         }

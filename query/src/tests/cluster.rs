@@ -49,13 +49,19 @@ pub(crate) struct Cluster {
 impl Cluster {
     /// Starts a cluster with data nodes `dn1`, `dn2` …
     pub(crate) fn start(data_nodes: usize) -> Self {
+        Self::with_memory(data_nodes, EngineConfig::default().memory_bytes)
+    }
+
+    /// Starts a cluster whose access node has this much memory for queries.
+    pub(crate) fn with_memory(data_nodes: usize, memory_bytes: usize) -> Self {
         let runtime = Runtime::new().expect("a runtime");
         let root = TempDir::new().expect("a temporary directory");
         let channels = Channels::default();
         let (meta, server, access) = runtime.block_on(access_node(&root, &channels));
         let catalog: Arc<dyn CatalogWriter> = meta;
-        let engine =
-            Engine::new(catalog, channels.clone(), EngineConfig::default()).expect("an engine");
+        let dir = Some(root.path().to_owned());
+        let config = EngineConfig { dir, memory_bytes, ..EngineConfig::default() };
+        let engine = Engine::new(catalog, channels.clone(), config).expect("an engine");
         let deadline = Instant::now() + PATIENCE;
         let role = runtime.block_on(engine.catalog.propose(role_of_scripts(), deadline));
         role.expect("soon").1.expect("it is new");

@@ -17,10 +17,10 @@ tokio::task_local! {
 
 /// Decides between the commit and the cancellation of one statement.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct CommitGuard(Arc<OnceLock<Ending>>);
+pub(crate) struct CommitGuard(Arc<OnceLock<StatementFate>>);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Ending {
+enum StatementFate {
     Commit,
     Cancel,
 }
@@ -38,20 +38,22 @@ impl CommitGuard {
 
     /// Forbids cancellation from now on. Fails if the statement was cancelled before.
     pub(crate) fn begin_commit(&self) -> Result<(), Error> {
-        match self.0.get_or_init(|| Ending::Commit) {
-            Ending::Commit => Ok(()),
-            Ending::Cancel => Err(Error::of("57014", "canceling statement due to user request")),
+        match self.0.get_or_init(|| StatementFate::Commit) {
+            StatementFate::Commit => Ok(()),
+            StatementFate::Cancel => {
+                Err(Error::of("57014", "canceling statement due to user request"))
+            }
         }
     }
 
     /// Returns true if the statement can no longer commit.
     pub(crate) fn is_cancelled(&self) -> bool {
-        self.0.get() == Some(&Ending::Cancel)
+        self.0.get() == Some(&StatementFate::Cancel)
     }
 
     /// Forbids the commit from now on, and returns true. Returns false if it has begun, so that the work must not be dropped.
     pub(crate) fn cancel(&self) -> bool {
-        *self.0.get_or_init(|| Ending::Cancel) == Ending::Cancel
+        *self.0.get_or_init(|| StatementFate::Cancel) == StatementFate::Cancel
     }
 }
 

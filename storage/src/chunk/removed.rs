@@ -42,7 +42,7 @@ impl Replicas {
 
     /// Records that the catalog has removed a replica as of a snapshot.
     pub(crate) fn set_removed(&mut self, chunk: ChunkId, csn: Csn, since: Instant) {
-        let replica = self.chunks.entry(chunk).or_default();
+        let replica = self.chunks.get_or_create(chunk);
         replica.removed.get_or_insert(Removed { csn, since });
     }
 
@@ -55,7 +55,7 @@ impl Replicas {
 
     /// Returns the removed replicas with the snapshots of their removal.
     pub(crate) fn removed(&self) -> Vec<(ChunkId, Csn)> {
-        let removed = self.chunks.iter();
+        let removed = self.chunks.active();
         removed.filter_map(|(chunk, replica)| Some((*chunk, replica.removed?.csn))).collect()
     }
 
@@ -66,7 +66,7 @@ impl Replicas {
             let old = now.saturating_duration_since(removed.since) >= age;
             replica.wrong() || (old && removed.csn <= held)
         };
-        let removed = self.chunks.iter().filter_map(|(chunk, replica)| {
+        let removed = self.chunks.active().filter_map(|(chunk, replica)| {
             let removed = replica.removed.filter(|removed| over(replica, *removed))?;
             Some((*chunk, removed.csn))
         });

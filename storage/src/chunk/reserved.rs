@@ -108,7 +108,7 @@ impl Replicas {
             };
             all_seen && aged == Csn(u64::MAX) || replica.deleted_at.iter().any(old) || many()
         };
-        self.chunks.iter().filter(waiting).filter(due).map(|(chunk, _)| *chunk).collect()
+        self.chunks.active().filter(waiting).filter(due).map(|(chunk, _)| *chunk).collect()
     }
 }
 

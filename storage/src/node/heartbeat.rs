@@ -1,4 +1,5 @@
-//! Heartbeats: report to every access node that this node is alive, and the progress of its chunks.
+//! Heartbeats: report to every access node that this node is alive, and the progress of its chunks. A heartbeat
+//! costs as much as there are chunks that changed since the last one.
 //!
 //! A reply names chunks that the catalog no longer has on this node, because they were dropped or their replica was
 //! removed. These are removed, with two exceptions. A chunk with pending parts stays, because their acknowledgement
@@ -21,10 +22,13 @@ use hypertide_proto::{
     wire::meta::{self as wire, ChunkCompression, ChunkProgress, HeartbeatReply, HeartbeatRequest},
 };
 use tokio::task::JoinHandle;
-use xxhash_rust::xxh3::xxh3_64;
 
-use super::{DataNode, Membership, transfers::Transfers};
-use crate::{ChunkReport, ChunkState, ChunkStore, FailedTask, tables::Definitions};
+use super::{
+    DataNode, Membership, incoming_definitions::IncomingDefinitions, transfers::Transfers,
+};
+use crate::{
+    ChunkReport, ChunkState, ChunkStore, FailedTask, chunk::StoreVersion, tables::Definitions,
+};
 
 const INTERVAL: Duration = Duration::from_millis(500);
 /// Shorter than the interval, so that a dead access node delays nothing.
@@ -37,8 +41,8 @@ const TASKS_MAX: usize = 100;
 /// The state that an access node has acknowledged.
 #[derive(Debug, Default)]
 struct Told {
-    /// The last acknowledged reports; `None` requires a full report.
-    chunks: Option<BTreeMap<ChunkId, ChunkReport>>,
+    /// Version of the store in the last acknowledged report; `None` requires a full report.
+    reported: Option<StoreVersion>,
     /// Version of the list of removed nodes that it sent last.
     revocations: u64,
 }
@@ -47,6 +51,7 @@ struct Told {
 pub(super) async fn run(node: &DataNode) {
     let mut told: BTreeMap<String, Told> = BTreeMap::new();
     let mut removal = Removal::default();
+    let mut incoming = IncomingDefinitions::default();
     let mut tick = tokio::time::interval(INTERVAL);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
@@ -59,11 +64,10 @@ pub(super) async fn run(node: &DataNode) {
         }
         let started = Instant::now();
         node.store.probe_slow_disk();
-        let reports = node.store.report(&[]);
-        let common = common(node, &member);
+        let common = common(node, &member, &incoming);
         let mut sends = Vec::with_capacity(told.len());
         for (address, told) in &mut told {
-            sends.push(beat(node, address, told, (&common, &reports)));
+            sends.push(beat(node, address, told, &common));
         }
         let replies = join_all(sends).await;
         tracing::trace!("heartbeat took {:?}", started.elapsed());
@@ -74,16 +78,19 @@ pub(super) async fn run(node: &DataNode) {
         if codes.contains(&Code::Stale) || denials * 2 > replies.len() {
             return;
         }
-        let dropped = take_replies(node, replies.into_iter().flatten().collect()).await;
-        let kept = removal.go_on(node, dropped).await;
-        for chunks in told.values_mut().filter_map(|told| told.chunks.as_mut()) {
-            chunks.retain(|chunk, _| !kept.contains(chunk));
-        }
+        let replies = replies.into_iter().flatten().collect();
+        let dropped = take_replies(node, replies, &mut incoming).await;
+        node.store.report_again(&removal.go_on(node, dropped).await);
     }
 }
 
 /// Returns the part of the heartbeat that is the same for all access nodes.
-fn common(node: &DataNode, member: &Membership) -> HeartbeatRequest {
+fn common(
+    node: &DataNode,
+    member: &Membership,
+    incoming: &IncomingDefinitions,
+) -> HeartbeatRequest {
+    let (incoming_hash, incoming_bytes) = incoming.progress();
     HeartbeatRequest {
         cluster: member.cluster.0.to_vec().into(),
         rid: Some(member.rid.into()),
@@ -96,7 +103,9 @@ fn common(node: &DataNode, member: &Membership) -> HeartbeatRequest {
         disk_slow: node.store.is_slow(),
         pid: std::process::id(),
         damaged: node.store.damaged().into_iter().map(|chunk| chunk.0).collect(),
-        definitions_hash: node.store.definitions().map_or(0, |kept| xxh3_64(&kept.body)),
+        definitions_hash: node.store.definitions_hash(),
+        incoming_hash,
+        incoming_bytes,
         failed_tasks: node.store.failed_tasks().into_iter().take(TASKS_MAX).map(failed).collect(),
         revocations_version: 0,
     }
@@ -112,22 +121,19 @@ async fn beat(
     node: &DataNode,
     address: &str,
     told: &mut Told,
-    (common, reports): (&HeartbeatRequest, &[ChunkReport]),
+    common: &HeartbeatRequest,
 ) -> Result<HeartbeatReply, RpcError> {
-    let known = told.chunks.as_ref();
-    let changed =
-        |report: &&ChunkReport| known.and_then(|known| known.get(&report.chunk)) != Some(report);
+    let (reports, version) = node.store.report_changes(told.reported.unwrap_or_default());
     let request = HeartbeatRequest {
-        progress: reports.iter().filter(changed).map(progress).collect(),
-        full: known.is_none(),
+        progress: reports.iter().map(progress).collect(),
+        full: told.reported.is_none(),
         revocations_version: told.revocations,
         ..common.clone()
     };
     let reply = send(node, address, request).await;
     let reply =
         reply.inspect_err(|error| tracing::debug!("heartbeat to {address} failed: {error}"))?;
-    let now = reports.iter().map(|report| (report.chunk, *report)).collect();
-    told.chunks = (!reply.resync).then_some(now);
+    told.reported = (!reply.resync).then_some(version);
     if let Some(revoked) = &reply.revoked {
         node.learn_revoked(revoked)?;
         told.revocations = revoked.version;
@@ -166,11 +172,15 @@ pub(super) fn progress(report: &ChunkReport) -> ChunkProgress {
 
 /// Adopts the addresses of access nodes and the catalog's definitions. Returns the chunks that the catalog no longer
 /// has on this node, with a snapshot from which on that is so.
-async fn take_replies(node: &DataNode, replies: Vec<HeartbeatReply>) -> (BTreeSet<ChunkId>, Csn) {
+async fn take_replies(
+    node: &DataNode,
+    replies: Vec<HeartbeatReply>,
+    incoming: &mut IncomingDefinitions,
+) -> (BTreeSet<ChunkId>, Csn) {
     let (mut dropped, mut at) = (BTreeSet::new(), Csn(0));
-    for mut reply in replies {
-        if let Some(definitions) = reply.definitions.take() {
-            keep(node, Definitions { index: definitions.index, body: definitions.body }).await;
+    for reply in replies {
+        if let Some(definitions) = reply.definitions.and_then(|piece| incoming.add(&piece)) {
+            keep(node, definitions).await;
         }
         node.access.learn(reply.access.into_iter().map(|member| member.rpc).collect());
         if !reply.dropped.is_empty() {

@@ -1,26 +1,33 @@
 //! Reads the matching rows of a block: first the columns of the predicate, then the others, if any rows remain.
 
-use std::{collections::BTreeMap, ops::Range, sync::Arc};
+mod columns;
+mod selection;
+mod shortcuts;
+
+use std::{cell::OnceCell, collections::BTreeMap, ops::Range, sync::Arc};
 
 use arrow::{
-    array::{
-        Array, ArrayRef, BinaryArray, BooleanArray, Int32Array, RecordBatch, RecordBatchOptions,
-        StringArray, new_null_array,
-    },
+    array::{ArrayRef, Int32Array, RecordBatch},
     buffer::BooleanBuffer,
-    compute::{self, FilterBuilder},
+    compute,
     datatypes::{DataType, Field, SchemaRef},
 };
 use bytes::Bytes;
 use hypertide_proto::{
     ids::{ChunkId, Csn},
-    predicate::{Predicate, Term},
-    schema::OLDER_BYTES_KEY,
+    predicate::Term,
 };
 
-use super::{OLDER_ROWS_KEY, ScanRequest, ScanStats, Source};
+pub(crate) use self::columns::older;
+pub(super) use self::columns::requested;
+pub use self::shortcuts::Shortcuts;
+use self::{
+    columns::{as_dictionary, assemble, not_requested, wanted_type},
+    selection::{Selection, mask_of},
+};
+use super::{ScanRequest, ScanStats, Source};
 use crate::{
-    Error, batch, exact,
+    Error, exact,
     segment::{self, Segment},
     store::{
         cache::RowsName,
@@ -67,62 +74,17 @@ impl Series {
     }
 }
 
-/// The remaining rows of a batch.
-#[derive(Debug)]
-struct Selection {
-    rows: usize,
-    /// One bit per row; `None` if all rows remain.
-    mask: Option<BooleanBuffer>,
-}
-
-impl Selection {
-    const fn all(rows: usize) -> Self {
-        Self { rows, mask: None }
-    }
-
-    fn and(&mut self, mask: &BooleanBuffer) {
-        let joined = match self.mask.take() {
-            Some(before) => &before & mask,
-            None => mask.clone(),
-        };
-        // A mask that excludes nothing only costs time.
-        self.mask = (joined.count_set_bits() < self.rows).then_some(joined);
-    }
-
-    /// Returns one bit per row, set if the row remains.
-    fn bits(&self) -> BooleanBuffer {
-        self.mask.clone().unwrap_or_else(|| BooleanBuffer::new_set(self.rows))
-    }
-
-    fn count(&self) -> usize {
-        self.mask.as_ref().map_or(self.rows, BooleanBuffer::count_set_bits)
-    }
-
-    /// Returns the remaining rows of these columns. Adjacent rows are returned as a slice, without copying.
-    fn apply(&self, arrays: Vec<ArrayRef>) -> Result<Vec<ArrayRef>, Error> {
-        let Some(mask) = &self.mask else { return Ok(arrays) };
-        let mut slices = mask.set_slices();
-        if let (Some((start, end)), None) = (slices.next(), slices.next()) {
-            return Ok(arrays.iter().map(|array| array.slice(start, end - start)).collect());
-        }
-        let mask = BooleanArray::new(mask.clone(), None);
-        let mut builder = FilterBuilder::new(&mask);
-        if arrays.len() > 1 {
-            builder = builder.optimize();
-        }
-        let filter = builder.build();
-        let filtered = arrays.iter().map(|array| filter.filter(array)).collect::<Result<_, _>>();
-        filtered.map_err(|error| Error::Invalid(format!("cannot filter rows: {error}")))
-    }
-}
-
 /// Reader for the blocks of one chunk.
 #[derive(Debug)]
 pub(super) struct Blocks {
     chunk: ChunkId,
     snapshot: Csn,
     columns: SchemaRef,
-    predicate: Predicate,
+    /// The terms of the predicate.
+    terms: Arc<[Term]>,
+    /// The same as the filter cache holds them; encoded on first use.
+    encoded_terms: OnceCell<Vec<Arc<[u8]>>>,
+    pub(super) shortcuts: Shortcuts,
     /// Definitions of the predicate's columns, needed if a segment lacks one.
     known: Option<SchemaRef>,
     file: Option<Arc<ChunkFile>>,
@@ -139,7 +101,9 @@ impl Blocks {
             chunk: request.chunk,
             snapshot: request.snapshot,
             columns: Arc::clone(&request.columns),
-            predicate: request.predicate.clone(),
+            terms: request.predicate.terms.as_slice().into(),
+            encoded_terms: OnceCell::new(),
+            shortcuts: Shortcuts::default(),
             known: None,
             file: source.map(|source| source.file),
             deletes: Some(deletes).filter(|deletes| !deletes.is_empty()),
@@ -151,6 +115,10 @@ impl Blocks {
     /// Sets the definitions of the predicate's columns, which contain the values of older rows.
     pub(super) fn know(&mut self, columns: SchemaRef) {
         self.known = Some(columns);
+    }
+
+    fn file(&self) -> &ChunkFile {
+        self.file.as_ref().expect("a scan with segments has a file")
     }
 
     /// Returns true if rows of a block may be deleted.
@@ -210,21 +178,28 @@ impl Blocks {
         choice: Option<&mut dyn RowChoice>,
         stats: &mut ScanStats,
     ) -> Result<Option<RecordBatch>, Error> {
-        let Place { segment, block, series } = place;
-        if self.deletes.as_ref().is_some_and(|deletes| deletes.is_dead((segment.key(), *block))) {
-            stats.blocks_skipped += 1;
-            stats.bytes_skipped += self.bytes_of(segment, *block);
-            return Ok(None);
-        }
-        let range = segment.block_rows(*block);
-        let rows = usize::try_from(range.end - range.start).unwrap_or(usize::MAX);
-        let mut left = Selection::all(rows);
-        if let Series::Some(ranges) = series {
-            left.and(&mask_of(rows, ranges));
-        }
         let before = self.used();
-        self.leave_out_later(place, &mut left, stats)?;
+        let read = self.read_block(place, more, choice, stats)?;
+        if read.is_none() {
+            stats.bytes_skipped += self.bytes_of(&place.segment, place.block);
+        }
+        self.forget(&before);
+        Ok(read)
+    }
+
+    fn read_block(
+        &mut self,
+        place: &Place,
+        more: &[Term],
+        choice: Option<&mut dyn RowChoice>,
+        stats: &mut ScanStats,
+    ) -> Result<Option<RecordBatch>, Error> {
         let mut decoded = BTreeMap::new();
+        let Some(mut left) = self.passing_rows(place, &mut decoded, stats)? else {
+            stats.blocks_skipped += 1;
+            return Ok(None);
+        };
+        self.leave_out_later(place, &mut left, stats)?;
         self.leave_out_failing(place, more, (&mut left, &mut decoded), stats)?;
         // Last, because comparing rows with deleted ones takes longest.
         self.leave_out_deleted(place, (&mut left, &decoded), stats)?;
@@ -233,18 +208,41 @@ impl Blocks {
             let values = self.deciding(place, choice.by(), &mut decoded, stats)?;
             left.and(&choice.useful(&left.bits(), values.as_ref()));
         }
-        stats.rows_skipped += (rows - left.count()) as u64;
-        if left.count() == 0 {
-            stats.bytes_skipped += self.bytes_of(segment, *block);
-            self.forget(&before);
+        stats.rows_skipped += (left.rows - left.count()) as u64;
+        Ok(match left.count() {
+            0 => None,
+            ..=CACHED_ROWS_MAX if is_chosen => {
+                Some(self.cached_rows(place, &left, &decoded, stats)?)
+            }
+            _ => Some(self.remaining_rows(place, &left, &decoded, stats)?),
+        })
+    }
+
+    /// Returns the stored rows of a block that pass the predicate; `None` if the block is excluded without decoding it.
+    fn passing_rows(
+        &mut self,
+        place: &Place,
+        decoded: &mut BTreeMap<usize, ArrayRef>,
+        stats: &mut ScanStats,
+    ) -> Result<Option<Selection>, Error> {
+        let Place { segment, block, series } = place;
+        let name = self.filter_name(place);
+        if self.deletes.as_ref().is_some_and(|deletes| deletes.is_dead((segment.key(), *block)))
+            || name.as_ref().is_some_and(|name| self.is_known_empty(name))
+            || self.is_excluded_by_bloom_filter(place, stats)?
+        {
             return Ok(None);
         }
-        let read = match is_chosen && left.count() <= CACHED_ROWS_MAX {
-            true => self.cached_rows(place, &left, &decoded, stats)?,
-            false => self.remaining_rows(place, &left, &decoded, stats)?,
-        };
-        self.forget(&before);
-        Ok(Some(read))
+        let range = segment.block_rows(*block);
+        let mut left = Selection::all((range.end - range.start) as usize);
+        if let Series::Some(ranges) = series {
+            left.and(&mask_of(left.rows, ranges));
+        }
+        self.leave_out_failing(place, &Arc::clone(&self.terms), (&mut left, decoded), stats)?;
+        if let Some(name) = name.filter(|_| left.count() == 0) {
+            self.note_empty(name);
+        }
+        Ok(Some(left))
     }
 
     /// Decodes the requested columns that are not in `decoded` yet, and returns the remaining rows.
@@ -255,21 +253,23 @@ impl Blocks {
         decoded: &BTreeMap<usize, ArrayRef>,
         stats: &mut ScanStats,
     ) -> Result<RecordBatch, Error> {
-        let columns = Arc::clone(&self.columns);
+        let (columns, rows, filter) = (Arc::clone(&self.columns), left.count(), left.filter());
         let mut arrays: Vec<ArrayRef> = Vec::with_capacity(columns.fields().len());
         for field in columns.fields() {
-            arrays.push(match place.segment.schema().column_with_name(field.name()) {
-                None => older(field, left.rows)?,
-                Some((position, stored)) => match decoded.get(&position) {
-                    Some(array) => Arc::clone(array),
-                    None => {
-                        let wanted = wanted_type(field, stored.data_type());
-                        self.decode(place, (position, wanted), stats)?
-                    }
-                },
+            let Some((position, stored)) = place.segment.schema().column_with_name(field.name())
+            else {
+                arrays.push(older(field, rows)?);
+                continue;
+            };
+            let wanted = wanted_type(field, stored.data_type());
+            let constant = place.segment.constant_rows((place.block, position), &wanted, rows);
+            arrays.push(match (constant, decoded.get(&position)) {
+                (Some(constant), _) => constant,
+                (None, Some(array)) => filter.apply(array)?,
+                (None, None) => filter.apply(&self.decode(place, (position, wanted), stats)?)?,
             });
         }
-        assemble(self.chunk, &columns, left.apply(arrays)?, left.count())
+        assemble(self.chunk, &columns, arrays, rows)
     }
 
     /// Like [`Blocks::remaining_rows`], but from the cache of rows if possible.
@@ -280,14 +280,13 @@ impl Blocks {
         decoded: &BTreeMap<usize, ArrayRef>,
         stats: &mut ScanStats,
     ) -> Result<RecordBatch, Error> {
-        let file = Arc::clone(self.file.as_ref().expect("a scan with segments has a file"));
         let name = RowsName {
             segment: place.segment.key(),
             block: place.block,
             rows: left.bits().set_indices().collect(),
             columns: Arc::clone(&self.columns),
         };
-        if let Some(rows) = file.row_cache().get(&name) {
+        if let Some(rows) = self.file().caches().rows.get(&name) {
             return Ok(rows);
         }
         let rows = self.remaining_rows(place, left, decoded, stats)?;
@@ -295,7 +294,8 @@ impl Blocks {
         let all = Int32Array::from_iter_values(0..rows.num_rows() as i32);
         let copy = compute::take_record_batch(&rows, &all);
         let copy = copy.map_err(|error| Error::Invalid(format!("cannot copy rows: {error}")))?;
-        file.row_cache().put(name, &copy);
+        let bytes = name.memory_bytes(&copy);
+        self.file().caches().rows.put(name, copy.clone(), bytes);
         Ok(copy)
     }
 
@@ -309,7 +309,7 @@ impl Blocks {
     ) -> Result<Option<RecordBatch>, Error> {
         let rows = batch.num_rows();
         let mut left = Selection::all(rows);
-        for term in self.predicate.terms.iter().chain(more) {
+        for term in self.terms.iter().chain(more) {
             match batch.column_by_name(&term.column) {
                 Some(array) => left.and(exact::passing(&term.test, array).values()),
                 None if !self.older_pass(term)? => left.and(&BooleanBuffer::new_unset(rows)),
@@ -327,12 +327,12 @@ impl Blocks {
         if left.count() == 0 {
             return Ok(None);
         }
+        let (rows, filter) = (left.count(), left.filter());
         let arrays = self.columns.fields().iter().map(|field| {
-            let found = batch.column_by_name(field.name()).map(Arc::clone);
-            found.map_or_else(|| older(field, rows), Ok)
+            let found = batch.column_by_name(field.name());
+            found.map_or_else(|| older(field, rows), |array| filter.apply(array))
         });
-        let arrays = left.apply(arrays.collect::<Result<_, _>>()?)?;
-        assemble(self.chunk, &self.columns, arrays, left.count()).map(Some)
+        assemble(self.chunk, &self.columns, arrays.collect::<Result<_, _>>()?, rows).map(Some)
     }
 
     /// Excludes the rows that were committed after the snapshot.
@@ -344,7 +344,7 @@ impl Blocks {
     ) -> Result<(), Error> {
         let snapshot = self.snapshot;
         let range = place.segment.block_csn_range(place.block);
-        if range.is_none_or(|(_, last)| last > snapshot) {
+        if left.count() > 0 && range.is_none_or(|(_, last)| last > snapshot) {
             let csns = self.csns(place, stats)?;
             left.and(&csns.iter().map(|csn| *csn <= snapshot.0).collect());
         }
@@ -393,18 +393,17 @@ impl Blocks {
     fn leave_out_failing(
         &mut self,
         place: &Place,
-        more: &[Term],
+        terms: &[Term],
         (left, decoded): (&mut Selection, &mut BTreeMap<usize, ArrayRef>),
         stats: &mut ScanStats,
     ) -> Result<(), Error> {
         let Place { segment, block, series } = place;
-        let terms: Vec<Term> = self.predicate.terms.iter().chain(more).cloned().collect();
         for term in terms {
             if left.count() == 0 {
                 return Ok(());
             }
             let Some((position, stored)) = segment.schema().column_with_name(&term.column) else {
-                if !self.older_pass(&term)? {
+                if !self.older_pass(term)? {
                     left.and(&BooleanBuffer::new_unset(left.rows));
                 }
                 continue;
@@ -511,96 +510,4 @@ impl Blocks {
             self.leave_segment();
         }
     }
-}
-
-/// Returns a column by which a scan chooses among rows.
-pub(super) fn requested<'a>(rows: &'a RecordBatch, name: &str) -> Result<&'a ArrayRef, Error> {
-    rows.column_by_name(name).ok_or_else(|| not_requested(name))
-}
-
-fn not_requested(column: &str) -> Error {
-    Error::Invalid(format!("column \"{column}\" orders the rows but was not requested"))
-}
-
-fn mask_of(rows: usize, ranges: &[Range<usize>]) -> BooleanBuffer {
-    let mut bits = arrow::array::BooleanBufferBuilder::new(rows);
-    for range in ranges {
-        bits.append_n(range.start.saturating_sub(bits.len()), false);
-        bits.append_n(range.len(), true);
-    }
-    bits.append_n(rows.saturating_sub(bits.len()), false);
-    bits.finish()
-}
-
-/// Returns the result type of a column: a dictionary of the stored type if requested.
-fn wanted_type(field: &Field, stored: &DataType) -> DataType {
-    match field.data_type() {
-        DataType::Dictionary(key, value) if **key == DataType::Int32 && **value == *stored => {
-            field.data_type().clone()
-        }
-        _ => stored.clone(),
-    }
-}
-
-fn as_dictionary(stored: &DataType) -> DataType {
-    match stored {
-        DataType::Utf8 | DataType::Binary => {
-            DataType::Dictionary(Box::new(DataType::Int32), Box::new(stored.clone()))
-        }
-        other => other.clone(),
-    }
-}
-
-/// Returns the column for rows that were written before it was added: null, or the declared value for older rows.
-pub(crate) fn older(field: &Field, rows: usize) -> Result<ArrayRef, Error> {
-    let name = field.name();
-    if let Some(text) = field.metadata().get(OLDER_BYTES_KEY) {
-        let bytes: Result<Vec<u8>, _> = text.chars().map(u8::try_from).collect();
-        let bytes = bytes.map_err(|_| {
-            Error::Invalid(format!("column \"{name}\": invalid bytes for older rows"))
-        })?;
-        return Ok(Arc::new(BinaryArray::new_repeated(bytes, rows)));
-    }
-    let Some(text) = field.metadata().get(OLDER_ROWS_KEY) else {
-        return Ok(new_null_array(field.data_type(), rows));
-    };
-    let failed = |error| {
-        Error::Invalid(format!(
-            "column \"{name}\": cannot convert the value of older rows: {error}"
-        ))
-    };
-    let one = compute::cast(&StringArray::from(vec![text.as_str()]), field.data_type());
-    let one = one.map_err(failed)?;
-    if one.null_count() > 0 {
-        let what = format!("column \"{name}\": invalid value for older rows: {text}");
-        return Err(Error::Invalid(what));
-    }
-    compute::take(&one, &Int32Array::from_value(0, rows), None).map_err(failed)
-}
-
-/// Builds a batch with exactly the requested schema.
-fn assemble(
-    chunk: ChunkId,
-    columns: &SchemaRef,
-    mut arrays: Vec<ArrayRef>,
-    rows: usize,
-) -> Result<RecordBatch, Error> {
-    for (field, array) in columns.fields().iter().zip(&mut arrays) {
-        let (stored, wanted) = (array.data_type(), field.data_type());
-        if stored == wanted {
-            continue;
-        }
-        if *wanted == wanted_type(field, batch::plain_type(stored)) {
-            *array = compute::cast(array, wanted)
-                .map_err(|error| Error::Invalid(format!("chunk {chunk}: {error}")))?;
-            continue;
-        }
-        let column = field.name();
-        return Err(Error::Invalid(format!(
-            "chunk {chunk} stores column \"{column}\" as {stored}, but {wanted} was requested"
-        )));
-    }
-    let options = RecordBatchOptions::new().with_row_count(Some(rows));
-    RecordBatch::try_new_with_options(Arc::clone(columns), arrays, &options)
-        .map_err(|error| Error::Invalid(format!("chunk {chunk}: {error}")))
 }

@@ -22,7 +22,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     Candidate, Scan,
     blocks::{RowChoice, requested},
-    top::number,
+    numbers::Numbers,
 };
 use crate::{Error, segment::Segment};
 
@@ -186,20 +186,19 @@ impl Finder {
         let Some(by) = self.latest.by.as_ref().filter(|_| self.seen.has_room()) else {
             return Ok(None);
         };
-        let values = requested(rows, &by.column)?;
+        let values = Numbers::of(requested(rows, &by.column)?);
         let columns = self.latest.keys.iter().map(|name| requested(rows, name).cloned());
         let columns = columns.collect::<Result<Vec<_>, _>>()?;
         let keys = (!columns.is_empty()).then(|| encoded_keys(&columns)).transpose()?;
         let key_of = |row: usize| keys.as_ref().map_or(&[][..], |keys| keys.row(row).data());
         let mut best: HashMap<&[u8], i128> = HashMap::new();
         for row in 0..rows.num_rows() {
-            let Some(value) = number(values, row) else { continue };
+            let Some(value) = values.get(row) else { continue };
             let known = best.entry(key_of(row)).or_insert(value);
             *known = if by.descending { value.max(*known) } else { value.min(*known) };
         }
         best.retain(|key, value| self.seen.offer(key, *value, by.descending) == *value);
-        let wins =
-            |row| best.get(key_of(row)).is_some_and(|best| number(values, row) == Some(*best));
+        let wins = |row| best.get(key_of(row)).is_some_and(|best| values.get(row) == Some(*best));
         Ok(Some(match best.is_empty() {
             true => BooleanBuffer::new_unset(rows.num_rows()),
             false => BooleanBuffer::collect_bool(rows.num_rows(), wins),
@@ -215,22 +214,28 @@ impl RowChoice for Runs {
     fn useful(&mut self, left: &BooleanBuffer, values: Option<&ArrayRef>) -> BooleanBuffer {
         let mut kept = BooleanBufferBuilder::new(left.len());
         kept.append_n(left.len(), false);
+        let order = self.by.as_ref().zip(values.map(|values| Numbers::of(values)));
+        let left = order.as_ref().map_or_else(|| left.clone(), |(_, values)| values.present(left));
         for (range, run) in &self.runs {
             let Some(key) = self.keys.get(*run) else { continue };
-            let mut rows = range.clone().filter(|row| left.value(*row));
-            let (Some(values), Some(by)) = (values, &self.by) else {
-                if let Some(first) = rows.next()
+            let of_run = left.slice(range.start, range.len());
+            // Slices of adjacent rows let the loops below run without a test for each row.
+            let rows =
+                || of_run.set_slices().flat_map(|(from, to)| range.start + from..range.start + to);
+            let Some((by, values)) = &order else {
+                if let Some(first) = rows().next()
                     && self.seen.first(key)
                 {
                     kept.set_bit(first, true);
                 }
                 continue;
             };
-            let numbers = rows.clone().filter_map(|row| number(values, row));
+            let numbers = rows().map(|row| values.value(row));
             let best = if by.descending { numbers.max() } else { numbers.min() };
             let Some(best) = best else { continue };
             if self.seen.offer(key, best, by.descending) == best {
-                rows.filter(|row| number(values, *row) == Some(best))
+                rows()
+                    .filter(|row| values.value(*row) == best)
                     .for_each(|row| kept.set_bit(row, true));
             }
         }

@@ -7,16 +7,12 @@
 use std::cmp::Ordering;
 
 use arrow::{
-    array::{Array, ArrayRef, AsArray},
+    array::{ArrayRef, BooleanBufferBuilder},
     buffer::BooleanBuffer,
-    datatypes::{
-        DataType, Date32Type, Decimal128Type, Int16Type, Int32Type, Int64Type,
-        TimestampMicrosecondType,
-    },
 };
 use hypertide_proto::predicate::{Term, Test, Value};
 
-use super::{Candidate, Scan, blocks::RowChoice};
+use super::{Candidate, Scan, blocks::RowChoice, numbers::Numbers};
 
 /// A block with the best value that it may hold; `None` if unknown.
 pub(super) type Ranked = (Option<i128>, Candidate, usize);
@@ -67,19 +63,20 @@ impl RowChoice for BestRows {
 
     fn useful(&mut self, left: &BooleanBuffer, values: Option<&ArrayRef>) -> BooleanBuffer {
         let Top { descending, rows, .. } = self.top;
-        let values = values.expect("the choice has a column");
-        let mut numbers: Vec<i128> =
-            left.set_indices().filter_map(|row| number(values, row)).collect();
+        let values = Numbers::of(values.expect("the choice has a column"));
+        let present = values.present(left);
+        let mut numbers: Vec<i128> = present.set_indices().map(|row| values.value(row)).collect();
         let Some(last) = rows.checked_sub(1).filter(|last| *last < numbers.len()) else {
             return left.clone();
         };
         let (_, &mut worst, _) =
             numbers.select_nth_unstable_by(last, |one, other| order(descending, *one, *other));
         self.threshold = Some(worst);
-        let reaches = |value: i128| order(descending, value, worst).is_le();
-        BooleanBuffer::collect_bool(left.len(), |row| {
-            left.value(row) && number(values, row).is_some_and(reaches)
-        })
+        let mut kept = BooleanBufferBuilder::new(left.len());
+        kept.append_n(left.len(), false);
+        let reaches = |row: &usize| order(descending, values.value(*row), worst).is_le();
+        present.set_indices().filter(reaches).for_each(|row| kept.set_bit(row, true));
+        kept.finish()
     }
 }
 
@@ -110,22 +107,4 @@ pub(super) fn ranked(
 /// Compares two values; the better one comes first.
 fn order(descending: bool, one: i128, other: i128) -> Ordering {
     if descending { other.cmp(&one) } else { one.cmp(&other) }
-}
-
-/// Returns a value of an integer, decimal, timestamp or date column; `None` for null and for other types.
-pub(super) fn number(array: &dyn Array, row: usize) -> Option<i128> {
-    if array.is_null(row) {
-        return None;
-    }
-    Some(match array.data_type() {
-        DataType::Int16 => array.as_primitive::<Int16Type>().value(row).into(),
-        DataType::Int32 => array.as_primitive::<Int32Type>().value(row).into(),
-        DataType::Int64 => array.as_primitive::<Int64Type>().value(row).into(),
-        DataType::Date32 => array.as_primitive::<Date32Type>().value(row).into(),
-        DataType::Timestamp(..) => {
-            array.as_primitive::<TimestampMicrosecondType>().value(row).into()
-        }
-        DataType::Decimal128(..) => array.as_primitive::<Decimal128Type>().value(row),
-        _ => return None,
-    })
 }

@@ -54,11 +54,10 @@ impl Patterned for Float64Type {
     type Bits = u64;
 }
 
-/// Restores an array for which [`is_constant`] was true, with `data_type` or a dictionary of it. `None` if the zone map
-/// does not describe such an array.
-pub(super) fn expand(data_type: &DataType, stats: &Stats) -> Option<ArrayRef> {
+/// Restores this many rows of an array for which [`is_constant`] was true, with `data_type` or a dictionary of it. `None` if
+/// the zone map does not describe such an array.
+pub(super) fn expand(data_type: &DataType, stats: &Stats, rows: usize) -> Option<ArrayRef> {
     let zone = stats.zone();
-    let rows = usize::try_from(zone.rows).ok()?;
     if zone.nulls == zone.rows {
         return Some(new_null_array(data_type, rows));
     }
@@ -66,9 +65,8 @@ pub(super) fn expand(data_type: &DataType, stats: &Stats) -> Option<ArrayRef> {
         return None;
     }
     if let DataType::Dictionary(key, value) = data_type {
-        let one = Stats::single(zone.min?.clone());
         let keys = Int32Array::from_value(0, rows);
-        let array = DictionaryArray::try_new(keys, expand(value, &one)?).ok()?;
+        let array = DictionaryArray::try_new(keys, expand(value, stats, 1)?).ok()?;
         return (**key == DataType::Int32).then(|| Arc::new(array) as ArrayRef);
     }
     match zone.min? {

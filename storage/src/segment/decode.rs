@@ -12,8 +12,8 @@ use hypertide_proto::{
 };
 
 use super::{
-    Place, SegmentError, SegmentKey, constant,
-    frame::{self, Address, Fault},
+    BloomFilter, Place, SegmentError, SegmentKey, bloom, constant,
+    frame::{self, Address, BLOOM_COLUMNS, Fault},
     header::{CSN_TYPE, Entry, Header},
     sketch::Sketch,
     stats::Stats,
@@ -206,6 +206,36 @@ impl Segment {
         Some(self.entry(block, self.csn_column())?.place)
     }
 
+    /// Returns the Bloom filter of a column's block; `None` if it has none.
+    pub(crate) fn bloom_filter(&self, block: usize, column: &str) -> Option<BloomFilter> {
+        let column = self.position(column)?;
+        let place = *self.header.bloom_filters.get(&(column, block))?;
+        Some(BloomFilter { column, block, place })
+    }
+
+    /// Returns all Bloom filters.
+    pub(crate) fn bloom_filters(&self) -> impl Iterator<Item = BloomFilter> {
+        let places = self.header.bloom_filters.iter();
+        places.map(|(&(column, block), &place)| BloomFilter { column, block, place })
+    }
+
+    /// Verifies a Bloom filter in its complete extent. Returns false if its block has none of these values.
+    pub(crate) fn may_contain(
+        &self,
+        BloomFilter { column, block, place }: BloomFilter,
+        values: &[Value],
+        extent: &[u8],
+    ) -> Result<bool, SegmentError> {
+        let address = Address::block(self.key, BLOOM_COLUMNS + column, block);
+        let unwrapped = frame_at(place, extent).and_then(|frame| frame::unwrap(address, frame));
+        let (_, filter) = unwrapped.map_err(|fault| {
+            let name = self.place_name(block, column, place);
+            fault.at(self.key, format!("the Bloom filter of {name}"))
+        })?;
+        let data_type = self.header.schema.field(column).data_type();
+        Ok(values.iter().any(|value| bloom::may_contain(filter, data_type, value)))
+    }
+
     /// Decodes a column's block from the complete extent given by [`Segment::place`].
     pub fn decode(
         &self,
@@ -228,6 +258,17 @@ impl Segment {
         extent: &[u8],
     ) -> Result<ArrayRef, SegmentError> {
         self.decode_typed(block, column, data_type, extent)
+    }
+
+    /// Returns some rows of a column's block, like [`Segment::decode_as`]; `None` unless all its rows are equal.
+    pub(crate) fn constant_rows(
+        &self,
+        (block, column): (usize, usize),
+        data_type: &DataType,
+        rows: usize,
+    ) -> Option<ArrayRef> {
+        let entry = self.entry(block, column).filter(|entry| entry.place.len == 0)?;
+        constant::expand(data_type, &entry.stats, rows)
     }
 
     /// Decodes a block's commit numbers from the complete extent given by [`Segment::csn_place`].
@@ -257,15 +298,13 @@ impl Segment {
         data_type: &DataType,
         extent: &[u8],
     ) -> Result<ArrayRef, Fault> {
-        let Place { offset, len, .. } = entry.place;
-        if len == 0 {
+        if entry.place.len == 0 {
+            let rows = entry.stats.zone().rows as usize;
             let what =
                 || Fault::Damaged("the block has neither bytes nor a constant value".to_owned());
-            return constant::expand(data_type, &entry.stats).ok_or_else(what);
+            return constant::expand(data_type, &entry.stats, rows).ok_or_else(what);
         }
-        let frame = extent.get(offset..).and_then(|rest| rest.get(..len));
-        let frame = frame.ok_or_else(|| Fault::Damaged("the extent ends early".to_owned()))?;
-        let (shape, stored) = frame::unwrap(address, frame)?;
+        let (shape, stored) = frame::unwrap(address, frame_at(entry.place, extent)?)?;
         let zone = entry.stats.zone();
         if (u64::from(shape.rows), u64::from(shape.nulls)) != (zone.rows, zone.nulls) {
             let what = "the numbers of rows or nulls differ between the block and the header";
@@ -301,6 +340,11 @@ impl Segment {
     fn csn_column(&self) -> usize {
         self.header.schema.fields().len()
     }
+}
+
+fn frame_at(Place { offset, len, .. }: Place, extent: &[u8]) -> Result<&[u8], Fault> {
+    let frame = extent.get(offset..).and_then(|rest| rest.get(..len));
+    frame.ok_or_else(|| Fault::Damaged("the extent ends early".to_owned()))
 }
 
 const ALL_CSNS: (Csn, Csn) = (Csn(0), Csn(u64::MAX));

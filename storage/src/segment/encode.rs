@@ -10,15 +10,15 @@ use hypertide_proto::schema::COLUMNS_MAX;
 
 use super::{
     BLOCK_BYTES_SMALL, BLOCK_ROWS, BLOCK_VALUE_BYTES, EXTENT_BYTES, EXTENT_BYTES_SMALL, Effort,
-    Place, SEGMENT_ROWS_MAX, SegmentError, SegmentKey,
+    Place, SEGMENT_ROWS_MAX, SegmentError, SegmentKey, bloom,
     constant::is_constant,
-    frame::{self, Address},
-    header::{Entry, Header},
+    frame::{self, Address, BLOOM_COLUMNS},
+    header::{BloomPlaces, Entry, Header},
     keys::Keys,
-    sketch::Sketch,
+    sketch::{Sketch, hashes_of},
     stats::Stats,
 };
-use crate::codec::{self, CodecError};
+use crate::codec::{self, CodecError, Shape};
 
 /// An encoded segment: a header, and extents that hold the blocks.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -59,41 +59,28 @@ pub fn encode_with(
     options: EncodeOptions<'_>,
 ) -> Result<EncodedSegment, SegmentError> {
     check(rows, csns)?;
-    let effort = options.effort;
     let keys = Keys::of(rows, options.keys);
-    let blocks = cut(rows, &keys);
-    let mut extents = Extents::default();
+    let mut encoder = SegmentEncoder {
+        key,
+        effort: options.effort,
+        blocks: cut(rows, &keys),
+        extents: Extents::default(),
+        bloom_filters: Vec::new(),
+    };
     let mut columns = Vec::with_capacity(rows.num_columns() + 1);
     let mut sketches = Vec::with_capacity(rows.num_columns());
     for (column, (array, field)) in rows.columns().iter().zip(rows.schema().fields()).enumerate() {
-        let mut entries = Vec::with_capacity(blocks.len());
-        let mut sketch = Sketch::default();
-        for (block, range) in blocks.iter().enumerate() {
-            let array = array.slice(range.start, range.len());
-            let stats = Stats::of(&array);
-            sketch.add(&array);
-            let place = if is_constant(&array, &stats) {
-                Place::default()
-            } else {
-                let address = Address::block(key, column, block);
-                put_block(&mut extents, address, &array, effort)
-                    .map_err(|error| invalid(field.name(), &error))?
-            };
-            entries.push(Entry { place, stats });
-        }
+        // The key index finds the rows of a series exactly.
+        let filtered = bloom::has_filters(field.data_type()) && keys.column(column).is_none();
+        let encoded = encoder.put_column(column, array, filtered);
+        let (entries, sketch) = encoded.map_err(|error| invalid(field.name(), &error))?;
         columns.push(entries);
         sketches.push(sketch);
     }
-    let mut entries = Vec::with_capacity(blocks.len());
-    for (block, range) in blocks.iter().enumerate() {
-        let csns = csns.get(range.clone()).unwrap_or_default();
-        let array = Int64Array::from_iter_values(csns.iter().map(|csn| csn.cast_signed()));
-        let address = Address::block(key, rows.num_columns(), block);
-        let place = put_block(&mut extents, address, &array, effort)
-            .map_err(|error| invalid("commit number", &error))?;
-        entries.push(Entry { place, stats: Stats::of_csns(csns) });
-    }
-    columns.push(entries);
+    let entries = encoder.put_csns(rows.num_columns(), csns);
+    columns.push(entries.map_err(|error| invalid("commit number", &error))?);
+    let bloom_filters = encoder.put_bloom_filters();
+    let SegmentEncoder { blocks, extents, .. } = encoder;
     let header = Header {
         schema: rows.schema(),
         block_rows: blocks.iter().map(|range| range.len() as u32).collect(),
@@ -101,8 +88,74 @@ pub fn encode_with(
         keys,
         sketches,
         columns,
+        bloom_filters,
     };
     Ok(EncodedSegment { header: header.to_bytes(key)?, extents: extents.all })
+}
+
+/// A segment while its blocks are encoded.
+struct SegmentEncoder {
+    key: SegmentKey,
+    effort: Effort,
+    /// Rows of each block.
+    blocks: Vec<Range<usize>>,
+    extents: Extents,
+    /// Filters with their column and block. They follow all blocks, so that a search reads few extents for them.
+    bloom_filters: Vec<(usize, usize, Vec<u8>)>,
+}
+
+impl SegmentEncoder {
+    /// Encodes the blocks of a column. With `filtered`, they get Bloom filters where that is worthwhile.
+    fn put_column(
+        &mut self,
+        column: usize,
+        array: &dyn Array,
+        filtered: bool,
+    ) -> Result<(Vec<Entry>, Sketch), CodecError> {
+        let mut entries = Vec::with_capacity(self.blocks.len());
+        let mut sketch = Sketch::default();
+        for (block, range) in self.blocks.iter().enumerate() {
+            let array = array.slice(range.start, range.len());
+            let stats = Stats::of(&array);
+            let address = Address::block(self.key, column, block);
+            let place = match is_constant(&array, &stats) {
+                true => Place::default(),
+                false => put_block(&mut self.extents, address, &array, self.effort)?,
+            };
+            let hashes = hashes_of(&array);
+            let own = Sketch::of(&hashes);
+            sketch.merge(&own);
+            if filtered
+                && place.len > 0
+                && let Some(bytes) = bloom::filter_bytes(own.estimate(), stats.zone(), place.len)
+            {
+                self.bloom_filters.push((column, block, bloom::build_filter(&hashes, bytes)));
+            }
+            entries.push(Entry { place, stats });
+        }
+        Ok((entries, sketch))
+    }
+
+    fn put_csns(&mut self, column: usize, csns: &[u64]) -> Result<Vec<Entry>, CodecError> {
+        let mut entries = Vec::with_capacity(self.blocks.len());
+        for (block, range) in self.blocks.iter().enumerate() {
+            let csns = csns.get(range.clone()).expect("each row has a commit number");
+            let array = Int64Array::from_iter_values(csns.iter().map(|csn| csn.cast_signed()));
+            let address = Address::block(self.key, column, block);
+            let place = put_block(&mut self.extents, address, &array, self.effort)?;
+            entries.push(Entry { place, stats: Stats::of_csns(csns) });
+        }
+        Ok(entries)
+    }
+
+    fn put_bloom_filters(&mut self) -> BloomPlaces {
+        let places = self.bloom_filters.drain(..).map(|(column, block, filter)| {
+            let address = Address::block(self.key, BLOOM_COLUMNS + column, block);
+            let shape = Shape { body_bytes: filter.len() as u32, ..Shape::default() };
+            ((column, block), self.extents.put(frame::wrap(address, &shape, &filter)))
+        });
+        places.collect()
+    }
 }
 
 fn invalid(column: &str, error: &CodecError) -> SegmentError {

@@ -30,6 +30,8 @@ const _: () = assert!(FRAME_BYTES == 64);
 
 /// Value of column and block in the frame of a header.
 const HEADER: u32 = u32::MAX;
+/// Number that the frame of a Bloom filter adds to its column.
+pub(super) const BLOOM_COLUMNS: usize = 1 << 31;
 
 /// Identity of a frame's contents.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,7 +48,8 @@ impl Address {
         Self { key, column: HEADER, block: HEADER }
     }
 
-    /// Address of a block. The commit numbers are the column after the last.
+    /// Address of a block. The commit numbers are the column after the last, and Bloom filters follow from
+    /// [`BLOOM_COLUMNS`] on.
     pub(super) const fn block(key: SegmentKey, column: usize, block: usize) -> Self {
         Self { key, column: column as u32, block: block as u32 }
     }
@@ -160,7 +163,10 @@ impl std::fmt::Display for Address {
         let Self { key, column, block } = self;
         match *column {
             HEADER => write!(f, "the header")?,
-            _ => write!(f, "column {column}, block {block}")?,
+            _ => match (*column as usize).checked_sub(BLOOM_COLUMNS) {
+                Some(column) => write!(f, "the Bloom filter of column {column}, block {block}")?,
+                None => write!(f, "column {column}, block {block}")?,
+            },
         }
         write!(f, " of segment {} of file ", key.segment)?;
         key.file.iter().try_for_each(|byte| write!(f, "{byte:02x}"))

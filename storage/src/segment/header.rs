@@ -1,10 +1,12 @@
 //! The header of a segment: schema, zone maps, and the location of each block.
 
+use std::collections::BTreeMap;
+
 use arrow::datatypes::{DataType, SchemaRef};
 
 use super::{
     BLOCK_ROWS, HEADER_BYTES_MAX, Place, SEGMENT_ROWS_MAX, SegmentError, SegmentKey,
-    frame::{self, Address, FRAME_BYTES, Fault},
+    frame::{self, Address, BLOOM_COLUMNS, FRAME_BYTES, Fault},
     keys::Keys,
     schema,
     sketch::Sketch,
@@ -27,6 +29,7 @@ pub(super) struct Entry {
 /// - Every block lies within its extent, or has no bytes and is described by its zone map. Blocks of commit numbers
 ///   always have bytes.
 /// - There is a sketch for each column.
+/// - Every Bloom filter belongs to a block, and lies within its extent.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Header {
     pub(super) schema: SchemaRef,
@@ -40,7 +43,11 @@ pub(super) struct Header {
     pub(super) sketches: Vec<Sketch>,
     /// By column, then by block.
     pub(super) columns: Vec<Vec<Entry>>,
+    pub(super) bloom_filters: BloomPlaces,
 }
+
+/// Locations of Bloom filters, by column and block.
+pub(super) type BloomPlaces = BTreeMap<(usize, usize), Place>;
 
 /// The type of commit numbers in zone maps and blocks.
 pub(super) const CSN_TYPE: DataType = DataType::Int64;
@@ -65,7 +72,20 @@ impl Header {
         let entries: usize = self.columns.iter().flatten().map(texts).sum();
         let fields: usize = self.schema.fields().iter().map(|field| field.size()).sum();
         let lists = self.block_rows.len() * size_of::<u32>() + self.extent_bytes.len() * 8;
-        entries + fields + lists + self.keys.memory_bytes() + size_of_val(&*self.sketches)
+        let filters = self.bloom_filters.len() * size_of::<((usize, usize), Place)>();
+        entries + fields + lists + filters + self.keys.memory_bytes() + size_of_val(&*self.sketches)
+    }
+
+    /// Returns the location of every frame in the extents, with the column and the block of its address.
+    pub(super) fn frames(&self) -> impl Iterator<Item = (Place, usize, usize)> {
+        let blocks = self.columns.iter().enumerate().flat_map(|(column, entries)| {
+            entries.iter().enumerate().map(move |(block, entry)| (entry.place, column, block))
+        });
+        let filters = self.bloom_filters.iter();
+        let filters =
+            filters.map(|((column, block), place)| (*place, BLOOM_COLUMNS + column, *block));
+        // A constant block has no bytes; the header describes it completely.
+        blocks.filter(|(place, ..)| place.len > 0).chain(filters)
     }
 
     fn body(&self) -> Result<Vec<u8>, CodecError> {
@@ -78,12 +98,16 @@ impl Header {
         self.keys.put(&mut out)?;
         self.sketches.iter().for_each(|sketch| sketch.put(&mut out));
         for Entry { place, stats } in self.columns.iter().flatten() {
-            put_varint(&mut out, place.len as u128);
-            if place.len > 0 {
-                put_varint(&mut out, place.extent as u128);
-                put_varint(&mut out, place.offset as u128);
-            }
+            put_place(&mut out, *place);
             stats.put(&mut out);
+        }
+        if !self.bloom_filters.is_empty() {
+            put_varint(&mut out, self.bloom_filters.len() as u128);
+        }
+        for ((column, block), place) in &self.bloom_filters {
+            put_varint(&mut out, *column as u128);
+            put_varint(&mut out, *block as u128);
+            put_place(&mut out, *place);
         }
         Ok(out)
     }
@@ -130,7 +154,33 @@ impl Header {
             }
             columns.push(entries);
         }
-        Ok(Self { schema, block_rows, extent_bytes, keys, sketches, columns })
+        let counts = (schema.fields().len(), block_rows.len());
+        let bloom_filters = read_bloom_places(reader, counts, &extent_bytes)?;
+        Ok(Self { schema, block_rows, extent_bytes, keys, sketches, columns, bloom_filters })
+    }
+}
+
+/// Reads the last part of a header, which is absent if there are no Bloom filters.
+fn read_bloom_places(
+    reader: &mut Reader<'_>,
+    (columns, blocks): (usize, usize),
+    extent_bytes: &[u64],
+) -> Result<BloomPlaces, CodecError> {
+    let mut places = BloomPlaces::new();
+    if reader.rest().is_empty() {
+        return Ok(places);
+    }
+    for _ in 0..reader.varint_u64()? {
+        let [column, block] = [reader.varint_u64()?, reader.varint_u64()?];
+        let place = read_place(reader, extent_bytes)?;
+        if column >= columns as u64 || block >= blocks as u64 || place.len == 0 {
+            return Err(CodecError::Wrong("a Bloom filter has no block or no bytes"));
+        }
+        places.insert((column as usize, block as usize), place);
+    }
+    match places.is_empty() {
+        true => Err(CodecError::Wrong("the list of Bloom filters is empty")),
+        false => Ok(places),
     }
 }
 
@@ -147,6 +197,14 @@ fn read_block_rows(reader: &mut Reader<'_>) -> Result<Vec<u32>, CodecError> {
         block_rows.push(rows as u32);
     }
     Ok(block_rows)
+}
+
+fn put_place(out: &mut Vec<u8>, place: Place) {
+    put_varint(out, place.len as u128);
+    if place.len > 0 {
+        put_varint(out, place.extent as u128);
+        put_varint(out, place.offset as u128);
+    }
 }
 
 fn read_place(reader: &mut Reader<'_>, extent_bytes: &[u64]) -> Result<Place, CodecError> {

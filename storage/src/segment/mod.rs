@@ -30,12 +30,14 @@
 //!     each column, then the commit numbers; for each block:
 //!         bytes varint; unless 0: extent varint | offset varint           location of the block
 //!         nulls varint | least value | greatest value | sum | exact u8    (stats.rs)
+//!     unless there are none, Bloom filters: varint; each:                 (bloom.rs)
+//!         column varint | block varint | bytes, extent, offset varint     its frame has the column plus 2^31
 //!
 //! body of a block                                                         (codec/column.rs)
 //!     validity bitmap, if some rows are null | encoded values
 //!
 //! extent
-//!     frames of blocks, one after another, a column's blocks in sequence
+//!     frames of blocks, one after another, a column's blocks in sequence; then those of Bloom filters
 //! ```
 //!
 //! - Rows keep the order in which the caller sorted them. A block holds the same rows in every column.
@@ -43,7 +45,7 @@
 //!   is half full, a block ends at the end of a series, so that the rows of a series share few blocks with others.
 //! - A block whose rows are all equal, such as a tag of a series, has no bytes: its zone map holds the value
 //!   (`constant`).
-//! - The header holds everything that decides whether a block is read. Zone maps never exclude a matching row.
+//! - Zone maps in the header and Bloom filters decide whether a block is read. They never exclude a matching row.
 //! - Stored bytes are not trusted: every frame is verified on every read, sizes are bounded by what the rows can take,
 //!   and any fault is returned as a [`SegmentError`].
 //! - The standard data set of the TSBS `cpu` table (2,592,000 rows of 100 hosts in six chunks, 314 MB as CSV) takes
@@ -54,6 +56,7 @@
 //! - Segments deliberately have no deletes, row versions or value indexes. A new encoding gets a new number; the format
 //!   version stays the same.
 
+mod bloom;
 mod constant;
 mod decode;
 mod encode;
@@ -140,4 +143,13 @@ pub struct Place {
     pub offset: usize,
     /// Size of the block with its frame, in bytes.
     pub len: usize,
+}
+
+/// The Bloom filter of a block.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct BloomFilter {
+    /// Position of the block's column in the schema.
+    pub(crate) column: usize,
+    pub(crate) block: usize,
+    pub(crate) place: Place,
 }

@@ -28,12 +28,8 @@ impl Reframe {
     ) -> Result<Self, SegmentError> {
         let segment = Segment::open(from, header)?;
         let mut blocks: BTreeMap<usize, Vec<(Place, usize, usize)>> = BTreeMap::new();
-        for (column, entries) in segment.header().columns.iter().enumerate() {
-            // A constant block has no bytes; the header describes it completely.
-            let stored = entries.iter().enumerate().filter(|(_, entry)| entry.place.len > 0);
-            for (block, entry) in stored {
-                blocks.entry(entry.place.extent).or_default().push((entry.place, column, block));
-            }
+        for (place, column, block) in segment.header().frames() {
+            blocks.entry(place.extent).or_default().push((place, column, block));
         }
         blocks.values_mut().for_each(|blocks| blocks.sort_unstable());
         Ok(Self { segment, to, blocks })

@@ -40,59 +40,11 @@ impl std::fmt::Debug for Sketch {
 }
 
 impl Sketch {
-    /// Adds the values of an array. Booleans and nulls are ignored.
-    pub(super) fn add(&mut self, array: &dyn Array) {
-        match array.data_type() {
-            DataType::Int16 => self.add_all::<Int16Type>(array, i64::from),
-            DataType::Int32 => self.add_all::<Int32Type>(array, i64::from),
-            DataType::Date32 => self.add_all::<Date32Type>(array, i64::from),
-            DataType::Int64 => self.add_all::<Int64Type>(array, |value| value),
-            DataType::Timestamp(..) => {
-                self.add_all::<TimestampMicrosecondType>(array, |value| value);
-            }
-            // Folds the upper half onto the lower one.
-            DataType::Decimal128(..) => self.add_all::<Decimal128Type>(array, |value| {
-                (value as i64) ^ ((value >> 64) as i64).rotate_left(32)
-            }),
-            DataType::Float32 => self.add_all::<Float32Type>(array, |value| bits(value.into())),
-            DataType::Float64 => self.add_all::<Float64Type>(array, bits),
-            DataType::Utf8 => {
-                self.add_bytes(array.as_string::<i32>().iter().flatten().map(str::as_bytes));
-            }
-            DataType::Binary => self.add_bytes(array.as_binary::<i32>().iter().flatten()),
-            _ => {}
-        }
-    }
-
-    fn add_all<T: ArrowPrimitiveType>(
-        &mut self,
-        array: &dyn Array,
-        number: impl Fn(T::Native) -> i64,
-    ) {
-        let array = array.as_primitive::<T>();
-        let mut last = None;
-        let mut add = |value| {
-            let number = number(value);
-            // Neighboring rows are often equal.
-            if last != Some(number) {
-                self.add_hash(xxh3_64(&number.to_le_bytes()));
-                last = Some(number);
-            }
-        };
-        match array.null_count() {
-            0 => array.values().iter().for_each(|value| add(*value)),
-            _ => array.iter().flatten().for_each(add),
-        }
-    }
-
-    fn add_bytes<'a>(&mut self, strings: impl Iterator<Item = &'a [u8]>) {
-        let mut last = None;
-        for string in strings {
-            if last != Some(string) {
-                self.add_hash(xxh3_64(string));
-                last = Some(string);
-            }
-        }
+    /// Creates the sketch of the values with these hashes.
+    pub(super) fn of(hashes: &[u64]) -> Self {
+        let mut sketch = Self::default();
+        hashes.iter().for_each(|hash| sketch.add_hash(*hash));
+        sketch
     }
 
     fn add_hash(&mut self, hash: u64) {
@@ -145,6 +97,61 @@ impl Sketch {
     }
 }
 
+/// Returns the hashes of an array's values, without booleans, nulls, and values that equal the one before them.
+pub(super) fn hashes_of(array: &dyn Array) -> Vec<u64> {
+    match array.data_type() {
+        DataType::Int16 => hashes_of_numbers::<Int16Type>(array, i64::from),
+        DataType::Int32 => hashes_of_numbers::<Int32Type>(array, i64::from),
+        DataType::Date32 => hashes_of_numbers::<Date32Type>(array, i64::from),
+        DataType::Int64 => hashes_of_numbers::<Int64Type>(array, |value| value),
+        DataType::Timestamp(..) => {
+            hashes_of_numbers::<TimestampMicrosecondType>(array, |value| value)
+        }
+        // Folds the upper half onto the lower one.
+        DataType::Decimal128(..) => hashes_of_numbers::<Decimal128Type>(array, |value| {
+            (value as i64) ^ ((value >> 64) as i64).rotate_left(32)
+        }),
+        DataType::Float32 => hashes_of_numbers::<Float32Type>(array, |value| bits(value.into())),
+        DataType::Float64 => hashes_of_numbers::<Float64Type>(array, bits),
+        DataType::Utf8 => {
+            let texts = array.as_string::<i32>().iter().flatten();
+            hashes_of_runs(texts.map(str::as_bytes), hash_of_bytes)
+        }
+        DataType::Binary => {
+            hashes_of_runs(array.as_binary::<i32>().iter().flatten(), hash_of_bytes)
+        }
+        _ => Vec::new(),
+    }
+}
+
+fn hashes_of_numbers<T: ArrowPrimitiveType>(
+    array: &dyn Array,
+    number: impl Fn(T::Native) -> i64,
+) -> Vec<u64> {
+    let array = array.as_primitive::<T>();
+    match array.null_count() {
+        0 => hashes_of_runs(array.values().iter().copied().map(number), hash_of_number),
+        _ => hashes_of_runs(array.iter().flatten().map(number), hash_of_number),
+    }
+}
+
+/// Hashes the first value of each run: neighboring rows are often equal.
+fn hashes_of_runs<T: Copy + PartialEq>(
+    values: impl Iterator<Item = T>,
+    hash: impl Fn(T) -> u64,
+) -> Vec<u64> {
+    let mut last = None;
+    values.filter(|value| last.replace(*value) != Some(*value)).map(hash).collect()
+}
+
+pub(super) fn hash_of_number(number: i64) -> u64 {
+    xxh3_64(&number.to_le_bytes())
+}
+
+pub(super) fn hash_of_bytes(bytes: &[u8]) -> u64 {
+    xxh3_64(bytes)
+}
+
 /// Returns the bits of a float, identical for all values that compare as equal.
 fn bits(value: f64) -> i64 {
     let value = if value.is_nan() { f64::NAN } else { value + 0.0 };
@@ -158,9 +165,7 @@ mod tests {
     use super::*;
 
     fn sketch(array: &dyn Array) -> Sketch {
-        let mut sketch = Sketch::default();
-        sketch.add(array);
-        sketch
+        Sketch::of(&hashes_of(array))
     }
 
     #[test]

@@ -68,12 +68,6 @@ impl Stats {
         Self { rows, nulls, min, max, sum, exact }
     }
 
-    /// Statistics of a single value that is not null.
-    pub(super) fn single(value: Value) -> Self {
-        let (min, max) = (Some(value.clone()), Some(value));
-        Self { rows: 1, nulls: 0, min, max, sum: None, exact: true }
-    }
-
     /// Computes the statistics of commit numbers, which are unsigned.
     pub(super) fn of_csns(csns: &[u64]) -> Self {
         let (min, max) = edges(csns.iter().copied(), u64::cmp);

@@ -5,11 +5,12 @@
 //!   saves the lookup in the file, the copy and the checksum. Only the decoding remains.
 //! - The cache of rows holds the few rows of a block that a scan for last values has chosen. Dashboards ask for the same ones
 //!   again and again, and each would cost the decoding of a whole block for every column.
+//! - The filter cache holds the blocks in which no row passed a predicate.
 
 use std::{
     collections::{BTreeMap, HashMap},
-    hash::Hash,
-    sync::{Mutex, MutexGuard, PoisonError},
+    hash::{Hash, Hasher},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
 use arrow::{array::RecordBatch, datatypes::SchemaRef};
@@ -25,13 +26,30 @@ const ENTRY_BYTES: usize = 128;
 /// Unique name of an extent: file, segment, number.
 pub(crate) type ExtentName = ([u8; 16], u64, usize);
 
-/// Verified extents.
-pub(crate) type ExtentCache = LruCache<ExtentName, Bytes>;
-/// Decoded rows.
-pub(crate) type RowCache = LruCache<RowsName, RecordBatch>;
+/// The caches of a store.
+#[derive(Debug)]
+pub(crate) struct Caches {
+    /// Verified extents.
+    pub(crate) extents: LruCache<ExtentName, Bytes>,
+    /// Decoded rows.
+    pub(crate) rows: LruCache<RowsName, RecordBatch>,
+    /// The filter cache.
+    pub(crate) empty_blocks: LruCache<FilterName, ()>,
+}
+
+impl Caches {
+    /// Creates caches with `extent_bytes` for extents, half as much for rows, and an eighth for the filter cache.
+    pub(crate) fn new(extent_bytes: usize) -> Self {
+        Self {
+            extents: LruCache::new(extent_bytes),
+            rows: LruCache::new(extent_bytes / 2),
+            empty_blocks: LruCache::new(extent_bytes / 8),
+        }
+    }
+}
 
 /// Unique name of some rows of a block.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct RowsName {
     pub(crate) segment: SegmentKey,
     pub(crate) block: usize,
@@ -41,22 +59,39 @@ pub(crate) struct RowsName {
     pub(crate) columns: SchemaRef,
 }
 
-/// A value that a cache can hold. Cloning it is cheap.
-pub(crate) trait Cached: Clone {
-    /// Returns the approximate memory of an entry with this value, in bytes.
-    fn entry_bytes(&self) -> usize;
-}
-
-impl Cached for Bytes {
-    fn entry_bytes(&self) -> usize {
-        self.len() + ENTRY_BYTES
+impl Hash for RowsName {
+    /// Omits the columns: hashing them takes longer than the rest of a lookup.
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        (self.segment, self.block, &self.rows).hash(state);
     }
 }
 
-impl Cached for RecordBatch {
-    fn entry_bytes(&self) -> usize {
-        let positions = 2 * self.num_rows() * size_of::<usize>();
-        self.get_array_memory_size() + positions + (1 + self.num_columns()) * ENTRY_BYTES
+impl RowsName {
+    /// Returns the approximate memory of this name and its rows in a cache, in bytes.
+    pub(crate) fn memory_bytes(&self, rows: &RecordBatch) -> usize {
+        let columns = rows.get_array_memory_size() + rows.num_columns() * ENTRY_BYTES;
+        columns + 2 * size_of_val(&*self.rows)
+    }
+}
+
+/// Unique name of the rows of a block that pass a predicate.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct FilterName {
+    pub(crate) segment: SegmentKey,
+    pub(crate) block: usize,
+    /// The encoded terms. A hash would be smaller, but a client could craft a collision that hides rows from others.
+    pub(crate) terms: Vec<Arc<[u8]>>,
+}
+
+impl FilterName {
+    /// Returns the size of the encoded terms, in bytes.
+    pub(crate) fn terms_bytes(&self) -> usize {
+        self.terms.iter().map(|term| term.len()).sum()
+    }
+
+    /// Returns the approximate memory of this name in a cache, in bytes.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.terms_bytes() + 2 * (size_of::<Self>() + size_of_val(&*self.terms))
     }
 }
 
@@ -72,8 +107,16 @@ pub struct CacheStats {
 }
 
 #[derive(Debug)]
-struct State<K, V> {
-    entries: HashMap<K, (V, u64)>,
+struct CacheEntry<V> {
+    value: V,
+    bytes: usize,
+    /// Time of the last use, by the clock of the cache.
+    used: u64,
+}
+
+#[derive(Debug)]
+struct CacheState<K, V> {
+    entries: HashMap<K, CacheEntry<V>>,
     /// Names in order of last use.
     order: BTreeMap<u64, K>,
     clock: u64,
@@ -84,28 +127,33 @@ struct State<K, V> {
 #[derive(Debug)]
 pub(crate) struct LruCache<K, V> {
     limit: usize,
-    state: Mutex<State<K, V>>,
+    state: Mutex<CacheState<K, V>>,
 }
 
-impl<K: Clone + Eq + Hash, V: Cached> LruCache<K, V> {
+impl<K: Clone + Eq + Hash, V: Clone> LruCache<K, V> {
     /// Creates a cache of at most `limit` bytes.
     pub(crate) fn new(limit: usize) -> Self {
         let (entries, order) = Default::default();
         Self {
             limit,
-            state: Mutex::new(State { entries, order, clock: 0, stats: CacheStats::default() }),
+            state: Mutex::new(CacheState {
+                entries,
+                order,
+                clock: 0,
+                stats: CacheStats::default(),
+            }),
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, State<K, V>> {
+    fn lock(&self) -> MutexGuard<'_, CacheState<K, V>> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn get(&self, name: &K) -> Option<V> {
         let mut state = self.lock();
         state.clock += 1;
-        let State { entries, order, clock, stats } = &mut *state;
-        let Some((value, used)) = entries.get_mut(name) else {
+        let CacheState { entries, order, clock, stats } = &mut *state;
+        let Some(CacheEntry { value, used, .. }) = entries.get_mut(name) else {
             stats.misses += 1;
             return None;
         };
@@ -116,26 +164,25 @@ impl<K: Clone + Eq + Hash, V: Cached> LruCache<K, V> {
         Some(value.clone())
     }
 
-    /// Adds a value, unless it is too large for the budget.
-    pub(crate) fn put(&self, name: K, value: &V) {
-        if value.entry_bytes() > self.limit / SHARE {
+    /// Adds a value that takes about `bytes` of memory, unless it is too large for the budget.
+    pub(crate) fn put(&self, name: K, value: V, bytes: usize) {
+        let bytes = bytes + ENTRY_BYTES;
+        if bytes > self.limit / SHARE {
             return;
         }
         let mut state = self.lock();
         state.clock += 1;
-        let State { entries, order, clock, stats } = &mut *state;
-        if let Some((old, used)) = entries.insert(name.clone(), (value.clone(), *clock)) {
-            order.remove(&used);
-            stats.bytes -= old.entry_bytes();
+        let CacheState { entries, order, clock, stats } = &mut *state;
+        if let Some(old) = entries.insert(name.clone(), CacheEntry { value, bytes, used: *clock }) {
+            order.remove(&old.used);
+            stats.bytes -= old.bytes;
         }
         order.insert(*clock, name);
-        stats.bytes += value.entry_bytes();
+        stats.bytes += bytes;
         while stats.bytes > self.limit
             && let Some((_, oldest)) = order.pop_first()
         {
-            if let Some((gone, _)) = entries.remove(&oldest) {
-                stats.bytes -= gone.entry_bytes();
-            }
+            stats.bytes -= entries.remove(&oldest).expect("the order lists only entries").bytes;
         }
     }
 
@@ -154,20 +201,20 @@ mod tests {
 
     #[test]
     fn the_least_recently_used_go_and_the_budget_holds() {
-        let cache = ExtentCache::new(8 * (1000 + ENTRY_BYTES));
+        let cache = LruCache::new(8 * (1000 + ENTRY_BYTES));
         for number in 0..8 {
-            cache.put(name(number), &Bytes::from(vec![number as u8; 1000]));
+            cache.put(name(number), number, 1000);
         }
         assert!(cache.get(&name(0)).is_some());
-        cache.put(name(8), &Bytes::from(vec![8; 1000]));
+        cache.put(name(8), 8, 1000);
         assert_eq!(cache.get(&name(1)), None);
-        assert_eq!(cache.get(&name(0)), Some(Bytes::from(vec![0; 1000])));
+        assert_eq!(cache.get(&name(0)), Some(0));
         let stats = cache.stats();
         assert_eq!((stats.hits, stats.misses), (2, 1));
         assert_eq!(stats.bytes, 8 * (1000 + ENTRY_BYTES));
-        cache.put(name(0), &Bytes::from(vec![9; 10]));
+        cache.put(name(0), 9, 10);
         assert_eq!(cache.stats().bytes, 7 * (1000 + ENTRY_BYTES) + 10 + ENTRY_BYTES);
-        cache.put(name(9), &Bytes::from(vec![0; 2000]));
+        cache.put(name(9), 0, 2000);
         assert_eq!(cache.get(&name(9)), None);
         let state = cache.lock();
         assert_eq!(state.order.len(), state.entries.len());

@@ -230,26 +230,30 @@ fn blocks_of_extent(
     })
 }
 
-/// Decodes all blocks of an extent that may be corrupt, and returns the faults.
+/// Decodes all blocks and Bloom filters of an extent that may be corrupt, and returns the faults.
 pub(super) fn faults_of_extent(segment: &Segment, extent: usize, bytes: &[u8]) -> Vec<Fault> {
     let columns = segment.schema().fields();
-    let mut faults = Vec::new();
-    for (column, block, place) in blocks_of_extent(segment, extent) {
-        let name = columns.get(column).map(|field| field.name().clone());
-        let decoded = match name {
-            Some(_) => segment.decode(block, column, bytes).map(|_| ()),
-            None => segment.decode_csns(block, bytes).map(|_| ()),
+    let blocks = blocks_of_extent(segment, extent).map(|(column, block, place)| {
+        let decoded = match column < columns.len() {
+            true => segment.decode(block, column, bytes).map(drop),
+            false => segment.decode_csns(block, bytes).map(drop),
         };
-        if let Err(error) = decoded {
-            faults.push(Fault {
-                segment: Some(segment.key().segment),
-                column: name,
-                block: Some(block),
-                extent: Some(extent),
-                offset: Some(place.offset),
-                what: error.what().to_owned(),
-            });
-        }
-    }
-    faults
+        (column, block, place, decoded)
+    });
+    let filters = segment.bloom_filters().filter(|filter| filter.place.extent == extent);
+    let filters = filters.map(|filter| {
+        let verified = segment.may_contain(filter, &[], bytes).map(drop);
+        (filter.column, filter.block, filter.place, verified)
+    });
+    let faults = blocks.chain(filters).filter_map(|(column, block, place, result)| {
+        Some(Fault {
+            what: result.err()?.what().to_owned(),
+            segment: Some(segment.key().segment),
+            column: columns.get(column).map(|field| field.name().clone()),
+            block: Some(block),
+            extent: Some(extent),
+            offset: Some(place.offset),
+        })
+    });
+    faults.collect()
 }

@@ -16,7 +16,8 @@ pub struct StoreConfig {
     /// Free disk space in bytes below which no more rows are accepted. Reads and flushes continue, and deletes until
     /// half of it is left.
     pub space_reserve_bytes: u64,
-    /// Size of the cache for encoded extents, in bytes. The cache for last values takes up to half as much again.
+    /// Size of the cache for encoded extents, in bytes. The caches for last values and for filters take up to five
+    /// eighths of that in addition.
     pub cache_bytes: usize,
     /// Memory for the segment headers of chunks that nobody reads at the moment, in bytes. They are kept even while
     /// their file is closed.

@@ -20,6 +20,7 @@ use hypertide_proto::ids::{ChunkId, Csn};
 use redb::{Durability, ReadableTable, TableHandle, WriteTransaction};
 
 use super::{
+    cache::Caches,
     disk::Disk,
     files::FileLimits,
     handle::Handle,
@@ -513,17 +514,17 @@ impl ChunkFile {
     /// Returns a verified extent of a segment, from the cache if possible.
     pub(crate) fn extent(&self, segment: u64, extent: usize) -> Result<Bytes, Error> {
         let name = (self.lock().header.manifest.file, segment, extent);
-        if let Some(bytes) = self.limits.cache.get(&name) {
+        if let Some(bytes) = self.caches().extents.get(&name) {
             return Ok(bytes);
         }
         let bytes = self.read_extent(segment, extent)?;
-        self.limits.cache.put(name, &bytes);
+        self.caches().extents.put(name, bytes.clone(), bytes.len());
         Ok(bytes)
     }
 
-    /// Returns the store's cache of decoded rows.
-    pub(crate) fn row_cache(&self) -> &super::cache::RowCache {
-        &self.limits.rows
+    /// Returns the caches that all files of the store share.
+    pub(crate) fn caches(&self) -> &Caches {
+        &self.limits.caches
     }
 
     /// Reads an extent from the file and verifies it.

@@ -9,7 +9,7 @@ use std::{
 use hypertide_proto::ids::ChunkId;
 
 use super::{
-    cache::{CacheStats, ExtentCache, RowCache},
+    cache::{CacheStats, Caches},
     disk::{Disk, failed, sync_dir},
     draft::Draft,
     file::{ChunkFile, Known, New},
@@ -41,10 +41,8 @@ pub(crate) struct FileLimits {
     pub(crate) directory: Arc<Memory>,
     /// Memory for the deletes of idle files.
     pub(crate) deletes: Arc<Memory>,
-    /// Cache of extents.
-    pub(crate) cache: Arc<ExtentCache>,
-    /// Cache of rows.
-    pub(crate) rows: Arc<RowCache>,
+    /// Caches of what was read from the files.
+    pub(crate) caches: Arc<Caches>,
 }
 
 /// The chunk files of a store.
@@ -289,7 +287,7 @@ impl Files {
     }
 
     pub(crate) fn cache_stats(&self) -> CacheStats {
-        self.limits.cache.stats()
+        self.limits.caches.extents.stats()
     }
 
     /// Returns the number of open files.

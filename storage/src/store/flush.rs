@@ -36,13 +36,14 @@ const TICK_SCARCE: Duration = Duration::from_millis(20);
 pub(crate) const FLUSH_RESERVE_BYTES: u64 = 64 << 20;
 
 /// Flushes chunks, and deletes removed ones, until the store is closed. Rewrites have their own thread
-/// (`store/rewrites.rs`), since writers wait while memory is full.
+/// (`store/rewrites.rs`), since writers wait while memory is full. A round of either visits no idle replica.
 pub(super) fn run_background(inner: &Inner) {
     while inner.stop.wait(if inner.memory.scarce() { TICK_SCARCE } else { TICK })
         && inner.poison.reason().is_none()
     {
         let now = Instant::now();
         let StoreConfig { flush_bytes, flush_age, .. } = inner.config;
+        inner.replicas().forget_idle();
         let due = inner.replicas().due(flush_bytes, flush_age, now);
         let unflushed = || inner.replicas().due(0, flush_age, now).into_iter().collect();
         inner.retries.retain_due(Task::Flush, unflushed);

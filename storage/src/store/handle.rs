@@ -43,6 +43,7 @@ pub(crate) struct OpenFiles {
     limit: usize,
     count: AtomicUsize,
     clock: AtomicU64,
+    /// The handles that are open, and some that were closed since a file was last opened.
     handles: Mutex<Vec<Weak<Handle>>>,
 }
 
@@ -66,16 +67,17 @@ impl OpenFiles {
     fn opened(&self, handle: &Arc<Handle>) {
         let mut idle: Vec<Arc<Handle>> = {
             let mut handles = self.handles.lock().unwrap_or_else(PoisonError::into_inner);
-            handles
-                .retain(|known| known.strong_count() > 0 && !known.ptr_eq(&Arc::downgrade(handle)));
-            let others = handles.iter().filter_map(Weak::upgrade).collect();
-            handles.push(Arc::downgrade(handle));
+            let others = handles.iter().filter_map(Weak::upgrade);
+            let others: Vec<Arc<Handle>> = others.collect();
+            let open = others.iter().filter(|other| other.is_open() && !Arc::ptr_eq(other, handle));
+            *handles = open.chain([handle]).map(Arc::downgrade).collect();
             others
         };
         if self.count() <= self.limit {
             return;
         }
-        idle.sort_by_key(|handle| handle.used.load(Ordering::Relaxed));
+        idle.retain(|other| !Arc::ptr_eq(other, handle));
+        idle.sort_by_cached_key(|handle| handle.used.load(Ordering::Relaxed));
         // Done outside of the lock, because closing a file that was written to takes syncs.
         for handle in idle {
             if self.count() <= self.limit {
@@ -107,6 +109,8 @@ pub(crate) struct Handle {
     files: Arc<OpenFiles>,
     health: Arc<Health>,
     state: RwLock<State>,
+    /// True while `state` has a database. It can be read without waiting for a disk.
+    is_open: AtomicBool,
     /// Logical time of the last use.
     used: AtomicU64,
     /// True if redb found corrupt bytes. It then refuses all further calls until the file is reopened.
@@ -132,6 +136,7 @@ impl Handle {
             files: Arc::clone(files),
             health: Arc::default(),
             state: RwLock::new(State { path: path.to_owned(), ..State::default() }),
+            is_open: AtomicBool::new(false),
             used: AtomicU64::new(0),
             stumbled: AtomicBool::new(false),
         })
@@ -192,6 +197,10 @@ impl Handle {
         })
     }
 
+    fn is_open(&self) -> bool {
+        self.is_open.load(Ordering::Acquire)
+    }
+
     fn state_mut(&self) -> RwLockWriteGuard<'_, State> {
         self.state.write().unwrap_or_else(PoisonError::into_inner)
     }
@@ -249,11 +258,13 @@ impl Handle {
     fn put(&self, state: &mut State, open: Open) {
         self.stumbled.store(false, Ordering::Release);
         self.files.count.fetch_add(1, Ordering::Relaxed);
+        self.is_open.store(true, Ordering::Release);
         state.open = Some(open);
     }
 
     fn let_go(&self, state: &mut State) {
         let Some(open) = state.open.take() else { return };
+        self.is_open.store(false, Ordering::Release);
         self.files.count.fetch_sub(1, Ordering::Relaxed);
         if let Open::Writing(held) = &open
             && self.stumbled.load(Ordering::Acquire)

@@ -4,7 +4,10 @@
 use std::{
     collections::BTreeMap,
     path::Path,
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::{
+        Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicU64, Ordering},
+    },
 };
 
 use hypertide_proto::ids::{ChunkId, Csn, DiskId};
@@ -12,6 +15,7 @@ use redb::{
     Database, ReadTransaction, ReadableDatabase, ReadableTable, TableError, WriteTransaction,
 };
 use serde::de::DeserializeOwned;
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::held::Held;
 use super::{
@@ -37,6 +41,7 @@ pub(crate) struct NodeFile {
     manifest: Mutex<BTreeMap<ChunkId, Manifest>>,
     removals: Mutex<Removals>,
     definitions: Mutex<Option<Definitions>>,
+    definitions_hash: AtomicU64,
     settled: bool,
 }
 
@@ -99,6 +104,7 @@ impl NodeFile {
             identity: Mutex::new(identity.clone()),
             manifest: Mutex::new(manifest),
             removals: Mutex::new(removals),
+            definitions_hash: definitions.as_ref().map_or(0, |kept| xxh3_64(&kept.body)).into(),
             definitions: Mutex::new(definitions),
             settled,
         };
@@ -159,6 +165,11 @@ impl NodeFile {
         lock(&self.definitions).clone()
     }
 
+    /// Returns the hash by which access nodes recognize the saved definitions; 0 if there are none.
+    pub(crate) fn definitions_hash(&self) -> u64 {
+        self.definitions_hash.load(Ordering::Relaxed)
+    }
+
     /// Saves a copy of the catalog's definitions durably, unless the present one is newer.
     pub(crate) fn save_definitions(&self, definitions: Definitions) -> Result<(), Error> {
         // The lock of the database orders the writes. That of the definitions is not held meanwhile, because heartbeats
@@ -175,6 +186,7 @@ impl NodeFile {
                 Ok(())
             });
             written.map_err(failed("save the definitions of the catalog"))?;
+            self.definitions_hash.store(xxh3_64(&definitions.body), Ordering::Relaxed);
             *lock(&self.definitions) = Some(definitions);
             Ok(())
         })
@@ -186,6 +198,13 @@ impl NodeFile {
 
     pub(crate) fn manifests(&self) -> BTreeMap<ChunkId, Manifest> {
         lock(&self.manifest).clone()
+    }
+
+    /// Returns up to `count` chunks that have a file, from `first` on, and after the last one from the start.
+    pub(crate) fn files_from(&self, first: ChunkId, count: usize) -> Vec<ChunkId> {
+        let manifests = lock(&self.manifest);
+        let around = manifests.range(first..).chain(manifests.range(..first));
+        around.take(count).map(|(chunk, _)| *chunk).collect()
     }
 
     /// Saves the manifests of chunk files durably; `None` removes the chunk together with its removal mark.

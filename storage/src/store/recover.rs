@@ -33,7 +33,7 @@ use super::{
     Inner, StoreConfig,
     admit::decode_part,
     aside,
-    cache::{ExtentCache, RowCache},
+    cache::Caches,
     disk::{Disk, sync_dir},
     file::stored,
     files::{FileLimits, Files},
@@ -70,12 +70,12 @@ pub(super) fn open(
     }
     let node = NodeFile::open(disk.as_ref(), &config.dir)?;
     let (mut journal, renewed) = open_journal(disk.as_ref(), &config.dir, &node)?;
-    let cache = Arc::new(ExtentCache::new(config.cache_bytes));
-    let open = OpenFiles::new(config.open_files_max);
-    let directory = Memory::new(config.directory_bytes);
-    let rows = Arc::new(RowCache::new(config.cache_bytes / 2));
-    let limits =
-        FileLimits { open, directory, deletes: Memory::new(config.deletes_bytes), cache, rows };
+    let limits = FileLimits {
+        open: OpenFiles::new(config.open_files_max),
+        directory: Memory::new(config.directory_bytes),
+        deletes: Memory::new(config.deletes_bytes),
+        caches: Arc::new(Caches::new(config.cache_bytes)),
+    };
     let files = Files::open(Arc::clone(&disk), config.dir.join("chunks"), &node, limits)?;
     if !node.settled() {
         node.settle(disk.as_ref(), &config.dir)?;

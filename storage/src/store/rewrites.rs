@@ -44,7 +44,7 @@ impl Rewrites {
             let purge = || compact::rewrite(inner, chunk, Goal::Purge, Duration::ZERO);
             retries.run((Task::Purge, chunk), now, purge);
         }
-        let crowded = inner.replicas().crowded(compact::SEGMENTS_MAX as u64);
+        let crowded = inner.replicas().crowded();
         retries.retain_due(Task::Merge, || crowded.keys().copied().collect());
         self.merged.retain(|chunk, _| crowded.contains_key(chunk));
         for (chunk, segments) in crowded.into_iter().take_while(|_| !inner.stop.stopped()) {

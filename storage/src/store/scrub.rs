@@ -19,6 +19,8 @@ use crate::Error;
 const PERIOD: Duration = Duration::from_secs(24 * 3600);
 /// Pause between two looks for a file that is due.
 const TICK: Duration = Duration::from_secs(1);
+/// Number of files among which one look searches.
+const LOOKED_FILES_MAX: usize = 256;
 
 /// Counters of faults and of verified bytes since the store was opened.
 #[derive(Debug, Default)]
@@ -70,19 +72,20 @@ pub(super) fn run_background(inner: &Inner) {
     let mut next = ChunkId(u64::from(std::process::id()).wrapping_mul(0x9e37_79b9_7f4a_7c15));
     let mut done: BTreeMap<ChunkId, Instant> = BTreeMap::new();
     while inner.stop.wait(TICK) && inner.poison.reason().is_none() {
-        done.retain(|_, at| at.elapsed() < PERIOD);
-        let files = inner.node.manifests();
-        let due = |chunk: &&ChunkId| !done.contains_key(chunk);
-        let later = files.range(next..).map(|(chunk, _)| chunk).find(due);
-        let Some(chunk) = later.or_else(|| files.keys().find(due)).copied() else { continue };
-        next = ChunkId(chunk.0.wrapping_add(1));
-        match scrub(inner, chunk) {
-            Ok(()) => drop(done.insert(chunk, Instant::now())),
-            Err(error) => {
-                tracing::warn!("cannot scrub chunk {chunk}: {error}");
-                done.insert(chunk, Instant::now());
-            }
+        let files = inner.node.files_from(next, LOOKED_FILES_MAX);
+        let is_due = |chunk: &&ChunkId| done.get(chunk).is_none_or(|at| at.elapsed() >= PERIOD);
+        let due = files.iter().find(is_due).copied();
+        let Some(last) = due.or(files.last().copied()) else { continue };
+        if last < next {
+            // Once in each round over all files.
+            done.retain(|chunk, _| inner.node.manifest(*chunk).is_some());
         }
+        next = ChunkId(last.0.wrapping_add(1));
+        let Some(chunk) = due else { continue };
+        if let Err(error) = scrub(inner, chunk) {
+            tracing::warn!("cannot scrub chunk {chunk}: {error}");
+        }
+        done.insert(chunk, Instant::now());
     }
 }
 

@@ -179,6 +179,9 @@ impl Lowering<'_> {
         for column in rows.domain.values() {
             grouping.keys.add(Expr::Column(column.column.clone()));
         }
+        // Keys are equal within a group, so comparing them only costs time. Without any order, the functions are slower still.
+        let first = order.iter().position(|by| !grouping.keys.contains(&by.expr));
+        let (_, order) = order.split_at(first.unwrap_or(0));
         let mut results = Vec::new();
         for (id, column) in &rows.columns {
             let column = Expr::Column(column.clone());

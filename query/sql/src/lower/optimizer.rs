@@ -46,13 +46,13 @@ fn rules() -> Rules {
         Arc::new(ForgetDependencies),
         Arc::new(EliminateDuplicatedExpr::new()),
         Arc::new(EliminateFilter::new()),
-        Arc::new(Guarded { rule: EliminateCrossJoin::new(), skip: has_fragile_join }),
+        Arc::new(GuardedRule { rule: EliminateCrossJoin::new(), skip: has_fragile_join }),
         Arc::new(EliminateLimit::new()),
         Arc::new(PropagateEmptyRelation::new()),
         Arc::new(FilterNullJoinKeys::default()),
         Arc::new(EliminateOuterJoin::new()),
         Arc::new(PushDownLimit::new()),
-        Arc::new(Guarded { rule: PushDownFilter::new(), skip: filters_total }),
+        Arc::new(GuardedRule { rule: PushDownFilter::new(), skip: filters_total }),
         Arc::new(EliminateAggregateDistinct::new()),
         Arc::new(SingleDistinctToGroupBy::new()),
         Arc::new(EliminateGroupByConstant::new()),
@@ -177,12 +177,12 @@ impl OptimizerRule for ExtractJoinKeys {
 
 /// A rule that is skipped for the plans whose meaning it would change.
 #[derive(Debug)]
-struct Guarded<R> {
+struct GuardedRule<R> {
     rule: R,
     skip: fn(&LogicalPlan) -> bool,
 }
 
-impl<R: OptimizerRule> OptimizerRule for Guarded<R> {
+impl<R: OptimizerRule> OptimizerRule for GuardedRule<R> {
     fn name(&self) -> &str {
         self.rule.name()
     }

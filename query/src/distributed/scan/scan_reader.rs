@@ -17,7 +17,7 @@ use datafusion::{
 };
 use hypertide_proto::{error::RpcError, ids::Csn, predicate::Term};
 use hypertide_sql::pg_types::stored_form::from_stored;
-use hypertide_storage::{ChunkStore, Scan, ScanRequest, ScanStats, Seen, Top};
+use hypertide_storage::{ChunkStore, Scan, ScanRequest, ScanStats, Seen, Shortcuts, Top};
 use tokio::sync::mpsc;
 
 use super::{
@@ -87,6 +87,8 @@ pub(crate) struct Binding {
     pub(crate) snapshot: Csn,
     /// Rows of the statement's transaction that are visible too.
     pub(crate) own: Option<OwnRows>,
+    /// The ways in which scans may skip blocks.
+    pub(crate) shortcuts: Shortcuts,
     /// Totals to update.
     pub(crate) totals: Arc<ScanTotals>,
 }
@@ -231,7 +233,7 @@ impl Reader {
             predicate: self.spec.predicate.clone(),
         };
         let scan = binding.store.scan(request).map_err(store_error)?;
-        let mut scan = scan.knowing(self.spec.tested_schema());
+        let mut scan = scan.knowing(self.spec.tested_schema()).with_shortcuts(binding.shortcuts);
         if let Some(latest) = &self.spec.latest {
             scan = scan.latest(latest.clone(), Arc::clone(&self.bound.seen));
         } else if let Some(ScanOrder { column, descending, rows }) = self.spec.order.clone() {

@@ -53,8 +53,9 @@ pub(super) fn push_down(planned: &Plan) -> Result<Plan> {
     {
         return Ok(node);
     }
-    let inputs = inputs.into_iter().zip(planned.children());
-    let inputs = inputs.map(|(input, planned)| hashed_as(planned, input));
+    // An exchange keeps only one of the orders that its input has.
+    let inputs = inputs.into_iter().zip(planned.children()).zip(planned.required_input_ordering());
+    let inputs = inputs.map(|((input, was), order)| sorted_as(order, hashed_as(was, input)?));
     with_inputs(&node, inputs.collect::<Result<_>>()?)
 }
 

@@ -18,7 +18,7 @@ use sqlparser::ast::{
     ColumnOptionDef, Ident, RenameTableNameKind,
 };
 
-use super::create_table::{check_default, column, key_of};
+use super::create_table::{check_default, check_key_types, column, key_of};
 use crate::{
     Error, Reply, Session,
     admin::chunks::quoted,
@@ -58,6 +58,7 @@ pub(super) async fn change(
         _ => None,
     });
     let added: Vec<Key> = added.collect();
+    check_key_types(&added, &table.columns.columns)?;
     check_rows(session, table, (&forbidden, &added)).await?;
     session.propose(Command::AlterTable { table: table.id, changes }).await?;
     // Rows may have been written between the check and the change. From now on the constraint prevents new violations,

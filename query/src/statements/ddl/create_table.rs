@@ -4,7 +4,7 @@ use hypertide_meta::catalog::{Command, Outcome, Table, TableChange};
 use hypertide_proto::schema::{Column, Key, SchemaError, TableSchema};
 use hypertide_sql::{
     parser::{fold, table_name},
-    pg_types::type_names,
+    pg_types::{pg_type::PgType, type_names},
 };
 use sqlparser::ast::{
     ColumnDef, ColumnOption, ColumnOptionDef, CreateIndex, CreateTable, CreateTableOptions, Expr,
@@ -31,6 +31,7 @@ pub(crate) async fn run(session: &mut Session, create: &CreateTable) -> Result<R
     }
     let keys = keys_of(create, &name)?;
     check_key_columns(&keys, &columns)?;
+    check_key_types(&keys, &columns)?;
     for column in &mut columns {
         let mut primary = keys.iter().filter(|key| key.primary);
         column.nullable &= !primary.any(|key| key.columns.contains(&column.name));
@@ -122,6 +123,18 @@ fn keys_of(create: &CreateTable, table: &str) -> Result<Vec<Key>, Error> {
         keys.push(key_of(table, &keys, constraint)?);
     }
     Ok(keys)
+}
+
+/// Refuses keys with a column of type `json`, whose values cannot be compared.
+pub(super) fn check_key_types(keys: &[Key], columns: &[Column]) -> Result<(), Error> {
+    let is_key = |column: &&Column| keys.iter().any(|key| key.columns.contains(&column.name));
+    let mut types =
+        columns.iter().filter(is_key).map(|column| PgType::of_column(column.column_type));
+    if types.any(|pg_type| pg_type == PgType::JSON) {
+        let message = "data type json has no default operator class for access method \"btree\"";
+        return Err(Error::of("42704", message).with_hint("Use jsonb."));
+    }
+    Ok(())
 }
 
 /// Refuses keys that name an unknown column, or the same column twice.

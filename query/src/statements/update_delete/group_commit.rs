@@ -3,13 +3,14 @@
 //!
 //! ```text
 //! sessions   bind, queue up, wait
-//! group      read the rows of all keys ── apply the statements in order, in memory ── replace the changed rows ── commit
+//! group      read barrier ── read the rows of all keys ── apply the statements in order ── replace the changed rows ── commit
 //! ```
 //!
 //! - A statement takes part if it is a transaction of its own, names the whole primary key of an ordinary table, and has
 //!   neither RETURNING, subqueries, nor a write id.
-//! - The group's snapshot is taken after the read barriers of all its statements, and none is answered before the commit.
+//! - The group's snapshot follows a read barrier that began after all its statements, and none is answered before the commit.
 //!   So the result is that of running them one after the other. Several may change the same row without a conflict.
+//! - A statement that was bound with older definitions than those of the snapshot is bound again.
 //! - A statement whose expressions fail leaves the group and runs alone, which reports the error. So do all statements of a
 //!   group that keeps losing conflicts with other transactions.
 //! - Nobody waits for a group to fill: the next one consists of the statements that arrived during the last one.
@@ -39,7 +40,7 @@ use crate::{
     planner::{query_task, stored_table::StoredTable},
     session::{
         Frame,
-        point_changes::{GroupTurn, PointChange, PointOutcome},
+        point_changes::{GroupTurn, PointChange, PointOutcome, PointPlan},
     },
     statements::{change::TableChange, unique_keys},
     write::{
@@ -58,28 +59,28 @@ const REPEATED_STATES: [&str; 3] = ["40001", "72000", "57014"];
 /// SQLSTATEs with which each statement would fail by itself, too, or after which it may be committed.
 const FINAL_STATES: [&str; 3] = ["08007", "53100", "57P03"];
 
-/// Runs a change that is a transaction of its own as part of a group, if it has the form for that.
-pub(crate) async fn run(
+/// Plans a change as part of a group; `None` unless it has the form for that.
+pub(crate) async fn plan(
     target: &TableChange<'_>,
     change: &BoundChange,
-) -> Result<PointOutcome, Error> {
+) -> Result<Option<PointPlan>, Error> {
     let TableChange { frame, table, .. } = target;
     let (matching, assigned) = match &change.action {
         Action::Update(rows) if !unique_keys::sets_key(table, &rows.assigned) => {
             (rows, Some(rows.assigned.clone()))
         }
         Action::Delete(rows) => (rows, None),
-        _ => return Ok(PointOutcome::Alone),
+        _ => return Ok(None),
     };
     let positions = key_positions(table);
     let names_key =
         !positions.is_empty() && positions.iter().all(|at| matching.deciding.contains(at));
     if !names_key || table.hypertable().is_some() || change.returning.is_some() {
-        return Ok(PointOutcome::Alone);
+        return Ok(None);
     }
     let all: Vec<usize> = (0..table.columns.columns.len()).collect();
     let program = target.plan(matching.rows(&all)).await?.row_program(&frame.ctx)?;
-    let Some(program) = program else { return Ok(PointOutcome::Alone) };
+    let Some(program) = program else { return Ok(None) };
     let key = positions.iter().map(|at| {
         let column = table.columns.columns.get(*at).expect("it is a column's position");
         let value = program.fixed_value(&column.name)?;
@@ -87,25 +88,23 @@ pub(crate) async fn run(
         let own = column.column_type.to_arrow();
         (value.data_type() == own && !own.is_floating() && !value.is_null()).then(|| value.clone())
     });
-    let Some(key) = key.collect() else { return Ok(PointOutcome::Alone) };
+    let Some(key) = key.collect() else { return Ok(None) };
+    Ok(Some(PointPlan { table: Arc::clone(table), key, program, assigned }))
+}
+
+/// Adds a change that is a transaction of its own to the next group, and waits for its outcome.
+pub(crate) async fn commit(frame: Frame, plan: PointPlan) -> PointOutcome {
+    let engine = Arc::clone(&frame.engine);
     let (reply, outcome) = oneshot::channel();
-    let guard = CommitGuard::current();
-    let change = PointChange {
-        frame: Frame::clone(frame),
-        table: Arc::clone(table),
-        key,
-        program,
-        assigned,
-        guard,
-        reply,
-    };
-    if let Some(turn) = frame.engine.point_queues.join(change) {
+    let change = PointChange { frame, plan, guard: CommitGuard::current(), reply };
+    if let Some(turn) = engine.point_queues.join(change) {
         // A task of its own, since the group must go on if this statement is cancelled.
-        frame.engine.queries.handle().spawn(commit_groups(turn));
+        engine.queries.handle().spawn(commit_groups(turn));
     }
-    outcome
-        .await
-        .map_err(|_| Error::of("08007", "transaction resolution unknown: its group was stopped"))
+    outcome.await.unwrap_or_else(|_| {
+        let message = "transaction resolution unknown: its group was stopped";
+        PointOutcome::Failed(Error::of("08007", message))
+    })
 }
 
 /// Returns the positions of the primary key's columns in ascending order; none if there is no such key.
@@ -121,7 +120,7 @@ async fn commit_groups(mut turn: GroupTurn) {
         let mut attempts = 0;
         let outcome = loop {
             attempts += 1;
-            match Box::pin(attempt(&mut group, attempts > 1)).await {
+            match Box::pin(attempt(&mut group)).await {
                 Err(error) if REPEATED_STATES.contains(&error.state.0) && attempts < ATTEMPTS => {}
                 Err(error) if FINAL_STATES.contains(&error.state.0) => {
                     break PointOutcome::Failed(error);
@@ -134,26 +133,21 @@ async fn commit_groups(mut turn: GroupTurn) {
     }
 }
 
-/// Runs the statements as one transaction, and removes those that have their outcome. After a conflict, `needs_barrier` asks
-/// for a snapshot with the winner's commit.
-async fn attempt(group: &mut Vec<PointChange>, needs_barrier: bool) -> Result<(), Error> {
+/// Runs the statements as one transaction, and removes those that have their outcome.
+async fn attempt(group: &mut Vec<PointChange>) -> Result<(), Error> {
     let cancelled =
         group.extract_if(.., |change| change.reply.is_closed() || change.guard.is_cancelled());
     cancelled.for_each(|change| change.end(PointOutcome::Alone));
-    let Some(last) = group.last() else { return Ok(()) };
-    let (engine, table) = (Arc::clone(&last.frame.engine), Arc::clone(&last.table));
+    let Some(first) = group.first() else { return Ok(()) };
+    let engine = Arc::clone(&first.frame.engine);
     let deadline = Instant::now() + engine.config.commit_deadline;
-    let image = match needs_barrier {
-        true => engine.catalog.barrier(deadline).await?,
-        false => engine.catalog.image(),
+    let image = engine.catalog.barrier(deadline).await?;
+    let is_outdated = |change: &mut PointChange| {
+        !change.frame.snapshot.image.catalog.has_definitions_of(&image.catalog)
     };
-    let is_defined = image.catalog.table(table.id) == Some(&table);
-    let frame = last.frame.at(image, deadline);
-    let outdated = group.extract_if(.., |change| !is_defined || change.table != table);
-    outdated.for_each(|change| change.end(PointOutcome::Alone));
-    if group.is_empty() {
-        return Ok(());
-    }
+    group.extract_if(.., is_outdated).for_each(|change| change.end(PointOutcome::Outdated));
+    let Some(last) = group.last() else { return Ok(()) };
+    let (frame, table) = (last.frame.at(image, deadline), Arc::clone(&last.plan.table));
     let mut rows = GroupRows::read(&frame, &table, group).await?;
     let mut counts = Vec::with_capacity(group.len());
     let failed =
@@ -195,7 +189,8 @@ impl GroupRows {
             LogicalPlanBuilder::scan(TableReference::bare(table.name.as_str()), source, None)?;
         let conditions = positions.iter().enumerate().map(|(part, at)| {
             let column = table.columns.columns.get(*at).expect("it is a column's position");
-            let values = group.iter().filter_map(|change| change.key.get(part)).cloned().map(lit);
+            let values =
+                group.iter().filter_map(|change| change.plan.key.get(part)).cloned().map(lit);
             Expr::Column(Column::from_name(&column.name)).in_list(values.collect(), false)
         });
         let plan =
@@ -216,14 +211,15 @@ impl GroupRows {
 
     /// Applies a statement and returns the number of rows that it changes. After an error, nothing has changed.
     fn apply(&mut self, change: &PointChange) -> Result<u64, Error> {
-        let Some(row) = self.0.get_mut(&change.key) else { return Ok(0) };
+        let PointPlan { table, key, program, assigned } = &change.plan;
+        let Some(row) = self.0.get_mut(key) else { return Ok(0) };
         let Some(current) = &row.current else { return Ok(0) };
-        let Some(matched) = change.program.run(current)? else { return Ok(0) };
-        row.current = match &change.assigned {
+        let Some(matched) = program.run(current)? else { return Ok(0) };
+        row.current = match assigned {
             None => None,
             Some(assigned) => {
-                let new = new_versions(&change.table, &matched, assigned, change.frame.zone)?;
-                check_rows(&change.table, &new)?;
+                let new = new_versions(table, &matched, assigned, change.frame.zone)?;
+                check_rows(table, &new)?;
                 Some(new)
             }
         };

@@ -15,7 +15,7 @@ use hypertide_sql::pg_types::{catalog::catalog, pg_type::PgType};
 
 /// A value in a row.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Cell {
+pub(super) enum CatalogValue {
     Null,
     Number(i64),
     Flag(bool),
@@ -24,51 +24,51 @@ pub(super) enum Cell {
     Texts(Vec<&'static str>),
 }
 
-impl From<i64> for Cell {
+impl From<i64> for CatalogValue {
     fn from(value: i64) -> Self {
         Self::Number(value)
     }
 }
 
-impl From<bool> for Cell {
+impl From<bool> for CatalogValue {
     fn from(value: bool) -> Self {
         Self::Flag(value)
     }
 }
 
-impl From<Vec<i64>> for Cell {
+impl From<Vec<i64>> for CatalogValue {
     fn from(values: Vec<i64>) -> Self {
         Self::Numbers(values)
     }
 }
 
 /// An empty list is NULL, as in PostgreSQL's lists of names.
-impl From<Vec<&'static str>> for Cell {
+impl From<Vec<&'static str>> for CatalogValue {
     fn from(values: Vec<&'static str>) -> Self {
         if values.is_empty() { Self::Null } else { Self::Texts(values) }
     }
 }
 
-impl From<char> for Cell {
+impl From<char> for CatalogValue {
     fn from(letter: char) -> Self {
         Self::Text(letter.into())
     }
 }
 
-impl From<&str> for Cell {
+impl From<&str> for CatalogValue {
     fn from(value: &str) -> Self {
         Self::Text(value.to_owned())
     }
 }
 
-impl From<Option<&str>> for Cell {
+impl From<Option<&str>> for CatalogValue {
     fn from(value: Option<&str>) -> Self {
         value.map_or(Self::Null, Self::from)
     }
 }
 
 /// Values of the first columns of a row; the others are NULL.
-pub(super) type Row = Vec<Cell>;
+pub(super) type Row = Vec<CatalogValue>;
 
 /// Builds a table from the declaration of its columns.
 pub(super) fn batch(columns: &str, rows: &[Row]) -> Option<RecordBatch> {
@@ -77,7 +77,8 @@ pub(super) fn batch(columns: &str, rows: &[Row]) -> Option<RecordBatch> {
     for (at, (name, type_name)) in columns.enumerate() {
         let pg_type = PgType::of(catalog().type_named(type_name)?.oid);
         let data_type = catalog().arrow_type(pg_type);
-        let cells: Vec<&Cell> = rows.iter().map(|row| row.get(at).unwrap_or(&Cell::Null)).collect();
+        let cells: Vec<&CatalogValue> =
+            rows.iter().map(|row| row.get(at).unwrap_or(&CatalogValue::Null)).collect();
         arrays.push(column(&cells, &data_type));
         fields.push(pg_type.field(name, data_type));
     }
@@ -86,24 +87,24 @@ pub(super) fn batch(columns: &str, rows: &[Row]) -> Option<RecordBatch> {
 }
 
 /// Builds a column. A cell of another type is NULL.
-fn column(cells: &[&Cell], data_type: &DataType) -> ArrayRef {
+fn column(cells: &[&CatalogValue], data_type: &DataType) -> ArrayRef {
     let numbers = || {
         cells.iter().map(|cell| match cell {
-            Cell::Number(number) => Some(*number),
+            CatalogValue::Number(number) => Some(*number),
             _ => None,
         })
     };
     match data_type {
         DataType::Boolean => {
             let flags = cells.iter().map(|cell| match cell {
-                Cell::Flag(flag) => Some(*flag),
+                CatalogValue::Flag(flag) => Some(*flag),
                 _ => None,
             });
             Arc::new(flags.collect::<BooleanArray>())
         }
         DataType::Utf8 => {
             let texts = cells.iter().map(|cell| match cell {
-                Cell::Text(text) => Some(text.as_str()),
+                CatalogValue::Text(text) => Some(text.as_str()),
                 _ => None,
             });
             Arc::new(texts.collect::<StringArray>())
@@ -131,19 +132,19 @@ fn column(cells: &[&Cell], data_type: &DataType) -> ArrayRef {
     }
 }
 
-fn number_lists<T: ArrowPrimitiveType<Native: TryFrom<i64>>>(cells: &[&Cell]) -> ListArray {
+fn number_lists<T: ArrowPrimitiveType<Native: TryFrom<i64>>>(cells: &[&CatalogValue]) -> ListArray {
     let lists = cells.iter().map(|cell| match cell {
-        Cell::Numbers(numbers) => Some(numbers.iter().map(|number| narrow(Some(*number)))),
+        CatalogValue::Numbers(numbers) => Some(numbers.iter().map(|number| narrow(Some(*number)))),
         _ => None,
     });
     ListArray::from_iter_primitive::<T, _, _>(lists)
 }
 
-fn text_lists(cells: &[&Cell]) -> ListArray {
+fn text_lists(cells: &[&CatalogValue]) -> ListArray {
     let mut lists = ListBuilder::new(StringBuilder::new());
     for cell in cells {
         lists.append_option(match cell {
-            Cell::Texts(texts) => Some(texts.iter().map(Some)),
+            CatalogValue::Texts(texts) => Some(texts.iter().map(Some)),
             _ => None,
         });
     }
@@ -156,7 +157,7 @@ fn narrow<T: TryFrom<i64>>(number: Option<i64>) -> Option<T> {
 
 /// Creates a row from values of different types.
 macro_rules! row {
-    ($($cell:expr),* $(,)?) => { vec![$(Cell::from($cell)),*] };
+    ($($cell:expr),* $(,)?) => { vec![$(CatalogValue::from($cell)),*] };
 }
 
 pub(super) use row;

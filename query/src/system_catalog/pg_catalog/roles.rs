@@ -11,7 +11,7 @@ use hypertide_meta::{
 };
 
 use super::{
-    cells::{Cell, Row},
+    cells::{CatalogValue, Row},
     functions::{number, text},
     oid,
 };
@@ -68,34 +68,35 @@ pub(super) fn of_owner(image: &Image, owner: &str) -> i64 {
 
 /// Rows of `pg_roles`.
 pub(super) fn roles(image: &Image) -> Vec<Row> {
-    all(image).map(|role| row(&role, Cell::from(PASSWORD))).collect()
+    all(image).map(|role| row(&role, CatalogValue::from(PASSWORD))).collect()
 }
 
 /// Rows of `pg_authid`. They show which roles have a password, but not the verifiers.
 pub(super) fn authid(image: &Image) -> Vec<Row> {
-    let password = |role: &Role| Cell::from(role.password.as_ref().map(|_| PASSWORD));
+    let password = |role: &Role| CatalogValue::from(role.password.as_ref().map(|_| PASSWORD));
     all(image).map(|role| row(&role, password(&role))).collect()
 }
 
-fn row(role: &Role, password: Cell) -> Row {
+fn row(role: &Role, password: CatalogValue) -> Row {
     let Role { superuser, login, .. } = *role;
-    let mut row = vec![Cell::from(of_role(role)), Cell::from(role.name.as_str())];
-    row.extend([superuser, true, superuser, superuser, login, false].map(Cell::from));
-    row.push(Cell::from(role.connection_limit.map_or(-1, i64::from)));
-    row.extend([password, valid_until(role), Cell::from(superuser)]);
+    let mut row = vec![CatalogValue::from(of_role(role)), CatalogValue::from(role.name.as_str())];
+    row.extend([superuser, true, superuser, superuser, login, false].map(CatalogValue::from));
+    row.push(CatalogValue::from(role.connection_limit.map_or(-1, i64::from)));
+    row.extend([password, valid_until(role), CatalogValue::from(superuser)]);
     row
 }
 
-fn valid_until(role: &Role) -> Cell {
-    role.valid_until_us.map_or(Cell::Null, Cell::from)
+fn valid_until(role: &Role) -> CatalogValue {
+    role.valid_until_us.map_or(CatalogValue::Null, CatalogValue::from)
 }
 
 /// Rows of `pg_user`: the roles that can log in.
 pub(super) fn users(image: &Image) -> Vec<Row> {
     let row = |role: Role| {
-        let mut row = vec![Cell::from(role.name.as_str()), Cell::from(of_role(&role))];
-        row.extend([role.superuser, role.superuser, false, role.superuser].map(Cell::from));
-        row.extend([Cell::from(PASSWORD), valid_until(&role)]);
+        let mut row =
+            vec![CatalogValue::from(role.name.as_str()), CatalogValue::from(of_role(&role))];
+        row.extend([role.superuser, role.superuser, false, role.superuser].map(CatalogValue::from));
+        row.extend([CatalogValue::from(PASSWORD), valid_until(&role)]);
         row
     };
     image.catalog.roles().filter(|role| role.login).map(row).collect()
@@ -107,8 +108,8 @@ pub(super) fn members(image: &Image) -> Vec<Row> {
     for role in image.catalog.roles() {
         for privilege in &role.privileges {
             let group = i64::from(of_privilege(*privilege).0);
-            let mut row = [group, of_role(&role), oid::ROLE].map(Cell::from).to_vec();
-            row.push(Cell::from(false));
+            let mut row = [group, of_role(&role), oid::ROLE].map(CatalogValue::from).to_vec();
+            row.push(CatalogValue::from(false));
             rows.push(row);
         }
     }

@@ -9,7 +9,7 @@ use hypertide_sql::pg_types::{
 
 use super::{
     PG_CATALOG,
-    cells::{Cell, Row, row},
+    cells::{CatalogValue, Row, row},
     oid,
 };
 
@@ -79,12 +79,12 @@ fn procedure_row(procedure: &Procedure) -> Row {
         inputs,
     ];
     row.extend(all_arguments(procedure));
-    row.extend([Cell::Null, Cell::Null, procedure.kernel.into()]);
+    row.extend([CatalogValue::Null, CatalogValue::Null, procedure.kernel.into()]);
     row
 }
 
 /// Returns types, modes and names of input and output arguments. Types and modes are NULL if all arguments are plain inputs.
-fn all_arguments(procedure: &Procedure) -> [Cell; 3] {
+fn all_arguments(procedure: &Procedure) -> [CatalogValue; 3] {
     let Procedure { arguments, argument_names, columns, variadic, .. } = procedure;
     let mut names = argument_names.clone();
     if !columns.is_empty() {
@@ -92,12 +92,12 @@ fn all_arguments(procedure: &Procedure) -> [Cell; 3] {
         names.extend(columns.iter().map(|(name, _)| *name));
     }
     if columns.is_empty() && *variadic == 0 {
-        return [Cell::Null, Cell::Null, names.into()];
+        return [CatalogValue::Null, CatalogValue::Null, names.into()];
     }
     let types = arguments.iter().chain(columns.iter().map(|(_, oid)| oid));
     let inputs = (0..arguments.len()).map(|at| if is_variadic(procedure, at) { "v" } else { "i" });
     let modes: Vec<_> = inputs.chain(columns.iter().map(|_| "o")).collect();
-    [Cell::Numbers(types.copied().map(i64::from).collect()), modes.into(), names.into()]
+    [CatalogValue::Numbers(types.copied().map(i64::from).collect()), modes.into(), names.into()]
 }
 
 fn is_variadic(procedure: &Procedure, at: usize) -> bool {
@@ -126,7 +126,7 @@ pub(super) fn operators(_image: &Image) -> Vec<Row> {
         row.extend(row![oid::ROLE, kind, None, None]);
         let oids =
             [operator.left, operator.right, operator.result, 0, 0, operator.procedure.oid, 0, 0];
-        row.extend(oids.map(|oid| Cell::Number(oid.into())));
+        row.extend(oids.map(|oid| CatalogValue::Number(oid.into())));
         row
     });
     rows.collect()

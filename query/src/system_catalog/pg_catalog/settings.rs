@@ -2,7 +2,7 @@
 
 use arrow::array::RecordBatch;
 
-use super::cells::{Cell, Row, batch, row};
+use super::cells::{CatalogValue, Row, batch, row};
 use crate::{Settings, settings::SettingDescription};
 
 const COLUMNS: &str = "name:text setting:text unit:text category:text short_desc:text extra_desc:text context:text \
@@ -22,8 +22,9 @@ fn setting_row(setting: SettingDescription) -> Row {
         (true, false) => "client",
         (true, true) => "default",
     };
-    let bound =
-        |bound: Option<i64>| bound.map_or(Cell::Null, |bound| Cell::Text(bound.to_string()));
+    let bound = |bound: Option<i64>| {
+        bound.map_or(CatalogValue::Null, |bound| CatalogValue::Text(bound.to_string()))
+    };
     let (min, max) = setting.bounds.unzip();
     let mut row = row![*name, value.as_str(), *unit, None, None, None, context, *type_name, source];
     row.extend([bound(min), bound(max), setting.words.to_vec().into()]);

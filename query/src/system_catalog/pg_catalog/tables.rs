@@ -9,7 +9,7 @@ use hypertide_proto::schema::Key;
 use hypertide_sql::{DATABASE, pg_types::catalog::catalog};
 
 use super::{
-    cells::{Cell, Row, batch, row},
+    cells::{CatalogValue, Row, batch, row},
     empty_tables::EMPTY,
     oid, roles, routines,
 };

@@ -106,6 +106,24 @@ fn an_extent_that_is_not_as_the_header_says_gets_no_new_name() {
     assert!(Reframe::open(to, KEY, &encoded.header).is_err());
 }
 
+#[test]
+fn bloom_filters_are_verified_and_keep_their_meaning_under_a_new_name() {
+    let id = |row: i64| xxhash_rust::xxh3::xxh3_64(&row.to_le_bytes()).cast_signed();
+    let ids: ArrayRef = Arc::new(Int64Array::from_iter_values((0..10_000).map(id)));
+    let rows = RecordBatch::try_from_iter([("id", ids)]).expect("one column");
+    let (_, encoded) = round_trip(&rows);
+    let to = SegmentKey { file: [9; 16], segment: 1 };
+    let renamed = reframe(&encoded, to).expect("it is whole");
+    let segment = Segment::open(to, &renamed.header).expect("opens");
+    let filter = segment.bloom_filter(1, "id").expect("the values are sparse");
+    let mut extent = renamed.extents[filter.place.extent].clone();
+    let has =
+        |row, extent: &[u8]| segment.may_contain(filter, &[Value::Int(id(row).into())], extent);
+    assert_eq!([9000, 5].map(|row| has(row, &extent).expect("it is whole")), [true, false]);
+    extent[filter.place.offset + filter.place.len / 2] ^= 1;
+    assert!(matches!(has(9000, &extent), Err(SegmentError::Damaged { .. })));
+}
+
 fn batch_of_numbers(count: i64) -> RecordBatch {
     let numbers: ArrayRef = Arc::new(Int64Array::from_iter_values((0..count).map(|i| i * 7)));
     let names: ArrayRef =

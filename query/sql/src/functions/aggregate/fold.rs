@@ -54,16 +54,18 @@ where
         let [column] = arguments else { return Err(wrong_arguments()) };
         let values = T::open(column.as_ref()).ok_or_else(wrong_arguments)?;
         let nulls = column.logical_nulls();
-        for (row, group) in groups.iter().enumerate() {
-            if nulls.as_ref().is_some_and(|nulls| nulls.is_null(row)) {
-                continue;
+        // Chunks are sorted by series and time, so a group mostly has many rows in sequence. Their total stays in a register.
+        let mut next = 0;
+        for run in groups.chunk_by(usize::eq) {
+            let rows = next..next + run.len();
+            next = rows.end;
+            let present =
+                rows.filter(|row| nulls.as_ref().is_none_or(|nulls| nulls.is_valid(*row)));
+            let mut present = present.map(|row| T::value(&values, row, false));
+            let total = &mut self.values[run[0]];
+            if let Some(first) = total.take().or_else(|| present.next()) {
+                *total = Some(present.try_fold(first, &self.combine)?);
             }
-            let value = T::value(&values, row, false);
-            let total = &mut self.values[*group];
-            *total = Some(match total.take() {
-                Some(total) => (self.combine)(total, value)?,
-                None => value,
-            });
         }
         Ok(())
     }

@@ -17,6 +17,7 @@ mod fold;
 mod group_states;
 mod histogram;
 mod ordered_set;
+mod over_frames;
 mod own_function;
 mod plan;
 mod results;
@@ -36,6 +37,7 @@ use datafusion::{
     functions_window::all_default_window_functions,
     logical_expr::{AggregateUDF, Expr, WindowUDF},
 };
+use over_frames::over_frames;
 use own_function::{DEFINITIONS, OwnFunction};
 pub use plan::plan_aggregate;
 pub use sum::CheckedSum;
@@ -82,14 +84,10 @@ pub struct OrderKey {
 pub fn aggregate_functions() -> Vec<Arc<AggregateUDF>> {
     let sums = [CheckedSum::default(), CheckedSum::widening()];
     let sums = sums.into_iter().map(|sum| Arc::new(AggregateUDF::from(sum)));
-    let builtin = [
-        count::count_udaf(),
-        min_max::min_udaf(),
-        min_max::max_udaf(),
-        array_agg::array_agg_udaf(),
-        first_value_udaf(),
-        last_value_udaf(),
-    ];
+    let monotonic = [count::count_udaf(), min_max::min_udaf(), min_max::max_udaf()];
+    let in_windows = monotonic.clone().map(over_frames);
+    let positional = [array_agg::array_agg_udaf(), first_value_udaf(), last_value_udaf()];
+    let builtin = [monotonic, in_windows, positional].into_iter().flatten();
     DEFINITIONS.iter().map(OwnFunction::udaf).chain(sums).chain(builtin).collect()
 }
 

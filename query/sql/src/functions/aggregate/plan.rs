@@ -16,6 +16,7 @@ use hypertide_proto::schema::NUMERIC_DEFAULT;
 
 use super::{
     AggregateRequest, CheckedSum, WindowRequest,
+    over_frames::over_frames,
     own_function::{OwnFunction, find_definition},
 };
 use crate::{
@@ -119,7 +120,7 @@ impl CallPlanner<'_> {
     ) -> Expr {
         let filter = filter.map(Box::new);
         let call = match self.window {
-            Some(window) => window.call(function.into(), arguments, filter),
+            Some(window) => window.call(over_frames(function).into(), arguments, filter),
             None => Expr::AggregateFunction(AggregateFunction::new_udf(
                 function,
                 arguments,

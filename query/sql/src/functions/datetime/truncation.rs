@@ -67,41 +67,27 @@ fn truncation_unit(name: &str, type_name: &str) -> Result<DateTimeUnit, Error> {
     }
 }
 
-/// Truncates timestamps to a unit in a zone. Remembers the last result and the time for which it is right, since the
-/// next row mostly is within it.
+/// Truncates timestamps to a unit in a zone.
 struct Truncation {
     unit: DateTimeUnit,
     zone: OffsetCursor,
-    valid: Range<i64>,
-    truncated: i64,
 }
 
 impl Truncation {
-    fn new(unit: DateTimeUnit, zone: Zone) -> Self {
-        Self { unit, zone: OffsetCursor::new(zone), valid: 0..0, truncated: 0 }
-    }
-
-    fn truncate(&mut self, instant: i64) -> Result<i64, Error> {
-        if !self.valid.contains(&instant) {
-            self.find(instant)?;
-        }
-        Ok(self.truncated)
-    }
-
-    fn find(&mut self, instant: i64) -> Result<(), Error> {
+    /// Returns the truncated time, and a range of times with the same result. The next row mostly is within it.
+    fn truncate(&mut self, instant: i64) -> Result<(i64, Range<i64>), Error> {
         let span = self.zone.span_at(instant);
         let offset = self.zone.offset_at(instant);
         let local = instant.checked_add(offset).ok_or_else(calendar::timestamp_out_of_range)?;
         let start = truncate_local(self.unit, local);
-        self.truncated = match self.unit >= DateTimeUnit::Day {
+        let truncated = match self.unit >= DateTimeUnit::Day {
             true => instant_of(start, &mut self.zone)?,
             false => calendar::check_timestamp(start - offset)?,
         };
         // Within the unit and this offset, all times have the same result.
         let first = start - offset;
         let end = first.saturating_add(least_length(self.unit)).max(instant.saturating_add(1));
-        self.valid = first.max(span.start)..end.min(span.end);
-        Ok(())
+        Ok((truncated, first.max(span.start)..end.min(span.end)))
     }
 }
 
@@ -160,16 +146,28 @@ fn truncate(
     let times = args.reader::<i64>(1)?;
     let constant = args.is_constant(0) && (args.count() == 2 || args.is_constant(2));
     let mut truncation: Option<Truncation> = None;
+    let mut find = |row: usize, time: i64| {
+        if is_infinite(time) {
+            return Ok((time, 0..0));
+        }
+        let known = match truncation.as_mut().filter(|_| constant) {
+            Some(known) => known,
+            None => {
+                let unit = truncation_unit(units.value(row), type_name)?;
+                truncation.insert(Truncation { unit, zone: OffsetCursor::new(zone(row)?) })
+            }
+        };
+        known.truncate(time)
+    };
+    // Called indirectly, so that the loop over the rows stays small.
+    let find: &mut dyn FnMut(usize, i64) -> Result<(i64, Range<i64>), Error> = &mut find;
+    let (mut truncated, mut valid) = (0, 0..0);
     args.relabeled(args.each_number::<Int64Type>(|row| {
         let time = times.value(row);
-        if is_infinite(time) {
-            return Ok(time);
+        if !(constant && valid.contains(&time)) {
+            (truncated, valid) = find(row, time)?;
         }
-        if let Some(known) = truncation.as_mut().filter(|_| constant) {
-            return known.truncate(time);
-        }
-        let unit = truncation_unit(units.value(row), type_name)?;
-        truncation.insert(Truncation::new(unit, zone(row)?)).truncate(time)
+        Ok(truncated)
     })?)
 }
 

@@ -222,6 +222,23 @@ fn input_text(
     }
 }
 
+/// Returns the argument at `position`, which gives the function `name` the values of missing members.
+///
+/// # Errors
+/// 42804 if the argument is not a record.
+fn base_record(
+    args: &Arguments,
+    position: Option<usize>,
+    name: &str,
+) -> Result<Option<ArrayRef>, Error> {
+    let base = position.map(|at| args.array(at)).transpose()?;
+    if base.as_ref().is_some_and(|base| base.as_struct_opt().is_none()) {
+        let message = format_args!("first argument of {name} must be a row type");
+        return Err(Error::of("42804", message));
+    }
+    Ok(base)
+}
+
 /// Turns the object of each row into a record. `base` is the argument with the values of missing members.
 fn one_record(
     args: &Arguments,
@@ -229,6 +246,7 @@ fn one_record(
     base: Option<usize>,
 ) -> Result<ArrayRef, Error> {
     let texts = args.reader::<Option<&str>>(usize::from(base.is_some()))?;
+    let base = base_record(args, base, &format!("{}_populate_record", source.prefix))?;
     let mut objects = RecordObjects::new(args, source)?;
     for row in 0..args.rows() {
         let value = texts.value(row).map(JsonSlice::new);
@@ -241,7 +259,6 @@ fn one_record(
             }
         }
     }
-    let base = base.map(|at| args.array(at)).transpose()?;
     let DataType::List(field) = args.result_type() else {
         return objects.records(args.result_type(), base.as_ref());
     };
@@ -259,6 +276,7 @@ fn record_set(
     let texts = args.reader::<Option<&str>>(usize::from(base.is_some()))?;
     let action = if base.is_some() { "populate_recordset" } else { "to_recordset" };
     let name = format!("{}_{action}", source.prefix);
+    let base = base_record(args, base, &name)?;
     let mut objects = RecordObjects::new(args, source)?;
     let mut lengths = Vec::with_capacity(args.rows());
     for row in 0..args.rows() {
@@ -285,7 +303,6 @@ fn record_set(
     let DataType::List(field) = args.result_type() else {
         return Err(Error::of("XX000", "a set of records is not a list"));
     };
-    let base = base.map(|at| args.array(at)).transpose()?;
     let records = objects.records(field.data_type(), base.as_ref())?;
     let offsets = OffsetBuffer::from_lengths(lengths);
     Ok(Arc::new(ListArray::try_new(Arc::clone(field), offsets, records, None)?))

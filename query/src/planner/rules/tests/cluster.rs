@@ -60,7 +60,7 @@ use crate::{
     planner::{context::PlannerSetup, prune::hash_key},
     session::{
         Frame,
-        frame::{PUSHDOWN, SUMMARIES},
+        frame::{BLOOM_FILTERS, FILTER_CACHE, PUSHDOWN, SUMMARIES},
         plan_query::plan_query,
     },
 };
@@ -402,7 +402,12 @@ impl Cluster {
     /// Creates the context of a statement that reads the newest snapshot.
     pub(super) async fn frame(&self, pushdown: bool, summaries: bool) -> Frame {
         let mut session = Session::new(Arc::clone(&self.engine), SUPERUSER);
-        for (name, on) in [(PUSHDOWN, pushdown), (SUMMARIES, summaries)] {
+        for (name, on) in [
+            (PUSHDOWN, pushdown),
+            (SUMMARIES, summaries),
+            (BLOOM_FILTERS, summaries),
+            (FILTER_CACHE, summaries),
+        ] {
             session.settings.set(name, &on.to_string(), SettingScope::Session).expect("a setting");
         }
         session.frame().await.expect("a snapshot")

@@ -1,0 +1,83 @@
+//! Runs an UPDATE or DELETE as part of a [group commit](group_commit), if it has the form for that.
+//!
+//! The statement is bound with the local catalog and takes no read barrier: its group takes one for all, and returns the
+//! statement if that catalog was too old.
+
+use std::sync::Arc;
+
+use datafusion::common::ScalarValue;
+use hypertide_meta::catalog::Table;
+use hypertide_sql::{binder::statement::Part, parser::Statement};
+use sqlparser::ast::Statement as Ast;
+
+use super::{TableChange, check_rights, table_of};
+use crate::{
+    Error, Session,
+    planner::query_task,
+    session::{
+        Frame,
+        frame::CatalogUse,
+        plan_query,
+        point_changes::{PointOutcome, PointPlan},
+    },
+    statements::update_delete::group_commit,
+};
+
+/// Number of times that a statement is bound before it runs alone.
+const BINDINGS_MAX: usize = 3;
+
+/// Returns false for a statement that certainly cannot commit in a group. Costs much less than binding it.
+pub(super) fn may_join(ast: &Ast, table: &Table) -> bool {
+    matches!(ast, Ast::Update(_) | Ast::Delete(_))
+        && table.hypertable().is_none()
+        && table.columns.keys.iter().any(|key| key.primary)
+}
+
+/// Returns the number of changed rows; `None` if the statement had no effect and must run by itself.
+pub(super) async fn run(
+    session: &mut Session,
+    statement: &Arc<Statement>,
+    values: &[ScalarValue],
+) -> Result<Option<u64>, Error> {
+    for _ in 0..BINDINGS_MAX {
+        let snapshot = session.near_snapshot();
+        let frame = session.frame_of(snapshot)?;
+        let planning = plan(frame.clone(), Arc::clone(statement), values.to_vec());
+        let work = Box::pin(async move { Ok(planning.await?) });
+        // An error may come from an old catalog. If not, the statement meets it again when it runs by itself.
+        let Ok(Some(plan)) = query_task::on_query_threads(&frame.ctx, work).await else { break };
+        match group_commit::commit(frame, plan).await {
+            PointOutcome::Committed { rows, index } => {
+                session.changed_at(index);
+                return Ok(Some(rows));
+            }
+            PointOutcome::Failed(error) => return Err(error),
+            PointOutcome::Outdated => {}
+            PointOutcome::Alone => break,
+        }
+    }
+    Ok(None)
+}
+
+/// Binds and plans a statement. One task does both, since waking another thread takes as long as either step.
+async fn plan(
+    frame: Frame,
+    statement: Arc<Statement>,
+    values: Vec<ScalarValue>,
+) -> Result<Option<PointPlan>, Error> {
+    let Statement::Sql(ast) = statement.as_ref() else { return Ok(None) };
+    let bound = plan_query::bind_change(&frame, ast, frame.declared_parameters()).await?;
+    let ([], Part::Change(change)) = (bound.steps.as_slice(), &bound.body) else { return Ok(None) };
+    if frame.catalog_use() == CatalogUse::Content {
+        return Ok(None);
+    }
+    check_rights(&frame, change)?;
+    let target = TableChange {
+        frame: &frame,
+        table: table_of(&frame, change)?,
+        values: &values,
+        deadline: frame.deadline,
+        is_changed_already: false,
+    };
+    group_commit::plan(&target, change).await
+}

@@ -1,0 +1,42 @@
+//! Queries over more rows than fit into the memory of a node.
+
+use super::cluster::Cluster;
+
+const MEMORY_BYTES: usize = 48 << 20;
+/// 60 MB of different texts.
+const ROWS: &str = "(SELECT n, lpad(n::text, 1000, 'x') AS wide FROM generate_series(1, 60000) n)";
+
+/// Runs a statement and returns the line after the header of its result, or the first line of its error.
+fn answer(cluster: &Cluster, sql: &str) -> String {
+    let shown = cluster.run(&mut cluster.session(), sql);
+    let skipped = usize::from(shown.lines().count() > 1 && !shown.starts_with("ERROR"));
+    shown.lines().nth(skipped).unwrap().to_owned()
+}
+
+#[test]
+fn sorts_groups_and_joins_spill_to_disk() {
+    let cluster = Cluster::with_memory(1, MEMORY_BYTES);
+    let sort = format!("SELECT n, wide FROM {ROWS} a ORDER BY wide DESC OFFSET 59999");
+    assert!(answer(&cluster, &sort).starts_with("10000 | "));
+    let groups =
+        format!("SELECT count(*), sum(n) FROM (SELECT max(n) AS n FROM {ROWS} a GROUP BY wide) g");
+    assert_eq!(answer(&cluster, &groups), "60000 | 1800030000");
+    let join = format!(
+        "SELECT count(*), sum(a.n) FROM {ROWS} a JOIN {ROWS} b USING (wide) WHERE a.n + b.n > 2"
+    );
+    assert_eq!(answer(&cluster, &join), "59999 | 1800029999");
+    assert_eq!(
+        answer(&cluster, "CREATE TABLE totals (pairs bigint, total bigint)"),
+        "CREATE TABLE"
+    );
+    assert_eq!(answer(&cluster, &format!("INSERT INTO totals {join}")), "INSERT 0 1");
+    assert_eq!(answer(&cluster, "SELECT * FROM totals"), "59999 | 1800029999");
+    assert_eq!(cluster.engine.runtime.memory_pool.reserved(), 0);
+}
+
+#[test]
+fn a_value_that_cannot_spill_gives_a_clear_error() {
+    let cluster = Cluster::with_memory(1, MEMORY_BYTES);
+    let error = answer(&cluster, &format!("SELECT length(string_agg(wide, ',')) FROM {ROWS} a"));
+    assert!(error.starts_with("ERROR 53200: out of memory"), "{error}");
+}
