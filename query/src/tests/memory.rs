@@ -2,9 +2,10 @@
 
 use super::cluster::Cluster;
 
-const MEMORY_BYTES: usize = 48 << 20;
-/// 60 MB of different texts.
-const ROWS: &str = "(SELECT n, lpad(n::text, 1000, 'x') AS wide FROM generate_series(1, 60000) n)";
+/// Each sort of a join reserves 10 MiB for merging, and needs room for several batches besides.
+const MEMORY_BYTES: usize = 128 << 20;
+/// 150 MB of different texts.
+const ROWS: &str = "(SELECT n, lpad(n::text, 500, 'x') AS wide FROM generate_series(1, 300000) n)";
 
 /// Runs a statement and returns the line after the header of its result, or the first line of its error.
 fn answer(cluster: &Cluster, sql: &str) -> String {
@@ -14,23 +15,28 @@ fn answer(cluster: &Cluster, sql: &str) -> String {
 }
 
 #[test]
-fn sorts_groups_and_joins_spill_to_disk() {
+fn sorts_and_groups_spill_to_disk() {
     let cluster = Cluster::with_memory(1, MEMORY_BYTES);
-    let sort = format!("SELECT n, wide FROM {ROWS} a ORDER BY wide DESC OFFSET 59999");
-    assert!(answer(&cluster, &sort).starts_with("10000 | "));
+    let sort = format!("SELECT n, wide FROM {ROWS} a ORDER BY wide DESC OFFSET 299999");
+    assert_eq!(answer(&cluster, &sort), format!("100000|{:x>500}", 100_000));
     let groups =
         format!("SELECT count(*), sum(n) FROM (SELECT max(n) AS n FROM {ROWS} a GROUP BY wide) g");
-    assert_eq!(answer(&cluster, &groups), "60000 | 1800030000");
+    assert_eq!(answer(&cluster, &groups), "300000|45000150000");
+}
+
+#[test]
+fn joins_spill_to_disk() {
+    let cluster = Cluster::with_memory(1, MEMORY_BYTES);
     let join = format!(
         "SELECT count(*), sum(a.n) FROM {ROWS} a JOIN {ROWS} b USING (wide) WHERE a.n + b.n > 2"
     );
-    assert_eq!(answer(&cluster, &join), "59999 | 1800029999");
+    assert_eq!(answer(&cluster, &join), "299999|45000149999");
     assert_eq!(
         answer(&cluster, "CREATE TABLE totals (pairs bigint, total bigint)"),
         "CREATE TABLE"
     );
     assert_eq!(answer(&cluster, &format!("INSERT INTO totals {join}")), "INSERT 0 1");
-    assert_eq!(answer(&cluster, "SELECT * FROM totals"), "59999 | 1800029999");
+    assert_eq!(answer(&cluster, "SELECT * FROM totals"), "299999|45000149999");
     assert_eq!(cluster.engine.runtime.memory_pool.reserved(), 0);
 }
 

@@ -27,6 +27,8 @@ use crate::{
 
 /// Deliveries of one transaction in flight at a time.
 const DELIVERIES_MAX: usize = 8;
+/// Greatest size of the parts in one delivery, unless it has only one. A gRPC message may have four times as much.
+const DELIVERY_BYTES: usize = 16 << 20;
 /// Pause between two looks at the catalog while a delivery is in flight.
 const LOOK_DELAY: Duration = Duration::from_millis(100);
 /// Pause between two attempts to reserve rows that another transaction holds.
@@ -38,7 +40,7 @@ const FULL_PATIENCE: Duration = Duration::from_secs(5);
 const DISK_FULL: &str = "53100";
 
 impl Writer {
-    /// Sends new parts to every replica, with one request per disk. Waits while too many requests are in flight.
+    /// Sends new parts to every replica, in few requests per disk. Waits while too many requests are in flight.
     pub(super) async fn send_fresh(
         &mut self,
         fresh: BTreeMap<ChunkId, Vec<u32>>,
@@ -55,13 +57,33 @@ impl Writer {
             }
         }
         for (rid, parts) in by_disk {
-            while self.under_way.len() >= DELIVERIES_MAX {
-                self.join_one().await;
+            for parts in self.deliveries(parts) {
+                while self.under_way.len() >= DELIVERIES_MAX {
+                    self.join_one().await;
+                }
+                self.send(rid, parts, deadline);
             }
-            self.send(rid, parts, deadline);
         }
         // An error that no retry can solve ends the statement at once.
         self.failed.take().map_or(Ok(()), Err)
+    }
+
+    /// Divides parts into deliveries of at most [`DELIVERY_BYTES`].
+    fn deliveries(&self, numbers: Vec<(ChunkId, u32)>) -> Vec<Vec<(ChunkId, u32)>> {
+        let (mut deliveries, mut total): (Vec<Vec<_>>, _) = (Vec::new(), 0);
+        for (chunk, number) in numbers {
+            let part = self.shares.get(&chunk).and_then(|share| share.parts.get(number as usize));
+            let bytes = part.map_or(0, |part| part.payload.len());
+            total += bytes;
+            match deliveries.last_mut().filter(|_| total <= DELIVERY_BYTES) {
+                Some(delivery) => delivery.push((chunk, number)),
+                None => {
+                    deliveries.push(vec![(chunk, number)]);
+                    total = bytes;
+                }
+            }
+        }
+        deliveries
     }
 
     pub(super) fn send(&mut self, rid: Rid, numbers: Vec<(ChunkId, u32)>, deadline: Instant) {
@@ -147,7 +169,10 @@ impl Writer {
             }
             let before = missing.clone();
             for (rid, parts) in missing {
-                self.send(rid, parts, deadline);
+                // The rest follows in the next round.
+                for parts in self.deliveries(parts).into_iter().take(DELIVERIES_MAX) {
+                    self.send(rid, parts, deadline);
+                }
             }
             self.land().await;
             if self.missing(members) != before {
