@@ -51,6 +51,8 @@ use crate::{OwnRows, Snapshot, distributed::StatementContext, worker_pool::cores
 
 /// Folder in the directory of a node for rows that do not fit into the memory of queries.
 const SPILL_DIR: &str = "spill";
+/// Spill files that a sort merges at a time. Without a limit it takes all free memory, and leaves none for other operators.
+const SPILL_MERGE_FILES: usize = 2;
 /// Part of the free disk space that queries may use: one in this number.
 const SPILL_SHARE: u64 = 4;
 /// Rows of a batch between operators.
@@ -279,6 +281,7 @@ pub(crate) fn runtime_env(memory_bytes: usize, node_dir: Option<&Path>) -> Resul
     let runtime = RuntimeEnvBuilder::new()
         .with_memory_pool(memory)
         .with_temp_file_path(spill_dir)
+        .with_max_spill_merge_fan_in(SPILL_MERGE_FILES)
         .with_max_temp_directory_size(free_bytes / SPILL_SHARE)
         .build_arc()?;
     runtime.deregister_object_store(ObjectStoreUrl::local_filesystem().as_ref())?;

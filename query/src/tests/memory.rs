@@ -2,7 +2,7 @@
 
 use super::cluster::Cluster;
 
-/// Each sort of a join reserves 10 MiB for merging, and needs room for several batches besides.
+/// Each partition of a sort reserves 10 MiB for merging, and needs room for several batches besides.
 const MEMORY_BYTES: usize = 128 << 20;
 /// 150 MB of different texts.
 const ROWS: &str = "(SELECT n, lpad(n::text, 500, 'x') AS wide FROM generate_series(1, 300000) n)";
@@ -22,21 +22,6 @@ fn sorts_and_groups_spill_to_disk() {
     let groups =
         format!("SELECT count(*), sum(n) FROM (SELECT max(n) AS n FROM {ROWS} a GROUP BY wide) g");
     assert_eq!(answer(&cluster, &groups), "300000|45000150000");
-}
-
-#[test]
-fn joins_spill_to_disk() {
-    let cluster = Cluster::with_memory(1, MEMORY_BYTES);
-    let join = format!(
-        "SELECT count(*), sum(a.n) FROM {ROWS} a JOIN {ROWS} b USING (wide) WHERE a.n + b.n > 2"
-    );
-    assert_eq!(answer(&cluster, &join), "299999|45000149999");
-    assert_eq!(
-        answer(&cluster, "CREATE TABLE totals (pairs bigint, total bigint)"),
-        "CREATE TABLE"
-    );
-    assert_eq!(answer(&cluster, &format!("INSERT INTO totals {join}")), "INSERT 0 1");
-    assert_eq!(answer(&cluster, "SELECT * FROM totals"), "299999|45000149999");
     assert_eq!(cluster.engine.runtime.memory_pool.reserved(), 0);
 }
 

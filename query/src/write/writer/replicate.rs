@@ -69,7 +69,7 @@ impl Writer {
     }
 
     /// Divides parts into deliveries of at most [`DELIVERY_BYTES`].
-    fn deliveries(&self, numbers: Vec<(ChunkId, u32)>) -> Vec<Vec<(ChunkId, u32)>> {
+    pub(super) fn deliveries(&self, numbers: Vec<(ChunkId, u32)>) -> Vec<Vec<(ChunkId, u32)>> {
         let (mut deliveries, mut total): (Vec<Vec<_>>, _) = (Vec::new(), 0);
         for (chunk, number) in numbers {
             let part = self.shares.get(&chunk).and_then(|share| share.parts.get(number as usize));

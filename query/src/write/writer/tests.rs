@@ -197,6 +197,26 @@ async fn a_delivery_ends_when_the_replica_is_removed() {
 }
 
 #[tokio::test]
+async fn deliveries_fit_into_a_message() {
+    let catalog = MemoryCatalog::default();
+    let apply = |command| catalog.apply(&command).1.expect("accepted");
+    apply(register_data(1, "127.0.0.1:1"));
+    let Outcome::Table(table, _) = apply(create_table()) else { panic!("no table") };
+    let ensure = Command::EnsureChunks { table: table.id, points: vec![Vec::new()] };
+    let Outcome::Chunks(chunks) = apply(ensure) else { panic!("no chunk") };
+    let engine = Engine::new(Arc::new(catalog), Channels::default(), EngineConfig::default());
+    let mut writer = Writer::new(&engine.expect("an engine").write_context());
+    let place: Place = (table.id, Vec::new());
+    writer.take(&Arc::new(*table), place.clone(), chunks[0].clone());
+    let parts = [20, 8, 8, 8, 1].map(|mib: usize| {
+        let part =
+            Encoded { rows: 1, hash: 0, payload: vec![0; mib << 20].into(), decoded_bytes: 1 };
+        writer.keep(&place, part).expect("it fits")
+    });
+    assert_eq!(writer.deliveries(parts.into()), [&parts[..1], &parts[1..3], &parts[3..]]);
+}
+
+#[tokio::test]
 async fn reserved_ids_are_released_when_a_majority_responds_again() {
     let inner = MemoryCatalog::default();
     inner.apply(&register_data(1, "127.0.0.1:1")).1.expect("a data node");
