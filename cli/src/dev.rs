@@ -43,6 +43,9 @@ pub(crate) struct Args {
     /// PostgreSQL port of the first access node; all other ports are derived from it. 0 picks free ports.
     #[arg(long, env = "HYPERTIDE_BASE_PORT", default_value_t = Ports::BASE_DEFAULT)]
     base_port: u16,
+    /// Memory for queries in MiB. The access nodes share this much, and so do the data nodes.
+    #[arg(long, env = "HYPERTIDE_MEMORY_MIB", value_name = "MIB", default_value_t = MEMORY_MIB_DEFAULT)]
+    memory_mib: usize,
 }
 
 /// Runs the cluster until SIGTERM, SIGINT or the failure of a node.
@@ -77,7 +80,7 @@ impl Cluster {
     async fn bind(args: &Args, dir: &std::path::Path) -> anyhow::Result<Self> {
         let ports = Ports { base: args.base_port };
         // All nodes run in this process, so they share its memory limit.
-        let memory_bytes = (MEMORY_MIB_DEFAULT << 20) / usize::from(args.access.max(args.data));
+        let memory_bytes = (args.memory_mib << 20) / usize::from(args.access.max(args.data));
         let shared = |rpc: String, http: String| SharedSettings {
             rpc,
             http,

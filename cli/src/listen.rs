@@ -131,7 +131,7 @@ fn bare(host: &str) -> &str {
 async fn any_port(host: &str, earlier: Option<&str>) -> io::Result<TcpListener> {
     let host = bare(host);
     if let Some((_, port)) = earlier.and_then(|earlier| split(earlier).ok()) {
-        return TcpListener::bind((host, port)).await;
+        return this_port(host, port).await;
     }
     let end = ephemeral_min().max(PORT_MIN + 1);
     for _ in 0..ATTEMPTS {

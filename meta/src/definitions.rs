@@ -1,6 +1,9 @@
 //! The copy of the catalog's definitions that data nodes store. It is rebuilt only when the definitions change.
 
-use std::sync::{Mutex, PoisonError};
+use std::{
+    sync::{Mutex, PoisonError},
+    time::{Duration, Instant},
+};
 
 use bytes::Bytes;
 use hypertide_proto::wire::{self, meta::HeartbeatRequest};
@@ -11,6 +14,8 @@ use crate::{catalog::Catalog, node::Image};
 /// Size of the piece that one reply to a heartbeat carries, in bytes. It bounds the traffic of the leader to each data node,
 /// and arrives within the time limit of a heartbeat even while all nodes need a new copy.
 const PIECE_BYTES: usize = 256 << 10;
+/// Time that the transfer of one piece is given: that of two heartbeats.
+const PIECE_TIME: Duration = Duration::from_secs(1);
 
 /// Serialised definitions at a log index.
 #[derive(Clone, Debug)]
@@ -24,6 +29,14 @@ impl Definitions {
     fn of(image: &Image) -> Self {
         let body = Bytes::from(image.catalog.definitions());
         Self { index: image.applied, hash: xxh3_64(&body), body }
+    }
+
+    /// Returns the time in which a data node receives them; zero if one reply carries them.
+    fn transfer_time(&self) -> Duration {
+        match self.body.len().div_ceil(PIECE_BYTES) {
+            ..=1 => Duration::ZERO,
+            pieces => PIECE_TIME.saturating_mul(u32::try_from(pieces).unwrap_or(u32::MAX)),
+        }
     }
 
     /// Returns the piece that a data node needs next; `None` if it stores these definitions.
@@ -58,28 +71,62 @@ impl HeldDefinitions {
     }
 }
 
-/// Cache of the latest definitions, with a catalog that has them.
+/// Cache of the definitions that data nodes receive.
 #[derive(Debug, Default)]
-pub(crate) struct Latest(Mutex<Option<(Catalog, Definitions)>>);
+pub(crate) struct Latest(Mutex<Option<CachedDefinitions>>);
+
+#[derive(Debug)]
+struct CachedDefinitions {
+    definitions: Definitions,
+    /// A catalog that has them.
+    catalog: Catalog,
+    /// Time before which they are not replaced.
+    kept_until: Instant,
+}
 
 impl Latest {
-    /// Returns the definitions of an image, from the cache if they have not changed.
-    pub(crate) fn of(&self, image: &Image) -> Definitions {
+    /// Returns the definitions of an image, or older ones whose transfer may still be running at `now`. If each change began
+    /// a new transfer, none would end while tables are created often.
+    pub(crate) fn of(&self, image: &Image, now: Instant) -> Definitions {
         let mut latest = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let definitions = match latest.take() {
-            Some((catalog, known)) if catalog.has_definitions_of(&image.catalog) => {
-                Definitions { index: image.applied, ..known }
+        match latest.as_mut() {
+            Some(cached) if cached.catalog.has_definitions_of(&image.catalog) => {
+                (cached.definitions.index, cached.catalog) = (image.applied, image.catalog.clone());
+                cached.definitions.clone()
             }
-            _ => Definitions::of(image),
-        };
-        *latest = Some((image.catalog.clone(), definitions.clone()));
-        definitions
+            Some(cached) if now < cached.kept_until => cached.definitions.clone(),
+            _ => {
+                let definitions = Definitions::of(image);
+                *latest = Some(CachedDefinitions {
+                    definitions: definitions.clone(),
+                    catalog: image.catalog.clone(),
+                    kept_until: now + definitions.transfer_time(),
+                });
+                definitions
+            }
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn definitions_in_several_pieces_are_not_replaced_during_their_transfer() {
+        let (start, mut changed) = (Instant::now(), Catalog::default());
+        changed.counters.table.0 += 1;
+        let image = Image { applied: 9, catalog: changed };
+        let index_after = |bytes: usize, elapsed| {
+            let definitions = Definitions { index: 1, body: vec![0; bytes].into(), hash: 7 };
+            let kept_until = start + definitions.transfer_time();
+            let cached = CachedDefinitions { definitions, catalog: Catalog::default(), kept_until };
+            Latest(Mutex::new(Some(cached))).of(&image, start + elapsed).index
+        };
+        assert_eq!(index_after(PIECE_BYTES, Duration::ZERO), 9);
+        assert_eq!(index_after(3 * PIECE_BYTES, 2 * PIECE_TIME), 1);
+        assert_eq!(index_after(3 * PIECE_BYTES, 3 * PIECE_TIME), 9);
+    }
 
     #[test]
     fn large_definitions_go_on_where_the_data_node_is() {

@@ -201,6 +201,18 @@ impl Fleet {
         }
     }
 
+    /// Frees what is kept for disks that are silent at `now`: the whole report if the catalog no longer has the disk, and
+    /// otherwise the old catalog that its last search holds.
+    pub(crate) fn release_silent(&self, catalog: &Catalog, now: Instant) {
+        self.lock().retain(|id, heard| {
+            if now.duration_since(heard.at) < SILENCE_MAX {
+                return true;
+            }
+            heard.strange = ReplicaSearch::default();
+            catalog.data_node(*id).is_some_and(|node| node.rid == heard.rid)
+        });
+    }
+
     /// Returns the summary of a disk's latest report.
     pub(crate) fn summary(&self, rid: Rid) -> Summary {
         let copy = |heard: &mut Heard| (heard.at, heard.pid, heard.disk, heard.chunks.clone());
@@ -410,6 +422,17 @@ mod tests {
         assert!(fleet.hear(rid(2), heartbeat(true, &[])));
         assert_eq!(fleet.summary(rid(2)).chunks, 0);
         assert!(!fleet.summary(rid(1)).up);
+    }
+
+    #[test]
+    fn the_damage_that_a_deleted_node_reported_is_forgotten() {
+        let (fleet, catalog) = (Fleet::default(), Catalog::default());
+        assert!(fleet.hear(rid(1), HeartbeatRequest { damaged: vec![1], ..heartbeat(true, &[]) }));
+        let heard = fleet.lock()[&NodeId(1)].at;
+        fleet.release_silent(&catalog, heard);
+        assert!(fleet.has_faults(), "this catalog may be older than the node");
+        fleet.release_silent(&catalog, heard + SILENCE_MAX);
+        assert!(!fleet.has_faults());
     }
 
     #[test]

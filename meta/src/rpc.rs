@@ -215,7 +215,7 @@ impl MetaService {
         if !member.leader.here() {
             return None;
         }
-        self.node.definitions().of(image).next_piece(held)
+        self.node.definitions().of(image, Instant::now()).next_piece(held)
     }
 
     /// Returns the chunks that a node reported and must delete, and a snapshot from which on the catalog has no replica

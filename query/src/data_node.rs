@@ -36,7 +36,7 @@ use hypertide_proto::{
         },
     },
 };
-use hypertide_storage::{ChunkStore, DataNode, Shortcuts};
+use hypertide_storage::{ChunkStore, DataNode, ScanShortcuts};
 use tokio::{sync::mpsc, task::AbortHandle};
 use tonic::{Request, Response, Status};
 
@@ -139,7 +139,7 @@ impl Inner {
             store: Arc::clone(self.node.store()),
             snapshot: Csn(request.snapshot),
             own: own_rows(&request),
-            shortcuts: Shortcuts {
+            shortcuts: ScanShortcuts {
                 bloom_filters: request.uses_bloom_filters,
                 filter_cache: request.uses_filter_cache,
             },

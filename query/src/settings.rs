@@ -3,12 +3,9 @@
 //! Every setting has a row in [`KNOWN`]: its name as SHOW prints it, its default and the values it accepts. Names
 //! with another prefix (`myapp.user`) accept any text, as in PostgreSQL.
 
-use std::{
-    borrow::Cow,
-    collections::{BTreeMap, HashMap},
-    sync::LazyLock,
-};
+use std::{borrow::Cow, collections::BTreeMap, sync::LazyLock};
 
+use datafusion::common::HashMap;
 use hypertide_sql::{
     parser::set::{AUTHORIZATION, ROLE, SettingScope},
     pg_types::{boolean::parse_bool, text_output::TextStyle, time_zone::Zone},
@@ -97,6 +94,7 @@ const KNOWN: &[Known] = &[
     Known("hypertide.enable_bloom_filters", "on", Kind::Bool),
     Known("hypertide.enable_filter_cache", "on", Kind::Bool),
     Known("hypertide.enable_hedged_reads", "on", Kind::Bool),
+    Known("hypertide.enable_in_memory_joins", "on", Kind::Bool),
     Known("hypertide.enable_plan_cache", "on", Kind::Bool),
     Known("hypertide.enable_pushdown", "on", Kind::Bool),
     Known("hypertide.enable_summaries", "on", Kind::Bool),

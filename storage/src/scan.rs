@@ -53,7 +53,7 @@ use self::{
     top::{BestRows, Ranked},
 };
 pub use self::{
-    blocks::Shortcuts,
+    blocks::ScanShortcuts,
     latest::{Latest, LatestBy, Seen},
     listed::{Answer, Asked, ColumnAnswer},
     top::Top,
@@ -233,7 +233,7 @@ impl Scan {
 
     /// Restricts the ways in which the scan skips blocks. It uses all of them by default.
     #[must_use]
-    pub fn with_shortcuts(mut self, shortcuts: Shortcuts) -> Self {
+    pub fn with_shortcuts(mut self, shortcuts: ScanShortcuts) -> Self {
         self.blocks.shortcuts = shortcuts;
         self
     }

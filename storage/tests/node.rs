@@ -126,6 +126,31 @@ async fn a_node_ends_when_most_access_nodes_refuse_its_certificate() {
 }
 
 #[tokio::test]
+async fn a_large_report_that_was_refused_is_sent_again() {
+    let dir = tempfile::tempdir().unwrap();
+    let nodes = [access_node().await, access_node().await];
+    let addresses = nodes.each_ref().map(|access| access.with(|script| script.address.clone()));
+    nodes.iter().for_each(|access| access.with(|script| script.addresses = addresses.to_vec()));
+    let [one, two] = &nodes;
+    let (node, rpc) = data_node(dir.path(), "", &[one]).await;
+    node.ready().await.unwrap();
+    let rids = one.with(|script| script.rids.clone());
+    two.with(|script| (script.rids, script.denies) = (rids, true));
+    let (mut client, rows) = (Channels::default().storage(&rpc).unwrap(), rows_of(1, 1));
+    let parts = (1..=1100).map(|chunk| part(chunk, 0, &rows)).collect();
+    client.prepare(prepare_request(1, parts)).await.unwrap();
+    let links: Vec<_> = (1..=1100).map(|chunk| (chunk, 0)).collect();
+    let decisions = vec![commit(1, 70, &links).into()];
+    client.decide(DecideRequest { cluster: CLUSTER.0.to_vec().into(), decisions }).await.unwrap();
+    one.with(|script| script.heartbeats.clear());
+    one.until("the other node has refused it", |script| script.heartbeats.len() >= 3).await;
+    two.with(|script| script.denies = false);
+    let is_whole = |beat: &HeartbeatRequest| beat.progress.len() == 1100;
+    two.until("the report arrives", |script| script.heartbeats.iter().any(is_whole)).await;
+    node.shutdown().await;
+}
+
+#[tokio::test]
 async fn heartbeats_report_a_disk_that_does_not_respond() {
     let (machine, access) = (Machine::default(), access_node().await);
     let disk = Arc::new(machine.clone());

@@ -12,7 +12,9 @@ use hypertide_proto::{
     predicate::{Predicate, Term, Test, Value},
     schema::{Column, ColumnType, TableSchema},
 };
-use hypertide_storage::{ChunkStore, CompressionSpec, ScanRequest, ScanStats, Shortcuts, batch};
+use hypertide_storage::{
+    ChunkStore, CompressionSpec, ScanRequest, ScanShortcuts, ScanStats, batch,
+};
 use rand::{Rng, SeedableRng, rngs::StdRng};
 
 mod support;
@@ -20,7 +22,7 @@ use support::{Gone, commit, config, delete, part_of, request, txn};
 
 /// Rows of each of the two commits, whose times are numbered from 0.
 const ROWS: i64 = 20_000;
-const NONE: Shortcuts = Shortcuts { bloom_filters: false, filter_cache: false };
+const NONE: ScanShortcuts = ScanShortcuts { bloom_filters: false, filter_cache: false };
 
 fn schema() -> SchemaRef {
     use ColumnType::{BigInt, Text, TimestampTz};
@@ -65,7 +67,7 @@ fn times(
     store: &ChunkStore,
     terms: &[Term],
     snapshot: u64,
-    shortcuts: Shortcuts,
+    shortcuts: ScanShortcuts,
 ) -> (Vec<i64>, ScanStats) {
     let predicate = Predicate { terms: terms.to_vec() };
     let request = ScanRequest { columns: schema(), predicate, ..request(1, snapshot) };
@@ -118,7 +120,8 @@ async fn random_scans_return_the_same_rows_with_and_without_each_shortcut() {
         }
         let terms: Vec<Term> = (0..2).map(|_| random_term(&mut random)).collect();
         let snapshot = [10, 20, 30][random.random_range(0..3)];
-        let shortcuts = Shortcuts { bloom_filters: random.random(), filter_cache: random.random() };
+        let shortcuts =
+            ScanShortcuts { bloom_filters: random.random(), filter_cache: random.random() };
         let (wanted, without) = times(&store, &terms, snapshot, NONE);
         let (found, with) = times(&store, &terms, snapshot, shortcuts);
         assert_eq!(found, wanted, "{terms:?} at {snapshot} with {shortcuts:?}");
@@ -139,8 +142,8 @@ async fn each_shortcut_leaves_only_the_block_with_the_row() {
     };
     let by_trace = [term("trace", Test::In(vec![Value::Text(trace(25_001).unwrap())]))];
     assert_eq!(blocks_read(&by_trace, NONE), 8);
-    assert_eq!(blocks_read(&by_trace, Shortcuts { bloom_filters: true, ..NONE }), 1);
-    let cache = Shortcuts { filter_cache: true, ..NONE };
+    assert_eq!(blocks_read(&by_trace, ScanShortcuts { bloom_filters: true, ..NONE }), 1);
+    let cache = ScanShortcuts { filter_cache: true, ..NONE };
     assert_eq!(blocks_read(&by_trace, cache), 8);
     assert_eq!(blocks_read(&by_trace, cache), 1);
     let with_range = [by_trace[0].clone(), term("time", Test::GtEq(Value::Int(-7)))];

@@ -78,6 +78,7 @@ pub(crate) async fn run(node: Weak<MetaNode>) {
     loop {
         tokio::time::sleep(ROUND).await;
         let Some(node) = node.upgrade() else { return };
+        node.fleet().release_silent(&node.image().catalog, Instant::now());
         if node.member().is_ok_and(|member| member.leader.here()) {
             round(&node, &mut watch).await;
         } else {

@@ -8,7 +8,7 @@ use datafusion::{
 };
 use hypertide_meta::CatalogWriter;
 use hypertide_proto::client::Channels;
-use hypertide_storage::Shortcuts;
+use hypertide_storage::ScanShortcuts;
 
 use super::{LatencyTracker, Suspects};
 use crate::{Snapshot, worker_pool::WorkerPool};
@@ -41,7 +41,7 @@ pub(crate) struct StatementContext {
     /// True if scans may answer from zone maps and skip rows that cannot reach the result.
     pub(crate) summaries: bool,
     /// The ways in which scans may skip blocks.
-    pub(crate) shortcuts: Shortcuts,
+    pub(crate) shortcuts: ScanShortcuts,
     /// True if the statement uses the plan cache.
     pub(crate) caches_plans: bool,
     /// Trace id: names the statement in the logs of all nodes.

@@ -45,7 +45,7 @@ use hypertide_sql::{
 
 use super::{
     plan_cache::PlanCache,
-    rules::{PhysicalRule, all_rules, own_rules},
+    rules::{PhysicalRule, all_rules, own_rules, spilling_rules},
 };
 use crate::{OwnRows, Snapshot, distributed::StatementContext, worker_pool::cores};
 
@@ -144,13 +144,21 @@ impl QueryContext {
         Self::new(&self.setup, StatementContext { snapshot, deadline, ..self.statement().clone() })
     }
 
-    /// Returns the context in which joins sort both sides and merge them. Sorts can spill to disk, hash tables cannot.
+    /// Returns the context in which joins sort both sides and merge them.
     pub(crate) fn with_merge_joins(&self) -> Self {
         let mut setup = PlannerSetup::clone(&self.setup);
         // DataFusion plans merge joins only for several partitions.
         let partitions = setup.config.target_partitions().max(2);
         setup.config = setup.config.with_target_partitions(partitions);
         setup.config.options_mut().optimizer.prefer_hash_join = false;
+        Self::new(&Arc::new(setup), self.statement().clone())
+    }
+
+    /// Returns the context in which joins write their inputs to disk, and keep only a part of them in memory at a time.
+    pub(crate) fn with_spilling_joins(&self) -> Self {
+        let mut setup = PlannerSetup::clone(&self.setup);
+        setup.config.options_mut().optimizer.prefer_hash_join = true;
+        setup.all_rules = spilling_rules().into();
         Self::new(&Arc::new(setup), self.statement().clone())
     }
 

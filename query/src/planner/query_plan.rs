@@ -21,8 +21,7 @@ use hypertide_sql::{
 };
 
 use super::{
-    context::QueryContext, query_task, retry_stream::retry_before_rows, row_program::RowProgram,
-    rules::keep_source_order,
+    context::QueryContext, query_task, retry_stream::retry_before_rows, rules::keep_source_order,
 };
 use crate::Error;
 
@@ -37,7 +36,7 @@ const OUT_OF_MEMORY: &str = "53200";
 ///
 /// - The first plan is *eager*: it computes subqueries also for keys that no outer row has. If an expression fails for such a
 ///   key, a *strict* plan follows, whose error counts.
-/// - The first plan joins by hash tables. If it runs out of memory, a plan with merge joins follows.
+/// - The first plan joins in memory. If that does not suffice, a plan follows whose joins spill to disk.
 #[derive(Debug)]
 pub(crate) struct QueryPlan {
     query: BoundQuery,
@@ -49,7 +48,7 @@ pub(crate) struct QueryPlan {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct PlanVariant {
     strict: bool,
-    merge_joins: bool,
+    spilling_joins: bool,
     /// True if rows keep the order of their source.
     source_order: bool,
 }
@@ -77,11 +76,6 @@ impl QueryPlan {
         Arc::new(Schema::new(fields.collect::<Vec<_>>()))
     }
 
-    /// Returns the query in a form that runs over rows in memory; `None` unless it only filters and projects one table.
-    pub(crate) fn row_program(&self, ctx: &QueryContext) -> Result<Option<RowProgram>, Error> {
-        Ok(RowProgram::of(&self.lowered.plan, ctx).map_err(query_task::not_planned)?)
-    }
-
     /// Returns the plan by which the query runs.
     pub(crate) async fn physical(
         &self,
@@ -105,7 +99,7 @@ impl QueryPlan {
         self: &Arc<Self>,
         ctx: &QueryContext,
     ) -> Result<SendableRecordBatchStream, Error> {
-        let variant = PlanVariant { strict: true, merge_joins: false, source_order: true };
+        let variant = PlanVariant { strict: true, spilling_joins: false, source_order: true };
         Arc::clone(self).run(ctx.clone(), variant).await
     }
 
@@ -148,8 +142,8 @@ impl QueryPlan {
             true => lower_query(&self.query, &self.environment, Strictness::Strict)?.plan,
             false => self.lowered.plan.clone(),
         };
-        let merging = variant.merge_joins.then(|| ctx.with_merge_joins());
-        let ctx = merging.as_ref().unwrap_or(ctx);
+        let spilling = variant.spilling_joins.then(|| ctx.with_spilling_joins());
+        let ctx = spilling.as_ref().unwrap_or(ctx);
         if !variant.source_order {
             return query_task::execute(ctx, plan).await;
         }
@@ -176,7 +170,7 @@ impl QueryPlan {
     /// Returns the variant to run after one has failed with this SQLSTATE.
     fn fallback(&self, failed: PlanVariant, state: &str) -> Option<PlanVariant> {
         let next = match state {
-            OUT_OF_MEMORY => PlanVariant { merge_joins: has_join(&self.lowered.plan), ..failed },
+            OUT_OF_MEMORY => PlanVariant { spilling_joins: has_join(&self.lowered.plan), ..failed },
             _ if state.starts_with(DATA_EXCEPTION) && self.lowered.strict_differs => {
                 PlanVariant { strict: true, ..failed }
             }

@@ -5,7 +5,8 @@
 //!
 //! After each rule the plan can run and returns the same rows. With push-down off, fragments stay as small as the first rule
 //! makes them. A data node applies [`filter_by_join_keys`], [`group_by_ids`], [`yield_in_joins()`], [`short_circuit()`] and
-//! [`group_by_runs()`] to the fragments that it receives. [`keep_source_order`] is for plans of INSERT only.
+//! [`group_by_runs()`] to the fragments that it receives. [`keep_source_order`] is for plans of INSERT only, and
+//! [`spilling_rules`] are for queries whose joins do not fit into memory.
 
 mod column_source;
 mod group_by_dictionary;
@@ -15,6 +16,7 @@ mod push_down;
 mod remote_scan;
 mod short_circuit;
 mod source_order;
+mod spilling_join;
 #[cfg(test)]
 mod tests;
 mod yield_in_joins;
@@ -44,6 +46,13 @@ pub(crate) type PhysicalRule = Arc<dyn PhysicalOptimizerRule + Send + Sync>;
 pub(crate) fn all_rules() -> Vec<PhysicalRule> {
     let mut rules = PhysicalOptimizer::new().rules;
     rules.extend(own_rules());
+    rules
+}
+
+/// Returns the rules for a plan whose joins write their inputs to disk, and all run on the access node.
+pub(crate) fn spilling_rules() -> Vec<PhysicalRule> {
+    let mut rules = all_rules();
+    rules.insert(0, Arc::new(PlanRewrite("spill_joins", spilling_join::spill_joins)));
     rules
 }
 

@@ -12,7 +12,7 @@ use datafusion::{datasource::MemTable, execution::memory_pool::MemoryConsumer};
 use hypertide_meta::Image;
 use hypertide_proto::schema::UTC;
 use hypertide_sql::pg_types::{pg_type::PgType, time_zone::Zone};
-use hypertide_storage::Shortcuts;
+use hypertide_storage::ScanShortcuts;
 use uuid::Uuid;
 
 use super::session_functions::SessionFacts;
@@ -27,6 +27,8 @@ pub(crate) const PUSHDOWN: &str = "hypertide.enable_pushdown";
 const HEDGED: &str = "hypertide.enable_hedged_reads";
 /// Setting that replaces hash joins by merge joins.
 const HASH_JOINS: &str = "enable_hashjoin";
+/// Setting that makes all joins spill to disk.
+const IN_MEMORY_JOINS: &str = "hypertide.enable_in_memory_joins";
 /// Setting that turns off the plan cache.
 const PLAN_CACHE: &str = "hypertide.enable_plan_cache";
 /// Setting that turns off answers from zone maps and scans that end early.
@@ -87,18 +89,24 @@ impl Frame {
             reports_plans: false,
             pushdown: settings.on(PUSHDOWN),
             summaries: settings.on(SUMMARIES),
-            shortcuts: Shortcuts {
+            shortcuts: ScanShortcuts {
                 bloom_filters: settings.on(BLOOM_FILTERS),
                 filter_cache: settings.on(FILTER_CACHE),
             },
             caches_plans: settings.on(PLAN_CACHE),
             trace: Uuid::new_v4().simple().to_string(),
         };
-        let ctx = QueryContext::new(&engine.planner, statement);
+        let mut ctx = QueryContext::new(&engine.planner, statement);
+        if !settings.on(HASH_JOINS) {
+            ctx = ctx.with_merge_joins();
+        }
+        if !settings.on(IN_MEMORY_JOINS) {
+            ctx = ctx.with_spilling_joins();
+        }
         Ok(Self {
             rights: session.rights(&snapshot.image)?,
             snapshot,
-            ctx: if settings.on(HASH_JOINS) { ctx } else { ctx.with_merge_joins() },
+            ctx,
             deadline,
             zone: settings.zone(),
             path: session.search_path(),

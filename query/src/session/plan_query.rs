@@ -34,6 +34,7 @@ use crate::{
     planner::{
         query_plan::QueryPlan,
         query_task::{self, Work},
+        row_program::RowProgram,
     },
     system_catalog::pg_catalog::object_names,
 };
@@ -148,16 +149,31 @@ pub(crate) async fn plan_bound(
     query: BoundQuery,
     values: &[ScalarValue],
 ) -> Result<Arc<QueryPlan>, Error> {
-    let environment = lower::Environment {
-        parameters: values.to_vec(),
-        transaction_start: frame.transaction_start,
-        statement_start: frame.statement.began.timestamp_micros(),
-        time_zone: frame.zone_name().to_owned(),
-    };
+    let environment = lowering_environment(frame, values);
     let work: Work<QueryPlan> = Box::pin(async move {
         QueryPlan::new(query, environment).map_err(|error| query_task::not_planned(error.into()))
     });
     query_task::on_query_threads(&frame.ctx, work).await.map(Arc::new)
+}
+
+/// Prepares a bound query to run over rows in memory; `None` unless it only filters one table and computes columns.
+pub(crate) fn plan_row_program(
+    frame: &Frame,
+    query: &BoundQuery,
+    values: &[ScalarValue],
+) -> Result<Option<RowProgram>, Error> {
+    let expressions = lower::lower_per_row(query, &lowering_environment(frame, values))?;
+    let program = expressions.map(|expressions| RowProgram::new(expressions, &frame.ctx));
+    Ok(program.transpose().map_err(query_task::not_planned)?)
+}
+
+fn lowering_environment(frame: &Frame, values: &[ScalarValue]) -> lower::Environment {
+    lower::Environment {
+        parameters: values.to_vec(),
+        transaction_start: frame.transaction_start,
+        statement_start: frame.statement.began.timestamp_micros(),
+        time_zone: frame.zone_name().to_owned(),
+    }
 }
 
 /// Returns a NULL of each type.

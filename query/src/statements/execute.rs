@@ -151,7 +151,8 @@ impl Session {
         if self.status() == TransactionStatus::Failed {
             self.fail();
         }
-        transaction::end(self).await.map(|_| ())
+        // Boxed, since every message of a client would otherwise copy the large state of a commit several times.
+        Box::pin(transaction::end(self)).await.map(|_| ())
     }
 
     /// Rolls back the statements since [`Session::begin_together`] if their caller was cancelled before it ended them.

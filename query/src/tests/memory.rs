@@ -26,6 +26,16 @@ fn sorts_and_groups_spill_to_disk() {
 }
 
 #[test]
+fn a_join_that_does_not_fit_runs_again_and_spills_to_disk() {
+    let cluster = Cluster::with_memory(1, 24 << 20);
+    let rows = "(SELECT n, repeat('x', 500) || n AS wide FROM generate_series(1, 80000) n)";
+    let join = format!("{rows} a JOIN {rows} b USING (wide) WHERE a.n + b.n > 2");
+    let sum = answer(&cluster, &format!("SELECT count(*), sum(a.n) FROM {join}"));
+    assert_eq!(sum, "79999|3200039999");
+    assert_eq!(cluster.engine.runtime.memory_pool.reserved(), 0);
+}
+
+#[test]
 fn a_value_that_cannot_spill_gives_a_clear_error() {
     let cluster = Cluster::with_memory(1, MEMORY_BYTES);
     let error = answer(&cluster, &format!("SELECT length(string_agg(wide, ',')) FROM {ROWS} a"));

@@ -21,7 +21,7 @@ use hypertide_proto::{
     ids::{ChunkId, Csn},
     wire::meta::{self as wire, ChunkCompression, ChunkProgress, HeartbeatReply, HeartbeatRequest},
 };
-use tokio::task::JoinHandle;
+use tokio::{net::TcpStream, task::JoinHandle};
 
 use super::{
     DataNode, Membership, incoming_definitions::IncomingDefinitions, transfers::Transfers,
@@ -37,6 +37,8 @@ const TIMEOUT: Duration = Duration::from_millis(400);
 const SAVE_PATIENCE: Duration = Duration::from_millis(100);
 /// Maximum number of failed tasks in a heartbeat.
 const TASKS_MAX: usize = 100;
+/// Number of chunks above which a report is too costly to build again and again for an access node that is down.
+const CHEAP_REPORT_CHUNKS: usize = 1_000;
 
 /// The state that an access node has acknowledged.
 #[derive(Debug, Default)]
@@ -45,6 +47,8 @@ struct Told {
     reported: Option<StoreVersion>,
     /// Version of the list of removed nodes that it sent last.
     revocations: u64,
+    /// Number of chunks in the last report, if that was not acknowledged.
+    unacknowledged: usize,
 }
 
 /// Sends heartbeats until an access node no longer knows this disk, or most of them refuse this node.
@@ -123,7 +127,11 @@ async fn beat(
     told: &mut Told,
     common: &HeartbeatRequest,
 ) -> Result<HeartbeatReply, RpcError> {
+    if told.unacknowledged > CHEAP_REPORT_CHUNKS {
+        check_reachable(address).await?;
+    }
     let (reports, version) = node.store.report_changes(told.reported.unwrap_or_default());
+    told.unacknowledged = reports.len();
     let request = HeartbeatRequest {
         progress: reports.iter().map(progress).collect(),
         full: told.reported.is_none(),
@@ -133,12 +141,20 @@ async fn beat(
     let reply = send(node, address, request).await;
     let reply =
         reply.inspect_err(|error| tracing::debug!("heartbeat to {address} failed: {error}"))?;
-    told.reported = (!reply.resync).then_some(version);
+    (told.reported, told.unacknowledged) = ((!reply.resync).then_some(version), 0);
     if let Some(revoked) = &reply.revoked {
         node.learn_revoked(revoked)?;
         told.revocations = revoked.version;
     }
     Ok(reply)
+}
+
+/// Fails unless the address accepts a connection.
+async fn check_reachable(address: &str) -> Result<(), RpcError> {
+    let connected = tokio::time::timeout(TIMEOUT, TcpStream::connect(address)).await;
+    let failed =
+        |error| RpcError::new(Code::Unavailable, format_args!("connect to {address}: {error}"));
+    connected.unwrap_or_else(|late| Err(late.into())).map(drop).map_err(failed)
 }
 
 async fn send(

@@ -20,10 +20,10 @@ use hypertide_proto::{
 
 pub(crate) use self::columns::older;
 pub(super) use self::columns::requested;
-pub use self::shortcuts::Shortcuts;
+pub use self::shortcuts::ScanShortcuts;
 use self::{
     columns::{as_dictionary, assemble, not_requested, wanted_type},
-    selection::{Selection, mask_of},
+    selection::{RowSelection, mask_of},
 };
 use super::{ScanRequest, ScanStats, Source};
 use crate::{
@@ -84,7 +84,7 @@ pub(super) struct Blocks {
     terms: Arc<[Term]>,
     /// The same as the filter cache holds them; encoded on first use.
     encoded_terms: OnceCell<Vec<Arc<[u8]>>>,
-    pub(super) shortcuts: Shortcuts,
+    pub(super) shortcuts: ScanShortcuts,
     /// Definitions of the predicate's columns, needed if a segment lacks one.
     known: Option<SchemaRef>,
     file: Option<Arc<ChunkFile>>,
@@ -103,7 +103,7 @@ impl Blocks {
             columns: Arc::clone(&request.columns),
             terms: request.predicate.terms.as_slice().into(),
             encoded_terms: OnceCell::new(),
-            shortcuts: Shortcuts::default(),
+            shortcuts: ScanShortcuts::default(),
             known: None,
             file: source.map(|source| source.file),
             deletes: Some(deletes).filter(|deletes| !deletes.is_empty()),
@@ -224,7 +224,7 @@ impl Blocks {
         place: &Place,
         decoded: &mut BTreeMap<usize, ArrayRef>,
         stats: &mut ScanStats,
-    ) -> Result<Option<Selection>, Error> {
+    ) -> Result<Option<RowSelection>, Error> {
         let Place { segment, block, series } = place;
         let name = self.filter_name(place);
         if self.deletes.as_ref().is_some_and(|deletes| deletes.is_dead((segment.key(), *block)))
@@ -234,7 +234,7 @@ impl Blocks {
             return Ok(None);
         }
         let range = segment.block_rows(*block);
-        let mut left = Selection::all((range.end - range.start) as usize);
+        let mut left = RowSelection::all((range.end - range.start) as usize);
         if let Series::Some(ranges) = series {
             left.and(&mask_of(left.rows, ranges));
         }
@@ -249,7 +249,7 @@ impl Blocks {
     fn remaining_rows(
         &mut self,
         place: &Place,
-        left: &Selection,
+        left: &RowSelection,
         decoded: &BTreeMap<usize, ArrayRef>,
         stats: &mut ScanStats,
     ) -> Result<RecordBatch, Error> {
@@ -276,7 +276,7 @@ impl Blocks {
     fn cached_rows(
         &mut self,
         place: &Place,
-        left: &Selection,
+        left: &RowSelection,
         decoded: &BTreeMap<usize, ArrayRef>,
         stats: &mut ScanStats,
     ) -> Result<RecordBatch, Error> {
@@ -308,7 +308,7 @@ impl Blocks {
         stats: &mut ScanStats,
     ) -> Result<Option<RecordBatch>, Error> {
         let rows = batch.num_rows();
-        let mut left = Selection::all(rows);
+        let mut left = RowSelection::all(rows);
         for term in self.terms.iter().chain(more) {
             match batch.column_by_name(&term.column) {
                 Some(array) => left.and(exact::passing(&term.test, array).values()),
@@ -339,7 +339,7 @@ impl Blocks {
     fn leave_out_later(
         &mut self,
         place: &Place,
-        left: &mut Selection,
+        left: &mut RowSelection,
         stats: &mut ScanStats,
     ) -> Result<(), Error> {
         let snapshot = self.snapshot;
@@ -355,7 +355,7 @@ impl Blocks {
     fn leave_out_deleted(
         &mut self,
         place: &Place,
-        (left, decoded): (&mut Selection, &BTreeMap<usize, ArrayRef>),
+        (left, decoded): (&mut RowSelection, &BTreeMap<usize, ArrayRef>),
         stats: &mut ScanStats,
     ) -> Result<(), Error> {
         let Place { segment, block, .. } = place;
@@ -394,7 +394,7 @@ impl Blocks {
         &mut self,
         place: &Place,
         terms: &[Term],
-        (left, decoded): (&mut Selection, &mut BTreeMap<usize, ArrayRef>),
+        (left, decoded): (&mut RowSelection, &mut BTreeMap<usize, ArrayRef>),
         stats: &mut ScanStats,
     ) -> Result<(), Error> {
         let Place { segment, block, series } = place;

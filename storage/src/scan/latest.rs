@@ -22,7 +22,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     Candidate, Scan,
     blocks::{RowChoice, requested},
-    numbers::Numbers,
+    numbers::NumberColumn,
 };
 use crate::{Error, segment::Segment};
 
@@ -186,7 +186,7 @@ impl Finder {
         let Some(by) = self.latest.by.as_ref().filter(|_| self.seen.has_room()) else {
             return Ok(None);
         };
-        let values = Numbers::of(requested(rows, &by.column)?);
+        let values = NumberColumn::of(requested(rows, &by.column)?);
         let columns = self.latest.keys.iter().map(|name| requested(rows, name).cloned());
         let columns = columns.collect::<Result<Vec<_>, _>>()?;
         let keys = (!columns.is_empty()).then(|| encoded_keys(&columns)).transpose()?;
@@ -214,7 +214,7 @@ impl RowChoice for Runs {
     fn useful(&mut self, left: &BooleanBuffer, values: Option<&ArrayRef>) -> BooleanBuffer {
         let mut kept = BooleanBufferBuilder::new(left.len());
         kept.append_n(left.len(), false);
-        let order = self.by.as_ref().zip(values.map(|values| Numbers::of(values)));
+        let order = self.by.as_ref().zip(values.map(|values| NumberColumn::of(values)));
         let left = order.as_ref().map_or_else(|| left.clone(), |(_, values)| values.present(left));
         for (range, run) in &self.runs {
             let Some(key) = self.keys.get(*run) else { continue };

@@ -11,7 +11,7 @@ use arrow::{
 
 /// The values of an integer, decimal, timestamp or date column. In columns of other types, all rows count as null.
 #[derive(Debug)]
-pub(super) struct Numbers {
+pub(super) struct NumberColumn {
     values: NumberBuffer,
     nulls: Option<NullBuffer>,
 }
@@ -22,7 +22,7 @@ enum NumberBuffer {
     Wide(ScalarBuffer<i128>),
 }
 
-impl Numbers {
+impl NumberColumn {
     pub(super) fn of(array: &dyn Array) -> Self {
         use NumberBuffer::{Narrow, Wide};
         let values = match array.data_type() {

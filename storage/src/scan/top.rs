@@ -12,7 +12,7 @@ use arrow::{
 };
 use hypertide_proto::predicate::{Term, Test, Value};
 
-use super::{Candidate, Scan, blocks::RowChoice, numbers::Numbers};
+use super::{Candidate, Scan, blocks::RowChoice, numbers::NumberColumn};
 
 /// A block with the best value that it may hold; `None` if unknown.
 pub(super) type Ranked = (Option<i128>, Candidate, usize);
@@ -63,7 +63,7 @@ impl RowChoice for BestRows {
 
     fn useful(&mut self, left: &BooleanBuffer, values: Option<&ArrayRef>) -> BooleanBuffer {
         let Top { descending, rows, .. } = self.top;
-        let values = Numbers::of(values.expect("the choice has a column"));
+        let values = NumberColumn::of(values.expect("the choice has a column"));
         let present = values.present(left);
         let mut numbers: Vec<i128> = present.set_indices().map(|row| values.value(row)).collect();
         let Some(last) = rows.checked_sub(1).filter(|last| *last < numbers.len()) else {

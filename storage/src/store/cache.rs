@@ -28,7 +28,7 @@ pub(crate) type ExtentName = ([u8; 16], u64, usize);
 
 /// The caches of a store.
 #[derive(Debug)]
-pub(crate) struct Caches {
+pub(crate) struct StoreCaches {
     /// Verified extents.
     pub(crate) extents: LruCache<ExtentName, Bytes>,
     /// Decoded rows.
@@ -37,7 +37,7 @@ pub(crate) struct Caches {
     pub(crate) empty_blocks: LruCache<FilterName, ()>,
 }
 
-impl Caches {
+impl StoreCaches {
     /// Creates caches with `extent_bytes` for extents, half as much for rows, and an eighth for the filter cache.
     pub(crate) fn new(extent_bytes: usize) -> Self {
         Self {

@@ -20,7 +20,7 @@ use hypertide_proto::ids::{ChunkId, Csn};
 use redb::{Durability, ReadableTable, TableHandle, WriteTransaction};
 
 use super::{
-    cache::Caches,
+    cache::StoreCaches,
     disk::Disk,
     files::FileLimits,
     handle::Handle,
@@ -523,7 +523,7 @@ impl ChunkFile {
     }
 
     /// Returns the caches that all files of the store share.
-    pub(crate) fn caches(&self) -> &Caches {
+    pub(crate) fn caches(&self) -> &StoreCaches {
         &self.limits.caches
     }
 

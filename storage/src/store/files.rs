@@ -9,7 +9,7 @@ use std::{
 use hypertide_proto::ids::ChunkId;
 
 use super::{
-    cache::{CacheStats, Caches},
+    cache::{CacheStats, StoreCaches},
     disk::{Disk, failed, sync_dir},
     draft::Draft,
     file::{ChunkFile, Known, New},
@@ -42,7 +42,7 @@ pub(crate) struct FileLimits {
     /// Memory for the deletes of idle files.
     pub(crate) deletes: Arc<Memory>,
     /// Caches of what was read from the files.
-    pub(crate) caches: Arc<Caches>,
+    pub(crate) caches: Arc<StoreCaches>,
 }
 
 /// The chunk files of a store.

@@ -33,7 +33,7 @@ use super::{
     Inner, StoreConfig,
     admit::decode_part,
     aside,
-    cache::Caches,
+    cache::StoreCaches,
     disk::{Disk, sync_dir},
     file::stored,
     files::{FileLimits, Files},
@@ -74,7 +74,7 @@ pub(super) fn open(
         open: OpenFiles::new(config.open_files_max),
         directory: Memory::new(config.directory_bytes),
         deletes: Memory::new(config.deletes_bytes),
-        caches: Arc::new(Caches::new(config.cache_bytes)),
+        caches: Arc::new(StoreCaches::new(config.cache_bytes)),
     };
     let files = Files::open(Arc::clone(&disk), config.dir.join("chunks"), &node, limits)?;
     if !node.settled() {

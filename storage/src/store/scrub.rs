@@ -1,5 +1,5 @@
 //! Background scrub: verifies every chunk file once a day, at a limited rate, to find bit rot while another replica is
-//! intact.
+//! intact. It takes at most one file a second, so a round over more than 86,400 files lasts longer.
 
 use std::{
     collections::BTreeMap,

@@ -27,6 +27,7 @@ mod grouping_sets;
 mod limit;
 mod materialized;
 mod optimizer;
+mod per_row;
 mod quantified;
 mod recursive;
 mod relation;
@@ -46,6 +47,7 @@ use datafusion::{
     prelude::lit,
 };
 pub use optimizer::{only_projects, optimize};
+pub use per_row::{RowExpressions, lower_per_row};
 
 use self::{domain::Domain, materialized::Materialized, recursive::WorkTable, rows::project};
 use crate::{

@@ -17,7 +17,7 @@ use datafusion::{
 };
 use hypertide_proto::{error::RpcError, ids::Csn, predicate::Term};
 use hypertide_sql::pg_types::stored_form::from_stored;
-use hypertide_storage::{ChunkStore, Scan, ScanRequest, ScanStats, Seen, Shortcuts, Top};
+use hypertide_storage::{ChunkStore, Scan, ScanRequest, ScanShortcuts, ScanStats, Seen, Top};
 use tokio::sync::mpsc;
 
 use super::{
@@ -88,7 +88,7 @@ pub(crate) struct Binding {
     /// Rows of the statement's transaction that are visible too.
     pub(crate) own: Option<OwnRows>,
     /// The ways in which scans may skip blocks.
-    pub(crate) shortcuts: Shortcuts,
+    pub(crate) shortcuts: ScanShortcuts,
     /// Totals to update.
     pub(crate) totals: Arc<ScanTotals>,
 }

@@ -193,34 +193,14 @@ impl Connection {
     /// Sends the buffer and waits for the next message.
     async fn wait(&mut self, shutdown: &mut watch::Receiver<bool>) -> Result<Frontend, Stop> {
         self.writer.flush().await?;
-        let (limit, idle) = self.idle_limit();
-        let idle_for_long = async {
-            match limit.is_zero() {
-                true => std::future::pending().await,
-                false => tokio::time::sleep(limit).await,
-            }
-        };
+        let idle = idle_timeout(&self.session);
         tokio::select! {
             biased;
             message = self.reader.next() => message,
-            () = idle_for_long => Err(Stop::Fatal(idle)),
+            error = idle => Err(Stop::Fatal(error)),
             () = self.watch.end.cancelled() => Err(Stop::Fatal(terminated())),
             () = stopped(shutdown) => Err(Stop::Fatal(terminated())),
         }
-    }
-
-    /// Returns the idle time limit, zero for none, and the error when it expires. Open transactions need a limit
-    /// because they keep their pending rows and reservations.
-    fn idle_limit(&self) -> (Duration, Error) {
-        let (setting, state, kind) = match self.session.status() {
-            TransactionStatus::Idle => ("idle_session_timeout", "57P05", "idle-session"),
-            TransactionStatus::Open | TransactionStatus::Failed => {
-                ("idle_in_transaction_session_timeout", "25P03", "idle-in-transaction")
-            }
-        };
-        let message = format!("terminating connection due to {kind} timeout");
-        let limit = Duration::from_millis(self.session.settings().millis(setting));
-        (limit, Error::new(SqlState(state), message))
     }
 
     async fn answer(&mut self, message: Frontend) -> Result<(), Stop> {
@@ -308,6 +288,25 @@ impl Connection {
         self.session.note_rest();
         self.report_settings()?;
         self.writer.ready(status)
+    }
+}
+
+/// Waits for the session's idle time limit, and returns the error for it. Open transactions need a limit because they keep
+/// their pending rows and reservations.
+fn idle_timeout(session: &Session) -> impl Future<Output = Error> + use<> {
+    let (setting, state, kind) = match session.status() {
+        TransactionStatus::Idle => ("idle_session_timeout", "57P05", "idle-session"),
+        TransactionStatus::Open | TransactionStatus::Failed => {
+            ("idle_in_transaction_session_timeout", "25P03", "idle-in-transaction")
+        }
+    };
+    let limit = Duration::from_millis(session.settings().millis(setting));
+    async move {
+        match limit.is_zero() {
+            true => std::future::pending().await,
+            false => tokio::time::sleep(limit).await,
+        }
+        Error::of(state, format_args!("terminating connection due to {kind} timeout"))
     }
 }
 

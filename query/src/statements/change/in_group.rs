@@ -79,5 +79,5 @@ async fn plan(
         deadline: frame.deadline,
         is_changed_already: false,
     };
-    group_commit::plan(&target, change).await
+    group_commit::plan(&target, change)
 }

@@ -40,6 +40,7 @@ use crate::{
     planner::{query_task, stored_table::StoredTable},
     session::{
         Frame,
+        plan_query::plan_row_program,
         point_changes::{GroupTurn, PointChange, PointOutcome, PointPlan},
     },
     statements::{change::TableChange, unique_keys},
@@ -60,11 +61,11 @@ const REPEATED_STATES: [&str; 3] = ["40001", "72000", "57014"];
 const FINAL_STATES: [&str; 3] = ["08007", "53100", "57P03"];
 
 /// Plans a change as part of a group; `None` unless it has the form for that.
-pub(crate) async fn plan(
+pub(crate) fn plan(
     target: &TableChange<'_>,
     change: &BoundChange,
 ) -> Result<Option<PointPlan>, Error> {
-    let TableChange { frame, table, .. } = target;
+    let TableChange { frame, table, values, .. } = target;
     let (matching, assigned) = match &change.action {
         Action::Update(rows) if !unique_keys::sets_key(table, &rows.assigned) => {
             (rows, Some(rows.assigned.clone()))
@@ -79,11 +80,11 @@ pub(crate) async fn plan(
         return Ok(None);
     }
     let all: Vec<usize> = (0..table.columns.columns.len()).collect();
-    let program = target.plan(matching.rows(&all)).await?.row_program(&frame.ctx)?;
+    let program = plan_row_program(frame, &matching.rows(&all), values)?;
     let Some(program) = program else { return Ok(None) };
     let key = positions.iter().map(|at| {
         let column = table.columns.columns.get(*at).expect("it is a column's position");
-        let value = program.fixed_value(&column.name)?;
+        let value = program.fixed_value(*at)?;
         // Equal floats may have different bits.
         let own = column.column_type.to_arrow();
         (value.data_type() == own && !own.is_floating() && !value.is_null()).then(|| value.clone())

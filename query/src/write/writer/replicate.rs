@@ -25,7 +25,7 @@ use crate::{
     },
 };
 
-/// Deliveries of one transaction in flight at a time.
+/// Deliveries of one transaction in flight at a time; of parts that are sent again, this many to each disk.
 const DELIVERIES_MAX: usize = 8;
 /// Greatest size of the parts in one delivery, unless it has only one. A gRPC message may have four times as much.
 const DELIVERY_BYTES: usize = 16 << 20;
@@ -73,6 +73,7 @@ impl Writer {
         let (mut deliveries, mut total): (Vec<Vec<_>>, _) = (Vec::new(), 0);
         for (chunk, number) in numbers {
             let part = self.shares.get(&chunk).and_then(|share| share.parts.get(number as usize));
+            // `send` leaves out the parts that the transaction no longer has.
             let bytes = part.map_or(0, |part| part.payload.len());
             total += bytes;
             match deliveries.last_mut().filter(|_| total <= DELIVERY_BYTES) {

@@ -12,13 +12,13 @@ use crate::Error;
 
 /// The remaining rows of a batch.
 #[derive(Debug)]
-pub(super) struct Selection {
+pub(super) struct RowSelection {
     pub(super) rows: usize,
     /// One bit per row; `None` if all rows remain.
     mask: Option<BooleanBuffer>,
 }
 
-impl Selection {
+impl RowSelection {
     pub(super) const fn all(rows: usize) -> Self {
         Self { rows, mask: None }
     }

@@ -21,14 +21,14 @@ const PROBED_VALUES_MAX: usize = 64;
 
 /// The ways to skip blocks that a scan may use beside zone maps. The rows are the same with and without each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Shortcuts {
+pub struct ScanShortcuts {
     /// True to look up the values of `=` and `IN` in the Bloom filters of blocks.
     pub bloom_filters: bool,
     /// True to use and to fill the filter cache.
     pub filter_cache: bool,
 }
 
-impl Default for Shortcuts {
+impl Default for ScanShortcuts {
     fn default() -> Self {
         Self { bloom_filters: true, filter_cache: true }
     }
