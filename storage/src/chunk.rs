@@ -379,6 +379,12 @@ impl Replicas {
         }
     }
 
+    /// Returns the memory that the pending rows of a transaction take.
+    pub(crate) fn pending_bytes(&self, txn: TxnId) -> usize {
+        let parts = self.pending.get(&txn).into_iter().flat_map(|pending| pending.parts.values());
+        parts.map(|rows| rows.charge.bytes()).sum()
+    }
+
     /// Returns transactions with pending rows in any of these chunks (all chunks if empty), with the age of each.
     pub(crate) fn pending(&self, chunks: &[ChunkId], now: Instant) -> Vec<(TxnId, Duration)> {
         let chunks: BTreeSet<&ChunkId> = chunks.iter().collect();

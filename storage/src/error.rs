@@ -93,6 +93,16 @@ pub enum Error {
     /// A temporary shortage: the memory for rows is full, no file handle is free, or the same work is already running.
     #[error("{0}")]
     Overloaded(String),
+    /// The uncommitted rows of one transaction exceed the memory for rows.
+    #[error(
+        "transaction too large: its rows take more than the {} MiB that the data node has for them; write them in several \
+         transactions, or raise memory-mib",
+        limit >> 20
+    )]
+    TransactionTooLarge {
+        /// The memory for rows, in bytes.
+        limit: usize,
+    },
     /// The disk is full.
     #[error("{0}")]
     DiskFull(String),
@@ -120,6 +130,7 @@ impl From<Error> for RpcError {
             Error::Removed(_) => Code::Stale,
             Error::SnapshotTooOld { .. } => Code::SnapshotTooOld,
             Error::Overloaded(_) => Code::Overloaded,
+            Error::TransactionTooLarge { .. } => Code::TooLarge,
             Error::DiskFull(_) => Code::DiskFull,
             Error::Identity(_) => Code::WrongNode,
             Error::Closed(_) => Code::Unavailable,

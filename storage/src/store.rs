@@ -89,8 +89,6 @@ use retries::{FailedTask, Retries};
 use scrub::{Counters, IntegrityStats};
 use stop::Stop;
 
-/// Longest time that a writer waits for free memory.
-const MEMORY_PATIENCE: Duration = Duration::from_secs(5);
 /// Maximum cost of a chunk's deletes whose rows are not purged yet: 4,096 predicates, each of which slows down every
 /// scan, or 4 million listed rows, which take memory.
 pub(crate) const DELETES_COST_MAX: u64 = 4 << 20;
@@ -256,14 +254,7 @@ impl ChunkStore {
         // Deletes free space later, so they may use half of the reserve.
         let share = if parts.iter().all(|part| part.rows == 0) { 2 } else { 1 };
         inner.check_free(inner.config.space_reserve_bytes / share)?;
-        let bytes = parts.iter().map(|part| part.decoded_bytes as usize).sum();
-        let charge = inner.memory.wait(bytes, MEMORY_PATIENCE).await;
-        let charge = charge.ok_or_else(|| {
-            let limit = inner.config.memory_bytes;
-            Error::Overloaded(format!(
-                "out of memory for rows: cannot reserve {bytes} bytes, the limit is {limit}"
-            ))
-        })?;
+        let charge = inner.charge_parts(txn, &parts).await?;
         let large = parts.iter().any(|part| part.decoded_bytes > DECODE_INLINE_BYTES);
         let decoded = if large {
             let work = tokio::task::spawn_blocking(move || decode_parts(txn, parts, charge));

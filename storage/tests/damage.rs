@@ -357,6 +357,21 @@ async fn rows_that_cannot_be_flushed_fill_the_memory_and_are_told() {
     store.prepare(txn(3), vec![part(1, 0, &rows)]).await.unwrap();
 }
 
+#[tokio::test]
+async fn a_transaction_that_exceeds_the_budget_is_refused_instead_of_waiting_for_itself() {
+    let (dir, rows) = (tempfile::tempdir().unwrap(), rows_of(1, 1000));
+    let part_bytes = part(1, 0, &rows).decoded_bytes as usize;
+    let config = StoreConfig { memory_bytes: part_bytes * 5 / 2, ..config(dir.path()) };
+    let store = ChunkStore::open(config).unwrap();
+    for number in 0..2 {
+        store.prepare(txn(1), vec![part(1, number, &rows)]).await.unwrap();
+    }
+    let refused = store.prepare(txn(1), vec![part(1, 2, &rows)]).await.unwrap_err();
+    assert!(matches!(refused, Error::TransactionTooLarge { .. }), "{refused}");
+    store.decide(&[abort(1)]).unwrap();
+    store.prepare(txn(2), vec![part(1, 0, &rows)]).await.unwrap();
+}
+
 fn batch_hash(payload: &[u8]) -> u128 {
     hypertide_storage::batch::hash(payload)
 }

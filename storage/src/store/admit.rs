@@ -1,7 +1,10 @@
 //! Admission of incoming parts: checks and decodes their payloads, compares them with known parts, and queues them for
 //! the journal.
 
-use std::{sync::Arc, time::Instant};
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use bytes::Bytes;
 use hypertide_proto::ids::TxnId;
@@ -13,6 +16,9 @@ use crate::{
     journal::Change,
     tables::{PartHeader, PartKey},
 };
+
+/// Longest time that a writer waits for free memory.
+const MEMORY_PATIENCE: Duration = Duration::from_secs(5);
 
 /// A part whose payload has been checked and decoded.
 pub(super) struct Decoded {
@@ -70,6 +76,24 @@ pub(super) fn decode_part(
 }
 
 impl Inner {
+    /// Waits for the memory that the rows of these parts take.
+    pub(super) async fn charge_parts(&self, txn: TxnId, parts: &[Part]) -> Result<Charge, Error> {
+        let bytes = parts.iter().map(|part| part.decoded_bytes as usize).sum();
+        let limit = self.memory.limit();
+        if self.memory.used().saturating_add(bytes) > limit {
+            // Pending rows cannot be flushed, so the transaction would wait for itself and hold up all other writers.
+            let held = self.replicas().pending_bytes(txn);
+            if held > 0 && held.saturating_add(bytes) > limit {
+                return Err(Error::TransactionTooLarge { limit });
+            }
+        }
+        self.memory.wait(bytes, MEMORY_PATIENCE).await.ok_or_else(|| {
+            Error::Overloaded(format!(
+                "out of memory for rows: cannot reserve {bytes} bytes, the limit is {limit}"
+            ))
+        })
+    }
+
     /// Adds decoded parts and queues them for the journal. The receiver resolves when they are durable.
     pub(super) fn admit(
         &self,
