@@ -1,6 +1,7 @@
 //! Health and metrics of a node over HTTP.
 
 use std::{
+    convert::Infallible,
     fmt, io,
     net::SocketAddr,
     sync::{
@@ -22,6 +23,8 @@ use crate::{gauges, serve::stopping};
 
 /// Time limit for reading the state of a node, which a stalled disk can block.
 const GAUGES_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time for which the samples of histograms are kept before they are counted in their buckets.
+const UPKEEP_INTERVAL: Duration = Duration::from_secs(5);
 /// Upper bounds of the histogram buckets for durations, in seconds.
 const SECONDS: [f64; 14] =
     [0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0];
@@ -101,6 +104,7 @@ pub(crate) async fn serve(
     shutdown: watch::Receiver<bool>,
 ) -> anyhow::Result<()> {
     let metrics = recorder()?;
+    let upkeep = drain_histograms(metrics.clone());
     let router = Router::new().route("/health", get(answer_health)).with_state(health).route(
         "/metrics",
         get(async move || {
@@ -116,10 +120,19 @@ pub(crate) async fn serve(
             }
         }),
     );
-    axum::serve(Listener(incoming), router)
-        .with_graceful_shutdown(stopping(shutdown))
-        .await
-        .context("serve HTTP")
+    let server = axum::serve(Listener(incoming), router).with_graceful_shutdown(stopping(shutdown));
+    tokio::select! {
+        ended = server.into_future() => ended.context("serve HTTP"),
+        never = upkeep => match never {},
+    }
+}
+
+/// Keeps the memory of metrics bounded. The recorder would otherwise hold every sample until somebody reads `/metrics`.
+async fn drain_histograms(metrics: PrometheusHandle) -> Infallible {
+    loop {
+        tokio::time::sleep(UPKEEP_INTERVAL).await;
+        metrics.run_upkeep();
+    }
 }
 
 async fn answer_health(State(health): State<Arc<Health>>) -> (StatusCode, Json<Value>) {
