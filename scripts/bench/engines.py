@@ -14,6 +14,9 @@ from workload import CPU_COLUMNS, CREATE_HOSTS, FILL_HOSTS
 
 CREATE_CPU = f"CREATE TABLE cpu (time timestamptz NOT NULL, {CPU_COLUMNS})"
 
+# Size of one COPY. The rows of a transaction must fit into the memory of the data nodes.
+COPY_BYTES = 64 << 20
+
 
 def call(*words, **options):
     subprocess.run(words, check=True, stdout=subprocess.DEVNULL, **options)
@@ -31,9 +34,11 @@ class Server:
             self.connection.execute(statement)
 
     def copy(self, csv):
-        with open(csv, "rb") as file, self.connection.cursor().copy("COPY cpu FROM STDIN (FORMAT csv, HEADER)") as copy:
-            while block := file.read(1 << 20):
-                copy.write(block)
+        with open(csv, "rb") as file:
+            file.readline()
+            while rows := file.read(COPY_BYTES) + file.readline():
+                with self.connection.cursor().copy("COPY cpu FROM STDIN (FORMAT csv)") as copy:
+                    copy.write(rows)
 
     def run(self, sql, parameters):
         return self.connection.execute(sql, parameters, prepare=True, binary=True)
