@@ -70,3 +70,5 @@ SELECT max(nullif(id, 1)) OVER (ORDER BY id) AS m FROM device ORDER BY m;
 SELECT max(id) OVER (ORDER BY id DESC ROWS 1 PRECEDING) AS m FROM device ORDER BY m;
 SELECT min(id) OVER (ORDER BY id ROWS BETWEEN 1 FOLLOWING AND UNBOUNDED FOLLOWING) AS m FROM device ORDER BY m NULLS FIRST;
 SELECT max(level + 0) OVER w, min(time) FILTER (WHERE level > 1) OVER w, cume_dist() OVER w FROM reading x WINDOW w AS (PARTITION BY device, level ORDER BY (-1, device) NOT IN (SELECT level, x.device FROM reading r WHERE -1 >= 1)) ORDER BY 1, 2 LIMIT 3;
+-- The sort below the window leaves out the constant, and the data node groups the texts by numbers.
+SELECT count(*), max(n) FROM (SELECT row_number() OVER (PARTITION BY kind, device, code) AS n FROM (SELECT DISTINCT -1 AS kind, device, code FROM alarm) a) w;

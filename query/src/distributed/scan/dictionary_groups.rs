@@ -137,10 +137,10 @@ impl TextsExec {
         input: Arc<dyn ExecutionPlan>,
         columns: BTreeMap<usize, usize>,
         schema: SchemaRef,
-    ) -> Self {
+    ) -> Result<Self> {
         let ids = columns.values().map(|column| (*column, Mutex::default())).collect();
-        let properties = properties_of(&input, schema);
-        Self { input, columns, ids: Arc::new(TextIds(ids)), properties }
+        let properties = properties_of(&input, schema)?;
+        Ok(Self { input, columns, ids: Arc::new(TextIds(ids)), properties })
     }
 
     /// Returns the numbering that the scan below must use.
@@ -153,19 +153,22 @@ impl TextsExec {
         let Ok([input]) = <[_; 1]>::try_from(children) else {
             return internal_err!("texts come from the ids of one input");
         };
-        let properties = properties_of(&input, self.schema());
+        let properties = properties_of(&input, self.schema())?;
         Ok(Arc::new(Self { input, properties, ..self.clone() }))
     }
 }
 
-fn properties_of(input: &Arc<dyn ExecutionPlan>, schema: SchemaRef) -> Arc<PlanProperties> {
+fn properties_of(input: &Arc<dyn ExecutionPlan>, schema: SchemaRef) -> Result<Arc<PlanProperties>> {
     let below = input.properties();
-    Arc::new(PlanProperties::new(
-        EquivalenceProperties::new(schema),
+    // Constant and equal columns stay so. The sort below a window leaves them out, and the window checks its order.
+    let mut equivalences = EquivalenceProperties::new(schema);
+    equivalences.add_equivalence_group(input.equivalence_properties().eq_group().clone())?;
+    Ok(Arc::new(PlanProperties::new(
+        equivalences,
         Partitioning::UnknownPartitioning(input.output_partitioning().partition_count()),
         below.emission_type,
         below.boundedness,
-    ))
+    )))
 }
 
 /// Replaces the numbers in a batch by their texts.

@@ -90,7 +90,7 @@ fn by_ids(
         input_schema,
     )?;
     let by_ids = with_limit_of(aggregate, by_ids);
-    Ok(Some(Arc::new(TextsExec::new(Arc::new(by_ids), columns, aggregate.schema()))))
+    Ok(Some(Arc::new(TextsExec::new(Arc::new(by_ids), columns, aggregate.schema())?)))
 }
 
 /// Returns the scan columns that are used for anything but plain grouping.
