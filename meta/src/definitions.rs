@@ -73,7 +73,7 @@ impl HeldDefinitions {
 
 /// Cache of the definitions that data nodes receive.
 #[derive(Debug, Default)]
-pub(crate) struct Latest(Mutex<Option<CachedDefinitions>>);
+pub(crate) struct DefinitionsCache(Mutex<Option<CachedDefinitions>>);
 
 #[derive(Debug)]
 struct CachedDefinitions {
@@ -84,12 +84,12 @@ struct CachedDefinitions {
     kept_until: Instant,
 }
 
-impl Latest {
+impl DefinitionsCache {
     /// Returns the definitions of an image, or older ones whose transfer may still be running at `now`. If each change began
     /// a new transfer, none would end while tables are created often.
     pub(crate) fn of(&self, image: &Image, now: Instant) -> Definitions {
-        let mut latest = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        match latest.as_mut() {
+        let mut cache = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        match cache.as_mut() {
             Some(cached) if cached.catalog.has_definitions_of(&image.catalog) => {
                 (cached.definitions.index, cached.catalog) = (image.applied, image.catalog.clone());
                 cached.definitions.clone()
@@ -97,7 +97,7 @@ impl Latest {
             Some(cached) if now < cached.kept_until => cached.definitions.clone(),
             _ => {
                 let definitions = Definitions::of(image);
-                *latest = Some(CachedDefinitions {
+                *cache = Some(CachedDefinitions {
                     definitions: definitions.clone(),
                     catalog: image.catalog.clone(),
                     kept_until: now + definitions.transfer_time(),
@@ -121,7 +121,7 @@ mod tests {
             let definitions = Definitions { index: 1, body: vec![0; bytes].into(), hash: 7 };
             let kept_until = start + definitions.transfer_time();
             let cached = CachedDefinitions { definitions, catalog: Catalog::default(), kept_until };
-            Latest(Mutex::new(Some(cached))).of(&image, start + elapsed).index
+            DefinitionsCache(Mutex::new(Some(cached))).of(&image, start + elapsed).index
         };
         assert_eq!(index_after(PIECE_BYTES, Duration::ZERO), 9);
         assert_eq!(index_after(3 * PIECE_BYTES, 2 * PIECE_TIME), 1);

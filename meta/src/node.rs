@@ -25,7 +25,7 @@ use crate::{
     barrier::Barrier,
     catalog::{Catalog, Command, Outcome, Reject, Verifier},
     commit::Committer,
-    definitions::Latest,
+    definitions::DefinitionsCache,
     fleet::Fleet,
     leader::Leader,
     open::{OpenTxn, OpenTxns},
@@ -161,7 +161,7 @@ pub struct MetaNode {
     open: OpenTxns,
     failure: watch::Sender<Option<String>>,
     fleet: Fleet,
-    definitions: Latest,
+    definitions: DefinitionsCache,
     jobs: Mutex<Jobs>,
     started: Instant,
     /// Held while the node becomes a member of a group.
@@ -202,7 +202,7 @@ impl MetaNode {
             open: OpenTxns::default(),
             failure: watch::Sender::new(None),
             fleet: Fleet::default(),
-            definitions: Latest::default(),
+            definitions: DefinitionsCache::default(),
             jobs: Mutex::default(),
             started: Instant::now(),
             forming: tokio::sync::Mutex::new(()),
@@ -310,7 +310,7 @@ impl MetaNode {
         &self.fleet
     }
 
-    pub(crate) fn definitions(&self) -> &Latest {
+    pub(crate) fn definitions(&self) -> &DefinitionsCache {
         &self.definitions
     }
 
