@@ -379,6 +379,12 @@ impl Replicas {
         }
     }
 
+    /// Returns true if the part is here and its transaction is undecided.
+    pub(crate) fn is_pending(&self, key: PartKey) -> bool {
+        let pending = self.pending.get(&key.txn);
+        pending.is_some_and(|pending| pending.parts.contains_key(&(key.chunk, key.number)))
+    }
+
     /// Returns the memory that the pending rows of a transaction take.
     pub(crate) fn pending_bytes(&self, txn: TxnId) -> usize {
         let parts = self.pending.get(&txn).into_iter().flat_map(|pending| pending.parts.values());

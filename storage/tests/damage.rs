@@ -372,6 +372,30 @@ async fn a_transaction_that_exceeds_the_budget_is_refused_instead_of_waiting_for
     store.prepare(txn(2), vec![part(1, 0, &rows)]).await.unwrap();
 }
 
+#[tokio::test]
+async fn a_part_that_is_sent_again_does_not_count_twice_against_the_budget() {
+    let (dir, rows) = (tempfile::tempdir().unwrap(), rows_of(1, 1000));
+    let part_bytes = part(1, 0, &rows).decoded_bytes as usize;
+    let config = StoreConfig { memory_bytes: part_bytes * 5 / 2, ..config(dir.path()) };
+    let store = ChunkStore::open(config).unwrap();
+    let parts = |numbers: &[_]| numbers.iter().map(|number| part(1, *number, &rows)).collect();
+    for numbers in [&[0][..], &[0, 1], &[1], &[0, 1]] {
+        store.prepare(txn(1), parts(numbers)).await.unwrap();
+    }
+    let refused = store.prepare(txn(1), parts(&[1, 2])).await.unwrap_err();
+    assert!(matches!(refused, Error::TransactionTooLarge { .. }), "{refused}");
+}
+
+#[tokio::test]
+async fn a_single_part_that_exceeds_the_budget_can_be_sent_again() {
+    let (dir, rows) = (tempfile::tempdir().unwrap(), rows_of(1, 1000));
+    let memory_bytes = part(1, 0, &rows).decoded_bytes as usize / 2;
+    let store = ChunkStore::open(StoreConfig { memory_bytes, ..config(dir.path()) }).unwrap();
+    for _ in 0..2 {
+        store.prepare(txn(1), vec![part(1, 0, &rows)]).await.unwrap();
+    }
+}
+
 fn batch_hash(payload: &[u8]) -> u128 {
     hypertide_storage::batch::hash(payload)
 }

@@ -77,21 +77,33 @@ pub(super) fn decode_part(
 
 impl Inner {
     /// Waits for the memory that the rows of these parts take.
+    ///
+    /// A part that is sent again may exceed the limit: its rows are pending already, and [`Self::admit`] frees the copy.
     pub(super) async fn charge_parts(&self, txn: TxnId, parts: &[Part]) -> Result<Charge, Error> {
         let bytes = parts.iter().map(|part| part.decoded_bytes as usize).sum();
         let limit = self.memory.limit();
+        let mut new_bytes = bytes;
         if self.memory.used().saturating_add(bytes) > limit {
+            let replicas = self.replicas();
+            let key = |part: &Part| PartKey { txn, chunk: part.spec.chunk, number: part.number };
+            let new = parts.iter().filter(|part| !replicas.is_pending(key(part)));
+            new_bytes = new.map(|part| part.decoded_bytes as usize).sum();
+            if new_bytes == 0 && bytes > 0 {
+                return Ok(self.memory.take(bytes));
+            }
             // Pending rows cannot be flushed, so the transaction would wait for itself and hold up all other writers.
-            let held = self.replicas().pending_bytes(txn);
-            if held > 0 && held.saturating_add(bytes) > limit {
+            let held = replicas.pending_bytes(txn);
+            if held > 0 && held.saturating_add(new_bytes) > limit {
                 return Err(Error::TransactionTooLarge { limit });
             }
         }
-        self.memory.wait(bytes, MEMORY_PATIENCE).await.ok_or_else(|| {
+        let mut charge = self.memory.wait(new_bytes, MEMORY_PATIENCE).await.ok_or_else(|| {
             Error::Overloaded(format!(
-                "out of memory for rows: cannot reserve {bytes} bytes, the limit is {limit}"
+                "out of memory for rows: cannot reserve {new_bytes} bytes, the limit is {limit}"
             ))
-        })
+        })?;
+        charge.grow(bytes - new_bytes);
+        Ok(charge)
     }
 
     /// Adds decoded parts and queues them for the journal. The receiver resolves when they are durable.

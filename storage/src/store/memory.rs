@@ -45,7 +45,7 @@ impl Memory {
         })
     }
 
-    /// Takes bytes regardless of the limit, for rows that are already durable.
+    /// Takes bytes regardless of the limit, for rows that are already durable or pending.
     pub(crate) fn take(self: &Arc<Self>, bytes: usize) -> Charge {
         self.used.fetch_add(bytes, Ordering::Relaxed);
         Charge { bytes, memory: Some(Arc::clone(self)) }
