@@ -1,8 +1,8 @@
 //! The latest reports of the data nodes, kept in memory. On the leader, also the task that writes their progress to the
 //! log.
 //!
-//! A heartbeat costs as much as it reports. Periodic comparisons with the catalog cost as much as has changed, except for
-//! those of a plan. They take copies of the reports, which share their content: heartbeats do not wait for them.
+//! A heartbeat costs as much as it reports. Periodic comparisons with the catalog cost as much as has changed. They take
+//! copies of the reports, which share their content: heartbeats do not wait for them.
 
 mod replica_search;
 mod unlisted;
@@ -34,8 +34,6 @@ use unlisted::Unlisted;
 const SILENCE_MAX: Duration = Duration::from_secs(3);
 /// Pause between two rounds that write progress to the log.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
-/// Pause between two comparisons of all reports with the catalog.
-const COMPARE_INTERVAL: Duration = Duration::from_secs(2);
 /// Pause between two searches for chunks that a node should not have. It keeps them for longer after their removal.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(5);
 /// Minimum pause after a task has visited all chunks, as a multiple of the time that it took. So such a task never uses
@@ -48,12 +46,10 @@ const PROGRESS_CHUNKS: usize = 4_096;
 #[derive(Debug, Default)]
 pub(crate) struct Fleet {
     nodes: Mutex<BTreeMap<NodeId, Heard>>,
-    /// Time of the last comparison of all reports with the catalog.
-    compared: Mutex<Option<Instant>>,
 }
 
 /// The chunks that a disk has reported.
-type ReportedChunks = OrdMap<ChunkId, ChunkProgress>;
+type ReportedChunks = OrdMap<ChunkId, SeenChunk>;
 
 /// The latest report of a data node.
 #[derive(Debug)]
@@ -125,33 +121,16 @@ impl Fleet {
         heard.failed_tasks = heartbeat.failed_tasks;
         heard.damaged = heartbeat.damaged.into_iter().map(ChunkId).collect();
         for progress in heartbeat.progress {
-            heard.chunks.insert(ChunkId(progress.chunk), progress);
+            heard.chunks.insert(ChunkId(progress.chunk), seen_chunk(&progress));
         }
         let listed = |chunk: ChunkId| heard.chunks.contains_key(&chunk);
         heard.unlisted.reported(heartbeat.full, listed, at)
     }
 
-    /// Looks for replicas that this catalog counts as in sync, but that their nodes do not report. They hold at least
-    /// one commit, so they are reported unless the node has deleted them. Visits all replicas, every two seconds at most.
-    pub(crate) fn note_unlisted(&self, catalog: &Catalog) {
+    /// Notes the replicas that this catalog counts as in sync, but that their nodes do not report. They hold at least
+    /// one commit, so they are reported unless the node has deleted them.
+    pub(crate) fn note_unlisted(&self, catalog: &Catalog, unlisted: &BTreeSet<(ChunkId, Rid)>) {
         let now = Instant::now();
-        {
-            let mut compared = self.compared.lock().unwrap_or_else(PoisonError::into_inner);
-            if compared.is_some_and(|at| now.duration_since(at) < COMPARE_INTERVAL) {
-                return;
-            }
-            *compared = Some(now);
-        }
-        let reported: BTreeMap<Rid, ReportedChunks> = self.reported().into_iter().collect();
-        let lacks = |rid: &Rid, chunk: &Chunk| {
-            reported.get(rid).is_some_and(|chunks| !chunks.contains_key(&chunk.id))
-        };
-        let written = catalog.chunks().filter(|chunk| chunk.last_csn > Csn(0));
-        let unlisted = written.flat_map(|chunk| {
-            let lacking = chunk.in_sync.iter().filter(|rid| lacks(rid, chunk));
-            lacking.map(|rid| (*rid, chunk.id))
-        });
-        let unlisted: Vec<(Rid, ChunkId)> = unlisted.collect();
         let mut nodes = self.lock();
         for heard in nodes.values_mut() {
             let in_sync = |chunk: ChunkId| {
@@ -159,7 +138,7 @@ impl Fleet {
             };
             heard.unlisted.retain(in_sync);
         }
-        for (rid, chunk) in unlisted {
+        for &(chunk, rid) in unlisted {
             // The node may have reported it in the meantime.
             if let Some(heard) = nodes.get_mut(&rid.node).filter(|heard| heard.rid == rid)
                 && !heard.chunks.contains_key(&chunk)
@@ -224,7 +203,7 @@ impl Fleet {
             pid,
             chunks: chunks.len() as u64,
             bytes: chunks.values().map(|at| at.bytes + at.recent_bytes).sum(),
-            rows: chunks.values().map(|progress| progress.rows).sum(),
+            rows: chunks.values().map(|at| at.rows).sum(),
             free_bytes: disk.free_bytes,
         }
     }
@@ -263,24 +242,11 @@ impl Fleet {
 
     /// Returns the latest report of every node.
     pub(crate) fn seen(&self) -> BTreeMap<NodeId, SeenNode> {
-        let heard = |heard: &Heard| {
-            let damaged = heard.damaged.iter().copied().chain(heard.unlisted.missing());
-            (heard.rid, heard.chunks.clone(), damaged.collect())
+        let seen = |heard: &Heard| {
+            let damaged = heard.damaged.iter().copied().chain(heard.unlisted.missing()).collect();
+            (heard.rid.node, SeenNode { rid: heard.rid, chunks: heard.chunks.clone(), damaged })
         };
-        let heard: Vec<(Rid, ReportedChunks, BTreeSet<ChunkId>)> =
-            self.lock().values().map(heard).collect();
-        let seen = heard.into_iter().map(|(rid, chunks, damaged)| {
-            let chunks = chunks.iter().map(|(id, progress)| (*id, seen_chunk(progress)));
-            (rid.node, SeenNode { rid, chunks: chunks.collect(), damaged })
-        });
-        seen.collect()
-    }
-
-    /// Returns true if some replica is corrupt or missing. Visits all nodes, but no chunks.
-    pub(crate) fn has_faults(&self) -> bool {
-        let is_faulty =
-            |heard: &Heard| !heard.damaged.is_empty() || heard.unlisted.missing().next().is_some();
-        self.lock().values().any(is_faulty)
+        self.lock().values().map(seen).collect()
     }
 
     /// Returns the replicas that were reported to have corrupt data.
@@ -303,11 +269,11 @@ impl Fleet {
         let (mut commands, mut earlier) = (Vec::new(), std::mem::take(searches));
         for (rid, chunks) in self.reported() {
             let mut search = earlier.remove(&rid).unwrap_or_default();
-            let news = search.run(catalog, &chunks, |id, progress| {
+            let news = search.run(catalog, &chunks, |id, seen| {
                 // Compare with the log, not with earlier reports: the progress of a returning replica must be recorded
                 // again.
                 let chunk = catalog.chunk(id)?;
-                let csn = Csn(progress.applied_csn).min(chunk.last_csn);
+                let csn = seen.csn.min(chunk.last_csn);
                 let learns = chunk.members().chain(chunk.complete_left()).any(|other| other == rid);
                 let logged = catalog.applied(id, rid).unwrap_or_default();
                 (learns && csn > logged).then_some(csn)
@@ -378,7 +344,8 @@ pub(crate) fn seen_chunk(progress: &ChunkProgress) -> SeenChunk {
         .compression
         .as_ref()
         .map(|of| SeenCompression { csn: Csn(of.csn), bytes: (of.before_bytes, of.after_bytes) });
-    SeenChunk { csn: Csn(progress.applied_csn), chain, bytes: progress.bytes, compression }
+    let ChunkProgress { applied_csn, bytes, recent_bytes, rows, .. } = *progress;
+    SeenChunk { csn: Csn(applied_csn), chain, bytes, recent_bytes, rows, compression }
 }
 
 #[cfg(test)]
@@ -430,9 +397,13 @@ mod tests {
         assert!(fleet.hear(rid(1), HeartbeatRequest { damaged: vec![1], ..heartbeat(true, &[]) }));
         let heard = fleet.lock()[&NodeId(1)].at;
         fleet.release_silent(&catalog, heard);
-        assert!(fleet.has_faults(), "this catalog may be older than the node");
+        assert_eq!(
+            fleet.damaged(),
+            [(ChunkId(1), rid(1))],
+            "this catalog may be older than the node"
+        );
         fleet.release_silent(&catalog, heard + SILENCE_MAX);
-        assert!(!fleet.has_faults());
+        assert_eq!(fleet.damaged(), []);
     }
 
     #[test]

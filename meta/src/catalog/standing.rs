@@ -26,11 +26,16 @@ impl Catalog {
     #[must_use]
     pub fn replicas_wanted(&self, table: &Table) -> usize {
         match &table.kind {
-            TableKind::Reference => self.data_nodes().filter(|node| self.joins_here(node)).count(),
+            TableKind::Reference => self.reference_replicas_wanted(),
             TableKind::Hypertable(made) => {
                 usize::from(made.replication_factor).min(made.data_nodes.len())
             }
         }
+    }
+
+    /// Returns the number of replicas that each reference table should have.
+    pub(crate) fn reference_replicas_wanted(&self) -> usize {
+        self.data_nodes().filter(|node| self.joins_here(node)).count()
     }
 
     /// Returns true if reference tables need a replica on the node: it holds hypertable rows to join with, or may

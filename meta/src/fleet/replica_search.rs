@@ -2,11 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use hypertide_proto::{ids::ChunkId, wire::meta::ChunkProgress};
-use imbl::{OrdMap, ordmap::DiffItem};
+use hypertide_proto::ids::ChunkId;
 
 use super::ReportedChunks;
-use crate::catalog::Catalog;
+use crate::{
+    catalog::Catalog,
+    reconcile::{chunk_index::changed_keys, plan::SeenChunk},
+};
 
 /// The input and the result of the last search.
 #[derive(Debug, Default)]
@@ -23,7 +25,7 @@ impl ReplicaSearch {
         &mut self,
         catalog: &Catalog,
         reported: &ReportedChunks,
-        test: impl Fn(ChunkId, &ChunkProgress) -> Option<T>,
+        test: impl Fn(ChunkId, &SeenChunk) -> Option<T>,
     ) -> Vec<(ChunkId, T)> {
         let candidates: BTreeSet<ChunkId> = match &self.last {
             None => reported.keys().copied().collect(),
@@ -44,22 +46,11 @@ impl ReplicaSearch {
     }
 }
 
-/// Returns the keys in which two maps differ. Skips the parts that they share.
-fn changed_keys<'a, V: PartialEq>(
-    before: &'a OrdMap<ChunkId, V>,
-    after: &'a OrdMap<ChunkId, V>,
-) -> impl Iterator<Item = ChunkId> + 'a {
-    before.diff(after).map(|item| match item {
-        DiffItem::Add(id, _) | DiffItem::Remove(id, _) | DiffItem::Update { new: (id, _), .. } => {
-            *id
-        }
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use std::cell::Cell;
 
+    use hypertide_proto::ids::Csn;
     use rand::{Rng, SeedableRng, rngs::StdRng};
 
     use super::*;
@@ -68,7 +59,7 @@ mod tests {
     #[test]
     fn a_repeated_search_finds_the_same_as_a_new_one_and_tests_few_replicas() {
         let mut random = StdRng::seed_from_u64(1);
-        let report = |applied_csn| ChunkProgress { applied_csn, ..ChunkProgress::default() };
+        let report = |csn| SeenChunk { csn: Csn(csn), ..SeenChunk::default() };
         let mut reported: ReportedChunks = (0..5000).map(|id| (ChunkId(id), report(0))).collect();
         let (mut catalog, mut search) = (Catalog::default(), ReplicaSearch::default());
         for round in 0..200 {
@@ -79,9 +70,9 @@ mod tests {
                 _ => drop(reported.insert(id, report(random.random_range(0..2)))),
             }
             let tested = Cell::new(0);
-            let test = |id, report: &ChunkProgress| {
+            let test = |id, report: &SeenChunk| {
                 tested.set(tested.get() + 1);
-                ((report.applied_csn == 1) != catalog.tails.contains_key(&id)).then_some(())
+                ((report.csn == Csn(1)) != catalog.tails.contains_key(&id)).then_some(())
             };
             let found = search.run(&catalog, &reported, test);
             assert!(round == 0 || tested.get() <= found.len() + 1, "{} tests", tested.get());

@@ -16,25 +16,26 @@ const REWRITES_PER_NODE: usize = 1;
 /// Time during which only the requesting statement compresses, in milliseconds of log time.
 pub(super) const ALONE_MS: u64 = 10_000;
 
-/// Returns the compression actions for all chunks.
-pub(super) fn actions(scene: &Scene<'_>) -> Vec<Action> {
+/// Returns the compression actions for these chunks.
+pub(super) fn actions<'c>(
+    scene: &Scene<'_>,
+    chunks: impl Iterator<Item = &'c Chunk>,
+) -> Vec<Action> {
     let mut load: BTreeMap<NodeId, usize> = BTreeMap::new();
     for ((_, node), under_way) in scene.compressing {
         *load.entry(*node).or_default() += usize::from(*under_way);
     }
     let mut actions = Vec::new();
-    for chunk in scene.catalog.chunks() {
+    for chunk in chunks {
         let Some(asked) = chunk.asked else { continue };
         if scene.now_ms.saturating_sub(asked.at_ms) < ALONE_MS {
             continue;
         }
-        let replicas: Vec<(Rid, Option<SeenChunk>)> =
-            chunk.in_sync.iter().map(|rid| (*rid, seen(scene, chunk, *rid))).collect();
+        let replicas = seen_replicas(scene, chunk);
         for (rid, seen) in &replicas {
             let busy = load.entry(rid.node).or_default();
             let known = scene.compressing.contains_key(&(chunk.id, rid.node));
-            let lacks = seen.is_some_and(|seen| !follows(asked, seen.compression));
-            if lacks && !known && *busy < REWRITES_PER_NODE {
+            if needs_rewrite(asked, *seen) && !known && *busy < REWRITES_PER_NODE {
                 *busy += 1;
                 actions.push(Action::Compress { chunk: chunk.id, rid: *rid });
             }
@@ -42,6 +43,22 @@ pub(super) fn actions(scene: &Scene<'_>) -> Vec<Action> {
         actions.extend(note(chunk, asked, &replicas));
     }
     actions
+}
+
+/// Returns true if the chunk needs a compression action, now or after a wait.
+pub(super) fn is_unfinished(scene: &Scene<'_>, chunk: &Chunk) -> bool {
+    let Some(asked) = chunk.asked else { return false };
+    let replicas = seen_replicas(scene, chunk);
+    replicas.iter().any(|(_, seen)| needs_rewrite(asked, *seen))
+        || note(chunk, asked, &replicas).is_some()
+}
+
+fn seen_replicas(scene: &Scene<'_>, chunk: &Chunk) -> Vec<(Rid, Option<SeenChunk>)> {
+    chunk.in_sync.iter().map(|rid| (*rid, seen(scene, chunk, *rid))).collect()
+}
+
+fn needs_rewrite(asked: Asked, seen: Option<SeenChunk>) -> bool {
+    seen.is_some_and(|seen| !follows(asked, seen.compression))
 }
 
 /// Returns the replica as its node reported it, if the node serves and the replica is intact.

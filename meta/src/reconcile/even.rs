@@ -13,18 +13,25 @@
 //!   node, the second half alone would unbalance the bytes, and the next round would move the chunk back, for ever.
 //! - While the bytes are unbalanced, moves of rows do not widen the difference between the two nodes. Once they are
 //!   balanced, they stay so.
+//!
+//! A round visits the data nodes and the chunks that receive rows. While the nodes are uneven, it also visits the groups
+//! of chunks ([`ChunkGroup`]) on the heaviest or the lightest node, and in them only the chunks of a size that helps.
 
 use std::{
     cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
 };
 
-use hypertide_proto::ids::{ChunkId, Csn, NodeId, Rid};
+use hypertide_proto::ids::{ChunkId, NodeId, Rid};
 
-use super::plan::{COPIES_PER_NODE, Reason, Scene, Wish, is_damaged};
+use super::{
+    chunk_index::ChunkIndex,
+    chunk_sizes::{ChunkGroup, ChunksBySize},
+    plan::{COPIES_PER_NODE, Reason, Scene, Wish, is_damaged},
+};
 use crate::catalog::{Chunk, ChunkState, DataNode};
 
-/// Weights are fractions of the total, in units of 1/`WHOLE`.
+/// Shares are fractions of the total, in units of 1/`WHOLE`.
 const WHOLE: u64 = 1 << 32;
 /// Tolerated difference between the heaviest and the lightest node, in percent of the mean: for bytes, and for rows,
 /// which fluctuate more.
@@ -36,23 +43,26 @@ const BYTES_MIN: u64 = 1 << 20;
 const MOVES_MAX: usize = 4;
 
 /// Returns the weight of each data node: its share of all bytes plus its share of the rows written now.
-pub(super) fn loads(scene: &Scene<'_>) -> BTreeMap<NodeId, u64> {
-    let weights = Weights::of(scene);
-    let (bytes, rows) = (weights.loads(scene, Kind::Bytes), weights.loads(scene, Kind::Rows));
-    bytes.0.iter().map(|(node, load)| (*node, load + rows.of(*node))).collect()
+pub(super) fn loads(scene: &Scene<'_>, index: &ChunkIndex) -> BTreeMap<NodeId, u64> {
+    let weights = Weights { scene, index };
+    let [bytes, rows] = [Kind::Bytes, Kind::Rows].map(|kind| weights.loads(kind));
+    let [all_bytes, all_rows] = [Kind::Bytes, Kind::Rows].map(|kind| weights.held(kind).total());
+    let load = |node| share(bytes.of(node), all_bytes) + share(rows.of(node), all_rows);
+    scene.catalog.data_nodes().map(|node| (node.id(), load(node.id()))).collect()
 }
 
 /// Returns the moves that balance the nodes best, as far as they are worthwhile and can begin now.
-pub(super) fn moves(scene: &Scene<'_>) -> Vec<Wish> {
-    let weights = Weights::of(scene);
-    if weights.bytes < BYTES_MIN || !weights.are_complete(scene) {
+pub(super) fn moves(scene: &Scene<'_>, index: &ChunkIndex) -> Vec<Wish> {
+    let weights = Weights { scene, index };
+    if weights.held(Kind::Bytes).total() < BYTES_MIN || !weights.are_complete() {
         return Vec::new();
     }
     let copies = scene.running.iter().flat_map(|((_, target), source)| [*target, *source]);
     let mut round = Round {
         scene,
-        bytes: weights.loads(scene, Kind::Bytes),
-        rows: weights.loads(scene, Kind::Rows),
+        index,
+        bytes: weights.loads(Kind::Bytes),
+        rows: weights.loads(Kind::Rows),
         weights,
         moving: scene.running.keys().map(|(chunk, _)| *chunk).collect(),
         copies: copies.collect(),
@@ -95,17 +105,30 @@ impl Loads {
         self.0.get(&node).copied().unwrap_or(0)
     }
 
-    fn shift(&mut self, weight: u64, from: NodeId, to: NodeId) {
-        let load = self.0.entry(from).or_default();
+    fn total(&self) -> u64 {
+        self.0.values().sum()
+    }
+
+    fn add(&mut self, weight: u64, node: NodeId) {
+        *self.0.entry(node).or_default() += weight;
+    }
+
+    fn subtract(&mut self, weight: u64, node: NodeId) {
+        let load = self.0.entry(node).or_default();
         *load = load.saturating_sub(weight);
-        *self.0.entry(to).or_default() += weight;
+    }
+
+    fn shift(&mut self, weight: u64, from: NodeId, to: NodeId) {
+        self.subtract(weight, from);
+        self.add(weight, to);
     }
 }
 
 /// State of one planning round, including the moves planned so far.
 struct Round<'a> {
     scene: &'a Scene<'a>,
-    weights: Weights,
+    index: &'a ChunkIndex,
+    weights: Weights<'a>,
     bytes: Loads,
     rows: Loads,
     moving: BTreeSet<ChunkId>,
@@ -120,11 +143,13 @@ impl Round<'_> {
         let Some((heavy, light, gap)) = self.uneven(&self.bytes, BYTES_PERCENT) else {
             return Vec::new();
         };
-        let best = self.candidates(heavy, light).filter(|chunk| {
-            let weight = self.weights.weigh(Kind::Bytes, chunk.id);
-            // At most half of the difference; otherwise the heavy and the light node would change roles.
-            weight > 0 && weight <= gap / 2
+        // At most half of the difference; otherwise the heavy and the light node would change roles.
+        let best = self.movable_groups(heavy, light).flat_map(|chunks| {
+            let small = chunks.range(..=(gap / 2, ChunkId(u64::MAX)));
+            small.rev().take_while(|(bytes, _)| *bytes > 0)
         });
+        let best = best.map(|(_, id)| self.index.visit(*id));
+        let best = best.filter(|chunk| self.is_free(chunk, heavy, light));
         // Prefer chunks that receive no rows, so that the balance of rows is kept.
         let best = best.max_by_key(|chunk| {
             let (rows, bytes) = self.weights.both(chunk.id);
@@ -139,32 +164,48 @@ impl Round<'_> {
         let Some((heavy, light, gap)) = self.uneven(&self.rows, ROWS_PERCENT) else {
             return Vec::new();
         };
-        let best = self.candidates(heavy, light).filter(|chunk| {
+        let best = self.weights.hot_chunks().filter(|chunk| {
             let weight = self.weights.weigh(Kind::Rows, chunk.id);
-            weight > 0 && weight <= gap / 2
+            (1..=gap / 2).contains(&weight)
+                && ChunkGroup::of(chunk).is_some_and(|group| self.is_movable(&group, heavy, light))
+                && self.is_free(chunk, heavy, light)
         });
         let best = best.max_by_key(|chunk| (self.weights.weigh(Kind::Rows, chunk.id), chunk.id));
         let Some(best) = best.map(|chunk| chunk.id) else { return Vec::new() };
         let there = Move { chunk: best, from: heavy, to: light };
-        let (rows, weight) = self.weights.both(best);
         let mut after = self.bytes.clone();
-        after.shift(weight, heavy.node, light.node);
+        after.shift(self.weights.weigh(Kind::Bytes, best), heavy.node, light.node);
         if self.keeps_bytes(&after, heavy, light) {
             return vec![there];
         }
-        // Find a chunk of about the same size that receives few rows, for the other direction.
-        let back = self.candidates(light, heavy).filter(|chunk| {
-            let (its_rows, its_bytes) = self.weights.both(chunk.id);
+        self.find_move_back(there, &after).map_or_else(Vec::new, |back| vec![there, back])
+    }
+
+    /// Finds a chunk of about the same size that receives few rows, for the other direction. `after` has the bytes after
+    /// the first move.
+    fn find_move_back(&self, there: Move, after: &Loads) -> Option<Move> {
+        let Move { chunk, from: heavy, to: light } = there;
+        let (rows, weight) = self.weights.both(chunk);
+        let keeps_bytes = |(bytes, _): &&(u64, ChunkId)| {
             let mut swapped = after.clone();
-            swapped.shift(its_bytes, light.node, heavy.node);
-            its_rows <= rows / 4 && self.keeps_bytes(&swapped, heavy, light)
+            swapped.shift(*bytes, light.node, heavy.node);
+            self.keeps_bytes(&swapped, heavy, light)
+        };
+        // An exchange of equal sizes changes nothing, so the sizes that keep the balance are a range around this one.
+        let equal = (weight, ChunkId(0));
+        let back = self.movable_groups(light, heavy).flat_map(|chunks| {
+            let smaller = chunks.range(..equal).rev().take_while(keeps_bytes);
+            smaller.chain(chunks.range(equal..).take_while(keeps_bytes))
+        });
+        let back = back.map(|(_, id)| self.index.visit(*id)).filter(|chunk| {
+            self.weights.weigh(Kind::Rows, chunk.id) <= rows / 4
+                && self.is_free(chunk, light, heavy)
         });
         let back = back.min_by_key(|chunk| {
             let (its_rows, its_bytes) = self.weights.both(chunk.id);
             (its_bytes.abs_diff(weight), its_rows, chunk.id)
         });
-        let back = back.map(|chunk| Move { chunk: chunk.id, from: light, to: heavy });
-        back.map_or_else(Vec::new, |back| vec![there, back])
+        back.map(|chunk| Move { chunk: chunk.id, from: light, to: heavy })
     }
 
     /// Returns true if moves between two nodes that balance rows may change the bytes to `after`.
@@ -192,8 +233,7 @@ impl Round<'_> {
 
     fn tolerated(&self, loads: &Loads, percent: u64) -> u64 {
         let total: u64 = self.nodes().map(|node| loads.of(node.id())).sum();
-        let mean = total.checked_div(self.nodes().count() as u64).unwrap_or(0);
-        mean / 100 * percent
+        total.saturating_mul(percent).checked_div(100 * self.nodes().count() as u64).unwrap_or(0)
     }
 
     /// Returns the nodes between which chunks may be moved.
@@ -201,23 +241,29 @@ impl Round<'_> {
         self.scene.catalog.data_nodes().filter(|node| node.takes_new_chunks())
     }
 
-    /// Returns the chunks whose replica on `from` could be on `to` instead.
-    fn candidates(&self, from: Rid, to: Rid) -> impl Iterator<Item = &Chunk> {
+    /// Returns the groups of chunks whose replicas on `from` could be on `to` instead.
+    fn movable_groups(&self, from: Rid, to: Rid) -> impl Iterator<Item = &ChunksBySize> {
+        let groups = self.index.sizes.groups_on(from.node).inspect(|_| self.index.count_visit());
+        groups.filter(move |(group, _)| self.is_movable(group, from, to)).map(|(_, chunks)| chunks)
+    }
+
+    /// Returns true if the group's replicas on `from` could be on `to` instead.
+    fn is_movable(&self, group: &ChunkGroup, from: Rid, to: Rid) -> bool {
         let catalog = self.scene.catalog;
-        let fits = move |chunk: &&Chunk| {
-            let table = catalog.table(chunk.table).and_then(|table| table.hypertable());
-            let target = catalog.data_node(to.node);
-            let taken = table
-                .zip(target)
-                .is_some_and(|(made, target)| catalog.takes_chunks_of(made, target));
-            let held = chunk.in_sync.contains(&from) && !is_damaged(self.scene, chunk, from);
-            let free = chunk.joining.is_empty()
-                && chunk.members().all(|rid| rid.node != to.node)
-                && !self.moving.contains(&chunk.id)
-                && !self.scene.failed.contains(&(chunk.id, to.node));
-            chunk.state != ChunkState::Damaged && held && free && taken
-        };
-        catalog.chunks().filter(fits)
+        let table = catalog.table(group.table).and_then(|table| table.hypertable());
+        let target = catalog.data_node(to.node);
+        group.in_sync.contains(&from)
+            && group.in_sync.iter().all(|rid| rid.node != to.node)
+            && table.zip(target).is_some_and(|(made, target)| catalog.takes_chunks_of(made, target))
+    }
+
+    /// Returns true if neither damage nor another copy keeps a chunk of a movable group from moving now.
+    fn is_free(&self, chunk: &Chunk, from: Rid, to: Rid) -> bool {
+        chunk.state != ChunkState::Damaged
+            && !is_damaged(self.scene, chunk, from)
+            && chunk.joining.is_empty()
+            && !self.moving.contains(&chunk.id)
+            && !self.scene.failed.contains(&(chunk.id, to.node))
     }
 
     /// Returns true if the nodes can take part in all these moves at once.
@@ -239,50 +285,28 @@ impl Round<'_> {
     }
 }
 
-/// Weights of the replicas, and the totals to which they are relative.
-struct Weights {
-    /// Bytes of one replica of each chunk: the largest reported value, because a new replica has not reported yet.
-    chunks: BTreeMap<ChunkId, u64>,
-    /// Write rates of the chunks that receive rows.
-    hot: BTreeMap<ChunkId, u64>,
-    /// Totals over all in-sync replicas.
-    bytes: u64,
-    rows: u64,
+/// Weights of the replicas: their sizes in bytes, and their write rates.
+#[derive(Clone, Copy)]
+struct Weights<'a> {
+    scene: &'a Scene<'a>,
+    index: &'a ChunkIndex,
 }
 
-impl Weights {
-    fn of(scene: &Scene<'_>) -> Self {
-        let mut chunks: BTreeMap<ChunkId, u64> = BTreeMap::new();
-        for (id, seen) in scene.seen.values().flat_map(|node| &node.chunks) {
-            let bytes = chunks.entry(*id).or_default();
-            *bytes = seen.bytes.max(*bytes);
-        }
-        let copies =
-            |id: &ChunkId| scene.catalog.chunk(*id).map_or(0, |chunk| chunk.in_sync.len() as u64);
-        let bytes = chunks.iter().map(|(id, bytes)| bytes * copies(id)).sum();
-        let rows = scene.hot.iter().map(|(id, rows)| rows * copies(id)).sum();
-        Self { chunks, hot: scene.hot.clone(), bytes, rows }
-    }
-
+impl Weights<'_> {
     /// Returns true if the weight of every node is known. Otherwise a node would look too light or too heavy, and the
     /// chunks that it is given would have to leave it again.
-    fn are_complete(&self, scene: &Scene<'_>) -> bool {
+    fn are_complete(&self) -> bool {
+        let Self { scene, index } = *self;
         // The replica is in sync, but the copy has not ended yet: it is not known that the source is to be removed.
         let ends = |(id, target): &(ChunkId, NodeId)| {
             let chunk = scene.catalog.chunk(*id);
             chunk.is_some_and(|chunk| chunk.in_sync.iter().any(|rid| rid.node == *target))
         };
         // The only replica has just been moved, and its new node has not reported it yet.
-        let unreported = |chunk: &Chunk| {
-            let reports = |rid: &Rid| {
-                scene.seen.get(&rid.node).is_some_and(|seen| seen.rid == *rid)
-                    && !is_damaged(scene, chunk, *rid)
-            };
-            chunk.last_csn > Csn(0)
-                && !self.chunks.contains_key(&chunk.id)
-                && chunk.in_sync.iter().any(reports)
+        let unreported = |(id, rid): &(ChunkId, Rid)| {
+            index.sizes.bytes_of(*id).is_none() && !is_damaged(scene, index.visit(*id), *rid)
         };
-        !scene.running.keys().any(ends) && !scene.catalog.chunks().any(unreported)
+        !scene.running.keys().any(ends) && !index.unlisted.iter().any(unreported)
     }
 
     /// Returns the weights of one replica: rows and bytes.
@@ -291,22 +315,40 @@ impl Weights {
     }
 
     fn weigh(&self, kind: Kind, chunk: ChunkId) -> u64 {
-        let (weights, whole) = match kind {
-            Kind::Bytes => (&self.chunks, self.bytes),
-            Kind::Rows => (&self.hot, self.rows),
+        let weight = match kind {
+            Kind::Bytes => self.index.sizes.bytes_of(chunk),
+            Kind::Rows => self.scene.hot.get(&chunk).copied(),
         };
-        share(weights.get(&chunk).copied().unwrap_or(0), whole)
+        weight.unwrap_or(0)
+    }
+
+    /// Returns the chunks that receive rows, except for those dropped since the rates were measured.
+    fn hot_chunks(&self) -> impl Iterator<Item = &Chunk> {
+        let ids = self.scene.hot.keys().inspect(|_| self.index.count_visit());
+        ids.filter_map(|id| self.scene.catalog.chunk(*id))
+    }
+
+    /// Returns the weight of the in-sync replicas on each node.
+    fn held(&self, kind: Kind) -> Loads {
+        if kind == Kind::Bytes {
+            return Loads(self.index.sizes.node_bytes().clone());
+        }
+        let mut loads = Loads::default();
+        for chunk in self.hot_chunks() {
+            let weight = self.weigh(kind, chunk.id);
+            chunk.in_sync.iter().for_each(|rid| loads.add(weight, rid.node));
+        }
+        loads
     }
 
     /// Returns the weights of the nodes after all copies in progress are complete and have replaced their sources.
-    fn loads(&self, scene: &Scene<'_>, kind: Kind) -> Loads {
-        let nodes = scene.catalog.data_nodes().map(|node| (node.id(), 0));
-        let mut loads = Loads(nodes.collect());
-        for chunk in scene.catalog.chunks() {
-            let weight = self.weigh(kind, chunk.id);
-            let goes = scene.leaving.get(&chunk.id);
-            for rid in chunk.in_sync.iter().filter(|rid| Some(&rid.node) != goes) {
-                *loads.0.entry(rid.node).or_default() += weight;
+    fn loads(&self, kind: Kind) -> Loads {
+        let scene = self.scene;
+        let mut loads = self.held(kind);
+        for (id, node) in scene.leaving {
+            let chunk = scene.catalog.chunk(*id);
+            if chunk.is_some_and(|chunk| chunk.in_sync.iter().any(|rid| rid.node == *node)) {
+                loads.subtract(self.weigh(kind, *id), *node);
             }
         }
         for ((id, target), source) in scene.running {

@@ -2,14 +2,17 @@
 //!
 //! [`detect`] judges the health of data nodes from their heartbeats. [`plan`] compares the catalog with the reports of
 //! the data nodes and returns actions. `run` performs the actions and tracks those in progress. `detect` and `plan` are
-//! pure functions, and [`standing`] measures the time for which a node has been in a state. A new leader starts from the catalog and from the heartbeats, which every access node receives;
+//! deterministic, [`chunk_index`] tells `plan` which chunks to visit, and [`standing`] measures the time for which a node
+//! has been in a state. A new leader starts from the catalog and from the heartbeats, which every access node receives;
 //! nothing else is handed over, and repeating a completed action has no effect.
 
+pub mod chunk_index;
+mod chunk_sizes;
 mod compression;
 pub mod detect;
 mod even;
+mod job_queue;
 pub mod plan;
-mod plan_timer;
 mod progress;
 mod rewrite;
 pub(crate) mod run;

@@ -14,6 +14,9 @@
 //! - Surplus replicas are removed.
 //!
 //! Independently of this, replicas are compressed or decompressed as requested.
+//!
+//! A plan visits each data node, the orders, and the chunks that changed since the last plan, receive rows, or have
+//! unfinished work ([`ChunkIndex`]). It visits all chunks only at first and after a data node has changed.
 
 use std::{
     cell::OnceCell,
@@ -22,8 +25,9 @@ use std::{
 };
 
 use hypertide_proto::ids::{ChunkId, Csn, Epoch, NodeId, Rid};
+use imbl::OrdMap;
 
-use super::{compression, even};
+use super::{chunk_index::ChunkIndex, compression, even};
 use crate::{
     catalog::{
         Catalog, Chunk, ChunkState, DataNode, DiskState, Health, Held, Order, Table, TableKind,
@@ -45,8 +49,8 @@ pub const DEAD_AFTER_MS: u64 = 5 * 60 * 1000;
 pub struct SeenNode {
     /// The disk that reported.
     pub rid: Rid,
-    /// Its chunks.
-    pub chunks: BTreeMap<ChunkId, SeenChunk>,
+    /// Its chunks. Successive reports share the unchanged ones, which makes comparing them cheap.
+    pub chunks: OrdMap<ChunkId, SeenChunk>,
     /// Chunks with corrupt data, and chunks that the node should hold but has deleted.
     pub damaged: BTreeSet<ChunkId>,
 }
@@ -60,6 +64,10 @@ pub struct SeenChunk {
     pub chain: u128,
     /// Size on disk.
     pub bytes: u64,
+    /// Size of the rows in the journal that are not in a segment yet.
+    pub recent_bytes: u64,
+    /// Number of rows.
+    pub rows: u64,
     /// Compression state; `None` if nothing is compressed.
     pub compression: Option<SeenCompression>,
 }
@@ -176,21 +184,22 @@ pub enum Action {
     },
 }
 
-/// Returns the next actions.
+/// Returns the next actions. They depend on the scene alone: `index` is kept from one call to the next only to save work.
 #[must_use]
-pub fn plan(scene: &Scene<'_>) -> Vec<Action> {
-    let planner = Planner {
-        scene: *scene,
-        dead: dead_nodes(scene),
-        loads: OnceCell::new(),
-        reference_replicas: OnceCell::new(),
-    };
+pub fn plan(scene: &Scene<'_>, index: &mut ChunkIndex) -> Vec<Action> {
+    index.update(scene);
+    plan_unsettled(scene, index)
+}
+
+/// Returns the next actions, given an index that is up to date.
+pub(super) fn plan_unsettled(scene: &Scene<'_>, index: &ChunkIndex) -> Vec<Action> {
+    let planner = Planner { scene: *scene, index, dead: dead_nodes(scene), loads: OnceCell::new() };
     let (mut actions, mut joins) = (planner.shrinks(), Vec::new());
     let mut returns = BTreeMap::<Rid, Vec<Held>>::new();
     let mut seals: Vec<&Chunk> = Vec::new();
-    for chunk in scene.catalog.chunks().filter(|chunk| chunk.state != ChunkState::Damaged) {
+    for chunk in index.unsettled_chunks().filter(|chunk| chunk.state != ChunkState::Damaged) {
         let Some(table) = scene.catalog.table(chunk.table) else { continue };
-        if planner.at_rest(chunk, table) {
+        if index.is_at_rest(scene, chunk) {
             continue;
         }
         actions.extend(planner.demotions(chunk));
@@ -219,10 +228,10 @@ pub fn plan(scene: &Scene<'_>) -> Vec<Action> {
     // Rebalance only when no surplus replica is left: until then, the final weight of the nodes is unknown.
     let settled = !actions.iter().any(|action| matches!(action, Action::Remove { .. }));
     if joins.is_empty() && settled && scene.catalog.rebalancing().enabled {
-        joins.extend(even::moves(scene));
+        joins.extend(even::moves(scene, index));
     }
     actions.extend(planner.admit(joins));
-    actions.extend(compression::actions(scene));
+    actions.extend(compression::actions(scene, index.unsettled_chunks()));
     actions
 }
 
@@ -260,13 +269,11 @@ fn is_gone(node: &DataNode) -> bool {
 
 struct Planner<'a> {
     scene: Scene<'a>,
+    index: &'a ChunkIndex,
     /// Nodes that do not serve; true if they are no longer awaited.
     dead: BTreeMap<NodeId, bool>,
     /// Weight of each node, computed on first use.
     loads: OnceCell<BTreeMap<NodeId, u64>>,
-    /// Number of replicas of each reference table, computed on first use. While a node is drained, this visits all
-    /// tables.
-    reference_replicas: OnceCell<usize>,
 }
 
 impl Planner<'_> {
@@ -287,24 +294,9 @@ impl Planner<'_> {
         self.node(node).is_some_and(|node| node.draining)
     }
 
-    /// Returns true if the chunk needs no action. That is the case for nearly all chunks.
-    fn at_rest(&self, chunk: &Chunk, table: &Table) -> bool {
-        let sound = |rid: &Rid| {
-            self.takes_rows(rid.node) && !self.draining(rid.node) && !self.damaged(chunk, *rid)
-        };
-        chunk.joining.is_empty()
-            && chunk.left.is_empty()
-            && chunk.in_sync.iter().all(sound)
-            && chunk.in_sync.len() == self.wanted(table)
-    }
-
     /// Returns the number of replicas that each chunk of the table should have.
     fn wanted(&self, table: &Table) -> usize {
-        let wanted = || self.scene.catalog.replicas_wanted(table);
-        match &table.kind {
-            TableKind::Reference => *self.reference_replicas.get_or_init(wanted),
-            TableKind::Hypertable(_) => wanted(),
-        }
+        self.index.replicas_wanted(self.scene.catalog, table)
     }
 
     fn damaged(&self, chunk: &Chunk, rid: Rid) -> bool {
@@ -332,7 +324,7 @@ impl Planner<'_> {
                 let joins = chunk.joining.iter().any(|joiner| joiner.rid == rid);
                 joins || (chunk.in_sync.contains(&rid) && dispensable(chunk))
             };
-            let chunks = self.scene.catalog.chunks().filter(goes).map(|chunk| chunk.id);
+            let chunks = self.index.unsettled_chunks().filter(goes).map(|chunk| chunk.id);
             let chunks: Vec<ChunkId> = chunks.collect();
             let parts = chunks.chunks(CHUNKS_PER_COMMAND);
             actions.extend(parts.map(|part| Action::Shrink { rid, chunks: part.to_vec() }));
@@ -495,7 +487,7 @@ impl Planner<'_> {
         let hash = chunk.slices.get(1).map(|slice| slice.start().max(0));
         let bucket = made.map_or(&[][..], |made| made.bucket_nodes(hash));
         let detached = |rid: &Rid| made.is_some_and(|made| !made.data_nodes.contains(&rid.node));
-        let loads = self.loads.get_or_init(|| even::loads(&self.scene));
+        let loads = self.loads.get_or_init(|| even::loads(&self.scene, self.index));
         let load = |rid: &Rid| loads.get(&rid.node).copied().unwrap_or(0);
         let worst = self.sound(chunk).max_by_key(|rid| {
             let leaves = self.draining(rid.node) || detached(rid) || !self.takes_rows(rid.node);

@@ -96,11 +96,6 @@ impl Jobs {
         }
     }
 
-    /// Returns true if no copy or rewrite runs, waits for a retry, or has left a replica to be removed.
-    pub(super) fn is_idle(&self) -> bool {
-        self.jobs.is_empty() && self.rewrites.is_empty() && self.leaving.is_empty()
-    }
-
     /// Records that a surplus replica of the chunk was removed.
     pub(super) fn left(&mut self, chunk: ChunkId) {
         self.leaving.remove(&chunk);

@@ -4,8 +4,9 @@
 //! leadership, running tasks may finish, because the catalog accepts or refuses each of their steps by its current
 //! state.
 //!
-//! Every round visits all data nodes. Only a plan visits all chunks: it runs on a thread of its own, and
-//! [`PlanTimer`] keeps it rare while there is nothing to do.
+//! Every round visits all data nodes, to judge them. No round visits all chunks, tables or jobs while the data nodes stay
+//! as they are: see [`ChunkIndex`], [`WriteRates`] and [`JobQueue`]. A plan runs on a thread of its own, and a long one is
+//! followed by a pause.
 
 use std::{
     collections::BTreeMap,
@@ -22,9 +23,10 @@ use hypertide_proto::{
 use tonic::Request;
 
 use super::{
+    chunk_index::ChunkIndex,
     detect::{SUSPECT_AFTER, Sign, judge, judge_disk},
+    job_queue::JobQueue,
     plan::{Action, Reason, Scene, SeenCompression, plan},
-    plan_timer::PlanTimer,
     progress::Phase,
     rewrite,
     standing::Standing,
@@ -35,6 +37,7 @@ use crate::{
     catalog::{
         Chunk, ChunkOrigin, Command, DataNode, DiskState, Health, Held, Joiner, Loss, Outcome,
     },
+    fleet::WALK_PAUSE,
     memory::now_ms,
     node::{CatalogWriter, Image, MetaNode},
 };
@@ -68,7 +71,10 @@ struct Watch {
     standing: Standing,
     probes: BTreeMap<NodeId, bool>,
     rates: WriteRates,
-    timer: PlanTimer,
+    job_queue: JobQueue,
+    index: ChunkIndex,
+    /// End of the pause after the last plan.
+    paused_until: Option<Instant>,
     round: u32,
 }
 
@@ -97,19 +103,11 @@ async fn round(node: &Arc<MetaNode>, watch: &mut Watch) {
     if watch.round.is_multiple_of(ROUNDS_PER_RATE) {
         watch.rates.measure(&image.catalog, Instant::now());
         keep_time(node, &image).await;
-        run_jobs(node, &image).await;
+        run_jobs(node, &image, &mut watch.job_queue).await;
     }
-    let now = Instant::now();
-    watch.timer.observe(&image.catalog, now);
-    let has_jobs = !node.jobs().is_idle();
-    if has_jobs || node.fleet().has_faults() {
-        watch.timer.alert(now);
-    }
-    if changed || (watch.timer.is_due(now) && watch.round.is_multiple_of(ROUNDS_PER_PLAN)) {
+    let is_due = watch.paused_until.is_none_or(|until| until <= Instant::now());
+    if changed || (is_due && watch.round.is_multiple_of(ROUNDS_PER_PLAN)) {
         let (image, actions) = next_actions(node, watch, leads).await;
-        if !actions.is_empty() {
-            watch.timer.alert(Instant::now());
-        }
         for action in actions {
             perform(node, &image, action).await;
         }
@@ -216,10 +214,9 @@ async fn keep_time(node: &MetaNode, image: &Image) {
 }
 
 /// Runs the jobs that are due.
-async fn run_jobs(node: &MetaNode, image: &Image) {
-    let now = log_time_ms(node);
-    for job in image.catalog.jobs().filter(|job| job.next_ms <= now) {
-        let ran = propose(node, Command::RunJob { job: job.id, at_once: false }).await;
+async fn run_jobs(node: &MetaNode, image: &Image, queue: &mut JobQueue) {
+    for job in queue.find_due(&image.catalog, log_time_ms(node)) {
+        let ran = propose(node, Command::RunJob { job, at_once: false }).await;
         if let Some(Outcome::Job(job, true)) = ran {
             match &job.error {
                 Some(error) => tracing::warn!("job {job} failed: {error}"),
@@ -247,9 +244,9 @@ async fn next_actions(
     let lost = watch.standing.lost_for(dead_after, leads.elapsed()).into_iter().collect();
     let (hot, now_ms) = (watch.rates.hot(), log_time_ms(node));
     let (planner, planned) = (Arc::clone(node), Arc::clone(&image));
+    let mut index = std::mem::take(&mut watch.index);
     let planning = tokio::task::spawn_blocking(move || {
-        planner.fleet().note_unlisted(&planned.catalog);
-        plan(&Scene {
+        let scene = Scene {
             catalog: &planned.catalog,
             seen: &planner.fleet().seen(),
             running: &jobs.running,
@@ -259,13 +256,18 @@ async fn next_actions(
             hot: &hot,
             now_ms,
             lost: &lost,
-        })
+        };
+        let actions = plan(&scene, &mut index);
+        planner.fleet().note_unlisted(&planned.catalog, &index.unlisted);
+        tracing::trace!("planned {} actions in {} visits to chunks", actions.len(), index.visits());
+        (actions, index)
     });
-    let actions = planning.await.unwrap_or_else(|error| {
+    let actions;
+    (actions, watch.index) = planning.await.unwrap_or_else(|error| {
         tracing::error!("could not plan the replicas of the chunks: {error}");
-        Vec::new()
+        Default::default()
     });
-    watch.timer.note_plan(began, Instant::now());
+    watch.paused_until = Some(Instant::now() + began.elapsed() * WALK_PAUSE);
     (image, actions)
 }
 

@@ -2,8 +2,12 @@
 //! always reaches a state without actions.
 
 mod balance;
+mod incremental;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    cell::RefCell,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use hypertide_proto::{
     ids::{AccessId, Boot, ChunkId, Csn, DiskId, NodeId, Rid, TableId, TxnId},
@@ -11,8 +15,9 @@ use hypertide_proto::{
 };
 
 use super::{
+    chunk_index::ChunkIndex,
     compression::ALONE_MS,
-    plan::{Action, Reason, Scene, SeenChunk, SeenCompression, SeenNode, plan},
+    plan::{Action, Reason, Scene, SeenChunk, SeenCompression, SeenNode, plan, plan_unsettled},
 };
 use crate::catalog::{
     Catalog, Changes, Chunk, ChunkState, Command, CommitPart, CommitRecord, Compression, DiskState,
@@ -36,6 +41,7 @@ struct Bench {
     /// Number of copies of each chunk.
     copies: BTreeMap<ChunkId, usize>,
     csn: u64,
+    index: RefCell<ChunkIndex>,
 }
 
 impl Bench {
@@ -55,6 +61,7 @@ impl Bench {
             lost: BTreeSet::new(),
             copies: BTreeMap::new(),
             csn: 0,
+            index: RefCell::default(),
         };
         let at = || "host:1".to_owned();
         let id = AccessId(1);
@@ -116,7 +123,12 @@ impl Bench {
 
     /// Commits a row on all members, which report it at once.
     fn commit(&mut self, id: ChunkId) {
-        let chunk = self.catalog.chunk(id).expect("a chunk").clone();
+        self.apply(&self.commit_command(id));
+        self.chunk(id.0).clone().members().for_each(|rid| self.hold(id, rid));
+    }
+
+    fn commit_command(&self, id: ChunkId) -> Command {
+        let chunk = self.chunk(id.0);
         let part = CommitPart {
             chunk: id,
             epoch: chunk.epoch,
@@ -127,8 +139,7 @@ impl Bench {
             keyed: false,
         };
         let txn = TxnId { access: AccessId(1), boot: Boot(1), seq: self.csn };
-        self.apply(&Command::Commit(CommitRecord { txn, write: None, parts: vec![part] }));
-        chunk.members().for_each(|rid| self.hold(id, rid));
+        Command::Commit(CommitRecord { txn, write: None, parts: vec![part] })
     }
 
     /// Makes the node report the chunk as the catalog has it.
@@ -138,7 +149,7 @@ impl Bench {
         let (csn, chain) = (chunk.last_csn, chunk.chain);
         let others = self.seen.values().filter_map(|node| node.chunks.get(&id));
         let bytes = others.map(|at| at.bytes).max().unwrap_or(BYTES);
-        let at = SeenChunk { csn, chain, bytes, compression };
+        let at = SeenChunk { csn, chain, bytes, compression, ..SeenChunk::default() };
         self.seen.get_mut(&rid.node).expect("seen").chunks.insert(id, at);
     }
 
@@ -147,8 +158,22 @@ impl Bench {
         self.apply(&Command::SetHealth { rid, health });
     }
 
+    /// Plans, and checks the index against a new one, and the actions against those of a plan that visits all chunks.
     fn plan(&self) -> Vec<Action> {
-        plan(&Scene {
+        let (scene, index) = (self.scene(), &mut self.index.borrow_mut());
+        let actions = plan(&scene, index);
+        let mut full = ChunkIndex::default();
+        full.update(&scene);
+        assert_eq!(index.unsettled, full.unsettled);
+        assert_eq!(index.unlisted, full.unlisted);
+        assert_eq!(index.sizes, full.sizes);
+        full.unsettled = self.catalog.chunks().map(|chunk| chunk.id).collect();
+        assert_eq!(actions, plan_unsettled(&scene, &full));
+        actions
+    }
+
+    fn scene(&self) -> Scene<'_> {
+        Scene {
             catalog: &self.catalog,
             seen: &self.seen,
             running: &self.running,
@@ -158,7 +183,7 @@ impl Bench {
             hot: &self.hot,
             now_ms: self.now_ms,
             lost: &self.lost,
-        })
+        }
     }
 
     fn perform(&mut self, action: Action) {
@@ -492,8 +517,8 @@ fn bytes_are_evened_out_though_rows_are_written_elsewhere() {
     let hot: Vec<ChunkId> = (1..=15).map(ChunkId).collect();
     bench.hot = hot.iter().map(|chunk| (*chunk, 1_000)).collect();
     for node in bench.seen.values_mut() {
-        for (chunk, at) in &mut node.chunks {
-            at.bytes = if hot.contains(chunk) { 1_000 } else { BYTES };
+        for chunk in node.chunks.clone().keys() {
+            node.chunks[chunk].bytes = if hot.contains(chunk) { 1_000 } else { BYTES };
         }
     }
     bench.add_node();

@@ -8,6 +8,7 @@ use std::{
 use hypertide_meta::{
     catalog::{Command, DataNode, Health, Held, Outcome},
     reconcile::{
+        chunk_index::ChunkIndex,
         detect::{HEARD_WITHIN, Sign, judge},
         plan::{Action, Scene, SeenChunk, SeenNode, plan},
         standing::Standing,
@@ -32,10 +33,11 @@ pub(crate) struct Heard {
 }
 
 /// State of the current leader.
-#[derive(Clone, Debug, Default)]
+#[derive(Debug, Default)]
 pub(crate) struct Leadership {
     pub(crate) since: u64,
     standing: Standing,
+    index: ChunkIndex,
     round: u64,
     jobs: BTreeMap<(ChunkId, NodeId), Job>,
     failed: BTreeMap<(ChunkId, NodeId), u64>,
@@ -132,7 +134,7 @@ impl Cluster {
         self.leadership.standing.observe(&self.catalog, Duration::from_millis(now));
         let lost = self.leadership.standing.lost_for(DEAD_AFTER, Duration::from_millis(now));
         let lost = lost.into_iter().collect();
-        let actions = plan(&Scene {
+        let scene = Scene {
             catalog: &self.catalog,
             seen: &seen,
             running: &running,
@@ -142,7 +144,9 @@ impl Cluster {
             hot: &hot,
             now_ms: self.clock(leader),
             lost: &lost,
-        });
+        };
+        let actions = plan(&scene, &mut self.leadership.index);
+        assert_eq!(actions, plan(&scene, &mut ChunkIndex::default()), "the index is outdated");
         for action in actions {
             self.perform(leader, action);
         }

@@ -1,0 +1,33 @@
+//! The scheduled jobs in the order of their next runs. A call visits only the jobs that changed or are due.
+
+use std::collections::BTreeSet;
+
+use hypertide_proto::ids::JobId;
+use imbl::OrdMap;
+
+use super::chunk_index::changed_keys;
+use crate::catalog::{Catalog, Job};
+
+/// The queue.
+#[derive(Debug, Default)]
+pub(super) struct JobQueue {
+    /// The jobs at the last call.
+    jobs: OrdMap<JobId, Job>,
+    /// The same jobs, each with the log time of its next run in milliseconds.
+    next_runs: BTreeSet<(u64, JobId)>,
+}
+
+impl JobQueue {
+    /// Returns the jobs of the catalog that are due at this log time, the most overdue first.
+    pub(super) fn find_due(&mut self, catalog: &Catalog, now_ms: u64) -> Vec<JobId> {
+        for id in changed_keys(&self.jobs, &catalog.jobs) {
+            if let Some(before) = self.jobs.get(&id) {
+                self.next_runs.remove(&(before.next_ms, id));
+            }
+            self.next_runs.extend(catalog.jobs.get(&id).map(|job| (job.next_ms, id)));
+        }
+        self.jobs = catalog.jobs.clone();
+        let due = self.next_runs.iter().take_while(|(next_ms, _)| *next_ms <= now_ms);
+        due.map(|(_, id)| *id).collect()
+    }
+}
