@@ -40,7 +40,7 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 
 use super::{Plan, short_circuit, yield_in_joins};
 use crate::planner::retry_stream::retry_before_rows;
-use partition::{Partition, Partitioner};
+use partition::{JoinPartitioner, SpilledPartition};
 
 /// Number of times that rows are divided. If they still do not fit, too many have the same key.
 const LEVELS_MAX: u64 = 4;
@@ -159,7 +159,7 @@ impl ExecutionPlan for SpillingJoinExec {
 }
 
 /// The rows of the left and the right input whose keys have the same hash.
-type Pair = [Arc<Partition>; 2];
+type Pair = [Arc<SpilledPartition>; 2];
 
 /// One execution of a join.
 struct JoinRun {
@@ -181,7 +181,7 @@ impl JoinRun {
     /// Writes both inputs to files, one after the other.
     async fn divide(&self, [left, right]: [&Plan; 2], level: u64) -> Result<Vec<Pair>> {
         let (left_keys, right_keys): (Vec<_>, Vec<_>) = self.join.on().iter().cloned().unzip();
-        let partitioner = Partitioner {
+        let partitioner = JoinPartitioner {
             context: &self.context,
             metrics: &self.metrics,
             seed: level,

@@ -28,7 +28,7 @@ use crate::planner::rules::Plan;
 const PARTITIONS: usize = 16;
 
 /// The way in which both inputs of a join are divided.
-pub(super) struct Partitioner<'a> {
+pub(super) struct JoinPartitioner<'a> {
     pub(super) context: &'a Arc<TaskContext>,
     pub(super) metrics: &'a SpillMetrics,
     /// Selects the hash function.
@@ -37,13 +37,13 @@ pub(super) struct Partitioner<'a> {
     pub(super) nulls_match: bool,
 }
 
-impl Partitioner<'_> {
+impl JoinPartitioner<'_> {
     /// Runs a plan and writes its rows to partitions.
     pub(super) async fn write(
         &self,
         input: &Plan,
         keys: &[Arc<dyn PhysicalExpr>],
-    ) -> Result<Vec<Arc<Partition>>> {
+    ) -> Result<Vec<Arc<SpilledPartition>>> {
         let spills =
             SpillManager::new(self.context.runtime_env(), self.metrics.clone(), input.schema())
                 .with_compression_type(self.context.session_config().spill_compression());
@@ -64,7 +64,7 @@ impl Partitioner<'_> {
         }
         let partitions = files.into_iter().map(|(file, bytes)| {
             let file = file.map(|mut file| file.finish()).transpose()?.flatten();
-            Ok(Arc::new(Partition { spills: spills.clone(), file, bytes }))
+            Ok(Arc::new(SpilledPartition { spills: spills.clone(), file, bytes }))
         });
         partitions.collect()
     }
@@ -94,14 +94,14 @@ impl Partitioner<'_> {
 }
 
 /// Rows in a spill file, which is deleted with this value.
-pub(super) struct Partition {
+pub(super) struct SpilledPartition {
     spills: SpillManager,
     /// `None` if there are no rows.
     file: Option<Arc<dyn SpillFile>>,
     bytes: usize,
 }
 
-impl Partition {
+impl SpilledPartition {
     pub(super) fn is_empty(&self) -> bool {
         self.file.is_none()
     }
@@ -118,7 +118,7 @@ impl Partition {
     }
 }
 
-impl PartitionStream for Partition {
+impl PartitionStream for SpilledPartition {
     fn schema(&self) -> &SchemaRef {
         self.spills.schema()
     }
@@ -130,8 +130,8 @@ impl PartitionStream for Partition {
     }
 }
 
-impl fmt::Debug for Partition {
+impl fmt::Debug for SpilledPartition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Partition").field("bytes", &self.bytes).finish_non_exhaustive()
+        f.debug_struct("SpilledPartition").field("bytes", &self.bytes).finish_non_exhaustive()
     }
 }
