@@ -23,6 +23,7 @@ mod input;
 mod listen;
 mod login;
 mod metadata;
+mod opaque_arc;
 mod parameters;
 mod prepared;
 mod sent_columns;

@@ -29,6 +29,7 @@ use super::{
     ingest, input,
     login::Login,
     metadata,
+    opaque_arc::OpaqueArc,
     parameters::parameter_schema,
     prepared::{self, Handle},
     sessions::Sessions,
@@ -49,13 +50,13 @@ type Call<T> = BoxFuture<'static, Result<T, Status>>;
 /// Flight SQL service; holds the state shared by all calls.
 #[derive(Clone, Debug)]
 pub(super) struct FlightService {
-    sessions: Arc<Sessions>,
+    sessions: OpaqueArc<Sessions>,
 }
 
 impl FlightService {
     /// Creates the service over this engine.
     pub(super) fn new(engine: Arc<Engine>) -> Self {
-        Self { sessions: Sessions::new(engine) }
+        Self { sessions: OpaqueArc::new(Sessions::new(engine)) }
     }
 
     /// Answers GetFlightInfo for a statement with the schema of its result, which requires planning.
@@ -68,7 +69,7 @@ impl FlightService {
         ticket: Bytes,
         request: Request<FlightDescriptor>,
     ) -> Call<Response<FlightInfo>> {
-        let sessions = Arc::clone(&self.sessions);
+        let sessions = self.sessions.get();
         let call = async move {
             let headers = request.metadata();
             let mut session = statement::session(&sessions, headers, &handle.transaction).await?;
@@ -87,7 +88,7 @@ impl FlightService {
     }
 
     fn rows(&self, handle: Handle, request: Request<Ticket>) -> Call<Response<RowStream>> {
-        let sessions = Arc::clone(&self.sessions);
+        let sessions = self.sessions.get();
         let call = async move { statement::rows(&sessions, request.metadata(), &handle).await };
         call.map_ok(Response::new).map_err(status).boxed()
     }
@@ -98,7 +99,7 @@ impl FlightService {
         request: Request<PeekableFlightDataStream>,
         bound: bool,
     ) -> Call<i64> {
-        let sessions = Arc::clone(&self.sessions);
+        let sessions = self.sessions.get();
         let call = async move {
             let headers = request.metadata();
             let mut session = statement::session(&sessions, headers, &handle.transaction).await?;
@@ -119,7 +120,7 @@ impl FlightService {
         command: CommandStatementIngest,
         request: Request<PeekableFlightDataStream>,
     ) -> Call<i64> {
-        let sessions = Arc::clone(&self.sessions);
+        let sessions = self.sessions.get();
         let call = async move {
             let headers = request.metadata().clone();
             let rows = input::batches(request.into_inner()).await?;
@@ -137,7 +138,7 @@ impl FlightService {
         query: ActionCreatePreparedStatementRequest,
         request: Request<Action>,
     ) -> Call<ActionCreatePreparedStatementResult> {
-        let sessions = Arc::clone(&self.sessions);
+        let sessions = self.sessions.get();
         let call = async move {
             let handle = Handle::new(query.query, query.transaction_id);
             let headers = request.metadata();
@@ -153,13 +154,13 @@ impl FlightService {
     }
 
     fn begin(&self, request: Request<Action>) -> Call<Bytes> {
-        let sessions = Arc::clone(&self.sessions);
+        let sessions = self.sessions.get();
         let call = async move { statement::begin_transaction(&sessions, request.metadata()).await };
         call.map_err(status).boxed()
     }
 
     fn end(&self, query: ActionEndTransactionRequest, request: Request<Action>) -> Call<()> {
-        let sessions = Arc::clone(&self.sessions);
+        let sessions = self.sessions.get();
         let call = async move {
             let commit = match query.action() {
                 EndTransaction::Commit => true,
@@ -176,7 +177,7 @@ impl FlightService {
     }
 
     fn image(&self) -> Call<Arc<hypertide_meta::Image>> {
-        let engine = Arc::clone(self.sessions.engine());
+        let engine = Arc::clone(self.sessions.get().engine());
         async move { statement::image(&engine).await.map_err(status) }.boxed()
     }
 }
@@ -350,11 +351,11 @@ impl FlightSqlService for FlightService {
     ) -> Result<Response<<Self as Rpc>::DoActionStream>, Status> {
         let Action { r#type: name, body } = request.into_inner();
         let body = match name.as_str() {
-            "OpenSession" => self.sessions.open().map_err(status)?.to_string().into(),
+            "OpenSession" => self.sessions.get().open().map_err(status)?.to_string().into(),
             "CloseSession" => {
                 let name = std::str::from_utf8(&body).ok();
                 if let Some(name) = name.and_then(|name| uuid::Uuid::try_parse(name).ok()) {
-                    self.sessions.close(name.as_bytes()).map_err(status)?;
+                    self.sessions.get().close(name.as_bytes()).map_err(status)?;
                 }
                 Bytes::new()
             }

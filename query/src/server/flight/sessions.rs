@@ -7,7 +7,6 @@
 
 use std::{
     collections::HashMap,
-    fmt,
     ops::{Deref, DerefMut},
     sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
     time::{Duration, Instant},
@@ -20,7 +19,7 @@ use tokio::{
 use tonic::metadata::MetadataMap;
 use uuid::Uuid;
 
-use super::login::Login;
+use super::{login::Login, opaque_arc::OpaqueArc};
 use crate::{Engine, Error, Session, SqlState, TransactionStatus};
 
 /// Header that names an open session.
@@ -52,28 +51,7 @@ struct Open {
 }
 
 /// A session that several calls use in turn.
-///
-/// It stays behind a trait object to keep this crate quick to compile; see
-/// [`crate::planner::context`].
-#[derive(Clone)]
-struct SharedSession(Arc<dyn Fn() -> Arc<AsyncMutex<Session>> + Send + Sync>);
-
-impl SharedSession {
-    fn new(session: Session) -> Self {
-        let session = Arc::new(AsyncMutex::new(session));
-        Self(Arc::new(move || Arc::clone(&session)))
-    }
-
-    fn get(&self) -> Arc<AsyncMutex<Session>> {
-        (self.0)()
-    }
-}
-
-impl fmt::Debug for SharedSession {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("SharedSession").finish_non_exhaustive()
-    }
-}
+type SharedSession = OpaqueArc<AsyncMutex<Session>>;
 
 /// Session of a running call.
 #[derive(Debug)]
@@ -148,7 +126,7 @@ impl Sessions {
     /// Opens a session and returns its name.
     pub(super) fn open(self: &Arc<Self>) -> Result<Uuid, Error> {
         let Login { role, .. } = Login::of_call()?;
-        let session = SharedSession::new(self.fresh(&role));
+        let session = SharedSession::new(Arc::new(AsyncMutex::new(self.fresh(&role))));
         let name = Uuid::new_v4();
         let mut open = self.lock();
         if open.len() >= SESSIONS_MAX {
