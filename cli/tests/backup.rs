@@ -187,6 +187,39 @@ async fn what_was_committed_up_to_the_snapshot_is_restored() {
     refuses(&first, (&source, &target)).await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn views_sequences_checks_and_comments_are_restored() {
+    let (source, target) = (Cluster::start(1, 1), Cluster::start(1, 1));
+    let sql = "CREATE SEQUENCE tickets START 5; CREATE SEQUENCE alone; SELECT setval('alone', 70);
+        CREATE TABLE t (id serial, fixed int GENERATED ALWAYS AS IDENTITY (INCREMENT 10), ticket int DEFAULT nextval('tickets'),
+            v int CHECK (v > 0), twice int GENERATED ALWAYS AS (v * 2) STORED);
+        INSERT INTO t (v) VALUES (1), (2);
+        CREATE TABLE archive (id int DEFAULT nextval('t_fixed_seq'));
+        CREATE VIEW outer_view AS SELECT 0::bigint AS total;
+        CREATE VIEW inner_view AS SELECT * FROM t -- ; a comment
+            WHERE v > 0;
+        CREATE OR REPLACE VIEW outer_view AS SELECT sum(v) AS total FROM inner_view;
+        COMMENT ON COLUMN t.v IS 'it''s; here';
+        ALTER TABLE t RENAME COLUMN v TO value; ALTER TABLE t RENAME TO renamed";
+    source.connect("a1").await.batch_execute(sql).await.expect("it can be defined");
+    let root = tempfile::tempdir().expect("a temporary directory");
+    let backup = root.path().join("backup");
+    let [name, from, to] = [&backup, source.dir(), target.dir()].map(|path| path.to_str().unwrap());
+    run_ok(&["backup", "create", "--to", name, "--dir", from]);
+    run_ok(&["backup", "restore", "--from", name, "--dir", to]);
+    let restored = target.connect("a1").await;
+    let text = async |sql: &str| restored.query_one(sql, &[]).await.expect(sql).get::<_, String>(0);
+    let insert =
+        "INSERT INTO renamed (value) VALUES (4) RETURNING concat_ws(' ', id, fixed, ticket, twice)";
+    assert_eq!(text(insert).await, "3 21 7 8");
+    let others = "SELECT concat_ws(' ', total, nextval('alone'), col_description('renamed'::regclass, 4)) FROM outer_view";
+    assert_eq!(text(others).await, "7 71 it's; here");
+    assert_eq!(text("INSERT INTO archive DEFAULT VALUES RETURNING id::text").await, "31");
+    let refused =
+        restored.batch_execute("INSERT INTO renamed (value) VALUES (0)").await.unwrap_err();
+    assert_eq!(refused.code(), Some(&tokio_postgres::error::SqlState::CHECK_VIOLATION));
+}
+
 /// Backs a cluster up to a folder below `root`, and writes its schema with another definition of the last column beside it.
 /// Returns the paths of the backup and of that schema.
 fn back_up_with_schema(source: &Cluster, root: &Path, last_column: &str) -> [String; 2] {

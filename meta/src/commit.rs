@@ -28,7 +28,7 @@ use tonic::{Request, Status};
 
 use crate::{
     Error,
-    catalog::Command,
+    catalog::{Command, SequenceMove},
     leader::Leader,
     memory::now_ms,
     node::Answer,
@@ -195,6 +195,8 @@ fn repeatable(command: &Command) -> bool {
             | Command::BlockNewChunks(_)
             // A repetition leaves a gap in the ids.
             | Command::ReserveIds { .. }
+            // A repetition leaves a gap in the values.
+            | Command::MoveSequence { how: SequenceMove::Take(_), .. }
             | Command::CommitStaged(_)
             | Command::SetFirstPassword { .. }
             | Command::AddToken { .. }
@@ -213,6 +215,7 @@ fn command_bytes(command: &Command) -> usize {
         Command::Progress { applied, .. } => SMALL + 18 * applied.len(),
         Command::DropChunks { chunks, .. } => SMALL + 9 * chunks.len(),
         Command::CreateTable { columns, .. } => SMALL + SMALL * columns.columns.len(),
+        Command::ChangeRelation(change) => SMALL + change.text_bytes(),
         Command::CommitStaged(commit) => {
             let changes = commit.changes.iter().map(|change| change.bytes(command_bytes));
             SMALL + commit.record.parts.len() * SMALL + changes.sum::<usize>()

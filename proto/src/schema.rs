@@ -27,11 +27,13 @@
 //! see `stored_form` in the crate `hypertide-sql`.
 
 mod catalog_type;
+mod row_rules;
 
 use std::{collections::HashMap, fmt, sync::Arc};
 
 use arrow::datatypes::{DataType, Field, Schema, SchemaRef, TimeUnit};
 pub use catalog_type::{CatalogType, UnknownType};
+pub use row_rules::{CheckConstraint, ColumnReference, Generated, RowExpression};
 use serde::{Deserialize, Serialize};
 
 /// Field metadata key of the SQL type, as [`ColumnType`] displays it.
@@ -281,6 +283,9 @@ pub struct Column {
     /// Text of the value in rows that were written before the column was added; `None` for null. If chunk stores keep the
     /// values as byte strings, though they are none, it is in the form of [`OLDER_BYTES_KEY`].
     pub older: Option<String>,
+    /// Source of the values, for an identity column or a generated one.
+    #[serde(default)]
+    pub generated: Option<Generated>,
 }
 
 impl Column {
@@ -288,7 +293,15 @@ impl Column {
     #[must_use]
     pub fn new(name: &str, column_type: ColumnType) -> Self {
         let (name, nullable) = (name.to_owned(), true);
-        Self { name, column_type, nullable, default: None, stored: None, older: None }
+        Self {
+            name,
+            column_type,
+            nullable,
+            default: None,
+            stored: None,
+            older: None,
+            generated: None,
+        }
     }
 
     /// Returns the name of the column in chunk stores, which never changes.
@@ -358,32 +371,39 @@ pub enum SchemaError {
     /// The table has more than one primary key.
     #[error("multiple primary keys for table are not allowed")]
     SecondPrimaryKey,
-    /// Two keys have the same name.
+    /// Two constraints have the same name.
     #[error("constraint \"{0}\" already exists")]
     DuplicateKey(String),
     /// A key has no columns, names a column twice, or names one that does not exist.
     #[error("constraint \"{0}\" must name one or more distinct columns of the table")]
     BadKey(String),
+    /// A check or a generated column reads a column that does not exist.
+    #[error("column \"{0}\" does not exist")]
+    UnknownColumn(String),
 }
 
 /// The columns and keys of a table.
 ///
 /// - Column names are unique, not empty, and at most [`NAME_BYTES_MAX`] bytes long.
 /// - There are at most [`COLUMNS_MAX`] columns.
-/// - Key names are unique. A key has one or more distinct columns of the table. At most one key is primary.
+/// - Names of keys and checks are unique. A key has one or more distinct columns of the table. At most one key is primary.
+/// - Checks and generated columns read only columns of the table.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TableSchema {
     /// Columns in the order of their definition.
     pub columns: Vec<Column>,
     /// Keys in the order of their definition.
     pub keys: Vec<Key>,
+    /// CHECK constraints in the order of their definition.
+    #[serde(default)]
+    pub checks: Vec<CheckConstraint>,
 }
 
 impl TableSchema {
-    /// Creates a schema without keys.
+    /// Creates a schema without constraints.
     #[must_use]
     pub const fn of(columns: Vec<Column>) -> Self {
-        Self { columns, keys: Vec::new() }
+        Self { columns, keys: Vec::new(), checks: Vec::new() }
     }
 
     /// Checks the invariants of the type.
@@ -407,20 +427,13 @@ impl TableSchema {
                 }
             }
         }
-        self.check_keys()
+        self.check_keys()?;
+        self.check_row_rules()
     }
 
     fn check_keys(&self) -> Result<(), SchemaError> {
-        let mut names = std::collections::BTreeSet::new();
         for Key { name, columns, .. } in &self.keys {
-            if name.is_empty() || name.len() > NAME_BYTES_MAX {
-                return Err(SchemaError::BadName(name.clone()));
-            }
-            if !names.insert(name) {
-                return Err(SchemaError::DuplicateKey(name.clone()));
-            }
-            let stored =
-                |wanted: &String| self.columns.iter().any(|column| column.stored_name() == wanted);
+            let stored = |wanted: &String| self.column_stored_as(wanted).is_some();
             let different: std::collections::BTreeSet<&String> = columns.iter().collect();
             let whole = !columns.is_empty() && columns.iter().all(stored);
             if !whole || different.len() != columns.len() {

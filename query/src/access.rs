@@ -20,8 +20,10 @@ mod tests;
 
 use std::fmt;
 
-use hypertide_meta::catalog::{Catalog, Command, Privilege, Role, RoleChange, Table};
-use hypertide_sql::parser::{AdminFunction, Statement, unsupported_statement};
+use hypertide_meta::catalog::{Catalog, Command, Privilege, Relation, Role, RoleChange, Table};
+use hypertide_sql::parser::{
+    AdminFunction, Statement, definition::Definition, unsupported_statement,
+};
 use sqlparser::ast::{ObjectType, Statement as Ast};
 
 use crate::Error;
@@ -53,6 +55,8 @@ pub(crate) enum Object<'a> {
     Table(&'a Table),
     /// A view or a table of `pg_catalog`, by its name.
     View(&'a str),
+    /// A sequence, by its name.
+    Sequence(&'a str),
     /// A function, by its name.
     Function(&'a str),
     /// A statement that has effects beyond the rows of tables, by its command tag.
@@ -61,11 +65,22 @@ pub(crate) enum Object<'a> {
     Catalog,
 }
 
+impl<'a> From<Relation<'a>> for Object<'a> {
+    fn from(relation: Relation<'a>) -> Self {
+        match relation {
+            Relation::Table(table) => Self::Table(table),
+            Relation::View(_) => Self::View(relation.name()),
+            Relation::Sequence(_) => Self::Sequence(relation.name()),
+        }
+    }
+}
+
 impl fmt::Display for Object<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Table(table) => write!(f, "table {}", table.name),
             Self::View(name) => write!(f, "view {name}"),
+            Self::Sequence(name) => write!(f, "sequence {name}"),
             Self::Function(name) => write!(f, "function {name}"),
             Self::Statement(tag) => write!(f, "statement {tag}"),
             Self::Catalog => f.write_str("the catalog"),
@@ -213,6 +228,13 @@ pub(crate) enum StatementKind {
     DropTable,
     Truncate,
     CreateIndex,
+    CreateView,
+    AlterView,
+    DropView,
+    CreateSequence,
+    AlterSequence,
+    DropSequence,
+    Comment,
 }
 
 /// Place at which the rights for a statement are checked.
@@ -236,11 +258,19 @@ impl StatementKind {
             Statement::Set(_) => Self::Set,
             Statement::Reset(_) => Self::Reset,
             Statement::Show(_) => Self::Show,
-            Statement::Discard => Self::Discard,
+            Statement::Discard | Statement::DiscardSequences => Self::Discard,
             Statement::Copy(copy) if copy.from => Self::CopyFrom,
             Statement::Copy(_) => Self::CopyTo,
             Statement::TableOptions(_) => Self::AlterTable,
             Statement::Role(_) => Self::Role,
+            Statement::Definition(definition) => match definition.as_ref() {
+                Definition::CreateTableAs(_) => Self::CreateTable,
+                Definition::CreateView(_) => Self::CreateView,
+                Definition::RenameView { .. } => Self::AlterView,
+                Definition::CreateSequence { .. } => Self::CreateSequence,
+                Definition::AlterSequence { .. } => Self::AlterSequence,
+                Definition::Comment { .. } => Self::Comment,
+            },
             Statement::Sql(ast) => return Self::of_ast(ast),
         })
     }
@@ -270,6 +300,8 @@ impl StatementKind {
             Ast::CreateTable(_) => Self::CreateTable,
             Ast::AlterTable(_) => Self::AlterTable,
             Ast::Drop { object_type: ObjectType::Table, .. } => Self::DropTable,
+            Ast::Drop { object_type: ObjectType::View, .. } => Self::DropView,
+            Ast::Drop { object_type: ObjectType::Sequence, .. } => Self::DropSequence,
             Ast::Truncate(_) => Self::Truncate,
             Ast::CreateIndex(_) => Self::CreateIndex,
             _ => return None,
@@ -311,6 +343,13 @@ impl StatementKind {
             Self::DropTable => CheckedAt::Start("DROP TABLE"),
             Self::Truncate => CheckedAt::Start("TRUNCATE TABLE"),
             Self::CreateIndex => CheckedAt::Start("CREATE INDEX"),
+            Self::CreateView => CheckedAt::Start("CREATE VIEW"),
+            Self::AlterView => CheckedAt::Start("ALTER VIEW"),
+            Self::DropView => CheckedAt::Start("DROP VIEW"),
+            Self::CreateSequence => CheckedAt::Start("CREATE SEQUENCE"),
+            Self::AlterSequence => CheckedAt::Start("ALTER SEQUENCE"),
+            Self::DropSequence => CheckedAt::Start("DROP SEQUENCE"),
+            Self::Comment => CheckedAt::Start("COMMENT"),
         }
     }
 }

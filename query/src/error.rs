@@ -42,6 +42,16 @@ impl Error {
         Self(hypertide_sql::Error::no_relation(name))
     }
 
+    /// Error for a relation that is not a `table`, `view` or `sequence`, as `kind` demands.
+    pub(crate) fn wrong_kind(name: &str, kind: &str) -> Self {
+        Self::of("42809", format_args!("\"{name}\" is not a {kind}"))
+    }
+
+    /// Error for a statement or function that changes something in a read-only transaction.
+    pub(crate) fn read_only(what: impl fmt::Display) -> Self {
+        Self::of("25006", format_args!("cannot execute {what} in a read-only transaction"))
+    }
+
     /// Error for a column that the table does not have.
     pub(crate) fn no_column(column: &str, table: &str) -> Self {
         Self(hypertide_sql::Error::no_column(column, table))
@@ -142,6 +152,10 @@ impl From<Reject> for Error {
             Reject::UnknownNode(_) => "42704",
             Reject::DisksFull(_) => "53100",
             Reject::TableExists(_) => "42P07",
+            Reject::HasDependents { .. } => "2BP01",
+            Reject::InvalidSequence(_) => "22023",
+            Reject::SequenceEnded(_) => "2200H",
+            Reject::SequenceLost(_) => "55000",
             Reject::ColumnExists { .. } => "42701",
             Reject::NoColumn { .. } => "42703",
             Reject::NullValues { .. } => "23502",
@@ -180,16 +194,25 @@ impl From<Reject> for Error {
             Reject::RequiredRole(_) => "0A000",
             Reject::Token(_) => "28000",
         };
-        let mut error = Self::of(state, &reject);
-        if let Reject::ReplicationFactor { nodes, factor, .. } = reject {
-            error.detail = Some(format!(
+        explained(Self::of(state, &reject), &reject)
+    }
+}
+
+/// Adds the detail and the hint that some refusals have.
+fn explained(error: Error, reject: &Reject) -> Error {
+    match reject {
+        Reject::ReplicationFactor { nodes, factor, .. } => error
+            .with_detail(format_args!(
                 "The hypertable has {nodes} data nodes attached, while the replication factor is {factor}."
-            ));
-            error.hint = Some(
-                "Decrease the replication factor or attach more data nodes to the hypertable."
-                    .into(),
-            );
+            ))
+            .with_hint("Decrease the replication factor or attach more data nodes to the hypertable."),
+        Reject::HasDependents { object, dependents } => {
+            let lines = dependents.iter().map(|dependent| format!("{dependent} depends on {object}"));
+            error
+                .with_detail(lines.collect::<Vec<_>>().join("\n"))
+                .with_hint("Use DROP ... CASCADE to drop the dependent objects too.")
         }
-        error
+        Reject::SequenceLost(_) => error.with_hint("Call setval with the greatest value that is in use."),
+        _ => error,
     }
 }

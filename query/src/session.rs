@@ -18,6 +18,7 @@ pub(crate) mod plan_query;
 pub(crate) mod point_changes;
 pub(crate) mod resolve_table;
 pub(crate) mod roles;
+pub(crate) mod sequences;
 mod session_functions;
 mod session_schema;
 mod staging;
@@ -56,6 +57,7 @@ use crate::{
     write::writer::{Committed, WriteTag, Writer},
 };
 use frame::CurrentStatement;
+use sequences::TakenValues;
 use transaction_block::TransactionBlock;
 
 /// Limit for a statement when `statement_timeout` is off.
@@ -85,6 +87,7 @@ pub struct Session {
     pub(crate) user: String,
     pub(crate) block: TransactionBlock,
     pub(crate) named: BTreeMap<String, Arc<Prepared>>,
+    pub(crate) taken_values: Arc<TakenValues>,
     notices: Vec<Notice>,
     /// The statement that is prepared or runs.
     current: CurrentStatement,
@@ -112,6 +115,7 @@ impl Session {
             user: user.to_owned(),
             block: TransactionBlock::default(),
             named: BTreeMap::new(),
+            taken_values: Arc::default(),
             notices: Vec::new(),
             current: CurrentStatement::default(),
             running: false,
@@ -351,8 +355,16 @@ impl Session {
     pub(crate) fn reader(&self) -> Self {
         let (engine, settings) = (Arc::clone(&self.engine), self.settings.clone());
         let (last_index, number, block) = (self.last_index, self.number, self.block.reader());
-        let current = self.current.clone();
-        Self { settings, last_index, number, block, current, ..Self::new(engine, &self.user) }
+        let (current, taken_values) = (self.current.clone(), Arc::clone(&self.taken_values));
+        Self {
+            settings,
+            last_index,
+            number,
+            block,
+            current,
+            taken_values,
+            ..Self::new(engine, &self.user)
+        }
     }
 
     /// Creates the context to repeat a read after its snapshot became too old: a fresh snapshot that still shows the
@@ -396,13 +408,12 @@ impl Session {
 
     /// Refuses a statement or function that changes something in a read-only transaction.
     pub(crate) fn check_writable(&self, what: impl std::fmt::Display) -> Result<(), Error> {
-        if self.settings.on("transaction_read_only")
+        if self.is_read_only() { Err(Error::read_only(what)) } else { Ok(()) }
+    }
+
+    fn is_read_only(&self) -> bool {
+        self.settings.on("transaction_read_only")
             || (!self.block.is_explicit() && self.settings.on("default_transaction_read_only"))
-        {
-            let message = format_args!("cannot execute {what} in a read-only transaction");
-            return Err(Error::of("25006", message));
-        }
-        Ok(())
     }
 
     /// Returns the writer for a statement that begins now: the block's writer, or a new one.

@@ -15,6 +15,7 @@ mod record_batches;
 mod repeated_write;
 mod reply;
 mod role;
+mod row_rules;
 mod run;
 pub(crate) mod stale_snapshot_retry;
 mod transaction;

@@ -1,7 +1,11 @@
 //! Views of the catalog in SQL: `pg_catalog` for PostgreSQL's tools, the information views, and the search path that
-//! finds tables and views by their names.
+//! finds relations by their names. Also the SQL that the catalog stores: queries of views, checks and generated columns.
 
+pub(crate) mod columns;
 pub(crate) mod pg_catalog;
+mod relation_ddl;
+pub(crate) mod row_expression;
 pub(crate) mod search_path;
 pub(crate) mod table_ddl;
+pub(crate) mod view_query;
 pub(crate) mod views;

@@ -28,7 +28,7 @@ fn schema() -> SchemaRef {
     use ColumnType::{BigInt, Text, TimestampTz};
     let columns = [("time", TimestampTz), ("device", Text), ("user", BigInt), ("trace", Text)];
     let columns = columns.map(|(name, column_type)| Column::new(name, column_type)).to_vec();
-    TableSchema { columns, keys: Vec::new() }.to_arrow()
+    TableSchema::of(columns).to_arrow()
 }
 
 /// Returns the user of a row: a large number, which two rows share.

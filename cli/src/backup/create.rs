@@ -18,7 +18,8 @@ pub(crate) struct Args {
     /// Directory of the backup; it must not exist, or be empty.
     #[arg(long, value_name = "DIR")]
     to: PathBuf,
-    /// Back up only this table, as NAME or SCHEMA.NAME; repeat the option for more [default: all tables].
+    /// Back up only this table, as NAME or SCHEMA.NAME; repeat the option for more [default: all tables, views
+    /// and sequences].
     #[arg(long, value_name = "TABLE")]
     table: Vec<String>,
     #[command(flatten)]
@@ -31,7 +32,9 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
     let draft = Draft::begin(&args.to)?;
     let snapshot = Arc::new(Snapshot::open(&args.cluster).await?);
     let tables = snapshot.tables(&args.table).await?;
-    let (text, statements_before_rows) = schema_text(&snapshot, &tables);
+    let others =
+        if args.table.is_empty() { snapshot.other_definitions().await? } else { Vec::new() };
+    let (text, statements_before_rows) = schema_text(&snapshot, &tables, &others);
     let file = draft.write_schema(&text)?;
     let schema = Schema { file, statements_before_rows };
     let mut manifest = Manifest::new(snapshot.cluster.clone(), snapshot.index, schema);
@@ -68,7 +71,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
 }
 
 /// Returns the text of `schema.sql`, and the number of its statements that run before the rows are loaded.
-fn schema_text(snapshot: &Snapshot, tables: &[Table]) -> (String, usize) {
+fn schema_text(snapshot: &Snapshot, tables: &[Table], others: &[String]) -> (String, usize) {
     let mut text = format!(
         "-- Hypertide backup: cluster {} at snapshot {}.\n",
         snapshot.cluster, snapshot.index
@@ -84,6 +87,10 @@ fn schema_text(snapshot: &Snapshot, tables: &[Table]) -> (String, usize) {
     text.push_str("\n-- To run after the rows are loaded: compression and policies.\n");
     for statement in tables.iter().flat_map(|table| &table.after_rows) {
         let _ = writeln!(text, "{statement};");
+    }
+    if !others.is_empty() {
+        text.push_str("\n-- Views, and sequences that belong to no table.\n");
+        text.extend(others.iter().map(|statement| format!("{statement};\n")));
     }
     (text, before)
 }

@@ -52,7 +52,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
             .flat_map(|table| names(table).map(move |name| qualified(&table.listed.schema, name)));
         let made = made.collect::<Vec<_>>().join(", ");
         return Err(error.context(format!(
-            "the restore failed; before you run it again: DROP TABLE IF EXISTS {made}"
+            "the restore failed; before you run it again: DROP TABLE IF EXISTS {made} CASCADE"
         )));
     }
     for table in &tables {

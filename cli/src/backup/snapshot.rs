@@ -121,6 +121,13 @@ impl Snapshot {
         }
         Ok(tables)
     }
+
+    /// Returns the statements that create the views, and the sequences that belong to no table.
+    pub(super) async fn other_definitions(&self) -> anyhow::Result<Vec<String>> {
+        let sql = "SELECT statement FROM hypertide.other_definitions ORDER BY position";
+        let rows = self.holder.query(sql, &[]).await.map_err(in_words).context("list the views")?;
+        Ok(rows.iter().map(|row| row.try_get(0)).collect::<Result<_, _>>()?)
+    }
 }
 
 /// Returns the definitions of all tables, as seen by this connection.

@@ -1,4 +1,4 @@
-//! ALTER TABLE: changes of a table's columns, keys and name.
+//! ALTER TABLE: changes of a table's columns, constraints and name.
 //!
 //! Chunk stores know a column by a name that never changes, whatever the column is called later, and no other column of
 //! the table ever gets that name. Rows of any age are therefore read correctly, and values of a dropped column never
@@ -9,7 +9,7 @@ use std::fmt;
 
 use hypertide_proto::{
     ids::TableId,
-    schema::{Column, Key},
+    schema::{CheckConstraint, Column, Key},
 };
 use serde::{Deserialize, Serialize};
 
@@ -60,11 +60,17 @@ pub enum TableChange {
         /// The key, with its columns by their current names.
         key: Key,
     },
-    /// Drops a key.
-    DropKey {
+    /// Adds a check. The caller must have checked that existing rows satisfy it.
+    AddCheck {
+        /// The check. Its columns are found by their current names.
+        check: CheckConstraint,
+    },
+    /// Drops a key or a check.
+    #[serde(rename = "DropKey")]
+    DropConstraint {
         /// Its name.
         name: String,
-        /// True to accept that the key does not exist instead of refusing the change.
+        /// True to accept that the constraint does not exist instead of refusing the change.
         if_exists: bool,
     },
     /// Allows or forbids NULL. Before forbidding it, the caller must have checked the existing rows.
@@ -90,7 +96,8 @@ impl fmt::Display for TableChange {
             }
             Self::SetDefault { column, .. } => write!(f, "default {column} none"),
             Self::AddKey { key } => write!(f, "add key {}", key.name),
-            Self::DropKey { name, .. } => write!(f, "drop key {name}"),
+            Self::AddCheck { check } => write!(f, "add check {}", check.name),
+            Self::DropConstraint { name, .. } => write!(f, "drop constraint {name}"),
             Self::SetNullable { column, nullable } => write!(f, "nullable {column} {nullable}"),
         }
     }
@@ -105,10 +112,8 @@ impl Catalog {
         step: &mut Step,
     ) -> Result<Outcome, Reject> {
         let before = self.existing(id)?;
-        let mut table = Table { version: before.version + 1, ..before.clone() };
-        for change in changes {
-            self.change_table(&mut table, change)?;
-        }
+        let mut table = self.altered_table(id, changes)?;
+        let sequences = self.check_dropped_columns(before, &table)?;
         table.columns.check().map_err(invalid_schema)?;
         let same = Table { version: before.version, ..table.clone() } == *before;
         if same {
@@ -119,7 +124,16 @@ impl Catalog {
             table.oldest = table.version;
         }
         self.put_table(table.clone(), step);
+        sequences.into_iter().for_each(|id| self.remove_relation(id, step));
         Ok(Outcome::Table(Box::new(table), true))
+    }
+
+    /// Returns a table as it would be after changes, without a test of the objects that depend on it.
+    pub fn altered_table(&self, id: TableId, changes: &[TableChange]) -> Result<Table, Reject> {
+        let before = self.existing(id)?;
+        let mut table = Table { version: before.version + 1, ..before.clone() };
+        changes.iter().try_for_each(|change| self.change_table(&mut table, change))?;
+        Ok(table)
     }
 
     fn change_table(&self, table: &mut Table, change: &TableChange) -> Result<(), Reject> {
@@ -139,20 +153,25 @@ impl Catalog {
             }
             TableChange::RenameColumn { column, to } => table.rename_column(column, to),
             TableChange::Rename { to } => {
-                check_name(to)?;
-                if self.table_named(&table.schema, to).is_some() {
-                    return Err(Reject::TableExists(to.clone()));
-                }
+                self.check_new_name(&table.schema, to)?;
                 table.name.clone_from(to);
                 Ok(())
             }
             TableChange::SetDefault { column, default } => {
-                table.column_mut(column)?.default.clone_from(default);
+                let changed = table.column_mut(column)?;
+                if changed.generated.is_some() {
+                    return Err(invalid(format!(
+                        "column \"{column}\" is generated and cannot have a default"
+                    )));
+                }
+                changed.default.clone_from(default);
                 Ok(())
             }
             TableChange::AddKey { key } => table.add_key(key),
-            TableChange::DropKey { name, if_exists } => {
-                if *if_exists || table.columns.keys.iter().any(|key| key.name == *name) {
+            TableChange::AddCheck { check } => table.add_check(check),
+            TableChange::DropConstraint { name, if_exists } => {
+                if *if_exists || table.columns.constraint_names().any(|known| known == name) {
+                    table.columns.checks.retain(|check| check.name != *name);
                     table.columns.keys.retain(|key| key.name != *name);
                     return Ok(());
                 }
@@ -228,6 +247,7 @@ impl Table {
         }
         self.columns.columns.retain(|column| column.name != name);
         self.columns.keys.retain(|key| !key.columns.contains(&stored));
+        self.columns.checks.retain(|check| !check.condition.reads(&stored));
         self.dropped.push(stored);
         Ok(())
     }
@@ -245,8 +265,17 @@ impl Table {
         self.check_keys()
     }
 
+    fn add_check(&mut self, check: &CheckConstraint) -> Result<(), Reject> {
+        let mut check = check.clone();
+        for column in &mut check.condition.columns {
+            *column = self.column_mut(&column.name)?.reference();
+        }
+        self.columns.checks.push(check);
+        Ok(())
+    }
+
     /// Returns true if rows that satisfied the rules of `before` may violate those of this table: a column forbids NULL
-    /// that allowed it or did not exist, or there is a new key.
+    /// that allowed it or did not exist, or there is a new key or check.
     fn is_stricter_than(&self, before: &Self) -> bool {
         let had_nulls = |column: &Column| {
             let mut columns = before.columns.columns.iter();
@@ -258,6 +287,7 @@ impl Table {
         let is_new = |key: &Key| before.columns.keys.iter().all(|old| old.columns != key.columns);
         self.columns.columns.iter().any(|column| !column.nullable && had_nulls(column))
             || self.columns.keys.iter().any(is_new)
+            || self.columns.checks.iter().any(|check| !before.columns.checks.contains(check))
     }
 
     /// Refuses a key that lacks a partitioning column: rows with equal keys could lie in different chunks.

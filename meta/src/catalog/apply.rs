@@ -80,6 +80,8 @@ impl Catalog {
             Command::AlterTable { table, changes } => self.alter_table(*table, changes, step),
             Command::DropTables { tables } => self.drop_tables(tables, step),
             Command::TruncateTables { tables } => self.truncate_tables(tables, step),
+            Command::ChangeRelation(change) => self.change_relation(change, step),
+            Command::MoveSequence { sequence, how } => self.move_sequence(*sequence, *how, step),
             Command::EnsureChunks { table, points } => self.ensure_chunks(*table, points, step),
             Command::DropChunks { table, chunks } => self.drop_chunks(*table, chunks, step),
             Command::Commit(record) => self.commit(record, step),

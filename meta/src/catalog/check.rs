@@ -34,6 +34,7 @@ impl Catalog {
         self.chunks.values().try_for_each(|chunk| self.check_chunk(chunk))?;
         self.check_ids()?;
         self.check_names()?;
+        self.check_other_relations()?;
         self.check_nodes()?;
         self.check_boxes()?;
         self.check_decisions()?;
@@ -170,18 +171,43 @@ impl Catalog {
         Ok(())
     }
 
-    /// Names of tables are unique within a schema, and so are names of chunks.
+    /// Names of relations are unique within a schema, and so are names of chunks.
     fn check_names(&self) -> Check {
         const RULE: &str = "names are unique";
         let mut names = BTreeSet::new();
-        for table in self.tables.values() {
-            hold(RULE, names.insert((&table.schema, &table.name)), || table.to_string())?;
+        for relation in self.relations() {
+            hold(RULE, names.insert((relation.schema(), relation.name())), || {
+                relation.to_string()
+            })?;
         }
         let mut names = BTreeSet::new();
         for chunk in self.chunks.values() {
             let made = self.tables.get(&chunk.table).and_then(Table::hypertable);
             let schema = made.map_or("", |made| &made.chunk_schema);
             hold(RULE, names.insert((schema, &chunk.name)), || chunk.to_string())?;
+        }
+        Ok(())
+    }
+
+    /// Views read existing columns, sequences have valid options and owners, and positions and comments belong to existing
+    /// relations.
+    fn check_other_relations(&self) -> Check {
+        const RULE: &str = "views, sequences and comments refer to existing objects";
+        let is_assigned = |id| id <= self.counters.table && self.table(id).is_none();
+        for view in self.views() {
+            let has_sources = view.query.sources.iter().all(|source| self.has_source(source));
+            hold(RULE, has_sources && is_assigned(view.id), || view.header.name.clone())?;
+        }
+        for sequence in self.sequences() {
+            let valid =
+                sequence.options.check().and(self.check_owning_column(sequence.owned_by.as_ref()));
+            hold(RULE, valid.is_ok() && is_assigned(sequence.id), || sequence.header.name.clone())?;
+        }
+        for id in self.positions.keys() {
+            hold(RULE, self.sequence(*id).is_some(), || format!("position of {id}"))?;
+        }
+        for id in self.others.comments.keys() {
+            hold(RULE, self.relation(*id).is_some(), || format!("comments on {id}"))?;
         }
         Ok(())
     }

@@ -24,6 +24,8 @@ impl fmt::Display for Command {
             }
             Self::DropTables { tables } => write!(f, "drop tables {}", list(tables)),
             Self::TruncateTables { tables } => write!(f, "truncate tables {}", list(tables)),
+            Self::ChangeRelation(change) => change.fmt(f),
+            Self::MoveSequence { sequence, how } => write!(f, "sequence {sequence} {how}"),
             Self::EnsureChunks { table, points } => {
                 write!(f, "ensure chunks {table} points={}", points.len())
             }
@@ -187,6 +189,9 @@ impl fmt::Display for Outcome {
             Self::Nodes { changed, notices } | Self::Roles { changed, notices } => {
                 write!(f, "changed {changed}")?;
                 notices.iter().try_for_each(|notice| write!(f, "\n{notice}"))
+            }
+            Self::Values { first, increment, count } => {
+                write!(f, "values first={first} increment={increment} count={count}")
             }
             Self::Reserved(_) => write!(f, "reserved"),
         }

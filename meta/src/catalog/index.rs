@@ -6,7 +6,9 @@ use hypertide_proto::{
 };
 use imbl::{OrdMap, OrdSet};
 
-use super::{Catalog, Chunk, Decided, Role, RoleId, RowKey, Table, apply::Step};
+use super::{
+    Catalog, Chunk, Decided, Relation, Role, RoleId, RowKey, Sequence, Table, View, apply::Step,
+};
 
 /// Lower corner of a chunk's box: table, start of the time slice, start of the first hash slice, and chunk id.
 pub(crate) type Corner = (TableId, i64, i64, ChunkId);
@@ -14,7 +16,7 @@ pub(crate) type Corner = (TableId, i64, i64, ChunkId);
 /// The derived lookup tables.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Index {
-    /// Tables by schema and name.
+    /// Relations by schema and name.
     pub(crate) names: OrdMap<(String, String), TableId>,
     /// Chunks by table.
     pub(crate) table_chunks: OrdMap<TableId, OrdSet<ChunkId>>,
@@ -38,7 +40,7 @@ impl Index {
     /// Builds the index from the catalog's rows.
     pub(crate) fn of(catalog: &Catalog) -> Self {
         let mut index = Self::default();
-        catalog.tables.values().for_each(|table| index.add_table(table));
+        catalog.relations().for_each(|relation| index.add_name(relation));
         catalog.chunks.values().for_each(|chunk| index.add_chunk(chunk));
         for (txn, decided) in &catalog.decided {
             // A chunk that was dropped, or whose replicas all have the commit, retains nothing.
@@ -57,8 +59,8 @@ impl Index {
         index
     }
 
-    fn add_table(&mut self, table: &Table) {
-        self.names.insert((table.schema.clone(), table.name.clone()), table.id);
+    fn add_name(&mut self, relation: Relation<'_>) {
+        self.names.insert(name_of(relation), relation.id());
     }
 
     fn add_chunk(&mut self, chunk: &Chunk) {
@@ -112,18 +114,42 @@ impl Index {
 impl Catalog {
     pub(crate) fn put_table(&mut self, table: Table, step: &mut Step) {
         step.changes.touch(RowKey::Table(table.id));
-        if let Some(old) = self.tables.get(&table.id) {
-            self.index.names.remove(&(old.schema.clone(), old.name.clone()));
-        }
-        self.index.add_table(&table);
+        self.put_name(Relation::Table(&table));
         self.tables.insert(table.id, table);
     }
 
-    pub(crate) fn remove_table(&mut self, id: TableId, step: &mut Step) {
-        if let Some(table) = self.tables.remove(&id) {
-            step.changes.touch(RowKey::Table(id));
-            self.index.names.remove(&(table.schema, table.name));
+    pub(crate) fn put_view(&mut self, view: View, step: &mut Step) {
+        step.changes.touch(RowKey::View(view.id));
+        self.put_name(Relation::View(&view));
+        self.others.views.insert(view.id, view);
+    }
+
+    pub(crate) fn put_sequence(&mut self, sequence: Sequence, step: &mut Step) {
+        step.changes.touch(RowKey::Sequence(sequence.id));
+        self.put_name(Relation::Sequence(&sequence));
+        self.others.sequences.insert(sequence.id, sequence);
+    }
+
+    /// Enters the name of a relation in place of its old one.
+    fn put_name(&mut self, relation: Relation<'_>) {
+        if let Some(old) = self.relation(relation.id()).map(name_of) {
+            self.index.names.remove(&old);
         }
+        self.index.add_name(relation);
+    }
+
+    /// Removes a relation with its comments.
+    pub(crate) fn remove_relation(&mut self, id: TableId, step: &mut Step) {
+        let Some(name) = self.relation(id).map(name_of) else { return };
+        self.index.names.remove(&name);
+        let removed = [
+            self.tables.remove(&id).map(|_| RowKey::Table(id)),
+            self.others.views.remove(&id).map(|_| RowKey::View(id)),
+            self.others.sequences.remove(&id).map(|_| RowKey::Sequence(id)),
+            self.positions.remove(&id).map(|_| RowKey::Position(id)),
+            self.others.comments.remove(&id).map(|_| RowKey::Comments(id)),
+        ];
+        removed.into_iter().flatten().for_each(|key| step.changes.touch(key));
     }
 
     /// Adds or replaces a role. Its name never changes.
@@ -163,4 +189,8 @@ impl Catalog {
         let orders: Vec<(ChunkId, NodeId)> = orders.map(|(key, _)| *key).collect();
         orders.into_iter().for_each(|key| self.remove_order(key, step));
     }
+}
+
+fn name_of(relation: Relation<'_>) -> (String, String) {
+    (relation.schema().to_owned(), relation.name().to_owned())
 }

@@ -69,6 +69,7 @@ impl Catalog {
         let kept = Self {
             counters: self.counters.of_definitions(),
             tables: tables.collect(),
+            others: self.others.clone(),
             data_nodes: nodes.collect(),
             access_nodes: self.access_nodes.clone(),
             jobs: jobs.collect(),
@@ -91,6 +92,7 @@ impl Catalog {
     #[must_use]
     pub fn shares_definitions(&self, other: &Self) -> bool {
         self.tables.ptr_eq(&other.tables)
+            && self.others.ptr_eq(&other.others)
             && self.jobs.ptr_eq(&other.jobs)
             && self.data_nodes.ptr_eq(&other.data_nodes)
             && self.access_nodes.ptr_eq(&other.access_nodes)
@@ -107,6 +109,7 @@ impl Catalog {
                 && are_alike(&self.jobs, &other.jobs, Job::of_definitions)
                 && are_alike(&self.data_nodes, &other.data_nodes, DataNode::of_definitions)
                 && are_alike(&self.roles, &other.roles, Role::of_definitions)
+                && (self.others.ptr_eq(&other.others) || self.others == other.others)
                 && self.access_nodes == other.access_nodes
                 && self.revoked == other.revoked
                 && self.counters.of_definitions() == other.counters.of_definitions()

@@ -30,6 +30,8 @@ mod kept;
 mod loss;
 mod order;
 pub mod rebuild;
+mod reject;
+mod relation;
 mod replica;
 mod retention;
 mod revocation;
@@ -51,7 +53,7 @@ pub use check::Broken;
 pub use chunk::{Chunk, ChunkState, Held, Joiner};
 pub use clock::JUMP_MAX_MS;
 pub(crate) use clock::LeaderTime;
-pub use command::{Command, CommitPart, CommitRecord, HypertableSpec, Outcome, Reject};
+pub use command::{Command, CommitPart, CommitRecord, HypertableSpec, Outcome};
 pub use compression::{Asked, Compressed, Compression, OrderBy};
 pub use data::{DataNode, DiskState, Health, NodeState};
 pub use dimension::{Dimension, Rule};
@@ -60,6 +62,11 @@ pub use job::{Job, Policy, Schedule, Span};
 pub use kept::ChunkOrigin;
 pub use loss::Loss;
 pub use order::{Order, Rebalancing};
+pub use reject::Reject;
+pub use relation::{
+    OwningColumn, Relation, RelationChange, RelationHeader, Sequence, SequenceMove,
+    SequenceOptions, SequencePosition, View, ViewColumn, ViewQuery, ViewSource,
+};
 pub use role::{Privilege, Role, RoleChange, RoleId, SUPERUSER, Verifier};
 pub use row::{Changes, RowError, RowKey};
 pub use staged::{IdCounts, LastIds, StagedChange, StagedCommit};
@@ -77,13 +84,16 @@ use hypertide_proto::ids::{
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
-use self::index::Index;
+use self::{index::Index, relation::OtherRelations};
 
 /// The catalog. Cloning is cheap, because the maps share their structure.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Catalog {
     pub(crate) counters: Counters,
     pub(crate) tables: OrdMap<TableId, Table>,
+    pub(crate) others: OtherRelations,
+    /// Positions of the sequences.
+    pub(crate) positions: OrdMap<TableId, SequencePosition>,
     pub(crate) chunks: OrdMap<ChunkId, Chunk>,
     pub(crate) tails: OrdMap<ChunkId, Tail>,
     pub(crate) orders: OrdMap<(ChunkId, NodeId), Order>,

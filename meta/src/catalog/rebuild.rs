@@ -122,6 +122,8 @@ pub enum Finding {
     Lost(String),
     /// The passwords of all roles are lost, because data nodes do not store them.
     Passwords,
+    /// The position of the sequence with this name is lost. An older one could repeat values.
+    Sequence(String),
 }
 
 impl fmt::Display for Finding {
@@ -148,6 +150,9 @@ impl fmt::Display for Finding {
             }
             Self::Passwords => {
                 write!(f, "the passwords of all roles are lost; set them again with ALTER ROLE")
+            }
+            Self::Sequence(name) => {
+                write!(f, "the position of sequence {name} is lost; set it again with setval")
             }
         }
     }
@@ -201,6 +206,8 @@ pub fn rebuild(
     if !has_passwords && catalog.roles.values().any(|role| role.login) {
         findings.push(Finding::Passwords);
     }
+    let sequences = catalog.sequences().map(|sequence| &sequence.header);
+    findings.extend(sequences.map(|of| Finding::Sequence(format!("{}.{}", of.schema, of.name))));
     let (mut replicas, unknown) = by_chunk(&catalog, nodes);
     if let Some(known) = known {
         findings.extend(forget_dropped(&mut replicas, known));

@@ -329,19 +329,19 @@ impl Catalog {
         Ok(Outcome::Roles { changed: dropped.len() as u64, notices })
     }
 
-    /// Refuses to drop a role that owns a table or a policy.
+    /// Refuses to drop a role that owns a relation or a policy.
     fn check_owns_nothing(&self, name: &str) -> Result<(), Reject> {
-        let table = self.tables.values().find(|table| table.owner == name);
+        let relation = self.relations().find(|relation| relation.owner() == name);
         let job = self.jobs.values().find(|job| job.owner == name);
-        let what = match (table, job) {
-            (Some(table), _) => format!("table \"{}\"", table.name),
+        let what = match (relation, job) {
+            (Some(relation), _) => format!("{} \"{}\"", relation.kind(), relation.name()),
             (None, Some(job)) => format!("job {}", job.id.0),
             (None, None) => return Ok(()),
         };
         Err(Reject::RoleInUse { role: name.to_owned(), what })
     }
 
-    /// Gives the tables and policies of some roles to another one.
+    /// Gives the relations and policies of some roles to another one.
     pub(crate) fn reassign_owned(
         &mut self,
         from: &[String],
@@ -350,6 +350,7 @@ impl Catalog {
     ) -> Result<Outcome, Reject> {
         self.existing_role(to)?;
         from.iter().try_for_each(|name| self.existing_role(name).map(drop))?;
+        self.reassign_others(from, to, step);
         let to = || to.to_owned();
         let tables = self.tables.values().filter(|table| from.contains(&table.owner));
         let tables: Vec<Table> = tables.map(|at| Table { owner: to(), ..at.clone() }).collect();

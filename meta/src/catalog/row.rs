@@ -46,6 +46,14 @@ pub enum RowKey {
     Token(Digest),
     /// A revoked certificate of a data node.
     Revoked(CertificateId),
+    /// A [`super::View`].
+    View(TableId),
+    /// A [`super::Sequence`].
+    Sequence(TableId),
+    /// The [`super::SequencePosition`] of a sequence.
+    Position(TableId),
+    /// The comments on a relation and its columns.
+    Comments(TableId),
 }
 
 const COUNTERS: u8 = 1;
@@ -62,6 +70,10 @@ const JOB: u8 = 11;
 const ROLE: u8 = 12;
 const TOKEN: u8 = 13;
 const REVOKED: u8 = 14;
+const VIEW: u8 = 15;
+const SEQUENCE: u8 = 16;
+const POSITION: u8 = 17;
+const COMMENTS: u8 = 18;
 
 /// A row that cannot be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -92,6 +104,10 @@ impl RowKey {
             Self::Role(id) => key(ROLE, &[id.0.into()]),
             Self::Token(hash) => [&[TOKEN], hash.0.as_slice()].concat(),
             Self::Revoked(id) => [&[REVOKED], id.0.as_slice()].concat(),
+            Self::View(id) => key(VIEW, &[id.0]),
+            Self::Sequence(id) => key(SEQUENCE, &[id.0]),
+            Self::Position(id) => key(POSITION, &[id.0]),
+            Self::Comments(id) => key(COMMENTS, &[id.0]),
         }
     }
 
@@ -110,6 +126,10 @@ impl RowKey {
         Some(match (*tag, numbers.as_slice()) {
             (COUNTERS, []) => Self::Counters,
             (TABLE, [id]) => Self::Table(TableId(*id)),
+            (VIEW, [id]) => Self::View(TableId(*id)),
+            (SEQUENCE, [id]) => Self::Sequence(TableId(*id)),
+            (POSITION, [id]) => Self::Position(TableId(*id)),
+            (COMMENTS, [id]) => Self::Comments(TableId(*id)),
             (CHUNK, [id]) => Self::Chunk(ChunkId(*id)),
             (TAIL, [id]) => Self::Tail(ChunkId(*id)),
             (DATA, [id]) => Self::Data(NodeId(*id)),
@@ -175,6 +195,10 @@ impl Catalog {
             RowKey::Role(id) => self.roles.get(id).map(encode),
             RowKey::Token(hash) => self.tokens.get(hash).map(encode),
             RowKey::Revoked(id) => self.revoked.get(id).map(encode),
+            RowKey::View(id) => self.others.views.get(id).map(encode),
+            RowKey::Sequence(id) => self.others.sequences.get(id).map(encode),
+            RowKey::Position(id) => self.positions.get(id).map(encode),
+            RowKey::Comments(id) => self.others.comments.get(id).map(encode),
         }
     }
 
@@ -194,6 +218,10 @@ impl Catalog {
             .chain(self.roles.keys().map(|id| RowKey::Role(*id)))
             .chain(self.tokens.keys().map(|hash| RowKey::Token(*hash)))
             .chain(self.revoked.keys().map(|id| RowKey::Revoked(*id)))
+            .chain(self.others.views.keys().map(|id| RowKey::View(*id)))
+            .chain(self.others.sequences.keys().map(|id| RowKey::Sequence(*id)))
+            .chain(self.positions.keys().map(|id| RowKey::Position(*id)))
+            .chain(self.others.comments.keys().map(|id| RowKey::Comments(*id)))
     }
 
     /// Returns all rows as key and value bytes, ordered by key.
@@ -237,6 +265,10 @@ impl Catalog {
             RowKey::Role(id) => put(&mut self.roles, id, value),
             RowKey::Token(hash) => put(&mut self.tokens, hash, value),
             RowKey::Revoked(id) => put(&mut self.revoked, id, value),
+            RowKey::View(id) => put(&mut self.others.views, id, value),
+            RowKey::Sequence(id) => put(&mut self.others.sequences, id, value),
+            RowKey::Position(id) => put(&mut self.positions, id, value),
+            RowKey::Comments(id) => put(&mut self.others.comments, id, value),
         };
         put.map_err(|error| broken(error.to_string()))
     }
@@ -272,7 +304,7 @@ mod tests {
 
     fn any_key() -> impl Strategy<Value = RowKey> {
         let id = 0u64..300;
-        (0u8..14, id.clone(), id.clone(), id).prop_map(|(kind, a, b, c)| match kind {
+        (0u8..18, id.clone(), id.clone(), id).prop_map(|(kind, a, b, c)| match kind {
             0 => RowKey::Counters,
             1 => RowKey::Table(TableId(a)),
             2 => RowKey::Chunk(ChunkId(a)),
@@ -286,6 +318,10 @@ mod tests {
             10 => RowKey::Role(RoleId(a as u32)),
             11 => RowKey::Token(Digest([a as u8; 32])),
             12 => RowKey::Revoked(CertificateId([a as u8; 16])),
+            13 => RowKey::View(TableId(a)),
+            14 => RowKey::Sequence(TableId(a)),
+            15 => RowKey::Position(TableId(a)),
+            16 => RowKey::Comments(TableId(a)),
             _ => RowKey::Write(WriteId([a as u8; 16])),
         })
     }

@@ -19,8 +19,8 @@ use hypertide_proto::ids::{AccessId, Boot, ChunkId, Csn, DimensionId, JobId, Rid
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Catalog, Changes, Chunk, Command, CommitRecord, Counters, Health, Outcome, Reject, RowKey,
-    TableChange, apply::Step,
+    Catalog, Changes, Chunk, Command, CommitRecord, Counters, Health, Outcome, Reject,
+    RelationChange, RowKey, SequenceMove, SequencePosition, TableChange, apply::Step,
 };
 
 /// Maximum number of ids of one kind that one command reserves.
@@ -71,6 +71,9 @@ enum StagedAction {
         /// The chunk; its name, time of creation and failed replicas are replaced.
         chunk: Box<Chunk>,
     },
+    /// Moves a sequence that the transaction has created or altered. Others must not have moved it meanwhile, or both could
+    /// have got the same values.
+    MoveSequence { sequence: TableId, from: Option<SequencePosition>, to: SequencePosition },
 }
 
 /// The state of a table that a staged change relies on.
@@ -124,7 +127,7 @@ impl IdCounts {
 }
 
 impl Command {
-    /// Returns true if the command changes only tables and roles, so that a transaction block can stage it.
+    /// Returns true if the command changes only relations and roles, so that a transaction block can stage it.
     #[must_use]
     pub fn can_be_staged(&self) -> bool {
         matches!(
@@ -134,6 +137,7 @@ impl Command {
                 | Self::AlterTable { .. }
                 | Self::DropTables { .. }
                 | Self::TruncateTables { .. }
+                | Self::ChangeRelation(_)
                 | Self::DropChunks { .. }
                 | Self::AttachDataNode { .. }
                 | Self::DetachDataNode { table: Some(_), .. }
@@ -177,13 +181,24 @@ impl Command {
         }
     }
 
+    /// Returns the sequence of an ALTER SEQUENCE … RESTART.
+    fn restarted_sequence(&self) -> Option<TableId> {
+        let Self::ChangeRelation(change) = self else { return None };
+        match change.as_ref() {
+            RelationChange::AlterSequence { sequence, restart: Some(_), .. } => Some(*sequence),
+            _ => None,
+        }
+    }
+
     /// Returns true if the command adds a constraint against which the caller has checked the existing rows.
     fn adds_constraint(&self) -> bool {
         let Self::AlterTable { changes, .. } = self else { return false };
         let adds = |change: &TableChange| {
             matches!(
                 change,
-                TableChange::AddKey { .. } | TableChange::SetNullable { nullable: false, .. }
+                TableChange::AddKey { .. }
+                    | TableChange::AddCheck { .. }
+                    | TableChange::SetNullable { nullable: false, .. }
             )
         };
         changes.iter().any(adds)
@@ -203,12 +218,38 @@ impl StagedChange {
         }
     }
 
+    /// Returns true if the change is an ALTER SEQUENCE of this sequence.
+    #[must_use]
+    pub fn alters_sequence(&self, id: TableId) -> bool {
+        let StagedAction::Run(command) = &self.action else { return false };
+        let Command::ChangeRelation(change) = command.as_ref() else { return false };
+        matches!(change.as_ref(), RelationChange::AlterSequence { sequence, .. } if *sequence == id)
+    }
+
+    /// Appends the change to those of its block. Successive moves of a sequence become one, so that the commit does not
+    /// grow with each INSERT.
+    pub fn append_to(self, changes: &mut Vec<Self>) {
+        if let StagedAction::MoveSequence { sequence: id, to: new, .. } = self.action {
+            for earlier in changes.iter_mut().rev().take_while(|change| !change.alters_sequence(id))
+            {
+                if let StagedAction::MoveSequence { sequence, to, .. } = &mut earlier.action
+                    && *sequence == id
+                {
+                    *to = new;
+                    return;
+                }
+            }
+        }
+        changes.push(self);
+    }
+
     /// Estimates the size of the change in the log, in bytes, given that of a command.
     pub(crate) fn bytes(&self, command_bytes: impl Fn(&Command) -> usize) -> usize {
         const CHUNK_BYTES: usize = 1024;
         match &self.action {
             StagedAction::Run(command) => command_bytes(command),
             StagedAction::AddChunk { .. } => CHUNK_BYTES,
+            StagedAction::MoveSequence { .. } => size_of::<Self>(),
         }
     }
 }
@@ -231,6 +272,7 @@ impl Catalog {
         reserved: IdCounts,
     ) -> Result<(Outcome, Vec<StagedChange>), Reject> {
         let expected = self.expected(command);
+        let positions = self.positions.clone();
         let mut step = self.local_step();
         let (outcome, last) = self.with_ids(ids, |catalog| {
             let outcome = catalog.run(command, &mut step)?;
@@ -258,7 +300,25 @@ impl Catalog {
                 }
                 made
             }
-            _ => vec![StagedAction::Run(Box::new(command.clone()))],
+            (&Command::MoveSequence { sequence, .. }, _) => {
+                let to = self.sequence_position(sequence).expect("a moved sequence has a position");
+                vec![StagedAction::MoveSequence {
+                    sequence,
+                    from: positions.get(&sequence).copied(),
+                    to,
+                }]
+            }
+            _ => {
+                // A restart hides that others have taken values, so a move that changes nothing tests for them first.
+                let restarted =
+                    command.restarted_sequence().and_then(|id| Some((id, *positions.get(&id)?)));
+                let test = restarted.map(|(sequence, to)| StagedAction::MoveSequence {
+                    sequence,
+                    from: Some(to),
+                    to,
+                });
+                test.into_iter().chain([StagedAction::Run(Box::new(command.clone()))]).collect()
+            }
         };
         let change = |action| StagedChange { ids, expected: expected.clone(), action };
         Ok((outcome, actions.into_iter().map(change).collect()))
@@ -383,6 +443,14 @@ impl Catalog {
             }
             StagedAction::AddChunk { point, chunk } => {
                 catalog.add_staged_chunk(point, chunk, step).map(|made| Outcome::Chunks(vec![made]))
+            }
+            &StagedAction::MoveSequence { sequence, from, to } => {
+                let name =
+                    &catalog.sequence(sequence).ok_or(Reject::UnknownTable(sequence))?.header.name;
+                if catalog.sequence_position(sequence) != from {
+                    return Err(Reject::ChangedConcurrently(name.clone()));
+                }
+                catalog.move_sequence(sequence, SequenceMove::Set(to), step)
             }
         })
     }

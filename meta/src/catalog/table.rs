@@ -100,19 +100,13 @@ impl Catalog {
         if_not_exists: bool,
         step: &mut Step,
     ) -> Result<Outcome, Reject> {
-        if let Some(table) = self.table_named(new.schema, new.name) {
-            if if_not_exists {
-                return Ok(Outcome::Table(Box::new(table.clone()), false));
-            }
-            return Err(Reject::TableExists(new.name.to_owned()));
+        if let Some(table) = self.table_named(new.schema, new.name).filter(|_| if_not_exists) {
+            return Ok(Outcome::Table(Box::new(table.clone()), false));
         }
-        check_name(new.schema)?;
-        check_name(new.name)?;
+        self.check_new_name(new.schema, new.name)?;
         new.columns.check().map_err(invalid_schema)?;
-        let id = self.counters.table.next();
-        self.counters.table = id;
         let table = Table {
-            id,
+            id: self.next_relation_id(),
             schema: new.schema.to_owned(),
             name: new.name.to_owned(),
             owner: new.owner.to_owned(),
@@ -127,18 +121,18 @@ impl Catalog {
         Ok(Outcome::Table(Box::new(table), true))
     }
 
-    /// Drops tables with their chunks. If one table does not exist, none is dropped.
+    /// Drops tables with their chunks and sequences. If one table cannot be dropped, none is.
     pub(crate) fn drop_tables(
         &mut self,
         tables: &[TableId],
         step: &mut Step,
     ) -> Result<Outcome, Reject> {
         let dropped = self.chunks_of_all(tables)?;
+        let relations = self.with_owned_sequences(tables);
+        self.check_unused(&relations)?;
         self.remove_chunks(&dropped, step);
-        for id in tables {
-            self.drop_jobs_of(*id, step);
-            self.remove_table(*id, step);
-        }
+        tables.iter().for_each(|id| self.drop_jobs_of(*id, step));
+        relations.iter().for_each(|id| self.remove_relation(*id, step));
         Ok(Outcome::Dropped(dropped))
     }
 

@@ -1,13 +1,14 @@
 //! Parser of SQL text.
 //!
 //! A text is split into statements ([`split()`]), and each is parsed ([`parse`]). SET, SHOW, COPY, DISCARD, storage
-//! parameters and statements about roles have parsers of their own, since sqlparser does not support them or differs
-//! from PostgreSQL. A statement is also refused here if it is too large, and if it calls an administrative function
-//! where that might not run exactly as often as the statement says.
+//! parameters, views, sequences, comments and statements about roles have parsers of their own, since sqlparser does not
+//! support them or differs from PostgreSQL. A statement is also refused here if it is too large, and if it calls an
+//! administrative function where that might not run exactly as often as the statement says.
 
 mod admin_function;
 mod call_places;
 pub mod copy;
+pub mod definition;
 pub mod limits;
 mod names;
 mod parsed_size;
@@ -27,3 +28,4 @@ pub use statement::{
     Statement, one_statement, parse, parse_expression, select_of, unsupported_statement,
 };
 pub use syntax::parser;
+pub use tokens::byte_position;

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use super::{StatementKind as Kind, *};
 use crate::tests::cluster::Cluster;
 
-const KINDS: [Kind; 33] = [
+const KINDS: [Kind; 40] = [
     Kind::Empty,
     Kind::Set,
     Kind::Reset,
@@ -40,6 +40,13 @@ const KINDS: [Kind; 33] = [
     Kind::DropTable,
     Kind::Truncate,
     Kind::CreateIndex,
+    Kind::CreateView,
+    Kind::AlterView,
+    Kind::DropView,
+    Kind::CreateSequence,
+    Kind::AlterSequence,
+    Kind::DropSequence,
+    Kind::Comment,
 ];
 
 /// Returns a statement of this kind. All that touch a table or the cluster must be refused.
@@ -78,6 +85,13 @@ fn example(kind: Kind) -> &'static str {
         Kind::DropTable => "DROP TABLE t",
         Kind::Truncate => "TRUNCATE t",
         Kind::CreateIndex => "CREATE INDEX ON t (i)",
+        Kind::CreateView => "CREATE VIEW v AS SELECT 1",
+        Kind::AlterView => "ALTER VIEW v RENAME TO w",
+        Kind::DropView => "DROP VIEW v",
+        Kind::CreateSequence => "CREATE SEQUENCE s",
+        Kind::AlterSequence => "ALTER SEQUENCE s RESTART",
+        Kind::DropSequence => "DROP SEQUENCE s",
+        Kind::Comment => "COMMENT ON TABLE t IS 'x'",
     }
 }
 

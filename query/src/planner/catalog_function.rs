@@ -7,7 +7,10 @@ use std::{
     sync::Arc,
 };
 
-use arrow::{array::new_empty_array, datatypes::DataType};
+use arrow::{
+    array::{ArrayRef, new_empty_array},
+    datatypes::DataType,
+};
 use datafusion::{
     common::{
         ScalarValue,
@@ -22,6 +25,9 @@ use datafusion::{
 
 /// Computes the result for one row.
 type Apply = Arc<dyn Fn(&[ScalarValue]) -> Result<ScalarValue> + Send + Sync>;
+
+/// Computes the results for this number of rows, with an effect for each of them.
+type ApplyToBatch = Arc<dyn Fn(&[ArrayRef], usize) -> Result<ArrayRef> + Send + Sync>;
 
 /// Returns true if a function reads the catalog or the session.
 pub(crate) fn reads_catalog(function: &ScalarUDF) -> bool {
@@ -40,20 +46,49 @@ pub(crate) fn calls_catalog_function(plan: &LogicalPlan) -> bool {
     found
 }
 
-/// A function over a catalog image or a session. It works value by value, since catalogs are small.
+/// A function over a catalog image or a session.
 pub(crate) struct CatalogFunction {
     name: String,
     return_type: DataType,
-    apply: Apply,
+    body: Arc<FunctionBody>,
     signature: Signature,
+}
+
+enum FunctionBody {
+    /// Works value by value, since catalogs are small.
+    Stable(Apply),
+    Volatile(ApplyToBatch),
 }
 
 impl CatalogFunction {
     /// Creates the function with this name and result type.
     pub(crate) fn udf(name: &str, return_type: DataType, apply: Apply) -> ScalarUDF {
+        Self::with_body(name, return_type, FunctionBody::Stable(apply), Volatility::Stable)
+    }
+
+    /// Creates a function with effects, such as `nextval`.
+    pub(crate) fn volatile_udf(
+        name: &str,
+        return_type: DataType,
+        apply: ApplyToBatch,
+    ) -> ScalarUDF {
+        Self::with_body(name, return_type, FunctionBody::Volatile(apply), Volatility::Volatile)
+    }
+
+    fn with_body(
+        name: &str,
+        return_type: DataType,
+        body: FunctionBody,
+        volatility: Volatility,
+    ) -> ScalarUDF {
         let any = vec![TypeSignature::Nullary, TypeSignature::VariadicAny];
-        let signature = Signature::one_of(any, Volatility::Stable);
-        ScalarUDF::from(Self { name: name.to_owned(), return_type, apply, signature })
+        let signature = Signature::one_of(any, volatility);
+        ScalarUDF::from(Self {
+            name: name.to_owned(),
+            return_type,
+            body: Arc::new(body),
+            signature,
+        })
     }
 }
 
@@ -65,7 +100,7 @@ impl fmt::Debug for CatalogFunction {
 
 impl PartialEq for CatalogFunction {
     fn eq(&self, other: &Self) -> bool {
-        self.name == other.name && Arc::ptr_eq(&self.apply, &other.apply)
+        self.name == other.name && Arc::ptr_eq(&self.body, &other.body)
     }
 }
 
@@ -91,15 +126,24 @@ impl ScalarUDFImpl for CatalogFunction {
     }
 
     fn invoke_with_args(&self, arguments: ScalarFunctionArgs) -> Result<ColumnarValue> {
+        let arrays = |rows| {
+            arguments.args.iter().map(|value| value.to_array(rows)).collect::<Result<Vec<_>>>()
+        };
+        let apply = match self.body.as_ref() {
+            FunctionBody::Stable(apply) => apply,
+            FunctionBody::Volatile(apply) => {
+                let rows = arguments.number_rows;
+                return apply(&arrays(rows)?, rows).map(ColumnarValue::Array);
+            }
+        };
         let all_scalar =
             arguments.args.iter().all(|value| matches!(value, ColumnarValue::Scalar(_)));
         let rows = if all_scalar { 1 } else { arguments.number_rows };
-        let arrays = arguments.args.iter().map(|value| value.to_array(rows));
-        let arrays = arrays.collect::<Result<Vec<_>>>()?;
+        let arrays = arrays(rows)?;
         let mut results = Vec::with_capacity(rows);
         for row in 0..rows {
             let values = arrays.iter().map(|array| ScalarValue::try_from_array(array, row));
-            results.push((self.apply)(&values.collect::<Result<Vec<_>>>()?)?);
+            results.push(apply(&values.collect::<Result<Vec<_>>>()?)?);
         }
         match results.pop() {
             Some(only) if all_scalar => Ok(ColumnarValue::Scalar(only)),

@@ -12,9 +12,12 @@ use datafusion::{
     physical_plan::ExecutionPlan,
 };
 use hypertide_meta::catalog::{Chunk, ChunkState, Table};
-use hypertide_proto::error::{Code, RpcError};
+use hypertide_proto::{
+    error::{Code, RpcError},
+    schema::Generated,
+};
 use hypertide_sql::{
-    binder::schema::{ColumnDefinition, TableDefinition},
+    binder::schema::{ColumnDefinition, Generation, TableDefinition},
     pg_types::pg_type::PgType,
 };
 
@@ -43,6 +46,11 @@ impl StoredTable {
             name: column.name.clone(),
             pg_type: PgType::of_column(column.column_type),
             nullable: column.nullable,
+            generation: match column.generated {
+                Some(Generated::Identity { always: true }) => Some(Generation::Identity),
+                Some(Generated::Stored(_)) => Some(Generation::Expression),
+                Some(Generated::Identity { always: false }) | None => None,
+            },
         });
         let fields: Fields = table.columns.columns.iter().map(scanned_field).collect();
         let primary = table.columns.keys.iter().find(|key| key.primary);

@@ -7,12 +7,13 @@ use arrow::{
     compute::concat,
 };
 use datafusion::{common::ScalarValue, error::DataFusionError};
+use hypertide_meta::catalog::Table;
 use hypertide_proto::schema::Column;
 use hypertide_sql::{
     binder::{
         self, Assignment, Binder, ValuePlace,
         schema::Schema as _,
-        statement::{BoundStatement, Part, bind_statement, is_literal_insert},
+        statement::{BoundStatement, Part, Returning, RowRule, bind_statement, is_literal_insert},
         tree::{BoundQuery, ColumnId, Relation, Scalar, ScalarKind},
     },
     functions::io::assign,
@@ -26,7 +27,10 @@ use hypertide_sql::{
         time_zone::Zone,
     },
 };
-use sqlparser::ast::{Expr, Statement as Ast, VisitMut};
+use sqlparser::{
+    ast::{Expr, Query, Statement as Ast, VisitMut},
+    tokenizer::Location,
+};
 
 use super::{Frame, session_schema::SessionSchema};
 use crate::{
@@ -35,6 +39,7 @@ use crate::{
         query_plan::QueryPlan,
         query_task::{self, Work},
         row_program::RowProgram,
+        stored_table::StoredTable,
     },
     system_catalog::pg_catalog::object_names,
 };
@@ -94,6 +99,66 @@ async fn bind_query(
         Ok(bound)
     })
     .await
+}
+
+/// Binds the query of a statement that defines a relation. Also returns the places of the names that stand for relations.
+pub(crate) async fn bind_defining_query(
+    frame: &Frame,
+    query: &Query,
+    parameters: Vec<Option<PgType>>,
+) -> Result<(BoundQuery, Vec<Location>), Error> {
+    query_task::charge_plans(&frame.ctx, &Ast::Query(Box::new(query.clone())))?;
+    bind(frame, query.clone(), parameters, |query, schema, environment| {
+        let mut binder = Binder::new(schema, environment);
+        let mut bound = binder.bind_query(query)?;
+        bound.parameters = binder.parameter_types()?;
+        Ok((bound, binder.relation_starts().to_vec()))
+    })
+    .await
+}
+
+/// Binds checks or generated columns of a table, as a query over its new rows.
+pub(crate) async fn bind_row_rules(
+    frame: &Frame,
+    table: &Table,
+    rules: Vec<RowRule>,
+) -> Result<Returning, Error> {
+    let table = StoredTable::definition(table);
+    let expressions =
+        rules.iter().map(|(RowRule::Check(expr) | RowRule::Generated(_, expr))| expr.clone());
+    let expressions: Vec<Expr> = expressions.collect();
+    bind(frame, expressions, Vec::new(), move |_, schema, environment| {
+        Ok(Binder::new(schema, environment).bind_row_rules(&table, &rules)?)
+    })
+    .await
+}
+
+/// Returns the places of a rule's literals of dates and times, with texts that have the same values in every session.
+pub(crate) async fn temporal_literals(
+    frame: &Frame,
+    table: &Table,
+    rule: RowRule,
+) -> Result<Vec<(Location, String)>, Error> {
+    let table = StoredTable::definition(table);
+    let (RowRule::Check(expr) | RowRule::Generated(_, expr)) = &rule;
+    let literals = bind(frame, expr.clone(), Vec::new(), move |_, schema, environment| {
+        Ok(Binder::new(schema, environment).temporal_literals(&table, &rule)?)
+    });
+    let mut texts = Vec::new();
+    for literal in literals.await? {
+        texts.extend(text_of(&literal.value, Zone::UTC)?.map(|text| (literal.start, text)));
+    }
+    Ok(texts)
+}
+
+/// Refuses an expression that cannot be the value of a table column, without evaluating it.
+pub(crate) async fn check_for(
+    frame: &Frame,
+    column: &Column,
+    expression: &Expr,
+) -> Result<(), Error> {
+    let query = select_of(std::slice::from_ref(expression))?;
+    bind_query(frame, query, &[column], Vec::new()).await.map(drop)
 }
 
 /// Binds a statement that changes rows, with the declared types of its parameters.

@@ -1,12 +1,18 @@
-//! Finds tables by name, and parses the defaults of their columns.
+//! Finds relations by name, and parses the defaults of their columns.
 
 use std::{ops::ControlFlow, sync::Arc};
 
-use hypertide_meta::{Image, catalog::Table};
+use hypertide_meta::{
+    Image,
+    catalog::{Relation, RelationHeader, Table},
+};
 use hypertide_proto::schema::Column;
 use hypertide_sql::parser::{self, parse_expression};
 use sqlparser::{
-    ast::{Expr, Function, ObjectName, ObjectNamePart, visit_expressions, visit_expressions_mut},
+    ast::{
+        DataType, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments, ObjectName,
+        ObjectNamePart, Value, ValueWithSpan, visit_expressions, visit_expressions_mut,
+    },
     tokenizer::Span,
 };
 
@@ -18,8 +24,17 @@ use crate::{
 };
 
 /// Functions that may return another value at every call.
-const VOLATILE: [&str; 6] =
-    ["random", "gen_random_uuid", "uuid", "uuid_generate_v4", "clock_timestamp", "nextval"];
+const VOLATILE: [&str; 9] = [
+    "random",
+    "gen_random_uuid",
+    "uuid",
+    "uuid_generate_v4",
+    "clock_timestamp",
+    "nextval",
+    "setval",
+    "currval",
+    "lastval",
+];
 
 /// Finds the table that a statement names. A name without a schema is looked up in the search path.
 pub(crate) fn find(
@@ -45,28 +60,68 @@ pub(crate) fn find_named(
     table: &str,
     path: &SearchPath,
 ) -> Result<Arc<Table>, Error> {
-    let shown = schema.map_or_else(|| table.to_owned(), |schema| format!("{schema}.{table}"));
-    let found = schema.or_else(|| path.schema_of(image, table));
-    if found.is_some_and(|schema| is_system(schema, table)) {
-        let message = format_args!("permission denied: \"{table}\" is a system catalog");
-        return Err(Error::of("42501", message));
+    match relation_named(image, schema, table, path)? {
+        Relation::Table(table) => Ok(Arc::new(table.clone())),
+        other => Err(Error::wrong_kind(other.name(), "table")),
     }
-    let found = found.and_then(|schema| image.catalog.table_named(schema, table));
-    found.cloned().map(Arc::new).ok_or_else(|| Error::no_relation(&shown))
 }
 
-/// Returns the schema of a new table: the given one, or the first of the search path that exists.
-pub(crate) fn new_schema(
+/// Finds the table of an INSERT, UPDATE, DELETE or MERGE.
+pub(crate) fn find_changed(
     image: &Image,
-    schema: Option<String>,
+    schema: Option<&str>,
+    table: &str,
     path: &SearchPath,
-) -> Result<String, Error> {
-    let first = || path.creation_schema(image).map(str::to_owned);
-    schema.or_else(first).ok_or_else(|| {
+) -> Result<Arc<Table>, Error> {
+    find_named(image, schema, table, path).map_err(|error| {
+        match relation_named(image, schema, table, path) {
+            Ok(Relation::View(_)) => Error::unsupported("changing rows through a view"),
+            _ => error,
+        }
+    })
+}
+
+/// Finds the table, view or sequence that a statement names.
+pub(crate) fn find_relation<'a>(
+    image: &'a Image,
+    name: &ObjectName,
+    path: &SearchPath,
+) -> Result<Relation<'a>, Error> {
+    let (schema, name) = parser::table_name(name)?;
+    relation_named(image, schema.as_deref(), &name, path)
+}
+
+/// Finds a table, view or sequence by its schema and name.
+pub(crate) fn relation_named<'a>(
+    image: &'a Image,
+    schema: Option<&str>,
+    name: &str,
+    path: &SearchPath,
+) -> Result<Relation<'a>, Error> {
+    let found = schema.or_else(|| path.schema_of(image, name));
+    if found.is_some_and(|schema| is_system(schema, name)) {
+        let message = format_args!("permission denied: \"{name}\" is a system catalog");
+        return Err(Error::of("42501", message));
+    }
+    let shown = || schema.map_or_else(|| name.to_owned(), |schema| format!("{schema}.{name}"));
+    found
+        .and_then(|schema| image.catalog.relation_named(schema, name))
+        .ok_or_else(|| Error::no_relation(&shown()))
+}
+
+/// Returns the name and the owner of a new relation. Without a schema, it gets the first of the search path that exists.
+pub(crate) fn new_header(frame: &Frame, name: &ObjectName) -> Result<RelationHeader, Error> {
+    let (schema, name) = parser::table_name(name)?;
+    let first = || frame.path.creation_schema(&frame.snapshot.image).map(str::to_owned);
+    let schema = schema.or_else(first).ok_or_else(|| {
         Error::of("3F000", "no schema has been selected to create in").with_hint(
             "A schema exists while it has a table. Name the schema of its first table: CREATE TABLE schema.table (…).",
         )
-    })
+    })?;
+    if ["pg_catalog", "information_schema", "timescaledb_information"].contains(&schema.as_str()) {
+        return Err(Error::of("42501", format_args!("permission denied for schema {schema}")));
+    }
+    Ok(RelationHeader { schema, name, owner: frame.rights.name().to_owned() })
 }
 
 /// Parses the default of a column. Its parts have no positions, since errors would refer to the text of the statement.
@@ -93,6 +148,29 @@ pub(crate) fn default_of(column: &Column) -> Result<Option<Expr>, Error> {
         ControlFlow::<()>::Continue(())
     });
     Ok(Some(default))
+}
+
+/// Returns the name in a call `nextval('name')` or `nextval('name'::regclass)`; `None` for other expressions.
+pub(crate) fn sequence_name(expr: &Expr) -> Option<&str> {
+    let Expr::Function(Function { name, args: FunctionArguments::List(arguments), .. }) = expr
+    else {
+        return None;
+    };
+    let [FunctionArg::Unnamed(FunctionArgExpr::Expr(argument))] = arguments.args.as_slice() else {
+        return None;
+    };
+    let literal = match argument {
+        Expr::Cast { expr, data_type: DataType::Regclass, .. } => expr,
+        other => other,
+    };
+    match literal {
+        Expr::Value(ValueWithSpan { value: Value::SingleQuotedString(text), .. })
+            if parser::table_name(name).is_ok_and(|(_, name)| name == "nextval") =>
+        {
+            Some(text)
+        }
+        _ => None,
+    }
 }
 
 /// Returns the first volatile function that an expression calls. Its value may differ for every row.

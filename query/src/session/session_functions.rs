@@ -7,7 +7,10 @@ use datafusion::{common::ScalarValue, logical_expr::ScalarUDF};
 use hypertide_meta::Image;
 use hypertide_sql::DATABASE;
 
-use super::{Frame, exported_snapshots};
+use super::{
+    Frame, exported_snapshots,
+    sequences::{self, SequenceCalls, TakenValues},
+};
 use crate::{
     Error, Session, Settings, planner::catalog_function::CatalogFunction, settings::SERVER_VERSION,
 };
@@ -18,6 +21,9 @@ pub(super) struct SessionFacts {
     pub(super) settings: Settings,
     /// Snapshot of a REPEATABLE READ transaction.
     pub(super) fixed_view: Option<Arc<Image>>,
+    pub(super) is_read_only: bool,
+    pub(super) taken_values: Arc<TakenValues>,
+    pub(super) sequence_calls: SequenceCalls,
     current_user: String,
     session_user: String,
     number: u32,
@@ -29,6 +35,9 @@ impl SessionFacts {
         Self {
             settings: session.settings.clone(),
             fixed_view: session.block.settled_view().filter(|_| session.repeats_reads()).cloned(),
+            is_read_only: session.is_read_only(),
+            taken_values: Arc::clone(&session.taken_values),
+            sequence_calls: SequenceCalls::default(),
             current_user: session.current_user().to_owned(),
             session_user: session.session_user().to_owned(),
             number: session.number,
@@ -56,7 +65,9 @@ pub(super) fn find(name: &str, frame: &Frame) -> Option<ScalarUDF> {
             CatalogFunction::udf(name, DataType::Utf8, Arc::new(apply))
         }
         _ => {
-            let value = constant(name, frame)?;
+            let Some(value) = constant(name, frame) else {
+                return sequences::find_function(name, frame);
+            };
             CatalogFunction::udf(name, value.data_type(), Arc::new(move |_| Ok(value.clone())))
         }
     })

@@ -6,8 +6,9 @@
 use std::{collections::HashMap, ops::ControlFlow, sync::Arc};
 
 use datafusion::{catalog::TableProvider, datasource::provider_as_source};
+use hypertide_meta::catalog::Relation;
 use hypertide_sql::{
-    binder::schema::{ColumnDefinition, Schema, SessionFunction, TableDefinition},
+    binder::schema::{ColumnDefinition, Schema, SessionFunction, TableDefinition, ViewDefinition},
     functions::find_function,
     nearest_name,
     parser::fold,
@@ -22,8 +23,8 @@ use sqlparser::ast::{
 
 use super::{
     frame::{CatalogUse, Frame},
-    resolve_table::{default_of, find_named},
-    session_functions,
+    resolve_table::{default_of, find_changed},
+    sequences, session_functions,
 };
 use crate::{
     Error,
@@ -31,7 +32,7 @@ use crate::{
     planner::stored_table::StoredTable,
     system_catalog::{
         pg_catalog::{self, PG_CATALOG, object_names},
-        views,
+        view_query, views,
     },
 };
 
@@ -40,8 +41,14 @@ const UNDEFINED_TABLE: &str = "42P01";
 
 /// Name of a table as written: schema and name.
 type Name = (Option<String>, String);
-/// Result of looking up a table.
-type Found = Result<Option<Arc<TableDefinition>>, Error>;
+/// Result of looking up a name.
+type Found = Result<Option<FoundRelation>, Error>;
+
+/// The meaning of a name in FROM.
+enum FoundRelation {
+    Rows(Arc<TableDefinition>),
+    View(Arc<ViewDefinition>),
+}
 
 /// Tables that a query names, and the functions of its session.
 pub(crate) struct SessionSchema<'a> {
@@ -50,18 +57,21 @@ pub(crate) struct SessionSchema<'a> {
 }
 
 impl<'a> SessionSchema<'a> {
-    /// Looks up the tables of a query or another statement. References to computed rows become plain names of tables.
+    /// Looks up the tables of a statement and of its views. References to computed rows become plain names of tables.
     pub(crate) async fn load(frame: &'a Frame, query: &mut impl VisitMut) -> Self {
         let mut named = NamedTables { frame, names: Vec::new() };
         // The visitor never stops early.
         let _ = query.visit(&mut named);
-        let NamedTables { mut names, .. } = named;
-        names.sort_unstable();
-        names.dedup();
-        let mut tables = HashMap::with_capacity(names.len());
-        for (schema, name) in names {
-            let found = find_table(frame, schema.as_deref(), &name).await;
-            tables.insert((schema, name), found);
+        let mut tables = HashMap::with_capacity(named.names.len());
+        while let Some(name) = named.names.pop() {
+            if tables.contains_key(&name) {
+                continue;
+            }
+            let mut found = find_table(frame, name.0.as_deref(), &name.1).await;
+            if let Ok(Some(FoundRelation::View(view))) = &mut found {
+                let _ = Arc::make_mut(view).query.visit(&mut named);
+            }
+            tables.insert(name, found);
         }
         Self { frame, tables }
     }
@@ -74,9 +84,16 @@ impl Schema for SessionSchema<'_> {
         name: &str,
     ) -> Result<Option<Arc<TableDefinition>>, hypertide_sql::Error> {
         match self.tables.get(&(schema.map(str::to_owned), name.to_owned())) {
-            Some(Ok(found)) => Ok(found.clone()),
+            Some(Ok(Some(FoundRelation::Rows(table)))) => Ok(Some(Arc::clone(table))),
             Some(Err(error)) => Err(error.clone().into_inner()),
-            None => Ok(None),
+            Some(Ok(_)) | None => Ok(None),
+        }
+    }
+
+    fn view(&self, schema: Option<&str>, name: &str) -> Option<Arc<ViewDefinition>> {
+        match self.tables.get(&(schema.map(str::to_owned), name.to_owned())) {
+            Some(Ok(Some(FoundRelation::View(view)))) => Some(Arc::clone(view)),
+            _ => None,
         }
     }
 
@@ -86,7 +103,7 @@ impl Schema for SessionSchema<'_> {
         schema: Option<&str>,
         name: &str,
     ) -> Result<Option<Arc<TableDefinition>>, hypertide_sql::Error> {
-        let table = match find_named(&self.frame.snapshot.image, schema, name, &self.frame.path) {
+        let table = match find_changed(&self.frame.snapshot.image, schema, name, &self.frame.path) {
             Ok(table) => table,
             Err(error) if error.state.0 == UNDEFINED_TABLE => return Ok(None),
             Err(error) => return Err(error.into_inner()),
@@ -133,13 +150,13 @@ impl Schema for SessionSchema<'_> {
 
     fn similar_table(&self, name: &str) -> Option<String> {
         let image = &self.frame.snapshot.image;
-        let names = image.catalog.tables().map(|table| table.name.as_str());
+        let names = image.catalog.relations().map(Relation::name);
         let visible = names.filter(|name| self.frame.path.schema_of(image, name).is_some());
         nearest_name(name, visible).map(str::to_owned)
     }
 }
 
-/// Finds computed rows, a system table, a view or a table, and checks the right to read it.
+/// Finds computed rows, a relation of the system or one of the catalog, and checks the right to read it.
 async fn find_table(frame: &Frame, schema: Option<&str>, name: &str) -> Found {
     let Frame { snapshot, rights, engine, .. } = frame;
     if let (None, Some(rows)) = (schema, frame.computed_table(name)) {
@@ -160,31 +177,43 @@ async fn find_table(frame: &Frame, schema: Option<&str>, name: &str) -> Found {
     } else if views::is_schema(schema) {
         views::find_view(schema, name, engine.catalog.as_ref(), snapshot, rights).await?
     } else {
-        let Some(table) = snapshot.defining().catalog.table_named(schema, name) else {
-            return Ok(None);
-        };
-        rights.check(Right::Read, Object::Table(table))?;
-        return Ok(Some(StoredTable::definition(table)));
+        let catalog = &snapshot.defining().catalog;
+        let Some(relation) = catalog.relation_named(schema, name) else { return Ok(None) };
+        rights.check(Right::Read, relation.into())?;
+        match relation {
+            Relation::Table(table) => {
+                return Ok(Some(FoundRelation::Rows(StoredTable::definition(table))));
+            }
+            Relation::View(view) => {
+                return Ok(Some(FoundRelation::View(Arc::new(view_query::definition(
+                    catalog, view,
+                )?))));
+            }
+            Relation::Sequence(sequence) => {
+                Some(Arc::new(sequences::position_row(frame, sequence)?) as _)
+            }
+        }
     };
     frame.note_catalog_use(CatalogUse::Content);
     Ok(rows.map(|rows| definition_of(schema, name, rows)))
 }
 
-/// Defines a view, a system table or computed rows. Their fields tell the types.
-fn definition_of(schema: &str, name: &str, rows: Arc<dyn TableProvider>) -> Arc<TableDefinition> {
+/// Defines a relation of the system, a sequence or computed rows. Their fields tell the types.
+fn definition_of(schema: &str, name: &str, rows: Arc<dyn TableProvider>) -> FoundRelation {
     let fields = rows.schema();
     let columns = fields.fields().iter().map(|field| ColumnDefinition {
         name: field.name().clone(),
         pg_type: PgType::of_arrow_field(field),
         nullable: field.is_nullable(),
+        generation: None,
     });
-    Arc::new(TableDefinition {
+    FoundRelation::Rows(Arc::new(TableDefinition {
         schema: schema.to_owned(),
         name: name.to_owned(),
         columns: columns.collect(),
         primary_key: Vec::new(),
         source: provider_as_source(rows),
-    })
+    }))
 }
 
 /// Collects the names in FROM clauses. Some are those of common table expressions.

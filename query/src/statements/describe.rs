@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use arrow::datatypes::SchemaRef;
 use hypertide_sql::{
     binder::statement::first_change,
-    parser::{Statement, table_name},
+    parser::{Statement, definition::Definition, table_name},
     pg_types::{pg_type::PgType, type_names::named_type},
 };
 use sqlparser::ast::{Expr, Statement as Ast, Value, visit_expressions};
@@ -32,6 +32,9 @@ pub(crate) async fn describe(
 ) -> Result<Description, Error> {
     let ast = match statement {
         Statement::Show(name) => return Ok((Vec::new(), Some(run::show_schema(name.as_deref())))),
+        Statement::Definition(definition) => {
+            return describe_definition(session, definition, hints).await;
+        }
         Statement::Sql(ast) => ast.as_ref(),
         _ => return Ok((Vec::new(), None)),
     };
@@ -56,6 +59,18 @@ pub(crate) async fn describe(
         }
         result => result,
     }
+}
+
+/// Describes a definition. Only the query of CREATE TABLE AS can have parameters.
+async fn describe_definition(
+    session: &mut Session,
+    definition: &Definition,
+    hints: &[Option<PgType>],
+) -> Result<Description, Error> {
+    let Definition::CreateTableAs(create) = definition else { return Ok((Vec::new(), None)) };
+    let frame = session.frame().await?;
+    let (query, _) = plan_query::bind_defining_query(&frame, &create.query, hints.to_vec()).await?;
+    Ok((query.parameters, None))
 }
 
 async fn plan(frame: &Frame, ast: &Ast, hints: &[Option<PgType>]) -> Result<Description, Error> {

@@ -7,7 +7,8 @@ use std::{collections::BTreeSet, sync::Arc, time::Instant};
 
 use arrow::{
     array::{
-        ArrayRef, RecordBatch, RecordBatchOptions, UInt32Array, new_empty_array, new_null_array,
+        ArrayRef, Int64Array, RecordBatch, RecordBatchOptions, UInt32Array, new_empty_array,
+        new_null_array,
     },
     compute::take,
 };
@@ -16,18 +17,20 @@ use datafusion::{
     execution::memory_pool::{MemoryConsumer, MemoryReservation},
 };
 use futures::TryStreamExt as _;
-use hypertide_meta::catalog::Table;
+use hypertide_meta::catalog::{Relation, Sequence, Table};
 use hypertide_proto::schema::Column;
 use hypertide_sql::{
     binder::statement::{Arbiter, Conflict, Insertion},
+    parser::regclass,
     pg_types::pg_type::PgType,
 };
 use hypertide_storage::batch::bytes_of;
-use sqlparser::ast::{SetExpr, Statement as Ast, Values};
+use sqlparser::ast::{Expr, SetExpr, Statement as Ast, Values};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::{
     change::{ChangedRows, RETURNED_ROWS_MAX, TableChange, too_many_returned},
+    row_rules,
     unique_keys::{Keyed, Policy, Update, WrittenKeys},
     values_list::{Cell, Inputs, build, cell},
 };
@@ -35,13 +38,15 @@ use crate::{
     Error,
     session::{
         Frame, plan_query,
-        resolve_table::{default_of, volatile_function},
+        resolve_table::{default_of, sequence_name, volatile_function},
+        sequences,
     },
     write::{batches::Batches, writer::Writer},
 };
 
 /// Writes the rows of one INSERT and counts them.
 struct Sink<'a> {
+    frame: &'a Frame,
     writer: &'a mut Writer,
     deadline: Instant,
     table: &'a Arc<Table>,
@@ -55,6 +60,7 @@ struct Sink<'a> {
 
 impl Sink<'_> {
     async fn put(&mut self, rows: RecordBatch) -> Result<(), Error> {
+        let rows = row_rules::enforce(self.frame, self.table, rows).await?;
         let rows = match &mut self.keyed {
             Some(keyed) => Box::pin(keyed.put(self.writer, rows, self.deadline)).await?,
             None => {
@@ -91,7 +97,7 @@ pub(crate) async fn insert(
     });
     let kept = returning.then(Vec::new);
     let memory = MemoryConsumer::new("the result of an INSERT").register(pool);
-    let mut sink = Sink { writer, deadline: *deadline, table, keyed, kept, memory, rows: 0 };
+    let mut sink = Sink { frame, writer, deadline: *deadline, table, keyed, kept, memory, rows: 0 };
     match &insertion.rows {
         None => {
             let list = literals.ok_or_else(|| Error::unsupported("VALUES in this place"))?;
@@ -175,15 +181,21 @@ async fn literal_rows(
     list: &Values,
 ) -> Result<RecordBatch, Error> {
     let (frame, table) = (change.frame, &change.table);
-    let width = list.rows.first().map_or(0, |row| row.len());
-    let mut columns = Vec::with_capacity(table.columns.columns.len());
+    let mut given = Vec::with_capacity(table.columns.columns.len());
     for (at, column) in table.columns.columns.iter().enumerate() {
-        let number = positions.iter().position(|position| *position == at);
-        columns.push(match number.filter(|number| *number < width) {
-            Some(number) => literal_column(change, column, (list, number)).await?,
-            None => fill(frame, column, list.rows.len()).await?,
-        });
+        let has_values = |number: &usize| {
+            let mut values = list.rows.iter().filter_map(|row| row.get(*number));
+            values.any(|value| cell(value, column.column_type) != Cell::Default)
+        };
+        given.push(
+            match positions.iter().position(|position| *position == at).filter(has_values) {
+                Some(number) => Some(literal_column(change, column, (list, number)).await?),
+                None => None,
+            },
+        );
     }
+    // Defaults come last, so that an invalid literal takes no values of a sequence.
+    let columns = with_defaults(frame, table, given, list.rows.len()).await?;
     rows_of(table, list.rows.len(), columns)
 }
 
@@ -221,6 +233,23 @@ async fn literal_column(
     build(column, &cells, inputs)
 }
 
+/// Fills the columns of a table for which no values are given with their defaults.
+pub(crate) async fn with_defaults(
+    frame: &Frame,
+    table: &Table,
+    given: Vec<Option<ArrayRef>>,
+    rows: usize,
+) -> Result<Vec<ArrayRef>, Error> {
+    let mut columns = Vec::with_capacity(given.len());
+    for (values, column) in given.into_iter().zip(&table.columns.columns) {
+        columns.push(match values {
+            Some(values) => values,
+            None => fill(frame, column, rows).await?,
+        });
+    }
+    Ok(columns)
+}
+
 /// Fills a column with its default. A volatile default is evaluated for each row.
 pub(crate) async fn fill(frame: &Frame, column: &Column, rows: usize) -> Result<ArrayRef, Error> {
     let Some(default) = default_of(column)? else {
@@ -229,12 +258,26 @@ pub(crate) async fn fill(frame: &Frame, column: &Column, rows: usize) -> Result<
     if rows == 0 {
         return Ok(new_empty_array(&column.column_type.to_arrow()));
     }
+    if let Some(sequence) = called_sequence(frame, &default) {
+        let values: ArrayRef =
+            Arc::new(Int64Array::from(sequences::next_values(frame, sequence, rows).await?));
+        return plan_query::in_column_type(&values, column, frame.zone);
+    }
     let count = if volatile_function(&default).is_some() { rows } else { 1 };
     let expressions = vec![default; count];
     let values = plan_query::evaluate_for(frame, column, &expressions, &[]).await?;
     match count == rows {
         true => Ok(values),
         false => Ok(take(&values, &UInt32Array::from_value(0, rows), None)?),
+    }
+}
+
+/// Returns the sequence of a default that is nothing but a call of `nextval`. Its values need no plan.
+fn called_sequence<'a>(frame: &'a Frame, default: &Expr) -> Option<&'a Sequence> {
+    let (schema, name) = regclass(sequence_name(default)?).ok()?;
+    match frame.snapshot.image.catalog.relation_named(&schema?, &name)? {
+        Relation::Sequence(sequence) => Some(sequence),
+        Relation::Table(_) | Relation::View(_) => None,
     }
 }
 

@@ -104,11 +104,6 @@ pub(crate) fn check(ast: &Ast) -> Result<(), Error> {
     let Ast::Query(query) = ast else {
         return Err(unsupported_statement(ast).into());
     };
-    if let SetExpr::Select(select) = query.body.as_ref()
-        && select.into.is_some()
-    {
-        return Err(Error::unsupported("SELECT INTO"));
-    }
     match query.body.as_ref() {
         SetExpr::Insert(_) | SetExpr::Update(_) | SetExpr::Delete(_) | SetExpr::Merge(_) => {
             Err(Error::unsupported("a data-modifying statement in WITH"))

@@ -19,6 +19,7 @@ use xxhash_rust::xxh3::Xxh3;
 use super::{
     insert::fill,
     repeated_write::earlier_write,
+    row_rules,
     unique_keys::{Keyed, Policy, WrittenKeys},
 };
 use crate::{
@@ -73,13 +74,16 @@ pub(crate) async fn ingest(
     session.end_write(writer, count, tag).await
 }
 
-/// Writes rows; fails if one of them has a key that already exists.
+/// Writes rows; fails if one of them violates a constraint.
 pub(crate) async fn put(
     frame: &Frame,
     table: &Arc<Table>,
     writer: &mut Writer,
     (rows, deadline): (RecordBatch, Instant),
 ) -> Result<(), Error> {
+    let given = rows.clone();
+    let rows = row_rules::enforce(frame, table, rows).await?;
+    check_generated(table, &given, &rows)?;
     if table.columns.keys.is_empty() {
         return writer.write(table, rows, deadline).await;
     }
@@ -87,6 +91,27 @@ pub(crate) async fn put(
     let (policy, values) = (&Policy::Refuse, &[]);
     let mut keyed = Keyed { frame, table, policy, values, written };
     Box::pin(keyed.put(writer, rows, deadline)).await.map(|_| ())
+}
+
+/// Refuses values for a generated column, unless they are the ones that its expression gives, as in a backup.
+fn check_generated(
+    table: &Table,
+    given: &RecordBatch,
+    computed: &RecordBatch,
+) -> Result<(), Error> {
+    let columns = table.columns.columns.iter().zip(given.columns().iter().zip(computed.columns()));
+    for (column, (given, computed)) in
+        columns.filter(|(column, _)| column.generation_expression().is_some())
+    {
+        if given.null_count() < given.len() && given != computed {
+            let message = format_args!(
+                "the values for generated column \"{}\" differ from its expression",
+                column.name
+            );
+            return Err(Error::of("428C9", message).with_hint("Leave the column out."));
+        }
+    }
+    Ok(())
 }
 
 /// Returns the next rows. Small batches are joined, since every write has a fixed cost.
@@ -128,6 +153,9 @@ async fn fitted(
     let mut columns = Vec::with_capacity(table.columns.columns.len());
     for column in &table.columns.columns {
         columns.push(match batch.column_by_name(&column.name) {
+            Some(array) if table.columns.has_row_expressions() => {
+                assign(array, column, frame.zone)?
+            }
             Some(array) => match texts(array, column)? {
                 Some(texts) => texts,
                 None => assign(array, column, frame.zone)?,

@@ -19,7 +19,11 @@ use sqlparser::ast::{Ident, ObjectType, Statement as Ast};
 
 use super::{
     change, copy,
-    ddl::{alter_table, create_table, drop, table_options},
+    ddl::{
+        self, alter_table, create_table,
+        drop::{self, DropOptions},
+        table_options,
+    },
     prepared, query, role, transaction,
 };
 use crate::{
@@ -60,7 +64,12 @@ pub(crate) async fn run(
             session.settings.reset_all();
             session.reset_roles()?;
             session.named.clear();
+            session.taken_values.clear();
             Ok(Reply::Done("DISCARD ALL".into()))
+        }
+        Statement::DiscardSequences => {
+            session.taken_values.clear();
+            Ok(Reply::Done("DISCARD SEQUENCES".into()))
         }
         Statement::Copy(copy) if copy.from => {
             Box::pin(copy::from::begin(session, copy, &prepared.sql)).await
@@ -68,6 +77,9 @@ pub(crate) async fn run(
         Statement::Copy(copy) => Box::pin(copy::to::run(session, copy)).await,
         Statement::TableOptions(options) => Box::pin(table_options::run(session, options)).await,
         Statement::Role(statement) => Box::pin(role::run(session, statement)).await,
+        Statement::Definition(definition) => {
+            Box::pin(ddl::run(session, definition, &prepared.sql, &values)).await
+        }
         Statement::Sql(ast) => run_sql(session, ast, prepared, values).await,
     }
 }
@@ -89,6 +101,7 @@ fn change_of(statement: &Statement) -> Option<&'static str> {
         Statement::Copy(copy) => return copy.from.then_some("COPY FROM"),
         Statement::TableOptions(_) => return Some("ALTER TABLE"),
         Statement::Role(statement) => return Some(statement.tag()),
+        Statement::Definition(definition) => return Some(definition.tag()),
         Statement::Sql(ast) => ast.as_ref(),
         _ => return None,
     };
@@ -101,6 +114,8 @@ fn change_of(statement: &Statement) -> Option<&'static str> {
         Ast::CreateIndex(_) => "CREATE INDEX",
         Ast::CreateExtension(_) => "CREATE EXTENSION",
         Ast::Drop { object_type: ObjectType::Table, .. } => "DROP TABLE",
+        Ast::Drop { object_type: ObjectType::View, .. } => "DROP VIEW",
+        Ast::Drop { object_type: ObjectType::Sequence, .. } => "DROP SEQUENCE",
         Ast::Truncate(_) => "TRUNCATE TABLE",
         _ => return None,
     })
@@ -142,8 +157,14 @@ async fn run_utility(
         Ast::ReleaseSavepoint { name } => transaction::release(session, name),
         Ast::AlterTable(alter) => alter_table::run(session, alter).await,
         Ast::CreateTable(create) => create_table::run(session, create).await,
-        Ast::Drop { object_type: ObjectType::Table, if_exists, names, .. } => {
-            drop::drop_tables(session, names, *if_exists).await
+        Ast::Drop { object_type, if_exists, names, cascade, .. } => {
+            drop::run(
+                session,
+                *object_type,
+                names,
+                DropOptions { if_exists: *if_exists, cascade: *cascade },
+            )
+            .await
         }
         Ast::Truncate(truncate) => drop::truncate(session, truncate).await,
         Ast::CreateIndex(index) => create_table::create_index(session, index).await,

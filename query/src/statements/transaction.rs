@@ -118,6 +118,41 @@ pub(crate) async fn end(session: &mut Session) -> Result<bool, Error> {
     Ok(true)
 }
 
+/// The transaction of a statement that consists of several commands, which must take effect together or not at all.
+#[must_use = "a block that it has opened stays open until it ends"]
+pub(crate) struct AtomicStatement {
+    /// True if the session had no block before.
+    has_own_block: bool,
+}
+
+impl AtomicStatement {
+    /// Opens an implicit block if the statement `has_parts` and no block is open. If the statement is cancelled, the server
+    /// rolls it back like that of several statements.
+    pub(crate) fn begin(session: &mut Session, has_parts: bool) -> Self {
+        let has_own_block = has_parts && session.block.status() == TransactionStatus::Idle;
+        if has_own_block {
+            session.settings.begin();
+            session.block.begin_implicit();
+        }
+        Self { has_own_block }
+    }
+
+    /// Commits the statement's own block, or rolls it back after an error.
+    pub(crate) async fn end<T>(
+        self,
+        session: &mut Session,
+        result: Result<T, Error>,
+    ) -> Result<T, Error> {
+        if self.has_own_block {
+            if result.is_err() {
+                session.block.fail();
+            }
+            Box::pin(end(session)).await?;
+        }
+        result
+    }
+}
+
 /// Runs ROLLBACK.
 pub(crate) async fn rollback(session: &mut Session) -> Reply {
     if !session.block.is_explicit() {

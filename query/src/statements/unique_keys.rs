@@ -39,9 +39,12 @@ use hypertide_sql::{
 };
 use hypertide_storage::Tombstone;
 
-use super::update_delete::{
-    matched_rows::Matched,
-    tombstones::{reserving, taking},
+use super::{
+    row_rules,
+    update_delete::{
+        matched_rows::Matched,
+        tombstones::{reserving, taking},
+    },
 };
 use crate::{
     Error,
@@ -317,6 +320,7 @@ impl Keyed<'_> {
             *place = in_column_type(values, column, self.frame.zone)?;
         }
         let changed = RecordBatch::try_new(new.schema(), columns)?;
+        let changed = row_rules::enforce(self.frame, self.table, changed).await?;
         Ok(UpdatedRows { gone, changed, excluded })
     }
 }
@@ -364,14 +368,21 @@ fn conflicts(old: &RecordBatch, new: &RecordBatch) -> Result<RecordBatch, Error>
     Ok(RecordBatch::try_new(Arc::new(Schema::new(fields)), columns)?)
 }
 
-/// Returns true if an assigned column is part of a unique key.
+/// Returns true if an assigned column, or a generated one that reads it, is part of a unique key.
 pub(crate) fn sets_key(table: &Table, assigned: &[usize]) -> bool {
     let stored = |position: &usize| Some(table.columns.columns.get(*position)?.stored_name());
     let of_key = |name: &str| {
         let mut keys = table.columns.keys.iter();
         keys.any(|key| key.columns.iter().any(|column| column == name))
     };
-    assigned.iter().filter_map(stored).any(of_key)
+    let generates_key = |name: &str| {
+        let mut columns = table.columns.columns.iter();
+        columns.any(|column| {
+            column.generation_expression().is_some_and(|value| value.reads(name))
+                && of_key(column.stored_name())
+        })
+    };
+    assigned.iter().filter_map(stored).any(|name| of_key(name) || generates_key(name))
 }
 
 /// Refuses rows whose keys already exist, or that have equal keys. `gone` are the rows that they replace, `beside`

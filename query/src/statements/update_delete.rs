@@ -26,7 +26,7 @@ use hypertide_sql::{
 
 use super::{
     change::{ChangedRows, TableChange},
-    unique_keys,
+    row_rules, unique_keys,
 };
 use crate::{
     Error,
@@ -51,6 +51,7 @@ pub(crate) async fn update(
     for batch in &old.batches {
         let others = batch.columns().split_at(all + rows.assigned.len()).1;
         let batch = new_versions(&change.table, batch, &rows.assigned, change.frame.zone)?;
+        let batch = row_rules::enforce(change.frame, &change.table, batch).await?;
         returned.push(beside(&batch, others)?);
         new.push(batch);
     }
@@ -138,7 +139,8 @@ pub(crate) async fn merge(
         let values = table.columns.columns.iter().zip(added.columns().iter().skip(all));
         let values = values.map(|(column, value)| in_column_type(value, column, change.frame.zone));
         let values = values.collect::<Result<Vec<_>, _>>()?;
-        new.push(RecordBatch::try_new(table.columns.to_arrow(), values)?);
+        let added = RecordBatch::try_new(table.columns.to_arrow(), values)?;
+        new.push(row_rules::enforce(change.frame, table, added).await?);
     }
     let old = Matched { batches: old, columns, by, complete: true };
     replace(change, writer, &old, (&new, true)).await?;

@@ -4,15 +4,17 @@
 //! tables      tables of `pg_catalog`, built from the catalog image when a query uses them
 //! roles       accounts; `privileges`: functions that tell what they may do
 //! routines    functions, operators and casts
+//! sequences   sequences, and the dependencies among relations; `descriptions`: comments
 //! settings    `pg_settings`
 //! functions   `format_type`, `pg_table_is_visible` ...
 //! ```
 //!
-//! The OID of a table is 16384 plus its id. The OID of a schema is derived from its name, so all access nodes agree
+//! The OID of a relation is 16384 plus its id. The OID of a schema is derived from its name, so all access nodes agree
 //! on it. Unique keys appear as indexes and constraints. Tables for features that do not exist here, such as policies
 //! and inheritance, are defined but always empty.
 
 mod cells;
+mod descriptions;
 mod empty_tables;
 mod functions;
 pub(crate) mod object_names;
@@ -20,6 +22,7 @@ mod oid;
 mod privileges;
 mod roles;
 mod routines;
+mod sequences;
 mod settings;
 mod tables;
 #[cfg(test)]
@@ -31,7 +34,7 @@ use datafusion::{
     catalog::{MemTable, TableProvider},
     logical_expr::ScalarUDF,
 };
-use hypertide_meta::Image;
+use hypertide_meta::{Image, catalog::Relation};
 
 use super::{search_path::SearchPath, views};
 use crate::{
@@ -47,6 +50,8 @@ pub(crate) const PG_CATALOG: &str = "pg_catalog";
 const ACCOUNTS: &str = "pg_authid";
 /// Table of the backends of this access node.
 const ACTIVITY: &str = "pg_stat_activity";
+/// Table of the sequences with their last values.
+const SEQUENCES: &str = "pg_sequences";
 /// Table of the session's settings.
 const SETTINGS: &str = "pg_settings";
 
@@ -57,6 +62,11 @@ fn right_to_read(schema: &str, name: &str) -> Option<Right> {
         PG_CATALOG => is_table(name).then_some(Right::Any),
         schema => views::right_to_read(schema, name),
     }
+}
+
+/// Returns the relation of the catalog with this OID.
+pub(crate) fn relation(image: &Image, oid: u32) -> Option<Relation<'_>> {
+    oid::relation(image, oid.into())
 }
 
 /// Returns true for a table of `pg_catalog`.
@@ -78,6 +88,10 @@ pub(crate) fn find_table(
     let batch = match name {
         ACTIVITY => return Ok(Some(views::activity(backends, rights)?)),
         SETTINGS => settings::build(settings),
+        SEQUENCES => {
+            let may_read = rights.allows(Right::Read, Object::View(name));
+            cells::batch(sequences::SEQUENCES, &sequences::sequences(image, may_read))
+        }
         _ => tables::build(name, image),
     };
     let Some(batch) = batch else { return Ok(None) };

@@ -42,7 +42,9 @@ impl SearchPath {
 
     /// Returns the first schema that has a relation of this name.
     pub(crate) fn schema_of(&self, image: &Image, name: &str) -> Option<&str> {
-        self.searched(true).find(|schema| is_system(schema, name) || is_table(image, schema, name))
+        self.searched(true).find(|schema| {
+            is_system(schema, name) || image.catalog.relation_named(schema, name).is_some()
+        })
     }
 
     /// Returns the schema that receives new tables: the first one that exists.
@@ -67,16 +69,12 @@ impl SearchPath {
 fn exists(image: &Image, schema: &str) -> bool {
     [DEFAULT_SCHEMA, PG_CATALOG].contains(&schema)
         || views::is_schema(schema)
-        || image.catalog.tables().any(|table| table.schema == schema)
+        || image.catalog.relations().any(|relation| relation.schema() == schema)
 }
 
-/// Returns true for a table of `pg_catalog` and for a view, which no statement can change.
+/// Returns true for a table of `pg_catalog` and for a view of the system, which no statement can change.
 pub(crate) fn is_system(schema: &str, name: &str) -> bool {
     (schema == PG_CATALOG && pg_catalog::is_table(name)) || views::is_view(schema, name)
-}
-
-fn is_table(image: &Image, schema: &str, name: &str) -> bool {
-    image.catalog.table_named(schema, name).is_some()
 }
 
 /// Splits a list of names at its commas. Names without quotes are folded to lower case.

@@ -1,4 +1,5 @@
-//! Generates the statements that create a table again: columns, keys, dimensions, replicas, compression and policies.
+//! Generates the statements that create a table again: columns, constraints, sequences, comments, dimensions,
+//! replicas, compression and policies.
 //!
 //! They omit what applies only to this cluster: ids, names of nodes, and the placement of chunks. If a table does not
 //! use all data nodes, a comment says so.
@@ -8,16 +9,18 @@ use std::collections::BTreeMap;
 use hypertide_meta::{
     Image,
     catalog::{
-        Chunk, Compression, DEFAULT_CHUNK_SCHEMA, Hypertable, Job, Policy, Rule, Span, Table,
-        default_min_in_sync,
+        Catalog, Chunk, Compression, DEFAULT_CHUNK_SCHEMA, Hypertable, Job, Policy, Relation, Rule,
+        Span, Table, default_min_in_sync,
     },
 };
 use hypertide_proto::{
     ids::NodeId,
-    schema::{Column, ColumnType, Key},
+    schema::{Column, ColumnType, Generated, Key},
     time::{DAY_MICROS, TimeRange},
 };
 use hypertide_sql::pg_types::{text_output, time_zone::Zone};
+
+use super::{relation_ddl, row_expression};
 
 const SECOND_MICROS: i64 = 1_000_000;
 const MICROS_PER_MS: i64 = 1000;
@@ -29,7 +32,7 @@ const PLAIN_MICROS: std::ops::Range<i64> = -62_135_596_800_000_000..253_402_300_
 pub(crate) struct Definition {
     /// Text of the statement, without a final semicolon.
     pub(crate) statement: String,
-    /// True if it must run after the rows are loaded, since it acts on rows or would drop them.
+    /// True if it must run after the rows are loaded, since it acts on rows, would drop them, or needs other tables.
     pub(crate) after_data: bool,
 }
 
@@ -37,7 +40,14 @@ pub(crate) struct Definition {
 pub(crate) fn definitions(image: &Image, table: &Table) -> Vec<Definition> {
     let early = |statement| Definition { statement, after_data: false };
     let late = |statement| Definition { statement, after_data: true };
-    let mut all = vec![early(create_table(table))];
+    let (before, after) = relation_ddl::sequences_of(&image.catalog, table);
+    let comments = relation_ddl::comments(&image.catalog, Relation::Table(table));
+    let all = before
+        .into_iter()
+        .chain([create_table(&image.catalog, table)])
+        .chain(after)
+        .chain(comments);
+    let mut all: Vec<Definition> = all.map(early).collect();
     if let Some(made) = table.hypertable() {
         all.push(early(create_hypertable(image, table, made)));
         if made.min_in_sync != default_min_in_sync(made.replication_factor) {
@@ -47,6 +57,7 @@ pub(crate) fn definitions(image: &Image, table: &Table) -> Vec<Definition> {
         all.extend(made.compression.iter().map(|how| early(compression(table, made, how))));
         all.extend(compressed(image, table).into_iter().map(late));
     }
+    all.extend(late_defaults(&image.catalog, table).into_iter().map(late));
     let jobs = image.catalog.jobs().filter(|job| job.table == table.id);
     all.extend(jobs.map(|job| late(policy(table, job))));
     all
@@ -75,11 +86,10 @@ fn list<'a>(names: impl Iterator<Item = &'a str>) -> String {
     names.map(quoted).collect::<Vec<_>>().join(", ")
 }
 
-fn create_table(table: &Table) -> String {
+fn create_table(catalog: &Catalog, table: &Table) -> String {
     let columns = table.columns.columns.iter().map(|column| {
-        let Column { name, column_type, nullable, default, .. } = column;
-        let default = default.iter().map(|default| format!(" DEFAULT {default}"));
-        let default: String = default.collect();
+        let Column { name, column_type, nullable, .. } = column;
+        let default = value_clause(catalog, table, column);
         let null = if *nullable { "" } else { " NOT NULL" };
         format!("    {} {column_type}{default}{null}", quoted(name))
     });
@@ -91,8 +101,54 @@ fn create_table(table: &Table) -> String {
         let columns = list(columns.map(|column| column.name.as_str()));
         format!("    CONSTRAINT {} {kind} ({columns})", quoted(name))
     });
-    let lines = columns.chain(keys).collect::<Vec<_>>().join(",\n");
+    let checks = table.columns.checks.iter().map(|check| {
+        let condition = row_expression::current_text(&table.columns, &check.condition);
+        format!("    CONSTRAINT {} CHECK ({condition})", quoted(&check.name))
+    });
+    let lines = columns.chain(keys).chain(checks).collect::<Vec<_>>().join(",\n");
     format!("CREATE TABLE {} (\n{lines}\n)", qualified(&table.schema, &table.name))
+}
+
+/// Returns the DEFAULT or GENERATED clause of a column, with a blank before it.
+fn value_clause(catalog: &Catalog, table: &Table, column: &Column) -> String {
+    match &column.generated {
+        None if relation_ddl::has_late_default(catalog, column) => String::new(),
+        None => column.default.iter().map(|default| format!(" DEFAULT {default}")).collect(),
+        Some(Generated::Stored(value)) => {
+            format!(
+                " GENERATED ALWAYS AS ({}) STORED",
+                row_expression::current_text(&table.columns, value)
+            )
+        }
+        Some(Generated::Identity { always }) => {
+            let mut owned = catalog.owned_sequences(table.id).map(|(sequence, _)| sequence);
+            let sequence =
+                owned.find(|sequence| column.default == Some(sequence.next_value_call()));
+            let sequence = sequence.expect("an identity column owns its sequence");
+            let (name, options) =
+                (quoted(&sequence.header.name), relation_ddl::sequence_options(&sequence.options));
+            let when = if *always { "ALWAYS" } else { "BY DEFAULT" };
+            format!(" GENERATED {when} AS IDENTITY (SEQUENCE NAME {name} {options})")
+        }
+    }
+}
+
+/// Returns the statements that set the defaults which CREATE TABLE leaves out.
+fn late_defaults(catalog: &Catalog, table: &Table) -> Vec<String> {
+    let name = qualified(&table.schema, &table.name);
+    let columns = table
+        .columns
+        .columns
+        .iter()
+        .filter(|column| relation_ddl::has_late_default(catalog, column));
+    let set = |column: &Column| {
+        Some(format!(
+            "ALTER TABLE {name} ALTER COLUMN {} SET DEFAULT {}",
+            quoted(&column.name),
+            column.default.as_ref()?
+        ))
+    };
+    columns.filter_map(set).collect()
 }
 
 fn create_hypertable(image: &Image, table: &Table, made: &Hypertable) -> String {

@@ -139,17 +139,21 @@ const CATALOG_TABLES: &[View] = &[("chunk", Maker::Image(timescale::chunk_catalo
 const EXPERIMENTAL: &[View] =
     &[("chunk_replication_status", Maker::Image(cluster::chunk_replication_status))];
 const INFORMATION: &[View] = &[
+    ("check_constraints", Maker::Image(information::check_constraints)),
     ("columns", Maker::Image(information::columns)),
     ("key_column_usage", Maker::Image(information::key_column_usage)),
     ("schemata", Maker::Image(information::schemata)),
+    ("sequences", Maker::Image(information::sequences)),
     ("table_constraints", Maker::Image(information::table_constraints)),
     ("tables", Maker::Image(information::tables)),
+    ("views", Maker::Image(information::views)),
 ];
 const CLUSTER: &[View] = &[
     ("definitions", Maker::View(definitions::definitions)),
     ("joins", Maker::Cluster(cluster::joins)),
     ("moves", Maker::Cluster(cluster::moves)),
     ("nodes", Maker::Cluster(cluster::nodes)),
+    ("other_definitions", Maker::View(definitions::other_definitions)),
     ("parts", Maker::View(definitions::parts)),
     ("rebalancing", Maker::Cluster(cluster::rebalancing)),
     ("replicas", Maker::Cluster(cluster::replicas)),

@@ -53,6 +53,23 @@ struct State {
     reserved: bool,
 }
 
+impl State {
+    /// Applies the changes of the block to an image of the replicated catalog.
+    fn see(&mut self, newest: Arc<Image>) -> Result<StagedImage, Reject> {
+        let Self { ddl: StagedDdl { changes, .. }, seen, .. } = self;
+        if changes.is_empty() {
+            return Ok(StagedImage { staged: Arc::clone(&newest), replicated: newest });
+        }
+        if let Some(seen) = seen.as_ref().filter(|seen| seen.staged.applied >= newest.applied) {
+            return Ok(seen.clone());
+        }
+        let mut image = Image::clone(&newest);
+        let earlier = seen.as_ref().map(|seen| (&seen.replicated.catalog, &seen.staged.catalog));
+        image.catalog.restage(changes, earlier)?;
+        Ok(seen.insert(StagedImage { replicated: newest, staged: Arc::new(image) }).clone())
+    }
+}
+
 /// Catalog of one transaction block with DDL.
 pub(crate) struct StagedCatalog {
     replicated: Arc<dyn CatalogWriter>,
@@ -129,26 +146,10 @@ impl StagedCatalog {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Applies the changes of the block to an image of the replicated catalog.
-    fn see(&self, newest: Arc<Image>) -> Result<StagedImage, Reject> {
-        let mut state = self.lock();
-        let State { ddl: StagedDdl { changes, .. }, seen, .. } = &mut *state;
-        if changes.is_empty() {
-            return Ok(StagedImage { staged: Arc::clone(&newest), replicated: newest });
-        }
-        if let Some(seen) = seen.as_ref().filter(|seen| seen.staged.applied >= newest.applied) {
-            return Ok(seen.clone());
-        }
-        let mut image = Image::clone(&newest);
-        let earlier = seen.as_ref().map(|seen| (&seen.replicated.catalog, &seen.staged.catalog));
-        image.catalog.restage(changes, earlier)?;
-        Ok(seen.insert(StagedImage { replicated: newest, staged: Arc::new(image) }).clone())
-    }
-
     /// Runs a command on the catalog of the block only. New objects get reserved ids.
     async fn stage(&self, command: &Command, deadline: Instant) -> Result<(u64, Outcome), Failure> {
-        let mut seen = self.see(self.replicated.barrier(deadline).await?)?;
-        let counts = seen.staged.catalog.count_ids(command)?;
+        let mut newest = self.replicated.barrier(deadline).await?;
+        let counts = self.see(Arc::clone(&newest))?.staged.catalog.count_ids(command)?;
         let mut ids = LastIds::default();
         if !counts.is_empty() {
             self.lock().reserved |= counts.chunks > 0;
@@ -159,18 +160,24 @@ impl StagedCatalog {
                 return Err(MetaError::Storage(what).into());
             };
             ids = last;
-            seen = self.see(self.replicated.applied(index, deadline).await?)?;
+            newest = self.replicated.applied(index, deadline).await?;
         }
+        // One hold of the lock: the partitions of a query take values of a sequence at the same time.
+        let mut state = self.lock();
+        let seen = state.see(newest)?;
         let mut image = Image::clone(&seen.staged);
         let (outcome, changes) = image.catalog.stage(command, ids, counts)?;
-        let mut state = self.lock();
-        state.ddl.changes.extend(changes);
+        changes.into_iter().for_each(|change| change.append_to(&mut state.ddl.changes));
         if let Outcome::Dropped(chunks) = &outcome {
             state.ddl.dropped.extend(chunks);
         }
         let index = image.applied;
         state.seen = Some(StagedImage { staged: Arc::new(image), ..seen });
         Ok((index, outcome))
+    }
+
+    fn see(&self, newest: Arc<Image>) -> Result<StagedImage, Reject> {
+        self.lock().see(newest)
     }
 
     /// Returns the open chunks of these points, and creates the missing ones.
@@ -198,6 +205,12 @@ impl StagedCatalog {
             answer?;
         }
         self.stage(&Command::EnsureChunks { table, points }, deadline).await
+    }
+
+    /// Returns true if the block has created or altered a sequence. Its values are then part of the block's changes.
+    fn defines_sequence(&self, sequence: TableId) -> bool {
+        self.replicated.image().catalog.sequence(sequence).is_none()
+            || self.lock().ddl.changes.iter().any(|change| change.alters_sequence(sequence))
     }
 
     /// Commits the rows of the transaction together with its table changes.
@@ -256,6 +269,9 @@ impl CatalogWriter for StagedCatalog {
             Command::Commit(record) => return self.commit(record, deadline).await,
             Command::EnsureChunks { table, points } => {
                 self.ensure_chunks((table, points), deadline).await
+            }
+            Command::MoveSequence { sequence, .. } if self.defines_sequence(sequence) => {
+                self.stage(&command, deadline).await
             }
             command if command.can_be_staged() => self.stage(&command, deadline).await,
             command => return self.replicated.propose(command, deadline).await,

@@ -45,7 +45,7 @@ pub fn schema() -> SchemaRef {
             column("device", ColumnType::Text),
             column("reading", ColumnType::Double),
         ],
-        keys: Vec::new(),
+        ..TableSchema::default()
     }
     .to_arrow()
 }

@@ -84,6 +84,11 @@ impl Catalog {
         };
         Some(Self {
             tables: staged.tables.clone(),
+            others: staged.others.clone(),
+            positions: merge(
+                [&base.positions, &staged.positions, &self.positions],
+                OrdMap::ptr_eq,
+            )?,
             orders: staged.orders.clone(),
             jobs: staged.jobs.clone(),
             tails: merge([&base.tails, &staged.tails, &self.tails], OrdMap::ptr_eq)?,
@@ -93,11 +98,12 @@ impl Catalog {
         })
     }
 
-    /// Returns true if two catalogs certainly have the same tables, jobs, orders, data nodes and replicas. Compares
+    /// Returns true if two catalogs certainly have the same relations, jobs, orders, data nodes and replicas. Compares
     /// pointers, in constant time.
     fn shares_structure(&self, other: &Self) -> bool {
         let (one, two) = (&self.index, &other.index);
         self.tables.ptr_eq(&other.tables)
+            && self.others.ptr_eq(&other.others)
             && self.jobs.ptr_eq(&other.jobs)
             && self.orders.ptr_eq(&other.orders)
             && self.data_nodes.ptr_eq(&other.data_nodes)

@@ -5,6 +5,7 @@ mod alter;
 mod broken;
 mod laws;
 mod rebuild;
+mod relations;
 mod replicas;
 mod roles;
 mod script;

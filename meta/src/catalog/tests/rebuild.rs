@@ -357,3 +357,20 @@ fn an_access_node_that_is_left_knows_more() {
     assert!(without.findings.contains(&Finding::Passwords));
     assert!(!without.catalog.has_first_password(), "the next access node sets it again");
 }
+
+#[test]
+fn a_sequence_returns_no_values_until_its_position_is_set_again() {
+    use super::relations::{PLAIN, create_sequence, take};
+    use crate::catalog::{Changes, Reject, SequenceMove, SequencePosition};
+
+    let mut kept = written();
+    let sequence = create_sequence(&mut kept, PLAIN);
+    let mut rebuilt = rebuild(&remains(&kept.catalog), &[], &terms()).expect("all is there");
+    assert!(rebuilt.findings.contains(&Finding::Sequence("public.s".to_owned())));
+    let mut apply =
+        |command| rebuilt.catalog.apply(&command, kept.csn.next(), 0, &mut Changes::default());
+    assert_eq!(apply(take(sequence, 1)), Err(Reject::SequenceLost("s".to_owned())));
+    let how = SequenceMove::Set(SequencePosition { last_value: 40, is_called: true });
+    apply(Command::MoveSequence { sequence, how }).expect("it is within the bounds");
+    assert_eq!(apply(take(sequence, 1)), Ok(Outcome::Values { first: 41, increment: 1, count: 1 }));
+}

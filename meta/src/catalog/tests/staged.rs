@@ -9,11 +9,12 @@ use proptest::{collection::vec, prelude::*};
 
 use super::{
     Kept, laws,
+    relations::{self, PLAIN, take},
     script::{Answer, Script},
 };
 use crate::catalog::{
     Catalog, Changes, Chunk, Command, CommitRecord, Counters, Health, LastIds, Outcome, Policy,
-    Reject, Schedule, Span, StagedChange, StagedCommit, apply::Step,
+    Reject, RelationChange, Schedule, Span, StagedChange, StagedCommit, apply::Step,
 };
 
 /// The open blocks by name.
@@ -169,7 +170,7 @@ fn stage(kept: &mut Kept, block: &mut OpenBlock, command: &Command) -> Result<Ou
     }
     let (outcome, made) = seen.stage(command, ids, counts)?;
     seen.check().unwrap_or_else(|broken| panic!("after {command} in a block: {broken}"));
-    block.changes.extend(made);
+    made.into_iter().for_each(|change| change.append_to(&mut block.changes));
     block.seen = Some((kept.catalog.clone(), seen));
     // Without an option such as IF NOT EXISTS, every accepted statement changes something.
     if !matches!(outcome, Outcome::Table(_, false)) {
@@ -301,4 +302,31 @@ fn changes_are_repeated_only_if_others_touched_the_same_tables() {
     block.look(&kept.catalog).expect("nothing in its way");
     kept.apply(&laws::new_table("four", false)).expect("a table");
     assert!(!reuses(&kept, &block), "another table");
+}
+
+#[test]
+fn a_block_that_alters_a_sequence_shares_no_value_with_others() {
+    for restart in [None, Some(1)] {
+        let (mut kept, mut block) = (laws::founded(), OpenBlock::new(txn(900)));
+        let sequence = relations::create_sequence(&mut kept, PLAIN);
+        let alter =
+            RelationChange::AlterSequence { sequence, options: PLAIN, owned_by: None, restart };
+        for command in [relations::command(alter), take(sequence, 2)] {
+            stage(&mut kept, &mut block, &command).expect("it is accepted");
+        }
+        let changes = block.changes.len();
+        stage(&mut kept, &mut block, &take(sequence, 1)).expect("it is accepted");
+        assert_eq!(block.changes.len(), changes, "the moves are one change");
+        let mut alone = kept.clone();
+        assert!(matches!(block.clone().commit(&mut alone, txn(901)), Ok(Ok(_))));
+        assert_eq!(
+            alone.apply(&take(sequence, 1)),
+            Ok(Outcome::Values { first: 4, increment: 1, count: 1 })
+        );
+        kept.apply(&take(sequence, 1)).expect("the block holds no lock");
+        assert_eq!(
+            block.commit(&mut kept, txn(901)),
+            Ok(Err(Reject::ChangedConcurrently("s".to_owned())))
+        );
+    }
 }

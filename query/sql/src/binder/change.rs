@@ -27,7 +27,8 @@ use super::{
     operand::{BindError, Bound, NOWHERE, Operand, PointTo as _, null_of},
     query_level::{Clause, QueryLevel},
     schema::TableDefinition,
-    scope::{Reach, ScopeColumn, ScopeTable, Visible},
+    scope::{ItemDefinition, Reach, ScopeColumn, ScopeTable, Visible},
+    statement::row_rules::check_updatable,
     tree::{BoundQuery, ColumnId, OutputColumn, Relation, Scalar, ScalarKind, TableScan},
 };
 use crate::{
@@ -273,13 +274,6 @@ impl<'b, 'a> ChangeScope<'b, 'a> {
         })
     }
 
-    /// Binds the condition of a CHECK constraint.
-    pub fn bind_check(&mut self, condition: &Expr) -> Result<Scalar, Error> {
-        self.run(|binder| {
-            binder.within(Clause::Check, |binder| binder.bind_boolean(condition, "CHECK"))
-        })
-    }
-
     /// Binds the new value of a column. DEFAULT gives `None`.
     pub fn bind_assignment(
         &mut self,
@@ -327,6 +321,9 @@ impl<'b, 'a> ChangeScope<'b, 'a> {
                     let column = target.column;
                     let message = format_args!("multiple assignments to same column \"{column}\"");
                     return Err(Error::of("42601", message).into());
+                }
+                if value.is_some() {
+                    check_updatable(&table, at)?;
                 }
                 values.push((
                     at,
@@ -378,7 +375,7 @@ fn add_table(binder: &mut Binder<'_>, definition: &Arc<TableDefinition>, alias: 
     };
     let table = ScopeTable {
         name: alias.to_owned(),
-        definition: Some(Arc::clone(definition)),
+        definition: Some(ItemDefinition::of(definition)),
         has_alias: alias != definition.name,
         columns,
         marker: None,

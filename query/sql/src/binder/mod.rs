@@ -11,7 +11,7 @@
 //! | `operand`, `names`, `similar_names`, `scope`, `query_level` | places and names |
 //! | `expression/` | expressions, operators, casts, calls |
 //! | `query/` | queries and their clauses |
-//! | `change`, `statement/`, `rows_table` | statements that change rows |
+//! | `change`, `statement/`, `rows_table` | statements that change rows; checks and generated columns |
 
 mod change;
 mod expression;
@@ -31,13 +31,13 @@ pub mod tree;
 pub mod visit;
 
 use std::{
+    cell::RefCell,
     collections::{BTreeSet, HashMap},
     fmt,
 };
 
 pub use change::{Assignment, ChangeScope, ValuePlace};
 use datafusion::logical_expr::Volatility;
-pub use operand::byte_position;
 pub use rows_table::RowsTable;
 use sqlparser::{ast::Query, tokenizer::Location};
 
@@ -48,7 +48,7 @@ use self::{
     query_level::{Clause, QueryLevel},
     schema::Schema,
     scope::Scope,
-    statement::StatementWith,
+    statement::{StatementWith, TemporalLiteral},
     tree::{BoundQuery, ColumnId, Relation, Scalar, ScalarKind},
 };
 use crate::{Error, pg_types::pg_type::PgType};
@@ -128,6 +128,14 @@ pub struct Binder<'a> {
     with: StatementWith,
     /// Number of recursions so far.
     recursions: u32,
+    /// Places of the names that stand for relations of the [`Schema`].
+    relation_starts: Vec<Location>,
+    /// Number of expressions in all uses of views so far.
+    view_expressions: usize,
+    /// Number of queries around the current view, whose names the view cannot use.
+    hidden_levels: usize,
+    /// Literals of dates and times, by their places; `None` unless a caller asks for them.
+    temporal_literals: Option<RefCell<Vec<TemporalLiteral>>>,
     depth: usize,
 }
 
@@ -153,6 +161,10 @@ impl<'a> Binder<'a> {
             subquery_names: SubqueryNames::new(),
             with: StatementWith::default(),
             recursions: 0,
+            relation_starts: Vec::new(),
+            view_expressions: 0,
+            hidden_levels: 0,
+            temporal_literals: None,
             depth: 0,
         }
     }
@@ -184,6 +196,12 @@ impl<'a> Binder<'a> {
             })
         };
         self.parameters.iter().enumerate().map(known).collect()
+    }
+
+    /// Returns the places in the statement at which a name stands for a relation, not for a common table expression.
+    #[must_use]
+    pub fn relation_starts(&self) -> &[Location] {
+        &self.relation_starts
     }
 
     /// Creates a column that the current query can use.
@@ -219,9 +237,9 @@ impl<'a> Binder<'a> {
         self.levels.last_mut().expect("expressions are bound within a query")
     }
 
-    /// Returns the scopes of all queries, from the innermost outwards.
+    /// Returns the scopes of all visible queries, from the innermost outwards.
     fn scopes(&self) -> impl Iterator<Item = &Scope> + Clone {
-        self.levels.iter().rev().map(|level| &level.scope)
+        self.levels.iter().skip(self.hidden_levels).rev().map(|level| &level.scope)
     }
 
     /// Forgets the uses of columns after the first `known`, but for columns of queries outside of the one with the number

@@ -5,7 +5,7 @@ use datafusion::common::ScalarValue;
 use sqlparser::tokenizer::Location;
 
 use super::tree::{ColumnId, Scalar, ScalarKind};
-use crate::{Error, pg_types::pg_type::PgType};
+use crate::{Error, parser::byte_position, pg_types::pg_type::PgType};
 
 /// Place of an expression that has no text of its own, or whose place the parser does not tell.
 pub(super) const NOWHERE: Location = Location { line: 0, column: 0 };
@@ -126,16 +126,6 @@ impl<T, E: Into<BindError>> PointTo<T> for Result<T, E> {
             error
         })
     }
-}
-
-/// Returns the byte position, counted from 1, of a line and column in `text`.
-pub fn byte_position(text: &str, location: Location) -> Option<usize> {
-    let line = usize::try_from(location.line).ok()?.checked_sub(1)?;
-    let column = usize::try_from(location.column).ok()?.checked_sub(1)?;
-    let before: usize = text.split_inclusive('\n').take(line).map(str::len).sum();
-    let rest = text.get(before..)?;
-    let within = rest.char_indices().nth(column).map_or(rest.len(), |(at, _)| at);
-    Some(before + within + 1)
 }
 
 /// A bound expression, and the start of its text.

@@ -56,6 +56,8 @@ pub(super) enum Clause {
     Default,
     /// CHECK constraint.
     Check,
+    /// Expression of a generated column.
+    Generation,
 }
 
 /// Kind of a function that is not allowed everywhere.
@@ -96,6 +98,7 @@ impl Clause {
             Self::Execute => "EXECUTE parameters",
             Self::Default => "DEFAULT expressions",
             Self::Check => "check constraints",
+            Self::Generation => "column generation expressions",
         }
     }
 

@@ -3,18 +3,23 @@
 use std::{fmt, sync::Arc};
 
 use datafusion::logical_expr::{ScalarUDF, TableSource};
-use sqlparser::ast::Expr;
+use sqlparser::ast::{Expr, Query};
 
 use crate::{Error, pg_types::pg_type::PgType};
 
 /// Names that a session can use.
 pub trait Schema {
-    /// Finds a table, view or system table; without `schema`, in the search path. `None` if there is none.
+    /// Finds a table, a sequence or a relation of the system; without `schema`, in the search path. `None` if there is none.
     fn table(
         &self,
         schema: Option<&str>,
         name: &str,
     ) -> Result<Option<Arc<TableDefinition>>, Error>;
+
+    /// Finds a view that a user has defined. The binder asks for it before it asks for a table.
+    fn view(&self, _schema: Option<&str>, _name: &str) -> Option<Arc<ViewDefinition>> {
+        None
+    }
 
     /// Finds the table whose rows a statement changes.
     fn target(
@@ -84,6 +89,30 @@ pub struct ColumnDefinition {
     pub pg_type: PgType,
     /// False if the column has no NULL.
     pub nullable: bool,
+    /// Source of its values, if statements cannot set them.
+    pub generation: Option<Generation>,
+}
+
+/// Source of the values of a column that statements can only set to DEFAULT.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Generation {
+    /// `GENERATED ALWAYS AS IDENTITY`. INSERT can override it.
+    Identity,
+    /// `GENERATED ALWAYS AS (…) STORED`. Its DEFAULT is NULL; the caller computes the values from the complete rows.
+    Expression,
+}
+
+/// Definition of a view.
+#[derive(Clone, Debug)]
+pub struct ViewDefinition {
+    /// Schema.
+    pub schema: String,
+    /// Names of the columns.
+    pub columns: Vec<String>,
+    /// The query. It names all relations with their schemas, so that no common table expression can hide one.
+    pub query: Query,
+    /// Number of expressions in the query.
+    pub expressions: usize,
 }
 
 impl fmt::Debug for TableDefinition {

@@ -4,8 +4,6 @@
 //! moment: a join hides the columns of its sides behind its own, a condition of a join sees only the two sides, and a
 //! LATERAL subquery sees the tables to its left.
 
-use std::sync::Arc;
-
 use sqlparser::tokenizer::Location;
 
 use super::{
@@ -31,8 +29,8 @@ pub(super) struct ScopeColumn {
 pub(super) struct ScopeTable {
     /// Alias or name. Empty for a join without alias.
     pub(super) name: String,
-    /// Definition, if this is a table.
-    pub(super) definition: Option<Arc<TableDefinition>>,
+    /// Definition, if this is a table or a view.
+    pub(super) definition: Option<ItemDefinition>,
     /// True if the name is an alias.
     pub(super) has_alias: bool,
     /// Columns in the order of `*`.
@@ -41,6 +39,25 @@ pub(super) struct ScopeTable {
     pub(super) marker: Option<ColumnId>,
     /// True for a function that returns no records: its row is the value.
     pub(super) is_value: bool,
+}
+
+/// The facts about a table or a view that names and GROUP BY depend on.
+#[derive(Clone, Debug)]
+pub(super) struct ItemDefinition {
+    pub(super) schema: String,
+    pub(super) name: String,
+    /// Positions of the primary key among the columns of the item; empty if there is none.
+    pub(super) primary_key: Vec<usize>,
+}
+
+impl ItemDefinition {
+    pub(super) fn of(table: &TableDefinition) -> Self {
+        Self {
+            schema: table.schema.clone(),
+            name: table.name.clone(),
+            primary_key: table.primary_key.clone(),
+        }
+    }
 }
 
 impl ScopeTable {

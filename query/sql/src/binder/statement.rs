@@ -15,6 +15,7 @@
 mod insert;
 mod merge;
 mod returning;
+pub(super) mod row_rules;
 mod update_delete;
 
 use std::{collections::BTreeSet, sync::Arc};
@@ -25,6 +26,7 @@ pub use self::{
     insert::{Arbiter, Conflict, ConflictUpdate, Insertion, is_literal_insert},
     merge::{MergeKind, MergedRows},
     returning::Returning,
+    row_rules::{RowRule, TemporalLiteral},
     update_delete::MatchingRows,
 };
 use super::{

@@ -106,6 +106,7 @@ impl Schema for TestSchema {
             name: (*name).to_owned(),
             pg_type: *pg_type,
             nullable: true,
+            generation: None,
         };
         Ok(Some(Arc::new(TableDefinition {
             schema: "public".to_owned(),

@@ -30,6 +30,7 @@ use std::{collections::HashMap, sync::LazyLock};
 pub use arguments::{Arguments, Output, Reader, Value};
 use arrow::array::ArrayRef;
 pub use function_codec::{decode_function, encode_function};
+pub use text::quoting::{quote_identifier, quote_literal};
 pub use udf::{KERNEL_PREFIX, kernel_udf};
 
 use crate::Error;

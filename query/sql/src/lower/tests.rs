@@ -126,7 +126,7 @@ fn table(text: &str) -> (String, Arc<TableDefinition>) {
         let array = ScalarValue::iter_to_array(values).unwrap();
         fields.push(Field::new(name, array.data_type().clone(), array.null_count() > 0));
         let (name, nullable) = (name.to_owned(), array.null_count() > 0);
-        definitions.push(ColumnDefinition { name, pg_type, nullable });
+        definitions.push(ColumnDefinition { name, pg_type, nullable, generation: None });
         arrays.push(array);
     }
     let schema = Arc::new(ArrowSchema::new(fields));

@@ -50,7 +50,7 @@ pub fn check_columns(count: usize) -> Result<(), Error> {
 /// The error for a statement with more than [`EXPRESSIONS_MAX`] expressions.
 pub fn too_many_expressions() -> Error {
     let message = format_args!("statement has more than {EXPRESSIONS_MAX} expressions");
-    let detail = "Common table expressions and operands of compared rows count each time that they are used.";
+    let detail = "Views, common table expressions and operands of compared rows count each time that they are used.";
     Error::of("54001", message).with_detail(detail)
 }
 

@@ -291,7 +291,10 @@ pub(super) fn parse_discard(parser: &mut Parser<'_>, sql: &str) -> Result<Statem
     if word(parser, "all") {
         return Ok(Statement::Discard);
     }
-    if ["plans", "sequences", "temp", "temporary"].iter().any(|what| word(parser, what)) {
+    if word(parser, "sequences") {
+        return Ok(Statement::DiscardSequences);
+    }
+    if ["plans", "temp", "temporary"].iter().any(|what| word(parser, what)) {
         return Ok(Statement::Set(Set::Nothing));
     }
     Err(unexpected(parser, sql))

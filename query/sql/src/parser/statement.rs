@@ -10,6 +10,7 @@ use sqlparser::{
 use super::{
     call_places,
     copy::{self, Copy, Source},
+    definition::{self, Definition},
     role::{self, RoleStatement},
     set::{self, Set},
     syntax::{is_name, parser, syntax_error},
@@ -25,7 +26,7 @@ const COMMANDS: &str = "\
     REFRESH REINDEX RELEASE RESET REVOKE ROLLBACK SAVEPOINT SECURITY SELECT SET SHOW START TABLE TRUNCATE UNLISTEN \
     UPDATE VACUUM VALUES WITH";
 /// Statements of which sqlparser knows the syntax. It knows others in part, or not at all.
-const PARSED: [&str; 22] = [
+const PARSED: [&str; 23] = [
     "ALTER TABLE",
     "ANALYZE",
     "BEGIN",
@@ -35,6 +36,7 @@ const PARSED: [&str; 22] = [
     "CREATE VIEW",
     "DELETE",
     "DROP INDEX",
+    "DROP SEQUENCE",
     "DROP TABLE",
     "DROP VIEW",
     "EXPLAIN",
@@ -75,14 +77,18 @@ pub enum Statement {
     Reset(Option<String>),
     /// SHOW of one setting, or of all.
     Show(Option<String>),
-    /// DISCARD.
+    /// DISCARD ALL.
     Discard,
+    /// DISCARD SEQUENCES.
+    DiscardSequences,
     /// COPY.
     Copy(Box<Copy>),
     /// ALTER TABLE … SET (…) and RESET (…).
     TableOptions(Box<TableOptions>),
     /// CREATE ROLE, GRANT and the like.
     Role(Box<RoleStatement>),
+    /// CREATE VIEW, CREATE SEQUENCE, COMMENT and the like.
+    Definition(Box<Definition>),
     /// Everything else.
     Sql(Box<ast::Statement>),
 }
@@ -105,13 +111,17 @@ pub fn parse(sql: &str) -> Result<Statement, Error> {
     if let Some(statement) = role::parse(&mut parser, sql)? {
         return Ok(Statement::Role(Box::new(statement)));
     }
+    if let Some(definition) = definition::parse(&mut parser, sql)? {
+        end(&mut parser, sql)?;
+        return defining(definition);
+    }
     let first = parser.peek_token();
     let keyword = match &first.token {
         Token::EOF => return Ok(Statement::Empty),
         Token::Word(word) if word.quote_style.is_none() => word.keyword,
         _ => Keyword::NoKeyword,
     };
-    let statement = match keyword {
+    let mut statement = match keyword {
         Keyword::SET => set::parse_set(&mut parser, sql)?,
         Keyword::RESET => set::parse_reset(&mut parser, sql)?,
         Keyword::SHOW => set::parse_show(&mut parser, sql)?,
@@ -124,6 +134,12 @@ pub fn parse(sql: &str) -> Result<Statement, Error> {
         _ => other(&mut parser, sql)?,
     };
     end(&mut parser, sql)?;
+    if let Statement::Sql(ast) = &mut statement
+        && let ast::Statement::Query(query) = ast.as_mut()
+        && let Some(definition) = definition::select_into(query)?
+    {
+        return defining(definition);
+    }
     match &statement {
         Statement::Sql(ast) => call_places::check(ast, call_places::certain_calls(ast))?,
         Statement::Copy(copy) => {
@@ -134,6 +150,11 @@ pub fn parse(sql: &str) -> Result<Statement, Error> {
         _ => {}
     }
     Ok(statement)
+}
+
+fn defining(definition: Definition) -> Result<Statement, Error> {
+    definition.query().map_or(Ok(()), |query| call_places::check(query, 0))?;
+    Ok(Statement::Definition(Box::new(definition)))
 }
 
 fn other(parser: &mut Parser<'_>, sql: &str) -> Result<Statement, Error> {
@@ -251,7 +272,6 @@ pub fn unsupported_statement(statement: &ast::Statement) -> Error {
         ast::Statement::Commit { .. } | ast::Statement::Rollback { .. } => {
             Error::unsupported("AND CHAIN")
         }
-        ast::Statement::Comment { .. } => Error::unsupported("COMMENT ON"),
         other => {
             let text = other.to_string();
             let words: Vec<&str> = text

@@ -32,10 +32,13 @@ use crate::Error;
 const DEPTH_MAX: usize = 128;
 /// PostgreSQL's syntax that sqlparser does not have: a word that is somewhere before it, if there must be one; its first
 /// words; and its name.
-const UNSUPPORTED: [(&str, &[&str], &str); 22] = [
+const UNSUPPORTED: [(&str, &[&str], &str); 26] = [
     ("alter", &["attach"], "ATTACH PARTITION"),
     ("alter", &["detach"], "DETACH PARTITION"),
+    ("alter", &["drop", "expression"], "DROP EXPRESSION"),
+    ("alter", &["drop", "identity"], "DROP IDENTITY"),
     ("alter", &["inherit"], "INHERIT"),
+    ("alter", &["set", "generated"], "SET GENERATED"),
     ("conflict", &["("], "an expression in ON CONFLICT"),
     ("conflict", &["where"], "WHERE in ON CONFLICT"),
     ("create", &["like"], "CREATE TABLE … LIKE"),
@@ -51,6 +54,7 @@ const UNSUPPORTED: [(&str, &[&str], &str); 22] = [
     ("", &["key", "share"], "FOR KEY SHARE"),
     ("", &["no", "key", "update"], "FOR NO KEY UPDATE"),
     ("", &["not", "document"], "IS DOCUMENT"),
+    ("", &["overriding"], "OVERRIDING USER VALUE, or OVERRIDING in MERGE,"),
     ("", &["passing"], "XML"),
     ("", &["read", "only"], "FOR READ ONLY"),
     ("", &["search", "breadth"], "SEARCH"),

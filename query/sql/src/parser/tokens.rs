@@ -1,6 +1,9 @@
 //! Tokens of a statement, as the parsers of this folder read them.
 
-use sqlparser::{parser::Parser, tokenizer::Token};
+use sqlparser::{
+    parser::Parser,
+    tokenizer::{Location, Token},
+};
 
 use super::syntax::syntax_error;
 use crate::Error;
@@ -12,6 +15,7 @@ pub(super) fn unexpected(parser: &Parser<'_>, sql: &str) -> Error {
         Ok(()) => Error::of("42601", "syntax error"),
     }
 }
+
 /// Consumes the next token if it is this word; returns true if it was.
 pub(super) fn word(parser: &mut Parser<'_>, wanted: &str) -> bool {
     let found = is_word(&parser.peek_token().token, wanted);
@@ -29,4 +33,14 @@ pub(super) fn is_word(token: &Token, wanted: &str) -> bool {
 /// Consumes the next token, which must be this word.
 pub(super) fn expect(parser: &mut Parser<'_>, wanted: &str, sql: &str) -> Result<(), Error> {
     if word(parser, wanted) { Ok(()) } else { Err(unexpected(parser, sql)) }
+}
+
+/// Returns the byte position, counted from 1, of a line and column in `text`.
+pub fn byte_position(text: &str, location: Location) -> Option<usize> {
+    let line = usize::try_from(location.line).ok()?.checked_sub(1)?;
+    let column = usize::try_from(location.column).ok()?.checked_sub(1)?;
+    let before: usize = text.split_inclusive('\n').take(line).map(str::len).sum();
+    let rest = text.get(before..)?;
+    let within = rest.char_indices().nth(column).map_or(rest.len(), |(at, _)| at);
+    Some(before + within + 1)
 }

@@ -15,9 +15,6 @@ use super::{
 };
 use crate::Error;
 
-/// Types that PostgreSQL replaces by an integer with a sequence.
-const SERIAL_TYPES: [&str; 6] =
-    ["serial", "bigserial", "smallserial", "serial4", "serial8", "serial2"];
 /// Maximum declared length of a text, as in PostgreSQL.
 const LENGTH_MAX: i64 = 10_485_760;
 /// Maximum declared length of a bit string.
@@ -234,13 +231,20 @@ fn interval_type(fields: Option<IntervalFields>, precision: Option<u64>) -> PgTy
 /// Returns the column type for a SQL type. Fails with 42704 for an unknown type, and with 0A000 for a type that
 /// PostgreSQL has but tables of this database cannot have.
 pub fn column_type(sql_type: &SqlType) -> Result<ColumnType, Error> {
-    if SERIAL_TYPES.contains(&lower(sql_type).as_str()) {
-        return Err(Error::unsupported(format_args!("the type {}", lower(sql_type)))
-            .with_hint("Give the column an integer type and set its values."));
-    }
     named_type(sql_type)?
         .to_column()
         .ok_or_else(|| Error::unsupported(format_args!("a column of type {}", lower(sql_type))))
+}
+
+/// Returns the integer type that `serial` and its like stand for; `None` for other types.
+#[must_use]
+pub fn serial_type(sql_type: &SqlType) -> Option<ColumnType> {
+    match lower(sql_type).as_str() {
+        "smallserial" | "serial2" => Some(ColumnType::SmallInt),
+        "serial" | "serial4" => Some(ColumnType::Integer),
+        "bigserial" | "serial8" => Some(ColumnType::BigInt),
+        _ => None,
+    }
 }
 
 fn lower(sql_type: &SqlType) -> String {
@@ -327,7 +331,6 @@ mod tests {
             ("interval", "interval"),
             ("interval day to hour", "a column of type interval day to hour is not supported"),
             ("point", "a column of type point is not supported"),
-            ("bigserial", "the type bigserial is not supported"),
         ] {
             assert_eq!(column(text), expected, "{text}");
         }

@@ -13,7 +13,10 @@ use arrow_flight::sql::{
     metadata::{SqlInfoData, SqlInfoDataBuilder},
 };
 use hypertide_meta::Image;
-use hypertide_sql::DATABASE;
+use hypertide_sql::{
+    DATABASE,
+    pg_types::{catalog::catalog, pg_type::PgType},
+};
 
 use crate::{Error, SqlState};
 
@@ -76,7 +79,7 @@ pub(super) fn catalogs(query: CommandGetCatalogs) -> Result<RecordBatch, Error> 
 
 /// Returns the schemas that match the query.
 pub(super) fn schemas(query: CommandGetDbSchemas, image: &Image) -> Result<RecordBatch, Error> {
-    let tables = image.catalog.tables().map(|table| table.schema.as_str());
+    let tables = image.catalog.relations().map(|relation| relation.schema());
     let names: BTreeSet<&str> = SCHEMAS.into_iter().chain(tables).collect();
     let mut schemas = query.into_builder();
     for name in names {
@@ -85,13 +88,23 @@ pub(super) fn schemas(query: CommandGetDbSchemas, image: &Image) -> Result<Recor
     schemas.build().map_err(metadata)
 }
 
-/// Returns the tables that match the query.
+/// Returns the tables and views that match the query.
 pub(super) fn tables(query: CommandGetTables, image: &Image) -> Result<RecordBatch, Error> {
     let mut tables = query.into_builder();
     for table in image.catalog.tables() {
         let schema = table.columns.to_arrow();
         let (place, name) = (&table.schema, &table.name);
         tables.append(DATABASE, place, name, TABLE, &schema).map_err(metadata)?;
+    }
+    for view in image.catalog.views() {
+        let fields = view.query.columns.iter().map(|column| {
+            let pg_type = PgType::of(column.type_oid).with_modifier(column.type_modifier);
+            pg_type.field(&column.name, catalog().arrow_type(pg_type))
+        });
+        let schema = Schema::new(fields.collect::<Vec<_>>());
+        tables
+            .append(DATABASE, &view.header.schema, &view.header.name, VIEW, &schema)
+            .map_err(metadata)?;
     }
     tables.build().map_err(metadata)
 }

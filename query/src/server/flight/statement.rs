@@ -134,7 +134,7 @@ fn session_statement(statement: &Statement) -> Option<&'static str> {
     match statement {
         Statement::Set(_) => Some("SET"),
         Statement::Reset(_) => Some("RESET"),
-        Statement::Discard => Some("DISCARD"),
+        Statement::Discard | Statement::DiscardSequences => Some("DISCARD"),
         Statement::Sql(ast) => match ast.as_ref() {
             Ast::StartTransaction { .. } => Some("BEGIN"),
             Ast::Commit { .. } => Some("COMMIT"),

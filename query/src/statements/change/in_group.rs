@@ -30,6 +30,7 @@ const BINDINGS_MAX: usize = 3;
 pub(super) fn may_join(ast: &Ast, table: &Table) -> bool {
     matches!(ast, Ast::Update(_) | Ast::Delete(_))
         && table.hypertable().is_none()
+        && !table.columns.has_row_expressions()
         && table.columns.keys.iter().any(|key| key.primary)
 }
 

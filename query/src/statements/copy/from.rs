@@ -6,7 +6,7 @@ use std::{sync::Arc, time::Instant};
 use arrow::array::{ArrayRef, RecordBatch};
 use bytes::Bytes;
 use hypertide_meta::catalog::{Table, Write};
-use hypertide_proto::ids::WriteId;
+use hypertide_proto::{ids::WriteId, schema::Column};
 use hypertide_sql::{
     parser::copy::{Copy, Form, Source},
     pg_types::text_output::{TextStyle, write_text},
@@ -15,15 +15,20 @@ use xxhash_rust::xxh3::Xxh3;
 
 use super::{
     binary_format::Tuples,
+    copied_columns,
     text_format::{Field, Rows},
 };
 use crate::{
     Error, Reply, Session, Snapshot,
     session::{
         Frame,
-        resolve_table::{default_of, find_writable},
+        resolve_table::{default_of, find_writable, volatile_function},
     },
-    statements::{insert::fill, record_batches::put, repeated_write::earlier_write},
+    statements::{
+        insert::{fill, with_defaults},
+        record_batches::put,
+        repeated_write::earlier_write,
+    },
     write::writer::{Writer, blocking},
 };
 
@@ -106,21 +111,7 @@ pub(crate) async fn begin(session: &mut Session, copy: &Copy, sql: &str) -> Resu
     let write_id = session.take_write_id()?;
     let frame = session.frame().await?;
     let table = find_writable(&frame, name)?;
-    let mut positions = Vec::with_capacity(columns.len());
-    for name in columns {
-        let position =
-            table.columns.position(name).ok_or_else(|| Error::no_column(name, &table.name))?;
-        if positions.contains(&position) {
-            return Err(Error::of(
-                "42701",
-                format_args!("column \"{name}\" specified more than once"),
-            ));
-        }
-        positions.push(position);
-    }
-    if columns.is_empty() {
-        positions.extend(0..table.columns.columns.len());
-    }
+    let positions = copied_columns(&table, columns)?;
     let columns = positions.iter().filter_map(|position| table.columns.columns.get(*position));
     let input = match &copy.form {
         Form::Binary => {
@@ -129,8 +120,8 @@ pub(crate) async fn begin(session: &mut Session, copy: &Copy, sql: &str) -> Resu
         Form::Lines(format) => {
             let mut fields = Vec::with_capacity(positions.len());
             for column in columns {
-                let default = match format.default.is_some() && default_of(column)?.is_some() {
-                    true => text_of(&fill(&frame, column, 1).await?),
+                let default = match format.default.is_some() {
+                    true => default_text(&frame, column).await?,
                     false => None,
                 };
                 fields.push(Field { column: column.clone(), default });
@@ -165,6 +156,17 @@ pub(crate) async fn begin(session: &mut Session, copy: &Copy, sql: &str) -> Resu
         repeated: None,
         content,
     }))
+}
+
+/// Returns the text of the value that stands for the DEFAULT marker in a column.
+async fn default_text(frame: &Frame, column: &Column) -> Result<Option<String>, Error> {
+    let Some(default) = default_of(column)? else { return Ok(None) };
+    if let Some(name) = volatile_function(&default) {
+        return Err(Error::unsupported(format_args!(
+            "the option DEFAULT for a column whose default calls {name}()"
+        )));
+    }
+    Ok(text_of(&fill(frame, column, 1).await?))
 }
 
 fn text_of(array: &ArrayRef) -> Option<String> {
@@ -222,13 +224,7 @@ impl CopyIn {
                 *place = Some(array);
             }
         }
-        let mut complete = Vec::with_capacity(placed.len());
-        for (place, column) in placed.into_iter().zip(&self.table.columns.columns) {
-            complete.push(match place {
-                Some(array) => array,
-                None => fill(&self.frame, column, rows).await?,
-            });
-        }
+        let complete = with_defaults(&self.frame, &self.table, placed, rows).await?;
         Ok(RecordBatch::try_new(self.table.columns.to_arrow(), complete)?)
     }
 

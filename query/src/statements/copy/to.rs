@@ -16,6 +16,7 @@ use hypertide_sql::{
 };
 use sqlparser::ast::{Expr, Ident, ObjectName, SelectItem, SetExpr, Statement as Ast};
 
+use super::copied_columns;
 use crate::{
     CopyLines, CopyOut, Error, Reply, Session,
     admin::call,
@@ -59,18 +60,15 @@ fn of_table(
 ) -> Result<Ast, Error> {
     let path = &session.search_path();
     let table = find(&frame.snapshot.image, name, path)?;
-    if let Some(unknown) = columns.iter().find(|column| table.columns.column(column).is_none()) {
-        return Err(Error::no_column(unknown, &table.name));
-    }
-    let all: Vec<String> = table.columns.columns.iter().map(|column| column.name.clone()).collect();
-    let columns = if columns.is_empty() { &all } else { columns };
+    let columns = copied_columns(&table, columns)?.into_iter();
+    let columns = columns.filter_map(|at| table.columns.columns.get(at)).map(|column| &column.name);
     let mut ast = parser::select_of(&[])?;
     if let Ast::Query(query) = &mut ast
         && let SetExpr::Select(select) = query.body.as_mut()
     {
         let item =
             |name: &String| SelectItem::UnnamedExpr(Expr::Identifier(Ident::with_quote('"', name)));
-        select.projection = columns.iter().map(item).collect();
+        select.projection = columns.map(item).collect();
         let mut relation = call::table_factor("", &table.name);
         if let sqlparser::ast::TableFactor::Table { name, args, .. } = &mut relation {
             *name = ObjectName::from(vec![

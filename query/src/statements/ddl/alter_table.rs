@@ -1,49 +1,164 @@
 //! ALTER TABLE for columns, constraints and names. Options are in [`crate::statements::ddl::table_options`].
 
-use std::sync::Arc;
-
 use arrow::{
     array::{Array, ArrayRef, AsArray},
     compute::cast,
     datatypes::DataType,
 };
-use hypertide_meta::catalog::{Command, Table, TableChange};
-use hypertide_proto::schema::{Column, Key};
+use hypertide_meta::catalog::{Command, Relation, Table, TableChange, View};
+use hypertide_proto::schema::{CheckConstraint, Column, Generated};
 use hypertide_sql::{
-    parser::{self, fold, table_name},
-    pg_types::{stored_form::to_stored, text_output::write_text},
+    parser::{fold, table_name},
+    pg_types::stored_form::to_stored,
 };
 use sqlparser::ast::{
     AlterColumnOperation, AlterTable, AlterTableOperation, ColumnDef, ColumnOption,
-    ColumnOptionDef, Ident, RenameTableNameKind,
+    ColumnOptionDef, DropBehavior, Ident, RenameTableNameKind, TableConstraint,
 };
 
-use super::create_table::{check_default, check_key_types, column, key_of};
+use super::{
+    column_definition::{NewColumn, check_default, default_text},
+    constraints::{add_check, add_column_checks, check_key_types, key_of},
+    drop::{drop_readers, note_cascade},
+    find_or_skip,
+    new_constraints::NewConstraints,
+    view,
+};
 use crate::{
     Error, Reply, Session,
-    admin::chunks::quoted,
-    distributed::snapshot::Snapshot,
     session::{Frame, plan_query, resolve_table},
+    statements::{row_rules, transaction::AtomicStatement},
 };
 
 /// Runs ALTER TABLE: all of its changes, or none.
 pub(crate) async fn run(session: &mut Session, alter: &AlterTable) -> Result<Reply, Error> {
-    let done = || Ok(Reply::Done("ALTER TABLE".into()));
     let frame = session.frame().await?;
-    let path = &session.search_path();
-    let table = match resolve_table::find(&frame.snapshot.image, &alter.name, path) {
-        Err(error) if alter.if_exists && error.state.0 == "42P01" => {
-            session.notice("NOTICE", "00000", format_args!("{}, skipping", error.message));
-            return done();
+    match (
+        find_or_skip(session, &frame, &alter.name, alter.if_exists)?,
+        alter.operations.as_slice(),
+    ) {
+        (None, _) => {}
+        (Some(Relation::Table(table)), operations) => {
+            Box::pin(alter_table(session, &frame, table, operations)).await?
         }
-        found => found?,
-    };
-    let mut changes = Vec::with_capacity(alter.operations.len());
-    for operation in &alter.operations {
-        changes.extend(changes_of(session, (&frame, &table), operation).await?);
+        // PostgreSQL allows this form for views, too.
+        (
+            Some(view @ Relation::View(_)),
+            [AlterTableOperation::RenameTable { table_name: RenameTableNameKind::To(name) }],
+        ) => {
+            let change = view::rename(view, &table_name(name)?.1)?;
+            session.propose(Command::ChangeRelation(Box::new(change))).await?;
+        }
+        (Some(other), _) => {
+            return Err(Error::unsupported(format_args!(
+                "this form of ALTER TABLE for a {}",
+                other.kind()
+            )));
+        }
     }
-    Box::pin(change(session, &table, changes)).await?;
-    done()
+    Ok(Reply::Done("ALTER TABLE".into()))
+}
+
+async fn alter_table(
+    session: &mut Session,
+    frame: &Frame,
+    table: &Table,
+    operations: &[AlterTableOperation],
+) -> Result<(), Error> {
+    let cascading = cascading_columns(table, operations);
+    let generated = generated_readers(table, &cascading);
+    let mut changes = Vec::with_capacity(operations.len());
+    for column in &generated {
+        note_cascade(session, format_args!("column {} of table {}", column.name, table.name));
+        changes.push(TableChange::DropColumn { column: column.name.clone(), if_exists: false });
+    }
+    for operation in operations {
+        changes.extend(changes_of(session, (frame, table), operation).await?);
+    }
+    let checks = new_checks(frame, table, operations, &changes).await?;
+    let drop_views = drop_reading_views(session, frame, table, &[cascading, generated].concat());
+    // A check that fails after the change is dropped again, but the other changes would stay.
+    let has_parts = drop_views.is_some() || !(checks.is_empty() || changes.is_empty());
+    changes.extend(checks.into_iter().map(|check| TableChange::AddCheck { check }));
+    let statement = AtomicStatement::begin(session, has_parts);
+    let result = async {
+        if let Some(command) = drop_views {
+            session.propose(command).await?;
+        }
+        change(session, table, changes).await
+    };
+    let result = result.await;
+    statement.end(session, result).await
+}
+
+/// Returns the checks that the operations add, after their other `changes`.
+async fn new_checks(
+    frame: &Frame,
+    table: &Table,
+    operations: &[AlterTableOperation],
+    changes: &[TableChange],
+) -> Result<Vec<CheckConstraint>, Error> {
+    let mut changed = frame.snapshot.image.catalog.altered_table(table.id, changes)?;
+    let known = changed.columns.checks.len();
+    for operation in operations {
+        match operation {
+            AlterTableOperation::AddColumn { column_def, .. }
+                if table.columns.column(&fold(&column_def.name)).is_none() =>
+            {
+                add_column_checks(&table.name, &mut changed.columns, column_def)?;
+            }
+            AlterTableOperation::AddConstraint {
+                constraint: TableConstraint::Check(check),
+                ..
+            } => {
+                add_check(&table.name, &mut changed.columns, check)?;
+            }
+            _ => {}
+        }
+    }
+    if changed.columns.checks.len() > known {
+        row_rules::define(frame, &mut changed).await?;
+    }
+    Ok(changed.columns.checks.split_off(known))
+}
+
+/// Returns the columns of DROP COLUMN … CASCADE.
+fn cascading_columns<'a>(table: &'a Table, operations: &[AlterTableOperation]) -> Vec<&'a Column> {
+    let names = operations.iter().flat_map(|operation| match operation {
+        AlterTableOperation::DropColumn {
+            column_names,
+            drop_behavior: Some(DropBehavior::Cascade),
+            ..
+        } => column_names.as_slice(),
+        _ => &[],
+    });
+    names.filter_map(|name| table.columns.column(&fold(name))).collect()
+}
+
+/// Returns the other columns that are generated from one of these.
+fn generated_readers<'a>(table: &'a Table, columns: &[&Column]) -> Vec<&'a Column> {
+    let reads = |reader: &Column, read: &Column| {
+        reader.generation_expression().is_some_and(|value| value.reads(read.stored_name()))
+    };
+    let others = table.columns.columns.iter().filter(|other| !columns.contains(other));
+    others.filter(|other| columns.iter().any(|column| reads(other, column))).collect()
+}
+
+/// Returns the command that drops the views which read these columns; `None` if there are none.
+fn drop_reading_views(
+    session: &mut Session,
+    frame: &Frame,
+    table: &Table,
+    columns: &[&Column],
+) -> Option<Command> {
+    let catalog = &frame.snapshot.image.catalog;
+    let views = columns
+        .iter()
+        .flat_map(|column| catalog.views_reading_column(table.id, column.stored_name()));
+    let mut views: Vec<&View> = views.collect();
+    views.sort_by_key(|view| view.id);
+    views.dedup_by_key(|view| view.id);
+    drop_readers(session, catalog, &views)
 }
 
 /// Applies changes, unless existing rows violate a constraint that they add.
@@ -52,40 +167,15 @@ pub(super) async fn change(
     table: &Table,
     changes: Vec<TableChange>,
 ) -> Result<(), Error> {
-    let forbidden = newly_forbidden(table, &changes);
-    let added = changes.iter().filter_map(|change| match change {
-        TableChange::AddKey { key } => Some(key.clone()),
-        _ => None,
-    });
-    let added: Vec<Key> = added.collect();
-    check_key_types(&added, &table.columns.columns)?;
-    check_rows(session, table, (&forbidden, &added)).await?;
+    let added = NewConstraints::of(table, &changes);
+    check_key_types(&added.keys, &table.columns.columns)?;
+    added.check_rows(session, table).await?;
     session.propose(Command::AlterTable { table: table.id, changes }).await?;
     // Rows may have been written between the check and the change. From now on the constraint prevents new violations,
     // so a second check is final; if it fails, the change is undone.
-    let Err(error) = check_rows(session, table, (&forbidden, &added)).await else { return Ok(()) };
-    let drop = |key: &Key| TableChange::DropKey { name: key.name.clone(), if_exists: true };
-    let mut changes: Vec<TableChange> = added.iter().map(drop).collect();
-    let allow =
-        |column: &String| TableChange::SetNullable { column: column.clone(), nullable: true };
-    changes.extend(forbidden.iter().map(allow));
-    session.propose(Command::AlterTable { table: table.id, changes }).await?;
+    let Err(error) = added.check_rows(session, table).await else { return Ok(()) };
+    session.propose(Command::AlterTable { table: table.id, changes: added.undo() }).await?;
     Err(error)
-}
-
-/// Refuses columns that contain NULL, and keys with duplicate values.
-async fn check_rows(
-    session: &mut Session,
-    table: &Table,
-    (forbidden, added): (&[String], &[Key]),
-) -> Result<(), Error> {
-    for column in forbidden {
-        check_nulls(session, table, column).await?;
-    }
-    for key in added {
-        check_unique(session, table, key).await?;
-    }
-    Ok(())
 }
 
 /// Converts an operation to changes of the catalog.
@@ -133,6 +223,13 @@ async fn changes_of(
         AlterTableOperation::AlterColumn { column_name, op } => {
             vec![column_change((frame, table), column_name, op).await?]
         }
+        AlterTableOperation::AddConstraint { not_valid: true, .. } => {
+            return Err(Error::unsupported("NOT VALID"));
+        }
+        // [`new_checks`] converts it.
+        AlterTableOperation::AddConstraint { constraint: TableConstraint::Check(_), .. } => {
+            Vec::new()
+        }
         AlterTableOperation::AddConstraint { constraint, .. } => {
             let key = key_of(&table.name, &table.columns.keys, constraint)?;
             if table.columns.keys.iter().any(|known| known.name == key.name) {
@@ -142,7 +239,7 @@ async fn changes_of(
             vec![TableChange::AddKey { key }]
         }
         AlterTableOperation::DropConstraint { if_exists, name, .. } => {
-            vec![TableChange::DropKey { name: fold(name), if_exists: *if_exists }]
+            vec![TableChange::DropConstraint { name: fold(name), if_exists: *if_exists }]
         }
         other => return Err(unsupported(&other.to_string())),
     })
@@ -154,6 +251,25 @@ async fn column_change(
     operation: &AlterColumnOperation,
 ) -> Result<TableChange, Error> {
     let column = fold(name);
+    let generated = table.columns.column(&column).and_then(|known| known.generated.as_ref());
+    let kind = match (generated, operation) {
+        (
+            Some(Generated::Identity { .. }),
+            AlterColumnOperation::SetDefault { .. }
+            | AlterColumnOperation::DropDefault
+            | AlterColumnOperation::DropNotNull,
+        ) => Some("an identity"),
+        (
+            Some(Generated::Stored(_)),
+            AlterColumnOperation::SetDefault { .. } | AlterColumnOperation::DropDefault,
+        ) => Some("a generated"),
+        _ => None,
+    };
+    if let Some(kind) = kind {
+        let message =
+            format_args!("column \"{column}\" of relation \"{}\" is {kind} column", table.name);
+        return Err(Error::of("42601", message));
+    }
     Ok(match operation {
         AlterColumnOperation::SetNotNull => TableChange::SetNullable { column, nullable: false },
         AlterColumnOperation::DropNotNull => TableChange::SetNullable { column, nullable: true },
@@ -161,7 +277,7 @@ async fn column_change(
         AlterColumnOperation::SetDefault { value } => {
             let known = table.columns.column(&column);
             let known = known.ok_or_else(|| Error::no_column(&column, &table.name))?;
-            let default = Some(value.to_string());
+            let default = Some(default_text(frame, value)?);
             check_default(frame, &Column { default: default.clone(), ..known.clone() }).await?;
             TableChange::SetDefault { column, default }
         }
@@ -192,7 +308,12 @@ async fn added((frame, table): (&Frame, &Table), definition: &ColumnDef) -> Resu
                 .with_hint("Add the column first, then add the constraint."));
         }
     }
-    let mut column = column(definition)?;
+    let NewColumn { mut column, sequence: None, expression: None, .. } =
+        NewColumn::of(frame, definition)?
+    else {
+        return Err(Error::unsupported("a serial, identity or generated column in ADD COLUMN")
+            .with_hint("Existing rows would need values of their own. Copy them into a new table that has the column."));
+    };
     let Some(default) = resolve_table::default_of(&column)? else { return Ok(column) };
     check_default(frame, &column).await?;
     if let Some(name) = resolve_table::volatile_function(&default) {
@@ -232,77 +353,4 @@ fn as_text(value: &ArrayRef, column: &Column) -> Result<Option<String>, Error> {
         );
         Error::of("0A000", message)
     })
-}
-
-/// Returns the nullable columns in which the changes forbid NULL.
-fn newly_forbidden(table: &Table, changes: &[TableChange]) -> Vec<String> {
-    let forbidden = changes.iter().flat_map(|change| match change {
-        TableChange::SetNullable { column, nullable: false } => std::slice::from_ref(column),
-        TableChange::AddKey { key } if key.primary => key.columns.as_slice(),
-        _ => &[],
-    });
-    let nullable = |name: &&String| table.columns.column(name).is_some_and(|known| known.nullable);
-    forbidden.filter(nullable).cloned().collect()
-}
-
-/// Refuses a key if two rows have the same values in it.
-async fn check_unique(session: &mut Session, table: &Table, key: &Key) -> Result<(), Error> {
-    let columns: Vec<String> = key.columns.iter().map(|column| quoted(column)).collect();
-    let there: Vec<String> = columns.iter().map(|column| format!("{column} IS NOT NULL")).collect();
-    let frame = newest_frame(session).await?;
-    let Some(now) = frame.snapshot.image.catalog.table(table.id) else {
-        return Err(Error::no_relation(&table.name));
-    };
-    for column in &key.columns {
-        if now.columns.column(column).is_none() {
-            let message = format_args!("column \"{column}\" named in key does not exist");
-            return Err(Error::of("42703", message));
-        }
-    }
-    let (schema, name) = (quoted(&now.schema), quoted(&now.name));
-    let (columns, there) = (columns.join(", "), there.join(" AND "));
-    let sql = format!(
-        "SELECT {columns} FROM {schema}.{name} WHERE {there} GROUP BY {columns} \
-         HAVING count(*) > 1 LIMIT 1"
-    );
-    let plan = plan_query::plan_query(&frame, &parser::one_statement(&sql)?, &[]).await?;
-    let found = plan.collect(&frame.ctx).await?;
-    let Some(row) = found.iter().find(|batch| batch.num_rows() > 0) else { return Ok(()) };
-    let style = session.settings.text_style();
-    let values = row.columns().iter().map(|array| {
-        let mut out = Vec::new();
-        write_text(array, 0, style, &mut out);
-        String::from_utf8_lossy(&out).into_owned()
-    });
-    let (names, values) = (key.columns.join(", "), values.collect::<Vec<_>>().join(", "));
-    let message = format_args!("could not create unique index \"{}\"", key.name);
-    Err(Error::of("23505", message)
-        .with_detail(format_args!("Key ({names})=({values}) is duplicated.")))
-}
-
-/// Refuses a column that contains NULL.
-async fn check_nulls(session: &mut Session, table: &Table, column: &str) -> Result<(), Error> {
-    let frame = newest_frame(session).await?;
-    let image = Arc::clone(&frame.snapshot.image);
-    // Look up the table by its id, since the statement may rename it.
-    let Some(now) = image.catalog.table(table.id) else {
-        return Err(Error::no_relation(&table.name));
-    };
-    let (schema, name) = (quoted(&now.schema), quoted(&now.name));
-    let sql = format!("SELECT 1 FROM {schema}.{name} WHERE {} IS NULL LIMIT 1", quoted(column));
-    let plan = plan_query::plan_query(&frame, &parser::one_statement(&sql)?, &[]).await?;
-    let found = plan.collect(&frame.ctx).await?;
-    if found.iter().all(|batch| batch.num_rows() == 0) {
-        return Ok(());
-    }
-    let table = &now.name;
-    let message = format_args!("column \"{column}\" of relation \"{table}\" contains null values");
-    Err(Error::of("23502", message))
-}
-
-/// Creates the context of a check of all rows. Even a REPEATABLE READ transaction has to check the newest ones.
-async fn newest_frame(session: &mut Session) -> Result<Frame, Error> {
-    let snapshot = session.fresh_snapshot().await?;
-    let csn = snapshot.image.snapshot();
-    session.frame_of(Snapshot { csn, view: None, dropped_too: false, ..snapshot })
 }

@@ -1,71 +1,203 @@
 //! CREATE TABLE and CREATE INDEX.
 
-use hypertide_meta::catalog::{Command, Outcome, Table, TableChange};
-use hypertide_proto::schema::{Column, Key, SchemaError, TableSchema};
-use hypertide_sql::{
-    parser::{fold, table_name},
-    pg_types::{pg_type::PgType, type_names},
+use hypertide_meta::catalog::{
+    Command, Outcome, OwningColumn, RelationChange, RelationHeader, Sequence, SequenceOptions,
+    Table, TableChange, TableKind,
 };
-use sqlparser::ast::{
-    ColumnDef, ColumnOption, ColumnOptionDef, CreateIndex, CreateTable, CreateTableOptions, Expr,
-    Ident, IndexColumn, NullsDistinctOption, SqlOption, TableConstraint,
+use hypertide_proto::{
+    ids::TableId,
+    schema::{Generated, Key, SchemaError, TableSchema},
 };
+use hypertide_sql::parser::{fold, table_name};
+use sqlparser::ast::{CreateIndex, CreateTable, CreateTableOptions, SqlOption, TableConstraint};
 
+use super::{
+    choose_name,
+    column_definition::{NewColumn, check_default},
+    constraints::{
+        add_check, add_column_checks, check_key_columns, check_key_types, keys_of, plain_columns,
+    },
+    new_or_skip, note_existing,
+};
 use crate::{
     Error, Reply, Session,
-    session::{Frame, plan_query, resolve_table},
+    session::{Frame, resolve_table},
+    statements::{row_rules, transaction::AtomicStatement},
+    system_catalog::row_expression,
 };
+
+/// The sequence of a serial or identity column of a new table.
+struct ColumnSequence {
+    column: String,
+    header: RelationHeader,
+    options: SequenceOptions,
+}
 
 /// Runs CREATE TABLE.
 pub(crate) async fn run(session: &mut Session, create: &CreateTable) -> Result<Reply, Error> {
     check(create)?;
-    let (schema, name) = table_name(&create.name)?;
     let frame = session.frame().await?;
-    let schema = resolve_table::new_schema(&frame.snapshot.image, schema, &frame.path)?;
-    if ["pg_catalog", "information_schema", "timescaledb_information"].contains(&schema.as_str()) {
-        return Err(Error::of("42501", format_args!("permission denied for schema {schema}")));
+    if let Some(header) = new_or_skip(session, &frame, &create.name, create.if_not_exists)? {
+        let (table, sequences) = define(&frame, create, &header).await?;
+        let statement = AtomicStatement::begin(session, !sequences.is_empty());
+        let result = Box::pin(propose(session, table, sequences, create.if_not_exists)).await;
+        statement.end(session, result).await?;
     }
-    let mut columns = Vec::with_capacity(create.columns.len());
-    for definition in &create.columns {
-        columns.push(column(definition)?);
-    }
-    let keys = keys_of(create, &name)?;
-    check_key_columns(&keys, &columns)?;
-    check_key_types(&keys, &columns)?;
-    for column in &mut columns {
-        let mut primary = keys.iter().filter(|key| key.primary);
-        column.nullable &= !primary.any(|key| key.columns.contains(&column.name));
-    }
-    let columns = TableSchema { columns, keys };
+    Ok(Reply::Done("CREATE TABLE".into()))
+}
+
+/// Refuses columns and constraints that no table can have.
+pub(super) fn check_schema(columns: &TableSchema) -> Result<(), Error> {
     columns.check().map_err(|error| {
         let state = match error {
             SchemaError::DuplicateColumn(_) => "42701",
             SchemaError::TooManyColumns => "54011",
             SchemaError::SecondPrimaryKey => "42P16",
             SchemaError::DuplicateKey(_) => "42710",
-            SchemaError::BadKey(_) => "42703",
+            SchemaError::BadKey(_) | SchemaError::UnknownColumn(_) => "42703",
             _ => "42602",
         };
         Error::of(state, error)
-    })?;
-    for column in columns.columns.iter().filter(|column| column.default.is_some()) {
-        check_default(&frame, column).await?;
+    })
+}
+
+/// Returns the table that the statement defines, without an id yet, and the sequences of its columns.
+async fn define(
+    frame: &Frame,
+    create: &CreateTable,
+    header: &RelationHeader,
+) -> Result<(Table, Vec<ColumnSequence>), Error> {
+    let new = create.columns.iter().map(|definition| NewColumn::of(frame, definition));
+    let new = new.collect::<Result<Vec<_>, _>>()?;
+    let mut columns = TableSchema::of(new.iter().map(|new| new.column.clone()).collect());
+    add_constraints(create, &header.name, &mut columns)?;
+    add_generation_expressions(&new, &header.name, &mut columns)?;
+    check_schema(&columns)?;
+    for column in &columns.columns {
+        check_default(frame, column).await?;
     }
-    let command = Command::CreateTable {
+    let sequences = add_sequences(frame, &new, header, &mut columns)?;
+    let RelationHeader { schema, name, owner } = header.clone();
+    let (id, kind) = (TableId::default(), TableKind::Reference);
+    let mut table = Table {
+        id,
         schema,
-        name: name.clone(),
-        owner: session.current_user().to_owned(),
+        name,
+        owner,
         columns,
-        if_not_exists: create.if_not_exists,
+        version: 1,
+        oldest: 1,
+        dropped: Vec::new(),
+        kind,
+        created_ms: 0,
     };
-    if let Outcome::Table(_, false) = session.propose(command).await? {
-        session.notice(
-            "NOTICE",
-            "42P07",
-            format_args!("relation \"{name}\" already exists, skipping"),
-        );
+    row_rules::define(frame, &mut table).await?;
+    Ok((table, sequences))
+}
+
+fn add_constraints(
+    create: &CreateTable,
+    table: &str,
+    columns: &mut TableSchema,
+) -> Result<(), Error> {
+    let keys = keys_of(create, table)?;
+    check_key_columns(&keys, &columns.columns)?;
+    check_key_types(&keys, &columns.columns)?;
+    for column in &mut columns.columns {
+        let mut primary = keys.iter().filter(|key| key.primary);
+        column.nullable &= !primary.any(|key| key.columns.contains(&column.name));
     }
-    Ok(Reply::Done("CREATE TABLE".into()))
+    columns.keys = keys;
+    create
+        .columns
+        .iter()
+        .try_for_each(|definition| add_column_checks(table, columns, definition))?;
+    create.constraints.iter().try_for_each(|constraint| match constraint {
+        TableConstraint::Check(check) => add_check(table, columns, check),
+        _ => Ok(()),
+    })
+}
+
+fn add_generation_expressions(
+    new: &[NewColumn<'_>],
+    table: &str,
+    columns: &mut TableSchema,
+) -> Result<(), Error> {
+    let stored = new.iter().map(|new| {
+        new.expression.map(|expr| row_expression::to_stored(table, columns, expr)).transpose()
+    });
+    let stored = stored.collect::<Result<Vec<_>, _>>()?;
+    for (column, expression) in columns.columns.iter_mut().zip(stored) {
+        let Some(expression) = expression else { continue };
+        if let Some(other) = new
+            .iter()
+            .find(|other| other.expression.is_some() && expression.reads(&other.column.name))
+        {
+            let message = format_args!(
+                "cannot use generated column \"{}\" in column generation expression",
+                other.column.name
+            );
+            return Err(Error::of("42P17", message));
+        }
+        column.generated = Some(Generated::Stored(expression));
+    }
+    Ok(())
+}
+
+/// Chooses names for the sequences of serial and identity columns, and makes these call them.
+fn add_sequences(
+    frame: &Frame,
+    new: &[NewColumn<'_>],
+    table: &RelationHeader,
+    columns: &mut TableSchema,
+) -> Result<Vec<ColumnSequence>, Error> {
+    let mut sequences: Vec<ColumnSequence> = Vec::new();
+    for (column, new) in columns.columns.iter_mut().zip(new) {
+        let Some(options) = new.sequence else { continue };
+        let is_taken = |name: &str| {
+            frame.snapshot.image.catalog.relation_named(&table.schema, name).is_some()
+                || sequences.iter().any(|sequence| sequence.header.name == name)
+        };
+        let name = match new.sequence_name.as_ref().map(table_name).transpose()? {
+            None => choose_name(&table.name, &column.name, "seq", is_taken),
+            Some((schema, name))
+                if schema.as_ref().is_none_or(|schema| *schema == table.schema) =>
+            {
+                name
+            }
+            Some(_) => {
+                return Err(Error::of(
+                    "55000",
+                    "sequence must be in same schema as table it is linked to",
+                ));
+            }
+        };
+        column.default = Some(Sequence::next_value_call_of(&table.schema, &name));
+        let header = RelationHeader { name, ..table.clone() };
+        sequences.push(ColumnSequence { column: column.name.clone(), header, options });
+    }
+    Ok(sequences)
+}
+
+async fn propose(
+    session: &mut Session,
+    table: Table,
+    sequences: Vec<ColumnSequence>,
+    if_not_exists: bool,
+) -> Result<(), Error> {
+    let Table { schema, name, owner, columns, .. } = table;
+    let command =
+        Command::CreateTable { schema, name: name.clone(), owner, columns, if_not_exists };
+    let Outcome::Table(table, true) = session.propose(command).await? else {
+        note_existing(session, &name);
+        return Ok(());
+    };
+    for ColumnSequence { column, header, options } in sequences {
+        let owned_by = Some(OwningColumn { table: table.id, stored: column });
+        let change = RelationChange::CreateSequence { header, options, owned_by };
+        session.propose(Command::ChangeRelation(Box::new(change))).await?;
+    }
+    Ok(())
 }
 
 /// Refuses clauses that are not supported.
@@ -74,7 +206,7 @@ fn check(create: &CreateTable) -> Result<(), Error> {
         (create.or_replace, "CREATE OR REPLACE TABLE"),
         (create.temporary, "CREATE TEMPORARY TABLE"),
         (create.external, "CREATE EXTERNAL TABLE"),
-        (create.query.is_some(), "CREATE TABLE AS"),
+        (create.query.is_some(), "CREATE TABLE AS with column types or options"),
         (create.like.is_some(), "CREATE TABLE LIKE"),
         (create.inherits.is_some(), "INHERITS"),
         (
@@ -103,147 +235,6 @@ fn check(create: &CreateTable) -> Result<(), Error> {
             }
         },
     }
-}
-
-/// Returns the unique keys that the statement defines.
-fn keys_of(create: &CreateTable, table: &str) -> Result<Vec<Key>, Error> {
-    let mut keys = Vec::new();
-    for definition in &create.columns {
-        for ColumnOptionDef { name, option } in &definition.options {
-            let primary = match option {
-                ColumnOption::PrimaryKey(_) => true,
-                ColumnOption::Unique(_) => false,
-                _ => continue,
-            };
-            let columns = vec![fold(&definition.name)];
-            keys.push(named_key(table, &keys, (name.as_ref(), primary), columns));
-        }
-    }
-    for constraint in &create.constraints {
-        keys.push(key_of(table, &keys, constraint)?);
-    }
-    Ok(keys)
-}
-
-/// Refuses keys with a column of type `json`, whose values cannot be compared.
-pub(super) fn check_key_types(keys: &[Key], columns: &[Column]) -> Result<(), Error> {
-    let is_key = |column: &&Column| keys.iter().any(|key| key.columns.contains(&column.name));
-    let mut types =
-        columns.iter().filter(is_key).map(|column| PgType::of_column(column.column_type));
-    if types.any(|pg_type| pg_type == PgType::JSON) {
-        let message = "data type json has no default operator class for access method \"btree\"";
-        return Err(Error::of("42704", message).with_hint("Use jsonb."));
-    }
-    Ok(())
-}
-
-/// Refuses keys that name an unknown column, or the same column twice.
-fn check_key_columns(keys: &[Key], columns: &[Column]) -> Result<(), Error> {
-    for Key { columns: named, primary, .. } in keys {
-        for (at, name) in named.iter().enumerate() {
-            if columns.iter().all(|column| column.name != *name) {
-                let message = format_args!("column \"{name}\" named in key does not exist");
-                return Err(Error::of("42703", message));
-            }
-            if named.iter().take(at).any(|before| before == name) {
-                let kind = if *primary { "primary key" } else { "unique" };
-                let message = format_args!("column \"{name}\" appears twice in {kind} constraint");
-                return Err(Error::of("42701", message));
-            }
-        }
-    }
-    Ok(())
-}
-
-/// Converts a table constraint to a unique key.
-pub(super) fn key_of(
-    table: &str,
-    known: &[Key],
-    constraint: &TableConstraint,
-) -> Result<Key, Error> {
-    let (name, columns, primary) = match constraint {
-        TableConstraint::PrimaryKey(key) => (key.name.as_ref(), &key.columns, true),
-        TableConstraint::Unique(key) => {
-            if matches!(key.nulls_distinct, NullsDistinctOption::NotDistinct) {
-                return Err(Error::unsupported("UNIQUE NULLS NOT DISTINCT"));
-            }
-            (key.name.as_ref(), &key.columns, false)
-        }
-        other => return Err(constraint_error(&other.to_string())),
-    };
-    Ok(named_key(table, known, (name, primary), plain_columns(columns)?))
-}
-
-/// Returns the columns of a key; refuses expressions.
-pub(super) fn plain_columns(columns: &[IndexColumn]) -> Result<Vec<String>, Error> {
-    let column = |column: &IndexColumn| match &column.column.expr {
-        Expr::Identifier(name) => Ok(fold(name)),
-        other => Err(Error::unsupported(format_args!("a key on the expression {other}"))),
-    };
-    columns.iter().map(column).collect()
-}
-
-/// Creates a key with the given name, or with the name that PostgreSQL would generate.
-fn named_key(
-    table: &str,
-    known: &[Key],
-    (name, primary): (Option<&Ident>, bool),
-    columns: Vec<String>,
-) -> Key {
-    let made = || {
-        let made = match primary {
-            true => format!("{table}_pkey"),
-            false => format!("{table}_{}_key", columns.join("_")),
-        };
-        let free = |name: &String| known.iter().all(|key| key.name != *name);
-        let numbered = (1..).map(|number| format!("{made}{number}"));
-        std::iter::once(made.clone()).chain(numbered).find(free).unwrap_or(made.clone())
-    };
-    let name = name.map_or_else(made, fold);
-    Key { name, columns, primary }
-}
-
-fn constraint_error(text: &str) -> Error {
-    let text = text.to_ascii_uppercase();
-    let known = ["PRIMARY KEY", "UNIQUE", "FOREIGN KEY", "REFERENCES", "CHECK", "EXCLUDE"];
-    let what =
-        known.iter().find(|word| text.contains(*word)).copied().unwrap_or("a table constraint");
-    Error::of("0A000", format_args!("{what} is not supported yet"))
-}
-
-pub(super) fn column(definition: &ColumnDef) -> Result<Column, Error> {
-    let mut column =
-        Column::new(&fold(&definition.name), type_names::column_type(&definition.data_type)?);
-    for option in &definition.options {
-        match &option.option {
-            ColumnOption::Null => {}
-            // [`keys_of`] collects the keys.
-            ColumnOption::PrimaryKey(_) | ColumnOption::Unique(_) => {}
-            ColumnOption::NotNull => column.nullable = false,
-            ColumnOption::Default(expr) => column.default = Some(expr.to_string()),
-            ColumnOption::Generated { .. } | ColumnOption::Identity(_) => {
-                return Err(Error::of("0A000", "GENERATED is not supported yet"));
-            }
-            ColumnOption::Collation(name) => {
-                let name = name.to_string();
-                if !["\"C\"", "\"POSIX\"", "\"default\""].contains(&name.as_str()) {
-                    return Err(Error::unsupported(format_args!("collation {name}")));
-                }
-            }
-            other => return Err(constraint_error(&other.to_string())),
-        }
-    }
-    Ok(column)
-}
-
-/// Refuses a default that cannot be evaluated, or not assigned to the column.
-pub(super) async fn check_default(frame: &Frame, column: &Column) -> Result<(), Error> {
-    let Some(default) = resolve_table::default_of(column)? else { return Ok(()) };
-    let value = plan_query::evaluate_for(frame, column, &[default], &[]).await;
-    value.map(|_| ()).map_err(|error| match error.state.0 {
-        "42703" => Error::of("0A000", "cannot use column reference in DEFAULT expression"),
-        _ => error,
-    })
 }
 
 /// Runs CREATE INDEX. Nothing has to be created, since segments store the minimum and maximum of every column.

@@ -1,65 +1,181 @@
-//! DROP TABLE and TRUNCATE.
+//! DROP TABLE, DROP VIEW, DROP SEQUENCE and TRUNCATE.
 
-use hypertide_meta::catalog::{Command, Outcome};
+use hypertide_meta::catalog::{
+    Catalog, Command, Outcome, Relation, RelationChange, Sequence, TableChange, View,
+};
 use hypertide_proto::ids::TableId;
 use hypertide_sql::parser::table_name;
-use sqlparser::ast::{ObjectName, Truncate};
+use sqlparser::ast::{ObjectName, ObjectType, Truncate, TruncateIdentityOption};
 
-use crate::{Error, Reply, Session, admin::chunks::tell_dropped, session::resolve_table::find};
+use crate::{
+    Error, Reply, Session,
+    admin::chunks::tell_dropped,
+    session::{Frame, resolve_table::find_relation},
+    statements::transaction::AtomicStatement,
+};
 
-/// Runs DROP TABLE: drops all of the tables, or none.
-pub(crate) async fn drop_tables(
+/// Options of DROP.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct DropOptions {
+    /// True if a missing relation is no error.
+    pub(crate) if_exists: bool,
+    /// True to drop dependent views and defaults, too.
+    pub(crate) cascade: bool,
+}
+
+/// Runs DROP: drops all of the relations, or none.
+pub(crate) async fn run(
     session: &mut Session,
+    kind: ObjectType,
     names: &[ObjectName],
-    if_exists: bool,
+    options: DropOptions,
 ) -> Result<Reply, Error> {
-    let tables = find_all(session, names, if_exists, "table").await?;
-    if !tables.is_empty() {
-        let outcome = session.propose(Command::DropTables { tables }).await?;
-        if let Outcome::Dropped(chunks) = outcome {
-            tell_dropped(session, chunks);
+    let frame = session.frame().await?;
+    let word = kind.to_string().to_ascii_lowercase();
+    let mut ids = find_all(session, &frame, names, options.if_exists, &word)?;
+    let catalog = &frame.snapshot.image.catalog;
+    let mut commands = Vec::new();
+    if options.cascade && kind == ObjectType::View {
+        // One command drops all of them, since a named view may in turn read one of the readers.
+        for reader in catalog.dependent_views(&ids) {
+            note_cascade(session, Relation::View(reader));
+            ids.push(reader.id);
         }
+    } else if options.cascade {
+        commands = cascade(session, catalog, &ids)?;
     }
-    Ok(Reply::Done("DROP TABLE".into()))
+    if !ids.is_empty() {
+        commands.push(match kind {
+            ObjectType::View => relation_command(RelationChange::DropViews(ids)),
+            ObjectType::Sequence => relation_command(RelationChange::DropSequences(ids)),
+            _ => Command::DropTables { tables: ids },
+        });
+    }
+    propose_together(session, commands).await?;
+    Ok(Reply::Done(format!("DROP {kind}")))
 }
 
 /// Runs TRUNCATE.
 pub(crate) async fn truncate(session: &mut Session, truncate: &Truncate) -> Result<Reply, Error> {
+    let frame = session.frame().await?;
     let names: Vec<ObjectName> =
         truncate.table_names.iter().map(|target| target.name.clone()).collect();
-    let tables = find_all(session, &names, truncate.if_exists, "relation").await?;
-    if let Outcome::Dropped(chunks) = session.propose(Command::TruncateTables { tables }).await? {
-        tell_dropped(session, chunks);
+    if !truncate.if_exists {
+        names.iter().try_for_each(|name| {
+            find_relation(&frame.snapshot.image, name, &frame.path).map(drop)
+        })?;
     }
+    let tables = find_all(session, &frame, &names, truncate.if_exists, "table")?;
+    let mut commands = Vec::new();
+    if truncate.identity == Some(TruncateIdentityOption::Restart) {
+        let owned =
+            tables.iter().flat_map(|table| frame.snapshot.image.catalog.owned_sequences(*table));
+        commands.extend(owned.map(|(sequence, _)| restart(sequence)));
+    }
+    commands.push(Command::TruncateTables { tables });
+    propose_together(session, commands).await?;
     Ok(Reply::Done("TRUNCATE TABLE".into()))
 }
 
-async fn find_all(
+/// Returns the command that drops views with all that read them, and adds a notice for each; `None` if there are none.
+pub(super) fn drop_readers(
     session: &mut Session,
+    catalog: &Catalog,
+    views: &[&View],
+) -> Option<Command> {
+    let mut ids: Vec<TableId> = views.iter().map(|view| view.id).collect();
+    let readers = catalog.dependent_views(&ids);
+    ids.extend(readers.iter().map(|view| view.id));
+    views.iter().chain(&readers).for_each(|view| note_cascade(session, Relation::View(view)));
+    (!ids.is_empty()).then(|| relation_command(RelationChange::DropViews(ids)))
+}
+
+/// Returns the commands that drop the views and defaults which depend on relations.
+fn cascade(
+    session: &mut Session,
+    catalog: &Catalog,
+    ids: &[TableId],
+) -> Result<Vec<Command>, Error> {
+    let dropped = catalog.with_owned_sequences(ids);
+    let mut commands: Vec<Command> =
+        drop_readers(session, catalog, &catalog.dependent_views(&dropped)).into_iter().collect();
+    for sequence in dropped.iter().filter_map(|id| catalog.sequence(*id)) {
+        for (table, column) in
+            catalog.dependent_defaults(sequence).filter(|(table, _)| !ids.contains(&table.id))
+        {
+            let object = format!("column {} of table {}", column.name, table.name);
+            if column.is_identity() {
+                let message = format_args!(
+                    "cannot drop sequence {} because {object} requires it",
+                    sequence.header.name
+                );
+                return Err(Error::of("2BP01", message)
+                    .with_hint(format_args!("You can drop {object} instead.")));
+            }
+            note_cascade(session, format_args!("default value for {object}"));
+            let changes =
+                vec![TableChange::SetDefault { column: column.name.clone(), default: None }];
+            commands.push(Command::AlterTable { table: table.id, changes });
+        }
+    }
+    Ok(commands)
+}
+
+/// Adds the notice for an object that CASCADE drops.
+pub(super) fn note_cascade(session: &mut Session, object: impl std::fmt::Display) {
+    session.notice("NOTICE", "00000", format_args!("drop cascades to {object}"));
+}
+
+fn restart(sequence: &Sequence) -> Command {
+    let Sequence { id, options, owned_by, .. } = sequence.clone();
+    relation_command(RelationChange::AlterSequence {
+        sequence: id,
+        options,
+        owned_by,
+        restart: Some(options.start),
+    })
+}
+
+fn relation_command(change: RelationChange) -> Command {
+    Command::ChangeRelation(Box::new(change))
+}
+
+/// Proposes commands that take effect together or not at all.
+async fn propose_together(session: &mut Session, commands: Vec<Command>) -> Result<(), Error> {
+    let statement = AtomicStatement::begin(session, commands.len() > 1);
+    let result = async {
+        for command in commands {
+            if let Outcome::Dropped(chunks) = session.propose(command).await? {
+                tell_dropped(session, chunks);
+            }
+        }
+        Ok(())
+    };
+    let result = result.await;
+    statement.end(session, result).await
+}
+
+/// Finds relations that must be of a `kind`: `table`, `view` or `sequence`.
+fn find_all(
+    session: &mut Session,
+    frame: &Frame,
     names: &[ObjectName],
     if_exists: bool,
-    what: &str,
+    kind: &str,
 ) -> Result<Vec<TableId>, Error> {
-    let snapshot = session.snapshot().await?;
-    let path = &session.search_path();
-    let mut tables = Vec::with_capacity(names.len());
+    let mut ids = Vec::with_capacity(names.len());
     for name in names {
-        let (_, shown) = table_name(name)?;
-        match find(&snapshot.image, name, path) {
-            Ok(table) if !tables.contains(&table.id) => tables.push(table.id),
+        let missing = format!("{kind} \"{}\" does not exist", table_name(name)?.1);
+        match find_relation(&frame.snapshot.image, name, &frame.path) {
+            Ok(other) if other.kind() != kind => return Err(Error::wrong_kind(other.name(), kind)),
+            Ok(relation) if !ids.contains(&relation.id()) => ids.push(relation.id()),
             Ok(_) => {}
             Err(error) if error.state.0 != "42P01" => return Err(error),
             Err(_) if if_exists => {
-                session.notice(
-                    "NOTICE",
-                    "00000",
-                    format_args!("table \"{shown}\" does not exist, skipping"),
-                );
+                session.notice("NOTICE", "00000", format_args!("{missing}, skipping"))
             }
-            Err(_) => {
-                return Err(Error::of("42P01", format_args!("{what} \"{shown}\" does not exist")));
-            }
+            Err(_) => return Err(Error::of("42P01", missing)),
         }
     }
-    Ok(tables)
+    Ok(ids)
 }

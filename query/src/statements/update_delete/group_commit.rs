@@ -7,7 +7,7 @@
 //! ```
 //!
 //! - A statement takes part if it is a transaction of its own, names the whole primary key of an ordinary table, and has
-//!   neither RETURNING, subqueries, nor a write id.
+//!   neither RETURNING, subqueries, nor a write id. The table must have no checks and no generated columns.
 //! - The group's snapshot follows a read barrier that began after all its statements, and none is answered before the commit.
 //!   So the result is that of running them one after the other. Several may change the same row without a conflict.
 //! - A statement that was bound with older definitions than those of the snapshot is bound again.
@@ -76,7 +76,8 @@ pub(crate) fn plan(
     let positions = key_positions(table);
     let names_key =
         !positions.is_empty() && positions.iter().all(|at| matching.deciding.contains(at));
-    if !names_key || table.hypertable().is_some() || change.returning.is_some() {
+    let is_plain = table.hypertable().is_none() && !table.columns.has_row_expressions();
+    if !names_key || !is_plain || change.returning.is_some() {
         return Ok(None);
     }
     let all: Vec<usize> = (0..table.columns.columns.len()).collect();

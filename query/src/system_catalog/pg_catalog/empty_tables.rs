@@ -18,12 +18,6 @@ pub(super) const EMPTY: &[(&str, &str)] = &[
         "pg_default_acl",
         "oid:oid defaclrole:oid defaclnamespace:oid defaclobjtype:char defaclacl:_text",
     ),
-    (
-        "pg_depend",
-        "classid:oid objid:oid objsubid:int4 refclassid:oid refobjid:oid refobjsubid:int4 \
-         deptype:char",
-    ),
-    ("pg_description", "objoid:oid classoid:oid objsubid:int4 description:text"),
     ("pg_enum", "oid:oid enumtypid:oid enumsortorder:float4 enumlabel:name"),
     (
         "pg_event_trigger",
@@ -82,17 +76,7 @@ pub(super) const EMPTY: &[(&str, &str)] = &[
         "rngtypid:oid rngsubtype:oid rngmultitypid:oid rngcollation:oid rngsubopc:oid \
          rngcanonical:regproc rngsubdiff:regproc",
     ),
-    (
-        "pg_rewrite",
-        "oid:oid rulename:name ev_class:oid ev_type:char ev_enabled:char is_instead:bool \
-         ev_qual:pg_node_tree ev_action:pg_node_tree",
-    ),
     ("pg_seclabel", "objoid:oid classoid:oid objsubid:int4 provider:text label:text"),
-    (
-        "pg_sequence",
-        "seqrelid:oid seqtypid:oid seqstart:int8 seqincrement:int8 seqmax:int8 seqmin:int8 \
-         seqcache:int8 seqcycle:bool",
-    ),
     ("pg_shdescription", "objoid:oid classoid:oid description:text"),
     (
         "pg_statistic_ext",

@@ -4,13 +4,17 @@ use std::sync::Arc;
 
 use arrow::datatypes::DataType;
 use datafusion::{common::ScalarValue, error::Result, logical_expr::ScalarUDF};
+use hypertide_meta::catalog::Relation;
 
 use super::{
-    object_names,
+    descriptions, object_names,
     oid::{self, Relations},
-    privileges, roles, routines,
+    privileges, roles, routines, sequences,
 };
-use crate::planner::catalog_function::CatalogFunction;
+use crate::{
+    planner::catalog_function::CatalogFunction,
+    system_catalog::{row_expression, view_query},
+};
 
 type Values<'a> = &'a [ScalarValue];
 
@@ -25,6 +29,8 @@ enum Body {
     CheckedText(fn(&Relations, Values<'_>) -> std::result::Result<Option<String>, crate::Error>),
     /// Returns a boolean or an error.
     CheckedFlag(fn(&Relations, Values<'_>) -> std::result::Result<Option<bool>, crate::Error>),
+    /// Returns a number or an error.
+    CheckedNumber(fn(&Relations, Values<'_>) -> std::result::Result<Option<i64>, crate::Error>),
     /// Returns an OID or an error.
     CheckedOid(fn(&Relations, Values<'_>) -> std::result::Result<Option<i64>, crate::Error>),
 }
@@ -62,12 +68,12 @@ const FUNCTIONS: &[(&str, Body)] = &[
     // There are no advisory locks. Connection pools call this function when a connection is
     // returned.
     ("pg_advisory_unlock_all", Body::Text(|_, _| Some(String::new()))),
-    ("obj_description", Body::Text(|_, _| None)),
-    ("col_description", Body::Text(|_, _| None)),
+    ("obj_description", Body::Text(descriptions::of_object)),
+    ("col_description", Body::Text(descriptions::of_column)),
     ("shobj_description", Body::Text(|_, _| None)),
     ("pg_get_constraintdef", Body::Text(constraint_definition)),
     ("pg_get_indexdef", Body::Text(index_definition)),
-    ("pg_get_viewdef", Body::Text(|_, _| None)),
+    ("pg_get_viewdef", Body::Text(view_definition)),
     ("pg_get_statisticsobjdef_columns", Body::Text(|_, _| None)),
     ("pg_get_function_arguments", Body::Text(|_, values| function_arguments(values, true))),
     (
@@ -79,7 +85,8 @@ const FUNCTIONS: &[(&str, Body)] = &[
     ("pg_get_ruledef", Body::Text(|_, _| None)),
     ("pg_get_triggerdef", Body::Text(|_, _| None)),
     ("pg_get_functiondef", Body::Text(|_, _| None)),
-    ("pg_get_serial_sequence", Body::Text(|_, _| None)),
+    ("pg_get_serial_sequence", Body::CheckedText(sequences::of_column)),
+    ("pg_sequence_last_value", Body::CheckedNumber(sequences::last_value)),
     ("pg_get_partkeydef", Body::Text(|_, _| None)),
     ("pg_tablespace_location", Body::Text(|_, _| Some(String::new()))),
     ("to_regclass", Body::Oid(regclass)),
@@ -93,8 +100,20 @@ const FUNCTIONS: &[(&str, Body)] = &[
 ];
 
 fn constraint_definition(image: &Relations, values: Values<'_>) -> Option<String> {
-    let (table, key) = oid::key(image, number(values, 0)?)?;
+    let wanted = number(values, 0)?;
+    if let Some((_, table, check)) = oid::checks(image).find(|(oid, ..)| *oid == wanted) {
+        return Some(format!(
+            "CHECK ({})",
+            row_expression::current_text(&table.columns, &check.condition)
+        ));
+    }
+    let (table, key) = oid::key(image, wanted)?;
     Some(oid::constraint_definition(table, key))
+}
+
+fn view_definition(image: &Relations, values: Values<'_>) -> Option<String> {
+    let Relation::View(view) = oid::relation_named(image, &text(values, 0)?)? else { return None };
+    Some(format!("{};", view_query::current_text(&image.catalog, view)))
 }
 
 /// Returns the definition of an index, or of its column with the number in the second argument.
@@ -130,7 +149,7 @@ impl Body {
         match self {
             Self::Text(_) | Self::CheckedText(_) => DataType::Utf8,
             Self::Flag(_) | Self::CheckedFlag(_) => DataType::Boolean,
-            Self::Number(_) => DataType::Int64,
+            Self::Number(_) | Self::CheckedNumber(_) => DataType::Int64,
             Self::Oid(_) | Self::CheckedOid(_) => DataType::UInt32,
         }
     }
@@ -141,6 +160,7 @@ impl Body {
             Self::CheckedText(body) => ScalarValue::Utf8(body(image, values)?),
             Self::Flag(body) => ScalarValue::Boolean(body(image, values)),
             Self::Number(body) => ScalarValue::Int64(body(image, values)),
+            Self::CheckedNumber(body) => ScalarValue::Int64(body(image, values)?),
             Self::Oid(body) => ScalarValue::UInt32(body(image, values).and_then(as_oid)),
             Self::CheckedOid(body) => ScalarValue::UInt32(body(image, values)?.and_then(as_oid)),
             Self::CheckedFlag(body) => ScalarValue::Boolean(body(image, values)?),

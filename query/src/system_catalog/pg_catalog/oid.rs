@@ -2,8 +2,14 @@
 
 use std::{ops::Deref, sync::Arc};
 
-use hypertide_meta::{Image, catalog::Table};
-use hypertide_proto::schema::{ColumnType, Key};
+use hypertide_meta::{
+    Image,
+    catalog::{Relation, Table},
+};
+use hypertide_proto::{
+    ids::TableId,
+    schema::{CheckConstraint, Key},
+};
 use hypertide_sql::pg_types::{
     catalog::{self, TypeEntry, catalog},
     pg_type::PgType,
@@ -32,9 +38,15 @@ pub(super) const BTREE: i64 = 403;
 /// First OID of keys, and the number of OIDs reserved for each table.
 const KEYS: i64 = 1_000_000_000;
 const KEYS_OF_TABLE: u64 = 64;
-/// First OID of views.
+/// First OID of checks, and the number of OIDs reserved for each table.
+const CHECKS: i64 = 1_250_000_000;
+const CHECKS_OF_TABLE: u64 = 256;
+/// OIDs of `pg_class` and `pg_rewrite`.
+pub(super) const PG_CLASS: i64 = 1259;
+pub(super) const PG_REWRITE: i64 = 2618;
+/// First OID of the system's views.
 const VIEWS: i64 = 14_000;
-/// First OID of tables. As in PostgreSQL, lower ones belong to the system.
+/// First OID of other relations. As in PostgreSQL, lower ones belong to the system.
 const TABLES: i64 = 16_384;
 /// First OID of schemas without a fixed one, and the size of the range.
 const SCHEMAS: i64 = 1_500_000_000;
@@ -48,14 +60,14 @@ const SYSTEM: [(&str, i64); 18] = [
     ("pg_opclass", 2616),
     ("pg_operator", 2617),
     ("pg_opfamily", 2753),
-    ("pg_rewrite", 2618),
+    ("pg_rewrite", PG_REWRITE),
     ("pg_trigger", 2620),
     ("pg_extension", 3079),
     ("pg_tablespace", 1213),
     ("pg_type", 1247),
     ("pg_attribute", 1249),
     ("pg_proc", 1255),
-    ("pg_class", 1259),
+    ("pg_class", PG_CLASS),
     ("pg_database", 1262),
     ("pg_constraint", 2606),
     ("pg_index", 2610),
@@ -76,9 +88,9 @@ impl Relations {
     /// Returns true if the session finds the relation with this OID by its name alone. For a key, that of its table
     /// counts. Returns `None` if there is no such relation.
     pub(super) fn sees(&self, oid: i64) -> Option<bool> {
-        let table = table(self, oid).or_else(|| key(self, oid).map(|(table, _)| table));
-        let (schema, name) = match table {
-            Some(table) => (table.schema.as_str(), table.name.as_str()),
+        let of_key = || key(self, oid).map(|(table, _)| Relation::Table(table));
+        let (schema, name) = match relation(self, oid).or_else(of_key) {
+            Some(relation) => (relation.schema(), relation.name()),
             None => view(oid).map(|view| (view.schema, view.name))?,
         };
         Some(self.path.schema_of(&self.image, name) == Some(schema))
@@ -93,17 +105,33 @@ impl Deref for Relations {
     }
 }
 
-/// Returns the OID of a table.
-pub(super) fn of_table(table: &Table) -> i64 {
-    TABLES.saturating_add_unsigned(table.id.0)
+/// Returns the OID of a table, a view or a sequence.
+pub(super) fn of_relation(id: TableId) -> i64 {
+    TABLES.saturating_add_unsigned(id.0)
 }
 
-/// Returns all views with their OIDs.
+/// Returns the OID of a table.
+pub(super) fn of_table(table: &Table) -> i64 {
+    of_relation(table.id)
+}
+
+/// Returns every check with its OID and its table.
+pub(super) fn checks(image: &Image) -> impl Iterator<Item = (i64, &Table, &CheckConstraint)> {
+    image.catalog.tables().flat_map(|table| {
+        let first = table.id.0 * CHECKS_OF_TABLE;
+        let checks = (0..).zip(&table.columns.checks);
+        checks.map(move |(at, check)| {
+            (CHECKS.saturating_add_unsigned(first + at % CHECKS_OF_TABLE), table, check)
+        })
+    })
+}
+
+/// Returns the system's views with their OIDs.
 pub(super) fn views() -> impl Iterator<Item = (i64, &'static ViewDefinition)> {
     (VIEWS..).zip(view_definitions())
 }
 
-/// Returns the view with this OID.
+/// Returns the system's view with this OID.
 fn view(oid: i64) -> Option<&'static ViewDefinition> {
     views().find(|(known, _)| *known == oid).map(|(_, view)| view)
 }
@@ -157,9 +185,14 @@ pub(super) fn of_schema(name: &str) -> i64 {
     }
 }
 
-/// Returns the table with this OID.
-pub(super) fn table(image: &Image, oid: i64) -> Option<&Table> {
-    image.catalog.tables().find(|table| of_table(table) == oid)
+/// Returns the table, view or sequence with this OID.
+pub(super) fn relation(image: &Image, oid: i64) -> Option<Relation<'_>> {
+    image.catalog.relation(TableId(u64::try_from(oid.checked_sub(TABLES)?).ok()?))
+}
+
+/// Returns the table, view or sequence with this name in SQL syntax, or with this OID as a text.
+pub(super) fn relation_named<'a>(relations: &'a Relations, text: &str) -> Option<Relation<'a>> {
+    relation(relations, of_name(relations, text)?)
 }
 
 /// Returns the OID of a relation, given its name in SQL syntax with or without a schema.
@@ -173,8 +206,8 @@ pub(super) fn of_name(relations: &Relations, text: &str) -> Option<i64> {
     if schema == PG_CATALOG {
         return SYSTEM.iter().find(|(known, _)| *known == name).map(|(_, oid)| *oid);
     }
-    let table = relations.catalog.table_named(schema, &name).map(of_table);
-    table.or_else(|| {
+    let relation = relations.catalog.relation_named(schema, &name);
+    relation.map(|relation| of_relation(relation.id())).or_else(|| {
         views().find(|(_, view)| view.schema == schema && view.name == name).map(|(oid, _)| oid)
     })
 }
@@ -212,9 +245,9 @@ pub(super) fn name(relations: &Relations, oid: i64) -> Option<String> {
     if let Some((name, _)) = SYSTEM.iter().find(|(_, known)| *known == oid) {
         return Some((*name).to_owned());
     }
-    let (schema, name) = match (key(relations, oid), table(relations, oid)) {
+    let (schema, name) = match (key(relations, oid), relation(relations, oid)) {
         (Some((table, key)), _) => (table.schema.as_str(), key.name.as_str()),
-        (None, Some(table)) => (table.schema.as_str(), table.name.as_str()),
+        (None, Some(relation)) => (relation.schema(), relation.name()),
         (None, None) => view(oid).map(|view| (view.schema, view.name))?,
     };
     match relations.sees(oid)? {
@@ -232,12 +265,6 @@ pub(super) fn quoted(name: &str) -> String {
     } else {
         format!("\"{}\"", name.replace('"', "\"\""))
     }
-}
-
-/// Returns the OID and type modifier of a column's type.
-pub(super) fn of_type(column: ColumnType) -> (i64, i32) {
-    let (oid, modifier) = column.oid_and_modifier();
-    (oid.into(), modifier)
 }
 
 /// Returns the OID of a type, given its internal or SQL name.

@@ -37,8 +37,8 @@ fn on_table(relations: &Relations, values: &[ScalarValue], own: usize) -> Decisi
     let Some(wanted) = wanted(values, right_on_table)? else { return Ok(None) };
     let Some(name) = text(values, 0) else { return Ok(None) };
     let oid = oid::of_name(relations, &name);
-    if let Some(table) = oid.and_then(|oid| oid::table(relations, oid)) {
-        return Ok(Some(wanted.iter().any(|right| rights.allows(*right, Object::Table(table)))));
+    if let Some(relation) = oid.and_then(|oid| oid::relation(relations, oid)) {
+        return Ok(Some(wanted.iter().any(|right| rights.allows(*right, relation.into()))));
     }
     let name = match oid {
         Some(oid) => oid::name(relations, oid),

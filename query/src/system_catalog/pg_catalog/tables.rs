@@ -4,16 +4,26 @@
 //! columns that tools use, not all of PostgreSQL's.
 
 use arrow::array::RecordBatch;
-use hypertide_meta::{Image, catalog::Table};
+use hypertide_meta::{
+    Image,
+    catalog::{Relation, Table},
+};
 use hypertide_proto::schema::Key;
-use hypertide_sql::{DATABASE, pg_types::catalog::catalog};
+use hypertide_sql::{
+    DATABASE,
+    pg_types::{catalog::catalog, pg_type::PgType},
+};
 
 use super::{
     cells::{CatalogValue, Row, batch, row},
+    descriptions,
     empty_tables::EMPTY,
-    oid, roles, routines,
+    oid, roles, routines, sequences,
 };
-use crate::access::SUPERUSER;
+use crate::{
+    access::SUPERUSER,
+    system_catalog::{columns::ColumnDescription, row_expression, view_query},
+};
 
 /// Name, columns, and the function that computes the rows.
 type Definition = (&'static str, &'static str, fn(&Image) -> Vec<Row>);
@@ -108,12 +118,16 @@ const FILLED: &[Definition] = &[
         table_list,
     ),
     ("pg_views", "schemaname:name viewname:name viewowner:name definition:text", view_list),
+    ("pg_sequence", sequences::OPTIONS, sequences::options),
+    ("pg_depend", sequences::DEPENDENCIES, sequences::dependencies),
+    ("pg_rewrite", sequences::RULES, sequences::rules),
+    ("pg_description", descriptions::DESCRIPTIONS, descriptions::descriptions),
 ];
 
 /// Returns the names of all tables.
 pub(super) fn names() -> impl Iterator<Item = &'static str> {
     let defined = FILLED.iter().map(|(name, ..)| *name).chain(EMPTY.iter().map(|(name, _)| *name));
-    defined.chain([super::ACTIVITY, super::SETTINGS])
+    defined.chain([super::ACTIVITY, super::SEQUENCES, super::SETTINGS])
 }
 
 /// Builds the table with this name.
@@ -130,7 +144,7 @@ pub(super) fn build(name: &str, image: &Image) -> Option<RecordBatch> {
 pub(super) fn schema_names(image: &Image) -> Vec<&str> {
     let fixed =
         ["pg_catalog", "public"].into_iter().chain(oid::views().map(|(_, view)| view.schema));
-    let own = image.catalog.tables().map(|table| table.schema.as_str());
+    let own = image.catalog.relations().map(Relation::schema);
     let mut names: Vec<&str> = fixed.chain(own).collect();
     names.sort_unstable();
     names.dedup();
@@ -143,32 +157,42 @@ fn namespaces(image: &Image) -> Vec<Row> {
 }
 
 /// A relation, as far as the rows of `pg_class` differ.
-struct Relation<'a> {
+struct ClassRow<'a> {
     oid: i64,
     schema: &'a str,
     name: &'a str,
     /// OID of the role that owns it.
     owner: i64,
     columns: usize,
+    checks: usize,
     indexed: bool,
     /// Letter of `relkind`.
     kind: &'static str,
-    /// OID of the access method; 0 for a view, which has no rows of its own.
+    /// OID of the access method; 0 for a view and for a sequence.
     method: i64,
 }
 
 fn classes(image: &Image) -> Vec<Row> {
-    let tables = image.catalog.tables().map(|table| Relation {
-        oid: oid::of_table(table),
-        schema: &table.schema,
-        name: &table.name,
-        owner: roles::of_owner(image, &table.owner),
-        columns: table.columns.columns.len(),
-        indexed: !table.columns.keys.is_empty(),
-        kind: "r",
-        method: oid::HEAP,
+    let relations = image.catalog.relations().map(|relation| {
+        let (kind, table) = match relation {
+            Relation::Table(table) => ("r", Some(&table.columns)),
+            Relation::View(_) => ("v", None),
+            Relation::Sequence(_) => ("S", None),
+        };
+        ClassRow {
+            oid: oid::of_relation(relation.id()),
+            schema: relation.schema(),
+            name: relation.name(),
+            owner: roles::of_owner(image, relation.owner()),
+            columns: ColumnDescription::all(relation).len(),
+            checks: table.map_or(0, |table| table.checks.len()),
+            indexed: table.is_some_and(|table| !table.keys.is_empty()),
+            kind,
+            method: table.map_or(0, |_| oid::HEAP),
+        }
     });
-    let keys = keys(image).map(|(table, at, key)| Relation {
+    let keys = keys(image).map(|(table, at, key)| ClassRow {
+        checks: 0,
         oid: oid::of_key(table, at),
         schema: &table.schema,
         name: &key.name,
@@ -178,7 +202,8 @@ fn classes(image: &Image) -> Vec<Row> {
         kind: "i",
         method: oid::BTREE,
     });
-    let views = oid::views().map(|(oid, view)| Relation {
+    let views = oid::views().map(|(oid, view)| ClassRow {
+        checks: 0,
         oid,
         schema: view.schema,
         name: view.name,
@@ -188,11 +213,11 @@ fn classes(image: &Image) -> Vec<Row> {
         kind: "v",
         method: 0,
     });
-    tables.chain(keys).chain(views).map(class).collect()
+    relations.chain(keys).chain(views).map(class).collect()
 }
 
-fn class(relation: Relation<'_>) -> Row {
-    let Relation { oid, schema, name, owner, columns, indexed, kind, method } = relation;
+fn class(relation: ClassRow<'_>) -> Row {
+    let ClassRow { oid, schema, name, owner, columns, checks, indexed, kind, method } = relation;
     row![
         oid,
         name,
@@ -212,7 +237,7 @@ fn class(relation: Relation<'_>) -> Row {
         "p",
         kind,
         i64::try_from(columns).unwrap_or(i64::MAX),
-        0,
+        i64::try_from(checks).unwrap_or(i64::MAX),
         false,
         false,
         false,
@@ -254,7 +279,37 @@ fn constraints(image: &Image) -> Vec<Row> {
             columns,
         ]
     };
-    keys(image).map(row).collect()
+    let checks = oid::checks(image).map(|(oid, table, check)| {
+        let columns = (1_i64..)
+            .zip(&table.columns.columns)
+            .filter(|(_, column)| check.condition.reads(column.stored_name()));
+        let columns: Vec<i64> = columns.map(|(number, _)| number).collect();
+        let condition = row_expression::current_text(&table.columns, &check.condition);
+        let (schema, table, name) =
+            (oid::of_schema(&table.schema), oid::of_table(table), check.name.as_str());
+        row![
+            oid,
+            name,
+            schema,
+            "c",
+            false,
+            false,
+            true,
+            table,
+            0,
+            0,
+            0,
+            0,
+            " ",
+            " ",
+            " ",
+            true,
+            columns,
+            None::<&str>,
+            condition.as_str()
+        ]
+    });
+    keys(image).map(row).chain(checks).collect()
 }
 
 fn indexes(image: &Image) -> Vec<Row> {
@@ -302,44 +357,44 @@ fn index_list(image: &Image) -> Vec<Row> {
 }
 
 fn attributes(image: &Image) -> Vec<Row> {
-    let mut rows = Vec::new();
-    for table in image.catalog.tables() {
-        for (number, column) in (1_i64..).zip(&table.columns.columns) {
-            let given = (!column.nullable, column.default.is_some());
-            let of = (oid::of_table(table), number);
-            rows.push(attribute(of, &column.name, oid::of_type(column.column_type), given));
-        }
-    }
+    let mut rows: Vec<Row> = numbered_columns(image)
+        .map(|(oid, number, column)| attribute(oid, number, &column))
+        .collect();
     for (oid, view) in oid::views() {
         for (number, (name, type_name)) in (1_i64..).zip(&view.columns) {
-            let kind = oid::of_type_name(type_name).unwrap_or_default();
-            rows.push(attribute((oid, number), name, (kind, -1), (false, false)));
+            let type_oid = oid::of_type_name(type_name).and_then(|oid| u32::try_from(oid).ok());
+            let pg_type = PgType::of(type_oid.unwrap_or_default());
+            rows.push(attribute(oid, number, &ColumnDescription::plain(name, pg_type)));
         }
     }
     rows
 }
 
-/// Returns the row of a column, given its relation and number, its type with the modifier, and if it is NOT NULL and has a
-/// default.
-fn attribute(
-    (relation, number): (i64, i64),
-    name: &str,
-    (kind, modifier): (i64, i32),
-    (not_null, has_default): (bool, bool),
-) -> Row {
-    let entry = u32::try_from(kind).ok().and_then(|oid| catalog().type_entry(oid));
+/// Returns every column with the OID of its relation and its number there.
+fn numbered_columns(image: &Image) -> impl Iterator<Item = (i64, i64, ColumnDescription<'_>)> {
+    image.catalog.relations().flat_map(|relation| {
+        let oid = oid::of_relation(relation.id());
+        (1..)
+            .zip(ColumnDescription::all(relation))
+            .map(move |(number, column)| (oid, number, column))
+    })
+}
+
+fn attribute(relation: i64, number: i64, column: &ColumnDescription<'_>) -> Row {
+    let PgType { oid, modifier } = column.pg_type;
+    let (entry, is_generated) = (catalog().type_entry(oid), column.generation_expression.is_some());
     row![
         relation,
-        name,
-        kind,
+        column.name,
+        i64::from(oid),
         entry.map_or(-1, |entry| entry.length.into()),
         number,
         i64::from(entry.is_some_and(|entry| entry.category == 'A')),
         i64::from(modifier),
-        not_null,
-        has_default,
-        "",
-        "",
+        !column.nullable,
+        column.default.is_some() || is_generated,
+        column.identity_always.map_or("", |always| if always { "a" } else { "d" }),
+        if is_generated { "s" } else { "" },
         false,
         true,
         0,
@@ -351,16 +406,10 @@ fn attribute(
 }
 
 fn defaults(image: &Image) -> Vec<Row> {
-    let mut rows = Vec::new();
-    for table in image.catalog.tables() {
-        let columns = (1_i64..).zip(&table.columns.columns);
-        let defaults = columns.filter_map(|(number, column)| {
-            let default = column.default.as_deref()?;
-            Some(row![oid::of_table(table), oid::of_table(table), number, default])
-        });
-        rows.extend(defaults);
-    }
-    rows
+    let rows = numbered_columns(image).filter_map(|(oid, number, column)| {
+        Some(row![oid, oid, number, column.default.or(column.generation_expression)?.as_str()])
+    });
+    rows.collect()
 }
 
 fn types(_image: &Image) -> Vec<Row> {
@@ -412,6 +461,11 @@ fn table_list(image: &Image) -> Vec<Row> {
     tables.map(row).collect()
 }
 
-fn view_list(_image: &Image) -> Vec<Row> {
-    oid::views().map(|(_, view)| row![view.schema, view.name, SUPERUSER]).collect()
+fn view_list(image: &Image) -> Vec<Row> {
+    let defined = image.catalog.views().map(|view| {
+        let (own, text) =
+            (Relation::View(view), view_query::current_text(&image.catalog, view) + ";");
+        row![own.schema(), own.name(), own.owner(), text.as_str()]
+    });
+    oid::views().map(|(_, view)| row![view.schema, view.name, SUPERUSER]).chain(defined).collect()
 }

@@ -1,5 +1,5 @@
-//! `hypertide.definitions` and `hypertide.parts`: the statements that recreate a table, and conditions to export it
-//! in parts.
+//! `hypertide.definitions`, `hypertide.other_definitions` and `hypertide.parts`: the statements that recreate tables, views
+//! and sequences, and conditions to export a table in parts.
 
 use hypertide_meta::Image;
 
@@ -7,7 +7,7 @@ use super::rows::{
     Kind::{BigInt, Bool, Int, Text},
     Rows,
 };
-use crate::system_catalog::table_ddl;
+use crate::system_catalog::{relation_ddl, table_ddl};
 
 /// `hypertide.definitions`: the statements that recreate each table, in order.
 pub(super) fn definitions(image: &Image) -> Rows {
@@ -33,6 +33,15 @@ pub(super) fn definitions(image: &Image) -> Rows {
                 definition.after_data.into(),
             ]);
         }
+    }
+    rows
+}
+
+/// `hypertide.other_definitions`: the statements that recreate the views, and the sequences that belong to no table.
+pub(super) fn other_definitions(image: &Image) -> Rows {
+    let mut rows = Rows::new(&[("position", Int), ("statement", Text)]);
+    for (at, statement) in relation_ddl::other_definitions(&image.catalog).into_iter().enumerate() {
+        rows.push([(at + 1).into(), statement.into()]);
     }
     rows
 }

@@ -1,12 +1,12 @@
-//! `information_schema`: tables, columns, constraints, schemata.
+//! `information_schema`: tables, views, sequences, columns, constraints, schemata.
 
 use std::collections::BTreeSet;
 
 use hypertide_meta::{
     Image,
-    catalog::{DEFAULT_SCHEMA, Table},
+    catalog::{DEFAULT_SCHEMA, Relation, Table},
 };
-use hypertide_proto::schema::Key;
+use hypertide_proto::schema::{CheckConstraint, Key};
 use hypertide_sql::{
     DATABASE,
     pg_types::{
@@ -19,14 +19,16 @@ use super::rows::{
     Kind::{Int, Text},
     Rows, Value,
 };
-use crate::access::SUPERUSER;
+use crate::{
+    access::SUPERUSER,
+    system_catalog::{columns::ColumnDescription, row_expression, view_query},
+};
 
 /// `information_schema.schemata`.
 pub(super) fn schemata(image: &Image) -> Rows {
     let mut rows =
         Rows::new(&[("catalog_name", Text), ("schema_name", Text), ("schema_owner", Text)]);
-    let mut names: BTreeSet<&str> =
-        image.catalog.tables().map(|table| table.schema.as_str()).collect();
+    let mut names: BTreeSet<&str> = image.catalog.relations().map(Relation::schema).collect();
     names.extend([DEFAULT_SCHEMA, "pg_catalog"]);
     names.extend(super::SCHEMAS.iter().map(|(name, _)| *name));
     for name in names {
@@ -45,14 +47,79 @@ pub(super) fn tables(image: &Image) -> Rows {
         ("is_insertable_into", Text),
         ("is_typed", Text),
     ]);
-    for table in image.catalog.tables() {
+    for relation in tables_and_views(image) {
+        let is_table = matches!(relation, Relation::Table(_));
         rows.push([
             DATABASE.into(),
-            table.schema.as_str().into(),
-            table.name.as_str().into(),
-            "BASE TABLE".into(),
-            "YES".into(),
+            relation.schema().into(),
+            relation.name().into(),
+            if is_table { "BASE TABLE" } else { "VIEW" }.into(),
+            yes_or_no(is_table),
             "NO".into(),
+        ]);
+    }
+    rows
+}
+
+/// `information_schema.views`.
+pub(super) fn views(image: &Image) -> Rows {
+    let mut rows = Rows::new(&[
+        ("table_catalog", Text),
+        ("table_schema", Text),
+        ("table_name", Text),
+        ("view_definition", Text),
+        ("check_option", Text),
+        ("is_updatable", Text),
+        ("is_insertable_into", Text),
+    ]);
+    for view in image.catalog.views() {
+        rows.push([
+            DATABASE.into(),
+            view.header.schema.as_str().into(),
+            view.header.name.as_str().into(),
+            format!("{};", view_query::current_text(&image.catalog, view)).into(),
+            "NONE".into(),
+            "NO".into(),
+            "NO".into(),
+        ]);
+    }
+    rows
+}
+
+/// `information_schema.sequences`, which has none of an identity column.
+pub(super) fn sequences(image: &Image) -> Rows {
+    let mut rows = Rows::new(&[
+        ("sequence_catalog", Text),
+        ("sequence_schema", Text),
+        ("sequence_name", Text),
+        ("data_type", Text),
+        ("numeric_precision", Int),
+        ("numeric_precision_radix", Int),
+        ("numeric_scale", Int),
+        ("start_value", Text),
+        ("minimum_value", Text),
+        ("maximum_value", Text),
+        ("increment", Text),
+        ("cycle_option", Text),
+    ]);
+    for sequence in
+        image.catalog.sequences().filter(|sequence| !image.catalog.is_identity_sequence(sequence))
+    {
+        let options = &sequence.options;
+        let [_, precision, scale, _] = sizes(PgType::of_column(options.data_type));
+        rows.push([
+            DATABASE.into(),
+            sequence.header.schema.as_str().into(),
+            sequence.header.name.as_str().into(),
+            options.data_type.to_string().into(),
+            precision.map(Value::Int).into(),
+            Value::Int(2),
+            scale.map(Value::Int).into(),
+            options.start.to_string().into(),
+            options.min.to_string().into(),
+            options.max.to_string().into(),
+            options.increment.to_string().into(),
+            yes_or_no(options.cycle),
         ]);
     }
     rows
@@ -74,10 +141,14 @@ pub(super) fn columns(image: &Image) -> Rows {
         ("numeric_scale", Int),
         ("datetime_precision", Int),
         ("udt_name", Text),
+        ("is_identity", Text),
+        ("identity_generation", Text),
+        ("is_generated", Text),
+        ("generation_expression", Text),
     ]);
-    for table in image.catalog.tables() {
-        for (at, column) in table.columns.columns.iter().enumerate() {
-            let pg_type = PgType::of_column(column.column_type);
+    for relation in tables_and_views(image) {
+        for (at, column) in ColumnDescription::all(relation).into_iter().enumerate() {
+            let pg_type = column.pg_type;
             let [length, precision, scale, fraction] =
                 sizes(pg_type).map(|size| size.map(Value::Int));
             let entry = catalog().type_entry(pg_type.oid);
@@ -87,18 +158,25 @@ pub(super) fn columns(image: &Image) -> Rows {
             };
             rows.push([
                 DATABASE.into(),
-                table.schema.as_str().into(),
-                table.name.as_str().into(),
-                column.name.as_str().into(),
+                relation.schema().into(),
+                relation.name().into(),
+                column.name.into(),
                 (at + 1).into(),
-                column.default.clone().into(),
-                if column.nullable { "YES" } else { "NO" }.into(),
+                column.default.into(),
+                yes_or_no(column.nullable),
                 shown.into(),
                 length.into(),
                 precision.into(),
                 scale.into(),
                 fraction.into(),
                 entry.map_or("", |entry| entry.name).into(),
+                yes_or_no(column.identity_always.is_some()),
+                column
+                    .identity_always
+                    .map(|always| if always { "ALWAYS" } else { "BY DEFAULT" })
+                    .into(),
+                if column.generation_expression.is_some() { "ALWAYS" } else { "NEVER" }.into(),
+                column.generation_expression.into(),
             ]);
         }
     }
@@ -120,8 +198,11 @@ pub(super) fn table_constraints(image: &Image) -> Rows {
         ("enforced", Text),
         ("nulls_distinct", Text),
     ]);
-    for (table, key) in keys(image) {
-        let [first, second, third] = constraint(table, key);
+    let keys = keys(image)
+        .map(|(table, key)| (table, &key.name, if key.primary { "PRIMARY KEY" } else { "UNIQUE" }));
+    let checks = checks(image).map(|(table, check)| (table, &check.name, "CHECK"));
+    for (table, name, kind) in keys.chain(checks) {
+        let [first, second, third] = constraint(table, name);
         rows.push([
             first,
             second,
@@ -129,11 +210,11 @@ pub(super) fn table_constraints(image: &Image) -> Rows {
             DATABASE.into(),
             table.schema.as_str().into(),
             table.name.as_str().into(),
-            if key.primary { "PRIMARY KEY" } else { "UNIQUE" }.into(),
+            kind.into(),
             "NO".into(),
             "NO".into(),
             "YES".into(),
-            if key.primary { Value::Null } else { "YES".into() },
+            (kind == "UNIQUE").then_some("YES").into(),
         ]);
     }
     rows
@@ -156,7 +237,7 @@ pub(super) fn key_column_usage(image: &Image) -> Rows {
         let positions = table.columns.key_positions(key);
         let columns = positions.iter().filter_map(|at| table.columns.columns.get(*at));
         for (at, column) in columns.enumerate() {
-            let [first, second, third] = constraint(table, key);
+            let [first, second, third] = constraint(table, &key.name);
             rows.push([
                 first,
                 second,
@@ -173,13 +254,45 @@ pub(super) fn key_column_usage(image: &Image) -> Rows {
     rows
 }
 
+/// `information_schema.check_constraints`.
+pub(super) fn check_constraints(image: &Image) -> Rows {
+    let mut rows = Rows::new(&[
+        ("constraint_catalog", Text),
+        ("constraint_schema", Text),
+        ("constraint_name", Text),
+        ("check_clause", Text),
+    ]);
+    for (table, check) in checks(image) {
+        let [first, second, third] = constraint(table, &check.name);
+        let clause =
+            format!("({})", row_expression::current_text(&table.columns, &check.condition));
+        rows.push([first, second, third, clause.into()]);
+    }
+    rows
+}
+
+fn tables_and_views(image: &Image) -> impl Iterator<Item = Relation<'_>> {
+    image.catalog.relations().filter(|relation| !matches!(relation, Relation::Sequence(_)))
+}
+
+fn yes_or_no(is_true: bool) -> Value {
+    if is_true { "YES" } else { "NO" }.into()
+}
+
+fn checks(image: &Image) -> impl Iterator<Item = (&Table, &CheckConstraint)> {
+    image
+        .catalog
+        .tables()
+        .flat_map(|table| table.columns.checks.iter().map(move |check| (table, check)))
+}
+
 fn keys(image: &Image) -> impl Iterator<Item = (&Table, &Key)> {
     image.catalog.tables().flat_map(|table| table.columns.keys.iter().map(move |key| (table, key)))
 }
 
 /// Catalog, schema and name of a constraint.
-fn constraint(table: &Table, key: &Key) -> [Value; 3] {
-    [DATABASE.into(), table.schema.as_str().into(), key.name.as_str().into()]
+fn constraint(table: &Table, name: &str) -> [Value; 3] {
+    [DATABASE.into(), table.schema.as_str().into(), name.into()]
 }
 
 /// Returns length, precision, scale and fractional digits of seconds.

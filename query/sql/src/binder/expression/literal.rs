@@ -11,10 +11,11 @@ use crate::{
     binder::{
         Binder,
         names::{refuse, syntax_error},
-        operand::{BindError, Bound, NOWHERE, Operand, PointTo as _, byte_position},
+        operand::{BindError, Bound, NOWHERE, Operand, PointTo as _},
         tree::ScalarKind,
     },
     functions::io::read_constant,
+    parser::byte_position,
     pg_types::{
         catalog::{
             CastContext, INTERVAL_FULL_PRECISION, INTERVAL_FULL_RANGE, INTERVAL_PRECISION_BITS,
@@ -126,7 +127,9 @@ impl Binder<'_> {
     ) -> Bound<ScalarValue> {
         let environment = self.environment;
         let (zone, now) = (environment.time_zone, environment.transaction_start);
-        read_constant(pg_type, text, zone, now).at(start)
+        let value = read_constant(pg_type, text, zone, now).at(start)?;
+        self.note_literal(pg_type, &value, start);
+        Ok(value)
     }
 }
 

@@ -18,12 +18,19 @@ use crate::{
         names::{name_parts, refuse, syntax_error},
         operand::{BindError, Bound, NOWHERE, PointTo as _},
         query_level::Clause,
-        schema::TableDefinition,
-        scope::{Reach, ScopeColumn, ScopeTable, Visible},
+        schema::ViewDefinition,
+        scope::{ItemDefinition, Reach, ScopeColumn, ScopeTable, Visible},
         tree::{OutputColumn, Relation, SortKey, TableScan},
     },
-    parser::fold,
+    parser::{
+        fold,
+        limits::{EXPRESSIONS_MAX, too_many_expressions},
+    },
 };
+
+/// Number of expressions that each use of a view counts as, beside its own. Views that each use the next one twice would
+/// otherwise exhaust the memory.
+const VIEW_EXPRESSIONS: usize = 100;
 
 /// Bound item of a FROM clause, with the names that it makes visible.
 #[derive(Debug)]
@@ -38,7 +45,7 @@ pub(super) struct Source {
 #[derive(Debug)]
 pub(super) struct Item {
     pub(super) name: String,
-    pub(super) definition: Option<Arc<TableDefinition>>,
+    pub(super) definition: Option<ItemDefinition>,
     pub(super) columns: Vec<OutputColumn>,
     pub(super) relation: Relation,
     pub(super) order: Vec<SortKey>,
@@ -185,7 +192,7 @@ impl Binder<'_> {
         self.add_item(item, alias)
     }
 
-    /// Finds a common table expression or a table.
+    /// Finds a common table expression, a view or a table.
     pub(super) fn find_item(
         &mut self,
         schema: Option<&str>,
@@ -196,6 +203,10 @@ impl Binder<'_> {
             && let Some(item) = self.use_common_table(name).at(start)?
         {
             return Ok(item);
+        }
+        self.relation_starts.push(start);
+        if let Some(view) = self.schema.view(schema, name) {
+            return self.bind_view(name, &view);
         }
         // A missing right has no place in the statement.
         let Some(definition) = self.schema.table(schema, name)? else {
@@ -216,11 +227,48 @@ impl Binder<'_> {
         };
         Ok(Item {
             name: definition.name.clone(),
-            definition: Some(definition),
+            definition: Some(ItemDefinition::of(&definition)),
             columns,
             relation: Relation::Table(scan),
             order: Vec::new(),
         })
+    }
+
+    /// Binds the query of a view like a subquery in its place.
+    fn bind_view(&mut self, name: &str, view: &ViewDefinition) -> Bound<Item> {
+        self.view_expressions += VIEW_EXPRESSIONS + view.expressions;
+        if self.view_expressions > EXPRESSIONS_MAX {
+            return Err(too_many_expressions().into());
+        }
+        let known = self.relation_starts.len();
+        let hidden = std::mem::replace(&mut self.hidden_levels, self.levels.len());
+        let rows = self.bind_subquery_rows(&view.query, false);
+        self.hidden_levels = hidden;
+        // The places belong to the text of the view.
+        self.relation_starts.truncate(known);
+        let ColumnRows { relation, mut output, order } = rows.map_err(BindError::without_place)?;
+        for (column, name) in output.iter_mut().zip(&view.columns) {
+            column.name.clone_from(name);
+        }
+        let definition = ItemDefinition {
+            schema: view.schema.clone(),
+            name: name.to_owned(),
+            primary_key: Vec::new(),
+        };
+        Ok(Item {
+            name: name.to_owned(),
+            definition: Some(definition),
+            columns: output,
+            relation,
+            order,
+        })
+    }
+
+    fn bind_subquery_rows(&mut self, query: &Query, lateral: bool) -> Bound<ColumnRows> {
+        let outer = std::mem::replace(&mut self.level_mut().scope.is_lateral, lateral);
+        let rows = self.within(Clause::FromSubquery, |binder| binder.bind_rows(query))?;
+        self.level_mut().scope.is_lateral = outer;
+        Ok(rows)
     }
 
     fn missing_relation(&self, has_schema: bool, name: &str) -> Error {
@@ -253,12 +301,10 @@ impl Binder<'_> {
             let error = error.with_hint(format_args!("For example, FROM {example} [AS] foo."));
             return Err(error).at_operator("(", query.span().start);
         };
-        let outer = std::mem::replace(&mut self.level_mut().scope.is_lateral, lateral);
-        let rows = self.within(Clause::FromSubquery, |binder| binder.bind_rows(query))?;
-        self.level_mut().scope.is_lateral = outer;
-        let ColumnRows { relation, output, order } = rows;
+        let ColumnRows { relation, output, order } = self.bind_subquery_rows(query, lateral)?;
         let name = fold(&alias.name);
-        let item = Item { name, definition: None, columns: output, relation, order };
+        let definition = selected_table(&relation, &output);
+        let item = Item { name, definition, columns: output, relation, order };
         self.add_item(item, Some(alias))
     }
 
@@ -303,6 +349,17 @@ impl Binder<'_> {
         let visible = Visible { table, by_name: true, by_column: true, reach: Reach::Everywhere };
         Source { relation, visible: vec![visible], order }
     }
+}
+
+/// Returns the table of a subquery that does nothing but select columns of it, with its whole primary key among them.
+///
+/// A view reads its table through such a subquery once the table has new columns, and its GROUP BY must stay valid.
+fn selected_table(relation: &Relation, output: &[OutputColumn]) -> Option<ItemDefinition> {
+    let Relation::Table(TableScan { table, columns }) = relation else { return None };
+    let position =
+        |key: &usize| output.iter().position(|column| columns.contains(&(column.id, *key)));
+    let primary_key: Vec<usize> = table.primary_key.iter().map(position).collect::<Option<_>>()?;
+    (!primary_key.is_empty()).then(|| ItemDefinition { primary_key, ..ItemDefinition::of(table) })
 }
 
 /// Gives the first columns the names of an alias. `kind` is what it names, for messages.

@@ -12,6 +12,7 @@ use sqlparser::ast::{
 use super::{
     Action, BoundChange,
     returning::types_of,
+    row_rules::check_insertable,
     update_delete::{columns_of, outputs_of},
 };
 use crate::{
@@ -94,7 +95,7 @@ impl Binder<'_> {
     /// Binds an INSERT. `is_alone` is true if the caller can read literals from the syntax tree.
     pub(super) fn bind_insert(&mut self, insert: &Insert, is_alone: bool) -> Bound<BoundChange> {
         check_clauses(insert)?;
-        let Insert { table, table_alias, columns, source, on, returning, .. } = insert;
+        let Insert { table, table_alias, columns, source, on, returning, overwrite, .. } = insert;
         let TableObject::TableName(name) = table else { return Err(syntax_error(table)) };
         let definition = self.find_changed_table(name)?;
         let alias = match table_alias {
@@ -105,7 +106,12 @@ impl Binder<'_> {
         let mut scope = ChangeScope::open(self, &definition, &alias);
         // The query cannot use the table, but errors about missing columns name it.
         scope.show_tables(0);
-        let target = InsertTarget { table: &definition, positions: &positions, names: columns };
+        let target = InsertTarget {
+            table: &definition,
+            positions: &positions,
+            names: columns,
+            overrides: *overwrite,
+        };
         let rows = scope.binder.bind_inserted_rows(source.as_deref(), &target, is_alone)?;
         scope.show_tables(1);
         let table = scope.table().clone();
@@ -152,6 +158,8 @@ impl Binder<'_> {
             None => {
                 let rows = self.bind_output(source, &targets)?;
                 target.check_width(rows.output.len())?;
+                let mut given = target.positions.iter().take(rows.output.len());
+                given.try_for_each(|at| check_insertable(target.table, *at, target.overrides))?;
                 rows
             }
         };
@@ -240,6 +248,8 @@ pub(super) struct InsertTarget<'a> {
     pub(super) positions: &'a [usize],
     /// Their names, if the statement lists them.
     pub(super) names: &'a [ObjectName],
+    /// True for OVERRIDING SYSTEM VALUE.
+    pub(super) overrides: bool,
 }
 
 impl InsertTarget<'_> {
@@ -247,7 +257,7 @@ impl InsertTarget<'_> {
         self.positions.iter().map(|at| target_of(self.table, *at)).collect()
     }
 
-    /// Checks that all rows of VALUES have the same length, and that it fits the columns.
+    /// Checks that all rows of VALUES have the same length, and that they fit the columns.
     pub(super) fn check_values(&self, values: &Values) -> Bound<()> {
         let Values { explicit_row, value_keyword, rows } = values;
         refuse(*explicit_row, "ROW")?;
@@ -263,7 +273,14 @@ impl InsertTarget<'_> {
             let error = Error::of("42601", "INSERT has more expressions than target columns");
             return Err(BindError::new(extra.span().start, error));
         }
-        self.check_width(width)
+        self.check_width(width)?;
+        for (number, at) in self.positions.iter().enumerate() {
+            let mut values = rows.iter().filter_map(|row| row.content.get(number));
+            if values.any(|value| !is_default(value)) {
+                check_insertable(self.table, *at, self.overrides)?;
+            }
+        }
+        Ok(())
     }
 
     /// Checks that there is a value for each column that the statement lists.
@@ -285,7 +302,7 @@ fn check_clauses(insert: &Insert) -> Bound<()> {
         table: _,
         table_alias: _,
         columns: _,
-        overwrite,
+        overwrite: _,
         source: _,
         assignments,
         partitioned,
@@ -306,7 +323,6 @@ fn check_clauses(insert: &Insert) -> Bound<()> {
     } = insert;
     refuse(or.is_some(), "OR")?;
     refuse(*ignore, "IGNORE")?;
-    refuse(*overwrite, "OVERWRITE")?;
     refuse(!assignments.is_empty(), "SET")?;
     refuse(partitioned.is_some() || !after_columns.is_empty(), "PARTITION")?;
     refuse(*has_table_keyword, "TABLE")?;

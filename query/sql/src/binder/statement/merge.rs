@@ -281,7 +281,8 @@ fn bind_merge_insert(
     let MergeInsertKind::Values(values) = kind else { return Err(syntax_error(kind)) };
     let table = std::sync::Arc::clone(&scope.table().table);
     let positions = inserted_columns(&table, columns)?;
-    let target = InsertTarget { table: &table, positions: &positions, names: columns };
+    let target =
+        InsertTarget { table: &table, positions: &positions, names: columns, overrides: false };
     target.check_values(values)?;
     let [row] = values.rows.as_slice() else { return Err(syntax_error(",")) };
     let mut bound = Vec::with_capacity(table.columns.len());

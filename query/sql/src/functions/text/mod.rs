@@ -12,7 +12,7 @@ mod format;
 mod letter_case;
 mod padding;
 mod pattern;
-mod quoting;
+pub(super) mod quoting;
 mod replacement;
 mod substring;
 mod text_array;

@@ -52,7 +52,8 @@ const KEYWORDS: &[&str] = &[
 ];
 
 /// Returns a text as identifier, in quotes if it needs them.
-pub(super) fn quote_identifier(text: &str) -> Cow<'_, str> {
+#[must_use]
+pub fn quote_identifier(text: &str) -> Cow<'_, str> {
     let starts_well = text.starts_with(|one: char| one.is_ascii_lowercase() || one == '_');
     let plain = |one: u8| one.is_ascii_lowercase() || one.is_ascii_digit() || one == b'_';
     if starts_well && text.bytes().all(plain) && KEYWORDS.binary_search(&text).is_err() {
@@ -62,7 +63,8 @@ pub(super) fn quote_identifier(text: &str) -> Cow<'_, str> {
 }
 
 /// Returns a text as literal.
-pub(super) fn quote_literal(text: &str) -> String {
+#[must_use]
+pub fn quote_literal(text: &str) -> String {
     let quoted = text.replace('\'', "''");
     match quoted.contains('\\') {
         true => format!("E'{}'", quoted.replace('\\', "\\\\")),

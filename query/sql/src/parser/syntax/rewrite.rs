@@ -8,7 +8,8 @@
 //! | `FROM f() AS (a int)` | `FROM f() AS f (a int)` |
 //! | `SELECT t.*::text, t.* AS a` | `SELECT (t.*)::text, (t.*) AS a` |
 //! | `SELECT (r).*` | [`OPERAND_END`] before the last two |
-//! | `INSERT … OVERRIDING USER VALUE` | without these words, since no column has an identity |
+//! | `INSERT INTO t OVERRIDING SYSTEM VALUE` | `INSERT OVERWRITE INTO t` |
+//! | `AS IDENTITY (START 5)` | `AS IDENTITY COMMENT 'START 5'`, since sqlparser demands the options in one order |
 //! | `INSERT INTO t (VALUES …)` | without the parentheses |
 //! | `BEGIN … DEFERRABLE`, `VACUUM ANALYZE t` | without the options, which have no effect |
 
@@ -141,6 +142,9 @@ impl Rewrite<'_> {
             Keyword::AS if self.is(at, -1, &Token::RParen) && self.is(at, 1, &Token::LParen) => {
                 self.column_definitions(at);
             }
+            Keyword::AS if next == Some(Keyword::IDENTITY) && self.is(at, 2, &Token::LParen) => {
+                self.identity_options(at + 2);
+            }
             // The value of an option.
             Keyword::ON if matches!(self.token(at, 1), Some(Token::Comma | Token::RParen)) => {
                 self.replace(at..at + 1, self.name(at));
@@ -148,7 +152,7 @@ impl Rewrite<'_> {
             Keyword::VALUE
                 if self.token(at, -2).is_some_and(|token| is_word(token, "overriding")) =>
             {
-                self.remove(at - 2..at + 1);
+                return self.overriding(at - 2);
             }
             Keyword::DEFERRABLE
                 if matches!(self.word(0, 0), Some(Keyword::BEGIN | Keyword::START)) =>
@@ -233,6 +237,30 @@ impl Rewrite<'_> {
             }
             _ => Ok(()),
         }
+    }
+
+    /// Moves OVERRIDING SYSTEM VALUE to a place where sqlparser has a flag. Refuses the other forms of the clause.
+    fn overriding(&mut self, at: usize) -> Result<(), ParserError> {
+        let insert = (0..at).rfind(|before| self.word(*before, 0) == Some(Keyword::INSERT));
+        let insert = insert.filter(|insert| self.word(*insert, 1) == Some(Keyword::INTO));
+        let Some(insert) = insert.filter(|_| self.word(at, 1) == Some(Keyword::SYSTEM)) else {
+            return self.unexpected(at);
+        };
+        self.replace(insert + 1..insert + 1, vec![word("OVERWRITE")]);
+        self.remove(at..at + 3);
+        Ok(())
+    }
+
+    /// Turns the options of an identity column, in the parentheses that begin at `open`, into a text.
+    fn identity_options(&mut self, open: usize) {
+        let close = self.closing(open);
+        if !matches!(self.word(open, -3), Some(Keyword::ALWAYS | Keyword::DEFAULT)) || close == open
+        {
+            return;
+        }
+        let options = (open + 1..close).filter_map(|at| self.token(at, 0)).map(Token::to_string);
+        let options = Token::SingleQuotedString(options.collect::<Vec<_>>().join(" "));
+        self.replace(open..close + 1, vec![word("COMMENT"), options]);
     }
 
     /// Returns the error for a token that cannot be there.

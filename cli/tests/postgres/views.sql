@@ -1,0 +1,157 @@
+-- Views, CREATE TABLE AS and comments.
+CREATE TABLE sites (id int PRIMARY KEY, name text, region varchar(10));
+CREATE TABLE readings (time timestamptz NOT NULL, site int, value numeric(6,2), note text);
+SELECT create_distributed_hypertable('readings', 'time', 'site');
+INSERT INTO sites VALUES (1, 'north', 'eu'), (2, 'south', 'eu'), (3, 'west', NULL);
+INSERT INTO readings SELECT '2024-01-01'::timestamptz + i * interval '3 days', i % 3 + 1, i * 1.25, 'n' || i FROM generate_series(1, 12) i;
+
+-- A view in every place of a query.
+CREATE VIEW per_site AS SELECT s.name, count(*) AS n, avg(r.value) AS mean FROM readings r JOIN sites s ON s.id = r.site GROUP BY s.id;
+CREATE VIEW high (at, site) AS SELECT time, site, value FROM readings WHERE value > 10 -- a comment at the end
+;
+CREATE VIEW everything AS TABLE sites;
+CREATE VIEW listed AS VALUES (1, 'a'), (2, NULL);
+CREATE VIEW newest AS SELECT DISTINCT ON (site) site, value FROM readings ORDER BY site, time DESC;
+CREATE VIEW top_two AS WITH sites AS (SELECT * FROM sites ORDER BY id DESC LIMIT 2) SELECT sites.name FROM sites;
+CREATE VIEW counted AS WITH RECURSIVE c (n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c WHERE n < 3) SELECT n FROM c;
+CREATE VIEW of_views AS SELECT h.site, max(h.value) AS most, n.value FROM high h JOIN newest n USING (site) GROUP BY 1, 3;
+CREATE VIEW of_system AS SELECT tablename FROM pg_tables WHERE tablename = 'sites';
+CREATE VIEW whole_rows AS SELECT row_to_json(s)::text AS j FROM sites s;
+SELECT * FROM per_site ORDER BY name;
+SELECT * FROM high ORDER BY at;
+SELECT * FROM everything;
+SELECT * FROM listed;
+SELECT * FROM top_two;
+SELECT * FROM counted a, counted b WHERE a.n < b.n;
+SELECT * FROM of_views;
+SELECT * FROM of_system;
+SELECT * FROM whole_rows;
+SELECT (SELECT min(j) FROM whole_rows) FROM (SELECT 1 AS s) o;
+SELECT * FROM newest WHERE value < 14;
+SELECT name, (SELECT count(*) FROM high WHERE site = sites.id) FROM sites;
+SELECT name FROM sites WHERE EXISTS (SELECT FROM high h WHERE h.site = id AND h.value > 14);
+SELECT s.id, x.value FROM sites s LEFT JOIN LATERAL (SELECT value FROM high WHERE site = s.id ORDER BY at LIMIT 1) x ON true;
+SELECT a, b FROM listed l (a, b);
+SELECT public.listed.column1 FROM public.listed;
+WITH sites AS (SELECT 9 AS id) SELECT id FROM everything;
+WITH everything AS (SELECT 9 AS id) SELECT id FROM everything;
+UPDATE sites SET region = 'top' WHERE name IN (SELECT name FROM top_two) AND region IS NULL RETURNING id;
+SET search_path = pg_catalog;
+SELECT id FROM public.everything;
+RESET search_path;
+SELECT nope FROM high;
+SELECT note FROM high;
+
+-- Refused definitions.
+CREATE VIEW high AS SELECT 1;
+CREATE VIEW sites AS SELECT 1;
+CREATE TABLE high (a int);
+CREATE TABLE IF NOT EXISTS high (a int);
+CREATE OR REPLACE VIEW sites AS SELECT 1;
+CREATE VIEW bad AS SELECT * FROM nowhere;
+CREATE VIEW bad AS SELECT 1 AS a, 2 AS a;
+CREATE VIEW bad (a, b) AS SELECT 1;
+CREATE VIEW bad AS SELECT $1::int;
+CREATE VIEW bad AS SELECT ROW(1, 2);
+CREATE VIEW bad AS WITH gone AS (DELETE FROM sites RETURNING id) SELECT * FROM gone;
+CREATE VIEW select AS SELECT 1;
+CREATE VIEW bad AS;
+CREATE OR REPLACE VIEW listed AS SELECT 1 AS column1;
+CREATE OR REPLACE VIEW listed AS SELECT 1 AS other, 'a'::text AS column2;
+CREATE OR REPLACE VIEW listed AS SELECT 1::bigint AS column1, 'a'::text AS column2;
+CREATE VIEW over_listed AS SELECT * FROM listed;
+CREATE OR REPLACE VIEW listed AS SELECT 7 AS column1, 'z'::text AS column2, true AS more;
+SELECT * FROM listed;
+SELECT * FROM over_listed;
+
+-- A view keeps its meaning when its tables change.
+CREATE VIEW unqualified AS SELECT name, value FROM sites JOIN readings ON id = site WHERE note = 'n1';
+CREATE VIEW with_schemas AS SELECT public.readings.value, public.sites.* FROM public.readings, sites WHERE public.sites.id = site AND public.readings.value < 2;
+ALTER TABLE sites ADD COLUMN value int DEFAULT 5;
+SELECT * FROM everything;
+SELECT * FROM unqualified;
+SELECT * FROM per_site ORDER BY name;
+ALTER TABLE sites DROP COLUMN value;
+ALTER TABLE readings RENAME COLUMN value TO amount;
+ALTER TABLE readings RENAME TO measured;
+CREATE TABLE readings (value text);
+SELECT * FROM of_views;
+SELECT * FROM unqualified;
+SELECT * FROM with_schemas;
+ALTER VIEW high RENAME TO higher;
+ALTER TABLE newest RENAME TO latest;
+ALTER VIEW IF EXISTS nowhere RENAME TO x;
+ALTER VIEW sites RENAME TO x;
+ALTER VIEW higher RENAME TO sites;
+SELECT * FROM of_views;
+ALTER TABLE measured DROP COLUMN amount;
+ALTER TABLE measured DROP COLUMN note;
+ALTER TABLE measured DROP COLUMN note CASCADE;
+SELECT * FROM unqualified;
+SELECT count(*) FROM higher;
+
+-- The catalog.
+COMMENT ON TABLE sites IS 'it''s a table';
+COMMENT ON COLUMN sites.name IS E'two\nlines';
+COMMENT ON COLUMN public.higher.site IS $$of a view$$;
+COMMENT ON VIEW higher IS 'a view';
+COMMENT ON VIEW sites IS 'wrong kind';
+COMMENT ON COLUMN sites.nope IS 'x';
+COMMENT ON TABLE nowhere IS 'x';
+COMMENT ON COLUMN name IS 'x';
+ALTER TABLE sites RENAME COLUMN name TO title;
+SELECT obj_description('sites'::regclass), obj_description('higher'::regclass, 'pg_class'), obj_description('higher'::regclass, 'pg_proc'), col_description('sites'::regclass, 2), col_description('sites'::regclass, 1), col_description('higher'::regclass, 2);
+COMMENT ON TABLE sites IS NULL;
+SELECT objsubid, description FROM pg_description WHERE objoid = 'sites'::regclass;
+SELECT relname, relkind FROM pg_class WHERE relname IN ('higher', 'sites');
+SELECT attname, format_type(atttypid, atttypmod) FROM pg_attribute WHERE attrelid = 'higher'::regclass ORDER BY attnum;
+SELECT table_name::text, table_type::text FROM information_schema.tables WHERE table_name IN ('higher', 'sites');
+SELECT column_name::text, data_type::text FROM information_schema.columns WHERE table_name = 'everything' ORDER BY ordinal_position;
+SELECT viewname FROM pg_views WHERE schemaname = 'public';
+SELECT DISTINCT r.ev_class::regclass::text FROM pg_depend d JOIN pg_rewrite r ON r.oid = d.objid WHERE d.refobjid = 'latest'::regclass AND d.deptype = 'n' AND r.ev_class <> d.refobjid;
+SELECT has_table_privilege('higher', 'select');
+
+-- Dropping.
+DROP TABLE measured;
+DROP VIEW higher;
+DROP VIEW sites;
+DROP TABLE higher;
+TRUNCATE higher;
+DROP VIEW nowhere;
+DROP VIEW IF EXISTS nowhere, counted;
+DROP VIEW listed, over_listed;
+BEGIN;
+DROP VIEW higher CASCADE;
+CREATE VIEW fresh AS SELECT 1 AS one;
+SELECT * FROM fresh;
+ROLLBACK;
+SELECT * FROM fresh;
+SELECT count(*) FROM of_views;
+DROP TABLE measured CASCADE;
+SELECT viewname FROM pg_views WHERE schemaname = 'public';
+
+-- Tables from queries.
+CREATE TABLE copied AS SELECT id, title, region, id * 1.5 AS exact, 'x' AS word, ARRAY[id] AS list, NULL AS nothing FROM sites;
+SELECT * FROM copied;
+SELECT attname, format_type(atttypid, atttypmod), attnotnull FROM pg_attribute WHERE attrelid = 'copied'::regclass AND attnum > 0 ORDER BY attnum;
+CREATE TABLE named (a, b) AS VALUES (1, 2, 3);
+SELECT * FROM named;
+CREATE TABLE empty AS TABLE sites WITH NO DATA;
+SELECT * FROM empty;
+CREATE TABLE IF NOT EXISTS named AS SELECT 5;
+CREATE TABLE named AS SELECT 5;
+CREATE TABLE bad (a, b) AS SELECT 1;
+CREATE TABLE bad AS SELECT 1 AS a, 2 AS a;
+CREATE TABLE bad AS SELECT 1 / (id - 2) AS a FROM sites;
+SELECT * FROM bad;
+SELECT id, title INTO picked FROM sites WHERE id > 1 UNION ALL SELECT 9, 'nine';
+SELECT * FROM picked;
+BEGIN;
+INSERT INTO sites VALUES (4, 'east', NULL);
+CREATE TABLE in_block AS (SELECT count(*) FROM everything);
+SELECT * FROM in_block;
+ROLLBACK;
+SELECT * FROM in_block;
+BEGIN READ ONLY;
+CREATE VIEW bad AS SELECT 1;
+ROLLBACK;

@@ -1,0 +1,374 @@
+//! Relations: tables, views and sequences. They share their ids and one namespace in each schema, as in PostgreSQL.
+//!
+//! This module has the commands for views, sequences and comments ([`RelationChange`]), and the dependencies among relations:
+//!
+//! - A relation or column that a view reads cannot be dropped without the view.
+//! - A sequence that the default of a column calls cannot be dropped without that default.
+//! - A sequence that a column owns is dropped with the column.
+
+mod dependency;
+mod sequence;
+mod view;
+
+use std::{collections::BTreeMap, fmt};
+
+use hypertide_proto::{ids::TableId, schema::ColumnReference};
+use imbl::OrdMap;
+use serde::{Deserialize, Serialize};
+
+pub use self::{
+    sequence::{OwningColumn, Sequence, SequenceMove, SequenceOptions, SequencePosition},
+    view::{View, ViewColumn, ViewQuery, ViewSource},
+};
+use super::{
+    Catalog, Outcome, Reject, RowKey, Table, apply::Step, display::list, table::check_name,
+};
+
+/// Key of the comment on a relation itself, among those on its columns. No column has an empty name.
+const WHOLE_RELATION: &str = "";
+
+/// A relation of any kind.
+#[derive(Clone, Copy, Debug)]
+pub enum Relation<'a> {
+    /// A hypertable or a reference table.
+    Table(&'a Table),
+    /// A view.
+    View(&'a View),
+    /// A sequence.
+    Sequence(&'a Sequence),
+}
+
+/// Name and owner of a view or a sequence.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RelationHeader {
+    /// Schema of the name.
+    pub schema: String,
+    /// Name, unique among the relations of the schema.
+    pub name: String,
+    /// User who created the relation.
+    pub owner: String,
+}
+
+/// A change of views, sequences or comments.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RelationChange {
+    /// Creates a view.
+    CreateView {
+        /// Its name and owner.
+        header: RelationHeader,
+        /// Its query.
+        query: ViewQuery,
+        /// True to replace the query of an existing view of that name.
+        or_replace: bool,
+    },
+    /// Renames a view.
+    RenameView {
+        /// The view.
+        view: TableId,
+        /// Its new name.
+        to: String,
+    },
+    /// Drops views. If another view reads one of them, none is dropped.
+    DropViews(Vec<TableId>),
+    /// Creates a sequence.
+    CreateSequence {
+        /// Its name and owner.
+        header: RelationHeader,
+        /// Its options.
+        options: SequenceOptions,
+        /// The column with which it is dropped.
+        owned_by: Option<OwningColumn>,
+    },
+    /// Replaces the options of a sequence.
+    AlterSequence {
+        /// The sequence.
+        sequence: TableId,
+        /// Its new options.
+        options: SequenceOptions,
+        /// The column with which it is dropped.
+        owned_by: Option<OwningColumn>,
+        /// The next value to return; `None` to go on after the last one.
+        restart: Option<i64>,
+    },
+    /// Drops sequences. If a default calls one of them, none is dropped.
+    DropSequences(Vec<TableId>),
+    /// Sets or removes a comment.
+    SetComment {
+        /// The relation.
+        relation: TableId,
+        /// Name of its column; `None` for the relation itself.
+        column: Option<String>,
+        /// The comment; `None` to remove it.
+        text: Option<String>,
+    },
+}
+
+/// The definitions beside the tables. Positions of sequences are kept apart, since they change with every INSERT.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct OtherRelations {
+    pub(crate) views: OrdMap<TableId, View>,
+    pub(crate) sequences: OrdMap<TableId, Sequence>,
+    /// Comments on relations of all kinds, by the names that the columns have in chunk stores.
+    pub(crate) comments: OrdMap<TableId, BTreeMap<String, String>>,
+}
+
+impl OtherRelations {
+    /// Returns true if both are certainly equal. Compares pointers, in constant time.
+    pub(crate) fn ptr_eq(&self, other: &Self) -> bool {
+        self.views.ptr_eq(&other.views)
+            && self.sequences.ptr_eq(&other.sequences)
+            && self.comments.ptr_eq(&other.comments)
+    }
+}
+
+impl<'a> Relation<'a> {
+    /// Returns the id, which is never reused.
+    #[must_use]
+    pub const fn id(self) -> TableId {
+        match self {
+            Self::Table(Table { id, .. })
+            | Self::View(View { id, .. })
+            | Self::Sequence(Sequence { id, .. }) => *id,
+        }
+    }
+
+    /// Returns the schema of the name.
+    #[must_use]
+    pub fn schema(self) -> &'a str {
+        match self {
+            Self::Table(table) => &table.schema,
+            Self::View(View { header, .. }) | Self::Sequence(Sequence { header, .. }) => {
+                &header.schema
+            }
+        }
+    }
+
+    /// Returns the name without its schema.
+    #[must_use]
+    pub fn name(self) -> &'a str {
+        match self {
+            Self::Table(table) => &table.name,
+            Self::View(View { header, .. }) | Self::Sequence(Sequence { header, .. }) => {
+                &header.name
+            }
+        }
+    }
+
+    /// Returns the name of the role that owns the relation.
+    #[must_use]
+    pub fn owner(self) -> &'a str {
+        match self {
+            Self::Table(table) => &table.owner,
+            Self::View(View { header, .. }) | Self::Sequence(Sequence { header, .. }) => {
+                &header.owner
+            }
+        }
+    }
+
+    /// Returns `table`, `view` or `sequence`.
+    #[must_use]
+    pub const fn kind(self) -> &'static str {
+        match self {
+            Self::Table(_) => "table",
+            Self::View(_) => "view",
+            Self::Sequence(_) => "sequence",
+        }
+    }
+
+    /// Returns the columns under their current names. Those of a view cannot be renamed, and those of a sequence are not
+    /// part of the catalog.
+    #[must_use]
+    pub fn columns(self) -> Vec<ColumnReference> {
+        let of_view = |column: &ViewColumn| ColumnReference {
+            name: column.name.clone(),
+            stored: column.name.clone(),
+        };
+        match self {
+            Self::Table(table) => {
+                table.columns.columns.iter().map(|column| column.reference()).collect()
+            }
+            Self::View(view) => view.query.columns.iter().map(of_view).collect(),
+            Self::Sequence(_) => Vec::new(),
+        }
+    }
+}
+
+impl fmt::Display for Relation<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}", self.kind(), self.name())
+    }
+}
+
+impl fmt::Display for RelationChange {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::CreateView { header, .. } => {
+                write!(f, "create view {}.{}", header.schema, header.name)
+            }
+            Self::RenameView { view, to } => write!(f, "rename view {view} to {to}"),
+            Self::DropViews(views) => write!(f, "drop views {}", list(views)),
+            Self::CreateSequence { header, .. } => {
+                write!(f, "create sequence {}.{}", header.schema, header.name)
+            }
+            Self::AlterSequence { sequence, .. } => write!(f, "alter sequence {sequence}"),
+            Self::DropSequences(sequences) => write!(f, "drop sequences {}", list(sequences)),
+            Self::SetComment { relation, .. } => write!(f, "comment on {relation}"),
+        }
+    }
+}
+
+impl RelationChange {
+    /// Returns the size of the change's SQL text or comment, in bytes.
+    pub(crate) fn text_bytes(&self) -> usize {
+        match self {
+            Self::CreateView { query, .. } => query.text.len(),
+            Self::SetComment { text: Some(text), .. } => text.len(),
+            _ => 0,
+        }
+    }
+}
+
+impl Catalog {
+    /// Returns the relation with this id.
+    #[must_use]
+    pub fn relation(&self, id: TableId) -> Option<Relation<'_>> {
+        let table = self.tables.get(&id).map(Relation::Table);
+        let view = || self.others.views.get(&id).map(Relation::View);
+        table.or_else(view).or_else(|| self.sequence(id).map(Relation::Sequence))
+    }
+
+    /// Returns the relation with this schema and name.
+    #[must_use]
+    pub fn relation_named(&self, schema: &str, name: &str) -> Option<Relation<'_>> {
+        self.relation(*self.index.names.get(&(schema.to_owned(), name.to_owned()))?)
+    }
+
+    /// Returns all tables, then all views, then all sequences.
+    pub fn relations(&self) -> impl Iterator<Item = Relation<'_>> {
+        let tables = self.tables().map(Relation::Table);
+        tables
+            .chain(self.views().map(Relation::View))
+            .chain(self.sequences().map(Relation::Sequence))
+    }
+
+    /// Returns the comment on a relation.
+    #[must_use]
+    pub fn comment(&self, relation: TableId) -> Option<&str> {
+        self.column_comment(relation, WHOLE_RELATION)
+    }
+
+    /// Returns the comment on the column with this name in chunk stores.
+    #[must_use]
+    pub fn column_comment(&self, relation: TableId, stored: &str) -> Option<&str> {
+        self.others.comments.get(&relation)?.get(stored).map(String::as_str)
+    }
+
+    /// Applies a change of views, sequences or comments.
+    pub(crate) fn change_relation(
+        &mut self,
+        change: &RelationChange,
+        step: &mut Step,
+    ) -> Result<Outcome, Reject> {
+        match change {
+            RelationChange::CreateView { header, query, or_replace } => {
+                self.create_view(header, query, *or_replace, step)
+            }
+            RelationChange::RenameView { view, to } => self.rename_view(*view, to, step),
+            RelationChange::DropViews(ids) | RelationChange::DropSequences(ids) => {
+                self.drop_others(ids, step)
+            }
+            RelationChange::CreateSequence { header, options, owned_by } => {
+                self.create_sequence(header, *options, owned_by.as_ref(), step)
+            }
+            RelationChange::AlterSequence { sequence, options, owned_by, restart } => {
+                self.alter_sequence(*sequence, *options, owned_by.as_ref(), *restart, step)
+            }
+            RelationChange::SetComment { relation, column, text } => {
+                self.set_comment(*relation, column.as_deref(), text.as_deref(), step)
+            }
+        }?;
+        Ok(Outcome::Done)
+    }
+
+    /// Refuses a name that is invalid, or that a relation has.
+    pub(crate) fn check_new_name(&self, schema: &str, name: &str) -> Result<(), Reject> {
+        check_name(schema)?;
+        check_name(name)?;
+        match self.relation_named(schema, name) {
+            Some(_) => Err(Reject::TableExists(name.to_owned())),
+            None => Ok(()),
+        }
+    }
+
+    /// Gives the views and sequences of some roles to another one.
+    pub(crate) fn reassign_others(&mut self, from: &[String], to: &str, step: &mut Step) {
+        let before = self.others.clone();
+        let given = |header: &RelationHeader| {
+            from.contains(&header.owner)
+                .then(|| RelationHeader { owner: to.to_owned(), ..header.clone() })
+        };
+        for view in before.views.values() {
+            if let Some(header) = given(&view.header) {
+                self.put_view(View { header, ..view.clone() }, step);
+            }
+        }
+        for sequence in before.sequences.values() {
+            if let Some(header) = given(&sequence.header) {
+                self.put_sequence(Sequence { header, ..sequence.clone() }, step);
+            }
+        }
+    }
+
+    /// Assigns the id of a new relation.
+    pub(crate) fn next_relation_id(&mut self) -> TableId {
+        self.counters.table = self.counters.table.next();
+        self.counters.table
+    }
+
+    /// Returns the relation with this id, or a refusal.
+    fn existing_relation(&self, id: TableId) -> Result<Relation<'_>, Reject> {
+        self.relation(id).ok_or(Reject::UnknownTable(id))
+    }
+
+    /// Returns the name in chunk stores of a relation's column, or a refusal.
+    fn stored_name(&self, relation: TableId, column: &str) -> Result<String, Reject> {
+        let relation = self.existing_relation(relation)?;
+        let found = relation.columns().into_iter().find(|known| known.name == column);
+        let missing =
+            || Reject::NoColumn { table: relation.name().to_owned(), column: column.to_owned() };
+        found.map(|column| column.stored).ok_or_else(missing)
+    }
+
+    /// Drops views or sequences.
+    fn drop_others(&mut self, ids: &[TableId], step: &mut Step) -> Result<(), Reject> {
+        for id in ids {
+            if let Relation::Table(_) = self.existing_relation(*id)? {
+                return Err(Reject::UnknownTable(*id));
+            }
+        }
+        self.check_unused(ids)?;
+        ids.iter().for_each(|id| self.remove_relation(*id, step));
+        Ok(())
+    }
+
+    fn set_comment(
+        &mut self,
+        relation: TableId,
+        column: Option<&str>,
+        text: Option<&str>,
+        step: &mut Step,
+    ) -> Result<(), Reject> {
+        self.existing_relation(relation)?;
+        let key = match column {
+            Some(column) => self.stored_name(relation, column)?,
+            None => WHOLE_RELATION.to_owned(),
+        };
+        let comments = self.others.comments.entry(relation).or_default();
+        match text {
+            Some(text) => comments.insert(key, text.to_owned()),
+            None => comments.remove(&key),
+        };
+        step.changes.touch(RowKey::Comments(relation));
+        Ok(())
+    }
+}

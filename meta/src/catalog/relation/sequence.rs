@@ -1,0 +1,307 @@
+//! Sequences. Each value is taken by a command in the log, so that no failover can return it a second time.
+//!
+//! The command is no part of the transaction that uses the value. As in PostgreSQL, a rollback leaves a gap.
+
+use std::fmt;
+
+use hypertide_proto::{ids::TableId, schema::ColumnType};
+use serde::{Deserialize, Serialize};
+
+use super::RelationHeader;
+use crate::catalog::{Catalog, Outcome, Reject, RowKey, apply::Step};
+
+/// A sequence.
+///
+/// - Its options are [valid](SequenceOptions::check), and its position lies between their bounds.
+/// - The column that owns it exists.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Sequence {
+    /// Id; never reused.
+    pub id: TableId,
+    /// Name and owner.
+    pub header: RelationHeader,
+    /// Options.
+    pub options: SequenceOptions,
+    /// The column with which it is dropped.
+    pub owned_by: Option<OwningColumn>,
+    /// Incremented at every ALTER SEQUENCE, after which sessions discard their cached values.
+    pub version: u32,
+}
+
+/// The options of CREATE SEQUENCE.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SequenceOptions {
+    /// One of the integer types.
+    pub data_type: ColumnType,
+    /// First value.
+    pub start: i64,
+    /// Difference between a value and the one before it.
+    pub increment: i64,
+    /// Least value.
+    pub min: i64,
+    /// Greatest value.
+    pub max: i64,
+    /// Number of values that a session takes at once.
+    pub cache: i64,
+    /// True if the sequence continues at one bound after it has reached the other.
+    pub cycle: bool,
+}
+
+/// The column that owns a sequence.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OwningColumn {
+    /// Its table.
+    pub table: TableId,
+    /// Its name in chunk stores.
+    pub stored: String,
+}
+
+/// The state of a sequence, as `setval` sets it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SequencePosition {
+    /// The value that was returned last; unless `is_called`, the next one.
+    pub last_value: i64,
+    /// True if `last_value` was returned.
+    pub is_called: bool,
+}
+
+/// A change of the position of a sequence.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SequenceMove {
+    /// Takes this many values, or fewer if the sequence reaches its bound, but at least one.
+    Take(u64),
+    /// Sets the position.
+    Set(SequencePosition),
+}
+
+impl SequenceOptions {
+    /// Returns the least and the greatest value of an integer type.
+    #[must_use]
+    pub const fn range_of(data_type: ColumnType) -> (i64, i64) {
+        match data_type {
+            ColumnType::SmallInt => (i16::MIN as i64, i16::MAX as i64),
+            ColumnType::Integer => (i32::MIN as i64, i32::MAX as i64),
+            _ => (i64::MIN, i64::MAX),
+        }
+    }
+
+    /// Refuses options that contradict each other, with PostgreSQL's words.
+    pub fn check(&self) -> Result<(), Reject> {
+        let Self { data_type, start, increment, min, max, cache, .. } = *self;
+        let (least, greatest) = Self::range_of(data_type);
+        let outside = |name: &str, value: i64| {
+            format!("{name} ({value}) is out of range for sequence data type {data_type}")
+        };
+        Err(Reject::InvalidSequence(match () {
+            () if !data_type.integer() => {
+                "sequence type must be smallint, integer, or bigint".to_owned()
+            }
+            () if increment == 0 => "INCREMENT must not be zero".to_owned(),
+            () if !(least..=greatest).contains(&max) => outside("MAXVALUE", max),
+            () if !(least..=greatest).contains(&min) => outside("MINVALUE", min),
+            () if min >= max => format!("MINVALUE ({min}) must be less than MAXVALUE ({max})"),
+            () if cache <= 0 => format!("CACHE ({cache}) must be greater than zero"),
+            () => return self.check_bounds("START", start),
+        }))
+    }
+
+    fn check_bounds(&self, clause: &str, value: i64) -> Result<(), Reject> {
+        let Self { min, max, .. } = *self;
+        Err(Reject::InvalidSequence(match value {
+            _ if value < min => {
+                format!("{clause} value ({value}) cannot be less than MINVALUE ({min})")
+            }
+            _ if value > max => {
+                format!("{clause} value ({value}) cannot be greater than MAXVALUE ({max})")
+            }
+            _ => return Ok(()),
+        }))
+    }
+
+    /// Returns the value that follows a position; `None` if the sequence has ended.
+    fn next_value(&self, position: SequencePosition) -> Option<i64> {
+        if !position.is_called {
+            return Some(position.last_value);
+        }
+        let next = position.last_value.checked_add(self.increment);
+        let wrapped = if self.increment > 0 { self.min } else { self.max };
+        next.filter(|next| (self.min..=self.max).contains(next)).or(self.cycle.then_some(wrapped))
+    }
+
+    /// Returns the bound that the values approach.
+    #[must_use]
+    pub const fn end(&self) -> i64 {
+        if self.increment > 0 { self.max } else { self.min }
+    }
+}
+
+impl Sequence {
+    /// Returns the call by which defaults take the next value. The catalog recognizes their dependency by this text.
+    #[must_use]
+    pub fn next_value_call(&self) -> String {
+        Self::next_value_call_of(&self.header.schema, &self.header.name)
+    }
+
+    /// Like [`Self::next_value_call`], for a sequence that need not exist yet.
+    #[must_use]
+    pub fn next_value_call_of(schema: &str, name: &str) -> String {
+        let quoted = |name: &str| {
+            let is_plain =
+                |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'_';
+            match name.bytes().all(is_plain) {
+                true => name.to_owned(),
+                false => format!("\"{}\"", name.replace('"', "\"\"").replace('\'', "''")),
+            }
+        };
+        format!("nextval('{}.{}'::REGCLASS)", quoted(schema), quoted(name))
+    }
+}
+
+impl fmt::Display for SequenceMove {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Take(count) => write!(f, "take {count}"),
+            Self::Set(to) => write!(f, "set {} called={}", to.last_value, to.is_called),
+        }
+    }
+}
+
+impl Catalog {
+    /// Returns the sequence with this id.
+    #[must_use]
+    pub fn sequence(&self, id: TableId) -> Option<&Sequence> {
+        self.others.sequences.get(&id)
+    }
+
+    /// Returns all sequences, ordered by id.
+    pub fn sequences(&self) -> impl Iterator<Item = &Sequence> {
+        self.others.sequences.values()
+    }
+
+    /// Returns the sequences that the columns of a table own. Visits all sequences.
+    pub fn owned_sequences(
+        &self,
+        table: TableId,
+    ) -> impl Iterator<Item = (&Sequence, &OwningColumn)> {
+        let owned =
+            self.sequences().filter_map(|sequence| Some((sequence, sequence.owned_by.as_ref()?)));
+        owned.filter(move |(_, column)| column.table == table)
+    }
+
+    /// Returns the position of a sequence; `None` if a [rebuild](crate::catalog::rebuild) has lost it.
+    #[must_use]
+    pub fn sequence_position(&self, id: TableId) -> Option<SequencePosition> {
+        self.positions.get(&id).copied()
+    }
+
+    pub(super) fn create_sequence(
+        &mut self,
+        header: &RelationHeader,
+        options: SequenceOptions,
+        owned_by: Option<&OwningColumn>,
+        step: &mut Step,
+    ) -> Result<(), Reject> {
+        self.check_new_name(&header.schema, &header.name)?;
+        options.check()?;
+        self.check_owning_column(owned_by)?;
+        let id = self.next_relation_id();
+        let (header, owned_by) = (header.clone(), owned_by.cloned());
+        self.put_sequence(Sequence { id, header, options, owned_by, version: 1 }, step);
+        self.put_position(
+            id,
+            SequencePosition { last_value: options.start, is_called: false },
+            step,
+        );
+        Ok(())
+    }
+
+    pub(super) fn alter_sequence(
+        &mut self,
+        id: TableId,
+        options: SequenceOptions,
+        owned_by: Option<&OwningColumn>,
+        restart: Option<i64>,
+        step: &mut Step,
+    ) -> Result<(), Reject> {
+        let old = self.sequence(id).ok_or(Reject::UnknownTable(id))?;
+        options.check()?;
+        self.check_owning_column(owned_by)?;
+        if old.owned_by.as_ref() != owned_by && self.is_identity_sequence(old) {
+            return Err(Reject::NotSupported(
+                "cannot change ownership of identity sequence".to_owned(),
+            ));
+        }
+        let restart = restart.map(|last_value| SequencePosition { last_value, is_called: false });
+        if let Some(position) = restart.or_else(|| self.sequence_position(id)) {
+            options.check_bounds("RESTART", position.last_value)?;
+        }
+        let version = old.version.wrapping_add(1);
+        self.put_sequence(
+            Sequence { options, owned_by: owned_by.cloned(), version, ..old.clone() },
+            step,
+        );
+        if let Some(position) = restart {
+            self.put_position(id, position, step);
+        }
+        Ok(())
+    }
+
+    /// Takes values of a sequence, or sets its position.
+    pub(crate) fn move_sequence(
+        &mut self,
+        id: TableId,
+        how: SequenceMove,
+        step: &mut Step,
+    ) -> Result<Outcome, Reject> {
+        let Sequence { header: RelationHeader { name, .. }, options, .. } =
+            self.sequence(id).ok_or(Reject::UnknownTable(id))?;
+        let wanted = match how {
+            SequenceMove::Take(wanted) => wanted,
+            SequenceMove::Set(position) => {
+                options.check_bounds("setval", position.last_value)?;
+                self.put_position(id, position, step);
+                return Ok(Outcome::Done);
+            }
+        };
+        let position =
+            self.sequence_position(id).ok_or_else(|| Reject::SequenceLost(name.clone()))?;
+        let first = options.next_value(position).ok_or_else(|| {
+            let (bound, end) =
+                (if options.increment > 0 { "maximum" } else { "minimum" }, options.end());
+            Reject::SequenceEnded(format!("reached {bound} value of sequence \"{name}\" ({end})"))
+        })?;
+        let increment = options.increment;
+        let steps =
+            wanted.saturating_sub(1).min(first.abs_diff(options.end()) / increment.unsigned_abs());
+        let last_value = i128::from(first) + i128::from(steps) * i128::from(increment);
+        let last_value = i64::try_from(last_value).expect("it lies between the bounds");
+        self.put_position(id, SequencePosition { last_value, is_called: true }, step);
+        Ok(Outcome::Values { first, increment, count: steps + 1 })
+    }
+
+    fn put_position(&mut self, id: TableId, position: SequencePosition, step: &mut Step) {
+        self.positions.insert(id, position);
+        step.changes.touch(RowKey::Position(id));
+    }
+
+    /// Returns true if an identity column owns the sequence.
+    #[must_use]
+    pub fn is_identity_sequence(&self, sequence: &Sequence) -> bool {
+        let owner = sequence.owned_by.as_ref();
+        let column = owner
+            .and_then(|owner| self.table(owner.table)?.columns.column_stored_as(&owner.stored));
+        column.is_some_and(|column| {
+            column.is_identity() && column.default == Some(sequence.next_value_call())
+        })
+    }
+
+    /// Refuses an owning column that does not exist.
+    pub(in crate::catalog) fn check_owning_column(
+        &self,
+        column: Option<&OwningColumn>,
+    ) -> Result<(), Reject> {
+        let Some(OwningColumn { table, stored }) = column else { return Ok(()) };
+        let found = self.existing(*table)?.columns.column_stored_as(stored);
+        found.map(drop).ok_or_else(|| Reject::UnknownColumn(stored.clone()))
+    }
+}

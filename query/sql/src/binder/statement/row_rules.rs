@@ -1,0 +1,183 @@
+//! CHECK constraints, generated columns and identity columns.
+
+use std::{cell::RefCell, sync::Arc};
+
+use datafusion::common::ScalarValue;
+use sqlparser::{ast::Expr, tokenizer::Location};
+
+use super::Returning;
+use crate::{
+    Error,
+    binder::{
+        Binder, ChangeScope,
+        change::target_of,
+        operand::{BindError, Bound},
+        query_level::Clause,
+        schema::{Generation, TableDefinition},
+        tree::{Cast, Scalar, ScalarKind},
+    },
+    pg_types::{catalog::catalog, pg_type::PgType},
+};
+
+/// An expression that a table evaluates for each new row.
+#[derive(Clone, Debug)]
+pub enum RowRule {
+    /// Condition of a CHECK constraint.
+    Check(Expr),
+    /// Value of the generated column at this position.
+    Generated(usize, Expr),
+}
+
+/// A literal of a date or a time, whose value may depend on the time zone and on the moment at which it is read.
+#[derive(Clone, Debug)]
+pub struct TemporalLiteral {
+    /// Its place in the text.
+    pub start: Location,
+    /// Its value in this session.
+    pub value: ScalarValue,
+}
+
+impl Binder<'_> {
+    /// Binds one rule, and returns its literals of dates and times.
+    pub fn temporal_literals(
+        mut self,
+        table: &Arc<TableDefinition>,
+        rule: &RowRule,
+    ) -> Result<Vec<TemporalLiteral>, Error> {
+        self.temporal_literals = Some(RefCell::default());
+        self.bind_row_rules(table, std::slice::from_ref(rule))?;
+        Ok(self.temporal_literals.map(RefCell::into_inner).unwrap_or_default())
+    }
+
+    /// Records a literal for [`Self::temporal_literals`].
+    pub(in crate::binder) fn note_literal(
+        &self,
+        pg_type: PgType,
+        value: &ScalarValue,
+        start: Location,
+    ) {
+        let Some(literals) = &self.temporal_literals else { return };
+        let element = catalog().element_of(pg_type).unwrap_or(pg_type);
+        if catalog().type_entry(element.oid).is_some_and(|entry| entry.category == 'D') {
+            literals.borrow_mut().push(TemporalLiteral { start, value: value.clone() });
+        }
+    }
+
+    /// Binds rules as a query over new rows of a table, with one column for each rule.
+    pub fn bind_row_rules(
+        &mut self,
+        table: &Arc<TableDefinition>,
+        rules: &[RowRule],
+    ) -> Result<Returning, Error> {
+        let text = self.environment.text;
+        let mut scope = ChangeScope::open(self, table, &table.name);
+        let values = rules.iter().map(|rule| Ok((String::new(), bind_rule(&mut scope, rule)?)));
+        // The places belong to the text of a rule.
+        let values =
+            values.collect::<Bound<_>>().map_err(|error| error.without_place().into_error(text))?;
+        let table = scope.table().clone();
+        drop(scope);
+        Ok(self.returning(&table, &[], values))
+    }
+}
+
+fn bind_rule(scope: &mut ChangeScope<'_, '_>, rule: &RowRule) -> Bound<Scalar> {
+    let table = Arc::clone(&scope.table().table);
+    let (value, place) = match rule {
+        RowRule::Check(condition) => {
+            let value = scope
+                .binder
+                .within(Clause::Check, |binder| binder.bind_boolean(condition, "CHECK"))?;
+            (value, "check constraint")
+        }
+        RowRule::Generated(at, value) => {
+            let value = scope.binder.within(Clause::Generation, |binder| binder.bind(value))?;
+            (
+                scope.binder.assign(value, &target_of(&table, *at))?.scalar,
+                "column generation expression",
+            )
+        }
+    };
+    if value.any(&mut |part| matches!(part.kind, ScalarKind::Subquery(_))) {
+        return Err(Error::of("0A000", format_args!("cannot use subquery in {place}")).into());
+    }
+    if value.any(&mut |part| matches!(part.kind, ScalarKind::Parameter(_))) {
+        return Err(Error::of("42P02", format_args!("cannot use a parameter in {place}")).into());
+    }
+    if matches!(rule, RowRule::Generated(..)) && value.any(&mut is_mutable) {
+        return Err(Error::of("42P17", "generation expression is not immutable").into());
+    }
+    Ok(value)
+}
+
+/// Returns true if an operation may give different results for the same arguments, such as in another time zone.
+fn is_mutable(scalar: &Scalar) -> bool {
+    // The text of dates, times and intervals depends on settings.
+    let is_temporal = |value: &Scalar| {
+        catalog()
+            .type_entry(value.pg_type.oid)
+            .is_some_and(|entry| matches!(entry.category, 'D' | 'T'))
+    };
+    match &scalar.kind {
+        ScalarKind::Session(_) | ScalarKind::External(..) => true,
+        // `text || value`, which PostgreSQL treats like a cast.
+        ScalarKind::Call(procedure, arguments)
+            if matches!(procedure.name, "textanycat" | "anytextcat") =>
+        {
+            arguments.iter().any(is_temporal)
+        }
+        ScalarKind::Call(procedure, _)
+        | ScalarKind::Cast(_, Cast::Function(procedure) | Cast::Elements(Some(procedure))) => {
+            procedure.volatility != 'i'
+        }
+        ScalarKind::Cast(value, Cast::ToText | Cast::FromText) => {
+            is_temporal(value) || is_temporal(scalar)
+        }
+        _ => false,
+    }
+}
+
+/// Refuses a value other than DEFAULT in the SET clause for the column at a position.
+pub(in crate::binder) fn check_updatable(table: &TableDefinition, at: usize) -> Bound<()> {
+    refuse_value(table, at, |name, _| {
+        Error::of("428C9", format_args!("column \"{name}\" can only be updated to DEFAULT"))
+    })
+}
+
+/// Refuses a value other than DEFAULT in an INSERT for the column at a position. `overrides` is true for OVERRIDING SYSTEM
+/// VALUE.
+pub(super) fn check_insertable(table: &TableDefinition, at: usize, overrides: bool) -> Bound<()> {
+    if overrides
+        && table
+            .columns
+            .get(at)
+            .is_some_and(|column| column.generation == Some(Generation::Identity))
+    {
+        return Ok(());
+    }
+    refuse_value(table, at, |name, generation| {
+        let message = format_args!("cannot insert a non-DEFAULT value into column \"{name}\"");
+        let error = Error::of("428C9", message);
+        match generation {
+            Generation::Identity => error.with_hint("Use OVERRIDING SYSTEM VALUE to override."),
+            Generation::Expression => error,
+        }
+    })
+}
+
+fn refuse_value(
+    table: &TableDefinition,
+    at: usize,
+    error: impl FnOnce(&str, Generation) -> Error,
+) -> Bound<()> {
+    let column = table.columns.get(at).expect("it is the position of a column");
+    let Some(generation) = column.generation else { return Ok(()) };
+    let kind = match generation {
+        Generation::Identity => "an identity column defined as GENERATED ALWAYS",
+        Generation::Expression => "a generated column",
+    };
+    let name = &column.name;
+    Err(BindError::from(
+        error(name, generation).with_detail(format_args!("Column \"{name}\" is {kind}.")),
+    ))
+}

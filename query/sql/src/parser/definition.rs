@@ -1,0 +1,361 @@
+//! Parses the statements that define views, sequences and comments, and those that create a table from a query.
+
+mod sequence;
+pub mod view_text;
+
+use std::ops::Range;
+
+use sqlparser::{
+    ast::{Expr, Ident, ObjectName, Query, SelectInto, SetExpr},
+    keywords::Keyword,
+    parser::{Parser, ParserError},
+    tokenizer::Token,
+};
+
+pub use self::sequence::SequenceClauses;
+use super::{
+    byte_position, fold,
+    syntax::{is_name, syntax_error},
+    tokens::{expect, is_word, unexpected, word},
+};
+use crate::Error;
+
+/// A statement that defines a relation or a comment.
+#[derive(Clone, Debug)]
+pub enum Definition {
+    /// CREATE VIEW.
+    CreateView(CreateView),
+    /// CREATE TABLE AS, and SELECT INTO.
+    CreateTableAs(CreateTableAs),
+    /// `ALTER VIEW … RENAME TO`.
+    RenameView {
+        /// The view.
+        name: ObjectName,
+        /// True if a missing view is no error.
+        if_exists: bool,
+        /// Its new name.
+        to: String,
+    },
+    /// CREATE SEQUENCE.
+    CreateSequence {
+        /// The sequence.
+        name: ObjectName,
+        /// True if an existing relation of that name is no error.
+        if_not_exists: bool,
+        /// Its options.
+        clauses: SequenceClauses,
+    },
+    /// ALTER SEQUENCE.
+    AlterSequence {
+        /// The sequence.
+        name: ObjectName,
+        /// True if a missing sequence is no error.
+        if_exists: bool,
+        /// The options that change.
+        clauses: SequenceClauses,
+    },
+    /// COMMENT ON.
+    Comment {
+        /// The relation.
+        relation: ObjectName,
+        /// The part of the relation that gets the comment.
+        target: CommentTarget,
+        /// The comment; `None` to remove it.
+        text: Option<String>,
+    },
+}
+
+/// CREATE VIEW.
+#[derive(Clone, Debug)]
+pub struct CreateView {
+    /// The view.
+    pub name: ObjectName,
+    /// True for OR REPLACE.
+    pub or_replace: bool,
+    /// Names for the first columns of the query.
+    pub columns: Vec<String>,
+    /// The query.
+    pub query: Box<Query>,
+    /// Bytes of the query in the text of the statement.
+    pub query_bytes: Range<usize>,
+}
+
+/// CREATE TABLE AS.
+#[derive(Clone, Debug)]
+pub struct CreateTableAs {
+    /// The table.
+    pub name: ObjectName,
+    /// True if an existing relation of that name is no error.
+    pub if_not_exists: bool,
+    /// Names for the first columns of the query.
+    pub columns: Vec<String>,
+    /// The query.
+    pub query: Box<Query>,
+    /// False for WITH NO DATA.
+    pub with_data: bool,
+}
+
+/// The object of COMMENT ON.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum CommentTarget {
+    /// The relation itself, which must be a `table`, `view` or `sequence`, as given here.
+    Relation(&'static str),
+    /// Its column with this name.
+    Column(String),
+}
+
+impl Definition {
+    /// Returns the command tag.
+    #[must_use]
+    pub const fn tag(&self) -> &'static str {
+        match self {
+            Self::CreateView(_) => "CREATE VIEW",
+            Self::CreateTableAs(_) => "CREATE TABLE AS",
+            Self::RenameView { .. } => "ALTER VIEW",
+            Self::CreateSequence { .. } => "CREATE SEQUENCE",
+            Self::AlterSequence { .. } => "ALTER SEQUENCE",
+            Self::Comment { .. } => "COMMENT",
+        }
+    }
+
+    /// Returns the query that the statement contains.
+    #[must_use]
+    pub fn query(&self) -> Option<&Query> {
+        match self {
+            Self::CreateView(CreateView { query, .. })
+            | Self::CreateTableAs(CreateTableAs { query, .. }) => Some(query),
+            _ => None,
+        }
+    }
+}
+
+/// Parses the statement. Returns `None` and consumes nothing if it is of another kind.
+pub(super) fn parse(parser: &mut Parser<'_>, sql: &str) -> Result<Option<Definition>, Error> {
+    let mut reader = DefinitionReader { parser, sql };
+    Ok(Some(if reader.words(&["create", "view"]) {
+        reader.create_view(false)?
+    } else if reader.words(&["create", "or", "replace", "view"]) {
+        reader.create_view(true)?
+    } else if reader.words(&["alter", "view"]) {
+        reader.rename_view()?
+    } else if reader.words(&["create", "sequence"]) {
+        let if_not_exists = reader.words(&["if", "not", "exists"]);
+        Definition::CreateSequence {
+            if_not_exists,
+            name: reader.new_name()?,
+            clauses: reader.sequence_clauses()?,
+        }
+    } else if reader.words(&["alter", "sequence"]) {
+        reader.alter_sequence()?
+    } else if reader.words(&["comment", "on"]) {
+        reader.comment()?
+    } else {
+        return Ok(reader.create_table_as()?.map(Definition::CreateTableAs));
+    }))
+}
+
+/// Takes the INTO clause out of a query, and returns the equivalent CREATE TABLE AS; `None` if there is no such clause.
+pub(super) fn select_into(query: &mut Query) -> Result<Option<Definition>, Error> {
+    let Some(SelectInto { temporary, unlogged, table: _, targets }) = take_into(&mut query.body)
+    else {
+        return Ok(None);
+    };
+    if temporary || unlogged {
+        return Err(Error::unsupported("SELECT INTO a temporary or unlogged table"));
+    }
+    let name = match targets.as_slice() {
+        [Expr::Identifier(name)] => ObjectName::from(vec![name.clone()]),
+        [Expr::CompoundIdentifier(parts)] => ObjectName::from(parts.clone()),
+        _ => return Err(Error::of("42601", "SELECT INTO requires the name of one table")),
+    };
+    let query = Box::new(query.clone());
+    let create =
+        CreateTableAs { name, if_not_exists: false, columns: Vec::new(), query, with_data: true };
+    Ok(Some(Definition::CreateTableAs(create)))
+}
+
+/// Takes the INTO clause of the first SELECT.
+fn take_into(body: &mut SetExpr) -> Option<SelectInto> {
+    match body {
+        SetExpr::Select(select) => select.into.take(),
+        SetExpr::SetOperation { left, .. } => take_into(left),
+        SetExpr::Query(query) => take_into(&mut query.body),
+        _ => None,
+    }
+}
+
+/// The tokens of a statement, with its text for errors.
+struct DefinitionReader<'p, 'a> {
+    parser: &'p mut Parser<'a>,
+    sql: &'p str,
+}
+
+impl<'a> DefinitionReader<'_, 'a> {
+    fn create_view(&mut self, or_replace: bool) -> Result<Definition, Error> {
+        let (name, columns) = (self.new_name()?, self.column_names()?);
+        if self.words(&["with"]) {
+            return Err(Error::unsupported("CREATE VIEW … WITH options"));
+        }
+        expect(self.parser, "as", self.sql)?;
+        let start = self.parser.peek_token_ref().span.start;
+        let query = self.by_sqlparser(Parser::parse_query)?;
+        if self.words(&["with"]) {
+            return Err(Error::unsupported("WITH CHECK OPTION"));
+        }
+        let end = view_text::end_of_statement(self.sql)?;
+        let start = byte_position(self.sql, start).map_or(end, |position| position - 1);
+        Ok(Definition::CreateView(CreateView {
+            name,
+            or_replace,
+            columns,
+            query,
+            query_bytes: start..end,
+        }))
+    }
+
+    fn rename_view(&mut self) -> Result<Definition, Error> {
+        let (if_exists, name) = (self.words(&["if", "exists"]), self.name()?);
+        if !self.words(&["rename", "to"]) {
+            return Err(Error::unsupported("ALTER VIEW without RENAME TO"));
+        }
+        Ok(Definition::RenameView { name, if_exists, to: fold(&self.new_identifier()?) })
+    }
+
+    fn alter_sequence(&mut self) -> Result<Definition, Error> {
+        let (if_exists, name) = (self.words(&["if", "exists"]), self.name()?);
+        if let Some(action) =
+            ["rename", "owner", "set"].into_iter().find(|action| word(self.parser, action))
+        {
+            return Err(Error::unsupported(format_args!(
+                "ALTER SEQUENCE … {}",
+                action.to_ascii_uppercase()
+            )));
+        }
+        let clauses = self.sequence_clauses()?;
+        if clauses == SequenceClauses::default() {
+            return Err(unexpected(self.parser, self.sql));
+        }
+        Ok(Definition::AlterSequence { name, if_exists, clauses })
+    }
+
+    fn comment(&mut self) -> Result<Definition, Error> {
+        let kind = ["table", "view", "sequence"].into_iter().find(|kind| word(self.parser, kind));
+        if kind.is_none() && !self.words(&["column"]) {
+            let Token::Word(kind) = self.parser.peek_token().token else {
+                return Err(unexpected(self.parser, self.sql));
+            };
+            return Err(Error::unsupported(format_args!(
+                "COMMENT ON {}",
+                kind.value.to_ascii_uppercase()
+            )));
+        }
+        let mut relation = self.name()?;
+        let target = match kind {
+            Some(kind) => CommentTarget::Relation(kind),
+            None => {
+                let column = relation.0.pop().filter(|_| !relation.0.is_empty());
+                let column = column.and_then(|column| column.as_ident().map(fold));
+                CommentTarget::Column(
+                    column.ok_or_else(|| Error::of("42601", "column name must be qualified"))?,
+                )
+            }
+        };
+        expect(self.parser, "is", self.sql)?;
+        let text = match self.parser.peek_token().token {
+            Token::SingleQuotedString(text) | Token::EscapedStringLiteral(text) => text,
+            Token::DollarQuotedString(text) => text.value,
+            token if is_word(&token, "null") => String::new(),
+            _ => return Err(unexpected(self.parser, self.sql)),
+        };
+        self.parser.advance_token();
+        Ok(Definition::Comment {
+            relation,
+            target,
+            text: Some(text).filter(|text| !text.is_empty()),
+        })
+    }
+
+    fn create_table_as(&mut self) -> Result<Option<CreateTableAs>, Error> {
+        let sql = self.sql;
+        let head = self.by_sqlparser(|parser| {
+            let other = || ParserError::ParserError("another statement".to_owned());
+            parser.maybe_parse(|parser| {
+                DefinitionReader { parser, sql }.table_head().ok_or_else(other)
+            })
+        })?;
+        let Some((if_not_exists, name, columns)) = head else { return Ok(None) };
+        let query = self.by_sqlparser(Parser::parse_query)?;
+        let with_data = self.words(&["with", "data"]) || !self.words(&["with", "no", "data"]);
+        Ok(Some(CreateTableAs { name, if_not_exists, columns, query, with_data }))
+    }
+
+    /// Parses `CREATE TABLE [IF NOT EXISTS] name [(column, …)] AS`.
+    fn table_head(&mut self) -> Option<(bool, ObjectName, Vec<String>)> {
+        self.words(&["create", "table"]).then_some(())?;
+        let head = (
+            self.words(&["if", "not", "exists"]),
+            self.new_name().ok()?,
+            self.column_names().ok()?,
+        );
+        self.parser.parse_keyword(Keyword::AS).then_some(head)
+    }
+
+    /// Parses a list of names in parentheses, if there is one.
+    fn column_names(&mut self) -> Result<Vec<String>, Error> {
+        let mut names = Vec::new();
+        let mut separator = Token::LParen;
+        while self.parser.consume_token(&separator) {
+            names.push(fold(&self.new_identifier()?));
+            separator = Token::Comma;
+        }
+        match names.is_empty() || self.parser.consume_token(&Token::RParen) {
+            true => Ok(names),
+            false => Err(unexpected(self.parser, self.sql)),
+        }
+    }
+
+    fn name(&mut self) -> Result<ObjectName, Error> {
+        self.by_sqlparser(|parser| parser.parse_object_name(false))
+    }
+
+    /// Parses the name of a new relation.
+    fn new_name(&mut self) -> Result<ObjectName, Error> {
+        let mut parts = vec![self.new_identifier()?];
+        while self.parser.consume_token(&Token::Period) {
+            parts.push(self.by_sqlparser(Parser::parse_identifier)?);
+        }
+        Ok(ObjectName::from(parts))
+    }
+
+    /// Parses a name, and refuses a reserved word: a query would read it as something else.
+    fn new_identifier(&mut self) -> Result<Ident, Error> {
+        match &self.parser.peek_token_ref().token {
+            Token::Word(name) if is_name(&name.to_ident(self.parser.peek_token_ref().span)) => {
+                self.by_sqlparser(Parser::parse_identifier)
+            }
+            _ => Err(unexpected(self.parser, self.sql)),
+        }
+    }
+
+    /// Consumes these words if all of them come next; returns true if they did.
+    fn words(&mut self, wanted: &[&str]) -> bool {
+        let mut numbered = wanted.iter().enumerate();
+        let found =
+            numbered.all(|(at, wanted)| is_word(&self.parser.peek_nth_token_ref(at).token, wanted));
+        if found {
+            wanted.iter().for_each(|_| self.parser.advance_token());
+        }
+        found
+    }
+
+    fn by_sqlparser<T>(
+        &mut self,
+        parse: impl FnOnce(&mut Parser<'a>) -> Result<T, ParserError>,
+    ) -> Result<T, Error> {
+        parse(self.parser).map_err(|error| {
+            let error = syntax_error(&error, self.sql);
+            let has_place = error.position.is_some() || error.state.0 != "42601";
+            if has_place { error } else { unexpected(self.parser, self.sql) }
+        })
+    }
+}

@@ -1,0 +1,319 @@
+//! The functions `nextval`, `setval`, `currval` and `lastval`, and the values that a session has taken from sequences.
+//!
+//! `nextval` takes the values for a whole batch of rows by one command in the log. Unless the sequence has a CACHE, it takes
+//! no more than it needs, so that values ascend across all sessions and access nodes.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Instant,
+};
+
+use arrow::{
+    array::{Array, ArrayRef, AsArray, BooleanArray, Int64Array, RecordBatch},
+    datatypes::{DataType, Int64Type, Schema, UInt32Type},
+};
+use datafusion::{datasource::MemTable, logical_expr::ScalarUDF};
+use hypertide_meta::catalog::{
+    Command, Outcome, Reject, Relation, Sequence, SequenceMove, SequencePosition,
+};
+use hypertide_proto::ids::TableId;
+use hypertide_sql::pg_types::catalog::catalog;
+use tokio::runtime::{Handle, RuntimeFlavor};
+
+use super::Frame;
+use crate::{
+    Error,
+    access::{Object, Right},
+    planner::catalog_function::CatalogFunction,
+    system_catalog::{columns::SEQUENCE_COLUMNS, pg_catalog},
+};
+
+/// The values that a session has taken. It forgets those of dropped sequences at its next `nextval` of a new one.
+#[derive(Debug, Default)]
+pub(crate) struct TakenValues(Mutex<TakenState>);
+
+#[derive(Debug, Default)]
+struct TakenState {
+    /// The value that `currval` returns for each sequence.
+    current: BTreeMap<TableId, i64>,
+    /// The sequence of the last `nextval`.
+    last: Option<TableId>,
+    /// Values that are not used yet, with the version of their sequence.
+    cached: BTreeMap<TableId, (u32, ValueRun)>,
+}
+
+/// Successive values of a sequence.
+#[derive(Clone, Copy, Debug)]
+struct ValueRun {
+    first: i64,
+    increment: i64,
+    count: u64,
+}
+
+/// Numbers of a statement's calls for each sequence; `None` stands for that of `lastval`.
+///
+/// PostgreSQL alternates between `nextval` and `currval` row by row. Here each is called for many rows at once, so a statement
+/// that repeats both would get other values.
+#[derive(Debug, Default)]
+pub(super) struct SequenceCalls(Mutex<BTreeMap<Option<TableId>, CallCounts>>);
+
+#[derive(Debug, Default)]
+struct CallCounts {
+    taken: usize,
+    read: usize,
+}
+
+impl SequenceCalls {
+    /// Counts calls, and refuses them if the statement both takes and reads values of the sequence more than once.
+    fn count(&self, sequence: Option<TableId>, calls: CallCounts) -> Result<(), Error> {
+        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let CallCounts { taken, read } = all.entry(sequence).or_default();
+        *taken += calls.taken;
+        *read += calls.read;
+        match *taken > 1 && *read > 1 {
+            true => Err(Error::unsupported(
+                "repeating currval or lastval in a statement that repeats nextval",
+            )
+            .with_hint("Call nextval in a subquery, and use its column twice.")),
+            false => Ok(()),
+        }
+    }
+}
+
+impl TakenValues {
+    /// Forgets all values, for DISCARD.
+    pub(crate) fn clear(&self) {
+        *self.lock() = TakenState::default();
+    }
+
+    fn lock(&self) -> MutexGuard<'_, TakenState> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl ValueRun {
+    /// Moves values to `values` until that has `wanted` of them.
+    fn move_into(&mut self, values: &mut Vec<i64>, wanted: usize) {
+        while self.count > 0 && values.len() < wanted {
+            values.push(self.first);
+            // Only the value after the last one can overflow.
+            self.first = self.first.wrapping_add(self.increment);
+            self.count -= 1;
+        }
+    }
+}
+
+/// Finds one of the functions.
+pub(super) fn find_function(name: &str, frame: &Frame) -> Option<ScalarUDF> {
+    let body: fn(&Frame, &[ArrayRef], usize) -> Result<Int64Array, Error> = match name {
+        "nextval" => nextval,
+        "setval" => setval,
+        "currval" => currval,
+        "lastval" => lastval,
+        _ => return None,
+    };
+    let frame = frame.clone();
+    let apply = move |arguments: &[ArrayRef], rows| {
+        Ok(Arc::new(body(&frame, arguments, rows)?) as ArrayRef)
+    };
+    Some(CatalogFunction::volatile_udf(name, DataType::Int64, Arc::new(apply)))
+}
+
+/// Returns the row that `SELECT * FROM sequence` reads.
+pub(super) fn position_row(frame: &Frame, sequence: &Sequence) -> Result<MemTable, Error> {
+    let position = frame.snapshot.image.catalog.sequence_position(sequence.id);
+    let position = position.ok_or_else(|| Reject::SequenceLost(sequence.header.name.clone()))?;
+    let fields =
+        SEQUENCE_COLUMNS.map(|(name, pg_type)| pg_type.field(name, catalog().arrow_type(pg_type)));
+    let columns: Vec<ArrayRef> = vec![
+        Arc::new(Int64Array::from(vec![position.last_value])),
+        Arc::new(Int64Array::from(vec![0])),
+        Arc::new(BooleanArray::from(vec![position.is_called])),
+    ];
+    let row = RecordBatch::try_new(Arc::new(Schema::new(fields.to_vec())), columns)?;
+    Ok(MemTable::try_new(row.schema(), vec![vec![row]])?)
+}
+
+/// Takes the next `count` values of a sequence, as `nextval` does.
+pub(crate) async fn next_values(
+    frame: &Frame,
+    sequence: &Sequence,
+    count: usize,
+) -> Result<Vec<i64>, Error> {
+    check_change(frame, sequence, "nextval()")?;
+    for counted in [Some(sequence.id), None] {
+        frame.facts.sequence_calls.count(counted, CallCounts { taken: count, read: 0 })?;
+    }
+    let taken = &frame.facts.taken_values;
+    let cached = taken
+        .lock()
+        .cached
+        .remove(&sequence.id)
+        .filter(|(version, _)| *version == sequence.version);
+    let mut run = cached.map_or(ValueRun { first: 0, increment: 0, count: 0 }, |(_, run)| run);
+    // A rollback of DDL can set back the sequence, after which it would return cached values again.
+    let least =
+        if frame.engine.staged.is_some() { 1 } else { sequence.options.cache.unsigned_abs() };
+    let mut values = Vec::with_capacity(count);
+    run.move_into(&mut values, count);
+    while values.len() < count {
+        let how = SequenceMove::Take(least.max((count - values.len()) as u64));
+        let Outcome::Values { first, increment, count: got } =
+            move_sequence(frame, sequence, how).await?
+        else {
+            return Err(Error::of("XX000", "the catalog returned no values of the sequence"));
+        };
+        run = ValueRun { first, increment, count: got };
+        run.move_into(&mut values, count);
+    }
+    let mut taken = taken.lock();
+    if run.count > 0 {
+        taken.cached.insert(sequence.id, (sequence.version, run));
+    }
+    if let Some(last) = values.last() {
+        taken.last = Some(sequence.id);
+        if taken.current.insert(sequence.id, *last).is_none() {
+            let exists = |id: &TableId| frame.snapshot.image.catalog.sequence(*id).is_some();
+            taken.current.retain(|id, _| exists(id));
+            taken.cached.retain(|id, _| exists(id));
+        }
+    }
+    Ok(values)
+}
+
+fn nextval(frame: &Frame, arguments: &[ArrayRef], rows: usize) -> Result<Int64Array, Error> {
+    let sequences = sequences_of(frame, arguments)?;
+    let mut values = Vec::with_capacity(rows);
+    for same in
+        sequences.chunk_by(|one, other| one.map(|one| one.id) == other.map(|other| other.id))
+    {
+        let Some(Some(sequence)) = same.first() else {
+            values.extend(same.iter().map(|_| None));
+            continue;
+        };
+        values.extend(wait_for(next_values(frame, sequence, same.len()))?.into_iter().map(Some));
+    }
+    Ok(values.into())
+}
+
+fn setval(frame: &Frame, arguments: &[ArrayRef], _rows: usize) -> Result<Int64Array, Error> {
+    let values =
+        arguments.get(1).expect("the binder has resolved the call").as_primitive::<Int64Type>();
+    let called = arguments.get(2).map(|called| called.as_boolean());
+    let calls = sequences_of(frame, arguments)?.into_iter().zip(values).enumerate();
+    let results = calls.map(|(row, call)| {
+        let is_called =
+            called.map_or(Some(true), |called| called.is_valid(row).then(|| called.value(row)));
+        let ((Some(sequence), Some(last_value)), Some(is_called)) = (call, is_called) else {
+            return Ok(None);
+        };
+        set_position(frame, sequence, SequencePosition { last_value, is_called })
+            .map(|()| Some(last_value))
+    });
+    results.collect()
+}
+
+fn set_position(
+    frame: &Frame,
+    sequence: &Sequence,
+    position: SequencePosition,
+) -> Result<(), Error> {
+    check_change(frame, sequence, "setval()")?;
+    let (value, name, min, max) =
+        (position.last_value, &sequence.header.name, sequence.options.min, sequence.options.max);
+    if !(min..=max).contains(&value) {
+        let message = format_args!(
+            "setval: value {value} is out of bounds for sequence \"{name}\" ({min}..{max})"
+        );
+        return Err(Error::of("22003", message));
+    }
+    wait_for(move_sequence(frame, sequence, SequenceMove::Set(position)))?;
+    let mut taken = frame.facts.taken_values.lock();
+    taken.cached.remove(&sequence.id);
+    if position.is_called {
+        taken.current.insert(sequence.id, value);
+    }
+    Ok(())
+}
+
+fn currval(frame: &Frame, arguments: &[ArrayRef], _rows: usize) -> Result<Int64Array, Error> {
+    let current = |sequence: &Sequence| {
+        frame.facts.sequence_calls.count(Some(sequence.id), CallCounts { taken: 0, read: 1 })?;
+        current_value(frame, sequence)?.ok_or_else(|| {
+            let name = &sequence.header.name;
+            Error::of(
+                "55000",
+                format_args!("currval of sequence \"{name}\" is not yet defined in this session"),
+            )
+        })
+    };
+    sequences_of(frame, arguments)?
+        .into_iter()
+        .map(|sequence| sequence.map(current).transpose())
+        .collect()
+}
+
+fn lastval(frame: &Frame, _arguments: &[ArrayRef], rows: usize) -> Result<Int64Array, Error> {
+    frame.facts.sequence_calls.count(None, CallCounts { taken: 0, read: rows })?;
+    let last = frame.facts.taken_values.lock().last;
+    let sequence = last.and_then(|id| frame.snapshot.image.catalog.sequence(id));
+    let value = sequence.map(|sequence| current_value(frame, sequence)).transpose()?.flatten();
+    let value =
+        value.ok_or_else(|| Error::of("55000", "lastval is not yet defined in this session"))?;
+    Ok(Int64Array::from_value(value, rows))
+}
+
+/// Returns the value that the session has taken last. A role that may take values may also read them again.
+fn current_value(frame: &Frame, sequence: &Sequence) -> Result<Option<i64>, Error> {
+    let object = Object::Sequence(&sequence.header.name);
+    frame
+        .rights
+        .check(Right::Write, object)
+        .or_else(|_| frame.rights.check(Right::Read, object))?;
+    Ok(frame.facts.taken_values.lock().current.get(&sequence.id).copied())
+}
+
+/// Returns the sequence that the first argument names in each row; `None` for NULL.
+fn sequences_of<'a>(
+    frame: &'a Frame,
+    arguments: &[ArrayRef],
+) -> Result<Vec<Option<&'a Sequence>>, Error> {
+    let find = |oid| match pg_catalog::relation(&frame.snapshot.image, oid) {
+        Some(Relation::Sequence(sequence)) => Ok(sequence),
+        Some(other) => Err(Error::wrong_kind(other.name(), "sequence")),
+        None => Err(Error::of("42P01", format_args!("sequence with OID {oid} does not exist"))),
+    };
+    let oids =
+        arguments.first().expect("the binder has resolved the call").as_primitive::<UInt32Type>();
+    oids.iter().map(|oid| oid.map(find).transpose()).collect()
+}
+
+fn check_change(frame: &Frame, sequence: &Sequence, function: &str) -> Result<(), Error> {
+    frame.rights.check(Right::Write, Object::Sequence(&sequence.header.name))?;
+    match frame.facts.is_read_only {
+        true => Err(Error::read_only(function)),
+        false => Ok(()),
+    }
+}
+
+async fn move_sequence(
+    frame: &Frame,
+    sequence: &Sequence,
+    how: SequenceMove,
+) -> Result<Outcome, Error> {
+    let deadline = frame.deadline.min(Instant::now() + frame.engine.config.commit_deadline);
+    let command = Command::MoveSequence { sequence: sequence.id, how };
+    let (_, answer) = frame.engine.catalog.propose(command, deadline).await?;
+    Ok(answer?)
+}
+
+/// Waits for the log within a function of a query, which cannot be asynchronous. Another thread takes over the other tasks of
+/// this one meanwhile.
+fn wait_for<T>(answer: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+    let runtime = Handle::try_current()
+        .ok()
+        .filter(|runtime| runtime.runtime_flavor() == RuntimeFlavor::MultiThread);
+    let runtime = runtime.ok_or_else(|| Error::unsupported("changing a sequence in this place"))?;
+    tokio::task::block_in_place(|| runtime.block_on(answer))
+}

@@ -1,0 +1,161 @@
+//! The definition of a column: its type, its default, and the sequence or expression that generates its values.
+
+use std::ops::ControlFlow;
+
+use hypertide_meta::catalog::{Relation, SequenceOptions};
+use hypertide_proto::schema::{Column, Generated};
+use hypertide_sql::{
+    parser::{definition::SequenceClauses, fold, parse_expression, regclass},
+    pg_types::type_names::{column_type, serial_type},
+};
+use sqlparser::ast::{
+    ColumnDef, ColumnOption, Expr, GeneratedAs, ObjectName, visit_expressions_mut,
+};
+
+use super::{constraints::constraint_error, sequence::new_options};
+use crate::{
+    Error,
+    session::{
+        Frame, plan_query,
+        resolve_table::{default_of, relation_named, sequence_name, volatile_function},
+    },
+};
+
+/// A column, with the parts of its definition that need the rest of its table.
+#[derive(Debug)]
+pub(super) struct NewColumn<'a> {
+    pub(super) column: Column,
+    /// Options of the sequence of a serial or identity column, which has no default yet.
+    pub(super) sequence: Option<SequenceOptions>,
+    /// Name of that sequence, if the definition gives one.
+    pub(super) sequence_name: Option<ObjectName>,
+    /// Expression of a generated column.
+    pub(super) expression: Option<&'a Expr>,
+}
+
+impl<'a> NewColumn<'a> {
+    /// Reads a definition without its keys and checks.
+    pub(super) fn of(frame: &Frame, definition: &'a ColumnDef) -> Result<Self, Error> {
+        let serial = serial_type(&definition.data_type);
+        let own_type = serial.map_or_else(|| column_type(&definition.data_type), Ok)?;
+        let sequence =
+            serial.map(|serial| new_options(serial, &SequenceClauses::default())).transpose()?;
+        let mut new = Self {
+            column: Column::new(&fold(&definition.name), own_type),
+            sequence,
+            sequence_name: None,
+            expression: None,
+        };
+        let mut options = definition.options.iter().map(|option| &option.option).peekable();
+        while let Some(option) = options.next() {
+            if matches!(option, ColumnOption::Default(_) | ColumnOption::Generated { .. }) {
+                new.check_no_values()?;
+            }
+            match option {
+                ColumnOption::Null
+                | ColumnOption::PrimaryKey(_)
+                | ColumnOption::Unique(_)
+                | ColumnOption::Check(_) => {}
+                ColumnOption::NotNull => new.column.nullable = false,
+                ColumnOption::Default(expr) => {
+                    new.column.default = Some(default_text(frame, expr)?)
+                }
+                ColumnOption::Generated { generation_expr: Some(expr), .. } => {
+                    new.expression = Some(expr)
+                }
+                ColumnOption::Generated { generated_as, .. } => {
+                    // The parser passes the options of the sequence as a comment.
+                    let clauses = match options
+                        .next_if(|next| matches!(next, ColumnOption::Comment(_)))
+                    {
+                        Some(ColumnOption::Comment(text)) => SequenceClauses::of_identity(text)?,
+                        _ => SequenceClauses::default(),
+                    };
+                    new.set_identity(*generated_as == GeneratedAs::Always, &clauses)?;
+                }
+                ColumnOption::Collation(name) => {
+                    let name = name.to_string();
+                    if !["\"C\"", "\"POSIX\"", "\"default\""].contains(&name.as_str()) {
+                        return Err(Error::unsupported(format_args!("collation {name}")));
+                    }
+                }
+                other => return Err(constraint_error(&other.to_string())),
+            }
+        }
+        new.column.nullable &= new.sequence.is_none();
+        if !new.column.nullable
+            && definition.options.iter().any(|given| given.option == ColumnOption::Null)
+        {
+            let message = format_args!(
+                "conflicting NULL/NOT NULL declarations for column \"{}\"",
+                new.column.name
+            );
+            return Err(Error::of("42601", message));
+        }
+        Ok(new)
+    }
+
+    /// Refuses a second source of values.
+    fn check_no_values(&self) -> Result<(), Error> {
+        if self.column.default.is_none() && self.sequence.is_none() && self.expression.is_none() {
+            return Ok(());
+        }
+        let name = &self.column.name;
+        let message = format_args!(
+            "column \"{name}\" can have only one of a default, an identity and a generation expression"
+        );
+        Err(Error::of("42601", message))
+    }
+
+    fn set_identity(&mut self, always: bool, clauses: &SequenceClauses) -> Result<(), Error> {
+        if !self.column.column_type.integer() {
+            return Err(Error::of(
+                "22023",
+                "identity column type must be smallint, integer, or bigint",
+            ));
+        }
+        if clauses.data_type.is_some() || clauses.owned_by.is_some() {
+            return Err(Error::of("42601", "conflicting or redundant options"));
+        }
+        self.sequence = Some(new_options(self.column.column_type, clauses)?);
+        self.sequence_name.clone_from(&clauses.name);
+        self.column.generated = Some(Generated::Identity { always });
+        Ok(())
+    }
+}
+
+/// Returns the stored text of a default. Its calls of `nextval` get the form that does not depend on the search path, and by
+/// which the catalog knows that the default needs the sequence.
+pub(super) fn default_text(frame: &Frame, default: &Expr) -> Result<String, Error> {
+    let stored_call = |name: &str| {
+        let (schema, name) = regclass(name)?;
+        match relation_named(&frame.snapshot.image, schema.as_deref(), &name, &frame.path)? {
+            Relation::Sequence(sequence) => Ok(parse_expression(&sequence.next_value_call())?),
+            other => Err(Error::wrong_kind(other.name(), "sequence")),
+        }
+    };
+    let mut default = default.clone();
+    let failed = visit_expressions_mut(&mut default, |part| {
+        match sequence_name(part).map(stored_call) {
+            Some(Ok(call)) => *part = call,
+            Some(Err(error)) => return ControlFlow::Break(error),
+            None => {}
+        }
+        ControlFlow::Continue(())
+    });
+    failed.break_value().map_or_else(|| Ok(default.to_string()), Err)
+}
+
+/// Refuses a default that cannot be evaluated, or not assigned to the column.
+pub(super) async fn check_default(frame: &Frame, column: &Column) -> Result<(), Error> {
+    let Some(default) = default_of(column)? else { return Ok(()) };
+    let checked = match volatile_function(&default) {
+        // Evaluating it could take a value of a sequence.
+        Some(_) => plan_query::check_for(frame, column, &default).await,
+        None => plan_query::evaluate_for(frame, column, &[default], &[]).await.map(drop),
+    };
+    checked.map_err(|error| match error.state.0 {
+        "42703" => Error::of("0A000", "cannot use column reference in DEFAULT expression"),
+        _ => error,
+    })
+}

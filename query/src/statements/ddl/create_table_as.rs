@@ -1,0 +1,89 @@
+//! CREATE TABLE AS and SELECT INTO. The table and its rows are committed together.
+
+use std::sync::Arc;
+
+use datafusion::common::ScalarValue;
+use hypertide_meta::catalog::{Command, Outcome, RelationHeader};
+use hypertide_proto::schema::{Column, TableSchema};
+use hypertide_sql::{
+    binder::{statement::Insertion, tree::BoundQuery},
+    parser::definition::CreateTableAs,
+    pg_types::catalog::format_type,
+};
+
+use super::{column_names, create_table::check_schema, new_or_skip};
+use crate::{
+    Error, Reply, Session,
+    session::{Frame, plan_query},
+    statements::{change::TableChange, insert, transaction::AtomicStatement},
+};
+
+/// Command tag of a statement that copies no rows.
+const WITHOUT_ROWS: &str = "CREATE TABLE AS";
+
+/// Runs the statement. `values` are those of its parameters.
+pub(super) async fn run(
+    session: &mut Session,
+    frame: &Frame,
+    create: &CreateTableAs,
+    values: &[ScalarValue],
+) -> Result<Reply, Error> {
+    if session.take_write_id()?.is_some() {
+        return Err(Error::unsupported("hypertide.write_id for CREATE TABLE AS"));
+    }
+    // The query is bound first, since the new table could hide one that it reads.
+    let (query, _) =
+        plan_query::bind_defining_query(frame, &create.query, frame.declared_parameters()).await?;
+    let Some(RelationHeader { schema, name, owner }) =
+        new_or_skip(session, frame, &create.name, create.if_not_exists)?
+    else {
+        return Ok(Reply::Done(WITHOUT_ROWS.into()));
+    };
+    let columns = columns_of(&query, &create.columns)?;
+    let command = Command::CreateTable { schema, name, owner, columns, if_not_exists: false };
+    if !create.with_data {
+        session.propose(command).await?;
+        return Ok(Reply::Done(WITHOUT_ROWS.into()));
+    }
+    let statement = AtomicStatement::begin(session, true);
+    let result = Box::pin(create_and_fill(session, frame, command, query, values)).await;
+    Ok(Reply::Done(format!("SELECT {}", statement.end(session, result).await?)))
+}
+
+fn columns_of(query: &BoundQuery, names: &[String]) -> Result<TableSchema, Error> {
+    let columns =
+        column_names(&query.output, names)?.into_iter().zip(&query.output).map(|(name, column)| {
+            let unsupported = || {
+                Error::unsupported(format_args!("a column of type {}", format_type(column.pg_type)))
+            };
+            Ok(Column::new(&name, column.pg_type.to_column().ok_or_else(unsupported)?))
+        });
+    let columns = TableSchema::of(columns.collect::<Result<_, Error>>()?);
+    check_schema(&columns)?;
+    Ok(columns)
+}
+
+/// Creates the table in the open block, and returns the number of rows that it gets.
+async fn create_and_fill(
+    session: &mut Session,
+    frame: &Frame,
+    command: Command,
+    query: BoundQuery,
+    values: &[ScalarValue],
+) -> Result<u64, Error> {
+    let Outcome::Table(table, _) = session.propose(command).await? else {
+        return Err(Error::of("XX000", "the catalog returned no table"));
+    };
+    let insertion =
+        Insertion { columns: (0..query.output.len()).collect(), rows: Some(query), conflict: None };
+    let change = TableChange {
+        frame,
+        table: Arc::from(table),
+        values,
+        deadline: frame.deadline,
+        is_changed_already: false,
+    };
+    let mut writer = session.take_writer()?;
+    let inserted = insert::insert(&change, &mut writer, &insertion, (None, false)).await?;
+    session.end_write(writer, inserted.count, None).await
+}

@@ -1,0 +1,63 @@
+//! CREATE VIEW and ALTER VIEW.
+
+use hypertide_meta::catalog::{Relation, RelationChange, ViewColumn, ViewQuery};
+use hypertide_sql::{
+    parser::definition::{CreateView, view_text::ViewText},
+    pg_types::catalog::catalog,
+};
+
+use super::column_names;
+use crate::{
+    Error,
+    session::{Frame, plan_query, resolve_table::new_header},
+    system_catalog::view_query,
+};
+
+/// Returns the change for a CREATE VIEW that was parsed from `sql`.
+pub(super) async fn create(
+    frame: &Frame,
+    create: &CreateView,
+    sql: &str,
+) -> Result<RelationChange, Error> {
+    let CreateView { name, or_replace, columns, query, query_bytes } = create;
+    let (image, header) = (&frame.snapshot.image, new_header(frame, name)?);
+    let existing = image.catalog.relation_named(&header.schema, &header.name);
+    if *or_replace && matches!(existing, Some(Relation::Table(_) | Relation::Sequence(_))) {
+        return Err(Error::wrong_kind(&header.name, "view"));
+    }
+    let (bound, relation_starts) =
+        plan_query::bind_defining_query(frame, query, Vec::new()).await?;
+    if !bound.parameters.is_empty() {
+        return Err(Error::of("42P02", "a view cannot have parameters"));
+    }
+    let columns = column_names(&bound.output, columns)?.into_iter().zip(&bound.output);
+    let columns = columns.map(|(name, column)| {
+        let (type_oid, type_modifier) = (column.pg_type.oid, column.pg_type.modifier);
+        match catalog().type_entry(type_oid).filter(|entry| entry.kind == 'p') {
+            Some(entry) => Err(Error::of(
+                "42P16",
+                format_args!("column \"{name}\" has pseudo-type {}", entry.title),
+            )),
+            None => Ok(ViewColumn { name, type_oid, type_modifier }),
+        }
+    });
+    let columns = columns.collect::<Result<_, _>>()?;
+    // A query that cannot be planned is refused now, not at its first use.
+    plan_query::plan_bound(frame, bound, &[]).await?;
+    // The view must not depend on the search path of its readers.
+    let text = ViewText::new(sql, query_bytes.clone(), query)?.with_items(|named| {
+        let schema =
+            named.schema.as_deref().or_else(|| frame.path.schema_of(image, &named.name))?;
+        relation_starts.contains(&named.start).then(|| view_query::full_name(schema, &named.name))
+    });
+    let query = ViewQuery { sources: view_query::sources(&image.catalog, &text)?, text, columns };
+    Ok(RelationChange::CreateView { header, query, or_replace: *or_replace })
+}
+
+/// Returns the change that renames a view.
+pub(super) fn rename(relation: Relation<'_>, to: &str) -> Result<RelationChange, Error> {
+    match relation {
+        Relation::View(view) => Ok(RelationChange::RenameView { view: view.id, to: to.to_owned() }),
+        other => Err(Error::wrong_kind(other.name(), "view")),
+    }
+}

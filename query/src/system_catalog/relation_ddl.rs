@@ -1,0 +1,146 @@
+//! Generates the statements that create views, sequences and comments again.
+
+use std::collections::BTreeSet;
+
+use hypertide_meta::catalog::{Catalog, Relation, Sequence, SequenceOptions, Table};
+use hypertide_proto::schema::Column;
+use hypertide_sql::functions::quote_literal;
+
+use super::{
+    table_ddl::{qualified, quoted},
+    view_query,
+};
+
+/// Returns the statements for all that belongs to no table: views, and sequences that no column owns or calls. They run after
+/// those of the tables, in this order.
+pub(super) fn other_definitions(catalog: &Catalog) -> Vec<String> {
+    let mut statements = Vec::new();
+    let is_free = |sequence: &&Sequence| {
+        sequence.owned_by.is_none() && catalog.dependent_defaults(sequence).next().is_none()
+    };
+    for sequence in catalog.sequences().filter(is_free) {
+        statements.push(create_sequence(sequence));
+        statements.push(set_position(catalog, sequence));
+        statements.extend(comments(catalog, Relation::Sequence(sequence)));
+    }
+    let mut missing: BTreeSet<_> = catalog.views().map(|view| view.id).collect();
+    // Each round creates a view at least, since none reads itself.
+    while !missing.is_empty() {
+        for view in catalog.views() {
+            let is_ready =
+                view.query.sources.iter().all(|source| !missing.contains(&source.relation));
+            if is_ready && missing.remove(&view.id) {
+                let columns: Vec<String> =
+                    view.query.columns.iter().map(|column| quoted(&column.name)).collect();
+                let columns = if columns.is_empty() {
+                    String::new()
+                } else {
+                    format!(" ({})", columns.join(", "))
+                };
+                let (name, query) =
+                    (name_of(Relation::View(view)), view_query::current_text(catalog, view));
+                statements.push(format!("CREATE OR REPLACE VIEW {name}{columns} AS {query}"));
+                statements.extend(comments(catalog, Relation::View(view)));
+            }
+        }
+    }
+    statements
+}
+
+/// Returns the statements for the sequences that the columns of a table own or call: those that run before CREATE TABLE, and
+/// those that run after it.
+pub(super) fn sequences_of(catalog: &Catalog, table: &Table) -> (Vec<String>, Vec<String>) {
+    let (mut before, mut after) = (Vec::new(), Vec::new());
+    let table_name = name_of(Relation::Table(table));
+    for sequence in catalog.sequences() {
+        let owner = sequence.owned_by.as_ref().filter(|owner| owner.table == table.id);
+        let owner = owner.and_then(|owner| table.columns.column_stored_as(&owner.stored));
+        let call = sequence.next_value_call();
+        let mut defaults =
+            table.columns.columns.iter().filter_map(|column| column.default.as_ref());
+        let is_identity = catalog.is_identity_sequence(sequence);
+        if owner.is_none() && (is_identity || !defaults.any(|default| default.contains(&call))) {
+            continue;
+        }
+        // CREATE TABLE creates the sequence of an identity column.
+        if !is_identity {
+            let name = name_of(Relation::Sequence(sequence));
+            before.push(create_sequence(sequence));
+            after.extend(owner.map(|column| {
+                format!("ALTER SEQUENCE {name} OWNED BY {table_name}.{}", quoted(&column.name))
+            }));
+        }
+        after.push(set_position(catalog, sequence));
+        after.extend(comments(catalog, Relation::Sequence(sequence)));
+    }
+    (before, after)
+}
+
+/// Returns true if the default of a column calls the sequence of another, identity column. It can be set only when all tables
+/// exist.
+pub(super) fn has_late_default(catalog: &Catalog, column: &Column) -> bool {
+    let Some(default) = column.default.as_ref().filter(|_| !column.is_identity()) else {
+        return false;
+    };
+    catalog.sequences().any(|sequence| {
+        default.contains(&sequence.next_value_call()) && catalog.is_identity_sequence(sequence)
+    })
+}
+
+/// Returns the options of a sequence in SQL syntax, without its type.
+pub(super) fn sequence_options(options: &SequenceOptions) -> String {
+    let SequenceOptions { start, increment, min, max, cache, cycle, data_type: _ } = options;
+    let cycle = if *cycle { " CYCLE" } else { "" };
+    format!(
+        "INCREMENT BY {increment} MINVALUE {min} MAXVALUE {max} START WITH {start} CACHE {cache}{cycle}"
+    )
+}
+
+/// Returns the statements that set the comments on a relation and its columns.
+pub(super) fn comments(catalog: &Catalog, relation: Relation<'_>) -> Vec<String> {
+    let (id, name) = (relation.id(), name_of(relation));
+    let own = catalog
+        .comment(id)
+        .map(|text| (format!("{} {name}", relation.kind().to_ascii_uppercase()), text));
+    let columns = relation.columns().into_iter().filter_map(|column| {
+        Some((
+            format!("COLUMN {name}.{}", quoted(&column.name)),
+            catalog.column_comment(id, &column.stored)?,
+        ))
+    });
+    own.into_iter()
+        .chain(columns)
+        .map(|(object, text)| format!("COMMENT ON {object} IS {}", quote_literal(text)))
+        .collect()
+}
+
+/// Several tables may call the sequence, and each has this statement.
+fn create_sequence(sequence: &Sequence) -> String {
+    let (name, options) = (name_of(Relation::Sequence(sequence)), &sequence.options);
+    format!(
+        "CREATE SEQUENCE IF NOT EXISTS {name} AS {} {}",
+        options.data_type,
+        sequence_options(options)
+    )
+}
+
+/// Returns the statement that sets the position of a sequence. A sequence that is in use already keeps its own, so that the
+/// restore of one table cannot set back a sequence that others share.
+fn set_position(catalog: &Catalog, sequence: &Sequence) -> String {
+    let name = quote_literal(&name_of(Relation::Sequence(sequence)));
+    let (note, value, is_called) = match catalog.sequence_position(sequence.id) {
+        Some(position) => ("", position.last_value, position.is_called),
+        None => (
+            "-- The position was lost. At its end, the sequence repeats no value.\n",
+            sequence.options.end(),
+            true,
+        ),
+    };
+    format!(
+        "{note}SELECT setval({name}, {value}, {is_called}) WHERE pg_sequence_last_value({name}) IS NULL"
+    )
+}
+
+fn name_of(relation: Relation<'_>) -> String {
+    qualified(relation.schema(), relation.name())
+}

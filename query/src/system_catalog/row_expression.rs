@@ -1,0 +1,88 @@
+//! Converts the expressions of checks and generated columns to their stored form, and back.
+
+use std::ops::ControlFlow;
+
+use hypertide_proto::schema::{RowExpression, TableSchema};
+use hypertide_sql::{
+    functions::quote_identifier,
+    parser::{fold, parse_expression},
+};
+use sqlparser::{
+    ast::{Expr, Ident, TypedString, Value, visit_expressions_mut},
+    tokenizer::Location,
+};
+
+use crate::Error;
+
+/// Returns the stored form of an expression over the columns of the table with this name.
+pub(crate) fn to_stored(
+    table: &str,
+    columns: &TableSchema,
+    expr: &Expr,
+) -> Result<RowExpression, Error> {
+    let (mut expr, mut read) = (expr.clone(), Vec::new());
+    let whole_row = visit_expressions_mut(&mut expr, |part| {
+        // The table may be renamed.
+        if let Expr::CompoundIdentifier(names) = part
+            && let [.., qualifier, column] = names.as_slice()
+            && fold(qualifier) == table
+        {
+            *part = Expr::Identifier(column.clone());
+        }
+        let Expr::Identifier(name) = part else { return ControlFlow::Continue(()) };
+        match columns.column(&fold(name)).map(|column| column.reference()) {
+            Some(column) if !read.contains(&column) => read.push(column),
+            None if fold(name) == table => return ControlFlow::Break(()),
+            _ => {}
+        }
+        ControlFlow::Continue(())
+    });
+    let text = expr.to_string();
+    // The printer of syntax trees does not know all of PostgreSQL's syntax.
+    if whole_row.is_break() || parse_expression(&text).ok() != Some(expr) {
+        return Err(Error::unsupported(format_args!("storing the expression {text}")));
+    }
+    Ok(RowExpression { text, columns: read })
+}
+
+/// Replaces the literals at these places in the text of a stored expression.
+pub(crate) fn replace_literals(
+    stored: &mut RowExpression,
+    literals: &[(Location, String)],
+) -> Result<(), Error> {
+    let mut expr = parse_expression(&stored.text)?;
+    let _ = visit_expressions_mut(&mut expr, |part| {
+        if let Expr::Value(literal) | Expr::TypedString(TypedString { value: literal, .. }) = part
+            && let Some((_, text)) = literals.iter().find(|(start, _)| *start == literal.span.start)
+        {
+            literal.value = Value::SingleQuotedString(text.clone());
+        }
+        ControlFlow::<()>::Continue(())
+    });
+    stored.text = expr.to_string();
+    Ok(())
+}
+
+/// Parses a stored expression, and gives its columns their current names.
+pub(crate) fn parse(columns: &TableSchema, stored: &RowExpression) -> Result<Expr, Error> {
+    let mut expr = parse_expression(&stored.text)?;
+    let _ = visit_expressions_mut(&mut expr, |part| {
+        if let Expr::Identifier(name) = part
+            && let Some(old) = stored.columns.iter().find(|column| column.name == fold(name))
+            && let Some(new) = columns.column_stored_as(&old.stored)
+        {
+            *name = match quote_identifier(&new.name) == new.name {
+                true => Ident::new(&new.name),
+                false => Ident::with_quote('"', &new.name),
+            };
+        }
+        ControlFlow::<()>::Continue(())
+    });
+    Ok(expr)
+}
+
+/// Returns the text of a stored expression with the current names of its columns.
+pub(crate) fn current_text(columns: &TableSchema, stored: &RowExpression) -> String {
+    // A text that this version cannot parse is shown as it is. Statements that need it report the error.
+    parse(columns, stored).map_or_else(|_| stored.text.clone(), |expr| expr.to_string())
+}

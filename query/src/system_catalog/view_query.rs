@@ -1,0 +1,118 @@
+//! The queries of views that users define, after changes of the relations that they read.
+//!
+//! As in PostgreSQL, a view keeps its meaning when a relation or a column is renamed, and when a column is added. The stored
+//! text does not change. Its items in FROM are replaced when it is read:
+//!
+//! ```text
+//! stored                        SELECT * FROM public.t
+//! t is renamed to u             SELECT * FROM public.u AS t
+//! a is renamed to b, c added    SELECT * FROM (SELECT b AS a FROM public.u) AS t
+//! ```
+
+use hypertide_meta::catalog::{Catalog, Relation, View, ViewSource};
+use hypertide_proto::schema::ColumnReference;
+use hypertide_sql::{
+    binder::schema::ViewDefinition,
+    functions::quote_identifier,
+    parser::{
+        definition::view_text::{NamedRelation, ViewText},
+        limits::check_expressions,
+        one_statement, unsupported_statement,
+    },
+};
+use sqlparser::ast::{Query, Statement as Ast};
+
+use crate::Error;
+
+/// Defines a view for the binder.
+pub(crate) fn definition(catalog: &Catalog, view: &View) -> Result<ViewDefinition, Error> {
+    let columns = view.query.columns.iter().map(|column| column.name.clone()).collect();
+    let query = parse_query(&current_text(catalog, view))?;
+    let expressions = check_expressions(&Ast::Query(Box::new(query.clone())))?;
+    Ok(ViewDefinition { schema: view.header.schema.clone(), columns, query, expressions })
+}
+
+/// Returns a text that has the meaning of the view's query in this catalog.
+pub(crate) fn current_text(catalog: &Catalog, view: &View) -> String {
+    // A text that this version cannot parse is shown as it is. Statements that need it report the error.
+    let Ok(text) = analyse(&view.query.text) else { return view.query.text.clone() };
+    text.with_items(|named| {
+        let is_named = |source: &&ViewSource| {
+            named.schema.as_ref() == Some(&source.schema) && named.name == source.name
+        };
+        let source = view.query.sources.iter().find(is_named)?;
+        let relation =
+            catalog.relation(source.relation).expect("the catalog keeps the sources of views");
+        changed_item(&text, named, source, relation)
+    })
+}
+
+/// Returns the relations that the text of a new view names. All its relations must have schemas.
+pub(crate) fn sources(catalog: &Catalog, text: &str) -> Result<Vec<ViewSource>, Error> {
+    let text = analyse(text)?;
+    let relations = text.relations.iter();
+    let relations =
+        relations.filter_map(|named| catalog.relation_named(named.schema.as_deref()?, &named.name));
+    let sources = relations.map(|relation| ViewSource {
+        relation: relation.id(),
+        schema: relation.schema().to_owned(),
+        name: relation.name().to_owned(),
+        columns: columns_read(&text, relation.name(), relation),
+    });
+    let mut sources: Vec<ViewSource> = sources.collect();
+    sources.sort_by_key(|source| source.relation);
+    sources.dedup();
+    Ok(sources)
+}
+
+/// Returns a schema and a name in SQL syntax, in quotes where they need them.
+pub(crate) fn full_name(schema: &str, name: &str) -> String {
+    format!("{}.{}", quote_identifier(schema), quote_identifier(name))
+}
+
+/// Returns the item of FROM that shows a relation as it was when the view was defined; `None` if the name still does.
+fn changed_item(
+    text: &ViewText<'_>,
+    named: &NamedRelation,
+    source: &ViewSource,
+    relation: Relation<'_>,
+) -> Option<String> {
+    let mut item = full_name(relation.schema(), relation.name());
+    if columns_read(text, &source.name, relation) != source.columns {
+        let current = relation.columns();
+        let selected = source.columns.iter().map(|old| {
+            let new = current.iter().find(|new| new.stored == old.stored);
+            let new = new.expect("the catalog keeps the columns that views read");
+            match new.name == old.name {
+                true => quote_identifier(&new.name).into_owned(),
+                false => {
+                    format!("{} AS {}", quote_identifier(&new.name), quote_identifier(&old.name))
+                }
+            }
+        });
+        item = format!("(SELECT {} FROM {item})", selected.collect::<Vec<_>>().join(", "));
+    } else if relation.name() == source.name {
+        return None;
+    }
+    Some(if named.alias.is_some() {
+        item
+    } else {
+        format!("{item} AS {}", quote_identifier(&source.name))
+    })
+}
+
+/// Returns the columns that a query may read of the relation that it calls `name`.
+fn columns_read(text: &ViewText<'_>, name: &str, relation: Relation<'_>) -> Vec<ColumnReference> {
+    relation.columns().into_iter().filter(|column| text.may_read(name, &column.name)).collect()
+}
+
+fn analyse(text: &str) -> Result<ViewText<'_>, Error> {
+    Ok(ViewText::new(text, 0..text.len(), &parse_query(text)?)?)
+}
+
+fn parse_query(text: &str) -> Result<Query, Error> {
+    match one_statement(text)? {
+        Ast::Query(query) => Ok(*query),
+        other => Err(unsupported_statement(&other).into()),
+    }
+}
