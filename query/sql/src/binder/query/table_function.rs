@@ -139,6 +139,14 @@ fn function_columns(
     let definitions = alias.map(|alias| alias.columns.as_slice()).unwrap_or_default();
     let is_defined = definitions.iter().any(|column| column.data_type.is_some());
     let columns = match (call.pg_type, declared.as_slice()) {
+        (PgType::RECORD, [])
+            if is_defined && procedure.is_some_and(|called| called.name == "unnest") =>
+        {
+            return Err(BindError::new(
+                start,
+                Error::unsupported("unnest of an array of records in FROM"),
+            ));
+        }
         (PgType::RECORD, []) if is_defined => {
             let column = |column: &TableAliasColumnDef| {
                 let Some(data_type) = &column.data_type else {
