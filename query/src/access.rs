@@ -22,7 +22,7 @@ use std::fmt;
 
 use hypertide_meta::catalog::{Catalog, Command, Privilege, Relation, Role, RoleChange, Table};
 use hypertide_sql::parser::{
-    AdminFunction, Statement, definition::Definition, unsupported_statement,
+    AdminFunction, Statement, definition::DefiningStatement, unsupported_statement,
 };
 use sqlparser::ast::{ObjectType, Statement as Ast};
 
@@ -264,12 +264,12 @@ impl StatementKind {
             Statement::TableOptions(_) => Self::AlterTable,
             Statement::Role(_) => Self::Role,
             Statement::Definition(definition) => match definition.as_ref() {
-                Definition::CreateTableAs(_) => Self::CreateTable,
-                Definition::CreateView(_) => Self::CreateView,
-                Definition::RenameView { .. } => Self::AlterView,
-                Definition::CreateSequence { .. } => Self::CreateSequence,
-                Definition::AlterSequence { .. } => Self::AlterSequence,
-                Definition::Comment { .. } => Self::Comment,
+                DefiningStatement::CreateTableAs(_) => Self::CreateTable,
+                DefiningStatement::CreateView(_) => Self::CreateView,
+                DefiningStatement::RenameView { .. } => Self::AlterView,
+                DefiningStatement::CreateSequence { .. } => Self::CreateSequence,
+                DefiningStatement::AlterSequence { .. } => Self::AlterSequence,
+                DefiningStatement::Comment { .. } => Self::Comment,
             },
             Statement::Sql(ast) => return Self::of_ast(ast),
         })

@@ -17,7 +17,7 @@ use hypertide_proto::{
     schema::Generated,
 };
 use hypertide_sql::{
-    binder::schema::{ColumnDefinition, Generation, TableDefinition},
+    binder::schema::{ColumnDefinition, ColumnGeneration, TableDefinition},
     pg_types::pg_type::PgType,
 };
 
@@ -47,8 +47,8 @@ impl StoredTable {
             pg_type: PgType::of_column(column.column_type),
             nullable: column.nullable,
             generation: match column.generated {
-                Some(Generated::Identity { always: true }) => Some(Generation::Identity),
-                Some(Generated::Stored(_)) => Some(Generation::Expression),
+                Some(Generated::Identity { always: true }) => Some(ColumnGeneration::Identity),
+                Some(Generated::Stored(_)) => Some(ColumnGeneration::Expression),
                 Some(Generated::Identity { always: false }) | None => None,
             },
         });

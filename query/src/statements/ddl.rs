@@ -18,7 +18,7 @@ use hypertide_meta::catalog::{Command, Relation, RelationChange, RelationHeader}
 use hypertide_proto::schema::NAME_BYTES_MAX;
 use hypertide_sql::{
     binder::tree::OutputColumn,
-    parser::definition::{CommentTarget, Definition},
+    parser::definition::{CommentTarget, DefiningStatement},
 };
 use sqlparser::ast::ObjectName;
 
@@ -33,29 +33,29 @@ use crate::{
 /// Runs a definition that was parsed from `sql`. `values` are those of its parameters.
 pub(crate) async fn run(
     session: &mut Session,
-    definition: &Definition,
+    definition: &DefiningStatement,
     sql: &str,
     values: &[ScalarValue],
 ) -> Result<Reply, Error> {
     let frame = session.frame().await?;
     let change = match definition {
-        Definition::CreateTableAs(create) => {
+        DefiningStatement::CreateTableAs(create) => {
             return create_table_as::run(session, &frame, create, values).await;
         }
-        Definition::CreateView(create) => Some(view::create(&frame, create, sql).await?),
-        Definition::RenameView { name, if_exists, to } => {
+        DefiningStatement::CreateView(create) => Some(view::create(&frame, create, sql).await?),
+        DefiningStatement::RenameView { name, if_exists, to } => {
             let view = find_or_skip(session, &frame, name, *if_exists)?;
             view.map(|view| view::rename(view, to)).transpose()?
         }
-        Definition::CreateSequence { name, if_not_exists, clauses } => {
+        DefiningStatement::CreateSequence { name, if_not_exists, clauses } => {
             let header = new_or_skip(session, &frame, name, *if_not_exists)?;
             header.map(|header| sequence::create(&frame, header, clauses)).transpose()?
         }
-        Definition::AlterSequence { name, if_exists, clauses } => {
+        DefiningStatement::AlterSequence { name, if_exists, clauses } => {
             let sequence = find_or_skip(session, &frame, name, *if_exists)?;
             sequence.map(|sequence| sequence::alter(&frame, sequence, clauses)).transpose()?
         }
-        Definition::Comment { relation, target, text } => {
+        DefiningStatement::Comment { relation, target, text } => {
             Some(comment(&frame, relation, target, text.clone())?)
         }
     };

@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use arrow::datatypes::SchemaRef;
 use hypertide_sql::{
     binder::statement::first_change,
-    parser::{Statement, definition::Definition, table_name},
+    parser::{Statement, definition::DefiningStatement, table_name},
     pg_types::{pg_type::PgType, type_names::named_type},
 };
 use sqlparser::ast::{Expr, Statement as Ast, Value, visit_expressions};
@@ -64,10 +64,12 @@ pub(crate) async fn describe(
 /// Describes a definition. Only the query of CREATE TABLE AS can have parameters.
 async fn describe_definition(
     session: &mut Session,
-    definition: &Definition,
+    definition: &DefiningStatement,
     hints: &[Option<PgType>],
 ) -> Result<Description, Error> {
-    let Definition::CreateTableAs(create) = definition else { return Ok((Vec::new(), None)) };
+    let DefiningStatement::CreateTableAs(create) = definition else {
+        return Ok((Vec::new(), None));
+    };
     let frame = session.frame().await?;
     let (query, _) = plan_query::bind_defining_query(&frame, &create.query, hints.to_vec()).await?;
     Ok((query.parameters, None))

@@ -90,12 +90,12 @@ pub struct ColumnDefinition {
     /// False if the column has no NULL.
     pub nullable: bool,
     /// Source of its values, if statements cannot set them.
-    pub generation: Option<Generation>,
+    pub generation: Option<ColumnGeneration>,
 }
 
 /// Source of the values of a column that statements can only set to DEFAULT.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Generation {
+pub enum ColumnGeneration {
     /// `GENERATED ALWAYS AS IDENTITY`. INSERT can override it.
     Identity,
     /// `GENERATED ALWAYS AS (…) STORED`. Its DEFAULT is NULL; the caller computes the values from the complete rows.

@@ -22,7 +22,7 @@ use crate::Error;
 
 /// A statement that defines a relation or a comment.
 #[derive(Clone, Debug)]
-pub enum Definition {
+pub enum DefiningStatement {
     /// CREATE VIEW.
     CreateView(CreateView),
     /// CREATE TABLE AS, and SELECT INTO.
@@ -104,7 +104,7 @@ pub enum CommentTarget {
     Column(String),
 }
 
-impl Definition {
+impl DefiningStatement {
     /// Returns the command tag.
     #[must_use]
     pub const fn tag(&self) -> &'static str {
@@ -130,7 +130,10 @@ impl Definition {
 }
 
 /// Parses the statement. Returns `None` and consumes nothing if it is of another kind.
-pub(super) fn parse(parser: &mut Parser<'_>, sql: &str) -> Result<Option<Definition>, Error> {
+pub(super) fn parse(
+    parser: &mut Parser<'_>,
+    sql: &str,
+) -> Result<Option<DefiningStatement>, Error> {
     let mut reader = DefinitionReader { parser, sql };
     Ok(Some(if reader.words(&["create", "view"]) {
         reader.create_view(false)?
@@ -140,7 +143,7 @@ pub(super) fn parse(parser: &mut Parser<'_>, sql: &str) -> Result<Option<Definit
         reader.rename_view()?
     } else if reader.words(&["create", "sequence"]) {
         let if_not_exists = reader.words(&["if", "not", "exists"]);
-        Definition::CreateSequence {
+        DefiningStatement::CreateSequence {
             if_not_exists,
             name: reader.new_name()?,
             clauses: reader.sequence_clauses()?,
@@ -150,12 +153,12 @@ pub(super) fn parse(parser: &mut Parser<'_>, sql: &str) -> Result<Option<Definit
     } else if reader.words(&["comment", "on"]) {
         reader.comment()?
     } else {
-        return Ok(reader.create_table_as()?.map(Definition::CreateTableAs));
+        return Ok(reader.create_table_as()?.map(DefiningStatement::CreateTableAs));
     }))
 }
 
 /// Takes the INTO clause out of a query, and returns the equivalent CREATE TABLE AS; `None` if there is no such clause.
-pub(super) fn select_into(query: &mut Query) -> Result<Option<Definition>, Error> {
+pub(super) fn select_into(query: &mut Query) -> Result<Option<DefiningStatement>, Error> {
     let Some(SelectInto { temporary, unlogged, table: _, targets }) = take_into(&mut query.body)
     else {
         return Ok(None);
@@ -171,7 +174,7 @@ pub(super) fn select_into(query: &mut Query) -> Result<Option<Definition>, Error
     let query = Box::new(query.clone());
     let create =
         CreateTableAs { name, if_not_exists: false, columns: Vec::new(), query, with_data: true };
-    Ok(Some(Definition::CreateTableAs(create)))
+    Ok(Some(DefiningStatement::CreateTableAs(create)))
 }
 
 /// Takes the INTO clause of the first SELECT.
@@ -191,7 +194,7 @@ struct DefinitionReader<'p, 'a> {
 }
 
 impl<'a> DefinitionReader<'_, 'a> {
-    fn create_view(&mut self, or_replace: bool) -> Result<Definition, Error> {
+    fn create_view(&mut self, or_replace: bool) -> Result<DefiningStatement, Error> {
         let (name, columns) = (self.new_name()?, self.column_names()?);
         if self.words(&["with"]) {
             return Err(Error::unsupported("CREATE VIEW … WITH options"));
@@ -204,7 +207,7 @@ impl<'a> DefinitionReader<'_, 'a> {
         }
         let end = view_text::end_of_statement(self.sql)?;
         let start = byte_position(self.sql, start).map_or(end, |position| position - 1);
-        Ok(Definition::CreateView(CreateView {
+        Ok(DefiningStatement::CreateView(CreateView {
             name,
             or_replace,
             columns,
@@ -213,15 +216,15 @@ impl<'a> DefinitionReader<'_, 'a> {
         }))
     }
 
-    fn rename_view(&mut self) -> Result<Definition, Error> {
+    fn rename_view(&mut self) -> Result<DefiningStatement, Error> {
         let (if_exists, name) = (self.words(&["if", "exists"]), self.name()?);
         if !self.words(&["rename", "to"]) {
             return Err(Error::unsupported("ALTER VIEW without RENAME TO"));
         }
-        Ok(Definition::RenameView { name, if_exists, to: fold(&self.new_identifier()?) })
+        Ok(DefiningStatement::RenameView { name, if_exists, to: fold(&self.new_identifier()?) })
     }
 
-    fn alter_sequence(&mut self) -> Result<Definition, Error> {
+    fn alter_sequence(&mut self) -> Result<DefiningStatement, Error> {
         let (if_exists, name) = (self.words(&["if", "exists"]), self.name()?);
         if let Some(action) =
             ["rename", "owner", "set"].into_iter().find(|action| word(self.parser, action))
@@ -235,10 +238,10 @@ impl<'a> DefinitionReader<'_, 'a> {
         if clauses == SequenceClauses::default() {
             return Err(unexpected(self.parser, self.sql));
         }
-        Ok(Definition::AlterSequence { name, if_exists, clauses })
+        Ok(DefiningStatement::AlterSequence { name, if_exists, clauses })
     }
 
-    fn comment(&mut self) -> Result<Definition, Error> {
+    fn comment(&mut self) -> Result<DefiningStatement, Error> {
         let kind = ["table", "view", "sequence"].into_iter().find(|kind| word(self.parser, kind));
         if kind.is_none() && !self.words(&["column"]) {
             let Token::Word(kind) = self.parser.peek_token().token else {
@@ -268,7 +271,7 @@ impl<'a> DefinitionReader<'_, 'a> {
             _ => return Err(unexpected(self.parser, self.sql)),
         };
         self.parser.advance_token();
-        Ok(Definition::Comment {
+        Ok(DefiningStatement::Comment {
             relation,
             target,
             text: Some(text).filter(|text| !text.is_empty()),

@@ -10,7 +10,7 @@ use sqlparser::{
 use super::{
     call_places,
     copy::{self, Copy, Source},
-    definition::{self, Definition},
+    definition::{self, DefiningStatement},
     role::{self, RoleStatement},
     set::{self, Set},
     syntax::{is_name, parser, syntax_error},
@@ -88,7 +88,7 @@ pub enum Statement {
     /// CREATE ROLE, GRANT and the like.
     Role(Box<RoleStatement>),
     /// CREATE VIEW, CREATE SEQUENCE, COMMENT and the like.
-    Definition(Box<Definition>),
+    Definition(Box<DefiningStatement>),
     /// Everything else.
     Sql(Box<ast::Statement>),
 }
@@ -152,7 +152,7 @@ pub fn parse(sql: &str) -> Result<Statement, Error> {
     Ok(statement)
 }
 
-fn defining(definition: Definition) -> Result<Statement, Error> {
+fn defining(definition: DefiningStatement) -> Result<Statement, Error> {
     definition.query().map_or(Ok(()), |query| call_places::check(query, 0))?;
     Ok(Statement::Definition(Box::new(definition)))
 }

@@ -13,7 +13,7 @@ use crate::{
         change::target_of,
         operand::{BindError, Bound},
         query_level::Clause,
-        schema::{Generation, TableDefinition},
+        schema::{ColumnGeneration, TableDefinition},
         tree::{Cast, Scalar, ScalarKind},
     },
     pg_types::{catalog::catalog, pg_type::PgType},
@@ -151,7 +151,7 @@ pub(super) fn check_insertable(table: &TableDefinition, at: usize, overrides: bo
         && table
             .columns
             .get(at)
-            .is_some_and(|column| column.generation == Some(Generation::Identity))
+            .is_some_and(|column| column.generation == Some(ColumnGeneration::Identity))
     {
         return Ok(());
     }
@@ -159,8 +159,10 @@ pub(super) fn check_insertable(table: &TableDefinition, at: usize, overrides: bo
         let message = format_args!("cannot insert a non-DEFAULT value into column \"{name}\"");
         let error = Error::of("428C9", message);
         match generation {
-            Generation::Identity => error.with_hint("Use OVERRIDING SYSTEM VALUE to override."),
-            Generation::Expression => error,
+            ColumnGeneration::Identity => {
+                error.with_hint("Use OVERRIDING SYSTEM VALUE to override.")
+            }
+            ColumnGeneration::Expression => error,
         }
     })
 }
@@ -168,13 +170,13 @@ pub(super) fn check_insertable(table: &TableDefinition, at: usize, overrides: bo
 fn refuse_value(
     table: &TableDefinition,
     at: usize,
-    error: impl FnOnce(&str, Generation) -> Error,
+    error: impl FnOnce(&str, ColumnGeneration) -> Error,
 ) -> Bound<()> {
     let column = table.columns.get(at).expect("it is the position of a column");
     let Some(generation) = column.generation else { return Ok(()) };
     let kind = match generation {
-        Generation::Identity => "an identity column defined as GENERATED ALWAYS",
-        Generation::Expression => "a generated column",
+        ColumnGeneration::Identity => "an identity column defined as GENERATED ALWAYS",
+        ColumnGeneration::Expression => "a generated column",
     };
     let name = &column.name;
     Err(BindError::from(

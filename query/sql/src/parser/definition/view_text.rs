@@ -271,12 +271,12 @@ impl Visitor for FromItems<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::parser::{Statement, definition::Definition, parse};
+    use crate::parser::{Statement, definition::DefiningStatement, parse};
 
     fn with_view<T>(query: &str, look: impl FnOnce(ViewText<'_>) -> T) -> T {
         let sql = format!("CREATE VIEW v AS {query}; -- end");
         let Statement::Definition(definition) = parse(&sql).unwrap() else { panic!("{sql}") };
-        let Definition::CreateView(view) = *definition else { panic!("{sql}") };
+        let DefiningStatement::CreateView(view) = *definition else { panic!("{sql}") };
         look(ViewText::new(&sql, view.query_bytes, &view.query).unwrap())
     }
 
