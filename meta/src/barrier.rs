@@ -1,14 +1,21 @@
 //! Read barriers: the log index that a linearizable read must have applied.
 //!
-//! Only one request to the leader is in progress at a time, for all readers that were waiting when it started. A reader
+//! While the log is calm, a quorum read confirms this node's own index. Otherwise the leader tells its commit index.
+//!
+//! Only one request is in progress at a time, for all readers that were waiting when it started. A reader
 //! that arrives later waits for the next request, because the answer to the current one may be older than the last
 //! write acknowledged before the reader arrived.
 
 use std::{
-    sync::Arc,
+    pin::pin,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
     time::{Duration, Instant},
 };
 
+use futures::FutureExt as _;
 use hypertide_proto::{
     error::{Code, RpcError},
     wire::meta::ReadBarrierRequest,
@@ -24,9 +31,11 @@ const READERS_MAX: usize = 16_384;
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 /// Time limit for one answer of the leader.
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
+/// Time for a quorum read after which the leader is asked as well. It is the delay that a silent voter causes.
+const HEDGE_AFTER: Duration = Duration::from_millis(10);
 
-/// Index and term of a barrier, or the reason why there is none yet.
-type Barred = Result<(u64, u64), RpcError>;
+/// Index of a barrier, or the reason why there is none yet.
+type Barred = Result<u64, RpcError>;
 type Reader = oneshot::Sender<Barred>;
 
 /// Batches the requests of many readers: one request at a time answers all readers that wait for it.
@@ -72,7 +81,7 @@ pub(crate) struct Barrier {
     leader: Arc<Leader>,
     /// Requests the barrier from this node, if it leads.
     leading: Shared,
-    /// Requests the barrier from the current leader.
+    /// Requests the barrier from a majority, or else from the current leader.
     any: Shared,
 }
 
@@ -81,11 +90,13 @@ impl Barrier {
         let own = Arc::clone(&leader);
         let leading = Shared::start(move || read_index(Arc::clone(&own)));
         let (other, asked) = (Arc::clone(&leader), leading.clone());
-        let any = Shared::start(move || ask_leader(Arc::clone(&other), asked.clone()));
+        let turn = Arc::new(AtomicUsize::new(0));
+        let any =
+            Shared::start(move || ask_group(Arc::clone(&other), asked.clone(), Arc::clone(&turn)));
         Self { leader, leading, any }
     }
 
-    /// Returns the commit index and the term if this node leads.
+    /// Returns the commit index if this node leads.
     pub(crate) async fn leading(&self) -> Barred {
         self.leading.ask().await
     }
@@ -106,7 +117,7 @@ impl Barrier {
         let mut last = RpcError::new(Code::Unavailable, "no answer before the deadline");
         loop {
             match tokio::time::timeout_at(until, self.any.ask()).await {
-                Ok(Ok((index, _))) => return Ok(index),
+                Ok(Ok(index)) => return Ok(index),
                 Ok(Err(error)) => last = error,
                 Err(_) => return Err(Error::Unavailable(last.message)),
             }
@@ -125,7 +136,20 @@ async fn read_index(leader: Arc<Leader>) -> Barred {
     })
 }
 
-async fn ask_leader(leader: Arc<Leader>, leading: Shared) -> Barred {
+/// Tries a quorum read, and asks the leader if that proves nothing or is late. `turn` then moves on to other voters.
+async fn ask_group(leader: Arc<Leader>, leading: Shared, turn: Arc<AtomicUsize>) -> Barred {
+    let mut read = pin!(leader.group().quorum_read(turn.load(Ordering::Relaxed)).fuse());
+    if let Ok(Some(index)) = tokio::time::timeout(HEDGE_AFTER, &mut read).await {
+        return Ok(index);
+    }
+    turn.fetch_add(1, Ordering::Relaxed);
+    tokio::select! {
+        Some(index) = read => Ok(index),
+        barred = ask_leader(&leader, leading) => barred,
+    }
+}
+
+async fn ask_leader(leader: &Leader, leading: Shared) -> Barred {
     if leader.here() {
         return leading.ask().await;
     }
@@ -134,13 +158,12 @@ async fn ask_leader(leader: Arc<Leader>, leading: Shared) -> Barred {
     request.set_timeout(ASK_TIMEOUT);
     let asked = tokio::time::timeout(ASK_TIMEOUT, client.read_barrier(request)).await;
     let late = |_| RpcError::new(Code::Unavailable, "the leader did not answer in time");
-    let reply = asked.map_err(late)??.into_inner();
-    Ok((reply.index, reply.term))
+    Ok(asked.map_err(late)??.into_inner().index)
 }
 
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::{AtomicU64, Ordering};
+    use std::sync::atomic::AtomicU64;
 
     use tokio::sync::Semaphore;
 
@@ -156,12 +179,12 @@ mod tests {
             async move {
                 let number = count.fetch_add(1, Ordering::SeqCst) + 1;
                 open.acquire().await.expect("never closed").forget();
-                Ok((number, 0))
+                Ok(number)
             }
         });
         let ask = |shared: &Shared| {
             let shared = shared.clone();
-            tokio::spawn(async move { shared.ask().await.expect("answered").0 })
+            tokio::spawn(async move { shared.ask().await.expect("answered") })
         };
         let first = ask(&shared);
         while asked.load(Ordering::SeqCst) == 0 {

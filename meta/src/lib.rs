@@ -5,8 +5,8 @@
 //! it to the leader, which executes each forwarded call only once (`once`). `raft` makes the entry durable on a
 //! majority and applies it to the [`catalog`] of every access node; the outcome travels back to the caller.
 //!
-//! A linearizable read first takes a barrier (`barrier`): the leader returns its commit index, the node waits until its
-//! own catalog has applied it, and then reads an [`Image`].
+//! A linearizable read first takes a barrier (`barrier`): a majority confirms that the node's catalog is current, or the
+//! node waits until it has applied the leader's commit index. Then it reads an [`Image`].
 //!
 //! The other modules:
 //!

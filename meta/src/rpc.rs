@@ -369,8 +369,7 @@ impl Meta for MetaService {
         request: Request<ReadBarrierRequest>,
     ) -> Result<Response<ReadBarrierReply>, Status> {
         let member = self.member(&request.into_inner().cluster)?;
-        let (index, term) = member.barrier.leading().await?;
-        Ok(Response::new(ReadBarrierReply { index, term }))
+        Ok(Response::new(ReadBarrierReply { index: member.barrier.leading().await? }))
     }
 
     async fn register(

@@ -135,6 +135,27 @@ async fn a_minority_says_so_long_before_the_deadline() {
     cluster.stop().await;
 }
 
+/// The node's own log is calm and it still knows a leader, so it tries a quorum read first.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_missed_a_commit_does_not_read_its_own_catalog() {
+    let mut cluster = Cluster::start_linked(3, fast()).await;
+    cluster.form().await;
+    for number in 0..4 {
+        let (leader, behind) = (cluster.leader().await, cluster.follower().await);
+        let meta = &cluster.node(behind).meta;
+        meta.barrier(soon()).await.expect("it is current");
+        cluster.cut_off(behind);
+        let name = format!("t{number}");
+        create_table(cluster.node(leader), &name).await.expect("two of three suffice");
+        let alone = meta.barrier(Instant::now() + Duration::from_millis(50)).await;
+        assert!(alone.is_err(), "nobody can confirm its catalog");
+        cluster.reconnect(behind);
+        let image = meta.barrier(soon()).await.expect("it catches up");
+        assert!(tables(&image).contains(&name), "{name} is missing");
+    }
+    cluster.stop().await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn all_nodes_restart_from_disk() {
     let mut cluster = Cluster::start(3, fast()).await;

@@ -23,6 +23,7 @@ use super::{
     directory::Formed,
     log_store::LogStore,
     network::Peers,
+    quorum_read::{LogEnd, QuorumRead},
     state_machine::StateMachine,
     types::{Proposal, TypeConfig},
     watchdog::Watchdog,
@@ -59,6 +60,8 @@ pub(crate) struct Group {
     id: AccessId,
     formed: Formed,
     raft: Raft,
+    peers: Peers,
+    log_end: LogEnd,
     disk: Arc<Watchdog>,
     /// Returns true while the catalog's file is open.
     open: Box<dyn Fn() -> bool + Send + Sync>,
@@ -121,9 +124,10 @@ impl Group {
         let open = Box::new(machine.open_elsewhere());
         let disk = machine.watchdog();
         let config = raft_config(formed.cluster, &tuning).map_err(|error| storage(&error))?;
-        let raft = Raft::new(id.0, Arc::new(config), peers, log, machine).await;
+        let log_end = log.end();
+        let raft = Raft::new(id.0, Arc::new(config), peers.clone(), log, machine).await;
         let raft = raft.map_err(|error| storage(&error))?;
-        Ok(Self { id, formed, raft, disk, open })
+        Ok(Self { id, formed, raft, peers, log_end, disk, open })
     }
 
     /// Writes the initial membership, unless the log already has one or the node joined an existing group.
@@ -224,15 +228,26 @@ impl Group {
         }
     }
 
-    /// Returns the index that a linearizable read starting now must have applied, and the term.
-    pub(crate) async fn read_index(&self) -> Result<(u64, u64), NotRead> {
+    /// Returns the index that a linearizable read starting now must have applied. Only the leader knows it.
+    pub(crate) async fn read_index(&self) -> Result<u64, NotRead> {
         match self.raft.get_read_log_id().await {
-            Ok((Some(id), _)) => Ok((id.index, id.leader_id.term)),
+            Ok((Some(id), _)) => Ok(id.index),
             Ok((None, _)) | Err(RaftError::APIError(CheckIsLeaderError::ForwardToLeader(_))) => {
                 Err(NotRead::NotLeader)
             }
             Err(error) => Err(NotRead::NoQuorum(error.to_string())),
         }
+    }
+
+    /// Returns the applied index if a majority confirms that no later entry is committed. `turn` chooses the voters to ask.
+    pub(crate) async fn quorum_read(&self, turn: usize) -> Option<u64> {
+        let read = QuorumRead::new(&self.raft.metrics().borrow(), &self.log_end, turn)?;
+        read.confirm(&self.peers).await
+    }
+
+    /// Returns an index that no entry exceeds which this node has acknowledged.
+    pub(super) fn log_end(&self) -> u64 {
+        self.log_end.get()
     }
 
     /// Returns the voters; during a change, the new ones.

@@ -13,6 +13,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::{
     directory::{Formed, open_log},
     log_file::{COMMITTED, FORMED, LogFile, VOTE, stored_entry},
+    quorum_read::LogEnd,
     types::{Entry, LogId, StorageError, TypeConfig, Vote, encode},
     watchdog::Watchdog,
 };
@@ -43,6 +44,7 @@ pub(crate) struct LogStore {
     file: Arc<LogFile>,
     jobs: mpsc::Sender<Job>,
     watchdog: Arc<Watchdog>,
+    end: LogEnd,
 }
 
 impl LogStore {
@@ -59,9 +61,11 @@ impl LogStore {
         let (jobs, queue) = mpsc::channel(WRITES_MAX);
         let watchdog = Arc::new(Watchdog::new());
         let writer = Writer::new(Arc::clone(&file))?;
+        let end = LogEnd::default();
+        end.raise_to(writer.last.unwrap_or(0));
         let watched = Arc::clone(&watchdog);
         thread::Builder::new().name("raft-log".to_owned()).spawn(|| writer.run(queue, watched))?;
-        Ok(Self { file, jobs, watchdog })
+        Ok(Self { file, jobs, watchdog, end })
     }
 
     /// Returns the group that the node belongs to.
@@ -77,6 +81,10 @@ impl LogStore {
 
     pub(crate) fn watchdog(&self) -> Arc<Watchdog> {
         Arc::clone(&self.watchdog)
+    }
+
+    pub(super) fn end(&self) -> LogEnd {
+        self.end.clone()
     }
 
     /// Drops this handle. The returned function tells whether other handles still keep the file open.
@@ -237,6 +245,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let error = failed(ErrorSubject::Logs, ErrorVerb::Write);
         let entries: Vec<Entry> = entries.into_iter().collect();
         for entry in &entries {
+            self.end.raise_to(entry.log_id.index);
             if let EntryPayload::Normal(proposal) = &entry.payload {
                 proposal.appended.set();
             }

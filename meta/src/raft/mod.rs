@@ -3,7 +3,7 @@
 //! A proposal enters through `group`, which passes it to openraft. `log_store` writes it with a single writer thread
 //! and an fsync; `network` sends it to the other nodes; `state_machine` applies it to the catalog in memory, and writes
 //! the changed rows to `catalog.<n>.redb` in the background. `snapshot` writes and reads the files that replace a
-//! purged log.
+//! purged log. `quorum_read` proves without the leader that a catalog is current.
 //!
 //! Invariants:
 //!
@@ -24,6 +24,7 @@ mod group;
 mod log_file;
 mod log_store;
 mod network;
+mod quorum_read;
 mod server;
 mod snapshot;
 mod state_machine;

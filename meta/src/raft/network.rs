@@ -97,11 +97,25 @@ impl RaftNetworkFactory<TypeConfig> for Peers {
     type Network = Peer;
 
     async fn new_client(&mut self, target: u64, node: &BasicNode) -> Peer {
-        Peer { peers: self.clone(), target: AccessId(target), formed_at: node.addr.clone() }
+        self.client(target, node.addr.clone())
+    }
+}
+
+impl Peers {
+    /// Returns the client of a node that had this address when the group was formed.
+    pub(super) fn client(&self, target: u64, formed_at: String) -> Peer {
+        Peer { peers: self.clone(), target: AccessId(target), formed_at }
     }
 }
 
 impl Peer {
+    /// Asks for the end of the node's log; `None` without an answer. The caller limits the time.
+    pub(super) async fn log_end(&self) -> Option<u64> {
+        let mut client = self.peers.channels.raft(&self.address()).ok()?;
+        let reply = client.log_end(self.message(Bytes::new())).await.ok()?;
+        decode(&reply.into_inner().body).ok()
+    }
+
     /// Returns the node's current address: the one it registered last, or else the one from the formation of the group.
     /// While that one does not respond, every other call uses the configured address.
     fn address(&self) -> String {

@@ -126,6 +126,10 @@ impl RaftRpc for RaftService {
         reply(&group.raft().vote(read(&message.body)?).await)
     }
 
+    async fn log_end(&self, request: Request<RaftRequest>) -> Result<Response<RaftReply>, Status> {
+        reply(&self.accept(request.get_ref())?.log_end())
+    }
+
     async fn snapshot(
         &self,
         request: Request<Streaming<RaftRequest>>,

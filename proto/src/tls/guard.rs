@@ -24,10 +24,11 @@ enum Group {
 }
 
 /// Every method with its callers.
-const METHODS: [(&str, &[Group]); 32] = [
+const METHODS: [(&str, &[Group]); 33] = [
     ("/hypertide.meta.Raft/Append", &[Access]),
     ("/hypertide.meta.Raft/Vote", &[Access]),
     ("/hypertide.meta.Raft/Snapshot", &[Access]),
+    ("/hypertide.meta.Raft/LogEnd", &[Access]),
     ("/hypertide.meta.Meta/Identity", &[Access, Operator]),
     ("/hypertide.meta.Meta/Init", &[Access, Operator]),
     ("/hypertide.meta.Meta/Propose", &[Access]),

@@ -87,6 +87,10 @@ impl Raft for Node {
         Ok(Response::new(RaftReply { body: holder.into() }))
     }
 
+    async fn log_end(&self, _: Request<RaftRequest>) -> Result<Response<RaftReply>, Status> {
+        Err(Status::unimplemented("log end"))
+    }
+
     async fn snapshot(
         &self,
         _: Request<Streaming<RaftRequest>>,
