@@ -146,6 +146,8 @@ where
     let narrow = |value: i128| T::Native::try_from(value).ok();
     match (min <= max).then(|| narrow(min).zip(narrow(max))).flatten() {
         None => Some(BooleanBuffer::new_unset(values.len())),
+        Some((min, max)) if min.into() == least => Some(mask_of(values, |value| value <= max)),
+        Some((min, max)) if max.into() == greatest => Some(mask_of(values, |value| value >= min)),
         Some((min, max)) => Some(mask_of(values, |value| (value >= min) & (value <= max))),
     }
 }
@@ -174,10 +176,10 @@ fn floats<T: Copy + Into<f64>>(test: &Test, values: &[T]) -> Option<BooleanBuffe
 }
 
 /// Returns one bit for each value. Tests 64 values at a time, without branches and bounds checks.
-fn mask_of<T: Copy>(values: &[T], passes: impl Fn(T) -> bool) -> BooleanBuffer {
+pub(crate) fn mask_of<T: Copy>(values: &[T], passes: impl Fn(T) -> bool) -> BooleanBuffer {
     let word = |values: &[T]| {
-        let bits = values.iter().enumerate().map(|(at, value)| u64::from(passes(*value)) << at);
-        bits.fold(0, |word, bit| word | bit).to_le()
+        // In this form, the compiler does not emulate vector comparisons of 64 bits, which takes longer than plain ones.
+        values.iter().rfold(0u64, |word, value| word * 2 + u64::from(passes(*value))).to_le()
     };
     let (whole, rest) = values.as_chunks::<64>();
     let words: Vec<u64> = whole.iter().map(|values| word(values)).chain([word(rest)]).collect();

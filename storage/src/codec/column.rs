@@ -31,7 +31,7 @@ use super::{
     floats::{self, Real, Scaled},
     ints::{self, Layout, Plan},
     squeeze::{self, Effort},
-    strings::{self, Dictionary, Strings},
+    strings::{self, Decoded, Dictionary, DictionaryEntries, Strings},
 };
 
 /// All rows are null; there is no body.
@@ -392,12 +392,42 @@ pub(crate) fn decode(
     stored: &[u8],
 ) -> Result<ArrayRef, CodecError> {
     shape.check()?;
-    let rows = shape.rows as usize;
     if shape.encoding == NULLS {
         let empty = shape.nulls == shape.rows && stored.is_empty();
-        let nulls = || new_null_array(data_type, rows);
+        let nulls = || new_null_array(data_type, shape.rows as usize);
         return empty.then(nulls).ok_or(CodecError::Wrong("a block of nulls has a body"));
     }
+    read_body(shape, stored, |reader, nulls| read_values(reader, data_type, shape, nulls))
+}
+
+/// Decodes only the selected rows of a block; `selected` has a bit for each row. `None` if that takes as long as decoding all,
+/// which is the case unless the block holds texts with a dictionary and without nulls.
+pub(crate) fn decode_selected(
+    data_type: &DataType,
+    shape: &Shape,
+    stored: &[u8],
+    selected: &BooleanBuffer,
+) -> Result<Option<ArrayRef>, CodecError> {
+    if *data_type != DataType::Utf8 || shape.encoding != DICTIONARY_STRINGS || shape.nulls > 0 {
+        return Ok(None);
+    }
+    shape.check()?;
+    let texts = read_body(shape, stored, |reader, _| {
+        let value_bytes = shape.value_bytes as usize;
+        byte_array::<Utf8Type>(
+            strings::decode_dictionary(reader, selected, value_bytes, None)?,
+            None,
+        )
+    });
+    texts.map(Some)
+}
+
+/// Decompresses a body and reads its validity bitmap. `read` must read all the rest.
+fn read_body(
+    shape: &Shape,
+    stored: &[u8],
+    read: impl FnOnce(&mut Reader<'_>, Option<NullBuffer>) -> Result<ArrayRef, CodecError>,
+) -> Result<ArrayRef, CodecError> {
     let body = match shape.squeezed {
         true => Cow::Owned(squeeze::decompress(stored, shape.body_bytes as usize)?),
         false => Cow::Borrowed(stored),
@@ -407,7 +437,7 @@ pub(crate) fn decode(
     }
     let mut reader = Reader::new(&body);
     let nulls = read_validity(&mut reader, shape)?;
-    let array = read_values(&mut reader, data_type, shape, nulls)?;
+    let array = read(&mut reader, nulls)?;
     reader.finish()?;
     Ok(array)
 }
@@ -510,13 +540,21 @@ fn read_strings<T: ByteArrayType<Offset = i32>>(
     nulls: Option<NullBuffer>,
 ) -> Result<ArrayRef, CodecError> {
     let (rows, value_bytes) = (shape.rows as usize, shape.value_bytes as usize);
-    let (offsets, bytes) = match shape.encoding {
+    let decoded = match shape.encoding {
         PLAIN_STRINGS => strings::decode_plain(reader, rows, value_bytes)?,
         DICTIONARY_STRINGS => {
-            strings::decode_dictionary(reader, rows, value_bytes, nulls.as_ref())?
+            let all = BooleanBuffer::new_set(rows);
+            strings::decode_dictionary(reader, &all, value_bytes, nulls.as_ref())?
         }
         _ => return Err(OTHER_TYPE),
     };
+    byte_array::<T>(decoded, nulls)
+}
+
+fn byte_array<T: ByteArrayType<Offset = i32>>(
+    (offsets, bytes): Decoded,
+    nulls: Option<NullBuffer>,
+) -> Result<ArrayRef, CodecError> {
     let array = GenericByteArray::<T>::try_new(offsets, bytes.into(), nulls);
     Ok(Arc::new(array.map_err(|_| CodecError::Wrong("a text is not UTF-8"))?))
 }
@@ -532,12 +570,13 @@ fn read_dictionary<T: ByteArrayType<Offset = i32>>(
         let wanted = DataType::Dictionary(Box::new(DataType::Int32), Box::new(T::DATA_TYPE));
         return compute::cast(&plain, &wanted).map_err(|_| OTHER_TYPE);
     }
-    let (offsets, bytes, ids) = strings::decode_entries(reader, shape.rows as usize)?;
-    let entries = GenericByteArray::<T>::try_new(offsets, bytes.into(), None)
-        .map_err(|_| CodecError::Wrong("a text is not UTF-8"))?;
+    let DictionaryEntries { offsets, bytes } =
+        DictionaryEntries::read(reader, shape.rows as usize)?;
+    // An id that does not fit becomes -1, which is never in the dictionary.
+    let ids = ints::decode_as(reader, shape.rows as usize, |id| i32::try_from(id).unwrap_or(-1))?;
     let array = DictionaryArray::<Int32Type>::try_new(
         PrimitiveArray::try_new(ids.into(), nulls).map_err(|_| OTHER_TYPE)?,
-        Arc::new(entries),
+        byte_array::<T>((offsets, bytes.to_vec()), None)?,
     );
     Ok(Arc::new(array.map_err(|_| CodecError::Wrong("an id is not in the dictionary"))?))
 }

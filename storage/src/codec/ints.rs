@@ -26,15 +26,13 @@
 //! numbers (entropy about 2.2 bits per step) takes 3.16 bits per value packed, decoded at 590 to 800 M values/s; 2.24
 //! bits in planes at 650 M/s; 2.27 bits with pco at 180 to 240 M/s. A walk with two decimals takes 9.63, 9.13 and 8.84
 //! bits, decoded at 400, 340 and 210 M/s.
-//!
-//! Decoding processes one run at a time (unpack, sum, convert, append), so that the run stays in the L1 cache.
 
-use std::borrow::Cow;
+mod decoder;
 
+pub(crate) use self::decoder::{decode, decode_as, decode_repeats};
 use super::{
-    CodecError,
     bits::{self, SLACK_BYTES},
-    bytes::{Reader, put_sized, put_varint},
+    bytes::{put_sized, put_varint},
     cold, squeeze,
 };
 
@@ -252,10 +250,6 @@ const fn zigzag(value: i64) -> u64 {
     ((value << 1) ^ (value >> 63)).cast_unsigned()
 }
 
-const fn unzigzag(value: u64) -> i64 {
-    (value >> 1).cast_signed() ^ -((value & 1).cast_signed())
-}
-
 /// Appends a stream that decodes fast, for lengths, ids and the like inside other encodings.
 pub(crate) fn encode(values: &[i64], out: &mut Vec<u8>) {
     if !put_repeats(values, out) {
@@ -291,262 +285,11 @@ pub(crate) fn put_cold(values: &[i64], order: usize, out: &mut Vec<u8>) -> bool 
     true
 }
 
-/// Sums up residuals, starting from the seeds.
-#[derive(Clone, Copy, Debug)]
-struct Sums {
-    order: usize,
-    value: i64,
-    delta: i64,
-}
-
-impl Sums {
-    fn read(reader: &mut Reader<'_>) -> Result<Self, CodecError> {
-        let order = reader.u8()?;
-        let (value, delta) = match order {
-            0 => (0, 0),
-            1 => (reader.i64()?, 0),
-            2 => (reader.i64()?, reader.i64()?),
-            id => return Err(CodecError::Unknown { what: "order of integers", id }),
-        };
-        Ok(Self { order: order.into(), value, delta })
-    }
-
-    /// Replaces residuals by the values that they represent.
-    fn add_up(&mut self, residuals: &mut [i64]) {
-        // Local sums and in-place writes let the compiler keep the loop in registers.
-        let (mut value, mut delta) = (self.value, self.delta);
-        match self.order {
-            0 => {}
-            1 => {
-                for slot in residuals {
-                    value = value.wrapping_add(*slot);
-                    *slot = value;
-                }
-            }
-            _ => {
-                for slot in residuals {
-                    delta = delta.wrapping_add(*slot);
-                    value = value.wrapping_add(delta);
-                    *slot = value;
-                }
-            }
-        }
-        (self.value, self.delta) = (value, delta);
-    }
-}
-
-/// Reads a stream of `count` values. The caller must limit `count`.
-pub(crate) fn decode(reader: &mut Reader<'_>, count: usize) -> Result<Vec<i64>, CodecError> {
-    decode_as(reader, count, |value| value)
-}
-
-/// Like [`decode`], but converts each value.
-pub(crate) fn decode_as<T>(
-    reader: &mut Reader<'_>,
-    count: usize,
-    convert: impl Fn(i64) -> T,
-) -> Result<Vec<T>, CodecError> {
-    let mut out = Vec::with_capacity(count);
-    let mut emit = |values: &[i64]| out.extend(values.iter().map(|value| convert(*value)));
-    let layout = reader.u8()?;
-    if layout == REPEATS {
-        decode_repeats(reader, count, &mut emit)?;
-    } else {
-        decode_plain(reader, layout, count, &mut emit)?;
-    }
-    debug_assert_eq!(out.len(), count, "a stream gives as many values as asked for");
-    Ok(out)
-}
-
-/// Reads all layouts except for repeats, which contain streams of the others.
-fn decode_plain(
-    reader: &mut Reader<'_>,
-    layout: u8,
-    count: usize,
-    emit: &mut impl FnMut(&[i64]),
-) -> Result<(), CodecError> {
-    let mut sums = Sums::read(reader)?;
-    match layout {
-        CONSTANT => {
-            let residual = reader.i64()?;
-            each_run(count, |buffer| {
-                buffer.fill(residual);
-                sums.add_up(buffer);
-                emit(buffer);
-                Ok(())
-            })
-        }
-        PACKED => decode_packed(reader, count, &mut sums, emit),
-        PLANES => decode_planes(reader, count, &mut sums, emit),
-        COLD if sums.order == 0 => {
-            emit(&cold::decompress_integers(reader.sized()?, count)?);
-            Ok(())
-        }
-        id => Err(CodecError::Unknown { what: "layout of integers", id }),
-    }
-}
-
-/// Calls `run` for each run, with a buffer of the run's length.
-fn each_run(
-    count: usize,
-    mut run: impl FnMut(&mut [i64]) -> Result<(), CodecError>,
-) -> Result<(), CodecError> {
-    let mut buffer = [0; RUN];
-    let mut left = count;
-    while left > 0 {
-        let (numbers, _) = buffer.split_at_mut(left.min(RUN));
-        run(numbers)?;
-        left -= numbers.len();
-    }
-    Ok(())
-}
-
-fn decode_packed(
-    reader: &mut Reader<'_>,
-    count: usize,
-    sums: &mut Sums,
-    emit: &mut impl FnMut(&[i64]),
-) -> Result<(), CodecError> {
-    let least = reader.i64()?;
-    let widths = reader.take(count.div_ceil(RUN))?;
-    let mut bases = Vec::with_capacity(widths.len());
-    for _ in widths {
-        bases.push(least.wrapping_add_unsigned(reader.varint_u64()?));
-    }
-    let mut runs = widths.iter().zip(bases);
-    let mut numbers = [0u64; RUN];
-    each_run(count, |buffer| {
-        let (width, base) = runs.next().ok_or(CodecError::Short)?;
-        let width = u32::from(*width);
-        let (numbers, _) = numbers.split_at_mut(buffer.len());
-        bits::unpack(reader.rest(), width, numbers)?;
-        reader.take(bits::packed_bytes(numbers.len(), width))?;
-        for (slot, number) in buffer.iter_mut().zip(numbers) {
-            *slot = base.wrapping_add_unsigned(*number);
-        }
-        sums.add_up(buffer);
-        emit(buffer);
-        Ok(())
-    })?;
-    reader.take(SLACK_BYTES).map(drop)
-}
-
-fn decode_planes(
-    reader: &mut Reader<'_>,
-    count: usize,
-    sums: &mut Sums,
-    emit: &mut impl FnMut(&[i64]),
-) -> Result<(), CodecError> {
-    let bits = reader.u8()?;
-    let base = if sums.order == 0 { Some(reader.i64()?) } else { None };
-    let planes = reader.u8()?;
-    if !matches!(bits, 4 | 8) || planes == 0 || u32::from(planes) * u32::from(bits) > u64::BITS {
-        return Err(CodecError::Wrong("a number of planes is out of range"));
-    }
-    let plane_bytes = if bits == 4 { count.div_ceil(2) } else { count };
-    let mut bytes = Vec::with_capacity(planes.into());
-    for _ in 0..planes {
-        bytes.push(read_plane(reader, plane_bytes)?);
-    }
-    let mut readers: Vec<Reader<'_>> = bytes.iter().map(|plane| Reader::new(plane)).collect();
-    let mut numbers = [0u64; RUN];
-    each_run(count, |buffer| {
-        numbers.fill(0);
-        for (shift, plane) in (0..u64::BITS).step_by(bits.into()).zip(&mut readers) {
-            if bits == 4 {
-                add_nibbles(plane.take(buffer.len().div_ceil(2))?, shift, &mut numbers);
-            } else {
-                add_bytes(plane.take(buffer.len())?, shift, &mut numbers);
-            }
-        }
-        match base {
-            Some(base) => {
-                for (slot, number) in buffer.iter_mut().zip(&numbers) {
-                    *slot = base.wrapping_add_unsigned(*number);
-                }
-            }
-            None => {
-                for (slot, number) in buffer.iter_mut().zip(&numbers) {
-                    *slot = unzigzag(*number);
-                }
-                sums.add_up(buffer);
-            }
-        }
-        emit(buffer);
-        Ok(())
-    })
-}
-
-fn read_plane<'a>(
-    reader: &mut Reader<'a>,
-    plane_bytes: usize,
-) -> Result<Cow<'a, [u8]>, CodecError> {
-    let squeezed = reader.u8()?;
-    let stored = reader.sized()?;
-    match squeezed {
-        0 if stored.len() == plane_bytes => Ok(Cow::Borrowed(stored)),
-        0 => Err(CodecError::Wrong("a plane does not have the expected size")),
-        1 => squeeze::decompress(stored, plane_bytes).map(Cow::Owned),
-        id => Err(CodecError::Unknown { what: "compression of a plane", id }),
-    }
-}
-
-fn add_nibbles(bytes: &[u8], shift: u32, numbers: &mut [u64; RUN]) {
-    for (pair, byte) in numbers.as_chunks_mut::<2>().0.iter_mut().zip(bytes) {
-        let [one, other] = pair;
-        *one |= u64::from(byte & 0xf) << shift;
-        *other |= u64::from(byte >> 4) << shift;
-    }
-}
-
-fn add_bytes(bytes: &[u8], shift: u32, numbers: &mut [u64; RUN]) {
-    for (number, byte) in numbers.iter_mut().zip(bytes) {
-        *number |= u64::from(*byte) << shift;
-    }
-}
-
-fn decode_repeats(
-    reader: &mut Reader<'_>,
-    count: usize,
-    emit: &mut impl FnMut(&[i64]),
-) -> Result<(), CodecError> {
-    const OTHER_COUNT: CodecError =
-        CodecError::Wrong("the number of repeated values does not match");
-    if reader.u8()? != 0 {
-        return Err(CodecError::Wrong("repeated values have an order"));
-    }
-    let runs = reader.u32()? as usize;
-    if runs > count {
-        return Err(OTHER_COUNT);
-    }
-    let mut inner = |out: &mut Vec<i64>| {
-        let layout = reader.u8()?;
-        decode_plain(reader, layout, runs, &mut |values: &[i64]| out.extend_from_slice(values))
-    };
-    let (mut heads, mut times) = (Vec::with_capacity(runs), Vec::with_capacity(runs));
-    inner(&mut heads)?;
-    inner(&mut times)?;
-    let mut left = count;
-    let mut buffer = [0; RUN];
-    for (head, less_one) in heads.into_iter().zip(times) {
-        let times = usize::try_from(less_one).ok().and_then(|times| times.checked_add(1));
-        let mut times = times.filter(|times| *times <= left).ok_or(OTHER_COUNT)?;
-        left -= times;
-        buffer.get_mut(..times.min(RUN)).unwrap_or_default().fill(head);
-        while times > 0 {
-            let (run, _) = buffer.split_at(times.min(RUN));
-            emit(run);
-            times -= run.len();
-        }
-    }
-    if left > 0 { Err(OTHER_COUNT) } else { Ok(()) }
-}
-
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
 
-    use super::*;
+    use super::{super::Reader, *};
 
     fn round_trip(values: &[i64]) -> usize {
         let (best, plain) = (Plan::best(values), Plan::of_values(values));
@@ -586,6 +329,9 @@ mod tests {
         prop_oneof![
             proptest::collection::vec(any::<i64>(), 0..400),
             proptest::collection::vec(-100i64..100, 0..400),
+            proptest::collection::vec(-9000i64..9000, 0..400).prop_map(|steps| {
+                steps.iter().zip(0..).map(|(step, at)| step + at * 10_000).collect()
+            }),
             walk.prop_map(|(start, steps)| {
                 steps
                     .into_iter()

@@ -7,7 +7,7 @@
 //!
 //! If rows are sorted by a text column, equal ids form runs, and each run stores its id only once.
 
-use arrow::buffer::{NullBuffer, OffsetBuffer};
+use arrow::buffer::{BooleanBuffer, NullBuffer, OffsetBuffer};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{CodecError, bytes::Reader, ints};
@@ -148,62 +148,112 @@ pub(crate) fn decode_plain(
     Ok((offsets, reader.take(value_bytes)?.to_vec()))
 }
 
-/// Decoded dictionary entries, and the id of each row.
-pub(crate) type Entries = (OffsetBuffer<i32>, Vec<u8>, Vec<i32>);
-
-/// Reads a dictionary for `count` rows. The caller must check that the ids are in range.
-pub(crate) fn decode_entries(reader: &mut Reader<'_>, count: usize) -> Result<Entries, CodecError> {
-    let entries = reader.u32()? as usize;
-    if entries > count {
-        return Err(CodecError::Wrong("a dictionary has more entries than rows"));
-    }
-    let lengths = ints::decode(reader, entries)?;
-    let mut bytes = 0usize;
-    for length in &lengths {
-        let length = usize::try_from(*length).map_err(|_| NEGATIVE)?;
-        bytes = bytes
-            .checked_add(length)
-            .filter(|all| *all <= reader.rest().len())
-            .ok_or(OTHER_SIZE)?;
-    }
-    let offsets = offsets_of(&lengths, bytes)?;
-    let bytes = reader.take(bytes)?.to_vec();
-    // An id that does not fit becomes -1, which is never in the dictionary.
-    let ids = ints::decode_as(reader, count, |id| i32::try_from(id).unwrap_or(-1))?;
-    Ok((offsets, bytes, ids))
+/// The entries of a dictionary.
+#[derive(Debug)]
+pub(crate) struct DictionaryEntries<'a> {
+    pub(crate) offsets: OffsetBuffer<i32>,
+    pub(crate) bytes: &'a [u8],
 }
 
-/// Like [`decode_plain`], from a dictionary. Null rows have an id, too, but take no bytes.
+impl<'a> DictionaryEntries<'a> {
+    /// Reads the entries of a dictionary for `count` rows. The ids follow.
+    pub(crate) fn read(reader: &mut Reader<'a>, count: usize) -> Result<Self, CodecError> {
+        let entries = reader.u32()? as usize;
+        if entries > count {
+            return Err(CodecError::Wrong("a dictionary has more entries than rows"));
+        }
+        let lengths = ints::decode(reader, entries)?;
+        let mut bytes = 0usize;
+        for length in &lengths {
+            let length = usize::try_from(*length).map_err(|_| NEGATIVE)?;
+            bytes = bytes
+                .checked_add(length)
+                .filter(|all| *all <= reader.rest().len())
+                .ok_or(OTHER_SIZE)?;
+        }
+        Ok(Self { offsets: offsets_of(&lengths, bytes)?, bytes: reader.take(bytes)? })
+    }
+
+    fn get(&self, id: i64) -> Result<&'a [u8], CodecError> {
+        let ends = usize::try_from(id).ok().and_then(|id| self.offsets.get(id..)?.first_chunk());
+        let string = ends.and_then(|&[start, end]| self.bytes.get(start as usize..end as usize));
+        string.ok_or(CodecError::Wrong("an id is not in the dictionary"))
+    }
+}
+
+/// Like [`decode_plain`], from a dictionary, and only for the selected rows: `selected` has a bit for each row. Null rows have
+/// an id, too, but take no bytes.
 pub(crate) fn decode_dictionary(
     reader: &mut Reader<'_>,
-    count: usize,
+    selected: &BooleanBuffer,
     value_bytes: usize,
     nulls: Option<&NullBuffer>,
 ) -> Result<Decoded, CodecError> {
-    let (offsets, entries, ids) = decode_entries(reader, count)?;
-    let find = |id: i32| {
-        let range = usize::try_from(id).ok().and_then(|id| offsets.get(id..id + 2))?;
-        let [start, end] = <[i32; 2]>::try_from(range).ok()?;
-        entries.get(start as usize..end as usize)
-    };
-    let mut bytes = Vec::with_capacity(value_bytes);
-    let mut ends = Vec::with_capacity(count + 1);
-    ends.push(0);
-    for (row, id) in ids.into_iter().enumerate() {
-        let string = match nulls.is_some_and(|nulls| nulls.is_null(row)) {
-            true => &[],
-            false => find(id).ok_or(CodecError::Wrong("an id is not in the dictionary"))?,
-        };
-        if string.len() > value_bytes - bytes.len() {
+    let count = selected.len();
+    let entries = DictionaryEntries::read(reader, count)?;
+    let mut strings = StringWriter::new(selected, value_bytes);
+    if nulls.is_none()
+        && let Some(repeats) = ints::decode_repeats(reader, count)?
+    {
+        let mut start = 0;
+        for (id, rows) in repeats {
+            strings.append(entries.get(id)?, rows, selected.slice(start, rows).count_set_bits())?;
+            start += rows;
+        }
+        return strings.finish();
+    }
+    for (row, id) in ints::decode(reader, count)?.into_iter().enumerate() {
+        let is_null = nulls.is_some_and(|nulls| nulls.is_null(row));
+        let string = if is_null { &[] } else { entries.get(id)? };
+        strings.append(string, 1, selected.value(row).into())?;
+    }
+    strings.finish()
+}
+
+/// Collects the selected strings of a block, and checks that all of its strings together have the size that the block claims.
+struct StringWriter {
+    ends: Vec<i32>,
+    bytes: Vec<u8>,
+    /// Size of the block's strings that have not been passed yet, in bytes.
+    left: usize,
+}
+
+impl StringWriter {
+    /// `value_bytes` must fit into an `i32`.
+    fn new(selected: &BooleanBuffer, value_bytes: usize) -> Self {
+        let rows = selected.count_set_bits();
+        let mut ends = Vec::with_capacity(rows + 1);
+        ends.push(0);
+        let bytes = Vec::with_capacity(value_bytes.div_ceil(selected.len().max(1)) * rows);
+        Self { ends, bytes, left: value_bytes }
+    }
+
+    /// Passes `rows` rows with this string, of which `selected` are kept.
+    #[inline]
+    fn append(&mut self, string: &[u8], rows: usize, selected: usize) -> Result<(), CodecError> {
+        self.left = self.left.checked_sub(string.len().saturating_mul(rows)).ok_or(OTHER_SIZE)?;
+        if selected == 0 {
+            return Ok(());
+        }
+        let start = self.bytes.len();
+        self.ends.extend((1..selected + 1).map(|times| (start + times * string.len()) as i32));
+        self.bytes.extend_from_slice(string);
+        // Doubling takes few long copies instead of many short ones.
+        let total = selected * string.len();
+        while let written = self.bytes.len() - start
+            && written < total
+        {
+            self.bytes.extend_from_within(start..start + written.min(total - written));
+        }
+        Ok(())
+    }
+
+    fn finish(self) -> Result<Decoded, CodecError> {
+        if self.left > 0 {
             return Err(OTHER_SIZE);
         }
-        bytes.extend_from_slice(string);
-        ends.push(i32::try_from(bytes.len()).map_err(|_| OTHER_SIZE)?);
+        Ok((OffsetBuffer::new(self.ends.into()), self.bytes))
     }
-    if bytes.len() != value_bytes {
-        return Err(OTHER_SIZE);
-    }
-    Ok((OffsetBuffer::new(ends.into()), bytes))
 }
 
 const NEGATIVE: CodecError = CodecError::Wrong("a length is negative");

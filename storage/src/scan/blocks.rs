@@ -28,7 +28,7 @@ use self::{
 use super::{ScanRequest, ScanStats, Source};
 use crate::{
     Error, exact,
-    segment::{self, Segment},
+    segment::{self, Segment, SegmentKey},
     store::{
         cache::RowsName,
         file::{ChunkFile, segment_error},
@@ -80,6 +80,8 @@ pub(super) struct Blocks {
     chunk: ChunkId,
     snapshot: Csn,
     columns: SchemaRef,
+    /// Positions of these columns in the segment whose size was asked for last.
+    positions: Option<(SegmentKey, Vec<usize>)>,
     /// The terms of the predicate.
     terms: Arc<[Term]>,
     /// The same as the filter cache holds them; encoded on first use.
@@ -101,6 +103,7 @@ impl Blocks {
             chunk: request.chunk,
             snapshot: request.snapshot,
             columns: Arc::clone(&request.columns),
+            positions: None,
             terms: request.predicate.terms.as_slice().into(),
             encoded_terms: OnceCell::new(),
             shortcuts: ScanShortcuts::default(),
@@ -145,12 +148,14 @@ impl Blocks {
     }
 
     /// Returns the encoded size of the requested columns in a block.
-    pub(super) fn bytes_of(&self, segment: &Segment, block: usize) -> u64 {
-        let len = |field: &Arc<Field>| {
-            let (position, _) = segment.schema().column_with_name(field.name())?;
-            Some(segment.place(block, position)?.len as u64)
-        };
-        self.columns.fields().iter().filter_map(len).sum()
+    pub(super) fn bytes_of(&mut self, segment: &Segment, block: usize) -> u64 {
+        let known = self.positions.take().filter(|(key, _)| *key == segment.key());
+        let (_, positions) = self.positions.insert(known.unwrap_or_else(|| {
+            let position =
+                |field: &Arc<Field>| Some(segment.schema().column_with_name(field.name())?.0);
+            (segment.key(), self.columns.fields().iter().filter_map(position).collect())
+        }));
+        positions.iter().filter_map(|at| Some(segment.place(block, *at)?.len as u64)).sum()
     }
 
     /// Returns the rows of a block that are visible and pass the predicate and `more`; `None` if there are none.
@@ -266,7 +271,12 @@ impl Blocks {
             arrays.push(match (constant, decoded.get(&position)) {
                 (Some(constant), _) => constant,
                 (None, Some(array)) => filter.apply(array)?,
-                (None, None) => filter.apply(&self.decode(place, (position, wanted), stats)?)?,
+                (None, None) => {
+                    match self.decode_selected(place, (position, &wanted), left, stats)? {
+                        Some(selected) => selected,
+                        None => filter.apply(&self.decode(place, (position, wanted), stats)?)?,
+                    }
+                }
             });
         }
         assemble(self.chunk, &columns, arrays, rows)
@@ -462,6 +472,22 @@ impl Blocks {
         let Place { segment, block, .. } = place;
         let extent = self.extent(segment, segment.place(*block, position), stats)?;
         let array = segment.decode_as(*block, position, &wanted, &extent);
+        array.map_err(|error| segment_error(self.chunk, error))
+    }
+
+    /// Decodes only the remaining rows of a column; `None` if that takes as long as decoding all.
+    fn decode_selected(
+        &mut self,
+        Place { segment, block, .. }: &Place,
+        (position, wanted): (usize, &DataType),
+        left: &RowSelection,
+        stats: &mut ScanStats,
+    ) -> Result<Option<ArrayRef>, Error> {
+        if left.count() == left.rows {
+            return Ok(None);
+        }
+        let extent = self.extent(segment, segment.place(*block, position), stats)?;
+        let array = segment.decode_selected((*block, position), wanted, &extent, &left.bits());
         array.map_err(|error| segment_error(self.chunk, error))
     }
 

@@ -1,5 +1,7 @@
 //! The values of a column by which a scan orders rows, as integers.
 
+use std::{collections::BinaryHeap, ops::BitXor};
+
 use arrow::{
     array::{Array, AsArray},
     buffer::{BooleanBuffer, NullBuffer, ScalarBuffer},
@@ -8,6 +10,8 @@ use arrow::{
         TimestampMicrosecondType,
     },
 };
+
+use crate::exact::mask_of;
 
 /// The values of an integer, decimal, timestamp or date column. In columns of other types, all rows count as null.
 #[derive(Debug)]
@@ -58,10 +62,59 @@ impl NumberColumn {
         }
     }
 
+    /// Returns the value with this rank among the rows, counted from 1; `None` if there are fewer rows. No row may be null.
+    pub(super) fn nth_best(
+        &self,
+        rows: &BooleanBuffer,
+        rank: usize,
+        descending: bool,
+    ) -> Option<i128> {
+        // Inverting all bits reverses the order.
+        let flip = if descending { -1 } else { 0 };
+        match &self.values {
+            NumberBuffer::Narrow(values) => nth_least(values, rows, rank, flip).map(i128::from),
+            NumberBuffer::Wide(values) => nth_least(values, rows, rank, flip.into()),
+        }
+    }
+
+    /// Returns a bit for each row that is set if its value is at least as good as this one. It is arbitrary for nulls.
+    pub(super) fn reaching(&self, worst: i128, descending: bool) -> BooleanBuffer {
+        let reaches = |value: i128| if descending { value >= worst } else { value <= worst };
+        match &self.values {
+            NumberBuffer::Narrow(values) => mask_of(values, |value| reaches(value.into())),
+            NumberBuffer::Wide(values) => mask_of(values, reaches),
+        }
+    }
+
     /// Returns the value of a row; `None` if it is null.
     pub(super) fn get(&self, row: usize) -> Option<i128> {
         self.nulls.as_ref().is_none_or(|nulls| nulls.is_valid(row)).then(|| self.value(row))
     }
+}
+
+/// Returns the value that has this rank if each is combined with `flip` by XOR.
+#[expect(clippy::indexing_slicing, reason = "the rows are those of the values")]
+fn nth_least<T>(values: &[T], rows: &BooleanBuffer, rank: usize, flip: T) -> Option<T>
+where
+    T: Copy + Ord + Default + BitXor<Output = T>,
+{
+    let mut least = BinaryHeap::new();
+    let mut offer = |value: &T| {
+        let key = *value ^ flip;
+        if least.len() < rank {
+            least.push(key);
+        } else if let Some(mut worst) = least.peek_mut().filter(|worst| key < **worst) {
+            *worst = key;
+        }
+    };
+    for (start, end) in rows.set_slices() {
+        // Values mostly ascend. If the best come first, few enter the heap.
+        match flip == T::default() {
+            true => values[start..end].iter().for_each(&mut offer),
+            false => values[start..end].iter().rev().for_each(&mut offer),
+        }
+    }
+    least.peek().filter(|_| least.len() == rank).map(|key| *key ^ flip)
 }
 
 fn widened<T: Copy + Into<i64>>(values: &[T]) -> NumberBuffer {

@@ -6,10 +6,7 @@
 
 use std::cmp::Ordering;
 
-use arrow::{
-    array::{ArrayRef, BooleanBufferBuilder},
-    buffer::BooleanBuffer,
-};
+use arrow::{array::ArrayRef, buffer::BooleanBuffer};
 use hypertide_proto::predicate::{Term, Test, Value};
 
 use super::{Candidate, Scan, blocks::RowChoice, numbers::NumberColumn};
@@ -65,18 +62,9 @@ impl RowChoice for BestRows {
         let Top { descending, rows, .. } = self.top;
         let values = NumberColumn::of(values.expect("the choice has a column"));
         let present = values.present(left);
-        let mut numbers: Vec<i128> = present.set_indices().map(|row| values.value(row)).collect();
-        let Some(last) = rows.checked_sub(1).filter(|last| *last < numbers.len()) else {
-            return left.clone();
-        };
-        let (_, &mut worst, _) =
-            numbers.select_nth_unstable_by(last, |one, other| order(descending, *one, *other));
+        let Some(worst) = values.nth_best(&present, rows, descending) else { return left.clone() };
         self.threshold = Some(worst);
-        let mut kept = BooleanBufferBuilder::new(left.len());
-        kept.append_n(left.len(), false);
-        let reaches = |row: &usize| order(descending, values.value(*row), worst).is_le();
-        present.set_indices().filter(reaches).for_each(|row| kept.set_bit(row, true));
-        kept.finish()
+        &present & &values.reaching(worst, descending)
     }
 }
 

@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use arrow::{
     array::{ArrayRef, AsArray},
+    buffer::BooleanBuffer,
     datatypes::{DataType, Int64Type, SchemaRef},
 };
 use hypertide_proto::{
@@ -260,6 +261,24 @@ impl Segment {
         self.decode_typed(block, column, data_type, extent)
     }
 
+    /// Decodes only the selected rows of a column's block, like [`Segment::decode_as`]; `None` if that takes as long as
+    /// decoding all. `selected` has a bit for each row of the block.
+    pub(crate) fn decode_selected(
+        &self,
+        (block, column): (usize, usize),
+        data_type: &DataType,
+        extent: &[u8],
+        selected: &BooleanBuffer,
+    ) -> Result<Option<ArrayRef>, SegmentError> {
+        let is_stored_text = |entry: &&Entry| entry.place.len > 0 && *data_type == DataType::Utf8;
+        let Some(entry) = self.entry(block, column).filter(is_stored_text) else { return Ok(None) };
+        verified_body(entry, Address::block(self.key, column, block), extent)
+            .and_then(|(shape, stored)| {
+                Ok(codec::decode_selected(data_type, &shape, stored, selected)?)
+            })
+            .map_err(|fault| fault.at(self.key, self.place_name(block, column, entry.place)))
+    }
+
     /// Returns some rows of a column's block, like [`Segment::decode_as`]; `None` unless all its rows are equal.
     pub(crate) fn constant_rows(
         &self,
@@ -304,12 +323,7 @@ impl Segment {
                 || Fault::Damaged("the block has neither bytes nor a constant value".to_owned());
             return constant::expand(data_type, &entry.stats, rows).ok_or_else(what);
         }
-        let (shape, stored) = frame::unwrap(address, frame_at(entry.place, extent)?)?;
-        let zone = entry.stats.zone();
-        if (u64::from(shape.rows), u64::from(shape.nulls)) != (zone.rows, zone.nulls) {
-            let what = "the numbers of rows or nulls differ between the block and the header";
-            return Err(Fault::Damaged(what.to_owned()));
-        }
+        let (shape, stored) = verified_body(entry, address, extent)?;
         Ok(codec::decode(data_type, &shape, stored)?)
     }
 
@@ -340,6 +354,21 @@ impl Segment {
     fn csn_column(&self) -> usize {
         self.header.schema.fields().len()
     }
+}
+
+/// Verifies the frame of a block, and returns its shape and stored bytes.
+fn verified_body<'a>(
+    entry: &Entry,
+    address: Address,
+    extent: &'a [u8],
+) -> Result<(codec::Shape, &'a [u8]), Fault> {
+    let (shape, stored) = frame::unwrap(address, frame_at(entry.place, extent)?)?;
+    let zone = entry.stats.zone();
+    if (u64::from(shape.rows), u64::from(shape.nulls)) != (zone.rows, zone.nulls) {
+        let what = "the numbers of rows or nulls differ between the block and the header";
+        return Err(Fault::Damaged(what.to_owned()));
+    }
+    Ok((shape, stored))
 }
 
 fn frame_at(Place { offset, len, .. }: Place, extent: &[u8]) -> Result<&[u8], Fault> {
