@@ -12,7 +12,7 @@
 //!
 //! `Option` of each is a value that may be NULL.
 
-use std::{borrow::Cow, marker::PhantomData, sync::Arc};
+use std::{borrow::Cow, marker::PhantomData, ops::Range, sync::Arc};
 
 use arrow::{
     array::{
@@ -218,6 +218,37 @@ impl Arguments {
             }
         }
         Ok(PrimitiveArray::new(values.into(), nulls))
+    }
+
+    /// Returns true if all rows have the same arguments, except for the one at this position.
+    pub fn is_constant_but(&self, varying: usize) -> bool {
+        (0..self.count()).all(|at| at == varying || self.is_constant(at))
+    }
+
+    /// Maps the timestamps of the second argument to the starts of their buckets. `find` gets a row and its time, and returns
+    /// the start, and a range of times that have the same. Rows are mostly sorted by time, so it is called for few of them.
+    pub fn each_bucket(
+        &self,
+        mut find: impl FnMut(usize, i64) -> Result<(i64, Range<i64>), Error>,
+    ) -> Result<PrimitiveArray<Int64Type>, Error> {
+        let (times, is_uniform) = (self.reader::<i64>(1)?, self.is_constant_but(1));
+        if !is_uniform || times.constant || self.nulls().is_some() {
+            let (mut start, mut valid) = (0, 0..0);
+            return self.each_number(|row| {
+                let time = times.value(row);
+                if !(is_uniform && valid.contains(&time)) {
+                    (start, valid) = find(row, time)?;
+                }
+                Ok(start)
+            });
+        }
+        let mut starts = Vec::with_capacity(self.rows);
+        while let Some([time, later @ ..]) = times.values.get(starts.len()..) {
+            let (start, valid) = find(starts.len(), *time)?;
+            let alike = later.iter().position(|time| !valid.contains(time)).unwrap_or(later.len());
+            starts.resize(starts.len() + 1 + alike, start);
+        }
+        Ok(starts.into())
     }
 
     /// Returns numbers as values of the result type, which has the same physical form: timestamps for `Int64Type`.

@@ -13,6 +13,7 @@
 mod collect;
 mod first_last;
 mod float_moments;
+mod float_sum;
 mod fold;
 mod group_states;
 mod histogram;

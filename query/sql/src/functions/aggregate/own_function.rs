@@ -23,6 +23,7 @@ use super::{
     collect::Collected,
     first_last::{BestRows, End},
     float_moments,
+    float_sum::{FloatSums, checked_float},
     fold::{Fold, Folded, wrong_arguments},
     group_states::{FrameRows, GroupStates, ManyGroups, OneGroup},
     histogram::BucketCounts,
@@ -70,9 +71,7 @@ pub(super) static DEFINITIONS: [AggregateDefinition; 16] = [
             checked_float((a + b).into(), [a.into(), b.into()]).map(|()| a + b)
         })
     }),
-    AggregateDefinition::new("pg.sum_float8", 1, |types| {
-        fold(types, |a: f64, b: f64| checked_float(a + b, [a, b]).map(|()| a + b))
-    }),
+    AggregateDefinition::new("pg.sum_float8", 1, |_| Ok(Box::new(FloatSums::default()))),
     AggregateDefinition::new("pg.sum_numeric", 1, |types| fold(types, |a: Numeric, b| a.add(&b))),
     AggregateDefinition::new("pg.sum_interval", 1, |types| fold(types, |a: Interval, b| a.plus(b))),
     AggregateDefinition::new("pg.bool_and", 1, |types| fold(types, |a: bool, b| Ok(a && b))),
@@ -132,14 +131,6 @@ fn best_rows(end: End, types: &[DataType]) -> NewStates {
 
 fn list_of(element: &DataType) -> DataType {
     DataType::new_list(element.clone(), true)
-}
-
-/// Fails if finite values have an infinite sum.
-fn checked_float(sum: f64, [a, b]: [f64; 2]) -> Result<(), Error> {
-    match sum.is_infinite() && a.is_finite() && b.is_finite() {
-        true => Err(Error::of("22003", "value out of range: overflow")),
-        false => Ok(()),
-    }
 }
 
 /// Returns the function with this name in plans; `None` if there is none.

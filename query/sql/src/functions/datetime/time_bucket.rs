@@ -120,7 +120,7 @@ where
     let widths = args.reader::<T::Native>(0)?;
     let values = args.reader::<T::Native>(1)?;
     let offsets = (args.count() > 2).then(|| args.reader::<T::Native>(2)).transpose()?;
-    let constant = is_constant_but_time(args);
+    let constant = args.is_constant_but(1);
     let mut last = Bucket::NONE;
     args.relabeled(args.each_number::<T>(|row| {
         let value = i64::from(values.value(row));
@@ -130,11 +130,6 @@ where
         }
         T::Native::try_from(last.start).map_err(|_| out_of_range())
     })?)
-}
-
-/// Returns true if all rows have the same arguments but for the time.
-fn is_constant_but_time(args: &Arguments) -> bool {
-    (0..args.count()).all(|at| at == 1 || args.is_constant(at))
 }
 
 /// Optional argument after the time.
@@ -183,19 +178,13 @@ fn shifted_bucket(width: Width, time: i64, offset: Interval, origin: i64) -> Res
 
 fn timestamps(args: &Arguments) -> Result<ArrayRef, Error> {
     let widths = args.reader::<Interval>(0)?;
-    let times = args.reader::<i64>(1)?;
     let alignment = Alignment::new(args)?;
-    let constant = is_constant_but_time(args);
-    let mut last = Bucket::NONE;
-    args.relabeled(args.each_number::<Int64Type>(|row| {
-        let time = times.value(row);
-        if !constant || !last.valid.contains(&time) {
-            if is_infinite(time) {
-                return Ok(time);
-            }
-            last = alignment.bucket(row, Width::new(widths.value(row))?, time)?;
+    args.relabeled(args.each_bucket(|row, time| {
+        if is_infinite(time) {
+            return Ok((time, 0..0));
         }
-        Ok(last.start)
+        let bucket = alignment.bucket(row, Width::new(widths.value(row))?, time)?;
+        Ok((bucket.start, bucket.valid))
     })?)
 }
 
@@ -203,7 +192,7 @@ fn dates(args: &Arguments) -> Result<ArrayRef, Error> {
     let widths = args.reader::<Interval>(0)?;
     let days = args.reader::<i32>(1)?;
     let alignment = Alignment::new(args)?;
-    let constant = is_constant_but_time(args);
+    let constant = args.is_constant_but(1);
     let mut last = Bucket::NONE;
     args.relabeled(args.each_number::<Date32Type>(|row| {
         let time = timestamp_of_date(days.value(row))?;
@@ -241,7 +230,7 @@ fn in_zone(args: &Arguments) -> Result<ArrayRef, Error> {
     let names = args.reader::<Option<&str>>(2)?;
     let origins = args.reader::<Option<i64>>(3)?;
     let offsets = args.reader::<Option<Interval>>(4)?;
-    let constant = is_constant_but_time(args);
+    let constant = args.is_constant_but(1);
     let mut zones = LastText::new();
     let mut last = Bucket::NONE;
     args.each_row(&mut |row| {

@@ -143,10 +143,9 @@ fn truncate(
     zone: &mut dyn FnMut(usize) -> Result<Zone, Error>,
 ) -> Result<ArrayRef, Error> {
     let units = args.reader::<&str>(0)?;
-    let times = args.reader::<i64>(1)?;
-    let constant = args.is_constant(0) && (args.count() == 2 || args.is_constant(2));
+    let constant = args.is_constant_but(1);
     let mut truncation: Option<Truncation> = None;
-    let mut find = |row: usize, time: i64| {
+    let find = |row: usize, time: i64| {
         if is_infinite(time) {
             return Ok((time, 0..0));
         }
@@ -159,16 +158,7 @@ fn truncate(
         };
         known.truncate(time)
     };
-    // Called indirectly, so that the loop over the rows stays small.
-    let find: &mut dyn FnMut(usize, i64) -> Result<(i64, Range<i64>), Error> = &mut find;
-    let (mut truncated, mut valid) = (0, 0..0);
-    args.relabeled(args.each_number::<Int64Type>(|row| {
-        let time = times.value(row);
-        if !(constant && valid.contains(&time)) {
-            (truncated, valid) = find(row, time)?;
-        }
-        Ok(truncated)
-    })?)
+    args.relabeled(args.each_bucket(find)?)
 }
 
 fn truncate_interval(name: &str, interval: Interval) -> Result<Interval, Error> {
