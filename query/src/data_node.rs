@@ -1,27 +1,29 @@
 //! The data node's side of a fragment: decode the plan, bind its scan to the chunk store, run it, stream the rows.
 //!
-//! Plans run on threads of their own, so that decoding and adding up never starve heartbeats and commits, and scans on
-//! the blocking threads of that pool. Before a plan starts, transactions that are pending in its chunks are resolved at
-//! the requesting access node, whose catalog is at least as new as the snapshot: what is still open there can only be
-//! committed after the snapshot and is invisible.
+//! Plans are prepared and run on threads of their own, so that decoding and adding up never starve heartbeats and commits.
+//! Before a plan starts, transactions that are pending in its chunks are resolved at the requesting access node, whose
+//! catalog is at least as new as the snapshot: what is still open there can only be committed after the snapshot and is
+//! invisible.
+
+mod preparation;
+mod replies;
 
 use std::{
     fmt,
-    pin::Pin,
-    sync::Arc,
-    task::{Context, Poll},
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
     time::{Duration, Instant},
 };
 
 use arrow_flight::encode::FlightDataEncoderBuilder;
 use datafusion::{
-    common::tree_node::TreeNode as _,
     error::DataFusionError,
     execution::TaskContext,
-    physical_plan::{ExecutionPlan, aggregates::AggregateExec, execute_stream},
+    physical_plan::{ExecutionPlan, execute_stream},
 };
-use datafusion_proto::bytes::physical_plan_from_bytes_with_extension_codec;
-use futures::{Stream, StreamExt, TryStreamExt};
+use futures::{StreamExt, TryStreamExt};
 use hypertide_proto::{
     client::{Channels, MESSAGE_BYTES_MAX},
     decision::Decision,
@@ -36,59 +38,43 @@ use hypertide_proto::{
         },
     },
 };
-use hypertide_storage::{ChunkStore, DataNode, ScanShortcuts};
-use tokio::{sync::mpsc, task::AbortHandle};
+use hypertide_storage::{DataNode, ScanShortcuts};
 use tonic::{Request, Response, Status};
 
+use self::{
+    preparation::FragmentPreparer,
+    replies::{Replies, ReplySender},
+};
 use crate::{
     Error, OwnRows,
-    distributed::{
-        Binding, FragmentCodec, PLAN_VERSION, ScanSpec, ScanTotals, bind, check_operators,
-        plan_lines, rpc_error,
-    },
+    distributed::{Binding, PLAN_VERSION, ScanTotals, bind, plan_lines, rpc_error},
     metrics,
-    planner::{
-        context::{fragment_context, runtime_env},
-        rules::{filter_by_join_keys, group_by_ids, group_by_runs, short_circuit, yield_in_joins},
-    },
-    worker_pool::{WorkerPool, cores},
+    planner::context::{fragment_context, runtime_env},
+    worker_pool::WorkerPool,
 };
 
-/// Messages that a fragment may be ahead of its reader.
-const MESSAGES_AHEAD: usize = 8;
 /// Rows are split so that a message is about this large at most.
 const MESSAGE_BYTES: usize = 4 << 20;
-/// Different texts of a column, in the chunks that a fragment reads, up to which groups are found by ids of the texts:
-/// they stay in memory while the fragment runs.
-const GROUP_TEXTS_MAX: u64 = 1 << 17;
 
 /// The service that runs fragments on a data node.
 #[derive(Clone)]
 pub struct FragmentService {
-    inner: Arc<Inner>,
+    runner: Arc<FragmentRunner>,
+    pool: Arc<WorkerPool>,
 }
 
-struct Inner {
+/// The state that all running fragments share.
+struct FragmentRunner {
     node: Arc<DataNode>,
     channels: Channels,
     context: Arc<TaskContext>,
-    pool: WorkerPool,
+    preparer: FragmentPreparer,
 }
 
 impl fmt::Debug for FragmentService {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("FragmentService").finish_non_exhaustive()
     }
-}
-
-/// A checked and decoded request.
-struct Job {
-    plan: Arc<dyn ExecutionPlan>,
-    context: Arc<TaskContext>,
-    totals: Arc<ScanTotals>,
-    chunks: usize,
-    deadline: Instant,
-    reports_plan: bool,
 }
 
 impl FragmentService {
@@ -100,8 +86,9 @@ impl FragmentService {
     ) -> Result<Self, Error> {
         let pool = WorkerPool::shared("fragment").map_err(DataFusionError::IoError)?;
         let context = fragment_context(runtime_env(memory_bytes, Some(node.store().dir()))?);
-        let inner = Inner { node, channels, context, pool };
-        Ok(Self { inner: Arc::new(inner) })
+        let preparer = FragmentPreparer::new(Arc::clone(&context));
+        let runner = Arc::new(FragmentRunner { node, channels, context, preparer });
+        Ok(Self { runner, pool: Arc::new(pool) })
     }
 
     /// Returns the gRPC routes to serve on the node's RPC address.
@@ -114,9 +101,9 @@ impl FragmentService {
     }
 }
 
-impl Inner {
-    /// Checks a request and prepares its plan for execution.
-    async fn accept(&self, request: ExecuteRequest) -> Result<Job, RpcError> {
+impl FragmentRunner {
+    /// Refuses a request that is not meant for this node as it is now.
+    fn check(&self, request: &ExecuteRequest) -> Result<(), RpcError> {
         let membership = self.node.membership().filter(|_| self.node.serving());
         let membership = membership
             .ok_or_else(|| RpcError::new(Code::Unavailable, "the data node is still starting"))?;
@@ -128,68 +115,50 @@ impl Inner {
             );
             return Err(RpcError::new(Code::Version, message));
         }
-        let deadline = Instant::now() + Duration::from_millis(request.deadline_ms.into());
-        let context = Arc::clone(&self.context);
-        let plan =
-            physical_plan_from_bytes_with_extension_codec(&request.plan, &context, &FragmentCodec)
-                .map_err(|error| RpcError::new(Code::Invalid, format_args!("plan: {error}")))?;
-        check_operators(plan.as_ref())?;
+        Ok(())
+    }
+
+    /// Runs the plan of a request, sends its rows, and returns its metrics.
+    async fn run(
+        &self,
+        request: &ExecuteRequest,
+        output: &mut ReplySender,
+    ) -> Result<FragmentMetrics, RpcError> {
         let totals = Arc::new(ScanTotals::default());
         let binding = Binding {
             store: Arc::clone(self.node.store()),
             snapshot: Csn(request.snapshot),
-            own: own_rows(&request),
+            own: own_rows(request),
             shortcuts: ScanShortcuts {
                 bloom_filters: request.uses_bloom_filters,
                 filter_cache: request.uses_filter_cache,
             },
             totals: Arc::clone(&totals),
         };
-        let plan = filter_by_join_keys(&plan).map_err(|error| rpc_error(&error))?;
-        let plan = self.grouped_by_ids(plan).await?;
-        let (plan, chunks) = bind(&plan, &binding, cores()).map_err(|error| rpc_error(&error))?;
-        let plan = yield_in_joins(&plan)
-            .and_then(|plan| short_circuit(&plan))
-            .and_then(group_by_runs)
-            .map_err(|error| rpc_error(&error))?;
-        self.resolve(&chunks, &request, deadline).await?;
-        Ok(Job {
-            plan,
-            context,
-            totals,
-            chunks: chunks.len(),
-            deadline,
-            reports_plan: request.reports_plan,
+        let plan = self.preparer.prepare(request, &binding.store)?;
+        let (plan, chunks) = bind(&plan, &binding).map_err(|error| rpc_error(&error))?;
+        self.resolve(&chunks, request).await?;
+        let started = Instant::now();
+        let rows = self.send_rows(&plan, output).await?;
+        let (scanned, chunks) = (totals.now(), chunks.len() as u64);
+        metrics::fragment_done(started.elapsed(), rows, scanned.bytes_read);
+        Ok(FragmentMetrics {
+            rows,
+            elapsed_us: started.elapsed().as_micros() as u64,
+            chunks,
+            chunks_skipped: chunks.saturating_sub(totals.chunks_opened()),
+            segments: scanned.segments,
+            segments_skipped: scanned.segments_skipped,
+            blocks: scanned.blocks,
+            blocks_skipped: scanned.blocks_skipped,
+            bytes_read: scanned.bytes_read,
+            bytes_skipped: scanned.bytes_skipped,
+            plan: if request.reports_plan { plan_lines(plan.as_ref()) } else { String::new() },
         })
     }
 
-    /// Groups by numbered texts where a column has few distinct ones. This may read the headers of chunk files.
-    async fn grouped_by_ids(
-        &self,
-        plan: Arc<dyn ExecutionPlan>,
-    ) -> Result<Arc<dyn ExecutionPlan>, RpcError> {
-        let groups_texts = plan.exists(|node| {
-            let has_texts =
-                || node.schema().fields().iter().any(|field| field.data_type().is_string());
-            Ok(node.is::<AggregateExec>() && has_texts())
-        });
-        if !groups_texts.map_err(|error| rpc_error(&error))? {
-            return Ok(plan);
-        }
-        let store = Arc::clone(self.node.store());
-        let few = move |spec: &ScanSpec, at: usize| few_texts(&store, spec, at);
-        let grouped = tokio::task::spawn_blocking(move || group_by_ids(plan, &few)).await;
-        let grouped = grouped.map_err(|error| RpcError::new(Code::Internal, error))?;
-        grouped.map_err(|error| rpc_error(&error))
-    }
-
     /// Asks the access node for the outcome of transactions that are pending in these chunks.
-    async fn resolve(
-        &self,
-        chunks: &[ChunkId],
-        request: &ExecuteRequest,
-        deadline: Instant,
-    ) -> Result<(), RpcError> {
+    async fn resolve(&self, chunks: &[ChunkId], request: &ExecuteRequest) -> Result<(), RpcError> {
         if chunks.is_empty() {
             return Ok(());
         }
@@ -210,69 +179,38 @@ impl Inner {
         }
         let mut meta = self.channels.meta(&request.access_rpc)?;
         let question = ResolveRequest { cluster: request.cluster.clone(), pending };
-        let deadline = tokio::time::Instant::from_std(deadline);
-        let answer = tokio::time::timeout_at(deadline, meta.resolve(question)).await;
-        let answer = answer.map_err(|_| out_of_time())??.into_inner();
+        let answer = meta.resolve(question).await?.into_inner();
         let decisions = answer.decisions.into_iter().map(Decision::try_from);
         let decisions: Vec<Decision> = decisions.collect::<Result<_, _>>()?;
         Ok(self.node.store().decide(&decisions)?)
     }
 
-    /// Runs the plan and sends its rows; the last message also carries the metrics.
-    async fn run(
-        job: Job,
-        output: &mpsc::Sender<Result<ExecuteReply, Status>>,
-    ) -> Result<(), RpcError> {
-        let started = Instant::now();
-        let rows = Arc::new(std::sync::atomic::AtomicU64::new(0));
+    /// Runs a plan and sends its rows. Returns their number.
+    async fn send_rows(
+        &self,
+        plan: &Arc<dyn ExecutionPlan>,
+        output: &mut ReplySender,
+    ) -> Result<u64, RpcError> {
+        let rows = Arc::new(AtomicU64::new(0));
         let counter = Arc::clone(&rows);
-        let stream = execute_stream(Arc::clone(&job.plan), Arc::clone(&job.context))
+        let stream = execute_stream(Arc::clone(plan), Arc::clone(&self.context))
             .map_err(|error| rpc_error(&error))?;
         let schema = stream.schema();
         let batches = stream
             .inspect_ok(move |batch| {
-                let rows = batch.num_rows() as u64;
-                counter.fetch_add(rows, std::sync::atomic::Ordering::Relaxed);
+                counter.fetch_add(batch.num_rows() as u64, Ordering::Relaxed);
             })
             .map_err(|error| Status::from(rpc_error(&error)).into());
         let mut messages = FlightDataEncoderBuilder::new()
             .with_schema(schema)
             .with_max_flight_data_size(MESSAGE_BYTES)
             .build(batches);
-        // The last message waits for the metrics: a reader with enough rows would not read another one.
-        let mut held: Option<ExecuteReply> = None;
         while let Some(message) = messages.next().await {
             let message = message.map_err(encode_error)?;
-            let reply = ExecuteReply {
-                header: message.data_header,
-                body: message.data_body,
-                metrics: None,
-            };
-            if let Some(before) = held.replace(reply)
-                && output.send(Ok(before)).await.is_err()
-            {
-                return Ok(());
-            }
+            let (header, body) = (message.data_header, message.data_body);
+            output.send(ExecuteReply { header, body, metrics: None }).await;
         }
-        let totals = job.totals.now();
-        let done = FragmentMetrics {
-            rows: rows.load(std::sync::atomic::Ordering::Relaxed),
-            elapsed_us: started.elapsed().as_micros() as u64,
-            chunks: job.chunks as u64,
-            chunks_skipped: (job.chunks as u64).saturating_sub(job.totals.chunks_opened()),
-            segments: totals.segments,
-            segments_skipped: totals.segments_skipped,
-            blocks: totals.blocks,
-            blocks_skipped: totals.blocks_skipped,
-            bytes_read: totals.bytes_read,
-            bytes_skipped: totals.bytes_skipped,
-            plan: if job.reports_plan { plan_lines(job.plan.as_ref()) } else { String::new() },
-        };
-        metrics::fragment_done(started.elapsed(), done.rows, done.bytes_read);
-        let last = ExecuteReply { metrics: Some(done), ..held.unwrap_or_default() };
-        // An error means that the reader is gone.
-        let _ = output.send(Ok(last)).await;
-        Ok(())
+        Ok(rows.load(Ordering::Relaxed))
     }
 }
 
@@ -293,14 +231,6 @@ fn encode_error(error: arrow_flight::error::FlightError) -> RpcError {
     }
 }
 
-/// Returns true if a scan's column has few distinct texts. Errors are left for the scan itself to find.
-fn few_texts(store: &ChunkStore, spec: &ScanSpec, at: usize) -> bool {
-    let chunks: Vec<ChunkId> = spec.chunks.iter().map(|chunk| chunk.id).collect();
-    let Some(column) = spec.columns.get(at) else { return false };
-    let name = spec.stored.get(&column.name).unwrap_or(&column.name);
-    store.distinct(&chunks, name).is_ok_and(|texts| texts <= GROUP_TEXTS_MAX)
-}
-
 #[tonic::async_trait]
 impl Fragments for FragmentService {
     type ExecuteStream = Replies;
@@ -309,38 +239,16 @@ impl Fragments for FragmentService {
         &self,
         request: Request<ExecuteRequest>,
     ) -> Result<Response<Self::ExecuteStream>, Status> {
-        let job = self.inner.accept(request.into_inner()).await?;
-        let (output, replies) = mpsc::channel(MESSAGES_AHEAD);
-        let deadline = tokio::time::Instant::from_std(job.deadline);
-        let task = self.inner.pool.handle().spawn(async move {
-            let run = tokio::time::timeout_at(deadline, Inner::run(job, &output));
-            if let Err(error) = run.await.unwrap_or_else(|_| Err(out_of_time())) {
-                metrics::fragment_failed();
-                // An error means that the reader is gone.
-                let _ = output.send(Err(error.into())).await;
-            }
-        });
-        Ok(Response::new(Replies { replies, task: task.abort_handle() }))
-    }
-}
-
-/// Result messages of a running fragment; dropping the stream aborts the fragment.
-#[derive(Debug)]
-pub struct Replies {
-    replies: mpsc::Receiver<Result<ExecuteReply, Status>>,
-    task: AbortHandle,
-}
-
-impl Stream for Replies {
-    type Item = Result<ExecuteReply, Status>;
-
-    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        self.replies.poll_recv(cx)
-    }
-}
-
-impl Drop for Replies {
-    fn drop(&mut self) {
-        self.task.abort();
+        let (request, runner) = (request.into_inner(), Arc::clone(&self.runner));
+        runner.check(&request)?;
+        let deadline =
+            tokio::time::Instant::now() + Duration::from_millis(request.deadline_ms.into());
+        let fragment = move |mut output: ReplySender| async move {
+            let outcome =
+                tokio::time::timeout_at(deadline, runner.run(&request, &mut output)).await;
+            let outcome = outcome.unwrap_or_else(|_| Err(out_of_time()));
+            output.finish(outcome.inspect_err(|_| metrics::fragment_failed())).await;
+        };
+        Ok(Response::new(Replies::start(self.pool.handle(), fragment).await?))
     }
 }

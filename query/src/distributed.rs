@@ -23,6 +23,8 @@ pub(crate) mod scalar;
 mod scan;
 pub(crate) mod snapshot;
 mod statement_context;
+pub(crate) mod template;
+mod time_merge;
 mod yield_exec;
 
 pub(crate) use allowed_operators::check_operators;
@@ -34,8 +36,10 @@ pub(crate) use remote_fragment::{RemoteFragmentExec, Spread};
 pub(crate) use run_aggregate::RunAggregateExec;
 pub(crate) use scan::{
     AnswerExec, Binding, ChunkScanExec, JoinKeysExec, KeyFilter, ScanOrder, ScanPlan, ScanRows,
-    ScanSpec, ScanTotals, State, TextsExec, bind, count_rows, fixes_value, scanned_field,
+    ScanSpec, ScanTotals, State, TextsExec, bind, count_rows, fixes_value, partition_scans,
+    scanned_field,
 };
 pub use snapshot::Snapshot;
 pub(crate) use statement_context::StatementContext;
+pub(crate) use time_merge::TimeMergeExec;
 pub(crate) use yield_exec::YieldExec;

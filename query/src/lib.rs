@@ -6,7 +6,7 @@
 //!                         +-> write ==> the chunk stores of the data nodes
 //! ```
 //!
-//! A folder imports only from folders that stand before it in this list, and a top-level file other than `data_node.rs`
+//! A folder imports only from folders that stand before it in this list, and a top-level file
 //! from none of them. Tests may import everything. `cli/tests/tidy.rs` enforces the order.
 //!
 //! | Folder | Content |
@@ -19,9 +19,9 @@
 //! | `admin` | functions that change the cluster, such as `create_hypertable` |
 //! | `statements` | one kind of statement a file |
 //! | `server` | the PostgreSQL protocol and Arrow Flight SQL |
+//! | `data_node` | the other side: runs fragments next to the chunks |
 //!
-//! `data_node.rs` is the other side: it runs fragments next to the chunks. Parsing, types and functions are in the
-//! crate `hypertide-sql`.
+//! Parsing, types and functions are in the crate `hypertide-sql`.
 
 mod access;
 mod admin;
@@ -29,6 +29,7 @@ mod backends;
 mod data_node;
 mod distributed;
 mod error;
+mod generation_cache;
 mod metrics;
 mod planner;
 pub mod server;

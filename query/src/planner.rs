@@ -8,6 +8,7 @@ pub(crate) mod prune;
 pub(crate) mod query_plan;
 pub(crate) mod query_task;
 pub(crate) mod retry_stream;
+pub(crate) mod reusable_query;
 pub(crate) mod row_program;
 pub(crate) mod rules;
 pub(crate) mod stored_table;

@@ -22,6 +22,7 @@ pub(crate) mod sequences;
 mod session_functions;
 mod session_schema;
 mod staging;
+pub(crate) mod statement_cache;
 pub(crate) mod transaction_block;
 pub(crate) mod write_queue;
 
@@ -296,6 +297,11 @@ impl Session {
     pub(crate) async fn fresh_snapshot(&mut self) -> Result<Snapshot, Error> {
         let image = self.engine.catalog.barrier(self.commit_deadline()).await?;
         Ok(self.snapshot_of(image))
+    }
+
+    /// Returns the snapshot that a statement has if the local catalog is current.
+    pub(crate) fn local_snapshot(&mut self) -> Snapshot {
+        self.snapshot_of(self.engine.catalog.image())
     }
 
     /// Returns a snapshot for planning from the local catalog, without a network call. A REPEATABLE READ transaction

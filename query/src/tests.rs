@@ -5,3 +5,4 @@ mod compatibility;
 mod functions;
 mod memory;
 mod scripts;
+mod statement_cache;

@@ -88,6 +88,22 @@ impl Catalog {
         Self::from_rows(rows)
     }
 
+    /// Returns a catalog without chunks and transactions that [shares the definitions](Self::shares_definitions) of this one.
+    #[must_use]
+    pub fn only_definitions(&self) -> Self {
+        Self {
+            counters: self.counters.of_definitions(),
+            tables: self.tables.clone(),
+            others: self.others.clone(),
+            jobs: self.jobs.clone(),
+            data_nodes: self.data_nodes.clone(),
+            access_nodes: self.access_nodes.clone(),
+            roles: self.roles.clone(),
+            revoked: self.revoked.clone(),
+            ..Self::default()
+        }
+    }
+
     /// Returns true if the definitions of two catalogs are certainly equal. Compares pointers, in constant time.
     #[must_use]
     pub fn shares_definitions(&self, other: &Self) -> bool {

@@ -31,7 +31,6 @@ use datafusion::{
         stream::RecordBatchStreamAdapter,
     },
 };
-use datafusion_proto::bytes::physical_plan_to_bytes_with_extension_codec;
 use futures::{StreamExt, TryStreamExt, stream};
 use hypertide_proto::{
     error::{Code, RpcError},
@@ -39,7 +38,7 @@ use hypertide_proto::{
 };
 
 use super::{
-    ChunkScanExec, FragmentCodec, RemoteFragmentExec, StatementContext,
+    ChunkScanExec, RemoteFragmentExec, StatementContext,
     failover::{
         answer_buffer::{AnswerBuffer, BufferedAnswer, Keep, Rows},
         error_class::{other_node_may_do, sql_error},
@@ -48,6 +47,7 @@ use super::{
     },
     request::{NodeReport, send},
     route::{Fragment, ScanChunk},
+    template::EncodedFragment,
 };
 
 /// Target number of scan rows per piece; a piece is at least one chunk.
@@ -220,26 +220,20 @@ impl RemoteFragmentExec {
         }
     }
 
-    /// Encodes the plan with the chunks of one node.
-    fn encode(&self, fragment: &Fragment) -> Result<bytes::Bytes> {
-        let chunks = self.with_references(fragment).chunks;
-        let plan = self.map_scans(|scan| scan.for_node(chunks.iter()))?;
-        physical_plan_to_bytes_with_extension_codec(plan, &FragmentCodec)
-    }
-
     /// Sends the plan to the node and buffers as much of the response as necessary.
     async fn ask(
         &self,
         statement: &StatementContext,
         piece: &Piece,
-        plan: bytes::Bytes,
+        plan: EncodedFragment,
         context: &TaskContext,
     ) -> Result<BufferedAnswer, RpcError> {
         let place = Place { reports: self.reports().clone(), at: (piece.partition, piece.number) };
         let rows = send(statement, &self.with_references(&piece.fragment), plan, place).await?;
         let keep = match piece.gives {
-            Gives::Made if piece.replicated() => Keep::Whole,
-            Gives::Made | Gives::Rows | Gives::Sorted => Keep::Beginning,
+            _ if !piece.replicated() => Keep::Little,
+            Gives::Made => Keep::Whole,
+            Gives::Rows | Gives::Sorted => Keep::Beginning,
         };
         let metrics = (self.metric_set(), piece.partition);
         AnswerBuffer::new(keep, &self.schema(), context, metrics).gather(rows).await

@@ -5,9 +5,10 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
-    sync::Arc,
+    sync::{Arc, OnceLock},
 };
 
+use bytes::Bytes;
 use datafusion::{
     common::{
         DataFusionError, Statistics,
@@ -26,14 +27,16 @@ use datafusion::{
         statistics::StatisticsArgs,
     },
 };
+use datafusion_proto::bytes::physical_plan_to_bytes_with_extension_codec;
 use hypertide_proto::ids::NodeId;
 
 use super::{
-    ChunkScanExec, ScanPlan, ScanRows,
+    ChunkScanExec, FragmentCodec, ScanPlan, ScanRows,
     failover::hedge::Slow,
     fragment_stream::{Reports, is_repeatable},
     request::NodeReport,
     route::{Fragment, ScanChunk, buckets_apart, chunks_read, route},
+    template::{EncodedFragment, TemplateRows, without_rows},
 };
 
 /// Condition on how chunks are spread over nodes, without which a fragment's result would change.
@@ -61,6 +64,8 @@ impl Spread {
 #[derive(Clone, Debug)]
 pub(crate) struct RemoteFragmentExec {
     inner: Arc<dyn ExecutionPlan>,
+    /// The encoded [template](super::template) of `inner`, shared by all copies of a cached plan; `None` in other plans.
+    template: Option<Arc<OnceLock<Bytes>>>,
     fragments: Vec<Fragment>,
     /// Chunks of reference tables that each node reads beside its own.
     references: Vec<ScanChunk>,
@@ -87,6 +92,7 @@ impl RemoteFragmentExec {
         let properties = properties_of(&inner, fragments.len());
         Self {
             inner,
+            template: None,
             fragments,
             references: Vec::new(),
             names,
@@ -106,13 +112,14 @@ impl RemoteFragmentExec {
     pub(crate) fn with_inner(&self, inner: Arc<dyn ExecutionPlan>, spread: Spread) -> Self {
         let properties = properties_of(&inner, self.fragments.len());
         let spread = self.spread.max(spread);
-        Self { inner, spread, properties, ..self.clone() }
+        Self { inner, template: None, spread, properties, ..self.clone() }
     }
 
     /// Returns the same fragment over other rows; see [`ChunkScanExec::with_rows`].
     pub(crate) fn with_rows(&self, rows: &ScanRows) -> Result<Self> {
         Ok(Self {
             inner: self.map_scans(|scan| scan.with_rows(rows))?,
+            template: Some(self.template.clone().unwrap_or_default()),
             fragments: rows.plan.fragments.clone(),
             names: rows.plan.names.clone(),
             excluded: rows.plan.excluded,
@@ -187,7 +194,7 @@ impl RemoteFragmentExec {
     }
 
     /// Returns the fragment's plan with other scans.
-    pub(super) fn map_scans(
+    fn map_scans(
         &self,
         change: impl Fn(&ChunkScanExec) -> ChunkScanExec,
     ) -> Result<Arc<dyn ExecutionPlan>> {
@@ -198,6 +205,26 @@ impl RemoteFragmentExec {
             })
         });
         Ok(plan?.data)
+    }
+
+    /// Encodes the plan with the chunks of one node.
+    pub(super) fn encode(&self, fragment: &Fragment) -> Result<EncodedFragment> {
+        let chunks = self.with_references(fragment).chunks;
+        let encode = |plan| physical_plan_to_bytes_with_extension_codec(plan, &FragmentCodec);
+        let (Some(template), [scan]) = (&self.template, &self.scans()[..]) else {
+            let plan = self.map_scans(|scan| scan.with_similar(scan.spec_for_node(&chunks)))?;
+            return Ok(EncodedFragment { plan: encode(plan)?, scan_rows: Bytes::new() });
+        };
+        let plan = match template.get() {
+            Some(plan) => plan,
+            None => {
+                let plan =
+                    encode(self.map_scans(|scan| scan.with_similar(without_rows(scan.spec())))?)?;
+                template.get_or_init(|| plan)
+            }
+        };
+        let scan_rows = TemplateRows::encode(scan.spec_for_node(&chunks))?;
+        Ok(EncodedFragment { plan: plan.clone(), scan_rows })
     }
 
     /// Returns true if further operators may be pushed into the fragment.

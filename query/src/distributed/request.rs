@@ -3,7 +3,6 @@
 use std::time::Instant;
 
 use arrow_flight::{FlightData, decode::FlightRecordBatchStream, error::FlightError};
-use bytes::Bytes;
 use futures::{Stream, StreamExt, stream};
 use hypertide_proto::{
     error::{Code, RpcError},
@@ -13,7 +12,7 @@ use tonic::{Status, Streaming};
 
 use super::{
     PLAN_VERSION, StatementContext, failover::answer_buffer::Rows, fragment_stream::Place,
-    route::Fragment,
+    route::Fragment, template::EncodedFragment,
 };
 
 /// Metrics of one node for a fragment or a piece of it.
@@ -58,7 +57,7 @@ fn sum(one: FragmentMetrics, other: FragmentMetrics) -> FragmentMetrics {
 pub(super) async fn send(
     statement: &StatementContext,
     fragment: &Fragment,
-    plan: Bytes,
+    plan: EncodedFragment,
     place: Place,
 ) -> Result<Rows, RpcError> {
     let started = Instant::now();
@@ -93,7 +92,7 @@ pub(super) async fn send(
 async fn open(
     statement: &StatementContext,
     (fragment, address): (&Fragment, &str),
-    plan: Bytes,
+    plan: EncodedFragment,
     deadline: tokio::time::Instant,
 ) -> Result<Streaming<ExecuteReply>, RpcError> {
     let mut client = statement.channels.fragments(address)?;
@@ -112,7 +111,7 @@ async fn open(
 fn request(
     statement: &StatementContext,
     fragment: &Fragment,
-    plan: Bytes,
+    plan: EncodedFragment,
 ) -> Result<ExecuteRequest, RpcError> {
     let cluster = statement.catalog.cluster().ok_or_else(|| {
         RpcError::new(Code::Unavailable, "this node has not joined a cluster yet")
@@ -131,7 +130,8 @@ fn request(
         own_txn: own.map(|own| own.txn().into()),
         own_parts: own_parts.collect(),
         plan_version: PLAN_VERSION,
-        plan,
+        plan: plan.plan,
+        scan_rows: plan.scan_rows,
         access_rpc: statement.catalog.rpc(),
         deadline_ms: u32::try_from(left.as_millis()).unwrap_or(u32::MAX),
         trace: statement.trace.clone(),

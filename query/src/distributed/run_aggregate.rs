@@ -11,7 +11,7 @@ use datafusion::{
         compute::{partition, take_arrays},
         datatypes::DataType,
     },
-    common::{internal_err, tree_node::TreeNodeRecursion},
+    common::tree_node::TreeNodeRecursion,
     error::Result,
     execution::{
         SendableRecordBatchStream, TaskContext,
@@ -98,10 +98,12 @@ impl ExecutionPlan for RunAggregateExec {
 
     fn replace_children(
         self: Arc<Self>,
-        _children: Vec<Arc<dyn ExecutionPlan>>,
-        _options: ReplaceChildrenOptions,
+        children: Vec<Arc<dyn ExecutionPlan>>,
+        options: ReplaceChildrenOptions,
     ) -> Result<Arc<dyn ExecutionPlan>> {
-        internal_err!("RunAggregateExec is made by the last rule, and keeps its input")
+        let replaced = Arc::new(self.aggregate.clone()).replace_children(children, options)?;
+        let by_runs = replaced.downcast_ref().and_then(Self::replacing);
+        Ok(by_runs.map_or(replaced, |by_runs| Arc::new(by_runs)))
     }
 
     fn with_new_children(

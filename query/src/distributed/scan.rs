@@ -11,14 +11,15 @@ mod dictionary_groups;
 mod key_filter;
 mod scan_reader;
 mod scan_spec;
+mod scan_stream;
 mod topk_threshold;
 mod zone_map_aggregate;
 
-pub(crate) use bind::bind;
+pub(crate) use bind::{bind, partition_scans};
 pub(crate) use chunk_scan::{ChunkScanExec, ScanPlan, ScanRows};
 pub(crate) use count::count_rows;
 pub(crate) use dictionary_groups::TextsExec;
 pub(crate) use key_filter::{JoinKeysExec, KeyFilter};
 pub(crate) use scan_reader::{Binding, ScanTotals};
-pub(crate) use scan_spec::{ScanOrder, ScanSpec, fixes_value, scanned_field};
+pub(crate) use scan_spec::{ScanOrder, ScanSpec, ScannedChunk, fixes_value, scanned_field};
 pub(crate) use zone_map_aggregate::{AnswerExec, State};

@@ -28,38 +28,42 @@ use hypertide_sql::lower::constant_value;
 use super::{prune, stored_table::StoredTable};
 use crate::distributed::{ChunkScanExec, ScanRows, ScanSpec, StatementContext};
 
-/// A query, split into the rows that it scans and the operators above them.
-#[derive(Debug)]
-pub(super) struct FilteredScan {
+/// The operators of a query above the rows that it scans.
+#[derive(Clone, Debug)]
+pub(super) struct ScanShape {
     /// The plan without its WHERE clause.
-    pub(super) shape: LogicalPlan,
+    pub(super) plan: LogicalPlan,
     pub(super) table: StoredTable,
-    pub(super) rows: ScanRows,
 }
 
-impl FilteredScan {
-    /// Splits a plan; `None` if it has another form, or a condition that a scan cannot test.
-    pub(super) fn split(plan: &LogicalPlan, statement: &StatementContext) -> Result<Option<Self>> {
-        let Some((table, conditions)) = scan_of(plan).filter(|_| statement.pushdown) else {
-            return Ok(None);
-        };
-        let tested = conditions.into_iter().map(|condition| as_scan_condition(condition, &table));
-        let Some(conditions) = tested.collect::<Option<Vec<Expr>>>() else { return Ok(None) };
-        let rows = table.rows(&conditions, statement)?;
+impl ScanShape {
+    /// Splits a plan into its shape and its rows; `None` if it has another form, or a condition that a scan cannot test.
+    pub(super) fn split(
+        plan: &LogicalPlan,
+        statement: &StatementContext,
+    ) -> Result<Option<(Self, ScanRows)>> {
+        let Some((table, conditions)) = scan_of(plan) else { return Ok(None) };
+        let Some(rows) = tested_rows(&table, conditions, statement)? else { return Ok(None) };
         let shape = plan.clone().transform_down(|node| {
             Ok(match node {
                 LogicalPlan::Filter(filter) => Transformed::yes(Arc::unwrap_or_clone(filter.input)),
                 other => Transformed::no(other),
             })
         })?;
-        Ok(Some(Self { shape: shape.data, table, rows }))
+        Ok(Some((Self { plan: shape.data, table }, rows)))
     }
 
-    /// Returns the plan of the whole query.
-    pub(super) fn logical_plan(&self) -> Result<LogicalPlan> {
-        let table = FilteredTable { table: self.table.clone(), rows: self.rows.clone() };
+    /// Returns the shape of a plan without a WHERE clause; `None` if it has another form.
+    pub(super) fn of_unfiltered(plan: LogicalPlan) -> Option<Self> {
+        let (table, conditions) = scan_of(&plan)?;
+        conditions.is_empty().then_some(Self { plan, table })
+    }
+
+    /// Returns the plan of the query over these rows.
+    pub(super) fn over(&self, rows: &ScanRows) -> Result<LogicalPlan> {
+        let table = FilteredTable { table: self.table.clone(), rows: rows.clone() };
         let source = provider_as_source(Arc::new(table));
-        let plan = self.shape.clone().transform_up(|mut node| {
+        let plan = self.plan.clone().transform_up(|mut node| {
             if let LogicalPlan::TableScan(scan) = &mut node {
                 scan.source = Arc::clone(&source);
             }
@@ -67,6 +71,20 @@ impl FilteredScan {
         });
         Ok(plan?.data)
     }
+}
+
+/// Returns the rows that pass all conditions; `None` if a scan cannot test one of them.
+pub(super) fn tested_rows<'a>(
+    table: &StoredTable,
+    conditions: impl IntoIterator<Item = &'a Expr>,
+    statement: &StatementContext,
+) -> Result<Option<ScanRows>> {
+    if !statement.pushdown {
+        return Ok(None);
+    }
+    let tested = conditions.into_iter().map(|condition| as_scan_condition(condition, table));
+    let tested = tested.collect::<Option<Vec<Expr>>>();
+    tested.map(|conditions| table.rows(&conditions, statement)).transpose()
 }
 
 /// Returns the only table of a plan and the conditions on its rows; `None` if there are other tables or filters.
@@ -86,7 +104,7 @@ fn scan_of(plan: &LogicalPlan) -> Option<(StoredTable, Vec<&Expr>)> {
 }
 
 /// Computes the constant parts of a condition. Returns it if a scan then selects exactly the same rows by it.
-fn as_scan_condition(condition: &Expr, table: &StoredTable) -> Option<Expr> {
+pub(super) fn as_scan_condition(condition: &Expr, table: &StoredTable) -> Option<Expr> {
     let folded = condition.clone().transform_down(|part| {
         Ok(match constant_value(&part)? {
             Some(value) => Transformed::new(lit(value), true, TreeNodeRecursion::Jump),

@@ -1,15 +1,15 @@
 //! Plan cache: the physical plans of [filtered scans](super::filtered_scan), shared by all sessions of an access node.
 //!
 //! The key is the query after binding, not its text. So one plan serves prepared statements and statements with literals
-//! alike, and nothing has to be invalidated: names, rights and settings are checked each time by the binder, which is
-//! quick. The cache saves both optimizers, which are not.
+//! alike, and nothing has to be invalidated: names, rights and settings are checked before, by the binder or by the
+//! statement cache. This cache saves both optimizers.
 //!
 //! - A plan is used only for the same table definition, and for chunks that are spread over nodes in the same way.
 //! - A cached plan never runs. Each use gets operators with state and metrics of their own.
-//! - The cache holds at most twice [`GENERATION_PLANS`] plans, and evicts those that were not used during a generation.
+//! - The cache is a [`GenerationCache`] of shapes, each with at most [`VARIANTS_MAX`] plans.
 
 use std::{
-    collections::HashMap,
+    collections::VecDeque,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
@@ -20,22 +20,22 @@ use datafusion::{
     logical_expr::{Expr, LogicalPlan},
     physical_plan::ExecutionPlan,
 };
-use hypertide_meta::catalog::Table;
 use hypertide_proto::{ids::TableId, predicate::Term};
 use hypertide_sql::lower::only_projects;
 
 use super::{
     catalog_function::calls_catalog_function,
     context::{BATCH_ROWS, QueryContext},
-    filtered_scan::FilteredScan,
+    filtered_scan::ScanShape,
 };
 use crate::{
     distributed::{ChunkScanExec, RemoteFragmentExec, ScanRows, fixes_value, route::buckets_apart},
+    generation_cache::GenerationCache,
     metrics,
 };
 
-/// Number of plans after which a new generation begins.
-const GENERATION_PLANS: usize = 256;
+/// Greatest number of plans for one shape.
+const VARIANTS_MAX: usize = 16;
 /// Greatest size of the expressions in a cached plan, with their constants.
 const EXPRESSION_BYTES_MAX: usize = 64 << 10;
 
@@ -44,67 +44,88 @@ pub(super) async fn physical_plan(
     plan: &LogicalPlan,
     ctx: &QueryContext,
 ) -> Result<Arc<dyn ExecutionPlan>> {
-    let Some(scan) = FilteredScan::split(plan, ctx.statement())? else {
+    let Some((shape, rows)) = ScanShape::split(plan, ctx.statement())? else {
         return ctx.create_physical_plan(&ctx.optimize(plan)?).await;
     };
-    let Some(cache) = ctx.plan_cache().filter(|_| is_worth_caching(&scan.shape)) else {
-        return ctx.create_physical_plan(&ctx.optimize(&scan.logical_plan()?)?).await;
+    let Some(plans) = ctx.plan_cache().and_then(|cache| cache.plans_of(&shape)) else {
+        return ctx.create_physical_plan(&ctx.optimize(&shape.over(&rows)?)?).await;
     };
-    let key = PlanKey::of(&scan);
-    let cached = cache.get(&key).filter(|cached| cached.table == *scan.table.table());
-    metrics::plan_cache_lookup(cached.is_some());
-    if let Some(cached) = cached {
-        return with_rows(&cached.plan, &scan.rows);
+    match plans.cached(&rows)? {
+        Some(plan) => Ok(plan),
+        None => plans.create(&rows, ctx).await,
     }
-    let optimized = ctx.optimize(&scan.logical_plan()?)?;
-    let plan = ctx.create_physical_plan(&optimized).await?;
-    if expression_bytes(&scan.shape)?.max(expression_bytes(&optimized)?) <= EXPRESSION_BYTES_MAX {
-        let table = Arc::clone(scan.table.table());
-        cache.insert(key, CachedPlan { table, plan: with_rows(&plan, &ScanRows::default())? });
-    }
-    Ok(plan)
 }
 
 /// Physical plans by the queries that they answer.
 #[derive(Default)]
-pub(super) struct PlanCache(Mutex<Generations>);
-
-#[derive(Default)]
-struct Generations {
-    current: HashMap<PlanKey, CachedPlan>,
-    previous: HashMap<PlanKey, CachedPlan>,
-}
+pub(super) struct PlanCache(GenerationCache<(LogicalPlan, TableId), Arc<ShapePlans>>);
 
 impl PlanCache {
-    fn lock(&self) -> MutexGuard<'_, Generations> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn get(&self, key: &PlanKey) -> Option<CachedPlan> {
-        let mut plans = self.lock();
-        if let Some(plan) = plans.current.get(key) {
-            return Some(plan.clone());
+    /// Returns the plans of a shape, of which there may be none yet; `None` if its plans must not be cached.
+    pub(super) fn plans_of(&self, shape: &ScanShape) -> Option<Arc<ShapePlans>> {
+        if !is_worth_caching(&shape.plan) {
+            return None;
         }
-        let (key, plan) = plans.previous.remove_entry(key)?;
-        drop(plans);
-        self.insert(key, plan.clone());
-        Some(plan)
-    }
-
-    fn insert(&self, key: PlanKey, plan: CachedPlan) {
-        let mut plans = self.lock();
-        if plans.current.len() >= GENERATION_PLANS {
-            plans.previous = std::mem::take(&mut plans.current);
+        let table = shape.table.table();
+        let key = (shape.plan.clone(), table.id);
+        if let Some(plans) = self.0.get(&key).filter(|plans| plans.shape.table.table() == table) {
+            return Some(plans);
         }
-        plans.current.insert(key, plan);
+        is_small(&shape.plan).then(|| {
+            let plans = Arc::new(ShapePlans { shape: shape.clone(), variants: Mutex::default() });
+            self.0.insert(key, Arc::clone(&plans));
+            plans
+        })
     }
 }
 
-/// All facts about a filtered scan on which the optimizers decide.
-#[derive(PartialEq, Eq, Hash)]
-struct PlanKey {
-    shape: LogicalPlan,
-    table: TableId,
+/// The plans of one shape, without chunks and conditions.
+#[derive(Debug)]
+pub(super) struct ShapePlans {
+    pub(super) shape: ScanShape,
+    /// The oldest comes first.
+    variants: Mutex<VecDeque<Variant>>,
+}
+
+type Variant = (RowTraits, Arc<dyn ExecutionPlan>);
+
+impl ShapePlans {
+    /// Returns a copy of the plan that fits these rows; `None` if there is none yet.
+    pub(super) fn cached(&self, rows: &ScanRows) -> Result<Option<Arc<dyn ExecutionPlan>>> {
+        let traits = RowTraits::of(rows);
+        let found =
+            self.lock().iter().find(|(own, _)| *own == traits).map(|(_, plan)| Arc::clone(plan));
+        metrics::plan_cache_lookup(found.is_some());
+        found.map(|plan| with_rows(&plan, rows)).transpose()
+    }
+
+    /// Runs the optimizers, and keeps the plan for similar rows.
+    pub(super) async fn create(
+        &self,
+        rows: &ScanRows,
+        ctx: &QueryContext,
+    ) -> Result<Arc<dyn ExecutionPlan>> {
+        let optimized = ctx.optimize(&self.shape.over(rows)?)?;
+        let plan = ctx.create_physical_plan(&optimized).await?;
+        if is_small(&optimized) {
+            let variant = (RowTraits::of(rows), with_rows(&plan, &ScanRows::default())?);
+            let mut variants = self.lock();
+            if variants.len() == VARIANTS_MAX {
+                variants.pop_front();
+            }
+            variants.push_back(variant);
+        }
+        Ok(plan)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, VecDeque<Variant>> {
+        self.variants.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// All facts about the scanned rows on which the optimizers decide.
+#[derive(Debug, PartialEq, Eq)]
+struct RowTraits {
     /// Column of each condition, and true if the condition allows only one value.
     conditions: Vec<(String, bool)>,
     nodes: usize,
@@ -113,13 +134,10 @@ struct PlanKey {
     summaries: bool,
 }
 
-impl PlanKey {
-    fn of(scan: &FilteredScan) -> Self {
-        let ScanRows { predicate, plan } = &scan.rows;
+impl RowTraits {
+    fn of(ScanRows { predicate, plan }: &ScanRows) -> Self {
         let condition = |term: &Term| (term.column.clone(), fixes_value(term));
         Self {
-            shape: scan.shape.clone(),
-            table: scan.table.table().id,
             conditions: predicate.terms.iter().map(condition).collect(),
             nodes: plan.fragments.len(),
             buckets_apart: buckets_apart(&plan.fragments),
@@ -127,13 +145,6 @@ impl PlanKey {
             summaries: plan.summaries,
         }
     }
-}
-
-/// A plan without chunks and conditions, and the definition of its table.
-#[derive(Clone)]
-struct CachedPlan {
-    table: Arc<Table>,
-    plan: Arc<dyn ExecutionPlan>,
 }
 
 /// Returns false for a plan that holds values of its session. Also for one that only computes values for each row: it is
@@ -158,12 +169,13 @@ fn with_rows(plan: &Arc<dyn ExecutionPlan>, rows: &ScanRows) -> Result<Arc<dyn E
     Ok(copy?.data)
 }
 
-fn expression_bytes(plan: &LogicalPlan) -> Result<usize> {
+/// Returns true if the expressions of a plan take at most [`EXPRESSION_BYTES_MAX`].
+fn is_small(plan: &LogicalPlan) -> bool {
     let mut bytes = 0;
     let mut add = |part: &Expr| {
         bytes += size_of::<Expr>() + part.as_literal().map_or(0, |value| value.size());
         Ok(TreeNodeRecursion::Continue)
     };
-    plan.apply(|node| node.apply_expressions(|expr| expr.apply(&mut add)))?;
-    Ok(bytes)
+    let walked = plan.apply(|node| node.apply_expressions(|expr| expr.apply(&mut add)));
+    walked.is_ok() && bytes <= EXPRESSION_BYTES_MAX
 }

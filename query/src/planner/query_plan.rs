@@ -68,12 +68,7 @@ impl QueryPlan {
 
     /// Returns the columns of the result. Their metadata holds their PostgreSQL types.
     pub(crate) fn columns(&self) -> SchemaRef {
-        let planned = self.lowered.plan.schema().fields().iter();
-        let field = |(column, planned): (&OutputColumn, &FieldRef)| {
-            column.pg_type.field(&column.name, planned.data_type().clone())
-        };
-        let fields = self.query.output.iter().zip(planned).map(field);
-        Arc::new(Schema::new(fields.collect::<Vec<_>>()))
+        result_columns(&self.query, &self.lowered.plan)
     }
 
     /// Returns the plan by which the query runs.
@@ -184,8 +179,21 @@ fn has_join(plan: &LogicalPlan) -> bool {
     matches!(plan, LogicalPlan::Join(_)) || plan.inputs().into_iter().any(has_join)
 }
 
+/// Returns the columns of a query's result, with the Arrow types of its plan.
+pub(super) fn result_columns(query: &BoundQuery, plan: &LogicalPlan) -> SchemaRef {
+    let planned = plan.schema().fields().iter();
+    let field = |(column, planned): (&OutputColumn, &FieldRef)| {
+        column.pg_type.field(&column.name, planned.data_type().clone())
+    };
+    let fields = query.output.iter().zip(planned).map(field);
+    Arc::new(Schema::new(fields.collect::<Vec<_>>()))
+}
+
 /// Gives the columns of a stream their names and types.
-fn named(rows: SendableRecordBatchStream, columns: SchemaRef) -> SendableRecordBatchStream {
+pub(super) fn named(
+    rows: SendableRecordBatchStream,
+    columns: SchemaRef,
+) -> SendableRecordBatchStream {
     let schema = Arc::clone(&columns);
     let rows = rows.map(move |batch| {
         let batch = batch?;

@@ -1,7 +1,8 @@
 //! Plans and runs queries on the threads that the node keeps for them.
 //!
 //! All SQL goes through here, so that neither planning nor execution ever computes on a thread that serves clients or
-//! other nodes. The callers can be dropped at any time, which cancels the query.
+//! other nodes. The exception is the start of a plan that only passes on the rows of data nodes. The callers can be dropped at
+//! any time, which cancels the query.
 
 use std::sync::Arc;
 
@@ -9,17 +10,31 @@ use datafusion::{
     error::DataFusionError,
     execution::SendableRecordBatchStream,
     logical_expr::LogicalPlan,
-    physical_plan::{ExecutionPlan, execute_stream, stream::RecordBatchReceiverStreamBuilder},
+    physical_expr::expressions::Column,
+    physical_plan::{
+        ExecutionPlan,
+        coalesce_partitions::CoalescePartitionsExec,
+        execute_stream,
+        limit::GlobalLimitExec,
+        projection::ProjectionExec,
+        sorts::sort_preserving_merge::SortPreservingMergeExec,
+        stream::{RecordBatchReceiverStreamBuilder, RecordBatchStreamAdapter},
+    },
 };
-use futures::{StreamExt, future::BoxFuture};
+use futures::{StreamExt, TryStreamExt as _, future::BoxFuture, stream};
 use hypertide_sql::parser::limits::{EXPRESSION_BYTES, check_expressions};
 use sqlparser::ast::Statement as Ast;
 
 use super::{context::QueryContext, plan_cache};
-use crate::Error;
+use crate::{
+    Error,
+    distributed::{RemoteFragmentExec, TimeMergeExec},
+};
 
 /// Batches that a query may be ahead of its reader.
 const BATCHES_AHEAD: usize = 2;
+/// Number of rows after which a plan that only forwards rows moves to the query threads, to work ahead of its reader.
+const FORWARDED_ROWS: usize = 1000;
 
 /// Message for a statement on which the planner fails with an error of its own. Each of them is a defect; the fuzz test
 /// looks for it.
@@ -84,7 +99,39 @@ pub(crate) async fn execute_physical(
     ctx: &QueryContext,
     plan: Arc<dyn ExecutionPlan>,
 ) -> Result<SendableRecordBatchStream, Error> {
-    start(ctx, Box::pin(async { Ok(plan) })).await
+    if plan.properties().partitioning.partition_count() > 1 || !only_forwards(&plan) {
+        return start(ctx, Box::pin(async { Ok(plan) })).await;
+    }
+    let mut rows = execute_stream(plan, Arc::clone(ctx.task()))?;
+    let (schema, queries) = (rows.schema(), Arc::clone(&ctx.statement().queries));
+    let beginning = async move {
+        let (mut first, mut count) = (Vec::new(), 0);
+        while count < FORWARDED_ROWS {
+            let Some(batch) = rows.try_next().await? else {
+                return Ok::<_, DataFusionError>(stream::iter(first).boxed());
+            };
+            count += batch.num_rows();
+            first.push(Ok(batch));
+        }
+        let _on_query_threads = queries.handle().enter();
+        Ok(stream::iter(first).chain(in_own_task(rows)).boxed())
+    };
+    Ok(Box::pin(RecordBatchStreamAdapter::new(schema, stream::once(beginning).try_flatten())))
+}
+
+/// Returns true if the access node only merges, cuts and renames the rows that data nodes send.
+fn only_forwards(plan: &Arc<dyn ExecutionPlan>) -> bool {
+    let renames = |projection: &ProjectionExec| {
+        projection.expr().iter().all(|column| column.expr.is::<Column>())
+    };
+    // These operators start tasks that stay on the current threads, so they must end soon.
+    let merges = plan.is::<SortPreservingMergeExec>() || plan.is::<CoalescePartitionsExec>();
+    let is_light = plan.is::<RemoteFragmentExec>()
+        || plan.is::<TimeMergeExec>()
+        || (merges && plan.fetch().is_some_and(|rows| rows <= FORWARDED_ROWS))
+        || plan.downcast_ref::<GlobalLimitExec>().is_some_and(|limit| limit.skip() == 0)
+        || plan.downcast_ref::<ProjectionExec>().is_some_and(renames);
+    is_light && plan.children().into_iter().all(only_forwards)
 }
 
 async fn start(

@@ -12,6 +12,7 @@ mod column_source;
 mod group_by_dictionary;
 mod group_by_runs;
 mod join_keys;
+mod merge_by_time;
 mod push_down;
 mod remote_scan;
 mod short_circuit;
@@ -65,6 +66,7 @@ pub(crate) fn own_rules() -> Vec<PhysicalRule> {
         // For the joins that stay on the access node.
         PlanRewrite("filter_by_join_keys", filter_by_join_keys),
         // After the rules that look for operators.
+        PlanRewrite("merge_by_time", merge_by_time::merge_by_time),
         PlanRewrite("yield_in_joins", yield_in_joins),
         // Last, since it hides conditions.
         PlanRewrite("short_circuit", short_circuit),

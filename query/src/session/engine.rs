@@ -1,6 +1,10 @@
 //! State shared by all SQL sessions of an access node.
 
-use std::{path::PathBuf, sync::Arc, time::Duration};
+use std::{
+    path::PathBuf,
+    sync::{Arc, atomic::AtomicBool},
+    time::Duration,
+};
 
 use datafusion::{
     error::DataFusionError,
@@ -13,7 +17,8 @@ use hypertide_meta::CatalogWriter;
 use hypertide_proto::client::Channels;
 
 use super::{
-    exported_snapshots::ExportedSnapshots, point_changes::PointQueues, write_queue::WriteQueues,
+    exported_snapshots::ExportedSnapshots, point_changes::PointQueues,
+    statement_cache::StatementCache, write_queue::WriteQueues,
 };
 use crate::{
     Error,
@@ -61,6 +66,10 @@ pub struct Engine {
     pub(crate) queries: Arc<WorkerPool>,
     /// Rules and configuration that every statement shares.
     pub(crate) planner: Arc<PlannerSetup>,
+    /// Queries by their text.
+    pub(crate) statements: Arc<StatementCache>,
+    /// True if the read barrier of the last cached query found the local catalog current.
+    pub(crate) is_log_calm: Arc<AtomicBool>,
     /// Data nodes that failed recently.
     pub(crate) suspects: Suspects,
     /// Response times of the data nodes.
@@ -101,6 +110,8 @@ impl Engine {
             sessions: Arc::new(sessions),
             queries: Arc::new(queries),
             planner,
+            statements: Arc::default(),
+            is_log_calm: Arc::default(),
             suspects,
             latencies,
             write_queues,

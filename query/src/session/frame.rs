@@ -29,8 +29,8 @@ const HEDGED: &str = "hypertide.enable_hedged_reads";
 const HASH_JOINS: &str = "enable_hashjoin";
 /// Setting that makes all joins spill to disk.
 const IN_MEMORY_JOINS: &str = "hypertide.enable_in_memory_joins";
-/// Setting that turns off the plan cache.
-const PLAN_CACHE: &str = "hypertide.enable_plan_cache";
+/// Setting that turns off the plan cache and the statement cache.
+pub(super) const PLAN_CACHE: &str = "hypertide.enable_plan_cache";
 /// Setting that turns off answers from zone maps and scans that end early.
 pub(crate) const SUMMARIES: &str = "hypertide.enable_summaries";
 /// Setting that turns off the Bloom filters of blocks.

@@ -18,7 +18,7 @@ use hypertide_sql::{
     },
     functions::io::assign,
     lower,
-    parser::{select_of, unsupported_statement},
+    parser::{limits::check_columns, select_of, unsupported_statement},
     pg_types::{
         catalog::catalog,
         numeric::Numeric,
@@ -97,6 +97,22 @@ async fn bind_query(
         bound.parameters = binder.parameter_types()?;
         name_objects(&mut bound, schema);
         Ok(bound)
+    })
+    .await
+}
+
+/// Binds the running query; `None` if its text may mean something else at another time.
+pub(super) async fn bind_timeless(
+    frame: &Frame,
+    query: &Query,
+) -> Result<Option<BoundQuery>, Error> {
+    bind(frame, query.clone(), frame.declared_parameters(), |query, schema, environment| {
+        let mut binder = Binder::new(schema, environment);
+        let mut bound = binder.bind_query(query)?;
+        check_columns(bound.output.len())?;
+        bound.parameters = binder.parameter_types()?;
+        name_objects(&mut bound, schema);
+        Ok((!binder.reads_clock()).then_some(bound))
     })
     .await
 }
@@ -232,7 +248,8 @@ pub(crate) fn plan_row_program(
     Ok(program.transpose().map_err(query_task::not_planned)?)
 }
 
-fn lowering_environment(frame: &Frame, values: &[ScalarValue]) -> lower::Environment {
+/// Returns the values that the plans of a statement take from its session.
+pub(crate) fn lowering_environment(frame: &Frame, values: &[ScalarValue]) -> lower::Environment {
     lower::Environment {
         parameters: values.to_vec(),
         transaction_start: frame.transaction_start,

@@ -1,5 +1,6 @@
 //! Queries and EXPLAIN.
 
+mod cached;
 mod explain;
 
 use std::{ops::ControlFlow, sync::Arc};
@@ -10,7 +11,7 @@ use sqlparser::ast::{SetExpr, Statement as Ast, visit_relations};
 
 use super::stale_snapshot_retry::StaleSnapshotRetry;
 use crate::{
-    Error, Reply, Session,
+    Error, Prepared, Reply, Session,
     admin::call,
     planner::query_plan::QueryPlan,
     session::{Frame, frame::CatalogUse, plan_query::plan_query},
@@ -22,6 +23,19 @@ pub(crate) use explain::explain_schema;
 pub(crate) async fn run(
     session: &mut Session,
     ast: &Ast,
+    prepared: &Prepared,
+    values: Vec<ScalarValue>,
+) -> Result<Reply, Error> {
+    if let Some(rows) = cached::run(session, prepared, &values).await? {
+        return Ok(reply(rows));
+    }
+    Box::pin(run_planned(session, ast, prepared, values)).await
+}
+
+async fn run_planned(
+    session: &mut Session,
+    ast: &Ast,
+    prepared: &Prepared,
     values: Vec<ScalarValue>,
 ) -> Result<Reply, Error> {
     let explain = Explain::of(ast)?;
@@ -33,7 +47,7 @@ pub(crate) async fn run(
     let mut query = written.clone();
     let calls = call::take(&mut query)?;
     if calls.is_empty() && explain.is_none() {
-        return run_plain(session, query, values).await;
+        return run_plain(session, ast, prepared, values).await;
     }
     let mut frame = session.frame().await?;
     call::register_empty(&frame, &calls).await?;
@@ -53,16 +67,23 @@ pub(crate) async fn run(
 /// Runs a query that calls no administrative function, and so may be planned and run more than once.
 async fn run_plain(
     session: &mut Session,
-    query: Ast,
+    query: &Ast,
+    prepared: &Prepared,
     values: Vec<ScalarValue>,
 ) -> Result<Reply, Error> {
     if session.repeats_reads() {
         let frame = session.frame().await?;
-        return Ok(reply(plan_query(&frame, &query, &values).await?.execute(&frame.ctx).await?));
+        return Ok(reply(plan_query(&frame, query, &values).await?.execute(&frame.ctx).await?));
     }
-    let (frame, plan) = plan_beside_barrier(session, &query, &values).await?;
+    if let Ast::Query(query) = query {
+        session.admit_statement(prepared, query, &values).await?;
+    }
+    let (frame, plan) = plan_beside_barrier(session, query, &values).await?;
     let stream = plan.execute(&frame.ctx).await?;
-    Ok(reply(StaleSnapshotRetry::new(session, &frame, query, values).guard(stream)))
+    Ok(reply(
+        StaleSnapshotRetry::new(session, &frame, Arc::clone(&prepared.statement), values)
+            .guard(stream),
+    ))
 }
 
 /// Plans a query with the local catalog while the read barrier is under way, and again if the barrier shows that this

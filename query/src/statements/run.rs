@@ -6,7 +6,7 @@ use arrow::{
     array::{ArrayRef, RecordBatch, StringArray},
     datatypes::{DataType, Field, Schema, SchemaRef},
 };
-use datafusion::{common::ScalarValue, physical_plan::stream::RecordBatchStreamAdapter};
+use datafusion::common::ScalarValue;
 use hypertide_sql::{
     binder::statement::first_change,
     parser::{
@@ -30,6 +30,7 @@ use crate::{
     Error, Prepared, Reply, Session, Settings, TransactionStatus,
     access::{Object, Right, tag_for_superusers},
     admin::call,
+    planner::reusable_query::single_batch,
     session::{change_setting::set_one, exported_snapshots, roles::follow_authorization},
 };
 
@@ -131,7 +132,9 @@ async fn run_sql(
         _ if first_change(ast).is_some() => {
             Box::pin(change::run(session, ast, prepared, values)).await
         }
-        Ast::Query(_) | Ast::Explain { .. } => Box::pin(query::run(session, ast, values)).await,
+        Ast::Query(_) | Ast::Explain { .. } => {
+            Box::pin(query::run(session, ast, prepared, values)).await
+        }
         _ => Box::pin(run_utility(session, ast, prepared, values)).await,
     }
 }
@@ -261,7 +264,5 @@ fn show(session: &Session, name: Option<&str>) -> Result<Reply, Error> {
 /// Creates a reply from a single batch.
 pub(crate) fn rows(batch: RecordBatch, tag: &'static str, counted: bool) -> Reply {
     let schema = batch.schema();
-    let batches = futures::stream::iter([Ok(batch)]);
-    let stream = Box::pin(RecordBatchStreamAdapter::new(Arc::clone(&schema), batches));
-    Reply::Rows { schema, stream, tag, counted }
+    Reply::Rows { schema, stream: single_batch(batch), tag, counted }
 }

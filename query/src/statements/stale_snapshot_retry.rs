@@ -5,14 +5,14 @@
 //! and the query may use a newer one: each statement of a READ COMMITTED transaction has its own snapshot anyway. The
 //! query runs again only once; if its snapshot becomes too old again, it fails.
 
-use std::time::Instant;
+use std::{sync::Arc, time::Instant};
 
 use arrow::datatypes::SchemaRef;
 use datafusion::{
     common::ScalarValue, error::DataFusionError, execution::SendableRecordBatchStream,
 };
 use futures::future::BoxFuture;
-use sqlparser::ast::Statement as Ast;
+use hypertide_sql::parser::Statement;
 
 use crate::{
     Error, OwnRows, Session,
@@ -27,20 +27,20 @@ pub(crate) struct StaleSnapshotRetry {
     session: Session,
     own: Option<OwnRows>,
     deadline: Instant,
-    ast: Ast,
+    statement: Arc<Statement>,
     values: Vec<ScalarValue>,
 }
 
 impl StaleSnapshotRetry {
-    /// Prepares to repeat a query that runs in this frame.
+    /// Prepares to repeat a query that runs in this frame. It must be a [`Statement::Sql`].
     pub(crate) fn new(
         session: &Session,
         frame: &Frame,
-        ast: Ast,
+        query: Arc<Statement>,
         values: Vec<ScalarValue>,
     ) -> Self {
         let (session, own) = (session.reader(), frame.snapshot.own.clone());
-        Self { session, own, deadline: frame.deadline, ast, values }
+        Self { session, own, deadline: frame.deadline, statement: query, values }
     }
 
     /// Returns the rows of the query. If it fails because of its snapshot before the first row, it runs again.
@@ -73,6 +73,9 @@ impl StaleSnapshotRetry {
 
     async fn run(&mut self) -> Result<SendableRecordBatchStream, Error> {
         let frame = self.session.fresh_frame(self.own.clone(), self.deadline).await?;
-        plan_query(&frame, &self.ast, &self.values).await?.execute(&frame.ctx).await
+        let Statement::Sql(query) = &*self.statement else {
+            unreachable!("only queries are repeated")
+        };
+        plan_query(&frame, query, &self.values).await?.execute(&frame.ctx).await
     }
 }

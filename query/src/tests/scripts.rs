@@ -7,7 +7,7 @@ use goldenscript::{Command, Context};
 use hypertide_sql::parser::set::SettingScope;
 use test_each_file::test_each_path;
 
-use super::cluster::Cluster;
+use super::{cluster::Cluster, statement_cache::is_reusable};
 use crate::Session;
 
 test_each_path! { in "./query/src/testscripts/ddl" as ddl => run_script }
@@ -48,6 +48,10 @@ impl goldenscript::Runner for Script {
         let known = self.sessions.remove(&prefix);
         let mut session = known.unwrap_or_else(|| self.session());
         let output = self.cluster.run(&mut session, &command.name);
+        if is_reusable(&self.cluster, &mut session, &command.name) {
+            let cached = self.cluster.run(&mut session, &command.name);
+            assert_eq!(cached, output, "from the statement cache: {}", command.name);
+        }
         let in_new_york = session.settings().get("timezone") == Some(NEW_YORK);
         self.sessions.insert(prefix, session);
         Ok(match in_new_york {

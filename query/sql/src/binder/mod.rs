@@ -31,7 +31,7 @@ pub mod tree;
 pub mod visit;
 
 use std::{
-    cell::RefCell,
+    cell::{Cell, RefCell},
     collections::{BTreeSet, HashMap},
     fmt,
 };
@@ -136,6 +136,8 @@ pub struct Binder<'a> {
     hidden_levels: usize,
     /// Literals of dates and times, by their places; `None` unless a caller asks for them.
     temporal_literals: Option<RefCell<Vec<TemporalLiteral>>>,
+    /// True if a literal was read whose value may depend on the clock.
+    reads_clock: Cell<bool>,
     depth: usize,
 }
 
@@ -165,6 +167,7 @@ impl<'a> Binder<'a> {
             view_expressions: 0,
             hidden_levels: 0,
             temporal_literals: None,
+            reads_clock: Cell::new(false),
             depth: 0,
         }
     }
@@ -202,6 +205,12 @@ impl<'a> Binder<'a> {
     #[must_use]
     pub fn relation_starts(&self) -> &[Location] {
         &self.relation_starts
+    }
+
+    /// Returns true if the same text may give another query at another time, because it has a literal such as `'today'`.
+    #[must_use]
+    pub const fn reads_clock(&self) -> bool {
+        self.reads_clock.get()
     }
 
     /// Creates a column that the current query can use.

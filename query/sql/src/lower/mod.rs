@@ -35,6 +35,7 @@ mod rows;
 mod scalar;
 mod set_operation;
 mod subquery;
+mod template;
 #[cfg(test)]
 mod tests;
 
@@ -48,6 +49,7 @@ use datafusion::{
 };
 pub use optimizer::{only_projects, optimize};
 pub use per_row::{RowExpressions, lower_per_row};
+pub use template::{QueryTemplate, ScanConditions};
 
 use self::{domain::Domain, materialized::Materialized, recursive::WorkTable, rows::project};
 use crate::{
@@ -94,7 +96,10 @@ pub fn lower_query(
     environment: &Environment,
     strictness: Strictness,
 ) -> Result<LoweredQuery, Error> {
-    let mut lowering = Lowering::new(environment, strictness);
+    lower_with(Lowering::new(environment, strictness), query)
+}
+
+fn lower_with(mut lowering: Lowering<'_>, query: &BoundQuery) -> Result<LoweredQuery, Error> {
     let rows = lowering.relation(&query.relation, &Domain::none())?;
     let output = |(at, column): (usize, &crate::binder::tree::OutputColumn)| {
         Ok(rows.column(column.id)?.alias(format!("o{at}")))
@@ -111,6 +116,7 @@ struct Lowering<'a> {
     environment: &'a Environment,
     /// Arguments that only the session knows.
     calls: KernelCalls,
+    statement_start: Expr,
     strictness: Strictness,
     /// True if a strict plan would differ from this one.
     strict_differs: bool,
@@ -129,6 +135,7 @@ impl<'a> Lowering<'a> {
         Self {
             environment,
             calls: KernelCalls { zone, now },
+            statement_start: timestamp(environment.statement_start),
             strictness,
             strict_differs: false,
             names: 0,
@@ -150,10 +157,10 @@ impl<'a> Lowering<'a> {
     }
 
     fn session_value(&self, value: SessionValue) -> Expr {
-        timestamp(match value {
-            SessionValue::TransactionStart => self.environment.transaction_start,
-            SessionValue::StatementStart => self.environment.statement_start,
-        })
+        match value {
+            SessionValue::TransactionStart => self.calls.now.clone(),
+            SessionValue::StatementStart => self.statement_start.clone(),
+        }
     }
 }
 

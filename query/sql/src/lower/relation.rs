@@ -61,7 +61,7 @@ impl Lowering<'_> {
         Ok(rows)
     }
 
-    fn table(&mut self, scan: &TableScan) -> Result<Rows, Error> {
+    pub(super) fn table(&mut self, scan: &TableScan) -> Result<Rows, Error> {
         let name = TableReference::bare(self.table_name());
         let source = Arc::clone(&scan.table.source);
         let schema = source.schema();

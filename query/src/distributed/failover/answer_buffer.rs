@@ -3,7 +3,7 @@
 //! For plain scan rows a short buffer is enough: rows already returned can be identified again (`resume.rs`), so
 //! another replica can supply the rest. Results computed from many rows, such as groups or the first rows of a sort,
 //! may differ between replicas in how they are split up. They are buffered until the response is complete; large ones
-//! go to a spill file.
+//! go to a spill file. If there is no other replica, only a little is buffered.
 
 use std::sync::Arc;
 
@@ -32,12 +32,16 @@ pub(crate) type Rows = BoxStream<'static, Result<RecordBatch, RpcError>>;
 
 /// Buffer size for rows of scans, in bytes. Most responses are far smaller.
 const BEGINNING_BYTES: usize = 4 << 20;
+/// Buffer size for a response that no other replica can take over, in bytes. A query that fails within it can still run again.
+const SOLE_REPLICA_BYTES: usize = 256 << 10;
 /// Bytes buffered in memory; a larger response goes to a spill file.
 const MEMORY_BYTES: usize = 64 << 20;
 
 /// Amount to buffer before the first row is returned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Keep {
+    /// The first [`SOLE_REPLICA_BYTES`].
+    Little,
     /// The first [`BEGINNING_BYTES`].
     Beginning,
     /// The complete response.
@@ -77,7 +81,8 @@ impl AnswerBuffer {
 
     /// Reads rows until the buffer is filled as [`Keep`] demands.
     pub(crate) async fn gather(mut self, mut rows: Rows) -> Result<BufferedAnswer, RpcError> {
-        while self.bytes < BEGINNING_BYTES {
+        let least = if self.keep == Keep::Little { SOLE_REPLICA_BYTES } else { BEGINNING_BYTES };
+        while self.bytes < least {
             let Some(batch) = rows.next().await.transpose()? else {
                 return Ok(BufferedAnswer { rows: in_memory(self.rows, None), rest: None });
             };
@@ -85,7 +90,7 @@ impl AnswerBuffer {
             self.rows.push(batch);
         }
         match self.keep {
-            Keep::Beginning => {
+            Keep::Little | Keep::Beginning => {
                 Ok(BufferedAnswer { rows: in_memory(self.rows, None), rest: Some(rows) })
             }
             Keep::Whole => Ok(BufferedAnswer { rows: self.whole(rows).await?, rest: None }),

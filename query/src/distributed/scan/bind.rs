@@ -3,6 +3,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use datafusion::{
+    common::tree_node::{Transformed, TreeNode as _},
     error::Result,
     physical_plan::{
         ExecutionPlan, ReplaceChildrenOptions, execution_plan::ChildrenPropertiesMode,
@@ -15,15 +16,30 @@ use super::{
     dictionary_groups::TextIds, scan_reader::Bound, topk_threshold::TopkThreshold,
     zone_map_aggregate::Answers,
 };
-use crate::distributed::{AnswerExec, Binding, ChunkScanExec, TextsExec};
+use crate::distributed::{AnswerExec, Binding, ChunkScanExec, ScanSpec, TextsExec};
 
-/// Binds the scans of a plan to the store, with at most `cores` partitions each, and returns the chunks they read.
+/// Gives each scan of a plan the number of partitions that `partitions` returns for it.
+pub(crate) fn partition_scans(
+    plan: Arc<dyn ExecutionPlan>,
+    partitions: impl Fn(&ScanSpec) -> usize,
+) -> Result<Arc<dyn ExecutionPlan>> {
+    let partitioned = plan.transform_up(|node| {
+        Ok(match node.downcast_ref::<ChunkScanExec>() {
+            Some(scan) => {
+                Transformed::yes(Arc::new(scan.with_partitions(partitions(scan.spec()))) as _)
+            }
+            None => Transformed::no(node),
+        })
+    });
+    Ok(partitioned?.data)
+}
+
+/// Binds the scans of a plan to the store, and returns the chunks they read.
 pub(crate) fn bind(
     plan: &Arc<dyn ExecutionPlan>,
     binding: &Binding,
-    cores: usize,
 ) -> Result<(Arc<dyn ExecutionPlan>, Vec<ChunkId>)> {
-    let mut binder = Binder { binding, cores, chunks: BTreeSet::new() };
+    let mut binder = Binder { binding, chunks: BTreeSet::new() };
     let bound = binder.bind(plan, Above::default())?;
     Ok((bound, binder.chunks.into_iter().collect()))
 }
@@ -41,7 +57,6 @@ pub(super) struct Above {
 
 struct Binder<'a> {
     binding: &'a Binding,
-    cores: usize,
     chunks: BTreeSet<ChunkId>,
 }
 
@@ -54,7 +69,7 @@ impl Binder<'_> {
         if let Some(scan) = node.downcast_ref::<ChunkScanExec>() {
             self.chunks.extend(scan.spec().chunks.iter().map(|chunk| chunk.id));
             let bound = Bound::new(self.binding.clone(), above);
-            return Ok(Arc::new(scan.bind(bound, self.cores)));
+            return Ok(Arc::new(scan.bind(bound)));
         }
         if let Some(sort) = node.downcast_ref::<SortExec>() {
             // A sort without a limit needs every row, so it replaces an outer threshold by `None`.
@@ -73,7 +88,7 @@ impl Binder<'_> {
         if children.is_empty() {
             return Ok(Arc::clone(node));
         }
-        let options = ReplaceChildrenOptions::new(ChildrenPropertiesMode::Recompute);
+        let options = ReplaceChildrenOptions::new(ChildrenPropertiesMode::Keep);
         Arc::clone(node).replace_children(children, options)
     }
 }

@@ -10,11 +10,8 @@ use std::{
 };
 
 use datafusion::{
-    common::{
-        Statistics, internal_err, runtime::SpawnedTask, stats::Precision,
-        tree_node::TreeNodeRecursion,
-    },
-    error::{DataFusionError, Result},
+    common::{Statistics, internal_err, stats::Precision, tree_node::TreeNodeRecursion},
+    error::Result,
     execution::{SendableRecordBatchStream, TaskContext},
     physical_expr::{
         AcrossPartitions, ConstExpr, EquivalenceProperties, PhysicalExpr, expressions::Column,
@@ -25,7 +22,7 @@ use datafusion::{
         execution_plan::{Boundedness, EmissionType, SchedulingType},
         metrics::{ExecutionPlanMetricsSet, MetricBuilder, MetricsSet},
         statistics::StatisticsArgs,
-        stream::{RecordBatchReceiverStreamBuilder, RecordBatchStreamAdapter},
+        stream::{EmptyRecordBatchStream, RecordBatchStreamAdapter},
     },
 };
 use futures::{TryStreamExt as _, future::join_all, stream};
@@ -35,11 +32,12 @@ use super::{
     KeyFilter,
     scan_reader::{Bound, Reader},
     scan_spec::ScanSpec,
+    scan_stream::scan_stream,
 };
-use crate::distributed::route::{Fragment, ScanChunk, chunks_read};
-
-/// Number of batches that a scan may read ahead of its consumer.
-const BATCHES_AHEAD: usize = 8;
+use crate::{
+    distributed::route::{Fragment, ScanChunk, chunks_read},
+    worker_pool::cores,
+};
 
 /// Parts of a scan that only the access node knows.
 #[derive(Clone, Debug, Default)]
@@ -125,7 +123,7 @@ impl ChunkScanExec {
             EmissionType::Incremental,
             Boundedness::Bounded,
         );
-        // Batches come through a channel, which yields to other tasks.
+        // The stream of batches yields to other tasks by itself.
         Arc::new(properties.with_scheduling_type(SchedulingType::Cooperative))
     }
 
@@ -134,11 +132,15 @@ impl ChunkScanExec {
         Self::new(self.spec.clone(), Arc::clone(&self.plan), partitions)
     }
 
-    /// Returns the scan for a data node: restricted to its own chunks among these, and with the keys of joins.
-    pub(crate) fn for_node<'a>(&self, chunks: impl Iterator<Item = &'a ScanChunk>) -> Self {
+    /// Returns the specification for a data node: restricted to its own chunks among these, and with the keys of joins.
+    pub(crate) fn spec_for_node(&self, chunks: &[ScanChunk]) -> ScanSpec {
         let mut own: BTreeSet<_> = self.spec.chunks.iter().map(|chunk| chunk.id).collect();
-        let spec = self.spec.of_chunks(chunks.filter(|chunk| own.remove(&chunk.id)));
-        self.with_same_properties(spec.with_known_keys(), &self.plan)
+        self.spec.of_chunks(chunks.iter().filter(|chunk| own.remove(&chunk.id))).with_known_keys()
+    }
+
+    /// Returns the scan with a specification that has the same columns, and whose conditions fix the same ones.
+    pub(crate) fn with_similar(&self, spec: ScanSpec) -> Self {
+        self.with_same_properties(spec, &self.plan)
     }
 
     /// Returns the same scan over other rows. They must lie on as many nodes, and their conditions must fix the same columns.
@@ -158,11 +160,9 @@ impl ChunkScanExec {
         Self::new(spec, Arc::clone(&self.plan), self.properties.partitioning.partition_count())
     }
 
-    /// Binds the scan to a store, with at most `cores` partitions.
-    pub(crate) fn bind(&self, bound: Bound, cores: usize) -> Self {
-        let partitions = self.spec.useful_partitions().clamp(1, cores.max(1));
-        let bound = Some(Arc::new(bound));
-        Self { bound, ..Self::new(self.spec.clone(), Arc::clone(&self.plan), partitions) }
+    /// Binds the scan to a store.
+    pub(super) fn bind(&self, bound: Bound) -> Self {
+        Self { bound: Some(Arc::new(bound)), ..self.with_similar(self.spec.clone()) }
     }
 
     /// Returns the part of the scan that is sent to data nodes.
@@ -227,9 +227,8 @@ impl ExecutionPlan for ChunkScanExec {
         context: Arc<TaskContext>,
     ) -> Result<SendableRecordBatchStream> {
         let schema = self.schema();
-        let mut channel = RecordBatchReceiverStreamBuilder::new(Arc::clone(&schema), BATCHES_AHEAD);
         if self.spec.chunks.is_empty() {
-            return Ok(channel.build());
+            return Ok(Box::pin(EmptyRecordBatchStream::new(schema)));
         }
         if !self.spec.key_filters.is_empty() {
             let mut scan = self.clone();
@@ -250,21 +249,8 @@ impl ExecutionPlan for ChunkScanExec {
         let what = (self.spec.in_store(), bound);
         let reader =
             Reader::new(what, partition, (Arc::clone(&schema), rows), context.memory_pool());
-        if reader.waits() {
-            let batches = stream::try_unfold(reader, |mut reader| async move {
-                let read = SpawnedTask::spawn_blocking(move || {
-                    let batch = reader.next_for_sort()?;
-                    Ok::<_, DataFusionError>(batch.map(|batch| (batch, reader)))
-                });
-                read.join()
-                    .await
-                    .map_err(|error| DataFusionError::ExecutionJoin(Box::new(error)))?
-            });
-            return Ok(Box::pin(RecordBatchStreamAdapter::new(schema, batches)));
-        }
-        let output = channel.tx();
-        channel.spawn_blocking(move || reader.send(&output));
-        Ok(channel.build())
+        let has_idle_cores = self.properties.partitioning.partition_count() < cores();
+        Ok(scan_stream(reader, schema, has_idle_cores))
     }
 
     fn metrics(&self) -> Option<MetricsSet> {

@@ -18,7 +18,6 @@ use datafusion::{
 use hypertide_proto::{error::RpcError, ids::Csn, predicate::Term};
 use hypertide_sql::pg_types::stored_form::from_stored;
 use hypertide_storage::{ChunkStore, Scan, ScanRequest, ScanShortcuts, ScanStats, Seen, Top};
-use tokio::sync::mpsc;
 
 use super::{
     bind::Above,
@@ -126,6 +125,7 @@ pub(super) struct Reader {
     rows: Count,
     /// Scan of the current chunk.
     scan: Option<Scan>,
+    has_ended: bool,
     /// Numbers of the texts in the latest dictionaries.
     numbered: Numbered,
     pool: Arc<dyn MemoryPool>,
@@ -139,29 +139,35 @@ impl Reader {
         pool: &Arc<dyn MemoryPool>,
     ) -> Self {
         let (scan, numbered, pool) = (None, Numbered::default(), Arc::clone(pool));
-        Self { spec, bound, partition, schema, rows, scan, numbered, pool }
+        Self { spec, bound, partition, schema, rows, scan, has_ended: false, numbered, pool }
+    }
+
+    /// Returns the output schema.
+    pub(super) fn schema(&self) -> SchemaRef {
+        Arc::clone(&self.schema)
     }
 
     /// Returns true if the threshold of a sort above narrows the scan. Reading ahead would then read rows that the
     /// sort no longer needs.
-    pub(super) fn waits(&self) -> bool {
+    pub(super) fn is_narrowed(&self) -> bool {
         self.bound.above.threshold.is_some() && self.spec.order.is_some()
     }
 
-    /// Reads and sends all rows, until the receiver is closed.
-    pub(super) fn send(mut self, output: &mpsc::Sender<Result<RecordBatch>>) -> Result<()> {
-        while let Some(batch) = self.next_batch(&|| output.is_closed())? {
-            if output.blocking_send(Ok(batch)).is_err() {
-                break;
-            }
-        }
-        Ok(())
+    /// Returns true if there are no more rows.
+    pub(super) const fn has_ended(&self) -> bool {
+        self.has_ended
     }
 
-    /// Returns the next rows for a sort that narrows the scan. A top-k scan finds its own threshold within a chunk, so its
-    /// few rows of each block are combined: handing over a batch takes longer than reading them.
-    pub(super) fn next_for_sort(&mut self) -> Result<Option<RecordBatch>> {
-        let Some(first) = self.next_batch(&|| false)? else { return Ok(None) };
+    /// Reads for a short time, and returns the rows if there were any.
+    ///
+    /// A top-k scan finds its own threshold within a chunk, so its few rows of each block are combined: the sort takes longer
+    /// for a batch than the scan.
+    pub(super) fn step(&mut self) -> Result<Option<RecordBatch>> {
+        if self.scan.is_none() {
+            self.scan = self.next_chunk()?.map(|chunk| self.open(chunk)).transpose()?;
+            self.has_ended = self.scan.is_none();
+        }
+        let Some(first) = self.next_of_chunk()? else { return Ok(None) };
         if self.spec.order.as_ref().is_none_or(|order| order.rows.is_none()) {
             return Ok(Some(first));
         }
@@ -173,21 +179,6 @@ impl Reader {
             batches.extend(more);
         }
         Ok(Some(concat_batches(&self.schema, &batches)?))
-    }
-
-    /// Returns the next rows; `None` at the end, or if `left` reports that the consumer is gone.
-    pub(super) fn next_batch(&mut self, left: &dyn Fn() -> bool) -> Result<Option<RecordBatch>> {
-        loop {
-            if self.scan.is_none() {
-                let Some(chunk) = self.next_chunk()? else { return Ok(None) };
-                self.scan = Some(self.open(chunk)?);
-            }
-            match self.next_of_chunk()? {
-                // Empty batches are not sent, so a closed receiver must be detected here.
-                None if !left() => {}
-                batch => return Ok(batch),
-            }
-        }
     }
 
     /// Reads a little more of the current chunk, and closes it at its end. Returns the rows, if there were any.
@@ -206,15 +197,17 @@ impl Reader {
         let rows = usize::try_from(wanted).unwrap_or(usize::MAX).min(batch.num_rows());
         self.bound.given.fetch_add(rows as u64, Ordering::Relaxed);
         self.rows.add(rows);
-        (rows > 0).then(|| self.fit(batch.slice(0, rows))).transpose()
+        let batch = if rows < batch.num_rows() { batch.slice(0, rows) } else { batch };
+        (rows > 0).then(|| self.fit(batch)).transpose()
     }
 
     /// Returns the next chunk that may hold needed rows.
     fn next_chunk(&self) -> Result<Option<ScannedChunk>> {
+        let useful = self.useful()?;
         loop {
             let at = self.bound.next.fetch_add(1, Ordering::Relaxed);
             let Some(chunk) = self.spec.chunks.get(at).copied() else { return Ok(None) };
-            if self.wanted() > 0 && self.spec.may_hold(chunk, &self.useful()?) {
+            if self.wanted() > 0 && self.spec.may_hold(chunk, &useful) {
                 return Ok(Some(chunk));
             }
         }

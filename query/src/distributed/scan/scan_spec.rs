@@ -168,15 +168,15 @@ impl ScanSpec {
     }
 
     /// Returns how many chunks are worth reading in parallel: one if few rows are needed, and with an order only
-    /// those that may hold the first rows.
-    pub(super) fn useful_partitions(&self) -> usize {
+    /// those that may hold the first rows. The result is between 1 and `cores`.
+    pub(crate) fn useful_partitions(&self, cores: usize) -> usize {
         if self.limit.is_some_and(|rows| rows <= FEW_ROWS) {
             return 1;
         }
         let ordered = self.order.is_some() || self.latest.as_ref().is_some_and(|l| l.by.is_some());
         let first = self.chunks.first().map(|chunk| chunk.time);
         let alike = |chunk: &&ScannedChunk| !ordered || Some(chunk.time) == first;
-        self.chunks.iter().take_while(alike).count()
+        self.chunks.iter().take_while(alike).take(cores).count().max(1)
     }
 
     /// Returns true if the column has no nulls.

@@ -184,6 +184,10 @@ impl ExecutionPlan for AnswerExec {
         self.above(children)
     }
 
+    fn reset_state(self: Arc<Self>) -> Result<Arc<dyn ExecutionPlan>> {
+        Ok(Arc::new(Self::new(Arc::clone(&self.input), self.states.clone())))
+    }
+
     fn execute(
         &self,
         partition: usize,

@@ -7,7 +7,7 @@ mod binary_column;
 
 use std::fmt;
 
-use arrow::array::{ArrayRef, RecordBatch};
+use arrow::array::{Array as _, ArrayRef, AsArray as _, RecordBatch, StringArray};
 use hypertide_sql::pg_types::{
     pg_type::PgType,
     text_output::{TextColumn, TextStyle},
@@ -93,6 +93,10 @@ fn with_length(out: &mut Vec<u8>, uncounted: usize, write: impl FnOnce(&mut Vec<
 
 /// Column of a batch in the format in which its values are sent.
 enum Column {
+    /// Values without nulls that are sent as eight bytes: floats, integers and timestamps.
+    Words(Vec<[u8; 8]>),
+    /// Texts without nulls that are sent as they are.
+    PlainTexts(StringArray),
     Text(TextColumn),
     Binary(BinaryColumn),
     /// Results of functions that return nothing: an empty text in each row.
@@ -109,29 +113,54 @@ impl Column {
         if pg_type == PgType::VOID {
             return Ok(Self::Void);
         }
+        if pg_type.oid == PgType::TEXT.oid
+            && let Some(texts) = array.as_string_opt().filter(|texts| texts.null_count() == 0)
+        {
+            return Ok(Self::PlainTexts(texts.clone()));
+        }
         let binary = match format {
             Format::Text => None,
             Format::Binary => BinaryColumn::new(array, pg_type, style)?,
         };
+        if let Some(words) = binary.as_ref().and_then(BinaryColumn::words) {
+            return Ok(Self::Words(words));
+        }
         // The binary form of a text is the text itself, which also serves types without a counterpart in PostgreSQL.
         let text = || Self::Text(TextColumn::of_type(array, pg_type, style));
         Ok(binary.map_or_else(text, Self::Binary))
     }
 
+    #[inline]
+    #[expect(clippy::indexing_slicing, reason = "all columns have the rows of their batch")]
     fn write(&self, row: usize, out: &mut Vec<u8>) {
         match self {
-            Self::Binary(column) => column.write(row, out),
-            Self::Text(column) => {
-                let start = out.len();
-                let mut null = false;
-                with_length(out, LENGTH_BYTES, |out| null = !column.write(row, out));
-                if null {
-                    out.truncate(start);
-                    out.extend_from_slice(&NULL);
-                }
+            Self::Words(words) => {
+                let [a, b, c, d, e, f, g, h] = words[row];
+                out.extend_from_slice(&[0, 0, 0, 8, a, b, c, d, e, f, g, h]);
             }
+            Self::PlainTexts(texts) => put(texts.value(row).as_bytes(), out),
+            Self::Binary(column) => column.write(row, out),
+            Self::Text(column) => put_text(column, row, out),
             Self::Void => with_length(out, LENGTH_BYTES, |_| ()),
         }
+    }
+}
+
+/// Appends a value with its length.
+#[inline]
+fn put(bytes: &[u8], out: &mut Vec<u8>) {
+    out.extend_from_slice(&(bytes.len() as u32).to_be_bytes());
+    out.extend_from_slice(bytes);
+}
+
+/// Appends the text of a value with its length.
+fn put_text(column: &TextColumn, row: usize, out: &mut Vec<u8>) {
+    let start = out.len();
+    let mut null = false;
+    with_length(out, LENGTH_BYTES, |out| null = !column.write(row, out));
+    if null {
+        out.truncate(start);
+        out.extend_from_slice(&NULL);
     }
 }
 

@@ -2,15 +2,14 @@
 
 use std::{fmt, panic::AssertUnwindSafe, sync::Arc};
 
-use arrow::{array::RecordBatch, datatypes::Schema};
+use arrow::datatypes::Schema;
 use datafusion::{common::ScalarValue, execution::SendableRecordBatchStream};
-use futures::{FutureExt, StreamExt};
+use futures::{FutureExt, TryStreamExt};
 use hypertide_sql::pg_types::{catalog::catalog, pg_type::PgType, text_output::TextStyle};
 use pgwire::messages::{
     PgWireBackendMessage as Message,
     data::{FieldDescription, RowDescription},
 };
-use tokio::{sync::mpsc, task::JoinSet};
 
 use super::{
     backend::Writer,
@@ -19,9 +18,6 @@ use super::{
     frontend::{Format, PROTOCOL_VIOLATION, Reader},
 };
 use crate::{Error, Prepared, SqlState};
-
-/// Number of batches computed ahead of the client.
-const BATCHES_AHEAD: usize = 1;
 
 /// A prepared statement with its parameters.
 #[derive(Debug)]
@@ -45,11 +41,9 @@ pub(super) enum PortalState {
 
 /// Rows of a result and the position of the client in them.
 ///
-/// The rows are computed in a separate task. So the next batch is computed while one is being sent, and a statement
-/// can be cancelled even if it computes for long without yielding. The task ends with the cursor.
+/// The query threads compute the next batches meanwhile. Their task ends with the cursor.
 pub(super) struct Cursor {
-    batches: mpsc::Receiver<Made>,
-    _task: JoinSet<()>,
+    batches: SendableRecordBatchStream,
     types: Vec<(PgType, Format)>,
     style: TextStyle,
     rows: Option<Rows>,
@@ -67,15 +61,12 @@ impl fmt::Debug for Cursor {
 impl Cursor {
     /// Creates a cursor before the first row. If `counted`, the number of rows is appended to `tag`.
     pub(super) fn new(
-        stream: SendableRecordBatchStream,
+        batches: SendableRecordBatchStream,
         types: Vec<(PgType, Format)>,
         style: TextStyle,
         (tag, counted): (&'static str, bool),
     ) -> Self {
-        let (sender, batches) = mpsc::channel(BATCHES_AHEAD);
-        let mut task = JoinSet::new();
-        task.spawn(make(stream, sender));
-        Self { batches, _task: task, types, style, rows: None, sent: 0, tag, counted }
+        Self { batches, types, style, rows: None, sent: 0, tag, counted }
     }
 
     /// Sends up to `most` rows; returns true if they were the last.
@@ -100,14 +91,11 @@ impl Cursor {
                     watch.over(reader, writer.flush()).await??;
                 }
             }
-            match watch.over(reader, self.batches.recv()).await? {
-                Some(Made::Batch(batch)) => {
-                    self.rows = Some(Rows::new(&batch, &self.types, self.style)?);
-                }
-                Some(Made::End) => return Ok(true),
-                Some(Made::Failed(error)) => return Err(error.into()),
-                None => return Err(unexpected_end().into()),
-            }
+            // A panic of the query leaves the session intact.
+            let next = AssertUnwindSafe(self.batches.try_next()).catch_unwind();
+            let next = watch.over(reader, next).await?.map_err(|_| unexpected_end())?;
+            let Some(batch) = next.map_err(Error::from)? else { return Ok(true) };
+            self.rows = Some(Rows::new(&batch, &self.types, self.style)?);
         }
     }
 
@@ -121,29 +109,6 @@ impl Cursor {
         match self.counted {
             true => format!("{} {}", self.tag, self.sent),
             false => self.tag.to_owned(),
-        }
-    }
-}
-
-/// Message from the task of a cursor.
-enum Made {
-    Batch(RecordBatch),
-    Failed(Error),
-    End,
-}
-
-/// Computes rows until the end, an error, or the cursor is dropped.
-async fn make(mut stream: SendableRecordBatchStream, sender: mpsc::Sender<Made>) {
-    loop {
-        let next = match AssertUnwindSafe(stream.next()).catch_unwind().await {
-            Ok(Some(Ok(batch))) => Made::Batch(batch),
-            Ok(Some(Err(error))) => Made::Failed(error.into()),
-            Ok(None) => Made::End,
-            Err(_) => Made::Failed(unexpected_end()),
-        };
-        let more = matches!(next, Made::Batch(_));
-        if sender.send(next).await.is_err() || !more {
-            return;
         }
     }
 }

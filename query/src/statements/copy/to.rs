@@ -6,7 +6,7 @@ use arrow::{array::RecordBatch, datatypes::SchemaRef};
 use futures::{StreamExt as _, TryStreamExt as _};
 use hypertide_sql::{
     parser::{
-        self,
+        self, Statement,
         copy::{Copy, Form, Format, Header, Source},
     },
     pg_types::{
@@ -33,7 +33,8 @@ pub(crate) async fn run(session: &mut Session, copy: &Copy) -> Result<Reply, Err
     };
     query::check(&ast)?;
     let rows = plan_query::plan_query(&frame, &ast, &[]).await?.execute(&frame.ctx).await?;
-    let rows = StaleSnapshotRetry::new(session, &frame, ast, Vec::new()).guard(rows);
+    let query = Arc::new(Statement::Sql(Box::new(ast)));
+    let rows = StaleSnapshotRetry::new(session, &frame, query, Vec::new()).guard(rows);
     let schema = rows.schema();
     let columns = schema.fields().len();
     let Form::Lines(format) = &copy.form else {

@@ -19,7 +19,7 @@ use crate::{
     pg_types::{
         catalog::{
             CastContext, INTERVAL_FULL_PRECISION, INTERVAL_FULL_RANGE, INTERVAL_PRECISION_BITS,
-            interval_range,
+            catalog, interval_range,
         },
         pg_type::PgType,
         type_names::named_type,
@@ -129,6 +129,11 @@ impl Binder<'_> {
         let (zone, now) = (environment.time_zone, environment.transaction_start);
         let value = read_constant(pg_type, text, zone, now).at(start)?;
         self.note_literal(pg_type, &value, start);
+        let element = catalog().type_entry(catalog().element_of(pg_type).unwrap_or(pg_type).oid);
+        // Dates and times, and the ranges, rows and pseudo-types that may hold them.
+        if element.is_none_or(|entry| matches!(entry.category, 'D' | 'R' | 'C' | 'P')) {
+            self.reads_clock.set(true);
+        }
         Ok(value)
     }
 }

@@ -26,7 +26,7 @@ use hypertide_sql::pg_types::{
     time_zone::Zone,
 };
 
-use super::{Column, LENGTH_BYTES, NULL, with_length};
+use super::{Column, LENGTH_BYTES, NULL, put, with_length};
 use crate::{Error, server::pg::frontend::Format};
 
 const CIDR: Oid = 650;
@@ -88,6 +88,21 @@ impl BinaryColumn {
         };
         let values = Values::new(&array, pg_type, style)?;
         Ok(values.map(|values| Self { array, values }))
+    }
+
+    /// Returns all values in binary form if each takes eight bytes; `None` for other types, and if there are nulls.
+    pub(super) fn words(&self) -> Option<Vec<[u8; 8]>> {
+        Some(match &self.values {
+            _ if self.array.null_count() > 0 => return None,
+            Values::Int8(array) => array.values().iter().map(|value| value.to_be_bytes()).collect(),
+            Values::Float8(array) => {
+                array.values().iter().map(|value| value.to_be_bytes()).collect()
+            }
+            Values::Timestamp(array) => {
+                array.values().iter().map(|micros| timestamp(*micros).to_be_bytes()).collect()
+            }
+            _ => return None,
+        })
     }
 
     /// Appends the value of a row with its length.
@@ -220,12 +235,6 @@ impl Values {
             _ => Self::Text(texts),
         })
     }
-}
-
-/// Appends a value with its length.
-fn put(bytes: &[u8], out: &mut Vec<u8>) {
-    out.extend_from_slice(&(bytes.len() as u32).to_be_bytes());
-    out.extend_from_slice(bytes);
 }
 
 /// Returns days since 2000; the extreme values stand for infinity.

@@ -1,0 +1,108 @@
+//! Splits a query into a plan that is the same in each execution, and the WHERE clause of its table, which alone reads
+//! parameters and the clock.
+
+use std::sync::Arc;
+
+use arrow::datatypes::Field;
+use datafusion::{
+    common::{
+        DFSchemaRef,
+        tree_node::{TreeNode as _, TreeNodeRecursion},
+    },
+    logical_expr::{Expr, LogicalPlan, expr::Placeholder},
+};
+
+use super::{
+    Environment, Lowering, Strictness, domain::Domain, lower_with, rows::is_computed_name,
+    scalar::has_subquery, subquery::conjuncts,
+};
+use crate::{
+    Error,
+    binder::tree::{BoundQuery, Relation, Scalar, TableScan},
+    pg_types::{catalog::catalog, pg_type::PgType},
+};
+
+/// A query whose executions differ only in the rows that they take from a table.
+#[derive(Debug)]
+pub struct QueryTemplate {
+    /// The plan without the conditions. It holds no value of a parameter or of the clock.
+    pub shape: LogicalPlan,
+    /// `None` for a query without WHERE.
+    pub conditions: Option<ScanConditions>,
+}
+
+impl QueryTemplate {
+    /// Splits a query; `None` if it reads parameters or the clock elsewhere, or if it cannot be planned.
+    #[must_use]
+    pub fn of(query: &BoundQuery, time_zone: &str) -> Option<Self> {
+        let mut unfiltered = query.clone();
+        let conditions = take_conditions(&mut unfiltered.relation);
+        // Without parameters, any use of one fails. A use of the clock fails, or leaves a placeholder in the plan.
+        let environment = Environment {
+            parameters: Vec::new(),
+            transaction_start: 0,
+            statement_start: 0,
+            time_zone: time_zone.to_owned(),
+        };
+        let mut lowering = Lowering::new(&environment, Strictness::Eager);
+        let field = Field::new("", catalog().arrow_type(PgType::TIMESTAMPTZ), false);
+        let clock = Placeholder::new_with_field("$clock".to_owned(), Some(Arc::new(field)));
+        lowering.statement_start = Expr::Placeholder(clock);
+        lowering.calls.now = lowering.statement_start.clone();
+        let lowered = lower_with(lowering, &unfiltered).ok()?;
+        let is_fixed = !lowered.strict_differs && !has_placeholder(&lowered.plan);
+        is_fixed.then_some(Self { shape: lowered.plan, conditions })
+    }
+}
+
+/// The conditions on the rows of a table.
+#[derive(Debug)]
+pub struct ScanConditions {
+    scan: TableScan,
+    conditions: Vec<Scalar>,
+}
+
+impl ScanConditions {
+    /// Plans the conditions for one execution. Also returns the columns that they read, which have the names of the table's.
+    pub fn lower(&self, environment: &Environment) -> Result<(Vec<Expr>, DFSchemaRef), Error> {
+        let mut lowering = Lowering::new(environment, Strictness::Strict);
+        let (rows, domain) = (lowering.table(&self.scan)?, Domain::none());
+        let conditions = self.conditions.iter().flat_map(conjuncts);
+        let exprs = conditions.map(|condition| lowering.expression(&rows, condition, &domain));
+        Ok((exprs.collect::<Result<_, _>>()?, Arc::clone(rows.plan.schema())))
+    }
+}
+
+/// Removes the filter from the table at the bottom of a chain of relations with one input each.
+fn take_conditions(relation: &mut Relation) -> Option<ScanConditions> {
+    let (scan, conditions) = match relation {
+        Relation::Map { input, .. } | Relation::FirstOfEach { input, .. } => {
+            return take_conditions(input);
+        }
+        Relation::Aggregate(aggregate) => return take_conditions(&mut aggregate.input),
+        Relation::Limit(limit) => return take_conditions(&mut limit.input),
+        Relation::Filter { input, conditions } => match input.as_ref() {
+            Relation::Table(scan) => (scan.clone(), conditions.clone()),
+            _ => return None,
+        },
+        _ => return None,
+    };
+    let is_renamed = scan.table.columns.iter().any(|column| is_computed_name(&column.name));
+    if is_renamed || conditions.iter().any(has_subquery) {
+        return None;
+    }
+    *relation = Relation::Table(scan.clone());
+    Some(ScanConditions { scan, conditions })
+}
+
+fn has_placeholder(plan: &LogicalPlan) -> bool {
+    let found = plan.apply_with_subqueries(|node| {
+        node.apply_expressions(|expr| {
+            Ok(match expr.exists(|part| Ok(matches!(part, Expr::Placeholder(_))))? {
+                true => TreeNodeRecursion::Stop,
+                false => TreeNodeRecursion::Continue,
+            })
+        })
+    });
+    !matches!(found, Ok(TreeNodeRecursion::Continue))
+}

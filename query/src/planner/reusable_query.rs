@@ -1,0 +1,151 @@
+//! Queries that run again without being bound and planned: constants, and [filtered scans](super::filtered_scan) whose
+//! parameters are all in the WHERE clause.
+//!
+//! An execution does so little on the access node that it stays on the thread of its session. Waking another thread would
+//! take longer.
+
+use std::sync::Arc;
+
+use arrow::{
+    array::{RecordBatch, RecordBatchOptions},
+    datatypes::SchemaRef,
+};
+use datafusion::{
+    common::{DFSchema, ScalarValue, tree_node::TreeNode as _},
+    execution::SendableRecordBatchStream,
+    logical_expr::{Expr, ExprSchemable as _, LogicalPlan, utils::split_conjunction},
+    physical_plan::stream::RecordBatchStreamAdapter,
+};
+use hypertide_sql::{
+    binder::tree::BoundQuery,
+    lower::{Environment, QueryTemplate, ScanConditions},
+};
+
+use super::{
+    context::QueryContext,
+    filtered_scan::{ScanShape, as_scan_condition, tested_rows},
+    plan_cache::ShapePlans,
+    query_plan::{named, result_columns},
+    query_task::{self, not_planned},
+};
+use crate::Error;
+
+/// Greatest size of the parameters with which a query runs on the thread of its session, in bytes.
+const PARAMETER_BYTES_MAX: usize = 16 << 10;
+
+/// A query that is ready for any values of its parameters.
+#[derive(Debug)]
+pub(crate) enum ReusableQuery {
+    /// The row of a query that selects only literals, such as `SELECT 1`.
+    Constant(RecordBatch),
+    /// A query over one table.
+    Scan(ReusableScan),
+}
+
+impl ReusableQuery {
+    /// Prepares a query; `None` if it has another form. `example` holds the values of one execution.
+    pub(crate) fn new(
+        query: &BoundQuery,
+        example: &Environment,
+        ctx: &QueryContext,
+    ) -> Option<Self> {
+        let QueryTemplate { shape, conditions } = QueryTemplate::of(query, &example.time_zone)?;
+        let columns = result_columns(query, &shape);
+        if let Some(values) = literal_row(&shape) {
+            let arrays = values.iter().map(|value| value.to_array().ok()).collect::<Option<_>>()?;
+            let one = RecordBatchOptions::new().with_row_count(Some(1));
+            return RecordBatch::try_new_with_options(columns, arrays, &one)
+                .ok()
+                .map(Self::Constant);
+        }
+        let shape = ScanShape::of_unfiltered(shape)?;
+        if let Some(conditions) = &conditions {
+            let (exprs, schema) = conditions.lower(example).ok()?;
+            // No scan tests a comparison with NULL, but other executions may have values.
+            let has_null = example.parameters.iter().any(ScalarValue::is_null);
+            let fits = |expr: &Expr| {
+                is_cheap(expr, &schema)
+                    && (has_null || as_scan_condition(expr, &shape.table).is_some())
+            };
+            exprs.iter().flat_map(split_conjunction).all(fits).then_some(())?;
+        }
+        let plans = ctx.plan_cache()?.plans_of(&shape)?;
+        Some(Self::Scan(ReusableScan { conditions, plans, columns }))
+    }
+}
+
+/// The conditions of a filtered scan, and the plans above it.
+#[derive(Debug)]
+pub(crate) struct ReusableScan {
+    conditions: Option<ScanConditions>,
+    plans: Arc<ShapePlans>,
+    columns: SchemaRef,
+}
+
+impl ReusableScan {
+    /// Runs the query; `None` if these values need a plan of their own, as NULL does.
+    pub(crate) async fn execute(
+        &self,
+        environment: &Environment,
+        ctx: &QueryContext,
+    ) -> Result<Option<SendableRecordBatchStream>, Error> {
+        if ScalarValue::size_of_vec(&environment.parameters) > PARAMETER_BYTES_MAX {
+            return Ok(None);
+        }
+        let conditions = match &self.conditions {
+            Some(conditions) => conditions.lower(environment)?.0,
+            None => Vec::new(),
+        };
+        let conditions = conditions.iter().flat_map(split_conjunction);
+        let Some(rows) = tested_rows(&self.plans.shape.table, conditions, ctx.statement())? else {
+            return Ok(None);
+        };
+        let plan = match self.plans.cached(&rows)? {
+            Some(plan) => plan,
+            None => {
+                let (plans, owned) = (Arc::clone(&self.plans), ctx.clone());
+                let planning =
+                    async move { plans.create(&rows, &owned).await.map_err(not_planned) };
+                query_task::on_query_threads(ctx, Box::pin(planning)).await?
+            }
+        };
+        let rows = query_task::execute_physical(ctx, plan).await?;
+        Ok(Some(named(rows, Arc::clone(&self.columns))))
+    }
+}
+
+/// Returns a stream of one batch.
+pub(crate) fn single_batch(batch: RecordBatch) -> SendableRecordBatchStream {
+    Box::pin(RecordBatchStreamAdapter::new(batch.schema(), futures::stream::iter([Ok(batch)])))
+}
+
+/// Returns the values of a plan that only selects literals.
+fn literal_row(plan: &LogicalPlan) -> Option<Vec<&ScalarValue>> {
+    let projection = match plan {
+        LogicalPlan::EmptyRelation(empty) if empty.produce_one_row => return Some(Vec::new()),
+        LogicalPlan::Projection(projection) => projection,
+        _ => return None,
+    };
+    let below = literal_row(&projection.input)?;
+    let values = projection.expr.iter().map(|expr| {
+        match if let Expr::Alias(alias) = expr { alias.expr.as_ref() } else { expr } {
+            Expr::Column(column) => {
+                below.get(projection.input.schema().maybe_index_of_column(column)?).copied()
+            }
+            other => other.as_literal(),
+        }
+    });
+    values.collect()
+}
+
+/// Returns true if the constants of a condition take little time whatever their values: its functions compute dates and times,
+/// or numbers from numbers.
+fn is_cheap(condition: &Expr, schema: &DFSchema) -> bool {
+    let is_primitive = |expr: &Expr| expr.get_type(schema).is_ok_and(|own| own.is_primitive());
+    let may_take_long = |part: &Expr| {
+        let Expr::ScalarFunction(call) = part else { return Ok(false) };
+        let is_arithmetic = is_primitive(part) && call.args.iter().all(is_primitive);
+        Ok(!is_arithmetic && !part.get_type(schema)?.is_temporal())
+    };
+    condition.exists(may_take_long).is_ok_and(|found| !found)
+}
