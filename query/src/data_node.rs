@@ -43,7 +43,7 @@ use tonic::{Request, Response, Status};
 
 use self::{
     preparation::FragmentPreparer,
-    replies::{Replies, ReplySender},
+    replies::{ReplySender, ReplyStream},
 };
 use crate::{
     Error, OwnRows,
@@ -233,7 +233,7 @@ fn encode_error(error: arrow_flight::error::FlightError) -> RpcError {
 
 #[tonic::async_trait]
 impl Fragments for FragmentService {
-    type ExecuteStream = Replies;
+    type ExecuteStream = ReplyStream;
 
     async fn execute(
         &self,
@@ -249,6 +249,6 @@ impl Fragments for FragmentService {
             let outcome = outcome.unwrap_or_else(|_| Err(out_of_time()));
             output.finish(outcome.inspect_err(|_| metrics::fragment_failed())).await;
         };
-        Ok(Response::new(Replies::start(self.pool.handle(), fragment).await?))
+        Ok(Response::new(ReplyStream::start(self.pool.handle(), fragment).await?))
     }
 }

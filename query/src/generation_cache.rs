@@ -11,9 +11,9 @@ use std::{
 const GENERATION_ENTRIES: usize = 256;
 
 /// A map with at most twice [`GENERATION_ENTRIES`] entries, shared by threads.
-pub(crate) struct GenerationCache<K, V>(Mutex<Generations<K, V>>);
+pub(crate) struct GenerationCache<K, V>(Mutex<CacheGenerations<K, V>>);
 
-struct Generations<K, V> {
+struct CacheGenerations<K, V> {
     current: HashMap<K, V>,
     previous: HashMap<K, V>,
 }
@@ -34,7 +34,7 @@ impl<K: Eq + Hash, V: Clone> GenerationCache<K, V> {
     /// Adds or replaces the value of a key.
     pub(crate) fn insert(&self, key: K, value: V) {
         let mut entries = self.lock();
-        let Generations { current, previous } = &mut *entries;
+        let CacheGenerations { current, previous } = &mut *entries;
         let evicted = (current.len() >= GENERATION_ENTRIES)
             .then(|| std::mem::replace(previous, std::mem::take(current)));
         current.insert(key, value);
@@ -43,14 +43,14 @@ impl<K: Eq + Hash, V: Clone> GenerationCache<K, V> {
         drop(evicted);
     }
 
-    fn lock(&self) -> MutexGuard<'_, Generations<K, V>> {
+    fn lock(&self) -> MutexGuard<'_, CacheGenerations<K, V>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl<K, V> Default for GenerationCache<K, V> {
     fn default() -> Self {
-        Self(Mutex::new(Generations { current: HashMap::new(), previous: HashMap::new() }))
+        Self(Mutex::new(CacheGenerations { current: HashMap::new(), previous: HashMap::new() }))
     }
 }
 

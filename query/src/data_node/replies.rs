@@ -57,14 +57,14 @@ impl ReplySender {
 
 /// Result messages of a running fragment; dropping the stream aborts the fragment.
 #[derive(Debug)]
-pub struct Replies {
+pub struct ReplyStream {
     groups: mpsc::Receiver<ReplyGroup>,
     current: vec::IntoIter<ExecuteReply>,
     has_ended: bool,
     task: AbortHandle,
 }
 
-impl Replies {
+impl ReplyStream {
     /// Starts a fragment on these threads, and waits for its first messages.
     pub(super) async fn start<F: Future<Output = ()> + Send + 'static>(
         threads: &Handle,
@@ -84,7 +84,7 @@ impl Replies {
     }
 }
 
-impl Stream for Replies {
+impl Stream for ReplyStream {
     type Item = Result<ExecuteReply, Status>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
@@ -105,7 +105,7 @@ impl Stream for Replies {
     }
 }
 
-impl Drop for Replies {
+impl Drop for ReplyStream {
     fn drop(&mut self) {
         self.task.abort();
     }
@@ -133,7 +133,7 @@ mod tests {
                 sender.finish(Ok(FragmentMetrics::default())).await;
             }
         };
-        Replies::start(&Handle::current(), fragment).await?.try_collect().await
+        ReplyStream::start(&Handle::current(), fragment).await?.try_collect().await
     }
 
     #[tokio::test]

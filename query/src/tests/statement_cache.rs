@@ -20,13 +20,13 @@ pub(super) fn is_reusable(cluster: &Cluster, session: &mut Session, sql: &str) -
 }
 
 /// A session with the cache and one without, which get the same statements.
-struct Twins {
+struct TwinSessions {
     cluster: Cluster,
     cached: Session,
     planned: Session,
 }
 
-impl Twins {
+impl TwinSessions {
     /// Starts a cluster with the hypertable `m`: six hosts with a row for each hour of ten days.
     fn start() -> Self {
         let cluster = Cluster::start(3);
@@ -55,7 +55,7 @@ impl Twins {
         output
     }
 
-    /// Like [`Twins::both`], often enough to fill all caches.
+    /// Like [`TwinSessions::both`], often enough to fill all caches.
     fn repeat(&mut self, sql: &str) -> String {
         (0..4).map(|_| self.both(sql)).last().expect("it ran")
     }
@@ -69,7 +69,7 @@ impl Twins {
 
 #[test]
 fn other_parameters_give_other_rows() {
-    let mut twins = Twins::start();
+    let mut twins = TwinSessions::start();
     let queries = [
         "SELECT * FROM m WHERE host = $1 AND time < $2 ORDER BY time DESC LIMIT 2",
         "SELECT count(*), min(v), max(time) FROM m WHERE host >= $1 AND time < $2",
@@ -91,7 +91,7 @@ fn other_parameters_give_other_rows() {
 
 #[test]
 fn parameters_and_the_clock_are_never_kept_in_a_plan() {
-    let mut twins = Twins::start();
+    let mut twins = TwinSessions::start();
     let queries = [
         "SELECT v FROM m ORDER BY v LIMIT 2 OFFSET $1",
         "SELECT max(v + $1) FROM m",
@@ -118,7 +118,7 @@ fn parameters_and_the_clock_are_never_kept_in_a_plan() {
 
 #[test]
 fn queries_that_differ_only_in_a_hidden_part_do_not_share_an_entry() {
-    let mut twins = Twins::start();
+    let mut twins = TwinSessions::start();
     for host in ["h1", "h2"] {
         twins.both(&format!("PREPARE q AS SELECT max(v) AS password FROM m WHERE host = '{host}'"));
         twins.repeat("EXECUTE q");
@@ -128,7 +128,7 @@ fn queries_that_differ_only_in_a_hidden_part_do_not_share_an_entry() {
 
 #[test]
 fn changes_of_definitions_rights_and_settings_take_effect_at_once() {
-    let mut twins = Twins::start();
+    let mut twins = TwinSessions::start();
     twins.change("CREATE ROLE reader");
     twins.change("GRANT pg_read_all_data TO reader");
     twins.change("CREATE VIEW w AS SELECT time, v FROM m WHERE host = 'h1'");
@@ -162,7 +162,7 @@ fn changes_of_definitions_rights_and_settings_take_effect_at_once() {
 /// Without a hash dimension, consecutive chunks lie on different nodes.
 #[test]
 fn the_first_rows_by_time_come_from_as_few_nodes_as_possible() {
-    let mut twins = Twins::start();
+    let mut twins = TwinSessions::start();
     twins.change("CREATE TABLE steps (n bigint NOT NULL, v int)");
     twins.change("SELECT create_distributed_hypertable('steps', 'n', chunk_time_interval => 10)");
     twins.change("INSERT INTO steps SELECT i / 2 - 30, i - 60 FROM generate_series(0, 119) i");
@@ -186,7 +186,7 @@ fn the_first_rows_by_time_come_from_as_few_nodes_as_possible() {
 
 #[test]
 fn a_block_sees_its_own_rows_and_tables() {
-    let mut twins = Twins::start();
+    let mut twins = TwinSessions::start();
     let query = "SELECT * FROM m WHERE host = 'h1' ORDER BY time DESC LIMIT 1";
     let committed = twins.repeat(query);
     let mut run = |sql| twins.cluster.run(&mut twins.cached, sql);
