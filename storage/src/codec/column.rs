@@ -1,4 +1,4 @@
-//! Encodes and decodes a block of a column, and chooses the encoding by measured size.
+//! Encodes a block of a column, and chooses the encoding by measured size. [`decoder`] reads it.
 //!
 //! ```text
 //! body  validity bitmap, if some but not all rows are null | encoded values
@@ -9,29 +9,25 @@
 //! saves enough. With [`Effort::Strong`], for rows that rarely change, pco is tried as well and zstd uses a higher
 //! level.
 
-use std::{borrow::Cow, sync::Arc};
+mod decoder;
+
+use std::borrow::Cow;
 
 use arrow::{
-    array::{
-        Array, ArrayRef, ArrowPrimitiveType, AsArray, BooleanArray, DictionaryArray,
-        GenericByteArray, PrimitiveArray, new_null_array,
-    },
-    buffer::{BooleanBuffer, Buffer, NullBuffer},
-    compute,
+    array::{Array, ArrowPrimitiveType, AsArray, GenericByteArray},
     datatypes::{
-        ArrowNativeType, BinaryType, ByteArrayType, DataType, Date32Type, Decimal128Type,
-        Float32Type, Float64Type, Int16Type, Int32Type, Int64Type, TimeUnit,
-        TimestampMicrosecondType, Utf8Type,
+        BinaryType, ByteArrayType, DataType, Date32Type, Decimal128Type, Float32Type, Float64Type,
+        Int16Type, Int32Type, Int64Type, TimeUnit, TimestampMicrosecondType, Utf8Type,
     },
 };
 
+pub(crate) use self::decoder::{decode, decode_selected};
 use super::{
     CodecError,
-    bytes::Reader,
     floats::{self, Real, Scaled},
     ints::{self, Layout, Plan},
     squeeze::{self, Effort},
-    strings::{self, Decoded, Dictionary, DictionaryEntries, Strings},
+    strings::{Dictionary, Strings},
 };
 
 /// All rows are null; there is no body.
@@ -383,222 +379,4 @@ impl Shape {
         }
         Ok(())
     }
-}
-
-/// Decodes a block. The caller must limit its number of rows.
-pub(crate) fn decode(
-    data_type: &DataType,
-    shape: &Shape,
-    stored: &[u8],
-) -> Result<ArrayRef, CodecError> {
-    shape.check()?;
-    if shape.encoding == NULLS {
-        let empty = shape.nulls == shape.rows && stored.is_empty();
-        let nulls = || new_null_array(data_type, shape.rows as usize);
-        return empty.then(nulls).ok_or(CodecError::Wrong("a block of nulls has a body"));
-    }
-    read_body(shape, stored, |reader, nulls| read_values(reader, data_type, shape, nulls))
-}
-
-/// Decodes only the selected rows of a block; `selected` has a bit for each row. `None` if that takes as long as decoding all,
-/// which is the case unless the block holds texts with a dictionary and without nulls.
-pub(crate) fn decode_selected(
-    data_type: &DataType,
-    shape: &Shape,
-    stored: &[u8],
-    selected: &BooleanBuffer,
-) -> Result<Option<ArrayRef>, CodecError> {
-    if *data_type != DataType::Utf8 || shape.encoding != DICTIONARY_STRINGS || shape.nulls > 0 {
-        return Ok(None);
-    }
-    shape.check()?;
-    let texts = read_body(shape, stored, |reader, _| {
-        let value_bytes = shape.value_bytes as usize;
-        byte_array::<Utf8Type>(
-            strings::decode_dictionary(reader, selected, value_bytes, None)?,
-            None,
-        )
-    });
-    texts.map(Some)
-}
-
-/// Decompresses a body and reads its validity bitmap. `read` must read all the rest.
-fn read_body(
-    shape: &Shape,
-    stored: &[u8],
-    read: impl FnOnce(&mut Reader<'_>, Option<NullBuffer>) -> Result<ArrayRef, CodecError>,
-) -> Result<ArrayRef, CodecError> {
-    let body = match shape.squeezed {
-        true => Cow::Owned(squeeze::decompress(stored, shape.body_bytes as usize)?),
-        false => Cow::Borrowed(stored),
-    };
-    if body.len() != shape.body_bytes as usize {
-        return Err(CodecError::Wrong("the body does not have the expected size"));
-    }
-    let mut reader = Reader::new(&body);
-    let nulls = read_validity(&mut reader, shape)?;
-    let array = read(&mut reader, nulls)?;
-    reader.finish()?;
-    Ok(array)
-}
-
-fn read_validity(reader: &mut Reader<'_>, shape: &Shape) -> Result<Option<NullBuffer>, CodecError> {
-    if shape.nulls == 0 {
-        return Ok(None);
-    }
-    let nulls = NullBuffer::new(read_bitmap(reader, shape.rows as usize)?);
-    if nulls.null_count() != shape.nulls as usize {
-        return Err(CodecError::Wrong("the bitmap does not have the expected number of nulls"));
-    }
-    Ok(Some(nulls))
-}
-
-fn read_bitmap(reader: &mut Reader<'_>, rows: usize) -> Result<BooleanBuffer, CodecError> {
-    let bytes = reader.take(rows.div_ceil(8))?;
-    Ok(BooleanBuffer::new(Buffer::from(bytes), 0, rows))
-}
-
-fn read_values(
-    reader: &mut Reader<'_>,
-    data_type: &DataType,
-    shape: &Shape,
-    nulls: Option<NullBuffer>,
-) -> Result<ArrayRef, CodecError> {
-    match data_type {
-        DataType::Int16 => narrow::<Int16Type>(read_integers(reader, shape)?, nulls),
-        DataType::Int32 => narrow::<Int32Type>(read_integers(reader, shape)?, nulls),
-        DataType::Date32 => narrow::<Date32Type>(read_integers(reader, shape)?, nulls),
-        DataType::Int64 => {
-            Ok(Arc::new(primitive::<Int64Type>(read_integers(reader, shape)?, nulls)?))
-        }
-        DataType::Timestamp(TimeUnit::Microsecond, zone) => {
-            let values = read_integers(reader, shape)?;
-            let array = primitive::<TimestampMicrosecondType>(values, nulls)?;
-            Ok(Arc::new(array.with_timezone_opt(zone.clone())))
-        }
-        DataType::Float32 => {
-            Ok(Arc::new(primitive::<Float32Type>(read_floats(reader, shape)?, nulls)?))
-        }
-        DataType::Float64 => {
-            Ok(Arc::new(primitive::<Float64Type>(read_floats(reader, shape)?, nulls)?))
-        }
-        DataType::Decimal128(precision, scale) => {
-            let array = primitive::<Decimal128Type>(read_decimals(reader, shape)?, nulls)?;
-            let array = array.with_precision_and_scale(*precision, *scale);
-            Ok(Arc::new(array.map_err(|_| OTHER_TYPE)?))
-        }
-        DataType::Boolean if shape.encoding == BOOLEANS => {
-            let bits = read_bitmap(reader, shape.rows as usize)?;
-            Ok(Arc::new(BooleanArray::new(bits, nulls)))
-        }
-        DataType::Utf8 => read_strings::<Utf8Type>(reader, shape, nulls),
-        DataType::Binary => read_strings::<BinaryType>(reader, shape, nulls),
-        DataType::Dictionary(key, value) if **key == DataType::Int32 => match **value {
-            DataType::Utf8 => read_dictionary::<Utf8Type>(reader, shape, nulls),
-            DataType::Binary => read_dictionary::<BinaryType>(reader, shape, nulls),
-            _ => Err(OTHER_TYPE),
-        },
-        _ => Err(OTHER_TYPE),
-    }
-}
-
-fn read_integers(reader: &mut Reader<'_>, shape: &Shape) -> Result<Vec<i64>, CodecError> {
-    match shape.encoding {
-        INTEGERS => ints::decode(reader, shape.rows as usize),
-        _ => Err(OTHER_TYPE),
-    }
-}
-
-fn read_floats<R: Real>(reader: &mut Reader<'_>, shape: &Shape) -> Result<Vec<R>, CodecError> {
-    match shape.encoding {
-        SCALED_FLOATS => floats::decode_scaled(reader, shape.rows as usize),
-        FLOAT_BITS => floats::decode_bits(reader, shape.rows as usize),
-        COLD_FLOATS => floats::decode_cold(reader, shape.rows as usize),
-        _ => Err(OTHER_TYPE),
-    }
-}
-
-fn read_decimals(reader: &mut Reader<'_>, shape: &Shape) -> Result<Vec<i128>, CodecError> {
-    let rows = shape.rows as usize;
-    match shape.encoding {
-        INTEGERS => Ok(ints::decode(reader, rows)?.into_iter().map(i128::from).collect()),
-        WIDE_INTEGERS => {
-            let upper = ints::decode(reader, rows)?;
-            let lower = ints::decode(reader, rows)?;
-            let join = |(upper, lower): (i64, i64)| {
-                i128::from(upper) << 64 | i128::from(lower.cast_unsigned())
-            };
-            Ok(upper.into_iter().zip(lower).map(join).collect())
-        }
-        _ => Err(OTHER_TYPE),
-    }
-}
-
-fn read_strings<T: ByteArrayType<Offset = i32>>(
-    reader: &mut Reader<'_>,
-    shape: &Shape,
-    nulls: Option<NullBuffer>,
-) -> Result<ArrayRef, CodecError> {
-    let (rows, value_bytes) = (shape.rows as usize, shape.value_bytes as usize);
-    let decoded = match shape.encoding {
-        PLAIN_STRINGS => strings::decode_plain(reader, rows, value_bytes)?,
-        DICTIONARY_STRINGS => {
-            let all = BooleanBuffer::new_set(rows);
-            strings::decode_dictionary(reader, &all, value_bytes, nulls.as_ref())?
-        }
-        _ => return Err(OTHER_TYPE),
-    };
-    byte_array::<T>(decoded, nulls)
-}
-
-fn byte_array<T: ByteArrayType<Offset = i32>>(
-    (offsets, bytes): Decoded,
-    nulls: Option<NullBuffer>,
-) -> Result<ArrayRef, CodecError> {
-    let array = GenericByteArray::<T>::try_new(offsets, bytes.into(), nulls);
-    Ok(Arc::new(array.map_err(|_| CodecError::Wrong("a text is not UTF-8"))?))
-}
-
-/// Decodes strings as a dictionary array, without copying each row if they are stored with a dictionary.
-fn read_dictionary<T: ByteArrayType<Offset = i32>>(
-    reader: &mut Reader<'_>,
-    shape: &Shape,
-    nulls: Option<NullBuffer>,
-) -> Result<ArrayRef, CodecError> {
-    if shape.encoding != DICTIONARY_STRINGS {
-        let plain = read_strings::<T>(reader, shape, nulls)?;
-        let wanted = DataType::Dictionary(Box::new(DataType::Int32), Box::new(T::DATA_TYPE));
-        return compute::cast(&plain, &wanted).map_err(|_| OTHER_TYPE);
-    }
-    let DictionaryEntries { offsets, bytes } =
-        DictionaryEntries::read(reader, shape.rows as usize)?;
-    // An id that does not fit becomes -1, which is never in the dictionary.
-    let ids = ints::decode_as(reader, shape.rows as usize, |id| i32::try_from(id).unwrap_or(-1))?;
-    let array = DictionaryArray::<Int32Type>::try_new(
-        PrimitiveArray::try_new(ids.into(), nulls).map_err(|_| OTHER_TYPE)?,
-        byte_array::<T>((offsets, bytes.to_vec()), None)?,
-    );
-    Ok(Arc::new(array.map_err(|_| CodecError::Wrong("an id is not in the dictionary"))?))
-}
-
-fn primitive<T: ArrowPrimitiveType>(
-    values: Vec<T::Native>,
-    nulls: Option<NullBuffer>,
-) -> Result<PrimitiveArray<T>, CodecError>
-where
-    T::Native: ArrowNativeType,
-{
-    PrimitiveArray::try_new(values.into(), nulls)
-        .map_err(|_| CodecError::Wrong("the block does not have one value per row"))
-}
-
-/// Converts integers to a narrower type; fails if one does not fit.
-fn narrow<T: ArrowPrimitiveType<Native: TryFrom<i64>>>(
-    values: Vec<i64>,
-    nulls: Option<NullBuffer>,
-) -> Result<ArrayRef, CodecError> {
-    let values: Result<Vec<T::Native>, _> = values.into_iter().map(T::Native::try_from).collect();
-    let values =
-        values.map_err(|_| CodecError::Wrong("an integer is out of range for its type"))?;
-    Ok(Arc::new(primitive::<T>(values, nulls)?))
 }

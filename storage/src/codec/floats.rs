@@ -15,6 +15,7 @@ use super::{
     bytes::Reader,
     cold,
     ints::{self, Plan},
+    row_mask::RowMask,
 };
 
 /// The powers of ten that are tried. Values with more decimal digits than these are noise, not decimals.
@@ -165,10 +166,10 @@ pub(crate) fn decode_cold<R: Real>(
     cold::decompress(reader.take(bytes.len())?, count)
 }
 
-/// Reads `count` floats that [`Scaled`] wrote.
-pub(crate) fn decode_scaled<R: Real>(
+/// Reads the selected ones of the floats that [`Scaled`] wrote.
+pub(super) fn decode_scaled<R: Real>(
     reader: &mut Reader<'_>,
-    count: usize,
+    mask: &RowMask,
 ) -> Result<Vec<R>, CodecError> {
     let id = reader.u8()?;
     let unknown = CodecError::Unknown { what: "exponent of floats", id };
@@ -178,14 +179,18 @@ pub(crate) fn decode_scaled<R: Real>(
     let bits = reader.take(exceptions * R::BYTES)?.chunks_exact(R::BYTES);
     let mut values: Vec<R> = match id {
         // Skips the division by one to save time.
-        0 => ints::decode_as(reader, count, |whole| R::narrow(whole as f64))?,
-        _ => ints::decode_as(reader, count, |scaled| unscale(scaled, power))?,
+        0 => ints::decode_as(reader, mask, |whole| R::narrow(whole as f64))?,
+        _ => ints::decode_as(reader, mask, |scaled| unscale(scaled, power))?,
     };
     for (position, bytes) in positions.iter().zip(bits) {
-        let value = values
-            .get_mut(usize::from(u16::from_le_bytes(*position)))
-            .ok_or(CodecError::Wrong("the position of an exception is out of range"))?;
-        *value = R::from_bits(bytes.iter().rev().fold(0, |all, byte| all << 8 | u64::from(*byte)));
+        let row = usize::from(u16::from_le_bytes(*position));
+        if row >= mask.rows() {
+            return Err(CodecError::Wrong("the position of an exception is out of range"));
+        }
+        if let Some(value) = mask.position_of(row).and_then(|at| values.get_mut(at)) {
+            let bits = bytes.iter().rev().fold(0, |all, byte| all << 8 | u64::from(*byte));
+            *value = R::from_bits(bits);
+        }
     }
     Ok(values)
 }
@@ -195,12 +200,12 @@ pub(crate) fn to_bits<R: Real>(values: &[R]) -> Vec<i64> {
     values.iter().map(|value| value.bits().cast_signed()).collect()
 }
 
-/// Reads `count` floats that are stored as their bits.
-pub(crate) fn decode_bits<R: Real>(
+/// Reads the selected ones of the floats that are stored as their bits.
+pub(super) fn decode_bits<R: Real>(
     reader: &mut Reader<'_>,
-    count: usize,
+    mask: &RowMask,
 ) -> Result<Vec<R>, CodecError> {
-    ints::decode_as(reader, count, |bits| R::from_bits(bits.cast_unsigned()))
+    ints::decode_as(reader, mask, |bits| R::from_bits(bits.cast_unsigned()))
 }
 
 #[cfg(test)]
@@ -215,9 +220,10 @@ mod tests {
 
     /// Round-trips the values in both encodings. Returns the size of the scaled form, if it exists.
     fn round_trip<R: Real>(values: &[R]) -> Option<usize> {
+        let all = RowMask::all(values.len());
         let mut out = Vec::new();
         Plan::of_values(&to_bits(values)).put(Layout::Bytes, &mut out);
-        let back = decode_bits::<R>(&mut Reader::new(&out), values.len()).expect("decodes");
+        let back = decode_bits::<R>(&mut Reader::new(&out), &all).expect("decodes");
         assert_eq!(bits_of(&back), bits_of(values));
         let mut out = Vec::new();
         if put_cold(values, &mut out) {
@@ -231,9 +237,12 @@ mod tests {
             true
         }));
         let mut reader = Reader::new(&out);
-        let back = decode_scaled::<R>(&mut reader, values.len()).expect("decodes");
+        let back = decode_scaled::<R>(&mut reader, &all).expect("decodes");
         assert_eq!(bits_of(&back), bits_of(values));
         assert_eq!(reader.finish(), Ok(()));
+        let odd = RowMask::of(&(0..values.len()).map(|row| row % 2 == 1).collect());
+        let back = decode_scaled::<R>(&mut Reader::new(&out), &odd).expect("decodes");
+        assert_eq!(bits_of(&back), Vec::from_iter(bits_of(values).into_iter().skip(1).step_by(2)));
         Some(out.len())
     }
 
@@ -254,8 +263,8 @@ mod tests {
 
         #[test]
         fn any_bytes_are_read_without_panic(bytes: Vec<u8>, count in 0usize..300) {
-            let _ = decode_scaled::<f64>(&mut Reader::new(&bytes), count);
-            let _ = decode_scaled::<f32>(&mut Reader::new(&bytes), count);
+            let _ = decode_scaled::<f64>(&mut Reader::new(&bytes), &RowMask::all(count));
+            let _ = decode_scaled::<f32>(&mut Reader::new(&bytes), &RowMask::all(count));
             let _ = decode_cold::<f64>(&mut Reader::new(&bytes), count);
         }
     }

@@ -29,15 +29,15 @@
 
 mod decoder;
 
-pub(crate) use self::decoder::{decode, decode_as, decode_repeats};
+pub(super) use self::decoder::{decode, decode_as, decode_repeats};
 use super::{
     bits::{self, SLACK_BYTES},
     bytes::{put_sized, put_varint},
-    cold, squeeze,
+    cold,
+    row_mask::RUN,
+    squeeze,
 };
 
-/// Number of residuals that share a base and a width. A multiple of 64, so that each run ends at a full word.
-const RUN: usize = 128;
 /// The highest order.
 const ORDER_MAX: usize = 2;
 /// Minimum average length of runs of equal values for [`put_repeats`].
@@ -49,6 +49,7 @@ const PLANES: u8 = 2;
 const REPEATS: u8 = 3;
 const COLD: u8 = 4;
 
+// Each run of packed numbers ends at a full word.
 const _: () = assert!(RUN.is_multiple_of(64));
 
 /// Layout of residuals.
@@ -289,7 +290,10 @@ pub(crate) fn put_cold(values: &[i64], order: usize, out: &mut Vec<u8>) -> bool 
 mod tests {
     use proptest::prelude::*;
 
-    use super::{super::Reader, *};
+    use super::{
+        super::{Reader, row_mask::RowMask},
+        *,
+    };
 
     fn round_trip(values: &[i64]) -> usize {
         let (best, plain) = (Plan::best(values), Plan::of_values(values));
@@ -305,6 +309,7 @@ mod tests {
             let mut reader = Reader::new(&out);
             assert_eq!(decode(&mut reader, values.len()).as_deref(), Ok(values), "{layout:?}");
             assert_eq!(reader.finish(), Ok(()));
+            check_selections(&out, values);
             out.len()
         });
         for cold in [false, true] {
@@ -315,11 +320,25 @@ mod tests {
                 let mut reader = Reader::new(&out);
                 assert_eq!(decode(&mut reader, values.len()).as_deref(), Ok(values));
                 assert_eq!(reader.finish(), Ok(()));
+                check_selections(&out, values);
             } else {
                 assert!(out.is_empty());
             }
         }
         encoded[0]
+    }
+
+    /// Decodes no row, the first rows, the last rows, and scattered ones.
+    fn check_selections(stream: &[u8], values: &[i64]) {
+        let selections: [fn(usize) -> bool; 4] =
+            [|_| false, |row| row < 130, |row| row > 260, |row| row / RUN != 1 && row % 7 < 2];
+        for is_selected in selections {
+            let mask = RowMask::of(&(0..values.len()).map(is_selected).collect());
+            let expected = (0..values.len()).filter(|row| is_selected(*row)).map(|row| values[row]);
+            let mut reader = Reader::new(stream);
+            assert_eq!(decode_as(&mut reader, &mask, |value| value), Ok(expected.collect()));
+            assert_eq!(reader.finish(), Ok(()));
+        }
     }
 
     /// Integers of all patterns: random, small, walking, regular, constant, and in runs.

@@ -9,6 +9,8 @@
 //! - [`cold`]: pco, for data that rarely changes.
 //! - [`mod@squeeze`]: zstd with bounded output.
 //!
+//! Decoders of numbers return only the rows that a [`row_mask`] selects.
+//!
 //! Measured as columns of a segment in blocks of 8,192 values, with normal effort (`cargo bench -p hypertide-storage --
 //! code`), on one core of an idle 2-core EPYC machine:
 //!
@@ -36,6 +38,7 @@ mod column;
 mod error;
 mod floats;
 mod ints;
+mod row_mask;
 mod squeeze;
 mod strings;
 

@@ -270,8 +270,9 @@ impl Segment {
         extent: &[u8],
         selected: &BooleanBuffer,
     ) -> Result<Option<ArrayRef>, SegmentError> {
-        let is_stored_text = |entry: &&Entry| entry.place.len > 0 && *data_type == DataType::Utf8;
-        let Some(entry) = self.entry(block, column).filter(is_stored_text) else { return Ok(None) };
+        let may_skip_rows = data_type.is_primitive() || *data_type == DataType::Utf8;
+        let entry = self.entry(block, column).filter(|entry| entry.place.len > 0 && may_skip_rows);
+        let Some(entry) = entry else { return Ok(None) };
         verified_body(entry, Address::block(self.key, column, block), extent)
             .and_then(|(shape, stored)| {
                 Ok(codec::decode_selected(data_type, &shape, stored, selected)?)

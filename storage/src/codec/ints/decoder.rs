@@ -1,44 +1,49 @@
 //! Decodes streams of integers. It unpacks one run at a time, so that the run stays in the L1 cache, and then sums, converts
-//! and stores each value in one pass.
+//! and stores each value in one pass. Runs without a selected row are only summed, or skipped.
 
 use std::{
     borrow::Cow,
-    iter::{repeat, zip},
+    iter::{repeat_n, zip},
     ops::{BitOrAssign, Shl},
 };
 
-use super::{COLD, CONSTANT, PACKED, PLANES, REPEATS, RUN};
+use super::{COLD, CONSTANT, PACKED, PLANES, REPEATS};
 use crate::codec::{
     CodecError,
     bits::{self, SLACK_BYTES},
     bytes::Reader,
-    cold, squeeze,
+    cold,
+    row_mask::{RUN, RowMask, RunMask},
+    squeeze,
 };
 
 /// Reads a stream of `count` values. The caller must limit `count`.
-pub(crate) fn decode(reader: &mut Reader<'_>, count: usize) -> Result<Vec<i64>, CodecError> {
-    decode_as(reader, count, |value| value)
-}
-
-/// Like [`decode`], but converts each value.
-pub(crate) fn decode_as<T: Copy + Default>(
+pub(in crate::codec) fn decode(
     reader: &mut Reader<'_>,
     count: usize,
+) -> Result<Vec<i64>, CodecError> {
+    decode_as(reader, &RowMask::all(count), |value| value)
+}
+
+/// Like [`decode`], but returns only the selected values, and converts them.
+pub(in crate::codec) fn decode_as<T: Copy>(
+    reader: &mut Reader<'_>,
+    mask: &RowMask,
     convert: impl Fn(i64) -> T,
 ) -> Result<Vec<T>, CodecError> {
-    let Some(repeats) = decode_repeats(reader, count)? else {
-        return decode_plain(reader, count, convert);
+    let Some(repeats) = decode_repeats(reader, mask.rows())? else {
+        return decode_plain(reader, mask, convert);
     };
-    let mut values = Vec::with_capacity(count);
+    let mut values = Vec::with_capacity(mask.rows());
     for (value, times) in repeats {
         values.resize(values.len() + times, convert(value));
     }
-    Ok(values)
+    Ok(mask.filter(values))
 }
 
 /// Reads a stream of `count` values that is stored as repeats, and returns each value with its number of repetitions. For other
 /// layouts it returns `None` and reads nothing.
-pub(crate) fn decode_repeats(
+pub(in crate::codec) fn decode_repeats(
     reader: &mut Reader<'_>,
     count: usize,
 ) -> Result<Option<Vec<(i64, usize)>>, CodecError> {
@@ -54,7 +59,7 @@ pub(crate) fn decode_repeats(
     if runs > count {
         return Err(OTHER_COUNT);
     }
-    let mut inner = || decode_plain(reader, runs, |value| value);
+    let mut inner = || decode_plain(reader, &RowMask::all(runs), |value| value);
     let mut left = count;
     let repeats = zip(inner()?, inner()?).map(|(value, less_one)| {
         let times = usize::try_from(less_one).ok().and_then(|times| times.checked_add(1));
@@ -67,43 +72,51 @@ pub(crate) fn decode_repeats(
 }
 
 /// Reads all layouts except for repeats, which contain streams of the others.
-fn decode_plain<T: Copy + Default>(
+fn decode_plain<T: Copy>(
     reader: &mut Reader<'_>,
-    count: usize,
+    mask: &RowMask,
     convert: impl Fn(i64) -> T,
 ) -> Result<Vec<T>, CodecError> {
     let layout = reader.u8()?;
-    let mut sums = RunningSums::read(reader, convert)?;
-    let mut values = vec![T::default(); count];
+    let mut sums = RunningSums::read(reader, mask, convert)?;
     match layout {
-        CONSTANT => sums.store(repeat(reader.i64()?), &mut values),
-        PACKED => decode_packed(reader, &mut sums, &mut values)?,
+        CONSTANT => {
+            let residual = reader.i64()?;
+            mask.runs().for_each(|run| sums.add_run(repeat_n(residual, run.rows), run));
+        }
+        PACKED => decode_packed(reader, mask, &mut sums)?,
         PLANES => {
-            let planes = Planes::read(reader, sums.order, count)?;
+            let planes = Planes::read(reader, sums.order, mask.rows())?;
             // The processor combines four times as many numbers at once if they have 16 bits.
             match planes.bits * planes.bytes.len() <= u16::BITS as usize {
-                true => planes.decode::<u16, _, _>(&mut sums, &mut values),
-                false => planes.decode::<u64, _, _>(&mut sums, &mut values),
+                true => planes.decode::<u16, _, _>(mask, &mut sums),
+                false => planes.decode::<u64, _, _>(mask, &mut sums),
             }
         }
         COLD if sums.order == 0 => {
-            sums.store(cold::decompress_integers(reader.sized()?, count)?, &mut values);
+            let values = cold::decompress_integers(reader.sized()?, mask.rows())?;
+            for (run, values) in zip(mask.runs(), values.chunks(RUN)) {
+                sums.add_run(values.iter().copied(), run);
+            }
         }
         id => return Err(CodecError::Unknown { what: "layout of integers", id }),
     }
-    Ok(values)
+    Ok(sums.values)
 }
 
-/// Sums up residuals, starting from the seeds, and converts the results.
-struct RunningSums<F> {
+/// Sums up residuals, starting from the seeds, and collects the converted values of the selected rows.
+struct RunningSums<T, F> {
     order: u8,
     value: i64,
     delta: i64,
     convert: F,
+    values: Vec<T>,
+    /// Final number of `values`.
+    selected: usize,
 }
 
-impl<T, F: Fn(i64) -> T> RunningSums<F> {
-    fn read(reader: &mut Reader<'_>, convert: F) -> Result<Self, CodecError> {
+impl<T: Copy, F: Fn(i64) -> T> RunningSums<T, F> {
+    fn read(reader: &mut Reader<'_>, mask: &RowMask, convert: F) -> Result<Self, CodecError> {
         let order = reader.u8()?;
         let (value, delta) = match order {
             0 => (0, 0),
@@ -111,54 +124,66 @@ impl<T, F: Fn(i64) -> T> RunningSums<F> {
             2 => (reader.i64()?, reader.i64()?),
             id => return Err(CodecError::Unknown { what: "order of integers", id }),
         };
-        Ok(Self { order, value, delta, convert })
+        // A run is stored whole before it is filtered.
+        let values = Vec::with_capacity(mask.rows().min(mask.selected() + RUN));
+        Ok(Self { order, value, delta, convert, values, selected: mask.selected() })
     }
 
-    /// Fills `out` with the values that the next residuals represent.
+    /// Returns true if a selected row depends on the next run.
+    fn needs(&self, run: RunMask) -> bool {
+        !run.is_empty() || (self.order > 0 && self.values.len() < self.selected)
+    }
+
+    /// Adds the next run, which has one residual for each of its rows.
     #[inline]
-    fn store(&mut self, residuals: impl IntoIterator<Item = i64>, out: &mut [T]) {
-        // Local sums let the compiler keep the loops in registers.
-        let Self { mut value, mut delta, ref convert, order } = *self;
-        let pairs = zip(out, residuals);
-        match order {
-            0 => pairs.for_each(|(slot, residual)| *slot = convert(residual)),
-            1 => {
-                for (slot, residual) in pairs {
-                    value = value.wrapping_add(residual);
-                    *slot = convert(value);
-                }
-            }
-            _ => {
-                for (slot, residual) in pairs {
-                    delta = delta.wrapping_add(residual);
-                    value = value.wrapping_add(delta);
-                    *slot = convert(value);
-                }
-            }
+    fn add_run(&mut self, residuals: impl Iterator<Item = i64>, run: RunMask) {
+        if !self.needs(run) {
+            return;
         }
+        // Local sums let the compiler keep the loops in registers.
+        let Self { mut value, mut delta, ref convert, ref mut values, .. } = *self;
+        if self.order == 1 && run.is_empty() {
+            self.value = residuals.fold(value, i64::wrapping_add);
+            return;
+        }
+        match self.order {
+            0 => values.extend(residuals.map(convert)),
+            1 => values.extend(residuals.map(|residual| {
+                value = value.wrapping_add(residual);
+                convert(value)
+            })),
+            _ => values.extend(residuals.map(|residual| {
+                delta = delta.wrapping_add(residual);
+                value = value.wrapping_add(delta);
+                convert(value)
+            })),
+        }
+        run.filter_last(values);
         self.value = value;
         self.delta = delta;
     }
 }
 
-fn decode_packed<T>(
+fn decode_packed<T: Copy>(
     reader: &mut Reader<'_>,
-    sums: &mut RunningSums<impl Fn(i64) -> T>,
-    out: &mut [T],
+    mask: &RowMask,
+    sums: &mut RunningSums<T, impl Fn(i64) -> T>,
 ) -> Result<(), CodecError> {
     let least = reader.i64()?;
-    let widths = reader.take(out.len().div_ceil(RUN))?;
+    let widths = reader.take(mask.rows().div_ceil(RUN))?;
     let mut bases = Vec::with_capacity(widths.len());
     for _ in widths {
         bases.push(least.wrapping_add_unsigned(reader.varint_u64()?));
     }
     let mut numbers = [0u64; RUN];
-    for (run, (width, base)) in zip(out.chunks_mut(RUN), zip(widths, bases)) {
+    for (run, (width, base)) in zip(mask.runs(), zip(widths, bases)) {
         let width = u32::from(*width);
-        let (numbers, _) = numbers.split_at_mut(run.len());
-        bits::unpack(reader.rest(), width, numbers)?;
-        reader.take(bits::packed_bytes(numbers.len(), width))?;
-        sums.store(numbers.iter().map(|number| base.wrapping_add_unsigned(*number)), run);
+        if sums.needs(run) {
+            let (numbers, _) = numbers.split_at_mut(run.rows);
+            bits::unpack(reader.rest(), width, numbers)?;
+            sums.add_run(numbers.iter().map(|number| base.wrapping_add_unsigned(*number)), run);
+        }
+        reader.take(bits::packed_bytes(run.rows, width))?;
     }
     reader.take(SLACK_BYTES).map(drop)
 }
@@ -186,33 +211,45 @@ impl<'a> Planes<'a> {
     }
 
     /// Combines the planes to numbers of type `N`, which must have room for all of them, and stores the values.
-    fn decode<N: PlaneNumber, T, F: Fn(i64) -> T>(&self, sums: &mut RunningSums<F>, out: &mut [T]) {
-        for (at, run) in out.chunks_mut(RUN).enumerate() {
+    fn decode<N: PlaneNumber, T: Copy, F: Fn(i64) -> T>(
+        &self,
+        mask: &RowMask,
+        sums: &mut RunningSums<T, F>,
+    ) {
+        for (at, run) in mask.runs().enumerate() {
+            if !sums.needs(run) {
+                continue;
+            }
             let numbers: [N; RUN] = self.numbers_of_run(at);
-            match self.base {
-                Some(base) => {
-                    let value = |number: &N| base.wrapping_add_unsigned((*number).into());
-                    sums.store(numbers.iter().map(value), run);
-                }
-                None => sums.store(numbers.map(N::unzigzag).iter().map(|&r| r.into()), run),
+            if let Some(base) = self.base {
+                let value = |number: &N| base.wrapping_add_unsigned((*number).into());
+                sums.add_run(numbers.split_at(run.rows).0.iter().map(value), run);
+            } else {
+                let residuals = numbers.map(N::unzigzag);
+                sums.add_run(residuals.split_at(run.rows).0.iter().map(|&one| one.into()), run);
             }
         }
     }
 
     fn numbers_of_run<N: PlaneNumber>(&self, run: usize) -> [N; RUN] {
         let mut numbers = [N::from(0); RUN];
-        for (at, plane) in self.bytes.iter().enumerate() {
-            let (_, bytes) = plane.split_at(run * RUN * self.bits / 8);
-            let shift = at * self.bits;
-            if self.bits == 8 {
+        let planes = self.bytes.iter().map(|plane| plane.split_at(run * RUN * self.bits / 8).1);
+        let planes = zip((0..).step_by(self.bits), planes);
+        if self.bits == 8 {
+            for (shift, bytes) in planes {
                 zip(&mut numbers, bytes).for_each(|(to, byte)| *to |= N::from(*byte) << shift);
-                continue;
             }
-            for ([one, other], byte) in zip(numbers.as_chunks_mut().0, bytes) {
-                *one |= N::from(byte & 0xf) << shift;
-                *other |= N::from(byte >> 4) << shift;
+            return numbers;
+        }
+        // Two neighbors share a byte. Keeping them apart until the end lets the compiler vectorize the loops.
+        let [mut even, mut odd] = [[N::from(0); RUN / 2]; 2];
+        for (shift, bytes) in planes {
+            for ((even, odd), byte) in zip(zip(&mut even, &mut odd), bytes) {
+                *even |= N::from(byte & 0xf) << shift;
+                *odd |= N::from(byte >> 4) << shift;
             }
         }
+        zip(numbers.as_chunks_mut().0, zip(even, odd)).for_each(|(to, pair)| *to = pair.into());
         numbers
     }
 }
