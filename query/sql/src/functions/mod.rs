@@ -23,6 +23,7 @@ pub mod io;
 mod json;
 mod number;
 mod text;
+mod text_runs;
 mod udf;
 
 use std::{collections::HashMap, sync::LazyLock};

@@ -12,7 +12,7 @@ use datafusion::{
     },
 };
 
-use super::{Function, arguments::Arguments};
+use super::{Function, arguments::Arguments, text_runs::call_by_runs};
 
 /// Prefix of the names that kernels have in plans.
 pub const KERNEL_PREFIX: &str = "pg.";
@@ -80,8 +80,11 @@ impl ScalarUDFImpl for KernelFunction {
                 ColumnarValue::Scalar(value) => (value.to_array()?, true),
             })
         };
-        let arrays = args.args.into_iter().map(array).collect::<Result<_>>()?;
+        let arrays: Vec<_> = args.args.into_iter().map(array).collect::<Result<_>>()?;
         let result = args.return_field.data_type().clone();
+        if let Some(values) = call_by_runs(self.function, &arrays, &result)? {
+            return Ok(ColumnarValue::Array(values));
+        }
         let arguments = Arguments::new(arrays, rows, self.function.takes_null, result)?;
         let values = (self.function.kernel)(&arguments)?;
         Ok(match one {

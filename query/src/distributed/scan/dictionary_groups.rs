@@ -70,9 +70,12 @@ impl TextIds {
             Some((_, numbers)) => numbers,
             None => self.column(at)?.number(values, pool)?,
         };
-        let number = |key: i32| numbers.get(key as usize).copied().unwrap_or_default();
-        let keys = texts.keys();
-        let ids = keys.values().iter().map(|key| number(*key)).collect::<Vec<u32>>();
+        // The key of a null row may lie outside the dictionary.
+        let number = |key: &i32| numbers.get(*key as usize).copied().unwrap_or_default();
+        let ids: Vec<u32> = match numbers.as_slice() {
+            [only] => vec![*only; texts.len()],
+            _ => texts.keys().values().iter().map(number).collect(),
+        };
         let ids = UInt32Array::try_new(ids.into(), texts.logical_nulls())?;
         last.0.insert(at, (Arc::clone(values), numbers));
         Ok(Arc::new(ids))

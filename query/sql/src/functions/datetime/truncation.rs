@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use arrow::{array::ArrayRef, datatypes::Int64Type};
+use arrow::array::ArrayRef;
 
 use super::values::{instant_of, is_infinite, session_zone};
 use crate::{
@@ -94,28 +94,34 @@ impl Truncation {
 /// Returns the start of the unit that contains a local time.
 fn truncate_local(unit: DateTimeUnit, local: i64) -> i64 {
     let fixed = |length: i64| local - local.rem_euclid(length);
-    let days = local.div_euclid(DAY_MICROS);
-    let (year, month, _) = calendar::from_days(days);
-    // A century begins with the year 1, and a decade with 0.
-    let years = |count: i64, first: i64| {
-        calendar::first_of_year((year - first).div_euclid(count) * count + first) * DAY_MICROS
-    };
-    let month = year * 12 + i64::from(month) - 1;
     match unit {
         DateTimeUnit::Millisecond => fixed(SECOND_MICROS / 1000),
         DateTimeUnit::Second => fixed(SECOND_MICROS),
         DateTimeUnit::Minute => fixed(MINUTE_MICROS),
         DateTimeUnit::Hour => fixed(HOUR_MICROS),
         DateTimeUnit::Day => fixed(DAY_MICROS),
-        DateTimeUnit::Week => (days + 1 - calendar::iso_day_of_week(days)) * DAY_MICROS,
-        DateTimeUnit::Month => calendar::first_of_month(month) * DAY_MICROS,
-        DateTimeUnit::Quarter => calendar::first_of_month(month - month.rem_euclid(3)) * DAY_MICROS,
+        _ => first_day_of(unit, local.div_euclid(DAY_MICROS)).map_or(local, |day| day * DAY_MICROS),
+    }
+}
+
+/// Returns the first day of the unit that contains a day; `None` unless the unit is longer than a day.
+fn first_day_of(unit: DateTimeUnit, days: i64) -> Option<i64> {
+    let (year, month, _) = calendar::from_days(days);
+    // A century begins with the year 1, and a decade with 0.
+    let years = |count: i64, first: i64| {
+        calendar::first_of_year((year - first).div_euclid(count) * count + first)
+    };
+    let month = year * 12 + i64::from(month) - 1;
+    Some(match unit {
+        DateTimeUnit::Week => days + 1 - calendar::iso_day_of_week(days),
+        DateTimeUnit::Month => calendar::first_of_month(month),
+        DateTimeUnit::Quarter => calendar::first_of_month(month - month.rem_euclid(3)),
         DateTimeUnit::Year => years(1, 0),
         DateTimeUnit::Decade => years(10, 0),
         DateTimeUnit::Century => years(100, 1),
         DateTimeUnit::Millennium => years(1000, 1),
-        _ => local,
-    }
+        _ => return None,
+    })
 }
 
 /// Returns the length of a unit, or less where it varies.
@@ -187,13 +193,11 @@ fn truncate_interval(name: &str, interval: Interval) -> Result<Interval, Error> 
 
 fn bin(args: &Arguments) -> Result<ArrayRef, Error> {
     let strides = args.reader::<Interval>(0)?;
-    let times = args.reader::<i64>(1)?;
     let origins = args.reader::<i64>(2)?;
-    args.relabeled(args.each_number::<Int64Type>(|row| {
-        let time = times.value(row);
+    args.relabeled(args.each_bucket(|row, time| {
         let origin = origins.value(row);
         if is_infinite(time) {
-            return Ok(time);
+            return Ok((time, 0..0));
         }
         if is_infinite(origin) {
             return Err(Error::of("22008", "origin out of range"));
@@ -202,7 +206,7 @@ fn bin(args: &Arguments) -> Result<ArrayRef, Error> {
         let distance = i128::from(time) - i128::from(origin);
         let start = i128::from(time) - distance.rem_euclid(stride.into());
         let start = i64::try_from(start).map_err(|_| calendar::timestamp_out_of_range())?;
-        calendar::check_timestamp(start)
+        Ok((calendar::check_timestamp(start)?, start..start.saturating_add(stride)))
     })?)
 }
 

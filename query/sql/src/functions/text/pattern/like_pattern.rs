@@ -53,16 +53,7 @@ fn like_text(args: &Arguments, negated: bool) -> Result<ArrayRef, Error> {
     let Some((pattern, texts)) = pattern.zip(texts.as_string_opt::<i32>()) else {
         return like::<&str>(args, negated);
     };
-    // The tags of a series repeat in many rows in sequence.
-    let mut previous = None;
-    let compare = |text| match previous {
-        Some((same, result)) if same == text => result,
-        _ => {
-            let result = pattern.matches(str::as_bytes(text)).is_ok_and(|yes| yes != negated);
-            previous = Some((text, result));
-            result
-        }
-    };
+    let compare = |text: &str| pattern.matches(text.as_bytes()).is_ok_and(|yes| yes != negated);
     checked(Arc::new(BooleanArray::from_unary(texts, compare)), args.result_type())
 }
 
