@@ -247,10 +247,9 @@ impl ExecutionPlan for ChunkScanExec {
         };
         let rows = MetricBuilder::new(&self.metrics).output_rows(partition);
         let what = (self.spec.in_store(), bound);
-        let reader =
-            Reader::new(what, partition, (Arc::clone(&schema), rows), context.memory_pool());
+        let reader = Reader::new(what, partition, (schema, rows), context.memory_pool());
         let has_idle_cores = self.properties.partitioning.partition_count() < cores();
-        Ok(scan_stream(reader, schema, has_idle_cores))
+        Ok(scan_stream(reader, has_idle_cores))
     }
 
     fn metrics(&self) -> Option<MetricsSet> {

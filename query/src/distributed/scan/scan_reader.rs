@@ -23,6 +23,7 @@ use super::{
     bind::Above,
     dictionary_groups::Numbered,
     scan_spec::{ScanOrder, ScanSpec, ScannedChunk},
+    scan_stream::StepwiseScan,
 };
 use crate::OwnRows;
 
@@ -142,45 +143,6 @@ impl Reader {
         Self { spec, bound, partition, schema, rows, scan, has_ended: false, numbered, pool }
     }
 
-    /// Returns the output schema.
-    pub(super) fn schema(&self) -> SchemaRef {
-        Arc::clone(&self.schema)
-    }
-
-    /// Returns true if the threshold of a sort above narrows the scan. Reading ahead would then read rows that the
-    /// sort no longer needs.
-    pub(super) fn is_narrowed(&self) -> bool {
-        self.bound.above.threshold.is_some() && self.spec.order.is_some()
-    }
-
-    /// Returns true if there are no more rows.
-    pub(super) const fn has_ended(&self) -> bool {
-        self.has_ended
-    }
-
-    /// Reads for a short time, and returns the rows if there were any.
-    ///
-    /// A top-k scan finds its own threshold within a chunk, so its few rows of each block are combined: the sort takes longer
-    /// for a batch than the scan.
-    pub(super) fn step(&mut self) -> Result<Option<RecordBatch>> {
-        if self.scan.is_none() {
-            self.scan = self.next_chunk()?.map(|chunk| self.open(chunk)).transpose()?;
-            self.has_ended = self.scan.is_none();
-        }
-        let Some(first) = self.next_of_chunk()? else { return Ok(None) };
-        if self.spec.order.as_ref().is_none_or(|order| order.rows.is_none()) {
-            return Ok(Some(first));
-        }
-        let mut rows = first.num_rows();
-        let mut batches = vec![first];
-        while rows < COMBINED_ROWS && self.scan.is_some() {
-            let more = self.next_of_chunk()?;
-            rows += more.as_ref().map_or(0, RecordBatch::num_rows);
-            batches.extend(more);
-        }
-        Ok(Some(concat_batches(&self.schema, &batches)?))
-    }
-
     /// Reads a little more of the current chunk, and closes it at its end. Returns the rows, if there were any.
     fn next_of_chunk(&mut self) -> Result<Option<RecordBatch>> {
         let wanted = self.wanted();
@@ -285,6 +247,41 @@ impl Reader {
             (Some(threshold), Some(order)) => threshold.terms(order),
             _ => Ok(Vec::new()),
         }
+    }
+}
+
+impl StepwiseScan for Reader {
+    fn schema(&self) -> SchemaRef {
+        Arc::clone(&self.schema)
+    }
+
+    fn is_narrowed(&self) -> bool {
+        self.bound.above.threshold.is_some() && self.spec.order.is_some()
+    }
+
+    fn has_ended(&self) -> bool {
+        self.has_ended
+    }
+
+    /// A top-k scan finds its own threshold within a chunk, so its few rows of each block are combined: the sort takes longer
+    /// for a batch than the scan.
+    fn step(&mut self) -> Result<Option<RecordBatch>> {
+        if self.scan.is_none() {
+            self.scan = self.next_chunk()?.map(|chunk| self.open(chunk)).transpose()?;
+            self.has_ended = self.scan.is_none();
+        }
+        let Some(first) = self.next_of_chunk()? else { return Ok(None) };
+        if self.spec.order.as_ref().is_none_or(|order| order.rows.is_none()) {
+            return Ok(Some(first));
+        }
+        let mut rows = first.num_rows();
+        let mut batches = vec![first];
+        while rows < COMBINED_ROWS && self.scan.is_some() {
+            let more = self.next_of_chunk()?;
+            rows += more.as_ref().map_or(0, RecordBatch::num_rows);
+            batches.extend(more);
+        }
+        Ok(Some(concat_batches(&self.schema, &batches)?))
     }
 }
 

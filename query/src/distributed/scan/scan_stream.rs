@@ -16,8 +16,6 @@ use datafusion::{
 use futures::{TryStreamExt as _, stream};
 use tokio::sync::mpsc;
 
-use super::scan_reader::Reader;
-
 /// Number of batches that a scan may read ahead of its consumer.
 const BATCHES_AHEAD: usize = 8;
 /// Time that a scan and its consumer may compute before other tasks get the thread.
@@ -25,30 +23,50 @@ const YIELD_AFTER: Duration = Duration::from_millis(5);
 /// Time for one step that shows that the scan waits for the disk.
 const SLOW_STEP: Duration = Duration::from_millis(20);
 
+/// A scan that reads in short, blocking steps.
+pub(super) trait StepwiseScan: Send + 'static {
+    /// Returns the output schema.
+    fn schema(&self) -> SchemaRef;
+
+    /// Returns true if the threshold of a sort above narrows the scan. Reading ahead would then read rows that the sort no
+    /// longer needs.
+    fn is_narrowed(&self) -> bool;
+
+    /// Returns true if there are no more rows.
+    fn has_ended(&self) -> bool;
+
+    /// Reads for a short time, and returns the rows if there were any.
+    fn step(&mut self) -> Result<Option<RecordBatch>>;
+}
+
 /// Returns the rows of a reader. `has_idle_cores` is true if the scan has fewer partitions than the node has cores.
 pub(super) fn scan_stream(
-    reader: Reader,
-    schema: SchemaRef,
+    reader: impl StepwiseScan,
     has_idle_cores: bool,
 ) -> SendableRecordBatchStream {
+    let schema = reader.schema();
     let state = ScanState::InTask { reader: Box::new(reader), resumed: Instant::now() };
-    let batches = stream::try_unfold(state, move |state| state.next(has_idle_cores));
+    let batches = stream::try_unfold(state, move |state| state.next(has_idle_cores, SLOW_STEP));
     Box::pin(RecordBatchStreamAdapter::new(schema, batches))
 }
 
-enum ScanState {
+enum ScanState<R> {
     InTask {
-        reader: Box<Reader>,
+        reader: Box<R>,
         /// Time at which the scan started or last yielded.
         resumed: Instant,
     },
     /// The scan of a top-k sort waits for the disk. Reading ahead would read rows that the sort no longer needs.
-    StepByStep(Box<Reader>),
+    StepByStep(Box<R>),
     ReadingAhead(SendableRecordBatchStream),
 }
 
-impl ScanState {
-    async fn next(mut self, has_idle_cores: bool) -> Result<Option<(RecordBatch, Self)>> {
+impl<R: StepwiseScan> ScanState<R> {
+    async fn next(
+        mut self,
+        has_idle_cores: bool,
+        slow_step: Duration,
+    ) -> Result<Option<(RecordBatch, Self)>> {
         loop {
             let (mut reader, mut resumed) = match self {
                 Self::InTask { reader, resumed } => (reader, resumed),
@@ -68,7 +86,7 @@ impl ScanState {
             }
             let began = Instant::now();
             let batch = reader.step()?;
-            let is_slow = began.elapsed() >= SLOW_STEP;
+            let is_slow = began.elapsed() >= slow_step;
             self = match reader.is_narrowed() {
                 true if is_slow => Self::StepByStep(reader),
                 false if is_slow || (is_long && has_idle_cores) => {
@@ -83,9 +101,9 @@ impl ScanState {
     }
 }
 
-async fn next_on_blocking_thread(
-    mut reader: Box<Reader>,
-) -> Result<Option<(RecordBatch, ScanState)>> {
+async fn next_on_blocking_thread<R: StepwiseScan>(
+    mut reader: Box<R>,
+) -> Result<Option<(RecordBatch, ScanState<R>)>> {
     while !reader.has_ended() {
         let step = SpawnedTask::spawn_blocking(move || (reader.step(), reader));
         let batch;
@@ -98,20 +116,86 @@ async fn next_on_blocking_thread(
     Ok(None)
 }
 
-fn read_ahead(reader: Reader) -> SendableRecordBatchStream {
+fn read_ahead(reader: impl StepwiseScan) -> SendableRecordBatchStream {
     let mut channel = RecordBatchReceiverStreamBuilder::new(reader.schema(), BATCHES_AHEAD);
     let output = channel.tx();
-    channel.spawn_blocking(move || send_all(reader, &output));
+    channel.spawn_blocking(move || {
+        send_all(reader, &output);
+        Ok(())
+    });
     channel.build()
 }
 
-/// Reads and sends all rows, until the receiver is closed.
-fn send_all(mut reader: Reader, output: &mpsc::Sender<Result<RecordBatch>>) -> Result<()> {
+/// Reads and sends all rows, until a step fails or the receiver is closed. An error follows the rows that were read before it.
+fn send_all(mut reader: impl StepwiseScan, output: &mpsc::Sender<Result<RecordBatch>>) {
     while !reader.has_ended() && !output.is_closed() {
-        if let Some(batch) = reader.step()? {
-            // An error means that the receiver is closed, which ends the loop.
-            let _ = output.blocking_send(Ok(batch));
+        let Some(batch) = reader.step().transpose() else { continue };
+        let has_failed = batch.is_err();
+        if output.blocking_send(batch).is_err() || has_failed {
+            return;
         }
     }
-    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{
+        sync::Arc,
+        thread::{self, ThreadId},
+    };
+
+    use arrow::{array::RecordBatchOptions, datatypes::Schema};
+    use datafusion::common::exec_err;
+
+    use super::*;
+
+    /// A scan of ten steps. Each even step returns its number of rows, and the last one fails.
+    struct CountingScan {
+        steps: usize,
+        is_narrowed: bool,
+        first_thread: ThreadId,
+    }
+
+    impl StepwiseScan for CountingScan {
+        fn schema(&self) -> SchemaRef {
+            Arc::new(Schema::empty())
+        }
+
+        fn is_narrowed(&self) -> bool {
+            self.is_narrowed
+        }
+
+        fn has_ended(&self) -> bool {
+            self.steps == 10
+        }
+
+        fn step(&mut self) -> Result<Option<RecordBatch>> {
+            self.steps += 1;
+            assert_eq!(thread::current().id() == self.first_thread, self.steps == 1);
+            if self.has_ended() {
+                return exec_err!("the disk failed");
+            }
+            let rows = RecordBatchOptions::new().with_row_count(Some(self.steps));
+            let batch = RecordBatch::try_new_with_options(self.schema(), Vec::new(), &rows)?;
+            Ok(self.steps.is_multiple_of(2).then_some(batch))
+        }
+    }
+
+    #[tokio::test]
+    async fn a_slow_scan_leaves_its_thread_and_loses_neither_rows_nor_errors() {
+        for is_narrowed in [false, true] {
+            let scan = CountingScan { steps: 0, is_narrowed, first_thread: thread::current().id() };
+            let mut state = ScanState::InTask { reader: Box::new(scan), resumed: Instant::now() };
+            for rows in [2, 4, 6, 8] {
+                let batch;
+                (batch, state) = state.next(false, Duration::ZERO).await.unwrap().unwrap();
+                assert_eq!(batch.num_rows(), rows);
+                let has_read_no_further =
+                    matches!(&state, ScanState::StepByStep(scan) if scan.steps == rows);
+                assert_eq!(has_read_no_further, is_narrowed);
+            }
+            let error = state.next(false, Duration::ZERO).await.err().unwrap();
+            assert!(error.to_string().contains("the disk failed"), "{error}");
+        }
+    }
 }
