@@ -60,7 +60,7 @@ impl TimeMergeExec {
         let input =
             input.ok_or_else(|| internal_datafusion_err!("TimeMergeExec merges a fragment"))?;
         let firsts: Vec<_> = input.fragments().iter().map(|node| self.first_chunk(node)).collect();
-        let (_, end) = firsts.iter().min().copied().unwrap_or_default();
+        let Some(&(_, end)) = firsts.iter().min() else { return Ok(self.stream_of(Vec::new())) };
         let (leading, others): (Vec<_>, Vec<_>) = firsts
             .iter()
             .map(|(start, _)| *start)
@@ -88,13 +88,14 @@ impl TimeMergeExec {
         try_join_all(streams.into_iter().map(|rows| rows.try_collect())).await
     }
 
-    /// Merges sorted answers, none of which exceeds the limit.
+    /// Merges sorted answers up to the limit. An answer exceeds it if several replicas took over from a failed node.
     async fn merge(
         &self,
         answers: Vec<Vec<RecordBatch>>,
         context: &TaskContext,
     ) -> Result<Vec<RecordBatch>> {
-        if answers.len() <= 1 {
+        let rows: usize = answers.iter().flatten().map(RecordBatch::num_rows).sum();
+        if answers.len() <= 1 && self.0.fetch().is_none_or(|limit| rows <= limit) {
             return Ok(answers.concat());
         }
         let merged = StreamingMergeBuilder::new()

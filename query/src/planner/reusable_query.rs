@@ -11,9 +11,9 @@ use arrow::{
     datatypes::SchemaRef,
 };
 use datafusion::{
-    common::{DFSchema, ScalarValue, tree_node::TreeNode as _},
+    common::ScalarValue,
     execution::SendableRecordBatchStream,
-    logical_expr::{Expr, ExprSchemable as _, LogicalPlan, utils::split_conjunction},
+    logical_expr::{Expr, LogicalPlan, utils::split_conjunction},
     physical_plan::stream::RecordBatchStreamAdapter,
 };
 use hypertide_sql::{
@@ -60,13 +60,10 @@ impl ReusableQuery {
         }
         let shape = ScanShape::of_unfiltered(shape)?;
         if let Some(conditions) = &conditions {
-            let (exprs, schema) = conditions.lower(example).ok()?;
+            let exprs = conditions.lower(example).ok()?;
             // No scan tests a comparison with NULL, but other executions may have values.
             let has_null = example.parameters.iter().any(ScalarValue::is_null);
-            let fits = |expr: &Expr| {
-                is_cheap(expr, &schema)
-                    && (has_null || as_scan_condition(expr, &shape.table).is_some())
-            };
+            let fits = |expr: &Expr| has_null || as_scan_condition(expr, &shape.table).is_some();
             exprs.iter().flat_map(split_conjunction).all(fits).then_some(())?;
         }
         let plans = ctx.plan_cache()?.plans_of(&shape)?;
@@ -93,7 +90,7 @@ impl ReusableScan {
             return Ok(None);
         }
         let conditions = match &self.conditions {
-            Some(conditions) => conditions.lower(environment)?.0,
+            Some(conditions) => conditions.lower(environment)?,
             None => Vec::new(),
         };
         let conditions = conditions.iter().flat_map(split_conjunction);
@@ -136,16 +133,4 @@ fn literal_row(plan: &LogicalPlan) -> Option<Vec<&ScalarValue>> {
         }
     });
     values.collect()
-}
-
-/// Returns true if the constants of a condition take little time whatever their values: its functions compute dates and times,
-/// or numbers from numbers.
-fn is_cheap(condition: &Expr, schema: &DFSchema) -> bool {
-    let is_primitive = |expr: &Expr| expr.get_type(schema).is_ok_and(|own| own.is_primitive());
-    let may_take_long = |part: &Expr| {
-        let Expr::ScalarFunction(call) = part else { return Ok(false) };
-        let is_arithmetic = is_primitive(part) && call.args.iter().all(is_primitive);
-        Ok(!is_arithmetic && !part.get_type(schema)?.is_temporal())
-    };
-    condition.exists(may_take_long).is_ok_and(|found| !found)
 }

@@ -106,6 +106,7 @@ pub(super) async fn bind_timeless(
     frame: &Frame,
     query: &Query,
 ) -> Result<Option<BoundQuery>, Error> {
+    query_task::charge_plans(&frame.ctx, &Ast::Query(Box::new(query.clone())))?;
     bind(frame, query.clone(), frame.declared_parameters(), |query, schema, environment| {
         let mut binder = Binder::new(schema, environment);
         let mut bound = binder.bind_query(query)?;

@@ -3,7 +3,7 @@
 //! - The key has all that the binder takes from a session. An entry is used only while the definitions of the catalog, which
 //!   include roles and rights, are those that it was bound with.
 //! - Queries that hold values of a session or of the clock, or rows of system tables, are not cached.
-//! - A text is prepared when it comes for the second time, since many never do.
+//! - A text is prepared at its second execution, since many texts run only once.
 
 use std::sync::Arc;
 
@@ -22,10 +22,10 @@ use crate::{
     planner::{query_task::on_query_threads, reusable_query::ReusableQuery},
 };
 
-/// Greatest length of a cached text, in bytes.
+/// Greatest length of a cached text with its search path, in bytes.
 const TEXT_BYTES_MAX: usize = 8 << 10;
 
-/// The cache. The value is `None` for a text that has come only once.
+/// The cache. The value is `None` for a text that has run only once.
 pub(crate) type StatementCache = GenerationCache<StatementKey, Option<Arc<CachedStatement>>>;
 
 /// The text of a query, and the facts of a session that give it a meaning.
@@ -58,11 +58,12 @@ impl CachedStatement {
 impl Session {
     /// Returns the entry of a statement, if it is valid in the local catalog.
     pub(crate) fn cached_statement(&self, prepared: &Prepared) -> Option<Arc<CachedStatement>> {
-        let entry = self.engine.statements.get(&self.statement_key(prepared)?)??;
+        let key = self.statement_key(prepared)?;
+        let entry = self.engine.statements.get(&key).flatten()?;
         entry.is_valid_in(&self.engine.catalog.image().catalog).then_some(entry)
     }
 
-    /// Notes that the running query is about to be planned. If it has come before, prepares it for later executions.
+    /// Notes that the running query is about to be planned. If it has run before, prepares it for later executions.
     pub(crate) async fn admit_statement(
         &mut self,
         prepared: &Prepared,
@@ -84,7 +85,8 @@ impl Session {
     /// Returns `None` if the session cannot use the cache for this statement.
     fn statement_key(&self, prepared: &Prepared) -> Option<StatementKey> {
         let setting = |name| self.settings.get(name).map(str::to_owned);
-        let is_cacheable = prepared.sql.len() <= TEXT_BYTES_MAX
+        let path_bytes = self.settings.get("search_path").map_or(0, str::len);
+        let is_cacheable = prepared.sql.len() + path_bytes <= TEXT_BYTES_MAX
             && !mentions_password(&prepared.sql)
             && self.settings.on(PLAN_CACHE)
             && self.settings.on(PUSHDOWN)

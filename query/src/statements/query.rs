@@ -1,6 +1,6 @@
 //! Queries and EXPLAIN.
 
-mod cached;
+mod cached_execution;
 mod explain;
 
 use std::{ops::ControlFlow, sync::Arc};
@@ -26,7 +26,7 @@ pub(crate) async fn run(
     prepared: &Prepared,
     values: Vec<ScalarValue>,
 ) -> Result<Reply, Error> {
-    if let Some(rows) = cached::run(session, prepared, &values).await? {
+    if let Some(rows) = cached_execution::run(session, prepared, &values).await? {
         return Ok(reply(rows));
     }
     Box::pin(run_planned(session, ast, prepared, values)).await

@@ -100,6 +100,8 @@ fn parameters_and_the_clock_are_never_kept_in_a_plan() {
         "SELECT max(v), now() > to_timestamp(0) FROM m WHERE v < $1",
         "SELECT count(*) FROM m WHERE v < $1 AND time < 'now'",
         "SELECT count(*) FROM m WHERE v < $1 AND host = repeat('h', 1)",
+        "SELECT count(*) FROM m WHERE time > current_date - length(repeat('x', $1))",
+        "SELECT count(*) FROM m WHERE v < $1 AND time < 'yesterday 12:00'",
     ];
     for query in queries {
         twins.both(&format!("PREPARE q (int) AS {query}"));
@@ -114,6 +116,25 @@ fn parameters_and_the_clock_are_never_kept_in_a_plan() {
     assert!(is_reusable(&twins.cluster, &mut twins.cached, past));
     twins.change("INSERT INTO m VALUES (now(), 'h1', -1)");
     assert!(twins.both(past).contains("\n1\n"));
+}
+
+#[test]
+fn dates_without_words_are_cached_for_each_time_zone() {
+    let mut twins = TwinSessions::start();
+    let query = "SELECT count(*) FROM m WHERE time < '1970-01-02 12:00'";
+    for (zone, rows) in [("UTC", "\n216\n"), ("Asia/Tokyo", "\n162\n")] {
+        twins.both(&format!("SET timezone = '{zone}'"));
+        assert!(twins.repeat(query).contains(rows), "{zone}");
+        assert!(is_reusable(&twins.cluster, &mut twins.cached, query));
+    }
+}
+
+/// The binder copies the operand of BETWEEN, so binding this query would take all memory.
+#[test]
+fn a_query_that_is_too_complex_is_not_bound_for_the_cache() {
+    let mut twins = TwinSessions::start();
+    let query = format!("SELECT {}true{}", "(".repeat(40), " BETWEEN false AND true)".repeat(40));
+    assert!(twins.repeat(&query).contains("54001"));
 }
 
 #[test]

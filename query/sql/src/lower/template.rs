@@ -5,20 +5,17 @@ use std::sync::Arc;
 
 use arrow::datatypes::Field;
 use datafusion::{
-    common::{
-        DFSchemaRef,
-        tree_node::{TreeNode as _, TreeNodeRecursion},
-    },
+    common::tree_node::{TreeNode as _, TreeNodeRecursion},
     logical_expr::{Expr, LogicalPlan, expr::Placeholder},
 };
 
 use super::{
     Environment, Lowering, Strictness, domain::Domain, lower_with, rows::is_computed_name,
-    scalar::has_subquery, subquery::conjuncts,
+    subquery::conjuncts,
 };
 use crate::{
     Error,
-    binder::tree::{BoundQuery, Relation, Scalar, TableScan},
+    binder::tree::{BoundQuery, Cast, Relation, Scalar, ScalarKind, TableScan},
     pg_types::{catalog::catalog, pg_type::PgType},
 };
 
@@ -55,7 +52,8 @@ impl QueryTemplate {
     }
 }
 
-/// The conditions on the rows of a table.
+/// The conditions on the rows of a table. Planning them and computing their constants takes little time, whatever the
+/// values of the parameters.
 #[derive(Debug)]
 pub struct ScanConditions {
     scan: TableScan,
@@ -63,17 +61,16 @@ pub struct ScanConditions {
 }
 
 impl ScanConditions {
-    /// Plans the conditions for one execution. Also returns the columns that they read, which have the names of the table's.
-    pub fn lower(&self, environment: &Environment) -> Result<(Vec<Expr>, DFSchemaRef), Error> {
+    /// Plans the conditions for one execution. Their columns have the names of the table's.
+    pub fn lower(&self, environment: &Environment) -> Result<Vec<Expr>, Error> {
         let mut lowering = Lowering::new(environment, Strictness::Strict);
         let (rows, domain) = (lowering.table(&self.scan)?, Domain::none());
         let conditions = self.conditions.iter().flat_map(conjuncts);
-        let exprs = conditions.map(|condition| lowering.expression(&rows, condition, &domain));
-        Ok((exprs.collect::<Result<_, _>>()?, Arc::clone(rows.plan.schema())))
+        conditions.map(|condition| lowering.expression(&rows, condition, &domain)).collect()
     }
 }
 
-/// Removes the filter from the table at the bottom of a chain of relations with one input each.
+/// Removes the filter from the table at the bottom of a chain of relations with one input each, if it is cheap to plan.
 fn take_conditions(relation: &mut Relation) -> Option<ScanConditions> {
     let (scan, conditions) = match relation {
         Relation::Map { input, .. } | Relation::FirstOfEach { input, .. } => {
@@ -88,11 +85,36 @@ fn take_conditions(relation: &mut Relation) -> Option<ScanConditions> {
         _ => return None,
     };
     let is_renamed = scan.table.columns.iter().any(|column| is_computed_name(&column.name));
-    if is_renamed || conditions.iter().any(has_subquery) {
+    if is_renamed || conditions.iter().any(|condition| condition.any(&mut may_take_long)) {
         return None;
     }
     *relation = Relation::Table(scan.clone());
     Some(ScanConditions { scan, conditions })
+}
+
+/// Returns false if a part of a condition is fast for all values: it compares, or computes dates and times, or numbers from
+/// numbers.
+fn may_take_long(part: &Scalar) -> bool {
+    let arrow_type = |scalar: &Scalar| catalog().arrow_type(scalar.pg_type);
+    let has_fixed_size =
+        |scalar: &Scalar| scalar.pg_type == PgType::BOOL || arrow_type(scalar).is_primitive();
+    match &part.kind {
+        ScalarKind::Column(_)
+        | ScalarKind::Constant(_)
+        | ScalarKind::Parameter(_)
+        | ScalarKind::Array(_)
+        | ScalarKind::Cast(_, Cast::Relabel | Cast::Elements(None)) => false,
+        ScalarKind::Subquery(_) | ScalarKind::External(..) => true,
+        ScalarKind::Call(_, arguments) => {
+            let is_arithmetic = has_fixed_size(part) && arguments.iter().all(has_fixed_size);
+            !is_arithmetic && !arrow_type(part).is_temporal()
+        }
+        // The operator may match patterns. With a column, only data nodes call it.
+        ScalarKind::AnyElement { value, .. } => {
+            !value.any(&mut |inner| matches!(inner.kind, ScalarKind::Column(_)))
+        }
+        _ => !has_fixed_size(part),
+    }
 }
 
 fn has_placeholder(plan: &LogicalPlan) -> bool {

@@ -131,11 +131,19 @@ impl Binder<'_> {
         self.note_literal(pg_type, &value, start);
         let element = catalog().type_entry(catalog().element_of(pg_type).unwrap_or(pg_type).oid);
         // Dates and times, and the ranges, rows and pseudo-types that may hold them.
-        if element.is_none_or(|entry| matches!(entry.category, 'D' | 'R' | 'C' | 'P')) {
+        let may_hold_time =
+            element.is_none_or(|entry| matches!(entry.category, 'D' | 'R' | 'C' | 'P'));
+        if may_hold_time && !is_numeric_date(pg_type, text) {
             self.reads_clock.set(true);
         }
         Ok(value)
     }
+}
+
+/// Returns true for a date or timestamp without words, such as `2026-01-31T12:00Z`. Its value does not depend on the clock.
+fn is_numeric_date(pg_type: PgType, text: &str) -> bool {
+    matches!(PgType::of(pg_type.oid), PgType::DATE | PgType::TIMESTAMP | PgType::TIMESTAMPTZ)
+        && text.bytes().all(|byte| byte.is_ascii_digit() || b" +-.:TZ".contains(&byte))
 }
 
 /// Returns the text of a quoted literal.
