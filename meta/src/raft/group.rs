@@ -245,7 +245,7 @@ impl Group {
         read.confirm(&self.peers).await
     }
 
-    /// Returns an index that no entry exceeds which this node has acknowledged.
+    /// Returns an upper bound on the indexes of the entries that this node has acknowledged, except for those of a snapshot.
     pub(super) fn log_end(&self) -> u64 {
         self.log_end.get()
     }
