@@ -101,21 +101,23 @@ async fn bind_query(
     .await
 }
 
-/// Binds the running query; `None` if its text may mean something else at another time.
+/// Binds the running query; `None` if its text may mean something else at another time, or if binding fails. The execution
+/// reports that error, unless it finds a newer catalog. Fails if the query is too large to bind.
 pub(super) async fn bind_timeless(
     frame: &Frame,
     query: &Query,
 ) -> Result<Option<BoundQuery>, Error> {
     query_task::charge_plans(&frame.ctx, &Ast::Query(Box::new(query.clone())))?;
-    bind(frame, query.clone(), frame.declared_parameters(), |query, schema, environment| {
+    let parameters = frame.declared_parameters();
+    let binding = bind(frame, query.clone(), parameters, |query, schema, environment| {
         let mut binder = Binder::new(schema, environment);
         let mut bound = binder.bind_query(query)?;
         check_columns(bound.output.len())?;
         bound.parameters = binder.parameter_types()?;
         name_objects(&mut bound, schema);
         Ok((!binder.reads_clock()).then_some(bound))
-    })
-    .await
+    });
+    Ok(binding.await.ok().flatten())
 }
 
 /// Binds the query of a statement that defines a relation. Also returns the places of the names that stand for relations.

@@ -23,7 +23,7 @@ use crate::{
 };
 
 /// Greatest length of a cached text with its search path, in bytes.
-const TEXT_BYTES_MAX: usize = 8 << 10;
+const KEY_BYTES_MAX: usize = 8 << 10;
 
 /// The cache. The value is `None` for a text that has run only once.
 pub(crate) type StatementCache = GenerationCache<StatementKey, Option<Arc<CachedStatement>>>;
@@ -86,7 +86,7 @@ impl Session {
     fn statement_key(&self, prepared: &Prepared) -> Option<StatementKey> {
         let setting = |name| self.settings.get(name).map(str::to_owned);
         let path_bytes = self.settings.get("search_path").map_or(0, str::len);
-        let is_cacheable = prepared.sql.len() + path_bytes <= TEXT_BYTES_MAX
+        let is_cacheable = prepared.sql.len() + path_bytes <= KEY_BYTES_MAX
             && !mentions_password(&prepared.sql)
             && self.settings.on(PLAN_CACHE)
             && self.settings.on(PUSHDOWN)
@@ -107,8 +107,7 @@ impl Session {
     ) -> Result<CachedStatement, Error> {
         let snapshot = self.near_snapshot();
         let frame = self.frame_of(snapshot)?;
-        // An error is left to the execution, which may find a newer catalog.
-        let bound = bind_timeless(&frame, query).await.ok().flatten();
+        let bound = bind_timeless(&frame, query).await?;
         let uses_catalog = bound.is_none() || frame.catalog_use() != CatalogUse::None;
         let definitions = uses_catalog.then(|| frame.snapshot.image.catalog.only_definitions());
         let Some(bound) = bound.filter(|_| frame.catalog_use() <= CatalogUse::Definitions) else {

@@ -119,6 +119,18 @@ fn parameters_and_the_clock_are_never_kept_in_a_plan() {
 }
 
 #[test]
+fn conditions_that_are_fast_for_all_values_are_cached() {
+    let mut twins = TwinSessions::start();
+    twins.change("ALTER TABLE m ADD COLUMN price numeric(10, 2) DEFAULT 5");
+    for condition in ["price > $1", "host = CASE WHEN $1 > 4 THEN 'h1' ELSE 'none' END"] {
+        twins.both(&format!("PREPARE q (int) AS SELECT max(v) FROM m WHERE {condition}"));
+        assert_ne!(twins.repeat("EXECUTE q (4)"), twins.both("EXECUTE q (5)"), "{condition}");
+        assert!(twins.is_cached("q"), "{condition}");
+        twins.both("DEALLOCATE q");
+    }
+}
+
+#[test]
 fn dates_without_words_are_cached_for_each_time_zone() {
     let mut twins = TwinSessions::start();
     let query = "SELECT count(*) FROM m WHERE time < '1970-01-02 12:00'";

@@ -187,7 +187,8 @@ pub(super) fn decode_scaled<R: Real>(
         if row >= mask.rows() {
             return Err(CodecError::Wrong("the position of an exception is out of range"));
         }
-        if let Some(value) = mask.position_of(row).and_then(|at| values.get_mut(at)) {
+        if let Some(at) = mask.position_of(row) {
+            let value = values.get_mut(at).expect("each selected row has a value");
             let bits = bytes.iter().rev().fold(0, |all, byte| all << 8 | u64::from(*byte));
             *value = R::from_bits(bits);
         }

@@ -50,9 +50,9 @@ pub(super) fn call_by_runs(
     Ok(Some(take(&values, &UInt32Array::from(run_of_row), None)?))
 }
 
-/// Returns the runs of equal texts; `None` if they are short, or if there are nulls.
+/// Returns the runs of equal texts; `None` if they are short.
 fn long_runs(texts: &StringArray) -> Option<Vec<Range<usize>>> {
-    if texts.len() < RUN_ROWS_MIN || texts.null_count() > 0 {
+    if texts.len() < RUN_ROWS_MIN {
         return None;
     }
     let (mut runs, mut end) = (Vec::new(), 0);
@@ -76,7 +76,7 @@ fn long_runs(texts: &StringArray) -> Option<Vec<Range<usize>>> {
     Some(runs)
 }
 
-/// Returns true if these rows exist and have the same text.
+/// Returns true if these rows exist and have the same bytes, and if all or none of them are null.
 #[expect(clippy::indexing_slicing, reason = "the offsets of an array lie within its bytes")]
 fn are_equal(texts: &StringArray, rows: Range<usize>) -> bool {
     let Some(offsets @ [first, second, .., last]) =
@@ -84,6 +84,10 @@ fn are_equal(texts: &StringArray, rows: Range<usize>) -> bool {
     else {
         return false;
     };
+    let nulls = texts.nulls().map_or(0, |nulls| nulls.slice(rows.start, rows.len()).null_count());
+    if nulls != 0 && nulls != rows.len() {
+        return false;
+    }
     let length = second - first;
     let bytes = &texts.value_data()[*first as usize..*last as usize];
     // Without an early exit, the compiler vectorizes the loop.
@@ -101,11 +105,11 @@ mod tests {
     use crate::functions::find_function;
 
     /// Texts that share lengths, or whose concatenations are equal.
-    const TEXTS: [&str; 7] = ["", "a", "b", "aa", "ab", "abab", "ä"];
+    const TEXTS: [Option<&str>; 8] =
+        [Some(""), Some("a"), Some("b"), Some("aa"), Some("ab"), Some("abab"), Some("ä"), None];
 
     fn repeated(runs: &[(usize, usize)]) -> StringArray {
-        let texts = runs.iter().flat_map(|(text, times)| repeat_n(TEXTS[*text], *times));
-        texts.map(Some).collect()
+        runs.iter().flat_map(|(text, times)| repeat_n(TEXTS[*text], *times)).collect()
     }
 
     proptest! {
@@ -125,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn short_runs_nulls_and_volatile_functions_are_left_to_the_kernel() {
+    fn short_runs_and_volatile_functions_are_left_to_the_kernel() {
         let lower = find_function("lower").unwrap();
         let is_by_runs = |function: &Function, texts: StringArray| {
             call_by_runs(function, &[(Arc::new(texts), false)], &DataType::Utf8).unwrap().is_some()
@@ -133,6 +137,5 @@ mod tests {
         assert!(is_by_runs(lower, repeated(&[(1, 100)])));
         assert!(!is_by_runs(&lower.volatile(), repeated(&[(1, 100)])));
         assert!(!is_by_runs(lower, repeated(&[(1, 2), (2, 2)].repeat(50))));
-        assert!(!is_by_runs(lower, repeat_n(Some(""), 100).chain([None]).collect()));
     }
 }

@@ -103,13 +103,17 @@ fn may_take_long(part: &Scalar) -> bool {
         | ScalarKind::Constant(_)
         | ScalarKind::Parameter(_)
         | ScalarKind::Array(_)
+        | ScalarKind::Case(..)
+        | ScalarKind::Switch { .. }
+        | ScalarKind::NullIf(..)
         | ScalarKind::Cast(_, Cast::Relabel | Cast::Elements(None)) => false,
+        ScalarKind::Cast(value, Cast::Function(_)) if has_fixed_size(value) => false,
         ScalarKind::Subquery(_) | ScalarKind::External(..) => true,
         ScalarKind::Call(_, arguments) => {
             let is_arithmetic = has_fixed_size(part) && arguments.iter().all(has_fixed_size);
             !is_arithmetic && !arrow_type(part).is_temporal()
         }
-        // The operator may match patterns. With a column, only data nodes call it.
+        // The operator may match patterns. Planning computes it only if both sides are constants.
         ScalarKind::AnyElement { value, .. } => {
             !value.any(&mut |inner| matches!(inner.kind, ScalarKind::Column(_)))
         }

@@ -240,8 +240,8 @@ fn read_dictionary<T: ByteArrayType<Offset = i32>>(
     }
     let DictionaryEntries { offsets, bytes } =
         DictionaryEntries::read(reader, shape.rows as usize)?;
-    // An id that does not fit becomes -1, which is never in the dictionary.
     let all = RowMask::all(shape.rows as usize);
+    // An id that does not fit becomes -1, which is never in the dictionary.
     let ids = ints::decode_as(reader, &all, |id| i32::try_from(id).unwrap_or(-1))?;
     let array = DictionaryArray::<Int32Type>::try_new(
         PrimitiveArray::try_new(ids.into(), nulls).map_err(|_| OTHER_TYPE)?,

@@ -55,11 +55,11 @@ pub(in crate::codec) fn decode_repeats(
     if reader.take(2)? != [REPEATS, 0] {
         return Err(CodecError::Wrong("repeated values have an order"));
     }
-    let runs = reader.u32()? as usize;
-    if runs > count {
+    let pairs = reader.u32()? as usize;
+    if pairs > count {
         return Err(OTHER_COUNT);
     }
-    let mut inner = || decode_plain(reader, &RowMask::all(runs), |value| value);
+    let mut inner = || decode_plain(reader, &RowMask::all(pairs), |value| value);
     let mut left = count;
     let repeats = zip(inner()?, inner()?).map(|(value, less_one)| {
         let times = usize::try_from(less_one).ok().and_then(|times| times.checked_add(1));
