@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use cluster::{
     Cluster, LIMIT, http_get,
-    load::{Load, make_table},
+    load::{Load, commit_marker, make_table},
 };
 
 /// Inserts and counts to wait for between two events.
@@ -20,11 +20,13 @@ async fn a_killed_data_node_is_survived_and_catches_up() {
     let cluster = Cluster::start(1, 3);
     let client = cluster.connect("a1").await;
     make_table(&client).await;
+    commit_marker(&client).await;
     let load = Load::start(&cluster, &["a1", "a1"]).await;
     load.more(STATEMENTS).await;
     let began = Instant::now();
     cluster.verb("kill", &["d1"]);
     load.more(STATEMENTS).await;
+    commit_marker(&client).await;
     load.say("killed", began);
     let began = Instant::now();
     cluster.verb("restart", &["d1"]);

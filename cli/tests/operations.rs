@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use cluster::{
     Cluster,
-    load::{Load, make_table},
+    load::{Load, commit_marker, make_table},
     run_ok, text,
 };
 use hypertide_proto::{
@@ -27,6 +27,7 @@ async fn a_frozen_data_node_is_gone_around_and_catches_up() {
     let cluster = Cluster::start(3, 3);
     let client = cluster.connect("a3").await;
     make_table(&client).await;
+    commit_marker(&client).await;
     let load = Load::start(&cluster, &["a1", "a2"]).await;
     load.more(STATEMENTS).await;
     load.say("before", Instant::now());
@@ -38,6 +39,7 @@ async fn a_frozen_data_node_is_gone_around_and_catches_up() {
         nodes.iter().any(|node| node["name"] == "d1" && node["state"] == "down")
     });
     load.more(STATEMENTS).await;
+    commit_marker(&client).await;
     load.say("frozen", began);
     let began = Instant::now();
     cluster.verb("resume", &["d1"]);

@@ -36,9 +36,11 @@ const SILENCE_MAX: Duration = Duration::from_secs(3);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 /// Pause between two searches for chunks that a node should not have. It keeps them for longer after their removal.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(5);
-/// Minimum pause after a task has visited all chunks, as a multiple of the time that it took. So such a task never uses
-/// more than a fifth of a core.
-pub(crate) const WALK_PAUSE: u32 = 4;
+/// Pause after a task has visited all chunks, as a multiple of the time that it took. So such a task uses at most a
+/// fifth of a core, as long as a walk takes less than 2.5 s.
+const WALK_PAUSE_FACTOR: u32 = 4;
+/// Longest pause after such a walk. A walk during which the process was frozen seems to take minutes.
+const WALK_PAUSE_MAX: Duration = Duration::from_secs(10);
 /// Maximum number of chunks in one progress command.
 const PROGRESS_CHUNKS: usize = 4_096;
 
@@ -299,6 +301,11 @@ impl Fleet {
     }
 }
 
+/// Returns the time for which a task rests after a walk over all chunks that took this long.
+pub(crate) fn pause_after_walk(took: Duration) -> Duration {
+    (took * WALK_PAUSE_FACTOR).min(WALK_PAUSE_MAX)
+}
+
 /// On the leader, writes to the log what data nodes have made durable, so that the catalog can forget decisions.
 pub(crate) async fn report_progress(node: Weak<MetaNode>) {
     let (mut pause, mut searches) = (PROGRESS_INTERVAL, BTreeMap::new());
@@ -320,7 +327,7 @@ pub(crate) async fn report_progress(node: Weak<MetaNode>) {
                 );
                 Default::default()
             });
-        pause = PROGRESS_INTERVAL.max(began.elapsed() * WALK_PAUSE);
+        pause = PROGRESS_INTERVAL.max(pause_after_walk(began.elapsed()));
         for (rid, applied) in unlogged {
             let command = Command::Progress { rid, applied };
             // A failed command is repeated in the next round.
@@ -430,5 +437,11 @@ mod tests {
         log.apply(&Command::Abort { txn: owner }).1.expect("an abort");
         let catalog = crate::CatalogWriter::image(&log).catalog.clone();
         assert_eq!(fleet.strange(rid(1), &catalog), [ChunkId(1), ChunkId(2)]);
+    }
+
+    #[test]
+    fn a_walk_of_a_frozen_process_does_not_delay_the_next_for_long() {
+        assert_eq!(pause_after_walk(Duration::from_millis(50)), Duration::from_millis(200));
+        assert_eq!(pause_after_walk(Duration::from_secs(3600)), WALK_PAUSE_MAX);
     }
 }

@@ -5,6 +5,7 @@
 //! majority. An idle node with a leader asks nobody.
 
 use std::{
+    ops::Range,
     sync::{
         Weak,
         atomic::{AtomicU64, AtomicUsize, Ordering},
@@ -88,9 +89,32 @@ impl Drop for Waiting<'_> {
     }
 }
 
+/// The latest rounds in a row in which no majority responded.
+#[derive(Debug, Default)]
+struct FailedRounds {
+    /// Start of the first of them.
+    since: Option<Instant>,
+}
+
+impl FailedRounds {
+    /// Records a round. Returns true if callers should give up.
+    ///
+    /// The first failed round counts for [`ASK_TIMEOUT`] at most. If this process is frozen meanwhile, the round takes
+    /// longer and times out although the voters answered.
+    fn record(&mut self, round: Range<Instant>, responds: bool) -> bool {
+        if responds {
+            self.since = None;
+            return false;
+        }
+        let frozen = (round.end - round.start).saturating_sub(ASK_TIMEOUT);
+        round.end >= *self.since.get_or_insert(round.start + frozen) + MISSING_FOR
+    }
+}
+
 /// Runs until the node is dropped.
 pub(crate) async fn watch(node: Weak<MetaNode>) {
-    let (mut answered, mut missing_since) = (0, None::<Instant>);
+    let mut answered = 0;
+    let mut failed = FailedRounds::default();
     loop {
         tokio::time::sleep(ROUND_PAUSE).await;
         let Some(node) = node.upgrade() else { return };
@@ -98,8 +122,7 @@ pub(crate) async fn watch(node: Weak<MetaNode>) {
         let (majority, began) = (member.leader.majority(), Instant::now());
         let responds = majority.is_evident(&member.leader, &mut answered)
             || ask_voters(&node, &member.leader).await;
-        missing_since = if responds { None } else { missing_since.or(Some(began)) };
-        let missing = missing_since.is_some_and(|since| since.elapsed() >= MISSING_FOR);
+        let missing = failed.record(began..Instant::now(), responds);
         majority.missing.send_replace(missing.then_some(began));
     }
 }
@@ -114,4 +137,32 @@ async fn ask_voters(node: &MetaNode, leader: &Leader) -> bool {
     });
     let responding = futures::future::join_all(asked).await.into_iter().filter(|is| *is).count();
     voters.is_empty() || responding * 2 > voters.len()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Records rounds, given by their milliseconds and whether a majority responded. Returns the verdict after each.
+    fn verdicts(rounds: &[(Range<u64>, bool)]) -> Vec<bool> {
+        let (mut failed, start) = (FailedRounds::default(), Instant::now());
+        let at = |ms| start + Duration::from_millis(ms);
+        rounds
+            .iter()
+            .map(|(ms, responds)| failed.record(at(ms.start)..at(ms.end), *responds))
+            .collect()
+    }
+
+    #[test]
+    fn callers_give_up_after_a_second_without_a_majority() {
+        let rounds =
+            [(0..1, false), (251..751, false), (1_001..1_002, false), (1_252..1_253, true)];
+        assert_eq!(verdicts(&rounds), [false, false, true, false]);
+    }
+
+    #[test]
+    fn one_round_of_a_frozen_process_proves_nothing() {
+        let rounds = [(0..60_000, false), (60_250..60_251, false), (60_501..60_502, true)];
+        assert_eq!(verdicts(&rounds), [false; 3]);
+    }
 }

@@ -15,6 +15,7 @@ use async_trait::async_trait;
 use hypertide_proto::{
     client::{Channels, MESSAGE_BYTES_MAX},
     ids::{AccessId, Boot, ClusterId, Csn, TxnId},
+    running_clock::RunningClock,
     tls::Holder,
     wire::meta::{StatusReply, meta_server::MetaServer, raft_server::RaftServer},
 };
@@ -29,7 +30,7 @@ use crate::{
     fleet::Fleet,
     leader::Leader,
     open::{OpenTxn, OpenTxns},
-    raft::{Formed, Group, LogStore, RaftService, Setup, Watchdog, mark_failed_disk},
+    raft::{Formed, Group, LogStore, RaftService, Setup, mark_failed_disk},
     reconcile::{Jobs, plan::DEAD_AFTER_MS},
     rpc::MetaService,
 };
@@ -38,7 +39,6 @@ use crate::{
 const DISK_WARN: Duration = Duration::from_secs(5);
 /// Duration of a disk operation after which the node stops. A leader without a working disk must not go on leading.
 const DISK_FATAL: Duration = Duration::from_secs(10);
-const DISK_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// Time limit for marking the directory of a failed disk.
 const MARK_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time limit for one step of the registration.
@@ -271,8 +271,16 @@ impl MetaNode {
         }
     }
 
-    /// Leaves the group and stops all tasks. When it returns, the files are closed.
+    /// Leaves the group and stops all tasks. When it returns, the files are closed, unless the disk hangs.
     pub async fn shutdown(&self) {
+        // Raft does not stop before its current write has returned.
+        let patience = DISK_FATAL.saturating_sub(self.disk_waiting());
+        if tokio::time::timeout(patience, self.stop_and_close()).await.is_err() {
+            tracing::warn!(id = %self.id(), "stopping without closing the files: they are still in use");
+        }
+    }
+
+    async fn stop_and_close(&self) {
         let _forming = self.forming.lock().await;
         for task in self.tasks.lock().unwrap_or_else(PoisonError::into_inner).drain(..) {
             task.abort();
@@ -365,15 +373,20 @@ impl MetaNode {
         log.ok_or_else(|| Error::Unavailable("this access node is shutting down".to_owned()))
     }
 
+    /// Returns the duration of the longest disk operation in progress so far.
+    fn disk_waiting(&self) -> Duration {
+        let log = self.log().ok().and_then(|log| log.disk_waiting());
+        let catalog = self.group.borrow().as_ref().and_then(|group| group.disk_waiting());
+        log.max(catalog).unwrap_or_default()
+    }
+
     /// Starts Raft in the given group.
     async fn join(self: &Arc<Self>, formed: Formed) -> Result<(), Error> {
-        let log = self.log()?;
-        let watchdog = log.watchdog();
         let setup = Setup {
             id: self.id(),
             dir: self.config.dir.clone(),
             formed,
-            log,
+            log: self.log()?,
             images: self.images.clone(),
             channels: self.config.channels.clone(),
             peers: self.config.peers.clone(),
@@ -397,7 +410,7 @@ impl MetaNode {
             return Err(Error::Storage("Raft was already started".to_owned()));
         }
         self.spawn(watch_raft(Arc::downgrade(self), group));
-        self.spawn(watch_disk(Arc::downgrade(self), watchdog));
+        self.spawn(watch_disk(Arc::downgrade(self)));
         self.spawn(keep_registered(Arc::downgrade(self)));
         self.spawn(crate::fleet::report_progress(Arc::downgrade(self)));
         self.spawn(crate::reconcile::run::run(Arc::downgrade(self)));
@@ -482,13 +495,12 @@ async fn watch_raft(node: std::sync::Weak<MetaNode>, group: Arc<Group>) {
 }
 
 /// Stops the node if its disk does not respond.
-async fn watch_disk(node: std::sync::Weak<MetaNode>, log: Arc<Watchdog>) {
+async fn watch_disk(node: std::sync::Weak<MetaNode>) {
     let mut warned = false;
     loop {
-        tokio::time::sleep(DISK_CHECK_INTERVAL).await;
+        tokio::time::sleep(RunningClock::READ_INTERVAL).await;
         let Some(node) = node.upgrade() else { return };
-        let catalog = node.group.borrow().as_ref().and_then(|group| group.disk_waiting());
-        let waiting = log.waiting().max(catalog).unwrap_or_default();
+        let waiting = node.disk_waiting();
         if waiting >= DISK_FATAL {
             let reason = format!("the disk has not responded for {} s", waiting.as_secs());
             node.failure.send_replace(Some(reason));

@@ -4,6 +4,7 @@
 //! - [`error`] defines the errors that travel between processes, and maps them to and from gRPC statuses.
 //! - [`wire`] holds the messages generated from `proto/*.proto` and their conversion to the value types.
 //! - [`scram`] checks passwords without seeing them. It is pure, too.
+//! - [`running_clock`] measures time without the freezes of the process, for the watchdogs of disks.
 //! - [`tls`] holds the certificates of nodes, operators and roles, and encrypted connections.
 //! - [`client`] holds the gRPC channels and all retry loops.
 //!
@@ -17,6 +18,7 @@ pub mod partition;
 #[cfg(feature = "planted_bugs")]
 pub mod planted;
 pub mod predicate;
+pub mod running_clock;
 pub mod schema;
 pub mod scram;
 pub mod time;

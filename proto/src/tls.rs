@@ -62,12 +62,12 @@ pub const INTERNAL_NAME: &str = "node.hypertide.internal";
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
     /// A file cannot be read or written.
-    #[error("{}: {source}", path.display())]
+    #[error("{}: {cause}", path.display())]
     File {
         /// Path of the file.
         path: PathBuf,
         /// The error of the system.
-        source: io::Error,
+        cause: io::Error,
     },
     /// A certificate, key, request or token is not usable. The text names it and the reason.
     #[error("{0}")]

@@ -100,7 +100,7 @@ pub fn encode(batch: &RecordBatch) -> Result<Encoded, Error> {
     }
     let mut payload = codec::compress(&stream).map_err(|error| Error::Disk {
         action: "compress rows".to_owned(),
-        source: Box::new(error),
+        cause: Box::new(error),
     })?;
     // Compression reserves space for the worst case, which would stay allocated as long as the payload is queued.
     payload.shrink_to_fit();

@@ -9,12 +9,12 @@ use hypertide_proto::{
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// An operation on the disk or on one of the store's files failed.
-    #[error("cannot {action}: {source}")]
+    #[error("cannot {action}: {cause}")]
     Disk {
         /// The attempted action as a verb phrase, such as "open journal.redb".
         action: String,
-        /// The cause.
-        source: Box<dyn std::error::Error + Send + Sync>,
+        /// The cause. A field named `source` would appear twice in messages that print the chain of errors.
+        cause: Box<dyn std::error::Error + Send + Sync>,
     },
     /// Stored bytes are corrupt.
     #[error("chunk {chunk}: {what}")]

@@ -231,7 +231,7 @@ impl Opened {
         let thread = thread.spawn(move || writer.run(durable));
         let thread = thread.map_err(|error| Error::Disk {
             action: "start the journal".into(),
-            source: error.into(),
+            cause: error.into(),
         })?;
         Ok(Journal { shared, writer: Mutex::new(Some(thread)) })
     }
@@ -427,10 +427,10 @@ fn refusal(path: &Path, error: OpenError) -> Error {
     match error {
         OpenError::InUse => Error::Identity(format!("{shown} is in use by another process")),
         OpenError::Damaged(what) => {
-            Error::Disk { action: format!("open {shown}"), source: what.into() }
+            Error::Disk { action: format!("open {shown}"), cause: what.into() }
         }
         OpenError::Scarce(error) => Error::Overloaded(format!("open {shown}: {error}")),
-        OpenError::Disk(source) => Error::Disk { action: format!("open {shown}"), source },
+        OpenError::Disk(cause) => Error::Disk { action: format!("open {shown}"), cause },
     }
 }
 

@@ -127,7 +127,7 @@ impl DataNode {
         let store = tokio::task::spawn_blocking(move || ChunkStore::open_on(store, disk)).await;
         let store = store.map_err(|error| Error::Disk {
             action: format!("open data directory {dir}"),
-            source: error.into(),
+            cause: error.into(),
         })??;
         let identity = store.identity();
         if let Some(member) = &identity.member
@@ -225,9 +225,25 @@ impl DataNode {
         }
     }
 
-    /// Stops the background work and closes the store.
+    /// Stops the background work and closes the store. Does not wait for a disk that hangs.
     pub async fn shutdown(&self) {
         self.stop.send_replace(true);
+        tokio::select! {
+            () = self.wait_for_background_work() => {}
+            _ = self.store.hung() => {}
+        }
+        // Starts even if the disk hangs: while this task holds the store, no other thread blocks in dropping it.
+        let store = Arc::clone(&self.store);
+        let closing = tokio::task::spawn_blocking(move || store.close());
+        tokio::select! {
+            closed = closing => if closed.is_err() {
+                tracing::error!("closing the chunk store panicked");
+            },
+            error = self.store.hung() => tracing::error!("the chunk store was not closed: {error}"),
+        }
+    }
+
+    async fn wait_for_background_work(&self) {
         let task = self.task.lock().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(mut task) = task
             && tokio::time::timeout(SHUTDOWN_TIMEOUT, &mut task).await.is_err()
@@ -236,14 +252,6 @@ impl DataNode {
         }
         if tokio::time::timeout(SHUTDOWN_TIMEOUT, self.transfers.ended()).await.is_err() {
             tracing::warn!("a copy of a chunk is still being sent");
-        }
-        let store = Arc::clone(&self.store);
-        let closing = tokio::task::spawn_blocking(move || store.close());
-        tokio::select! {
-            closed = closing => if closed.is_err() {
-                tracing::error!("closing the chunk store panicked");
-            },
-            error = self.store.hung() => tracing::error!("the chunk store was not closed: {error}"),
         }
     }
 
@@ -330,7 +338,7 @@ impl DataNode {
         let saved = tokio::task::spawn_blocking(move || store.save_identity(identity)).await;
         saved.map_err(|error| Error::Disk {
             action: "save the identity".into(),
-            source: error.into(),
+            cause: error.into(),
         })?
     }
 

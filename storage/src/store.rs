@@ -26,6 +26,7 @@ use hypertide_proto::{
     error::{Code, RpcError},
     ids::{ChunkId, Csn, Epoch, TableId, TxnId},
     predicate::Predicate,
+    running_clock::RunningClock,
 };
 use serde::{Deserialize, Serialize};
 
@@ -97,7 +98,6 @@ const SCAN_PATIENCE: Duration = Duration::from_secs(10);
 const SCAN_PAUSE: Duration = Duration::from_micros(100);
 /// Duration of a write to the journal after which the process ends, as access nodes do.
 const HUNG_AFTER: Duration = Duration::from_secs(10);
-const HUNG_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// Payloads up to this size are decoded on the calling thread, larger ones on a blocking thread.
 const DECODE_INLINE_BYTES: u32 = 64 << 10;
 
@@ -540,10 +540,10 @@ impl ChunkStore {
                 let seconds = waiting.as_secs();
                 return Error::Disk {
                     action: "write to the journal".into(),
-                    source: format!("the disk has not responded for {seconds} s").into(),
+                    cause: format!("the disk has not responded for {seconds} s").into(),
                 };
             }
-            tokio::time::sleep(HUNG_CHECK_INTERVAL).await;
+            tokio::time::sleep(RunningClock::READ_INTERVAL).await;
         }
     }
 
@@ -675,7 +675,7 @@ impl Inner {
         let free = self.disk.free_bytes(dir);
         free.map_err(|error| Error::Disk {
             action: format!("measure free space of {}", dir.display()),
-            source: error.into(),
+            cause: error.into(),
         })
     }
 

@@ -51,6 +51,16 @@ pub(crate) async fn make_table(client: &Client) {
     client.batch_execute(distribute).await.expect("the table can be made");
 }
 
+/// Adds a row to an ordinary table, so that a data node that is away certainly misses a commit. The load alone does not
+/// ensure that: its chunks may be sealed as soon as they lose a replica, while this table's chunk is never sealed.
+pub(crate) async fn commit_marker(client: &Client) {
+    for statement in
+        ["CREATE TABLE IF NOT EXISTS markers (n int)", "INSERT INTO markers VALUES (1)"]
+    {
+        client.batch_execute(statement).await.expect(statement);
+    }
+}
+
 impl Load {
     /// Starts a writer and a reader at each of these access nodes.
     pub(crate) async fn start(cluster: &Cluster, access: &[&str]) -> Self {

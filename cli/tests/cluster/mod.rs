@@ -46,9 +46,14 @@ pub(crate) fn run(arguments: &[&str]) -> Output {
 
 /// Runs the binary, which must succeed. Returns its standard output.
 pub(crate) fn run_ok(arguments: &[&str]) -> String {
-    let output = run(arguments);
+    succeed(hypertide().args(arguments))
+}
+
+/// Runs a command, which must succeed. Returns its standard output.
+fn succeed(command: &mut Command) -> String {
+    let output = command.output().expect("the binary can be run");
     let (out, err) = (text(&output.stdout), text(&output.stderr));
-    assert!(output.status.success(), "hypertide {arguments:?}: {}\n{out}\n{err}", output.status);
+    assert!(output.status.success(), "{command:?}: {}\n{out}\n{err}", output.status);
     out
 }
 
@@ -66,20 +71,28 @@ pub(crate) struct Cluster {
 impl Cluster {
     /// Starts a cluster and waits until it serves SQL.
     pub(crate) fn start(access: u16, data: u16) -> Self {
-        Self::start_with(access, data, &[])
+        Self::start_with(hypertide(), access, data, &[])
     }
 
     /// Starts a secured cluster and waits until it serves SQL.
     pub(crate) fn start_secured(access: u16, data: u16) -> Self {
-        Self::start_with(access, data, &["--secure"])
+        Self::start_with(hypertide(), access, data, &["--secure"])
     }
 
-    fn start_with(access: u16, data: u16, options: &[&str]) -> Self {
+    /// Starts a cluster whose processes load this shared library before their C library.
+    pub(crate) fn start_preloading(access: u16, data: u16, library: &Path) -> Self {
+        let mut command = hypertide();
+        command.env("LD_PRELOAD", library);
+        Self::start_with(command, access, data, &[])
+    }
+
+    fn start_with(mut command: Command, access: u16, data: u16, options: &[&str]) -> Self {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let cluster = Self { dir };
         let (access, data) = (access.to_string(), data.to_string());
         let sizes = ["--access", &access, "--data", &data, "--base-port", "0"];
-        cluster.verb("start", &[&sizes, options].concat());
+        command.args(["cluster", "start", "--dir", cluster.dir_argument()]);
+        succeed(command.args(sizes).args(options));
         cluster
     }
 

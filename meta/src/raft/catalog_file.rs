@@ -234,7 +234,8 @@ mod tests {
     };
 
     fn over(database: Database) -> CatalogFile {
-        let place = Place { dir: PathBuf::new(), number: 1, watchdog: Arc::new(Watchdog::new()) };
+        let place =
+            Place { dir: PathBuf::new(), number: 1, watchdog: Arc::new(Watchdog::default()) };
         CatalogFile { database, place }
     }
 

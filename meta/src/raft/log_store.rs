@@ -1,6 +1,6 @@
 //! openraft's log storage: reads access the file directly, writes go through a single writer thread.
 
-use std::{fmt::Debug, io, ops::RangeBounds, path::Path, sync::Arc, thread};
+use std::{fmt::Debug, io, ops::RangeBounds, path::Path, sync::Arc, thread, time::Duration};
 
 use hypertide_proto::ids::AccessId;
 use openraft::{
@@ -59,7 +59,7 @@ impl LogStore {
     pub(super) fn over(file: LogFile) -> io::Result<Self> {
         let file = Arc::new(file);
         let (jobs, queue) = mpsc::channel(WRITES_MAX);
-        let watchdog = Arc::new(Watchdog::new());
+        let watchdog = Arc::new(Watchdog::default());
         let writer = Writer::new(Arc::clone(&file))?;
         let end = LogEnd::default();
         end.raise_to(writer.last.unwrap_or(0));
@@ -79,8 +79,9 @@ impl LogStore {
         self.write(Write::Meta { key: FORMED, body, durability: Durability::Immediate }).await
     }
 
-    pub(crate) fn watchdog(&self) -> Arc<Watchdog> {
-        Arc::clone(&self.watchdog)
+    /// Returns the duration of the current write to the log, if there is one.
+    pub(crate) fn disk_waiting(&self) -> Option<Duration> {
+        self.watchdog.waiting()
     }
 
     pub(super) fn end(&self) -> LogEnd {

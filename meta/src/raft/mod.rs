@@ -43,4 +43,3 @@ pub(crate) use log_store::LogStore;
 pub(crate) use server::RaftService;
 pub use survivor::survivor;
 pub(crate) use types::{Appended, Proposal, decode, encode};
-pub(crate) use watchdog::Watchdog;

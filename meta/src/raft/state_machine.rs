@@ -72,7 +72,7 @@ impl StateMachine {
     /// Opens the catalog in a directory and publishes its image.
     pub(super) fn open(dir: &Path, images: watch::Sender<Arc<Image>>) -> io::Result<Self> {
         let snapshots = Snapshots::open(dir)?;
-        let disk = Arc::new(Watchdog::new());
+        let disk = Arc::new(Watchdog::default());
         let file = CatalogFile::open(dir, Arc::clone(&disk))?;
         let (catalog, applied) = file.load()?;
         let machine = Machine {

@@ -1,39 +1,49 @@
 //! Detects a disk that does not respond, so that a leader with a dead disk can be stopped.
 
 use std::{
-    sync::atomic::{AtomicU64, Ordering},
+    sync::{Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
 };
 
-/// Start time of the disk operation in progress.
-#[derive(Debug)]
-pub(crate) struct Watchdog {
-    origin: Instant,
-    /// Milliseconds after `origin`, plus one; zero if no operation is in progress.
-    began: AtomicU64,
+use hypertide_proto::running_clock::RunningClock;
+
+/// Measures the disk operation in progress. A freeze of the process adds at most a second.
+#[derive(Debug, Default)]
+pub(super) struct Watchdog(Mutex<OperationTimer>);
+
+#[derive(Debug, Default)]
+struct OperationTimer {
+    clock: RunningClock,
+    /// Reading of the clock at the start of the operation in progress.
+    began: Option<Duration>,
 }
 
 impl Watchdog {
-    pub(crate) fn new() -> Self {
-        Self { origin: Instant::now(), began: AtomicU64::new(0) }
-    }
-
     /// Runs a disk operation and records its start time.
-    pub(crate) fn watch<T>(&self, operation: impl FnOnce() -> T) -> T {
-        self.began.store(self.now() + 1, Ordering::Release);
+    pub(super) fn watch<T>(&self, operation: impl FnOnce() -> T) -> T {
+        self.lock().begin(Instant::now());
         let done = operation();
-        self.began.store(0, Ordering::Release);
+        self.lock().began = None;
         done
     }
 
-    /// Returns the duration of the operation in progress so far.
-    pub(crate) fn waiting(&self) -> Option<Duration> {
-        let began = self.began.load(Ordering::Acquire).checked_sub(1)?;
-        Some(Duration::from_millis(self.now().saturating_sub(began)))
+    /// Returns the duration of the operation in progress so far. Call it every [`RunningClock::READ_INTERVAL`].
+    pub(super) fn waiting(&self) -> Option<Duration> {
+        self.lock().waiting(Instant::now())
     }
 
-    fn now(&self) -> u64 {
-        u64::try_from(self.origin.elapsed().as_millis()).unwrap_or(u64::MAX - 1)
+    fn lock(&self) -> MutexGuard<'_, OperationTimer> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl OperationTimer {
+    fn begin(&mut self, now: Instant) {
+        self.began = Some(self.clock.read(now));
+    }
+
+    fn waiting(&mut self, now: Instant) -> Option<Duration> {
+        self.began.map(|began| self.clock.read(now).saturating_sub(began))
     }
 }
 
@@ -43,9 +53,19 @@ mod tests {
 
     #[test]
     fn only_an_operation_under_way_is_seen() {
-        let watchdog = Watchdog::new();
+        let watchdog = Watchdog::default();
         assert_eq!(watchdog.waiting(), None);
         watchdog.watch(|| assert!(watchdog.waiting().is_some()));
         assert_eq!(watchdog.waiting(), None);
+    }
+
+    #[test]
+    fn a_hanging_disk_counts_but_a_freeze_of_the_process_does_not() {
+        let (mut timer, start) = (OperationTimer::default(), Instant::now());
+        timer.begin(start);
+        let resumed = start + Duration::from_secs(60);
+        assert_eq!(timer.waiting(resumed), Some(Duration::from_secs(1)));
+        let readings = (1..=20).map(|n| timer.waiting(resumed + RunningClock::READ_INTERVAL * n));
+        assert_eq!(readings.max(), Some(Some(Duration::from_secs(11))));
     }
 }

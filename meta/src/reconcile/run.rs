@@ -37,7 +37,7 @@ use crate::{
     catalog::{
         Chunk, ChunkOrigin, Command, DataNode, DiskState, Health, Held, Joiner, Loss, Outcome,
     },
-    fleet::WALK_PAUSE,
+    fleet::pause_after_walk,
     memory::now_ms,
     node::{CatalogWriter, Image, MetaNode},
 };
@@ -267,7 +267,7 @@ async fn next_actions(
         tracing::error!("could not plan the replicas of the chunks: {error}");
         Default::default()
     });
-    watch.paused_until = Some(Instant::now() + began.elapsed() * WALK_PAUSE);
+    watch.paused_until = Some(Instant::now() + pause_after_walk(began.elapsed()));
     (image, actions)
 }
 

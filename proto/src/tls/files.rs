@@ -77,12 +77,12 @@ impl Credentials {
 
 /// Writes a file that only its owner may read. A crash leaves the old content or the new one.
 pub fn write_private(path: &Path, text: &str) -> Result<(), TlsError> {
-    replace(path, text, PRIVATE).map_err(|source| TlsError::File { path: path.to_owned(), source })
+    replace(path, text, PRIVATE).map_err(|cause| TlsError::File { path: path.to_owned(), cause })
 }
 
 /// Writes a file without secrets in the same way.
 pub(super) fn write_public(path: &Path, text: &str) -> Result<(), TlsError> {
-    replace(path, text, PUBLIC).map_err(|source| TlsError::File { path: path.to_owned(), source })
+    replace(path, text, PUBLIC).map_err(|cause| TlsError::File { path: path.to_owned(), cause })
 }
 
 fn replace(path: &Path, text: &str, mode: u32) -> io::Result<()> {
@@ -104,12 +104,12 @@ fn replace(path: &Path, text: &str, mode: u32) -> io::Result<()> {
 }
 
 pub(super) fn read(path: &Path) -> Result<String, TlsError> {
-    fs::read_to_string(path).map_err(|source| TlsError::File { path: path.to_owned(), source })
+    fs::read_to_string(path).map_err(|cause| TlsError::File { path: path.to_owned(), cause })
 }
 
 pub(super) fn read_if_exists(path: &Path) -> Result<Option<String>, TlsError> {
     match read(path) {
-        Err(TlsError::File { source, .. }) if source.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(TlsError::File { cause, .. }) if cause.kind() == io::ErrorKind::NotFound => Ok(None),
         read => read.map(Some),
     }
 }

@@ -96,8 +96,8 @@ pub(super) fn export(frame: &Frame) -> Result<String, Error> {
 }
 
 /// Asks the data nodes to keep what a snapshot sees, for as long as the snapshot exists. A node that cannot be reached
-/// is asked again the next time: its old versions had not expired when the connection broke, and they have not when it
-/// returns.
+/// is asked again the next time. If it stays away for longer than [`LEASE`], it may drop old versions, and then refuses
+/// to read at the snapshot.
 async fn hold(view: Weak<Image>, catalog: Arc<dyn CatalogWriter>, channels: Channels) {
     while let Some(csn) = view.upgrade().map(|view| view.snapshot()) {
         let Some(cluster) = catalog.cluster() else { return };

@@ -150,7 +150,7 @@ impl DataNode {
         let done = tokio::task::spawn_blocking(work).await;
         let (chunks, place) = done.map_err(|error| Error::Disk {
             action: "set aside the chunks of an earlier incarnation".into(),
-            source: error.into(),
+            cause: error.into(),
         })??;
         if chunks > 0 {
             tracing::warn!("moved {chunks} chunk files of {old} to {}", place.display());

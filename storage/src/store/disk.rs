@@ -14,7 +14,7 @@ use std::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicU8, Ordering},
     },
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use redb::{
@@ -25,8 +25,9 @@ use redb::{
 use super::{contain::contain, held::Held};
 use crate::Error;
 
-/// Longest wait for a free file handle in operations that must not fail, and the pause between two attempts.
-const SCARCITY_PATIENCE: Duration = Duration::from_secs(20);
+/// Number of retries for a free file handle in operations that must not fail, and the pause before each: 20 s in all. A
+/// deadline would also run out while the process is frozen.
+const SCARCITY_RETRIES: u32 = 1_000;
 const SCARCITY_PAUSE: Duration = Duration::from_millis(20);
 
 /// A file system. Directory entries are durable only after [`Disk::sync_dir`], file contents after the file's own sync.
@@ -351,9 +352,11 @@ impl OpenError {
 /// directory has already happened and cannot be undone, and continuing without the sync would acknowledge data that may
 /// be lost.
 pub(crate) fn sync_dir(disk: &dyn Disk, dir: &Path) -> Result<(), Error> {
-    let deadline = Instant::now() + SCARCITY_PATIENCE;
     let mut synced = disk.sync_dir(dir);
-    while synced.as_ref().is_err_and(is_scarcity) && Instant::now() < deadline {
+    for _ in 0..SCARCITY_RETRIES {
+        if !synced.as_ref().is_err_and(is_scarcity) {
+            break;
+        }
         std::thread::sleep(SCARCITY_PAUSE);
         synced = disk.sync_dir(dir);
     }
@@ -365,7 +368,7 @@ pub(crate) fn failed<E>(action: impl fmt::Display) -> impl FnOnce(E) -> Error
 where
     E: Into<redb::Error>,
 {
-    move |error| Error::Disk { action: action.to_string(), source: Box::new(error.into()) }
+    move |error| Error::Disk { action: action.to_string(), cause: Box::new(error.into()) }
 }
 
 /// A file that records the faults of its calls.

@@ -63,7 +63,7 @@ impl Files {
         limits: FileLimits,
     ) -> Result<Self, Error> {
         let action = || format!("list directory {}", dir.display());
-        let failed = |error: std::io::Error| Error::Disk { action: action(), source: error.into() };
+        let failed = |error: std::io::Error| Error::Disk { action: action(), cause: error.into() };
         disk.make_dir(&dir).map_err(failed)?;
         swap::settle((&disk, &limits), &dir, node)?;
         for path in disk.list(&dir).map_err(failed)? {

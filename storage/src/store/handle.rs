@@ -373,12 +373,12 @@ fn refusal((chunk, health): (ChunkId, &Arc<Health>), error: OpenError) -> Error 
         // A running scan still holds a handle that has failed.
         OpenError::InUse => Error::Overloaded(format!("cannot {}: it is in use", action())),
         OpenError::Scarce(error) => Error::Overloaded(format!("cannot {}: {error}", action())),
-        OpenError::Disk(source) => match health.ailment() {
+        OpenError::Disk(cause) => match health.ailment() {
             Ailment::Unreadable => {
-                Error::Damaged { chunk, what: format!("the disk cannot read its file: {source}") }
+                Error::Damaged { chunk, what: format!("the disk cannot read its file: {cause}") }
             }
-            Ailment::Full => Error::DiskFull(format!("cannot {}: {source}", action())),
-            Ailment::None | Ailment::Broken => Error::Disk { action: action(), source },
+            Ailment::Full => Error::DiskFull(format!("cannot {}: {cause}", action())),
+            Ailment::None | Ailment::Broken => Error::Disk { action: action(), cause },
         },
     }
 }

@@ -313,13 +313,13 @@ fn refusal(dir: &Path, error: OpenError) -> Error {
         }
         OpenError::Damaged(what) => Error::Disk {
             action: format!("open node.redb of data directory {shown}"),
-            source: what.into(),
+            cause: what.into(),
         },
         OpenError::Scarce(error) => {
             Error::Overloaded(format!("cannot open data directory {shown}: {error}"))
         }
-        OpenError::Disk(source) => {
-            Error::Disk { action: format!("open data directory {shown}"), source }
+        OpenError::Disk(cause) => {
+            Error::Disk { action: format!("open data directory {shown}"), cause }
         }
     }
 }

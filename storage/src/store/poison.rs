@@ -66,7 +66,7 @@ impl Poison {
     pub(crate) fn marked(&self) -> Result<Option<String>, Error> {
         self.disk.read_note(&self.marker).map_err(|error| Error::Disk {
             action: "read the marker of an earlier disk failure".into(),
-            source: error.into(),
+            cause: error.into(),
         })
     }
 
@@ -74,7 +74,7 @@ impl Poison {
     pub(crate) fn clear_mark(&self) -> Result<(), Error> {
         self.disk.remove(&self.marker).map_err(|error| Error::Disk {
             action: "remove the marker of an earlier disk failure".into(),
-            source: error.into(),
+            cause: error.into(),
         })
     }
 }

@@ -102,7 +102,7 @@ pub(super) fn open(
         }
     }
     if let Err(what) = replicas.check() {
-        return Err(Error::Disk { action: "recover the chunks".into(), source: what.into() });
+        return Err(Error::Disk { action: "recover the chunks".into(), cause: what.into() });
     }
     let replicas = Arc::new(Mutex::new(replicas));
     let lazy_delay = config.background.then_some(LAZY_DELAY);
@@ -168,7 +168,7 @@ fn open_journal(disk: &dyn Disk, dir: &Path, node: &NodeFile) -> Result<(Opened,
 fn make_dir(disk: &dyn Disk, dir: &Path) -> Result<(), Error> {
     disk.make_dir(dir).map_err(|error| Error::Disk {
         action: format!("create data directory {}", dir.display()),
-        source: error.into(),
+        cause: error.into(),
     })?;
     // The directory's own entry must be as durable as its contents.
     let parent = dir.parent().filter(|parent| !parent.as_os_str().is_empty());

@@ -51,8 +51,8 @@ impl Builder {
             let action = format!("create a file for a copy of chunk {chunk}");
             match error {
                 OpenError::Scarce(error) => Error::Overloaded(format!("cannot {action}: {error}")),
-                OpenError::Disk(source) => Error::Disk { action, source },
-                other => Error::Disk { action, source: format!("{other:?}").into() },
+                OpenError::Disk(cause) => Error::Disk { action, cause },
+                other => Error::Disk { action, cause: format!("{other:?}").into() },
             }
         })?;
         let mut txn = database.begin_write().map_err(|error| failed(chunk, error.into()))?;
@@ -162,7 +162,7 @@ fn contained(chunk: ChunkId, work: impl FnOnce() -> Result<(), redb::Error>) -> 
         Ok(result) => result.map_err(|error| failed(chunk, error)),
         Err(what) => Err(Error::Disk {
             action: format!("write a copy of chunk {chunk}"),
-            source: what.into(),
+            cause: what.into(),
         }),
     }
 }
@@ -178,7 +178,7 @@ fn failed(chunk: ChunkId, error: redb::Error) -> Error {
             Error::DiskFull(format!("cannot write a copy of chunk {chunk}: {error}"))
         }
         error => {
-            Error::Disk { action: format!("write a copy of chunk {chunk}"), source: error.into() }
+            Error::Disk { action: format!("write a copy of chunk {chunk}"), cause: error.into() }
         }
     }
 }

@@ -1,0 +1,29 @@
+/* A library that nodes load before their C library, so that a test can make their disk hang.
+ *
+ * While the file CONTROL_DIR/PID exists, the syncs of that process wait. A sync that waits writes a word into the file.
+ */
+#define _GNU_SOURCE
+#include <fcntl.h>
+#include <stdio.h>
+#include <sys/syscall.h>
+#include <unistd.h>
+
+static void wait_while_stalled(void) {
+    char path[4096];
+    snprintf(path, sizeof path, "%s/%d", CONTROL_DIR, getpid());
+    int file = open(path, O_WRONLY | O_CLOEXEC);
+    if (file < 0) return;
+    dprintf(file, "waiting");
+    close(file);
+    while (access(path, F_OK) == 0) usleep(10000);
+}
+
+int fsync(int file) {
+    wait_while_stalled();
+    return syscall(SYS_fsync, file);
+}
+
+int fdatasync(int file) {
+    wait_while_stalled();
+    return syscall(SYS_fdatasync, file);
+}
