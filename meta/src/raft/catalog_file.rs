@@ -24,9 +24,9 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     directory::open_database,
+    disk_watchdog::DiskWatchdog,
     files::{damaged, disk, name_index, read_optional, replace_file, seal, sync_dir, unseal},
     types::{LogId, Membership, decode, encode},
-    watchdog::Watchdog,
 };
 use crate::catalog::{Catalog, Changes};
 
@@ -56,7 +56,7 @@ pub(super) struct CatalogFile {
 struct Place {
     dir: PathBuf,
     number: u64,
-    watchdog: Arc<Watchdog>,
+    watchdog: Arc<DiskWatchdog>,
 }
 
 impl fmt::Debug for CatalogFile {
@@ -67,7 +67,7 @@ impl fmt::Debug for CatalogFile {
 
 impl CatalogFile {
     /// Opens the file that `CURRENT` names, or creates the first one. Removes files left over by a crash.
-    pub(super) fn open(dir: &Path, watchdog: Arc<Watchdog>) -> io::Result<Self> {
+    pub(super) fn open(dir: &Path, watchdog: Arc<DiskWatchdog>) -> io::Result<Self> {
         let Some(text) = read_optional(&dir.join(CURRENT))? else {
             let new = Place { dir: dir.to_owned(), number: 1, watchdog };
             return Self::create(new, &Catalog::default(), &Applied::default());
@@ -235,7 +235,7 @@ mod tests {
 
     fn over(database: Database) -> CatalogFile {
         let place =
-            Place { dir: PathBuf::new(), number: 1, watchdog: Arc::new(Watchdog::default()) };
+            Place { dir: PathBuf::new(), number: 1, watchdog: Arc::new(DiskWatchdog::default()) };
         CatalogFile { database, place }
     }
 

@@ -21,12 +21,12 @@ use tokio::sync::watch;
 
 use super::{
     directory::Formed,
+    disk_watchdog::DiskWatchdog,
     log_store::LogStore,
     network::Peers,
     quorum_read::{LogEnd, QuorumRead},
     state_machine::StateMachine,
     types::{Proposal, TypeConfig},
-    watchdog::Watchdog,
 };
 use crate::{
     Error,
@@ -62,7 +62,7 @@ pub(crate) struct Group {
     raft: Raft,
     peers: Peers,
     log_end: LogEnd,
-    disk: Arc<Watchdog>,
+    disk: Arc<DiskWatchdog>,
     /// Returns true while the catalog's file is open.
     open: Box<dyn Fn() -> bool + Send + Sync>,
 }

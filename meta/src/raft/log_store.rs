@@ -12,10 +12,10 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::{
     directory::{Formed, open_log},
+    disk_watchdog::DiskWatchdog,
     log_file::{COMMITTED, FORMED, LogFile, VOTE, stored_entry},
     quorum_read::LogEnd,
     types::{Entry, LogId, StorageError, TypeConfig, Vote, encode},
-    watchdog::Watchdog,
 };
 use crate::Error;
 
@@ -43,7 +43,7 @@ struct Job {
 pub(crate) struct LogStore {
     file: Arc<LogFile>,
     jobs: mpsc::Sender<Job>,
-    watchdog: Arc<Watchdog>,
+    watchdog: Arc<DiskWatchdog>,
     end: LogEnd,
 }
 
@@ -59,7 +59,7 @@ impl LogStore {
     pub(super) fn over(file: LogFile) -> io::Result<Self> {
         let file = Arc::new(file);
         let (jobs, queue) = mpsc::channel(WRITES_MAX);
-        let watchdog = Arc::new(Watchdog::default());
+        let watchdog = Arc::new(DiskWatchdog::default());
         let writer = Writer::new(Arc::clone(&file))?;
         let end = LogEnd::default();
         end.raise_to(writer.last.unwrap_or(0));
@@ -118,7 +118,7 @@ impl Writer {
         Ok(Self { file, last, failed: None })
     }
 
-    fn run(mut self, mut queue: mpsc::Receiver<Job>, watchdog: Arc<Watchdog>) {
+    fn run(mut self, mut queue: mpsc::Receiver<Job>, watchdog: Arc<DiskWatchdog>) {
         while let Some(Job { write, done }) = queue.blocking_recv() {
             let result = watchdog.watch(|| self.perform(write));
             // A caller that was cancelled has dropped its receiver.

@@ -17,6 +17,7 @@
 
 mod catalog_file;
 mod directory;
+mod disk_watchdog;
 mod failed_disk;
 mod files;
 mod found;
@@ -30,7 +31,6 @@ mod snapshot;
 mod state_machine;
 mod survivor;
 mod types;
-mod watchdog;
 
 #[cfg(test)]
 mod tests;

@@ -16,10 +16,10 @@ use tokio::{sync::watch, task::JoinHandle};
 
 use super::{
     catalog_file::{Applied, CatalogFile},
+    disk_watchdog::DiskWatchdog,
     failed_disk,
     snapshot::{Incoming, SnapshotFile, Snapshots},
     types::{Entry, LogId, Membership, Proposal, SnapshotMeta, StorageError, TypeConfig},
-    watchdog::Watchdog,
 };
 use crate::{
     catalog::{Catalog, Changes, LeaderTime},
@@ -63,7 +63,7 @@ pub(super) struct StateMachine {
     dir: PathBuf,
     store: Arc<Store>,
     images: watch::Sender<Arc<Image>>,
-    disk: Arc<Watchdog>,
+    disk: Arc<DiskWatchdog>,
     /// The checkpoint in progress.
     checkpoint: Option<JoinHandle<io::Result<()>>>,
 }
@@ -72,7 +72,7 @@ impl StateMachine {
     /// Opens the catalog in a directory and publishes its image.
     pub(super) fn open(dir: &Path, images: watch::Sender<Arc<Image>>) -> io::Result<Self> {
         let snapshots = Snapshots::open(dir)?;
-        let disk = Arc::new(Watchdog::default());
+        let disk = Arc::new(DiskWatchdog::default());
         let file = CatalogFile::open(dir, Arc::clone(&disk))?;
         let (catalog, applied) = file.load()?;
         let machine = Machine {
@@ -107,7 +107,7 @@ impl StateMachine {
     }
 
     /// Returns the watchdog for writes to the catalog's file.
-    pub(super) fn watchdog(&self) -> Arc<Watchdog> {
+    pub(super) fn watchdog(&self) -> Arc<DiskWatchdog> {
         Arc::clone(&self.disk)
     }
 

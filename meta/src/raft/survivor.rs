@@ -8,8 +8,8 @@ use openraft::EntryPayload;
 use super::{
     catalog_file::{CURRENT, CatalogFile},
     directory::{Formed, open_log, owner},
+    disk_watchdog::DiskWatchdog,
     log_file::FORMED,
-    watchdog::Watchdog,
 };
 use crate::{
     Error,
@@ -38,7 +38,7 @@ pub fn survivor(dir: &Path) -> Result<(ClusterId, CatalogRemains), Error> {
     }
     let log = open_log(dir, id)?;
     let formed: Formed = log.meta(FORMED).map_err(storage)?.ok_or_else(strange)?;
-    let file = CatalogFile::open(dir, Watchdog::default().into()).map_err(storage)?;
+    let file = CatalogFile::open(dir, DiskWatchdog::default().into()).map_err(storage)?;
     let (mut catalog, applied) = file.load().map_err(storage)?;
     let mut index = applied.last.map_or(0, |id| id.index);
     loop {

@@ -9,7 +9,7 @@ use hypertide_proto::running_clock::RunningClock;
 
 /// Measures the disk operation in progress. A freeze of the process adds at most a second.
 #[derive(Debug, Default)]
-pub(super) struct Watchdog(Mutex<OperationTimer>);
+pub(super) struct DiskWatchdog(Mutex<OperationTimer>);
 
 #[derive(Debug, Default)]
 struct OperationTimer {
@@ -18,7 +18,7 @@ struct OperationTimer {
     began: Option<Duration>,
 }
 
-impl Watchdog {
+impl DiskWatchdog {
     /// Runs a disk operation and records its start time.
     pub(super) fn watch<T>(&self, operation: impl FnOnce() -> T) -> T {
         self.lock().begin(Instant::now());
@@ -53,7 +53,7 @@ mod tests {
 
     #[test]
     fn only_an_operation_under_way_is_seen() {
-        let watchdog = Watchdog::default();
+        let watchdog = DiskWatchdog::default();
         assert_eq!(watchdog.waiting(), None);
         watchdog.watch(|| assert!(watchdog.waiting().is_some()));
         assert_eq!(watchdog.waiting(), None);
