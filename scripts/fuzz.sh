@@ -15,14 +15,14 @@
 # HYPERTIDE_COMPARE_WITH, such as "host=localhost user=postgres"; it creates a database there. Without that variable, the
 # answers are compared with and without push-down.
 #
-# Both use the binary in HYPERTIDE_BIN if it is set; an optimized one is ten times as fast. See cli/tests/statements/.
+# Both use the binary in HYPERTIDE_BIN if it is set; an optimized one is ten times as fast. See cli/tests/it/statements/.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-tests=(-p hypertide-storage --lib fuzz::)
+tests=(--workspace --lib fuzz::)
 case "${1:-}" in
 storage) shift ;;
-sql) tests=(--workspace --test statements fuzz::) && shift ;;
-queries) tests=(--workspace --test statements random_queries::) && shift ;;
+sql) tests=(--workspace --test it statements::fuzz::) && shift ;;
+queries) tests=(--workspace --test it statements::random_queries::) && shift ;;
 esac
 if [ "${2:-}" = statements ]; then
     export HYPERTIDE_FUZZ_STATEMENTS="$1"

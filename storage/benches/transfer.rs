@@ -5,12 +5,10 @@ use std::time::Instant;
 
 use hypertide_proto::{client::Channels, ids::ChunkId, wire::storage::CatchUpRequest};
 
-#[path = "../tests/support/mod.rs"]
+#[expect(dead_code, reason = "the benchmark uses a part of the tests' helpers")]
+#[path = "../tests/it/support/mod.rs"]
 mod support;
-use support::*;
-#[path = "../tests/support/cluster.rs"]
-mod cluster;
-use cluster::*;
+use support::{cluster::*, *};
 
 const CHUNK: u64 = 5;
 const TXNS: u64 = 24;

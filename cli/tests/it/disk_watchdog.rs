@@ -1,0 +1,113 @@
+//! A node ends if its disk hangs, but not if the process itself was frozen in the middle of a sync.
+
+use std::{
+    path::PathBuf,
+    process::Command,
+    time::{Duration, Instant},
+};
+
+use serde_json::Value;
+use tempfile::TempDir;
+
+use crate::cluster::{Cluster, LIMIT, POLL_INTERVAL, http_get, wait_for_file};
+
+/// Length of the freeze: more than the 10 s after which a hanging sync ends a node.
+const FREEZE: Duration = Duration::from_secs(11);
+const NODES: [&str; 2] = ["a1", "d1"];
+const VERDICT: &str = "the disk has not responded for";
+
+/// An access node and a data node, each of which waits for a sync.
+struct StalledCluster {
+    cluster: Cluster,
+    /// Status from before the stall.
+    status: Value,
+    /// Directory of `stall_syncs.c`'s library and control files.
+    control: TempDir,
+}
+
+impl StalledCluster {
+    async fn start() -> Self {
+        let control = tempfile::tempdir().expect("a temporary directory");
+        let library = control.path().join("stall_syncs.so");
+        let compiled = Command::new("cc")
+            .args(["-shared", "-fPIC", "tests/it/cluster/stall_syncs.c", "-o"])
+            .arg(&library)
+            .arg(format!("-DCONTROL_DIR=\"{}\"", control.path().display()))
+            .status();
+        assert!(compiled.expect("a C compiler is installed").success());
+        let cluster = Cluster::start_preloading(1, 1, &library);
+        let client = cluster.connect("a1").await;
+        for statement in ["CREATE TABLE t (n int)", "INSERT INTO t VALUES (1)"] {
+            client.batch_execute(statement).await.expect(statement);
+        }
+        let stalled = Self { status: cluster.status(), cluster, control };
+        stalled.stall("d1", "INSERT INTO t VALUES (2)").await;
+        stalled.stall("a1", "CREATE TABLE u (n int)").await;
+        stalled
+    }
+
+    /// Makes the syncs of a node hang, and waits until the statement has caused one.
+    async fn stall(&self, node: &str, statement: &'static str) {
+        let client = self.cluster.connect("a1").await;
+        let file = self.control_file(node);
+        std::fs::write(&file, "").expect("the control file can be made");
+        tokio::spawn(async move { client.batch_execute(statement).await });
+        tokio::task::block_in_place(|| wait_for_file(&file, |text| text == "waiting"));
+    }
+
+    fn control_file(&self, node: &str) -> PathBuf {
+        self.control.path().join(self.pid(node).to_string())
+    }
+
+    fn pid(&self, node: &str) -> u64 {
+        let nodes = self.status["nodes"].as_array().expect("it is a list");
+        let node = nodes.iter().find(|entry| entry["name"] == node).expect("the node is listed");
+        node["pid"].as_u64().expect("the node was running")
+    }
+
+    fn is_running(&self, node: &str) -> bool {
+        let status = std::fs::read_to_string(format!("/proc/{}/status", self.pid(node)));
+        status.is_ok_and(|status| !status.contains("(zombie)"))
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nodes_end_when_their_disks_hang() {
+    let stalled = StalledCluster::start().await;
+    let deadline = Instant::now() + LIMIT;
+    for node in NODES {
+        while stalled.is_running(node) {
+            assert!(Instant::now() < deadline, "{node} does not end");
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        let log = stalled.cluster.log_of(node);
+        let reason = log.lines().find(|line| line.starts_with("hypertide: "));
+        assert_eq!(reason.map(|line| line.matches(VERDICT).count()), Some(1), "{log}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nodes_that_are_frozen_during_a_sync_go_on() {
+    let stalled = StalledCluster::start().await;
+    let cluster = &stalled.cluster;
+    for node in NODES {
+        cluster.verb("pause", &[node]);
+    }
+    tokio::time::sleep(FREEZE).await;
+    for node in NODES {
+        cluster.verb("resume", &[node]);
+        // A node that answers has run its overdue timers, so its watchdog has seen the unfinished sync.
+        http_get(&cluster.endpoint(node, "http"), "/metrics");
+        std::fs::remove_file(stalled.control_file(node)).expect("the control file exists");
+    }
+    let client = cluster.connect("a1").await;
+    let deadline = Instant::now() + LIMIT;
+    while let Err(error) = client.batch_execute("INSERT INTO t VALUES (3)").await {
+        assert!(Instant::now() < deadline && !error.is_closed(), "{error:?}");
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    for node in NODES {
+        let log = cluster.log_of(node);
+        assert!(stalled.is_running(node) && !log.contains(VERDICT), "{log}");
+    }
+}

@@ -1,0 +1,52 @@
+//! Kills a data node under load. With two replicas no statement may fail and no row may be missing; after its restart
+//! the node fetches only the commits that it missed.
+
+use std::time::Instant;
+
+use crate::cluster::{
+    Cluster, LIMIT, http_get,
+    load::{Load, commit_marker, make_table},
+};
+
+/// Inserts and counts to wait for between two events.
+const STATEMENTS: u64 = 20;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_killed_data_node_is_survived_and_catches_up() {
+    let cluster = Cluster::start(1, 3);
+    let client = cluster.connect("a1").await;
+    make_table(&client).await;
+    commit_marker(&client).await;
+    let load = Load::start(&cluster, &["a1", "a1"]).await;
+    load.more(STATEMENTS).await;
+    let began = Instant::now();
+    cluster.verb("kill", &["d1"]);
+    load.more(STATEMENTS).await;
+    commit_marker(&client).await;
+    load.say("killed", began);
+    let began = Instant::now();
+    cluster.verb("restart", &["d1"]);
+    load.more(STATEMENTS).await;
+    cluster.wait_whole();
+    load.say("back", began);
+    load.end(&client).await;
+    // All replicas are complete, and d1 has fetched only the commits that it missed.
+    cluster.check_chunks();
+    cluster.say_fetched("d1");
+    let log = cluster.log_of("d1");
+    assert!(log.contains(": delta of ") && !log.contains(": whole copy of "), "{log}");
+}
+
+#[test]
+fn an_access_node_without_a_majority_is_not_healthy() {
+    let cluster = Cluster::start(3, 1);
+    let http = cluster.endpoint("a1", "http");
+    let answers = |status: &str| http_get(&http, "/health").starts_with(status);
+    assert!(answers("HTTP/1.0 200"));
+    cluster.verb("kill", &["a2"]);
+    cluster.verb("kill", &["a3"]);
+    let deadline = Instant::now() + LIMIT;
+    while !answers("HTTP/1.0 503") {
+        assert!(Instant::now() < deadline, "a1 passes for healthy");
+    }
+}

@@ -1,0 +1,22 @@
+//! System tests: real processes of the binary, and real clients. They form one program, which compiles the harness once.
+
+#![allow(clippy::indexing_slicing, reason = "a test may fail by panicking")]
+
+mod adopt;
+mod backup;
+mod changes;
+mod cluster;
+mod compression;
+mod crash;
+mod disk_watchdog;
+mod failover;
+mod metrics;
+mod operations;
+mod ports;
+mod rebuild;
+mod refusals;
+mod secure;
+mod slt;
+mod statements;
+mod weather;
+mod wire;

@@ -1,0 +1,83 @@
+//! Random queries must get the same answers from two judges.
+//!
+//! One is a cluster of three data nodes. The other is the PostgreSQL server whose connection string is in
+//! `HYPERTIDE_COMPARE_WITH`; without it, the same cluster with push-down, zone maps and the plan cache turned off.
+
+use rand::{Rng, SeedableRng, rngs::StdRng};
+use tokio_postgres::Client;
+
+use super::{
+    answer::{ANSWER, answer, is_for_hypertide_only, new_database},
+    grammar::Grammar,
+    progress::Progress,
+};
+use crate::cluster::Cluster;
+
+/// Queries that the test runs.
+const QUERIES: u64 = 80;
+/// Lines of each answer that a finding shows.
+const SHOWN_LINES: usize = 4;
+const NO_SHORT_CUTS: &str = "SET hypertide.enable_pushdown = off; SET hypertide.enable_summaries = off; \
+                             SET hypertide.enable_plan_cache = off; SET hypertide.enable_filter_cache = off; \
+                             SET hypertide.enable_bloom_filters = off";
+
+#[tokio::test]
+async fn random_queries_get_the_answers_of_the_judge() {
+    let mut progress = Progress::start(QUERIES);
+    let cluster = Cluster::start(1, 3);
+    let client = cluster.connect("a1").await;
+    for statement in Grammar::tables() {
+        client.batch_execute(&statement).await.expect(&statement);
+    }
+    let judge = connect_judge(&cluster, progress.seed).await;
+    let grammar = Grammar::load();
+    let mut random = StdRng::seed_from_u64(progress.seed);
+    let mut setting = String::new();
+    while progress.wants_more() {
+        if setting.is_empty() || random.random_ratio(1, 50) {
+            setting = grammar.generate("setting", &mut random);
+            client.batch_execute(&setting).await.expect(&setting);
+            judge.batch_execute(&setting).await.expect(&setting);
+        }
+        let query = grammar.generate("query", &mut random);
+        let wanted = answer(&judge, &query).await;
+        let found = answer(&client, &query).await;
+        progress.count(sqlstate(&found).is_some());
+        if found.starts_with(&format!("{ANSWER}internal")) || !agree(&wanted, &found) {
+            let only_wanted = lines_missing_in(&wanted, &found);
+            let only_found = lines_missing_in(&found, &wanted);
+            progress
+                .report(&query, &format!("{setting}\nwanted: {only_wanted}\nfound: {only_found}"));
+        }
+    }
+    progress.finish();
+}
+
+async fn connect_judge(cluster: &Cluster, seed: u64) -> Client {
+    let Ok(server) = std::env::var("HYPERTIDE_COMPARE_WITH") else {
+        let judge = cluster.connect("a1").await;
+        judge.batch_execute(NO_SHORT_CUTS).await.expect("the settings exist");
+        return judge;
+    };
+    let judge = new_database(&server, &format!("compared_{seed}")).await;
+    for statement in Grammar::tables().iter().filter(|sql| !is_for_hypertide_only(sql)) {
+        judge.batch_execute(statement).await.expect(statement);
+    }
+    judge
+}
+
+fn sqlstate(answer: &str) -> Option<&str> {
+    Some(answer.strip_prefix(ANSWER)?.strip_prefix("error ")?.trim_end())
+}
+
+/// Returns true for equal answers, and if the judge has none: it ran out of time, lacks a feature, or failed on a value that
+/// another order of evaluation may never compute.
+fn agree(wanted: &str, found: &str) -> bool {
+    let undecided = |state: &str| state.starts_with("22") || ["57014", "0A000"].contains(&state);
+    wanted == found || sqlstate(wanted).is_some_and(undecided)
+}
+
+fn lines_missing_in(answer: &str, other: &str) -> String {
+    let missing = answer.lines().filter(|line| !other.lines().any(|known| known == *line));
+    missing.take(SHOWN_LINES).collect::<Vec<_>>().join("\n  ")
+}

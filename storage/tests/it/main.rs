@@ -1,0 +1,19 @@
+//! Tests of the chunk store and the data node through their public interface, in one program.
+
+#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test may fail by panicking")]
+#![allow(clippy::print_stdout, reason = "random tests print how to repeat a failure")]
+
+mod column_types;
+mod compress;
+mod crash;
+mod damage;
+mod lease;
+mod model;
+mod node;
+mod reads;
+mod remove;
+mod scan;
+mod shortcuts;
+mod support;
+mod transfer;
+mod useful;

@@ -1,0 +1,150 @@
+//! Bloom filters and the filter cache skip blocks, but never a row.
+
+use std::{path::Path, sync::Arc};
+
+use arrow::{
+    array::{ArrayRef, AsArray, Int64Array, RecordBatch, StringArray, TimestampMicrosecondArray},
+    datatypes::{Int64Type, SchemaRef, TimestampMicrosecondType},
+};
+use hypertide_proto::{
+    ids::ChunkId,
+    predicate::{Predicate, Term, Test, Value},
+    schema::{Column, ColumnType, TableSchema},
+};
+use hypertide_storage::{
+    ChunkStore, CompressionSpec, ScanRequest, ScanShortcuts, ScanStats, batch,
+};
+use rand::{Rng, SeedableRng, rngs::StdRng};
+
+use crate::support::{Gone, commit, config, delete, part_of, request, txn};
+
+/// Rows of each of the two commits, whose times are numbered from 0.
+const ROWS: i64 = 20_000;
+const NONE: ScanShortcuts = ScanShortcuts { bloom_filters: false, filter_cache: false };
+
+fn schema() -> SchemaRef {
+    use ColumnType::{BigInt, Text, TimestampTz};
+    let columns = [("time", TimestampTz), ("device", Text), ("user", BigInt), ("trace", Text)];
+    let columns = columns.map(|(name, column_type)| Column::new(name, column_type)).to_vec();
+    TableSchema::of(columns).to_arrow()
+}
+
+/// Returns the user of a row: a large number, which two rows share.
+fn user(time: i64) -> i64 {
+    (time / 2).wrapping_mul(0x1e37_79b9_7f4a_7c15)
+}
+
+fn trace(time: i64) -> Option<String> {
+    (time % 9 != 0).then(|| format!("{:x}", user(time * 2)))
+}
+
+/// Creates chunk 1 with commits 10 and 20 in segments, and a delete at 30.
+async fn filled(dir: &Path) -> Arc<ChunkStore> {
+    let store = ChunkStore::open(config(dir)).unwrap();
+    for id in 1..=2 {
+        let times = || (id as i64 - 1) * ROWS..id as i64 * ROWS;
+        let columns: Vec<ArrayRef> = vec![
+            Arc::new(TimestampMicrosecondArray::from_iter_values(times()).with_timezone("UTC")),
+            Arc::new(StringArray::from_iter_values(times().map(|time| format!("d{}", time % 4)))),
+            Arc::new(Int64Array::from_iter_values(times().map(user))),
+            Arc::new(times().map(trace).collect::<StringArray>()),
+        ];
+        let rows = batch::encode(&RecordBatch::try_new(schema(), columns).unwrap()).unwrap();
+        store.prepare(txn(id), vec![part_of(1, 0, rows)]).await.unwrap();
+        store.decide(&[commit(id, id * 10, &[(1, (id - 1) * 10)])]).unwrap();
+        store.flush(&[]).unwrap();
+    }
+    let gone = Gone { snapshot: 20, device: "d1".into(), until: 30_000 };
+    store.prepare(txn(3), vec![delete(1, 0, &gone)]).await.unwrap();
+    store.decide(&[commit(3, 30, &[(1, 20)])]).unwrap();
+    store
+}
+
+/// Returns the sorted times of the rows that pass, and the counters of the scan.
+fn times(
+    store: &ChunkStore,
+    terms: &[Term],
+    snapshot: u64,
+    shortcuts: ScanShortcuts,
+) -> (Vec<i64>, ScanStats) {
+    let predicate = Predicate { terms: terms.to_vec() };
+    let request = ScanRequest { columns: schema(), predicate, ..request(1, snapshot) };
+    let mut scan = store.scan(request).unwrap().with_shortcuts(shortcuts);
+    let mut found = Vec::new();
+    for batch in scan.by_ref() {
+        let batch = batch.unwrap();
+        let times = batch.column(0).as_primitive::<TimestampMicrosecondType>().values();
+        let users = batch.column(2).as_primitive::<Int64Type>().values();
+        assert!(times.iter().zip(users).all(|(time, own)| user(*time) == *own));
+        found.extend(times);
+    }
+    found.sort_unstable();
+    (found, scan.stats())
+}
+
+fn term(column: &str, test: Test) -> Term {
+    Term { column: column.into(), test }
+}
+
+fn user_in(times: &[i64]) -> Term {
+    term("user", Test::In(times.iter().map(|time| Value::Int(user(*time).into())).collect()))
+}
+
+/// Returns one of few terms, so that the filter cache meets each of them again, with other terms and at other snapshots.
+fn random_term(random: &mut StdRng) -> Term {
+    let time = random.random_range(0..6) * 8001;
+    match random.random_range(0..7) {
+        0 => user_in(&[time]),
+        1 => user_in(&[time, 20_001, -5]),
+        2 => term("trace", Test::In(trace(time + 1).map(Value::Text).into_iter().collect())),
+        3 => term("device", Test::In(vec![Value::Text(format!("d{}", time % 4))])),
+        4 => term("time", Test::GtEq(Value::Int(time.into()))),
+        5 => term("time", Test::Lt(Value::Int(time.into()))),
+        _ => term("trace", Test::IsNull),
+    }
+}
+
+#[tokio::test]
+async fn random_scans_return_the_same_rows_with_and_without_each_shortcut() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = filled(dir.path()).await;
+    let mut random = StdRng::seed_from_u64(16);
+    let (mut rows, mut saved) = (0, 0);
+    for round in 0..240 {
+        if round == 120 {
+            // Compression mixes the commits in each block.
+            let spec = CompressionSpec { segment_by: vec!["device".into()], order_by: vec![] };
+            store.compress(ChunkId(1), spec).unwrap();
+        }
+        let terms: Vec<Term> = (0..2).map(|_| random_term(&mut random)).collect();
+        let snapshot = [10, 20, 30][random.random_range(0..3)];
+        let shortcuts =
+            ScanShortcuts { bloom_filters: random.random(), filter_cache: random.random() };
+        let (wanted, without) = times(&store, &terms, snapshot, NONE);
+        let (found, with) = times(&store, &terms, snapshot, shortcuts);
+        assert_eq!(found, wanted, "{terms:?} at {snapshot} with {shortcuts:?}");
+        rows += found.len();
+        saved += with.blocks_skipped - without.blocks_skipped;
+    }
+    assert!(rows > 0 && saved > 100, "{rows} rows were found, {saved} more blocks were skipped");
+}
+
+#[tokio::test]
+async fn each_shortcut_leaves_only_the_block_with_the_row() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = filled(dir.path()).await;
+    let blocks_read = |terms: &[Term], shortcuts| {
+        let (found, stats) = times(&store, terms, 20, shortcuts);
+        assert_eq!(found, [25_001]);
+        stats.blocks - stats.blocks_skipped
+    };
+    let by_trace = [term("trace", Test::In(vec![Value::Text(trace(25_001).unwrap())]))];
+    assert_eq!(blocks_read(&by_trace, NONE), 8);
+    assert_eq!(blocks_read(&by_trace, ScanShortcuts { bloom_filters: true, ..NONE }), 1);
+    let cache = ScanShortcuts { filter_cache: true, ..NONE };
+    assert_eq!(blocks_read(&by_trace, cache), 8);
+    assert_eq!(blocks_read(&by_trace, cache), 1);
+    let with_range = [by_trace[0].clone(), term("time", Test::GtEq(Value::Int(-7)))];
+    assert_eq!(blocks_read(&with_range, cache), 1, "all rows pass the new term");
+    assert!(store.check(ChunkId(1)).unwrap().faults.is_empty());
+}
