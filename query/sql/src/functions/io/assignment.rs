@@ -25,7 +25,7 @@ use crate::{
 /// Converts values to the type of a table column; `zone` is the session's time zone.
 ///
 /// The Arrow type tells the type of the values. Texts are read by the input function of the column's type, since they may
-/// come from a literal.
+/// come from a literal. So are the texts in arrays: Arrow has no other type for the elements of `uuid[]` or `jsonb[]`.
 pub fn assign(array: &ArrayRef, column: &Column, zone: Zone) -> Result<ArrayRef, Error> {
     let target = PgType::of_column(column.column_type);
     let wanted = column.column_type.to_arrow();
@@ -35,6 +35,14 @@ pub fn assign(array: &ArrayRef, column: &Column, zone: Zone) -> Result<ArrayRef,
         DataType::Utf8 if target == PgType::TEXT => return Ok(values),
         DataType::Utf8 => return read_texts(&values, ValueBuilder::new(column.column_type, zone)),
         _ => {}
+    }
+    if let Some(lists) = values.as_list_opt::<i32>()
+        && lists.value_type() == DataType::Utf8
+        && let DataType::List(field) = &wanted
+        && let Some(element) = catalog().element_of(target).filter(|own| *own != PgType::TEXT)
+    {
+        let builder = ValueBuilder::of_type(element, field.data_type().clone(), zone);
+        return with_elements(lists, read_texts(lists.values(), builder)?);
     }
     let source = PgType::of_arrow_field(&Field::new("", values.data_type().clone(), true));
     let converted = convert(&values, source, PgType::of(target.oid), zone)?;
@@ -239,6 +247,21 @@ mod tests {
         let offsets = arrow::buffer::OffsetBuffer::from_lengths([2]);
         let lists = ListArray::new(field, offsets, Arc::new(elements), None);
         assert_eq!(one(lists, "numeric(5,1)[]"), "{1.0,NULL}");
+    }
+
+    #[test]
+    fn texts_in_arrays_are_read_as_elements() {
+        let array_of = |text| {
+            let field = Arc::new(Field::new_list_field(DataType::Utf8, true));
+            let elements = Arc::new(StringArray::from(vec![Some(text), None]));
+            ListArray::new(field, arrow::buffer::OffsetBuffer::from_lengths([2]), elements, None)
+        };
+        assert_eq!(one(array_of("1.50"), "numeric[]"), "{1.50,NULL}");
+        assert_eq!(one(array_of("1.25"), "numeric(5,1)[]"), "{1.3,NULL}");
+        assert_eq!(one(array_of(" 1e2"), "jsonb[]"), "{100,NULL}");
+        let state = |name| assigned(array_of("abc"), name).expect_err("it is refused").state.0;
+        assert_eq!(state("uuid[]"), "22P02");
+        assert_eq!(state("character varying(2)[]"), "22001");
     }
 
     #[test]
