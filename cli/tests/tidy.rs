@@ -19,7 +19,7 @@ const OWN_DEPENDENCIES: [(&str, &[&str]); 7] = [
     ("storage", &["proto"]),
     ("query/sql", &["proto"]),
     ("query", &["proto", "meta", "storage", "sql"]),
-    ("cli", &["proto", "meta", "storage", "query"]),
+    ("cli", &["proto", "meta", "storage", "sql", "query"]),
     ("jepsen", &["proto"]),
 ];
 

@@ -9,7 +9,8 @@
 //!   connections read at it. Data nodes keep the rows of the snapshot as long as it is in use.
 //! - DIR is complete or does not exist. [`manifest`] lists every file with its size and checksum, and for every table
 //!   the number of rows and a hash of its content ([`content`]) that does not depend on their order.
-//! - A restore never overwrites existing tables, and fails if the restored rows differ from the manifest.
+//! - A restore never overwrites existing tables, and fails if the restored rows differ from the manifest. Values that
+//!   older versions stored in other bytes are compared in their [`present_form`].
 //!
 //! A backup does not contain sessions and settings of users, names and addresses of nodes, the placement of chunks, or
 //! the history of jobs.
@@ -19,6 +20,7 @@ mod create;
 mod data_file;
 mod draft;
 mod manifest;
+mod present_form;
 mod read;
 mod rejected_rows;
 mod restore;

@@ -13,6 +13,7 @@ use super::{
     Place,
     content::Content,
     manifest::{Manifest, SCHEMA_FILE, Table},
+    present_form::expected_content,
     read::read,
     restored_table::RestoredTable,
     row_loader::load_rows,
@@ -169,7 +170,7 @@ async fn compare(args: &Args, tables: &[Arc<RestoredTable>]) -> anyhow::Result<(
                 differ.push(format!("table {shown}: its columns differ from the manifest"));
             }
         }
-        if !listed.agrees(content) {
+        if !matches_backup(&args.from, listed, content).await? {
             differ.push(difference(listed, content));
         }
     }
@@ -177,4 +178,16 @@ async fn compare(args: &Args, tables: &[Arc<RestoredTable>]) -> anyhow::Result<(
         true => Ok(()),
         false => bail!("the restored tables differ from the backup: {}", differ.join("; ")),
     }
+}
+
+/// Returns true if the restored rows are those of the backup. Reads the files again only if the hash in the manifest
+/// differs, as it does for values whose form has changed.
+async fn matches_backup(dir: &Path, table: &Table, restored: Content) -> anyhow::Result<bool> {
+    if table.agrees(restored) {
+        return Ok(true);
+    }
+    let dir = dir.to_owned();
+    let table = table.clone();
+    let reading = tokio::task::spawn_blocking(move || expected_content(&dir, &table));
+    Ok(reading.await.context("the reader ended unexpectedly")?? == restored)
 }
