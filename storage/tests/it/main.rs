@@ -7,6 +7,7 @@ mod column_types;
 mod compress;
 mod crash;
 mod damage;
+mod format_5;
 mod lease;
 mod model;
 mod node;
