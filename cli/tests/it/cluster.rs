@@ -1,6 +1,7 @@
 //! A cluster of real processes for tests, started with the binary and stopped at the end of the test.
 
 pub(crate) mod load;
+pub(crate) mod stored;
 
 use std::{
     io::{Read, Write},
@@ -47,7 +48,7 @@ pub(crate) fn run_ok(arguments: &[&str]) -> String {
 }
 
 /// Runs a command, which must succeed. Returns its standard output.
-fn succeed(command: &mut Command) -> String {
+pub(crate) fn succeed(command: &mut Command) -> String {
     let output = command.output().expect("the binary can be run");
     let (out, err) = (text(&output.stdout), text(&output.stderr));
     assert!(output.status.success(), "{command:?}: {}\n{out}\n{err}", output.status);

@@ -15,6 +15,7 @@ mod operations;
 mod ports;
 mod rebuild;
 mod refusals;
+mod releases;
 mod secure;
 mod slt;
 mod statements;
