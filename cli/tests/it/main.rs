@@ -11,6 +11,7 @@ mod crash;
 mod disk_watchdog;
 mod failover;
 mod metrics;
+mod names;
 mod operations;
 mod ports;
 mod rebuild;
