@@ -291,7 +291,11 @@ fn hashes(array: &dyn Array) -> Result<Vec<i64>, Error> {
         DataType::Dictionary(key, _) if **key == DataType::UInt16 => {
             let array = array.as_dictionary::<UInt16Type>();
             let entries = hashes(array.values().as_ref())?;
-            let hash = |key: &u16| entries.get(usize::from(*key)).copied().unwrap_or_default();
+            #[expect(
+                clippy::indexing_slicing,
+                reason = "a key that is not null lies in its dictionary"
+            )]
+            let hash = |key: &u16| entries[usize::from(*key)];
             each(array.keys().iter(), hash)
         }
         DataType::Binary => each(array.as_binary::<i32>().iter(), |v| hash(HashKey::Bytes(v))),
@@ -312,7 +316,8 @@ fn group(count: u32, keys: &[Vec<i64>], coordinates: &[Vec<i64>]) -> Vec<Group> 
         {
             group.rows.push(position);
             for ((least, greatest), column) in group.extents.iter_mut().zip(coordinates) {
-                let at = column.get(row).copied().unwrap_or_default();
+                #[expect(clippy::indexing_slicing, reason = "a column has a value for each row")]
+                let at = column[row];
                 (*least, *greatest) = ((*least).min(at), (*greatest).max(at));
             }
             continue;
@@ -329,9 +334,10 @@ fn group(count: u32, keys: &[Vec<i64>], coordinates: &[Vec<i64>]) -> Vec<Group> 
 }
 
 /// Copies the values of one row into `out`.
+#[expect(clippy::indexing_slicing, reason = "a column has a value for each row")]
 fn fill(out: &mut Vec<i64>, columns: &[Vec<i64>], row: usize) {
     out.clear();
-    out.extend(columns.iter().map(|column| column.get(row).copied().unwrap_or_default()));
+    out.extend(columns.iter().map(|column| column[row]));
 }
 
 #[cfg(test)]

@@ -93,7 +93,7 @@ pub(crate) fn runs(spec: &ChunkSpec, commits: &[Commit]) -> Result<Vec<Sorted>, 
                 by_schema.push((run, 0));
                 by_schema.len() - 1
             });
-            let Some((run, bytes)) = by_schema.get_mut(at) else { continue };
+            let (run, bytes) = by_schema.get_mut(at).expect("the run was found or just added");
             *bytes += more;
             run.batches.push(batch.clone());
             run.csns.extend(std::iter::repeat_n(commit.csn.0, batch.num_rows()));
@@ -134,7 +134,8 @@ pub(crate) fn sort(order: &[OrderBy], run: Unsorted) -> Result<Sorted, ArrowErro
     let columns = schema.fields().iter().enumerate().map(column).collect::<Result<_, _>>()?;
     let options = RecordBatchOptions::new().with_row_count(Some(csns.len()));
     let rows = RecordBatch::try_new_with_options(schema, columns, &options)?;
-    let csn = |position: &u32| csns.get(*position as usize).copied().unwrap_or_default();
+    #[expect(clippy::indexing_slicing, reason = "the positions are a permutation of the rows")]
+    let csn = |position: &u32| csns[*position as usize];
     let csns = match &positions {
         Some(positions) => positions.values().iter().map(csn).collect(),
         None => csns,
@@ -245,7 +246,11 @@ impl Numbered {
         for (rank, at) in (0..).zip(sorted) {
             *ranks.get_mut(at)? = rank;
         }
-        let rank = |id: i32| ranks.get(id as usize).copied().unwrap_or_default();
+        #[expect(
+            clippy::indexing_slicing,
+            reason = "a key that is not null lies in its dictionary"
+        )]
+        let rank = |id: i32| ranks[id as usize];
         let greatest = (ranks.len() as u64).saturating_sub(1);
         Self::spread(array.keys().iter().map(|id| id.map(rank)), greatest, key)
     }
@@ -278,11 +283,10 @@ impl Numbered {
         texts.sort_unstable();
         let mut ranks = vec![0u64; texts.len()];
         for (rank, (_, id)) in (0..).zip(&texts) {
-            if let Some(slot) = ranks.get_mut(*id as usize) {
-                *slot = rank;
-            }
+            *ranks.get_mut(*id as usize).expect("the ids number the texts from 0") = rank;
         }
-        let rank = |id: u32| ranks.get(id as usize).copied().unwrap_or_default();
+        #[expect(clippy::indexing_slicing, reason = "the ids number the texts from 0")]
+        let rank = |id: u32| ranks[id as usize];
         let greatest = (ranks.len() as u64).saturating_sub(1);
         Self::spread(of_rows.into_iter().map(|id| id.map(rank)), greatest, key)
     }

@@ -70,11 +70,17 @@ impl TextIds {
             Some((_, numbers)) => numbers,
             None => self.column(at)?.number(values, pool)?,
         };
-        // The key of a null row may lie outside the dictionary.
-        let number = |key: &i32| numbers.get(*key as usize).copied().unwrap_or_default();
+        #[expect(
+            clippy::indexing_slicing,
+            reason = "a key that is not null lies in its dictionary"
+        )]
+        let number = |key: i32| numbers[key as usize];
+        let keys = texts.keys();
         let ids: Vec<u32> = match numbers.as_slice() {
             [only] => vec![*only; texts.len()],
-            _ => texts.keys().values().iter().map(number).collect(),
+            _ if keys.null_count() == 0 => keys.values().iter().copied().map(number).collect(),
+            // The key of a null row may lie outside the dictionary. Its id is null as well.
+            _ => keys.iter().map(|key| key.map_or(0, number)).collect(),
         };
         let ids = UInt32Array::try_new(ids.into(), texts.logical_nulls())?;
         last.0.insert(at, (Arc::clone(values), numbers));
@@ -241,5 +247,26 @@ impl ExecutionPlan for TextsExec {
         let (of, ids) = (Arc::clone(&schema), Arc::clone(&self.ids));
         let batches = input.map(move |batch| with_texts(&batch?, &of, (&columns, &ids)));
         Ok(Box::pin(RecordBatchStreamAdapter::new(schema, batches)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use datafusion::{
+        arrow::array::{DictionaryArray, Int32Array, StringArray},
+        execution::memory_pool::UnboundedMemoryPool,
+    };
+
+    use super::*;
+
+    #[test]
+    fn the_key_of_a_null_row_may_lie_outside_the_dictionary() {
+        let keys = Int32Array::new(vec![1, 99, 0].into(), Some(vec![true, false, true].into()));
+        let texts = DictionaryArray::new(keys, Arc::new(StringArray::from(vec!["a", "b"])));
+        let numbering = TextIds(BTreeMap::from([(0, Mutex::default())]));
+        let pool: Arc<dyn MemoryPool> = Arc::new(UnboundedMemoryPool::default());
+        let ids = numbering.of(0, &texts, &mut Numbered::default(), &pool).unwrap();
+        let back = numbering.texts(0, &ids).unwrap();
+        assert_eq!(back.as_string::<i32>(), &StringArray::from(vec![Some("b"), None, Some("a")]));
     }
 }
