@@ -19,6 +19,7 @@ mod statement;
 mod syntax;
 pub mod table_options;
 mod tokens;
+pub mod tree_walk;
 
 pub use admin_function::AdminFunction;
 pub use names::{fold, regclass, table_name};

@@ -7,11 +7,14 @@ use hypertide_meta::{
     catalog::{Relation, RelationHeader, Table},
 };
 use hypertide_proto::schema::Column;
-use hypertide_sql::parser::{self, parse_expression};
+use hypertide_sql::parser::{
+    self, parse_expression,
+    tree_walk::{walk_expressions, walk_expressions_mut},
+};
 use sqlparser::{
     ast::{
         DataType, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments, ObjectName,
-        ObjectNamePart, Value, ValueWithSpan, visit_expressions, visit_expressions_mut,
+        ObjectNamePart, Value, ValueWithSpan,
     },
     tokenizer::Span,
 };
@@ -128,7 +131,7 @@ pub(crate) fn new_header(frame: &Frame, name: &ObjectName) -> Result<RelationHea
 pub(crate) fn default_of(column: &Column) -> Result<Option<Expr>, Error> {
     let Some(default) = &column.default else { return Ok(None) };
     let mut default = parse_expression(default)?;
-    let _ = visit_expressions_mut(&mut default, |expr| {
+    let _ = walk_expressions_mut(&mut default, |expr| {
         match expr {
             Expr::Identifier(name) => name.span = Span::empty(),
             Expr::CompoundIdentifier(names) => {
@@ -175,7 +178,7 @@ pub(crate) fn sequence_name(expr: &Expr) -> Option<&str> {
 
 /// Returns the first volatile function that an expression calls. Its value may differ for every row.
 pub(crate) fn volatile_function(expr: &Expr) -> Option<String> {
-    let found = visit_expressions(expr, |expr| {
+    let found = walk_expressions(expr, |expr| {
         let Expr::Function(Function { name, .. }) = expr else {
             return ControlFlow::Continue(());
         };

@@ -5,10 +5,10 @@ use std::ops::ControlFlow;
 use hypertide_proto::schema::{RowExpression, TableSchema};
 use hypertide_sql::{
     functions::quote_identifier,
-    parser::{fold, parse_expression},
+    parser::{fold, parse_expression, tree_walk::walk_expressions_mut},
 };
 use sqlparser::{
-    ast::{Expr, Ident, TypedString, Value, visit_expressions_mut},
+    ast::{Expr, Ident, TypedString, Value},
     tokenizer::Location,
 };
 
@@ -21,7 +21,7 @@ pub(crate) fn to_stored(
     expr: &Expr,
 ) -> Result<RowExpression, Error> {
     let (mut expr, mut read) = (expr.clone(), Vec::new());
-    let whole_row = visit_expressions_mut(&mut expr, |part| {
+    let whole_row = walk_expressions_mut(&mut expr, |part| {
         // The table may be renamed.
         if let Expr::CompoundIdentifier(names) = part
             && let [.., qualifier, column] = names.as_slice()
@@ -51,7 +51,7 @@ pub(crate) fn replace_literals(
     literals: &[(Location, String)],
 ) -> Result<(), Error> {
     let mut expr = parse_expression(&stored.text)?;
-    let _ = visit_expressions_mut(&mut expr, |part| {
+    let _ = walk_expressions_mut(&mut expr, |part| {
         if let Expr::Value(literal) | Expr::TypedString(TypedString { value: literal, .. }) = part
             && let Some((_, text)) = literals.iter().find(|(start, _)| *start == literal.span.start)
         {
@@ -66,7 +66,7 @@ pub(crate) fn replace_literals(
 /// Parses a stored expression, and gives its columns their current names.
 pub(crate) fn parse(columns: &TableSchema, stored: &RowExpression) -> Result<Expr, Error> {
     let mut expr = parse_expression(&stored.text)?;
-    let _ = visit_expressions_mut(&mut expr, |part| {
+    let _ = walk_expressions_mut(&mut expr, |part| {
         if let Expr::Identifier(name) = part
             && let Some(old) = stored.columns.iter().find(|column| column.name == fold(name))
             && let Some(new) = columns.column_stored_as(&old.stored)

@@ -8,13 +8,16 @@ use std::ops::ControlFlow;
 use sqlparser::{
     ast::{
         Expr, FunctionArg, FunctionArgExpr, FunctionArguments, ObjectName, ObjectNamePart, Query,
-        Select, Statement as Ast, Visit, Visitor,
+        Select, Statement as Ast,
     },
     keywords::Keyword,
     tokenizer::{Token, TokenWithSpan},
 };
 
-use super::names::fold;
+use super::{
+    names::fold,
+    tree_walk::{WalkStep, walk},
+};
 use crate::Error;
 
 /// Greatest number of columns of a result, as in PostgreSQL.
@@ -35,7 +38,7 @@ const QUERY_LEVELS: usize = 4;
 /// Refuses a statement that is too large to plan; returns the number of its expressions.
 pub fn check_expressions(ast: &Ast) -> Result<usize, Error> {
     let mut size = Size::new();
-    match ast.visit(&mut size) {
+    match walk(ast, |step| size.count_step(step)) {
         ControlFlow::Continue(()) => Ok(size.expressions),
         ControlFlow::Break(TooLarge::Columns) => Err(too_many_columns()),
         ControlFlow::Break(TooLarge::Expressions) => Err(too_many_expressions()),
@@ -106,12 +109,20 @@ impl Size {
             false => ControlFlow::Continue(()),
         }
     }
-}
 
-impl Visitor for Size {
-    type Break = TooLarge;
+    fn count_step(&mut self, step: WalkStep<'_>) -> ControlFlow<TooLarge> {
+        match step {
+            WalkStep::Query(query) => self.begin_query(query),
+            WalkStep::QueryEnd => self.end_query(),
+            WalkStep::Select(select) => Self::check_select(select),
+            WalkStep::TableFactor(_) => ControlFlow::Continue(()),
+            WalkStep::Relation(name) => self.add_relation(name),
+            WalkStep::Expr(expr) => self.begin_expression(expr),
+            WalkStep::ExprEnd(expr) => self.end_expression(expr),
+        }
+    }
 
-    fn pre_visit_query(&mut self, query: &Query) -> ControlFlow<TooLarge> {
+    fn begin_query(&mut self, query: &Query) -> ControlFlow<TooLarge> {
         let with = query.with.iter().flat_map(|with| &with.cte_tables);
         let names = with.rev().map(|table| fold(&table.alias.name)).collect();
         let (expressions, tables) = (self.expressions, self.tables.len());
@@ -119,7 +130,7 @@ impl Visitor for Size {
         ControlFlow::Continue(())
     }
 
-    fn post_visit_query(&mut self, _: &Query) -> ControlFlow<TooLarge> {
+    fn end_query(&mut self) -> ControlFlow<TooLarge> {
         let query = self.around.pop().expect("its beginning was visited");
         self.tables.truncate(query.tables);
         if let Some(name) = self.around.last_mut().and_then(|outer| outer.names.pop()) {
@@ -128,14 +139,14 @@ impl Visitor for Size {
         ControlFlow::Continue(())
     }
 
-    fn pre_visit_select(&mut self, select: &Select) -> ControlFlow<TooLarge> {
+    fn check_select(select: &Select) -> ControlFlow<TooLarge> {
         match select.projection.len() > COLUMNS_MAX {
             true => ControlFlow::Break(TooLarge::Columns),
             false => ControlFlow::Continue(()),
         }
     }
 
-    fn pre_visit_relation(&mut self, relation: &ObjectName) -> ControlFlow<TooLarge> {
+    fn add_relation(&mut self, relation: &ObjectName) -> ControlFlow<TooLarge> {
         let [ObjectNamePart::Identifier(name)] = relation.0.as_slice() else { return self.add(1) };
         let name = fold(name);
         let known = self.tables.iter().rev().find(|(known, _)| *known == name);
@@ -143,7 +154,7 @@ impl Visitor for Size {
         self.add(size)
     }
 
-    fn pre_visit_expr(&mut self, expr: &Expr) -> ControlFlow<TooLarge> {
+    fn begin_expression(&mut self, expr: &Expr) -> ControlFlow<TooLarge> {
         if self.single.last().is_some_and(|single| std::ptr::eq(*single, expr)) {
             self.copies /= 2;
         }
@@ -155,7 +166,7 @@ impl Visitor for Size {
         ControlFlow::Continue(())
     }
 
-    fn post_visit_expr(&mut self, expr: &Expr) -> ControlFlow<TooLarge> {
+    fn end_expression(&mut self, expr: &Expr) -> ControlFlow<TooLarge> {
         if single_operand(expr).is_some() {
             self.single.pop();
         }

@@ -5,12 +5,13 @@ use std::ops::ControlFlow;
 use hypertide_meta::catalog::{Relation, SequenceOptions};
 use hypertide_proto::schema::{Column, Generated};
 use hypertide_sql::{
-    parser::{definition::SequenceClauses, fold, parse_expression, regclass},
+    parser::{
+        definition::SequenceClauses, fold, parse_expression, regclass,
+        tree_walk::walk_expressions_mut,
+    },
     pg_types::type_names::{column_type, serial_type},
 };
-use sqlparser::ast::{
-    ColumnDef, ColumnOption, Expr, GeneratedAs, ObjectName, visit_expressions_mut,
-};
+use sqlparser::ast::{ColumnDef, ColumnOption, Expr, GeneratedAs, ObjectName};
 
 use super::{constraints::constraint_error, sequence::new_options};
 use crate::{
@@ -135,7 +136,7 @@ pub(super) fn default_text(frame: &Frame, default: &Expr) -> Result<String, Erro
         }
     };
     let mut default = default.clone();
-    let failed = visit_expressions_mut(&mut default, |part| {
+    let failed = walk_expressions_mut(&mut default, |part| {
         match sequence_name(part).map(stored_call) {
             Some(Ok(call)) => *part = call,
             Some(Err(error)) => return ControlFlow::Break(error),

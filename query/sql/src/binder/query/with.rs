@@ -10,10 +10,7 @@ use std::{
 };
 
 use sqlparser::{
-    ast::{
-        Cte, CteAsMaterialized, ObjectName, TableAlias, TableAliasColumnDef, Visit, With,
-        visit_relations,
-    },
+    ast::{Cte, CteAsMaterialized, ObjectName, TableAlias, TableAliasColumnDef, With},
     tokenizer::Location,
 };
 
@@ -28,7 +25,10 @@ use crate::{
         statement::StepRows,
         tree::{ColumnId, OutputColumn, Relation, ScalarKind, SharedRelation, SortKey, TableScan},
     },
-    parser::fold,
+    parser::{
+        fold,
+        tree_walk::{SyntaxTree, walk_relations},
+    },
     pg_types::pg_type::PgType,
 };
 
@@ -281,9 +281,9 @@ fn by_dependency(tables: &[Cte]) -> Bound<Vec<(&Cte, bool)>> {
 }
 
 /// Returns the positions of the names that a part of a statement uses as tables.
-pub(in crate::binder) fn uses_of(part: &impl Visit, names: &[String]) -> BTreeSet<usize> {
+pub(in crate::binder) fn uses_of(part: &dyn SyntaxTree, names: &[String]) -> BTreeSet<usize> {
     let mut found = BTreeSet::new();
-    let _: ControlFlow<()> = visit_relations(part, |relation: &ObjectName| {
+    let _: ControlFlow<()> = walk_relations(part, |relation: &ObjectName| {
         if let [part] = relation.0.as_slice()
             && let Some(ident) = part.as_ident()
         {

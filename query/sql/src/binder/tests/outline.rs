@@ -3,7 +3,7 @@
 use std::{ops::ControlFlow, thread};
 
 use sqlparser::{
-    ast::{Expr, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, visit_expressions_mut},
+    ast::{Expr, FunctionArg, FunctionArgExpr, FunctionArguments, Ident},
     dialect::PostgreSqlDialect,
     parser::Parser,
 };
@@ -15,7 +15,7 @@ use crate::{
         DEPTH_MAX,
         tree::{BoundQuery, Relation},
     },
-    parser::one_statement,
+    parser::{one_statement, tree_walk::walk_expressions_mut},
 };
 
 /// Returns the relations of a query from the outermost inwards, with what matters about each.
@@ -140,7 +140,7 @@ fn null_rows_of_outer_joins_are_marked() {
 /// Parses a query in which `symmetric(x)`, `variadic(x)` and `rows_from(...)` stand for syntax that the parser does not know.
 fn bind_extended(sql: &str) -> String {
     let mut statement = one_statement(sql).unwrap();
-    let _: ControlFlow<()> = visit_expressions_mut(&mut statement, |expr| {
+    let _: ControlFlow<()> = walk_expressions_mut(&mut statement, |expr| {
         if let Expr::Function(function) = expr
             && let name @ ("symmetric" | "variadic") = function.name.to_string().as_str()
             && let FunctionArguments::List(list) = &function.args

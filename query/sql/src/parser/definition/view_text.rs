@@ -8,16 +8,19 @@ use std::{
 };
 
 use sqlparser::{
-    ast::{
-        Expr, ObjectNamePart, Query, Select, SelectItem, TableFactor, TableWithJoins, Visit as _,
-        Visitor,
-    },
+    ast::{Expr, ObjectNamePart, Query, Select, SelectItem, TableFactor, TableWithJoins},
     tokenizer::{Location, Token, TokenWithSpan},
 };
 
 use crate::{
     Error,
-    parser::{byte_position, fold, syntax::lex, table_name, tokens::is_word},
+    parser::{
+        byte_position, fold,
+        syntax::lex,
+        table_name,
+        tokens::is_word,
+        tree_walk::{WalkStep, walk},
+    },
 };
 
 /// A query with its text.
@@ -66,7 +69,7 @@ impl<'a> ViewText<'a> {
             values: BTreeSet::new(),
             has_named_join: false,
         };
-        if let ControlFlow::Break(error) = query.visit(&mut found) {
+        if let ControlFlow::Break(error) = walk(query, |step| found.note_step(step)) {
             return Err(error);
         }
         let read_whole = found.read_whole();
@@ -220,19 +223,24 @@ impl FromItems<'_> {
         let (only, table) = (keyword("only"), keyword("table"));
         (table.or(only).map_or(name, |token| token.span.start), table.is_some())
     }
-}
 
-impl Visitor for FromItems<'_> {
-    type Break = Error;
-
-    fn pre_visit_select(&mut self, select: &Select) -> ControlFlow<Error> {
-        if select.projection.iter().any(|item| matches!(item, SelectItem::Wildcard(_))) {
-            select.from.iter().for_each(|item| self.expand(item));
+    fn note_step(&mut self, step: WalkStep<'_>) -> ControlFlow<Error> {
+        match step {
+            WalkStep::Select(Select { projection, from, .. })
+                if projection.iter().any(|item| matches!(item, SelectItem::Wildcard(_))) =>
+            {
+                from.iter().for_each(|item| self.expand(item));
+            }
+            WalkStep::TableFactor(factor) => self.add_factor(factor)?,
+            WalkStep::Expr(Expr::Identifier(name)) => {
+                self.values.insert(fold(name));
+            }
+            _ => {}
         }
         ControlFlow::Continue(())
     }
 
-    fn pre_visit_table_factor(&mut self, factor: &TableFactor) -> ControlFlow<Error> {
+    fn add_factor(&mut self, factor: &TableFactor) -> ControlFlow<Error> {
         self.has_named_join |= matches!(factor, TableFactor::NestedJoin { alias: Some(_), .. });
         let TableFactor::Table { name: written, alias, args: None, .. } = factor else {
             return ControlFlow::Continue(());
@@ -257,13 +265,6 @@ impl Visitor for FromItems<'_> {
             bytes,
             is_query,
         });
-        ControlFlow::Continue(())
-    }
-
-    fn pre_visit_expr(&mut self, expr: &Expr) -> ControlFlow<Error> {
-        if let Expr::Identifier(name) = expr {
-            self.values.insert(fold(name));
-        }
         ControlFlow::Continue(())
     }
 }

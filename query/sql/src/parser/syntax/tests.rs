@@ -3,12 +3,16 @@
 use std::ops::ControlFlow;
 
 use sqlparser::{
-    ast::{Expr, Statement, Value, visit_expressions_mut},
+    ast::{Expr, Statement, Value},
     tokenizer::Token,
 };
 
 use super::lex;
-use crate::{Error, parser::one_statement, recorded::assert_answers};
+use crate::{
+    Error,
+    parser::{one_statement, tree_walk::walk_expressions_mut},
+    recorded::assert_answers,
+};
 
 /// Operators between two operands by PostgreSQL's precedence, the weakest first.
 const OPERATORS: [&[&str]; 10] = [
@@ -56,7 +60,7 @@ const GROUPED: [&str; 24] = [
 /// Parses a statement and takes away the parentheses around expressions.
 fn tree(sql: &str) -> Result<Statement, Error> {
     let mut tree = one_statement(sql)?;
-    let _ = visit_expressions_mut(&mut tree, |expr| {
+    let _ = walk_expressions_mut(&mut tree, |expr| {
         while let Expr::Nested(inner) = expr {
             *expr = std::mem::replace(inner.as_mut(), Expr::value(Value::Null));
         }
