@@ -11,8 +11,8 @@
 //! - Each statement looks up its role again, so that ALTER ROLE, GRANT and DROP ROLE take effect at the next one.
 //! - A table is checked where its name is resolved. Queries resolve names in the catalog of their snapshot
 //!   (`session/session_schema.rs`), so that no path to the rows of a table avoids the check.
-//! - A kind of statement, a function or a command without a decision in this file does not compile or is left to
-//!   superusers.
+//! - Each kind of statement declares the place of its check in its properties, and each administrative function its right in
+//!   its descriptor; neither compiles without. A command without a decision in this file is left to superusers.
 //! - Privileges apply to all tables. [`Rights::allows`] gets the table, so that it can decide on single ones later.
 
 #[cfg(test)]
@@ -21,10 +21,6 @@ mod tests;
 use std::fmt;
 
 use hypertide_meta::catalog::{Catalog, Command, Privilege, Relation, Role, RoleChange, Table};
-use hypertide_sql::parser::{
-    AdminFunction, Statement, definition::DefiningStatement, unsupported_statement,
-};
-use sqlparser::ast::{ObjectType, Statement as Ast};
 
 use crate::Error;
 
@@ -192,183 +188,6 @@ pub(crate) fn is_expired(role: &Role, now_us: i64) -> bool {
     role.valid_until_us.is_some_and(|until| until <= now_us)
 }
 
-/// Kind of a statement that can run. Kinds that are not listed here are not supported.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum StatementKind {
-    Empty,
-    Set,
-    Reset,
-    Show,
-    Discard,
-    Begin,
-    Commit,
-    Rollback,
-    Savepoint,
-    Release,
-    Prepare,
-    Execute,
-    Deallocate,
-    Analyze,
-    Vacuum,
-    Unlisten,
-    Close,
-    CreateExtension,
-    Query,
-    Explain,
-    Insert,
-    Update,
-    Delete,
-    Merge,
-    CopyFrom,
-    CopyTo,
-    Call,
-    Role,
-    CreateTable,
-    AlterTable,
-    DropTable,
-    Truncate,
-    CreateIndex,
-    CreateView,
-    AlterView,
-    DropView,
-    CreateSequence,
-    AlterSequence,
-    DropSequence,
-    Comment,
-}
-
-/// Place at which the rights for a statement are checked.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum CheckedAt {
-    /// The statement affects only its own session, so that every role may run it.
-    Nowhere,
-    /// Each table, view and function, when the statement resolves its name.
-    Names,
-    /// The command that the statement proposes to the catalog ([`right_of_command`]).
-    Command,
-    /// The start of the statement, which is left to superusers. The text is its command tag.
-    Start(&'static str),
-}
-
-impl StatementKind {
-    /// Returns the kind of a statement; `None` if the statement is not supported.
-    pub(crate) fn of(statement: &Statement) -> Option<Self> {
-        Some(match statement {
-            Statement::Empty => Self::Empty,
-            Statement::Set(_) => Self::Set,
-            Statement::Reset(_) => Self::Reset,
-            Statement::Show(_) => Self::Show,
-            Statement::Discard | Statement::DiscardSequences => Self::Discard,
-            Statement::Copy(copy) if copy.from => Self::CopyFrom,
-            Statement::Copy(_) => Self::CopyTo,
-            Statement::TableOptions(_) => Self::AlterTable,
-            Statement::Role(_) => Self::Role,
-            Statement::Definition(definition) => match definition.as_ref() {
-                DefiningStatement::CreateTableAs(_) => Self::CreateTable,
-                DefiningStatement::CreateView(_) => Self::CreateView,
-                DefiningStatement::RenameView { .. } => Self::AlterView,
-                DefiningStatement::CreateSequence { .. } => Self::CreateSequence,
-                DefiningStatement::AlterSequence { .. } => Self::AlterSequence,
-                DefiningStatement::Comment { .. } => Self::Comment,
-            },
-            Statement::Sql(ast) => return Self::of_ast(ast),
-        })
-    }
-
-    fn of_ast(ast: &Ast) -> Option<Self> {
-        Some(match ast {
-            Ast::StartTransaction { .. } => Self::Begin,
-            Ast::Commit { .. } => Self::Commit,
-            Ast::Rollback { .. } => Self::Rollback,
-            Ast::Savepoint { .. } => Self::Savepoint,
-            Ast::ReleaseSavepoint { .. } => Self::Release,
-            Ast::Prepare { .. } => Self::Prepare,
-            Ast::Execute { .. } => Self::Execute,
-            Ast::Deallocate { .. } => Self::Deallocate,
-            Ast::Analyze(_) => Self::Analyze,
-            Ast::Vacuum(_) => Self::Vacuum,
-            Ast::UNLISTEN { .. } => Self::Unlisten,
-            Ast::Close { .. } => Self::Close,
-            Ast::CreateExtension(_) => Self::CreateExtension,
-            Ast::Query(_) => Self::Query,
-            Ast::Explain { .. } => Self::Explain,
-            Ast::Insert(_) => Self::Insert,
-            Ast::Update(_) => Self::Update,
-            Ast::Delete(_) => Self::Delete,
-            Ast::Merge(_) => Self::Merge,
-            Ast::Call(_) => Self::Call,
-            Ast::CreateTable(_) => Self::CreateTable,
-            Ast::AlterTable(_) => Self::AlterTable,
-            Ast::Drop { object_type: ObjectType::Table, .. } => Self::DropTable,
-            Ast::Drop { object_type: ObjectType::View, .. } => Self::DropView,
-            Ast::Drop { object_type: ObjectType::Sequence, .. } => Self::DropSequence,
-            Ast::Truncate(_) => Self::Truncate,
-            Ast::CreateIndex(_) => Self::CreateIndex,
-            _ => return None,
-        })
-    }
-
-    fn checked_at(self) -> CheckedAt {
-        match self {
-            Self::Empty
-            | Self::Set
-            | Self::Reset
-            | Self::Show
-            | Self::Discard
-            | Self::Begin
-            | Self::Commit
-            | Self::Rollback
-            | Self::Savepoint
-            | Self::Release
-            | Self::Deallocate
-            | Self::Analyze
-            | Self::Vacuum
-            | Self::Unlisten
-            | Self::Close
-            | Self::CreateExtension => CheckedAt::Nowhere,
-            Self::Prepare
-            | Self::Execute
-            | Self::Query
-            | Self::Explain
-            | Self::Insert
-            | Self::Update
-            | Self::Delete
-            | Self::Merge
-            | Self::CopyFrom
-            | Self::CopyTo
-            | Self::Call => CheckedAt::Names,
-            Self::Role => CheckedAt::Command,
-            Self::CreateTable => CheckedAt::Start("CREATE TABLE"),
-            Self::AlterTable => CheckedAt::Start("ALTER TABLE"),
-            Self::DropTable => CheckedAt::Start("DROP TABLE"),
-            Self::Truncate => CheckedAt::Start("TRUNCATE TABLE"),
-            Self::CreateIndex => CheckedAt::Start("CREATE INDEX"),
-            Self::CreateView => CheckedAt::Start("CREATE VIEW"),
-            Self::AlterView => CheckedAt::Start("ALTER VIEW"),
-            Self::DropView => CheckedAt::Start("DROP VIEW"),
-            Self::CreateSequence => CheckedAt::Start("CREATE SEQUENCE"),
-            Self::AlterSequence => CheckedAt::Start("ALTER SEQUENCE"),
-            Self::DropSequence => CheckedAt::Start("DROP SEQUENCE"),
-            Self::Comment => CheckedAt::Start("COMMENT"),
-        }
-    }
-}
-
-/// Returns the command tag of a statement whose start is left to superusers; `None` if its rights are checked later.
-/// Refuses a statement that is not supported.
-pub(crate) fn tag_for_superusers(statement: &Statement) -> Result<Option<&'static str>, Error> {
-    let Some(kind) = StatementKind::of(statement) else {
-        return Err(match statement {
-            Statement::Sql(ast) => unsupported_statement(ast).into(),
-            _ => Error::unsupported("the statement"),
-        });
-    };
-    Ok(match kind.checked_at() {
-        CheckedAt::Nowhere | CheckedAt::Names | CheckedAt::Command => None,
-        CheckedAt::Start(tag) => Some(tag),
-    })
-}
-
 /// Returns the right that a command of a session needs. Everything is left to superusers, except that each role may
 /// change its own password.
 pub(crate) fn right_of_command(command: &Command, rights: &Rights) -> Right {
@@ -380,51 +199,5 @@ pub(crate) fn right_of_command(command: &Command, rights: &Rights) -> Right {
             Right::Any
         }
         _ => Right::Define,
-    }
-}
-
-/// Returns the right that a function of the registry needs.
-pub(crate) const fn right_of_function(function: AdminFunction) -> Right {
-    match function {
-        // SET has checks of its own, and so have the functions that act on other sessions.
-        AdminFunction::SetConfig
-        | AdminFunction::CancelBackend
-        | AdminFunction::TerminateBackend => Right::Any,
-        // Chunks are part of the catalog, which every role can read.
-        AdminFunction::ShowChunks => Right::Any,
-        AdminFunction::HypertableSize
-        | AdminFunction::HypertableDetailedSize
-        | AdminFunction::ChunksDetailedSize
-        | AdminFunction::ApproximateRowCount
-        | AdminFunction::ChunkCompressionStats
-        | AdminFunction::HypertableCompressionStats => Right::Measure,
-        AdminFunction::HypertideCheck | AdminFunction::Health => Right::Monitor,
-        AdminFunction::CreateHypertable
-        | AdminFunction::CreateDistributedHypertable
-        | AdminFunction::AddDataNode
-        | AdminFunction::AttachDataNode
-        | AdminFunction::DetachDataNode
-        | AdminFunction::DeleteDataNode
-        | AdminFunction::AlterDataNode
-        | AdminFunction::BlockNewChunks
-        | AdminFunction::AllowNewChunks
-        | AdminFunction::DrainDataNode
-        | AdminFunction::SetReplicationFactor
-        | AdminFunction::SetMinInSync
-        | AdminFunction::CopyChunk
-        | AdminFunction::MoveChunk
-        | AdminFunction::CleanupCopyChunkOperation
-        | AdminFunction::DropChunks
-        | AdminFunction::CompressChunk
-        | AdminFunction::DecompressChunk
-        | AdminFunction::RecompressChunk
-        | AdminFunction::AddRetentionPolicy
-        | AdminFunction::RemoveRetentionPolicy
-        | AdminFunction::AddCompressionPolicy
-        | AdminFunction::RemoveCompressionPolicy
-        | AdminFunction::DeleteJob
-        | AdminFunction::RunJob
-        | AdminFunction::SetRebalancing
-        | AdminFunction::AcceptLoss => Right::Define,
     }
 }

@@ -62,8 +62,8 @@ impl Session {
 
     /// Returns the values of a statement's only column.
     fn run(&self, sql: &str) -> Result<Option<String>, Error> {
-        let query = match parse(sql)? {
-            Statement::Sql(statement) => match *statement {
+        let query = match parse(sql, |_| false)? {
+            Statement::Query(statement) => match *statement {
                 ast::Statement::Query(query) => query,
                 other => panic!("{other} is no query"),
             },

@@ -5,7 +5,6 @@
 //! support them or differs from PostgreSQL. A statement is also refused here if it is too large, and if it calls an
 //! administrative function where that might not run exactly as often as the statement says.
 
-mod admin_function;
 mod call_places;
 pub mod copy;
 pub mod definition;
@@ -21,12 +20,16 @@ pub mod table_options;
 mod tokens;
 pub mod tree_walk;
 
-pub use admin_function::AdminFunction;
+pub use call_places::HasEffects;
 pub use names::{fold, regclass, table_name};
 pub use parsed_size::ParsedSize;
 pub use split::split;
+pub(crate) use statement::row_change::change_in;
 pub use statement::{
-    Statement, one_statement, parse, parse_expression, select_of, unsupported_statement,
+    DropRelations, DroppedKind, PrepareStatement, Statement,
+    parse::{one_statement, parse, parse_expression, select_of, unsupported_statement},
+    properties::{CheckedAt, StatementEffect, StatementProperties},
+    row_change::{RowChange, first_change},
 };
 pub use syntax::parser;
 pub use tokens::byte_position;

@@ -1,98 +1,75 @@
 //! Runs every kind of statement and every function as a role without privileges, over a whole cluster.
 
-use hypertide_sql::parser::parse;
 use std::collections::BTreeMap;
 
-use super::{StatementKind as Kind, *};
-use crate::tests::cluster::Cluster;
+use hypertide_sql::parser::{CheckedAt, DroppedKind, Statement, parse};
 
-const KINDS: [Kind; 40] = [
-    Kind::Empty,
-    Kind::Set,
-    Kind::Reset,
-    Kind::Show,
-    Kind::Discard,
-    Kind::Begin,
-    Kind::Commit,
-    Kind::Rollback,
-    Kind::Savepoint,
-    Kind::Release,
-    Kind::Prepare,
-    Kind::Execute,
-    Kind::Deallocate,
-    Kind::Analyze,
-    Kind::Vacuum,
-    Kind::Unlisten,
-    Kind::Close,
-    Kind::CreateExtension,
-    Kind::Query,
-    Kind::Explain,
-    Kind::Insert,
-    Kind::Update,
-    Kind::Delete,
-    Kind::Merge,
-    Kind::CopyFrom,
-    Kind::CopyTo,
-    Kind::Call,
-    Kind::Role,
-    Kind::CreateTable,
-    Kind::AlterTable,
-    Kind::DropTable,
-    Kind::Truncate,
-    Kind::CreateIndex,
-    Kind::CreateView,
-    Kind::AlterView,
-    Kind::DropView,
-    Kind::CreateSequence,
-    Kind::AlterSequence,
-    Kind::DropSequence,
-    Kind::Comment,
-];
+use super::*;
+use crate::{
+    admin::registry::{FUNCTIONS, has_effects},
+    tests::cluster::Cluster,
+};
 
-/// Returns a statement of this kind. All that touch a table or the cluster must be refused.
-fn example(kind: Kind) -> &'static str {
-    match kind {
-        Kind::Empty => "",
-        Kind::Set => "SET timezone = 'UTC'",
-        Kind::Reset => "RESET timezone",
-        Kind::Show => "SHOW timezone",
-        Kind::Discard => "DISCARD ALL",
-        Kind::Begin => "BEGIN",
-        Kind::Commit => "COMMIT",
-        Kind::Rollback => "ROLLBACK",
-        Kind::Savepoint => "SAVEPOINT a",
-        Kind::Release => "RELEASE SAVEPOINT a",
-        Kind::Prepare => "PREPARE one AS SELECT * FROM t",
-        Kind::Execute => "EXECUTE reads",
-        Kind::Deallocate => "DEALLOCATE ALL",
-        Kind::Analyze => "ANALYZE t",
-        Kind::Vacuum => "VACUUM t",
-        Kind::Unlisten => "UNLISTEN *",
-        Kind::Close => "CLOSE ALL",
-        Kind::CreateExtension => "CREATE EXTENSION timescaledb",
-        Kind::Query => "SELECT * FROM t",
-        Kind::Explain => "EXPLAIN SELECT * FROM t",
-        Kind::Insert => "INSERT INTO t VALUES (1)",
-        Kind::Update => "UPDATE t SET i = 1",
-        Kind::Delete => "DELETE FROM t",
-        Kind::Merge => "MERGE INTO t USING (SELECT 1) AS s ON false WHEN MATCHED THEN DELETE",
-        Kind::CopyFrom => "COPY t FROM STDIN",
-        Kind::CopyTo => "COPY t TO STDOUT",
-        Kind::Call => "CALL run_job(1000)",
-        Kind::Role => "CREATE ROLE other",
-        Kind::CreateTable => "CREATE TABLE other (i int)",
-        Kind::AlterTable => "ALTER TABLE t ADD COLUMN j int",
-        Kind::DropTable => "DROP TABLE t",
-        Kind::Truncate => "TRUNCATE t",
-        Kind::CreateIndex => "CREATE INDEX ON t (i)",
-        Kind::CreateView => "CREATE VIEW v AS SELECT 1",
-        Kind::AlterView => "ALTER VIEW v RENAME TO w",
-        Kind::DropView => "DROP VIEW v",
-        Kind::CreateSequence => "CREATE SEQUENCE s",
-        Kind::AlterSequence => "ALTER SEQUENCE s RESTART",
-        Kind::DropSequence => "DROP SEQUENCE s",
-        Kind::Comment => "COMMENT ON TABLE t IS 'x'",
-    }
+/// Lists statements by their kind. A kind without an example does not compile.
+macro_rules! examples {
+    ($($kind:pat => $($sql:literal),+;)*) => {
+        const EXAMPLES: &[&str] = &[$($($sql),+),*];
+
+        fn examples_of(statement: &Statement) -> &'static [&'static str] {
+            match statement { $($kind => &[$($sql),+]),* }
+        }
+    };
+}
+
+// All that touch a table or the cluster must be refused.
+examples! {
+    Statement::Empty => "";
+    Statement::Set(_) => "SET timezone = 'UTC'";
+    Statement::Reset(_) => "RESET timezone";
+    Statement::Show(_) => "SHOW timezone";
+    Statement::Discard => "DISCARD ALL";
+    Statement::Begin(_) => "BEGIN";
+    Statement::Commit { .. } => "COMMIT";
+    Statement::Rollback { .. } => "ROLLBACK";
+    Statement::Savepoint(_) => "SAVEPOINT a";
+    Statement::Release(_) => "RELEASE SAVEPOINT a";
+    Statement::Prepare(_) => "PREPARE one AS SELECT * FROM t";
+    Statement::Execute(..) => "EXECUTE reads";
+    Statement::Deallocate(_) => "DEALLOCATE ALL";
+    Statement::Analyze => "ANALYZE t";
+    Statement::Vacuum => "VACUUM t";
+    Statement::Unlisten => "UNLISTEN *";
+    Statement::Close => "CLOSE ALL";
+    Statement::CreateExtension(_) => "CREATE EXTENSION timescaledb";
+    Statement::Query(_) => "SELECT * FROM t";
+    Statement::Explain(_) => "EXPLAIN SELECT * FROM t";
+    Statement::Change(_) => "INSERT INTO t VALUES (1)",
+        "UPDATE t SET i = 1",
+        "DELETE FROM t",
+        "MERGE INTO t USING (SELECT 1) AS s ON false WHEN MATCHED THEN DELETE",
+        "WITH gone AS (DELETE FROM t RETURNING i) SELECT * FROM gone";
+    Statement::CopyFrom(_) => "COPY t FROM STDIN";
+    Statement::CopyTo(_) => "COPY t TO STDOUT";
+    Statement::Call(_) => "CALL run_job(1000)";
+    Statement::Role(_) => "CREATE ROLE other";
+    Statement::CreateTable(_) => "CREATE TABLE other (i int)";
+    Statement::AlterTable(_) => "ALTER TABLE t ADD COLUMN j int";
+    Statement::Drop(DroppedKind::Table, _) => "DROP TABLE t";
+    Statement::Truncate(_) => "TRUNCATE t";
+    Statement::CreateIndex(_) => "CREATE INDEX ON t (i)";
+    Statement::CreateView(_) => "CREATE VIEW v AS SELECT 1";
+    Statement::RenameView(_) => "ALTER VIEW v RENAME TO w";
+    Statement::Drop(DroppedKind::View, _) => "DROP VIEW v";
+    Statement::CreateSequence(_) => "CREATE SEQUENCE s";
+    Statement::AlterSequence(_) => "ALTER SEQUENCE s RESTART";
+    Statement::Drop(DroppedKind::Sequence, _) => "DROP SEQUENCE s";
+    Statement::Comment(_) => "COMMENT ON TABLE t IS 'x'";
+    Statement::DiscardSequences => "DISCARD SEQUENCES";
+    Statement::StartTransaction(_) => "START TRANSACTION";
+    Statement::RollbackTo(_) => "ROLLBACK TO a";
+    Statement::CreateTableAs(_) => "CREATE TABLE other AS SELECT 1";
+    Statement::TableOptions(_) => "ALTER TABLE t SET (timescaledb.compress)";
+    Statement::Unsupported(_) => "DROP INDEX i";
 }
 
 #[test]
@@ -104,10 +81,9 @@ fn no_kind_of_statement_avoids_the_check() {
         let answer = cluster.run(&mut superuser, sql);
         assert!(!answer.contains("ERROR"), "{answer}");
     }
-    for (at, kind) in KINDS.into_iter().enumerate() {
-        assert_eq!(kind as usize, at, "all kinds are listed in their order");
-        let sql = example(kind);
-        assert_eq!(Kind::of(&parse(sql).unwrap()), Some(kind), "{sql}");
+    for sql in EXAMPLES {
+        let statement = parse(sql, has_effects).unwrap();
+        assert!(examples_of(&statement).contains(sql), "{sql}");
         // The role could read once: a statement that it prepared then is no way around the check.
         let mut session = cluster.session();
         cluster.run(&mut superuser, "GRANT pg_read_all_data TO nobody");
@@ -116,10 +92,29 @@ fn no_kind_of_statement_avoids_the_check() {
         assert_eq!(prepared, "PREPARE\n");
         cluster.run(&mut superuser, "REVOKE pg_read_all_data FROM nobody");
         let answer = cluster.run(&mut session, sql);
-        let free = kind.checked_at() == CheckedAt::Nowhere;
+        let free = statement.properties().rights == CheckedAt::Nowhere;
         assert_eq!(answer.contains("ERROR 42501"), !free, "{sql}: {answer}");
     }
     assert_eq!(cluster.run(&mut superuser, "SELECT * FROM t"), "i\nSELECT 0\n");
+}
+
+#[test]
+fn a_read_only_transaction_refuses_every_statement_that_writes() {
+    let cluster = Cluster::start(1);
+    assert_eq!(cluster.run(&mut cluster.session(), "CREATE TABLE t (i int)"), "CREATE TABLE\n");
+    let refused = EXAMPLES.iter().filter_map(|sql| {
+        let mut session = cluster.session();
+        cluster.run(&mut session, "BEGIN READ ONLY");
+        let answer = cluster.run(&mut session, sql);
+        let (_, rest) = answer.split_once("cannot execute ")?;
+        Some(rest.split_once(" in a read-only transaction")?.0.to_owned())
+    });
+    assert_eq!(
+        refused.collect::<Vec<_>>().join(", "),
+        "CREATE EXTENSION, INSERT, UPDATE, DELETE, MERGE, DELETE, COPY FROM, run_job(), CREATE ROLE, \
+         CREATE TABLE, ALTER TABLE, DROP TABLE, TRUNCATE TABLE, CREATE INDEX, CREATE VIEW, ALTER VIEW, \
+         DROP VIEW, CREATE SEQUENCE, ALTER SEQUENCE, DROP SEQUENCE, COMMENT, CREATE TABLE AS, ALTER TABLE"
+    );
 }
 
 #[test]
@@ -139,8 +134,8 @@ fn functions_need_the_right_that_is_decided_for_them() {
         assert_eq!(answer, "SET\n");
         sessions.insert(role, session);
     }
-    for name in AdminFunction::all() {
-        let allowed: &[&str] = match right_of_function(name) {
+    for function in FUNCTIONS {
+        let allowed: &[&str] = match function.right {
             Right::Any => &["nobody", "reader", "monitor"],
             Right::Read => &["reader"],
             Right::Measure => &["reader", "monitor"],
@@ -149,9 +144,9 @@ fn functions_need_the_right_that_is_decided_for_them() {
         };
         for (role, session) in &mut sessions {
             // Without arguments, most functions fail right after the check.
-            let answer = cluster.run(session, &format!("SELECT * FROM {}()", name.text()));
+            let answer = cluster.run(session, &format!("SELECT * FROM {}()", function.name));
             let denied = answer.contains("ERROR 42501");
-            assert_eq!(denied, !allowed.contains(role), "{role}: {}: {answer}", name.text());
+            assert_eq!(denied, !allowed.contains(role), "{role}: {}: {answer}", function.name);
         }
     }
 }

@@ -5,12 +5,8 @@
 //! since these can no longer arrive. Finally the catalog records this position as the end of the chunk. A dry run stops
 //! after the first step.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
-use arrow::{
-    array::{ArrayRef, BooleanArray, Int64Array, StringArray},
-    datatypes::{DataType, Field},
-};
 use hypertide_meta::catalog::{Chunk, ChunkState, Command, DataNode, Held, Loss, Outcome};
 use hypertide_proto::{
     error::{Code, RpcError},
@@ -19,41 +15,64 @@ use hypertide_proto::{
 };
 use hypertide_sql::parser::regclass;
 
-use super::{call::Arguments, move_chunk::find_chunk};
-use crate::{Engine, Error, Session, session::Frame};
+use super::{
+    descriptor::{
+        AdminFunction, FunctionEffect,
+        parameters::{Arguments, ParameterType as Type, flag, optional, required},
+        result_shape::OneRow,
+        returning,
+    },
+    move_chunk::find_chunk,
+};
+use crate::{
+    Engine, Error, Session,
+    access::Right,
+    session::Frame,
+    system_catalog::typed_row::{signed, typed_row},
+};
 
-/// Parameters, in order.
-pub(crate) const PARAMETERS: &[&str] = &["chunk", "node_name", "dry_run"];
 /// Maximum wait for a reply.
 const ASK_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum wait for a replica to write its data to its file.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Result columns; there is one row.
-pub(crate) fn columns() -> Vec<Field> {
-    vec![
-        Field::new("chunk_name", DataType::Utf8, true),
-        Field::new("node_name", DataType::Utf8, true),
-        // Commits after the first number, up to and including the second, are lost.
-        Field::new("lost_after", DataType::Int64, true),
-        Field::new("lost_up_to", DataType::Int64, true),
-        Field::new("accepted", DataType::Boolean, true),
-    ]
+pub(super) const HYPERTIDE_ACCEPT_LOSS: AdminFunction = AdminFunction {
+    name: "hypertide_accept_loss",
+    summary: "Gives up the lost commits of a damaged chunk, so that it can be used again.",
+    parameters: &[
+        required("chunk", Type::Regclass),
+        optional("node_name", Type::Name),
+        flag("dry_run", false),
+    ],
+    right: Right::Define,
+    effect: FunctionEffect::Writes,
+    body: returning!(OneRow<LossRow>, run),
+};
+
+typed_row! {
+    /// The result. Commits after the first number, up to and including the second, are lost.
+    struct LossRow {
+        chunk_name: Text,
+        node_name: Text,
+        lost_after: Int8,
+        lost_up_to: Int8,
+        accepted: Bool,
+    }
 }
 
 /// Accepts the loss; a dry run only returns what would be lost.
-pub(crate) async fn run(
+async fn run(
     session: &mut Session,
     frame: &Frame,
     arguments: &Arguments,
-) -> Result<Vec<ArrayRef>, Error> {
+) -> Result<LossRow, Error> {
     if session.block.is_explicit() {
         let message = "hypertide_accept_loss cannot run inside a transaction block";
         return Err(Error::of("25001", message));
     }
     let name = arguments.text("chunk")?.ok_or_else(|| Error::of("22023", "invalid chunk"))?;
     let id = find(frame, &name)?;
-    let dry = arguments.bool("dry_run")?.unwrap_or(false);
+    let dry = arguments.flag("dry_run")?;
     let wanted = arguments.text("node_name")?;
     // The barrier ensures that earlier decisions about the chunk are seen.
     let image = session.engine.catalog.barrier(session.commit_deadline()).await?;
@@ -180,15 +199,12 @@ fn held(chunk: ChunkId, point: &ChunkPoint) -> Result<Held, Error> {
     Ok(Held { chunk, csn: Csn(point.csn), chain })
 }
 
-fn row(chunk: &Chunk, node: &DataNode, loss: Loss, accepted: bool) -> Vec<ArrayRef> {
-    let number = |csn: Csn| -> ArrayRef {
-        Arc::new(Int64Array::from(vec![i64::try_from(csn.0).unwrap_or(i64::MAX)]))
-    };
-    vec![
-        Arc::new(StringArray::from(vec![chunk.name.as_str()])),
-        Arc::new(StringArray::from(vec![node.name.as_str()])),
-        number(loss.after),
-        number(loss.up_to),
-        Arc::new(BooleanArray::from(vec![accepted])),
-    ]
+fn row(chunk: &Chunk, node: &DataNode, loss: Loss, accepted: bool) -> LossRow {
+    LossRow {
+        chunk_name: chunk.name.clone(),
+        node_name: node.name.clone(),
+        lost_after: signed(loss.after.0),
+        lost_up_to: signed(loss.up_to.0),
+        accepted,
+    }
 }

@@ -1,52 +1,60 @@
 //! `add_data_node`: adds a running data node to the cluster.
 
-use std::{
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
-use arrow::{
-    array::{ArrayRef, BooleanArray, Int32Array, StringArray},
-    datatypes::{DataType, Field},
-};
 use hypertide_proto::{error::RpcError, wire::storage::AdoptRequest};
 use hypertide_sql::DATABASE;
 
-use super::call::Arguments;
-use crate::{Error, Session, session::Frame};
+use super::descriptor::{
+    AdminFunction, FunctionEffect,
+    parameters::{Arguments, ParameterType as Type, flag, optional, required, with_default},
+    result_shape::OneRow,
+    returning,
+};
+use crate::{Error, Session, access::Right, session::Frame, system_catalog::typed_row::typed_row};
 
-/// Parameters, in order.
-pub(crate) const PARAMETERS: &[&str] =
-    &["node_name", "host", "database", "port", "if_not_exists", "bootstrap", "password"];
-/// Default port of a data node.
-const PORT_DEFAULT: i64 = 5461;
 const PORT_MAX: i64 = 65_535;
 /// Maximum time for a node to register after it was added.
 const REGISTER_TIMEOUT: Duration = Duration::from_secs(30);
 /// Pause between two checks of the registration.
 const LOOK_DELAY: Duration = Duration::from_millis(100);
 
-/// Result columns.
-pub(crate) fn columns() -> Vec<Field> {
-    let text = |name: &str| Field::new(name, DataType::Utf8, true);
-    let flag = |name: &str| Field::new(name, DataType::Boolean, true);
-    vec![
-        text("node_name"),
-        text("host"),
-        Field::new("port", DataType::Int32, true),
-        text("database"),
-        flag("node_created"),
-        flag("database_created"),
-        flag("extension_created"),
-    ]
+pub(super) const ADD_DATA_NODE: AdminFunction = AdminFunction {
+    name: "add_data_node",
+    summary: "Adds a running data node to the cluster.",
+    parameters: &[
+        required("node_name", Type::Name),
+        required("host", Type::Text),
+        optional("database", Type::Name),
+        with_default("port", Type::Integer, "5461"),
+        flag("if_not_exists", false),
+        flag("bootstrap", true),
+        optional("password", Type::Text),
+    ],
+    right: Right::Define,
+    effect: FunctionEffect::Writes,
+    body: returning!(OneRow<AddedNodeRow>, add),
+};
+
+typed_row! {
+    /// Result of `add_data_node`.
+    struct AddedNodeRow {
+        node_name: Text,
+        host: Text,
+        port: Int4,
+        database: Text = DATABASE.to_owned(),
+        node_created: Bool,
+        database_created: Bool = false,
+        extension_created: Bool = false,
+    }
 }
 
 /// Adds a data node and waits until the catalog lists it.
-pub(crate) async fn add(
+async fn add(
     session: &mut Session,
     frame: &Frame,
     arguments: &Arguments,
-) -> Result<Vec<ArrayRef>, Error> {
+) -> Result<AddedNodeRow, Error> {
     if session.block.is_explicit() {
         return Err(Error::of("25001", "add_data_node cannot run inside a transaction block"));
     }
@@ -57,7 +65,7 @@ pub(crate) async fn add(
         Error::of("22023", "a host needs to be specified")
             .with_hint("Provide a host name or IP address of a data node to add.")
     })?;
-    let port = arguments.int("port")?.unwrap_or(PORT_DEFAULT);
+    let port = arguments.int("port")?.expect("the port has a default");
     if !(1..=PORT_MAX).contains(&port) {
         return Err(Error::of("22023", format_args!("invalid port number {port}"))
             .with_hint(format_args!("The port number must be between 1 and {PORT_MAX}.")));
@@ -65,17 +73,17 @@ pub(crate) async fn add(
     let catalog = &frame.snapshot.image.catalog;
     if catalog.data_node_named(&name).is_some() {
         let message = format!("server \"{name}\" already exists");
-        if !arguments.bool("if_not_exists")?.unwrap_or(false) {
+        if !arguments.flag("if_not_exists")? {
             return Err(Error::of("42710", message));
         }
         session.notice("NOTICE", "42710", format_args!("{message}, skipping"));
-        return Ok(row(&name, &host, port, false));
+        return Ok(AddedNodeRow { node_name: name, host, port, node_created: false });
     }
     let address = format!("{host}:{port}");
     let access = catalog.access_nodes().map(|node| node.rpc.clone()).collect();
     adopt(session, &name, &address, access).await?;
     wait(session, &name).await?;
-    Ok(row(&name, &host, port, true))
+    Ok(AddedNodeRow { node_name: name, host, port, node_created: true })
 }
 
 async fn adopt(
@@ -126,16 +134,4 @@ async fn wait(session: &mut Session, name: &str) -> Result<(), Error> {
         }
         tokio::time::sleep(LOOK_DELAY).await;
     }
-}
-
-fn row(name: &str, host: &str, port: i64, created: bool) -> Vec<ArrayRef> {
-    vec![
-        Arc::new(StringArray::from(vec![name])),
-        Arc::new(StringArray::from(vec![host])),
-        Arc::new(Int32Array::from(vec![i32::try_from(port).unwrap_or_default()])),
-        Arc::new(StringArray::from(vec![DATABASE])),
-        Arc::new(BooleanArray::from(vec![created])),
-        Arc::new(BooleanArray::from(vec![false])),
-        Arc::new(BooleanArray::from(vec![false])),
-    ]
 }

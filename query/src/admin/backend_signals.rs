@@ -1,14 +1,35 @@
 //! `pg_cancel_backend` and `pg_terminate_backend`.
 
-use std::sync::Arc;
+use super::descriptor::{
+    AdminFunction, FunctionEffect,
+    parameters::{Arguments, ParameterType as Type, required},
+    result_shape::OneValue,
+    returning,
+};
+use crate::{
+    Error, Session, access::Right, backends::Backend, session::Frame,
+    system_catalog::typed_row::cell_types::Bool,
+};
 
-use arrow::array::{ArrayRef, BooleanArray};
+pub(super) const PG_CANCEL_BACKEND: AdminFunction = AdminFunction {
+    name: "pg_cancel_backend",
+    summary: "Cancels the running statement of a backend of this access node.",
+    parameters: &[required("pid", Type::Integer)],
+    // The role of the backend decides.
+    right: Right::Any,
+    effect: FunctionEffect::Session,
+    body: returning!(OneValue<Option<Bool>>, send, Signal::Cancel),
+};
 
-use super::call::Arguments;
-use crate::{Error, Session, backends::Backend, session::Frame};
-
-/// Parameters of both functions, in order.
-pub(crate) const PARAMETERS: &[&str] = &["pid"];
+pub(super) const PG_TERMINATE_BACKEND: AdminFunction = AdminFunction {
+    name: "pg_terminate_backend",
+    summary: "Closes the connection of a backend of this access node.",
+    parameters: &[required("pid", Type::Integer)],
+    // The role of the backend decides.
+    right: Right::Any,
+    effect: FunctionEffect::Session,
+    body: returning!(OneValue<Option<Bool>>, send, Signal::Terminate),
+};
 
 /// Effect on another backend.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,45 +40,26 @@ enum Signal {
     Terminate,
 }
 
-/// Runs `pg_cancel_backend`.
-pub(crate) fn cancel(
-    session: &mut Session,
-    frame: &Frame,
-    arguments: &Arguments,
-) -> Result<Vec<ArrayRef>, Error> {
-    send(session, frame, arguments, Signal::Cancel)
-}
-
-/// Runs `pg_terminate_backend`.
-pub(crate) fn terminate(
-    session: &mut Session,
-    frame: &Frame,
-    arguments: &Arguments,
-) -> Result<Vec<ArrayRef>, Error> {
-    send(session, frame, arguments, Signal::Terminate)
-}
-
 /// Sends a signal to a backend of this access node. Returns false if there is none with this number.
-fn send(
+async fn send(
     session: &mut Session,
     frame: &Frame,
     arguments: &Arguments,
     signal: Signal,
-) -> Result<Vec<ArrayRef>, Error> {
-    let result = |sent| -> Vec<ArrayRef> { vec![Arc::new(BooleanArray::from(vec![sent]))] };
-    let Some(pid) = arguments.int("pid")? else { return Ok(result(None)) };
+) -> Result<Option<bool>, Error> {
+    let Some(pid) = arguments.int("pid")? else { return Ok(None) };
     let backends = &session.engine.backends;
     let Some(backend) = i32::try_from(pid).ok().and_then(|pid| backends.get(pid)) else {
         let message = format_args!("PID {pid} is not a PostgreSQL server process");
         session.notice("WARNING", "01000", message);
-        return Ok(result(Some(false)));
+        return Ok(Some(false));
     };
     check(frame, &backend, signal)?;
     match signal {
         Signal::Cancel => backend.cancel(),
         Signal::Terminate => backend.terminate(),
     }
-    Ok(result(Some(true)))
+    Ok(Some(true))
 }
 
 /// Refuses signals to the backends of other roles, unless a superuser sends them.

@@ -11,33 +11,34 @@ use arrow::{
     datatypes::{DataType, Field, Schema, SchemaRef},
 };
 use datafusion::{common::ScalarValue, datasource::MemTable};
-use hypertide_proto::schema::ColumnType;
 use hypertide_sql::{
-    parser::{self, AdminFunction, set::SettingScope},
-    pg_types::{
-        boolean::parse_bool,
-        text_output::{TextColumn, TextStyle},
+    parser::{
+        self,
+        tree_walk::{SyntaxTree, walk_expressions_mut},
     },
+    pg_types::text_output::{TextColumn, TextStyle},
 };
 use sqlparser::ast::{
     DataType as SqlType, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments, Ident,
     ObjectName, Query, SelectItem, SetExpr, Statement as Ast, TableAlias, TableFactor,
-    TableFunctionArgs, TableWithJoins, Value, ValueWithSpan, VisitMut, visit_expressions_mut,
+    TableFunctionArgs, TableWithJoins, Value, ValueWithSpan,
 };
 
 use super::{
     call_per_row::{Over, take_over},
-    create_hypertable, registry,
+    create_hypertable,
+    descriptor::{AdminFunction, parameters::Arguments},
+    registry,
 };
 use crate::{
     Error, Session,
-    session::{Frame, change_setting::set_one, frame::ComputedTables, plan_query},
+    session::{Frame, frame::ComputedTables, plan_query},
 };
 
 /// A function call taken out of its query.
 #[derive(Clone, Debug)]
 pub(crate) struct Call {
-    name: AdminFunction,
+    admin: &'static AdminFunction,
     /// Name of the table function that returns its rows.
     table: String,
     /// Arguments with the names of their parameters.
@@ -53,71 +54,6 @@ pub(crate) enum Taken {
     Once(Call),
     /// Calls that run for every row of a query, and the name of the table function that returns their results.
     Over(String, Box<Over>),
-}
-
-/// Values of arguments, by the names of the parameters.
-#[derive(Debug)]
-pub(crate) struct Arguments {
-    values: HashMap<&'static str, ScalarValue>,
-    /// Arguments that build a dimension, such as `by_range('time')`.
-    pub(crate) inner: HashMap<&'static str, Expr>,
-}
-
-impl Arguments {
-    /// Creates arguments without dimension builders.
-    pub(crate) fn new(values: HashMap<&'static str, ScalarValue>) -> Self {
-        Self { values, inner: HashMap::new() }
-    }
-
-    /// Returns the value; `None` if it is NULL or not given.
-    pub(crate) fn get(&self, name: &str) -> Option<&ScalarValue> {
-        self.values.get(name).filter(|value| !value.is_null())
-    }
-
-    /// Returns true if the argument was given, even as NULL.
-    pub(crate) fn given(&self, name: &str) -> bool {
-        self.values.contains_key(name)
-    }
-
-    /// Returns a text argument.
-    pub(crate) fn text(&self, name: &str) -> Result<Option<String>, Error> {
-        let Some(value) = self.get(name) else { return Ok(None) };
-        match value.try_as_str().flatten() {
-            Some(text) => Ok(Some(text.to_owned())),
-            None => Err(wrong_type(name, "text", value)),
-        }
-    }
-
-    /// Returns a boolean argument.
-    pub(crate) fn bool(&self, name: &str) -> Result<Option<bool>, Error> {
-        match self.get(name) {
-            None => Ok(None),
-            Some(ScalarValue::Boolean(value)) => Ok(*value),
-            Some(value) => {
-                let text = value.try_as_str().flatten();
-                text.and_then(parse_bool)
-                    .map(Some)
-                    .ok_or_else(|| wrong_type(name, "boolean", value))
-            }
-        }
-    }
-
-    /// Returns an integer argument.
-    pub(crate) fn int(&self, name: &str) -> Result<Option<i64>, Error> {
-        let Some(value) = self.get(name) else { return Ok(None) };
-        match value.cast_to(&DataType::Int64) {
-            Ok(ScalarValue::Int64(Some(number))) if !matches!(value, ScalarValue::Float64(_)) => {
-                Ok(Some(number))
-            }
-            _ => Err(wrong_type(name, "integer", value)),
-        }
-    }
-}
-
-fn wrong_type(name: &str, wanted: &str, value: &ScalarValue) -> Error {
-    let found = ColumnType::from_arrow(&value.data_type());
-    let found = found.map_or_else(|| value.data_type().to_string(), |found| found.to_string());
-    Error::of("42804", format_args!("argument {name} must be of type {wanted}, not {found}"))
 }
 
 /// Takes the calls out of a query and replaces them by references to their results.
@@ -154,15 +90,13 @@ fn take_query(query: &mut Query, calls: &mut Vec<Taken>) -> Result<(), Error> {
         }
         return Ok(());
     };
-    let Some((name, arguments, alias)) = called(item) else {
+    let Some((admin, arguments, alias)) = called(item) else {
         return select.projection.iter_mut().try_for_each(|item| take_nested(item, calls));
     };
-    let column = alias.unwrap_or_else(|| name.text().to_owned());
-    let call = Call::new(name, arguments, calls.len(), Some(column.clone()))?;
-    select.from = vec![TableWithJoins {
-        relation: table_factor(&call.table, name.text()),
-        joins: Vec::new(),
-    }];
+    let column = alias.unwrap_or_else(|| admin.name.to_owned());
+    let call = Call::new(admin, arguments, calls.len(), Some(column.clone()))?;
+    select.from =
+        vec![TableWithJoins { relation: table_factor(&call.table, admin.name), joins: Vec::new() }];
     select.projection =
         vec![SelectItem::UnnamedExpr(Expr::Identifier(Ident::with_quote('"', column)))];
     calls.push(Taken::Once(call));
@@ -170,8 +104,8 @@ fn take_query(query: &mut Query, calls: &mut Vec<Taken>) -> Result<(), Error> {
 }
 
 /// Takes the calls out of subqueries in expressions.
-fn take_subqueries(within: &mut impl VisitMut, calls: &mut Vec<Taken>) -> Result<(), Error> {
-    let found = visit_expressions_mut(within, |expr| {
+fn take_subqueries(within: &mut dyn SyntaxTree, calls: &mut Vec<Taken>) -> Result<(), Error> {
+    let found = walk_expressions_mut(within, |expr| {
         let query = match expr {
             Expr::Subquery(query) => query,
             Expr::Exists { subquery, .. } | Expr::InSubquery { subquery, .. } => subquery,
@@ -191,7 +125,7 @@ fn table_name(number: usize) -> String {
 }
 
 /// Returns the function that a select item calls, if it is one of these functions, with its arguments and the alias.
-fn called(item: &SelectItem) -> Option<(AdminFunction, &[FunctionArg], Option<String>)> {
+fn called(item: &SelectItem) -> Option<(&'static AdminFunction, &[FunctionArg], Option<String>)> {
     let (expr, alias) = match item {
         SelectItem::UnnamedExpr(expr) => (expr, None),
         SelectItem::ExprWithAlias { expr, alias } => (expr, Some(parser::fold(alias))),
@@ -202,15 +136,15 @@ fn called(item: &SelectItem) -> Option<(AdminFunction, &[FunctionArg], Option<St
         FunctionArguments::List(list) => list.args.as_slice(),
         _ => &[],
     };
-    Some((AdminFunction::of(&function.name)?, arguments, alias))
+    Some((registry::find(&function.name)?, arguments, alias))
 }
 
 /// Replaces calls within expressions by subqueries that return their single value.
 fn take_nested(item: &mut SelectItem, calls: &mut Vec<Taken>) -> Result<(), Error> {
-    let found = visit_expressions_mut(item, |expr| {
+    let found = walk_expressions_mut(item, |expr| {
         let taken = match expr {
             Expr::Function(function) => {
-                AdminFunction::of(&function.name).map(|name| subquery(name, expr, calls))
+                registry::find(&function.name).map(|admin| subquery(admin, expr, calls))
             }
             _ => None,
         };
@@ -225,10 +159,14 @@ fn take_nested(item: &mut SelectItem, calls: &mut Vec<Taken>) -> Result<(), Erro
 }
 
 /// Builds the subquery that returns the single value of a call.
-fn subquery(name: AdminFunction, expr: &Expr, calls: &mut Vec<Taken>) -> Result<Query, Error> {
-    let column = name.text().to_owned();
-    let (number, arguments) = (calls.len(), arguments_of(name, expr)?);
-    let call = Call { name, table: table_name(number), arguments, record: Some(column.clone()) };
+fn subquery(
+    admin: &'static AdminFunction,
+    expr: &Expr,
+    calls: &mut Vec<Taken>,
+) -> Result<Query, Error> {
+    let column = admin.name.to_owned();
+    let (number, arguments) = (calls.len(), arguments_of(admin, expr)?);
+    let call = Call { admin, table: table_name(number), arguments, record: Some(column.clone()) };
     let query = one_column(&call, &column)?;
     calls.push(Taken::Once(call));
     Ok(query)
@@ -236,9 +174,9 @@ fn subquery(name: AdminFunction, expr: &Expr, calls: &mut Vec<Taken>) -> Result<
 
 /// Replaces a call next to other select items by a subquery that returns its single row.
 fn take_item(item: &mut SelectItem, calls: &mut Vec<Taken>) -> Result<(), Error> {
-    let Some((name, arguments, alias)) = called(item) else { return take_nested(item, calls) };
-    let column = alias.unwrap_or_else(|| name.text().to_owned());
-    let call = Call::new(name, arguments, calls.len(), Some(column.clone()))?;
+    let Some((admin, arguments, alias)) = called(item) else { return take_nested(item, calls) };
+    let column = alias.unwrap_or_else(|| admin.name.to_owned());
+    let call = Call::new(admin, arguments, calls.len(), Some(column.clone()))?;
     let query = one_column(&call, &column)?;
     *item = SelectItem::ExprWithAlias {
         expr: Expr::Subquery(Box::new(query)),
@@ -255,7 +193,7 @@ fn one_column(call: &Call, column: &str) -> Result<Query, Error> {
         return Err(Error::of("XX000", "expected a query"));
     };
     if let SetExpr::Select(select) = query.body.as_mut() {
-        let relation = table_factor(&call.table, call.name.text());
+        let relation = table_factor(&call.table, call.admin.name);
         select.from = vec![TableWithJoins { relation, joins: Vec::new() }];
     }
     Ok(*query)
@@ -270,16 +208,16 @@ fn take_factor(factor: &mut TableFactor, calls: &mut Vec<Taken>) -> Result<(), E
         TableFactor::Derived { subquery, .. } => return take_query(subquery, calls),
         _ => return Ok(()),
     };
-    let Some(name) = AdminFunction::of(name) else { return Ok(()) };
+    let Some(admin) = registry::find(name) else { return Ok(()) };
     // If a function returns one column, the column is named after the alias, as in PostgreSQL.
-    let single = registry::columns(name).len() == 1;
+    let single = admin.columns().len() == 1;
     let column = match alias {
         Some(alias) if alias.columns.is_empty() => parser::fold(&alias.name),
-        _ => name.text().to_owned(),
+        _ => admin.name.to_owned(),
     };
-    let call = Call::new(name, arguments, calls.len(), single.then_some(column))?;
+    let call = Call::new(admin, arguments, calls.len(), single.then_some(column))?;
     let alias = alias.clone();
-    *factor = table_factor(&call.table, name.text());
+    *factor = table_factor(&call.table, admin.name);
     if let (TableFactor::Table { alias: place, .. }, Some(alias)) = (factor, alias) {
         *place = Some(alias);
     }
@@ -310,17 +248,17 @@ pub(crate) fn table_factor(name: &str, alias: &str) -> TableFactor {
 
 impl Call {
     fn new(
-        name: AdminFunction,
+        admin: &'static AdminFunction,
         given: &[FunctionArg],
         number: usize,
         record: Option<String>,
     ) -> Result<Self, Error> {
-        let arguments = named_arguments(name, given)?;
-        Ok(Self { name, table: table_name(number), arguments, record })
+        let arguments = named_arguments(admin, given)?;
+        Ok(Self { admin, table: table_name(number), arguments, record })
     }
 
     fn schema(&self) -> SchemaRef {
-        let mut fields = registry::columns(self.name);
+        let mut fields = self.admin.columns();
         if let Some(column) = &self.record {
             fields = match fields.as_slice() {
                 [single] => vec![single.clone().with_name(column)],
@@ -349,10 +287,10 @@ impl Call {
         let expressions: Vec<Expr> = plain.iter().map(|(_, expr)| expr.clone()).collect();
         let computed = plan_query::evaluate(&frame, &expressions, values).await?;
         let values = plain.into_iter().map(|(name, _)| name).zip(computed).collect();
-        let arguments = Arguments { values, inner };
-        let columns = registry::run(self.name, session, &frame, arguments).await?;
-        let batch =
-            RecordBatch::try_new(Arc::new(Schema::new(registry::columns(self.name))), columns)?;
+        let mut arguments = Arguments::new(self.admin.parameters, values, session.settings.zone());
+        arguments.inner = inner;
+        let mut results = self.admin.run(session, &frame, &[arguments]).await?;
+        let batch = results.pop().expect("each call has a result");
         match &self.record {
             Some(_) => as_records(batch, self.schema()),
             None => Ok(batch),
@@ -362,26 +300,26 @@ impl Call {
 
 /// Matches the arguments of a call with the names of the parameters.
 fn named_arguments(
-    name: AdminFunction,
+    admin: &'static AdminFunction,
     given: &[FunctionArg],
 ) -> Result<Vec<(&'static str, Expr)>, Error> {
-    let parameters = registry::parameters(name);
+    let parameters = parameter_names(admin);
     let mut arguments: Vec<(&'static str, Expr)> = Vec::with_capacity(given.len());
     for (position, argument) in given.iter().enumerate() {
         let (parameter, value) = match argument {
             FunctionArg::Unnamed(arg) => {
                 let known = parameters.get(position).copied();
-                (known.ok_or_else(|| no_such(name, &format!("argument {}", position + 1)))?, arg)
+                (known.ok_or_else(|| no_such(admin, &format!("argument {}", position + 1)))?, arg)
             }
             FunctionArg::Named { name: named, arg, .. }
             | FunctionArg::ExprNamed { name: Expr::Identifier(named), arg, .. } => {
                 let wanted = parser::fold(named);
                 let known = parameters.iter().find(|parameter| **parameter == wanted);
-                (known.copied().ok_or_else(|| no_such(name, &wanted))?, arg)
+                (known.copied().ok_or_else(|| no_such(admin, &wanted))?, arg)
             }
-            FunctionArg::ExprNamed { .. } => return Err(no_such(name, &argument.to_string())),
+            FunctionArg::ExprNamed { .. } => return Err(no_such(admin, &argument.to_string())),
         };
-        let FunctionArgExpr::Expr(value) = value else { return Err(no_such(name, "*")) };
+        let FunctionArgExpr::Expr(value) = value else { return Err(no_such(admin, "*")) };
         if arguments.iter().any(|(known, _)| *known == parameter) {
             return Err(Error::of(
                 "42601",
@@ -403,12 +341,12 @@ fn name_itself(value: &Expr) -> &Expr {
 
 /// Returns the arguments of a function call with the names of their parameters.
 pub(crate) fn arguments_of(
-    name: AdminFunction,
+    admin: &'static AdminFunction,
     expr: &Expr,
 ) -> Result<Vec<(&'static str, Expr)>, Error> {
     match expr {
         Expr::Function(Function { args: FunctionArguments::List(list), .. }) => {
-            named_arguments(name, &list.args)
+            named_arguments(admin, &list.args)
         }
         _ => Ok(Vec::new()),
     }
@@ -421,12 +359,12 @@ pub(crate) async fn procedure(
     values: &[ScalarValue],
 ) -> Result<(), Error> {
     let unknown = || Error::of("42883", format_args!("procedure {} does not exist", function.name));
-    let name = AdminFunction::of(&function.name).ok_or_else(unknown)?;
+    let admin = registry::find(&function.name).ok_or_else(unknown)?;
     let arguments = match &function.args {
         FunctionArguments::List(list) => list.args.as_slice(),
         _ => &[],
     };
-    Call::new(name, arguments, 0, None)?.run(session, values).await?;
+    Call::new(admin, arguments, 0, None)?.run(session, values).await?;
     Ok(())
 }
 
@@ -447,27 +385,14 @@ fn as_records(batch: RecordBatch, schema: SchemaRef) -> Result<RecordBatch, Erro
     Ok(RecordBatch::try_new(schema, vec![Arc::new(texts.finish())])?)
 }
 
-fn no_such(name: AdminFunction, argument: &str) -> Error {
-    let message = format_args!("function {} has no parameter \"{argument}\"", name.text());
-    Error::of("42883", message)
-        .with_hint(format_args!("Its parameters are: {}.", registry::parameters(name).join(", ")))
+fn parameter_names(admin: &AdminFunction) -> Vec<&'static str> {
+    admin.parameters.iter().map(|parameter| parameter.name).collect()
 }
 
-/// Runs `set_config`.
-pub(crate) fn set_config(
-    session: &mut Session,
-    arguments: &Arguments,
-) -> Result<Vec<ArrayRef>, Error> {
-    let name = arguments
-        .text("setting_name")?
-        .ok_or_else(|| Error::of("22004", "SET requires parameter name"))?;
-    let scope = match arguments.bool("is_local")? {
-        Some(true) => SettingScope::Local,
-        _ => SettingScope::Session,
-    };
-    let value = arguments.text("new_value")?;
-    let value = set_one(session, (&name, value.as_deref()), scope)?;
-    Ok(vec![Arc::new(arrow::array::StringArray::from(vec![value]))])
+fn no_such(admin: &'static AdminFunction, argument: &str) -> Error {
+    let message = format_args!("function {} has no parameter \"{argument}\"", admin.name);
+    Error::of("42883", message)
+        .with_hint(format_args!("Its parameters are: {}.", parameter_names(admin).join(", ")))
 }
 
 /// Runs calls in order.

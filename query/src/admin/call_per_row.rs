@@ -14,20 +14,27 @@ use std::{
 
 use arrow::{
     array::{ArrayRef, RecordBatch, UInt64Array},
-    compute::{concat, concat_batches, take},
+    compute::{concat_batches, take},
     datatypes::{Field, FieldRef, Schema, SchemaRef},
 };
 use datafusion::common::ScalarValue;
 use sqlparser::ast::{
     Expr, GroupByExpr, Ident, Query, SelectItem, SetExpr, Statement as Ast, TableWithJoins, Value,
-    WildcardAdditionalOptions, visit_expressions, visit_expressions_mut,
+    WildcardAdditionalOptions,
 };
 
 use futures::TryStreamExt as _;
-use hypertide_sql::parser::{self, AdminFunction, fold};
+use hypertide_sql::{
+    parser::{
+        self, fold,
+        tree_walk::{walk_expressions, walk_expressions_mut},
+    },
+    pg_types::time_zone::Zone,
+};
 
 use super::{
-    call::{self, Arguments},
+    call,
+    descriptor::{AdminFunction, parameters::Arguments},
     registry,
 };
 use crate::{
@@ -51,7 +58,7 @@ pub(crate) struct Over {
 
 #[derive(Clone, Debug)]
 struct RowCall {
-    name: AdminFunction,
+    admin: &'static AdminFunction,
     parameters: Vec<&'static str>,
     /// Name of the result column.
     column: String,
@@ -77,8 +84,8 @@ pub(crate) fn take_over(outer: &mut Query, table: &str) -> Result<Option<Over>, 
     let grouped = !matches!(&select.group_by, GroupByExpr::Expressions(keys, _) if keys.is_empty());
     let plain = select.projection.iter().all(|item| called(item).is_some() || !has_call(item));
     if grouped || select.having.is_some() || select.distinct.is_some() {
-        let name = select.projection.iter().find_map(first_name);
-        let name = name.map_or("a function", AdminFunction::text);
+        let first = select.projection.iter().find_map(first_function);
+        let name = first.map_or("a function", |admin| admin.name);
         return Err(Error::unsupported(format_args!("{name} with GROUP BY, HAVING or DISTINCT")));
     }
     if plain { take_plain(outer, table).map(Some) } else { take_nested(outer, table).map(Some) }
@@ -91,7 +98,7 @@ fn take_plain(outer: &mut Query, table: &str) -> Result<Over, Error> {
     if let SetExpr::Select(select) = inner.body.as_mut() {
         let (mut kept, mut arguments) = (Vec::new(), Vec::new());
         for item in std::mem::take(&mut select.projection) {
-            let Some((expr, name, alias)) = called(&item) else {
+            let Some((expr, admin, alias)) = called(&item) else {
                 order.push(match &item {
                     SelectItem::Wildcard(_) | SelectItem::QualifiedWildcard(..) => Place::Wildcard,
                     _ => Place::Kept,
@@ -100,8 +107,8 @@ fn take_plain(outer: &mut Query, table: &str) -> Result<Over, Error> {
                 continue;
             };
             order.push(Place::Called(calls.len()));
-            let column = alias.unwrap_or_else(|| name.text().to_owned());
-            calls.push(row_call((expr, name), column, &mut arguments)?);
+            let column = alias.unwrap_or_else(|| admin.name.to_owned());
+            calls.push(row_call(expr, admin, column, &mut arguments)?);
         }
         select.projection = kept.into_iter().chain(arguments).collect();
     }
@@ -124,11 +131,11 @@ fn take_nested(outer: &mut Query, table: &str) -> Result<Over, Error> {
     (inner.order_by, inner.limit_clause, inner.fetch) = (None, None, None);
     let (mut calls, mut arguments, mut failed) = (Vec::new(), Vec::new(), None);
     if let SetExpr::Select(select) = outer.body.as_mut() {
-        let _ = visit_expressions_mut(&mut select.projection, |expr| {
-            let Some(name) = name_of(expr) else { return ControlFlow::Continue(()) };
+        let _ = walk_expressions_mut(&mut select.projection, |expr| {
+            let Some(admin) = function_of(expr) else { return ControlFlow::Continue(()) };
             let column = format!("{OWN_PREFIX}r{}", calls.len());
             let replaced = Expr::Identifier(Ident::with_quote('"', &column));
-            match row_call((expr, name), column, &mut arguments) {
+            match row_call(expr, admin, column, &mut arguments) {
                 Ok(call) => calls.push(call),
                 Err(error) => {
                     failed = Some(error);
@@ -192,10 +199,10 @@ fn keep_columns(outer: &mut Query) -> Vec<SelectItem> {
             if let SelectItem::ExprWithAlias { alias, .. } = item {
                 names.push(fold(alias));
             }
-            let _ = visit_expressions_mut(item, &mut keep);
+            let _ = walk_expressions_mut(item, &mut keep);
         }
     }
-    let _ = visit_expressions_mut(&mut outer.order_by, |expr| match expr {
+    let _ = walk_expressions_mut(&mut outer.order_by, |expr| match expr {
         Expr::Identifier(name) if names.contains(&fold(name)) => ControlFlow::Continue(()),
         expr => keep(expr),
     });
@@ -204,23 +211,24 @@ fn keep_columns(outer: &mut Query) -> Vec<SelectItem> {
 
 /// Creates a call and adds its arguments to a select list.
 fn row_call(
-    (expr, name): (&Expr, AdminFunction),
+    expr: &Expr,
+    admin: &'static AdminFunction,
     column: String,
     list: &mut Vec<SelectItem>,
 ) -> Result<RowCall, Error> {
-    if registry::columns(name).len() != 1 {
+    if admin.columns().len() != 1 {
         return Err(Error::unsupported(format_args!(
             "calling {} for every row of a query",
-            name.text()
+            admin.name
         )));
     }
     let mut parameters = Vec::new();
-    for (parameter, expr) in call::arguments_of(name, expr)? {
+    for (parameter, expr) in call::arguments_of(admin, expr)? {
         let alias = Ident::with_quote('"', format!("{OWN_PREFIX}a{}", list.len()));
         list.push(SelectItem::ExprWithAlias { expr, alias });
         parameters.push(parameter);
     }
-    Ok(RowCall { name, parameters, column })
+    Ok(RowCall { admin, parameters, column })
 }
 
 /// Builds `SELECT * FROM table()`.
@@ -236,33 +244,33 @@ fn all_of(table: &str) -> Result<Query, Error> {
     Ok(*query)
 }
 
-fn name_of(expr: &Expr) -> Option<AdminFunction> {
+fn function_of(expr: &Expr) -> Option<&'static AdminFunction> {
     match expr {
-        Expr::Function(function) => AdminFunction::of(&function.name),
+        Expr::Function(function) => registry::find(&function.name),
         _ => None,
     }
 }
 
-/// Returns the call that a select item consists of, with its name and the alias.
-fn called(item: &SelectItem) -> Option<(&Expr, AdminFunction, Option<String>)> {
+/// Returns the call that a select item consists of, with its function and the alias.
+fn called(item: &SelectItem) -> Option<(&Expr, &'static AdminFunction, Option<String>)> {
     let (expr, alias) = match item {
         SelectItem::UnnamedExpr(expr) => (expr, None),
         SelectItem::ExprWithAlias { expr, alias } => (expr, Some(fold(alias))),
         _ => return None,
     };
-    Some((expr, name_of(expr)?, alias))
+    Some((expr, function_of(expr)?, alias))
 }
 
-fn first_name(item: &SelectItem) -> Option<AdminFunction> {
-    let found = visit_expressions(item, |expr| match name_of(expr) {
-        Some(name) => ControlFlow::Break(name),
+fn first_function(item: &SelectItem) -> Option<&'static AdminFunction> {
+    let found = walk_expressions(item, |expr| match function_of(expr) {
+        Some(admin) => ControlFlow::Break(admin),
         None => ControlFlow::Continue(()),
     });
     found.break_value()
 }
 
 fn has_call(item: &SelectItem) -> bool {
-    first_name(item).is_some()
+    first_function(item).is_some()
 }
 
 impl Over {
@@ -285,12 +293,12 @@ impl Over {
         let mut results = Vec::with_capacity(self.calls.len());
         let mut first = kept.len();
         for call in &self.calls {
-            let arguments = call.arguments(&rows, first)?;
+            let arguments = call.arguments(&rows, first, session.settings.zone())?;
             first += call.parameters.len();
-            let found = registry::run_rows(call.name, session, &frame, arguments).await?;
-            let lengths: Vec<usize> = found.iter().map(|array| array.len()).collect();
+            let found = call.admin.run(session, &frame, &arguments).await?;
+            let lengths: Vec<usize> = found.iter().map(RecordBatch::num_rows).collect();
             if repeats.as_ref().is_some_and(|known| *known != lengths) {
-                let name = call.name.text();
+                let name = call.admin.name;
                 return Err(Error::unsupported(format_args!(
                     "{name} next to a function that returns another number of rows"
                 )));
@@ -317,7 +325,7 @@ impl Over {
     /// Returns the names of the statement's parameters in the inner query.
     pub(crate) fn parameters(&self) -> Vec<String> {
         let mut names = Vec::new();
-        let _ = visit_expressions(&self.query, |expr| {
+        let _ = walk_expressions(&self.query, |expr| {
             if let Expr::Value(value) = expr
                 && let Value::Placeholder(name) = &value.value
             {
@@ -338,7 +346,7 @@ impl Over {
     /// Returns the result columns. They become those of a table, so their names must differ.
     fn schema_of(&self, kept: &[FieldRef]) -> Result<SchemaRef, Error> {
         let calls = self.calls.iter().map(|call| {
-            let field = registry::columns(call.name).into_iter().next();
+            let field = call.admin.columns().into_iter().next();
             field.map(|field: Field| Arc::new(field.with_name(&call.column)))
         });
         let calls: Vec<FieldRef> = calls.flatten().collect();
@@ -372,7 +380,12 @@ impl Over {
 
 impl RowCall {
     /// Returns the arguments for every row. `first` is the position of the column with the first argument.
-    fn arguments(&self, rows: &RecordBatch, first: usize) -> Result<Vec<Arguments>, Error> {
+    fn arguments(
+        &self,
+        rows: &RecordBatch,
+        first: usize,
+        zone: Zone,
+    ) -> Result<Vec<Arguments>, Error> {
         let columns = rows.columns().get(first..).unwrap_or_default();
         let row = |row: usize| {
             let pairs = self.parameters.iter().zip(columns);
@@ -380,19 +393,14 @@ impl RowCall {
                 ScalarValue::try_from_array(column, row).map(|value| (*parameter, value))
             });
             let values: HashMap<&'static str, ScalarValue> = values.collect::<Result<_, _>>()?;
-            Ok(Arguments::new(values))
+            Ok(Arguments::new(self.admin.parameters, values, zone))
         };
         (0..rows.num_rows()).map(row).collect()
     }
 }
 
-/// Concatenates the results for all rows.
-fn joined(call: &RowCall, found: &[ArrayRef]) -> Result<ArrayRef, Error> {
-    if found.is_empty() {
-        let column = registry::columns(call.name).into_iter().next();
-        let data_type = column.map_or(arrow::datatypes::DataType::Utf8, |f| f.data_type().clone());
-        return Ok(arrow::array::new_empty_array(&data_type));
-    }
-    let arrays: Vec<&dyn arrow::array::Array> = found.iter().map(AsRef::as_ref).collect();
-    Ok(concat(&arrays)?)
+/// Concatenates the results for all rows, which have one column.
+fn joined(call: &RowCall, found: &[RecordBatch]) -> Result<ArrayRef, Error> {
+    let schema = Arc::new(Schema::new(call.admin.columns()));
+    Ok(Arc::clone(concat_batches(&schema, found)?.column(0)))
 }

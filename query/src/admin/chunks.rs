@@ -2,10 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use arrow::{
-    array::{ArrayRef, StringArray},
-    datatypes::{DataType, IntervalMonthDayNano},
-};
+use arrow::datatypes::{DataType, IntervalMonthDayNano};
 use datafusion::common::ScalarValue;
 use hypertide_meta::catalog::{Chunk, Command, Hypertable, Outcome, Table, TableKind};
 use hypertide_proto::{
@@ -24,38 +21,71 @@ use hypertide_sql::{
     },
 };
 
-use super::call::Arguments;
+use super::descriptor::{
+    AdminFunction, FunctionEffect,
+    parameters::{Arguments, ParameterType as Type, flag, optional, required},
+    result_shape::ValueSet,
+    returning,
+};
 use crate::{
     Error, Session,
+    access::Right,
     session::{Frame, resolve_table::find_named},
+    system_catalog::typed_row::cell_types::Text,
 };
 
-/// Parameters of `show_chunks`, in order.
-pub(crate) const SHOW_PARAMETERS: &[&str] =
-    &["relation", "older_than", "newer_than", "created_before", "created_after"];
-/// Parameters of `drop_chunks`, in order.
-pub(crate) const DROP_PARAMETERS: &[&str] =
-    &["relation", "older_than", "newer_than", "verbose", "created_before", "created_after"];
 /// Maximum time for a data node to remove files. If it takes longer, the node removes them later.
 const DROP_TIMEOUT: Duration = Duration::from_secs(5);
 
+pub(super) const SHOW_CHUNKS: AdminFunction = AdminFunction {
+    name: "show_chunks",
+    summary: "Lists the chunks of a hypertable, oldest first.",
+    parameters: &[
+        required("relation", Type::Regclass),
+        optional("older_than", Type::Any),
+        optional("newer_than", Type::Any),
+        optional("created_before", Type::Any),
+        optional("created_after", Type::Any),
+    ],
+    // Chunks are part of the catalog, which every role can read.
+    right: Right::Any,
+    effect: FunctionEffect::Reads,
+    body: returning!(ValueSet<Text>, show),
+};
+
+pub(super) const DROP_CHUNKS: AdminFunction = AdminFunction {
+    name: "drop_chunks",
+    summary: "Drops the chunks in a range of time.",
+    parameters: &[
+        required("relation", Type::Regclass),
+        optional("older_than", Type::Any),
+        optional("newer_than", Type::Any),
+        flag("verbose", false),
+        optional("created_before", Type::Any),
+        optional("created_after", Type::Any),
+    ],
+    right: Right::Define,
+    effect: FunctionEffect::Writes,
+    body: returning!(ValueSet<Text>, drop),
+};
+
 /// Runs `show_chunks`.
-pub(crate) fn show(
+async fn show(
     session: &Session,
     frame: &Frame,
     arguments: &Arguments,
-) -> Result<Vec<ArrayRef>, Error> {
+) -> Result<Vec<String>, Error> {
     let table = hypertable_of(session, frame, arguments)?;
     let chunks = chosen(session, frame, &table, arguments)?;
     Ok(names(&table, &chunks))
 }
 
 /// Runs `drop_chunks`.
-pub(crate) async fn drop(
+async fn drop(
     session: &mut Session,
     frame: &Frame,
     arguments: &Arguments,
-) -> Result<Vec<ArrayRef>, Error> {
+) -> Result<Vec<String>, Error> {
     let table = hypertable_of(session, frame, arguments)?;
     let bounds = ["older_than", "newer_than", "created_before", "created_after"];
     if bounds.iter().all(|bound| arguments.get(bound).is_none()) {
@@ -132,13 +162,9 @@ fn parts(table: &Table) -> Option<&Hypertable> {
 }
 
 /// Returns the names of chunks with their schemas, in the same order.
-fn names(table: &Table, chunks: &[Chunk]) -> Vec<ArrayRef> {
+fn names(table: &Table, chunks: &[Chunk]) -> Vec<String> {
     let schema = parts(table).map_or("", |hypertable| hypertable.chunk_schema.as_str());
-    let names: StringArray = chunks
-        .iter()
-        .map(|chunk| Some(format!("{}.{}", quoted(schema), quoted(&chunk.name))))
-        .collect();
-    vec![Arc::new(names)]
+    chunks.iter().map(|chunk| format!("{}.{}", quoted(schema), quoted(&chunk.name))).collect()
 }
 
 /// Returns a name as SQL needs it: in quotes only if necessary.

@@ -23,26 +23,73 @@ use hypertide_proto::{
 };
 use hypertide_sql::parser::regclass;
 
-use super::{call::Arguments, chunks::quoted};
+use super::{
+    chunks::quoted,
+    descriptor::{
+        AdminFunction, FunctionEffect,
+        parameters::{
+            Arguments, FunctionParameter, ParameterType as Type, flag, optional, required,
+        },
+        result_shape::OneValue,
+        returning,
+    },
+};
 use crate::{
     Engine, Error, Session,
+    access::Right,
     session::{Frame, transaction_block::Rewritten},
-    system_catalog::views::timescale::{STATUS_COMPRESSED, compression_status},
+    system_catalog::{
+        typed_row::cell_types::Text,
+        views::timescale::{STATUS_COMPRESSED, compression_status},
+    },
 };
 
-/// Parameters of `compress_chunk`, in order; the last is an alias of the first.
-pub(crate) const COMPRESS_PARAMETERS: &[&str] =
-    &["chunk", "if_not_compressed", "uncompressed_chunk"];
-/// Parameters of `decompress_chunk`, in order; the last is an alias of the first.
-pub(crate) const DECOMPRESS_PARAMETERS: &[&str] = &["chunk", "if_compressed", "uncompressed_chunk"];
 /// Number of chunks that a statement rewrites at the same time.
 const CHUNKS_AT_ONCE: usize = 4;
 /// Pause before a failed replica, or its replacement, is asked again.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
+pub(super) const COMPRESS_CHUNK: AdminFunction = AdminFunction {
+    name: "compress_chunk",
+    summary: "Compresses a chunk.",
+    parameters: COMPRESS_PARAMETERS,
+    right: Right::Define,
+    effect: FunctionEffect::Writes,
+    body: returning!(OneValue<Option<Text>>, all_calls = run, Change::Compress),
+};
+
+pub(super) const DECOMPRESS_CHUNK: AdminFunction = AdminFunction {
+    name: "decompress_chunk",
+    summary: "Decompresses a chunk.",
+    parameters: &[
+        required("chunk", Type::Regclass),
+        flag("if_compressed", false),
+        optional("uncompressed_chunk", Type::Regclass),
+    ],
+    right: Right::Define,
+    effect: FunctionEffect::Writes,
+    body: returning!(OneValue<Option<Text>>, all_calls = run, Change::Decompress),
+};
+
+pub(super) const RECOMPRESS_CHUNK: AdminFunction = AdminFunction {
+    name: "recompress_chunk",
+    summary: "Compresses a chunk again after its rows have changed.",
+    parameters: COMPRESS_PARAMETERS,
+    right: Right::Define,
+    effect: FunctionEffect::Writes,
+    body: returning!(OneValue<Option<Text>>, all_calls = run, Change::Recompress),
+};
+
+/// Parameters of both functions that compress. As for `decompress_chunk`, the last is an alias of the first.
+const COMPRESS_PARAMETERS: &[FunctionParameter] = &[
+    required("chunk", Type::Regclass),
+    flag("if_not_compressed", false),
+    optional("uncompressed_chunk", Type::Regclass),
+];
+
 /// The function that was called.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Change {
+enum Change {
     /// `compress_chunk`.
     Compress,
     /// `decompress_chunk`.
@@ -52,11 +99,11 @@ pub(crate) enum Change {
 }
 
 /// Runs a function for several chunks. Returns the name of each chunk; `None` where the argument was NULL.
-pub(crate) async fn run(
+async fn run(
     session: &mut Session,
     frame: &Frame,
-    change: Change,
     calls: &[Arguments],
+    change: Change,
 ) -> Result<Vec<Option<String>>, Error> {
     let by_name = by_name(frame);
     let mut names = Vec::with_capacity(calls.len());
@@ -161,8 +208,8 @@ fn judge(
 ) -> Result<bool, Error> {
     let name = &chunk.name;
     let lenient = match change {
-        Change::Decompress => arguments.bool("if_compressed")?,
-        _ => arguments.bool("if_not_compressed")?,
+        Change::Decompress => arguments.flag("if_compressed")?,
+        Change::Compress | Change::Recompress => arguments.flag("if_not_compressed")?,
     };
     let (code, message) = match change {
         Change::Compress | Change::Recompress
@@ -192,7 +239,7 @@ fn judge(
         }
         _ => return Ok(true),
     };
-    if lenient != Some(true) {
+    if !lenient {
         return Err(Error::of(code, message));
     }
     session.notice("NOTICE", "00000", message);

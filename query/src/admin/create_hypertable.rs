@@ -1,11 +1,6 @@
 //! The functions `create_hypertable` and `create_distributed_hypertable`.
 
-use std::sync::Arc;
-
-use arrow::{
-    array::{ArrayRef, BooleanArray, Int32Array, StringArray},
-    datatypes::{DataType, Field},
-};
+use arrow::datatypes::DataType;
 use datafusion::common::ScalarValue;
 use hypertide_meta::catalog::{Command, HypertableSpec, Outcome, Reject, Rule, Table, TableKind};
 use hypertide_proto::partition::PARTITIONS_MAX;
@@ -15,47 +10,87 @@ use hypertide_sql::{
 };
 use sqlparser::ast::{Expr, FunctionArg, FunctionArgExpr, FunctionArguments, ObjectName};
 
-use super::call::Arguments;
+use super::descriptor::{
+    AdminFunction, FunctionEffect,
+    parameters::{Arguments, FunctionParameter, ParameterType as Type, flag, optional, required},
+    result_shape::OneRow,
+    returning,
+};
 use crate::{
     Error, Notice, Session, SqlState,
+    access::Right,
     session::{Frame, plan_query, resolve_table::find_named},
+    system_catalog::typed_row::{signed, typed_row},
 };
 
-/// Parameters of both functions, in order.
-pub(crate) const PARAMETERS: &[&str] = &[
-    "relation",
-    "time_column_name",
-    "partitioning_column",
-    "number_partitions",
-    "associated_schema_name",
-    "associated_table_prefix",
-    "chunk_time_interval",
-    "create_default_indexes",
-    "if_not_exists",
-    "partitioning_func",
-    "migrate_data",
-    "chunk_target_size",
-    "chunk_sizing_func",
-    "time_partitioning_func",
-    "replication_factor",
-    "data_nodes",
-    "distributed",
-    "dimension",
-];
 /// Default width of a time slice: 7 days, in microseconds.
 const INTERVAL_DEFAULT: i64 = 7 * DAY_MICROS;
 /// Days in a month, to convert an interval to a fixed width.
 const MONTH_DAYS: i64 = 30;
 const REPLICATION_MAX: i64 = 32_767;
 
-/// Result columns of both functions.
-pub(crate) fn columns() -> Vec<Field> {
-    vec![
-        Field::new("hypertable_id", DataType::Int32, true),
-        Field::new("schema_name", DataType::Utf8, true),
-        Field::new("table_name", DataType::Utf8, true),
-        Field::new("created", DataType::Boolean, true),
-    ]
+pub(super) const CREATE_HYPERTABLE: AdminFunction = AdminFunction {
+    name: "create_hypertable",
+    summary: "Converts an empty table to a hypertable.",
+    parameters: PARAMETERS,
+    right: Right::Define,
+    effect: FunctionEffect::Writes,
+    body: returning!(OneRow<CreatedHypertableRow>, create, false),
+};
+
+pub(super) const CREATE_DISTRIBUTED_HYPERTABLE: AdminFunction = AdminFunction {
+    name: "create_distributed_hypertable",
+    summary: "Converts an empty table to a distributed hypertable.",
+    parameters: PARAMETERS,
+    right: Right::Define,
+    effect: FunctionEffect::Writes,
+    body: returning!(OneRow<CreatedHypertableRow>, create, true),
+};
+
+/// Parameters of both functions.
+const PARAMETERS: &[FunctionParameter] = &[
+    required("relation", Type::Regclass),
+    required("time_column_name", Type::Name),
+    optional("partitioning_column", Type::Name),
+    optional("number_partitions", Type::Integer),
+    optional("associated_schema_name", Type::Name),
+    optional("associated_table_prefix", Type::Name),
+    optional("chunk_time_interval", Type::Any),
+    flag("create_default_indexes", true),
+    flag("if_not_exists", false),
+    optional("partitioning_func", Type::Regproc),
+    flag("migrate_data", false),
+    optional("chunk_target_size", Type::Text),
+    optional("chunk_sizing_func", Type::Regproc),
+    optional("time_partitioning_func", Type::Regproc),
+    optional("replication_factor", Type::Integer),
+    optional("data_nodes", Type::NameArray),
+    flag("distributed", false),
+    optional("dimension", Type::Any),
+];
+
+/// Parameters of the dimension builder `by_range`.
+const BY_RANGE: &[FunctionParameter] = &[
+    required("column_name", Type::Name),
+    optional("partition_interval", Type::Any),
+    optional("partition_func", Type::Regproc),
+];
+
+/// Parameters of the dimension builder `by_hash`.
+const BY_HASH: &[FunctionParameter] = &[
+    required("column_name", Type::Name),
+    optional("number_partitions", Type::Integer),
+    optional("partition_func", Type::Regproc),
+];
+
+typed_row! {
+    /// Result of both functions.
+    struct CreatedHypertableRow {
+        hypertable_id: Int4,
+        schema_name: Text,
+        table_name: Text,
+        created: Bool,
+    }
 }
 
 /// Returns true if the function builds a dimension: `by_range` or `by_hash`.
@@ -74,20 +109,20 @@ struct Wish {
 }
 
 /// Converts a table to a hypertable.
-pub(crate) async fn create(
+async fn create(
     session: &mut Session,
     frame: &Frame,
-    mut arguments: Arguments,
+    arguments: &Arguments,
     distributed: bool,
-) -> Result<Vec<ArrayRef>, Error> {
+) -> Result<CreatedHypertableRow, Error> {
     let relation = arguments.text("relation")?.ok_or_else(|| null_argument("relation"))?;
     let (schema, name) = regclass(&relation)?;
     let path = &session.search_path();
     let table = find_named(&frame.snapshot.image, schema.as_deref(), &name, path)?;
-    let mut wish = wish(frame, &mut arguments).await?;
+    let mut wish = wish(frame, arguments).await?;
     wish.distributed = distributed;
-    let if_not_exists = arguments.bool("if_not_exists")?.unwrap_or(false);
-    let spec = spec(session, &table, &wish, &arguments)?;
+    let if_not_exists = arguments.flag("if_not_exists")?;
+    let spec = spec(session, &table, &wish, arguments)?;
     if matches!(table.kind, TableKind::Hypertable(_)) {
         return already(session, &table, if_not_exists);
     }
@@ -126,20 +161,20 @@ fn not_empty(error: Error, table: &Table) -> Error {
     }
 }
 
-fn row(table: &Table, created: bool) -> Vec<ArrayRef> {
-    vec![
-        Arc::new(Int32Array::from(vec![i32::try_from(table.id.0).unwrap_or(i32::MAX)])),
-        Arc::new(StringArray::from(vec![table.schema.clone()])),
-        Arc::new(StringArray::from(vec![table.name.clone()])),
-        Arc::new(BooleanArray::from(vec![created])),
-    ]
+fn row(table: &Table, created: bool) -> CreatedHypertableRow {
+    CreatedHypertableRow {
+        hypertable_id: signed(table.id.0),
+        schema_name: table.schema.clone(),
+        table_name: table.name.clone(),
+        created,
+    }
 }
 
 fn already(
     session: &mut Session,
     table: &Table,
     if_not_exists: bool,
-) -> Result<Vec<ArrayRef>, Error> {
+) -> Result<CreatedHypertableRow, Error> {
     let reject = Reject::AlreadyHypertable(table.name.clone());
     if !if_not_exists {
         return Err(reject.into());
@@ -149,9 +184,8 @@ fn already(
 }
 
 /// Reads the dimensions from either form of the arguments.
-async fn wish(frame: &Frame, arguments: &mut Arguments) -> Result<Wish, Error> {
-    let by =
-        arguments.inner.remove("time_column_name").or_else(|| arguments.inner.remove("dimension"));
+async fn wish(frame: &Frame, arguments: &Arguments) -> Result<Wish, Error> {
+    let by = arguments.inner.get("time_column_name").or_else(|| arguments.inner.get("dimension"));
     if let Some(Expr::Function(function)) = by {
         if !function.name.to_string().eq_ignore_ascii_case("by_range") {
             return Err(Error::of(
@@ -160,12 +194,7 @@ async fn wish(frame: &Frame, arguments: &mut Arguments) -> Result<Wish, Error> {
             )
             .with_hint("Use range partitioning on the primary column."));
         }
-        let values = builder_arguments(
-            frame,
-            &function.args,
-            &["column_name", "partition_interval", "partition_func"],
-        )
-        .await?;
+        let values = builder_arguments(frame, &function.args, BY_RANGE).await?;
         return Ok(Wish {
             distributed: false,
             time_column: values.text("column_name")?.ok_or_else(|| null_argument("column_name"))?,
@@ -173,14 +202,9 @@ async fn wish(frame: &Frame, arguments: &mut Arguments) -> Result<Wish, Error> {
             space: None,
         });
     }
-    let space = match arguments.inner.remove("partitioning_column") {
+    let space = match arguments.inner.get("partitioning_column") {
         Some(Expr::Function(function)) => {
-            let values = builder_arguments(
-                frame,
-                &function.args,
-                &["column_name", "number_partitions", "partition_func"],
-            )
-            .await?;
+            let values = builder_arguments(frame, &function.args, BY_HASH).await?;
             let column = values.text("column_name")?.ok_or_else(|| null_argument("column_name"))?;
             Some((column, values.int("number_partitions")?))
         }
@@ -202,28 +226,28 @@ async fn wish(frame: &Frame, arguments: &mut Arguments) -> Result<Wish, Error> {
 async fn builder_arguments(
     frame: &Frame,
     given: &FunctionArguments,
-    names: &'static [&'static str],
+    parameters: &'static [FunctionParameter],
 ) -> Result<Arguments, Error> {
     let FunctionArguments::List(list) = given else { return Err(null_argument("column_name")) };
     let mut found = Vec::new();
     for (position, argument) in list.args.iter().enumerate() {
-        let (name, value) = match argument {
+        let (parameter, value) = match argument {
             FunctionArg::Named { name, arg, .. }
             | FunctionArg::ExprNamed { name: Expr::Identifier(name), arg, .. } => {
-                (names.iter().find(|known| **known == fold(name)), arg)
+                (parameters.iter().find(|known| known.name == fold(name)), arg)
             }
-            FunctionArg::Unnamed(arg) => (names.get(position), arg),
+            FunctionArg::Unnamed(arg) => (parameters.get(position), arg),
             FunctionArg::ExprNamed { arg, .. } => (None, arg),
         };
-        match (name, value) {
-            (Some(name), FunctionArgExpr::Expr(expr)) => found.push((*name, expr.clone())),
+        match (parameter, value) {
+            (Some(known), FunctionArgExpr::Expr(expr)) => found.push((known.name, expr.clone())),
             _ => return Err(Error::of("42883", format_args!("unknown argument {argument}"))),
         }
     }
     let expressions: Vec<Expr> = found.iter().map(|(_, expr)| expr.clone()).collect();
     let values = plan_query::evaluate(frame, &expressions, &[]).await?;
     let values = found.into_iter().map(|(name, _)| name).zip(values).collect();
-    Ok(Arguments::new(values))
+    Ok(Arguments::new(parameters, values, frame.zone))
 }
 
 /// Checks the request against the table.
@@ -233,7 +257,7 @@ fn spec(
     wish: &Wish,
     arguments: &Arguments,
 ) -> Result<HypertableSpec, Error> {
-    if arguments.bool("migrate_data")?.unwrap_or(false) {
+    if arguments.flag("migrate_data")? {
         return Err(Error::of("0A000", "cannot migrate data for distributed hypertable"));
     }
     for name in ["partitioning_func", "time_partitioning_func"] {
@@ -279,7 +303,7 @@ fn spec(
     Ok(HypertableSpec {
         distributed: wish.distributed
             || arguments.get("replication_factor").is_some()
-            || arguments.bool("distributed")?.unwrap_or(false)
+            || arguments.flag("distributed")?
             || session.settings.get("timescaledb.hypertable_distributed_default")
                 == Some("distributed"),
         time_column: wish.time_column.clone(),

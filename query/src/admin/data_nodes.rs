@@ -5,85 +5,187 @@
 
 use std::sync::Arc;
 
-use arrow::{
-    array::{ArrayRef, BooleanArray, Int32Array, Int64Array, StringArray},
-    datatypes::{DataType, Field},
-};
 use hypertide_meta::catalog::{Block, Command, DataNode, Detach, Outcome, Table, TableKind};
 use hypertide_proto::ids::NodeId;
 use hypertide_sql::{DATABASE, parser::regclass};
 
-use super::call::Arguments;
+use super::descriptor::{
+    AdminFunction, FunctionEffect,
+    parameters::{Arguments, ParameterType as Type, flag, optional, required},
+    result_shape::{EmptyText, OneRow, OneValue},
+    returning,
+};
 use crate::{
     Error, Session,
+    access::Right,
     session::{Frame, resolve_table::find_named},
+    system_catalog::typed_row::{
+        cell_types::{Bool, Int4},
+        signed, typed_row,
+    },
 };
 
-/// Parameters of `attach_data_node`, in order.
-pub(crate) const ATTACH_PARAMETERS: &[&str] =
-    &["node_name", "hypertable", "if_not_attached", "repartition"];
-/// Parameters of `detach_data_node`, in order.
-pub(crate) const DETACH_PARAMETERS: &[&str] =
-    &["node_name", "hypertable", "if_attached", "force", "repartition", "drop_remote_data"];
-/// Parameters of `delete_data_node`, in order.
-pub(crate) const DELETE_PARAMETERS: &[&str] =
-    &["node_name", "if_exists", "force", "repartition", "drop_database"];
-/// Parameters of `alter_data_node`, in order.
-pub(crate) const ALTER_PARAMETERS: &[&str] =
-    &["node_name", "host", "database", "port", "available"];
-/// Parameters of `block_new_chunks`, in order.
-pub(crate) const BLOCK_PARAMETERS: &[&str] = &["data_node_name", "hypertable", "force"];
-/// Parameters of `allow_new_chunks`, in order.
-pub(crate) const ALLOW_PARAMETERS: &[&str] = &["data_node_name", "hypertable"];
-/// Parameters of `set_replication_factor`, in order.
-pub(crate) const FACTOR_PARAMETERS: &[&str] = &["hypertable", "replication_factor"];
-/// Parameters of `drain_data_node`, in order.
-pub(crate) const DRAIN_PARAMETERS: &[&str] = &["node_name", "draining"];
-/// Parameters of `set_min_in_sync`, in order.
-pub(crate) const MIN_PARAMETERS: &[&str] = &["hypertable", "replicas"];
-/// Parameters of `set_rebalancing`, in order.
-pub(crate) const REBALANCING_PARAMETERS: &[&str] = &["enabled", "bytes_per_second"];
 /// Minimum rate of a chunk copy, in bytes per second. With less, it would never finish.
 const COPY_RATE_MIN: i64 = 64 << 10;
 const PORT_MAX: i64 = 65_535;
 const FACTOR_MAX: i64 = 32_767;
 
-/// Result columns of `attach_data_node`.
-pub(crate) fn attach_columns() -> Vec<Field> {
-    vec![
-        Field::new("hypertable_id", DataType::Int32, true),
-        Field::new("node_hypertable_id", DataType::Int32, true),
-        Field::new("node_name", DataType::Utf8, true),
-    ]
+pub(super) const ATTACH_DATA_NODE: AdminFunction = AdminFunction {
+    name: "attach_data_node",
+    summary: "Lets a hypertable place chunks on a data node.",
+    parameters: &[
+        required("node_name", Type::Name),
+        required("hypertable", Type::Regclass),
+        flag("if_not_attached", false),
+        flag("repartition", true),
+    ],
+    right: Right::Define,
+    effect: FunctionEffect::Writes,
+    body: returning!(OneRow<AttachedNodeRow>, attach),
+};
+
+pub(super) const DETACH_DATA_NODE: AdminFunction = AdminFunction {
+    name: "detach_data_node",
+    summary: "Detaches a data node from one hypertable, or from all.",
+    parameters: &[
+        required("node_name", Type::Name),
+        optional("hypertable", Type::Regclass),
+        flag("if_attached", false),
+        flag("force", false),
+        flag("repartition", true),
+        flag("drop_remote_data", false),
+    ],
+    right: Right::Define,
+    effect: FunctionEffect::Writes,
+    body: returning!(OneValue<Int4>, detach),
+};
+
+pub(super) const DELETE_DATA_NODE: AdminFunction = AdminFunction {
+    name: "delete_data_node",
+    summary: "Removes a data node from the cluster.",
+    parameters: &[
+        required("node_name", Type::Name),
+        flag("if_exists", false),
+        flag("force", false),
+        flag("repartition", true),
+        flag("drop_database", false),
+    ],
+    right: Right::Define,
+    effect: FunctionEffect::Writes,
+    body: returning!(OneValue<Bool>, delete),
+};
+
+pub(super) const ALTER_DATA_NODE: AdminFunction = AdminFunction {
+    name: "alter_data_node",
+    summary: "Changes the address or the availability of a data node.",
+    parameters: &[
+        required("node_name", Type::Name),
+        optional("host", Type::Text),
+        optional("database", Type::Name),
+        optional("port", Type::Integer),
+        optional("available", Type::Boolean),
+    ],
+    right: Right::Define,
+    effect: FunctionEffect::Writes,
+    body: returning!(OneRow<AlteredNodeRow>, alter),
+};
+
+pub(super) const BLOCK_NEW_CHUNKS: AdminFunction = AdminFunction {
+    name: "block_new_chunks",
+    summary: "Stops placing new chunks on a data node.",
+    parameters: &[
+        required("data_node_name", Type::Name),
+        optional("hypertable", Type::Regclass),
+        flag("force", false),
+    ],
+    right: Right::Define,
+    effect: FunctionEffect::Writes,
+    body: returning!(OneValue<Int4>, block, true),
+};
+
+pub(super) const ALLOW_NEW_CHUNKS: AdminFunction = AdminFunction {
+    name: "allow_new_chunks",
+    summary: "Resumes placing new chunks on a data node.",
+    parameters: &[required("data_node_name", Type::Name), optional("hypertable", Type::Regclass)],
+    right: Right::Define,
+    effect: FunctionEffect::Writes,
+    body: returning!(OneValue<Int4>, block, false),
+};
+
+pub(super) const DRAIN_DATA_NODE: AdminFunction = AdminFunction {
+    name: "drain_data_node",
+    summary: "Starts or stops moving the chunks of a data node to other nodes.",
+    parameters: &[required("node_name", Type::Name), flag("draining", true)],
+    right: Right::Define,
+    effect: FunctionEffect::Writes,
+    body: returning!(OneValue<Bool>, drain),
+};
+
+pub(super) const SET_REPLICATION_FACTOR: AdminFunction = AdminFunction {
+    name: "set_replication_factor",
+    summary: "Sets the number of replicas for the chunks of a hypertable.",
+    parameters: &[
+        required("hypertable", Type::Regclass),
+        required("replication_factor", Type::Integer),
+    ],
+    right: Right::Define,
+    effect: FunctionEffect::Writes,
+    body: returning!(EmptyText, set_replication_factor),
+};
+
+pub(super) const SET_MIN_IN_SYNC: AdminFunction = AdminFunction {
+    name: "set_min_in_sync",
+    summary: "Sets the number of in-sync replicas that a hypertable needs to accept writes.",
+    parameters: &[required("hypertable", Type::Regclass), required("replicas", Type::Integer)],
+    right: Right::Define,
+    effect: FunctionEffect::Writes,
+    body: returning!(EmptyText, set_min_in_sync),
+};
+
+pub(super) const SET_REBALANCING: AdminFunction = AdminFunction {
+    name: "set_rebalancing",
+    summary: "Turns automatic rebalancing on or off, and limits the speed of chunk copies.",
+    parameters: &[optional("enabled", Type::Boolean), optional("bytes_per_second", Type::Bigint)],
+    right: Right::Define,
+    effect: FunctionEffect::Writes,
+    body: returning!(OneRow<RebalancingRow>, set_rebalancing),
+};
+
+typed_row! {
+    /// Result of `attach_data_node`.
+    struct AttachedNodeRow {
+        hypertable_id: Int4,
+        node_hypertable_id: Int4,
+        node_name: Text,
+    }
 }
 
-/// Result columns of `alter_data_node`.
-pub(crate) fn alter_columns() -> Vec<Field> {
-    let text = |name: &str| Field::new(name, DataType::Utf8, true);
-    vec![
-        text("node_name"),
-        text("host"),
-        Field::new("port", DataType::Int32, true),
-        text("database"),
-        Field::new("available", DataType::Boolean, true),
-    ]
+typed_row! {
+    /// Result of `alter_data_node`.
+    struct AlteredNodeRow {
+        node_name: Text,
+        host: Text,
+        port: Option<Int4>,
+        database: Text = DATABASE.to_owned(),
+        available: Bool,
+    }
 }
 
-/// Result columns of `set_rebalancing`.
-pub(crate) fn rebalancing_columns() -> Vec<Field> {
-    vec![
-        Field::new("enabled", DataType::Boolean, true),
-        Field::new("bytes_per_second", DataType::Int64, true),
-    ]
+typed_row! {
+    /// Result of `set_rebalancing`.
+    struct RebalancingRow {
+        enabled: Bool,
+        bytes_per_second: Int8,
+    }
 }
 
 /// `set_rebalancing`: turns automatic rebalancing on or off, and limits the speed of all chunk copies. Settings that
 /// are not given stay as they are; the result shows the current ones.
-pub(crate) async fn set_rebalancing(
+async fn set_rebalancing(
     session: &mut Session,
     frame: &Frame,
     arguments: &Arguments,
-) -> Result<Vec<ArrayRef>, Error> {
+) -> Result<RebalancingRow, Error> {
     let now = frame.snapshot.image.catalog.rebalancing();
     let mut wanted = now.clone();
     if let Some(enabled) = arguments.bool("enabled")? {
@@ -99,79 +201,70 @@ pub(crate) async fn set_rebalancing(
     if wanted != *now {
         session.propose(Command::SetRebalancing(wanted.clone())).await?;
     }
-    let rate = i64::try_from(wanted.bytes_per_second).unwrap_or(i64::MAX);
-    Ok(vec![
-        Arc::new(BooleanArray::from(vec![wanted.enabled])),
-        Arc::new(Int64Array::from(vec![rate])),
-    ])
+    Ok(RebalancingRow {
+        enabled: wanted.enabled,
+        bytes_per_second: signed(wanted.bytes_per_second),
+    })
 }
 
 /// `attach_data_node`.
-pub(crate) async fn attach(
+async fn attach(
     session: &mut Session,
     frame: &Frame,
     arguments: &Arguments,
-) -> Result<Vec<ArrayRef>, Error> {
+) -> Result<AttachedNodeRow, Error> {
     let node = node_name(arguments, "node_name")?;
     let table = distributed(session, frame, arguments)?;
     let table = table.ok_or_else(|| Error::of("22023", "hypertable cannot be NULL"))?;
     let command = Command::AttachDataNode {
         node: node.clone(),
         table: table.id,
-        if_not_attached: arguments.bool("if_not_attached")?.unwrap_or(false),
-        repartition: arguments.bool("repartition")?.unwrap_or(true),
+        if_not_attached: arguments.flag("if_not_attached")?,
+        repartition: arguments.flag("repartition")?,
     };
     nodes(session, command).await?;
-    let id = i32::try_from(table.id.0).ok();
-    Ok(vec![
-        Arc::new(Int32Array::from(vec![id])),
-        Arc::new(Int32Array::from(vec![id])),
-        Arc::new(StringArray::from(vec![node])),
-    ])
+    let id = signed(table.id.0);
+    Ok(AttachedNodeRow { hypertable_id: id, node_hypertable_id: id, node_name: node })
 }
 
 /// `detach_data_node`.
-pub(crate) async fn detach(
-    session: &mut Session,
-    frame: &Frame,
-    arguments: &Arguments,
-) -> Result<Vec<ArrayRef>, Error> {
+async fn detach(session: &mut Session, frame: &Frame, arguments: &Arguments) -> Result<i64, Error> {
     let node = node_name(arguments, "node_name")?;
     let table = distributed(session, frame, arguments)?.map(|table| table.id);
     let how = Detach {
-        if_attached: arguments.bool("if_attached")?.unwrap_or(false),
-        force: arguments.bool("force")?.unwrap_or(false),
-        repartition: arguments.bool("repartition")?.unwrap_or(true),
+        if_attached: arguments.flag("if_attached")?,
+        force: arguments.flag("force")?,
+        repartition: arguments.flag("repartition")?,
     };
     let changed = nodes(session, Command::DetachDataNode { node, table, how }).await?;
-    Ok(count(changed))
+    Ok(signed(changed))
 }
 
 /// `delete_data_node`.
-pub(crate) async fn delete(
+async fn delete(
     session: &mut Session,
     _frame: &Frame,
     arguments: &Arguments,
-) -> Result<Vec<ArrayRef>, Error> {
+) -> Result<bool, Error> {
     let command = Command::DeleteDataNode {
         node: node_name(arguments, "node_name")?,
-        if_exists: arguments.bool("if_exists")?.unwrap_or(false),
+        if_exists: arguments.flag("if_exists")?,
         how: Detach {
             if_attached: true,
-            force: arguments.bool("force")?.unwrap_or(false),
-            repartition: arguments.bool("repartition")?.unwrap_or(true),
+            force: arguments.flag("force")?,
+            repartition: arguments.flag("repartition")?,
         },
     };
     let changed = nodes(session, command).await?;
-    Ok(vec![Arc::new(BooleanArray::from(vec![changed > 0]))])
+    Ok(changed > 0)
 }
 
 /// `alter_data_node`; with only the name it shows the node.
-pub(crate) async fn alter(
+async fn alter(
     session: &mut Session,
     frame: &Frame,
     arguments: &Arguments,
-) -> Result<Vec<ArrayRef>, Error> {
+) -> Result<AlteredNodeRow, Error> {
     let name = node_name(arguments, "node_name")?;
     let old = existing(frame, &name)?;
     let (host, port) = old.rpc.rsplit_once(':').unwrap_or((&old.rpc, ""));
@@ -201,26 +294,26 @@ pub(crate) async fn alter(
 }
 
 /// `block_new_chunks` and `allow_new_chunks`.
-pub(crate) async fn block(
+async fn block(
     session: &mut Session,
     frame: &Frame,
     arguments: &Arguments,
     block: bool,
-) -> Result<Vec<ArrayRef>, Error> {
+) -> Result<i64, Error> {
     let name = node_name(arguments, "data_node_name")?;
     let table = distributed(session, frame, arguments)?.map(|table| table.id);
-    let force = arguments.bool("force")?.unwrap_or(false);
+    let force = block && arguments.flag("force")?;
     let node = existing(frame, &name)?.id();
     let command = Command::BlockNewChunks(Block { node, table, block, force });
-    Ok(count(nodes(session, command).await?))
+    Ok(signed(nodes(session, command).await?))
 }
 
 /// `set_replication_factor`.
-pub(crate) async fn set_replication_factor(
+async fn set_replication_factor(
     session: &mut Session,
     frame: &Frame,
     arguments: &Arguments,
-) -> Result<Vec<ArrayRef>, Error> {
+) -> Result<(), Error> {
     let table = distributed(session, frame, arguments)?;
     let table = table.ok_or_else(|| Error::of("22023", "hypertable cannot be NULL"))?;
     let factor = arguments.int("replication_factor")?;
@@ -231,17 +324,13 @@ pub(crate) async fn set_replication_factor(
     })?;
     let factor = u16::try_from(factor).unwrap_or(u16::MAX);
     nodes(session, Command::SetReplicationFactor { table: table.id, factor }).await?;
-    Ok(vec![Arc::new(StringArray::from(vec![""]))])
+    Ok(())
 }
 
 /// `drain_data_node`: starts or stops moving the chunks of a node to other nodes. Returns false if nothing changed.
-pub(crate) async fn drain(
-    session: &mut Session,
-    frame: &Frame,
-    arguments: &Arguments,
-) -> Result<Vec<ArrayRef>, Error> {
+async fn drain(session: &mut Session, frame: &Frame, arguments: &Arguments) -> Result<bool, Error> {
     let node = node_name(arguments, "node_name")?;
-    let draining = arguments.bool("draining")?.unwrap_or(true);
+    let draining = arguments.flag("draining")?;
     let known = existing(frame, &node)?;
     let changed = known.draining != draining;
     if changed && draining {
@@ -250,7 +339,7 @@ pub(crate) async fn drain(
     if changed {
         session.propose(Command::SetDraining { node, draining }).await?;
     }
-    Ok(vec![Arc::new(BooleanArray::from(vec![changed]))])
+    Ok(changed)
 }
 
 /// Refuses to drain a node if too few others remain for the replicas of a hypertable: draining would never end.
@@ -281,11 +370,11 @@ fn check_drain(frame: &Frame, node: &DataNode) -> Result<(), Error> {
 }
 
 /// `set_min_in_sync`: sets the number of in-sync replicas that a hypertable needs to accept writes.
-pub(crate) async fn set_min_in_sync(
+async fn set_min_in_sync(
     session: &mut Session,
     frame: &Frame,
     arguments: &Arguments,
-) -> Result<Vec<ArrayRef>, Error> {
+) -> Result<(), Error> {
     let table = distributed(session, frame, arguments)?;
     let table = table.ok_or_else(|| Error::of("22023", "hypertable cannot be NULL"))?;
     let replicas = arguments.int("replicas")?;
@@ -295,7 +384,7 @@ pub(crate) async fn set_min_in_sync(
             .with_hint("The number must be between 1 and the replication factor.")
     })?;
     session.propose(Command::SetMinInSync { table: table.id, replicas }).await?;
-    Ok(vec![Arc::new(StringArray::from(vec![""]))])
+    Ok(())
 }
 
 /// Proposes a command about data nodes and passes on its notices; returns the number of changes.
@@ -344,17 +433,12 @@ fn distributed(
     }
 }
 
-fn count(number: u64) -> Vec<ArrayRef> {
-    vec![Arc::new(Int32Array::from(vec![i32::try_from(number).unwrap_or(i32::MAX)]))]
-}
-
-fn shown(node: &DataNode) -> Vec<ArrayRef> {
+fn shown(node: &DataNode) -> AlteredNodeRow {
     let (host, port) = node.rpc.rsplit_once(':').unwrap_or((&node.rpc, ""));
-    vec![
-        Arc::new(StringArray::from(vec![node.name.as_str()])),
-        Arc::new(StringArray::from(vec![host])),
-        Arc::new(Int32Array::from(vec![port.parse::<i32>().ok()])),
-        Arc::new(StringArray::from(vec![DATABASE])),
-        Arc::new(BooleanArray::from(vec![node.serves()])),
-    ]
+    AlteredNodeRow {
+        node_name: node.name.clone(),
+        host: host.to_owned(),
+        port: port.parse::<i32>().ok().map(i64::from),
+        available: node.serves(),
+    }
 }

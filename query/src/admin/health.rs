@@ -1,29 +1,37 @@
 //! `health()`: state of the nodes as the leader last knew it, without waiting for nodes that do not respond.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::collections::BTreeSet;
 
-use arrow::{
-    array::{ArrayRef, BooleanArray, StringArray},
-    datatypes::{DataType, Field},
-};
 use hypertide_meta::catalog::Health;
 use hypertide_proto::ids::NodeId;
 
-use crate::session::Frame;
+use super::descriptor::{
+    AdminFunction, FunctionEffect, parameters::Arguments, result_shape::RowSet, returning,
+};
+use crate::{Error, Session, access::Right, session::Frame, system_catalog::typed_row::typed_row};
 
-/// Result columns. The first row is the access node that runs the statement, without a name; the data nodes follow.
-pub(crate) fn columns() -> Vec<Field> {
-    vec![
-        Field::new("node_name", DataType::Utf8, true),
-        Field::new("healthy", DataType::Boolean, true),
-        // True if replicas of the node are catching up.
-        Field::new("in_recovery", DataType::Boolean, true),
-        Field::new("error", DataType::Utf8, true),
-    ]
+pub(super) const HEALTH: AdminFunction = AdminFunction {
+    name: "health",
+    summary: "Lists the state of this access node and of all data nodes.",
+    parameters: &[],
+    right: Right::Monitor,
+    effect: FunctionEffect::Reads,
+    body: returning!(RowSet<NodeHealthRow>, rows),
+};
+
+typed_row! {
+    /// Row of the result. The first is the access node that runs the statement, without a name; the data nodes follow.
+    struct NodeHealthRow {
+        node_name: Option<Text>,
+        healthy: Bool,
+        /// True if replicas of the node are catching up.
+        in_recovery: Bool,
+        error: Option<Text>,
+    }
 }
 
 /// Returns the rows.
-pub(crate) fn rows(frame: &Frame) -> Vec<ArrayRef> {
+async fn rows(_: &Session, frame: &Frame, _: &Arguments) -> Result<Vec<NodeHealthRow>, Error> {
     let catalog = &frame.snapshot.image.catalog;
     let mut behind: BTreeSet<NodeId> = BTreeSet::new();
     for chunk in catalog.chunks() {
@@ -31,7 +39,8 @@ pub(crate) fn rows(frame: &Frame) -> Vec<ArrayRef> {
         behind.extend(chunk.left.iter().map(|(rid, _)| rid.node));
     }
     // This access node reaches a majority of the cluster, or the statement would not have a snapshot.
-    let mut rows = vec![(None, true, false, None)];
+    let mut rows =
+        vec![NodeHealthRow { node_name: None, healthy: true, in_recovery: false, error: None }];
     for node in catalog.data_nodes() {
         let error = match node.health {
             _ if node.unavailable => Some("the data node was taken out of service".to_owned()),
@@ -39,18 +48,12 @@ pub(crate) fn rows(frame: &Frame) -> Vec<ArrayRef> {
             Health::Suspect => Some("the data node does not respond".to_owned()),
             Health::Down => Some("the data node is down".to_owned()),
         };
-        let recovers = behind.contains(&node.id());
-        rows.push((Some(node.name.clone()), error.is_none(), recovers, error));
+        rows.push(NodeHealthRow {
+            node_name: Some(node.name.clone()),
+            healthy: error.is_none(),
+            in_recovery: behind.contains(&node.id()),
+            error,
+        });
     }
-    let column = |at: fn(&Row) -> Option<&str>| -> ArrayRef {
-        Arc::new(rows.iter().map(at).collect::<StringArray>())
-    };
-    vec![
-        column(|row| row.0.as_deref()),
-        Arc::new(rows.iter().map(|row| Some(row.1)).collect::<BooleanArray>()),
-        Arc::new(rows.iter().map(|row| Some(row.2)).collect::<BooleanArray>()),
-        column(|row| row.3.as_deref()),
-    ]
+    Ok(rows)
 }
-
-type Row = (Option<String>, bool, bool, Option<String>);

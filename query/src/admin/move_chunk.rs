@@ -3,34 +3,67 @@
 //! The order is stored in the catalog. It therefore continues if this access node fails or the statement is cancelled.
 //! `cleanup_copy_chunk_operation` cancels it.
 
-use std::{
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
-use arrow::array::{ArrayRef, StringArray};
 use hypertide_meta::catalog::{Chunk, Command, DataNode, Order};
 use hypertide_proto::ids::{ChunkId, NodeId};
 use hypertide_sql::parser::regclass;
 
-use super::call::Arguments;
-use crate::{Error, Session, session::Frame};
+use super::descriptor::{
+    AdminFunction, FunctionEffect,
+    parameters::{Arguments, FunctionParameter, ParameterType as Type, optional, required},
+    result_shape::{EmptyText, OneValue},
+    returning,
+};
+use crate::{
+    Error, Session, access::Right, session::Frame, system_catalog::typed_row::cell_types::Text,
+};
 
-/// Parameters of both functions, in order.
-pub(crate) const PARAMETERS: &[&str] =
-    &["chunk", "source_node", "destination_node", "operation_id"];
-/// Parameters of `cleanup_copy_chunk_operation`.
-pub(crate) const CLEANUP_PARAMETERS: &[&str] = &["operation_id"];
 /// Pause between two checks of the chunk's replicas.
 const LOOK_DELAY: Duration = Duration::from_millis(100);
 
+pub(super) const COPY_CHUNK: AdminFunction = AdminFunction {
+    name: "copy_chunk",
+    summary: "Copies a chunk to another data node.",
+    parameters: PARAMETERS,
+    right: Right::Define,
+    effect: FunctionEffect::Writes,
+    body: returning!(OneValue<Text>, order, false),
+};
+
+pub(super) const MOVE_CHUNK: AdminFunction = AdminFunction {
+    name: "move_chunk",
+    summary: "Moves a replica of a chunk to another data node.",
+    parameters: PARAMETERS,
+    right: Right::Define,
+    effect: FunctionEffect::Writes,
+    body: returning!(OneValue<Text>, order, true),
+};
+
+pub(super) const CLEANUP_COPY_CHUNK_OPERATION: AdminFunction = AdminFunction {
+    name: "cleanup_copy_chunk_operation",
+    summary: "Cancels the copy or move of a chunk.",
+    parameters: &[required("operation_id", Type::Name)],
+    right: Right::Define,
+    effect: FunctionEffect::Writes,
+    body: returning!(EmptyText, cleanup),
+};
+
+/// Parameters of `copy_chunk` and `move_chunk`.
+const PARAMETERS: &[FunctionParameter] = &[
+    required("chunk", Type::Regclass),
+    required("source_node", Type::Name),
+    required("destination_node", Type::Name),
+    optional("operation_id", Type::Name),
+];
+
 /// Orders a copy or a move, and waits until it is done.
-pub(crate) async fn order(
+async fn order(
     session: &mut Session,
     frame: &Frame,
     arguments: &Arguments,
     moves: bool,
-) -> Result<Vec<ArrayRef>, Error> {
+) -> Result<String, Error> {
     let what = if moves { "move_chunk" } else { "copy_chunk" };
     if session.block.is_explicit() {
         return Err(Error::of(
@@ -64,19 +97,20 @@ pub(crate) async fn order(
     let (chunk, target, source) = (chunk.id, target.id(), order.source);
     session.propose(Command::OrderCopy(order)).await?;
     wait(session, &operation, (chunk, target, source)).await?;
-    Ok(vec![Arc::new(StringArray::from(vec![operation]))])
+    Ok(operation)
 }
 
 /// Cancels an order.
-pub(crate) async fn cleanup(
+async fn cleanup(
     session: &mut Session,
+    _frame: &Frame,
     arguments: &Arguments,
-) -> Result<Vec<ArrayRef>, Error> {
+) -> Result<(), Error> {
     let operation = arguments.text("operation_id")?;
     let operation =
         operation.ok_or_else(|| Error::of("22023", "invalid chunk copy operation id"))?;
     session.propose(Command::CancelOrder { operation }).await?;
-    Ok(vec![Arc::new(StringArray::from(vec![""]))])
+    Ok(())
 }
 
 /// Waits until the replica at the target is in sync and, for a move, the one at the source is removed.

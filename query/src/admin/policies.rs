@@ -4,47 +4,26 @@
 
 use std::sync::Arc;
 
-use arrow::{
-    array::{ArrayRef, BooleanArray, Int32Array, StringArray},
-    datatypes::{DataType, IntervalUnit},
-};
-use datafusion::common::ScalarValue;
+use arrow::datatypes::IntervalMonthDayNano;
 use hypertide_meta::catalog::{Command, Outcome, Policy, Rule, Schedule, Span, Table};
 use hypertide_proto::{ids::JobId, time::DAY_MICROS};
-use hypertide_sql::{parser::regclass, pg_types::datetime_parse};
+use hypertide_sql::parser::regclass;
 
-use super::call::Arguments;
+use super::descriptor::{
+    AdminFunction, FunctionEffect,
+    parameters::{Arguments, ParameterType as Type, flag, optional, required},
+    result_shape::{EmptyText, OneValue},
+    returning,
+};
 use crate::{
     Error, Session,
+    access::Right,
     session::{Frame, resolve_table::find_named},
+    system_catalog::typed_row::{
+        cell_types::{Bool, Int4},
+        signed,
+    },
 };
-
-/// Parameters of `add_retention_policy`, in order.
-pub(crate) const RETENTION_PARAMETERS: &[&str] = &[
-    "relation",
-    "drop_after",
-    "if_not_exists",
-    "schedule_interval",
-    "initial_start",
-    "timezone",
-    "drop_created_before",
-];
-/// Parameters of `add_compression_policy`, in order.
-pub(crate) const COMPRESSION_PARAMETERS: &[&str] = &[
-    "hypertable",
-    "compress_after",
-    "if_not_exists",
-    "schedule_interval",
-    "initial_start",
-    "timezone",
-    "compress_created_before",
-];
-/// Parameters of `remove_retention_policy`, in order.
-pub(crate) const REMOVE_RETENTION_PARAMETERS: &[&str] = &["relation", "if_exists"];
-/// Parameters of `remove_compression_policy`, in order.
-pub(crate) const REMOVE_COMPRESSION_PARAMETERS: &[&str] = &["hypertable", "if_exists"];
-/// Parameters of `delete_job` and `run_job`.
-pub(crate) const JOB_PARAMETERS: &[&str] = &["job_id"];
 
 const DAY_MS: u64 = 24 * 3600 * 1000;
 /// Default interval of compression jobs; half a time slice if that is shorter.
@@ -53,9 +32,79 @@ const COMPRESSION_EVERY_MS: u64 = DAY_MS / 2;
 const MONTH_DAYS: i64 = 30;
 const MICROS_PER_MS: i64 = 1000;
 
+pub(super) const ADD_RETENTION_POLICY: AdminFunction = AdminFunction {
+    name: "add_retention_policy",
+    summary: "Adds a job that drops old chunks, and returns its id.",
+    parameters: &[
+        required("relation", Type::Regclass),
+        required("drop_after", Type::Interval),
+        flag("if_not_exists", false),
+        optional("schedule_interval", Type::Interval),
+        optional("initial_start", Type::Timestamptz),
+        optional("timezone", Type::Text),
+        optional("drop_created_before", Type::Interval),
+    ],
+    right: Right::Define,
+    effect: FunctionEffect::Writes,
+    body: returning!(OneValue<Int4>, add, Kind::Retention),
+};
+
+pub(super) const REMOVE_RETENTION_POLICY: AdminFunction = AdminFunction {
+    name: "remove_retention_policy",
+    summary: "Removes the job that drops old chunks of a hypertable.",
+    parameters: &[required("relation", Type::Regclass), flag("if_exists", false)],
+    right: Right::Define,
+    effect: FunctionEffect::Writes,
+    body: returning!(EmptyText, remove_retention),
+};
+
+pub(super) const ADD_COMPRESSION_POLICY: AdminFunction = AdminFunction {
+    name: "add_compression_policy",
+    summary: "Adds a job that compresses old chunks, and returns its id.",
+    parameters: &[
+        required("hypertable", Type::Regclass),
+        required("compress_after", Type::Interval),
+        flag("if_not_exists", false),
+        optional("schedule_interval", Type::Interval),
+        optional("initial_start", Type::Timestamptz),
+        optional("timezone", Type::Text),
+        optional("compress_created_before", Type::Interval),
+    ],
+    right: Right::Define,
+    effect: FunctionEffect::Writes,
+    body: returning!(OneValue<Int4>, add, Kind::Compression),
+};
+
+pub(super) const REMOVE_COMPRESSION_POLICY: AdminFunction = AdminFunction {
+    name: "remove_compression_policy",
+    summary: "Removes the job that compresses old chunks of a hypertable.",
+    parameters: &[required("hypertable", Type::Regclass), flag("if_exists", false)],
+    right: Right::Define,
+    effect: FunctionEffect::Writes,
+    body: returning!(OneValue<Bool>, remove, Kind::Compression),
+};
+
+pub(super) const DELETE_JOB: AdminFunction = AdminFunction {
+    name: "delete_job",
+    summary: "Removes a job.",
+    parameters: &[required("job_id", Type::Integer)],
+    right: Right::Define,
+    effect: FunctionEffect::Writes,
+    body: returning!(EmptyText, delete),
+};
+
+pub(super) const RUN_JOB: AdminFunction = AdminFunction {
+    name: "run_job",
+    summary: "Runs a job now.",
+    parameters: &[required("job_id", Type::Integer)],
+    right: Right::Define,
+    effect: FunctionEffect::Writes,
+    body: returning!(EmptyText, run),
+};
+
 /// Kind of policy. Its functions have their own names for the same parameters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+enum Kind {
     /// Drops old chunks.
     Retention,
     /// Compresses old chunks.
@@ -100,12 +149,12 @@ impl Kind {
 }
 
 /// `add_retention_policy` and `add_compression_policy`.
-pub(crate) async fn add(
+async fn add(
     session: &mut Session,
     frame: &Frame,
     arguments: &Arguments,
     kind: Kind,
-) -> Result<Vec<ArrayRef>, Error> {
+) -> Result<i64, Error> {
     let table = hypertable(session, frame, arguments, kind)?;
     if arguments.get(kind.created()).is_some() {
         return Err(Error::unsupported(format_args!("the argument {}", kind.created())));
@@ -116,24 +165,23 @@ pub(crate) async fn add(
             .with_hint("Use drop_chunks and compress_chunk instead of policies."));
     }
     let after = kind.after();
-    let after = arguments.get(after).ok_or_else(|| {
+    let after = arguments.interval(after)?.map(span).ok_or_else(|| {
         Error::of(
             "22023",
             format_args!("need to specify one of \"{after}\" or \"{}\"", kind.created()),
         )
     })?;
-    let after = span(after, kind.after())?;
     let policy = match kind {
         Kind::Retention => Policy::Retention { drop_after: after },
         Kind::Compression => Policy::Compression { compress_after: after },
     };
-    let schedule = schedule(session, arguments, (&table, kind))?;
+    let schedule = schedule(arguments, &table, kind)?;
     let command = Command::AddJob {
         table: table.id,
         owner: session.current_user().to_owned(),
         policy,
         schedule,
-        if_not_exists: arguments.bool("if_not_exists")?.unwrap_or(false),
+        if_not_exists: arguments.flag("if_not_exists")?,
     };
     let Outcome::Job(job, made) = session.propose(command).await? else {
         return Err(Error::of("XX000", "unexpected reply from the catalog: no job"));
@@ -144,13 +192,13 @@ pub(crate) async fn add(
         let same = job.policy == policy;
         session.notice(if same { "NOTICE" } else { "WARNING" }, "42710", message);
         // As in TimescaleDB, the result is -1 if the existing policy has other settings.
-        return Ok(vec![id_array(if same { Some(job.id) } else { None })]);
+        return Ok(if same { signed(job.id.0) } else { -1 });
     }
-    Ok(vec![id_array(Some(job.id))])
+    Ok(signed(job.id.0))
 }
 
 /// `remove_retention_policy` and `remove_compression_policy`; returns true if there was a policy.
-pub(crate) async fn remove(
+async fn remove(
     session: &mut Session,
     frame: &Frame,
     arguments: &Arguments,
@@ -162,7 +210,7 @@ pub(crate) async fn remove(
     let Some(job) = found.map(|job| job.id) else {
         let (kind, name) = (kind.name(), &table.name);
         let message = format!("{kind} policy not found for hypertable \"{name}\"");
-        if arguments.bool("if_exists")?.unwrap_or(false) {
+        if arguments.flag("if_exists")? {
             session.notice("NOTICE", "42704", format!("{message}, skipping"));
             return Ok(false);
         }
@@ -172,31 +220,24 @@ pub(crate) async fn remove(
     Ok(true)
 }
 
-/// Result of a function that returns nothing.
-pub(crate) fn nothing() -> Vec<ArrayRef> {
-    vec![Arc::new(StringArray::from(vec![""]))]
-}
-
-/// Result of a function that returns a boolean.
-pub(crate) fn flag(value: bool) -> Vec<ArrayRef> {
-    vec![Arc::new(BooleanArray::from(vec![value]))]
+/// `remove_retention_policy`, which has no result, as in TimescaleDB.
+async fn remove_retention(
+    session: &mut Session,
+    frame: &Frame,
+    arguments: &Arguments,
+) -> Result<(), Error> {
+    remove(session, frame, arguments, Kind::Retention).await.map(drop)
 }
 
 /// `delete_job`.
-pub(crate) async fn delete(
-    session: &mut Session,
-    arguments: &Arguments,
-) -> Result<Vec<ArrayRef>, Error> {
+async fn delete(session: &mut Session, _frame: &Frame, arguments: &Arguments) -> Result<(), Error> {
     let job = job_id(arguments)?;
     session.propose(Command::RemoveJob { job }).await?;
-    Ok(nothing())
+    Ok(())
 }
 
 /// `run_job`.
-pub(crate) async fn run(
-    session: &mut Session,
-    arguments: &Arguments,
-) -> Result<Vec<ArrayRef>, Error> {
+async fn run(session: &mut Session, _frame: &Frame, arguments: &Arguments) -> Result<(), Error> {
     let job = job_id(arguments)?;
     let ran = session.propose(Command::RunJob { job, at_once: true }).await?;
     if let Outcome::Job(job, _) = ran
@@ -204,17 +245,12 @@ pub(crate) async fn run(
     {
         return Err(Error::of("55000", format_args!("job {} failed: {error}", job.id.0)));
     }
-    Ok(nothing())
+    Ok(())
 }
 
 fn job_id(arguments: &Arguments) -> Result<JobId, Error> {
     let id = arguments.int("job_id")?.and_then(|id| u64::try_from(id).ok());
     id.map(JobId).ok_or_else(|| Error::of("22023", "job ID cannot be NULL"))
-}
-
-fn id_array(id: Option<JobId>) -> ArrayRef {
-    let id = id.map_or(-1, |id| i32::try_from(id.0).unwrap_or(i32::MAX));
-    Arc::new(Int32Array::from(vec![id]))
 }
 
 fn hypertable(
@@ -240,27 +276,13 @@ fn time_is_integer(table: &Table) -> bool {
     column.is_some_and(|column| column.column_type.integer())
 }
 
-/// Reads an interval.
-fn span(value: &ScalarValue, name: &str) -> Result<Span, Error> {
-    let wanted = DataType::Interval(IntervalUnit::MonthDayNano);
-    let known = matches!(value, ScalarValue::Utf8(_) | ScalarValue::IntervalMonthDayNano(_));
-    match value.cast_to(&wanted) {
-        Ok(ScalarValue::IntervalMonthDayNano(Some(value))) if known => {
-            Ok(Span { months: value.months, days: value.days, micros: value.nanoseconds / 1000 })
-        }
-        _ => Err(Error::of("22023", format_args!("invalid value for parameter {name}"))
-            .with_hint("Use an interval, such as INTERVAL '7 days'.")),
-    }
+fn span(interval: IntervalMonthDayNano) -> Span {
+    Span { months: interval.months, days: interval.days, micros: interval.nanoseconds / 1000 }
 }
 
-fn schedule(
-    session: &Session,
-    arguments: &Arguments,
-    (table, kind): (&Table, Kind),
-) -> Result<Schedule, Error> {
-    let every_ms = match arguments.get("schedule_interval") {
-        Some(value) => {
-            let Span { months, days, micros } = span(value, "schedule_interval")?;
+fn schedule(arguments: &Arguments, table: &Table, kind: Kind) -> Result<Schedule, Error> {
+    let every_ms = match arguments.interval("schedule_interval")?.map(span) {
+        Some(Span { months, days, micros }) => {
             let days = i64::from(months) * MONTH_DAYS + i64::from(days);
             let micros = days.saturating_mul(DAY_MICROS).saturating_add(micros);
             let every = u64::try_from(micros / MICROS_PER_MS).ok().filter(|every| *every > 0);
@@ -269,11 +291,10 @@ fn schedule(
         None if kind == Kind::Retention => DAY_MS,
         None => COMPRESSION_EVERY_MS.min(slice_ms(table) / 2).max(1),
     };
-    let start = match arguments.get("initial_start") {
-        None => None,
-        Some(value) => Some(moment(session, value)?),
-    };
-    Ok(Schedule { every_ms, from_ms: start })
+    let start = arguments.timestamp("initial_start")?;
+    // A start before 1970 has passed like any other.
+    let from_ms = start.map(|micros| (micros / MICROS_PER_MS).max(0).unsigned_abs());
+    Ok(Schedule { every_ms, from_ms })
 }
 
 fn slice_ms(table: &Table) -> u64 {
@@ -282,22 +303,4 @@ fn slice_ms(table: &Table) -> u64 {
         Some(Rule::Time { interval, .. }) => u64::try_from(interval / MICROS_PER_MS).unwrap_or(0),
         _ => 0,
     }
-}
-
-/// Reads a timestamp as milliseconds since the Unix epoch.
-fn moment(session: &Session, value: &ScalarValue) -> Result<u64, Error> {
-    let micros = match value {
-        ScalarValue::Utf8(Some(text)) => {
-            datetime_parse::parse_timestamptz(text, session.settings.zone())
-                .map_err(|_| Error::of("22007", "invalid value for parameter initial_start"))?
-        }
-        other => {
-            let wanted = DataType::Timestamp(arrow::datatypes::TimeUnit::Microsecond, None);
-            match other.cast_to(&wanted) {
-                Ok(ScalarValue::TimestampMicrosecond(Some(micros), _)) => micros,
-                _ => return Err(Error::of("22023", "invalid value for parameter initial_start")),
-            }
-        }
-    };
-    Ok(u64::try_from(micros / MICROS_PER_MS).unwrap_or(0))
 }

@@ -16,10 +16,6 @@ use std::{
     time::{Duration, Instant},
 };
 
-use arrow::{
-    array::{ArrayRef, BooleanArray, Int64Array, StringArray},
-    datatypes::{DataType, Field},
-};
 use datafusion::execution::TaskContext;
 use futures::{FutureExt, StreamExt, future::BoxFuture, stream};
 use hypertide_meta::{
@@ -33,16 +29,24 @@ use hypertide_proto::{
 };
 use hypertide_sql::parser::regclass;
 
-use super::{call::Arguments, move_chunk::find_chunk};
+use super::{
+    descriptor::{
+        AdminFunction, FunctionEffect,
+        parameters::{Arguments, ParameterType as Type, flag, optional},
+        result_shape::RowSet,
+        returning,
+    },
+    move_chunk::find_chunk,
+};
 use crate::{
     Engine, Error, Session,
+    access::Right,
     distributed::count_rows,
     planner::stored_table::advice,
     session::{Frame, resolve_table::find_named},
+    system_catalog::typed_row::{signed, typed_row},
 };
 
-/// Parameters, in order.
-pub(crate) const PARAMETERS: &[&str] = &["relation", "checksums"];
 /// Maximum time for a replica to apply the commits that were made before the check.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(10);
 const APPLY_PAUSE: Duration = Duration::from_millis(50);
@@ -57,35 +61,42 @@ const NODES_AT_ONCE: usize = 8;
 /// Number of replicas of one data node read at the same time.
 const READS_AT_ONCE: usize = 2;
 
-/// Result columns; there is one row for each replica.
-pub(crate) fn columns() -> Vec<Field> {
-    let text = |name: &str| Field::new(name, DataType::Utf8, true);
-    let number = |name: &str| Field::new(name, DataType::Int64, true);
-    vec![
-        text("hypertable_schema"),
-        text("hypertable_name"),
-        text("chunk_name"),
-        number("chunk_id"),
-        text("node_name"),
-        number("csn"),
-        number("rows"),
-        Field::new("ok", DataType::Boolean, true),
-        text("problem"),
-    ]
+pub(super) const HYPERTIDE_CHECK: AdminFunction = AdminFunction {
+    name: "hypertide_check",
+    summary: "Compares the replicas of chunks with each other and with the catalog.",
+    parameters: &[optional("relation", Type::Regclass), flag("checksums", false)],
+    right: Right::Monitor,
+    effect: FunctionEffect::Reads,
+    body: returning!(RowSet<CheckedReplicaRow>, run),
+};
+
+typed_row! {
+    /// Row of the result; there is one for each replica.
+    struct CheckedReplicaRow {
+        hypertable_schema: Text,
+        hypertable_name: Text,
+        chunk_name: Text,
+        chunk_id: Int8,
+        node_name: Option<Text>,
+        csn: Int8,
+        rows: Option<Int8>,
+        ok: Option<Bool>,
+        problem: Option<Text>,
+    }
 }
 
 /// Runs the check.
-pub(crate) async fn run(
+async fn run(
     session: &mut Session,
     frame: &Frame,
     arguments: &Arguments,
-) -> Result<Vec<ArrayRef>, Error> {
+) -> Result<Vec<CheckedReplicaRow>, Error> {
     if frame.snapshot.own.is_some() {
         let message = "hypertide_check cannot run in a transaction that has written";
         return Err(Error::of("25001", message));
     }
     let chunks = chosen(session, frame, arguments)?;
-    let checksums = arguments.bool("checksums")?.unwrap_or(false);
+    let checksums = arguments.flag("checksums")?;
     let mut by_node: BTreeMap<NodeId, Vec<ChunkId>> = BTreeMap::new();
     for (_, chunk) in &chunks {
         for rid in &chunk.in_sync {
@@ -115,7 +126,7 @@ pub(crate) async fn run(
         judged.retain(|row| row.rid.is_none_or(|rid| after.in_sync.contains(&rid)));
         rows.extend(judged);
     }
-    Ok(arrays(&rows))
+    Ok(rows.into_iter().map(result_row).collect())
 }
 
 /// Returns the chunks of the given table, the given chunk, or all chunks.
@@ -302,7 +313,7 @@ fn compare(chunk: &Chunk, found: &PointFound, seen: &mut Seen) {
     }
 }
 
-/// A row of the result.
+/// A replica with its findings, or a chunk that has no replica in sync.
 struct Row<'a> {
     table: &'a Table,
     chunk: &'a Chunk,
@@ -348,25 +359,20 @@ fn judge<'a>(
     rows
 }
 
-fn arrays(rows: &[Row<'_>]) -> Vec<ArrayRef> {
-    let number = |value: u64| i64::try_from(value).unwrap_or(i64::MAX);
-    let text = |of: fn(&Row<'_>) -> Option<String>| -> ArrayRef {
-        Arc::new(rows.iter().map(of).collect::<StringArray>())
-    };
-    let ok = |seen: &Seen| match (&seen.wrong, &seen.unknown) {
-        (Some(_), _) => Some(false),
-        (None, Some(_)) => None,
-        (None, None) => Some(true),
-    };
-    vec![
-        text(|row| Some(row.table.schema.clone())),
-        text(|row| Some(row.table.name.clone())),
-        text(|row| Some(row.chunk.name.clone())),
-        Arc::new(rows.iter().map(|row| Some(number(row.chunk.id.0))).collect::<Int64Array>()),
-        text(|row| row.node.clone()),
-        Arc::new(rows.iter().map(|row| Some(number(row.chunk.last_csn.0))).collect::<Int64Array>()),
-        Arc::new(rows.iter().map(|row| row.seen.rows.map(number)).collect::<Int64Array>()),
-        Arc::new(rows.iter().map(|row| ok(&row.seen)).collect::<BooleanArray>()),
-        text(|row| row.seen.wrong.clone().or_else(|| row.seen.unknown.clone())),
-    ]
+fn result_row(Row { table, chunk, node, seen, .. }: Row<'_>) -> CheckedReplicaRow {
+    CheckedReplicaRow {
+        hypertable_schema: table.schema.clone(),
+        hypertable_name: table.name.clone(),
+        chunk_name: chunk.name.clone(),
+        chunk_id: signed(chunk.id.0),
+        node_name: node,
+        csn: signed(chunk.last_csn.0),
+        rows: seen.rows.map(signed),
+        ok: match (&seen.wrong, &seen.unknown) {
+            (Some(_), _) => Some(false),
+            (None, Some(_)) => None,
+            (None, None) => Some(true),
+        },
+        problem: seen.wrong.or(seen.unknown),
+    }
 }

@@ -4,13 +4,11 @@
 //! rows that are still in memory do not count. If a data node does not respond, its sizes are missing and a warning
 //! says so, since a partial result is better than none. Compression statistics of that node then come from the catalog,
 //! which has them for one replica of each chunk.
+//!
+//! PostgreSQL divides a size among table, indexes and TOAST. Here the table accounts for all of it.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use arrow::{
-    array::{ArrayRef, Int64Array, StringArray},
-    datatypes::{DataType, Field},
-};
 use hypertide_meta::{
     Image,
     catalog::{Chunk, Table},
@@ -21,80 +19,156 @@ use hypertide_proto::{
 };
 use hypertide_sql::parser::regclass;
 
-use super::call::Arguments;
+use super::descriptor::{
+    AdminFunction, FunctionEffect,
+    parameters::{Arguments, ParameterType as Type, required},
+    result_shape::{OneValue, RowSet},
+    returning,
+};
 use crate::{
     Error, Session,
+    access::Right,
     session::{Frame, resolve_table::find_named},
+    system_catalog::typed_row::{cell_types::Int8, signed, typed_row},
 };
 
-/// Parameters of these functions, except for `approximate_row_count`.
-pub(crate) const PARAMETERS: &[&str] = &["hypertable"];
-/// Parameters of `approximate_row_count`.
-pub(crate) const COUNT_PARAMETERS: &[&str] = &["relation"];
 /// Maximum wait for the reply of a data node.
 const ASK_TIMEOUT: Duration = Duration::from_secs(5);
-/// Parts of a size in PostgreSQL. Here the table itself accounts for all of it.
-const PARTS: [&str; 4] = ["table_bytes", "index_bytes", "toast_bytes", "total_bytes"];
 
-fn text(name: &str) -> Field {
-    Field::new(name, DataType::Utf8, true)
+pub(super) const HYPERTABLE_SIZE: AdminFunction = AdminFunction {
+    name: "hypertable_size",
+    summary: "Returns the bytes that all replicas of a table take on disk.",
+    parameters: &[required("hypertable", Type::Regclass)],
+    right: Right::Measure,
+    effect: FunctionEffect::Reads,
+    body: returning!(OneValue<Option<Int8>>, hypertable_size),
+};
+
+pub(super) const HYPERTABLE_DETAILED_SIZE: AdminFunction = AdminFunction {
+    name: "hypertable_detailed_size",
+    summary: "Lists the size of a hypertable on each data node.",
+    parameters: &[required("hypertable", Type::Regclass)],
+    right: Right::Measure,
+    effect: FunctionEffect::Reads,
+    body: returning!(RowSet<NodeSizeRow>, hypertable_detailed_size),
+};
+
+pub(super) const CHUNKS_DETAILED_SIZE: AdminFunction = AdminFunction {
+    name: "chunks_detailed_size",
+    summary: "Lists the size of each replica of the chunks of a hypertable.",
+    parameters: &[required("hypertable", Type::Regclass)],
+    right: Right::Measure,
+    effect: FunctionEffect::Reads,
+    body: returning!(RowSet<ReplicaSizeRow>, chunks_detailed_size),
+};
+
+pub(super) const APPROXIMATE_ROW_COUNT: AdminFunction = AdminFunction {
+    name: "approximate_row_count",
+    summary: "Estimates the number of rows in a table from the catalog.",
+    parameters: &[required("relation", Type::Regclass)],
+    right: Right::Measure,
+    effect: FunctionEffect::Reads,
+    body: returning!(OneValue<Option<Int8>>, approximate_row_count),
+};
+
+pub(super) const CHUNK_COMPRESSION_STATS: AdminFunction = AdminFunction {
+    name: "chunk_compression_stats",
+    summary: "Lists the sizes before and after compression for each replica of a chunk.",
+    parameters: &[required("hypertable", Type::Regclass)],
+    right: Right::Measure,
+    effect: FunctionEffect::Reads,
+    body: returning!(RowSet<ReplicaCompressionRow>, chunk_compression_stats),
+};
+
+pub(super) const HYPERTABLE_COMPRESSION_STATS: AdminFunction = AdminFunction {
+    name: "hypertable_compression_stats",
+    summary: "Lists the sizes before and after compression for each data node.",
+    parameters: &[required("hypertable", Type::Regclass)],
+    right: Right::Measure,
+    effect: FunctionEffect::Reads,
+    body: returning!(RowSet<NodeCompressionRow>, hypertable_compression_stats),
+};
+
+typed_row! {
+    /// Row of `hypertable_detailed_size`.
+    struct NodeSizeRow {
+        table_bytes: Int8,
+        index_bytes: Int8 = 0,
+        toast_bytes: Int8 = 0,
+        total_bytes: Int8,
+        node_name: Option<Text>,
+    }
 }
 
-fn number(name: &str) -> Field {
-    Field::new(name, DataType::Int64, true)
+typed_row! {
+    /// Row of `chunks_detailed_size`.
+    struct ReplicaSizeRow {
+        chunk_schema: Option<Text>,
+        chunk_name: Option<Text>,
+        table_bytes: Int8,
+        index_bytes: Int8 = 0,
+        toast_bytes: Int8 = 0,
+        total_bytes: Int8,
+        node_name: Option<Text>,
+    }
 }
 
-fn parts(prefix: &str) -> Vec<Field> {
-    PARTS.iter().map(|part| number(&format!("{prefix}{part}"))).collect()
+typed_row! {
+    /// Row of `chunk_compression_stats`.
+    struct ReplicaCompressionRow {
+        chunk_schema: Option<Text>,
+        chunk_name: Text,
+        compression_status: Text,
+        before_compression_table_bytes: Option<Int8>,
+        before_compression_index_bytes: Option<Int8>,
+        before_compression_toast_bytes: Option<Int8>,
+        before_compression_total_bytes: Option<Int8>,
+        after_compression_table_bytes: Option<Int8>,
+        after_compression_index_bytes: Option<Int8>,
+        after_compression_toast_bytes: Option<Int8>,
+        after_compression_total_bytes: Option<Int8>,
+        node_name: Option<Text>,
+    }
 }
 
-/// Result columns of `hypertable_detailed_size`.
-pub(crate) fn detailed_columns() -> Vec<Field> {
-    [parts(""), vec![text("node_name")]].concat()
-}
-
-/// Result columns of `chunks_detailed_size`.
-pub(crate) fn chunks_columns() -> Vec<Field> {
-    [vec![text("chunk_schema"), text("chunk_name")], detailed_columns()].concat()
-}
-
-/// Result columns of `chunk_compression_stats`.
-pub(crate) fn chunk_stats_columns() -> Vec<Field> {
-    let chunk = vec![text("chunk_schema"), text("chunk_name"), text("compression_status")];
-    [chunk, stats_parts()].concat()
-}
-
-/// Result columns of `hypertable_compression_stats`.
-pub(crate) fn stats_columns() -> Vec<Field> {
-    [vec![number("total_chunks"), number("number_compressed_chunks")], stats_parts()].concat()
-}
-
-fn stats_parts() -> Vec<Field> {
-    let (before, after) = (parts("before_compression_"), parts("after_compression_"));
-    [before, after, vec![text("node_name")]].concat()
+typed_row! {
+    /// Row of `hypertable_compression_stats`.
+    struct NodeCompressionRow {
+        total_chunks: Int8,
+        number_compressed_chunks: Int8,
+        before_compression_table_bytes: Option<Int8>,
+        before_compression_index_bytes: Option<Int8>,
+        before_compression_toast_bytes: Option<Int8>,
+        before_compression_total_bytes: Option<Int8>,
+        after_compression_table_bytes: Option<Int8>,
+        after_compression_index_bytes: Option<Int8>,
+        after_compression_toast_bytes: Option<Int8>,
+        after_compression_total_bytes: Option<Int8>,
+        node_name: Option<Text>,
+    }
 }
 
 /// `hypertable_size`: total size of all replicas, in bytes.
-pub(crate) async fn hypertable_size(
+async fn hypertable_size(
     session: &mut Session,
     frame: &Frame,
     arguments: &Arguments,
-) -> Result<Vec<ArrayRef>, Error> {
+) -> Result<Option<i64>, Error> {
     let Some(table) = table_of(session, frame, arguments, "hypertable")? else {
-        return Ok(vec![Arc::new(Int64Array::from(vec![None::<i64>]))]);
+        return Ok(None);
     };
     let sizes = ask(session, frame, &table).await?;
-    let total = sizes.values().map(|report| report.file_bytes).sum();
-    Ok(vec![Arc::new(Int64Array::from(vec![signed(total)]))])
+    let total = sizes.values().map(|report| report.file_bytes).sum::<u64>();
+    Ok(Some(signed(total)))
 }
 
 /// `hypertable_detailed_size`: one row for each data node, and one without a name for the access nodes, which hold no
 /// rows.
-pub(crate) async fn hypertable_detailed_size(
+async fn hypertable_detailed_size(
     session: &mut Session,
     frame: &Frame,
     arguments: &Arguments,
-) -> Result<Vec<ArrayRef>, Error> {
+) -> Result<Vec<NodeSizeRow>, Error> {
     let table = hypertable(session, frame, arguments)?;
     let sizes = ask(session, frame, &table).await?;
     let mut by_node: BTreeMap<NodeId, u64> = attached(&table).map(|node| (node, 0)).collect();
@@ -103,67 +177,78 @@ pub(crate) async fn hypertable_detailed_size(
     }
     let names = node_names(frame);
     let rows = by_node.iter().map(|(node, bytes)| (*bytes, names.get(node).cloned()));
-    let (bytes, names): (Vec<u64>, Vec<Option<String>>) =
-        rows.chain(std::iter::once((0, None))).unzip();
-    Ok([size_arrays(&bytes), vec![texts(names)]].concat())
+    let rows = rows.chain([(0, None)]).map(|(bytes, node_name)| NodeSizeRow {
+        table_bytes: signed(bytes),
+        total_bytes: signed(bytes),
+        node_name,
+    });
+    Ok(rows.collect())
 }
 
 /// `chunks_detailed_size`: one row for each replica.
-pub(crate) async fn chunks_detailed_size(
+async fn chunks_detailed_size(
     session: &mut Session,
     frame: &Frame,
     arguments: &Arguments,
-) -> Result<Vec<ArrayRef>, Error> {
+) -> Result<Vec<ReplicaSizeRow>, Error> {
     let table = hypertable(session, frame, arguments)?;
     let sizes = ask(session, frame, &table).await?;
     let names = node_names(frame);
     let catalog = &frame.snapshot.image.catalog;
-    let chunk_name = |id: &ChunkId| catalog.chunk(*id).map(|chunk| chunk.name.clone());
-    let bytes: Vec<u64> = sizes.values().map(|report| report.file_bytes).collect();
-    let chunks = sizes.keys().map(|(id, _)| chunk_name(id)).collect();
-    let nodes = sizes.keys().map(|(_, rid)| names.get(&rid.node).cloned()).collect();
-    let schemas = sizes.keys().map(|_| chunk_schema(&table)).collect();
-    let head = vec![texts(schemas), texts(chunks)];
-    Ok([head, size_arrays(&bytes), vec![texts(nodes)]].concat())
+    let rows = sizes.iter().map(|((chunk, rid), report)| ReplicaSizeRow {
+        chunk_schema: chunk_schema(&table),
+        chunk_name: catalog.chunk(*chunk).map(|chunk| chunk.name.clone()),
+        table_bytes: signed(report.file_bytes),
+        total_bytes: signed(report.file_bytes),
+        node_name: names.get(&rid.node).cloned(),
+    });
+    Ok(rows.collect())
 }
 
 /// `approximate_row_count`: number of committed rows, counted once for each chunk.
-pub(crate) fn approximate_row_count(
+async fn approximate_row_count(
     session: &Session,
     frame: &Frame,
     arguments: &Arguments,
-) -> Result<Vec<ArrayRef>, Error> {
+) -> Result<Option<i64>, Error> {
     let table = table_of(session, frame, arguments, "relation")?;
     let rows = table.map(|table| {
         let chunks = frame.snapshot.image.catalog.chunks_of(table.id);
-        signed(chunks.map(|chunk| chunk.rows).sum())
+        signed(chunks.map(|chunk| chunk.rows).sum::<u64>())
     });
-    Ok(vec![Arc::new(Int64Array::from(vec![rows]))])
+    Ok(rows)
 }
 
 /// `chunk_compression_stats`: one row for each replica.
-pub(crate) async fn chunk_compression_stats(
+async fn chunk_compression_stats(
     session: &mut Session,
     frame: &Frame,
     arguments: &Arguments,
-) -> Result<Vec<ArrayRef>, Error> {
+) -> Result<Vec<ReplicaCompressionRow>, Error> {
     let table = hypertable(session, frame, arguments)?;
     let found = ask(session, frame, &table).await?;
     let names = node_names(frame);
     let chunks = frame.snapshot.image.catalog.chunks_of(table.id);
     let replicas = chunks.flat_map(|chunk| chunk.in_sync.iter().map(move |rid| (chunk, *rid)));
-    let (mut head, mut bytes, mut nodes) = ((Vec::new(), Vec::new()), Vec::new(), Vec::new());
-    for (chunk, rid) in replicas {
-        let done = compressed(chunk, found.get(&(chunk.id, rid)));
-        let status = if done.is_some() { "Compressed" } else { "Uncompressed" };
-        head.0.push(Some(chunk.name.clone()));
-        head.1.push(Some(status.to_owned()));
-        bytes.push(done);
-        nodes.push(names.get(&rid.node).cloned());
-    }
-    let schemas = texts(nodes.iter().map(|_| chunk_schema(&table)).collect());
-    let head = vec![schemas, texts(head.0), texts(head.1)];
-    Ok([head, stats_arrays(&bytes), vec![texts(nodes)]].concat())
+    let rows = replicas.map(|(chunk, rid)| {
+        let (before, after) = compressed(chunk, found.get(&(chunk.id, rid))).unzip();
+        let status = if after.is_some() { "Compressed" } else { "Uncompressed" };
+        ReplicaCompressionRow {
+            chunk_schema: chunk_schema(&table),
+            chunk_name: chunk.name.clone(),
+            compression_status: status.to_owned(),
+            before_compression_table_bytes: before.map(signed),
+            before_compression_index_bytes: before.and(Some(0)),
+            before_compression_toast_bytes: before.and(Some(0)),
+            before_compression_total_bytes: before.map(signed),
+            after_compression_table_bytes: after.map(signed),
+            after_compression_index_bytes: after.and(Some(0)),
+            after_compression_toast_bytes: after.and(Some(0)),
+            after_compression_total_bytes: after.map(signed),
+            node_name: names.get(&rid.node).cloned(),
+        }
+    });
+    Ok(rows.collect())
 }
 
 /// Returns the bytes of a replica before and after compression; `None` if it is not compressed. Without a report of the
@@ -180,11 +265,11 @@ fn compressed(chunk: &Chunk, replica: Option<&ChunkReport>) -> Option<(u64, u64)
 type NodeChunks = (u64, u64, Option<(u64, u64)>);
 
 /// `hypertable_compression_stats`: one row for each data node that holds chunks.
-pub(crate) async fn hypertable_compression_stats(
+async fn hypertable_compression_stats(
     session: &mut Session,
     frame: &Frame,
     arguments: &Arguments,
-) -> Result<Vec<ArrayRef>, Error> {
+) -> Result<Vec<NodeCompressionRow>, Error> {
     let table = hypertable(session, frame, arguments)?;
     let found = ask(session, frame, &table).await?;
     let mut by_node: BTreeMap<NodeId, NodeChunks> = BTreeMap::new();
@@ -201,13 +286,23 @@ pub(crate) async fn hypertable_compression_stats(
         }
     }
     let names = node_names(frame);
-    let head = vec![
-        numbers(by_node.values().map(|(chunks, ..)| Some(signed(*chunks))).collect()),
-        numbers(by_node.values().map(|(_, compressed, _)| Some(signed(*compressed))).collect()),
-    ];
-    let bytes: Vec<Option<(u64, u64)>> = by_node.values().map(|(.., bytes)| *bytes).collect();
-    let nodes = texts(by_node.keys().map(|node| names.get(node).cloned()).collect());
-    Ok([head, stats_arrays(&bytes), vec![nodes]].concat())
+    let rows = by_node.into_iter().map(|(node, (chunks, compressed, bytes))| {
+        let (before, after) = bytes.unzip();
+        NodeCompressionRow {
+            total_chunks: signed(chunks),
+            number_compressed_chunks: signed(compressed),
+            before_compression_table_bytes: before.map(signed),
+            before_compression_index_bytes: before.and(Some(0)),
+            before_compression_toast_bytes: before.and(Some(0)),
+            before_compression_total_bytes: before.map(signed),
+            after_compression_table_bytes: after.map(signed),
+            after_compression_index_bytes: after.and(Some(0)),
+            after_compression_toast_bytes: after.and(Some(0)),
+            after_compression_total_bytes: after.map(signed),
+            node_name: names.get(&node).cloned(),
+        }
+    });
+    Ok(rows.collect())
 }
 
 /// Returns the table that an argument names; `None` if the argument is NULL.
@@ -287,33 +382,4 @@ fn node_names(frame: &Frame) -> BTreeMap<NodeId, String> {
 
 fn chunk_schema(table: &Table) -> Option<String> {
     table.hypertable().map(|made| made.chunk_schema.clone())
-}
-
-fn signed(bytes: u64) -> i64 {
-    i64::try_from(bytes).unwrap_or(i64::MAX)
-}
-
-fn numbers(values: Vec<Option<i64>>) -> ArrayRef {
-    Arc::new(Int64Array::from(values))
-}
-
-fn texts(values: Vec<Option<String>>) -> ArrayRef {
-    Arc::new(StringArray::from(values))
-}
-
-/// Arranges sizes as the columns of [`PARTS`].
-fn size_arrays(bytes: &[u64]) -> Vec<ArrayRef> {
-    let all = numbers(bytes.iter().map(|bytes| Some(signed(*bytes))).collect());
-    let none = numbers(vec![Some(0); bytes.len()]);
-    vec![Arc::clone(&all), Arc::clone(&none), none, all]
-}
-
-/// Arranges sizes before and after compression, each as the columns of [`PARTS`].
-fn stats_arrays(bytes: &[Option<(u64, u64)>]) -> Vec<ArrayRef> {
-    let none = numbers(bytes.iter().map(|bytes| bytes.map(|_| 0)).collect());
-    let side = |of: fn((u64, u64)) -> u64| {
-        let all = numbers(bytes.iter().map(|bytes| bytes.map(|bytes| signed(of(bytes)))).collect());
-        [Arc::clone(&all), Arc::clone(&none), Arc::clone(&none), all]
-    };
-    [side(|bytes| bytes.0), side(|bytes| bytes.1)].concat()
 }

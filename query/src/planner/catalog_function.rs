@@ -1,6 +1,8 @@
 //! Scalar functions that read the catalog image or the session. Data nodes have neither, so these functions stay where
 //! the statement was planned.
 
+pub(crate) mod entry;
+
 use std::{
     fmt,
     hash::{Hash, Hasher},
@@ -62,16 +64,12 @@ enum FunctionBody {
 
 impl CatalogFunction {
     /// Creates the function with this name and result type.
-    pub(crate) fn udf(name: &str, return_type: DataType, apply: Apply) -> ScalarUDF {
+    fn udf(name: &str, return_type: DataType, apply: Apply) -> ScalarUDF {
         Self::with_body(name, return_type, FunctionBody::Stable(apply), Volatility::Stable)
     }
 
     /// Creates a function with effects, such as `nextval`.
-    pub(crate) fn volatile_udf(
-        name: &str,
-        return_type: DataType,
-        apply: ApplyToBatch,
-    ) -> ScalarUDF {
+    fn volatile_udf(name: &str, return_type: DataType, apply: ApplyToBatch) -> ScalarUDF {
         Self::with_body(name, return_type, FunctionBody::Volatile(apply), Volatility::Volatile)
     }
 

@@ -25,6 +25,7 @@ use crate::{
     backends::Backends,
     distributed::{LatencyTracker, Suspects},
     planner::context::{PlannerSetup, runtime_env},
+    system_catalog::pg_catalog::routines::ListedRoutine,
     worker_pool::{WorkerPool, cores},
     write::{edge_cache::EdgeCache, staged_catalog::StagedCatalog, write_context::WriteContext},
 };
@@ -84,16 +85,19 @@ pub struct Engine {
     pub(crate) exported_snapshots: ExportedSnapshots,
     /// Connections and calls of clients.
     pub(crate) backends: Arc<Backends>,
+    /// Entries of the administrative functions for `pg_proc`.
+    pub(crate) routines: &'static [ListedRoutine],
     /// The same object as `catalog`, if this is the engine of a transaction block with DDL.
     pub(crate) staged: Option<Arc<StagedCatalog>>,
 }
 
 impl Engine {
-    /// Creates an engine over this catalog.
-    pub fn new(
+    /// Creates an engine over this catalog, whose `pg_proc` also lists `routines`.
+    pub(crate) fn with_routines(
         catalog: Arc<dyn CatalogWriter>,
         channels: Channels,
         config: EngineConfig,
+        routines: &'static [ListedRoutine],
     ) -> Result<Arc<Self>, Error> {
         let runtime = runtime_env(config.memory_bytes, config.dir.as_deref())?;
         let planner = PlannerSetup::new(Arc::clone(&runtime), cores());
@@ -119,6 +123,7 @@ impl Engine {
             edges: EdgeCache::default(),
             exported_snapshots,
             backends: Arc::default(),
+            routines,
             staged: None,
         }))
     }

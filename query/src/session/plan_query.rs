@@ -18,7 +18,7 @@ use hypertide_sql::{
     },
     functions::io::assign,
     lower,
-    parser::{limits::check_columns, select_of, unsupported_statement},
+    parser::{limits::check_columns, select_of, tree_walk::SyntaxTree, unsupported_statement},
     pg_types::{
         catalog::catalog,
         numeric::Numeric,
@@ -28,7 +28,7 @@ use hypertide_sql::{
     },
 };
 use sqlparser::{
-    ast::{Expr, Query, Statement as Ast, VisitMut},
+    ast::{Expr, Query, Statement as Ast},
     tokenizer::Location,
 };
 
@@ -41,7 +41,6 @@ use crate::{
         row_program::RowProgram,
         stored_table::StoredTable,
     },
-    system_catalog::pg_catalog::object_names,
 };
 
 /// Maximum number of expressions that one plan evaluates.
@@ -205,7 +204,7 @@ pub(crate) async fn bind_change(
 }
 
 /// Looks up the tables of a syntax tree, and binds it with them on the query threads.
-async fn bind<S: VisitMut + Send + 'static, T: Send + 'static>(
+async fn bind<S: SyntaxTree + Send + 'static, T: Send + 'static>(
     frame: &Frame,
     mut syntax: S,
     parameters: Vec<Option<PgType>>,
@@ -275,7 +274,6 @@ fn name_objects(query: &mut BoundQuery, schema: &SessionSchema<'_>) {
         let entry = catalog().type_entry(column.pg_type.oid);
         let writer = entry.and_then(|entry| {
             let name = format!("{}out", entry.name);
-            object_names::signature(&name)?;
             schema.function(&name, &[column.pg_type])
         });
         let Some(writer) = writer else { continue };

@@ -11,9 +11,9 @@ use std::{
 
 use arrow::{
     array::{Array, ArrayRef, AsArray, BooleanArray, Int64Array, RecordBatch},
-    datatypes::{DataType, Int64Type, Schema, UInt32Type},
+    datatypes::{Int64Type, Schema, UInt32Type},
 };
-use datafusion::{datasource::MemTable, logical_expr::ScalarUDF};
+use datafusion::datasource::MemTable;
 use hypertide_meta::catalog::{
     Command, Outcome, Reject, Relation, Sequence, SequenceMove, SequencePosition,
 };
@@ -25,7 +25,6 @@ use super::Frame;
 use crate::{
     Error,
     access::{Object, Right},
-    planner::catalog_function::CatalogFunction,
     system_catalog::{columns::SEQUENCE_COLUMNS, pg_catalog},
 };
 
@@ -104,22 +103,6 @@ impl ValueRun {
     }
 }
 
-/// Finds one of the functions.
-pub(super) fn find_function(name: &str, frame: &Frame) -> Option<ScalarUDF> {
-    let body: fn(&Frame, &[ArrayRef], usize) -> Result<Int64Array, Error> = match name {
-        "nextval" => nextval,
-        "setval" => setval,
-        "currval" => currval,
-        "lastval" => lastval,
-        _ => return None,
-    };
-    let frame = frame.clone();
-    let apply = move |arguments: &[ArrayRef], rows| {
-        Ok(Arc::new(body(&frame, arguments, rows)?) as ArrayRef)
-    };
-    Some(CatalogFunction::volatile_udf(name, DataType::Int64, Arc::new(apply)))
-}
-
 /// Returns the row that `SELECT * FROM sequence` reads.
 pub(super) fn position_row(frame: &Frame, sequence: &Sequence) -> Result<MemTable, Error> {
     let position = frame.snapshot.image.catalog.sequence_position(sequence.id);
@@ -182,7 +165,11 @@ pub(crate) async fn next_values(
     Ok(values)
 }
 
-fn nextval(frame: &Frame, arguments: &[ArrayRef], rows: usize) -> Result<Int64Array, Error> {
+pub(super) fn nextval(
+    frame: &Frame,
+    arguments: &[ArrayRef],
+    rows: usize,
+) -> Result<Int64Array, Error> {
     let sequences = sequences_of(frame, arguments)?;
     let mut values = Vec::with_capacity(rows);
     for same in
@@ -197,7 +184,11 @@ fn nextval(frame: &Frame, arguments: &[ArrayRef], rows: usize) -> Result<Int64Ar
     Ok(values.into())
 }
 
-fn setval(frame: &Frame, arguments: &[ArrayRef], _rows: usize) -> Result<Int64Array, Error> {
+pub(super) fn setval(
+    frame: &Frame,
+    arguments: &[ArrayRef],
+    _rows: usize,
+) -> Result<Int64Array, Error> {
     let values =
         arguments.get(1).expect("the binder has resolved the call").as_primitive::<Int64Type>();
     let called = arguments.get(2).map(|called| called.as_boolean());
@@ -237,7 +228,11 @@ fn set_position(
     Ok(())
 }
 
-fn currval(frame: &Frame, arguments: &[ArrayRef], _rows: usize) -> Result<Int64Array, Error> {
+pub(super) fn currval(
+    frame: &Frame,
+    arguments: &[ArrayRef],
+    _rows: usize,
+) -> Result<Int64Array, Error> {
     let current = |sequence: &Sequence| {
         frame.facts.sequence_calls.count(Some(sequence.id), CallCounts { taken: 0, read: 1 })?;
         current_value(frame, sequence)?.ok_or_else(|| {
@@ -254,7 +249,11 @@ fn currval(frame: &Frame, arguments: &[ArrayRef], _rows: usize) -> Result<Int64A
         .collect()
 }
 
-fn lastval(frame: &Frame, _arguments: &[ArrayRef], rows: usize) -> Result<Int64Array, Error> {
+pub(super) fn lastval(
+    frame: &Frame,
+    _arguments: &[ArrayRef],
+    rows: usize,
+) -> Result<Int64Array, Error> {
     frame.facts.sequence_calls.count(None, CallCounts { taken: 0, read: rows })?;
     let last = frame.facts.taken_values.lock().last;
     let sequence = last.and_then(|id| frame.snapshot.image.catalog.sequence(id));

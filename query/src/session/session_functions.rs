@@ -2,8 +2,7 @@
 
 use std::sync::Arc;
 
-use arrow::datatypes::DataType;
-use datafusion::{common::ScalarValue, logical_expr::ScalarUDF};
+use datafusion::common::ScalarValue;
 use hypertide_meta::Image;
 use hypertide_sql::DATABASE;
 
@@ -12,8 +11,44 @@ use super::{
     sequences::{self, SequenceCalls, TakenValues},
 };
 use crate::{
-    Error, Session, Settings, planner::catalog_function::CatalogFunction, settings::SERVER_VERSION,
+    Error, Session, Settings,
+    planner::catalog_function::entry::{
+        FunctionEntry, FunctionInContext,
+        ScalarBody::{Bigint, CheckedText, Flag, Integer, Text, Texts, VolatileBigint},
+        find_entry, function,
+    },
+    settings::SERVER_VERSION,
 };
+
+/// Functions by name.
+const FUNCTIONS: &[FunctionEntry<Frame>] = &[
+    function("version", Text(version)),
+    function("current_database", Text(|_, _| Some(DATABASE.to_owned()))),
+    function("current_catalog", Text(|_, _| Some(DATABASE.to_owned()))),
+    function("current_user", Text(current_user)),
+    function("current_role", Text(current_user)),
+    function("user", Text(current_user)),
+    function("session_user", Text(|frame, _| Some(frame.facts.session_user.clone()))),
+    function("current_schema", Text(current_schema)),
+    function("current_schemas", Texts(current_schemas)),
+    function("current_setting", CheckedText(current_setting)),
+    function("pg_backend_pid", Integer(|frame, _| frame.facts.number.try_into().ok())),
+    function("pg_is_in_recovery", Flag(|_, _| Some(false))),
+    function("inet_server_port", Integer(|_, _| None)),
+    function("inet_server_addr", Text(|_, _| None)),
+    function(
+        exported_snapshots::EXPORT_FUNCTION,
+        CheckedText(|frame, _| exported_snapshots::export(frame).map(Some)),
+    ),
+    function("hypertide_cluster", Text(cluster_id)),
+    // Positions in the Raft log: the snapshot of the statement, and the last commit of the session.
+    function("hypertide_snapshot", Bigint(|frame, _| frame.snapshot.index().try_into().ok())),
+    function("hypertide_last_commit", Bigint(|frame, _| frame.facts.last_index.try_into().ok())),
+    function("nextval", VolatileBigint(sequences::nextval)),
+    function("setval", VolatileBigint(sequences::setval)),
+    function("currval", VolatileBigint(sequences::currval)),
+    function("lastval", VolatileBigint(sequences::lastval)),
+];
 
 /// State of a session at the start of a statement, as far as functions return it.
 #[derive(Debug)]
@@ -47,72 +82,39 @@ impl SessionFacts {
 }
 
 /// Finds a function about the session.
-pub(super) fn find(name: &str, frame: &Frame) -> Option<ScalarUDF> {
-    Some(match name {
-        "current_setting" => {
-            let facts = Arc::clone(&frame.facts);
-            let apply = move |values: &[ScalarValue]| Ok(current_setting(&facts.settings, values)?);
-            CatalogFunction::udf(name, DataType::Utf8, Arc::new(apply))
-        }
-        "current_schemas" => {
-            let frame = frame.clone();
-            let apply = move |values: &[ScalarValue]| Ok(current_schemas(&frame, values));
-            CatalogFunction::udf(name, DataType::new_list(DataType::Utf8, true), Arc::new(apply))
-        }
-        exported_snapshots::EXPORT_FUNCTION => {
-            let frame = frame.clone();
-            let apply = move |_: &[ScalarValue]| Ok(exported_snapshots::export(&frame)?.into());
-            CatalogFunction::udf(name, DataType::Utf8, Arc::new(apply))
-        }
-        _ => {
-            let Some(value) = constant(name, frame) else {
-                return sequences::find_function(name, frame);
-            };
-            CatalogFunction::udf(name, value.data_type(), Arc::new(move |_| Ok(value.clone())))
-        }
-    })
+pub(super) fn find(name: &str, frame: &Frame) -> Option<FunctionInContext> {
+    find_entry(FUNCTIONS, name, || frame.clone())
 }
 
-/// Returns the value of a function without arguments that is constant within a statement.
-fn constant(name: &str, frame: &Frame) -> Option<ScalarValue> {
-    let facts = &frame.facts;
-    let index = |index: u64| ScalarValue::Int64(i64::try_from(index).ok());
-    Some(match name {
-        "version" => format!("PostgreSQL {SERVER_VERSION} on {}", std::env::consts::ARCH).into(),
-        "current_database" | "current_catalog" => DATABASE.into(),
-        "current_user" | "user" | "current_role" => facts.current_user.as_str().into(),
-        "session_user" => facts.session_user.as_str().into(),
-        "current_schema" => frame.path.creation_schema(&frame.snapshot.image).into(),
-        "pg_backend_pid" => ScalarValue::Int32(i32::try_from(facts.number).ok()),
-        "pg_is_in_recovery" => false.into(),
-        "inet_server_port" => ScalarValue::Int32(None),
-        "inet_server_addr" => ScalarValue::Utf8(None),
-        "hypertide_cluster" => {
-            frame.engine.catalog.cluster().map_or(String::new(), |id| id.to_string()).into()
-        }
-        // Positions in the Raft log: the snapshot of the statement, and the last commit of the session.
-        "hypertide_snapshot" => index(frame.snapshot.index()),
-        "hypertide_last_commit" => index(facts.last_index),
-        _ => return None,
-    })
+fn version(_: &Frame, _: &[ScalarValue]) -> Option<String> {
+    Some(format!("PostgreSQL {SERVER_VERSION} on {}", std::env::consts::ARCH))
+}
+
+fn current_user(frame: &Frame, _: &[ScalarValue]) -> Option<String> {
+    Some(frame.facts.current_user.clone())
+}
+
+fn cluster_id(frame: &Frame, _: &[ScalarValue]) -> Option<String> {
+    Some(frame.engine.catalog.cluster().map_or(String::new(), |id| id.to_string()))
 }
 
 /// `current_setting(name [, missing_ok])`.
-fn current_setting(settings: &Settings, values: &[ScalarValue]) -> Result<ScalarValue, Error> {
+fn current_setting(frame: &Frame, values: &[ScalarValue]) -> Result<Option<String>, Error> {
     let name = values.first().and_then(|name| name.try_as_str().flatten());
     let missing_ok = values.get(1) == Some(&true.into());
-    match name.map(|name| settings.show(name)).transpose() {
-        Err(_) if missing_ok => Ok(ScalarValue::Utf8(None)),
-        value => Ok(value?.into()),
+    match name.map(|name| frame.facts.settings.show(name)).transpose() {
+        Err(_) if missing_ok => Ok(None),
+        value => Ok(value?.map(str::to_owned)),
     }
 }
 
+fn current_schema(frame: &Frame, _: &[ScalarValue]) -> Option<String> {
+    frame.path.creation_schema(&frame.snapshot.image).map(str::to_owned)
+}
+
 /// `current_schemas(include_implicit)`.
-fn current_schemas(frame: &Frame, values: &[ScalarValue]) -> ScalarValue {
-    let [ScalarValue::Boolean(Some(with_implied))] = values else {
-        return ScalarValue::new_null_list(DataType::Utf8, true, 1);
-    };
+fn current_schemas(frame: &Frame, values: &[ScalarValue]) -> Option<Vec<String>> {
+    let [ScalarValue::Boolean(Some(with_implied))] = values else { return None };
     let schemas = frame.path.existing(&frame.snapshot.image, *with_implied);
-    let schemas: Vec<ScalarValue> = schemas.into_iter().map(ScalarValue::from).collect();
-    ScalarValue::List(ScalarValue::new_list_nullable(&schemas, &DataType::Utf8))
+    Some(schemas.into_iter().map(str::to_owned).collect())
 }

@@ -11,15 +11,16 @@ use hypertide_sql::{
     binder::schema::{ColumnDefinition, Schema, SessionFunction, TableDefinition, ViewDefinition},
     functions::find_function,
     nearest_name,
-    parser::fold,
+    parser::{
+        fold,
+        tree_walk::{SyntaxTree, WalkStepMut, walk_mut},
+    },
     pg_types::{
         catalog::{ResolvedFunction, catalog, resolve_function},
         pg_type::PgType,
     },
 };
-use sqlparser::ast::{
-    Expr, ObjectName, Query, SetExpr, TableFactor, TableFunctionArgs, VisitMut, VisitorMut,
-};
+use sqlparser::ast::{Expr, ObjectName, SetExpr, TableFactor, TableFunctionArgs};
 
 use super::{
     frame::{CatalogUse, Frame},
@@ -29,11 +30,8 @@ use super::{
 use crate::{
     Error,
     access::{Object, Right},
-    planner::stored_table::StoredTable,
-    system_catalog::{
-        pg_catalog::{self, PG_CATALOG, object_names},
-        view_query, views,
-    },
+    planner::{catalog_function::entry::ConversionTypes, stored_table::StoredTable},
+    system_catalog::{pg_catalog, row_source::SystemTableContext, system_tables, view_query},
 };
 
 /// SQLSTATE of a table that does not exist.
@@ -58,10 +56,9 @@ pub(crate) struct SessionSchema<'a> {
 
 impl<'a> SessionSchema<'a> {
     /// Looks up the tables of a statement and of its views. References to computed rows become plain names of tables.
-    pub(crate) async fn load(frame: &'a Frame, query: &mut impl VisitMut) -> Self {
+    pub(crate) async fn load(frame: &'a Frame, query: &mut (dyn SyntaxTree + Send)) -> Self {
         let mut named = NamedTables { frame, names: Vec::new() };
-        // The visitor never stops early.
-        let _ = query.visit(&mut named);
+        named.add_tree(query);
         let mut tables = HashMap::with_capacity(named.names.len());
         while let Some(name) = named.names.pop() {
             if tables.contains_key(&name) {
@@ -69,7 +66,7 @@ impl<'a> SessionSchema<'a> {
             }
             let mut found = find_table(frame, name.0.as_deref(), &name.1).await;
             if let Ok(Some(FoundRelation::View(view))) = &mut found {
-                let _ = Arc::make_mut(view).query.visit(&mut named);
+                named.add_tree(&mut Arc::make_mut(view).query);
             }
             tables.insert(name, found);
         }
@@ -125,12 +122,13 @@ impl Schema for SessionSchema<'_> {
     /// Finds a function of the session. Functions of PostgreSQL have the argument and result types of its catalog; if there is
     /// a kernel, that one computes them.
     fn function(&self, name: &str, arguments: &[PgType]) -> Option<SessionFunction> {
-        let Frame { snapshot, path, rights, .. } = self.frame;
-        let udf = session_functions::find(name, self.frame)
-            .or_else(|| pg_catalog::find_function(name, &snapshot.image, path, rights));
-        let udf = Arc::new(udf?);
+        let Frame { snapshot, path, rights, engine, .. } = self.frame;
+        let found = session_functions::find(name, self.frame).or_else(|| {
+            pg_catalog::find_function(name, &snapshot.image, path, rights, engine.routines)
+        })?;
+        let udf = Arc::new(found.udf);
         self.frame.note_catalog_use(CatalogUse::Content);
-        if let Some((argument, result)) = object_names::signature(name) {
+        if let Some(ConversionTypes { argument, result }) = found.conversion {
             return Some(SessionFunction { udf, arguments: vec![argument], result });
         }
         if catalog().procedures(name).is_empty() {
@@ -166,16 +164,16 @@ async fn find_table(frame: &Frame, schema: Option<&str>, name: &str) -> Found {
     let Some(schema) = schema.or_else(|| frame.path.schema_of(snapshot.defining(), name)) else {
         return Ok(None);
     };
-    let rows = if schema == PG_CATALOG {
-        pg_catalog::find_table(
-            name,
-            &snapshot.image,
+    let rows = if system_tables::is_system_schema(schema) {
+        let context = SystemTableContext {
+            snapshot,
             rights,
-            &engine.backends,
-            &frame.facts.settings,
-        )?
-    } else if views::is_schema(schema) {
-        views::find_view(schema, name, engine.catalog.as_ref(), snapshot, rights).await?
+            settings: &frame.facts.settings,
+            backends: &engine.backends,
+            catalog: engine.catalog.as_ref(),
+            routines: engine.routines,
+        };
+        system_tables::read_table(schema, name, &context).await?
     } else {
         let catalog = &snapshot.defining().catalog;
         let Some(relation) = catalog.relation_named(schema, name) else { return Ok(None) };
@@ -249,20 +247,20 @@ impl NamedTables<'_> {
             _ => {}
         }
     }
-}
 
-impl VisitorMut for NamedTables<'_> {
-    type Break = ();
-
-    fn pre_visit_query(&mut self, query: &mut Query) -> ControlFlow<()> {
-        self.add_bodies(&query.body);
-        ControlFlow::Continue(())
+    fn add_tree(&mut self, tree: &mut dyn SyntaxTree) {
+        let _: ControlFlow<()> = walk_mut(tree, |step| {
+            match step {
+                WalkStepMut::Query(query) => self.add_bodies(&query.body),
+                WalkStepMut::TableFactor(factor) => self.add_factor(factor),
+                WalkStepMut::ExprEnd(_) => {}
+            }
+            ControlFlow::Continue(())
+        });
     }
 
-    fn pre_visit_table_factor(&mut self, factor: &mut TableFactor) -> ControlFlow<()> {
-        let TableFactor::Table { name, args, alias, .. } = factor else {
-            return ControlFlow::Continue(());
-        };
+    fn add_factor(&mut self, factor: &mut TableFactor) {
+        let TableFactor::Table { name, args, alias, .. } = factor else { return };
         if let (Some(TableFunctionArgs { args: arguments, .. }), [only]) =
             (&args, name.0.as_slice())
             && let Some(only) = only.as_ident()
@@ -276,6 +274,5 @@ impl VisitorMut for NamedTables<'_> {
             // The parser takes the table of `ONLY table` for an alias.
             self.names.extend(alias.as_ref().map(|alias| (None, fold(&alias.name))));
         }
-        ControlFlow::Continue(())
     }
 }

@@ -25,14 +25,14 @@ use hypertide_meta::{Image, catalog::Table};
 use hypertide_proto::ids::TableId;
 use hypertide_sql::{
     binder::{
-        statement::{Action, BoundChange, Part, first_change},
+        statement::{Action, BoundChange, Part},
         tree::BoundQuery,
     },
-    parser::{table_name, unsupported_statement},
+    parser::{StatementProperties, first_change, table_name},
     pg_types::pg_type::PgType,
 };
 use hypertide_storage::batch::bytes_of;
-use sqlparser::ast::{SetExpr, Statement as Ast, TableFactor, TableObject, Values};
+use sqlparser::ast::{Statement as Ast, TableFactor, TableObject, Values};
 
 use super::{
     describe::Description,
@@ -105,6 +105,7 @@ pub(crate) async fn run(
     prepared: &Prepared,
     values: Vec<ScalarValue>,
 ) -> Result<Reply, Error> {
+    let StatementProperties { tag: command, returns_rows, .. } = prepared.statement.properties();
     let write_id = session.take_write_id()?;
     let tag: Option<WriteTag> = write_id.map(|id| (id, content_hash(&prepared.sql, &values)));
     let path = session.search_path();
@@ -115,10 +116,9 @@ pub(crate) async fn run(
     };
     let Some(table) = table.filter(|table| !adds_rows_only(ast, table)) else {
         // The table does not exist, or no other transaction can be in the way.
-        return Box::pin(once(session, ast, &values, tag)).await;
+        return Box::pin(once(session, ast, command, &values, tag)).await;
     };
     let mut attempts = Attempts::begin(session, table.id).await;
-    let (command, returns_rows) = command_of(ast);
     let is_transaction = tag.is_none() && session.status() == TransactionStatus::Idle;
     if is_transaction
         && in_group::may_join(ast, &table)
@@ -127,7 +127,7 @@ pub(crate) async fn run(
         return Ok(Reply::Done(format!("{command} {rows}")));
     }
     loop {
-        match Box::pin(once(session, ast, &values, tag)).await {
+        match Box::pin(once(session, ast, command, &values, tag)).await {
             Err(error) => {
                 let attempts = &mut attempts;
                 let failed = result_of_failed(session, error, attempts, tag, command, returns_rows);
@@ -169,28 +169,11 @@ fn changed_table(ast: &Ast, image: &Image, path: &SearchPath) -> Option<Arc<Tabl
     find_named(image, schema.as_deref(), &name, path).ok()
 }
 
-/// Returns the command tag of a statement without the number of rows, and whether it returns rows.
-pub(crate) fn command_of(ast: &Ast) -> (&'static str, bool) {
-    match ast {
-        Ast::Insert(insert) => ("INSERT 0", insert.returning.is_some()),
-        Ast::Update(update) => ("UPDATE", update.returning.is_some()),
-        Ast::Delete(delete) => ("DELETE", delete.returning.is_some()),
-        Ast::Merge(_) => ("MERGE", false),
-        Ast::Query(query) => match query.body.as_ref() {
-            SetExpr::Insert(change)
-            | SetExpr::Update(change)
-            | SetExpr::Delete(change)
-            | SetExpr::Merge(change) => command_of(change),
-            _ => ("SELECT", true),
-        },
-        _ => ("", false),
-    }
-}
-
-/// Runs the statement at a new snapshot.
+/// Runs the statement at a new snapshot. `command` is its command tag.
 async fn once(
     session: &mut Session,
     ast: &Ast,
+    command: &'static str,
     values: &[ScalarValue],
     tag: Option<WriteTag>,
 ) -> Result<Reply, Error> {
@@ -214,7 +197,6 @@ async fn once(
         literals: literals_of(ast),
         written: BTreeSet::new(),
     };
-    let (command, _) = command_of(ast);
     for step in &bound.steps {
         let done = statement.run(&mut writer, &step.part).await?;
         if let (Some(table), Some((_, rows))) = (&step.rows, done.returned) {
@@ -335,9 +317,6 @@ pub(crate) async fn describe(
     ast: &Ast,
     hints: &[Option<PgType>],
 ) -> Result<Description, Error> {
-    if first_change(ast).is_none() {
-        return Err(unsupported_statement(ast).into());
-    }
     let bound = plan_query::bind_change(frame, ast, hints.to_vec()).await?;
     let query = match bound.body {
         Part::Query(query) => Some(query),

@@ -4,7 +4,7 @@ pub(crate) mod alter_table;
 mod column_definition;
 mod constraints;
 pub(crate) mod create_table;
-mod create_table_as;
+pub(crate) mod create_table_as;
 pub(crate) mod drop;
 mod new_constraints;
 mod sequence;
@@ -13,71 +13,88 @@ mod view;
 
 use std::collections::BTreeSet;
 
-use datafusion::common::ScalarValue;
 use hypertide_meta::catalog::{Command, Relation, RelationChange, RelationHeader};
 use hypertide_proto::schema::NAME_BYTES_MAX;
 use hypertide_sql::{
     binder::tree::OutputColumn,
-    parser::definition::{CommentTarget, DefiningStatement},
+    parser::definition::{
+        AlterSequence, CommentOn, CommentTarget, CreateSequence, CreateView, RenameView,
+    },
 };
 use sqlparser::ast::ObjectName;
 
 use crate::{
-    Error, Reply, Session,
+    Error, Session,
     session::{
         Frame,
         resolve_table::{find_relation, new_header},
     },
 };
 
-/// Runs a definition that was parsed from `sql`. `values` are those of its parameters.
-pub(crate) async fn run(
+/// Runs a CREATE VIEW that was parsed from `sql`.
+pub(super) async fn create_view(
     session: &mut Session,
-    definition: &DefiningStatement,
+    create: &CreateView,
     sql: &str,
-    values: &[ScalarValue],
-) -> Result<Reply, Error> {
+) -> Result<(), Error> {
     let frame = session.frame().await?;
-    let change = match definition {
-        DefiningStatement::CreateTableAs(create) => {
-            return create_table_as::run(session, &frame, create, values).await;
-        }
-        DefiningStatement::CreateView(create) => Some(view::create(&frame, create, sql).await?),
-        DefiningStatement::RenameView { name, if_exists, to } => {
-            let view = find_or_skip(session, &frame, name, *if_exists)?;
-            view.map(|view| view::rename(view, to)).transpose()?
-        }
-        DefiningStatement::CreateSequence { name, if_not_exists, clauses } => {
-            let header = new_or_skip(session, &frame, name, *if_not_exists)?;
-            header.map(|header| sequence::create(&frame, header, clauses)).transpose()?
-        }
-        DefiningStatement::AlterSequence { name, if_exists, clauses } => {
-            let sequence = find_or_skip(session, &frame, name, *if_exists)?;
-            sequence.map(|sequence| sequence::alter(&frame, sequence, clauses)).transpose()?
-        }
-        DefiningStatement::Comment { relation, target, text } => {
-            Some(comment(&frame, relation, target, text.clone())?)
-        }
-    };
-    if let Some(change) = change {
-        session.propose(Command::ChangeRelation(Box::new(change))).await?;
-    }
-    Ok(Reply::Done(definition.tag().into()))
+    propose_change(session, view::create(&frame, create, sql).await?).await
 }
 
-fn comment(
-    frame: &Frame,
-    name: &ObjectName,
-    target: &CommentTarget,
-    text: Option<String>,
-) -> Result<RelationChange, Error> {
+/// Runs ALTER VIEW … RENAME TO.
+pub(super) async fn rename_view(session: &mut Session, rename: &RenameView) -> Result<(), Error> {
+    let frame = session.frame().await?;
+    match find_or_skip(session, &frame, &rename.name, rename.if_exists)? {
+        Some(view) => propose_change(session, view::rename(view, &rename.to)?).await,
+        None => Ok(()),
+    }
+}
+
+/// Runs CREATE SEQUENCE.
+pub(super) async fn create_sequence(
+    session: &mut Session,
+    create: &CreateSequence,
+) -> Result<(), Error> {
+    let frame = session.frame().await?;
+    match new_or_skip(session, &frame, &create.name, create.if_not_exists)? {
+        Some(header) => {
+            propose_change(session, sequence::create(&frame, header, &create.clauses)?).await
+        }
+        None => Ok(()),
+    }
+}
+
+/// Runs ALTER SEQUENCE.
+pub(super) async fn alter_sequence(
+    session: &mut Session,
+    alter: &AlterSequence,
+) -> Result<(), Error> {
+    let frame = session.frame().await?;
+    match find_or_skip(session, &frame, &alter.name, alter.if_exists)? {
+        Some(found) => {
+            propose_change(session, sequence::alter(&frame, found, &alter.clauses)?).await
+        }
+        None => Ok(()),
+    }
+}
+
+/// Runs COMMENT ON.
+pub(super) async fn comment(session: &mut Session, comment: &CommentOn) -> Result<(), Error> {
+    let CommentOn { relation: name, target, text } = comment;
+    let frame = session.frame().await?;
     let relation = find_relation(&frame.snapshot.image, name, &frame.path)?;
     let column = match target {
         CommentTarget::Relation(kind) if *kind == relation.kind() => None,
         CommentTarget::Relation(kind) => return Err(Error::wrong_kind(relation.name(), kind)),
         CommentTarget::Column(column) => Some(column.clone()),
     };
-    Ok(RelationChange::SetComment { relation: relation.id(), column, text })
+    let change = RelationChange::SetComment { relation: relation.id(), column, text: text.clone() };
+    propose_change(session, change).await
+}
+
+async fn propose_change(session: &mut Session, change: RelationChange) -> Result<(), Error> {
+    session.propose(Command::ChangeRelation(Box::new(change))).await?;
+    Ok(())
 }
 
 /// Finds a relation. With `if_exists`, a missing one gives a notice and `None`.

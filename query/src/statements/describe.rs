@@ -4,11 +4,10 @@ use std::ops::ControlFlow;
 
 use arrow::datatypes::SchemaRef;
 use hypertide_sql::{
-    binder::statement::first_change,
-    parser::{Statement, definition::DefiningStatement, table_name},
+    parser::{Statement, first_change, table_name, tree_walk::walk_expressions},
     pg_types::{pg_type::PgType, type_names::named_type},
 };
-use sqlparser::ast::{Expr, Statement as Ast, Value, visit_expressions};
+use sqlparser::ast::{Expr, Statement as Ast, Value};
 
 use super::{change, prepared, query, run};
 use crate::{
@@ -24,30 +23,77 @@ pub(crate) type Description = (Vec<PgType>, Option<SchemaRef>);
 pub(crate) const PARAMETERS_MAX: usize = 65_535;
 
 /// Describes a statement.
+#[deny(clippy::wildcard_enum_match_arm, clippy::match_wildcard_for_single_variants)]
 pub(crate) async fn describe(
     session: &mut Session,
     statement: &Statement,
     sql: &str,
     hints: &[Option<PgType>],
 ) -> Result<Description, Error> {
-    let ast = match statement {
-        Statement::Show(name) => return Ok((Vec::new(), Some(run::show_schema(name.as_deref())))),
-        Statement::Definition(definition) => {
-            return describe_definition(session, definition, hints).await;
+    let (parameters, columns) = match statement {
+        Statement::Query(tree) | Statement::Explain(tree) => {
+            describe_tree(session, tree, sql, hints).await?
         }
-        Statement::Sql(ast) => ast.as_ref(),
-        _ => return Ok((Vec::new(), None)),
-    };
-    match ast {
-        Ast::Query(_) | Ast::Explain { .. } | Ast::Insert(_) => {}
-        Ast::Delete(_) | Ast::Update(_) | Ast::Merge(_) => {}
-        Ast::Execute { name: Some(name), .. } => {
+        Statement::Change(change) => describe_tree(session, &change.tree, sql, hints).await?,
+        Statement::Show(name) => (Vec::new(), Some(run::show_schema(name.as_deref()))),
+        Statement::Execute(name, _) => {
             let name = table_name(name)?.1;
             let inner = session.named.get(&name).ok_or_else(|| prepared::no_prepared(&name))?;
-            return Ok((Vec::new(), inner.columns.clone()));
+            (Vec::new(), inner.columns.clone())
         }
-        _ => return Ok((Vec::new(), None)),
-    }
+        Statement::CreateTableAs(create) => {
+            let frame = session.frame().await?;
+            let (query, _) =
+                plan_query::bind_defining_query(&frame, &create.query, hints.to_vec()).await?;
+            (query.parameters, None)
+        }
+        Statement::Empty
+        | Statement::Set(_)
+        | Statement::Reset(_)
+        | Statement::Discard
+        | Statement::DiscardSequences
+        | Statement::Begin(_)
+        | Statement::StartTransaction(_)
+        | Statement::Commit { .. }
+        | Statement::Rollback { .. }
+        | Statement::Savepoint(_)
+        | Statement::Release(_)
+        | Statement::RollbackTo(_)
+        | Statement::Prepare(_)
+        | Statement::Deallocate(_)
+        | Statement::Analyze
+        | Statement::Vacuum
+        | Statement::Unlisten
+        | Statement::Close
+        | Statement::CopyFrom(_)
+        | Statement::CopyTo(_)
+        | Statement::Call(_)
+        | Statement::Role(_)
+        | Statement::CreateExtension(_)
+        | Statement::CreateTable(_)
+        | Statement::AlterTable(_)
+        | Statement::TableOptions(_)
+        | Statement::Truncate(_)
+        | Statement::CreateIndex(_)
+        | Statement::CreateView(_)
+        | Statement::RenameView(_)
+        | Statement::CreateSequence(_)
+        | Statement::AlterSequence(_)
+        | Statement::Drop(..)
+        | Statement::Comment(_)
+        | Statement::Unsupported(_) => (Vec::new(), None),
+    };
+    debug_assert!(columns.is_none() || statement.properties().returns_rows);
+    Ok((parameters, columns))
+}
+
+/// Describes a query, a change of rows, or the EXPLAIN of either.
+async fn describe_tree(
+    session: &mut Session,
+    ast: &Ast,
+    sql: &str,
+    hints: &[Option<PgType>],
+) -> Result<Description, Error> {
     // The local copy of the catalog is usually recent enough for planning. If a name is missing there, it may be new,
     // and planning is repeated with a current snapshot.
     let near = session.near_snapshot();
@@ -59,20 +105,6 @@ pub(crate) async fn describe(
         }
         result => result,
     }
-}
-
-/// Describes a definition. Only the query of CREATE TABLE AS can have parameters.
-async fn describe_definition(
-    session: &mut Session,
-    definition: &DefiningStatement,
-    hints: &[Option<PgType>],
-) -> Result<Description, Error> {
-    let DefiningStatement::CreateTableAs(create) = definition else {
-        return Ok((Vec::new(), None));
-    };
-    let frame = session.frame().await?;
-    let (query, _) = plan_query::bind_defining_query(&frame, &create.query, hints.to_vec()).await?;
-    Ok((query.parameters, None))
 }
 
 async fn plan(frame: &Frame, ast: &Ast, hints: &[Option<PgType>]) -> Result<Description, Error> {
@@ -115,7 +147,7 @@ fn with_call_parameters(
 /// Returns the types that the client declared, plus those of parameters with a cast such as `$1::integer`.
 fn with_casts(ast: &Ast, hints: &[Option<PgType>]) -> Vec<Option<PgType>> {
     let mut types = hints.to_vec();
-    let _ = visit_expressions(ast, |expr| {
+    let _ = walk_expressions(ast, |expr| {
         if let Expr::Cast { expr, data_type, .. } = expr
             && let Expr::Value(value) = expr.as_ref()
             && let Value::Placeholder(name) = &value.value

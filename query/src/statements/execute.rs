@@ -10,7 +10,9 @@ use hypertide_sql::{
 use sqlparser::ast::{Expr, Value};
 
 use super::{copy::from::CopyIn, describe, record_batches, run, transaction};
-use crate::{Error, Prepared, Reply, Session, TransactionStatus, session::plan_query};
+use crate::{
+    Error, Prepared, Reply, Session, TransactionStatus, admin::registry, session::plan_query,
+};
 
 impl Session {
     /// Splits text into statements: a client of the simple query protocol may send several at once.
@@ -48,21 +50,21 @@ impl Session {
         self.note_statement(sql);
         let size = ParsedSize::of(sql);
         let memory = self.engine.reserve_for_parsing(size.tokens + size.tree)?;
-        let statement = Arc::new(parse(sql)?);
-        let ends_block = transaction::ends_block(&statement);
+        let statement = Arc::new(parse(sql, registry::has_effects)?);
+        let properties = statement.properties();
         memory.free();
-        match ends_block {
+        match properties.runs_in_failed_block {
             // A client can always end its transaction, which may free much memory.
             true => memory.grow(size.tree),
             false => memory.try_grow(size.tree)?,
         }
-        if self.status() == TransactionStatus::Failed && !ends_block {
+        if self.status() == TransactionStatus::Failed && !properties.runs_in_failed_block {
             return Err(failed_block());
         }
         let text = Arc::from(sql);
         self.note_text(&text);
         let memory = Arc::new(memory);
-        let sql = match statement.may_hold_password() {
+        let sql = match properties.may_hold_password {
             true => Arc::from(without_password(sql)),
             false => text,
         };
@@ -77,7 +79,7 @@ impl Session {
     ) -> Result<Reply, Error> {
         if self.status() == TransactionStatus::Failed {
             self.fail();
-            if !transaction::ends_block(&statement.statement) {
+            if !statement.statement.properties().runs_in_failed_block {
                 return Err(failed_block());
             }
         }

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use datafusion::common::ScalarValue;
 use hypertide_sql::{
-    parser::{ParsedSize, Statement, fold},
+    parser::{ParsedSize, PrepareStatement, fold, table_name},
     pg_types::{pg_type::PgType, type_names::named_type},
 };
-use sqlparser::ast::{DataType as SqlType, Expr, Ident, Statement as Ast};
+use sqlparser::ast::{DataType as SqlType, Expr, ObjectName};
 
 use super::{describe, run};
 use crate::{Error, Prepared, Reply, Session, session::plan_query};
@@ -15,17 +15,17 @@ use crate::{Error, Prepared, Reply, Session, session::plan_query};
 /// Runs PREPARE. The prepared statement is a part of `text`.
 pub(crate) async fn prepare(
     session: &mut Session,
-    name: &Ident,
-    types: &[SqlType],
-    (statement, text): (&Ast, &Arc<str>),
-) -> Result<Reply, Error> {
+    prepare: &PrepareStatement,
+    text: &Arc<str>,
+) -> Result<(), Error> {
+    let PrepareStatement { name, types, statement } = prepare;
     let declared = |sql_type: &SqlType| {
         let pg_type = PgType::of(named_type(sql_type)?.oid);
         Ok(Some(pg_type).filter(|pg_type| *pg_type != PgType::UNKNOWN))
     };
     let hints = types.iter().map(declared).collect::<Result<Vec<_>, Error>>()?;
     let memory = Arc::new(session.engine.reserve_for_parsing(ParsedSize::of(text).tree)?);
-    let statement = Arc::new(Statement::Sql(Box::new(statement.clone())));
+    let statement = Arc::clone(statement);
     let described = Box::pin(describe::describe(session, &statement, text, &hints)).await;
     let (parameters, columns) = described?;
     let name = fold(name);
@@ -36,19 +36,12 @@ pub(crate) async fn prepare(
     let sql = Arc::clone(text);
     let prepared = Prepared { sql, parameters, columns, statement, _memory: memory };
     session.named.insert(name, Arc::new(prepared));
-    Ok(Reply::Done("PREPARE".into()))
+    Ok(())
 }
 
-/// Runs DEALLOCATE.
-pub(crate) fn deallocate(session: &mut Session, name: &str) -> Result<Reply, Error> {
-    if name == "all" {
-        session.named.clear();
-        return Ok(Reply::Done("DEALLOCATE ALL".into()));
-    }
-    match session.named.remove(name) {
-        Some(_) => Ok(Reply::Done("DEALLOCATE".into())),
-        None => Err(no_prepared(name)),
-    }
+/// Runs DEALLOCATE of one statement.
+pub(crate) fn deallocate(session: &mut Session, name: &str) -> Result<(), Error> {
+    session.named.remove(name).map(drop).ok_or_else(|| no_prepared(name))
 }
 
 /// The error for a prepared statement that does not exist.
@@ -59,10 +52,11 @@ pub(crate) fn no_prepared(name: &str) -> Error {
 /// Runs EXECUTE. `outer` are the values of its own parameters.
 pub(crate) async fn execute(
     session: &mut Session,
-    name: &str,
+    name: &ObjectName,
     arguments: &[Expr],
     outer: &[ScalarValue],
 ) -> Result<Reply, Error> {
+    let name = &table_name(name)?.1;
     let prepared = session.named.get(name).map(Arc::clone).ok_or_else(|| no_prepared(name))?;
     let (wanted, found) = (prepared.parameters.len(), arguments.len());
     if wanted != found {

@@ -6,10 +6,10 @@ mod explain;
 use std::{ops::ControlFlow, sync::Arc};
 
 use datafusion::{common::ScalarValue, execution::SendableRecordBatchStream};
-use hypertide_sql::parser::unsupported_statement;
-use sqlparser::ast::{SetExpr, Statement as Ast, visit_relations};
+use hypertide_sql::parser::{tree_walk::walk_relations, unsupported_statement};
+use sqlparser::ast::{SetExpr, Statement as Ast};
 
-use super::stale_snapshot_retry::StaleSnapshotRetry;
+use super::{run::uncounted_rows, stale_snapshot_retry::StaleSnapshotRetry};
 use crate::{
     Error, Prepared, Reply, Session,
     admin::call,
@@ -27,7 +27,7 @@ pub(crate) async fn run(
     values: Vec<ScalarValue>,
 ) -> Result<Reply, Error> {
     if let Some(rows) = cached_execution::run(session, prepared, &values).await? {
-        return Ok(reply(rows));
+        return Ok(reply(prepared, rows));
     }
     Box::pin(run_planned(session, ast, prepared, values)).await
 }
@@ -59,8 +59,11 @@ async fn run_planned(
         frame.add_computed(tables);
     }
     match explain {
-        Some(explain) => explain.run(&frame, &query, &values).await,
-        None => Ok(reply(plan_query(&frame, &query, &values).await?.execute(&frame.ctx).await?)),
+        Some(explain) => Ok(uncounted_rows(prepared, explain.run(&frame, &query, &values).await?)),
+        None => Ok(reply(
+            prepared,
+            plan_query(&frame, &query, &values).await?.execute(&frame.ctx).await?,
+        )),
     }
 }
 
@@ -73,7 +76,10 @@ async fn run_plain(
 ) -> Result<Reply, Error> {
     if session.repeats_reads() {
         let frame = session.frame().await?;
-        return Ok(reply(plan_query(&frame, query, &values).await?.execute(&frame.ctx).await?));
+        return Ok(reply(
+            prepared,
+            plan_query(&frame, query, &values).await?.execute(&frame.ctx).await?,
+        ));
     }
     if let Ast::Query(query) = query {
         session.admit_statement(prepared, query, &values).await?;
@@ -81,6 +87,7 @@ async fn run_plain(
     let (frame, plan) = plan_beside_barrier(session, query, &values).await?;
     let stream = plan.execute(&frame.ctx).await?;
     Ok(reply(
+        prepared,
         StaleSnapshotRetry::new(session, &frame, Arc::clone(&prepared.statement), values)
             .guard(stream),
     ))
@@ -96,7 +103,7 @@ async fn plan_beside_barrier(
     let local = session.near_snapshot();
     let local = session.frame_of(local)?;
     let planning = plan_query(&local, query, values);
-    let names_tables = visit_relations(query, |_| ControlFlow::Break(())).is_break();
+    let names_tables = walk_relations(query, |_| ControlFlow::Break(())).is_break();
     let (frame, plan) = if names_tables {
         tokio::join!(session.frame(), planning)
     } else {
@@ -116,8 +123,9 @@ async fn plan_beside_barrier(
     Ok((frame, plan))
 }
 
-fn reply(stream: SendableRecordBatchStream) -> Reply {
-    Reply::Rows { schema: stream.schema(), stream, tag: "SELECT", counted: true }
+fn reply(prepared: &Prepared, stream: SendableRecordBatchStream) -> Reply {
+    let tag = prepared.statement.properties().tag;
+    Reply::Rows { schema: stream.schema(), stream, tag, counted: true }
 }
 
 /// Refuses queries that would write or lock rows.

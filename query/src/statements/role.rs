@@ -11,7 +11,7 @@ use hypertide_sql::{
 };
 
 use crate::{
-    Error, Reply, Session,
+    Error, Session,
     access::{Object, right_of_command},
     write::writer::blocking,
 };
@@ -62,11 +62,15 @@ fn resolve(role: &RoleName, session: &Session) -> String {
     }
 }
 
-/// Runs a statement about roles.
-pub(super) async fn run(session: &mut Session, statement: &RoleStatement) -> Result<Reply, Error> {
+/// Runs a statement about roles. `tag` names it in a refusal.
+pub(super) async fn run(
+    session: &mut Session,
+    statement: &RoleStatement,
+    tag: &str,
+) -> Result<(), Error> {
     let command = command_of(session, statement).await?;
     let rights = session.rights(&session.engine.catalog.image())?;
-    rights.check(right_of_command(&command, &rights), Object::Statement(statement.tag()))?;
+    rights.check(right_of_command(&command, &rights), Object::Statement(tag))?;
     if let Command::DropRole { names, .. } = &command
         && names.iter().any(|name| name == rights.name() || *name == session.user)
     {
@@ -77,7 +81,7 @@ pub(super) async fn run(session: &mut Session, statement: &RoleStatement) -> Res
             session.notice(if warning { "WARNING" } else { "NOTICE" }, "00000", text);
         }
     }
-    Ok(Reply::Done(statement.tag().to_owned()))
+    Ok(())
 }
 
 /// Converts attributes to changes of the catalog.

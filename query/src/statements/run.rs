@@ -7,205 +7,145 @@ use arrow::{
     datatypes::{DataType, Field, Schema, SchemaRef},
 };
 use datafusion::common::ScalarValue;
-use hypertide_sql::{
-    binder::statement::first_change,
-    parser::{
-        Statement, fold,
-        set::{Set, SettingScope},
-        table_name, unsupported_statement,
-    },
+use hypertide_sql::parser::{
+    CheckedAt, Statement, StatementEffect, fold,
+    set::{Set, SettingScope},
 };
-use sqlparser::ast::{Ident, ObjectType, Statement as Ast};
+use sqlparser::ast::Ident;
 
 use super::{
     change, copy,
-    ddl::{
-        self, alter_table, create_table,
-        drop::{self, DropOptions},
-        table_options,
-    },
+    ddl::{self, alter_table, create_table, create_table_as, drop, table_options},
     prepared, query, role, transaction,
 };
 use crate::{
     Error, Prepared, Reply, Session, Settings, TransactionStatus,
-    access::{Object, Right, tag_for_superusers},
+    access::{Object, Right},
     admin::call,
     planner::reusable_query::single_batch,
     session::{change_setting::set_one, exported_snapshots, roles::follow_authorization},
 };
 
-/// Executes a prepared statement.
+/// Executes a prepared statement. Unless its kind returns a reply of its own, the reply is its command tag.
 ///
 /// The futures of all kinds are boxed: otherwise each statement would allocate and copy the state of the largest.
+#[deny(clippy::wildcard_enum_match_arm, clippy::match_wildcard_for_single_variants)]
 pub(crate) async fn run(
     session: &mut Session,
     prepared: &Prepared,
     values: Vec<ScalarValue>,
 ) -> Result<Reply, Error> {
-    check_access(session, &prepared.statement)?;
-    if let Some(change) = change_of(&prepared.statement) {
-        session.check_writable(change)?;
-    }
+    let Prepared { statement, sql, .. } = prepared;
+    check_access(session, statement)?;
     session.note_running(prepared);
-    match prepared.statement.as_ref() {
-        Statement::Empty => Ok(Reply::Empty),
-        Statement::Set(set) => run_set(session, set),
-        Statement::Reset(name) => {
-            match name {
-                Some(name) => {
-                    session.settings.reset(name)?;
-                    follow_authorization(&mut session.settings, name, SettingScope::Session)?;
-                }
-                None => session.settings.reset_all(),
+    let mut tag = statement.properties().tag;
+    match statement.as_ref() {
+        Statement::Empty => return Ok(Reply::Empty),
+        Statement::Set(set) => run_set(session, set)?,
+        Statement::Reset(Some(name)) => reset(session, name)?,
+        Statement::Reset(None) => session.settings.reset_all(),
+        Statement::Show(name) => return show(session, prepared, name.as_deref()),
+        Statement::Discard => discard_all(session)?,
+        Statement::DiscardSequences => session.taken_values.clear(),
+        Statement::Begin(modes) | Statement::StartTransaction(modes) => {
+            transaction::begin(session, modes)?;
+        }
+        Statement::Commit { chain: true } | Statement::Rollback { chain: true } => {
+            return Err(Error::unsupported("AND CHAIN"));
+        }
+        Statement::Commit { chain: false } => {
+            if !Box::pin(transaction::commit(session)).await? {
+                tag = "ROLLBACK";
             }
-            Ok(Reply::Done("RESET".into()))
         }
-        Statement::Show(name) => show(session, name.as_deref()),
-        Statement::Discard => {
-            session.settings.reset_all();
-            session.reset_roles()?;
-            session.named.clear();
-            session.taken_values.clear();
-            Ok(Reply::Done("DISCARD ALL".into()))
+        Statement::Rollback { chain: false } => Box::pin(transaction::rollback(session)).await,
+        Statement::Savepoint(name) => transaction::savepoint(session, name)?,
+        Statement::Release(name) => transaction::release(session, name)?,
+        Statement::RollbackTo(name) => Box::pin(transaction::rollback_to(session, name)).await?,
+        Statement::Prepare(prepare) => Box::pin(prepared::prepare(session, prepare, sql)).await?,
+        Statement::Execute(name, arguments) => {
+            return Box::pin(prepared::execute(session, name, arguments, &values)).await;
         }
-        Statement::DiscardSequences => {
-            session.taken_values.clear();
-            Ok(Reply::Done("DISCARD SEQUENCES".into()))
+        Statement::Deallocate(Some(name)) => prepared::deallocate(session, name)?,
+        Statement::Deallocate(None) => session.named.clear(),
+        Statement::Analyze | Statement::Vacuum | Statement::Unlisten | Statement::Close => {}
+        Statement::Query(tree) | Statement::Explain(tree) => {
+            return Box::pin(query::run(session, tree, prepared, values)).await;
         }
-        Statement::Copy(copy) if copy.from => {
-            Box::pin(copy::from::begin(session, copy, &prepared.sql)).await
+        Statement::Change(change) => {
+            return Box::pin(change::run(session, &change.tree, prepared, values)).await;
         }
-        Statement::Copy(copy) => Box::pin(copy::to::run(session, copy)).await,
-        Statement::TableOptions(options) => Box::pin(table_options::run(session, options)).await,
-        Statement::Role(statement) => Box::pin(role::run(session, statement)).await,
-        Statement::Definition(definition) => {
-            Box::pin(ddl::run(session, definition, &prepared.sql, &values)).await
+        Statement::CopyFrom(copy) => return Box::pin(copy::from::begin(session, copy, sql)).await,
+        Statement::CopyTo(copy) => return Box::pin(copy::to::run(session, copy)).await,
+        Statement::Call(function) => Box::pin(call::procedure(session, function, &values)).await?,
+        Statement::Role(statement) => Box::pin(role::run(session, statement, tag)).await?,
+        Statement::CreateExtension(name) => create_extension(session, name)?,
+        Statement::CreateTable(create) => Box::pin(create_table::run(session, create)).await?,
+        Statement::CreateTableAs(create) => {
+            return Box::pin(create_table_as::run(session, create, &values, tag)).await;
         }
-        Statement::Sql(ast) => run_sql(session, ast, prepared, values).await,
+        Statement::AlterTable(alter) => Box::pin(alter_table::run(session, alter)).await?,
+        Statement::TableOptions(options) => Box::pin(table_options::run(session, options)).await?,
+        Statement::Truncate(truncate) => Box::pin(drop::truncate(session, truncate)).await?,
+        Statement::CreateIndex(new) => Box::pin(create_table::create_index(session, new)).await?,
+        Statement::CreateView(view) => Box::pin(ddl::create_view(session, view, sql)).await?,
+        Statement::RenameView(rename) => Box::pin(ddl::rename_view(session, rename)).await?,
+        Statement::CreateSequence(new) => Box::pin(ddl::create_sequence(session, new)).await?,
+        Statement::AlterSequence(alter) => Box::pin(ddl::alter_sequence(session, alter)).await?,
+        Statement::Drop(kind, relations) => Box::pin(drop::run(session, *kind, relations)).await?,
+        Statement::Comment(comment) => Box::pin(ddl::comment(session, comment)).await?,
+        Statement::Unsupported(error) => return Err(error.as_ref().clone().into()),
     }
+    Ok(Reply::Done(tag.to_owned()))
 }
 
-/// Refuses a statement that is not supported, or that the session's role may not run.
+/// Refuses a statement that the session's role may not run, and one that writes in a read-only transaction.
 fn check_access(session: &Session, statement: &Statement) -> Result<(), Error> {
-    let superuser_tag = tag_for_superusers(statement)?;
+    // Its own error comes first, whatever the state of the role.
+    if matches!(statement, Statement::Unsupported(_)) {
+        return Ok(());
+    }
+    let properties = statement.properties();
     let image = session.engine.catalog.image();
     session.check_login(&image)?;
-    match superuser_tag {
-        Some(tag) => session.rights(&image)?.check(Right::Define, Object::Statement(tag)),
-        None => Ok(()),
+    match properties.rights {
+        CheckedAt::Start(name) => {
+            session.rights(&image)?.check(Right::Define, Object::Statement(name))?;
+        }
+        CheckedAt::Nowhere | CheckedAt::Names | CheckedAt::Command => {}
+    }
+    match properties.effect {
+        StatementEffect::Writes(name) => session.check_writable(name),
+        StatementEffect::Reads | StatementEffect::Session(_) => Ok(()),
     }
 }
 
-/// Returns the command tag of a statement that a read-only transaction refuses.
-fn change_of(statement: &Statement) -> Option<&'static str> {
-    let ast = match statement {
-        Statement::Copy(copy) => return copy.from.then_some("COPY FROM"),
-        Statement::TableOptions(_) => return Some("ALTER TABLE"),
-        Statement::Role(statement) => return Some(statement.tag()),
-        Statement::Definition(definition) => return Some(definition.tag()),
-        Statement::Sql(ast) => ast.as_ref(),
-        _ => return None,
-    };
-    if let Some(change) = first_change(ast) {
-        return Some(change::command_of(change).0.trim_end_matches(" 0"));
-    }
-    Some(match ast {
-        Ast::AlterTable(_) => "ALTER TABLE",
-        Ast::CreateTable(_) => "CREATE TABLE",
-        Ast::CreateIndex(_) => "CREATE INDEX",
-        Ast::CreateExtension(_) => "CREATE EXTENSION",
-        Ast::Drop { object_type: ObjectType::Table, .. } => "DROP TABLE",
-        Ast::Drop { object_type: ObjectType::View, .. } => "DROP VIEW",
-        Ast::Drop { object_type: ObjectType::Sequence, .. } => "DROP SEQUENCE",
-        Ast::Truncate(_) => "TRUNCATE TABLE",
-        _ => return None,
-    })
+fn reset(session: &mut Session, name: &str) -> Result<(), Error> {
+    session.settings.reset(name)?;
+    follow_authorization(&mut session.settings, name, SettingScope::Session)
 }
 
-async fn run_sql(
-    session: &mut Session,
-    ast: &Ast,
-    prepared: &Prepared,
-    values: Vec<ScalarValue>,
-) -> Result<Reply, Error> {
-    match ast {
-        _ if first_change(ast).is_some() => {
-            Box::pin(change::run(session, ast, prepared, values)).await
-        }
-        Ast::Query(_) | Ast::Explain { .. } => {
-            Box::pin(query::run(session, ast, prepared, values)).await
-        }
-        _ => Box::pin(run_utility(session, ast, prepared, values)).await,
-    }
-}
-
-/// Runs a statement that is neither a query nor a change of rows.
-async fn run_utility(
-    session: &mut Session,
-    ast: &Ast,
-    prepared: &Prepared,
-    values: Vec<ScalarValue>,
-) -> Result<Reply, Error> {
-    let done = |tag: &str| Ok(Reply::Done(tag.to_owned()));
-    match ast {
-        Ast::StartTransaction { modes, begin, .. } => {
-            transaction::begin(session, modes, if *begin { "BEGIN" } else { "START TRANSACTION" })
-        }
-        Ast::Commit { chain: false, .. } => transaction::commit(session).await,
-        Ast::Rollback { chain: false, savepoint: None } => Ok(transaction::rollback(session).await),
-        Ast::Rollback { savepoint: Some(name), .. } => {
-            transaction::rollback_to(session, name).await
-        }
-        Ast::Savepoint { name } => transaction::savepoint(session, name),
-        Ast::ReleaseSavepoint { name } => transaction::release(session, name),
-        Ast::AlterTable(alter) => alter_table::run(session, alter).await,
-        Ast::CreateTable(create) => create_table::run(session, create).await,
-        Ast::Drop { object_type, if_exists, names, cascade, .. } => {
-            drop::run(
-                session,
-                *object_type,
-                names,
-                DropOptions { if_exists: *if_exists, cascade: *cascade },
-            )
-            .await
-        }
-        Ast::Truncate(truncate) => drop::truncate(session, truncate).await,
-        Ast::CreateIndex(index) => create_table::create_index(session, index).await,
-        Ast::CreateExtension(extension) => create_extension(session, &extension.name),
-        Ast::Call(function) => {
-            call::procedure(session, function, &values).await?;
-            done("CALL")
-        }
-        Ast::Analyze(_) => done("ANALYZE"),
-        Ast::Vacuum(_) => done("VACUUM"),
-        Ast::UNLISTEN { .. } => done("UNLISTEN"),
-        Ast::Close { .. } => done("CLOSE CURSOR"),
-        Ast::Prepare { name, data_types, statement } => {
-            let part = (statement.as_ref(), &prepared.sql);
-            prepared::prepare(session, name, data_types, part).await
-        }
-        Ast::Execute { name: Some(name), parameters, .. } => {
-            let name = table_name(name)?.1;
-            prepared::execute(session, &name, parameters, &values).await
-        }
-        Ast::Deallocate { name, .. } => prepared::deallocate(session, &fold(name)),
-        other => Err(unsupported_statement(other).into()),
-    }
+fn discard_all(session: &mut Session) -> Result<(), Error> {
+    session.settings.reset_all();
+    session.reset_roles()?;
+    session.named.clear();
+    session.taken_values.clear();
+    Ok(())
 }
 
 /// Runs CREATE EXTENSION. The extensions that scripts for TimescaleDB create always exist, so that it only gives a
 /// notice.
-fn create_extension(session: &mut Session, name: &Ident) -> Result<Reply, Error> {
+fn create_extension(session: &mut Session, name: &Ident) -> Result<(), Error> {
     let name = fold(name);
     if !["timescaledb", "plpgsql"].contains(&name.as_str()) {
         return Err(Error::of("0A000", format_args!("extension \"{name}\" is not available")));
     }
     let message = format_args!("extension \"{name}\" already exists, skipping");
     session.notice("NOTICE", "42710", message);
-    Ok(Reply::Done("CREATE EXTENSION".into()))
+    Ok(())
 }
 
-fn run_set(session: &mut Session, set: &Set) -> Result<Reply, Error> {
+fn run_set(session: &mut Session, set: &Set) -> Result<(), Error> {
     match set {
         Set::Nothing => {}
         Set::Snapshot(name) => exported_snapshots::import(session, name)?,
@@ -224,7 +164,7 @@ fn run_set(session: &mut Session, set: &Set) -> Result<Reply, Error> {
             }
         }
     }
-    Ok(Reply::Done("SET".into()))
+    Ok(())
 }
 
 fn warn_outside_block(session: &mut Session, what: &str) {
@@ -244,7 +184,7 @@ pub(crate) fn show_schema(name: Option<&str>) -> SchemaRef {
     Arc::new(Schema::new(fields))
 }
 
-fn show(session: &Session, name: Option<&str>) -> Result<Reply, Error> {
+fn show(session: &Session, prepared: &Prepared, name: Option<&str>) -> Result<Reply, Error> {
     let columns: Vec<ArrayRef> = match name {
         Some(name) => vec![Arc::new(StringArray::from(vec![session.settings.show(name)?]))],
         None => {
@@ -258,11 +198,11 @@ fn show(session: &Session, name: Option<&str>) -> Result<Reply, Error> {
         }
     };
     let batch = RecordBatch::try_new(show_schema(name), columns)?;
-    Ok(rows(batch, "SHOW", false))
+    Ok(uncounted_rows(prepared, batch))
 }
 
-/// Creates a reply from a single batch.
-pub(crate) fn rows(batch: RecordBatch, tag: &'static str, counted: bool) -> Reply {
-    let schema = batch.schema();
-    Reply::Rows { schema, stream: single_batch(batch), tag, counted }
+/// Creates a reply from a single batch. Its command tag has no number of rows.
+pub(super) fn uncounted_rows(prepared: &Prepared, batch: RecordBatch) -> Reply {
+    let tag = prepared.statement.properties().tag;
+    Reply::Rows { schema: batch.schema(), stream: single_batch(batch), tag, counted: false }
 }

@@ -32,7 +32,7 @@ pub(crate) struct StaleSnapshotRetry {
 }
 
 impl StaleSnapshotRetry {
-    /// Prepares to repeat a query that runs in this frame. It must be a [`Statement::Sql`].
+    /// Prepares to repeat a query that runs in this frame. It must be a [`Statement::Query`].
     pub(crate) fn new(
         session: &Session,
         frame: &Frame,
@@ -73,7 +73,7 @@ impl StaleSnapshotRetry {
 
     async fn run(&mut self) -> Result<SendableRecordBatchStream, Error> {
         let frame = self.session.fresh_frame(self.own.clone(), self.deadline).await?;
-        let Statement::Sql(query) = &*self.statement else {
+        let Statement::Query(query) = &*self.statement else {
             unreachable!("only queries are repeated")
         };
         plan_query(&frame, query, &self.values).await?.execute(&frame.ctx).await

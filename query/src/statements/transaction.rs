@@ -1,36 +1,21 @@
 //! BEGIN, COMMIT, ROLLBACK and savepoints, and the end of the implicit block that statements of one message share.
 
-use hypertide_sql::parser::{Statement, fold, set::SettingScope};
-use sqlparser::ast::{
-    Ident, Statement as Ast, TransactionAccessMode, TransactionIsolationLevel, TransactionMode,
-};
+use hypertide_sql::parser::{fold, set::SettingScope};
+use sqlparser::ast::{Ident, TransactionAccessMode, TransactionIsolationLevel, TransactionMode};
 
 use crate::{
-    Error, Reply, Session, TransactionStatus,
+    Error, Session, TransactionStatus,
     admin::compression,
     session::transaction_block::{Back, Ended, Rewritten},
     settings::{READ_COMMITTED, REPEATABLE_READ, no_serializable},
     write::writer::{Committed, Writer},
 };
 
-/// Returns true if a failed transaction block still accepts the statement.
-pub(crate) fn ends_block(statement: &Statement) -> bool {
-    match statement {
-        Statement::Sql(ast) => matches!(ast.as_ref(), Ast::Commit { .. } | Ast::Rollback { .. }),
-        Statement::Empty => true,
-        _ => false,
-    }
-}
-
-/// Runs BEGIN or START TRANSACTION; `tag` is the one that the client wrote.
-pub(crate) fn begin(
-    session: &mut Session,
-    modes: &[TransactionMode],
-    tag: &str,
-) -> Result<Reply, Error> {
+/// Runs BEGIN or START TRANSACTION.
+pub(crate) fn begin(session: &mut Session, modes: &[TransactionMode]) -> Result<(), Error> {
     if session.block.is_explicit() {
         session.notice("WARNING", "25001", "there is already a transaction in progress");
-        return Ok(Reply::Done(tag.into()));
+        return Ok(());
     }
     let modes: Vec<_> = modes.iter().map(mode).collect::<Result<_, _>>()?;
     if session.block.status() == TransactionStatus::Idle {
@@ -46,7 +31,7 @@ pub(crate) fn begin(
     for (name, value) in modes {
         session.settings.set(name, value, SettingScope::Local)?;
     }
-    Ok(Reply::Done(tag.into()))
+    Ok(())
 }
 
 /// Returns the setting and the value that a transaction mode stands for.
@@ -70,13 +55,13 @@ fn mode(mode: &TransactionMode) -> Result<(&'static str, &'static str), Error> {
     })
 }
 
-/// Runs COMMIT: one commit record for all writes and table changes of the block. A failed block is rolled back instead.
-pub(crate) async fn commit(session: &mut Session) -> Result<Reply, Error> {
+/// Runs COMMIT: one commit record for all writes and table changes of the block. Returns false after rolling back a
+/// failed block instead.
+pub(crate) async fn commit(session: &mut Session) -> Result<bool, Error> {
     if !session.block.is_explicit() {
         session.notice("WARNING", "25P01", "there is no transaction in progress");
     }
-    let committed = end(session).await?;
-    Ok(Reply::Done(if committed { "COMMIT" } else { "ROLLBACK" }.into()))
+    end(session).await
 }
 
 /// Ends the block. Returns true after committing its writes, and false after rolling back a failed block.
@@ -154,7 +139,7 @@ impl AtomicStatement {
 }
 
 /// Runs ROLLBACK.
-pub(crate) async fn rollback(session: &mut Session) -> Reply {
+pub(crate) async fn rollback(session: &mut Session) {
     if !session.block.is_explicit() {
         session.notice("WARNING", "25P01", "there is no transaction in progress");
     }
@@ -163,26 +148,25 @@ pub(crate) async fn rollback(session: &mut Session) -> Reply {
         let Ended { ddl, rewritten, .. } = session.block.end();
         rolled_back(session, ddl, rewritten).await;
     }
-    Reply::Done("ROLLBACK".into())
 }
 
 /// Runs SAVEPOINT.
-pub(crate) fn savepoint(session: &mut Session, name: &Ident) -> Result<Reply, Error> {
+pub(crate) fn savepoint(session: &mut Session, name: &Ident) -> Result<(), Error> {
     in_block(session, "SAVEPOINT")?;
     session.block.save(fold(name), &session.settings, &session.engine);
-    Ok(Reply::Done("SAVEPOINT".into()))
+    Ok(())
 }
 
 /// Runs RELEASE SAVEPOINT.
-pub(crate) fn release(session: &mut Session, name: &Ident) -> Result<Reply, Error> {
+pub(crate) fn release(session: &mut Session, name: &Ident) -> Result<(), Error> {
     in_block(session, "RELEASE SAVEPOINT")?;
     session.block.release(&fold(name))?;
-    Ok(Reply::Done("RELEASE".into()))
+    Ok(())
 }
 
 /// Runs ROLLBACK TO SAVEPOINT. Rows written before the savepoint are sent again under a new transaction, so that later
 /// statements can read them.
-pub(crate) async fn rollback_to(session: &mut Session, name: &Ident) -> Result<Reply, Error> {
+pub(crate) async fn rollback_to(session: &mut Session, name: &Ident) -> Result<(), Error> {
     in_block(session, "ROLLBACK TO SAVEPOINT")?;
     let Back { settings, ddl, rewritten } = session.block.go_back(&fold(name), &session.engine)?;
     session.settings = settings;
@@ -194,7 +178,7 @@ pub(crate) async fn rollback_to(session: &mut Session, name: &Ident) -> Result<R
         writer.flush_statement(session.commit_deadline()).await?;
         session.block.keep_writer(writer);
     }
-    Ok(Reply::Done("ROLLBACK".into()))
+    Ok(())
 }
 
 fn in_block(session: &Session, what: &str) -> Result<(), Error> {

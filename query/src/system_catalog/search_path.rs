@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 use hypertide_meta::{Image, catalog::DEFAULT_SCHEMA};
 
 use super::{
-    pg_catalog::{self, PG_CATALOG},
-    views,
+    pg_catalog::PG_CATALOG,
+    system_tables::{find_table, is_system_schema},
 };
 
 /// Stands for the schema that is named after the session's user.
@@ -31,7 +31,7 @@ impl SearchPath {
     /// Parses the setting `search_path` of a session of `user`.
     pub(crate) fn parse(setting: &str, user: &str) -> Self {
         // A user may have the name of a schema of views, such as `hypertide`. That schema is not the user's own.
-        let own = Some(user).filter(|user| *user != PG_CATALOG && !views::is_schema(user));
+        let own = Some(user).filter(|user| !is_system_schema(user));
         let named = split(setting).into_iter();
         let schemas = named.filter_map(|name| match name == USER_SCHEMA {
             true => own.map(str::to_owned),
@@ -67,14 +67,14 @@ impl SearchPath {
 }
 
 fn exists(image: &Image, schema: &str) -> bool {
-    [DEFAULT_SCHEMA, PG_CATALOG].contains(&schema)
-        || views::is_schema(schema)
+    schema == DEFAULT_SCHEMA
+        || is_system_schema(schema)
         || image.catalog.relations().any(|relation| relation.schema() == schema)
 }
 
 /// Returns true for a table of `pg_catalog` and for a view of the system, which no statement can change.
 pub(crate) fn is_system(schema: &str, name: &str) -> bool {
-    (schema == PG_CATALOG && pg_catalog::is_table(name)) || views::is_view(schema, name)
+    find_table(schema, name).is_some()
 }
 
 /// Splits a list of names at its commas. Names without quotes are folded to lower case.

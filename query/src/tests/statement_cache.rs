@@ -13,7 +13,7 @@ pub(super) fn is_reusable(cluster: &Cluster, session: &mut Session, sql: &str) -
         return false;
     }
     let Ok(prepared) = session.parse(sql) else { return false };
-    let Statement::Sql(ast) = &*prepared.statement else { return false };
+    let Statement::Query(ast) = &*prepared.statement else { return false };
     let Ast::Query(query) = &**ast else { return false };
     cluster.block_on(session.admit_statement(&prepared, query, &[])).expect("it is admitted");
     session.cached_statement(&prepared).is_some_and(|cached| cached.query.is_some())

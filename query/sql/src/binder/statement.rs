@@ -39,7 +39,7 @@ use super::{
 };
 use crate::{
     Error,
-    parser::fold,
+    parser::{change_in, fold},
     pg_types::{catalog::catalog, pg_type::PgType},
 };
 
@@ -108,33 +108,6 @@ pub fn bind_statement(
     let bound = binder.bind_statement(statement);
     let (steps, body) = bound.map_err(|error| error.into_error(environment.text))?;
     Ok(BoundStatement { steps, body, parameters: binder.parameter_types()? })
-}
-
-/// Returns the first change of a statement: that in its WITH clause, or the statement itself.
-#[must_use]
-pub fn first_change(statement: &Statement) -> Option<&Statement> {
-    let Statement::Query(query) = statement else { return Some(statement).filter(is_change) };
-    let with = query.with.iter().flat_map(|with| &with.cte_tables);
-    let mut bodies = with.map(|table| &table.query.body).chain([&query.body]);
-    bodies.find_map(|body| change_in(body))
-}
-
-fn is_change(statement: &&Statement) -> bool {
-    matches!(
-        statement,
-        Statement::Insert(_) | Statement::Update(_) | Statement::Delete(_) | Statement::Merge(_)
-    )
-}
-
-/// Returns the change that stands in place of a query.
-fn change_in(body: &SetExpr) -> Option<&Statement> {
-    match body {
-        SetExpr::Insert(change)
-        | SetExpr::Update(change)
-        | SetExpr::Delete(change)
-        | SetExpr::Merge(change) => Some(change),
-        _ => None,
-    }
 }
 
 /// State of the WITH clause of a statement that changes rows.

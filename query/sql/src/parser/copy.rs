@@ -409,8 +409,8 @@ mod tests {
     use crate::parser::{Statement, parse};
 
     fn copy(sql: &str) -> Result<Copy, Error> {
-        match parse(sql)? {
-            Statement::Copy(copy) => Ok(*copy),
+        match parse(sql, |_| false)? {
+            Statement::CopyFrom(copy) | Statement::CopyTo(copy) => Ok(*copy),
             other => panic!("{sql}: {other:?}"),
         }
     }

@@ -14,56 +14,11 @@ use sqlparser::{
 
 pub use self::sequence::SequenceClauses;
 use super::{
-    byte_position, fold,
+    Statement, byte_position, fold,
     syntax::{is_name, syntax_error},
     tokens::{expect, is_word, unexpected, word},
 };
 use crate::Error;
-
-/// A statement that defines a relation or a comment.
-#[derive(Clone, Debug)]
-pub enum DefiningStatement {
-    /// CREATE VIEW.
-    CreateView(CreateView),
-    /// CREATE TABLE AS, and SELECT INTO.
-    CreateTableAs(CreateTableAs),
-    /// `ALTER VIEW … RENAME TO`.
-    RenameView {
-        /// The view.
-        name: ObjectName,
-        /// True if a missing view is no error.
-        if_exists: bool,
-        /// Its new name.
-        to: String,
-    },
-    /// CREATE SEQUENCE.
-    CreateSequence {
-        /// The sequence.
-        name: ObjectName,
-        /// True if an existing relation of that name is no error.
-        if_not_exists: bool,
-        /// Its options.
-        clauses: SequenceClauses,
-    },
-    /// ALTER SEQUENCE.
-    AlterSequence {
-        /// The sequence.
-        name: ObjectName,
-        /// True if a missing sequence is no error.
-        if_exists: bool,
-        /// The options that change.
-        clauses: SequenceClauses,
-    },
-    /// COMMENT ON.
-    Comment {
-        /// The relation.
-        relation: ObjectName,
-        /// The part of the relation that gets the comment.
-        target: CommentTarget,
-        /// The comment; `None` to remove it.
-        text: Option<String>,
-    },
-}
 
 /// CREATE VIEW.
 #[derive(Clone, Debug)]
@@ -95,6 +50,50 @@ pub struct CreateTableAs {
     pub with_data: bool,
 }
 
+/// `ALTER VIEW … RENAME TO`.
+#[derive(Clone, Debug)]
+pub struct RenameView {
+    /// The view.
+    pub name: ObjectName,
+    /// True if a missing view is no error.
+    pub if_exists: bool,
+    /// Its new name.
+    pub to: String,
+}
+
+/// CREATE SEQUENCE.
+#[derive(Clone, Debug)]
+pub struct CreateSequence {
+    /// The sequence.
+    pub name: ObjectName,
+    /// True if an existing relation of that name is no error.
+    pub if_not_exists: bool,
+    /// Its options.
+    pub clauses: SequenceClauses,
+}
+
+/// ALTER SEQUENCE.
+#[derive(Clone, Debug)]
+pub struct AlterSequence {
+    /// The sequence.
+    pub name: ObjectName,
+    /// True if a missing sequence is no error.
+    pub if_exists: bool,
+    /// The options that change.
+    pub clauses: SequenceClauses,
+}
+
+/// COMMENT ON.
+#[derive(Clone, Debug)]
+pub struct CommentOn {
+    /// The relation.
+    pub relation: ObjectName,
+    /// The part of the relation that gets the comment.
+    pub target: CommentTarget,
+    /// The comment; `None` to remove it.
+    pub text: Option<String>,
+}
+
 /// The object of COMMENT ON.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CommentTarget {
@@ -104,36 +103,8 @@ pub enum CommentTarget {
     Column(String),
 }
 
-impl DefiningStatement {
-    /// Returns the command tag.
-    #[must_use]
-    pub const fn tag(&self) -> &'static str {
-        match self {
-            Self::CreateView(_) => "CREATE VIEW",
-            Self::CreateTableAs(_) => "CREATE TABLE AS",
-            Self::RenameView { .. } => "ALTER VIEW",
-            Self::CreateSequence { .. } => "CREATE SEQUENCE",
-            Self::AlterSequence { .. } => "ALTER SEQUENCE",
-            Self::Comment { .. } => "COMMENT",
-        }
-    }
-
-    /// Returns the query that the statement contains.
-    #[must_use]
-    pub fn query(&self) -> Option<&Query> {
-        match self {
-            Self::CreateView(CreateView { query, .. })
-            | Self::CreateTableAs(CreateTableAs { query, .. }) => Some(query),
-            _ => None,
-        }
-    }
-}
-
 /// Parses the statement. Returns `None` and consumes nothing if it is of another kind.
-pub(super) fn parse(
-    parser: &mut Parser<'_>,
-    sql: &str,
-) -> Result<Option<DefiningStatement>, Error> {
+pub(super) fn parse(parser: &mut Parser<'_>, sql: &str) -> Result<Option<Statement>, Error> {
     let mut reader = DefinitionReader { parser, sql };
     Ok(Some(if reader.words(&["create", "view"]) {
         reader.create_view(false)?
@@ -143,22 +114,22 @@ pub(super) fn parse(
         reader.rename_view()?
     } else if reader.words(&["create", "sequence"]) {
         let if_not_exists = reader.words(&["if", "not", "exists"]);
-        DefiningStatement::CreateSequence {
+        Statement::CreateSequence(Box::new(CreateSequence {
             if_not_exists,
             name: reader.new_name()?,
             clauses: reader.sequence_clauses()?,
-        }
+        }))
     } else if reader.words(&["alter", "sequence"]) {
         reader.alter_sequence()?
     } else if reader.words(&["comment", "on"]) {
         reader.comment()?
     } else {
-        return Ok(reader.create_table_as()?.map(DefiningStatement::CreateTableAs));
+        return Ok(reader.create_table_as()?.map(Statement::CreateTableAs));
     }))
 }
 
 /// Takes the INTO clause out of a query, and returns the equivalent CREATE TABLE AS; `None` if there is no such clause.
-pub(super) fn select_into(query: &mut Query) -> Result<Option<DefiningStatement>, Error> {
+pub(super) fn select_into(query: &mut Query) -> Result<Option<CreateTableAs>, Error> {
     let Some(SelectInto { temporary, unlogged, table: _, targets }) = take_into(&mut query.body)
     else {
         return Ok(None);
@@ -174,7 +145,7 @@ pub(super) fn select_into(query: &mut Query) -> Result<Option<DefiningStatement>
     let query = Box::new(query.clone());
     let create =
         CreateTableAs { name, if_not_exists: false, columns: Vec::new(), query, with_data: true };
-    Ok(Some(DefiningStatement::CreateTableAs(create)))
+    Ok(Some(create))
 }
 
 /// Takes the INTO clause of the first SELECT.
@@ -194,7 +165,7 @@ struct DefinitionReader<'p, 'a> {
 }
 
 impl<'a> DefinitionReader<'_, 'a> {
-    fn create_view(&mut self, or_replace: bool) -> Result<DefiningStatement, Error> {
+    fn create_view(&mut self, or_replace: bool) -> Result<Statement, Error> {
         let (name, columns) = (self.new_name()?, self.column_names()?);
         if self.words(&["with"]) {
             return Err(Error::unsupported("CREATE VIEW … WITH options"));
@@ -207,7 +178,7 @@ impl<'a> DefinitionReader<'_, 'a> {
         }
         let end = view_text::end_of_statement(self.sql)?;
         let start = byte_position(self.sql, start).map_or(end, |position| position - 1);
-        Ok(DefiningStatement::CreateView(CreateView {
+        Ok(Statement::CreateView(CreateView {
             name,
             or_replace,
             columns,
@@ -216,15 +187,15 @@ impl<'a> DefinitionReader<'_, 'a> {
         }))
     }
 
-    fn rename_view(&mut self) -> Result<DefiningStatement, Error> {
+    fn rename_view(&mut self) -> Result<Statement, Error> {
         let (if_exists, name) = (self.words(&["if", "exists"]), self.name()?);
         if !self.words(&["rename", "to"]) {
             return Err(Error::unsupported("ALTER VIEW without RENAME TO"));
         }
-        Ok(DefiningStatement::RenameView { name, if_exists, to: fold(&self.new_identifier()?) })
+        Ok(Statement::RenameView(RenameView { name, if_exists, to: fold(&self.new_identifier()?) }))
     }
 
-    fn alter_sequence(&mut self) -> Result<DefiningStatement, Error> {
+    fn alter_sequence(&mut self) -> Result<Statement, Error> {
         let (if_exists, name) = (self.words(&["if", "exists"]), self.name()?);
         if let Some(action) =
             ["rename", "owner", "set"].into_iter().find(|action| word(self.parser, action))
@@ -238,10 +209,10 @@ impl<'a> DefinitionReader<'_, 'a> {
         if clauses == SequenceClauses::default() {
             return Err(unexpected(self.parser, self.sql));
         }
-        Ok(DefiningStatement::AlterSequence { name, if_exists, clauses })
+        Ok(Statement::AlterSequence(Box::new(AlterSequence { name, if_exists, clauses })))
     }
 
-    fn comment(&mut self) -> Result<DefiningStatement, Error> {
+    fn comment(&mut self) -> Result<Statement, Error> {
         let kind = ["table", "view", "sequence"].into_iter().find(|kind| word(self.parser, kind));
         if kind.is_none() && !self.words(&["column"]) {
             let Token::Word(kind) = self.parser.peek_token().token else {
@@ -271,11 +242,11 @@ impl<'a> DefinitionReader<'_, 'a> {
             _ => return Err(unexpected(self.parser, self.sql)),
         };
         self.parser.advance_token();
-        Ok(DefiningStatement::Comment {
+        Ok(Statement::Comment(CommentOn {
             relation,
             target,
             text: Some(text).filter(|text| !text.is_empty()),
-        })
+        }))
     }
 
     fn create_table_as(&mut self) -> Result<Option<CreateTableAs>, Error> {

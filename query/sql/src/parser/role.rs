@@ -125,20 +125,6 @@ impl fmt::Debug for Password {
     }
 }
 
-impl RoleStatement {
-    /// Returns the command tag.
-    pub fn tag(&self) -> &'static str {
-        match self {
-            Self::Create { .. } => "CREATE ROLE",
-            Self::Alter { .. } => "ALTER ROLE",
-            Self::Drop { .. } => "DROP ROLE",
-            Self::Grant { grant: true, .. } => "GRANT ROLE",
-            Self::Grant { grant: false, .. } => "REVOKE ROLE",
-            Self::Reassign { .. } => "REASSIGN OWNED",
-        }
-    }
-}
-
 /// Parses a statement about roles. Returns `None` and consumes nothing if it is another one.
 pub(super) fn parse(parser: &mut Parser<'_>, sql: &str) -> Result<Option<RoleStatement>, Error> {
     let Token::Word(first) = parser.peek_token().token else { return Ok(None) };

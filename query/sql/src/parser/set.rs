@@ -306,7 +306,7 @@ mod tests {
     use crate::parser::parse;
 
     fn set(sql: &str) -> Set {
-        match parse(sql) {
+        match parse(sql, |_| false) {
             Ok(Statement::Set(set)) => set,
             other => panic!("{sql}: {other:?}"),
         }
@@ -374,7 +374,7 @@ mod tests {
     #[test]
     fn faults_are_syntax_errors() {
         for sql in ["SET", "SET x", "SET x =", "SET x = 1 2", "RESET", "DISCARD x", "SHOW a b"] {
-            assert_eq!(parse(sql).expect_err(sql).state.0, "42601", "{sql}");
+            assert_eq!(parse(sql, |_| false).expect_err(sql).state.0, "42601", "{sql}");
         }
     }
 }

@@ -16,8 +16,7 @@ use futures::{
     stream::{self, BoxStream},
 };
 use hypertide_meta::Image;
-use hypertide_sql::parser::Statement;
-use sqlparser::ast::Statement as Ast;
+use hypertide_sql::parser::StatementEffect;
 use tokio::{task::AbortHandle, time::timeout_at};
 use tonic::metadata::MetadataMap;
 
@@ -115,8 +114,8 @@ async fn set(session: &mut Session, sql: &str) -> Result<(), Error> {
 /// Plans a statement. Without an open session, refuses one that only has an effect on later statements.
 pub(super) async fn plan(session: &mut CallSession, sql: &str) -> Result<Prepared, Error> {
     let planned = session.prepare(sql, &[]).await?;
-    match session_statement(&planned.statement) {
-        Some(name) if !session.is_named() => {
+    match planned.statement.properties().effect {
+        StatementEffect::Session(name) if !session.is_named() => {
             let message = format!("{name} is not supported over Flight SQL without a session");
             let hint = format!(
                 "Each call has a session of its own. Use the actions of Flight SQL for transactions, \
@@ -125,27 +124,9 @@ pub(super) async fn plan(session: &mut CallSession, sql: &str) -> Result<Prepare
             );
             Err(Error::new(SqlState("0A000"), message).with_hint(hint))
         }
-        _ => Ok(planned),
-    }
-}
-
-/// Returns the name of a statement that only has an effect on later ones of its session.
-fn session_statement(statement: &Statement) -> Option<&'static str> {
-    match statement {
-        Statement::Set(_) => Some("SET"),
-        Statement::Reset(_) => Some("RESET"),
-        Statement::Discard | Statement::DiscardSequences => Some("DISCARD"),
-        Statement::Sql(ast) => match ast.as_ref() {
-            Ast::StartTransaction { .. } => Some("BEGIN"),
-            Ast::Commit { .. } => Some("COMMIT"),
-            Ast::Rollback { .. } => Some("ROLLBACK"),
-            Ast::Savepoint { .. } => Some("SAVEPOINT"),
-            Ast::ReleaseSavepoint { .. } => Some("RELEASE SAVEPOINT"),
-            Ast::Prepare { .. } => Some("PREPARE"),
-            Ast::Deallocate { .. } => Some("DEALLOCATE"),
-            _ => None,
-        },
-        _ => None,
+        StatementEffect::Session(_) | StatementEffect::Reads | StatementEffect::Writes(_) => {
+            Ok(planned)
+        }
     }
 }
 

@@ -66,8 +66,10 @@ async fn plan(
     statement: Arc<Statement>,
     values: Vec<ScalarValue>,
 ) -> Result<Option<PointPlan>, Error> {
-    let Statement::Sql(ast) = statement.as_ref() else { return Ok(None) };
-    let bound = plan_query::bind_change(&frame, ast, frame.declared_parameters()).await?;
+    let Statement::Change(change) = statement.as_ref() else {
+        unreachable!("only changes of rows commit in groups")
+    };
+    let bound = plan_query::bind_change(&frame, &change.tree, frame.declared_parameters()).await?;
     let ([], Part::Change(change)) = (bound.steps.as_slice(), &bound.body) else { return Ok(None) };
     if frame.catalog_use() == CatalogUse::Content {
         return Ok(None);

@@ -33,7 +33,7 @@ pub(crate) async fn run(session: &mut Session, copy: &Copy) -> Result<Reply, Err
     };
     query::check(&ast)?;
     let rows = plan_query::plan_query(&frame, &ast, &[]).await?.execute(&frame.ctx).await?;
-    let query = Arc::new(Statement::Sql(Box::new(ast)));
+    let query = Arc::new(Statement::Query(Box::new(ast)));
     let rows = StaleSnapshotRetry::new(session, &frame, query, Vec::new()).guard(rows);
     let schema = rows.schema();
     let columns = schema.fields().len();

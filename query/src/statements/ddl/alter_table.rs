@@ -25,13 +25,13 @@ use super::{
     view,
 };
 use crate::{
-    Error, Reply, Session,
+    Error, Session,
     session::{Frame, plan_query, resolve_table},
     statements::{row_rules, transaction::AtomicStatement},
 };
 
 /// Runs ALTER TABLE: all of its changes, or none.
-pub(crate) async fn run(session: &mut Session, alter: &AlterTable) -> Result<Reply, Error> {
+pub(crate) async fn run(session: &mut Session, alter: &AlterTable) -> Result<(), Error> {
     let frame = session.frame().await?;
     match (
         find_or_skip(session, &frame, &alter.name, alter.if_exists)?,
@@ -56,7 +56,7 @@ pub(crate) async fn run(session: &mut Session, alter: &AlterTable) -> Result<Rep
             )));
         }
     }
-    Ok(Reply::Done("ALTER TABLE".into()))
+    Ok(())
 }
 
 async fn alter_table(

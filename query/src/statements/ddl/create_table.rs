@@ -20,7 +20,7 @@ use super::{
     new_or_skip, note_existing,
 };
 use crate::{
-    Error, Reply, Session,
+    Error, Session,
     session::{Frame, resolve_table},
     statements::{row_rules, transaction::AtomicStatement},
     system_catalog::row_expression,
@@ -34,7 +34,7 @@ struct ColumnSequence {
 }
 
 /// Runs CREATE TABLE.
-pub(crate) async fn run(session: &mut Session, create: &CreateTable) -> Result<Reply, Error> {
+pub(crate) async fn run(session: &mut Session, create: &CreateTable) -> Result<(), Error> {
     check(create)?;
     let frame = session.frame().await?;
     if let Some(header) = new_or_skip(session, &frame, &create.name, create.if_not_exists)? {
@@ -43,7 +43,7 @@ pub(crate) async fn run(session: &mut Session, create: &CreateTable) -> Result<R
         let result = Box::pin(propose(session, table, sequences, create.if_not_exists)).await;
         statement.end(session, result).await?;
     }
-    Ok(Reply::Done("CREATE TABLE".into()))
+    Ok(())
 }
 
 /// Refuses columns and constraints that no table can have.
@@ -238,10 +238,7 @@ fn check(create: &CreateTable) -> Result<(), Error> {
 }
 
 /// Runs CREATE INDEX. Nothing has to be created, since segments store the minimum and maximum of every column.
-pub(crate) async fn create_index(
-    session: &mut Session,
-    index: &CreateIndex,
-) -> Result<Reply, Error> {
+pub(crate) async fn create_index(session: &mut Session, index: &CreateIndex) -> Result<(), Error> {
     let snapshot = session.snapshot().await?;
     let path = &session.search_path();
     let found = resolve_table::find(&snapshot.image, &index.table_name, path)?;
@@ -267,7 +264,7 @@ pub(crate) async fn create_index(
         "00000",
         "CREATE INDEX has no effect: segments are sorted and have min/max statistics",
     );
-    Ok(Reply::Done("CREATE INDEX".into()))
+    Ok(())
 }
 
 /// Runs CREATE UNIQUE INDEX: adds a unique key to the table.
@@ -275,7 +272,7 @@ async fn create_unique_index(
     session: &mut Session,
     index: &CreateIndex,
     table: &Table,
-) -> Result<Reply, Error> {
+) -> Result<(), Error> {
     if index.predicate.is_some() {
         return Err(Error::unsupported("a partial unique index"));
     }
@@ -297,5 +294,5 @@ async fn create_unique_index(
         let change = TableChange::AddKey { key: Key { name, columns, primary: false } };
         Box::pin(super::alter_table::change(session, table, vec![change])).await?;
     }
-    Ok(Reply::Done("CREATE INDEX".into()))
+    Ok(())
 }

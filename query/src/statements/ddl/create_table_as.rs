@@ -18,16 +18,14 @@ use crate::{
     statements::{change::TableChange, insert, transaction::AtomicStatement},
 };
 
-/// Command tag of a statement that copies no rows.
-const WITHOUT_ROWS: &str = "CREATE TABLE AS";
-
-/// Runs the statement. `values` are those of its parameters.
-pub(super) async fn run(
+/// Runs the statement. `values` are those of its parameters, and `tag` is its command tag if it copies no rows.
+pub(crate) async fn run(
     session: &mut Session,
-    frame: &Frame,
     create: &CreateTableAs,
     values: &[ScalarValue],
+    tag: &str,
 ) -> Result<Reply, Error> {
+    let frame = &session.frame().await?;
     if session.take_write_id()?.is_some() {
         return Err(Error::unsupported("hypertide.write_id for CREATE TABLE AS"));
     }
@@ -37,13 +35,13 @@ pub(super) async fn run(
     let Some(RelationHeader { schema, name, owner }) =
         new_or_skip(session, frame, &create.name, create.if_not_exists)?
     else {
-        return Ok(Reply::Done(WITHOUT_ROWS.into()));
+        return Ok(Reply::Done(tag.into()));
     };
     let columns = columns_of(&query, &create.columns)?;
     let command = Command::CreateTable { schema, name, owner, columns, if_not_exists: false };
     if !create.with_data {
         session.propose(command).await?;
-        return Ok(Reply::Done(WITHOUT_ROWS.into()));
+        return Ok(Reply::Done(tag.into()));
     }
     let statement = AtomicStatement::begin(session, true);
     let result = Box::pin(create_and_fill(session, frame, command, query, values)).await;

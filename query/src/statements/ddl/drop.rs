@@ -4,59 +4,52 @@ use hypertide_meta::catalog::{
     Catalog, Command, Outcome, Relation, RelationChange, Sequence, TableChange, View,
 };
 use hypertide_proto::ids::TableId;
-use hypertide_sql::parser::table_name;
-use sqlparser::ast::{ObjectName, ObjectType, Truncate, TruncateIdentityOption};
+use hypertide_sql::parser::{DropRelations, DroppedKind, table_name};
+use sqlparser::ast::{ObjectName, Truncate, TruncateIdentityOption};
 
 use crate::{
-    Error, Reply, Session,
+    Error, Session,
     admin::chunks::tell_dropped,
     session::{Frame, resolve_table::find_relation},
     statements::transaction::AtomicStatement,
 };
 
-/// Options of DROP.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct DropOptions {
-    /// True if a missing relation is no error.
-    pub(crate) if_exists: bool,
-    /// True to drop dependent views and defaults, too.
-    pub(crate) cascade: bool,
-}
-
 /// Runs DROP: drops all of the relations, or none.
 pub(crate) async fn run(
     session: &mut Session,
-    kind: ObjectType,
-    names: &[ObjectName],
-    options: DropOptions,
-) -> Result<Reply, Error> {
+    kind: DroppedKind,
+    relations: &DropRelations,
+) -> Result<(), Error> {
     let frame = session.frame().await?;
-    let word = kind.to_string().to_ascii_lowercase();
-    let mut ids = find_all(session, &frame, names, options.if_exists, &word)?;
+    let word = match kind {
+        DroppedKind::Table => "table",
+        DroppedKind::View => "view",
+        DroppedKind::Sequence => "sequence",
+    };
+    let mut ids = find_all(session, &frame, &relations.names, relations.if_exists, word)?;
     let catalog = &frame.snapshot.image.catalog;
     let mut commands = Vec::new();
-    if options.cascade && kind == ObjectType::View {
+    if relations.cascade && kind == DroppedKind::View {
         // One command drops all of them, since a named view may in turn read one of the readers.
         for reader in catalog.dependent_views(&ids) {
             note_cascade(session, Relation::View(reader));
             ids.push(reader.id);
         }
-    } else if options.cascade {
+    } else if relations.cascade {
         commands = cascade(session, catalog, &ids)?;
     }
     if !ids.is_empty() {
         commands.push(match kind {
-            ObjectType::View => relation_command(RelationChange::DropViews(ids)),
-            ObjectType::Sequence => relation_command(RelationChange::DropSequences(ids)),
-            _ => Command::DropTables { tables: ids },
+            DroppedKind::View => relation_command(RelationChange::DropViews(ids)),
+            DroppedKind::Sequence => relation_command(RelationChange::DropSequences(ids)),
+            DroppedKind::Table => Command::DropTables { tables: ids },
         });
     }
-    propose_together(session, commands).await?;
-    Ok(Reply::Done(format!("DROP {kind}")))
+    propose_together(session, commands).await
 }
 
 /// Runs TRUNCATE.
-pub(crate) async fn truncate(session: &mut Session, truncate: &Truncate) -> Result<Reply, Error> {
+pub(crate) async fn truncate(session: &mut Session, truncate: &Truncate) -> Result<(), Error> {
     let frame = session.frame().await?;
     let names: Vec<ObjectName> =
         truncate.table_names.iter().map(|target| target.name.clone()).collect();
@@ -73,8 +66,7 @@ pub(crate) async fn truncate(session: &mut Session, truncate: &Truncate) -> Resu
         commands.extend(owned.map(|(sequence, _)| restart(sequence)));
     }
     commands.push(Command::TruncateTables { tables });
-    propose_together(session, commands).await?;
-    Ok(Reply::Done("TRUNCATE TABLE".into()))
+    propose_together(session, commands).await
 }
 
 /// Returns the command that drops views with all that read them, and adds a notice for each; `None` if there are none.

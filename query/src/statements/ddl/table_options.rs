@@ -10,7 +10,7 @@ use hypertide_sql::{
 };
 use sqlparser::{keywords::Keyword, parser::Parser, tokenizer::Token};
 
-use crate::{Error, Reply, Session, admin::create_hypertable, session::resolve_table::find};
+use crate::{Error, Session, admin::create_hypertable, session::resolve_table::find};
 
 /// Prefix of the options for hypertables.
 const OWN: &str = "timescaledb";
@@ -64,28 +64,27 @@ fn unrecognized(name: &str) -> Error {
 }
 
 /// Runs the statement.
-pub(crate) async fn run(session: &mut Session, options: &TableOptions) -> Result<Reply, Error> {
-    let done = || Ok(Reply::Done("ALTER TABLE".into()));
+pub(crate) async fn run(session: &mut Session, options: &TableOptions) -> Result<(), Error> {
     let snapshot = session.snapshot().await?;
     let path = &session.search_path();
     let table = match find(&snapshot.image, &options.table, path) {
         Err(error) if options.if_exists && error.state.0 == "42P01" => {
             let message = format!("{}, skipping", error.message);
             session.notice("NOTICE", "00000", message);
-            return done();
+            return Ok(());
         }
         found => found?,
     };
     let ours = own(options)?;
     if ours.is_empty() {
-        return done();
+        return Ok(());
     }
     let Some(made) = table.hypertable() else {
         let message = format_args!("table \"{}\" is not a hypertable", table.name);
         return Err(Error::of("TS001", message));
     };
     let mut wanted = match (options.reset, &made.compression) {
-        (true, None) => return done(),
+        (true, None) => return Ok(()),
         (true, Some(now)) => reset(&ours, made, now.clone()),
         (false, now) => set(&ours, (&table, made), now.clone())?,
     };
@@ -98,7 +97,7 @@ pub(crate) async fn run(session: &mut Session, options: &TableOptions) -> Result
         session.notice("WARNING", "01000", message);
     }
     session.propose(Command::SetCompression { table: table.id, compression: wanted }).await?;
-    done()
+    Ok(())
 }
 
 /// Applies RESET; returns `None` if this turns compression off.

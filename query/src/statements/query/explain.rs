@@ -12,11 +12,10 @@ use hypertide_sql::pg_types::boolean::parse_bool;
 use sqlparser::ast::{Statement as Ast, UtilityOption};
 
 use crate::{
-    Error, Reply,
+    Error,
     distributed::explain_lines,
     planner::query_task,
     session::{Frame, plan_query::plan_query},
-    statements::run::rows,
 };
 
 /// Options of EXPLAIN.
@@ -69,7 +68,7 @@ impl Explain {
         frame: &Frame,
         query: &Ast,
         values: &[ScalarValue],
-    ) -> Result<Reply, Error> {
+    ) -> Result<RecordBatch, Error> {
         let timed = |step, began: Instant| {
             format!("{step} Time: {:.3} ms", began.elapsed().as_secs_f64() * 1e3)
         };
@@ -88,6 +87,6 @@ impl Explain {
             lines.extend(times);
         }
         let lines: ArrayRef = Arc::new(StringArray::from(lines));
-        Ok(rows(RecordBatch::try_new(explain_schema(), vec![lines])?, "EXPLAIN", false))
+        Ok(RecordBatch::try_new(explain_schema(), vec![lines])?)
     }
 }

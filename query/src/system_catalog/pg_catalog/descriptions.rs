@@ -4,16 +4,23 @@ use datafusion::common::ScalarValue;
 use hypertide_meta::Image;
 
 use super::{
-    cells::{CatalogValue, Row, row},
     functions::{number, text},
     oid::{self, Relations},
+    routines,
 };
+use crate::system_catalog::typed_row::typed_row;
 
-/// Columns of `pg_description`.
-pub(super) const DESCRIPTIONS: &str = "objoid:oid classoid:oid objsubid:int4 description:text";
+typed_row! {
+    /// Row of `pg_description`.
+    pub(crate) struct DescriptionRow {
+        objoid: Oid,
+        classoid: Oid,
+        objsubid: Int4,
+        description: Text,
+    }
+}
 
-/// Returns the rows of `pg_description`.
-pub(super) fn descriptions(image: &Image) -> Vec<Row> {
+pub(crate) fn descriptions(image: &Image) -> Vec<DescriptionRow> {
     let mut rows = Vec::new();
     for relation in image.catalog.relations() {
         let id = relation.id();
@@ -23,17 +30,25 @@ pub(super) fn descriptions(image: &Image) -> Vec<Row> {
             .map(|column| image.catalog.column_comment(id, &column.stored));
         let comments = (0_i64..).zip([image.catalog.comment(id)].into_iter().chain(columns));
         rows.extend(comments.filter_map(|(number, text)| {
-            Some(row![oid::of_relation(id), oid::PG_CLASS, number, text?])
+            Some(DescriptionRow {
+                objoid: oid::of_relation(id),
+                classoid: oid::PG_CLASS,
+                objsubid: number,
+                description: text?.into(),
+            })
         }));
     }
     rows
 }
 
-/// `obj_description(object [, catalog])`. Only relations have comments.
+/// `obj_description(object [, catalog])`. Only relations and administrative functions have comments.
 pub(super) fn of_object(relations: &Relations, values: &[ScalarValue]) -> Option<String> {
-    let relation = oid::relation(relations, number(values, 0)?)?;
-    let is_relation = values.len() == 1 || text(values, 1)? == "pg_class";
-    relations.catalog.comment(relation.id()).filter(|_| is_relation).map(str::to_owned)
+    let object = number(values, 0)?;
+    let (catalog, comment) = match routines::find_listed(relations, object) {
+        Some(routine) => ("pg_proc", routine.summary),
+        None => ("pg_class", relations.catalog.comment(oid::relation(relations, object)?.id())?),
+    };
+    (values.len() == 1 || text(values, 1)? == catalog).then(|| comment.to_owned())
 }
 
 /// `col_description(relation, column number)`.

@@ -1,117 +1,112 @@
 //! Tables of `pg_catalog` for features that Hypertide does not have. Tools query them, so they exist without rows.
 
-/// Names and columns.
-pub(super) const EMPTY: &[(&str, &str)] = &[
-    (
-        "pg_collation",
-        "oid:oid collname:name collnamespace:oid collowner:oid collprovider:char \
-         collisdeterministic:bool collencoding:int4 collcollate:text collctype:text \
-         colliculocale:text collversion:text",
-    ),
-    (
-        "pg_conversion",
-        "oid:oid conname:name connamespace:oid conowner:oid conforencoding:int4 \
-         contoencoding:int4 conproc:regproc condefault:bool",
-    ),
-    ("pg_db_role_setting", "setdatabase:oid setrole:oid setconfig:_text"),
-    (
-        "pg_default_acl",
-        "oid:oid defaclrole:oid defaclnamespace:oid defaclobjtype:char defaclacl:_text",
-    ),
-    ("pg_enum", "oid:oid enumtypid:oid enumsortorder:float4 enumlabel:name"),
-    (
-        "pg_event_trigger",
-        "oid:oid evtname:name evtevent:name evtowner:oid evtfoid:oid evtenabled:char \
-         evttags:_text",
-    ),
-    (
-        "pg_extension",
-        "oid:oid extname:name extowner:oid extnamespace:oid extrelocatable:bool \
-         extversion:text extconfig:_oid extcondition:_text",
-    ),
-    (
-        "pg_foreign_data_wrapper",
-        "oid:oid fdwname:name fdwowner:oid fdwhandler:oid fdwvalidator:oid fdwacl:_text \
-         fdwoptions:_text",
-    ),
-    (
-        "pg_foreign_server",
-        "oid:oid srvname:name srvowner:oid srvfdw:oid srvtype:text srvversion:text \
-         srvacl:_text srvoptions:_text",
-    ),
-    ("pg_foreign_table", "ftrelid:oid ftserver:oid ftoptions:_text"),
-    ("pg_inherits", "inhrelid:oid inhparent:oid inhseqno:int4 inhdetachpending:bool"),
-    ("pg_largeobject_metadata", "oid:oid lomowner:oid lomacl:_text"),
-    (
-        "pg_matviews",
-        "schemaname:name matviewname:name matviewowner:name tablespace:name hasindexes:bool \
-         ispopulated:bool definition:text",
-    ),
-    (
-        "pg_opclass",
-        "oid:oid opcmethod:oid opcname:name opcnamespace:oid opcowner:oid opcfamily:oid \
-         opcintype:oid opcdefault:bool opckeytype:oid",
-    ),
-    ("pg_opfamily", "oid:oid opfmethod:oid opfname:name opfnamespace:oid opfowner:oid"),
-    ("pg_parameter_acl", "oid:oid parname:text paracl:_text"),
-    (
-        "pg_partitioned_table",
-        "partrelid:oid partstrat:char partnatts:int2 partdefid:oid partattrs:_int2 \
-         partclass:_oid partcollation:_oid partexprs:pg_node_tree",
-    ),
-    (
-        "pg_policy",
-        "oid:oid polname:name polrelid:oid polcmd:char polpermissive:bool polroles:_oid \
-         polqual:pg_node_tree polwithcheck:pg_node_tree",
-    ),
-    (
-        "pg_publication",
-        "oid:oid pubname:name pubowner:oid puballtables:bool pubinsert:bool pubupdate:bool \
-         pubdelete:bool pubtruncate:bool pubviaroot:bool",
-    ),
-    ("pg_publication_namespace", "oid:oid pnpubid:oid pnnspid:oid"),
-    ("pg_publication_rel", "oid:oid prpubid:oid prrelid:oid prqual:pg_node_tree prattrs:_int2"),
-    (
-        "pg_range",
-        "rngtypid:oid rngsubtype:oid rngmultitypid:oid rngcollation:oid rngsubopc:oid \
-         rngcanonical:regproc rngsubdiff:regproc",
-    ),
-    ("pg_seclabel", "objoid:oid classoid:oid objsubid:int4 provider:text label:text"),
-    ("pg_shdescription", "objoid:oid classoid:oid description:text"),
-    (
-        "pg_statistic_ext",
-        "oid:oid stxrelid:oid stxname:name stxnamespace:oid stxowner:oid stxstattarget:int4 \
-         stxkeys:_int2 stxkind:_char stxexprs:pg_node_tree",
-    ),
-    (
-        "pg_subscription",
-        "oid:oid subdbid:oid subskiplsn:pg_lsn subname:name subowner:oid subenabled:bool \
-         subbinary:bool substream:bool subtwophasestate:char subdisableonerr:bool \
-         subconninfo:text subslotname:name subsynccommit:text subpublications:_text",
-    ),
-    ("pg_transform", "oid:oid trftype:oid trflang:oid trffromsql:regproc trftosql:regproc"),
-    (
-        "pg_trigger",
-        "oid:oid tgrelid:oid tgparentid:oid tgname:name tgfoid:oid tgtype:int2 tgenabled:char \
-         tgisinternal:bool tgconstrrelid:oid tgconstrindid:oid tgconstraint:oid \
-         tgdeferrable:bool tginitdeferred:bool tgnargs:int2 tgattr:_int2 tgargs:bytea \
-         tgqual:pg_node_tree tgoldtable:name tgnewtable:name",
-    ),
-    ("pg_ts_config", "oid:oid cfgname:name cfgnamespace:oid cfgowner:oid cfgparser:oid"),
-    (
-        "pg_ts_dict",
-        "oid:oid dictname:name dictnamespace:oid dictowner:oid dicttemplate:oid \
-         dictinitoption:text",
-    ),
-    (
-        "pg_ts_parser",
-        "oid:oid prsname:name prsnamespace:oid prsstart:regproc prstoken:regproc \
-         prsend:regproc prsheadline:regproc prslextype:regproc",
-    ),
-    (
-        "pg_ts_template",
-        "oid:oid tmplname:name tmplnamespace:oid tmplinit:regproc tmpllexize:regproc",
-    ),
-    ("pg_user_mappings", "umid:oid srvid:oid srvname:name umuser:oid usename:name umoptions:_text"),
-    ("pg_user_mapping", "oid:oid umuser:oid umserver:oid umoptions:_text"),
-];
+use crate::system_catalog::{
+    row_source::NoRows,
+    typed_row::{TypedColumn, cell_types},
+};
+
+/// Declares the columns of tables that need no row type.
+macro_rules! empty_tables {
+    ($($table:ident { $($column:ident: $kind:ident),* $(,)? })*) => {$(
+        pub(crate) const $table: NoRows =
+            NoRows(&[$(TypedColumn::new::<cell_types::$kind>(stringify!($column))),*]);
+    )*};
+}
+
+empty_tables! {
+    COLLATION {
+        oid: Oid, collname: Name, collnamespace: Oid, collowner: Oid, collprovider: Char,
+        collisdeterministic: Bool, collencoding: Int4, collcollate: Text, collctype: Text,
+        colliculocale: Text, collversion: Text,
+    }
+    CONVERSION {
+        oid: Oid, conname: Name, connamespace: Oid, conowner: Oid, conforencoding: Int4,
+        contoencoding: Int4, conproc: RegProc, condefault: Bool,
+    }
+    DB_ROLE_SETTING { setdatabase: Oid, setrole: Oid, setconfig: TextArray }
+    DEFAULT_ACL {
+        oid: Oid, defaclrole: Oid, defaclnamespace: Oid, defaclobjtype: Char, defaclacl: TextArray,
+    }
+    ENUM { oid: Oid, enumtypid: Oid, enumsortorder: Float4, enumlabel: Name }
+    EVENT_TRIGGER {
+        oid: Oid, evtname: Name, evtevent: Name, evtowner: Oid, evtfoid: Oid, evtenabled: Char,
+        evttags: TextArray,
+    }
+    EXTENSION {
+        oid: Oid, extname: Name, extowner: Oid, extnamespace: Oid, extrelocatable: Bool,
+        extversion: Text, extconfig: OidArray, extcondition: TextArray,
+    }
+    FOREIGN_DATA_WRAPPER {
+        oid: Oid, fdwname: Name, fdwowner: Oid, fdwhandler: Oid, fdwvalidator: Oid,
+        fdwacl: TextArray, fdwoptions: TextArray,
+    }
+    FOREIGN_SERVER {
+        oid: Oid, srvname: Name, srvowner: Oid, srvfdw: Oid, srvtype: Text, srvversion: Text,
+        srvacl: TextArray, srvoptions: TextArray,
+    }
+    FOREIGN_TABLE { ftrelid: Oid, ftserver: Oid, ftoptions: TextArray }
+    INHERITS { inhrelid: Oid, inhparent: Oid, inhseqno: Int4, inhdetachpending: Bool }
+    LARGEOBJECT_METADATA { oid: Oid, lomowner: Oid, lomacl: TextArray }
+    MATVIEWS {
+        schemaname: Name, matviewname: Name, matviewowner: Name, tablespace: Name, hasindexes: Bool,
+        ispopulated: Bool, definition: Text,
+    }
+    OPCLASS {
+        oid: Oid, opcmethod: Oid, opcname: Name, opcnamespace: Oid, opcowner: Oid, opcfamily: Oid,
+        opcintype: Oid, opcdefault: Bool, opckeytype: Oid,
+    }
+    OPFAMILY { oid: Oid, opfmethod: Oid, opfname: Name, opfnamespace: Oid, opfowner: Oid }
+    PARAMETER_ACL { oid: Oid, parname: Text, paracl: TextArray }
+    PARTITIONED_TABLE {
+        partrelid: Oid, partstrat: Char, partnatts: Int2, partdefid: Oid, partattrs: Int2Array,
+        partclass: OidArray, partcollation: OidArray, partexprs: NodeTree,
+    }
+    POLICY {
+        oid: Oid, polname: Name, polrelid: Oid, polcmd: Char, polpermissive: Bool,
+        polroles: OidArray, polqual: NodeTree, polwithcheck: NodeTree,
+    }
+    PUBLICATION {
+        oid: Oid, pubname: Name, pubowner: Oid, puballtables: Bool, pubinsert: Bool,
+        pubupdate: Bool, pubdelete: Bool, pubtruncate: Bool, pubviaroot: Bool,
+    }
+    PUBLICATION_NAMESPACE { oid: Oid, pnpubid: Oid, pnnspid: Oid }
+    PUBLICATION_REL { oid: Oid, prpubid: Oid, prrelid: Oid, prqual: NodeTree, prattrs: Int2Array }
+    RANGE {
+        rngtypid: Oid, rngsubtype: Oid, rngmultitypid: Oid, rngcollation: Oid, rngsubopc: Oid,
+        rngcanonical: RegProc, rngsubdiff: RegProc,
+    }
+    SECLABEL { objoid: Oid, classoid: Oid, objsubid: Int4, provider: Text, label: Text }
+    SHDESCRIPTION { objoid: Oid, classoid: Oid, description: Text }
+    STATISTIC_EXT {
+        oid: Oid, stxrelid: Oid, stxname: Name, stxnamespace: Oid, stxowner: Oid,
+        stxstattarget: Int4, stxkeys: Int2Array, stxkind: CharArray, stxexprs: NodeTree,
+    }
+    SUBSCRIPTION {
+        oid: Oid, subdbid: Oid, subskiplsn: Lsn, subname: Name, subowner: Oid, subenabled: Bool,
+        subbinary: Bool, substream: Bool, subtwophasestate: Char, subdisableonerr: Bool,
+        subconninfo: Text, subslotname: Name, subsynccommit: Text, subpublications: TextArray,
+    }
+    TRANSFORM { oid: Oid, trftype: Oid, trflang: Oid, trffromsql: RegProc, trftosql: RegProc }
+    TRIGGER {
+        oid: Oid, tgrelid: Oid, tgparentid: Oid, tgname: Name, tgfoid: Oid, tgtype: Int2,
+        tgenabled: Char, tgisinternal: Bool, tgconstrrelid: Oid, tgconstrindid: Oid,
+        tgconstraint: Oid, tgdeferrable: Bool, tginitdeferred: Bool, tgnargs: Int2,
+        tgattr: Int2Array, tgargs: Bytea, tgqual: NodeTree, tgoldtable: Name, tgnewtable: Name,
+    }
+    TS_CONFIG { oid: Oid, cfgname: Name, cfgnamespace: Oid, cfgowner: Oid, cfgparser: Oid }
+    TS_DICT {
+        oid: Oid, dictname: Name, dictnamespace: Oid, dictowner: Oid, dicttemplate: Oid,
+        dictinitoption: Text,
+    }
+    TS_PARSER {
+        oid: Oid, prsname: Name, prsnamespace: Oid, prsstart: RegProc, prstoken: RegProc,
+        prsend: RegProc, prsheadline: RegProc, prslextype: RegProc,
+    }
+    TS_TEMPLATE {
+        oid: Oid, tmplname: Name, tmplnamespace: Oid, tmplinit: RegProc, tmpllexize: RegProc,
+    }
+    USER_MAPPINGS {
+        umid: Oid, srvid: Oid, srvname: Name, umuser: Oid, usename: Name, umoptions: TextArray,
+    }
+    USER_MAPPING { oid: Oid, umuser: Oid, umserver: Oid, umoptions: TextArray }
+}

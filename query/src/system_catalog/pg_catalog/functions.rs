@@ -1,10 +1,9 @@
 //! Functions used in queries of `pg_catalog`. They work value by value, since catalogs are small.
 
-use std::sync::Arc;
-
 use arrow::datatypes::DataType;
-use datafusion::{common::ScalarValue, error::Result, logical_expr::ScalarUDF};
+use datafusion::common::ScalarValue;
 use hypertide_meta::catalog::Relation;
+use hypertide_sql::pg_types::pg_type::PgType;
 
 use super::{
     descriptions, object_names,
@@ -12,91 +11,88 @@ use super::{
     privileges, roles, routines, sequences,
 };
 use crate::{
-    planner::catalog_function::CatalogFunction,
+    planner::catalog_function::entry::{
+        FunctionEntry, FunctionInContext,
+        ScalarBody::{
+            Bigint, CheckedBigint, CheckedFlag, CheckedOid, CheckedText, Flag, Oid, Text,
+        },
+        find_entry, function, input, output,
+    },
     system_catalog::{row_expression, view_query},
 };
 
 type Values<'a> = &'a [ScalarValue];
 
-/// Implementation of a function, by its result type.
-#[derive(Clone, Copy)]
-enum Body {
-    Text(fn(&Relations, Values<'_>) -> Option<String>),
-    Flag(fn(&Relations, Values<'_>) -> Option<bool>),
-    Number(fn(&Relations, Values<'_>) -> Option<i64>),
-    Oid(fn(&Relations, Values<'_>) -> Option<i64>),
-    /// Returns a text or an error.
-    CheckedText(fn(&Relations, Values<'_>) -> std::result::Result<Option<String>, crate::Error>),
-    /// Returns a boolean or an error.
-    CheckedFlag(fn(&Relations, Values<'_>) -> std::result::Result<Option<bool>, crate::Error>),
-    /// Returns a number or an error.
-    CheckedNumber(fn(&Relations, Values<'_>) -> std::result::Result<Option<i64>, crate::Error>),
-    /// Returns an OID or an error.
-    CheckedOid(fn(&Relations, Values<'_>) -> std::result::Result<Option<i64>, crate::Error>),
-}
+const REGROLE: PgType = PgType::of(4096);
+const REGNAMESPACE: PgType = PgType::of(4089);
 
 /// Functions by name.
-const FUNCTIONS: &[(&str, Body)] = &[
-    ("pg_table_is_visible", Body::Flag(table_is_visible)),
-    ("pg_type_is_visible", Body::Flag(|_, _| Some(true))),
-    ("pg_collation_is_visible", Body::Flag(|_, _| Some(true))),
-    ("pg_function_is_visible", Body::Flag(|_, _| Some(true))),
-    ("pg_operator_is_visible", Body::Flag(|_, _| Some(true))),
-    ("pg_opclass_is_visible", Body::Flag(|_, _| Some(true))),
-    ("pg_opfamily_is_visible", Body::Flag(|_, _| Some(true))),
-    ("pg_conversion_is_visible", Body::Flag(|_, _| Some(true))),
-    ("pg_statistics_obj_is_visible", Body::Flag(|_, _| Some(true))),
-    ("pg_ts_config_is_visible", Body::Flag(|_, _| Some(true))),
-    ("pg_relation_is_publishable", Body::Flag(|_, _| Some(false))),
-    ("has_table_privilege", Body::CheckedFlag(privileges::table)),
-    ("has_any_column_privilege", Body::CheckedFlag(privileges::table)),
-    ("has_column_privilege", Body::CheckedFlag(privileges::column)),
-    ("has_schema_privilege", Body::CheckedFlag(privileges::schema)),
-    ("has_database_privilege", Body::CheckedFlag(privileges::database)),
-    ("has_function_privilege", Body::CheckedFlag(privileges::function)),
-    ("pg_has_role", Body::CheckedFlag(privileges::membership)),
-    ("pg_get_userbyid", Body::Text(userbyid)),
-    ("format_type", Body::Text(format_type)),
+const FUNCTIONS: &[FunctionEntry<Relations>] = &[
+    function("pg_table_is_visible", Flag(table_is_visible)),
+    function("pg_type_is_visible", Flag(|_, _| Some(true))),
+    function("pg_collation_is_visible", Flag(|_, _| Some(true))),
+    function("pg_function_is_visible", Flag(|_, _| Some(true))),
+    function("pg_operator_is_visible", Flag(|_, _| Some(true))),
+    function("pg_opclass_is_visible", Flag(|_, _| Some(true))),
+    function("pg_opfamily_is_visible", Flag(|_, _| Some(true))),
+    function("pg_conversion_is_visible", Flag(|_, _| Some(true))),
+    function("pg_statistics_obj_is_visible", Flag(|_, _| Some(true))),
+    function("pg_ts_config_is_visible", Flag(|_, _| Some(true))),
+    function("pg_relation_is_publishable", Flag(|_, _| Some(false))),
+    function("has_table_privilege", CheckedFlag(privileges::table)),
+    function("has_any_column_privilege", CheckedFlag(privileges::table)),
+    function("has_column_privilege", CheckedFlag(privileges::column)),
+    function("has_schema_privilege", CheckedFlag(privileges::schema)),
+    function("has_database_privilege", CheckedFlag(privileges::database)),
+    function("has_function_privilege", CheckedFlag(privileges::function)),
+    function("pg_has_role", CheckedFlag(privileges::membership)),
+    function("pg_get_userbyid", Text(userbyid)),
+    function("format_type", Text(format_type)),
     // Expressions are stored as text.
-    ("pg_get_expr", Body::Text(|_, values| text(values, 0))),
-    ("pg_encoding_to_char", Body::CheckedText(encoding_name)),
+    function("pg_get_expr", Text(|_, values| text(values, 0))),
+    function("pg_encoding_to_char", CheckedText(encoding_name)),
     // Chunks are stored on data nodes; the catalog does not know their size.
-    ("pg_table_size", Body::Number(|_, _| None)),
-    ("pg_relation_size", Body::Number(|_, _| None)),
-    ("pg_total_relation_size", Body::Number(|_, _| None)),
-    ("pg_database_size", Body::Number(|_, _| None)),
+    function("pg_table_size", Bigint(|_, _| None)),
+    function("pg_relation_size", Bigint(|_, _| None)),
+    function("pg_total_relation_size", Bigint(|_, _| None)),
+    function("pg_database_size", Bigint(|_, _| None)),
     // There are no advisory locks. Connection pools call this function when a connection is
     // returned.
-    ("pg_advisory_unlock_all", Body::Text(|_, _| Some(String::new()))),
-    ("obj_description", Body::Text(descriptions::of_object)),
-    ("col_description", Body::Text(descriptions::of_column)),
-    ("shobj_description", Body::Text(|_, _| None)),
-    ("pg_get_constraintdef", Body::Text(constraint_definition)),
-    ("pg_get_indexdef", Body::Text(index_definition)),
-    ("pg_get_viewdef", Body::Text(view_definition)),
-    ("pg_get_statisticsobjdef_columns", Body::Text(|_, _| None)),
-    ("pg_get_function_arguments", Body::Text(|_, values| function_arguments(values, true))),
-    (
-        "pg_get_function_identity_arguments",
-        Body::Text(|_, values| function_arguments(values, false)),
+    function("pg_advisory_unlock_all", Text(|_, _| Some(String::new()))),
+    function("obj_description", Text(descriptions::of_object)),
+    function("col_description", Text(descriptions::of_column)),
+    function("shobj_description", Text(|_, _| None)),
+    function("pg_get_constraintdef", Text(constraint_definition)),
+    function("pg_get_indexdef", Text(index_definition)),
+    function("pg_get_viewdef", Text(view_definition)),
+    function("pg_get_statisticsobjdef_columns", Text(|_, _| None)),
+    function(
+        "pg_get_function_arguments",
+        Text(|image, values| function_arguments(image, values, true)),
     ),
-    ("pg_get_function_result", Body::Text(function_result)),
+    function(
+        "pg_get_function_identity_arguments",
+        Text(|image, values| function_arguments(image, values, false)),
+    ),
+    function("pg_get_function_result", Text(function_result)),
+    // No function is written in SQL.
+    function("pg_get_function_sqlbody", Text(|_, _| None)),
     // There are no rules and triggers.
-    ("pg_get_ruledef", Body::Text(|_, _| None)),
-    ("pg_get_triggerdef", Body::Text(|_, _| None)),
-    ("pg_get_functiondef", Body::Text(|_, _| None)),
-    ("pg_get_serial_sequence", Body::CheckedText(sequences::of_column)),
-    ("pg_sequence_last_value", Body::CheckedNumber(sequences::last_value)),
-    ("pg_get_partkeydef", Body::Text(|_, _| None)),
-    ("pg_tablespace_location", Body::Text(|_, _| Some(String::new()))),
-    ("to_regclass", Body::Oid(regclass)),
-    ("regclassin", Body::CheckedOid(object_names::relation_in)),
-    ("regclassout", Body::Text(object_names::relation_out)),
-    ("regnamespacein", Body::CheckedOid(object_names::schema_in)),
-    ("regnamespaceout", Body::Text(object_names::schema_out)),
-    ("regrolein", Body::CheckedOid(object_names::role_in)),
-    ("regroleout", Body::Text(object_names::role_out)),
-    ("to_regtype", Body::Number(|_, values| oid::of_type_name(text(values, 0)?.trim()))),
+    function("pg_get_ruledef", Text(|_, _| None)),
+    function("pg_get_triggerdef", Text(|_, _| None)),
+    function("pg_get_functiondef", Text(|_, _| None)),
+    function("pg_get_serial_sequence", CheckedText(sequences::of_column)),
+    function("pg_sequence_last_value", CheckedBigint(sequences::last_value)),
+    function("pg_get_partkeydef", Text(|_, _| None)),
+    function("pg_tablespace_location", Text(|_, _| Some(String::new()))),
+    function("to_regclass", Oid(regclass)),
+    input("regclassin", PgType::REGCLASS, CheckedOid(object_names::relation_in)),
+    output("regclassout", PgType::REGCLASS, Text(object_names::relation_out)),
+    input("regnamespacein", REGNAMESPACE, CheckedOid(object_names::schema_in)),
+    output("regnamespaceout", REGNAMESPACE, Text(object_names::schema_out)),
+    input("regrolein", REGROLE, CheckedOid(object_names::role_in)),
+    output("regroleout", REGROLE, Text(object_names::role_out)),
+    function("to_regtype", Bigint(|_, values| oid::of_type_name(text(values, 0)?.trim()))),
 ];
 
 fn constraint_definition(image: &Relations, values: Values<'_>) -> Option<String> {
@@ -128,48 +124,21 @@ fn index_definition(image: &Relations, values: Values<'_>) -> Option<String> {
     })
 }
 
-fn function_arguments(values: Values<'_>, with_defaults: bool) -> Option<String> {
-    Some(routines::arguments(routines::procedure(number(values, 0)?)?, with_defaults))
+fn function_arguments(
+    image: &Relations,
+    values: Values<'_>,
+    with_defaults: bool,
+) -> Option<String> {
+    Some(routines::arguments(routines::procedure(image, number(values, 0)?)?, with_defaults))
 }
 
-fn function_result(_: &Relations, values: Values<'_>) -> Option<String> {
-    Some(routines::result(routines::procedure(number(values, 0)?)?))
+fn function_result(image: &Relations, values: Values<'_>) -> Option<String> {
+    Some(routines::result(routines::procedure(image, number(values, 0)?)?))
 }
 
 /// Finds a function by its name.
-pub(super) fn find(name: &str, relations: impl FnOnce() -> Relations) -> Option<ScalarUDF> {
-    let (_, body) = FUNCTIONS.iter().find(|(known, _)| *known == name)?;
-    let relations = relations();
-    let apply = move |values: &[ScalarValue]| body.apply(&relations, values);
-    Some(CatalogFunction::udf(name, body.return_type(), Arc::new(apply)))
-}
-
-impl Body {
-    const fn return_type(self) -> DataType {
-        match self {
-            Self::Text(_) | Self::CheckedText(_) => DataType::Utf8,
-            Self::Flag(_) | Self::CheckedFlag(_) => DataType::Boolean,
-            Self::Number(_) | Self::CheckedNumber(_) => DataType::Int64,
-            Self::Oid(_) | Self::CheckedOid(_) => DataType::UInt32,
-        }
-    }
-
-    fn apply(self, image: &Relations, values: Values<'_>) -> Result<ScalarValue> {
-        Ok(match self {
-            Self::Text(body) => ScalarValue::Utf8(body(image, values)),
-            Self::CheckedText(body) => ScalarValue::Utf8(body(image, values)?),
-            Self::Flag(body) => ScalarValue::Boolean(body(image, values)),
-            Self::Number(body) => ScalarValue::Int64(body(image, values)),
-            Self::CheckedNumber(body) => ScalarValue::Int64(body(image, values)?),
-            Self::Oid(body) => ScalarValue::UInt32(body(image, values).and_then(as_oid)),
-            Self::CheckedOid(body) => ScalarValue::UInt32(body(image, values)?.and_then(as_oid)),
-            Self::CheckedFlag(body) => ScalarValue::Boolean(body(image, values)?),
-        })
-    }
-}
-
-fn as_oid(number: i64) -> Option<u32> {
-    u32::try_from(number).ok()
+pub(super) fn find(name: &str, relations: impl FnOnce() -> Relations) -> Option<FunctionInContext> {
+    find_entry(FUNCTIONS, name, relations)
 }
 
 pub(super) fn number(values: Values<'_>, at: usize) -> Option<i64> {
@@ -186,10 +155,7 @@ pub(super) fn text(values: Values<'_>, at: usize) -> Option<String> {
     }
 }
 
-fn encoding_name(
-    _: &Relations,
-    values: Values<'_>,
-) -> std::result::Result<Option<String>, crate::Error> {
+fn encoding_name(_: &Relations, values: Values<'_>) -> Result<Option<String>, crate::Error> {
     match number(values, 0) {
         None => Ok(None),
         Some(oid::UTF8) => Ok(Some("UTF8".to_owned())),

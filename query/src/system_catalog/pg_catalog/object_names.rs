@@ -2,34 +2,17 @@
 //! and `regrole`.
 
 use datafusion::common::ScalarValue;
-use hypertide_sql::pg_types::pg_type::PgType;
 
 use super::{
+    database,
     functions::{number, text},
     oid::{self, Relations},
-    roles, tables,
+    roles,
 };
 use crate::Error;
 
-/// `regrole`.
-const REGROLE: PgType = PgType::of(4096);
-/// `regnamespace`.
-const REGNAMESPACE: PgType = PgType::of(4089);
 /// Text of the OID 0.
 const NONE: &str = "-";
-
-/// Returns the argument and result type of one of these functions.
-pub(crate) fn signature(function: &str) -> Option<(PgType, PgType)> {
-    Some(match function {
-        "regclassin" => (PgType::TEXT, PgType::REGCLASS),
-        "regclassout" => (PgType::REGCLASS, PgType::TEXT),
-        "regnamespacein" => (PgType::TEXT, REGNAMESPACE),
-        "regnamespaceout" => (REGNAMESPACE, PgType::TEXT),
-        "regrolein" => (PgType::TEXT, REGROLE),
-        "regroleout" => (REGROLE, PgType::TEXT),
-        _ => return None,
-    })
-}
 
 /// Reads an OID, `-` for none, or a name that `find` knows.
 fn read(
@@ -80,7 +63,7 @@ pub(super) fn schema_in(
 ) -> Result<Option<i64>, Error> {
     let find = |name: &str| {
         let (_, name) = oid::split(name);
-        let known = tables::schema_names(relations).contains(&name.as_str());
+        let known = database::schema_names(relations).contains(&name.as_str());
         known.then(|| oid::of_schema(&name))
     };
     read(values, find, |name| Error::of("3F000", format_args!("schema \"{name}\" does not exist")))
@@ -89,7 +72,7 @@ pub(super) fn schema_in(
 /// `regnamespaceout(regnamespace)`.
 pub(super) fn schema_out(relations: &Relations, values: &[ScalarValue]) -> Option<String> {
     write(values, |oid| {
-        let names = tables::schema_names(relations);
+        let names = database::schema_names(relations);
         names.into_iter().find(|name| oid::of_schema(name) == oid).map(oid::quoted)
     })
 }

@@ -16,19 +16,19 @@ use hypertide_sql::pg_types::{
 };
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::PG_CATALOG;
+use super::{PG_CATALOG, routines::ListedRoutine};
 use crate::{
     access::Rights,
     system_catalog::{
         search_path::SearchPath,
-        views::{ViewDefinition, view_definitions},
+        system_tables::{SYSTEM_TABLES, SystemTable},
     },
 };
 
 /// OID of the first superuser.
 pub(super) const ROLE: i64 = 10;
 /// OID of the only database.
-pub(super) const DATABASE: i64 = 5;
+pub(crate) const DATABASE: i64 = 5;
 /// Number of the only encoding.
 pub(super) const UTF8: i64 = 6;
 /// OID of the table access method.
@@ -41,39 +41,18 @@ const KEYS_OF_TABLE: u64 = 64;
 /// First OID of checks, and the number of OIDs reserved for each table.
 const CHECKS: i64 = 1_250_000_000;
 const CHECKS_OF_TABLE: u64 = 256;
-/// OIDs of `pg_class` and `pg_rewrite`.
-pub(super) const PG_CLASS: i64 = 1259;
-pub(super) const PG_REWRITE: i64 = 2618;
-/// First OID of the system's views.
-const VIEWS: i64 = 14_000;
-/// First OID of other relations. As in PostgreSQL, lower ones belong to the system.
+/// OIDs of the system tables that rows of others refer to.
+pub(crate) const PG_CLASS: i64 = 1259;
+pub(crate) const PG_PROC: i64 = 1255;
+pub(crate) const PG_REWRITE: i64 = 2618;
+/// OID of `pg_largeobject`. Tools use the name as a `regclass`, but there is no such table.
+const PG_LARGEOBJECT: i64 = 2613;
+/// First OID of relations. As in PostgreSQL, lower ones belong to the system.
 const TABLES: i64 = 16_384;
 /// First OID of schemas without a fixed one, and the size of the range.
 const SCHEMAS: i64 = 1_500_000_000;
 /// See [`SCHEMAS`].
 const SCHEMAS_COUNT: u64 = 500_000_000;
-
-/// PostgreSQL system relations that queries refer to by `regclass`.
-const SYSTEM: [(&str, i64); 18] = [
-    ("pg_cast", 2605),
-    ("pg_largeobject", 2613),
-    ("pg_opclass", 2616),
-    ("pg_operator", 2617),
-    ("pg_opfamily", 2753),
-    ("pg_rewrite", PG_REWRITE),
-    ("pg_trigger", 2620),
-    ("pg_extension", 3079),
-    ("pg_tablespace", 1213),
-    ("pg_type", 1247),
-    ("pg_attribute", 1249),
-    ("pg_proc", 1255),
-    ("pg_class", PG_CLASS),
-    ("pg_database", 1262),
-    ("pg_constraint", 2606),
-    ("pg_index", 2610),
-    ("pg_namespace", 2615),
-    ("pg_authid", 1260),
-];
 
 /// The relations of a catalog image, as a session names them.
 #[derive(Debug)]
@@ -82,6 +61,8 @@ pub(super) struct Relations {
     pub(super) path: SearchPath,
     /// Rights of the current user.
     pub(super) rights: Arc<Rights>,
+    /// The administrative functions.
+    pub(super) routines: &'static [ListedRoutine],
 }
 
 impl Relations {
@@ -127,12 +108,20 @@ pub(super) fn checks(image: &Image) -> impl Iterator<Item = (i64, &Table, &Check
 }
 
 /// Returns the system's views with their OIDs.
-pub(super) fn views() -> impl Iterator<Item = (i64, &'static ViewDefinition)> {
-    (VIEWS..).zip(view_definitions())
+pub(super) fn views() -> impl Iterator<Item = (i64, &'static SystemTable)> {
+    let views = SYSTEM_TABLES.iter().filter(|table| table.schema != PG_CATALOG);
+    views.map(|view| (view.oid.expect("every table outside pg_catalog has an OID"), view))
+}
+
+/// Returns the names in `pg_catalog` that are values of `regclass`, with their OIDs.
+fn catalog_classes() -> impl Iterator<Item = (&'static str, i64)> {
+    let tables = SYSTEM_TABLES.iter().filter(|table| table.schema == PG_CATALOG);
+    let numbered = tables.filter_map(|table| Some((table.name, table.oid?)));
+    numbered.chain([("pg_largeobject", PG_LARGEOBJECT)])
 }
 
 /// Returns the system's view with this OID.
-fn view(oid: i64) -> Option<&'static ViewDefinition> {
+fn view(oid: i64) -> Option<&'static SystemTable> {
     views().find(|(known, _)| *known == oid).map(|(_, view)| view)
 }
 
@@ -204,7 +193,7 @@ pub(super) fn of_name(relations: &Relations, text: &str) -> Option<i64> {
     let found = relations.path.schema_of(relations, &name).unwrap_or(PG_CATALOG);
     let schema = schema.as_deref().unwrap_or(found);
     if schema == PG_CATALOG {
-        return SYSTEM.iter().find(|(known, _)| *known == name).map(|(_, oid)| *oid);
+        return catalog_classes().find(|(known, _)| *known == name).map(|(_, oid)| oid);
     }
     let relation = relations.catalog.relation_named(schema, &name);
     relation.map(|relation| of_relation(relation.id())).or_else(|| {
@@ -242,8 +231,8 @@ fn push(parts: &mut [String], character: char) {
 
 /// Returns the name of a relation in SQL syntax, qualified unless its schema is in the search path.
 pub(super) fn name(relations: &Relations, oid: i64) -> Option<String> {
-    if let Some((name, _)) = SYSTEM.iter().find(|(_, known)| *known == oid) {
-        return Some((*name).to_owned());
+    if let Some((name, _)) = catalog_classes().find(|(_, known)| *known == oid) {
+        return Some(name.to_owned());
     }
     let (schema, name) = match (key(relations, oid), relation(relations, oid)) {
         (Some((table, key)), _) => (table.schema.as_str(), key.name.as_str()),

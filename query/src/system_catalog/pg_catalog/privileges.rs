@@ -11,11 +11,12 @@ use hypertide_meta::catalog::Privilege;
 use super::{
     functions::{number, text},
     oid::{self, Relations},
-    right_to_read, roles,
+    roles,
 };
 use crate::{
     Error,
     access::{Object, Right, Rights},
+    system_catalog::system_tables::find_table,
 };
 
 type Decision = Result<Option<bool>, Error>;
@@ -48,8 +49,8 @@ fn on_table(relations: &Relations, values: &[ScalarValue], own: usize) -> Decisi
     let Some(name) = name else { return Ok(None) };
     let (schema, view) = oid::split(&name);
     let schema = schema.as_deref().or_else(|| relations.path.schema_of(relations, &view));
-    let readable = schema.and_then(|schema| right_to_read(schema, &view));
-    let readable = readable.ok_or_else(|| Error::no_relation(&name))?;
+    let table = schema.and_then(|schema| find_table(schema, &view));
+    let readable = table.ok_or_else(|| Error::no_relation(&name))?.right;
     // Views and system catalogs can only be read.
     Ok(Some(wanted.contains(&Right::Read) && rights.allows(readable, Object::View(&view))))
 }

@@ -11,24 +11,10 @@ use hypertide_meta::{
 };
 
 use super::{
-    cells::{CatalogValue, Row},
     functions::{number, text},
     oid,
 };
-
-/// Columns of `pg_roles`.
-pub(super) const ROLES: &str = "oid:oid rolname:name rolsuper:bool rolinherit:bool rolcreaterole:bool \
-     rolcreatedb:bool rolcanlogin:bool rolreplication:bool rolconnlimit:int4 \
-     rolpassword:text rolvaliduntil:timestamptz rolbypassrls:bool rolconfig:_text";
-/// Columns of `pg_authid`.
-pub(super) const AUTHID: &str = "oid:oid rolname:name rolsuper:bool rolinherit:bool rolcreaterole:bool \
-     rolcreatedb:bool rolcanlogin:bool rolreplication:bool rolconnlimit:int4 \
-     rolpassword:text rolvaliduntil:timestamptz rolbypassrls:bool";
-/// Columns of `pg_user`.
-pub(super) const USERS: &str = "usename:name usesysid:oid usecreatedb:bool usesuper:bool userepl:bool \
-     usebypassrls:bool passwd:text valuntil:timestamptz useconfig:_text";
-/// Columns of `pg_auth_members`.
-pub(super) const MEMBERS: &str = "roleid:oid member:oid grantor:oid admin_option:bool";
+use crate::system_catalog::typed_row::typed_row;
 
 /// Text in place of a password, in `pg_roles` and `pg_user` also for roles without one.
 const PASSWORD: &str = "********";
@@ -61,56 +47,127 @@ fn of_role(role: &Role) -> i64 {
     i64::from(role.id.0)
 }
 
+/// Returns `rolconnlimit`: -1 without a limit, and NULL for one that CREATE ROLE accepts but an `integer` cannot hold.
+fn shown_limit(limit: Option<u32>) -> Option<i64> {
+    limit.map_or(Ok(-1), i32::try_from).ok().map(i64::from)
+}
+
 /// Returns the OID of the role that owns a table.
 pub(super) fn of_owner(image: &Image, owner: &str) -> i64 {
     image.catalog.role(owner).map_or(oid::ROLE, |role| of_role(&role))
 }
 
-/// Rows of `pg_roles`.
-pub(super) fn roles(image: &Image) -> Vec<Row> {
-    all(image).map(|role| row(&role, CatalogValue::from(PASSWORD))).collect()
+typed_row! {
+    /// Row of `pg_roles`.
+    pub(crate) struct RoleRow {
+        oid: Oid,
+        rolname: Name,
+        rolsuper: Bool,
+        rolinherit: Bool = true,
+        rolcreaterole: Bool,
+        rolcreatedb: Bool,
+        rolcanlogin: Bool,
+        rolreplication: Bool = false,
+        rolconnlimit: Option<Int4>,
+        rolpassword: Text = PASSWORD.into(),
+        rolvaliduntil: Option<TimestampTz>,
+        rolbypassrls: Bool,
+        rolconfig: Option<TextArray> = None,
+    }
 }
 
-/// Rows of `pg_authid`. They show which roles have a password, but not the verifiers.
-pub(super) fn authid(image: &Image) -> Vec<Row> {
-    let password = |role: &Role| CatalogValue::from(role.password.as_ref().map(|_| PASSWORD));
-    all(image).map(|role| row(&role, password(&role))).collect()
+pub(crate) fn roles(image: &Image) -> Vec<RoleRow> {
+    let rows = all(image).map(|role| RoleRow {
+        oid: of_role(&role),
+        rolname: role.name,
+        rolsuper: role.superuser,
+        rolcreaterole: role.superuser,
+        rolcreatedb: role.superuser,
+        rolcanlogin: role.login,
+        rolconnlimit: shown_limit(role.connection_limit),
+        rolvaliduntil: role.valid_until_us,
+        rolbypassrls: role.superuser,
+    });
+    rows.collect()
 }
 
-fn row(role: &Role, password: CatalogValue) -> Row {
-    let Role { superuser, login, .. } = *role;
-    let mut row = vec![CatalogValue::from(of_role(role)), CatalogValue::from(role.name.as_str())];
-    row.extend([superuser, true, superuser, superuser, login, false].map(CatalogValue::from));
-    row.push(CatalogValue::from(role.connection_limit.map_or(-1, i64::from)));
-    row.extend([password, valid_until(role), CatalogValue::from(superuser)]);
-    row
+typed_row! {
+    /// Row of `pg_authid`. It shows if the role has a password, but not the verifier.
+    pub(crate) struct AuthIdRow {
+        oid: Oid,
+        rolname: Name,
+        rolsuper: Bool,
+        rolinherit: Bool = true,
+        rolcreaterole: Bool,
+        rolcreatedb: Bool,
+        rolcanlogin: Bool,
+        rolreplication: Bool = false,
+        rolconnlimit: Option<Int4>,
+        rolpassword: Option<Text>,
+        rolvaliduntil: Option<TimestampTz>,
+        rolbypassrls: Bool,
+    }
 }
 
-fn valid_until(role: &Role) -> CatalogValue {
-    role.valid_until_us.map_or(CatalogValue::Null, CatalogValue::from)
+pub(crate) fn authid(image: &Image) -> Vec<AuthIdRow> {
+    let rows = all(image).map(|role| AuthIdRow {
+        oid: of_role(&role),
+        rolname: role.name,
+        rolsuper: role.superuser,
+        rolcreaterole: role.superuser,
+        rolcreatedb: role.superuser,
+        rolcanlogin: role.login,
+        rolconnlimit: shown_limit(role.connection_limit),
+        rolpassword: role.password.map(|_| PASSWORD.into()),
+        rolvaliduntil: role.valid_until_us,
+        rolbypassrls: role.superuser,
+    });
+    rows.collect()
 }
 
-/// Rows of `pg_user`: the roles that can log in.
-pub(super) fn users(image: &Image) -> Vec<Row> {
-    let row = |role: Role| {
-        let mut row =
-            vec![CatalogValue::from(role.name.as_str()), CatalogValue::from(of_role(&role))];
-        row.extend([role.superuser, role.superuser, false, role.superuser].map(CatalogValue::from));
-        row.extend([CatalogValue::from(PASSWORD), valid_until(&role)]);
-        row
-    };
-    image.catalog.roles().filter(|role| role.login).map(row).collect()
+typed_row! {
+    /// Row of `pg_user`: a role that can log in.
+    pub(crate) struct UserRow {
+        usename: Name,
+        usesysid: Oid,
+        usecreatedb: Bool,
+        usesuper: Bool,
+        userepl: Bool = false,
+        usebypassrls: Bool,
+        passwd: Text = PASSWORD.into(),
+        valuntil: Option<TimestampTz>,
+        useconfig: Option<TextArray> = None,
+    }
 }
 
-/// Rows of `pg_auth_members`.
-pub(super) fn members(image: &Image) -> Vec<Row> {
+pub(crate) fn users(image: &Image) -> Vec<UserRow> {
+    let rows = image.catalog.roles().filter(|role| role.login).map(|role| UserRow {
+        usesysid: of_role(&role),
+        usename: role.name,
+        usecreatedb: role.superuser,
+        usesuper: role.superuser,
+        usebypassrls: role.superuser,
+        valuntil: role.valid_until_us,
+    });
+    rows.collect()
+}
+
+typed_row! {
+    /// Row of `pg_auth_members`.
+    pub(crate) struct MembershipRow {
+        roleid: Oid,
+        member: Oid,
+        grantor: Oid = oid::ROLE,
+        admin_option: Bool = false,
+    }
+}
+
+pub(crate) fn members(image: &Image) -> Vec<MembershipRow> {
     let mut rows = Vec::new();
     for role in image.catalog.roles() {
         for privilege in &role.privileges {
-            let group = i64::from(of_privilege(*privilege).0);
-            let mut row = [group, of_role(&role), oid::ROLE].map(CatalogValue::from).to_vec();
-            row.push(CatalogValue::from(false));
-            rows.push(row);
+            let roleid = of_privilege(*privilege).0.into();
+            rows.push(MembershipRow { roleid, member: of_role(&role) });
         }
     }
     rows

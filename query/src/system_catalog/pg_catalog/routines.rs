@@ -1,5 +1,5 @@
 //! Functions, operators and casts in `pg_catalog`. The rows come from the tables by which the binder resolves calls, so they
-//! include entries that are refused with 0A000.
+//! include entries that are refused with 0A000. `pg_proc` also lists the administrative functions.
 
 use hypertide_meta::Image;
 use hypertide_sql::pg_types::{
@@ -9,95 +9,178 @@ use hypertide_sql::pg_types::{
 
 use super::{
     PG_CATALOG,
-    cells::{CatalogValue, Row, row},
-    oid,
+    oid::{self, Relations},
 };
-
-/// Columns of `pg_proc`.
-pub(super) const PROCEDURES: &str = "oid:oid proname:name pronamespace:oid proowner:oid prolang:oid procost:float4 \
-     prorows:float4 provariadic:oid prosupport:regproc prokind:char prosecdef:bool \
-     proleakproof:bool proisstrict:bool proretset:bool provolatile:char proparallel:char \
-     pronargs:int2 pronargdefaults:int2 prorettype:oid proargtypes:_oid \
-     proallargtypes:_oid proargmodes:_char proargnames:_text proargdefaults:pg_node_tree \
-     protrftypes:_oid prosrc:text probin:text prosqlbody:pg_node_tree proconfig:_text \
-     proacl:_text";
-/// Columns of `pg_aggregate`.
-pub(super) const AGGREGATES: &str = "aggfnoid:regproc aggkind:char aggnumdirectargs:int2 aggtransfn:regproc \
-     aggfinalfn:regproc aggcombinefn:regproc aggserialfn:regproc aggdeserialfn:regproc \
-     aggmtransfn:regproc aggminvtransfn:regproc aggmfinalfn:regproc aggfinalextra:bool \
-     aggmfinalextra:bool aggfinalmodify:char aggmfinalmodify:char aggsortop:oid \
-     aggtranstype:oid aggtransspace:int4 aggmtranstype:oid aggmtransspace:int4 \
-     agginitval:text aggminitval:text";
-/// Columns of `pg_operator`.
-pub(super) const OPERATORS: &str = "oid:oid oprname:name oprnamespace:oid oprowner:oid oprkind:char oprcanmerge:bool \
-     oprcanhash:bool oprleft:oid oprright:oid oprresult:oid oprcom:oid oprnegate:oid \
-     oprcode:regproc oprrest:regproc oprjoin:regproc";
-/// Columns of `pg_cast`.
-pub(super) const CASTS: &str =
-    "oid:oid castsource:oid casttarget:oid castfunc:oid castcontext:char castmethod:char";
-/// Columns of `pg_language`.
-pub(super) const LANGUAGES: &str = "oid:oid lanname:name lanowner:oid lanispl:bool lanpltrusted:bool lanplcallfoid:oid \
-     laninline:oid lanvalidator:oid lanacl:_text";
+use crate::system_catalog::{
+    row_source::SystemTableContext,
+    typed_row::{signed, typed_row},
+};
 
 /// OID of the language `internal`, in which all functions are written.
 const INTERNAL: i64 = 12;
 /// OID of the first cast. As in PostgreSQL, casts have no fixed OIDs.
 const FIRST_CAST: i64 = 10_000;
 
-/// Rows of `pg_proc`.
-pub(super) fn procedures(_image: &Image) -> Vec<Row> {
-    catalog().all_procedures().iter().map(procedure_row).collect()
+/// A function in `pg_proc` that the binder does not resolve: an administrative one.
+#[derive(Debug)]
+pub(crate) struct ListedRoutine {
+    pub(crate) procedure: Procedure,
+    /// Text for `obj_description`.
+    pub(crate) summary: &'static str,
 }
 
-fn procedure_row(procedure: &Procedure) -> Row {
+typed_row! {
+    /// Row of `pg_proc`.
+    pub(crate) struct ProcedureRow {
+        oid: Oid,
+        proname: Name,
+        pronamespace: Oid,
+        proowner: Oid = oid::ROLE,
+        prolang: Oid = INTERNAL,
+        procost: Float4 = 1.0,
+        prorows: Float4,
+        provariadic: Oid,
+        prosupport: RegProc = 0,
+        prokind: Char,
+        prosecdef: Bool = false,
+        proleakproof: Bool = false,
+        proisstrict: Bool,
+        proretset: Bool,
+        provolatile: Char,
+        proparallel: Char = 's',
+        pronargs: Int2,
+        pronargdefaults: Int2,
+        prorettype: Oid,
+        proargtypes: OidArray,
+        proallargtypes: Option<OidArray>,
+        proargmodes: Option<CharArray>,
+        proargnames: Option<TextArray>,
+        proargdefaults: Option<NodeTree> = None,
+        protrftypes: Option<OidArray> = None,
+        prosrc: Text,
+        probin: Option<Text> = None,
+        prosqlbody: Option<NodeTree> = None,
+        proconfig: Option<TextArray> = None,
+        proacl: Option<TextArray> = None,
+    }
+}
+
+typed_row! {
+    /// Row of `pg_aggregate`.
+    pub(crate) struct AggregateRow {
+        aggfnoid: RegProc,
+        aggkind: Char,
+        aggnumdirectargs: Int2,
+        aggtransfn: Option<RegProc> = None,
+        aggfinalfn: Option<RegProc> = None,
+        aggcombinefn: Option<RegProc> = None,
+        aggserialfn: Option<RegProc> = None,
+        aggdeserialfn: Option<RegProc> = None,
+        aggmtransfn: Option<RegProc> = None,
+        aggminvtransfn: Option<RegProc> = None,
+        aggmfinalfn: Option<RegProc> = None,
+        aggfinalextra: Option<Bool> = None,
+        aggmfinalextra: Option<Bool> = None,
+        aggfinalmodify: Option<Char> = None,
+        aggmfinalmodify: Option<Char> = None,
+        aggsortop: Option<Oid> = None,
+        aggtranstype: Option<Oid> = None,
+        aggtransspace: Option<Int4> = None,
+        aggmtranstype: Option<Oid> = None,
+        aggmtransspace: Option<Int4> = None,
+        agginitval: Option<Text> = None,
+        aggminitval: Option<Text> = None,
+    }
+}
+
+typed_row! {
+    /// Row of `pg_operator`.
+    pub(crate) struct OperatorRow {
+        oid: Oid,
+        oprname: Name,
+        oprnamespace: Oid = oid::of_schema(PG_CATALOG),
+        oprowner: Oid = oid::ROLE,
+        oprkind: Char,
+        oprcanmerge: Option<Bool> = None,
+        oprcanhash: Option<Bool> = None,
+        oprleft: Oid,
+        oprright: Oid,
+        oprresult: Oid,
+        oprcom: Oid = 0,
+        oprnegate: Oid = 0,
+        oprcode: RegProc,
+        oprrest: RegProc = 0,
+        oprjoin: RegProc = 0,
+    }
+}
+
+typed_row! {
+    /// Row of `pg_cast`.
+    pub(crate) struct CastRow {
+        oid: Oid,
+        castsource: Oid,
+        casttarget: Oid,
+        castfunc: Oid,
+        castcontext: Char,
+        castmethod: Char,
+    }
+}
+
+typed_row! {
+    /// Row of `pg_language`.
+    pub(crate) struct LanguageRow {
+        oid: Oid,
+        lanname: Name,
+        lanowner: Oid = oid::ROLE,
+        lanispl: Bool = false,
+        lanpltrusted: Bool = false,
+        lanplcallfoid: Oid = 0,
+        laninline: Oid = 0,
+        lanvalidator: Oid = 0,
+        lanacl: Option<TextArray> = None,
+    }
+}
+
+/// Rows of `pg_proc`.
+pub(crate) fn procedures(context: &SystemTableContext<'_>) -> Vec<ProcedureRow> {
+    let listed = context.routines.iter().map(|routine| &routine.procedure);
+    catalog().all_procedures().iter().chain(listed).map(procedure_row).collect()
+}
+
+fn procedure_row(procedure: &Procedure) -> ProcedureRow {
     let kind = match procedure.kind {
         ProcedureKind::Function => 'f',
         ProcedureKind::Aggregate => 'a',
         ProcedureKind::Window => 'w',
     };
-    let inputs: Vec<i64> = procedure.arguments.iter().copied().map(i64::from).collect();
-    let mut row = row![
-        i64::from(procedure.oid),
-        procedure.name,
-        oid::of_schema(procedure.schema()),
-        oid::ROLE,
-        INTERNAL,
-        1,
-        if procedure.returns_set { 1000 } else { 0 },
-        i64::from(procedure.variadic),
-        0,
-        kind,
-        false,
-        false,
-        procedure.strict,
-        procedure.returns_set,
-        procedure.volatility,
-        's',
-        procedure.arguments.len() as i64,
-        procedure.defaults.len() as i64,
-        i64::from(procedure.result),
-        inputs,
-    ];
-    row.extend(all_arguments(procedure));
-    row.extend([CatalogValue::Null, CatalogValue::Null, procedure.kernel.into()]);
-    row
-}
-
-/// Returns types, modes and names of input and output arguments. Types and modes are NULL if all arguments are plain inputs.
-fn all_arguments(procedure: &Procedure) -> [CatalogValue; 3] {
-    let Procedure { arguments, argument_names, columns, variadic, .. } = procedure;
-    let mut names = argument_names.clone();
+    let Procedure { arguments, columns, .. } = procedure;
+    let mut names = procedure.argument_names.clone();
     if !columns.is_empty() {
         names.resize(arguments.len(), "");
         names.extend(columns.iter().map(|(name, _)| *name));
     }
-    if columns.is_empty() && *variadic == 0 {
-        return [CatalogValue::Null, CatalogValue::Null, names.into()];
-    }
+    let has_modes = !columns.is_empty() || procedure.variadic != 0;
     let types = arguments.iter().chain(columns.iter().map(|(_, oid)| oid));
-    let inputs = (0..arguments.len()).map(|at| if is_variadic(procedure, at) { "v" } else { "i" });
-    let modes: Vec<_> = inputs.chain(columns.iter().map(|_| "o")).collect();
-    [CatalogValue::Numbers(types.copied().map(i64::from).collect()), modes.into(), names.into()]
+    let inputs = (0..arguments.len()).map(|at| if is_variadic(procedure, at) { 'v' } else { 'i' });
+    ProcedureRow {
+        oid: procedure.oid.into(),
+        proname: procedure.name.into(),
+        pronamespace: oid::of_schema(procedure.schema()),
+        prorows: if procedure.returns_set { 1000.0 } else { 0.0 },
+        provariadic: procedure.variadic.into(),
+        prokind: kind,
+        proisstrict: procedure.strict,
+        proretset: procedure.returns_set,
+        provolatile: procedure.volatility,
+        pronargs: signed(arguments.len()),
+        pronargdefaults: signed(procedure.defaults.len()),
+        prorettype: procedure.result.into(),
+        proargtypes: arguments.iter().copied().map(i64::from).collect(),
+        proallargtypes: has_modes.then(|| types.copied().map(i64::from).collect()),
+        proargmodes: has_modes.then(|| inputs.chain(columns.iter().map(|_| 'o')).collect()),
+        proargnames: (!names.is_empty()).then(|| names.into_iter().map(str::to_owned).collect()),
+        prosrc: procedure.kernel.into(),
+    }
 }
 
 fn is_variadic(procedure: &Procedure, at: usize) -> bool {
@@ -105,7 +188,7 @@ fn is_variadic(procedure: &Procedure, at: usize) -> bool {
 }
 
 /// Rows of `pg_aggregate`. The columns for transition functions are NULL, since aggregates do not consist of such functions here.
-pub(super) fn aggregates(_image: &Image) -> Vec<Row> {
+pub(crate) fn aggregates(_image: &Image) -> Vec<AggregateRow> {
     let all = catalog().all_procedures().iter();
     let row = |procedure: &Procedure| {
         let kind = match procedure.direct_arguments {
@@ -113,27 +196,31 @@ pub(super) fn aggregates(_image: &Image) -> Vec<Row> {
             Some(_) if procedure.variadic != 0 => 'h',
             Some(_) => 'o',
         };
-        row![i64::from(procedure.oid), kind, procedure.direct_arguments.unwrap_or(0) as i64]
+        AggregateRow {
+            aggfnoid: procedure.oid.into(),
+            aggkind: kind,
+            aggnumdirectargs: procedure.direct_arguments.map_or(0, signed),
+        }
     };
     all.filter(|procedure| procedure.kind == ProcedureKind::Aggregate).map(row).collect()
 }
 
 /// Rows of `pg_operator`.
-pub(super) fn operators(_image: &Image) -> Vec<Row> {
-    let rows = catalog().all_operators().iter().map(|operator| {
-        let kind = if operator.left == 0 { 'l' } else { 'b' };
-        let mut row = row![i64::from(operator.oid), operator.name, oid::of_schema(PG_CATALOG)];
-        row.extend(row![oid::ROLE, kind, None, None]);
-        let oids =
-            [operator.left, operator.right, operator.result, 0, 0, operator.procedure.oid, 0, 0];
-        row.extend(oids.map(|oid| CatalogValue::Number(oid.into())));
-        row
+pub(crate) fn operators(_image: &Image) -> Vec<OperatorRow> {
+    let rows = catalog().all_operators().iter().map(|operator| OperatorRow {
+        oid: operator.oid.into(),
+        oprname: operator.name.into(),
+        oprkind: if operator.left == 0 { 'l' } else { 'b' },
+        oprleft: operator.left.into(),
+        oprright: operator.right.into(),
+        oprresult: operator.result.into(),
+        oprcode: operator.procedure.oid.into(),
     });
     rows.collect()
 }
 
 /// Rows of `pg_cast`.
-pub(super) fn casts(_image: &Image) -> Vec<Row> {
+pub(crate) fn casts(_image: &Image) -> Vec<CastRow> {
     let mut casts: Vec<_> = catalog().casts().collect();
     casts.sort_unstable_by_key(|(types, _)| *types);
     let rows = casts.into_iter().zip(FIRST_CAST..).map(|(((source, target), cast), oid)| {
@@ -147,19 +234,32 @@ pub(super) fn casts(_image: &Image) -> Vec<Row> {
             CastMethod::Relabel => ('b', 0),
             CastMethod::Text | CastMethod::Elements => ('i', 0),
         };
-        row![oid, i64::from(source), i64::from(target), i64::from(function), context, method]
+        CastRow {
+            oid,
+            castsource: source.into(),
+            casttarget: target.into(),
+            castfunc: function.into(),
+            castcontext: context,
+            castmethod: method,
+        }
     });
     rows.collect()
 }
 
 /// Rows of `pg_language`.
-pub(super) fn languages(_image: &Image) -> Vec<Row> {
-    vec![row![INTERNAL, "internal", oid::ROLE, false, false, 0, 0, 0]]
+pub(crate) fn languages(_image: &Image) -> Vec<LanguageRow> {
+    vec![LanguageRow { oid: INTERNAL, lanname: "internal".into() }]
 }
 
 /// Finds a function by its OID.
-pub(super) fn procedure(oid: i64) -> Option<&'static Procedure> {
-    catalog().procedure(oid.try_into().ok()?)
+pub(super) fn procedure(relations: &Relations, oid: i64) -> Option<&'static Procedure> {
+    let built_in = catalog().procedure(oid.try_into().ok()?);
+    built_in.or_else(|| Some(&find_listed(relations, oid)?.procedure))
+}
+
+/// Finds an administrative function by its OID.
+pub(super) fn find_listed(relations: &Relations, oid: i64) -> Option<&'static ListedRoutine> {
+    relations.routines.iter().find(|routine| i64::from(routine.procedure.oid) == oid)
 }
 
 /// Returns the arguments of a function as in CREATE FUNCTION, with their default values if `with_defaults`.

@@ -3,100 +3,136 @@
 use datafusion::common::ScalarValue;
 use hypertide_meta::{
     Image,
-    catalog::{Relation, Sequence, SequenceOptions},
+    catalog::{Relation, Sequence},
 };
 
 use super::{
-    cells::{CatalogValue, Row, row},
     functions::text,
     oid::{self, PG_CLASS, PG_REWRITE, Relations},
 };
 use crate::{
     Error,
     access::{Object, Right},
-    system_catalog::view_query::full_name,
+    system_catalog::{row_source::SystemTableContext, typed_row::typed_row, view_query::full_name},
 };
 
-/// Columns of `pg_sequence`.
-pub(super) const OPTIONS: &str = "seqrelid:oid seqtypid:oid seqstart:int8 seqincrement:int8 seqmax:int8 seqmin:int8 seqcache:int8 seqcycle:bool";
-/// Columns of `pg_sequences`.
-pub(super) const SEQUENCES: &str = "schemaname:name sequencename:name sequenceowner:name data_type:regtype \
-    start_value:int8 min_value:int8 max_value:int8 increment_by:int8 cycle:bool cache_size:int8 last_value:int8";
-/// Columns of `pg_depend`.
-pub(super) const DEPENDENCIES: &str =
-    "classid:oid objid:oid objsubid:int4 refclassid:oid refobjid:oid refobjsubid:int4 deptype:char";
-/// Columns of `pg_rewrite`.
-pub(super) const RULES: &str = "oid:oid rulename:name ev_class:oid ev_type:char ev_enabled:char is_instead:bool \
-    ev_qual:pg_node_tree ev_action:pg_node_tree";
-
-/// Returns the rows of `pg_sequence`.
-pub(super) fn options(image: &Image) -> Vec<Row> {
-    let row = |sequence: &Sequence| {
-        let SequenceOptions { start, increment, min, max, cache, cycle, .. } = sequence.options;
-        row![
-            oid::of_relation(sequence.id),
-            type_oid(sequence),
-            start,
-            increment,
-            max,
-            min,
-            cache,
-            cycle
-        ]
-    };
-    image.catalog.sequences().map(row).collect()
+typed_row! {
+    /// Row of `pg_sequence`.
+    pub(crate) struct SequenceOptionsRow {
+        seqrelid: Oid,
+        seqtypid: Oid,
+        seqstart: Int8,
+        seqincrement: Int8,
+        seqmax: Int8,
+        seqmin: Int8,
+        seqcache: Int8,
+        seqcycle: Bool,
+    }
 }
 
-/// Returns the rows of `pg_sequences`. The last values are NULL unless the role may read them.
-pub(super) fn sequences(image: &Image, may_read: bool) -> Vec<Row> {
-    let row = |sequence: &Sequence| {
-        let SequenceOptions { start, increment, min, max, cache, cycle, .. } = sequence.options;
-        let own = Relation::Sequence(sequence);
-        let mut row = row![
-            own.schema(),
-            own.name(),
-            own.owner(),
-            type_oid(sequence),
-            start,
-            min,
-            max,
-            increment,
-            cycle,
-            cache
-        ];
-        row.extend(returned_last(image, sequence).filter(|_| may_read).map(CatalogValue::from));
-        row
-    };
-    image.catalog.sequences().map(row).collect()
+pub(crate) fn options(image: &Image) -> Vec<SequenceOptionsRow> {
+    let rows = image.catalog.sequences().map(|sequence| SequenceOptionsRow {
+        seqrelid: oid::of_relation(sequence.id),
+        seqtypid: type_oid(sequence),
+        seqstart: sequence.options.start,
+        seqincrement: sequence.options.increment,
+        seqmax: sequence.options.max,
+        seqmin: sequence.options.min,
+        seqcache: sequence.options.cache,
+        seqcycle: sequence.options.cycle,
+    });
+    rows.collect()
 }
 
-/// Returns the rows of `pg_rewrite`: each view has one rule, with its own OID.
-pub(super) fn rules(image: &Image) -> Vec<Row> {
+typed_row! {
+    /// Row of `pg_sequences`. The last value is NULL unless the role may read it.
+    pub(crate) struct SequenceListRow {
+        schemaname: Name,
+        sequencename: Name,
+        sequenceowner: Name,
+        data_type: RegType,
+        start_value: Int8,
+        min_value: Int8,
+        max_value: Int8,
+        increment_by: Int8,
+        cycle: Bool,
+        cache_size: Int8,
+        last_value: Option<Int8>,
+    }
+}
+
+pub(crate) fn sequences(context: &SystemTableContext<'_>) -> Vec<SequenceListRow> {
+    let image = &context.snapshot.image;
+    let may_read = context.rights.allows(Right::Read, Object::View("pg_sequences"));
+    let rows = image.catalog.sequences().map(|sequence| SequenceListRow {
+        schemaname: sequence.header.schema.clone(),
+        sequencename: sequence.header.name.clone(),
+        sequenceowner: sequence.header.owner.clone(),
+        data_type: type_oid(sequence),
+        start_value: sequence.options.start,
+        min_value: sequence.options.min,
+        max_value: sequence.options.max,
+        increment_by: sequence.options.increment,
+        cycle: sequence.options.cycle,
+        cache_size: sequence.options.cache,
+        last_value: returned_last(image, sequence).filter(|_| may_read),
+    });
+    rows.collect()
+}
+
+typed_row! {
+    /// Row of `pg_rewrite`: each view has one rule, with its own OID.
+    pub(crate) struct RewriteRuleRow {
+        oid: Oid,
+        rulename: Name = "_RETURN".into(),
+        ev_class: Oid,
+        ev_type: Char = '1',
+        ev_enabled: Char = 'O',
+        is_instead: Bool = true,
+        ev_qual: Option<NodeTree> = None,
+        ev_action: Option<NodeTree> = None,
+    }
+}
+
+pub(crate) fn rules(image: &Image) -> Vec<RewriteRuleRow> {
     let oids = image.catalog.views().map(|view| oid::of_relation(view.id));
-    oids.map(|oid| row![oid, "_RETURN", oid, "1", "O", true]).collect()
+    oids.map(|oid| RewriteRuleRow { oid, ev_class: oid }).collect()
 }
 
-/// Returns the rows of `pg_depend`: sequences depend on their columns, and the rules of views on the relations that they read.
-pub(super) fn dependencies(image: &Image) -> Vec<Row> {
+typed_row! {
+    /// Row of `pg_depend`: sequences depend on their columns, and the rules of views on the relations that they read.
+    pub(crate) struct DependencyRow {
+        classid: Oid,
+        objid: Oid,
+        objsubid: Int4 = 0,
+        refclassid: Oid = PG_CLASS,
+        refobjid: Oid,
+        refobjsubid: Int4,
+        deptype: Char,
+    }
+}
+
+pub(crate) fn dependencies(image: &Image) -> Vec<DependencyRow> {
     let sequences = image.catalog.sequences().filter_map(|sequence| {
         let owner = sequence.owned_by.as_ref()?;
         let mut columns = (1_i64..).zip(&image.catalog.table(owner.table)?.columns.columns);
         let (number, _) = columns.find(|(_, column)| column.stored_name() == owner.stored)?;
-        let kind = if image.catalog.is_identity_sequence(sequence) { "i" } else { "a" };
-        Some(row![
-            PG_CLASS,
-            oid::of_relation(sequence.id),
-            0,
-            PG_CLASS,
-            oid::of_relation(owner.table),
-            number,
-            kind
-        ])
+        Some(DependencyRow {
+            classid: PG_CLASS,
+            objid: oid::of_relation(sequence.id),
+            refobjid: oid::of_relation(owner.table),
+            refobjsubid: number,
+            deptype: if image.catalog.is_identity_sequence(sequence) { 'i' } else { 'a' },
+        })
     });
     let views = image.catalog.views().flat_map(|view| {
-        let sources = view.query.sources.iter().map(|source| oid::of_relation(source.relation));
-        sources
-            .map(|source| row![PG_REWRITE, oid::of_relation(view.id), 0, PG_CLASS, source, 0, "n"])
+        view.query.sources.iter().map(|source| DependencyRow {
+            classid: PG_REWRITE,
+            objid: oid::of_relation(view.id),
+            refobjid: oid::of_relation(source.relation),
+            refobjsubid: 0,
+            deptype: 'n',
+        })
     });
     sequences.chain(views).collect()
 }

@@ -1,33 +1,55 @@
 //! `pg_settings`: the settings of the session.
 
-use arrow::array::RecordBatch;
+use crate::{
+    settings::SettingDescription,
+    system_catalog::{row_source::SystemTableContext, typed_row::typed_row},
+};
 
-use super::cells::{CatalogValue, Row, batch, row};
-use crate::{Settings, settings::SettingDescription};
-
-const COLUMNS: &str = "name:text setting:text unit:text category:text short_desc:text extra_desc:text context:text \
-     vartype:text source:text min_val:text max_val:text enumvals:_text boot_val:text reset_val:text \
-     sourcefile:text sourceline:int4 pending_restart:bool";
-
-/// Builds the table.
-pub(super) fn build(settings: &Settings) -> Option<RecordBatch> {
-    batch(COLUMNS, &settings.describe().map(setting_row).collect::<Vec<_>>())
+typed_row! {
+    /// Row of `pg_settings`.
+    pub(crate) struct SettingRow {
+        name: Text,
+        setting: Text,
+        unit: Option<Text>,
+        category: Option<Text> = None,
+        short_desc: Option<Text> = None,
+        extra_desc: Option<Text> = None,
+        context: Text,
+        vartype: Text,
+        source: Text,
+        min_val: Option<Text>,
+        max_val: Option<Text>,
+        enumvals: Option<TextArray>,
+        boot_val: Text,
+        reset_val: Text,
+        sourcefile: Option<Text> = None,
+        sourceline: Option<Int4> = None,
+        pending_restart: Bool = false,
+    }
 }
 
-fn setting_row(setting: SettingDescription) -> Row {
-    let SettingDescription { name, value, default, initial, unit, type_name, .. } = &setting;
-    let context = if setting.is_fixed { "internal" } else { "user" };
+pub(crate) fn settings(context: &SystemTableContext<'_>) -> Vec<SettingRow> {
+    context.settings.describe().map(setting_row).collect()
+}
+
+fn setting_row(setting: SettingDescription) -> SettingRow {
+    let SettingDescription { value, default, initial, bounds, words, .. } = setting;
     let source = match (value == initial, initial == default) {
         (false, _) => "session",
         (true, false) => "client",
         (true, true) => "default",
     };
-    let bound = |bound: Option<i64>| {
-        bound.map_or(CatalogValue::Null, |bound| CatalogValue::Text(bound.to_string()))
-    };
-    let (min, max) = setting.bounds.unzip();
-    let mut row = row![*name, value.as_str(), *unit, None, None, None, context, *type_name, source];
-    row.extend([bound(min), bound(max), setting.words.to_vec().into()]);
-    row.extend(row![default.as_str(), initial.as_str(), None, None, false]);
-    row
+    SettingRow {
+        name: setting.name.into(),
+        setting: value,
+        unit: setting.unit.map(str::to_owned),
+        context: if setting.is_fixed { "internal" } else { "user" }.into(),
+        vartype: setting.type_name.into(),
+        source: source.into(),
+        min_val: bounds.map(|(min, _)| min.to_string()),
+        max_val: bounds.map(|(_, max)| max.to_string()),
+        enumvals: (!words.is_empty()).then(|| words.iter().map(|&word| word.into()).collect()),
+        boot_val: default,
+        reset_val: initial,
+    }
 }

@@ -1,252 +1,110 @@
-//! Columns and rows of the tables in `pg_catalog`.
-//!
-//! Columns are declared as `name:type`, with PostgreSQL's types; lists of access rights are of texts. The tables have the
-//! columns that tools use, not all of PostgreSQL's.
+//! Relations in `pg_catalog`, with their columns, constraints and indexes.
 
-use arrow::array::RecordBatch;
 use hypertide_meta::{
     Image,
     catalog::{Relation, Table},
 };
 use hypertide_proto::schema::Key;
-use hypertide_sql::{
-    DATABASE,
-    pg_types::{catalog::catalog, pg_type::PgType},
-};
+use hypertide_sql::pg_types::{catalog::catalog, pg_type::PgType};
 
-use super::{
-    cells::{CatalogValue, Row, batch, row},
-    descriptions,
-    empty_tables::EMPTY,
-    oid, roles, routines, sequences,
-};
+use super::{oid, roles};
 use crate::{
     access::SUPERUSER,
-    system_catalog::{columns::ColumnDescription, row_expression, view_query},
+    system_catalog::{
+        columns::ColumnDescription,
+        row_expression,
+        typed_row::{signed, typed_row},
+        view_query,
+    },
 };
 
-/// Name, columns, and the function that computes the rows.
-type Definition = (&'static str, &'static str, fn(&Image) -> Vec<Row>);
-
-/// Tables that have rows.
-const FILLED: &[Definition] = &[
-    ("pg_namespace", "oid:oid nspname:name nspowner:oid nspacl:_text", namespaces),
-    (
-        "pg_class",
-        "oid:oid relname:name relnamespace:oid reltype:oid reloftype:oid relowner:oid \
-         relam:oid relfilenode:oid reltablespace:oid relpages:int4 reltuples:float4 \
-         relallvisible:int4 reltoastrelid:oid relhasindex:bool relisshared:bool \
-         relpersistence:char relkind:char relnatts:int2 relchecks:int2 relhasrules:bool \
-         relhastriggers:bool relhassubclass:bool relrowsecurity:bool relforcerowsecurity:bool \
-         relispopulated:bool relreplident:char relispartition:bool relacl:_text \
-         reloptions:_text relpartbound:pg_node_tree relrewrite:oid relfrozenxid:oid \
-         relminmxid:oid",
-        classes,
-    ),
-    (
-        "pg_attribute",
-        "attrelid:oid attname:name atttypid:oid attlen:int2 attnum:int2 attndims:int4 \
-         atttypmod:int4 attnotnull:bool atthasdef:bool attidentity:char attgenerated:char \
-         attisdropped:bool attislocal:bool attinhcount:int4 attcollation:oid attstorage:char \
-         attcompression:char attstattarget:int4 attacl:_text attoptions:_text \
-         attfdwoptions:_text attcacheoff:int4 attbyval:bool attalign:char atthasmissing:bool \
-         attmissingval:_text",
-        attributes,
-    ),
-    ("pg_attrdef", "oid:oid adrelid:oid adnum:int2 adbin:pg_node_tree", defaults),
-    (
-        "pg_type",
-        "oid:oid typname:name typnamespace:oid typowner:oid typlen:int2 typbyval:bool \
-         typtype:char typcategory:char typispreferred:bool typisdefined:bool typdelim:char \
-         typrelid:oid typelem:oid typarray:oid typnotnull:bool typbasetype:oid typtypmod:int4 \
-         typndims:int4 typcollation:oid typdefault:text typsubscript:regproc typinput:regproc \
-         typoutput:regproc typreceive:regproc typsend:regproc typmodin:regproc \
-         typmodout:regproc typanalyze:regproc typalign:char typstorage:char \
-         typdefaultbin:pg_node_tree typacl:_text",
-        types,
-    ),
-    (
-        "pg_database",
-        "oid:oid datname:name datdba:oid encoding:int4 datlocprovider:char datistemplate:bool \
-         datallowconn:bool datconnlimit:int4 dattablespace:oid datcollate:text datctype:text \
-         daticulocale:text datacl:_text datfrozenxid:oid datminmxid:oid datcollversion:text",
-        databases,
-    ),
-    ("pg_roles", roles::ROLES, roles::roles),
-    (super::ACCOUNTS, roles::AUTHID, roles::authid),
-    ("pg_auth_members", roles::MEMBERS, roles::members),
-    (
-        "pg_constraint",
-        "oid:oid conname:name connamespace:oid contype:char condeferrable:bool \
-         condeferred:bool convalidated:bool conrelid:oid contypid:oid conindid:oid \
-         conparentid:oid confrelid:oid confupdtype:char confdeltype:char confmatchtype:char \
-         conislocal:bool conkey:_int2 confkey:_int2 conbin:pg_node_tree coninhcount:int4 \
-         connoinherit:bool conpfeqop:_oid conppeqop:_oid conffeqop:_oid confdelsetcols:_int2 \
-         conexclop:_oid",
-        constraints,
-    ),
-    (
-        "pg_index",
-        "indexrelid:oid indrelid:oid indnatts:int2 indnkeyatts:int2 indisunique:bool \
-         indisprimary:bool indisexclusion:bool indimmediate:bool indisclustered:bool \
-         indisvalid:bool indisready:bool indislive:bool indisreplident:bool indkey:_int2 \
-         indcollation:_oid indclass:_oid indoption:_int2 indexprs:pg_node_tree \
-         indpred:pg_node_tree indnullsnotdistinct:bool indcheckxmin:bool",
-        indexes,
-    ),
-    (
-        "pg_indexes",
-        "schemaname:name tablename:name indexname:name tablespace:name indexdef:text",
-        index_list,
-    ),
-    ("pg_proc", routines::PROCEDURES, routines::procedures),
-    ("pg_aggregate", routines::AGGREGATES, routines::aggregates),
-    ("pg_operator", routines::OPERATORS, routines::operators),
-    ("pg_cast", routines::CASTS, routines::casts),
-    ("pg_language", routines::LANGUAGES, routines::languages),
-    ("pg_user", roles::USERS, roles::users),
-    ("pg_am", "oid:oid amname:name amhandler:regproc amtype:char", methods),
-    (
-        "pg_tablespace",
-        "oid:oid spcname:name spcowner:oid spcacl:_text spcoptions:_text",
-        tablespaces,
-    ),
-    (
-        "pg_tables",
-        "schemaname:name tablename:name tableowner:name tablespace:name hasindexes:bool \
-         hasrules:bool hastriggers:bool rowsecurity:bool",
-        table_list,
-    ),
-    ("pg_views", "schemaname:name viewname:name viewowner:name definition:text", view_list),
-    ("pg_sequence", sequences::OPTIONS, sequences::options),
-    ("pg_depend", sequences::DEPENDENCIES, sequences::dependencies),
-    ("pg_rewrite", sequences::RULES, sequences::rules),
-    ("pg_description", descriptions::DESCRIPTIONS, descriptions::descriptions),
-];
-
-/// Returns the names of all tables.
-pub(super) fn names() -> impl Iterator<Item = &'static str> {
-    let defined = FILLED.iter().map(|(name, ..)| *name).chain(EMPTY.iter().map(|(name, _)| *name));
-    defined.chain([super::ACTIVITY, super::SEQUENCES, super::SETTINGS])
-}
-
-/// Builds the table with this name.
-pub(super) fn build(name: &str, image: &Image) -> Option<RecordBatch> {
-    let filled = FILLED.iter().find(|(known, ..)| *known == name);
-    if let Some((_, columns, rows)) = filled {
-        return batch(columns, &rows(image));
+typed_row! {
+    /// Row of `pg_class`.
+    pub(crate) struct ClassRow {
+        oid: Oid,
+        relname: Name,
+        relnamespace: Oid,
+        reltype: Oid = 0,
+        reloftype: Oid = 0,
+        relowner: Oid,
+        relam: Oid,
+        relfilenode: Oid,
+        reltablespace: Oid = 0,
+        relpages: Int4 = 0,
+        reltuples: Float4 = -1.0,
+        relallvisible: Int4 = 0,
+        reltoastrelid: Oid = 0,
+        relhasindex: Bool,
+        relisshared: Bool = false,
+        relpersistence: Char = 'p',
+        relkind: Char,
+        relnatts: Int2,
+        relchecks: Int2,
+        relhasrules: Bool = false,
+        relhastriggers: Bool = false,
+        relhassubclass: Bool = false,
+        relrowsecurity: Bool = false,
+        relforcerowsecurity: Bool = false,
+        relispopulated: Bool = true,
+        relreplident: Char = 'd',
+        relispartition: Bool = false,
+        relacl: Option<TextArray> = None,
+        reloptions: Option<TextArray> = None,
+        relpartbound: Option<NodeTree> = None,
+        relrewrite: Option<Oid> = None,
+        relfrozenxid: Option<Oid> = None,
+        relminmxid: Option<Oid> = None,
     }
-    let (_, columns) = EMPTY.iter().find(|(known, _)| *known == name)?;
-    batch(columns, &[])
 }
 
-/// Returns the names of all schemas.
-pub(super) fn schema_names(image: &Image) -> Vec<&str> {
-    let fixed =
-        ["pg_catalog", "public"].into_iter().chain(oid::views().map(|(_, view)| view.schema));
-    let own = image.catalog.relations().map(Relation::schema);
-    let mut names: Vec<&str> = fixed.chain(own).collect();
-    names.sort_unstable();
-    names.dedup();
-    names
-}
-
-fn namespaces(image: &Image) -> Vec<Row> {
-    let names = schema_names(image).into_iter();
-    names.map(|name| row![oid::of_schema(name), name, oid::ROLE]).collect()
-}
-
-/// A relation, as far as the rows of `pg_class` differ.
-struct ClassRow<'a> {
-    oid: i64,
-    schema: &'a str,
-    name: &'a str,
-    /// OID of the role that owns it.
-    owner: i64,
-    columns: usize,
-    checks: usize,
-    indexed: bool,
-    /// Letter of `relkind`.
-    kind: &'static str,
-    /// OID of the access method; 0 for a view and for a sequence.
-    method: i64,
-}
-
-fn classes(image: &Image) -> Vec<Row> {
-    let relations = image.catalog.relations().map(|relation| {
-        let (kind, table) = match relation {
-            Relation::Table(table) => ("r", Some(&table.columns)),
-            Relation::View(_) => ("v", None),
-            Relation::Sequence(_) => ("S", None),
-        };
-        ClassRow {
-            oid: oid::of_relation(relation.id()),
-            schema: relation.schema(),
-            name: relation.name(),
-            owner: roles::of_owner(image, relation.owner()),
-            columns: ColumnDescription::all(relation).len(),
-            checks: table.map_or(0, |table| table.checks.len()),
-            indexed: table.is_some_and(|table| !table.keys.is_empty()),
-            kind,
-            method: table.map_or(0, |_| oid::HEAP),
-        }
-    });
+pub(crate) fn classes(image: &Image) -> Vec<ClassRow> {
+    let relations = image.catalog.relations().map(|relation| relation_class(image, relation));
     let keys = keys(image).map(|(table, at, key)| ClassRow {
-        checks: 0,
         oid: oid::of_key(table, at),
-        schema: &table.schema,
-        name: &key.name,
-        owner: roles::of_owner(image, &table.owner),
-        columns: key.columns.len(),
-        indexed: false,
-        kind: "i",
-        method: oid::BTREE,
+        relname: key.name.clone(),
+        relnamespace: oid::of_schema(&table.schema),
+        relowner: roles::of_owner(image, &table.owner),
+        relam: oid::BTREE,
+        relfilenode: oid::of_key(table, at),
+        relhasindex: false,
+        relkind: 'i',
+        relnatts: signed(key.columns.len()),
+        relchecks: 0,
     });
     let views = oid::views().map(|(oid, view)| ClassRow {
-        checks: 0,
         oid,
-        schema: view.schema,
-        name: view.name,
-        owner: oid::ROLE,
-        columns: view.columns.len(),
-        indexed: false,
-        kind: "v",
-        method: 0,
+        relname: view.name.into(),
+        relnamespace: oid::of_schema(view.schema),
+        relowner: oid::ROLE,
+        relam: 0,
+        relfilenode: 0,
+        relhasindex: false,
+        relkind: 'v',
+        relnatts: signed(view.columns().len()),
+        relchecks: 0,
     });
-    relations.chain(keys).chain(views).map(class).collect()
+    relations.chain(keys).chain(views).collect()
 }
 
-fn class(relation: ClassRow<'_>) -> Row {
-    let ClassRow { oid, schema, name, owner, columns, checks, indexed, kind, method } = relation;
-    row![
+fn relation_class(image: &Image, relation: Relation<'_>) -> ClassRow {
+    let (relkind, table) = match relation {
+        Relation::Table(table) => ('r', Some(&table.columns)),
+        Relation::View(_) => ('v', None),
+        Relation::Sequence(_) => ('S', None),
+    };
+    let oid = oid::of_relation(relation.id());
+    ClassRow {
         oid,
-        name,
-        oid::of_schema(schema),
-        0,
-        0,
-        owner,
-        method,
-        if method == 0 { 0 } else { oid },
-        0,
-        0,
-        -1,
-        0,
-        0,
-        indexed,
-        false,
-        "p",
-        kind,
-        i64::try_from(columns).unwrap_or(i64::MAX),
-        i64::try_from(checks).unwrap_or(i64::MAX),
-        false,
-        false,
-        false,
-        false,
-        false,
-        true,
-        "d",
-        false,
-    ]
+        relname: relation.name().into(),
+        relnamespace: oid::of_schema(relation.schema()),
+        relowner: roles::of_owner(image, relation.owner()),
+        relam: table.map_or(0, |_| oid::HEAP),
+        relfilenode: table.map_or(0, |_| oid),
+        relhasindex: table.is_some_and(|table| !table.keys.is_empty()),
+        relkind,
+        relnatts: signed(ColumnDescription::all(relation).len()),
+        relchecks: table.map_or(0, |table| signed(table.checks.len())),
+    }
 }
 
 /// Returns every key with its table and its position there.
@@ -257,114 +115,173 @@ fn keys(image: &Image) -> impl Iterator<Item = (&Table, usize, &Key)> {
     })
 }
 
-fn width(key: &Key) -> i64 {
-    i64::try_from(key.columns.len()).unwrap_or(i64::MAX)
-}
-
 /// Returns the numbers of a key's columns in its table, from 1.
 fn numbers_of_columns(table: &Table, key: &Key) -> Vec<i64> {
     let positions = table.columns.key_positions(key).into_iter();
-    positions.filter_map(|at| i64::try_from(at + 1).ok()).collect()
+    positions.map(|at| signed(at + 1)).collect()
 }
 
-fn constraints(image: &Image) -> Vec<Row> {
-    let row = |(table, at, key): (&Table, usize, &Key)| {
-        let oid = oid::of_key(table, at);
-        let kind = if key.primary { "p" } else { "u" };
-        let columns = numbers_of_columns(table, key);
-        let (schema, table) = (oid::of_schema(&table.schema), oid::of_table(table));
-        let name = key.name.as_str();
-        row![
-            oid, name, schema, kind, false, false, true, table, 0, oid, 0, 0, " ", " ", " ", true,
-            columns,
-        ]
-    };
+typed_row! {
+    /// Row of `pg_constraint`.
+    pub(crate) struct ConstraintRow {
+        oid: Oid,
+        conname: Name,
+        connamespace: Oid,
+        contype: Char,
+        condeferrable: Bool = false,
+        condeferred: Bool = false,
+        convalidated: Bool = true,
+        conrelid: Oid,
+        contypid: Oid = 0,
+        conindid: Oid,
+        conparentid: Oid = 0,
+        confrelid: Oid = 0,
+        confupdtype: Char = ' ',
+        confdeltype: Char = ' ',
+        confmatchtype: Char = ' ',
+        conislocal: Bool = true,
+        conkey: Int2Array,
+        confkey: Option<Int2Array> = None,
+        conbin: Option<NodeTree>,
+        coninhcount: Option<Int4> = None,
+        connoinherit: Option<Bool> = None,
+        conpfeqop: Option<OidArray> = None,
+        conppeqop: Option<OidArray> = None,
+        conffeqop: Option<OidArray> = None,
+        confdelsetcols: Option<Int2Array> = None,
+        conexclop: Option<OidArray> = None,
+    }
+}
+
+pub(crate) fn constraints(image: &Image) -> Vec<ConstraintRow> {
+    let keys = keys(image).map(|(table, at, key)| ConstraintRow {
+        oid: oid::of_key(table, at),
+        conname: key.name.clone(),
+        connamespace: oid::of_schema(&table.schema),
+        contype: if key.primary { 'p' } else { 'u' },
+        conrelid: oid::of_table(table),
+        conindid: oid::of_key(table, at),
+        conkey: numbers_of_columns(table, key),
+        conbin: None,
+    });
     let checks = oid::checks(image).map(|(oid, table, check)| {
         let columns = (1_i64..)
             .zip(&table.columns.columns)
             .filter(|(_, column)| check.condition.reads(column.stored_name()));
-        let columns: Vec<i64> = columns.map(|(number, _)| number).collect();
-        let condition = row_expression::current_text(&table.columns, &check.condition);
-        let (schema, table, name) =
-            (oid::of_schema(&table.schema), oid::of_table(table), check.name.as_str());
-        row![
+        ConstraintRow {
             oid,
-            name,
-            schema,
-            "c",
-            false,
-            false,
-            true,
-            table,
-            0,
-            0,
-            0,
-            0,
-            " ",
-            " ",
-            " ",
-            true,
-            columns,
-            None::<&str>,
-            condition.as_str()
-        ]
+            conname: check.name.clone(),
+            connamespace: oid::of_schema(&table.schema),
+            contype: 'c',
+            conrelid: oid::of_table(table),
+            conindid: 0,
+            conkey: columns.map(|(number, _)| number).collect(),
+            conbin: Some(row_expression::current_text(&table.columns, &check.condition)),
+        }
     });
-    keys(image).map(row).chain(checks).collect()
+    keys.chain(checks).collect()
 }
 
-fn indexes(image: &Image) -> Vec<Row> {
-    let row = |(table, at, key): (&Table, usize, &Key)| {
-        let (oid, of, width) = (oid::of_key(table, at), oid::of_table(table), width(key));
-        let (primary, none) = (key.primary, || None::<&str>);
-        row![
-            oid,
-            of,
-            width,
-            width,
-            true,
-            primary,
-            false,
-            true,
-            false,
-            true,
-            true,
-            true,
-            false,
-            numbers_of_columns(table, key),
-            none(),
-            none(),
-            none(),
-            none(),
-            none(),
-            false,
-        ]
-    };
-    keys(image).map(row).collect()
+typed_row! {
+    /// Row of `pg_index`.
+    pub(crate) struct IndexRow {
+        indexrelid: Oid,
+        indrelid: Oid,
+        indnatts: Int2,
+        indnkeyatts: Int2,
+        indisunique: Bool = true,
+        indisprimary: Bool,
+        indisexclusion: Bool = false,
+        indimmediate: Bool = true,
+        indisclustered: Bool = false,
+        indisvalid: Bool = true,
+        indisready: Bool = true,
+        indislive: Bool = true,
+        indisreplident: Bool = false,
+        indkey: Int2Array,
+        indcollation: Option<OidArray> = None,
+        indclass: Option<OidArray> = None,
+        indoption: Option<Int2Array> = None,
+        indexprs: Option<NodeTree> = None,
+        indpred: Option<NodeTree> = None,
+        indnullsnotdistinct: Bool = false,
+        indcheckxmin: Option<Bool> = None,
+    }
 }
 
-fn index_list(image: &Image) -> Vec<Row> {
-    let row = |(table, _, key): (&Table, usize, &Key)| {
-        let definition = oid::index_definition(table, key);
-        row![
-            table.schema.as_str(),
-            table.name.as_str(),
-            key.name.as_str(),
-            None::<&str>,
-            definition.as_str(),
-        ]
-    };
-    keys(image).map(row).collect()
+pub(crate) fn indexes(image: &Image) -> Vec<IndexRow> {
+    let rows = keys(image).map(|(table, at, key)| IndexRow {
+        indexrelid: oid::of_key(table, at),
+        indrelid: oid::of_table(table),
+        indnatts: signed(key.columns.len()),
+        indnkeyatts: signed(key.columns.len()),
+        indisprimary: key.primary,
+        indkey: numbers_of_columns(table, key),
+    });
+    rows.collect()
 }
 
-fn attributes(image: &Image) -> Vec<Row> {
-    let mut rows: Vec<Row> = numbered_columns(image)
+typed_row! {
+    /// Row of `pg_indexes`.
+    pub(crate) struct IndexListRow {
+        schemaname: Name,
+        tablename: Name,
+        indexname: Name,
+        tablespace: Option<Name> = None,
+        indexdef: Text,
+    }
+}
+
+pub(crate) fn index_list(image: &Image) -> Vec<IndexListRow> {
+    let rows = keys(image).map(|(table, _, key)| IndexListRow {
+        schemaname: table.schema.clone(),
+        tablename: table.name.clone(),
+        indexname: key.name.clone(),
+        indexdef: oid::index_definition(table, key),
+    });
+    rows.collect()
+}
+
+typed_row! {
+    /// Row of `pg_attribute`.
+    pub(crate) struct AttributeRow {
+        attrelid: Oid,
+        attname: Name,
+        atttypid: Oid,
+        attlen: Int2,
+        attnum: Int2,
+        attndims: Int4,
+        atttypmod: Int4,
+        attnotnull: Bool,
+        atthasdef: Bool,
+        attidentity: Char,
+        attgenerated: Char,
+        attisdropped: Bool = false,
+        attislocal: Bool = true,
+        attinhcount: Int4 = 0,
+        attcollation: Oid = 0,
+        attstorage: Char = 'p',
+        attcompression: Char = '\0',
+        attstattarget: Int4 = -1,
+        attacl: Option<TextArray> = None,
+        attoptions: Option<TextArray> = None,
+        attfdwoptions: Option<TextArray> = None,
+        attcacheoff: Option<Int4> = None,
+        attbyval: Option<Bool> = None,
+        attalign: Option<Char> = None,
+        atthasmissing: Option<Bool> = None,
+        attmissingval: Option<TextArray> = None,
+    }
+}
+
+pub(crate) fn attributes(image: &Image) -> Vec<AttributeRow> {
+    let mut rows: Vec<_> = numbered_columns(image)
         .map(|(oid, number, column)| attribute(oid, number, &column))
         .collect();
     for (oid, view) in oid::views() {
-        for (number, (name, type_name)) in (1_i64..).zip(&view.columns) {
-            let type_oid = oid::of_type_name(type_name).and_then(|oid| u32::try_from(oid).ok());
-            let pg_type = PgType::of(type_oid.unwrap_or_default());
-            rows.push(attribute(oid, number, &ColumnDescription::plain(name, pg_type)));
+        for (number, column) in (1_i64..).zip(view.columns()) {
+            let column = ColumnDescription::plain(column.name, column.pg_type);
+            rows.push(attribute(oid, number, &column));
         }
     }
     rows
@@ -380,92 +297,89 @@ fn numbered_columns(image: &Image) -> impl Iterator<Item = (i64, i64, ColumnDesc
     })
 }
 
-fn attribute(relation: i64, number: i64, column: &ColumnDescription<'_>) -> Row {
+fn attribute(relation: i64, number: i64, column: &ColumnDescription<'_>) -> AttributeRow {
     let PgType { oid, modifier } = column.pg_type;
-    let (entry, is_generated) = (catalog().type_entry(oid), column.generation_expression.is_some());
-    row![
-        relation,
-        column.name,
-        i64::from(oid),
-        entry.map_or(-1, |entry| entry.length.into()),
-        number,
-        i64::from(entry.is_some_and(|entry| entry.category == 'A')),
-        i64::from(modifier),
-        !column.nullable,
-        column.default.is_some() || is_generated,
-        column.identity_always.map_or("", |always| if always { "a" } else { "d" }),
-        if is_generated { "s" } else { "" },
-        false,
-        true,
-        0,
-        0,
-        "p",
-        "",
-        -1,
-    ]
+    let entry = catalog().type_entry(oid);
+    let is_generated = column.generation_expression.is_some();
+    AttributeRow {
+        attrelid: relation,
+        attname: column.name.into(),
+        atttypid: oid.into(),
+        attlen: entry.map_or(-1, |entry| entry.length.into()),
+        attnum: number,
+        attndims: entry.is_some_and(|entry| entry.category == 'A').into(),
+        atttypmod: modifier.into(),
+        attnotnull: !column.nullable,
+        atthasdef: column.default.is_some() || is_generated,
+        attidentity: column.identity_always.map_or('\0', |always| if always { 'a' } else { 'd' }),
+        attgenerated: if is_generated { 's' } else { '\0' },
+    }
 }
 
-fn defaults(image: &Image) -> Vec<Row> {
-    let rows = numbered_columns(image).filter_map(|(oid, number, column)| {
-        Some(row![oid, oid, number, column.default.or(column.generation_expression)?.as_str()])
+typed_row! {
+    /// Row of `pg_attrdef`.
+    pub(crate) struct ColumnDefaultRow {
+        oid: Oid,
+        adrelid: Oid,
+        adnum: Int2,
+        adbin: NodeTree,
+    }
+}
+
+pub(crate) fn defaults(image: &Image) -> Vec<ColumnDefaultRow> {
+    let rows = numbered_columns(image).filter_map(|(oid, adnum, column)| {
+        let adbin = column.default.or(column.generation_expression)?;
+        Some(ColumnDefaultRow { oid, adrelid: oid, adnum, adbin })
     });
     rows.collect()
 }
 
-fn types(_image: &Image) -> Vec<Row> {
-    let rows = catalog().types().iter().map(|entry| {
-        row![
-            i64::from(entry.oid),
-            entry.name,
-            oid::of_schema("pg_catalog"),
-            oid::ROLE,
-            i64::from(entry.length),
-            matches!(entry.length, 1 | 2 | 4 | 8),
-            entry.kind,
-            entry.category,
-            entry.preferred,
-            true,
-            ",",
-            0,
-            i64::from(entry.element),
-            i64::from(entry.array),
-            false,
-            0,
-            -1,
-            0,
-            0,
-        ]
+typed_row! {
+    /// Row of `pg_tables`.
+    pub(crate) struct TableListRow {
+        schemaname: Name,
+        tablename: Name,
+        tableowner: Name,
+        tablespace: Option<Name> = None,
+        hasindexes: Bool,
+        hasrules: Bool = false,
+        hastriggers: Bool = false,
+        rowsecurity: Bool = false,
+    }
+}
+
+pub(crate) fn table_list(image: &Image) -> Vec<TableListRow> {
+    let rows = image.catalog.tables().map(|table| TableListRow {
+        schemaname: table.schema.clone(),
+        tablename: table.name.clone(),
+        tableowner: table.owner.clone(),
+        hasindexes: !table.columns.keys.is_empty(),
     });
     rows.collect()
 }
 
-fn databases(_image: &Image) -> Vec<Row> {
-    vec![row![oid::DATABASE, DATABASE, oid::ROLE, oid::UTF8, "c", false, true, -1, 1663, "C", "C",]]
+typed_row! {
+    /// Row of `pg_views`.
+    pub(crate) struct ViewListRow {
+        schemaname: Name,
+        viewname: Name,
+        viewowner: Name,
+        definition: Option<Text>,
+    }
 }
 
-fn methods(_image: &Image) -> Vec<Row> {
-    vec![row![oid::HEAP, "heap", 3, "t"], row![oid::BTREE, "btree", 330, "i"]]
-}
-
-fn tablespaces(_image: &Image) -> Vec<Row> {
-    vec![row![1663, "pg_default", oid::ROLE]]
-}
-
-fn table_list(image: &Image) -> Vec<Row> {
-    let tables = image.catalog.tables();
-    let row = |table: &Table| {
-        let (schema, name) = (table.schema.as_str(), table.name.as_str());
-        let keyed = !table.columns.keys.is_empty();
-        row![schema, name, table.owner.as_str(), None, keyed, false, false, false]
-    };
-    tables.map(row).collect()
-}
-
-fn view_list(image: &Image) -> Vec<Row> {
-    let defined = image.catalog.views().map(|view| {
-        let (own, text) =
-            (Relation::View(view), view_query::current_text(&image.catalog, view) + ";");
-        row![own.schema(), own.name(), own.owner(), text.as_str()]
+pub(crate) fn view_list(image: &Image) -> Vec<ViewListRow> {
+    let system = oid::views().map(|(_, view)| ViewListRow {
+        schemaname: view.schema.into(),
+        viewname: view.name.into(),
+        viewowner: SUPERUSER.into(),
+        definition: None,
     });
-    oid::views().map(|(_, view)| row![view.schema, view.name, SUPERUSER]).chain(defined).collect()
+    let defined = image.catalog.views().map(|view| ViewListRow {
+        schemaname: view.header.schema.clone(),
+        viewname: view.header.name.clone(),
+        viewowner: view.header.owner.clone(),
+        definition: Some(view_query::current_text(&image.catalog, view) + ";"),
+    });
+    system.chain(defined).collect()
 }

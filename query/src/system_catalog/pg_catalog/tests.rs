@@ -1,7 +1,6 @@
 //! Runs psql's own queries, word for word, over a small catalog.
 
-use super::*;
-use crate::{Session, tests::cluster::Cluster};
+use crate::{Session, system_catalog::system_tables::SYSTEM_TABLES, tests::cluster::Cluster};
 
 const NAMES: &str = "SELECT n.nspname as \"Schema\",
   c.relname as \"Name\",
@@ -272,7 +271,14 @@ fn names_and_numbers_of_relations() {
 #[test]
 fn every_table_can_be_read() {
     let mut client = Client::new();
-    for name in tables::names() {
-        client.rows(&format!("SELECT count(*) FROM pg_catalog.{name}"));
+    for table in SYSTEM_TABLES {
+        client.rows(&format!("SELECT count(*) FROM {}.{}", table.schema, table.name));
     }
+}
+
+#[test]
+fn a_connection_limit_beyond_integer_leaves_the_roles_readable() {
+    let mut client = Client::new();
+    assert_eq!(client.run("CREATE ROLE many CONNECTION LIMIT 3000000000"), "CREATE ROLE\n");
+    assert_eq!(client.rows("SELECT rolname FROM pg_roles WHERE rolconnlimit IS NULL"), ["many"]);
 }

@@ -1,96 +1,82 @@
 //! `pg_stat_activity`: the backends of this access node.
 
-use std::sync::Arc;
-
 use chrono::{DateTime, Utc};
-use datafusion::{catalog::TableProvider, error::Result};
 use hypertide_sql::DATABASE;
 
-use super::rows::{
-    Kind::{BigInt, Int, Text, TimestampTz},
-    Rows, Value,
-};
 use crate::{
     TransactionStatus,
-    access::{Object, Right, Rights},
-    backends::{Activity, Backend, Backends, Protocol},
+    access::{Object, Right},
+    backends::{Activity, Backend, Protocol},
+    system_catalog::{pg_catalog::oid, row_source::SystemTableContext, typed_row::typed_row},
 };
 
-/// OID of the only database, as in `pg_database`.
-const DATABASE_OID: u64 = 5;
 /// Text in place of a statement of another role.
 const HIDDEN: &str = "<insufficient privilege>";
 
-/// Returns the table as this role sees it: without the work of other roles, unless it may monitor the cluster.
-pub(crate) fn activity(backends: &Backends, rights: &Rights) -> Result<Arc<dyn TableProvider>> {
-    let mut rows = Rows::new(&[
-        ("datid", BigInt),
-        ("datname", Text),
-        ("pid", Int),
-        ("leader_pid", Int),
-        ("usesysid", BigInt),
-        ("usename", Text),
-        ("application_name", Text),
-        ("client_addr", Text),
-        ("client_hostname", Text),
-        ("client_port", Int),
-        ("backend_start", TimestampTz),
-        ("xact_start", TimestampTz),
-        ("query_start", TimestampTz),
-        ("state_change", TimestampTz),
-        ("wait_event_type", Text),
-        ("wait_event", Text),
-        ("state", Text),
-        ("backend_xid", BigInt),
-        ("backend_xmin", BigInt),
-        ("query_id", BigInt),
-        ("query", Text),
-        ("backend_type", Text),
-    ]);
+typed_row! {
+    /// Row of `pg_stat_activity`. It hides the work of another role, unless the current one may monitor the cluster.
+    pub(crate) struct ActivityRow {
+        datid: Int8 = oid::DATABASE,
+        datname: Text = DATABASE.into(),
+        pid: Int4,
+        leader_pid: Option<Int4> = None,
+        usesysid: Int8,
+        usename: Text,
+        application_name: Option<Text>,
+        client_addr: Option<Text>,
+        client_hostname: Option<Text> = None,
+        client_port: Option<Int4>,
+        backend_start: Option<TimestampTz>,
+        xact_start: Option<TimestampTz>,
+        query_start: Option<TimestampTz>,
+        state_change: Option<TimestampTz>,
+        wait_event_type: Option<Text>,
+        wait_event: Option<Text>,
+        state: Option<Text>,
+        backend_xid: Option<Int8> = None,
+        backend_xmin: Option<Int8> = None,
+        query_id: Option<Int8> = None,
+        query: Text,
+        backend_type: Text,
+    }
+}
+
+pub(crate) fn activity(context: &SystemTableContext<'_>) -> Vec<ActivityRow> {
+    let SystemTableContext { rights, backends, .. } = context;
     let sees_all = rights.allows(Right::Monitor, Object::View("pg_stat_activity"));
+    let mut rows = Vec::new();
     for backend in backends.all() {
         let visible = sees_all || backend.role == rights.name();
         rows.push(row(&backend, &backend.activity(), visible));
     }
-    rows.into_table()
+    rows
 }
 
-fn row(backend: &Backend, activity: &Activity, visible: bool) -> [Value; 22] {
-    let shown = |value: Value| if visible { value } else { Value::Null };
-    let client = backend.client;
-    [
-        DATABASE_OID.into(),
-        DATABASE.into(),
-        Value::Int(backend.pid.into()),
-        Value::Null,
-        Value::Int(backend.role_id.0.into()),
-        backend.role.as_str().into(),
-        shown(activity.application.as_str().into()),
-        shown(client.map(|client| client.ip().to_string()).into()),
-        Value::Null,
-        shown(client.map(|client| Value::Int(client.port().into())).into()),
-        shown(moment(backend.began)),
-        shown(activity.transaction_began.map(moment).into()),
-        shown(activity.statement_began.map(moment).into()),
-        shown(moment(activity.changed)),
-        // An idle backend waits for its client.
-        shown((!activity.active).then_some("Client").into()),
-        shown((!activity.active).then_some("ClientRead").into()),
-        shown(state(activity).into()),
-        Value::Null,
-        Value::Null,
-        Value::Null,
-        if visible { activity.statement.as_str() } else { HIDDEN }.into(),
-        match backend.protocol {
-            Protocol::Postgres { .. } => "client backend",
-            Protocol::Flight => "flight call",
-        }
-        .into(),
-    ]
-}
-
-fn moment(time: DateTime<Utc>) -> Value {
-    Value::TimestampTz(time.timestamp_micros())
+fn row(backend: &Backend, activity: &Activity, visible: bool) -> ActivityRow {
+    let shown = |time: DateTime<Utc>| visible.then(|| time.timestamp_micros());
+    let client = backend.client.filter(|_| visible);
+    // An idle backend waits for its client.
+    let shows_wait = visible && !activity.active;
+    ActivityRow {
+        pid: backend.pid.into(),
+        usesysid: backend.role_id.0.into(),
+        usename: backend.role.clone(),
+        application_name: visible.then(|| activity.application.clone()),
+        client_addr: client.map(|client| client.ip().to_string()),
+        client_port: client.map(|client| client.port().into()),
+        backend_start: shown(backend.began),
+        xact_start: activity.transaction_began.and_then(shown),
+        query_start: activity.statement_began.and_then(shown),
+        state_change: shown(activity.changed),
+        wait_event_type: shows_wait.then(|| "Client".into()),
+        wait_event: shows_wait.then(|| "ClientRead".into()),
+        state: visible.then(|| state(activity).into()),
+        query: if visible { activity.statement.as_str() } else { HIDDEN }.into(),
+        backend_type: match backend.protocol {
+            Protocol::Postgres { .. } => "client backend".into(),
+            Protocol::Flight => "flight call".into(),
+        },
+    }
 }
 
 fn state(activity: &Activity) -> &'static str {

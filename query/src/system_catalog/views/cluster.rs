@@ -13,65 +13,73 @@ use hypertide_proto::{
 };
 
 use super::{
-    rows::{
-        Kind::{BigInt, Bool, Int, Text, Texts, TimestampTz},
-        Rows, Value,
-    },
     timescale::{hypertables_of, node_names},
+    to_micros,
 };
-use crate::planner::stored_table::advice;
+use crate::{
+    planner::stored_table::advice,
+    system_catalog::typed_row::{signed, typed_row},
+};
 
-/// `timescaledb_experimental.chunk_replication_status`.
-pub(super) fn chunk_replication_status(image: &Image) -> Rows {
-    let mut rows = Rows::new(&[
-        ("hypertable_schema", Text),
-        ("hypertable_name", Text),
-        ("chunk_schema", Text),
-        ("chunk_name", Text),
-        ("desired_num_replicas", Int),
-        ("num_replicas", Int),
-        ("replica_nodes", Texts),
-        ("non_replica_nodes", Texts),
-    ]);
+typed_row! {
+    /// Row of `timescaledb_experimental.chunk_replication_status`.
+    pub(crate) struct ReplicationStatusRow {
+        hypertable_schema: Text,
+        hypertable_name: Text,
+        chunk_schema: Text,
+        chunk_name: Text,
+        desired_num_replicas: Int4,
+        num_replicas: Int4,
+        replica_nodes: TextArray,
+        non_replica_nodes: TextArray,
+    }
+}
+
+pub(crate) fn chunk_replication_status(image: &Image) -> Vec<ReplicationStatusRow> {
+    let mut rows = Vec::new();
     for (table, made) in hypertables_of(image) {
         for chunk in image.catalog.chunks_of(table.id) {
             let holds = |node: &NodeId| chunk.in_sync.iter().any(|rid| rid.node == *node);
             let others = made.data_nodes.iter().copied().filter(|node| !holds(node));
-            rows.push([
-                table.schema.as_str().into(),
-                table.name.as_str().into(),
-                made.chunk_schema.as_str().into(),
-                chunk.name.as_str().into(),
-                Value::Int(made.replication_factor.into()),
-                chunk.in_sync.len().into(),
-                node_names(image, chunk.in_sync.iter().map(|rid| rid.node)),
-                node_names(image, others),
-            ]);
+            rows.push(ReplicationStatusRow {
+                hypertable_schema: table.schema.clone(),
+                hypertable_name: table.name.clone(),
+                chunk_schema: made.chunk_schema.clone(),
+                chunk_name: chunk.name.clone(),
+                desired_num_replicas: made.replication_factor.into(),
+                num_replicas: signed(chunk.in_sync.len()),
+                replica_nodes: node_names(image, chunk.in_sync.iter().map(|rid| rid.node)),
+                non_replica_nodes: node_names(image, others),
+            });
         }
     }
     rows
 }
 
-/// `hypertide.replicas`: every replica in the catalog, including those of reference tables.
-pub(super) fn replicas(image: &Image, status: &StatusReply) -> Rows {
-    let mut rows = Rows::new(&[
-        ("hypertable_schema", Text),
-        ("hypertable_name", Text),
-        ("chunk_name", Text),
-        ("chunk_id", BigInt),
-        ("chunk_state", Text),
-        ("epoch", BigInt),
-        ("node_name", Text),
-        ("incarnation", BigInt),
-        // in-sync, joining, left (outside the write set, may return) or damaged.
-        ("state", Text),
-        // The replica holds all commits up to this one; `complete` is true if that includes the
-        // last commit.
-        ("csn", BigInt),
-        ("complete", Bool),
-        // Advice to the operator for a damaged chunk.
-        ("advice", Text),
-    ]);
+typed_row! {
+    /// Rows of `hypertide.replicas`: every replica in the catalog, including those of reference tables.
+    pub(crate) struct ReplicaRow {
+        hypertable_schema: Text,
+        hypertable_name: Text,
+        chunk_name: Text,
+        chunk_id: Int8,
+        chunk_state: Text,
+        epoch: Int8,
+        node_name: Text,
+        incarnation: Int8,
+        /// in-sync, joining, left (outside the write set, may return) or damaged.
+        state: Text,
+        /// The replica holds all commits up to this one; `complete` is true if that includes the
+        /// last commit.
+        csn: Int8,
+        complete: Bool,
+        /// Advice to the operator for a damaged chunk.
+        advice: Option<Text>,
+    }
+}
+
+pub(crate) fn replicas(image: &Image, status: &StatusReply) -> Vec<ReplicaRow> {
+    let mut rows = Vec::new();
     let wrong: BTreeSet<(u64, Rid)> = status
         .damaged
         .iter()
@@ -81,20 +89,20 @@ pub(super) fn replicas(image: &Image, status: &StatusReply) -> Rows {
         for chunk in image.catalog.chunks_of(table.id) {
             for (rid, state, csn) in copies(chunk) {
                 let damaged = wrong.contains(&(chunk.id.0, rid));
-                rows.push([
-                    table.schema.as_str().into(),
-                    table.name.as_str().into(),
-                    chunk.name.as_str().into(),
-                    chunk.id.0.into(),
-                    chunk.state.to_string().into(),
-                    chunk.epoch.0.into(),
-                    node_name(image, rid.node),
-                    rid.incarnation.0.into(),
-                    if damaged { "damaged" } else { state }.into(),
-                    csn.into(),
-                    (!damaged && csn == chunk.last_csn.0).into(),
-                    (chunk.state == ChunkState::Damaged).then(|| advice(chunk)).into(),
-                ]);
+                rows.push(ReplicaRow {
+                    hypertable_schema: table.schema.clone(),
+                    hypertable_name: table.name.clone(),
+                    chunk_name: chunk.name.clone(),
+                    chunk_id: signed(chunk.id.0),
+                    chunk_state: chunk.state.to_string(),
+                    epoch: signed(chunk.epoch.0),
+                    node_name: node_name(image, rid.node),
+                    incarnation: signed(rid.incarnation.0),
+                    state: if damaged { "damaged" } else { state }.into(),
+                    csn: signed(csn),
+                    complete: !damaged && csn == chunk.last_csn.0,
+                    advice: (chunk.state == ChunkState::Damaged).then(|| advice(chunk)),
+                });
             }
         }
     }
@@ -109,61 +117,69 @@ fn copies(chunk: &Chunk) -> Vec<(Rid, &'static str, u64)> {
     in_sync.chain(joining).chain(left).collect()
 }
 
-/// `hypertide.joins`: copies that are running, have recently ended, or will be retried.
-pub(super) fn joins(image: &Image, status: &StatusReply) -> Rows {
-    let mut rows = Rows::new(&[
-        ("hypertable_schema", Text),
-        ("hypertable_name", Text),
-        ("chunk_name", Text),
-        ("chunk_id", BigInt),
-        ("source_node", Text),
-        ("target_node", Text),
-        // return, repair, order, drain or rebalance.
-        ("reason", Text),
-        // copying, joining, done or failed.
-        ("phase", Text),
-        ("bytes", BigInt),
-        ("whole", Bool),
-        ("elapsed_ms", BigInt),
-        ("failures", Int),
-        ("error", Text),
-    ]);
+typed_row! {
+    /// Rows of `hypertide.joins`: copies that are running, have recently ended, or will be retried.
+    pub(crate) struct ReplicaJoinRow {
+        hypertable_schema: Option<Text>,
+        hypertable_name: Option<Text>,
+        chunk_name: Option<Text>,
+        chunk_id: Int8,
+        source_node: Option<Text>,
+        target_node: Option<Text>,
+        /// return, repair, order, drain or rebalance.
+        reason: Text,
+        /// copying, joining, done or failed.
+        phase: Text,
+        bytes: Int8,
+        whole: Bool,
+        elapsed_ms: Int8,
+        failures: Int4,
+        error: Option<Text>,
+    }
+}
+
+pub(crate) fn joins(image: &Image, status: &StatusReply) -> Vec<ReplicaJoinRow> {
+    let mut rows = Vec::new();
     for transfer in &status.transfers {
         let of = owner(image, ChunkId(transfer.chunk));
-        rows.push([
-            of.map(|(table, _)| table.schema.clone()).into(),
-            of.map(|(table, _)| table.name.clone()).into(),
-            of.map(|(_, chunk)| chunk.name.clone()).into(),
-            transfer.chunk.into(),
-            end(image, transfer.source),
-            end(image, transfer.target),
-            transfer.reason.as_str().into(),
-            transfer.phase.as_str().into(),
-            transfer.bytes.into(),
-            transfer.whole.into(),
-            transfer.elapsed_ms.into(),
-            u64::from(transfer.failures).into(),
-            Some(transfer.error.as_str()).filter(|error| !error.is_empty()).into(),
-        ]);
+        rows.push(ReplicaJoinRow {
+            hypertable_schema: of.map(|(table, _)| table.schema.clone()),
+            hypertable_name: of.map(|(table, _)| table.name.clone()),
+            chunk_name: of.map(|(_, chunk)| chunk.name.clone()),
+            chunk_id: signed(transfer.chunk),
+            source_node: end(image, transfer.source),
+            target_node: end(image, transfer.target),
+            reason: transfer.reason.clone(),
+            phase: transfer.phase.clone(),
+            bytes: signed(transfer.bytes),
+            whole: transfer.whole,
+            elapsed_ms: signed(transfer.elapsed_ms),
+            failures: transfer.failures.into(),
+            error: error_of(transfer),
+        });
     }
     rows
 }
 
-/// `hypertide.moves`: unfinished copies and moves that operators ordered.
-pub(super) fn moves(image: &Image, status: &StatusReply) -> Rows {
-    let mut rows = Rows::new(&[
-        ("operation_id", Text),
-        ("kind", Text),
-        ("chunk_name", Text),
-        ("chunk_id", BigInt),
-        ("source_node", Text),
-        ("destination_node", Text),
-        ("ordered_at", TimestampTz),
-        // waiting, copying, joining, failed or done.
-        ("phase", Text),
-        ("bytes", BigInt),
-        ("error", Text),
-    ]);
+typed_row! {
+    /// Rows of `hypertide.moves`: unfinished copies and moves that operators ordered.
+    pub(crate) struct ChunkMoveRow {
+        operation_id: Text,
+        kind: Text,
+        chunk_name: Option<Text>,
+        chunk_id: Int8,
+        source_node: Option<Text>,
+        destination_node: Text,
+        ordered_at: TimestampTz,
+        /// waiting, copying, joining, failed or done.
+        phase: Text,
+        bytes: Int8,
+        error: Option<Text>,
+    }
+}
+
+pub(crate) fn moves(image: &Image, status: &StatusReply) -> Vec<ChunkMoveRow> {
+    let mut rows = Vec::new();
     for order in image.catalog.orders() {
         let transfer = status.transfers.iter().rev().find(|transfer| carries(transfer, order));
         let copied = image
@@ -175,20 +191,24 @@ pub(super) fn moves(image: &Image, status: &StatusReply) -> Rows {
             Some(transfer) => &transfer.phase,
             None => "waiting",
         };
-        rows.push([
-            order.operation.as_str().into(),
-            if order.source.is_some() { "move" } else { "copy" }.into(),
-            owner(image, order.chunk).map(|(_, chunk)| chunk.name.clone()).into(),
-            order.chunk.0.into(),
-            order.source.map(|node| node_name(image, node)).unwrap_or(Value::Null),
-            node_name(image, order.target),
-            Value::TimestampTz(i64::try_from(order.at_ms).unwrap_or_default() * 1000),
-            phase.into(),
-            transfer.map_or(0, |transfer| transfer.bytes).into(),
-            transfer.map(|transfer| transfer.error.as_str()).filter(|text| !text.is_empty()).into(),
-        ]);
+        rows.push(ChunkMoveRow {
+            operation_id: order.operation.clone(),
+            kind: if order.source.is_some() { "move" } else { "copy" }.into(),
+            chunk_name: owner(image, order.chunk).map(|(_, chunk)| chunk.name.clone()),
+            chunk_id: signed(order.chunk.0),
+            source_node: order.source.map(|node| node_name(image, node)),
+            destination_node: node_name(image, order.target),
+            ordered_at: to_micros(order.at_ms),
+            phase: phase.into(),
+            bytes: signed(transfer.map_or(0, |transfer| transfer.bytes)),
+            error: transfer.and_then(error_of),
+        });
     }
     rows
+}
+
+fn error_of(transfer: &Transfer) -> Option<String> {
+    (!transfer.error.is_empty()).then(|| transfer.error.clone())
 }
 
 fn carries(transfer: &Transfer, order: &Order) -> bool {
@@ -196,63 +216,69 @@ fn carries(transfer: &Transfer, order: &Order) -> bool {
     transfer.chunk == order.chunk.0 && target == Some(order.target)
 }
 
-/// `hypertide.rebalancing`: a single row. Totals count from the start of the current leader's term.
-pub(super) fn rebalancing(_image: &Image, status: &StatusReply) -> Rows {
-    let mut rows = Rows::new(&[
-        ("enabled", Bool),
-        ("bytes_per_second", BigInt),
-        ("running", BigInt),
-        ("copies_done", BigInt),
-        ("moves_done", BigInt),
-        ("bytes_copied", BigInt),
-    ]);
-    let now = status.rebalance.unwrap_or_default();
-    rows.push([
-        now.enabled.into(),
-        now.bytes_per_second.into(),
-        now.running.into(),
-        now.copies_done.into(),
-        now.moves_done.into(),
-        now.bytes_copied.into(),
-    ]);
-    rows
+typed_row! {
+    /// The only row of `hypertide.rebalancing`. Totals count from the start of the current leader's term.
+    pub(crate) struct RebalancingStatusRow {
+        enabled: Bool,
+        bytes_per_second: Int8,
+        running: Int8,
+        copies_done: Int8,
+        moves_done: Int8,
+        bytes_copied: Int8,
+    }
 }
 
-/// `hypertide.nodes`: access nodes and data nodes.
-pub(super) fn nodes(_image: &Image, status: &StatusReply) -> Rows {
-    let mut rows = Rows::new(&[
-        ("node_name", Text),
-        ("role", Text),
-        ("state", Text),
-        // voter for access nodes; active, draining or drained for data nodes.
-        ("membership", Text),
-        ("leader", Bool),
-        ("chunks", BigInt),
-        ("bytes", BigInt),
-        ("rows", BigInt),
-        ("free_bytes", BigInt),
-        ("new_chunks_blocked", Bool),
-        ("incarnation", BigInt),
-        ("rpc", Text),
-    ]);
+pub(crate) fn rebalancing(_image: &Image, status: &StatusReply) -> Vec<RebalancingStatusRow> {
+    let now = status.rebalance.unwrap_or_default();
+    vec![RebalancingStatusRow {
+        enabled: now.enabled,
+        bytes_per_second: signed(now.bytes_per_second),
+        running: signed(now.running),
+        copies_done: signed(now.copies_done),
+        moves_done: signed(now.moves_done),
+        bytes_copied: signed(now.bytes_copied),
+    }]
+}
+
+typed_row! {
+    /// Rows of `hypertide.nodes`: access nodes and data nodes.
+    pub(crate) struct NodeRow {
+        node_name: Text,
+        role: Text,
+        state: Text,
+        /// voter for access nodes; active, draining or drained for data nodes.
+        membership: Text,
+        leader: Option<Bool>,
+        chunks: Option<Int8>,
+        bytes: Option<Int8>,
+        rows: Option<Int8>,
+        free_bytes: Option<Int8>,
+        new_chunks_blocked: Option<Bool>,
+        incarnation: Option<Int8>,
+        rpc: Text,
+    }
+}
+
+pub(crate) fn nodes(_image: &Image, status: &StatusReply) -> Vec<NodeRow> {
+    let mut rows = Vec::new();
     for node in &status.nodes {
         let data = node.role == "data";
-        let of_data = |value: u64| if data { value.into() } else { Value::Null };
+        let of_data = |value: u64| data.then(|| signed(value));
         let NodeStatus { name, role, state, membership, .. } = node;
-        rows.push([
-            name.as_str().into(),
-            role.as_str().into(),
-            state.as_str().into(),
-            membership.as_str().into(),
-            if data { Value::Null } else { (*name == status.leader).into() },
-            of_data(node.chunks),
-            of_data(node.bytes),
-            of_data(node.rows),
-            of_data(node.free_bytes),
-            if data { node.blocked.into() } else { Value::Null },
-            of_data(node.incarnation),
-            node.rpc.as_str().into(),
-        ]);
+        rows.push(NodeRow {
+            node_name: name.clone(),
+            role: role.clone(),
+            state: state.clone(),
+            membership: membership.clone(),
+            leader: (!data).then(|| *name == status.leader),
+            chunks: of_data(node.chunks),
+            bytes: of_data(node.bytes),
+            rows: of_data(node.rows),
+            free_bytes: of_data(node.free_bytes),
+            new_chunks_blocked: data.then_some(node.blocked),
+            incarnation: of_data(node.incarnation),
+            rpc: node.rpc.clone(),
+        });
     }
     rows
 }
@@ -262,12 +288,12 @@ fn owner(image: &Image, id: ChunkId) -> Option<(&Table, &Chunk)> {
     Some((image.catalog.table(chunk.table)?, chunk))
 }
 
-fn end(image: &Image, rid: Option<hypertide_proto::wire::types::Rid>) -> Value {
-    rid.map_or(Value::Null, |rid| node_name(image, Rid::from(rid).node))
+fn end(image: &Image, rid: Option<hypertide_proto::wire::types::Rid>) -> Option<String> {
+    rid.map(|rid| node_name(image, Rid::from(rid).node))
 }
 
 /// Returns the name of a node, or its id if it no longer exists.
-fn node_name(image: &Image, node: NodeId) -> Value {
+fn node_name(image: &Image, node: NodeId) -> String {
     let known = image.catalog.data_node(node);
-    known.map_or_else(|| node.to_string(), |node| node.name.clone()).into()
+    known.map_or_else(|| node.to_string(), |node| node.name.clone())
 }

@@ -3,65 +3,79 @@
 
 use hypertide_meta::Image;
 
-use super::rows::{
-    Kind::{BigInt, Bool, Int, Text},
-    Rows,
+use crate::system_catalog::{
+    relation_ddl, table_ddl,
+    typed_row::{signed, typed_row},
 };
-use crate::system_catalog::{relation_ddl, table_ddl};
 
-/// `hypertide.definitions`: the statements that recreate each table, in order.
-pub(super) fn definitions(image: &Image) -> Rows {
-    let mut rows = Rows::new(&[
-        ("table_schema", Text),
-        ("table_name", Text),
-        // Never reused for another table.
-        ("table_id", BigInt),
-        ("position", Int),
-        ("statement", Text),
-        // True if the statement must run after the rows are restored, because it compresses them or
-        // could drop them.
-        ("after_data", Bool),
-    ]);
+typed_row! {
+    /// Rows of `hypertide.definitions`: the statements that recreate each table, in order.
+    pub(crate) struct TableDefinitionRow {
+        table_schema: Text,
+        table_name: Text,
+        /// Never reused for another table.
+        table_id: Int8,
+        position: Int4,
+        statement: Text,
+        /// True if the statement must run after the rows are restored, because it compresses them or
+        /// could drop them.
+        after_data: Bool,
+    }
+}
+
+pub(crate) fn definitions(image: &Image) -> Vec<TableDefinitionRow> {
+    let mut rows = Vec::new();
     for table in image.catalog.tables() {
         for (at, definition) in table_ddl::definitions(image, table).into_iter().enumerate() {
-            rows.push([
-                table.schema.as_str().into(),
-                table.name.as_str().into(),
-                table.id.0.into(),
-                (at + 1).into(),
-                definition.statement.into(),
-                definition.after_data.into(),
-            ]);
+            rows.push(TableDefinitionRow {
+                table_schema: table.schema.clone(),
+                table_name: table.name.clone(),
+                table_id: signed(table.id.0),
+                position: signed(at + 1),
+                statement: definition.statement,
+                after_data: definition.after_data,
+            });
         }
     }
     rows
 }
 
-/// `hypertide.other_definitions`: the statements that recreate the views, and the sequences that belong to no table.
-pub(super) fn other_definitions(image: &Image) -> Rows {
-    let mut rows = Rows::new(&[("position", Int), ("statement", Text)]);
+typed_row! {
+    /// Rows of `hypertide.other_definitions`: the statements that recreate the views, and the sequences that belong to no table.
+    pub(crate) struct OtherDefinitionRow {
+        position: Int4,
+        statement: Text,
+    }
+}
+
+pub(crate) fn other_definitions(image: &Image) -> Vec<OtherDefinitionRow> {
+    let mut rows = Vec::new();
     for (at, statement) in relation_ddl::other_definitions(&image.catalog).into_iter().enumerate() {
-        rows.push([(at + 1).into(), statement.into()]);
+        rows.push(OtherDefinitionRow { position: signed(at + 1), statement });
     }
     rows
 }
 
-/// `hypertide.parts`: for each table, conditions such that every row satisfies exactly one, oldest rows first.
-pub(super) fn parts(image: &Image) -> Rows {
-    let mut rows = Rows::new(&[
-        ("table_schema", Text),
-        ("table_name", Text),
-        ("position", Int),
-        ("condition", Text),
-    ]);
+typed_row! {
+    /// Rows of `hypertide.parts`: for each table, conditions such that every row satisfies exactly one, oldest rows first.
+    pub(crate) struct TablePartRow {
+        table_schema: Text,
+        table_name: Text,
+        position: Int4,
+        condition: Text,
+    }
+}
+
+pub(crate) fn parts(image: &Image) -> Vec<TablePartRow> {
+    let mut rows = Vec::new();
     for table in image.catalog.tables() {
         for (at, condition) in table_ddl::parts(image, table).into_iter().enumerate() {
-            rows.push([
-                table.schema.as_str().into(),
-                table.name.as_str().into(),
-                (at + 1).into(),
-                condition.into(),
-            ]);
+            rows.push(TablePartRow {
+                table_schema: table.schema.clone(),
+                table_name: table.name.clone(),
+                position: signed(at + 1),
+                condition,
+            });
         }
     }
     rows

@@ -1,10 +1,8 @@
 //! `information_schema`: tables, views, sequences, columns, constraints, schemata.
 
-use std::collections::BTreeSet;
-
 use hypertide_meta::{
     Image,
-    catalog::{DEFAULT_SCHEMA, Relation, Table},
+    catalog::{Relation, Table},
 };
 use hypertide_proto::schema::{CheckConstraint, Key};
 use hypertide_sql::{
@@ -15,258 +13,275 @@ use hypertide_sql::{
     },
 };
 
-use super::rows::{
-    Kind::{Int, Text},
-    Rows, Value,
-};
 use crate::{
     access::SUPERUSER,
-    system_catalog::{columns::ColumnDescription, row_expression, view_query},
+    system_catalog::{
+        columns::ColumnDescription,
+        pg_catalog::database::schema_names,
+        row_expression,
+        typed_row::{signed, typed_row},
+        view_query,
+    },
 };
 
-/// `information_schema.schemata`.
-pub(super) fn schemata(image: &Image) -> Rows {
-    let mut rows =
-        Rows::new(&[("catalog_name", Text), ("schema_name", Text), ("schema_owner", Text)]);
-    let mut names: BTreeSet<&str> = image.catalog.relations().map(Relation::schema).collect();
-    names.extend([DEFAULT_SCHEMA, "pg_catalog"]);
-    names.extend(super::SCHEMAS.iter().map(|(name, _)| *name));
-    for name in names {
-        rows.push([DATABASE.into(), name.into(), SUPERUSER.into()]);
+typed_row! {
+    /// Row of `information_schema.schemata`.
+    pub(crate) struct SchemaRow {
+        catalog_name: Text = DATABASE.into(),
+        schema_name: Text,
+        schema_owner: Text = SUPERUSER.into(),
     }
-    rows
 }
 
-/// `information_schema.tables`.
-pub(super) fn tables(image: &Image) -> Rows {
-    let mut rows = Rows::new(&[
-        ("table_catalog", Text),
-        ("table_schema", Text),
-        ("table_name", Text),
-        ("table_type", Text),
-        ("is_insertable_into", Text),
-        ("is_typed", Text),
-    ]);
+pub(crate) fn schemata(image: &Image) -> Vec<SchemaRow> {
+    schema_names(image).into_iter().map(|name| SchemaRow { schema_name: name.into() }).collect()
+}
+
+typed_row! {
+    /// Row of `information_schema.tables`.
+    pub(crate) struct TableInformationRow {
+        table_catalog: Text = DATABASE.into(),
+        table_schema: Text,
+        table_name: Text,
+        table_type: Text,
+        is_insertable_into: Text,
+        is_typed: Text = "NO".into(),
+    }
+}
+
+pub(crate) fn tables(image: &Image) -> Vec<TableInformationRow> {
+    let mut rows = Vec::new();
     for relation in tables_and_views(image) {
         let is_table = matches!(relation, Relation::Table(_));
-        rows.push([
-            DATABASE.into(),
-            relation.schema().into(),
-            relation.name().into(),
-            if is_table { "BASE TABLE" } else { "VIEW" }.into(),
-            yes_or_no(is_table),
-            "NO".into(),
-        ]);
+        rows.push(TableInformationRow {
+            table_schema: relation.schema().into(),
+            table_name: relation.name().into(),
+            table_type: if is_table { "BASE TABLE" } else { "VIEW" }.into(),
+            is_insertable_into: yes_or_no(is_table),
+        });
     }
     rows
 }
 
-/// `information_schema.views`.
-pub(super) fn views(image: &Image) -> Rows {
-    let mut rows = Rows::new(&[
-        ("table_catalog", Text),
-        ("table_schema", Text),
-        ("table_name", Text),
-        ("view_definition", Text),
-        ("check_option", Text),
-        ("is_updatable", Text),
-        ("is_insertable_into", Text),
-    ]);
+typed_row! {
+    /// Row of `information_schema.views`.
+    pub(crate) struct ViewInformationRow {
+        table_catalog: Text = DATABASE.into(),
+        table_schema: Text,
+        table_name: Text,
+        view_definition: Text,
+        check_option: Text = "NONE".into(),
+        is_updatable: Text = "NO".into(),
+        is_insertable_into: Text = "NO".into(),
+    }
+}
+
+pub(crate) fn views(image: &Image) -> Vec<ViewInformationRow> {
+    let mut rows = Vec::new();
     for view in image.catalog.views() {
-        rows.push([
-            DATABASE.into(),
-            view.header.schema.as_str().into(),
-            view.header.name.as_str().into(),
-            format!("{};", view_query::current_text(&image.catalog, view)).into(),
-            "NONE".into(),
-            "NO".into(),
-            "NO".into(),
-        ]);
+        rows.push(ViewInformationRow {
+            table_schema: view.header.schema.clone(),
+            table_name: view.header.name.clone(),
+            view_definition: format!("{};", view_query::current_text(&image.catalog, view)),
+        });
     }
     rows
 }
 
-/// `information_schema.sequences`, which has none of an identity column.
-pub(super) fn sequences(image: &Image) -> Rows {
-    let mut rows = Rows::new(&[
-        ("sequence_catalog", Text),
-        ("sequence_schema", Text),
-        ("sequence_name", Text),
-        ("data_type", Text),
-        ("numeric_precision", Int),
-        ("numeric_precision_radix", Int),
-        ("numeric_scale", Int),
-        ("start_value", Text),
-        ("minimum_value", Text),
-        ("maximum_value", Text),
-        ("increment", Text),
-        ("cycle_option", Text),
-    ]);
+typed_row! {
+    /// Row of `information_schema.sequences`, which has none of an identity column.
+    pub(crate) struct SequenceInformationRow {
+        sequence_catalog: Text = DATABASE.into(),
+        sequence_schema: Text,
+        sequence_name: Text,
+        data_type: Text,
+        numeric_precision: Option<Int4>,
+        numeric_precision_radix: Int4 = 2,
+        numeric_scale: Option<Int4>,
+        start_value: Text,
+        minimum_value: Text,
+        maximum_value: Text,
+        increment: Text,
+        cycle_option: Text,
+    }
+}
+
+pub(crate) fn sequences(image: &Image) -> Vec<SequenceInformationRow> {
+    let mut rows = Vec::new();
     for sequence in
         image.catalog.sequences().filter(|sequence| !image.catalog.is_identity_sequence(sequence))
     {
         let options = &sequence.options;
         let [_, precision, scale, _] = sizes(PgType::of_column(options.data_type));
-        rows.push([
-            DATABASE.into(),
-            sequence.header.schema.as_str().into(),
-            sequence.header.name.as_str().into(),
-            options.data_type.to_string().into(),
-            precision.map(Value::Int).into(),
-            Value::Int(2),
-            scale.map(Value::Int).into(),
-            options.start.to_string().into(),
-            options.min.to_string().into(),
-            options.max.to_string().into(),
-            options.increment.to_string().into(),
-            yes_or_no(options.cycle),
-        ]);
+        rows.push(SequenceInformationRow {
+            sequence_schema: sequence.header.schema.clone(),
+            sequence_name: sequence.header.name.clone(),
+            data_type: options.data_type.to_string(),
+            numeric_precision: precision,
+            numeric_scale: scale,
+            start_value: options.start.to_string(),
+            minimum_value: options.min.to_string(),
+            maximum_value: options.max.to_string(),
+            increment: options.increment.to_string(),
+            cycle_option: yes_or_no(options.cycle),
+        });
     }
     rows
 }
 
-/// `information_schema.columns`.
-pub(super) fn columns(image: &Image) -> Rows {
-    let mut rows = Rows::new(&[
-        ("table_catalog", Text),
-        ("table_schema", Text),
-        ("table_name", Text),
-        ("column_name", Text),
-        ("ordinal_position", Int),
-        ("column_default", Text),
-        ("is_nullable", Text),
-        ("data_type", Text),
-        ("character_maximum_length", Int),
-        ("numeric_precision", Int),
-        ("numeric_scale", Int),
-        ("datetime_precision", Int),
-        ("udt_name", Text),
-        ("is_identity", Text),
-        ("identity_generation", Text),
-        ("is_generated", Text),
-        ("generation_expression", Text),
-    ]);
+typed_row! {
+    /// Row of `information_schema.columns`.
+    pub(crate) struct ColumnInformationRow {
+        table_catalog: Text = DATABASE.into(),
+        table_schema: Text,
+        table_name: Text,
+        column_name: Text,
+        ordinal_position: Int4,
+        column_default: Option<Text>,
+        is_nullable: Text,
+        data_type: Text,
+        character_maximum_length: Option<Int4>,
+        numeric_precision: Option<Int4>,
+        numeric_scale: Option<Int4>,
+        datetime_precision: Option<Int4>,
+        udt_name: Text,
+        is_identity: Text,
+        identity_generation: Option<Text>,
+        is_generated: Text,
+        generation_expression: Option<Text>,
+    }
+}
+
+pub(crate) fn columns(image: &Image) -> Vec<ColumnInformationRow> {
+    let mut rows = Vec::new();
     for relation in tables_and_views(image) {
         for (at, column) in ColumnDescription::all(relation).into_iter().enumerate() {
             let pg_type = column.pg_type;
-            let [length, precision, scale, fraction] =
-                sizes(pg_type).map(|size| size.map(Value::Int));
+            let [length, precision, scale, fraction] = sizes(pg_type);
             let entry = catalog().type_entry(pg_type.oid);
             let shown = match entry {
                 Some(entry) if entry.category == 'A' => "ARRAY",
                 entry => entry.map_or("", |entry| entry.title),
             };
-            rows.push([
-                DATABASE.into(),
-                relation.schema().into(),
-                relation.name().into(),
-                column.name.into(),
-                (at + 1).into(),
-                column.default.into(),
-                yes_or_no(column.nullable),
-                shown.into(),
-                length.into(),
-                precision.into(),
-                scale.into(),
-                fraction.into(),
-                entry.map_or("", |entry| entry.name).into(),
-                yes_or_no(column.identity_always.is_some()),
-                column
+            rows.push(ColumnInformationRow {
+                table_schema: relation.schema().into(),
+                table_name: relation.name().into(),
+                column_name: column.name.into(),
+                ordinal_position: signed(at + 1),
+                column_default: column.default,
+                is_nullable: yes_or_no(column.nullable),
+                data_type: shown.into(),
+                character_maximum_length: length,
+                numeric_precision: precision,
+                numeric_scale: scale,
+                datetime_precision: fraction,
+                udt_name: entry.map_or("", |entry| entry.name).into(),
+                is_identity: yes_or_no(column.identity_always.is_some()),
+                identity_generation: column
                     .identity_always
-                    .map(|always| if always { "ALWAYS" } else { "BY DEFAULT" })
-                    .into(),
-                if column.generation_expression.is_some() { "ALWAYS" } else { "NEVER" }.into(),
-                column.generation_expression.into(),
-            ]);
+                    .map(|always| if always { "ALWAYS" } else { "BY DEFAULT" }.into()),
+                is_generated: if column.generation_expression.is_some() {
+                    "ALWAYS"
+                } else {
+                    "NEVER"
+                }
+                .into(),
+                generation_expression: column.generation_expression,
+            });
         }
     }
     rows
 }
 
-/// `information_schema.table_constraints`. NOT NULL constraints appear in `columns` only.
-pub(super) fn table_constraints(image: &Image) -> Rows {
-    let mut rows = Rows::new(&[
-        ("constraint_catalog", Text),
-        ("constraint_schema", Text),
-        ("constraint_name", Text),
-        ("table_catalog", Text),
-        ("table_schema", Text),
-        ("table_name", Text),
-        ("constraint_type", Text),
-        ("is_deferrable", Text),
-        ("initially_deferred", Text),
-        ("enforced", Text),
-        ("nulls_distinct", Text),
-    ]);
+typed_row! {
+    /// Row of `information_schema.table_constraints`. NOT NULL constraints appear in `columns` only.
+    pub(crate) struct TableConstraintRow {
+        constraint_catalog: Text = DATABASE.into(),
+        constraint_schema: Text,
+        constraint_name: Text,
+        table_catalog: Text = DATABASE.into(),
+        table_schema: Text,
+        table_name: Text,
+        constraint_type: Text,
+        is_deferrable: Text = "NO".into(),
+        initially_deferred: Text = "NO".into(),
+        enforced: Text = "YES".into(),
+        nulls_distinct: Option<Text>,
+    }
+}
+
+pub(crate) fn table_constraints(image: &Image) -> Vec<TableConstraintRow> {
+    let mut rows = Vec::new();
     let keys = keys(image)
         .map(|(table, key)| (table, &key.name, if key.primary { "PRIMARY KEY" } else { "UNIQUE" }));
     let checks = checks(image).map(|(table, check)| (table, &check.name, "CHECK"));
     for (table, name, kind) in keys.chain(checks) {
-        let [first, second, third] = constraint(table, name);
-        rows.push([
-            first,
-            second,
-            third,
-            DATABASE.into(),
-            table.schema.as_str().into(),
-            table.name.as_str().into(),
-            kind.into(),
-            "NO".into(),
-            "NO".into(),
-            "YES".into(),
-            (kind == "UNIQUE").then_some("YES").into(),
-        ]);
+        rows.push(TableConstraintRow {
+            constraint_schema: table.schema.clone(),
+            constraint_name: name.clone(),
+            table_schema: table.schema.clone(),
+            table_name: table.name.clone(),
+            constraint_type: kind.into(),
+            nulls_distinct: (kind == "UNIQUE").then(|| "YES".into()),
+        });
     }
     rows
 }
 
-/// `information_schema.key_column_usage`.
-pub(super) fn key_column_usage(image: &Image) -> Rows {
-    let mut rows = Rows::new(&[
-        ("constraint_catalog", Text),
-        ("constraint_schema", Text),
-        ("constraint_name", Text),
-        ("table_catalog", Text),
-        ("table_schema", Text),
-        ("table_name", Text),
-        ("column_name", Text),
-        ("ordinal_position", Int),
-        ("position_in_unique_constraint", Int),
-    ]);
+typed_row! {
+    /// Row of `information_schema.key_column_usage`.
+    pub(crate) struct KeyColumnRow {
+        constraint_catalog: Text = DATABASE.into(),
+        constraint_schema: Text,
+        constraint_name: Text,
+        table_catalog: Text = DATABASE.into(),
+        table_schema: Text,
+        table_name: Text,
+        column_name: Text,
+        ordinal_position: Int4,
+        position_in_unique_constraint: Option<Int4> = None,
+    }
+}
+
+pub(crate) fn key_column_usage(image: &Image) -> Vec<KeyColumnRow> {
+    let mut rows = Vec::new();
     for (table, key) in keys(image) {
         let positions = table.columns.key_positions(key);
         let columns = positions.iter().filter_map(|at| table.columns.columns.get(*at));
         for (at, column) in columns.enumerate() {
-            let [first, second, third] = constraint(table, &key.name);
-            rows.push([
-                first,
-                second,
-                third,
-                DATABASE.into(),
-                table.schema.as_str().into(),
-                table.name.as_str().into(),
-                column.name.as_str().into(),
-                (at + 1).into(),
-                Value::Null,
-            ]);
+            rows.push(KeyColumnRow {
+                constraint_schema: table.schema.clone(),
+                constraint_name: key.name.clone(),
+                table_schema: table.schema.clone(),
+                table_name: table.name.clone(),
+                column_name: column.name.clone(),
+                ordinal_position: signed(at + 1),
+            });
         }
     }
     rows
 }
 
-/// `information_schema.check_constraints`.
-pub(super) fn check_constraints(image: &Image) -> Rows {
-    let mut rows = Rows::new(&[
-        ("constraint_catalog", Text),
-        ("constraint_schema", Text),
-        ("constraint_name", Text),
-        ("check_clause", Text),
-    ]);
+typed_row! {
+    /// Row of `information_schema.check_constraints`.
+    pub(crate) struct CheckConstraintRow {
+        constraint_catalog: Text = DATABASE.into(),
+        constraint_schema: Text,
+        constraint_name: Text,
+        check_clause: Text,
+    }
+}
+
+pub(crate) fn check_constraints(image: &Image) -> Vec<CheckConstraintRow> {
+    let mut rows = Vec::new();
     for (table, check) in checks(image) {
-        let [first, second, third] = constraint(table, &check.name);
         let clause =
             format!("({})", row_expression::current_text(&table.columns, &check.condition));
-        rows.push([first, second, third, clause.into()]);
+        rows.push(CheckConstraintRow {
+            constraint_schema: table.schema.clone(),
+            constraint_name: check.name.clone(),
+            check_clause: clause,
+        });
     }
     rows
 }
@@ -275,7 +290,7 @@ fn tables_and_views(image: &Image) -> impl Iterator<Item = Relation<'_>> {
     image.catalog.relations().filter(|relation| !matches!(relation, Relation::Sequence(_)))
 }
 
-fn yes_or_no(is_true: bool) -> Value {
+fn yes_or_no(is_true: bool) -> String {
     if is_true { "YES" } else { "NO" }.into()
 }
 
@@ -288,11 +303,6 @@ fn checks(image: &Image) -> impl Iterator<Item = (&Table, &CheckConstraint)> {
 
 fn keys(image: &Image) -> impl Iterator<Item = (&Table, &Key)> {
     image.catalog.tables().flat_map(|table| table.columns.keys.iter().map(move |key| (table, key)))
-}
-
-/// Catalog, schema and name of a constraint.
-fn constraint(table: &Table, name: &str) -> [Value; 3] {
-    [DATABASE.into(), table.schema.as_str().into(), name.into()]
 }
 
 /// Returns length, precision, scale and fractional digits of seconds.

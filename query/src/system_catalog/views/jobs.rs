@@ -6,127 +6,100 @@ use hypertide_meta::{
 };
 use hypertide_sql::pg_types::text_output::write_interval;
 
-use super::rows::{
-    Kind::{BigInt, Bool, Int, Interval, Text, TimestampTz},
-    Rows, Value,
-};
+use super::to_micros;
+use crate::system_catalog::typed_row::{signed, typed_row};
 
-/// Returns the schema and name of TimescaleDB's procedure for a job, and the job's title.
-fn names(job: &Job) -> (Value, Value, Value) {
-    let (function, title) = match job.policy {
-        Policy::Retention { .. } => ("policy_retention", "Retention Policy"),
-        Policy::Compression { .. } => ("policy_compression", "Compression Policy"),
-    };
-    let title = format!("{title} [{}]", job.id.0);
-    ("_timescaledb_functions".into(), function.into(), title.into())
+/// Schema of TimescaleDB's procedures for jobs.
+const PROCEDURE_SCHEMA: &str = "_timescaledb_functions";
+
+typed_row! {
+    /// Row of `timescaledb_information.jobs`.
+    pub(crate) struct JobRow {
+        job_id: Int4,
+        application_name: Text,
+        schedule_interval: Interval,
+        max_runtime: Interval = 0,
+        max_retries: Int4 = -1,
+        retry_period: Interval,
+        proc_schema: Text = PROCEDURE_SCHEMA.into(),
+        proc_name: Text,
+        owner: Text,
+        scheduled: Bool = true,
+        fixed_schedule: Bool = true,
+        config: Text,
+        next_start: TimestampTz,
+        initial_start: Option<TimestampTz>,
+        hypertable_schema: Option<Text>,
+        hypertable_name: Option<Text>,
+        check_schema: Text = PROCEDURE_SCHEMA.into(),
+        check_name: Text,
+    }
 }
 
-fn moment(ms: u64) -> Value {
-    Value::TimestampTz(i64::try_from(ms).unwrap_or(i64::MAX).saturating_mul(1000))
-}
-
-fn number(value: u64) -> Value {
-    Value::Int(i64::try_from(value).unwrap_or(i64::MAX))
-}
-
-/// Returns schema and name of a job's hypertable.
-fn table_of(image: &Image, job: &Job) -> (Value, Value) {
-    let table = image.catalog.table(job.table);
-    let named = |name: fn(&hypertide_meta::catalog::Table) -> &str| table.map(name).into();
-    (named(|table| table.schema.as_str()), named(|table| table.name.as_str()))
-}
-
-/// `timescaledb_information.jobs`.
-pub(super) fn jobs(image: &Image) -> Rows {
-    let mut rows = Rows::new(&[
-        ("job_id", Int),
-        ("application_name", Text),
-        ("schedule_interval", Interval),
-        ("max_runtime", Interval),
-        ("max_retries", Int),
-        ("retry_period", Interval),
-        ("proc_schema", Text),
-        ("proc_name", Text),
-        ("owner", Text),
-        ("scheduled", Bool),
-        ("fixed_schedule", Bool),
-        ("config", Text),
-        ("next_start", TimestampTz),
-        ("initial_start", TimestampTz),
-        ("hypertable_schema", Text),
-        ("hypertable_name", Text),
-        ("check_schema", Text),
-        ("check_name", Text),
-    ]);
+pub(crate) fn jobs(image: &Image) -> Vec<JobRow> {
+    let mut rows = Vec::new();
     for job in image.catalog.jobs() {
-        let (schema, function, title) = names(job);
-        let (table_schema, table) = table_of(image, job);
-        let every = i64::try_from(job.schedule.every_ms).unwrap_or(i64::MAX).saturating_mul(1000);
-        rows.push([
-            number(job.id.0),
-            title,
-            Value::Interval(every),
-            Value::Interval(0),
-            Value::Int(-1),
-            Value::Interval(every),
-            schema.clone(),
-            function.clone(),
-            job.owner.as_str().into(),
-            true.into(),
-            true.into(),
-            config(job).into(),
-            moment(job.next_ms),
-            job.schedule.from_ms.map(moment).into(),
-            table_schema,
-            table,
-            schema,
-            check_of(function),
-        ]);
+        let (function, title) = match job.policy {
+            Policy::Retention { .. } => ("policy_retention", "Retention Policy"),
+            Policy::Compression { .. } => ("policy_compression", "Compression Policy"),
+        };
+        let table = image.catalog.table(job.table);
+        let every = to_micros(job.schedule.every_ms);
+        rows.push(JobRow {
+            job_id: signed(job.id.0),
+            application_name: format!("{title} [{}]", job.id.0),
+            schedule_interval: every,
+            retry_period: every,
+            proc_name: function.into(),
+            owner: job.owner.clone(),
+            config: config(job),
+            next_start: to_micros(job.next_ms),
+            initial_start: job.schedule.from_ms.map(to_micros),
+            hypertable_schema: table.map(|table| table.schema.clone()),
+            hypertable_name: table.map(|table| table.name.clone()),
+            check_name: format!("{function}_check"),
+        });
     }
     rows
 }
 
-fn check_of(function: Value) -> Value {
-    match function {
-        Value::Text(name) => Value::Text(format!("{name}_check")),
-        other => other,
+typed_row! {
+    /// Row of `timescaledb_information.job_stats`.
+    pub(crate) struct JobStatisticsRow {
+        hypertable_schema: Option<Text>,
+        hypertable_name: Option<Text>,
+        job_id: Int4,
+        last_run_started_at: Option<TimestampTz>,
+        last_successful_finish: Option<TimestampTz>,
+        last_run_status: Option<Text>,
+        job_status: Text = "Scheduled".into(),
+        last_run_duration: Option<Interval>,
+        next_start: TimestampTz,
+        total_runs: Int8,
+        total_successes: Int8,
+        total_failures: Int8,
     }
 }
 
-/// `timescaledb_information.job_stats`.
-pub(super) fn job_stats(image: &Image) -> Rows {
-    let mut rows = Rows::new(&[
-        ("hypertable_schema", Text),
-        ("hypertable_name", Text),
-        ("job_id", Int),
-        ("last_run_started_at", TimestampTz),
-        ("last_successful_finish", TimestampTz),
-        ("last_run_status", Text),
-        ("job_status", Text),
-        ("last_run_duration", Interval),
-        ("next_start", TimestampTz),
-        ("total_runs", BigInt),
-        ("total_successes", BigInt),
-        ("total_failures", BigInt),
-    ]);
+pub(crate) fn job_stats(image: &Image) -> Vec<JobStatisticsRow> {
+    let mut rows = Vec::new();
     for job in image.catalog.jobs() {
-        let (table_schema, table) = table_of(image, job);
+        let table = image.catalog.table(job.table);
         let (runs, failures) = job.runs;
         let status = if job.error.is_some() { "Failed" } else { "Success" };
-        rows.push([
-            table_schema,
-            table,
-            number(job.id.0),
-            job.last_ms.map(moment).into(),
-            job.last_success_ms.map(moment).into(),
-            job.last_ms.map(|_| status).into(),
-            "Scheduled".into(),
-            job.last_ms.map(|_| Value::Interval(0)).into(),
-            moment(job.next_ms),
-            number(runs),
-            number(runs - failures),
-            number(failures),
-        ]);
+        rows.push(JobStatisticsRow {
+            hypertable_schema: table.map(|table| table.schema.clone()),
+            hypertable_name: table.map(|table| table.name.clone()),
+            job_id: signed(job.id.0),
+            last_run_started_at: job.last_ms.map(to_micros),
+            last_successful_finish: job.last_success_ms.map(to_micros),
+            last_run_status: job.last_ms.map(|_| status.into()),
+            last_run_duration: job.last_ms.map(|_| 0),
+            next_start: to_micros(job.next_ms),
+            total_runs: signed(runs),
+            total_successes: signed(runs - failures),
+            total_failures: signed(failures),
+        });
     }
     rows
 }

@@ -6,11 +6,11 @@ use hypertide_meta::{
 };
 use hypertide_proto::{schema::Column, time::TimeRange};
 
-use super::rows::{
-    Kind::{BigInt, Bool, Int, Interval, Text, Texts, TimestampTz},
-    Rows, Value,
+use super::to_micros;
+use crate::{
+    access::SUPERUSER,
+    system_catalog::typed_row::{signed, typed_row},
 };
-use crate::access::SUPERUSER;
 
 /// Status bit: the chunk is compressed.
 pub(crate) const STATUS_COMPRESSED: i64 = 1;
@@ -27,43 +27,46 @@ pub(super) fn hypertables_of(image: &Image) -> impl Iterator<Item = (&Table, &Hy
 pub(super) fn node_names(
     image: &Image,
     nodes: impl Iterator<Item = hypertide_proto::ids::NodeId>,
-) -> Value {
+) -> Vec<String> {
     let mut names: Vec<String> = nodes
         .filter_map(|node| image.catalog.data_node(node))
         .map(|node| node.name.clone())
         .collect();
     names.sort();
     names.dedup();
-    Value::Texts(names)
+    names
 }
 
-/// `timescaledb_information.hypertables`.
-pub(super) fn hypertables(image: &Image) -> Rows {
-    let mut rows = Rows::new(&[
-        ("hypertable_schema", Text),
-        ("hypertable_name", Text),
-        ("owner", Text),
-        ("num_dimensions", Int),
-        ("num_chunks", BigInt),
-        ("compression_enabled", Bool),
-        ("is_distributed", Bool),
-        ("replication_factor", Int),
-        ("data_nodes", Texts),
-        ("tablespaces", Texts),
-    ]);
+typed_row! {
+    /// Row of `timescaledb_information.hypertables`.
+    pub(crate) struct HypertableRow {
+        hypertable_schema: Text,
+        hypertable_name: Text,
+        owner: Text,
+        num_dimensions: Int4,
+        num_chunks: Int8,
+        compression_enabled: Bool,
+        is_distributed: Bool,
+        replication_factor: Int4,
+        data_nodes: TextArray,
+        tablespaces: Option<TextArray> = None,
+    }
+}
+
+pub(crate) fn hypertables(image: &Image) -> Vec<HypertableRow> {
+    let mut rows = Vec::new();
     for (table, hypertable) in hypertables_of(image) {
-        rows.push([
-            table.schema.as_str().into(),
-            table.name.as_str().into(),
-            table.owner.as_str().into(),
-            hypertable.dimensions.len().into(),
-            image.catalog.chunks_of(table.id).count().into(),
-            hypertable.compression.is_some().into(),
-            hypertable.distributed.into(),
-            Value::Int(hypertable.replication_factor.into()),
-            node_names(image, hypertable.data_nodes.iter().copied()),
-            Value::Null,
-        ]);
+        rows.push(HypertableRow {
+            hypertable_schema: table.schema.clone(),
+            hypertable_name: table.name.clone(),
+            owner: table.owner.clone(),
+            num_dimensions: signed(hypertable.dimensions.len()),
+            num_chunks: signed(image.catalog.chunks_of(table.id).count()),
+            compression_enabled: hypertable.compression.is_some(),
+            is_distributed: hypertable.distributed,
+            replication_factor: hypertable.replication_factor.into(),
+            data_nodes: node_names(image, hypertable.data_nodes.iter().copied()),
+        });
     }
     rows
 }
@@ -74,57 +77,51 @@ fn time_column<'a>(table: &'a Table, hypertable: &Hypertable) -> Option<&'a Colu
     table.columns.column(&dimension.column)
 }
 
-/// Converts the start or end of a time slice, as a timestamp or as an integer; NULL if the column has the other type.
-fn edge(column: Option<&Column>, edge: i64, integer: bool) -> Value {
-    let is_integer = column.is_some_and(|column| column.column_type.integer());
-    match is_integer == integer {
-        true if integer => Value::Int(edge),
-        true => Value::TimestampTz(edge),
-        false => Value::Null,
+typed_row! {
+    /// Row of `timescaledb_information.chunks`.
+    pub(crate) struct ChunkInformationRow {
+        hypertable_schema: Text,
+        hypertable_name: Text,
+        chunk_schema: Text,
+        chunk_name: Text,
+        primary_dimension: Option<Text>,
+        primary_dimension_type: Option<Text>,
+        range_start: Option<TimestampTz>,
+        range_end: Option<TimestampTz>,
+        range_start_integer: Option<Int8>,
+        range_end_integer: Option<Int8>,
+        is_compressed: Bool,
+        chunk_tablespace: Option<Text> = None,
+        data_nodes: TextArray,
+        chunk_creation_time: TimestampTz,
+        /// Not in TimescaleDB: the chunk's id, which names its file on data nodes.
+        chunk_id: Int8,
     }
 }
 
-/// `timescaledb_information.chunks`.
-pub(super) fn chunks(image: &Image) -> Rows {
-    let mut rows = Rows::new(&[
-        ("hypertable_schema", Text),
-        ("hypertable_name", Text),
-        ("chunk_schema", Text),
-        ("chunk_name", Text),
-        ("primary_dimension", Text),
-        ("primary_dimension_type", Text),
-        ("range_start", TimestampTz),
-        ("range_end", TimestampTz),
-        ("range_start_integer", BigInt),
-        ("range_end_integer", BigInt),
-        ("is_compressed", Bool),
-        ("chunk_tablespace", Text),
-        ("data_nodes", Texts),
-        ("chunk_creation_time", TimestampTz),
-        // Not in TimescaleDB: the chunk's id, which names its file on data nodes.
-        ("chunk_id", BigInt),
-    ]);
+pub(crate) fn chunks(image: &Image) -> Vec<ChunkInformationRow> {
+    let mut rows = Vec::new();
     for (table, hypertable) in hypertables_of(image) {
         let time = time_column(table, hypertable);
+        let is_integer = time.is_some_and(|column| column.column_type.integer());
         for chunk in image.catalog.chunks_of(table.id) {
             let slice = chunk.slices.first().copied().unwrap_or(TimeRange::ALL);
-            rows.push([
-                table.schema.as_str().into(),
-                table.name.as_str().into(),
-                hypertable.chunk_schema.as_str().into(),
-                chunk.name.as_str().into(),
-                time.map(|column| column.name.clone()).into(),
-                time.map(|column| column.column_type.to_string()).into(),
-                edge(time, slice.start(), false),
-                edge(time, slice.end(), false),
-                edge(time, slice.start(), true),
-                edge(time, slice.end(), true),
-                chunk.compressed.is_some().into(),
-                Value::Null,
-                node_names(image, replicas(chunk)),
-                Value::TimestampTz(i64::try_from(chunk.created_ms).unwrap_or_default() * 1000),
-                Value::Int(i64::try_from(chunk.id.0).unwrap_or(i64::MAX)),
-            ]);
+            rows.push(ChunkInformationRow {
+                hypertable_schema: table.schema.clone(),
+                hypertable_name: table.name.clone(),
+                chunk_schema: hypertable.chunk_schema.clone(),
+                chunk_name: chunk.name.clone(),
+                primary_dimension: time.map(|column| column.name.clone()),
+                primary_dimension_type: time.map(|column| column.column_type.to_string()),
+                range_start: (!is_integer).then_some(slice.start()),
+                range_end: (!is_integer).then_some(slice.end()),
+                range_start_integer: is_integer.then_some(slice.start()),
+                range_end_integer: is_integer.then_some(slice.end()),
+                is_compressed: chunk.compressed.is_some(),
+                data_nodes: node_names(image, replicas(chunk)),
+                chunk_creation_time: to_micros(chunk.created_ms),
+                chunk_id: signed(chunk.id.0),
+            });
         }
     }
     rows
@@ -134,81 +131,100 @@ fn replicas(chunk: &Chunk) -> impl Iterator<Item = hypertide_proto::ids::NodeId>
     chunk.members().map(|rid| rid.node)
 }
 
-/// `timescaledb_information.compression_settings`: one row for each segmentby or orderby column.
-pub(super) fn compression_settings(image: &Image) -> Rows {
-    let mut rows = Rows::new(&[
-        ("hypertable_schema", Text),
-        ("hypertable_name", Text),
-        ("attname", Text),
-        ("segmentby_column_index", Int),
-        ("orderby_column_index", Int),
-        ("orderby_asc", Bool),
-        ("orderby_nullsfirst", Bool),
-    ]);
+typed_row! {
+    /// Row of `timescaledb_information.compression_settings`: a segmentby or orderby column.
+    pub(crate) struct CompressionSettingRow {
+        hypertable_schema: Text,
+        hypertable_name: Text,
+        attname: Text,
+        segmentby_column_index: Option<Int4>,
+        orderby_column_index: Option<Int4>,
+        orderby_asc: Option<Bool>,
+        orderby_nullsfirst: Option<Bool>,
+    }
+}
+
+pub(crate) fn compression_settings(image: &Image) -> Vec<CompressionSettingRow> {
+    let mut rows = Vec::new();
     for (table, hypertable) in hypertables_of(image) {
         let Some(compression) = &hypertable.compression else { continue };
-        let mut push = |column: &str, rest: [Value; 4]| {
-            let [segment, order, ascending, nulls_first] = rest;
-            let (schema, name) = (table.schema.as_str().into(), table.name.as_str().into());
-            rows.push([schema, name, column.into(), segment, order, ascending, nulls_first]);
+        let plain = |column: &str| CompressionSettingRow {
+            hypertable_schema: table.schema.clone(),
+            hypertable_name: table.name.clone(),
+            attname: column.into(),
+            segmentby_column_index: None,
+            orderby_column_index: None,
+            orderby_asc: None,
+            orderby_nullsfirst: None,
         };
-        for (at, column) in compression.segment_by.iter().enumerate() {
-            push(column, [(at + 1).into(), Value::Null, Value::Null, Value::Null]);
+        for (number, column) in (1..).zip(&compression.segment_by) {
+            rows.push(CompressionSettingRow {
+                segmentby_column_index: Some(number),
+                ..plain(column)
+            });
         }
-        for (at, by) in compression.order_by.iter().enumerate() {
-            let (ascending, nulls_first) = ((!by.descending).into(), by.nulls_first.into());
-            push(&by.column, [Value::Null, (at + 1).into(), ascending, nulls_first]);
+        for (number, by) in (1..).zip(&compression.order_by) {
+            rows.push(CompressionSettingRow {
+                orderby_column_index: Some(number),
+                orderby_asc: Some(!by.descending),
+                orderby_nullsfirst: Some(by.nulls_first),
+                ..plain(&by.column)
+            });
         }
     }
     rows
 }
 
-/// `_timescaledb_catalog.chunk`, which users read for the status: 1 is compressed, 8 has uncompressed rows as well.
-pub(super) fn chunk_catalog(image: &Image) -> Rows {
-    let mut rows = Rows::new(&[
-        ("id", Int),
-        ("hypertable_id", Int),
-        ("schema_name", Text),
-        ("table_name", Text),
-        ("compressed_chunk_id", Int),
-        ("dropped", Bool),
-        ("status", Int),
-        ("osm_chunk", Bool),
-        ("creation_time", TimestampTz),
-    ]);
-    let number = |id: u64| Value::Int(i64::try_from(id).unwrap_or(i64::MAX));
+typed_row! {
+    /// Row of `_timescaledb_catalog.chunk`, which users read for the status: 1 is compressed, 8 has uncompressed rows as well.
+    pub(crate) struct ChunkCatalogRow {
+        id: Int4,
+        hypertable_id: Int4,
+        schema_name: Text,
+        table_name: Text,
+        compressed_chunk_id: Option<Int4> = None,
+        dropped: Bool = false,
+        status: Int4,
+        osm_chunk: Bool = false,
+        creation_time: TimestampTz,
+    }
+}
+
+pub(crate) fn chunk_catalog(image: &Image) -> Vec<ChunkCatalogRow> {
+    let mut rows = Vec::new();
     for (table, hypertable) in hypertables_of(image) {
         for chunk in image.catalog.chunks_of(table.id) {
-            rows.push([
-                number(chunk.id.0),
-                number(table.id.0),
-                hypertable.chunk_schema.as_str().into(),
-                chunk.name.as_str().into(),
-                Value::Null,
-                false.into(),
-                Value::Int(compression_status(chunk)),
-                false.into(),
-                Value::TimestampTz(i64::try_from(chunk.created_ms).unwrap_or_default() * 1000),
-            ]);
+            rows.push(ChunkCatalogRow {
+                id: signed(chunk.id.0),
+                hypertable_id: signed(table.id.0),
+                schema_name: hypertable.chunk_schema.clone(),
+                table_name: chunk.name.clone(),
+                status: compression_status(chunk),
+                creation_time: to_micros(chunk.created_ms),
+            });
         }
     }
     rows
 }
 
-/// `timescaledb_information.dimensions`.
-pub(super) fn dimensions(image: &Image) -> Rows {
-    let mut rows = Rows::new(&[
-        ("hypertable_schema", Text),
-        ("hypertable_name", Text),
-        ("dimension_number", BigInt),
-        ("column_name", Text),
-        ("column_type", Text),
-        ("dimension_type", Text),
-        ("time_interval", Interval),
-        ("integer_interval", BigInt),
-        ("integer_now_func", Text),
-        ("num_partitions", Int),
-    ]);
+typed_row! {
+    /// Row of `timescaledb_information.dimensions`.
+    pub(crate) struct DimensionRow {
+        hypertable_schema: Text,
+        hypertable_name: Text,
+        dimension_number: Int8,
+        column_name: Text,
+        column_type: Option<Text>,
+        dimension_type: Text,
+        time_interval: Option<Interval>,
+        integer_interval: Option<Int8>,
+        integer_now_func: Option<Text>,
+        num_partitions: Option<Int4>,
+    }
+}
+
+pub(crate) fn dimensions(image: &Image) -> Vec<DimensionRow> {
+    let mut rows = Vec::new();
     for (table, hypertable) in hypertables_of(image) {
         for (at, dimension) in hypertable.dimensions.iter().enumerate() {
             let column = table.columns.column(&dimension.column);
@@ -219,26 +235,34 @@ pub(super) fn dimensions(image: &Image) -> Rows {
                 }
                 Rule::Hash { buckets } => ("Space", None, None, Some(buckets.len())),
             };
-            rows.push([
-                table.schema.as_str().into(),
-                table.name.as_str().into(),
-                (at + 1).into(),
-                dimension.column.as_str().into(),
-                column.map(|column| column.column_type.to_string()).into(),
-                kind.into(),
-                interval.filter(|_| !integer).map(Value::Interval).into(),
-                interval.filter(|_| integer).map(Value::Int).into(),
-                now.into(),
-                partitions.into(),
-            ]);
+            rows.push(DimensionRow {
+                hypertable_schema: table.schema.clone(),
+                hypertable_name: table.name.clone(),
+                dimension_number: signed(at + 1),
+                column_name: dimension.column.clone(),
+                column_type: column.map(|column| column.column_type.to_string()),
+                dimension_type: kind.into(),
+                time_interval: interval.filter(|_| !integer),
+                integer_interval: interval.filter(|_| integer),
+                integer_now_func: now,
+                num_partitions: partitions.map(signed),
+            });
         }
     }
     rows
 }
 
-/// `timescaledb_information.data_nodes`.
-pub(super) fn data_nodes(image: &Image) -> Rows {
-    let mut rows = Rows::new(&[("node_name", Text), ("owner", Text), ("options", Texts)]);
+typed_row! {
+    /// Row of `timescaledb_information.data_nodes`.
+    pub(crate) struct DataNodeInformationRow {
+        node_name: Text,
+        owner: Text = SUPERUSER.into(),
+        options: TextArray,
+    }
+}
+
+pub(crate) fn data_nodes(image: &Image) -> Vec<DataNodeInformationRow> {
+    let mut rows = Vec::new();
     for node in image.catalog.data_nodes() {
         let (host, port) = node.rpc.rsplit_once(':').unwrap_or((&node.rpc, ""));
         let options = vec![
@@ -246,7 +270,7 @@ pub(super) fn data_nodes(image: &Image) -> Rows {
             format!("port={port}"),
             format!("dbname={}", hypertide_sql::DATABASE),
         ];
-        rows.push([node.name.as_str().into(), SUPERUSER.into(), Value::Texts(options)]);
+        rows.push(DataNodeInformationRow { node_name: node.name.clone(), options });
     }
     rows
 }

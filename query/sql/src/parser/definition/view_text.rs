@@ -272,12 +272,11 @@ impl FromItems<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::parser::{Statement, definition::DefiningStatement, parse};
+    use crate::parser::{Statement, parse};
 
     fn with_view<T>(query: &str, look: impl FnOnce(ViewText<'_>) -> T) -> T {
         let sql = format!("CREATE VIEW v AS {query}; -- end");
-        let Statement::Definition(definition) = parse(&sql).unwrap() else { panic!("{sql}") };
-        let DefiningStatement::CreateView(view) = *definition else { panic!("{sql}") };
+        let Statement::CreateView(view) = parse(&sql, |_| false).unwrap() else { panic!("{sql}") };
         look(ViewText::new(&sql, view.query_bytes, &view.query).unwrap())
     }
 

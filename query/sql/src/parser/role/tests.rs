@@ -4,8 +4,8 @@ use super::*;
 use crate::parser::{Statement, parse};
 
 fn role(sql: &str) -> RoleStatement {
-    match parse(sql) {
-        Ok(Statement::Role(statement)) => *statement,
+    match parse(sql, |_| false) {
+        Ok(Statement::Role(statement)) => statement,
         other => panic!("{sql}: {other:?}"),
     }
 }
@@ -37,7 +37,9 @@ fn create_user_may_log_in() {
 #[test]
 fn other_statements_with_the_same_words_are_left_alone() {
     for sql in ["CREATE TABLE role (i int)", "DROP TABLE role", "SELECT 'create role'"] {
-        assert!(matches!(parse(sql), Ok(Statement::Sql(_))), "{sql}");
+        use Statement::{CreateTable, Drop, Query};
+        let parsed = parse(sql, |_| false);
+        assert!(matches!(parsed, Ok(CreateTable(_) | Drop(..) | Query(_))), "{sql}");
     }
 }
 
@@ -51,7 +53,7 @@ fn no_error_repeats_a_quoted_text() {
         "CREATE ROLE ann PASSWORD 'secret' $$secret$$",
         "ALTER ROLE 'secret'",
     ] {
-        let error = parse(sql).expect_err(sql);
+        let error = parse(sql, |_| false).expect_err(sql);
         assert_eq!(error.state.0, "42601", "{sql}");
         assert!(!format!("{error:?}").contains("secret"), "{error:?}");
     }

@@ -59,7 +59,7 @@ async fn read_in(
     let ast = parser::one_statement(sql)?;
     let mut stream = plan_query::plan_query(frame, &ast, &[]).await?.execute(&frame.ctx).await?;
     if again {
-        let query = Arc::new(parser::Statement::Sql(Box::new(ast)));
+        let query = Arc::new(parser::Statement::Query(Box::new(ast)));
         stream = StaleSnapshotRetry::new(session, frame, query, Vec::new()).guard(stream);
     }
     lines(stream).await

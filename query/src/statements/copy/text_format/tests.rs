@@ -10,8 +10,8 @@ use proptest::prelude::*;
 use super::*;
 
 fn format(options: &str) -> Format {
-    match parse(&format!("COPY t FROM STDIN {options}")) {
-        Ok(Statement::Copy(copy)) => match copy.form {
+    match parse(&format!("COPY t FROM STDIN {options}"), |_| false) {
+        Ok(Statement::CopyFrom(copy)) => match copy.form {
             Form::Lines(format) => format,
             Form::Binary => panic!("{options}"),
         },

@@ -1,0 +1,130 @@
+//! Sources of the rows of system tables: adapters that let functions with different inputs and row types stand in one list.
+
+use arrow::array::RecordBatch;
+use hypertide_meta::{CatalogWriter, Image};
+use hypertide_proto::wire::meta::StatusReply;
+
+use super::{
+    pg_catalog::routines::ListedRoutine,
+    typed_row::{TypedBatchBuilder, TypedColumn, TypedRow},
+};
+use crate::{Error, Settings, Snapshot, access::Rights, backends::Backends};
+
+/// The state of a statement, its session and its access node that system tables show.
+pub(crate) struct SystemTableContext<'a> {
+    pub(crate) snapshot: &'a Snapshot,
+    /// Rights of the current user.
+    pub(crate) rights: &'a Rights,
+    pub(crate) settings: &'a Settings,
+    pub(crate) backends: &'a Backends,
+    /// Asks the leader for the status of the cluster.
+    pub(crate) catalog: &'a dyn CatalogWriter,
+    /// The administrative functions.
+    pub(crate) routines: &'static [ListedRoutine],
+}
+
+/// Columns and rows of a system table.
+pub(super) trait RowSource: Sync {
+    fn columns(&self) -> &'static [TypedColumn];
+
+    /// Returns true if [`Self::compute_batch`] needs the status of the cluster, which costs a request to the leader.
+    fn needs_status(&self) -> bool {
+        false
+    }
+
+    fn compute_batch(
+        &self,
+        context: &SystemTableContext<'_>,
+        status: Option<&StatusReply>,
+    ) -> Result<RecordBatch, Error>;
+}
+
+/// Rows from the newest catalog image.
+pub(super) struct FromImage<R>(pub(super) fn(&Image) -> Vec<R>);
+
+impl<R: TypedRow> RowSource for FromImage<R> {
+    fn columns(&self) -> &'static [TypedColumn] {
+        R::COLUMNS
+    }
+
+    fn compute_batch(
+        &self,
+        context: &SystemTableContext<'_>,
+        _: Option<&StatusReply>,
+    ) -> Result<RecordBatch, Error> {
+        R::batch(&self.0(&context.snapshot.image))
+    }
+}
+
+/// Rows from the catalog image of the transaction's snapshot, as a backup needs them.
+pub(super) struct FromSnapshot<R>(pub(super) fn(&Image) -> Vec<R>);
+
+impl<R: TypedRow> RowSource for FromSnapshot<R> {
+    fn columns(&self) -> &'static [TypedColumn] {
+        R::COLUMNS
+    }
+
+    fn compute_batch(
+        &self,
+        context: &SystemTableContext<'_>,
+        _: Option<&StatusReply>,
+    ) -> Result<RecordBatch, Error> {
+        let Snapshot { view, image, .. } = context.snapshot;
+        R::batch(&self.0(view.as_ref().unwrap_or(image)))
+    }
+}
+
+/// Rows from the newest catalog image and the status of the cluster.
+pub(super) struct FromCluster<R>(pub(super) fn(&Image, &StatusReply) -> Vec<R>);
+
+impl<R: TypedRow> RowSource for FromCluster<R> {
+    fn columns(&self) -> &'static [TypedColumn] {
+        R::COLUMNS
+    }
+
+    fn needs_status(&self) -> bool {
+        true
+    }
+
+    fn compute_batch(
+        &self,
+        context: &SystemTableContext<'_>,
+        status: Option<&StatusReply>,
+    ) -> Result<RecordBatch, Error> {
+        R::batch(&self.0(&context.snapshot.image, status.expect("`needs_status` asks for it")))
+    }
+}
+
+/// Rows that depend on the session, its role or its access node.
+pub(super) struct FromSession<R>(pub(super) fn(&SystemTableContext<'_>) -> Vec<R>);
+
+impl<R: TypedRow> RowSource for FromSession<R> {
+    fn columns(&self) -> &'static [TypedColumn] {
+        R::COLUMNS
+    }
+
+    fn compute_batch(
+        &self,
+        context: &SystemTableContext<'_>,
+        _: Option<&StatusReply>,
+    ) -> Result<RecordBatch, Error> {
+        R::batch(&self.0(context))
+    }
+}
+
+/// Columns of a table that is always empty.
+pub(crate) struct NoRows(pub(super) &'static [TypedColumn]);
+
+impl RowSource for NoRows {
+    fn columns(&self) -> &'static [TypedColumn] {
+        self.0
+    }
+
+    fn compute_batch(
+        &self,
+        _: &SystemTableContext<'_>,
+        _: Option<&StatusReply>,
+    ) -> Result<RecordBatch, Error> {
+        TypedBatchBuilder::new(self.0, 0).finish()
+    }
+}
