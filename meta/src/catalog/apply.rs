@@ -3,8 +3,8 @@
 use hypertide_proto::ids::Csn;
 
 use super::{
-    Catalog, Changes, Command, Outcome, Reject, RowKey, access::Endpoints, clock::LeaderTime,
-    data::Arrival, table::NewTable,
+    Catalog, Changes, Command, Outcome, Reject, RowKey, clock::LeaderTime,
+    nodes::access::Endpoints, nodes::data::Arrival, relations::table::NewTable,
 };
 
 /// State of one command while it is applied: its position in the log, and the rows that it changed.

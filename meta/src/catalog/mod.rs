@@ -8,72 +8,61 @@
 //! The catalog uses no clock, no randomness and no hash order: all access nodes that apply the same log have the same
 //! catalog and the same rows, byte for byte.
 
-mod access;
-mod alter;
+mod accounts;
 mod apply;
-mod attach;
-mod block;
-mod boxes;
 mod check;
-mod chunk;
 mod clock;
 mod command;
-mod commit;
-mod compression;
-mod data;
-mod dimension;
 mod display;
-mod hypertable;
 mod index;
-mod job;
 mod kept;
-mod loss;
-mod order;
+mod nodes;
 pub mod rebuild;
 mod reject;
-mod relation;
-mod replica;
-mod retention;
-mod revocation;
-mod role;
+mod relations;
+mod replicas;
 mod row;
-mod staged;
-mod standing;
-mod table;
 #[cfg(test)]
 mod tests;
-mod token;
-mod txn;
+mod transactions;
 
-pub use access::AccessNode;
-pub use alter::TableChange;
-pub use attach::{Detach, Notice};
-pub use block::Block;
+pub use accounts::{
+    role::{Privilege, Role, RoleChange, RoleId, SUPERUSER, Verifier},
+    token::{Digest, Token},
+};
 pub use check::Broken;
-pub use chunk::{Chunk, ChunkState, Held, Joiner};
 pub use clock::JUMP_MAX_MS;
 pub(crate) use clock::LeaderTime;
 pub use command::{Command, CommitPart, CommitRecord, HypertableSpec, Outcome};
-pub use compression::{Asked, Compressed, Compression, OrderBy};
-pub use data::{DataNode, DiskState, Health, NodeState};
-pub use dimension::{Dimension, Rule};
-pub use hypertable::{DEFAULT_CHUNK_SCHEMA, Hypertable, default_min_in_sync};
-pub use job::{Job, Policy, Schedule, Span};
 pub use kept::ChunkOrigin;
-pub use loss::Loss;
-pub use order::{Order, Rebalancing};
+pub use nodes::{
+    access::AccessNode,
+    attach::{Detach, Notice},
+    block::Block,
+    data::{DataNode, DiskState, Health, NodeState},
+};
 pub use reject::Reject;
-pub use relation::{
+pub use relations::{
     OwningColumn, Relation, RelationChange, RelationHeader, Sequence, SequenceMove,
     SequenceOptions, SequencePosition, View, ViewColumn, ViewQuery, ViewSource,
+    alter::TableChange,
+    compression::{Asked, Compressed, Compression, OrderBy},
+    dimension::{Dimension, Rule},
+    hypertable::{DEFAULT_CHUNK_SCHEMA, Hypertable, default_min_in_sync},
+    job::{Job, Policy, Schedule, Span},
+    table::{DEFAULT_SCHEMA, Table, TableKind},
 };
-pub use role::{Privilege, Role, RoleChange, RoleId, SUPERUSER, Verifier};
+pub use replicas::{
+    chunk::{Chunk, ChunkState, Held, Joiner},
+    loss::Loss,
+    order::{Order, Rebalancing},
+    standing::Standings,
+};
 pub use row::{Changes, RowError, RowKey};
-pub use staged::{IdCounts, LastIds, StagedChange, StagedCommit};
-pub use standing::Standings;
-pub use table::{DEFAULT_SCHEMA, Table, TableKind};
-pub use token::{Digest, Token};
-pub use txn::{Decided, Tail, Write};
+pub use transactions::{
+    staged::{IdCounts, LastIds, StagedChange, StagedCommit},
+    txn::{Decided, Tail, Write},
+};
 
 use std::collections::BTreeMap;
 
@@ -84,7 +73,7 @@ use hypertide_proto::ids::{
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
-use self::{index::Index, relation::OtherRelations};
+use self::{index::Index, relations::OtherRelations};
 
 /// The catalog. Cloning is cheap, because the maps share their structure.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

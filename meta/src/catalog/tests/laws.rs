@@ -19,7 +19,8 @@ use super::{Kept, roles};
 use crate::{
     catalog::{
         Block, Changes, Command, CommitPart, CommitRecord, DataNode, Detach, Held, HypertableSpec,
-        IdCounts, Order, Outcome, Rule, TableKind, apply::Step, retention::SETTLED_KEPT_MS,
+        IdCounts, Order, Outcome, Rule, TableKind, apply::Step,
+        transactions::retention::SETTLED_KEPT_MS,
     },
     placement,
 };

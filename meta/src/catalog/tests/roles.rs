@@ -16,8 +16,8 @@ use super::script::{Answer, key_value};
 use crate::catalog::{
     Catalog, Changes, Command, Digest, Outcome, Privilege, Rebalancing, RoleChange, RowKey,
     SUPERUSER, Verifier,
-    retention::SETTLED_KEPT_MS,
     row::{decode, encode},
+    transactions::retention::SETTLED_KEPT_MS,
 };
 
 /// Returns the verifier of a password.

@@ -1,6 +1,6 @@
 //! Certificates that no node accepts any more, because their holders were removed from the cluster.
 //!
-//! - An access node is revoked by its retired row ([`super::AccessNode::retired`]).
+//! - An access node is revoked by its retired row ([`crate::catalog::AccessNode::retired`]).
 //! - The row of a removed data node is deleted. Its certificate stays in a list of its own. So does that of a data node
 //!   which registered under a new certificate.
 //!
@@ -11,7 +11,7 @@ use hypertide_proto::{
     tls::Holder,
 };
 
-use super::{Catalog, DataNode, Reject, RowKey, apply::Step};
+use crate::catalog::{Catalog, DataNode, Reject, RowKey, apply::Step};
 
 impl Catalog {
     /// Returns true if the holder of a certificate was removed from the cluster.

@@ -10,9 +10,9 @@ use hypertide_proto::{
     time::TimeRange,
 };
 
-use super::{
+use crate::catalog::{
     Catalog, Chunk, ChunkState, DataNode, DiskState, Outcome, Reject, RowKey, Table, TableKind,
-    apply::Step, block::is_open_to, index::Corner,
+    apply::Step, index::Corner, nodes::block::is_open_to,
 };
 use crate::placement::{self, Candidate};
 

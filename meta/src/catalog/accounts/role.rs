@@ -15,7 +15,7 @@ use std::{
 use hypertide_proto::{schema::NAME_BYTES_MAX, scram::ScramVerifier};
 use serde::{Deserialize, Serialize};
 
-use super::{Catalog, Job, Notice, Outcome, Reject, Table, apply::Step};
+use crate::catalog::{Catalog, Job, Notice, Outcome, Reject, Table, apply::Step};
 
 /// Name of the first superuser.
 pub const SUPERUSER: &str = "hypertide";

@@ -8,7 +8,7 @@ use std::fmt;
 use hypertide_proto::ids::{ChunkId, NodeId};
 use serde::{Deserialize, Serialize};
 
-use super::{Catalog, Outcome, Reject, RowKey, apply::Step};
+use crate::catalog::{Catalog, Outcome, Reject, RowKey, apply::Step};
 
 /// Default of [`Rebalancing::bytes_per_second`].
 const BYTES_PER_SECOND: u64 = 100 << 20;

@@ -73,7 +73,7 @@ impl fmt::Display for Dimension {
                 write!(f, "hash(")?;
                 for (bucket, nodes) in buckets.iter().enumerate() {
                     let gap = if bucket == 0 { "" } else { " " };
-                    write!(f, "{gap}{}", super::display::list(nodes))?;
+                    write!(f, "{gap}{}", crate::catalog::display::list(nodes))?;
                 }
                 write!(f, ")")
             }

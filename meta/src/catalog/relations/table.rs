@@ -8,7 +8,7 @@ use hypertide_proto::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::{Catalog, Hypertable, Outcome, Reject, apply::Step};
+use crate::catalog::{Catalog, Hypertable, Outcome, Reject, apply::Step};
 
 /// Schema of tables that are created without one.
 pub const DEFAULT_SCHEMA: &str = "public";

@@ -26,7 +26,7 @@ use std::collections::BTreeMap;
 
 use hypertide_proto::ids::{ChunkId, Csn, DiskId, Epoch, Rid};
 
-use super::{
+use crate::catalog::{
     Catalog, Chunk, ChunkState, DataNode, DiskState, Health, Held, Joiner, Outcome, Reject, RowKey,
     apply::Step,
 };

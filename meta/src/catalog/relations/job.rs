@@ -12,7 +12,9 @@ use hypertide_proto::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::{Catalog, Chunk, Outcome, Reject, RowKey, apply::Step, compression::hypertable_of};
+use crate::catalog::{
+    Catalog, Chunk, Outcome, Reject, RowKey, apply::Step, relations::compression::hypertable_of,
+};
 
 /// The first job id, as in TimescaleDB.
 const FIRST: u64 = 1000;
@@ -253,7 +255,7 @@ impl Catalog {
     }
 
     /// Lets all jobs that are due wait for their next regular start.
-    pub(super) fn start_jobs_after(&mut self, now: u64) {
+    pub(in crate::catalog) fn start_jobs_after(&mut self, now: u64) {
         let next =
             |(id, job): (&JobId, &Job)| (*id, Job { next_ms: job.start_after(now), ..job.clone() });
         self.jobs = self.jobs.iter().map(next).collect();

@@ -6,13 +6,13 @@
 //!
 //! The catalog knows only the hash of a token's secret. A token serves one signing request, which may be sent again: the
 //! answer with the certificate may have been lost. A used token stays until it expires, so that a delayed copy of
-//! [`super::Command::AddToken`] cannot make it valid again.
+//! [`crate::catalog::Command::AddToken`] cannot make it valid again.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Catalog, Outcome, Reject, RowKey, apply::Step};
+use crate::catalog::{Catalog, Outcome, Reject, RowKey, apply::Step};
 
 /// Maximum number of tokens that have not expired.
 const TOKENS_MAX: usize = if cfg!(test) { 4 } else { 1_000 };

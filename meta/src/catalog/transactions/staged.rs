@@ -18,7 +18,7 @@ mod restage;
 use hypertide_proto::ids::{AccessId, Boot, ChunkId, Csn, DimensionId, JobId, Rid, TableId, TxnId};
 use serde::{Deserialize, Serialize};
 
-use super::{
+use crate::catalog::{
     Catalog, Changes, Chunk, Command, CommitRecord, Counters, Health, Outcome, Reject,
     RelationChange, RowKey, SequenceMove, SequencePosition, TableChange, apply::Step,
 };

@@ -12,11 +12,11 @@ use hypertide_proto::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::{
+use crate::catalog::{
     Catalog, Chunk, ChunkState, Hypertable, Outcome, Reject, RowKey, Rule, Table,
     apply::Step,
-    compression::hypertable_of,
-    hypertable::{check_factor, default_min_in_sync},
+    relations::compression::hypertable_of,
+    relations::hypertable::{check_factor, default_min_in_sync},
 };
 use crate::placement;
 

@@ -19,7 +19,7 @@ use hypertide_proto::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::{
+use crate::catalog::{
     Asked, Catalog, Chunk, ChunkState, Decided, Held, Outcome, Reject, RowKey, Tail, apply::Step,
 };
 

@@ -8,9 +8,9 @@ use std::fmt;
 use hypertide_proto::ids::{NodeId, TableId};
 use serde::{Deserialize, Serialize};
 
-use super::{
+use crate::catalog::{
     Catalog, DataNode, Hypertable, Notice, Outcome, Reject, Table, apply::Step,
-    compression::hypertable_of,
+    relations::compression::hypertable_of,
 };
 
 /// A request to block or allow new chunks on a data node.
@@ -36,7 +36,7 @@ impl fmt::Display for Block {
 }
 
 /// Returns true if new chunks of the hypertable may be placed on the node as far as its disk allows.
-pub(super) fn is_open_to(made: &Hypertable, node: &DataNode) -> bool {
+pub(in crate::catalog) fn is_open_to(made: &Hypertable, node: &DataNode) -> bool {
     let id = node.id();
     node.is_open() && made.data_nodes.contains(&id) && !made.blocked.contains(&id)
 }

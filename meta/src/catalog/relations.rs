@@ -6,8 +6,14 @@
 //! - A sequence that the default of a column calls cannot be dropped without that default.
 //! - A sequence that a column owns is dropped with the column.
 
+pub(super) mod alter;
+pub(super) mod compression;
 mod dependency;
+pub(super) mod dimension;
+pub(super) mod hypertable;
+pub(super) mod job;
 mod sequence;
+pub(super) mod table;
 mod view;
 
 use std::{collections::BTreeMap, fmt};
@@ -16,13 +22,12 @@ use hypertide_proto::{ids::TableId, schema::ColumnReference};
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
+use self::table::check_name;
 pub use self::{
     sequence::{OwningColumn, Sequence, SequenceMove, SequenceOptions, SequencePosition},
     view::{View, ViewColumn, ViewQuery, ViewSource},
 };
-use super::{
-    Catalog, Outcome, Reject, RowKey, Table, apply::Step, display::list, table::check_name,
-};
+use super::{Catalog, Outcome, Reject, RowKey, Table, apply::Step, display::list};
 
 /// Key of the comment on a relation itself, among those on its columns. No column has an empty name.
 const WHOLE_RELATION: &str = "";

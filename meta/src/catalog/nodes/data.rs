@@ -8,7 +8,7 @@ use hypertide_proto::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::{Catalog, Outcome, Reject, RowKey, apply::Step};
+use crate::catalog::{Catalog, Outcome, Reject, RowKey, apply::Step};
 
 /// A data node as the catalog records it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

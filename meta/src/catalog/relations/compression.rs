@@ -11,7 +11,7 @@ use hypertide_proto::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::{Catalog, Chunk, Hypertable, Outcome, Reject, Table, apply::Step};
+use crate::catalog::{Catalog, Chunk, Hypertable, Outcome, Reject, Table, apply::Step};
 
 /// Compression settings of a hypertable.
 ///
@@ -97,7 +97,7 @@ impl Compression {
 
 impl fmt::Display for Compression {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "compress(segment_by={}", super::display::list(&self.segment_by))?;
+        write!(f, "compress(segment_by={}", crate::catalog::display::list(&self.segment_by))?;
         for OrderBy { column, descending, nulls_first } in &self.order_by {
             write!(f, " {column}")?;
             f.write_str(if *descending { " desc" } else { " asc" })?;

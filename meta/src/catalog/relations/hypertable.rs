@@ -8,9 +8,9 @@ use hypertide_proto::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::{
+use crate::catalog::{
     Catalog, Compression, DataNode, Dimension, HypertableSpec, Outcome, Reject, Rule, Table,
-    TableKind, apply::Step, table::check_name,
+    TableKind, apply::Step, relations::table::check_name,
 };
 use crate::placement;
 
@@ -70,9 +70,9 @@ impl fmt::Display for Hypertable {
         f.write_str(if self.distributed { "distributed" } else { "hypertable" })?;
         write!(f, " rf={} min_in_sync={}", self.replication_factor, self.min_in_sync)?;
         write!(f, " chunks={}.{}_{}", self.chunk_schema, self.chunk_prefix, self.next_chunk)?;
-        write!(f, " nodes={}", super::display::list(&self.data_nodes))?;
+        write!(f, " nodes={}", crate::catalog::display::list(&self.data_nodes))?;
         if !self.blocked.is_empty() {
-            write!(f, " blocked={}", super::display::list(&self.blocked))?;
+            write!(f, " blocked={}", crate::catalog::display::list(&self.blocked))?;
         }
         self.dimensions.iter().try_for_each(|dimension| write!(f, " {dimension}"))?;
         self.compression.iter().try_for_each(|compression| write!(f, " {compression}"))

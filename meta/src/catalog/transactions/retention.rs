@@ -16,7 +16,7 @@
 
 use hypertide_proto::ids::{AccessId, Boot, ChunkId, Csn, Rid, TxnId};
 
-use super::{Catalog, Chunk, Outcome, Reject, RowKey, Tail, apply::Step};
+use crate::catalog::{Catalog, Chunk, Outcome, Reject, RowKey, Tail, apply::Step};
 
 /// Time for which a settled decision is kept, in milliseconds of log time. It is longer than any coordinator retries.
 pub(crate) const SETTLED_KEPT_MS: u64 = 2 * 60 * 1000;

@@ -2,7 +2,7 @@
 
 use hypertide_proto::ids::ChunkId;
 
-use super::{Catalog, Chunk, ChunkState, DataNode, Table, TableKind};
+use crate::catalog::{Catalog, Chunk, ChunkState, DataNode, Table, TableKind};
 
 /// Number of chunks by replication status.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -8,7 +8,9 @@ use hypertide_proto::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::{Asked, Catalog, Compressed, Loss, Outcome, Reject, apply::Step, index::Corner};
+use crate::catalog::{
+    Asked, Catalog, Compressed, Loss, Outcome, Reject, apply::Step, index::Corner,
+};
 
 /// A chunk: the product of one slice per dimension, and the unit of placement and replication.
 ///
@@ -165,7 +167,7 @@ impl fmt::Display for Chunk {
         let Self { id, table, name, generation, state, epoch, .. } = self;
         write!(f, "chunk {id} {table} {name} {generation} {state} {epoch}")?;
         self.slices.iter().try_for_each(|slice| write!(f, " {slice}"))?;
-        write!(f, " in_sync={}", super::display::list(&self.in_sync))?;
+        write!(f, " in_sync={}", crate::catalog::display::list(&self.in_sync))?;
         self.joining.iter().try_for_each(|at| write!(f, " joining={}@{}", at.rid, at.csn))?;
         self.left.iter().try_for_each(|(rid, csn)| write!(f, " left={rid}@{csn}"))?;
         write!(f, " last={} rows={}", self.last_csn, self.rows)?;

@@ -13,10 +13,10 @@ use hypertide_proto::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::{
+use crate::catalog::{
     Catalog, Dimension, Outcome, Reject, Rule, Table,
     apply::Step,
-    table::{check_name, invalid_schema},
+    relations::table::{check_name, invalid_schema},
 };
 
 /// A change of a table.

@@ -16,7 +16,7 @@ use hypertide_proto::{
     ids::{ChunkId, TxnId, WriteId},
 };
 
-use super::{
+use crate::catalog::{
     Catalog, Chunk, ChunkState, CommitPart, CommitRecord, Decided, Outcome, Reject, RowKey, Write,
     apply::Step,
 };

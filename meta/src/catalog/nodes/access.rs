@@ -5,7 +5,7 @@ use std::fmt;
 use hypertide_proto::ids::{AccessId, Boot};
 use serde::{Deserialize, Serialize};
 
-use super::{Catalog, Outcome, Reject, RowKey, apply::Step};
+use crate::catalog::{Catalog, Outcome, Reject, RowKey, apply::Step};
 
 /// An access node as the catalog records it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -8,7 +8,7 @@ use hypertide_proto::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::{Catalog, Reject};
+use crate::catalog::{Catalog, Reject};
 
 /// The decision about a transaction, kept until every replica has applied it durably.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,0 +1,6 @@
+//! Nodes of the cluster, and the assignment of data nodes to hypertables.
+
+pub(super) mod access;
+pub(super) mod attach;
+pub(super) mod block;
+pub(super) mod data;
