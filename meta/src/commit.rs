@@ -28,7 +28,7 @@ use tonic::{Request, Status};
 
 use crate::{
     Error,
-    catalog::{Command, SequenceMove},
+    catalog::Command,
     leader::Leader,
     memory::now_ms,
     node::Answer,
@@ -140,7 +140,7 @@ impl Committer {
                 Err(Failure::Unknown(reason)) => unknown.insert(reason).clone(),
             };
             let hopeless = request.is_hopeless();
-            let repeats = unknown.is_none() || repeatable(&command);
+            let repeats = unknown.is_none() || command.properties().is_repeatable;
             if hopeless || !repeats || Instant::now() + RETRY_PAUSE >= deadline {
                 return Err(match unknown {
                     Some(_) if hopeless => Error::Undecided,
@@ -162,7 +162,7 @@ impl Committer {
     ) -> Result<Written, Failure> {
         let late = || Failure::NotApplied("the command could not be proposed in time".to_owned());
         let stopped = || Failure::Unknown("this access node is shutting down".to_owned());
-        let bytes = commands.iter().map(command_bytes).sum();
+        let bytes = commands.iter().map(|command| command.properties().bytes).sum();
         let (answer, written) = oneshot::channel();
         let taken = Arc::new(Taken::default());
         let unit = Unit { commands, bytes, origin, deadline, taken: Arc::clone(&taken), answer };
@@ -181,46 +181,6 @@ impl Committer {
             () = request.hopeless() => "no majority of the access nodes responds",
         };
         if taken.take() { Err(late()) } else { Err(Failure::Unknown(why.to_owned())) }
-    }
-}
-
-/// Returns true if applying the command twice has the same effect as applying it once.
-fn repeatable(command: &Command) -> bool {
-    matches!(
-        command,
-        Command::Commit(_)
-            | Command::Abort { .. }
-            | Command::EnsureChunks { .. }
-            | Command::Progress { .. }
-            | Command::BlockNewChunks(_)
-            // A repetition leaves a gap in the ids.
-            | Command::ReserveIds { .. }
-            // A repetition leaves a gap in the values.
-            | Command::MoveSequence { how: SequenceMove::Take(_), .. }
-            | Command::CommitStaged(_)
-            | Command::SetFirstPassword { .. }
-            | Command::AddToken { .. }
-            | Command::UseToken { .. }
-    )
-}
-
-/// Estimates the size of a command in the log, in bytes.
-fn command_bytes(command: &Command) -> usize {
-    const SMALL: usize = 256;
-    match command {
-        Command::Commit(record) => SMALL + record.parts.len() * SMALL,
-        Command::EnsureChunks { points, .. } => {
-            SMALL + points.iter().map(|point| 8 + 9 * point.len()).sum::<usize>()
-        }
-        Command::Progress { applied, .. } => SMALL + 18 * applied.len(),
-        Command::DropChunks { chunks, .. } => SMALL + 9 * chunks.len(),
-        Command::CreateTable { columns, .. } => SMALL + SMALL * columns.columns.len(),
-        Command::ChangeRelation(change) => SMALL + change.text_bytes(),
-        Command::CommitStaged(commit) => {
-            let changes = commit.changes.iter().map(|change| change.bytes(command_bytes));
-            SMALL + commit.record.parts.len() * SMALL + changes.sum::<usize>()
-        }
-        _ => SMALL,
     }
 }
 

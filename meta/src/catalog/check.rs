@@ -48,6 +48,7 @@ impl Catalog {
     }
 
     /// Checks the tables and chunks among the changed rows.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "other rows are checked by `check` alone")]
     pub(crate) fn check_touched(&self, changes: &Changes) -> Check {
         changes.keys().try_for_each(|key| match key {
             RowKey::Table(id) => self.tables.get(id).map_or(Ok(()), |row| self.check_table(row)),
@@ -206,7 +207,7 @@ impl Catalog {
         for id in self.positions.keys() {
             hold(RULE, self.sequence(*id).is_some(), || format!("position of {id}"))?;
         }
-        for id in self.others.comments.keys() {
+        for id in self.comments.keys() {
             hold(RULE, self.relation(*id).is_some(), || format!("comments on {id}"))?;
         }
         Ok(())

@@ -1,5 +1,7 @@
 //! Commands that the Raft log carries, and their outcomes.
 
+mod properties;
+
 use std::collections::BTreeSet;
 
 use hypertide_proto::{
@@ -12,6 +14,7 @@ use hypertide_proto::{
 };
 use serde::{Deserialize, Serialize};
 
+pub(super) use self::properties::TableEffect;
 use super::{
     Block, Chunk, Compression, DataNode, Detach, Digest, DiskState, Health, Held, IdCounts, Job,
     LastIds, Loss, Notice, Order, Policy, Privilege, Rebalancing, RelationChange, RoleChange,

@@ -4,7 +4,9 @@ use std::fmt;
 
 use super::{Chunk, Command, CommitPart, CommitRecord, Held, HypertableSpec, Outcome};
 
+/// The text contains no secrets of roles and tokens.
 impl fmt::Display for Command {
+    #[expect(clippy::too_many_lines, reason = "a line or two for each command")]
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::RegisterAccess { id, rpc, .. } => write!(f, "register access {id} rpc={rpc}"),
@@ -54,15 +56,6 @@ impl fmt::Display for Command {
                 write!(f, "accept loss {rid} {held} rows={rows}")
             }
             Self::Seal { chunk, epoch } => write!(f, "seal {chunk} {epoch}"),
-            other => other.fmt_wish(f),
-        }
-    }
-}
-
-impl Command {
-    /// Formats the commands that operators and jobs issue.
-    fn fmt_wish(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
             Self::SetDraining { node, draining: true } => write!(f, "drain {node}"),
             Self::SetDraining { node, draining: false } => write!(f, "undrain {node}"),
             Self::AlterDataNode { node, rpc, available } => {
@@ -105,13 +98,6 @@ impl Command {
             Self::CommitStaged(commit) => {
                 write!(f, "commit {} with {} changes", commit.record, commit.changes.len())
             }
-            other => other.fmt_account(f),
-        }
-    }
-
-    /// Formats the commands on roles and tokens, without secrets.
-    fn fmt_account(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
             Self::CreateRole { name, changes } => {
                 write!(f, "create role {name} {}", list(changes))
             }
@@ -126,8 +112,6 @@ impl Command {
             Self::SetFirstPassword { .. } => write!(f, "set first password"),
             Self::AddToken { hash, expires_ms } => write!(f, "add token {hash} {expires_ms}"),
             Self::UseToken { hash, request } => write!(f, "use token {hash} {request}"),
-            // `Display` formats all other commands itself.
-            _ => Ok(()),
         }
     }
 }

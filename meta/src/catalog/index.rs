@@ -121,13 +121,13 @@ impl Catalog {
     pub(crate) fn put_view(&mut self, view: View, step: &mut Step) {
         step.changes.touch(RowKey::View(view.id));
         self.put_name(Relation::View(&view));
-        self.others.views.insert(view.id, view);
+        self.views.insert(view.id, view);
     }
 
     pub(crate) fn put_sequence(&mut self, sequence: Sequence, step: &mut Step) {
         step.changes.touch(RowKey::Sequence(sequence.id));
         self.put_name(Relation::Sequence(&sequence));
-        self.others.sequences.insert(sequence.id, sequence);
+        self.sequences.insert(sequence.id, sequence);
     }
 
     /// Enters the name of a relation in place of its old one.
@@ -144,10 +144,10 @@ impl Catalog {
         self.index.names.remove(&name);
         let removed = [
             self.tables.remove(&id).map(|_| RowKey::Table(id)),
-            self.others.views.remove(&id).map(|_| RowKey::View(id)),
-            self.others.sequences.remove(&id).map(|_| RowKey::Sequence(id)),
+            self.views.remove(&id).map(|_| RowKey::View(id)),
+            self.sequences.remove(&id).map(|_| RowKey::Sequence(id)),
             self.positions.remove(&id).map(|_| RowKey::Position(id)),
-            self.others.comments.remove(&id).map(|_| RowKey::Comments(id)),
+            self.comments.remove(&id).map(|_| RowKey::Comments(id)),
         ];
         removed.into_iter().flatten().for_each(|key| step.changes.touch(key));
     }

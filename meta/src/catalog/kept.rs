@@ -62,23 +62,7 @@ impl Catalog {
     /// Serialises the definitions: their rows, ordered by key.
     #[must_use]
     pub fn definitions(&self) -> Vec<u8> {
-        let tables = self.tables.iter().map(|(id, table)| (*id, table.of_definitions()));
-        let nodes = self.data_nodes.iter().map(|(id, node)| (*id, node.of_definitions()));
-        let jobs = self.jobs.iter().map(|(id, job)| (*id, job.of_definitions()));
-        let roles = self.roles.iter().map(|(id, role)| (*id, role.of_definitions()));
-        let kept = Self {
-            counters: self.counters.of_definitions(),
-            tables: tables.collect(),
-            others: self.others.clone(),
-            data_nodes: nodes.collect(),
-            access_nodes: self.access_nodes.clone(),
-            jobs: jobs.collect(),
-            roles: roles.collect(),
-            revoked: self.revoked.clone(),
-            ..Self::default()
-        };
-        let rows = kept.rows();
-        encode(&rows.collect::<Vec<_>>())
+        encode(&self.copy_for_data_nodes().rows().collect::<Vec<_>>())
     }
 
     /// Creates a catalog without chunks from serialised definitions.
@@ -87,55 +71,58 @@ impl Catalog {
             .map_err(|error| RowError { key: String::new(), reason: error.to_string() })?;
         Self::from_rows(rows)
     }
+}
 
-    /// Returns a catalog without chunks and transactions that [shares the definitions](Self::shares_definitions) of this one.
-    #[must_use]
-    pub fn only_definitions(&self) -> Self {
-        Self {
-            counters: self.counters.of_definitions(),
-            tables: self.tables.clone(),
-            others: self.others.clone(),
-            jobs: self.jobs.clone(),
-            data_nodes: self.data_nodes.clone(),
-            access_nodes: self.access_nodes.clone(),
-            roles: self.roles.clone(),
-            revoked: self.revoked.clone(),
-            ..Self::default()
+/// The share of one kind of rows in the definitions.
+pub(super) enum DataNodeCopy<V> {
+    /// The rows are not part of the definitions. A rebuild derives them from the chunks, or loses them.
+    Omitted,
+    /// The rows as they are.
+    Whole,
+    /// The rows as this function returns them.
+    Reduced(fn(&V) -> V),
+}
+
+impl<V: Clone + PartialEq> DataNodeCopy<V> {
+    /// Returns the rows as data nodes store them.
+    pub(super) fn copy_rows<K: Ord + Copy>(self, rows: &OrdMap<K, V>) -> OrdMap<K, V> {
+        match self {
+            Self::Omitted | Self::Whole => self.share_rows(rows),
+            Self::Reduced(reduce) => rows.iter().map(|(key, row)| (*key, reduce(row))).collect(),
         }
     }
 
-    /// Returns true if the definitions of two catalogs are certainly equal. Compares pointers, in constant time.
-    #[must_use]
-    pub fn shares_definitions(&self, other: &Self) -> bool {
-        self.tables.ptr_eq(&other.tables)
-            && self.others.ptr_eq(&other.others)
-            && self.jobs.ptr_eq(&other.jobs)
-            && self.data_nodes.ptr_eq(&other.data_nodes)
-            && self.access_nodes.ptr_eq(&other.access_nodes)
-            && self.roles.ptr_eq(&other.roles)
-            && self.revoked.ptr_eq(&other.revoked)
-            && self.counters.of_definitions() == other.counters.of_definitions()
+    /// Returns the same map if it has a share in the definitions, and else an empty one.
+    pub(super) fn share_rows<K>(self, rows: &OrdMap<K, V>) -> OrdMap<K, V> {
+        match self {
+            Self::Omitted => OrdMap::new(),
+            Self::Whole | Self::Reduced(_) => rows.clone(),
+        }
     }
 
-    /// Returns true if the definitions of two catalogs are equal. Visits only the rows that they do not share.
-    #[must_use]
-    pub fn has_definitions_of(&self, other: &Self) -> bool {
-        self.shares_definitions(other)
-            || are_alike(&self.tables, &other.tables, Table::of_definitions)
-                && are_alike(&self.jobs, &other.jobs, Job::of_definitions)
-                && are_alike(&self.data_nodes, &other.data_nodes, DataNode::of_definitions)
-                && are_alike(&self.roles, &other.roles, Role::of_definitions)
-                && (self.others.ptr_eq(&other.others) || self.others == other.others)
-                && self.access_nodes == other.access_nodes
-                && self.revoked == other.revoked
-                && self.counters.of_definitions() == other.counters.of_definitions()
+    /// Returns true if the copies of two maps are certainly equal. Compares pointers.
+    pub(super) fn are_shared<K>(self, one: &OrdMap<K, V>, other: &OrdMap<K, V>) -> bool {
+        matches!(self, Self::Omitted) || one.ptr_eq(other)
+    }
+
+    /// Returns true if the copies of two maps are equal.
+    pub(super) fn are_alike<K: Ord>(self, one: &OrdMap<K, V>, other: &OrdMap<K, V>) -> bool {
+        match self {
+            Self::Omitted => true,
+            Self::Whole | Self::Reduced(_) if one.ptr_eq(other) => true,
+            Self::Whole => one == other,
+            Self::Reduced(reduce) => one.diff(other).all(|change| match change {
+                DiffItem::Update { old: (_, old), new: (_, new) } => reduce(old) == reduce(new),
+                DiffItem::Add(..) | DiffItem::Remove(..) => false,
+            }),
+        }
     }
 }
 
 impl Table {
     /// Resets the counter of chunk names, which every new chunk changes. It can be derived from the names of the
     /// chunks.
-    fn of_definitions(&self) -> Self {
+    pub(super) fn of_definitions(&self) -> Self {
         let mut table = self.clone();
         if let TableKind::Hypertable(made) = &mut table.kind {
             made.next_chunk = 1;
@@ -146,7 +133,7 @@ impl Table {
 
 impl DataNode {
     /// Resets the state that the failure detector determines.
-    fn of_definitions(&self) -> Self {
+    pub(super) fn of_definitions(&self) -> Self {
         let (health, disk_state) = (Health::Up, DiskState::Ready);
         Self { health, health_since_ms: 0, disk_state, ..self.clone() }
     }
@@ -154,7 +141,7 @@ impl DataNode {
 
 impl Job {
     /// Removes the statistics. Of the next start of a job that has run, only the place in the schedule's grid is left.
-    fn of_definitions(&self) -> Self {
+    pub(super) fn of_definitions(&self) -> Self {
         let period = if self.last_ms.is_some() { self.schedule.every_ms.max(1) } else { u64::MAX };
         Self {
             next_ms: self.next_ms % period,
@@ -169,14 +156,14 @@ impl Job {
 
 impl Role {
     /// Removes the password, which is none of the data nodes' business.
-    fn of_definitions(&self) -> Self {
+    pub(super) fn of_definitions(&self) -> Self {
         Self { password: None, ..self.clone() }
     }
 }
 
 impl Counters {
     /// Resets the fields that change constantly or concern passwords.
-    fn of_definitions(&self) -> Self {
+    pub(super) fn of_definitions(&self) -> Self {
         Self {
             time_ms: 0,
             chunk: ChunkId(0),
@@ -186,16 +173,4 @@ impl Counters {
             ..self.clone()
         }
     }
-}
-
-/// Returns true if two maps have the same keys, and the same values as far as `kept` keeps them.
-fn are_alike<K: Ord, V: PartialEq>(
-    one: &OrdMap<K, V>,
-    other: &OrdMap<K, V>,
-    kept: fn(&V) -> V,
-) -> bool {
-    one.diff(other).all(|change| match change {
-        DiffItem::Update { old: (_, old), new: (_, new) } => kept(old) == kept(new),
-        DiffItem::Add(..) | DiffItem::Remove(..) => false,
-    })
 }

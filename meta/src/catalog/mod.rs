@@ -1,12 +1,16 @@
 //! The replicated catalog: a plain value that only [`Catalog::apply`] changes.
 //!
 //! Its content is a set of rows ([`RowKey`]): tables, chunks, nodes, decided transactions, write ids and so on.
+//! `row_kinds.rs` declares each kind of row, and `command/properties.rs` the properties of each command.
 //! `index.rs` holds lookup tables that are derived from the rows and rebuilt from them at start. A command is checked
 //! completely before anything is written, so a [`Reject`] leaves the catalog unchanged. [`Catalog::check`] tests every
 //! invariant.
 //!
 //! The catalog uses no clock, no randomness and no hash order: all access nodes that apply the same log have the same
 //! catalog and the same rows, byte for byte.
+
+// A new command or kind of row must not fall into the default of a match.
+#![cfg_attr(not(test), deny(clippy::wildcard_enum_match_arm))]
 
 mod accounts;
 mod apply;
@@ -22,6 +26,7 @@ mod reject;
 mod relations;
 mod replicas;
 mod row;
+mod row_kinds;
 #[cfg(test)]
 mod tests;
 mod transactions;
@@ -58,7 +63,8 @@ pub use replicas::{
     order::{Order, Rebalancing},
     standing::Standings,
 };
-pub use row::{Changes, RowError, RowKey};
+pub use row::{Changes, RowError};
+pub use row_kinds::{Catalog, RowKey};
 pub use transactions::{
     staged::{IdCounts, LastIds, StagedChange, StagedCommit},
     txn::{Decided, Tail, Write},
@@ -67,38 +73,10 @@ pub use transactions::{
 use std::collections::BTreeMap;
 
 use hypertide_proto::ids::{
-    AccessId, Boot, CertificateId, ChunkId, Csn, DimensionId, JobId, NodeId, Rid, TableId, TxnId,
-    WriteId,
+    AccessId, ChunkId, Csn, DimensionId, JobId, NodeId, Rid, TableId, TxnId, WriteId,
 };
-use imbl::{OrdMap, OrdSet};
+use imbl::OrdSet;
 use serde::{Deserialize, Serialize};
-
-use self::{index::Index, relations::OtherRelations};
-
-/// The catalog. Cloning is cheap, because the maps share their structure.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Catalog {
-    pub(crate) counters: Counters,
-    pub(crate) tables: OrdMap<TableId, Table>,
-    pub(crate) others: OtherRelations,
-    /// Positions of the sequences.
-    pub(crate) positions: OrdMap<TableId, SequencePosition>,
-    pub(crate) chunks: OrdMap<ChunkId, Chunk>,
-    pub(crate) tails: OrdMap<ChunkId, Tail>,
-    pub(crate) orders: OrdMap<(ChunkId, NodeId), Order>,
-    pub(crate) jobs: OrdMap<JobId, Job>,
-    pub(crate) data_nodes: OrdMap<NodeId, DataNode>,
-    pub(crate) access_nodes: OrdMap<AccessId, AccessNode>,
-    /// Decided transactions whose decision was forgotten, as runs of sequence numbers: first to last.
-    pub(crate) ended: OrdMap<(AccessId, Boot, u64), u64>,
-    pub(crate) decided: OrdMap<TxnId, Decided>,
-    pub(crate) writes: OrdMap<WriteId, Write>,
-    pub(crate) roles: OrdMap<RoleId, Role>,
-    pub(crate) tokens: OrdMap<Digest, Token>,
-    /// Revoked certificates of data nodes, each with the log time of its revocation in milliseconds.
-    pub(crate) revoked: OrdMap<CertificateId, u64>,
-    pub(crate) index: Index,
-}
 
 /// The parts of the catalog that exist once: log time, the ids assigned last (ids are never reused), and settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -443,9 +443,9 @@ fn number_after(catalog: &mut Catalog, chunk: &Chunk) {
 
 /// Keeps the write ids of commits that still exist. After a lost commit the client may send its rows again.
 fn keep_writes(catalog: &mut Catalog, known: &CatalogRemains, findings: &[Finding]) {
-    let held = findings.iter().filter_map(|finding| match finding {
-        Finding::Short(_, held, _) => Some(*held),
-        _ => None,
+    let held = findings.iter().filter_map(|finding| {
+        let Finding::Short(_, held, _) = finding else { return None };
+        Some(*held)
     });
     let all_up_to = held.min().unwrap_or(Csn(u64::MAX));
     let writes = known.catalog.writes.iter().filter(|(_, write)| write.csn <= all_up_to);

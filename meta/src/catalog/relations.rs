@@ -16,10 +16,9 @@ mod sequence;
 pub(super) mod table;
 mod view;
 
-use std::{collections::BTreeMap, fmt};
+use std::fmt;
 
 use hypertide_proto::{ids::TableId, schema::ColumnReference};
-use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use self::table::check_name;
@@ -106,24 +105,6 @@ pub enum RelationChange {
         /// The comment; `None` to remove it.
         text: Option<String>,
     },
-}
-
-/// The definitions beside the tables. Positions of sequences are kept apart, since they change with every INSERT.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct OtherRelations {
-    pub(crate) views: OrdMap<TableId, View>,
-    pub(crate) sequences: OrdMap<TableId, Sequence>,
-    /// Comments on relations of all kinds, by the names that the columns have in chunk stores.
-    pub(crate) comments: OrdMap<TableId, BTreeMap<String, String>>,
-}
-
-impl OtherRelations {
-    /// Returns true if both are certainly equal. Compares pointers, in constant time.
-    pub(crate) fn ptr_eq(&self, other: &Self) -> bool {
-        self.views.ptr_eq(&other.views)
-            && self.sequences.ptr_eq(&other.sequences)
-            && self.comments.ptr_eq(&other.comments)
-    }
 }
 
 impl<'a> Relation<'a> {
@@ -222,23 +203,12 @@ impl fmt::Display for RelationChange {
     }
 }
 
-impl RelationChange {
-    /// Returns the size of the change's SQL text or comment, in bytes.
-    pub(crate) fn text_bytes(&self) -> usize {
-        match self {
-            Self::CreateView { query, .. } => query.text.len(),
-            Self::SetComment { text: Some(text), .. } => text.len(),
-            _ => 0,
-        }
-    }
-}
-
 impl Catalog {
     /// Returns the relation with this id.
     #[must_use]
     pub fn relation(&self, id: TableId) -> Option<Relation<'_>> {
         let table = self.tables.get(&id).map(Relation::Table);
-        let view = || self.others.views.get(&id).map(Relation::View);
+        let view = || self.views.get(&id).map(Relation::View);
         table.or_else(view).or_else(|| self.sequence(id).map(Relation::Sequence))
     }
 
@@ -265,7 +235,7 @@ impl Catalog {
     /// Returns the comment on the column with this name in chunk stores.
     #[must_use]
     pub fn column_comment(&self, relation: TableId, stored: &str) -> Option<&str> {
-        self.others.comments.get(&relation)?.get(stored).map(String::as_str)
+        self.comments.get(&relation)?.get(stored).map(String::as_str)
     }
 
     /// Applies a change of views, sequences or comments.
@@ -307,7 +277,7 @@ impl Catalog {
 
     /// Gives the views and sequences of some roles to another one.
     pub(crate) fn reassign_others(&mut self, from: &[String], to: &str, step: &mut Step) {
-        let before = self.others.clone();
+        let before = self.clone();
         let given = |header: &RelationHeader| {
             from.contains(&header.owner)
                 .then(|| RelationHeader { owner: to.to_owned(), ..header.clone() })
@@ -368,7 +338,7 @@ impl Catalog {
             Some(column) => self.stored_name(relation, column)?,
             None => WHOLE_RELATION.to_owned(),
         };
-        let comments = self.others.comments.entry(relation).or_default();
+        let comments = self.comments.entry(relation).or_default();
         match text {
             Some(text) => comments.insert(key, text.to_owned()),
             None => comments.remove(&key),

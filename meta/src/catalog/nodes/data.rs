@@ -171,11 +171,13 @@ impl fmt::Display for DataNode {
         f.write_str(if self.unavailable { " unavailable" } else { "" })?;
         match self.disk_state {
             DiskState::Ready => {}
-            state => write!(f, " {state}")?,
+            state @ (DiskState::Full | DiskState::Slow) => write!(f, " {state}")?,
         }
         match self.health {
             Health::Up => Ok(()),
-            health => write!(f, " {health} since={}", self.health_since_ms),
+            health @ (Health::Suspect | Health::Down) => {
+                write!(f, " {health} since={}", self.health_since_ms)
+            }
         }
     }
 }

@@ -77,6 +77,10 @@ pub enum SequenceMove {
 impl SequenceOptions {
     /// Returns the least and the greatest value of an integer type.
     #[must_use]
+    #[expect(
+        clippy::wildcard_enum_match_arm,
+        reason = "bigint is the only other type of a sequence"
+    )]
     pub const fn range_of(data_type: ColumnType) -> (i64, i64) {
         match data_type {
             ColumnType::SmallInt => (i16::MIN as i64, i16::MAX as i64),
@@ -170,12 +174,12 @@ impl Catalog {
     /// Returns the sequence with this id.
     #[must_use]
     pub fn sequence(&self, id: TableId) -> Option<&Sequence> {
-        self.others.sequences.get(&id)
+        self.sequences.get(&id)
     }
 
     /// Returns all sequences, ordered by id.
     pub fn sequences(&self) -> impl Iterator<Item = &Sequence> {
-        self.others.sequences.values()
+        self.sequences.values()
     }
 
     /// Returns the sequences that the columns of a table own. Visits all sequences.

@@ -58,7 +58,7 @@ pub struct ViewSource {
 impl Catalog {
     /// Returns all views, ordered by id.
     pub fn views(&self) -> impl Iterator<Item = &View> {
-        self.others.views.values()
+        self.views.values()
     }
 
     pub(super) fn create_view(
@@ -91,7 +91,7 @@ impl Catalog {
         to: &str,
         step: &mut Step,
     ) -> Result<(), Reject> {
-        let mut view = self.others.views.get(&id).ok_or(Reject::UnknownTable(id))?.clone();
+        let mut view = self.views.get(&id).ok_or(Reject::UnknownTable(id))?.clone();
         self.check_new_name(&view.header.schema, to)?;
         to.clone_into(&mut view.header.name);
         self.put_view(view, step);

@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::catalog::{
     Catalog, Changes, Chunk, Command, CommitRecord, Counters, Health, Outcome, Reject,
-    RelationChange, RowKey, SequenceMove, SequencePosition, TableChange, apply::Step,
+    RelationChange, RowKey, SequenceMove, SequencePosition, apply::Step, command::TableEffect,
 };
 
 /// Maximum number of ids of one kind that one command reserves.
@@ -127,81 +127,11 @@ impl IdCounts {
 }
 
 impl Command {
-    /// Returns true if the command changes only relations and roles, so that a transaction block can stage it.
-    #[must_use]
-    pub fn can_be_staged(&self) -> bool {
-        matches!(
-            self,
-            Self::CreateTable { .. }
-                | Self::CreateHypertable { .. }
-                | Self::AlterTable { .. }
-                | Self::DropTables { .. }
-                | Self::TruncateTables { .. }
-                | Self::ChangeRelation(_)
-                | Self::DropChunks { .. }
-                | Self::AttachDataNode { .. }
-                | Self::DetachDataNode { table: Some(_), .. }
-                | Self::SetReplicationFactor { .. }
-                | Self::SetMinInSync { .. }
-                | Self::SetCompression { .. }
-                | Self::AddJob { .. }
-                | Self::RemoveJob { .. }
-                | Self::CreateRole { .. }
-                | Self::AlterRole { .. }
-                | Self::DropRole { .. }
-                | Self::ReassignOwned { .. }
-                | Self::GrantPrivileges { .. }
-        )
-    }
-
-    /// Returns the tables that a staged command changes, and true if it relies on their columns.
-    fn changed_tables(&self) -> (&[TableId], bool) {
-        match self {
-            Self::DropTables { tables } | Self::TruncateTables { tables } => (tables, false),
-            Self::AlterTable { table, .. }
-            | Self::CreateHypertable { table, .. }
-            | Self::SetCompression { table, .. } => (std::slice::from_ref(table), true),
-            Self::DropChunks { table, .. }
-            | Self::AttachDataNode { table, .. }
-            | Self::DetachDataNode { table: Some(table), .. }
-            | Self::SetReplicationFactor { table, .. }
-            | Self::SetMinInSync { table, .. }
-            | Self::AddJob { table, .. } => (std::slice::from_ref(table), false),
-            _ => (&[], false),
-        }
-    }
-
-    /// Returns true if the command changes the columns or the kind of a table, which gives it a new version.
-    #[must_use]
-    pub fn alters(&self, table: TableId) -> bool {
-        match self {
-            Self::AlterTable { table: altered, .. }
-            | Self::CreateHypertable { table: altered, .. } => *altered == table,
-            _ => false,
-        }
-    }
-
     /// Returns the sequence of an ALTER SEQUENCE … RESTART.
     fn restarted_sequence(&self) -> Option<TableId> {
         let Self::ChangeRelation(change) = self else { return None };
-        match change.as_ref() {
-            RelationChange::AlterSequence { sequence, restart: Some(_), .. } => Some(*sequence),
-            _ => None,
-        }
-    }
-
-    /// Returns true if the command adds a constraint against which the caller has checked the existing rows.
-    fn adds_constraint(&self) -> bool {
-        let Self::AlterTable { changes, .. } = self else { return false };
-        let adds = |change: &TableChange| {
-            matches!(
-                change,
-                TableChange::AddKey { .. }
-                    | TableChange::AddCheck { .. }
-                    | TableChange::SetNullable { nullable: false, .. }
-            )
-        };
-        changes.iter().any(adds)
+        let RelationChange::AlterSequence { sequence, restart, .. } = **change else { return None };
+        restart.map(|_| sequence)
     }
 }
 
@@ -211,11 +141,8 @@ impl StagedChange {
     #[must_use]
     pub fn replaces_chunks_of(&self, table: TableId) -> bool {
         let StagedAction::Run(command) = &self.action else { return false };
-        match command.as_ref() {
-            Command::TruncateTables { tables } => tables.contains(&table),
-            Command::CreateHypertable { table: made, .. } => *made == table,
-            _ => false,
-        }
+        let properties = command.properties();
+        properties.effect.replaces_chunks() && properties.tables.contains(&table)
     }
 
     /// Returns true if the change is an ALTER SEQUENCE of this sequence.
@@ -243,11 +170,11 @@ impl StagedChange {
         changes.push(self);
     }
 
-    /// Estimates the size of the change in the log, in bytes, given that of a command.
-    pub(crate) fn bytes(&self, command_bytes: impl Fn(&Command) -> usize) -> usize {
+    /// Estimates the size of the change in the log, in bytes.
+    pub(crate) fn bytes(&self) -> usize {
         const CHUNK_BYTES: usize = 1024;
         match &self.action {
-            StagedAction::Run(command) => command_bytes(command),
+            StagedAction::Run(command) => command.properties().bytes,
             StagedAction::AddChunk { .. } => CHUNK_BYTES,
             StagedAction::MoveSequence { .. } => size_of::<Self>(),
         }
@@ -338,16 +265,13 @@ impl Catalog {
 
     /// Returns what a command relies on, according to this copy of the catalog.
     fn expected(&self, command: &Command) -> Vec<Expected> {
-        let (tables, by_columns) = match command {
-            Command::EnsureChunks { table, .. } => (std::slice::from_ref(table), false),
-            other => other.changed_tables(),
-        };
-        let known = tables.iter().filter_map(|id| self.table(*id));
+        let properties = command.properties();
+        let known = properties.tables.iter().filter_map(|id| self.table(*id));
         let expected = known.map(|table| Expected {
             table: table.id,
             name: table.name.clone(),
-            version: by_columns.then_some(table.version),
-            unwritten_since: command.adds_constraint().then(|| {
+            version: properties.effect.relies_on_columns().then_some(table.version),
+            unwritten_since: (properties.effect == TableEffect::Constrains).then(|| {
                 let written = self.chunks_of(table.id).map(|chunk| chunk.last_csn);
                 written.max().unwrap_or_default()
             }),

@@ -82,19 +82,33 @@ impl Catalog {
             writes: new.writes.clone(),
             role_names: new.role_names.clone(),
         };
+        // No `..` here: the changes of a block to a forgotten kind of row would vanish.
         Some(Self {
+            // Others have not changed these; see `shares_structure`.
             tables: staged.tables.clone(),
-            others: staged.others.clone(),
+            views: staged.views.clone(),
+            sequences: staged.sequences.clone(),
+            comments: staged.comments.clone(),
+            orders: staged.orders.clone(),
+            jobs: staged.jobs.clone(),
+            // Either side may have changed these.
             positions: merge(
                 [&base.positions, &staged.positions, &self.positions],
                 OrdMap::ptr_eq,
             )?,
-            orders: staged.orders.clone(),
-            jobs: staged.jobs.clone(),
             tails: merge([&base.tails, &staged.tails, &self.tails], OrdMap::ptr_eq)?,
             chunks,
             index,
-            ..self.clone()
+            // The block has not changed these.
+            counters: self.counters.clone(),
+            data_nodes: self.data_nodes.clone(),
+            access_nodes: self.access_nodes.clone(),
+            ended: self.ended.clone(),
+            decided: self.decided.clone(),
+            writes: self.writes.clone(),
+            roles: self.roles.clone(),
+            tokens: self.tokens.clone(),
+            revoked: self.revoked.clone(),
         })
     }
 
@@ -103,7 +117,7 @@ impl Catalog {
     fn shares_structure(&self, other: &Self) -> bool {
         let (one, two) = (&self.index, &other.index);
         self.tables.ptr_eq(&other.tables)
-            && self.others.ptr_eq(&other.others)
+            && self.views.ptr_eq(&other.views) && self.sequences.ptr_eq(&other.sequences) && self.comments.ptr_eq(&other.comments)
             && self.jobs.ptr_eq(&other.jobs)
             && self.orders.ptr_eq(&other.orders)
             && self.data_nodes.ptr_eq(&other.data_nodes)

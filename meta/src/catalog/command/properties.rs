@@ -1,0 +1,214 @@
+//! Properties of commands. The matches have no default, so a new command does not compile before it states them.
+
+use std::slice;
+
+use hypertide_proto::ids::TableId;
+
+use super::Command;
+use crate::catalog::{RelationChange, SequenceMove, StagedChange, TableChange};
+
+/// Estimated size in the log of a command without lists, and of a column or a part of a commit, in bytes.
+const ITEM_BYTES: usize = 256;
+/// Maximum size of a number in the log, in bytes.
+const NUMBER_BYTES: usize = 9;
+
+/// The properties of a command that the log and transaction blocks need to know.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct CommandProperties<'a> {
+    /// True if a transaction block stages it until COMMIT; false if it takes effect at once, whatever follows.
+    pub(crate) is_staged: bool,
+    /// The tables on which it relies in a transaction block.
+    pub(crate) tables: &'a [TableId],
+    /// Its effect on these tables.
+    pub(crate) effect: TableEffect,
+    /// True if applying it twice has the same effect as applying it once.
+    pub(crate) is_repeatable: bool,
+    /// Estimated size in the log.
+    pub(crate) bytes: usize,
+}
+
+/// The effect of a command on its tables, as far as concurrent transactions matter.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum TableEffect {
+    /// It needs only that they exist.
+    Uses,
+    /// It relies on their columns.
+    UsesColumns,
+    /// It changes their columns.
+    Alters,
+    /// It also adds a constraint against which the caller has checked the existing rows.
+    Constrains,
+    /// It replaces all their chunks.
+    Empties,
+    /// It changes their kind, and replaces all their chunks.
+    Converts,
+}
+
+impl Command {
+    /// Returns the properties of the command.
+    #[expect(clippy::too_many_lines, reason = "a line or two for each command")]
+    pub(crate) fn properties(&self) -> CommandProperties<'_> {
+        use TableEffect::{Alters, Constrains, Converts, Empties, Uses, UsesColumns};
+        let staged = CommandProperties { is_staged: true, ..CommandProperties::IMMEDIATE };
+        let immediate = CommandProperties::IMMEDIATE;
+        let repeatable = CommandProperties { is_repeatable: true, ..immediate };
+        match self {
+            Self::CreateTable { columns, .. } => {
+                staged.add_bytes(ITEM_BYTES * columns.columns.len())
+            }
+            Self::CreateHypertable { table, .. } => staged.on_table(table, Converts),
+            Self::AlterTable { table, changes } => {
+                let constrains = changes.iter().any(TableChange::adds_constraint);
+                staged.on_table(table, if constrains { Constrains } else { Alters })
+            }
+            Self::DropTables { tables } => CommandProperties { tables, effect: Uses, ..staged },
+            Self::TruncateTables { tables } => {
+                CommandProperties { tables, effect: Empties, ..staged }
+            }
+            Self::ChangeRelation(change) => staged.add_bytes(change.text_bytes()),
+            Self::DropChunks { table, chunks } => {
+                staged.on_table(table, Uses).add_bytes(NUMBER_BYTES * chunks.len())
+            }
+            Self::SetCompression { table, .. } => staged.on_table(table, UsesColumns),
+            Self::AttachDataNode { table, .. }
+            | Self::DetachDataNode { table: Some(table), .. }
+            | Self::SetReplicationFactor { table, .. }
+            | Self::SetMinInSync { table, .. }
+            | Self::AddJob { table, .. } => staged.on_table(table, Uses),
+            Self::RemoveJob { .. }
+            | Self::CreateRole { .. }
+            | Self::AlterRole { .. }
+            | Self::DropRole { .. }
+            | Self::ReassignOwned { .. }
+            | Self::GrantPrivileges { .. } => staged,
+            Self::EnsureChunks { table, points } => {
+                let bytes = points.iter().map(|point| 8 + NUMBER_BYTES * point.len()).sum();
+                repeatable.on_table(table, Uses).add_bytes(bytes)
+            }
+            Self::Commit(record) => repeatable.add_bytes(ITEM_BYTES * record.parts.len()),
+            Self::CommitStaged(commit) => {
+                let changes: usize = commit.changes.iter().map(StagedChange::bytes).sum();
+                repeatable.add_bytes(ITEM_BYTES * commit.record.parts.len() + changes)
+            }
+            Self::Progress { applied, .. } => {
+                repeatable.add_bytes(2 * NUMBER_BYTES * applied.len())
+            }
+            // A repetition only leaves a gap in the ids or values.
+            Self::ReserveIds { .. } | Self::MoveSequence { how: SequenceMove::Take(_), .. } => {
+                repeatable
+            }
+            Self::Abort { .. }
+            | Self::BlockNewChunks(_)
+            | Self::SetFirstPassword { .. }
+            | Self::AddToken { .. }
+            | Self::UseToken { .. } => repeatable,
+            Self::MoveSequence { how: SequenceMove::Set(_), .. }
+            | Self::DetachDataNode { table: None, .. }
+            | Self::RegisterAccess { .. }
+            | Self::RemoveAccess { .. }
+            | Self::AdvanceTime { .. }
+            | Self::RegisterData { .. }
+            | Self::SetHealth { .. }
+            | Self::SetDiskState { .. }
+            | Self::NodeReset { .. }
+            | Self::SetDraining { .. }
+            | Self::AlterDataNode { .. }
+            | Self::DeleteDataNode { .. }
+            | Self::Shrink { .. }
+            | Self::Return { .. }
+            | Self::StartJoin { .. }
+            | Self::DropJoin { .. }
+            | Self::FinishJoin { .. }
+            | Self::RemoveReplica { .. }
+            | Self::AcceptLoss { .. }
+            | Self::Seal { .. }
+            | Self::AskCompression { .. }
+            | Self::SetChunkCompressed { .. }
+            | Self::RunJob { .. }
+            | Self::CancelOrder { .. }
+            | Self::OrderCopy(_)
+            | Self::SetRebalancing(_) => immediate,
+        }
+    }
+
+    /// Returns true if the command changes only relations and roles, so that a transaction block can stage it.
+    #[must_use]
+    pub fn can_be_staged(&self) -> bool {
+        self.properties().is_staged
+    }
+
+    /// Returns true if the command changes the columns or the kind of a table, which gives it a new version.
+    #[must_use]
+    pub fn alters(&self, table: TableId) -> bool {
+        let CommandProperties { tables, effect, .. } = self.properties();
+        effect.changes_version() && tables.contains(&table)
+    }
+}
+
+impl<'a> CommandProperties<'a> {
+    const IMMEDIATE: Self = Self {
+        is_staged: false,
+        tables: &[],
+        effect: TableEffect::Uses,
+        is_repeatable: false,
+        bytes: ITEM_BYTES,
+    };
+
+    fn on_table(self, table: &'a TableId, effect: TableEffect) -> Self {
+        Self { tables: slice::from_ref(table), effect, ..self }
+    }
+
+    fn add_bytes(self, bytes: usize) -> Self {
+        Self { bytes: self.bytes + bytes, ..self }
+    }
+}
+
+impl TableEffect {
+    fn changes_version(self) -> bool {
+        match self {
+            Self::Alters | Self::Constrains | Self::Converts => true,
+            Self::Uses | Self::UsesColumns | Self::Empties => false,
+        }
+    }
+
+    pub(crate) fn relies_on_columns(self) -> bool {
+        self == Self::UsesColumns || self.changes_version()
+    }
+
+    pub(crate) fn replaces_chunks(self) -> bool {
+        match self {
+            Self::Empties | Self::Converts => true,
+            Self::Uses | Self::UsesColumns | Self::Alters | Self::Constrains => false,
+        }
+    }
+}
+
+impl TableChange {
+    fn adds_constraint(&self) -> bool {
+        match self {
+            Self::AddKey { .. } | Self::AddCheck { .. } => true,
+            Self::SetNullable { nullable, .. } => !nullable,
+            Self::AddColumn { .. }
+            | Self::DropColumn { .. }
+            | Self::RenameColumn { .. }
+            | Self::Rename { .. }
+            | Self::SetDefault { .. }
+            | Self::DropConstraint { .. } => false,
+        }
+    }
+}
+
+impl RelationChange {
+    /// Returns the size of the change's SQL text or comment, in bytes.
+    fn text_bytes(&self) -> usize {
+        match self {
+            Self::CreateView { query, .. } => query.text.len(),
+            Self::SetComment { text, .. } => text.as_ref().map_or(0, String::len),
+            Self::RenameView { .. }
+            | Self::DropViews(_)
+            | Self::CreateSequence { .. }
+            | Self::AlterSequence { .. }
+            | Self::DropSequences(_) => 0,
+        }
+    }
+}
