@@ -4,12 +4,15 @@
 use std::time::{Duration, SystemTime};
 
 use hypertide_meta::{CatalogWriter, MetaNode};
-use hypertide_proto::tls::Identity;
+use hypertide_proto::{tls::Identity, version::ClusterVersion};
 use hypertide_storage::{ChunkReport, DataNode};
 use metrics::{counter, describe_counter, describe_gauge, gauge};
 
 /// Names and descriptions of the gauges.
-const GAUGES: [(&str, &str); 21] = [
+const GAUGES: [(&str, &str); 24] = [
+    ("hypertide_program_version", "Newest cluster version that the program of this node supports"),
+    ("hypertide_cluster_version", "Cluster version in the catalog"),
+    ("hypertide_catalog_differs", "1 if the catalog of another access node differs from this one"),
     ("hypertide_raft_leader", "1 if this access node is the Raft leader"),
     ("hypertide_raft_term", "Raft term"),
     ("hypertide_catalog_applied_index", "Index of the last Raft log entry applied to the catalog"),
@@ -67,6 +70,9 @@ pub(crate) fn of_access(name: &str, node: &MetaNode) {
     set("hypertide_raft_leader", f64::from(u8::from(place.leads)));
     set("hypertide_raft_term", place.term as f64);
     set("hypertide_catalog_applied_index", place.applied as f64);
+    set("hypertide_program_version", f64::from(ClusterVersion::CURRENT.0));
+    set("hypertide_cluster_version", f64::from(node.image().catalog.cluster_version().0));
+    set("hypertide_catalog_differs", f64::from(u8::from(place.catalog_differs)));
     let chunks = node.image().catalog.standings(|_| false);
     set("hypertide_chunks_total", chunks.total as f64);
     set("hypertide_chunks_under_replicated", chunks.under_replicated as f64);
@@ -93,6 +99,7 @@ pub(crate) fn of_data(node: &DataNode, identity: Option<&Identity>) {
         counter!(counter, "node" => name.clone()).absolute(value);
     };
     let store = node.store();
+    set("hypertide_program_version", f64::from(ClusterVersion::CURRENT.0));
     set("hypertide_serving", f64::from(u8::from(node.serving())));
     let replicas = store.report(&[]);
     let sum = |of: fn(&ChunkReport) -> u64| replicas.iter().map(of).sum::<u64>() as f64;

@@ -44,6 +44,7 @@ pub(crate) fn print(status: &StatusReply, format: Format) -> anyhow::Result<()> 
         Format::Csv => wide(status).print(format)?,
         Format::Table => {
             wide(status).print(format)?;
+            say!("{}", describe_versions(status));
             say!("{}", sentence(&status.chunks.unwrap_or_default()));
             failures(status).for_each(|line| say!("{line}"));
         }
@@ -58,6 +59,15 @@ struct Report<'a> {
     term: u64,
     nodes: Listing,
     chunks: Chunks,
+    cluster_version: u32,
+    program_versions: Vec<NodeProgram<'a>>,
+}
+
+/// The newest cluster version that a node supports; null while the node does not answer.
+#[derive(Serialize)]
+struct NodeProgram<'a> {
+    name: &'a str,
+    version: Option<u32>,
 }
 
 /// Number of chunks by the state of their replicas.
@@ -83,8 +93,34 @@ impl<'a> Report<'a> {
             damaged: counts.damaged,
             unavailable: counts.unavailable,
         };
-        Self { leader, term: status.term, nodes: nodes(status), chunks }
+        let program =
+            |node: &'a NodeStatus| NodeProgram { name: &node.name, version: node.program_version };
+        let program_versions = in_order(status).into_iter().map(program).collect();
+        Self {
+            leader,
+            term: status.term,
+            nodes: nodes(status),
+            chunks,
+            cluster_version: status.cluster_version,
+            program_versions,
+        }
     }
+}
+
+/// Formats the cluster version, and the nodes for which a newer one waits.
+fn describe_versions(status: &StatusReply) -> String {
+    let current = status.cluster_version;
+    let newest =
+        status.nodes.iter().filter_map(|node| node.program_version).fold(current, u32::max);
+    let obstacle = |node: &NodeStatus| match node.program_version {
+        None => Some(format!("{} (no answer)", node.name)),
+        Some(version) => (version < newest).then(|| format!("{} (older program)", node.name)),
+    };
+    let obstacles: Vec<String> = in_order(status).into_iter().filter_map(obstacle).collect();
+    if newest == current || obstacles.is_empty() {
+        return format!("cluster version: {current}");
+    }
+    format!("cluster version: {current}; version {newest} waits for {}", obstacles.join(", "))
 }
 
 /// Formats the numbers of chunks as a line of text.
@@ -176,7 +212,9 @@ mod tests {
         let node =
             r#"{"name":"d1","role":"data","state":"up","pid":1236,"chunks":18,"bytes":10485760}"#;
         let chunks = r#"{"total":9,"in_sync":8,"under_replicated":1,"joining":1,"damaged":0,"unavailable":0}"#;
-        let expected = format!(r#"{{"leader":"a1","term":3,"nodes":[{node}],"chunks":{chunks}}}"#);
+        let versions = r#""cluster_version":0,"program_versions":[{"name":"d1","version":null}]"#;
+        let expected =
+            format!(r#"{{"leader":"a1","term":3,"nodes":[{node}],"chunks":{chunks},{versions}}}"#);
         let report = serde_json::to_string(&Report::new(&status())).expect("it is plain");
         assert_eq!(report, expected);
     }
@@ -199,6 +237,22 @@ mod tests {
             "d1 cannot purge chunk 8 (dropped), for 125 s: no space",
         ];
         assert_eq!(lines, expected);
+    }
+
+    #[test]
+    fn an_upgrade_names_the_nodes_that_it_waits_for() {
+        let line = |programs: [Option<u32>; 3]| {
+            let node = |(number, program_version)| NodeStatus {
+                name: format!("d{number}"),
+                program_version,
+                ..NodeStatus::default()
+            };
+            let nodes = (1..).zip(programs).map(node).collect();
+            describe_versions(&StatusReply { nodes, cluster_version: 1, ..Default::default() })
+        };
+        assert_eq!(line([Some(1), Some(1), None]), "cluster version: 1");
+        let waiting = "cluster version: 1; version 2 waits for d1 (older program), d3 (no answer)";
+        assert_eq!(line([Some(1), Some(2), None]), waiting);
     }
 
     #[test]

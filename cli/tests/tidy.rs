@@ -456,6 +456,19 @@ fn citation_faults(path: &str, text: &str) -> Vec<String> {
     missing.map(|name| format!("cites {name}, which does not exist")).collect()
 }
 
+/// Finds types of the Raft log and the catalog that would drop an unknown field silently.
+fn lenient_faults(path: &str, text: &str) -> Vec<String> {
+    if !under(path, &["meta/src/", "proto/src/"]) || is_test(path) {
+        return Vec::new();
+    }
+    let strict = ["#[serde(deny_unknown_fields", "#[serde(transparent", "#[serde(try_from"];
+    let derived = text.split("#[derive(").skip(1).filter_map(|rest| rest.split_once(")]"));
+    let decoded = derived.filter(|(traits, _)| traits.contains("Deserialize"));
+    let next_lines = decoded.filter_map(|(_, item)| item.trim_start().lines().next());
+    let lenient = next_lines.filter(|line| !strict.iter().any(|start| line.starts_with(start)));
+    lenient.map(|line| format!("needs #[serde(deny_unknown_fields)]: {line}")).collect()
+}
+
 fn unfinished_faults(path: &str, text: &str) -> Vec<String> {
     if path == "cli/tests/tidy.rs" {
         return Vec::new();
@@ -583,4 +596,12 @@ fn cited_documents_exist() {
 fn nothing_is_left_unfinished() {
     judge(unfinished_faults);
     assert_eq!(unfinished_faults("a.rs", "fn f() { todo!() }\n#[ignore]").len(), 2);
+}
+
+#[test]
+fn replicated_types_deny_unknown_fields() {
+    judge(lenient_faults);
+    let bad = "#[derive(Clone, Deserialize)]\nstruct Row { id: u64 }";
+    assert_eq!(lenient_faults("meta/src/catalog/row.rs", bad).len(), 1);
+    assert!(lenient_faults("cli/src/config.rs", bad).is_empty());
 }

@@ -29,10 +29,11 @@ use tonic::{Request, Status};
 use crate::{
     Error,
     catalog::Command,
+    encoding::{decode, encode},
     leader::Leader,
     memory::now_ms,
     node::Answer,
-    raft::{Appended, NotWritten, Proposal, decode, encode},
+    raft::{Appended, NotWritten, Proposal},
 };
 
 /// Maximum number of waiting units. When the queue is full, a proposer waits for a place until its deadline.
@@ -241,6 +242,7 @@ async fn write(group: &[Unit], leader: &Leader) -> Result<Written, Failure> {
         NotWritten::NotLeader => {
             Failure::NotApplied("this access node is not the leader".to_owned())
         }
+        NotWritten::Refused(error) => Failure::NotApplied(error.message),
         NotWritten::Unknown(reason) => Failure::Unknown(reason),
     })
 }
@@ -258,6 +260,7 @@ async fn forward(group: &[Unit], leader: &Leader) -> Result<Written, Failure> {
         cluster: leader.cluster_bytes(),
         commands: commands.map_err(|error| not_applied(&error))?,
         deadline_ms: u32::try_from(within.as_millis()).unwrap_or(u32::MAX),
+        program_version: leader.group().program_version().0,
         forwarded: leader.view().leader == Some(target),
         name: Bytes::copy_from_slice(&rand::random::<u128>().to_le_bytes()),
     });

@@ -15,6 +15,7 @@ use std::{
 
 use hypertide_proto::{
     ids::{ChunkId, Csn, NodeId, Rid},
+    version::ClusterVersion,
     wire::meta::{ChunkProgress, FailedTask, HeartbeatRequest},
 };
 use imbl::OrdMap;
@@ -61,6 +62,7 @@ struct Heard {
     /// Start of the current period of regular reports.
     steady: Instant,
     pid: u32,
+    program_version: ClusterVersion,
     chunks: ReportedChunks,
     /// Time of the last search for chunks that the node should not have.
     searched: Option<Instant>,
@@ -96,6 +98,7 @@ impl Fleet {
             at,
             steady: at,
             pid: 0,
+            program_version: ClusterVersion::UNVERSIONED,
             chunks: ReportedChunks::new(),
             searched: None,
             strange: ReplicaSearch::default(),
@@ -115,6 +118,7 @@ impl Fleet {
             heard.steady = at;
         }
         (heard.at, heard.pid) = (at, heartbeat.pid);
+        heard.program_version = ClusterVersion(heartbeat.program_version);
         heard.disk = DiskReport {
             free_bytes: heartbeat.free_bytes,
             reserve_bytes: heartbeat.reserve_bytes,
@@ -233,6 +237,13 @@ impl Fleet {
         let nodes = self.lock();
         let heard = nodes.get(&rid.node).filter(|heard| heard.rid == rid)?;
         (heard.at.elapsed() < SILENCE_MAX).then_some(heard.disk)
+    }
+
+    /// Returns the newest cluster version that a data node supports, if it has reported recently.
+    pub(crate) fn program_version(&self, rid: Rid) -> Option<ClusterVersion> {
+        self.with_heard(rid, |heard| {
+            (heard.at.elapsed() < SILENCE_MAX).then_some(heard.program_version)
+        })?
     }
 
     /// Returns true if the disk has reported recently.

@@ -17,6 +17,7 @@ use hypertide_proto::{
     client::Channels,
     error::{Code, Retry, RpcError},
     ids::{AccessId, ClusterId},
+    version::ClusterVersion,
     wire::{
         self,
         meta::{IdentityReply, IdentityRequest, InitReply, InitRequest, Member},
@@ -50,6 +51,8 @@ pub async fn init_cluster(
     for address in addresses {
         let identity = identity_of(channels, address, deadline).await?;
         let id = AccessId(identity.access);
+        let program = ClusterVersion(identity.program_version);
+        ClusterVersion::UNVERSIONED.admit_node(format_args!("access node {id}"), program)?;
         let elapsed = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
         clocks.insert(id, identity.clock_ms.saturating_sub(elapsed));
         if members.insert(id, identity.rpc).is_some() {

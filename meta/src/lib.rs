@@ -12,6 +12,7 @@
 //!
 //! - `majority` notices that too few access nodes respond. `log_clock` is the leader's clock for log time.
 //! - `fleet` keeps the latest reports of the data nodes; `enter` checks the disk of a data node that registers.
+//! - `upgrade` raises the cluster version. `divergence` compares the catalogs of the access nodes.
 //! - `enroll` issues the certificates of nodes.
 //! - [`reconcile`] runs on the leader, and repairs, moves and balances replicas.
 //! - `rpc` serves all of this over gRPC. [`init_cluster`] forms a Raft group out of empty nodes; `members` adds and
@@ -33,6 +34,8 @@ mod barrier;
 pub mod catalog;
 mod commit;
 mod definitions;
+mod divergence;
+mod encoding;
 mod enroll;
 mod enter;
 mod error;
@@ -52,6 +55,7 @@ pub mod reconcile;
 mod relays;
 mod rpc;
 mod status;
+mod upgrade;
 
 pub use error::Error;
 pub use init::{cluster_of, init_cluster};

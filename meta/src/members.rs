@@ -15,9 +15,10 @@ use bytes::Bytes;
 use hypertide_proto::{
     error::{Code, RpcError},
     ids::AccessId,
+    version::ClusterVersion,
     wire::{
         self,
-        meta::{ChangeMemberReply, ChangeMemberRequest, JoinRequest, Member},
+        meta::{ChangeMemberReply, ChangeMemberRequest, IdentityReply, JoinRequest, Member},
         required,
     },
 };
@@ -27,9 +28,11 @@ use crate::{
     Error,
     catalog::{Command, JUMP_MAX_MS},
     init::{ask_identity, check_clocks},
+    leader::Leader,
     memory::now_ms,
     node::{CatalogWriter, Image, MetaNode},
     raft::{Formed, Group},
+    status::PROBE_TIMEOUT,
 };
 
 /// Maximum number of entries that a learner may lack to become a voter, and the time for which it must stay below it.
@@ -208,6 +211,7 @@ async fn take_in(
         let message = format_args!("the access node at {rpc} is {own}, not {id}");
         return Err(RpcError::new(Code::WrongNode, message));
     }
+    group.admit_peer(id, ClusterVersion(identity.program_version))?;
     check_clocks(&BTreeMap::from([(node.id(), now_ms()), (id, identity.clock_ms)]))?;
     let request = JoinRequest {
         cluster: Bytes::copy_from_slice(&group.cluster().0),
@@ -218,6 +222,25 @@ async fn take_in(
     let late = |_| RpcError::new(Code::Unavailable, "the new access node did not answer in time");
     asked.map_err(late)??;
     Ok(())
+}
+
+/// Asks the other voters for their identities. A voter that does not answer in time has `None`.
+pub(crate) async fn ask_other_voters(
+    node: &MetaNode,
+    leader: &Leader,
+) -> Vec<(AccessId, Option<IdentityReply>)> {
+    let others = leader.view().voters.into_iter().filter(|(id, _)| *id != node.id());
+    let asked = others.map(|voter| async move {
+        let address = leader.address(&voter);
+        let answer = ask_identity(&node.config().channels, &address, 0, PROBE_TIMEOUT).await.ok();
+        // A voter of a new cluster may not know that cluster yet.
+        let is_voter = |answer: &IdentityReply| {
+            AccessId(answer.access) == voter.0
+                && (answer.cluster.is_empty() || answer.cluster == leader.cluster_bytes())
+        };
+        (voter.0, answer.filter(is_voter))
+    });
+    futures::future::join_all(asked).await
 }
 
 /// Returns the access nodes of the cluster with their addresses.
@@ -327,9 +350,7 @@ async fn reason_to_stop(node: &MetaNode, group: &Group) -> Option<String> {
     });
     let cluster = group.cluster();
     let answers = futures::future::join_all(asked).await;
-    let removes = |answer: &wire::meta::IdentityReply| {
-        answer.asker_removed && answer.cluster[..] == cluster.0
-    };
+    let removes = |answer: &IdentityReply| answer.asker_removed && answer.cluster[..] == cluster.0;
     if answers.iter().flatten().any(removes) {
         return Some(format!("access node {own} was removed from the cluster"));
     }

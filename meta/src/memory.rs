@@ -13,6 +13,7 @@ use std::{
 use async_trait::async_trait;
 use hypertide_proto::{
     ids::{AccessId, Boot, ClusterId, Csn, TxnId},
+    version::ClusterVersion,
     wire::meta::StatusReply,
 };
 use tokio::sync::watch;
@@ -54,13 +55,15 @@ impl MemoryCatalog {
     /// Creates an empty catalog in which access node `a1` is registered.
     #[must_use]
     pub fn new(cluster: ClusterId) -> Self {
+        let mut catalog = Catalog::default();
+        catalog.counters.cluster_version = ClusterVersion::CURRENT;
         let mut made = Self {
             cluster,
             boot: Boot(0),
             seq: AtomicU64::new(0),
             open: OpenTxns::default(),
             applying: Mutex::new(()),
-            images: watch::Sender::new(Arc::new(Image { applied: 0, catalog: Catalog::default() })),
+            images: watch::Sender::new(Arc::new(Image { applied: 0, catalog })),
         };
         let nowhere = || "127.0.0.1:1".to_owned();
         let (_, answer) = made.apply(&Command::RegisterAccess {

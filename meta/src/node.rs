@@ -17,6 +17,7 @@ use hypertide_proto::{
     ids::{AccessId, Boot, ClusterId, Csn, TxnId},
     running_clock::RunningClock,
     tls::Holder,
+    version::ClusterVersion,
     wire::meta::{StatusReply, meta_server::MetaServer, raft_server::RaftServer},
 };
 use tokio::{sync::watch, task::AbortHandle};
@@ -39,8 +40,8 @@ use crate::{
 const DISK_WARN: Duration = Duration::from_secs(5);
 /// Duration of a disk operation after which the node stops. A leader without a working disk must not go on leading.
 const DISK_FATAL: Duration = Duration::from_secs(10);
-/// Time limit for marking the directory of a failed disk.
-const MARK_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time limit for marking the directory of a node that stops.
+pub(crate) const MARK_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time limit for one step of the registration.
 const REGISTER_TIMEOUT: Duration = Duration::from_secs(10);
 const REGISTER_PAUSE: Duration = Duration::from_millis(100);
@@ -116,7 +117,7 @@ pub struct Config {
     pub first_password: Option<Verifier>,
 }
 
-/// Timing and size parameters that tests can change.
+/// Parameters that tests can change.
 #[derive(Clone, Copy, Debug)]
 pub struct Tuning {
     /// Interval between the leader's heartbeats. Election timeouts are derived from it.
@@ -127,6 +128,8 @@ pub struct Tuning {
     pub kept_entries: u64,
     /// Time after which the replicas of a dead data node are copied elsewhere.
     pub dead_after_ms: u64,
+    /// The newest cluster version that the node supports. With a greater one, it stands in for a later release.
+    pub program_version: ClusterVersion,
 }
 
 impl Default for Tuning {
@@ -136,6 +139,7 @@ impl Default for Tuning {
             snapshot_entries: 20_000,
             kept_entries: 2_000,
             dead_after_ms: DEAD_AFTER_MS,
+            program_version: ClusterVersion::CURRENT,
         }
     }
 }
@@ -186,7 +190,9 @@ impl MetaNode {
     /// Like [`Self::start`], with other parameters.
     pub async fn start_tuned(config: Config, tuning: Tuning) -> Result<Arc<Self>, Error> {
         let (dir, id) = (config.dir.clone(), config.id);
-        let opened = tokio::task::spawn_blocking(move || LogStore::open(&dir, id)).await;
+        let opened =
+            tokio::task::spawn_blocking(move || LogStore::open(&dir, id, tuning.program_version))
+                .await;
         let log = opened.map_err(|error| Error::Storage(error.to_string()))??;
         let formed = log.formed().map_err(|error| Error::Storage(error.to_string()))?;
         let image = Image { applied: 0, catalog: Catalog::default() };
@@ -220,7 +226,12 @@ impl MetaNode {
         let meta = MetaServer::new(MetaService::new(Arc::clone(self)))
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
-        let raft = RaftService::new(self.id(), self.config.dir.clone(), self.group.subscribe());
+        let raft = RaftService::new(
+            self.id(),
+            self.config.dir.clone(),
+            self.group.subscribe(),
+            self.failure.clone(),
+        );
         let raft = RaftServer::new(raft)
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
@@ -416,6 +427,8 @@ impl MetaNode {
         self.spawn(crate::reconcile::run::run(Arc::downgrade(self)));
         self.spawn(crate::members::keep(Arc::downgrade(self)));
         self.spawn(crate::majority::watch(Arc::downgrade(self)));
+        self.spawn(crate::upgrade::keep_raising(Arc::downgrade(self)));
+        self.spawn(crate::divergence::keep_comparing(Arc::downgrade(self)));
         self.spawn(crate::relays::follow(Arc::downgrade(self)));
         Ok(())
     }
@@ -451,6 +464,8 @@ impl MetaNode {
             answer.map_err(|reject| Error::Unavailable(reject.to_string()))?;
             self.applied(index, deadline).await?;
         }
+        // Before the node serves, so that a new cluster has all features from its first statement on.
+        crate::upgrade::raise_version(self).await;
         Ok(boot)
     }
 }
@@ -551,6 +566,11 @@ impl CatalogWriter for MetaNode {
     }
 
     async fn propose(&self, command: Command, deadline: Instant) -> Result<(u64, Answer), Error> {
+        // Nodes that do not know the command would stop if it reached the log.
+        let supported = self.image().catalog.check_version_of(&command);
+        if let Err(reject) = supported {
+            return Ok((self.image().applied, Err(reject)));
+        }
         self.member()?.committer.propose(command, deadline).await
     }
 

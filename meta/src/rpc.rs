@@ -11,6 +11,7 @@ use hypertide_proto::{
     error::{Code, RpcError},
     ids::{AccessId, CertificateId, ChunkId, ClusterId, Csn, DiskId, Rid, TxnId},
     tls::{Caller, Holder},
+    version::ClusterVersion,
     wire::{
         check_cluster,
         meta::{
@@ -29,15 +30,15 @@ use tonic::{Request, Response, Status};
 
 use crate::{
     Error,
-    catalog::{Catalog, Command, Outcome},
+    catalog::{Catalog, Command, Outcome, Reject},
     commit::{Failure, Origin, UNIT_COMMANDS_MAX},
     definitions::HeldDefinitions,
+    encoding::{decode, encode},
     enter::Claim,
     members::members_of,
     memory::now_ms,
     node::{CatalogWriter, Image, Member, MetaNode},
     once::Once,
-    raft::{decode, encode},
 };
 
 /// Time limits for requests of a data node that wait for the log.
@@ -92,8 +93,29 @@ impl MetaService {
         Ok(self.node.member()?.leader.group().cluster())
     }
 
+    /// Refuses a caller whose program is too old for the cluster.
+    fn admit_caller(&self, caller: &str, program_version: u32) -> Result<(), RpcError> {
+        self.node
+            .image()
+            .catalog
+            .cluster_version()
+            .admit_node(caller, ClusterVersion(program_version))
+    }
+
+    /// Decodes a forwarded command. One that this node does not know is refused alone, because the others of its group
+    /// belong to other clients.
+    fn read_command(&self, bytes: &[u8]) -> Result<Command, Reject> {
+        decode(bytes).map_err(|error| {
+            Reject::NotSupported(format!(
+                "access node {} cannot read a command: {error}",
+                self.node.id()
+            ))
+        })
+    }
+
     async fn put(&self, request: ProposeRequest) -> Result<ProposeReply, RpcError> {
         let member = self.member(&request.cluster)?;
+        self.admit_caller("this access node", request.program_version)?;
         if request.commands.is_empty() || request.commands.len() > UNIT_COMMANDS_MAX {
             let message = format_args!("a proposal has 1 to {UNIT_COMMANDS_MAX} commands");
             return Err(RpcError::new(Code::TooLarge, message));
@@ -106,16 +128,27 @@ impl MetaService {
             // refused.
             return Err(RpcError::new(Code::Stale, "the proposal was already received"));
         }
-        let commands: Result<Vec<Command>, _> =
-            request.commands.iter().map(|command| decode(command)).collect();
-        let commands = commands.map_err(|error| RpcError::new(Code::Version, error))?;
+        let mut commands = Vec::new();
+        let mut refused = Vec::new();
+        for (position, bytes) in request.commands.iter().enumerate() {
+            match self.read_command(bytes) {
+                Ok(command) => commands.push(command),
+                Err(reject) => refused.push((position, reject)),
+            }
+        }
         let within = Duration::from_millis(request.deadline_ms.into()).min(PROPOSE_TIMEOUT_MAX);
         let origin = if request.forwarded { Origin::Final } else { Origin::Passed };
-        let written = member.committer.submit(commands, origin, Instant::now() + within).await;
-        let (index, answers) = written.map_err(|failure| match failure {
+        let written = match commands.is_empty() {
+            true => Ok((self.node.image().applied, Vec::new())),
+            false => member.committer.submit(commands, origin, Instant::now() + within).await,
+        };
+        let (index, mut answers) = written.map_err(|failure| match failure {
             Failure::NotApplied(reason) => RpcError::new(Code::NotLeader, reason),
             Failure::Unknown(reason) => RpcError::new(Code::DeadlineExceeded, reason),
         })?;
+        for (position, reject) in refused {
+            answers.insert(position, Err(reject));
+        }
         let answers: Result<Vec<Bytes>, _> =
             answers.iter().map(|answer| encode(answer).map(Bytes::from)).collect();
         // The commands were applied. `Internal` makes the sender treat the outcome as unknown.
@@ -132,6 +165,13 @@ impl MetaService {
         if !request.cluster.is_empty() {
             check_cluster(&request.cluster, cluster)?;
         }
+        if self.node.image().catalog.data_nodes().next().is_none()
+            && request.program_version >= self.node.tuning().program_version.0
+        {
+            // A new cluster would otherwise wait for the first heartbeat of this node.
+            crate::upgrade::raise_version(&self.node).await;
+        }
+        self.admit_caller("this data node", request.program_version)?;
         let disk = DiskId::from_slice(&request.disk)
             .ok_or_else(|| RpcError::new(Code::Invalid, "field disk does not have 16 bytes"))?;
         let was = request.rid.map(Rid::from).filter(|rid| *rid != Rid::default());
@@ -163,6 +203,8 @@ impl MetaService {
             csn: image.snapshot().0,
             kept: kept.into_iter().map(|chunk| chunk.0).collect(),
             revoked: Some(revocations(&image.catalog)),
+            program_version: self.node.tuning().program_version.0,
+            cluster_version: image.catalog.cluster_version().0,
         })
     }
 
@@ -173,6 +215,9 @@ impl MetaService {
     ) -> Result<HeartbeatReply, RpcError> {
         let member = self.member(&request.cluster)?;
         let rid = Rid::from(required(request.rid, "rid")?);
+        // After `Stale` the node registers again, and stops with the refusal.
+        self.admit_caller("this data node", request.program_version)
+            .map_err(|refusal| RpcError::new(Code::Stale, refusal))?;
         let mut image = self.node.image();
         let is_registered = |image: &Image| {
             let node = image.catalog.data_node(rid.node).filter(|node| node.rid == rid);
@@ -201,6 +246,7 @@ impl MetaService {
             dropped_csn: dropped_csn.0,
             definitions: self.definitions(member, &image, held),
             revoked: (!is_informed).then(|| revocations(&image.catalog)),
+            cluster_version: image.catalog.cluster_version().0,
         })
     }
 
@@ -338,6 +384,7 @@ impl Meta for MetaService {
         let asker = AccessId(request.into_inner().asker);
         let image = self.node.image();
         let asker = image.catalog.access_node(asker);
+        let group = self.node.member().ok().map(|member| member.leader.group());
         Ok(Response::new(IdentityReply {
             access: config.id.0,
             cluster: cluster.unwrap_or_default(),
@@ -349,6 +396,8 @@ impl Meta for MetaService {
             knows_asker: asker.is_some(),
             asker_removed: asker.is_some_and(|known| known.retired),
             clock_ms: now_ms(),
+            program_version: self.node.tuning().program_version.0,
+            catalog_hash: group.and_then(|group| group.comparison_points().hash()),
         }))
     }
 

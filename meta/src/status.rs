@@ -18,7 +18,7 @@ use crate::{
 };
 
 /// Time limit for an access node to answer a probe.
-const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
+pub(crate) const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 /// Time limit for the leader's answer.
 const LEADER_TIMEOUT: Duration = Duration::from_millis(1_500);
 
@@ -35,6 +35,8 @@ pub struct Place {
     pub term: u64,
     /// Index of the last log entry that its catalog has applied.
     pub applied: u64,
+    /// True if the catalog of another voter was found to differ from its own.
+    pub catalog_differs: bool,
 }
 
 impl MetaNode {
@@ -46,6 +48,7 @@ impl MetaNode {
             leads: leader.here(),
             term: leader.view().term,
             applied: self.image().applied,
+            catalog_differs: leader.group().comparison_points().differs(),
         })
     }
 }
@@ -105,6 +108,7 @@ pub(crate) async fn own(node: &MetaNode) -> StatusReply {
         chunks: Some(counts(&image, &damaged)),
         damaged,
         chunk_names,
+        cluster_version: image.catalog.cluster_version().0,
     }
 }
 
@@ -140,10 +144,12 @@ async fn access_status(
 ) -> NodeStatus {
     let registered = image.catalog.access_node(id).cloned();
     let answer = if id == node.id() {
-        Some(std::process::id())
+        Some((std::process::id(), node.tuning().program_version.0))
     } else {
         let asked = ask_identity(&node.config().channels, &rpc, 0, PROBE_TIMEOUT).await.ok();
-        asked.filter(|answer| answer.access == id.0).map(|answer| answer.pid)
+        asked
+            .filter(|answer| answer.access == id.0)
+            .map(|answer| (answer.pid, answer.program_version))
     };
     let state = match (&answer, &registered) {
         (None, _) => DOWN,
@@ -156,7 +162,8 @@ async fn access_status(
         name: id.to_string(),
         role: "access".to_owned(),
         state: state.to_owned(),
-        pid: answer.unwrap_or_default(),
+        pid: answer.map_or(0, |(pid, _)| pid),
+        program_version: answer.map(|(_, version)| version),
         rpc,
         pg,
         flight,
@@ -180,6 +187,7 @@ fn data_nodes(node: &MetaNode, image: &Image) -> Vec<NodeStatus> {
             role: "data".to_owned(),
             state,
             pid: heard.pid,
+            program_version: node.fleet().program_version(data.rid).map(|version| version.0),
             // A node that is down is counted with the chunks that the catalog places on it.
             chunks: if heard.up { heard.chunks } else { placed(image, data.rid) },
             bytes: heard.bytes,

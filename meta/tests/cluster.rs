@@ -15,6 +15,7 @@ use hypertide_proto::{
     client::Channels,
     error::{Code, RpcError},
     ids::{AccessId, Boot},
+    version::ClusterVersion,
     wire::meta::{IdentityRequest, ProposeRequest},
 };
 
@@ -52,6 +53,7 @@ async fn a_proposal_that_comes_twice_is_carried_out_once() {
     let id = node.meta.cluster().expect("it is formed");
     let mut client = Channels::default().meta(&cluster.address(1)).expect("an address");
     let request = ProposeRequest {
+        program_version: ClusterVersion::CURRENT.0,
         cluster: id.0.to_vec().into(),
         commands: vec![rmp_serde::to_vec_named(&table_command("late")).expect("encodes").into()],
         deadline_ms: 5_000,
@@ -302,6 +304,8 @@ async fn a_raft_snapshot_that_is_not_installed_leaves_no_file() {
     let whole = std::fs::read(&files(".snap")[0]).expect("published");
     for body in [whole.clone(), whole[..whole.len() / 2].to_vec()] {
         let message = |body: Vec<u8>| RaftRequest {
+            program_version: ClusterVersion::CURRENT.0,
+            cluster_version: ClusterVersion::CURRENT.0,
             cluster: id.0.to_vec().into(),
             from: 2,
             to: 1,
@@ -443,6 +447,8 @@ async fn messages_for_other_nodes_are_refused() {
     let mut cluster = Cluster::start(1, fast()).await;
     let mut client = Channels::default().raft(&cluster.addresses()[0]).expect("an address");
     let message = |cluster: [u8; 16], to| RaftRequest {
+        program_version: ClusterVersion::CURRENT.0,
+        cluster_version: ClusterVersion::CURRENT.0,
         cluster: cluster.to_vec().into(),
         from: 9,
         to,
@@ -469,6 +475,7 @@ async fn data_nodes_register_and_are_seen() {
     let address = &cluster.addresses()[follower as usize - 1];
     let mut client = Channels::default().meta(address).expect("an address");
     let request = RegisterRequest {
+        program_version: ClusterVersion::CURRENT.0,
         disk: vec![5; 16].into(),
         rpc: "127.0.0.1:5464".to_owned(),
         http: "127.0.0.1:5484".to_owned(),
@@ -480,6 +487,7 @@ async fn data_nodes_register_and_are_seen() {
     assert_eq!(reply.access.len(), 3);
 
     let heartbeat = |full| HeartbeatRequest {
+        program_version: ClusterVersion::CURRENT.0,
         cluster: reply.cluster.clone(),
         rid: reply.rid,
         disk: vec![5; 16].into(),

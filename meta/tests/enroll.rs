@@ -24,6 +24,7 @@ use hypertide_proto::{
         Authority, CertificateFiles, Credentials, Guard, Holder, Identity, Incoming, JoinToken,
         PrivateKey,
     },
+    version::ClusterVersion,
     wire::meta::{
         CreateTokenRequest, EnrollReply, EnrollRequest, HeartbeatRequest, RegisterReply,
         RegisterRequest, RenewRequest,
@@ -143,7 +144,11 @@ async fn register(
     identity: &Arc<Identity>,
     disk: u8,
 ) -> Result<RegisterReply, RpcError> {
-    let request = RegisterRequest { disk: vec![disk; 16].into(), ..RegisterRequest::default() };
+    let request = RegisterRequest {
+        program_version: ClusterVersion::CURRENT.0,
+        disk: vec![disk; 16].into(),
+        ..RegisterRequest::default()
+    };
     let mut client = Channels::secured(Arc::clone(identity)).meta(&first.address)?;
     Ok(client.register(request).await?.into_inner())
 }
@@ -175,6 +180,7 @@ async fn a_data_node_enrolls_by_a_token_and_is_recognised_by_its_certificate() {
     let stolen = enroll(&first.token().await, 0, &other_request).await.expect("the token is valid");
     let thief = settle(thief_dir.path(), other, &stolen);
     let heartbeat = HeartbeatRequest {
+        program_version: ClusterVersion::CURRENT.0,
         cluster: registered.cluster.clone(),
         rid: registered.rid,
         full: true,

@@ -12,6 +12,7 @@ use hypertide_meta::{
 use hypertide_proto::{
     client::Channels,
     ids::{AccessId, ChunkId, ClusterId, Rid},
+    version::ClusterVersion,
     wire::meta::{ChunkProgress, HeartbeatRequest, RegisterReply, RegisterRequest},
 };
 
@@ -98,6 +99,7 @@ impl Pulse {
     async fn register(cluster: &Cluster, name: &str, disk: u8) -> Result<Self, Error> {
         let mut client = Channels::default().meta(&cluster.address(1))?;
         let request = RegisterRequest {
+            program_version: ClusterVersion::CURRENT.0,
             name: name.to_owned(),
             disk: vec![disk; 16].into(),
             // Nothing listens at this address, so probes are not answered.
@@ -123,6 +125,7 @@ impl Pulse {
             ..ChunkProgress::default()
         });
         let heartbeat = HeartbeatRequest {
+            program_version: ClusterVersion::CURRENT.0,
             cluster: self.cluster.0.to_vec().into(),
             rid: self.reply.rid,
             disk: vec![self.disk; 16].into(),

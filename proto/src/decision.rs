@@ -9,6 +9,7 @@ use crate::ids::{ChunkId, Csn, TxnId};
 
 /// The position of a commit in the commit sequence of one chunk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct ChunkLink {
     /// The chunk.
     pub chunk: ChunkId,
@@ -19,6 +20,7 @@ pub struct ChunkLink {
 
 /// The outcome of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub enum Fate {
     /// The transaction was aborted: none of its changes are or will be visible.
     Aborted,
@@ -33,6 +35,7 @@ pub enum Fate {
 
 /// A transaction and its outcome. Final: a transaction is decided only once.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Decision {
     /// The transaction.
     pub txn: TxnId,

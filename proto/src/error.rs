@@ -54,7 +54,7 @@ pub enum Code {
     Cancelled,
     /// The request exceeds a size limit of the node.
     TooLarge,
-    /// The plan or command was encoded by another version.
+    /// The plan or command was encoded by another version, or the program of a node is too old for its cluster.
     Version,
     /// The caller has no certificate that allows the request. The message tells the reason.
     Denied,

@@ -84,6 +84,7 @@ impl Csn {
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
+#[serde(deny_unknown_fields)]
 pub struct Rid {
     /// The node.
     pub node: NodeId,
@@ -101,6 +102,7 @@ impl fmt::Display for Rid {
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
+#[serde(deny_unknown_fields)]
 pub struct TxnId {
     /// The access node that coordinates the transaction.
     pub access: AccessId,

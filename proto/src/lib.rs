@@ -2,6 +2,7 @@
 //!
 //! - [`ids`], [`time`], [`schema`], [`predicate`], [`partition`] and [`decision`] hold plain values without I/O.
 //! - [`error`] defines the errors that travel between processes, and maps them to and from gRPC statuses.
+//! - [`version`] decides which programs may share a cluster.
 //! - [`wire`] holds the messages generated from `proto/*.proto` and their conversion to the value types.
 //! - [`scram`] checks passwords without seeing them. It is pure, too.
 //! - [`running_clock`] measures time without the freezes of the process, for the watchdogs of disks.
@@ -23,4 +24,5 @@ pub mod schema;
 pub mod scram;
 pub mod time;
 pub mod tls;
+pub mod version;
 pub mod wire;

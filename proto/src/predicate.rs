@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 /// Timestamps are microseconds and dates are days, both as [`Value::Int`]. Decimals are their unscaled number in the
 /// column's own scale.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub enum Value {
     /// Integers, timestamps, dates and unscaled decimals.
     Int(i128),
@@ -64,6 +65,7 @@ impl fmt::Display for Value {
 
 /// A condition on the value of a column.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub enum Test {
     /// Less than.
     Lt(Value),
@@ -83,6 +85,7 @@ pub enum Test {
 
 /// A condition on one column.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Term {
     /// Name of the column.
     pub column: String,
@@ -92,6 +95,7 @@ pub struct Term {
 
 /// A conjunction of terms. Without terms it is true for every row.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Predicate {
     /// The terms, all of which must be true.
     pub terms: Vec<Term>,

@@ -56,6 +56,7 @@ pub const NUMERIC_DEFAULT: (u8, i8) = (38, 10);
 
 /// The SQL type of a column.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub enum ColumnType {
     /// 16-bit integer.
     SmallInt,
@@ -268,6 +269,7 @@ pub fn stored_type(data_type: &DataType) -> DataType {
 
 /// A column of a table.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Column {
     /// Name, unique within the table.
     pub name: String,
@@ -344,6 +346,7 @@ impl Column {
 
 /// A unique constraint or primary key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Key {
     /// Name of the constraint.
     pub name: String,
@@ -389,6 +392,7 @@ pub enum SchemaError {
 /// - Names of keys and checks are unique. A key has one or more distinct columns of the table. At most one key is primary.
 /// - Checks and generated columns read only columns of the table.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct TableSchema {
     /// Columns in the order of their definition.
     pub columns: Vec<Column>,

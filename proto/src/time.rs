@@ -15,6 +15,7 @@ pub const DAY_MICROS: i64 = 86_400_000_000;
 ///
 /// - `start < end`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct TimeRange {
     start: i64,
     end: i64,

@@ -48,6 +48,7 @@ pub(crate) mod cache;
 pub(crate) mod check;
 mod config;
 pub(crate) mod contain;
+pub(crate) mod directory_format;
 pub(crate) mod disk;
 pub(crate) mod draft;
 pub(crate) mod file;
@@ -581,6 +582,13 @@ impl ChunkStore {
     }
 
     pub(crate) fn save_identity(&self, identity: Identity) -> Result<(), Error> {
+        if identity.format > self.identity().format {
+            directory_format::write_note(
+                self.inner.disk.as_ref(),
+                &self.inner.config.dir,
+                identity.format,
+            )?;
+        }
         let saved = self.inner.node.save_identity(identity);
         saved.inspect_err(|error| self.inner.note_failure(error))
     }

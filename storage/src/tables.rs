@@ -25,6 +25,7 @@ use bytes::Bytes;
 use hypertide_proto::{
     decision::chain_after,
     ids::{AccessId, Boot, CertificateId, ChunkId, ClusterId, Csn, DiskId, Epoch, Rid, TxnId},
+    version::UPGRADE_ADVICE,
 };
 use redb::{StorageError, Table, TableDefinition};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -38,7 +39,7 @@ use crate::{
 /// Definition of a table: keys are bytes, values are framed bytes.
 pub(crate) type Definition = TableDefinition<'static, &'static [u8], &'static [u8]>;
 
-/// Version of all on-disk formats of the store. Increment it with every incompatible change.
+/// Format of chunk files. A newer one may be written only once [`Identity::format`] has reached it.
 pub(crate) const FORMAT: u32 = 6;
 /// The oldest version that can still be read. In version 4, the header of a chunk's file holds all deletes. Before
 /// version 6, segments have no Bloom filters.
@@ -71,7 +72,7 @@ const PART_BYTES: usize = TXN_BYTES + size_of::<u64>() + size_of::<u32>();
 /// Identity of a data directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Identity {
-    /// [`FORMAT`] of the program that created the directory. The first field, so that any version can read it.
+    /// Format of the directory, which rises with the cluster version. The first field, so that any version can read it.
     pub(crate) format: u32,
     /// Random id, drawn when the directory was created.
     pub(crate) disk: DiskId,
@@ -364,13 +365,13 @@ pub(crate) fn unpack<T: DeserializeOwned>(key: &[u8], value: &[u8]) -> Option<T>
     rmp_serde::from_slice(unframe(key, value)?).ok()
 }
 
-/// Returns an error message unless this version can read a format.
-pub(crate) fn check_format(format: u32) -> Result<(), String> {
-    if (FORMAT_OLDEST..=FORMAT).contains(&format) {
+/// Returns an error message unless a format lies between the oldest readable one and `newest`.
+pub(crate) fn check_format(format: u32, newest: u32) -> Result<(), String> {
+    if (FORMAT_OLDEST..=newest).contains(&format) {
         return Ok(());
     }
     Err(format!(
-        "unsupported format version {format}: this program reads versions {FORMAT_OLDEST} to {FORMAT}"
+        "unsupported format version {format}: this program reads versions {FORMAT_OLDEST} to {newest}; {UPGRADE_ADVICE}"
     ))
 }
 

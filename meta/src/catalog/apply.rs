@@ -59,6 +59,7 @@ impl Catalog {
     /// Dispatches the command. Each callee checks everything before it writes anything.
     #[expect(clippy::too_many_lines, reason = "a line or two for each command")]
     pub(crate) fn run(&mut self, command: &Command, step: &mut Step) -> Result<Outcome, Reject> {
+        self.check_version_of(command)?;
         match command {
             Command::RegisterAccess { id, rpc, pg, flight, http } => {
                 self.register_access(*id, Endpoints { rpc, pg, flight, http }, step)
@@ -149,6 +150,7 @@ impl Catalog {
             Command::SetFirstPassword { verifier } => self.set_first_password(verifier, step),
             Command::AddToken { hash, expires_ms } => self.add_token(*hash, *expires_ms, step),
             Command::UseToken { hash, request } => self.use_token(*hash, *request, step),
+            Command::RaiseVersion { to } => Ok(self.raise_version(*to, step)),
         }
     }
 }

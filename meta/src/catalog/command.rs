@@ -11,6 +11,7 @@ use hypertide_proto::{
         WriteId,
     },
     schema::TableSchema,
+    version::ClusterVersion,
 };
 use serde::{Deserialize, Serialize};
 
@@ -23,6 +24,7 @@ use super::{
 
 /// A change of the catalog. It contains everything that applying it needs, so that applying is deterministic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub enum Command {
     /// Registers a start of an access node: assigns the next boot number and fences the transactions of earlier boots.
     RegisterAccess {
@@ -409,10 +411,16 @@ pub enum Command {
         /// Hash of the signing request.
         request: Digest,
     },
+    /// Raises the cluster version, after all nodes have reported that they support the new one.
+    RaiseVersion {
+        /// The version after the present one. An earlier one changes nothing.
+        to: ClusterVersion,
+    },
 }
 
 /// Partitioning options of a new hypertable.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct HypertableSpec {
     /// True if `create_distributed_hypertable` created it, or if a replication factor was given.
     pub distributed: bool,
@@ -434,6 +442,7 @@ pub struct HypertableSpec {
 
 /// The record that commits a transaction: the chunks that it changes, and the replicas that acknowledged its batches.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct CommitRecord {
     /// The transaction.
     pub txn: TxnId,
@@ -445,6 +454,7 @@ pub struct CommitRecord {
 
 /// The part of a transaction that concerns one chunk.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct CommitPart {
     /// The chunk.
     pub chunk: ChunkId,
@@ -465,6 +475,7 @@ pub struct CommitPart {
 
 /// The catalog's answer to a command that it applied.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub enum Outcome {
     /// The command was applied, or there was nothing to do.
     Done,

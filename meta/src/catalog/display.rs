@@ -112,6 +112,7 @@ impl fmt::Display for Command {
             Self::SetFirstPassword { .. } => write!(f, "set first password"),
             Self::AddToken { hash, expires_ms } => write!(f, "add token {hash} {expires_ms}"),
             Self::UseToken { hash, request } => write!(f, "use token {hash} {request}"),
+            Self::RaiseVersion { to } => write!(f, "raise version to {to}"),
         }
     }
 }

@@ -9,6 +9,8 @@
 //! The rest of the catalog is derived from the chunks (`rebuild.rs`), or belongs to transactions that end with the
 //! access nodes.
 
+use std::io;
+
 use hypertide_proto::{
     ids::{ChunkId, Generation, TableId},
     time::TimeRange,
@@ -17,12 +19,13 @@ use imbl::{OrdMap, ordmap::DiffItem};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Catalog, Chunk, Counters, DataNode, DiskState, Health, Job, Role, Table, TableKind,
-    row::{RowError, decode, encode},
+    Catalog, Chunk, Counters, DataNode, DiskState, Health, Job, Role, Table, TableKind, row::encode,
 };
+use crate::encoding::decode;
 
 /// The immutable properties of a chunk, stored with its rows on the data nodes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct ChunkOrigin {
     /// The table.
     pub table: TableId,
@@ -66,10 +69,8 @@ impl Catalog {
     }
 
     /// Creates a catalog without chunks from serialised definitions.
-    pub fn from_definitions(bytes: &[u8]) -> Result<Self, RowError> {
-        let rows = decode::<Vec<(Vec<u8>, Vec<u8>)>>(bytes)
-            .map_err(|error| RowError { key: String::new(), reason: error.to_string() })?;
-        Self::from_rows(rows)
+    pub fn from_definitions(bytes: &[u8]) -> io::Result<Self> {
+        Self::from_rows(decode::<Vec<(Vec<u8>, Vec<u8>)>>(bytes)?)
     }
 }
 

@@ -30,6 +30,7 @@ mod row_kinds;
 #[cfg(test)]
 mod tests;
 mod transactions;
+mod version;
 
 pub use accounts::{
     role::{Privilege, Role, RoleChange, RoleId, SUPERUSER, Verifier},
@@ -63,7 +64,7 @@ pub use replicas::{
     order::{Order, Rebalancing},
     standing::Standings,
 };
-pub use row::{Changes, RowError};
+pub use row::Changes;
 pub use row_kinds::{Catalog, RowKey};
 pub use transactions::{
     staged::{IdCounts, LastIds, StagedChange, StagedCommit},
@@ -72,14 +73,16 @@ pub use transactions::{
 
 use std::collections::BTreeMap;
 
-use hypertide_proto::ids::{
-    AccessId, ChunkId, Csn, DimensionId, JobId, NodeId, Rid, TableId, TxnId, WriteId,
+use hypertide_proto::{
+    ids::{AccessId, ChunkId, Csn, DimensionId, JobId, NodeId, Rid, TableId, TxnId, WriteId},
+    version::ClusterVersion,
 };
 use imbl::OrdSet;
 use serde::{Deserialize, Serialize};
 
 /// The parts of the catalog that exist once: log time, the ids assigned last (ids are never reused), and settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub(crate) struct Counters {
     /// Log time in milliseconds since the Unix epoch: the latest time that a leader wrote to the log.
     pub(crate) time_ms: u64,
@@ -99,6 +102,8 @@ pub(crate) struct Counters {
     /// True once the first superuser had a password.
     #[serde(default)]
     pub(crate) first_password: bool,
+    #[serde(default, skip_serializing_if = "ClusterVersion::is_unversioned")]
+    pub(crate) cluster_version: ClusterVersion,
 }
 
 impl Catalog {

@@ -10,6 +10,7 @@ use super::Chunk;
 
 /// A refused command. The refusal is deterministic, and the catalog is unchanged.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[serde(deny_unknown_fields)]
 pub enum Reject {
     /// The table does not exist.
     #[error("table {0} does not exist")]

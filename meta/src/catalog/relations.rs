@@ -44,6 +44,7 @@ pub enum Relation<'a> {
 
 /// Name and owner of a view or a sequence.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct RelationHeader {
     /// Schema of the name.
     pub schema: String,
@@ -55,6 +56,7 @@ pub struct RelationHeader {
 
 /// A change of views, sequences or comments.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub enum RelationChange {
     /// Creates a view.
     CreateView {

@@ -2,27 +2,22 @@
 //!
 //! ```text
 //! key    tag u8 | ids, each u64 big-endian (write ids and certificate ids: 16 bytes, hashes: 32 bytes)
-//! value  MessagePack of the object, a map by field names, so that a field with a default may be added
+//! value  MessagePack of the object, a map by field names
 //! ```
+//!
+//! A new field has a default, is left out while it has that value, and gets another only after the cluster version has
+//! risen. Older programs then read the rows, and compute the same hash.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, io};
 
 use hypertide_proto::ids::{
     AccessId, Boot, CertificateId, ChunkId, JobId, NodeId, TableId, TxnId, WriteId,
 };
-use serde::{Serialize, de::DeserializeOwned};
+use serde::Serialize;
+use xxhash_rust::xxh3::Xxh3;
 
 use super::{Catalog, Digest, RoleId, RowKey, index::Index};
-
-/// A row that cannot be decoded.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("catalog row {key}: {reason}")]
-pub struct RowError {
-    /// The key in hexadecimal digits.
-    pub key: String,
-    /// The cause.
-    pub reason: String,
-}
+use crate::encoding::{self, from_newer_program, is_from_newer_program};
 
 /// The keys of the rows that applied commands changed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -60,21 +55,35 @@ impl Catalog {
         self.row_keys().filter_map(|key| Some((key.to_bytes(), self.row(&key)?)))
     }
 
+    /// Returns a hash of all rows. Takes time in proportion to their number.
+    #[must_use]
+    pub fn hash_rows(&self) -> u64 {
+        let mut hash = Xxh3::new();
+        for (key, value) in self.rows() {
+            hash.update(&key);
+            hash.update(&value);
+        }
+        hash.digest()
+    }
+
     /// Creates a catalog from rows in any order.
-    pub fn from_rows<K, V>(rows: impl IntoIterator<Item = (K, V)>) -> Result<Self, RowError>
+    pub fn from_rows<K, V>(rows: impl IntoIterator<Item = (K, V)>) -> io::Result<Self>
     where
         K: AsRef<[u8]>,
         V: AsRef<[u8]>,
     {
         let mut catalog = Self::default();
         for (key, value) in rows {
-            let broken = |reason: String| RowError {
-                key: key.as_ref().iter().map(|byte| format!("{byte:02x}")).collect(),
-                reason,
-            };
-            let known = RowKey::from_bytes(key.as_ref());
-            let known = known.ok_or_else(|| broken("unknown key".to_owned()))?;
-            catalog.put_row(known, value.as_ref()).map_err(|error| broken(error.to_string()))?;
+            let key = key.as_ref();
+            let known = RowKey::from_bytes(key).ok_or_else(|| {
+                from_newer_program(format_args!("unknown kind of catalog row {key:02x?}"))
+            })?;
+            catalog.put_row(known, value.as_ref()).map_err(|error| match is_from_newer_program(
+                &error,
+            ) {
+                true => error,
+                false => io::Error::new(error.kind(), format!("catalog row {known:?}: {error}")),
+            })?;
         }
         catalog.index = Index::of(&catalog);
         Ok(catalog)
@@ -139,11 +148,7 @@ key_parts! {
 }
 
 pub(super) fn encode<T: Serialize>(row: &T) -> Vec<u8> {
-    rmp_serde::to_vec_named(row).expect("every catalog row can be encoded as MessagePack")
-}
-
-pub(super) fn decode<T: DeserializeOwned>(value: &[u8]) -> Result<T, rmp_serde::decode::Error> {
-    rmp_serde::from_slice(value)
+    encoding::encode(row).expect("every catalog row can be encoded as MessagePack")
 }
 
 #[cfg(test)]

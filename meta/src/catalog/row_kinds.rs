@@ -1,7 +1,7 @@
 //! The kinds of catalog rows. One line of the table at the end declares a kind; the catalog's map, the key, the stored
 //! form, raft snapshots and the copy for data nodes all derive from it.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, io};
 
 use hypertide_proto::ids::{
     AccessId, Boot, CertificateId, ChunkId, JobId, NodeId, TableId, TxnId, WriteId,
@@ -13,8 +13,9 @@ use super::{
     SequencePosition, Table, Tail, Token, View, Write,
     index::Index,
     kept::DataNodeCopy::{Omitted, Reduced, Whole},
-    row::{KeyPart, decode, encode},
+    row::{KeyPart, encode},
 };
+use crate::encoding::decode;
 
 /// Tag of the single row of [`Counters`].
 const COUNTERS_TAG: u8 = 1;
@@ -92,7 +93,7 @@ macro_rules! catalog_rows {
             }
 
             /// Decodes one row into its map, without updating the index.
-            pub(super) fn put_row(&mut self, key: RowKey, value: &[u8]) -> Result<(), rmp_serde::decode::Error> {
+            pub(super) fn put_row(&mut self, key: RowKey, value: &[u8]) -> io::Result<()> {
                 match key {
                     RowKey::Counters => self.counters = decode(value)?,
                     $(RowKey::$kind($($part),+) => {

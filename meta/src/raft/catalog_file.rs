@@ -26,9 +26,12 @@ use super::{
     directory::open_database,
     disk_watchdog::DiskWatchdog,
     files::{damaged, disk, name_index, read_optional, replace_file, seal, sync_dir, unseal},
-    types::{LogId, Membership, decode, encode},
+    types::{LogId, Membership},
 };
-use crate::catalog::{Catalog, Changes};
+use crate::{
+    catalog::{Catalog, Changes},
+    encoding::{decode, encode},
+};
 
 const ROWS: TableDefinition<&[u8], &[u8]> = TableDefinition::new("rows");
 const STATE: TableDefinition<&str, &[u8]> = TableDefinition::new("state");
@@ -38,6 +41,7 @@ pub(super) const CURRENT: &str = "CURRENT";
 
 /// The part of the log that the catalog contains.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub(super) struct Applied {
     /// The last applied entry.
     pub(super) last: Option<LogId>,
@@ -133,8 +137,7 @@ impl CatalogFile {
             let value = unseal(name_index(&key), value.value())?.to_vec();
             rows.push((key, value));
         }
-        let catalog = Catalog::from_rows(rows)
-            .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
+        let catalog = Catalog::from_rows(rows)?;
         Ok((catalog, applied))
     }
 

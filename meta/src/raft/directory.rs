@@ -2,10 +2,20 @@
 //!
 //! The text file `NODE` states the owner and the format. `raft.redb` states the same, and also the cluster. Both must
 //! agree, because a directory that lost its log must not start again as an empty voter.
+//!
+//! Each cluster version has a format of its own. `NODE` states it before the directory receives anything of that version,
+//! and is read before any other file is opened: an older program refuses the directory without changing it.
 
-use std::{fs, io, path::Path};
+use std::{
+    fs, io,
+    path::{Path, PathBuf},
+    sync::{Mutex, PoisonError},
+};
 
-use hypertide_proto::ids::{AccessId, ClusterId};
+use hypertide_proto::{
+    ids::{AccessId, ClusterId},
+    version::{ClusterVersion, UPGRADE_ADVICE},
+};
 use redb::{Database, DatabaseError, backends::FileBackend};
 use serde::{Deserialize, Serialize};
 
@@ -16,8 +26,10 @@ use super::{
 };
 use crate::Error;
 
-/// The only directory format that this program reads and writes.
-pub(super) const FORMAT: u32 = 3;
+/// The format of cluster version 0, and the oldest that can be read.
+const FORMAT_OLDEST: u32 = 3;
+/// Text file that keeps a node from starting whose catalog differs from that of the majority.
+const DIVERGED: &str = "diverged";
 const MARKER: &str = "NODE";
 const LOG_FILE: &str = "raft.redb";
 /// Size of redb's page cache for a file. It can be small, because the catalog itself is in memory.
@@ -25,6 +37,7 @@ const CACHE_BYTES: usize = 16 << 20;
 
 /// The Raft group that a node belongs to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub(crate) struct Formed {
     /// The cluster.
     pub(crate) cluster: ClusterId,
@@ -34,45 +47,76 @@ pub(crate) struct Formed {
     pub(crate) joins: bool,
 }
 
-/// Opens the log of node `id` in `dir`. Creates the directory if it does not exist.
-pub(super) fn open_log(dir: &Path, id: AccessId) -> Result<LogFile, Error> {
+/// The text files by which a running node restricts later starts in its directory.
+#[derive(Debug)]
+pub(super) struct DirectoryMarks {
+    dir: PathBuf,
+    id: AccessId,
+    /// Held while `NODE` is replaced.
+    writing: Mutex<()>,
+}
+
+impl DirectoryMarks {
+    pub(super) fn new(dir: &Path, id: AccessId) -> Self {
+        Self { dir: dir.to_owned(), id, writing: Mutex::default() }
+    }
+
+    /// Raises the format durably to that of a cluster version, unless it is there already.
+    pub(super) fn raise_format(&self, version: ClusterVersion) -> io::Result<()> {
+        let _one = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        let marker = read_optional(&self.dir.join(MARKER))?;
+        if marker.and_then(|text| marker_field(&text, "format")) >= Some(format_of(version)) {
+            return Ok(());
+        }
+        write_marker(&self.dir, format_of(version), self.id)
+    }
+
+    /// Makes every later start fail with this reason.
+    pub(super) fn mark_diverged(&self, reason: &str) -> io::Result<()> {
+        replace_file(&self.dir, DIVERGED, reason.as_bytes())
+    }
+}
+
+/// Opens the log of node `id` in `dir`, for a program of this version. Creates the directory if it does not exist.
+pub(super) fn open_log(
+    dir: &Path,
+    id: AccessId,
+    program: ClusterVersion,
+) -> Result<LogFile, Error> {
     let storage = |error: io::Error| Error::Storage(format!("open {}: {error}", dir.display()));
     fs::create_dir_all(dir).map_err(storage)?;
     failed_disk::forget_cached(dir).map_err(storage)?;
-    let marker = read_optional(&dir.join(MARKER)).map_err(storage)?;
-    let marked = marker.as_deref().map(|text| parse_marker(dir, text)).transpose()?;
-    if let Some((format, owner)) = marked {
-        check_format(dir, format)?;
+    let marked = read_marker(dir, program)?;
+    if let Some((_, owner)) = marked {
         check_owner(dir, owner, id)?;
     }
-    let file = LogFile::over(open_database(dir, LOG_FILE)?).map_err(storage)?;
-    match file.identity().map_err(storage)? {
-        Some((format, owner)) => {
-            check_format(dir, format)?;
-            check_owner(dir, owner, id)?;
-        }
-        None if marked.is_some() => {
-            return Err(Error::Identity(format!(
-                "the raft log of node {id} in directory {} is missing; it cannot vote without it",
-                dir.display()
-            )));
-        }
-        None => file.set_identity(FORMAT, id).map_err(storage)?,
+    if let Some(reason) = read_optional(&dir.join(DIVERGED)).map_err(storage)? {
+        return Err(Error::Identity(reason));
     }
-    if marked.is_none() {
-        let text = format!("format {FORMAT}\nnode {}\n", id.0);
-        replace_file(dir, MARKER, text.as_bytes()).map_err(storage)?;
+    let file = LogFile::over(open_database(dir, LOG_FILE)?).map_err(storage)?;
+    let logged = file.identity().map_err(storage)?;
+    if let Some((format, owner)) = logged {
+        check_format(dir, format, program)?;
+        check_owner(dir, owner, id)?;
+    } else if marked.is_some() {
+        return Err(Error::Identity(format!(
+            "the raft log of node {id} in directory {} is missing; it cannot vote without it",
+            dir.display()
+        )));
+    }
+    let format = marked.max(logged).map_or(FORMAT_OLDEST, |(format, _)| format);
+    if logged != Some((format, id)) {
+        file.set_identity(format, id).map_err(storage)?;
+    }
+    if marked != Some((format, id)) {
+        write_marker(dir, format, id).map_err(storage)?;
     }
     Ok(file)
 }
 
 /// Returns the node that a directory belongs to; `None` if it is not the directory of a node.
 pub(super) fn owner(dir: &Path) -> Result<Option<AccessId>, Error> {
-    let marker = read_optional(&dir.join(MARKER));
-    let marker =
-        marker.map_err(|error| Error::Storage(format!("open {}: {error}", dir.display())))?;
-    let parsed = marker.as_deref().map(|text| parse_marker(dir, text)).transpose()?;
-    Ok(parsed.map(|(_, owner)| owner))
+    Ok(read_marker(dir, ClusterVersion::CURRENT)?.map(|(_, owner)| owner))
 }
 
 /// Opens or creates a redb file, on a separate thread because redb may panic on a corrupt file. If the disk failed
@@ -97,34 +141,41 @@ pub(super) fn open_database(dir: &Path, name: &str) -> Result<Database, Error> {
     }
 }
 
-fn parse_marker(dir: &Path, text: &str) -> Result<(u32, AccessId), Error> {
-    let field = |name: &str| {
-        let value = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
-        value.map(str::trim)
-    };
-    let format = field("format").and_then(|value| value.parse().ok());
-    let node = field("node").and_then(|value| value.parse().ok());
+const fn format_of(version: ClusterVersion) -> u32 {
+    FORMAT_OLDEST + version.0
+}
+
+/// Returns the format and the owner in `NODE`, or an error if a program of this version cannot read the directory.
+fn read_marker(dir: &Path, program: ClusterVersion) -> Result<Option<(u32, AccessId)>, Error> {
+    let storage = |error: io::Error| Error::Storage(format!("open {}: {error}", dir.display()));
+    let Some(text) = read_optional(&dir.join(MARKER)).map_err(storage)? else { return Ok(None) };
     // A newer format may state the node differently, so the format is checked first.
-    match (format, node) {
-        (Some(format), Some(node)) => Ok((format, AccessId(node))),
-        (Some(format), None) => {
-            check_format(dir, format)?;
-            Err(unreadable(dir))
-        }
-        _ => Err(unreadable(dir)),
-    }
+    let format = marker_field(&text, "format").ok_or_else(|| unreadable(dir))?;
+    check_format(dir, format, program)?;
+    let node = marker_field(&text, "node").ok_or_else(|| unreadable(dir))?;
+    Ok(Some((format, AccessId(node))))
+}
+
+fn marker_field<T: std::str::FromStr>(text: &str, name: &str) -> Option<T> {
+    let value = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '))?;
+    value.trim().parse().ok()
+}
+
+fn write_marker(dir: &Path, format: u32, id: AccessId) -> io::Result<()> {
+    replace_file(dir, MARKER, format!("format {format}\nnode {}\n", id.0).as_bytes())
 }
 
 fn unreadable(dir: &Path) -> Error {
     Error::Identity(format!("file {MARKER} in directory {} cannot be parsed", dir.display()))
 }
 
-fn check_format(dir: &Path, format: u32) -> Result<(), Error> {
-    if format == FORMAT {
+fn check_format(dir: &Path, format: u32, program: ClusterVersion) -> Result<(), Error> {
+    let newest = format_of(program);
+    if (FORMAT_OLDEST..=newest).contains(&format) {
         return Ok(());
     }
     Err(Error::Identity(format!(
-        "directory {} has format {format}, but this program supports only format {FORMAT}",
+        "directory {} has format {format}, but this program supports only formats {FORMAT_OLDEST} to {newest}; {UPGRADE_ADVICE}",
         dir.display()
     )))
 }

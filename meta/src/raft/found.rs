@@ -5,18 +5,21 @@
 
 use std::{collections::BTreeMap, fs, io, path::Path};
 
-use hypertide_proto::ids::{AccessId, ClusterId};
+use hypertide_proto::{
+    ids::{AccessId, ClusterId},
+    version::ClusterVersion,
+};
 use openraft::{BasicNode, CommittedLeaderId};
 use redb::Durability;
 
 use super::{
-    directory::{Formed, open_log},
+    directory::{DirectoryMarks, Formed, open_log},
     files::sync_dir,
     log_file::FORMED,
     snapshot::Snapshots,
-    types::{LogId, Membership, SnapshotMeta, encode},
+    types::{LogId, Membership, SnapshotMeta},
 };
-use crate::{Error, catalog::rebuild::Rebuilt};
+use crate::{Error, catalog::rebuild::Rebuilt, encoding::encode};
 
 /// The first access node of a rebuilt cluster.
 #[derive(Clone, Debug)]
@@ -55,7 +58,10 @@ fn fill(dir: &Path, founder: &Founder, rebuilt: &Rebuilt) -> Result<(), Error> {
     let storage =
         |error: io::Error| Error::Storage(format!("could not write {}: {error}", dir.display()));
     let Founder { id, rpc, cluster } = founder.clone();
-    let log = open_log(dir, id)?;
+    let log = open_log(dir, id, ClusterVersion::CURRENT)?;
+    DirectoryMarks::new(dir, id)
+        .raise_format(rebuilt.catalog.cluster_version())
+        .map_err(storage)?;
     let last = LogId::new(CommittedLeaderId::new(1, id.0), rebuilt.index);
     let voter = BTreeMap::from([(id.0, BasicNode::new(&rpc))]);
     let membership = openraft::Membership::new(vec![[id.0].into()], voter);

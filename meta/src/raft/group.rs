@@ -2,7 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fmt,
+    fmt, io,
     path::PathBuf,
     sync::Arc,
     time::Duration,
@@ -10,7 +10,9 @@ use std::{
 
 use hypertide_proto::{
     client::Channels,
+    error::{Code, RpcError},
     ids::{AccessId, ClusterId},
+    version::ClusterVersion,
 };
 use openraft::{
     BasicNode, Config, SnapshotPolicy,
@@ -20,7 +22,7 @@ use openraft::{
 use tokio::sync::watch;
 
 use super::{
-    directory::Formed,
+    directory::{DirectoryMarks, Formed},
     disk_watchdog::DiskWatchdog,
     log_store::LogStore,
     network::Peers,
@@ -30,6 +32,7 @@ use super::{
 };
 use crate::{
     Error,
+    divergence::ComparisonPoints,
     node::{Answer, Image, Tuning},
 };
 
@@ -63,6 +66,8 @@ pub(crate) struct Group {
     peers: Peers,
     log_end: LogEnd,
     disk: Arc<DiskWatchdog>,
+    marks: Arc<DirectoryMarks>,
+    comparison_points: Arc<ComparisonPoints>,
     /// Returns true while the catalog's file is open.
     open: Box<dyn Fn() -> bool + Send + Sync>,
 }
@@ -87,6 +92,8 @@ pub(crate) struct View {
 pub(crate) enum NotWritten {
     /// This node does not lead, and has not appended the proposal.
     NotLeader,
+    /// This node cannot store the proposal, and has not appended it.
+    Refused(RpcError),
     /// The proposal may or may not be in the log.
     Unknown(String),
 }
@@ -109,10 +116,12 @@ impl Group {
         let peers = Peers {
             cluster: formed.cluster,
             own: id,
+            program_version: tuning.program_version,
             channels,
             images: images.subscribe(),
             configured: Arc::new(peers.into_iter().map(|(id, rpc)| (id, rpc.into())).collect()),
         };
+        let marks = Arc::new(DirectoryMarks::new(&dir, id));
         let opening = tokio::task::spawn_blocking(move || StateMachine::open(&dir, images));
         let machine = opening.await.map_err(|error| storage(&error))?;
         let machine = machine.map_err(|error| match error.downcast::<Error>() {
@@ -123,11 +132,12 @@ impl Group {
         })?;
         let open = Box::new(machine.open_elsewhere());
         let disk = machine.watchdog();
+        let comparison_points = machine.comparison_points();
         let config = raft_config(formed.cluster, &tuning).map_err(|error| storage(&error))?;
         let log_end = log.end();
         let raft = Raft::new(id.0, Arc::new(config), peers.clone(), log, machine).await;
         let raft = raft.map_err(|error| storage(&error))?;
-        Ok(Self { id, formed, raft, peers, log_end, disk, open })
+        Ok(Self { id, formed, raft, peers, log_end, disk, marks, comparison_points, open })
     }
 
     /// Writes the initial membership, unless the log already has one or the node joined an existing group.
@@ -154,6 +164,49 @@ impl Group {
 
     pub(super) fn raft(&self) -> &Raft {
         &self.raft
+    }
+
+    /// Returns the newest cluster version that this node supports.
+    pub(crate) fn program_version(&self) -> ClusterVersion {
+        self.peers.program_version
+    }
+
+    /// Refuses a cluster version that this node does not support.
+    pub(super) fn check_supports(&self, version: ClusterVersion) -> Result<(), RpcError> {
+        version.admit_node(format_args!("access node {}", self.id), self.program_version())
+    }
+
+    /// Refuses another access node whose program is too old for the cluster.
+    pub(crate) fn admit_peer(
+        &self,
+        peer: AccessId,
+        program: ClusterVersion,
+    ) -> Result<(), RpcError> {
+        self.peers.cluster_version().admit_node(format_args!("access node {peer}"), program)
+    }
+
+    /// Closes the directory to older programs, before it receives an entry or a raft snapshot of this version.
+    pub(super) async fn prepare_directory(&self, version: ClusterVersion) -> Result<(), RpcError> {
+        self.check_supports(version)?;
+        let marks = Arc::clone(&self.marks);
+        let raised = tokio::task::spawn_blocking(move || marks.raise_format(version)).await;
+        raised.map_err(io::Error::other).flatten().map_err(|error| {
+            let message = format_args!(
+                "access node {} cannot raise the format of its directory: {error}",
+                self.id
+            );
+            RpcError::new(Code::Unavailable, message)
+        })
+    }
+
+    pub(crate) fn comparison_points(&self) -> &ComparisonPoints {
+        &self.comparison_points
+    }
+
+    /// Makes every later start in this directory fail with this reason.
+    pub(crate) async fn mark_diverged(&self, reason: String) -> io::Result<()> {
+        let marks = Arc::clone(&self.marks);
+        tokio::task::spawn_blocking(move || marks.mark_diverged(&reason)).await?
     }
 
     /// Returns true if this node leads, as far as it knows.
@@ -191,6 +244,9 @@ impl Group {
 
     /// Appends a proposal to the log. Returns its index and the answers to its commands.
     pub(crate) async fn write(&self, proposal: Proposal) -> Result<(u64, Vec<Answer>), NotWritten> {
+        if let Some(version) = proposal.raised_version() {
+            self.prepare_directory(version).await.map_err(NotWritten::Refused)?;
+        }
         let appended = proposal.appended.clone();
         match self.answered(self.raft.client_write(proposal)).await {
             Ok(Ok(written)) => Ok((written.log_id.index, written.data)),

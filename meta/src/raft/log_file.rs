@@ -22,8 +22,9 @@ use serde::de::DeserializeOwned;
 
 use super::{
     files::{damaged, disk, name_index, seal, unseal},
-    types::{Entry, LogId, decode, encode},
+    types::{Entry, LogId},
 };
+use crate::encoding::{decode, encode, is_from_newer_program};
 
 const LOG: TableDefinition<u64, &[u8]> = TableDefinition::new("log");
 const META: TableDefinition<&str, &[u8]> = TableDefinition::new("meta");
@@ -172,7 +173,10 @@ pub(super) fn stored_entry(entry: &Entry) -> io::Result<Vec<u8>> {
 }
 
 fn read_entry(index: u64, value: &[u8]) -> io::Result<Entry> {
-    let wrong = |_| damaged(format_args!("log entry {index}"));
+    let wrong = |error| match is_from_newer_program(&error) {
+        true => error,
+        false => damaged(format_args!("log entry {index}")),
+    };
     let entry: Entry = unseal(index, value).and_then(decode).map_err(wrong)?;
     if entry.log_id.index == index {
         Ok(entry)

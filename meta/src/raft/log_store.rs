@@ -2,7 +2,7 @@
 
 use std::{fmt::Debug, io, ops::RangeBounds, path::Path, sync::Arc, thread, time::Duration};
 
-use hypertide_proto::ids::AccessId;
+use hypertide_proto::{ids::AccessId, version::ClusterVersion};
 use openraft::{
     EntryPayload, ErrorSubject, ErrorVerb, LogState, OptionalSend, RaftLogReader,
     storage::{LogFlushed, RaftLogStorage},
@@ -15,9 +15,9 @@ use super::{
     disk_watchdog::DiskWatchdog,
     log_file::{COMMITTED, FORMED, LogFile, VOTE, stored_entry},
     quorum_read::LogEnd,
-    types::{Entry, LogId, StorageError, TypeConfig, Vote, encode},
+    types::{Entry, LogId, StorageError, TypeConfig, Vote},
 };
-use crate::Error;
+use crate::{Error, encoding::encode};
 
 /// Maximum number of queued writes. openraft waits for most of them, so the queue is nearly always short.
 const WRITES_MAX: usize = 64;
@@ -48,9 +48,9 @@ pub(crate) struct LogStore {
 }
 
 impl LogStore {
-    /// Opens the log of node `id` in its directory.
-    pub(crate) fn open(dir: &Path, id: AccessId) -> Result<Self, Error> {
-        let file = open_log(dir, id)?;
+    /// Opens the log of node `id` in its directory, for a program of this version.
+    pub(crate) fn open(dir: &Path, id: AccessId, program: ClusterVersion) -> Result<Self, Error> {
+        let file = open_log(dir, id, program)?;
         Self::over(file)
             .map_err(|error| Error::Storage(format!("could not open the raft log: {error}")))
     }

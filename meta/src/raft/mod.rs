@@ -42,4 +42,4 @@ pub(crate) use group::{Group, NotRead, NotWritten, Setup, View};
 pub(crate) use log_store::LogStore;
 pub(crate) use server::RaftService;
 pub use survivor::survivor;
-pub(crate) use types::{Appended, Proposal, decode, encode};
+pub(crate) use types::{Appended, Proposal};

@@ -16,6 +16,7 @@ use hypertide_proto::{
     client::Channels,
     error::{Code, RpcError},
     ids::{AccessId, ClusterId},
+    version::ClusterVersion,
     wire::meta::{RaftReply, RaftRequest},
 };
 use openraft::{
@@ -35,9 +36,12 @@ use tonic::{Request, Response, Status};
 
 use super::{
     snapshot::SnapshotFile,
-    types::{SnapshotMeta, StorageError, TypeConfig, Vote, decode, encode},
+    types::{SnapshotMeta, StorageError, TypeConfig, Vote},
 };
-use crate::node::Image;
+use crate::{
+    encoding::{decode, encode},
+    node::Image,
+};
 
 /// Size of the snapshot pieces in bytes; one message carries one piece.
 const PIECE_BYTES: usize = 512 << 10;
@@ -50,6 +54,7 @@ type RpcFailure<E = RaftError<u64>> = RPCError<u64, BasicNode, E>;
 
 /// The first message of a snapshot transfer.
 #[derive(Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub(super) struct SnapshotHead {
     pub(super) vote: Vote,
     pub(super) meta: SnapshotMeta,
@@ -61,6 +66,7 @@ pub(super) struct SnapshotHead {
 pub(super) struct Peers {
     pub(super) cluster: ClusterId,
     pub(super) own: AccessId,
+    pub(super) program_version: ClusterVersion,
     pub(super) channels: Channels,
     pub(super) images: watch::Receiver<Arc<Image>>,
     pub(super) configured: Arc<BTreeMap<AccessId, ConfiguredAddress>>,
@@ -102,6 +108,10 @@ impl RaftNetworkFactory<TypeConfig> for Peers {
 }
 
 impl Peers {
+    pub(super) fn cluster_version(&self) -> ClusterVersion {
+        self.images.borrow().catalog.cluster_version()
+    }
+
     /// Returns the client of a node that had this address when the group was formed.
     pub(super) fn client(&self, target: u64, formed_at: String) -> Peer {
         Peer { peers: self.clone(), target: AccessId(target), formed_at }
@@ -135,6 +145,8 @@ impl Peer {
             from: self.peers.own.0,
             to: self.target.0,
             body: body.into(),
+            program_version: self.peers.program_version.0,
+            cluster_version: self.peers.cluster_version().0,
         }
     }
 
@@ -176,7 +188,7 @@ impl Peer {
 /// Classifies a call without an answer. After `Unreachable`, openraft pauses; after any other error it retries at once.
 fn unreached<E: std::error::Error>(error: RpcError) -> RPCError<u64, BasicNode, E> {
     match error.code {
-        Code::Unavailable | Code::WrongNode | Code::Denied => {
+        Code::Unavailable | Code::WrongNode | Code::Denied | Code::Version => {
             RPCError::Unreachable(Unreachable::new(&error))
         }
         _ => RPCError::Network(NetworkError::new(&error)),
@@ -239,7 +251,9 @@ impl Peer {
             StreamingError::from(StorageError::from_io_error(subject, ErrorVerb::Read, error))
         };
         let refused = |error: RpcError| match error.code {
-            Code::Unavailable | Code::WrongNode | Code::Denied => Unreachable::new(&error).into(),
+            Code::Unavailable | Code::WrongNode | Code::Denied | Code::Version => {
+                Unreachable::new(&error).into()
+            }
             _ => StreamingError::Network(NetworkError::new(&error)),
         };
         let bytes = snapshot.snapshot.bytes().map_err(unread)?;

@@ -1,4 +1,7 @@
 //! The Raft gRPC service: checks that a message is meant for this node and cluster, and passes it to openraft.
+//!
+//! A node that receives a command, a field or a cluster version that its program does not know stops. It has stored
+//! nothing of the message then, so a newer program can continue in its directory.
 
 use std::{io, path::PathBuf, sync::Arc};
 
@@ -6,12 +9,13 @@ use bytes::Bytes;
 use hypertide_proto::{
     error::{Code, RpcError},
     ids::{AccessId, ClusterId},
+    version::ClusterVersion,
     wire::{
         check_cluster,
         meta::{RaftReply, RaftRequest, raft_server::Raft as RaftRpc},
     },
 };
-use openraft::Snapshot;
+use openraft::{EntryPayload, Snapshot, raft::AppendEntriesRequest};
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::{
     io::AsyncWriteExt,
@@ -23,8 +27,9 @@ use super::{
     group::Group,
     network::SnapshotHead,
     snapshot::{Incoming, SnapshotFile},
-    types::{TypeConfig, decode, encode},
+    types::TypeConfig,
 };
+use crate::encoding::{decode, encode, is_from_newer_program};
 
 /// The service implementation. It refuses every message until the node belongs to a group.
 #[derive(Debug)]
@@ -32,6 +37,8 @@ pub(crate) struct RaftService {
     own: AccessId,
     dir: PathBuf,
     group: watch::Receiver<Option<Arc<Group>>>,
+    /// Takes the reason for which the node must stop.
+    failure: watch::Sender<Option<String>>,
     /// Held while a snapshot is received, so that only one is received at a time.
     receiving: Mutex<()>,
 }
@@ -41,11 +48,12 @@ impl RaftService {
         own: AccessId,
         dir: PathBuf,
         group: watch::Receiver<Option<Arc<Group>>>,
+        failure: watch::Sender<Option<String>>,
     ) -> Self {
-        Self { own, dir, group, receiving: Mutex::new(()) }
+        Self { own, dir, group, failure, receiving: Mutex::new(()) }
     }
 
-    /// Returns the group if `message` is addressed to this node of this cluster.
+    /// Returns the group if `message` is addressed to this node of this cluster, and both programs fit the cluster.
     fn accept(&self, message: &RaftRequest) -> Result<Arc<Group>, RpcError> {
         let group = self.group.borrow().clone();
         let Some(group) = group else {
@@ -53,12 +61,39 @@ impl RaftService {
             return Err(RpcError::new(Code::Unavailable, message));
         };
         check_addressee(message, group.cluster(), self.own)?;
+        group.admit_peer(AccessId(message.from), ClusterVersion(message.program_version))?;
+        self.require_version(&group, ClusterVersion(message.cluster_version))?;
         Ok(group)
+    }
+
+    /// Stops the node unless it supports this cluster version.
+    fn require_version(&self, group: &Group, version: ClusterVersion) -> Result<(), RpcError> {
+        group.check_supports(version).map_err(|error| self.stop_node(error.message))
+    }
+
+    fn read<T: DeserializeOwned>(&self, body: &Bytes) -> Result<T, RpcError> {
+        decode(body).map_err(|error| self.refuse_unreadable(Code::Version, &error))
+    }
+
+    /// Returns the answer to an unreadable message, and stops the node if its program is too old for it.
+    fn refuse_unreadable(&self, code: Code, error: &io::Error) -> RpcError {
+        if is_from_newer_program(error) {
+            return self
+                .stop_node(format!("access node {} cannot follow the log: {error}", self.own));
+        }
+        RpcError::new(code, error)
+    }
+
+    fn stop_node(&self, reason: String) -> RpcError {
+        let answer = RpcError::new(Code::Version, &reason);
+        self.failure.send_replace(Some(reason));
+        answer
     }
 
     /// Receives the rest of a snapshot into a file, which is removed unless openraft installs it.
     async fn receive(
         &self,
+        group: &Group,
         head: &SnapshotHead,
         stream: &mut Streaming<RaftRequest>,
     ) -> Result<SnapshotFile, RpcError> {
@@ -83,8 +118,14 @@ impl RaftService {
         let opened = incoming.open().map_err(disk)?;
         // Verify the file before openraft receives it, because a failed installation stops the node.
         let verified = opened.clone();
-        let verified = tokio::task::spawn_blocking(move || verified.load()).await;
-        verified.map_err(io::Error::other).flatten().map_err(disk)?;
+        let verified = tokio::task::spawn_blocking(move || {
+            verified.load().map(|(_, catalog)| catalog.cluster_version())
+        })
+        .await;
+        let verified = verified.map_err(io::Error::other).flatten();
+        let version = verified.map_err(|error| self.refuse_unreadable(Code::Internal, &error))?;
+        self.require_version(group, version)?;
+        group.prepare_directory(version).await?;
         Ok(opened)
     }
 }
@@ -103,10 +144,6 @@ fn check_addressee(
     Err(RpcError::new(Code::WrongNode, message))
 }
 
-fn read<T: DeserializeOwned>(body: &Bytes) -> Result<T, RpcError> {
-    decode(body).map_err(|error| RpcError::new(Code::Version, error))
-}
-
 fn reply<T: Serialize>(result: &T) -> Result<Response<RaftReply>, Status> {
     let body = encode(result).map_err(|error| RpcError::new(Code::Internal, error))?;
     Ok(Response::new(RaftReply { body: body.into() }))
@@ -117,13 +154,23 @@ impl RaftRpc for RaftService {
     async fn append(&self, request: Request<RaftRequest>) -> Result<Response<RaftReply>, Status> {
         let message = request.into_inner();
         let group = self.accept(&message)?;
-        reply(&group.raft().append_entries(read(&message.body)?).await)
+        let append: AppendEntriesRequest<TypeConfig> = self.read(&message.body)?;
+        let raised = append.entries.iter().filter_map(|entry| match &entry.payload {
+            EntryPayload::Normal(proposal) => proposal.raised_version(),
+            EntryPayload::Blank | EntryPayload::Membership(_) => None,
+        });
+        let raised = raised.max();
+        if let Some(version) = raised {
+            self.require_version(&group, version)?;
+            group.prepare_directory(version).await?;
+        }
+        reply(&group.raft().append_entries(append).await)
     }
 
     async fn vote(&self, request: Request<RaftRequest>) -> Result<Response<RaftReply>, Status> {
         let message = request.into_inner();
         let group = self.accept(&message)?;
-        reply(&group.raft().vote(read(&message.body)?).await)
+        reply(&group.raft().vote(self.read(&message.body)?).await)
     }
 
     async fn log_end(&self, request: Request<RaftRequest>) -> Result<Response<RaftReply>, Status> {
@@ -146,8 +193,8 @@ impl RaftRpc for RaftService {
             );
         };
         let group = self.accept(&first)?;
-        let head: SnapshotHead = read(&first.body)?;
-        let file = self.receive(&head, &mut stream).await?;
+        let head: SnapshotHead = self.read(&first.body)?;
+        let file = self.receive(&group, &head, &mut stream).await?;
         let snapshot = Snapshot::<TypeConfig> { meta: head.meta, snapshot: Box::new(file) };
         reply(&group.raft().install_full_snapshot(head.vote, snapshot).await)
     }

@@ -23,9 +23,12 @@ use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
 use super::{
     files::{create_private, damaged, sync_dir},
-    types::{SnapshotMeta, decode, encode},
+    types::SnapshotMeta,
 };
-use crate::catalog::Catalog;
+use crate::{
+    catalog::Catalog,
+    encoding::{decode, encode, is_from_newer_program},
+};
 
 const MAGIC: [u8; 8] = *b"HYTSNAP1";
 const FORMAT: u32 = 1;
@@ -126,6 +129,7 @@ impl Snapshots {
                         if newer { newest.replace((meta, file)) } else { Some((meta, file)) };
                     others.extend(other.map(|(_, file)| file.path));
                 }
+                Some(Err(error)) if is_from_newer_program(&error) => return Err(error),
                 Some(Err(error)) => {
                     tracing::warn!(%error, file = name, "removing an unreadable raft snapshot");
                     others.push(path);
@@ -332,8 +336,7 @@ fn read_snapshot(path: &Path, file: &File) -> io::Result<(SnapshotMeta, Catalog)
     if input.left != 0 || input.hash.digest128() != head.hash {
         return Err(damaged(path.display()));
     }
-    let catalog = Catalog::from_rows(rows)
-        .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
+    let catalog = Catalog::from_rows(rows)?;
     Ok((decode(&meta)?, catalog))
 }
 

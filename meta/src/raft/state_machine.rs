@@ -23,6 +23,7 @@ use super::{
 };
 use crate::{
     catalog::{Catalog, Changes, LeaderTime},
+    divergence::ComparisonPoints,
     node::{Answer, Image},
 };
 
@@ -53,6 +54,7 @@ struct Store {
     /// Lock order: this lock before `machine`, never the other way round.
     writing: Mutex<Option<String>>,
     snapshots: Snapshots,
+    comparison_points: Arc<ComparisonPoints>,
     /// Must be the last field, so that it is dropped after the catalog's file is closed.
     open: Arc<()>,
 }
@@ -88,7 +90,13 @@ impl StateMachine {
         let newer = |meta: &SnapshotMeta| meta.last_log_id > machine.applied.last;
         let half_installed = snapshots.current().filter(|(meta, _)| newer(meta));
         let (machine, writing) = (Mutex::new(machine), Mutex::new(None));
-        let store = Store { machine, writing, snapshots, open: Arc::default() };
+        let store = Store {
+            machine,
+            writing,
+            snapshots,
+            comparison_points: Arc::default(),
+            open: Arc::default(),
+        };
         if let Some((meta, file)) = half_installed {
             store.install(&meta, &file)?;
         }
@@ -104,6 +112,10 @@ impl StateMachine {
     pub(super) fn open_elsewhere(&self) -> impl Fn() -> bool + Send + Sync + use<> {
         let open = Arc::downgrade(&self.store.open);
         move || open.strong_count() > 0
+    }
+
+    pub(super) fn comparison_points(&self) -> Arc<ComparisonPoints> {
+        Arc::clone(&self.store.comparison_points)
     }
 
     /// Returns the watchdog for writes to the catalog's file.
@@ -188,7 +200,7 @@ impl Machine {
         (Arc::clone(&self.file), self.catalog.clone(), changes, self.applied.clone())
     }
 
-    fn apply(&mut self, entries: Vec<Entry>) -> Vec<Vec<Answer>> {
+    fn apply(&mut self, entries: Vec<Entry>, points: &ComparisonPoints) -> Vec<Vec<Answer>> {
         self.entries += entries.len();
         let mut answers = Vec::with_capacity(entries.len());
         for entry in entries {
@@ -196,7 +208,16 @@ impl Machine {
                 EntryPayload::Blank => Vec::new(),
                 EntryPayload::Normal(proposal) => {
                     let changes = &mut self.changes;
-                    apply_proposal(&mut self.catalog, entry.log_id, &proposal, changes)
+                    let time_before_ms = self.catalog.time_ms();
+                    let answers =
+                        apply_proposal(&mut self.catalog, entry.log_id, &proposal, changes);
+                    points.note_entry(
+                        entry.log_id.index,
+                        &proposal.commands,
+                        time_before_ms,
+                        &self.catalog,
+                    );
+                    answers
                 }
                 EntryPayload::Membership(membership) => {
                     self.applied.membership = Membership::new(Some(entry.log_id), membership);
@@ -209,7 +230,8 @@ impl Machine {
     }
 }
 
-fn apply_proposal(
+/// Applies the commands of a log entry, and returns their answers.
+pub(super) fn apply_proposal(
     catalog: &mut Catalog,
     at: LogId,
     proposal: &Proposal,
@@ -245,7 +267,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let store = Arc::clone(&self.store);
         let work = move || {
             let mut machine = store.machine();
-            let answers = machine.apply(entries);
+            let answers = machine.apply(entries, &store.comparison_points);
             (answers, machine.image())
         };
         let applied = tokio::task::spawn_blocking(work).await.map_err(io::Error::other);

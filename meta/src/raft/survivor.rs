@@ -2,7 +2,7 @@
 
 use std::{io, path::Path};
 
-use hypertide_proto::ids::{ClusterId, Csn};
+use hypertide_proto::{ids::ClusterId, version::ClusterVersion};
 use openraft::EntryPayload;
 
 use super::{
@@ -10,6 +10,7 @@ use super::{
     directory::{Formed, open_log, owner},
     disk_watchdog::DiskWatchdog,
     log_file::FORMED,
+    state_machine::apply_proposal,
 };
 use crate::{
     Error,
@@ -36,7 +37,7 @@ pub fn survivor(dir: &Path) -> Result<(ClusterId, CatalogRemains), Error> {
     if !dir.join(CURRENT).exists() {
         return Err(strange());
     }
-    let log = open_log(dir, id)?;
+    let log = open_log(dir, id, ClusterVersion::CURRENT)?;
     let formed: Formed = log.meta(FORMED).map_err(storage)?.ok_or_else(strange)?;
     let file = CatalogFile::open(dir, DiskWatchdog::default().into()).map_err(storage)?;
     let (mut catalog, applied) = file.load().map_err(storage)?;
@@ -49,11 +50,8 @@ pub fn survivor(dir: &Path) -> Result<(ClusterId, CatalogRemains), Error> {
         for entry in entries {
             index = entry.log_id.index;
             let EntryPayload::Normal(proposal) = entry.payload else { continue };
-            for (position, command) in (0..).zip(&proposal.commands) {
-                let csn = Csn::at(index, position);
-                // The catalog refuses the same commands as before.
-                drop(catalog.apply(command, csn, proposal.time_ms, &mut Changes::default()));
-            }
+            // The catalog refuses the same commands as before.
+            apply_proposal(&mut catalog, entry.log_id, &proposal, &mut Changes::default());
         }
     }
 }

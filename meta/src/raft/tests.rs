@@ -4,7 +4,7 @@ pub(super) mod power;
 
 use std::sync::Arc;
 
-use hypertide_proto::ids::AccessId;
+use hypertide_proto::{ids::AccessId, version::ClusterVersion};
 use openraft::{
     CommittedLeaderId, EntryPayload,
     testing::{StoreBuilder, Suite},
@@ -18,16 +18,17 @@ use super::{
     log_file::LogFile,
     log_store::{LogStore, Write, Writer},
     state_machine::StateMachine,
-    types::{Entry, LogId, StorageError, TypeConfig, Vote, encode},
+    types::{Entry, LogId, StorageError, TypeConfig, Vote},
 };
-use crate::{catalog::Catalog, node::Image};
+use crate::{catalog::Catalog, encoding::encode, node::Image};
 
 struct Builder;
 
 impl StoreBuilder<TypeConfig, LogStore, StateMachine, TempDir> for Builder {
     async fn build(&self) -> Result<(TempDir, LogStore, StateMachine), StorageError> {
         let dir = TempDir::new().expect("a temporary directory");
-        let log = LogStore::open(dir.path(), AccessId(1)).expect("an empty directory opens");
+        let log = LogStore::open(dir.path(), AccessId(1), ClusterVersion::CURRENT)
+            .expect("an empty directory opens");
         let image = Image { applied: 0, catalog: Catalog::default() };
         let images = watch::Sender::new(Arc::new(image));
         let machine = StateMachine::open(dir.path(), images).expect("an empty directory opens");

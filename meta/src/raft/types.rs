@@ -1,15 +1,13 @@
-//! Type parameters for openraft, and serialisation.
+//! Type parameters for openraft.
 
-use std::{
-    io,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering},
 };
 
+use hypertide_proto::version::ClusterVersion;
 use openraft::{BasicNode, declare_raft_types};
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use serde::{Deserialize, Serialize};
 
 use super::snapshot::SnapshotFile;
 use crate::{catalog::Command, node::Answer};
@@ -33,6 +31,7 @@ pub(super) type StorageError = openraft::StorageError<u64>;
 
 /// The commands in one log entry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub(crate) struct Proposal {
     /// The leader's clock: milliseconds since the Unix epoch.
     pub(crate) time_ms: u64,
@@ -44,6 +43,17 @@ pub(crate) struct Proposal {
     /// Set when this process appends the proposal to its log. Not part of the log.
     #[serde(skip)]
     pub(crate) appended: Appended,
+}
+
+impl Proposal {
+    /// Returns the newest cluster version to which one of its commands raises the cluster.
+    pub(super) fn raised_version(&self) -> Option<ClusterVersion> {
+        let raised = self.commands.iter().filter_map(|command| match command {
+            Command::RaiseVersion { to } => Some(*to),
+            _ => None,
+        });
+        raised.max()
+    }
 }
 
 /// Flag that the log sets for the proposer, who holds another clone. All flags are equal, so that equal proposals are.
@@ -67,14 +77,3 @@ impl PartialEq for Appended {
 }
 
 impl Eq for Appended {}
-
-/// Serialises a value for disk or network.
-pub(crate) fn encode<T: Serialize>(value: &T) -> io::Result<Vec<u8>> {
-    rmp_serde::to_vec_named(value).map_err(io::Error::other)
-}
-
-/// Deserialises a value that [`encode`] made.
-pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> io::Result<T> {
-    rmp_serde::from_slice(bytes)
-        .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error.to_string()))
-}

@@ -18,6 +18,7 @@ use hypertide_proto::{
     client::Channels,
     ids::{AccessId, ClusterId},
     schema::TableSchema,
+    version::ClusterVersion,
 };
 use links::Links;
 use tempfile::TempDir;
@@ -32,6 +33,15 @@ const PAUSE: Duration = Duration::from_millis(10);
 
 pub(crate) fn soon() -> Instant {
     Instant::now() + PATIENCE
+}
+
+/// Waits until a condition holds.
+pub(crate) async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
+    let deadline = soon();
+    while !holds().await {
+        assert!(Instant::now() < deadline, "waited in vain: {what}");
+        tokio::time::sleep(PAUSE).await;
+    }
 }
 
 /// Settings as in production, but with faster heartbeats.
@@ -246,6 +256,11 @@ impl Cluster {
             node.meta.shutdown().await;
             node.server.stop().await;
         }
+    }
+
+    /// Sets the version of the program with which nodes start from now on.
+    pub(crate) fn set_program(&mut self, version: ClusterVersion) {
+        self.tuning.program_version = version;
     }
 
     /// Starts a node again at the same address.

@@ -8,6 +8,7 @@ use super::{Column, NAME_BYTES_MAX, SchemaError, TableSchema};
 
 /// Source of the values of a column that clients do not set.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub enum Generated {
     /// `GENERATED … AS IDENTITY`. The default of the column calls the sequence that the column owns.
     Identity {
@@ -20,6 +21,7 @@ pub enum Generated {
 
 /// A CHECK constraint.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct CheckConstraint {
     /// Name of the constraint.
     pub name: String,
@@ -29,6 +31,7 @@ pub struct CheckConstraint {
 
 /// An expression over the columns of one row.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct RowExpression {
     /// SQL text, with the names that the columns had when it was written.
     pub text: String,
@@ -38,6 +41,7 @@ pub struct RowExpression {
 
 /// A column that a stored SQL text reads. The reference stays valid when the column is renamed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct ColumnReference {
     /// Name in the text.
     pub name: String,

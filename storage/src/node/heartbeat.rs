@@ -19,6 +19,7 @@ use futures::future::join_all;
 use hypertide_proto::{
     error::{Code, RpcError},
     ids::{ChunkId, Csn},
+    version::ClusterVersion,
     wire::meta::{self as wire, ChunkCompression, ChunkProgress, HeartbeatReply, HeartbeatRequest},
 };
 use tokio::{net::TcpStream, task::JoinHandle};
@@ -27,7 +28,8 @@ use super::{
     DataNode, Membership, incoming_definitions::IncomingDefinitions, transfers::Transfers,
 };
 use crate::{
-    ChunkReport, ChunkState, ChunkStore, FailedTask, chunk::StoreVersion, tables::Definitions,
+    ChunkReport, ChunkState, ChunkStore, FailedTask, chunk::StoreVersion,
+    store::directory_format::format_of, tables::Definitions,
 };
 
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -112,6 +114,7 @@ fn common(
         incoming_bytes,
         failed_tasks: node.store.failed_tasks().into_iter().take(TASKS_MAX).map(failed).collect(),
         revocations_version: 0,
+        program_version: ClusterVersion::CURRENT.0,
     }
 }
 
@@ -141,6 +144,10 @@ async fn beat(
     let reply = send(node, address, request).await;
     let reply =
         reply.inspect_err(|error| tracing::debug!("heartbeat to {address} failed: {error}"))?;
+    // After `Stale` this node registers again, and stops with the refusal.
+    let supported =
+        ClusterVersion(reply.cluster_version).admit_node("this data node", ClusterVersion::CURRENT);
+    supported.map_err(|refusal| RpcError::new(Code::Stale, refusal))?;
     (told.reported, told.unacknowledged) = ((!reply.resync).then_some(version), 0);
     if let Some(revoked) = &reply.revoked {
         node.learn_revoked(revoked)?;
@@ -194,7 +201,9 @@ async fn take_replies(
     incoming: &mut IncomingDefinitions,
 ) -> (BTreeSet<ChunkId>, Csn) {
     let (mut dropped, mut at) = (BTreeSet::new(), Csn(0));
+    let mut version = ClusterVersion::UNVERSIONED;
     for reply in replies {
+        version = version.max(ClusterVersion(reply.cluster_version));
         if let Some(definitions) = reply.definitions.and_then(|piece| incoming.add(&piece)) {
             keep(node, definitions).await;
         }
@@ -204,7 +213,7 @@ async fn take_replies(
         }
         dropped.extend(reply.dropped.into_iter().map(ChunkId));
     }
-    save_cluster(node).await;
+    save_cluster(node, version).await;
     dropped.retain(|chunk| !node.store.report(&[*chunk]).is_empty());
     (dropped, at)
 }
@@ -289,18 +298,20 @@ async fn keep(node: &DataNode, definitions: Definitions) {
     }
 }
 
-/// Saves the addresses of the access nodes and the removed nodes for the next start.
-async fn save_cluster(node: &DataNode) {
+/// Saves the addresses of the access nodes, the removed nodes and the format of the cluster version for the next start.
+async fn save_cluster(node: &DataNode, version: ClusterVersion) {
     let mut identity = node.store.identity();
     let mut addresses = node.access.addresses();
     addresses.sort_unstable();
     let mut saved = identity.access.clone();
     saved.sort_unstable();
     let revoked = node.revoked();
-    if saved != addresses || identity.revoked != revoked {
+    let format = identity.format.max(format_of(version));
+    if saved != addresses || identity.revoked != revoked || identity.format != format {
+        identity.format = format;
         (identity.access, identity.revoked) = (addresses, revoked);
         if let Err(error) = node.save(identity).await {
-            tracing::warn!("cannot save the members of the cluster: {error}");
+            tracing::warn!("cannot save the members and the version of the cluster: {error}");
         }
     }
 }

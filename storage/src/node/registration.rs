@@ -15,12 +15,14 @@ use futures::future::join_all;
 use hypertide_proto::{
     error::{Code, RpcError},
     ids::{ChunkId, ClusterId, Csn, Rid},
+    version::ClusterVersion,
     wire,
 };
 
 use super::{AccessClient, DataNode, RETRY_PAUSE, heartbeat};
 use crate::{
     Error,
+    store::directory_format::format_of,
     tables::{Identity, Member},
 };
 
@@ -40,6 +42,9 @@ impl DataNode {
         let identity = self.store.identity();
         let member = identity.member.as_ref();
         let reply = self.ask_to_register(&identity, name).await?;
+        let version = ClusterVersion(reply.cluster_version);
+        version.admit_node("an access node", ClusterVersion(reply.program_version))?;
+        version.admit_node("this data node", ClusterVersion::CURRENT)?;
         let cluster = wire::cluster(&reply.cluster)?;
         let rid: Rid = wire::required(reply.rid, "rid")?.into();
         if let Some(expected) = adopter.or(member.map(|member| member.cluster)) {
@@ -63,6 +68,7 @@ impl DataNode {
         self.access.learn(access);
         let member = Some(Member { cluster, rid, name: reply.name });
         let identity = Identity {
+            format: identity.format.max(format_of(version)),
             member,
             access: self.access.addresses(),
             revoked: self.revoked(),
@@ -84,6 +90,7 @@ impl DataNode {
             rid: member.map(|member| member.rid.into()),
             rpc: self.addresses.0.clone(),
             http: self.addresses.1.clone(),
+            program_version: ClusterVersion::CURRENT.0,
             progress: self.store.report(&[]).iter().map(heartbeat::progress).collect(),
             damaged: self.store.damaged().into_iter().map(|chunk| chunk.0).collect(),
         };

@@ -10,7 +10,10 @@ use std::{
     },
 };
 
-use hypertide_proto::ids::{ChunkId, Csn, DiskId};
+use hypertide_proto::{
+    ids::{ChunkId, Csn, DiskId},
+    version::ClusterVersion,
+};
 use redb::{
     Database, ReadTransaction, ReadableDatabase, ReadableTable, TableError, WriteTransaction,
 };
@@ -20,11 +23,12 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::held::Held;
 use super::{
     contain::contain,
+    directory_format,
     disk::{Disk, OpenError, OpenOptionsRedb, failed, open_database, sync_dir},
 };
 use crate::{
     Error,
-    tables::{self, Definitions, FORMAT, Identity, Manifest, Revoked},
+    tables::{self, Definitions, Identity, Manifest, Revoked},
 };
 
 const NAME: &str = "node.redb";
@@ -68,6 +72,7 @@ impl NodeFile {
     /// A new file gets its final name only in [`NodeFile::settle`]. Until then the directory holds no data, and an
     /// interrupted first start begins again.
     pub(crate) fn open(disk: &dyn Disk, dir: &Path) -> Result<Self, Error> {
+        directory_format::check_note(disk, dir)?;
         let known = dir.join(NAME);
         let settled = disk.size(&known).map_err(failed("look for node.redb"))?.is_some();
         let path = dir.join(if settled { NAME } else { NAME_NEW });
@@ -91,9 +96,10 @@ impl NodeFile {
         if settled && identity.is_none() {
             return Err(refusal(dir, OpenError::Damaged("it holds no identity".into())));
         }
+        let format = directory_format::format_of(ClusterVersion::UNVERSIONED);
         let fresh = identity.is_none();
         let identity = identity.unwrap_or_else(|| Identity {
-            format: FORMAT,
+            format,
             disk: DiskId(disk.draw_id()),
             member: None,
             access: Vec::new(),
@@ -108,9 +114,9 @@ impl NodeFile {
             definitions: Mutex::new(definitions),
             settled,
         };
-        if fresh || identity.format < FORMAT {
+        if fresh || identity.format < format {
             // Before anything is written in this format, programs that cannot read it must refuse the directory.
-            node.save_identity(Identity { format: FORMAT, ..identity })?;
+            node.save_identity(Identity { format, ..identity })?;
         }
         Ok(node)
     }
@@ -390,8 +396,7 @@ fn read_identity(dir: &Path, value: &[u8]) -> Result<Identity, Error> {
     let body = tables::unframe(tables::IDENTITY_KEY, value).ok_or_else(wrong)?;
     // A later format may differ in everything but its first field.
     let format = tables::format_of(body).ok_or_else(wrong)?;
-    tables::check_format(format)
-        .map_err(|what| Error::Identity(format!("data directory {}: {what}", dir.display())))?;
+    directory_format::check_format(dir, format)?;
     rmp_serde::from_slice(body).map_err(|_| wrong())
 }
 

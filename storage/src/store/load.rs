@@ -69,7 +69,7 @@ pub(super) fn read_header(
     let Some((body, format)) = body.and_then(|body| Some((body, tables::format_of(body)?))) else {
         return Ok(Err(wrong()));
     };
-    if let Err(what) = tables::check_format(format) {
+    if let Err(what) = tables::check_format(format, tables::FORMAT) {
         return Ok(Err(Error::Unsupported { chunk, what: format!("its file has an {what}") }));
     }
     Ok(rmp_serde::from_slice(body).map_err(|_| wrong()))

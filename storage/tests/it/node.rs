@@ -11,6 +11,7 @@ use hypertide_proto::{
     error::{Code, RpcError},
     ids::{AccessId, CertificateId, ClusterId, Incarnation, Rid},
     tls::Holder,
+    version::{ClusterVersion, UPGRADE_ADVICE},
     wire::{
         meta::{Definitions, HeartbeatRequest, Revocations},
         storage::{AdoptRequest, ChunksRequest, DecideRequest},
@@ -484,5 +485,48 @@ async fn a_dropped_chunk_stays_while_a_part_of_it_is_pending() {
         assert!(Instant::now() < deadline, "the chunk is not dropped");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
+    node.shutdown().await;
+}
+
+#[tokio::test]
+async fn the_format_follows_the_cluster_version_and_a_newer_one_stops_the_node() {
+    let dir = tempfile::tempdir().unwrap();
+    let access = access_node().await;
+    let (node, _) = data_node(dir.path(), "", &[&access]).await;
+    let reports = |beat: &HeartbeatRequest| beat.program_version == ClusterVersion::CURRENT.0;
+    access.until("it reports", |script| script.heartbeats.get(1).is_some_and(reports)).await;
+    let format = || std::fs::read_to_string(dir.path().join("FORMAT")).ok();
+    assert_eq!(format(), None, "an older program can still return");
+    access.with(|script| script.cluster_version = ClusterVersion(1));
+    access.until("the format rises", |_| format().as_deref() == Some("format 7\n")).await;
+    access.with(|script| script.cluster_version = ClusterVersion::CURRENT.next());
+    let reason = tokio::time::timeout(PATIENCE, node.failed()).await.unwrap().to_string();
+    assert!(
+        reason.contains("this data node supports") && reason.ends_with(UPGRADE_ADVICE),
+        "{reason}"
+    );
+    assert_eq!(format().as_deref(), Some("format 7\n"));
+    node.shutdown().await;
+
+    std::fs::write(dir.path().join("FORMAT"), "format 99\n").unwrap();
+    let files =
+        || ["node.redb", "journal.redb"].map(|name| std::fs::read(dir.path().join(name)).unwrap());
+    let before = files();
+    let refusal = hypertide_storage::ChunkStore::open(config(dir.path())).unwrap_err().to_string();
+    assert!(refusal.contains("version 99") && refusal.ends_with(UPGRADE_ADVICE), "{refusal}");
+    assert!(files() == before, "the directory was changed");
+}
+
+#[tokio::test]
+async fn a_node_does_not_serve_an_access_node_without_a_version() {
+    let dir = tempfile::tempdir().unwrap();
+    let access = access_node().await;
+    access.with(|script| script.is_unversioned = true);
+    let (node, _) = data_node(dir.path(), "", &[&access]).await;
+    let refusal = node.ready().await.unwrap_err().to_string();
+    assert!(
+        refusal.contains("an access node runs a release without cluster versions"),
+        "{refusal}"
+    );
     node.shutdown().await;
 }

@@ -45,6 +45,7 @@ impl fmt::Display for RoleId {
 
 /// An account.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Role {
     /// Id.
     pub id: RoleId,
@@ -121,6 +122,7 @@ impl fmt::Display for Role {
 
 /// A privilege that holds for all tables or for the whole cluster. SQL grants it as membership in a predefined role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub enum Privilege {
     /// Reads all tables.
     ReadAllData,
@@ -191,6 +193,7 @@ impl fmt::Debug for Verifier {
 
 /// A change of a role.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub enum RoleChange {
     /// Makes the role a superuser, or an ordinary role.
     Superuser(bool),

@@ -31,6 +31,7 @@ impl fmt::Display for Digest {
 
 /// A token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Token {
     /// End of its validity: milliseconds of log time.
     pub expires_ms: u64,

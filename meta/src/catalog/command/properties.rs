@@ -2,11 +2,12 @@
 
 use std::slice;
 
-use hypertide_proto::ids::TableId;
+use hypertide_proto::{ids::TableId, version::ClusterVersion};
 
 use super::Command;
 use crate::catalog::{RelationChange, SequenceMove, StagedChange, TableChange};
 
+const UNVERSIONED: ClusterVersion = ClusterVersion::UNVERSIONED;
 /// Estimated size in the log of a command without lists, and of a column or a part of a commit, in bytes.
 const ITEM_BYTES: usize = 256;
 /// Maximum size of a number in the log, in bytes.
@@ -15,6 +16,8 @@ const NUMBER_BYTES: usize = 9;
 /// The properties of a command that the log and transaction blocks need to know.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CommandProperties<'a> {
+    /// The first cluster version that has the command with all the fields and types that it uses.
+    pub(crate) since: ClusterVersion,
     /// True if a transaction block stages it until COMMIT; false if it takes effect at once, whatever follows.
     pub(crate) is_staged: bool,
     /// The tables on which it relies in a transaction block.
@@ -49,59 +52,65 @@ impl Command {
     #[expect(clippy::too_many_lines, reason = "a line or two for each command")]
     pub(crate) fn properties(&self) -> CommandProperties<'_> {
         use TableEffect::{Alters, Constrains, Converts, Empties, Uses, UsesColumns};
-        let staged = CommandProperties { is_staged: true, ..CommandProperties::IMMEDIATE };
-        let immediate = CommandProperties::IMMEDIATE;
-        let repeatable = CommandProperties { is_repeatable: true, ..immediate };
         match self {
             Self::CreateTable { columns, .. } => {
-                staged.add_bytes(ITEM_BYTES * columns.columns.len())
+                staged(UNVERSIONED).add_bytes(ITEM_BYTES * columns.columns.len())
             }
-            Self::CreateHypertable { table, .. } => staged.on_table(table, Converts),
+            Self::CreateHypertable { table, .. } => staged(UNVERSIONED).on_table(table, Converts),
             Self::AlterTable { table, changes } => {
-                let constrains = changes.iter().any(TableChange::adds_constraint);
-                staged.on_table(table, if constrains { Constrains } else { Alters })
+                let changes = changes.iter().map(TableChange::properties);
+                let since = changes.clone().map(|change| change.since).fold(UNVERSIONED, Ord::max);
+                let constrains = changes.into_iter().any(|change| change.effect == Constrains);
+                staged(since).on_table(table, if constrains { Constrains } else { Alters })
             }
-            Self::DropTables { tables } => CommandProperties { tables, effect: Uses, ..staged },
+            Self::DropTables { tables } => {
+                CommandProperties { tables, effect: Uses, ..staged(UNVERSIONED) }
+            }
             Self::TruncateTables { tables } => {
-                CommandProperties { tables, effect: Empties, ..staged }
+                CommandProperties { tables, effect: Empties, ..staged(UNVERSIONED) }
             }
-            Self::ChangeRelation(change) => staged.add_bytes(change.text_bytes()),
+            Self::ChangeRelation(change) => change.properties(),
             Self::DropChunks { table, chunks } => {
-                staged.on_table(table, Uses).add_bytes(NUMBER_BYTES * chunks.len())
+                staged(UNVERSIONED).on_table(table, Uses).add_bytes(NUMBER_BYTES * chunks.len())
             }
-            Self::SetCompression { table, .. } => staged.on_table(table, UsesColumns),
+            Self::SetCompression { table, .. } => staged(UNVERSIONED).on_table(table, UsesColumns),
             Self::AttachDataNode { table, .. }
             | Self::DetachDataNode { table: Some(table), .. }
             | Self::SetReplicationFactor { table, .. }
             | Self::SetMinInSync { table, .. }
-            | Self::AddJob { table, .. } => staged.on_table(table, Uses),
+            | Self::AddJob { table, .. } => staged(UNVERSIONED).on_table(table, Uses),
             Self::RemoveJob { .. }
             | Self::CreateRole { .. }
             | Self::AlterRole { .. }
             | Self::DropRole { .. }
             | Self::ReassignOwned { .. }
-            | Self::GrantPrivileges { .. } => staged,
+            | Self::GrantPrivileges { .. } => staged(UNVERSIONED),
             Self::EnsureChunks { table, points } => {
                 let bytes = points.iter().map(|point| 8 + NUMBER_BYTES * point.len()).sum();
-                repeatable.on_table(table, Uses).add_bytes(bytes)
+                repeatable(UNVERSIONED).on_table(table, Uses).add_bytes(bytes)
             }
-            Self::Commit(record) => repeatable.add_bytes(ITEM_BYTES * record.parts.len()),
+            Self::Commit(record) => {
+                repeatable(UNVERSIONED).add_bytes(ITEM_BYTES * record.parts.len())
+            }
+            // The version of each change was checked when it was staged.
             Self::CommitStaged(commit) => {
                 let changes: usize = commit.changes.iter().map(StagedChange::bytes).sum();
-                repeatable.add_bytes(ITEM_BYTES * commit.record.parts.len() + changes)
+                repeatable(UNVERSIONED).add_bytes(ITEM_BYTES * commit.record.parts.len() + changes)
             }
             Self::Progress { applied, .. } => {
-                repeatable.add_bytes(2 * NUMBER_BYTES * applied.len())
+                repeatable(UNVERSIONED).add_bytes(2 * NUMBER_BYTES * applied.len())
             }
+            // Versions rise one at a time, so that every conversion runs.
+            Self::RaiseVersion { to } => repeatable(ClusterVersion(to.0.saturating_sub(1))),
             // A repetition only leaves a gap in the ids or values.
             Self::ReserveIds { .. } | Self::MoveSequence { how: SequenceMove::Take(_), .. } => {
-                repeatable
+                repeatable(UNVERSIONED)
             }
             Self::Abort { .. }
             | Self::BlockNewChunks(_)
             | Self::SetFirstPassword { .. }
             | Self::AddToken { .. }
-            | Self::UseToken { .. } => repeatable,
+            | Self::UseToken { .. } => repeatable(UNVERSIONED),
             Self::MoveSequence { how: SequenceMove::Set(_), .. }
             | Self::DetachDataNode { table: None, .. }
             | Self::RegisterAccess { .. }
@@ -127,7 +136,7 @@ impl Command {
             | Self::RunJob { .. }
             | Self::CancelOrder { .. }
             | Self::OrderCopy(_)
-            | Self::SetRebalancing(_) => immediate,
+            | Self::SetRebalancing(_) => immediate(UNVERSIONED),
         }
     }
 
@@ -145,15 +154,27 @@ impl Command {
     }
 }
 
-impl<'a> CommandProperties<'a> {
-    const IMMEDIATE: Self = Self {
+/// Returns the properties of a command that takes effect at once, and is not sent again after an unknown outcome.
+fn immediate(since: ClusterVersion) -> CommandProperties<'static> {
+    CommandProperties {
+        since,
         is_staged: false,
         tables: &[],
         effect: TableEffect::Uses,
         is_repeatable: false,
         bytes: ITEM_BYTES,
-    };
+    }
+}
 
+fn repeatable(since: ClusterVersion) -> CommandProperties<'static> {
+    CommandProperties { is_repeatable: true, ..immediate(since) }
+}
+
+fn staged(since: ClusterVersion) -> CommandProperties<'static> {
+    CommandProperties { is_staged: true, ..immediate(since) }
+}
+
+impl<'a> CommandProperties<'a> {
     fn on_table(self, table: &'a TableId, effect: TableEffect) -> Self {
         Self { tables: slice::from_ref(table), effect, ..self }
     }
@@ -184,31 +205,35 @@ impl TableEffect {
 }
 
 impl TableChange {
-    fn adds_constraint(&self) -> bool {
-        match self {
-            Self::AddKey { .. } | Self::AddCheck { .. } => true,
-            Self::SetNullable { nullable, .. } => !nullable,
-            Self::AddColumn { .. }
+    fn properties(&self) -> CommandProperties<'static> {
+        let (since, effect) = match self {
+            Self::AddKey { .. }
+            | Self::AddCheck { .. }
+            | Self::SetNullable { nullable: false, .. } => (UNVERSIONED, TableEffect::Constrains),
+            Self::SetNullable { nullable: true, .. }
+            | Self::AddColumn { .. }
             | Self::DropColumn { .. }
             | Self::RenameColumn { .. }
             | Self::Rename { .. }
             | Self::SetDefault { .. }
-            | Self::DropConstraint { .. } => false,
-        }
+            | Self::DropConstraint { .. } => (UNVERSIONED, TableEffect::Alters),
+        };
+        CommandProperties { effect, ..staged(since) }
     }
 }
 
 impl RelationChange {
-    /// Returns the size of the change's SQL text or comment, in bytes.
-    fn text_bytes(&self) -> usize {
+    fn properties(&self) -> CommandProperties<'static> {
         match self {
-            Self::CreateView { query, .. } => query.text.len(),
-            Self::SetComment { text, .. } => text.as_ref().map_or(0, String::len),
+            Self::CreateView { query, .. } => staged(UNVERSIONED).add_bytes(query.text.len()),
+            Self::SetComment { text, .. } => {
+                staged(UNVERSIONED).add_bytes(text.as_ref().map_or(0, String::len))
+            }
             Self::RenameView { .. }
             | Self::DropViews(_)
             | Self::CreateSequence { .. }
             | Self::AlterSequence { .. }
-            | Self::DropSequences(_) => 0,
+            | Self::DropSequences(_) => staged(UNVERSIONED),
         }
     }
 }

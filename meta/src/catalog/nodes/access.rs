@@ -9,6 +9,7 @@ use crate::catalog::{Catalog, Outcome, Reject, RowKey, apply::Step};
 
 /// An access node as the catalog records it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct AccessNode {
     /// Its Raft id.
     pub id: AccessId,

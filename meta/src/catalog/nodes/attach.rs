@@ -22,6 +22,7 @@ use crate::placement;
 
 /// A notice for the operator about a command that succeeded.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Notice {
     /// True for a warning: something is worse than before.
     pub warning: bool,
@@ -37,6 +38,7 @@ impl fmt::Display for Notice {
 
 /// Options for detaching or deleting a data node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Detach {
     /// True to accept a node that is not attached instead of refusing the command.
     pub if_attached: bool,

@@ -15,6 +15,7 @@ use crate::catalog::{
 
 /// A request to block or allow new chunks on a data node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Block {
     /// The node.
     pub node: NodeId,

@@ -12,6 +12,7 @@ use crate::catalog::{Catalog, Outcome, Reject, RowKey, apply::Step};
 
 /// A data node as the catalog records it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct DataNode {
     /// The node and the incarnation of its disk.
     pub rid: Rid,
@@ -63,6 +64,7 @@ impl DataNode {
 
 /// The state of a data node as the leader's failure detector sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub enum Health {
     /// The node reports regularly.
     Up,
@@ -74,6 +76,7 @@ pub enum Health {
 
 /// The ability of a data node's disk to take rows. Reads use the node in every state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub enum DiskState {
     /// The disk takes rows.
     #[default]

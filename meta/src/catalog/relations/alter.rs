@@ -21,6 +21,7 @@ use crate::catalog::{
 
 /// A change of a table.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub enum TableChange {
     /// Adds a column at the end. Existing rows have the value [`Column::older`] in it.
     AddColumn {

@@ -17,6 +17,7 @@ use crate::catalog::{Catalog, Chunk, Hypertable, Outcome, Reject, Table, apply::
 ///
 /// - No column occurs twice in the two lists.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Compression {
     /// Columns that group the rows: rows with equal values are stored together.
     pub segment_by: Vec<String>,
@@ -28,6 +29,7 @@ pub struct Compression {
 
 /// A column of a sort order.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct OrderBy {
     /// The column.
     pub column: String,
@@ -39,6 +41,7 @@ pub struct OrderBy {
 
 /// Result of compressing a chunk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Compressed {
     /// The last commit that is compressed. Rows of later commits are stored separately.
     pub csn: Csn,
@@ -52,6 +55,7 @@ pub struct Compressed {
 
 /// A request to compress or decompress a chunk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Asked {
     /// Every replica is to compress all commits up to this one; `None` to decompress.
     pub up_to: Option<Csn>,

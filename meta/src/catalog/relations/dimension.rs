@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 /// A partitioning column and the rule that slices it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Dimension {
     /// Id; never reused.
     pub id: DimensionId,
@@ -22,6 +23,7 @@ pub struct Dimension {
 
 /// The rule by which a dimension is sliced.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub enum Rule {
     /// Time slices of width `interval`, aligned to the epoch. Their unit is described in [`hypertide_proto::time`].
     Time {

@@ -31,6 +31,7 @@ const FACTOR_OF_TWO_IN_SYNC: u16 = 3;
 /// - `replication_factor >= 1`, and `min_in_sync` is between 1 and the replication factor.
 /// - `data_nodes` is sorted, has no duplicates, and is not empty. It and all buckets name existing nodes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Hypertable {
     /// True if it was created as a distributed hypertable. This affects only names, since every hypertable is
     /// distributed.

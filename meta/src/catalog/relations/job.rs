@@ -24,6 +24,7 @@ const MICROS_PER_MS: i64 = 1000;
 
 /// An interval as in SQL. Months and days have no fixed length in microseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Span {
     /// Months.
     pub months: i32,
@@ -35,6 +36,7 @@ pub struct Span {
 
 /// The action of a job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub enum Policy {
     /// Drops chunks whose whole time range is older than this.
     Retention {
@@ -50,6 +52,7 @@ pub enum Policy {
 
 /// The schedule of a job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Schedule {
     /// Time from one start to the next, in milliseconds.
     pub every_ms: u64,
@@ -59,6 +62,7 @@ pub struct Schedule {
 
 /// A policy with its schedule and statistics.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Job {
     /// Id; never reused.
     pub id: JobId,

@@ -15,6 +15,7 @@ use crate::catalog::{Catalog, Outcome, Reject, RowKey, apply::Step};
 /// - Its options are [valid](SequenceOptions::check), and its position lies between their bounds.
 /// - The column that owns it exists.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Sequence {
     /// Id; never reused.
     pub id: TableId,
@@ -30,6 +31,7 @@ pub struct Sequence {
 
 /// The options of CREATE SEQUENCE.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct SequenceOptions {
     /// One of the integer types.
     pub data_type: ColumnType,
@@ -49,6 +51,7 @@ pub struct SequenceOptions {
 
 /// The column that owns a sequence.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct OwningColumn {
     /// Its table.
     pub table: TableId,
@@ -58,6 +61,7 @@ pub struct OwningColumn {
 
 /// The state of a sequence, as `setval` sets it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct SequencePosition {
     /// The value that was returned last; unless `is_called`, the next one.
     pub last_value: i64,
@@ -67,6 +71,7 @@ pub struct SequencePosition {
 
 /// A change of the position of a sequence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub enum SequenceMove {
     /// Takes this many values, or fewer if the sequence reaches its bound, but at least one.
     Take(u64),

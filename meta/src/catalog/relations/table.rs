@@ -15,6 +15,7 @@ pub const DEFAULT_SCHEMA: &str = "public";
 
 /// A table.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Table {
     /// Id; never reused.
     pub id: TableId,
@@ -41,6 +42,7 @@ pub struct Table {
 /// The two kinds of tables.
 #[expect(clippy::large_enum_variant, reason = "one a table, and nearly every table is cut")]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub enum TableKind {
     /// A reference table: one chunk with a replica on every data node.
     Reference,

@@ -11,6 +11,7 @@ use crate::catalog::{Catalog, Reject, apply::Step};
 /// - The relations and columns that it reads exist.
 /// - It does not read itself, not even through other views.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct View {
     /// Id; never reused.
     pub id: TableId,
@@ -22,6 +23,7 @@ pub struct View {
 
 /// The query of a view.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct ViewQuery {
     /// SQL text. It names each relation with its schema, as it was called when the view was defined.
     pub text: String,
@@ -33,6 +35,7 @@ pub struct ViewQuery {
 
 /// A column of a view.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct ViewColumn {
     /// Name, unique within the view.
     pub name: String,
@@ -44,6 +47,7 @@ pub struct ViewColumn {
 
 /// A relation that a view reads.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct ViewSource {
     /// The relation.
     pub relation: TableId,

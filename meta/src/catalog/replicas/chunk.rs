@@ -22,6 +22,7 @@ use crate::catalog::{
 ///   generations differ.
 /// - Time slices of one table are equal or disjoint.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Chunk {
     /// Id; never reused.
     pub id: ChunkId,
@@ -63,6 +64,7 @@ pub struct Chunk {
 /// A replica that is catching up. Every commit since its start needs its acknowledgement, so once it has all commits up
 /// to `csn`, it has everything.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Joiner {
     /// The replica.
     pub rid: Rid,
@@ -74,6 +76,7 @@ pub struct Joiner {
 
 /// A position in a chunk's commits, up to which a replica proves to hold everything durably.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Held {
     /// The chunk.
     pub chunk: ChunkId,
@@ -85,6 +88,7 @@ pub struct Held {
 
 /// The state of a chunk, which determines the writes that it accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub enum ChunkState {
     /// The chunk accepts rows.
     Open,

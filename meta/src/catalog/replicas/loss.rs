@@ -25,6 +25,7 @@ use crate::catalog::{
 
 /// A range of lost commits of a chunk: after the first CSN, up to and including the second.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Loss {
     /// The last commit before the loss.
     pub after: Csn,

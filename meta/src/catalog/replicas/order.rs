@@ -15,6 +15,7 @@ const BYTES_PER_SECOND: u64 = 100 << 20;
 
 /// An operator's order to copy or move a chunk to a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Order {
     /// Name by which the operation can be queried and cancelled.
     pub operation: String,
@@ -30,6 +31,7 @@ pub struct Order {
 
 /// Options of rebalancing.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Rebalancing {
     /// True if the leader moves chunks to balance the nodes. Repairs do not depend on it.
     pub enabled: bool,

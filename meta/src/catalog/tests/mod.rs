@@ -10,6 +10,7 @@ mod replicas;
 mod roles;
 mod script;
 mod staged;
+mod versions;
 
 use std::collections::BTreeMap;
 

@@ -13,11 +13,12 @@ use proptest::{collection::vec, prelude::*};
 use serde::Serialize;
 
 use super::script::{Answer, key_value};
-use crate::catalog::{
-    Catalog, Changes, Command, Digest, Outcome, Privilege, Rebalancing, RoleChange, RowKey,
-    SUPERUSER, Verifier,
-    row::{decode, encode},
-    transactions::retention::SETTLED_KEPT_MS,
+use crate::{
+    catalog::{
+        Catalog, Changes, Command, Digest, Outcome, Privilege, Rebalancing, RoleChange, RowKey,
+        SUPERUSER, Verifier, row::encode, transactions::retention::SETTLED_KEPT_MS,
+    },
+    encoding::decode,
 };
 
 /// Returns the verifier of a password.

@@ -28,6 +28,7 @@ const RESERVED_MAX: u64 = 1_000_000;
 
 /// The ids assigned last, one of each kind that DDL assigns.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct LastIds {
     table: TableId,
     dimension: DimensionId,
@@ -37,6 +38,7 @@ pub struct LastIds {
 
 /// Numbers of ids to reserve.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct IdCounts {
     /// Ids of tables.
     pub tables: u64,
@@ -50,6 +52,7 @@ pub struct IdCounts {
 
 /// A change of an open transaction block, as the commit repeats it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct StagedChange {
     /// The ids assigned last before the change; its objects get the following, reserved ones.
     ids: LastIds,
@@ -60,6 +63,7 @@ pub struct StagedChange {
 
 /// The kinds of staged changes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 enum StagedAction {
     /// Runs a DDL command.
     Run(Box<Command>),
@@ -78,6 +82,7 @@ enum StagedAction {
 
 /// The state of a table that a staged change relies on.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 struct Expected {
     table: TableId,
     /// Name of the table, for the refusal.
@@ -90,6 +95,7 @@ struct Expected {
 
 /// A commit record with the table changes of its transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct StagedCommit {
     /// The transaction that reserved the ids.
     pub owner: TxnId,

@@ -12,6 +12,7 @@ use crate::catalog::{Catalog, Reject};
 
 /// The decision about a transaction, kept until every replica has applied it durably.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Decided {
     /// The outcome.
     pub fate: Fate,
@@ -21,6 +22,7 @@ pub struct Decided {
 
 /// A write id that was used.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Write {
     /// CSN of the commit.
     pub csn: Csn,
@@ -41,6 +43,7 @@ impl Write {
 
 /// Durable progress of the replicas of a chunk.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Tail {
     /// The last report of each member and of each replica that left complete. A replica without an entry has reported
     /// nothing.

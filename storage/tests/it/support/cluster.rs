@@ -11,6 +11,7 @@ use hypertide_proto::{
     client::Channels,
     error::{Code, RpcError},
     ids::{ClusterId, Incarnation, NodeId, Rid},
+    version::ClusterVersion,
     wire::{
         self,
         meta::{
@@ -52,6 +53,9 @@ pub struct Script {
     pub revoked: Option<Revocations>,
     /// True to refuse every call, as for a revoked certificate.
     pub denies: bool,
+    pub cluster_version: ClusterVersion,
+    /// True to send no version, as the oldest releases do.
+    pub is_unversioned: bool,
     /// Registered disks. Node ids start at 3.
     pub rids: BTreeMap<Vec<u8>, Rid>,
 }
@@ -160,8 +164,10 @@ impl Meta for Access {
                 name,
                 access,
                 csn: 100,
+                program_version: if script.is_unversioned { 0 } else { u32::MAX },
                 kept: script.kept.clone(),
                 revoked: script.revoked.clone(),
+                cluster_version: script.cluster_version.0,
             }))
         })
     }
@@ -187,6 +193,7 @@ impl Meta for Access {
                 dropped_csn: 1_000,
                 definitions: script.definitions.clone(),
                 revoked: script.revoked.clone(),
+                cluster_version: script.cluster_version.0,
             }))
         })
     }

@@ -1,0 +1,67 @@
+//! The cluster version in the catalog, and rows of newer programs.
+
+use hypertide_proto::{ids::TableId, schema::TableSchema, version::ClusterVersion};
+use serde_json::{Value, json};
+
+use super::Kept;
+use crate::{
+    catalog::{Catalog, Command, RowKey, TableChange},
+    encoding::{decode, encode, is_from_newer_program},
+};
+
+fn raise(to: u32) -> Command {
+    Command::RaiseVersion { to: ClusterVersion(to) }
+}
+
+fn stored_counters(catalog: &Catalog) -> Value {
+    decode(&catalog.row(&RowKey::Counters).expect("every catalog has it")).expect("it is a map")
+}
+
+#[test]
+fn the_version_rises_one_step_at_a_time_and_never_falls() {
+    let mut kept = Kept::default();
+    assert_eq!(stored_counters(&kept.catalog).get("cluster_version"), None);
+    kept.apply(&raise(2)).expect_err("it skips a version");
+    for (to, expected) in [(1, 1), (1, 1), (2, 2), (1, 2)] {
+        kept.apply(&raise(to)).expect("it is the next or an earlier one");
+        assert_eq!(kept.catalog.cluster_version(), ClusterVersion(expected));
+    }
+    let rebuilt = Catalog::from_definitions(&kept.catalog.definitions()).expect("they are whole");
+    assert_eq!(rebuilt.cluster_version(), ClusterVersion(2));
+}
+
+#[test]
+fn catalogs_of_both_unversioned_releases_are_equal_when_they_are_first_compared() {
+    let mut one = Kept::default();
+    let create = Command::CreateTable {
+        schema: "public".to_owned(),
+        name: "t".to_owned(),
+        owner: "ann".to_owned(),
+        columns: TableSchema::default(),
+        if_not_exists: false,
+    };
+    one.apply(&create).expect("a new name");
+    let changes = vec![TableChange::Rename { to: "u".to_owned() }];
+    one.apply(&Command::AlterTable { table: TableId(1), changes }).expect("a new name");
+    let mut other = one.clone();
+    other.catalog.tables[&TableId(1)].oldest += 1;
+    other.rows = other.catalog.rows().collect();
+    assert_ne!(one.catalog.hash_rows(), other.catalog.hash_rows());
+    for kept in [&mut one, &mut other] {
+        kept.apply(&raise(1)).expect("it is the next");
+    }
+    assert_eq!(one.catalog.hash_rows(), other.catalog.hash_rows());
+}
+
+#[test]
+fn rows_of_a_newer_program_are_refused_and_not_taken_for_corrupt() {
+    let refusal = |key: Vec<u8>, value: Vec<u8>| {
+        Catalog::from_rows([(key, value)]).expect_err("it is refused")
+    };
+    let mut counters = stored_counters(&Catalog::default());
+    counters["shards"] = json!(4);
+    let field = refusal(RowKey::Counters.to_bytes(), encode(&counters).expect("it is plain"));
+    assert!(is_from_newer_program(&field) && field.to_string().contains("`shards`"), "{field}");
+    assert!(is_from_newer_program(&refusal(vec![200, 1], Vec::new())));
+    assert!(!is_from_newer_program(&refusal(RowKey::Counters.to_bytes(), vec![0x8f])));
+}

@@ -1,0 +1,78 @@
+//! The cluster version: the number of the commands, rules and formats that all nodes of a cluster understand.
+//!
+//! A program supports every version up to [`ClusterVersion::CURRENT`], and behaves as the version in the catalog says.
+//! That one rises when all nodes report a newer program, and never falls. So programs can mix, and a node can return to
+//! its earlier program, until the last node is upgraded.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use crate::error::{Code, RpcError};
+
+/// The advice that ends every refusal of a program that is too old.
+pub const UPGRADE_ADVICE: &str =
+    "start the node with the newest release of hypertide that has run in its cluster";
+
+/// A cluster version.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct ClusterVersion(pub u32);
+
+impl ClusterVersion {
+    /// The commands and formats of the programs that send no version. These programs drop unknown fields silently, so
+    /// their data is read, but their nodes are refused.
+    pub const UNVERSIONED: Self = Self(0);
+    /// The catalog and the directories record the version, and access nodes compare their catalogs.
+    pub const COMPARED_CATALOGS: Self = Self(1);
+    /// The newest version that this program supports.
+    pub const CURRENT: Self = Self::COMPARED_CATALOGS;
+
+    /// Returns the version after this one.
+    #[must_use]
+    pub const fn next(self) -> Self {
+        Self(self.0 + 1)
+    }
+
+    /// Returns true for [`Self::UNVERSIONED`].
+    #[must_use]
+    pub fn is_unversioned(&self) -> bool {
+        *self == Self::UNVERSIONED
+    }
+
+    /// Refuses a node whose program cannot take part in a cluster of this version.
+    pub fn admit_node(self, node: impl fmt::Display, program: Self) -> Result<(), RpcError> {
+        let reason = if program.is_unversioned() {
+            format!(
+                "{node} runs a release without cluster versions, which cannot mix with later ones"
+            )
+        } else if program < self {
+            format!(
+                "{node} supports cluster versions up to {program}, but the cluster has version {self}"
+            )
+        } else {
+            return Ok(());
+        };
+        Err(RpcError::new(Code::Version, format_args!("{reason}; {UPGRADE_ADVICE}")))
+    }
+}
+
+impl fmt::Display for ClusterVersion {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cluster_admits_programs_of_its_version_and_newer_ones() {
+        let admits = |cluster, program| {
+            ClusterVersion(cluster).admit_node("d1", ClusterVersion(program)).is_ok()
+        };
+        assert!(admits(0, 1) && admits(1, 1) && admits(1, 3));
+        assert!(!admits(0, 0) && !admits(1, 0) && !admits(3, 2));
+    }
+}
