@@ -4,7 +4,7 @@ use std::collections::HashSet;
 
 use hypertide_meta::catalog::Catalog;
 
-use crate::world::{Setting, World};
+use super::world::{Setting, World};
 
 /// Result of a search.
 pub(crate) enum Found {

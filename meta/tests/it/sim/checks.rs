@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use hypertide_meta::catalog::{ChunkState, Health};
 use hypertide_proto::ids::{ChunkId, Csn, TxnId};
 
-use crate::cluster::{At, Cluster, REPLICAS};
+use super::cluster::{At, Cluster, REPLICAS};
 
 /// Time within which a leader notices that a data node has stopped, with lost proposals.
 const NOTICED_WITHIN_MS: u64 = 6_000;

@@ -16,7 +16,7 @@ use hypertide_meta::{
 };
 use hypertide_proto::ids::{ChunkId, Csn, NodeId, Rid};
 
-use crate::cluster::{At, Cluster, Event};
+use super::cluster::{At, Cluster, Event};
 
 const ROUND_MS: u64 = 250;
 /// Time for which a dead node is awaited before its replicas are copied.

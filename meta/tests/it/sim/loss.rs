@@ -7,7 +7,7 @@
 use hypertide_meta::catalog::{Chunk, ChunkState, Command, Held, Loss};
 use hypertide_proto::ids::{ChunkId, Csn, Epoch, Rid};
 
-use crate::cluster::{ACCESS, At, Bug, Cluster, Event, FAULTS_MS};
+use super::cluster::{ACCESS, At, Bug, Cluster, Event, FAULTS_MS};
 
 /// Maximum pause between two checks for damaged chunks.
 const OPERATE_MS: u64 = 1_000;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use hypertide_meta::catalog::{Chunk, Command, CommitPart, CommitRecord, Outcome, Reject};
 use hypertide_proto::ids::{ChunkId, Csn, Rid, TxnId, WriteId};
 
-use crate::{
+use super::{
     cluster::{ACCESS, At, Cluster, Event, Lost, TABLE},
     data::Pending,
 };

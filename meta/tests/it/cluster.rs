@@ -1,11 +1,8 @@
 //! Tests with several access nodes in one process, real gRPC and real disks: formation, forwarding, failover, restart
 //! and raft snapshots.
 
-mod harness;
-
 use std::time::{Duration, Instant};
 
-use harness::{Cluster, Node, create_table, fast, soon, table_command, tables};
 use hypertide_meta::{
     CatalogWriter, Error, MetaNode, Tuning,
     catalog::{Command, Outcome},
@@ -18,6 +15,8 @@ use hypertide_proto::{
     version::ClusterVersion,
     wire::meta::{IdentityRequest, ProposeRequest},
 };
+
+use crate::harness::{Cluster, Node, create_table, fast, soon, table_command, tables};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn one_node_is_a_cluster() {
@@ -417,7 +416,7 @@ async fn directories_are_refused_in_words() {
     cluster.form().await;
     let dir = cluster.dir(1);
     let start = async |id: u64| {
-        let config = harness::config(AccessId(id), &dir, "127.0.0.1:1");
+        let config = crate::harness::config(AccessId(id), &dir, "127.0.0.1:1");
         MetaNode::start(config).await.expect_err("refused").to_string()
     };
     assert!(start(1).await.contains("is in use by another process"));

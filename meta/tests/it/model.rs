@@ -25,9 +25,7 @@
 
 #![allow(clippy::indexing_slicing, reason = "a wrong index must end the test")]
 
-#[path = "model/explore.rs"]
 mod explore;
-#[path = "model/world.rs"]
 mod world;
 
 use explore::{Found, explore};

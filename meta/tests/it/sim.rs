@@ -17,17 +17,11 @@
 
 #![allow(clippy::indexing_slicing, reason = "a wrong index must end the test")]
 
-#[path = "sim/checks.rs"]
 mod checks;
-#[path = "sim/cluster.rs"]
 mod cluster;
-#[path = "sim/data.rs"]
 mod data;
-#[path = "sim/leader.rs"]
 mod leader;
-#[path = "sim/loss.rs"]
 mod loss;
-#[path = "sim/writes.rs"]
 mod writes;
 
 use cluster::{Bug, Cluster, RUINED_EVERY};

@@ -1,7 +1,5 @@
 //! Secured access nodes over real TLS: tokens, first certificates, renewals, and removed nodes.
 
-mod harness;
-
 use std::{path::Path, sync::Arc};
 
 use axum::{
@@ -9,7 +7,6 @@ use axum::{
     middleware::{self, Next},
     response::Response,
 };
-use harness::{config, fast, soon};
 use hypertide_meta::{
     CatalogWriter, Config, MetaNode,
     catalog::{Command, Detach, Outcome, SUPERUSER, Verifier},
@@ -33,6 +30,8 @@ use hypertide_proto::{
 use tempfile::TempDir;
 use tokio::net::TcpListener;
 use tonic::service::Routes;
+
+use crate::harness::{config, fast, soon};
 
 /// An access node of a secured cluster.
 struct Secured {

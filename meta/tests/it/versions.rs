@@ -1,14 +1,11 @@
 //! Access nodes of different programs in one cluster: upgrades, messages from the future, and catalogs that differ.
 
-mod harness;
-
 use std::{
     collections::BTreeMap,
     fs,
     path::{Path, PathBuf},
 };
 
-use harness::{Cluster, config, create_table, fast, soon, table_command, tables, until};
 use hypertide_meta::{
     Answer, CatalogWriter, MetaNode, Tuning,
     catalog::{Command, Reject},
@@ -21,6 +18,8 @@ use hypertide_proto::{
     wire::meta::{HeartbeatRequest, ProposeRequest, RaftRequest, RegisterRequest},
 };
 use serde_json::{Value, json};
+
+use crate::harness::{Cluster, config, create_table, fast, soon, table_command, tables, until};
 
 const CURRENT: ClusterVersion = ClusterVersion::CURRENT;
 const NEXT: ClusterVersion = CURRENT.next();

@@ -8,7 +8,7 @@ use hypertide_proto::{
     schema::{Column, ColumnType, TableSchema},
 };
 
-use crate::{data::Data, leader::Leadership, loss::Taking, writes::Write};
+use super::{data::Data, leader::Leadership, loss::Taking, writes::Write};
 
 pub(crate) const ACCESS: usize = 3;
 pub(crate) const DATA: usize = 4;
@@ -66,7 +66,7 @@ pub(crate) struct Access {
     pub(crate) boot: Boot,
     pub(crate) seq: u64,
     /// The latest report of each data node.
-    pub(crate) heard: BTreeMap<NodeId, crate::leader::Heard>,
+    pub(crate) heard: BTreeMap<NodeId, super::leader::Heard>,
 }
 
 /// Reason why a proposal has no answer.

@@ -8,7 +8,7 @@ use hypertide_proto::{
     ids::{ChunkId, Csn, Epoch, Rid, TxnId},
 };
 
-use crate::cluster::{ACCESS, At, Bug, Cluster, Event};
+use super::cluster::{ACCESS, At, Bug, Cluster, Event};
 
 const HEARTBEAT_MS: u64 = 500;
 const RESOLVE_MS: u64 = 1_000;

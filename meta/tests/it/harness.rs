@@ -1,7 +1,5 @@
 //! Starts, stops and restarts access nodes in the test process.
 
-#![allow(dead_code, reason = "each test file uses a part of it")]
-
 mod links;
 
 use std::{

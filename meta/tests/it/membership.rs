@@ -1,10 +1,7 @@
 //! Adds and removes access nodes, and silences data nodes, over real gRPC and Raft.
 
-mod harness;
-
 use std::time::{Duration, Instant};
 
-use harness::{Cluster, create_table, fast, soon, tables};
 use hypertide_meta::{
     CatalogWriter, Error,
     catalog::{Chunk, Command, CommitPart, CommitRecord, Health, Outcome},
@@ -15,6 +12,8 @@ use hypertide_proto::{
     version::ClusterVersion,
     wire::meta::{ChunkProgress, HeartbeatRequest, RegisterReply, RegisterRequest},
 };
+
+use crate::harness::{Cluster, create_table, fast, soon, tables};
 
 const HEARTBEAT_PAUSE: Duration = Duration::from_millis(200);
 

@@ -1,0 +1,9 @@
+//! Integration tests of the catalog service, in one binary: each further one would compile and link the harness again.
+
+mod cluster;
+mod enroll;
+mod harness;
+mod membership;
+mod model;
+mod sim;
+mod versions;
