@@ -43,8 +43,7 @@ progress() {
 }
 
 build() {
-    # With one test in the build, dependencies get the features that tests need, and both use the same artifacts.
-    local build=(cargo build --workspace --bin hypertide --test tidy)
+    local build=(cargo build --bin hypertide)
     [ -x "$hypertide" ] || echo 'Building Hypertide. The first time this takes several minutes.'
     if [ -t 2 ]; then
         CARGO_TERM_PROGRESS_WHEN=always CARGO_TERM_PROGRESS_WIDTH=$(tput cols 2>/dev/null || echo 80) \

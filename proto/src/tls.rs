@@ -33,7 +33,6 @@ mod identity;
 mod incoming;
 mod join_token;
 mod key;
-#[cfg(feature = "postgres")]
 mod postgres;
 mod refusal;
 mod stream;
@@ -50,7 +49,6 @@ pub use identity::{Identity, Secret};
 pub use incoming::Incoming;
 pub use join_token::JoinToken;
 pub use key::{CertificateRequest, PrivateKey};
-#[cfg(feature = "postgres")]
 pub use postgres::{PostgresTls, attend};
 pub use stream::{Caller, ServerStream, TlsServer};
 

@@ -1,0 +1,1 @@
+//! An empty crate whose manifest gives the whole workspace one set of features.
