@@ -469,6 +469,19 @@ fn lenient_faults(path: &str, text: &str) -> Vec<String> {
     lenient.map(|line| format!("needs #[serde(deny_unknown_fields)]: {line}")).collect()
 }
 
+/// Finds examples in doc comments that would be tests. The check does not run them, since each links the whole crate.
+fn doctest_faults(_: &str, text: &str) -> Vec<String> {
+    let comments = text
+        .lines()
+        .map(str::trim_start)
+        .filter_map(|line| line.strip_prefix("/// ").or(line.strip_prefix("//! ")));
+    let opening = comments.filter_map(|line| line.trim_start().strip_prefix("```")).step_by(2);
+    let tests = opening.filter(|language| {
+        ["", "rust", "no_run", "should_panic", "compile_fail"].contains(language)
+    });
+    tests.map(|_| "has a doctest, which nothing runs; make it a unit test".to_owned()).collect()
+}
+
 fn unfinished_faults(path: &str, text: &str) -> Vec<String> {
     if path == "cli/tests/tidy.rs" {
         return Vec::new();
@@ -604,4 +617,10 @@ fn replicated_types_deny_unknown_fields() {
     let bad = "#[derive(Clone, Deserialize)]\nstruct Row { id: u64 }";
     assert_eq!(lenient_faults("meta/src/catalog/row.rs", bad).len(), 1);
     assert!(lenient_faults("cli/src/config.rs", bad).is_empty());
+}
+
+#[test]
+fn no_test_hides_in_a_comment() {
+    judge(doctest_faults);
+    assert_eq!(doctest_faults("a.rs", "/// ```text\n/// ```\n/// ```\n/// f();\n/// ```").len(), 1);
 }

@@ -12,6 +12,7 @@ use std::{
 };
 
 use async_trait::async_trait;
+use futures::future::BoxFuture;
 use hypertide_proto::{
     client::{Channels, MESSAGE_BYTES_MAX},
     ids::{AccessId, Boot, ClusterId, Csn, TxnId},
@@ -188,7 +189,15 @@ impl MetaNode {
     }
 
     /// Like [`Self::start`], with other parameters.
-    pub async fn start_tuned(config: Config, tuning: Tuning) -> Result<Arc<Self>, Error> {
+    pub fn start_tuned(
+        config: Config,
+        tuning: Tuning,
+    ) -> BoxFuture<'static, Result<Arc<Self>, Error>> {
+        // The body of a public `async fn` is compiled again in every crate that polls it, with all of Raft.
+        Box::pin(Self::open_directory(config, tuning))
+    }
+
+    async fn open_directory(config: Config, tuning: Tuning) -> Result<Arc<Self>, Error> {
         let (dir, id) = (config.dir.clone(), config.id);
         let opened =
             tokio::task::spawn_blocking(move || LogStore::open(&dir, id, tuning.program_version))

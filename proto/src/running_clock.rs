@@ -12,15 +12,6 @@ const GAP_MAX: Duration = Duration::from_secs(1);
 ///
 /// It recognizes a freeze as a gap between two readings, so a task must read it every [`Self::READ_INTERVAL`]. A freeze
 /// of any length then advances it by one second at most.
-///
-/// ```
-/// # use std::time::{Duration, Instant};
-/// # use hypertide_proto::running_clock::RunningClock;
-/// let (mut clock, start) = (RunningClock::default(), Instant::now());
-/// let before = clock.read(start);
-/// let after = clock.read(start + Duration::from_secs(3600));
-/// assert_eq!(after - before, Duration::from_secs(1));
-/// ```
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RunningClock {
     last_read: Option<Instant>,
@@ -48,6 +39,11 @@ mod tests {
     fn read_at(times: &[u64]) -> Vec<u128> {
         let (mut clock, start) = (RunningClock::default(), Instant::now());
         times.iter().map(|ms| clock.read(start + Duration::from_millis(*ms)).as_millis()).collect()
+    }
+
+    #[test]
+    fn a_freeze_of_an_hour_counts_as_a_second() {
+        assert_eq!(read_at(&[0, 3_600_000]), [0, 1_000]);
     }
 
     #[test]

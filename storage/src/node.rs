@@ -17,6 +17,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use futures::future::BoxFuture;
 use hypertide_proto::{
     client::{AccessNodes, Channels},
     decision::Decision,
@@ -121,7 +122,15 @@ impl DataNode {
     }
 
     /// Starts a node like [`DataNode::start`], on the given disk.
-    pub async fn start_on(config: NodeConfig, disk: Arc<dyn Disk>) -> Result<Arc<Self>, Error> {
+    pub fn start_on(
+        config: NodeConfig,
+        disk: Arc<dyn Disk>,
+    ) -> BoxFuture<'static, Result<Arc<Self>, Error>> {
+        // The body of a public `async fn` is compiled again in every crate that polls it.
+        Box::pin(Self::open_store(config, disk))
+    }
+
+    async fn open_store(config: NodeConfig, disk: Arc<dyn Disk>) -> Result<Arc<Self>, Error> {
         let NodeConfig { store, name, access, rpc, http, channels } = config;
         let dir = store.dir.display().to_string();
         let store = tokio::task::spawn_blocking(move || ChunkStore::open_on(store, disk)).await;

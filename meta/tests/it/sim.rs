@@ -27,7 +27,9 @@ mod writes;
 use cluster::{Bug, Cluster, RUINED_EVERY};
 
 /// Number of seeds in each of the four tests, which run in parallel.
-const SEEDS: u64 = 250;
+const SEEDS: u64 = 50;
+/// The same with `HYPERTIDE_LONG_TESTS`, which `scripts/check.sh --long` sets.
+const SEEDS_LONG: u64 = 250;
 
 fn number(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
@@ -38,9 +40,14 @@ fn run_seeds(first: u64) {
         let mut cluster = Cluster::new(seed, true);
         return cluster.run().unwrap_or_else(|broken| panic!("seed {seed}: {broken}"));
     }
-    let seeds = number("HYPERTIDE_SIM_SEEDS").map_or(SEEDS, |seeds| seeds.div_ceil(4));
+    let usual = if number("HYPERTIDE_LONG_TESTS").is_some() { SEEDS_LONG } else { SEEDS };
+    let least = number("HYPERTIDE_SIM_SEEDS").map_or(usual, |seeds| seeds.div_ceil(4));
     let mut totals = cluster::Totals::default();
-    for seed in first..first + seeds {
+    let mut seeds = 0;
+    // A repeated write id is the rarest event, so a short sweep goes on until it has met one.
+    while seeds < least || (totals.duplicates == 0 && seeds < SEEDS_LONG) {
+        let seed = first + seeds;
+        seeds += 1;
         let mut cluster = Cluster::new(seed, false);
         cluster.run().unwrap_or_else(|broken| panic!("seed {seed}: {broken}"));
         totals.add(&cluster.totals);
@@ -92,7 +99,7 @@ fn a_seed_gives_one_run() {
 
 /// Disables a rule and returns the first violation that the seeds find.
 fn broken_by(bug: Bug) -> String {
-    let seeds = (0..4 * SEEDS).map(|number| number * RUINED_EVERY);
+    let seeds = (0..4 * SEEDS_LONG).map(|number| number * RUINED_EVERY);
     let mut broken = seeds.filter_map(|seed| {
         let mut cluster = Cluster::new(seed, false);
         cluster.bug = Some(bug);

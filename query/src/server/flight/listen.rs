@@ -3,6 +3,7 @@
 use std::{io, sync::Arc, time::Duration};
 
 use arrow_flight::flight_service_server::FlightServiceServer;
+use futures::future::BoxFuture;
 use hypertide_proto::{
     client::FRAME_BYTES_MAX,
     tls::{Identity, Incoming},
@@ -34,7 +35,17 @@ const DRAIN_MAX: Duration = Duration::from_secs(5);
 
 /// Serves Arrow Flight SQL until `shutdown` is true; running calls then get five seconds to end. With an identity the
 /// cluster is secured: connections are encrypted, and each call needs a login.
-pub async fn serve_flight(
+pub fn serve_flight(
+    listener: TcpListener,
+    engine: Arc<Engine>,
+    identity: Option<Arc<Identity>>,
+    shutdown: watch::Receiver<bool>,
+) -> BoxFuture<'static, Result<(), Error>> {
+    // The body of a public `async fn` is compiled again in every crate that polls it.
+    Box::pin(accept_clients(listener, engine, identity, shutdown))
+}
+
+async fn accept_clients(
     listener: TcpListener,
     engine: Arc<Engine>,
     identity: Option<Arc<Identity>>,

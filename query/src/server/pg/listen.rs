@@ -2,6 +2,7 @@
 
 use std::{collections::VecDeque, io, sync::Arc, time::Duration};
 
+use futures::future::BoxFuture;
 use hypertide_proto::tls::Identity;
 use tokio::{
     net::{TcpListener, TcpStream},
@@ -32,7 +33,17 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// passwords or certificates, and encryption unless they run on the same machine.
 ///
 /// Idle sessions are then closed with an error; running statements get five seconds to end.
-pub async fn serve_pg(
+pub fn serve_pg(
+    listener: TcpListener,
+    engine: Arc<Engine>,
+    identity: Option<Arc<Identity>>,
+    shutdown: watch::Receiver<bool>,
+) -> BoxFuture<'static, Result<(), Error>> {
+    // The body of a public `async fn` is compiled again in every crate that polls it.
+    Box::pin(accept_clients(listener, engine, identity, shutdown))
+}
+
+async fn accept_clients(
     listener: TcpListener,
     engine: Arc<Engine>,
     identity: Option<Arc<Identity>>,
