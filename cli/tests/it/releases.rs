@@ -1,12 +1,13 @@
 //! The directories and backups of every release keep opening, with the answers that the release gave.
 
-use std::{fs, path::Path};
+use std::{fs, path::Path, time::Instant};
 
+use hypertide_proto::{client::Channels, version::ClusterVersion, wire::meta::IdentityRequest};
 use tokio::task::JoinSet;
 use tokio_postgres::{Client, error::SqlState};
 
 use crate::cluster::{
-    Cluster, log_in, run_ok,
+    Cluster, LIMIT, POLL_INTERVAL, log_in, run_ok,
     stored::{StoredCluster, format_answer},
     text,
 };
@@ -74,6 +75,8 @@ async fn check_directories(stored: StoredCluster) {
     }
     if stored.variant == "secured" {
         check_reader(&cluster).await;
+    } else {
+        check_upgrade(&cluster).await;
     }
     execute_all(&stored, &cluster.connect("a1").await, &WRITES).await;
 
@@ -89,6 +92,34 @@ async fn check_directories(stored: StoredCluster) {
     cluster.check_chunks();
     // A replica that cannot be read is copied from another one, so that only the log shows it.
     assert_eq!(cluster.complaints(&[" WARN "]), [""; 0], "{stored:?}");
+}
+
+/// Checks that the cluster version rises, and that the access nodes then have the same catalog. One of them has applied the
+/// log with the release and another with this program, so a rule of `apply` that does not wait for its version fails here.
+async fn check_upgrade(cluster: &Cluster) {
+    cluster.wait_for("the version rises", |status| {
+        status["cluster_version"] == ClusterVersion::CURRENT.0
+    });
+    let deadline = Instant::now() + LIMIT;
+    loop {
+        let mut hashes = Vec::new();
+        for node in cluster.access() {
+            let mut client =
+                Channels::default().meta(&cluster.endpoint(&node, "rpc")).expect("an address");
+            let identity = client.identity(IdentityRequest::default()).await;
+            hashes.push(
+                identity
+                    .unwrap_or_else(|error| panic!("{error}\n{}", cluster.logs()))
+                    .into_inner()
+                    .catalog_hash,
+            );
+        }
+        if hashes.iter().all(|hash| hash.is_some() && *hash == hashes[0]) {
+            return;
+        }
+        assert!(Instant::now() < deadline, "the catalogs differ: {hashes:?}");
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
 }
 
 /// Checks the stored password and privileges of role `reader`.
