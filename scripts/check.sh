@@ -46,8 +46,9 @@ check_python() {
     [ ${#sources[@]} -eq 0 ] || "$tools/bin/python" -m mypy --strict --cache-dir "$tools/mypy" "${sources[@]}"
 }
 
+# Leaves out the dependencies of build scripts and macros, which `cargo tree` mixes up with their namesakes.
 list_features() {
-    cargo tree --locked --prefix none --format '{p} {f}' "$@" | sed 's/ (\*)$//' | grep . | sort -u
+    cargo tree --locked --edges no-build,no-proc-macro --prefix none --format '{p} {f}' "$@" | sed 's/ (\*)$//' | grep . | sort -u
 }
 
 # Fails if the tests of one crate, or the binary alone, would compile a dependency with other features than the workspace.
