@@ -23,6 +23,7 @@ pub(crate) mod scalar;
 mod scan;
 pub(crate) mod snapshot;
 mod statement_context;
+mod table_uses;
 pub(crate) mod template;
 mod time_merge;
 mod yield_exec;
@@ -41,5 +42,6 @@ pub(crate) use scan::{
 };
 pub use snapshot::Snapshot;
 pub(crate) use statement_context::StatementContext;
+pub(crate) use table_uses::TableUses;
 pub(crate) use time_merge::TimeMergeExec;
 pub(crate) use yield_exec::YieldExec;

@@ -7,6 +7,7 @@ mod backup;
 mod changes;
 mod cluster;
 mod compression;
+mod concurrent_sessions;
 mod crash;
 mod disk_watchdog;
 mod failover;

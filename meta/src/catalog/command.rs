@@ -16,6 +16,7 @@ use hypertide_proto::{
 use serde::{Deserialize, Serialize};
 
 pub(super) use self::properties::TableEffect;
+pub use self::properties::ValueEffect;
 use super::{
     Block, Chunk, Compression, DataNode, Detach, Digest, DiskState, Health, Held, IdCounts, Job,
     LastIds, Loss, Notice, Order, Policy, Privilege, Rebalancing, RelationChange, RoleChange,

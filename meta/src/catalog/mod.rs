@@ -39,7 +39,7 @@ pub use accounts::{
 pub use check::Broken;
 pub use clock::JUMP_MAX_MS;
 pub(crate) use clock::LeaderTime;
-pub use command::{Command, CommitPart, CommitRecord, HypertableSpec, Outcome};
+pub use command::{Command, CommitPart, CommitRecord, HypertableSpec, Outcome, ValueEffect};
 pub use kept::ChunkOrigin;
 pub use nodes::{
     access::AccessNode,

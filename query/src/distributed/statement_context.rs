@@ -10,7 +10,7 @@ use hypertide_meta::CatalogWriter;
 use hypertide_proto::client::Channels;
 use hypertide_storage::ScanShortcuts;
 
-use super::{LatencyTracker, Suspects};
+use super::{LatencyTracker, Suspects, TableUses};
 use crate::{Snapshot, worker_pool::WorkerPool};
 
 /// Facts about the statement that its execution nodes need; an extension of the session configuration.
@@ -32,6 +32,8 @@ pub(crate) struct StatementContext {
     pub(crate) hedged: bool,
     /// Snapshot that the statement reads.
     pub(crate) snapshot: Snapshot,
+    /// Tables that its transaction block has read; `None` outside of a block.
+    pub(crate) block_reads: Option<Arc<TableUses>>,
     /// Deadline of the statement.
     pub(crate) deadline: Instant,
     /// True if data nodes report their plans with the metrics of each operator, for EXPLAIN.

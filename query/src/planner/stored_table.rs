@@ -80,6 +80,9 @@ impl StoredTable {
     /// within the filters' time range.
     pub(super) fn rows(&self, filters: &[Expr], statement: &StatementContext) -> Result<ScanRows> {
         let catalog = &statement.snapshot.image.catalog;
+        if let Some(reads) = &statement.block_reads {
+            reads.note_use(self.table.id, statement.snapshot.csn);
+        }
         let condition = prune::condition(&self.table, filters);
         let dropped = self.dropped(&statement.snapshot)?;
         let total = catalog.chunk_count(self.table.id) + dropped.len();

@@ -85,6 +85,7 @@ impl Frame {
             plans: Arc::new(plans.register(&engine.runtime.memory_pool)),
             hedged: settings.on(HEDGED),
             snapshot: snapshot.clone(),
+            block_reads: session.block.reads(),
             deadline,
             reports_plans: false,
             pushdown: settings.on(PUSHDOWN),

@@ -5,7 +5,10 @@ use std::{sync::Arc, time::Instant};
 
 use hypertide_meta::{Image, catalog::Command};
 
-use crate::{Engine, Error, Session, TransactionStatus, write::staged_catalog::StagedCatalog};
+use crate::{
+    Engine, Error, Session, TransactionStatus, distributed::TableUses,
+    write::staged_catalog::StagedCatalog,
+};
 
 impl Engine {
     /// Returns true if a transaction block has table changes to commit.
@@ -14,8 +17,8 @@ impl Engine {
     }
 
     /// Returns the engine of a transaction block with DDL, which sees the table changes of the block.
-    pub(crate) fn staging(&self) -> Arc<Self> {
-        let staged = Arc::new(StagedCatalog::new(Arc::clone(&self.catalog)));
+    pub(crate) fn staging(&self, reads: Arc<TableUses>) -> Arc<Self> {
+        let staged = Arc::new(StagedCatalog::new(Arc::clone(&self.catalog), reads));
         let catalog = Arc::<StagedCatalog>::clone(&staged);
         Arc::new(Self { catalog, staged: Some(staged), ..self.clone() })
     }
@@ -36,7 +39,9 @@ impl Session {
     /// Prepares the transaction block for a DDL command: from here on, the session sees the catalog of the block.
     pub(crate) fn begin_staging(&mut self, command: &Command) -> Result<(), Error> {
         if self.engine.staged.is_none() {
-            self.engine = self.engine.staging();
+            self.engine = self
+                .engine
+                .staging(self.block.reads().expect("only an open block stages commands"));
         }
         if let Some(mut writer) = self.block.take_writer() {
             writer.set_context(self.engine.write_context());

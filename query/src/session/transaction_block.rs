@@ -21,6 +21,7 @@ use hypertide_proto::ids::ChunkId;
 
 use crate::{
     Engine, Error, Settings, TransactionStatus,
+    distributed::TableUses,
     write::{
         staged_catalog::StagedDdl,
         writer::{Kept, Writer},
@@ -42,6 +43,8 @@ pub(crate) struct TransactionBlock {
     /// Chunks that the block compressed or decompressed, in order.
     rewritten: Vec<Rewritten>,
     savepoints: Vec<Savepoint>,
+    /// Tables that the block has read; `None` while no block is open.
+    reads: Option<Arc<TableUses>>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -130,6 +133,7 @@ impl TransactionBlock {
     /// Opens an explicit block. An implicit block becomes explicit and keeps its writes.
     pub(crate) fn begin(&mut self) {
         self.began.get_or_insert_with(Utc::now);
+        self.reads.get_or_insert_default();
         self.state = State::Open(Kind::Explicit);
     }
 
@@ -137,6 +141,7 @@ impl TransactionBlock {
     pub(crate) fn begin_implicit(&mut self) {
         if self.state == State::Idle {
             self.began = Some(Utc::now());
+            self.reads = Some(Arc::default());
             self.state = State::Open(Kind::Implicit);
         }
     }
@@ -148,7 +153,12 @@ impl TransactionBlock {
 
     /// Creates a block for repeating a read of this one: without its writes, but with the same `now()`.
     pub(crate) fn reader(&self) -> Self {
-        Self { began: self.began, ..Self::default() }
+        Self { began: self.began, reads: self.reads(), ..Self::default() }
+    }
+
+    /// Returns the tables that the block has read; `None` if no block is open.
+    pub(crate) fn reads(&self) -> Option<Arc<TableUses>> {
+        self.reads.clone()
     }
 
     /// Ends the block.

@@ -4,6 +4,9 @@
 //! reading and writing then see the tables and chunks as the transaction sees them, and other sessions see none of it.
 //! COMMIT proposes the changes together with the rows ([`hypertide_meta::catalog::StagedCommit`]); until then nothing
 //! has to be undone.
+//!
+//! The block holds no locks, so others go on writing to its tables. If it may have copied the values that it then discards,
+//! or that it moves out of the way by renaming them, its commit expects that nobody has written to the table meanwhile.
 
 use std::{
     collections::BTreeSet,
@@ -15,7 +18,9 @@ use std::{
 use async_trait::async_trait;
 use hypertide_meta::{
     Answer, CatalogWriter, Error as MetaError, Image, OpenTxn,
-    catalog::{Command, CommitRecord, LastIds, Outcome, Reject, StagedChange, StagedCommit},
+    catalog::{
+        Command, CommitRecord, LastIds, Outcome, Reject, StagedChange, StagedCommit, ValueEffect,
+    },
 };
 use hypertide_proto::{
     error::{Code, RpcError},
@@ -24,6 +29,7 @@ use hypertide_proto::{
 };
 
 use super::abort::abort;
+use crate::distributed::TableUses;
 
 /// Time limit for releasing the reserved ids of a block that was rolled back. Without an answer they stay reserved until
 /// this access node restarts, which only delays the removal of empty files.
@@ -76,6 +82,8 @@ pub(crate) struct StagedCatalog {
     /// The transaction that reserves ids. The writer of the block has other ones, a new one after each rollback to a
     /// savepoint.
     owner: OpenTxn,
+    reads: Arc<TableUses>,
+    alterations: TableUses,
     state: Mutex<State>,
 }
 
@@ -105,9 +113,15 @@ impl From<MetaError> for Failure {
 
 impl StagedCatalog {
     /// Creates the catalog of a block without changes.
-    pub(crate) fn new(replicated: Arc<dyn CatalogWriter>) -> Self {
+    pub(crate) fn new(replicated: Arc<dyn CatalogWriter>, reads: Arc<TableUses>) -> Self {
         let owner = replicated.begin();
-        Self { replicated, owner, state: Mutex::default() }
+        Self {
+            replicated,
+            owner,
+            reads,
+            alterations: TableUses::default(),
+            state: Mutex::default(),
+        }
     }
 
     /// Returns the catalog without the changes of the block.
@@ -167,7 +181,16 @@ impl StagedCatalog {
         let seen = state.see(newest)?;
         let mut image = Image::clone(&seen.staged);
         let (outcome, changes) = image.catalog.stage(command, ids, counts)?;
-        changes.into_iter().for_each(|change| change.append_to(&mut state.ddl.changes));
+        let first_use = |table| {
+            self.reads.first_use(table).into_iter().chain(self.alterations.first_use(table)).min()
+        };
+        for mut change in changes {
+            change.expect_unwritten(ValueEffect::Discards, first_use);
+            change.append_to(&mut state.ddl.changes);
+        }
+        for table in command.altered_tables() {
+            self.alterations.note_use(*table, image.snapshot());
+        }
         if let Outcome::Dropped(chunks) = &outcome {
             state.ddl.dropped.extend(chunks);
         }
@@ -219,7 +242,11 @@ impl StagedCatalog {
         record: CommitRecord,
         deadline: Instant,
     ) -> Result<(u64, Answer), MetaError> {
-        let changes = self.lock().ddl.changes.clone();
+        let mut changes = self.lock().ddl.changes.clone();
+        // Renamed values can still be copied, so reads after the change count, too.
+        for change in &mut changes {
+            change.expect_unwritten(ValueEffect::Renames, |table| self.reads.first_use(table));
+        }
         if changes.is_empty() {
             return self.replicated.propose(Command::Commit(record), deadline).await;
         }

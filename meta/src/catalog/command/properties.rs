@@ -24,6 +24,8 @@ pub(crate) struct CommandProperties<'a> {
     pub(crate) tables: &'a [TableId],
     /// Its effect on these tables.
     pub(crate) effect: TableEffect,
+    /// Its effect on the values that others write to these tables meanwhile.
+    pub(crate) values: ValueEffect,
     /// True if applying it twice has the same effect as applying it once.
     pub(crate) is_repeatable: bool,
     /// Estimated size in the log.
@@ -47,11 +49,23 @@ pub(crate) enum TableEffect {
     Converts,
 }
 
+/// The effect of a command on the values of its tables, from the mildest to the gravest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ValueEffect {
+    /// They stay under their names.
+    Keeps,
+    /// Their table or column gets another name, so that a copy can take its place.
+    Renames,
+    /// They are lost.
+    Discards,
+}
+
 impl Command {
     /// Returns the properties of the command.
     #[expect(clippy::too_many_lines, reason = "a line or two for each command")]
     pub(crate) fn properties(&self) -> CommandProperties<'_> {
         use TableEffect::{Alters, Constrains, Converts, Empties, Uses, UsesColumns};
+        use ValueEffect::{Discards, Keeps};
         match self {
             Self::CreateTable { columns, .. } => {
                 staged(UNVERSIONED).add_bytes(ITEM_BYTES * columns.columns.len())
@@ -60,15 +74,20 @@ impl Command {
             Self::AlterTable { table, changes } => {
                 let changes = changes.iter().map(TableChange::properties);
                 let since = changes.clone().map(|change| change.since).fold(UNVERSIONED, Ord::max);
+                let values = changes.clone().map(|change| change.values).fold(Keeps, Ord::max);
                 let constrains = changes.into_iter().any(|change| change.effect == Constrains);
-                staged(since).on_table(table, if constrains { Constrains } else { Alters })
+                CommandProperties { values, ..staged(since) }
+                    .on_table(table, if constrains { Constrains } else { Alters })
             }
             Self::DropTables { tables } => {
-                CommandProperties { tables, effect: Uses, ..staged(UNVERSIONED) }
+                CommandProperties { tables, effect: Uses, values: Discards, ..staged(UNVERSIONED) }
             }
-            Self::TruncateTables { tables } => {
-                CommandProperties { tables, effect: Empties, ..staged(UNVERSIONED) }
-            }
+            Self::TruncateTables { tables } => CommandProperties {
+                tables,
+                effect: Empties,
+                values: Discards,
+                ..staged(UNVERSIONED)
+            },
             Self::ChangeRelation(change) => change.properties(),
             Self::DropChunks { table, chunks } => {
                 staged(UNVERSIONED).on_table(table, Uses).add_bytes(NUMBER_BYTES * chunks.len())
@@ -146,11 +165,11 @@ impl Command {
         self.properties().is_staged
     }
 
-    /// Returns true if the command changes the columns or the kind of a table, which gives it a new version.
+    /// Returns the tables whose columns or kind the command changes, which gives them a new version.
     #[must_use]
-    pub fn alters(&self, table: TableId) -> bool {
+    pub fn altered_tables(&self) -> &[TableId] {
         let CommandProperties { tables, effect, .. } = self.properties();
-        effect.changes_version() && tables.contains(&table)
+        if effect.changes_version() { tables } else { &[] }
     }
 }
 
@@ -161,6 +180,7 @@ fn immediate(since: ClusterVersion) -> CommandProperties<'static> {
         is_staged: false,
         tables: &[],
         effect: TableEffect::Uses,
+        values: ValueEffect::Keeps,
         is_repeatable: false,
         bytes: ITEM_BYTES,
     }
@@ -206,19 +226,20 @@ impl TableEffect {
 
 impl TableChange {
     fn properties(&self) -> CommandProperties<'static> {
-        let (since, effect) = match self {
+        use TableEffect::{Alters, Constrains};
+        use ValueEffect::{Discards, Keeps, Renames};
+        let (since, effect, values) = match self {
             Self::AddKey { .. }
             | Self::AddCheck { .. }
-            | Self::SetNullable { nullable: false, .. } => (UNVERSIONED, TableEffect::Constrains),
+            | Self::SetNullable { nullable: false, .. } => (UNVERSIONED, Constrains, Keeps),
+            Self::DropColumn { .. } => (UNVERSIONED, Alters, Discards),
+            Self::RenameColumn { .. } | Self::Rename { .. } => (UNVERSIONED, Alters, Renames),
             Self::SetNullable { nullable: true, .. }
             | Self::AddColumn { .. }
-            | Self::DropColumn { .. }
-            | Self::RenameColumn { .. }
-            | Self::Rename { .. }
             | Self::SetDefault { .. }
-            | Self::DropConstraint { .. } => (UNVERSIONED, TableEffect::Alters),
+            | Self::DropConstraint { .. } => (UNVERSIONED, Alters, Keeps),
         };
-        CommandProperties { effect, ..staged(since) }
+        CommandProperties { effect, values, ..staged(since) }
     }
 }
 

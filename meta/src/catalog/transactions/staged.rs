@@ -20,7 +20,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::catalog::{
     Catalog, Changes, Chunk, Command, CommitRecord, Counters, Health, Outcome, Reject,
-    RelationChange, RowKey, SequenceMove, SequencePosition, apply::Step, command::TableEffect,
+    RelationChange, RowKey, SequenceMove, SequencePosition, ValueEffect, apply::Step,
+    command::TableEffect,
 };
 
 /// Maximum number of ids of one kind that one command reserves.
@@ -89,7 +90,8 @@ struct Expected {
     name: String,
     /// Version of the columns; `None` if any will do.
     version: Option<u32>,
-    /// Snapshot since which the table must not have received rows, because they were checked against a new constraint.
+    /// Snapshot since which the table must not have received rows, because they were checked against a new constraint, or
+    /// because the block may have copied them.
     unwritten_since: Option<Csn>,
 }
 
@@ -142,6 +144,22 @@ impl Command {
 }
 
 impl StagedChange {
+    /// If the change has this effect, makes the commit fail after a foreign commit to one of its tables that is newer than
+    /// the snapshot which `since` returns for that table.
+    pub fn expect_unwritten(
+        &mut self,
+        effect: ValueEffect,
+        since: impl Fn(TableId) -> Option<Csn>,
+    ) {
+        if matches!(&self.action, StagedAction::Run(command) if command.properties().values == effect)
+        {
+            for expected in &mut self.expected {
+                expected.unwritten_since =
+                    expected.unwritten_since.into_iter().chain(since(expected.table)).min();
+            }
+        }
+    }
+
     /// Returns true if the change replaces all chunks of the table: those that others create meanwhile are dropped by
     /// the commit, so the transaction needs chunks of its own.
     #[must_use]

@@ -78,7 +78,7 @@ impl Writer {
         for share in writer.shares.values_mut() {
             let table = image.catalog.table(share.table.id);
             if let Some(table) = table.filter(|table| table.version == share.table.version + 1)
-                && command.alters(table.id)
+                && command.altered_tables().contains(&table.id)
             {
                 share.table = Arc::new(table.clone());
             }

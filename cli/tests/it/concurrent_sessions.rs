@@ -1,0 +1,62 @@
+//! Sessions that meet another session, a cancel, a paused reader or a paused node.
+
+use tokio_postgres::Client;
+
+use crate::cluster::Cluster;
+
+const SUCCESS: &str = "00000";
+
+async fn run(client: &Client, sql: &str) {
+    client.batch_execute(sql).await.unwrap_or_else(|error| panic!("{sql}: {error:?}"));
+}
+
+async fn sqlstate(client: &Client, sql: &str) -> String {
+    let Err(error) = client.batch_execute(sql).await else { return SUCCESS.to_owned() };
+    error.code().unwrap_or_else(|| panic!("{sql}: {error:?}")).code().to_owned()
+}
+
+async fn count(client: &Client, from: &str) -> i64 {
+    let row = client.query_one(&format!("SELECT count(*) FROM {from}"), &[]).await;
+    row.unwrap_or_else(|error| panic!("{from}: {error:?}")).get(0)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_migration_does_not_commit_over_rows_that_it_missed() {
+    let cluster = Cluster::start(1, 1);
+    let block = cluster.connect("a1").await;
+    let other = cluster.connect("a1").await;
+    let copy = "ALTER TABLE t RENAME TO old; CREATE TABLE t (id int, c int); INSERT INTO t SELECT * FROM old";
+    let fill = "ALTER TABLE t ADD COLUMN k int; UPDATE t SET k = c";
+    // Statements of the block before and after the other session's row, and their outcome.
+    let cases = [
+        (&*format!("{copy}; DROP TABLE old"), "", "40001"),
+        (copy, "DROP TABLE old", "40001"),
+        (copy, "", "40001"),
+        (fill, "ALTER TABLE t DROP COLUMN c", "40001"),
+        (fill, "ALTER TABLE t RENAME c TO unused; ALTER TABLE t RENAME k TO c", "40001"),
+        ("CREATE TABLE old AS SELECT * FROM t", "TRUNCATE t", "40001"),
+        ("SAVEPOINT s; SELECT * FROM t; ROLLBACK TO s", "DROP TABLE t", "40001"),
+        ("ALTER TABLE t RENAME TO old", "DROP TABLE old", "40001"),
+        (fill, "", SUCCESS),
+        ("ALTER TABLE t RENAME TO old", "", SUCCESS),
+        ("TRUNCATE t; SELECT * FROM t", "", SUCCESS),
+        ("SELECT * FROM t; SAVEPOINT s; DROP TABLE t; ROLLBACK TO s", "", SUCCESS),
+    ];
+    let reset =
+        "DROP TABLE IF EXISTS t, old; CREATE TABLE t (id int, c int); INSERT INTO t VALUES (1, 10)";
+    for (before, after, expected) in cases {
+        run(&other, reset).await;
+        run(&block, &format!("BEGIN; {before}")).await;
+        run(&other, "INSERT INTO t VALUES (2, 20)").await;
+        assert_eq!(
+            sqlstate(&block, &format!("{after}; COMMIT")).await,
+            expected,
+            "{before} | {after}"
+        );
+        if expected != SUCCESS {
+            run(&block, "ROLLBACK").await;
+            assert_eq!(count(&other, "t WHERE c = id * 10").await, 2, "{before} | {after}");
+            run(&block, &format!("BEGIN; {before}; {after}; COMMIT")).await;
+        }
+    }
+}
