@@ -60,3 +60,24 @@ async fn a_migration_does_not_commit_over_rows_that_it_missed() {
         }
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_key_stays_unique_across_generations_of_a_chunk_in_repeatable_read() {
+    let cluster = Cluster::start(1, 2);
+    let block = cluster.connect("a1").await;
+    let other = cluster.connect("a1").await;
+    run(&other, "CREATE TABLE k (t bigint PRIMARY KEY)").await;
+    run(&other, "SELECT create_distributed_hypertable('k', 't', chunk_time_interval => 100)").await;
+    run(&other, "INSERT INTO k VALUES (1)").await;
+    run(&block, "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT count(*) FROM k").await;
+    run(&other, "INSERT INTO k VALUES (5)").await;
+    let holder = other.query_one("SELECT node_name::text FROM hypertide.replicas", &[]).await;
+    let holder: String = holder.expect("one replica").get(0);
+    cluster.verb("kill", &[&holder]);
+    cluster.wait_for("the chunk is sealed", |_| cluster.log_of("a1").contains("sealed chunk"));
+    cluster.verb("restart", &[&holder]);
+    cluster.wait_whole();
+    run(&other, "INSERT INTO k VALUES (6)").await;
+    assert_eq!(sqlstate(&block, "INSERT INTO k VALUES (5); COMMIT").await, "40001");
+    assert_eq!(count(&other, "k WHERE t = 5").await, 1);
+}

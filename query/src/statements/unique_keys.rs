@@ -424,7 +424,8 @@ pub(crate) async fn free_places(
     }
     let chunks = writer.chunks_for(table, rows, deadline).await?;
     for (chunk, _) in &chunks {
-        let known = frame.snapshot.image.catalog.chunk(chunk.id).is_some();
+        let seen = frame.snapshot.view.as_ref().unwrap_or(&frame.snapshot.image);
+        let known = seen.catalog.chunk(chunk.id).is_some();
         if !known && chunk.generation > Generation(1) {
             return Err(contended(format_args!(
                 "chunk {} was created after the snapshot",
