@@ -55,7 +55,10 @@ use crate::{
     metrics,
     settings::{REPEATABLE_READ, Settings},
     system_catalog::search_path::SearchPath,
-    write::writer::{Committed, WriteTag, Writer},
+    write::{
+        commit_guard::CommitGuard,
+        writer::{Committed, WriteTag, Writer},
+    },
 };
 use frame::CurrentStatement;
 use sequences::TakenValues;
@@ -394,13 +397,19 @@ impl Session {
     pub(crate) async fn propose(&mut self, command: Command) -> Result<Outcome, Error> {
         let rights = self.rights(&self.engine.catalog.image())?;
         rights.check(right_of_command(&command, &rights), Object::Catalog)?;
-        let deadline = self.commit_deadline();
+        let mut deadline = self.commit_deadline();
         let staged = self.stages(&command).then(|| command.clone());
         match &staged {
             Some(command) => self.begin_staging(command)?,
             // If the block rolls back, it reverts the compression itself.
             None if matches!(command, Command::AskCompression { .. }) => {}
             None => self.block.note_ddl(),
+        }
+        // These only order background work, for which the statement then waits as long as its client likes.
+        let orders_work = matches!(command, Command::AskCompression { .. } | Command::OrderCopy(_));
+        if staged.is_none() && !orders_work {
+            CommitGuard::current().begin_commit()?;
+            deadline = Instant::now() + self.engine.config.commit_deadline;
         }
         let (index, answer) = self.engine.catalog.propose(command, deadline).await?;
         let outcome = answer?;

@@ -81,3 +81,27 @@ async fn a_key_stays_unique_across_generations_of_a_chunk_in_repeatable_read() {
     assert_eq!(sqlstate(&block, "INSERT INTO k VALUES (5); COMMIT").await, "40001");
     assert_eq!(count(&other, "k WHERE t = 5").await, 1);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cancelled_statement_has_no_effect() {
+    let cluster = Cluster::start(1, 1);
+    let client = cluster.connect("a1").await;
+    let other = cluster.connect("a1").await;
+    run(&other, "CREATE TABLE t (time bigint NOT NULL)").await;
+    run(&other, "SELECT create_hypertable('t', 'time', chunk_time_interval => 10)").await;
+    let token = client.cancel_token();
+    let statements = ["TRUNCATE t", "SELECT drop_chunks('t', older_than => 100)"];
+    for (round, sql) in statements.iter().cycle().take(60).enumerate() {
+        run(&other, "INSERT INTO t VALUES (1)").await;
+        let cancel = async {
+            // Round trips spread the cancel requests over the phases of the statement.
+            for _ in 0..round % 5 {
+                run(&other, "").await;
+            }
+            token.cancel_query(tokio_postgres::NoTls).await.expect("it is sent");
+        };
+        let (state, ()) = tokio::join!(sqlstate(&client, sql), cancel);
+        let expected = if count(&other, "t").await == 0 { SUCCESS } else { "57014" };
+        assert_eq!(state, expected, "{sql}");
+    }
+}

@@ -46,6 +46,11 @@ impl CommitGuard {
         }
     }
 
+    /// Returns true if the statement has begun to commit.
+    pub(crate) fn is_committing(&self) -> bool {
+        self.0.get() == Some(&StatementFate::Commit)
+    }
+
     /// Returns true if the statement can no longer commit.
     pub(crate) fn is_cancelled(&self) -> bool {
         self.0.get() == Some(&StatementFate::Cancel)

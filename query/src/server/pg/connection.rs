@@ -2,7 +2,11 @@
 //! connection.
 
 use std::{
-    collections::HashMap, future::Future, panic::AssertUnwindSafe, pin::pin, sync::Arc,
+    collections::HashMap,
+    future::Future,
+    panic::AssertUnwindSafe,
+    pin::pin,
+    sync::{Arc, OnceLock},
     time::Duration,
 };
 
@@ -25,6 +29,10 @@ use crate::{
 pub(super) const QUERY_CANCELED: SqlState = SqlState("57014");
 /// SQLSTATE of a shutdown.
 const ADMIN_SHUTDOWN: SqlState = SqlState("57P01");
+
+/// Time after its commit for which a statement cannot be interrupted, so that its client receives the result rows and not
+/// an error for something that took effect.
+const RESULT_GRACE: Duration = Duration::from_secs(5);
 
 /// Reason for the end of a connection.
 #[derive(Debug)]
@@ -69,6 +77,8 @@ pub(super) struct Watch {
     /// Ends the whole connection.
     end: CancellationToken,
     deadline: Option<Instant>,
+    /// Time at which the statement committed.
+    committed: OnceLock<Instant>,
 }
 
 impl Watch {
@@ -80,7 +90,11 @@ impl Watch {
         work: impl Future<Output = T>,
     ) -> Result<T, Fault> {
         let shield = CommitGuard::default();
-        let mut work = pin!(shield.over(AssertUnwindSafe(work).catch_unwind()));
+        let mut work = pin!(shield.over(AssertUnwindSafe(work).catch_unwind()).inspect(|_| {
+            if shield.is_committing() {
+                self.committed.get_or_init(Instant::now);
+            }
+        }));
         let interrupted = tokio::select! {
             biased;
             done = &mut work => return done.map_err(panicked),
@@ -110,6 +124,9 @@ impl Watch {
             () = self.cancel.cancelled() => "canceling statement due to user request",
             () = late => "canceling statement due to statement timeout",
         };
+        if let Some(committed) = self.committed.get() {
+            tokio::time::sleep_until(*committed + RESULT_GRACE).await;
+        }
         Error::new(QUERY_CANCELED, reason).into()
     }
 }
@@ -147,7 +164,12 @@ impl Connection {
     /// Creates a connection for a started session.
     pub(super) fn new(reader: Reader, writer: Writer, session: Session, seat: Seat) -> Self {
         let backend = &seat.backend;
-        let watch = Watch { cancel: backend.arm(), end: backend.ended(), deadline: None };
+        let watch = Watch {
+            cancel: backend.arm(),
+            end: backend.ended(),
+            deadline: None,
+            committed: OnceLock::new(),
+        };
         Self {
             reader,
             writer,
@@ -253,7 +275,12 @@ impl Connection {
         let deadline =
             Some(limit).filter(|limit| !limit.is_zero()).map(|limit| Instant::now() + limit);
         let backend = &self.seat.backend;
-        self.watch = Watch { cancel: backend.arm(), end: backend.ended(), deadline };
+        self.watch = Watch {
+            cancel: backend.arm(),
+            end: backend.ended(),
+            deadline,
+            committed: OnceLock::new(),
+        };
     }
 
     /// Sends an error and marks the session's open transaction as failed.

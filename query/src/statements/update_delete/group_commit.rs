@@ -205,7 +205,13 @@ impl GroupRows {
                     positions.iter().map(|at| ScalarValue::try_from_array(batch.column(*at), row));
                 let read = batch.slice(row, 1);
                 let versions = RowVersions { current: Some(read.clone()), read, is_changed: false };
-                rows.insert(key.collect::<Result<_, _>>()?, versions);
+                if rows.insert(key.collect::<Result<_, _>>()?, versions).is_some() {
+                    // The group would replace both rows by one.
+                    let message =
+                        format_args!("table \"{}\" has two rows with the same key", table.name);
+                    return Err(Error::of("23505", message)
+                        .with_hint("Delete one of them in a transaction block."));
+                }
             }
         }
         Ok(Self(rows))
