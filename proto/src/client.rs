@@ -28,10 +28,15 @@ use link::{Relays, Way};
 
 /// Largest message that any node sends or takes; a prepare or a batch of rows stays well below.
 pub const MESSAGE_BYTES_MAX: usize = 64 << 20;
-/// HTTP/2 flow-control window of a stream: the bytes that a sender may send before the receiver has consumed any.
+/// HTTP/2 flow-control window of a request: the bytes that a caller may send before the server has consumed any.
 pub const STREAM_WINDOW_BYTES: u32 = 8 << 20;
-/// HTTP/2 flow-control window of a connection, shared by its streams.
+/// HTTP/2 flow-control window that the requests of a connection share.
 pub const CONNECTION_WINDOW_BYTES: u32 = 32 << 20;
+/// Window of an answer, and so the memory that it takes at the caller while a client does not read its rows.
+const ANSWER_WINDOW_BYTES: u32 = 2 << 20;
+/// Window that the answers of a connection share: the greatest of HTTP/2. Unread answers count against it, and once it is
+/// used up no other answer arrives.
+const ANSWERS_WINDOW_BYTES: u32 = (1 << 31) - 1;
 /// Largest HTTP/2 frame. Each frame costs its sender a system call; a keep-alive ping waits for at most one frame.
 pub const FRAME_BYTES_MAX: u32 = 256 << 10;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -120,8 +125,8 @@ impl Channels {
     fn connect_lazy(&self, address: &str, expected: ExpectedPeer) -> Result<Channel, RpcError> {
         let endpoint = Endpoint::from_shared(format!("http://{address}"))
             .map_err(|_| RpcError::new(Code::Invalid, format_args!("bad address {address:?}")))?
-            .initial_stream_window_size(STREAM_WINDOW_BYTES)
-            .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+            .initial_stream_window_size(ANSWER_WINDOW_BYTES)
+            .initial_connection_window_size(ANSWERS_WINDOW_BYTES)
             .max_frame_size(FRAME_BYTES_MAX)
             .http2_keep_alive_interval(KEEP_ALIVE_INTERVAL)
             .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)

@@ -8,6 +8,10 @@ use tonic::{Code as GrpcCode, Status};
 /// Metadata key that carries the [`Code`] of a status. Statuses made by the transport itself do not have it.
 pub const CODE_KEY: &str = "hypertide-code";
 
+/// Longest text in a status. It travels in a header, with up to three characters for a byte, and a peer that receives more
+/// than 8 or 16 KiB of headers breaks the call or the whole connection.
+const STATUS_TEXT_BYTES_MAX: usize = 2 << 10;
+
 /// Advice to a caller: whether to retry after an error, and on which node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Retry {
@@ -129,7 +133,7 @@ impl RpcError {
 impl From<RpcError> for Status {
     fn from(error: RpcError) -> Self {
         let (_, name, grpc) = *error.code.row();
-        let mut status = Self::new(grpc, error.message);
+        let mut status = Self::new(grpc, shorten_for_status(error.message));
         status.metadata_mut().insert(CODE_KEY, tonic::metadata::MetadataValue::from_static(name));
         status
     }
@@ -144,6 +148,17 @@ impl From<Status> for RpcError {
             message: status.message().to_owned(),
         }
     }
+}
+
+/// Cuts the middle out of a text that is too long for a [`Status`].
+#[must_use]
+pub fn shorten_for_status(mut text: String) -> String {
+    if text.len() > STATUS_TEXT_BYTES_MAX {
+        let kept = STATUS_TEXT_BYTES_MAX / 2 - 2;
+        let middle = text.floor_char_boundary(kept)..text.ceil_char_boundary(text.len() - kept);
+        text.replace_range(middle, "...");
+    }
+    text
 }
 
 /// Returns the code of a status without [`CODE_KEY`], such as one made by the transport.

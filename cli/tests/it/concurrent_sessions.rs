@@ -1,5 +1,6 @@
 //! Sessions that meet another session, a cancel, a paused reader or a paused node.
 
+use futures::StreamExt as _;
 use tokio_postgres::Client;
 
 use crate::cluster::Cluster;
@@ -104,4 +105,32 @@ async fn a_cancelled_statement_has_no_effect() {
         let expected = if count(&other, "t").await == 0 { SUCCESS } else { "57014" };
         assert_eq!(state, expected, "{sql}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn paused_readers_and_long_errors_stop_nobody_else() {
+    let cluster = Cluster::start(1, 1);
+    let client = cluster.connect("a1").await;
+    run(&client, "CREATE TABLE big AS SELECT g, 'x' AS t FROM generate_series(1, 400000) g").await;
+    run(&client, "CREATE TABLE small (t text); SET statement_timeout = '30s'").await;
+    let mut readers = Vec::new();
+    for _ in 0..8 {
+        let reader = cluster.connect("a1").await;
+        let rows = reader.simple_query_raw("SELECT g, repeat(t, 300) FROM big").await;
+        let mut rows = Box::pin(rows.expect("it is sent").skip(1));
+        let first = tokio::time::timeout(crate::cluster::LIMIT, rows.next()).await;
+        first.expect("the earlier readers do not hold it up").expect("a row").expect("no error");
+        readers.push((reader, rows));
+    }
+    for characters in [9_000, 1_000_000] {
+        run(
+            &client,
+            &format!("TRUNCATE small; INSERT INTO small VALUES (repeat('é', {characters}))"),
+        )
+        .await;
+        assert_eq!(sqlstate(&client, "SELECT t::int FROM small").await, "22P02");
+    }
+    assert_eq!(count(&client, "big WHERE g % 2 = 0").await, 200_000);
+    let (_reader, rows) = readers.pop().expect("there are eight");
+    assert!(rows.all(async |row| row.is_ok()).await, "its connection to the data node has lasted");
 }
