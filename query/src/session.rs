@@ -39,7 +39,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use arrow::datatypes::SchemaRef;
+use arrow::datatypes::{FieldRef, SchemaRef};
 use datafusion::execution::memory_pool::MemoryReservation;
 use hypertide_meta::{
     Image,
@@ -80,6 +80,21 @@ pub struct Prepared {
     pub(crate) statement: Arc<Statement>,
     /// Accounts for the memory of the parsed statement.
     pub(crate) _memory: Arc<MemoryReservation>,
+}
+
+impl Prepared {
+    /// Message by which drivers recognise that they must prepare a statement again.
+    pub(crate) const RESULT_CHANGED: &str = "cached plan must not change result type";
+
+    /// Refuses a result whose names or types differ from the announced ones, because the client would misread it.
+    pub(crate) fn check_result(&self, result: &SchemaRef) -> Result<(), Error> {
+        let column = |field: &FieldRef| (field.name().clone(), PgType::of_arrow_field(field).oid);
+        let announced = self.columns.iter().flat_map(|columns| columns.fields());
+        match announced.map(column).eq(result.fields().iter().map(column)) {
+            true => Ok(()),
+            false => Err(Error::of("0A000", Self::RESULT_CHANGED)),
+        }
+    }
 }
 
 /// One SQL session.

@@ -134,3 +134,33 @@ async fn paused_readers_and_long_errors_stop_nobody_else() {
     let (_reader, rows) = readers.pop().expect("there are eight");
     assert!(rows.all(async |row| row.is_ok()).await, "its connection to the data node has lasted");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_prepared_statement_whose_columns_changed_is_refused_and_writes_nothing() {
+    let cluster = Cluster::start(1, 1);
+    let mut client = cluster.connect("a1").await;
+    let other = cluster.connect("a1").await;
+    run(&other, "CREATE TABLE w (lo int, hi int); INSERT INTO w VALUES (1, 9), (2, 8)").await;
+    for change in ["DROP COLUMN lo, ADD COLUMN x int", "ADD COLUMN y int", "RENAME y TO z"] {
+        let read = client.prepare("SELECT * FROM w").await.expect("it is valid");
+        let write =
+            client.prepare("INSERT INTO w (hi) VALUES (7) RETURNING *").await.expect("it is valid");
+        run(&other, &format!("ALTER TABLE w {change}")).await;
+        for statement in [read, write] {
+            let error = client.query(&statement, &[]).await.expect_err(change);
+            let error = error.as_db_error().expect("the server sent it");
+            assert_eq!(
+                (error.code().code(), error.routine()),
+                ("0A000", Some("RevalidateCachedQuery"))
+            );
+        }
+        assert_eq!(count(&client, "w").await, 2);
+    }
+
+    let block = client.transaction().await.expect("it begins");
+    let portal = block.bind("SELECT * FROM w", &[]).await.expect("it is valid");
+    block.query_portal(&portal, 1).await.expect("a row");
+    block.batch_execute("SELECT 1 / 0").await.expect_err("it fails the block");
+    let error = block.query_portal(&portal, 1).await.expect_err("the block has failed");
+    assert_eq!(error.code().expect("the server sent it").code(), "25P02");
+}

@@ -268,3 +268,9 @@ impl TransactionBlock {
 fn no_savepoint(name: &str) -> Error {
     Error::of("3B001", format_args!("savepoint \"{name}\" does not exist"))
 }
+
+/// Returns the error for a statement in a block that has failed.
+pub(crate) fn failed_block() -> Error {
+    let message = "current transaction is aborted, commands ignored until end of transaction block";
+    Error::of("25P02", message)
+}

@@ -116,7 +116,7 @@ pub(crate) async fn run(
     };
     let Some(table) = table.filter(|table| !adds_rows_only(ast, table)) else {
         // The table does not exist, or no other transaction can be in the way.
-        return Box::pin(once(session, ast, command, &values, tag)).await;
+        return Box::pin(once(session, ast, prepared, &values, tag)).await;
     };
     let mut attempts = Attempts::begin(session, table.id).await;
     let is_transaction = tag.is_none() && session.status() == TransactionStatus::Idle;
@@ -127,7 +127,7 @@ pub(crate) async fn run(
         return Ok(Reply::Done(format!("{command} {rows}")));
     }
     loop {
-        match Box::pin(once(session, ast, command, &values, tag)).await {
+        match Box::pin(once(session, ast, prepared, &values, tag)).await {
             Err(error) => {
                 let attempts = &mut attempts;
                 let failed = result_of_failed(session, error, attempts, tag, command, returns_rows);
@@ -169,14 +169,15 @@ fn changed_table(ast: &Ast, image: &Image, path: &SearchPath) -> Option<Arc<Tabl
     find_named(image, schema.as_deref(), &name, path).ok()
 }
 
-/// Runs the statement at a new snapshot. `command` is its command tag.
+/// Runs the statement at a new snapshot.
 async fn once(
     session: &mut Session,
     ast: &Ast,
-    command: &'static str,
+    prepared: &Prepared,
     values: &[ScalarValue],
     tag: Option<WriteTag>,
 ) -> Result<Reply, Error> {
+    let command = prepared.statement.properties().tag;
     let mut writer = session.take_writer()?;
     let deadline = session.deadline();
     let mut snapshot = session.fresh_snapshot().await?;
@@ -204,6 +205,10 @@ async fn once(
         }
     }
     let PartResult { count, returned } = statement.run(&mut writer, &bound.body).await?;
+    // Before the commit, because drivers answer this error by running the statement again.
+    if let Some((schema, _)) = returned.as_ref().filter(|_| prepared.columns.is_some()) {
+        prepared.check_result(schema)?;
+    }
     let count = session.end_write(writer, count, tag).await?;
     Ok(match returned {
         None => Reply::Done(format!("{command} {count}")),

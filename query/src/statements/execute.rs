@@ -11,7 +11,9 @@ use sqlparser::ast::{Expr, Value};
 
 use super::{copy::from::CopyIn, describe, record_batches, run, transaction};
 use crate::{
-    Error, Prepared, Reply, Session, TransactionStatus, admin::registry, session::plan_query,
+    Error, Prepared, Reply, Session, TransactionStatus,
+    admin::registry,
+    session::{plan_query, transaction_block::failed_block},
 };
 
 impl Session {
@@ -165,9 +167,4 @@ impl Session {
         self.fail();
         self.end_together().await
     }
-}
-
-fn failed_block() -> Error {
-    let message = "current transaction is aborted, commands ignored until end of transaction block";
-    Error::of("25P02", message)
 }

@@ -19,7 +19,7 @@ use tokio::{
 };
 
 use super::connection::Stop;
-use crate::{Error, Notice, SqlState, TransactionStatus};
+use crate::{Error, Notice, Prepared, SqlState, TransactionStatus};
 
 /// Buffer size at which the buffer is sent.
 const FLUSH_BYTES: usize = 64 << 10;
@@ -100,6 +100,10 @@ impl Writer {
         fields.extend(error.hint.as_deref().map(|text| field(b'H', text)));
         fields.extend(position.map(|at| field(b'P', &at.to_string())));
         fields.extend(error.context.as_deref().map(|text| field(b'W', text)));
+        if error.message == Prepared::RESULT_CHANGED {
+            // JDBC and asyncpg look for the name of PostgreSQL's routine.
+            fields.push(field(b'R', "RevalidateCachedQuery"));
+        }
         self.put(&Message::ErrorResponse(ErrorResponse::new(fields)))
     }
 

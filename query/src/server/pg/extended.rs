@@ -15,7 +15,9 @@ use super::{
     parameters::{self, TextContext, declared_type, names_object},
     portal::{Cursor, Portal, PortalState, describe, result_types},
 };
-use crate::{Error, Prepared, Reply, SqlState, TransactionStatus};
+use crate::{
+    Error, Prepared, Reply, SqlState, TransactionStatus, session::transaction_block::failed_block,
+};
 
 /// Greatest number of prepared statements, and of portals, per connection.
 const NAMES_MAX: usize = 10_000;
@@ -126,6 +128,9 @@ impl Connection {
         let mut portal = self.portals.remove(name).ok_or_else(|| no_portal(name))?;
         self.begin_statement();
         let mut cursor = match mem::replace(&mut portal.state, PortalState::Done(None)) {
+            PortalState::Running(_) if self.session.status() == TransactionStatus::Failed => {
+                return Err(failed_block().into());
+            }
             PortalState::Running(cursor) => cursor,
             PortalState::Ready(values) => {
                 if let Some(tag) = self.deallocate(&portal.statement.sql) {
@@ -171,16 +176,8 @@ impl Connection {
     /// Creates a cursor for a reply with rows; returns other replies unchanged.
     fn cursor(&self, portal: &Portal, reply: Reply) -> Result<Result<Cursor, Reply>, Error> {
         let Reply::Rows { schema, stream, tag, counted } = reply else { return Ok(Err(reply)) };
+        portal.statement.check_result(&schema)?;
         let types = result_types(&schema, &portal.results)?;
-        let told = match &portal.statement.columns {
-            Some(told) => result_types(told, &portal.results)?,
-            None => Vec::new(),
-        };
-        // The client would misread rows whose types differ from those announced.
-        if !types.iter().map(|(t, _)| t.oid).eq(told.iter().map(|(t, _)| t.oid)) {
-            let message = "cached plan must not change result type";
-            return Err(Error::new(SqlState("0A000"), message));
-        }
         Ok(Ok(Cursor::new(stream, types, self.session.settings().text_style(), (tag, counted))))
     }
 
