@@ -73,8 +73,7 @@ impl ScramVerifier {
     }
 
     fn salted(password: &str, salt: &[u8], iterations: NonZeroU32) -> Self {
-        // A password that the standard does not allow is used as it is, like in PostgreSQL and its clients.
-        let prepared = stringprep::saslprep(password).unwrap_or(Cow::Borrowed(password));
+        let prepared = prepare_password(password);
         let mut salted = Key::default();
         derive(PBKDF2_HMAC_SHA256, iterations, salt, prepared.as_bytes(), &mut salted);
         Self {
@@ -269,6 +268,17 @@ fn equal(left: &Key, right: &Key) -> bool {
     left.iter().zip(right).fold(0, |difference, (left, right)| difference | (left ^ right)) == 0
 }
 
+/// Normalizes a password as PostgreSQL and libpq do. They use it unchanged if SASLprep refuses it or leaves nothing, and
+/// unlike the standard they also look for forbidden characters before normalizing.
+fn prepare_password(password: &str) -> Cow<'_, str> {
+    use stringprep::tables::{change_display_properties_or_deprecated, unassigned_code_point};
+    let is_forbidden = |c| unassigned_code_point(c) || change_display_properties_or_deprecated(c);
+    match stringprep::saslprep(password) {
+        Ok(prepared) if !prepared.is_empty() && !password.contains(is_forbidden) => prepared,
+        _ => Cow::Borrowed(password),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use postgres_protocol::authentication::sasl::{ChannelBinding, ScramSha256};
@@ -294,6 +304,14 @@ mod tests {
         let answer = exchange.finish(&text(client.message()))?;
         client.finish(answer.as_bytes()).expect("the server knows the password, too");
         Ok(())
+    }
+
+    #[test]
+    fn passwords_are_normalized_as_libpq_does_it() {
+        assert_eq!(prepare_password("\u{2168}\u{ad}"), "IX");
+        for raw in ["\u{1d2c}bc", "a\u{340}", "\u{ad}", "a\u{7}"] {
+            assert_eq!(prepare_password(raw), raw);
+        }
     }
 
     #[test]

@@ -43,7 +43,7 @@ use arrow::datatypes::{FieldRef, SchemaRef};
 use datafusion::execution::memory_pool::MemoryReservation;
 use hypertide_meta::{
     Image,
-    catalog::{Command, Outcome},
+    catalog::{Command, Outcome, RoleId},
 };
 use hypertide_proto::ids::WriteId;
 use hypertide_sql::{parser::Statement, pg_types::pg_type::PgType};
@@ -104,6 +104,8 @@ pub struct Session {
     pub(crate) settings: Settings,
     /// Role that logged in.
     pub(crate) user: String,
+    /// Id of that role, by which a later role of the same name is told from it; `None` if there was no such role.
+    user_id: Option<RoleId>,
     pub(crate) block: TransactionBlock,
     pub(crate) named: BTreeMap<String, Arc<Prepared>>,
     pub(crate) taken_values: Arc<TakenValues>,
@@ -129,6 +131,7 @@ impl Session {
     #[must_use]
     pub fn new(engine: Arc<Engine>, user: &str) -> Self {
         let mut session = Self {
+            user_id: engine.catalog.image().catalog.role(user).map(|role| role.id),
             engine,
             settings: Settings::of_login(user),
             user: user.to_owned(),
@@ -387,6 +390,7 @@ impl Session {
             block,
             current,
             taken_values,
+            user_id: self.user_id,
             ..Self::new(engine, &self.user)
         }
     }

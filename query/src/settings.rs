@@ -121,6 +121,7 @@ const KNOWN: &[Known] = &[
     Known("maintenance_work_mem", "64MB", Kind::Text),
     Known("max_identifier_length", "63", Kind::Fixed),
     Known("max_index_keys", "32", Kind::Fixed),
+    Known("password_encryption", "scram-sha-256", Kind::Enum(&["scram-sha-256"])),
     Known("role", "none", Kind::Text),
     Known("row_security", "on", Kind::Bool),
     Known("search_path", "\"$user\", public", Kind::Text),

@@ -164,3 +164,22 @@ async fn a_prepared_statement_whose_columns_changed_is_refused_and_writes_nothin
     let error = block.query_portal(&portal, 1).await.expect_err("the block has failed");
     assert_eq!(error.code().expect("the server sent it").code(), "25P02");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_session_of_a_dropped_role_does_not_get_the_rights_of_its_namesake() {
+    let cluster = Cluster::start_secured(1, 1);
+    let admin = cluster.connect("a1").await;
+    run(&admin, "CREATE TABLE t (v int); CREATE ROLE rv LOGIN PASSWORD 'one'").await;
+    let address = cluster.endpoint("a1", "pg");
+    let config = format!("postgresql://rv:one@{address}/hypertide");
+    let (old, connection) =
+        tokio_postgres::connect(&config, tokio_postgres::NoTls).await.expect("it logs in");
+    tokio::spawn(connection);
+    run(&admin, "DROP ROLE rv; CREATE ROLE rv LOGIN PASSWORD 'two'; GRANT pg_read_all_data TO rv")
+        .await;
+    for sql in ["SELECT * FROM t", "ALTER ROLE rv PASSWORD 'three'"] {
+        assert_eq!(sqlstate(&old, sql).await, "42501", "{sql}");
+    }
+    // The question of psql's \password.
+    run(&admin, "SHOW password_encryption").await;
+}

@@ -38,6 +38,7 @@ impl Session {
 
     /// Returns the rights of the current user by this catalog image.
     pub(crate) fn rights(&self, image: &Image) -> Result<Arc<Rights>, Error> {
+        self.check_same_login_role(image)?;
         let roles = [self.user.as_str(), self.session_user(), self.current_user()];
         let rights = Rights::of_session(&image.catalog, roles, Utc::now().timestamp_micros())?;
         Ok(Arc::new(rights))
@@ -45,7 +46,22 @@ impl Session {
 
     /// Refuses statements after the login role was dropped or has expired.
     pub(crate) fn check_login(&self, image: &Image) -> Result<(), Error> {
+        self.check_same_login_role(image)?;
         Rights::of(&image.catalog, &self.user, Utc::now().timestamp_micros()).map(drop)
+    }
+
+    /// Refuses a session whose login role was dropped, although a new role has its name.
+    fn check_same_login_role(&self, image: &Image) -> Result<(), Error> {
+        match self.user_id.zip(image.catalog.role(&self.user)) {
+            Some((id, role)) if id != role.id => {
+                let message = format_args!(
+                    "permission denied: role \"{}\" of this session was dropped",
+                    self.user
+                );
+                Err(Error::of("42501", message).with_hint("Log in again."))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Updates the setting `is_superuser`, which clients are told of.

@@ -75,7 +75,8 @@ pub(super) async fn begin(stream: TcpStream, endpoint: &Endpoint) -> Option<Conn
         Ok(Ok(Some((session, seat)))) => {
             return Some(Connection::new(reader, writer, session, seat));
         }
-        Ok(Ok(None)) => return None,
+        // A cancel request: libpq takes an end without the closing message of TLS for a failure.
+        Ok(Ok(None)) => Stop::Gone,
         Ok(Err(stop)) => stop,
         Err(_) => Stop::Fatal(Error::new(PROTOCOL_VIOLATION, "canceling startup due to timeout")),
     };
