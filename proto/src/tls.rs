@@ -35,6 +35,7 @@ mod join_token;
 mod key;
 mod postgres;
 mod refusal;
+mod socket_options;
 mod stream;
 #[cfg(test)]
 mod tests;
@@ -50,6 +51,7 @@ pub use incoming::Incoming;
 pub use join_token::JoinToken;
 pub use key::{CertificateRequest, PrivateKey};
 pub use postgres::{PostgresTls, attend};
+pub use socket_options::set_socket_options;
 pub use stream::{Caller, ServerStream, TlsServer};
 
 /// DNS name in the certificates of all nodes. Connections between nodes verify it instead of the address, which may

@@ -287,6 +287,21 @@ impl Session {
         }
     }
 
+    /// Returns the time for which the client may be silent now. A transaction that holds nothing has a limit only if the client
+    /// set one: drivers begin a transaction with the first SELECT, and leave it open.
+    pub(crate) fn idle_limit(&self) -> Option<Duration> {
+        const IN_TRANSACTION: &str = "idle_in_transaction_session_timeout";
+        let holds_data = self.block.holds_data() || self.engine.has_staged_ddl();
+        let millis = match self.status() {
+            TransactionStatus::Idle => self.settings.millis("idle_session_timeout"),
+            _ if holds_data || self.settings.is_set(IN_TRANSACTION) => {
+                self.settings.millis(IN_TRANSACTION)
+            }
+            TransactionStatus::Open | TransactionStatus::Failed => return None,
+        };
+        (millis > 0).then(|| Duration::from_millis(millis))
+    }
+
     /// Returns the deadline of a statement that begins now.
     pub(crate) fn deadline(&self) -> Instant {
         let limit = match self.settings.millis("statement_timeout") {

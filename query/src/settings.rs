@@ -240,6 +240,11 @@ impl Settings {
         set.map(String::as_str).or_else(|| known(lower).map(|known| known.1))
     }
 
+    /// Returns true if the client has given a value to the setting with this name in lower case.
+    pub(crate) fn is_set(&self, lower: &str) -> bool {
+        self.local.contains_key(lower) || self.changed.contains_key(lower)
+    }
+
     /// Sets a value after checking it. The error is 42704 for an unknown setting, 22023 for an invalid value.
     pub fn set(&mut self, name: &str, value: &str, scope: SettingScope) -> Result<(), Error> {
         let lower = name.to_ascii_lowercase();

@@ -104,10 +104,7 @@ impl Incoming {
             }
             match ready!(self.listener.poll_accept(context)) {
                 Ok((stream, _)) => {
-                    // Messages are sent as a whole, so delaying small packets would only add latency.
-                    if let Err(error) = stream.set_nodelay(true) {
-                        tracing::debug!(%error, "cannot set TCP_NODELAY");
-                    }
+                    super::set_socket_options(&stream);
                     return Poll::Ready(stream);
                 }
                 Err(error) => {

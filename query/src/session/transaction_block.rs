@@ -216,6 +216,13 @@ impl TransactionBlock {
         self.ddl
     }
 
+    /// Returns true if the block keeps rows, reservations or a snapshot.
+    pub(crate) fn holds_data(&self) -> bool {
+        self.writer.is_some()
+            || self.view.is_some()
+            || self.savepoints.iter().any(|savepoint| savepoint.rows.is_some())
+    }
+
     pub(crate) fn writer(&self) -> Option<&Writer> {
         self.writer.as_ref()
     }

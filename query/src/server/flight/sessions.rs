@@ -160,12 +160,7 @@ impl Sessions {
             known.last_call = Instant::now();
             return Some(LOOK_DELAY);
         };
-        let setting = match session.status() {
-            TransactionStatus::Idle => "idle_session_timeout",
-            _ => "idle_in_transaction_session_timeout",
-        };
-        let limit = Duration::from_millis(session.settings().millis(setting));
-        let limit = Some(limit).filter(|limit| !limit.is_zero()).unwrap_or(IDLE_MAX);
+        let limit = session.idle_limit().unwrap_or(IDLE_MAX);
         let left = limit.saturating_sub(known.last_call.elapsed());
         drop(session);
         if left.is_zero() {

@@ -318,20 +318,17 @@ impl Connection {
     }
 }
 
-/// Waits for the session's idle time limit, and returns the error for it. Open transactions need a limit because they keep
-/// their pending rows and reservations.
+/// Waits for the session's idle time limit, and returns the error for it.
 fn idle_timeout(session: &Session) -> impl Future<Output = Error> + use<> {
-    let (setting, state, kind) = match session.status() {
-        TransactionStatus::Idle => ("idle_session_timeout", "57P05", "idle-session"),
-        TransactionStatus::Open | TransactionStatus::Failed => {
-            ("idle_in_transaction_session_timeout", "25P03", "idle-in-transaction")
-        }
+    let (state, kind) = match session.status() {
+        TransactionStatus::Idle => ("57P05", "idle-session"),
+        TransactionStatus::Open | TransactionStatus::Failed => ("25P03", "idle-in-transaction"),
     };
-    let limit = Duration::from_millis(session.settings().millis(setting));
+    let limit = session.idle_limit();
     async move {
-        match limit.is_zero() {
-            true => std::future::pending().await,
-            false => tokio::time::sleep(limit).await,
+        match limit {
+            None => std::future::pending().await,
+            Some(limit) => tokio::time::sleep(limit).await,
         }
         Error::of(state, format_args!("terminating connection due to {kind} timeout"))
     }

@@ -112,10 +112,7 @@ async fn serve_one(
     startup: CancellationToken,
     mut shutdown: watch::Receiver<bool>,
 ) {
-    // Responses are sent as a whole, so delaying small packets would only add latency.
-    if let Err(error) = stream.set_nodelay(true) {
-        tracing::debug!(%error, "could not set TCP_NODELAY");
-    }
+    hypertide_proto::tls::set_socket_options(&stream);
     let connection = tokio::select! {
         connection = startup::begin(stream, endpoint) => connection,
         () = startup.cancelled() => None,

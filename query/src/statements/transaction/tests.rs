@@ -340,3 +340,21 @@ fn memory_runs_out_with_advice_before_the_process_takes_too_much() {
     let few = "INSERT INTO r VALUES (1, 2)";
     assert_eq!(cluster.run(&mut session, few), "INSERT 0 1\n");
 }
+
+#[test]
+fn only_a_transaction_that_holds_something_has_an_idle_limit_by_default() {
+    let mut beside = Beside::start();
+    for (begin, statement, seconds) in [
+        ("BEGIN", "SELECT * FROM t", None),
+        ("BEGIN", "SELECT 1 / 0", None),
+        ("BEGIN", "INSERT INTO t VALUES (2, 1, 1)", Some(60)),
+        ("BEGIN", "TRUNCATE t", Some(60)),
+        ("BEGIN ISOLATION LEVEL REPEATABLE READ", "SELECT * FROM t", Some(60)),
+        ("BEGIN", "SET idle_in_transaction_session_timeout = '1min'", Some(60)),
+    ] {
+        beside.block(begin);
+        beside.block(statement);
+        assert_eq!(beside.block.idle_limit().map(|limit| limit.as_secs()), seconds, "{statement}");
+        beside.block("ROLLBACK");
+    }
+}
