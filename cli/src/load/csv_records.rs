@@ -9,12 +9,14 @@ const READ_BYTES: usize = 256 << 10;
 #[derive(Debug)]
 pub(super) struct CsvRecords<R> {
     input: BufReader<R>,
+    /// Last byte of a line, CR or LF; `None` until the first line end has decided it.
+    line_end: Option<u8>,
 }
 
 impl<R: Read> CsvRecords<R> {
     /// Creates a reader of this text.
     pub(super) fn new(input: R) -> Self {
-        Self { input: BufReader::with_capacity(READ_BYTES, input) }
+        Self { input: BufReader::with_capacity(READ_BYTES, input), line_end: None }
     }
 
     /// Appends the next record with its line end; returns false at the end of the input.
@@ -22,6 +24,7 @@ impl<R: Read> CsvRecords<R> {
     /// Line ends within quotes belong to a value. A doubled quote counts as the end and the start of a quoted part.
     pub(super) fn read(&mut self, text: &mut Vec<u8>) -> io::Result<bool> {
         let (start, mut quoted) = (text.len(), false);
+        let mut is_after_first_cr = false;
         loop {
             let buffer = match self.input.fill_buf() {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
@@ -30,14 +33,24 @@ impl<R: Read> CsvRecords<R> {
             if buffer.is_empty() {
                 return Ok(text.len() > start);
             }
+            if is_after_first_cr {
+                let is_crlf = buffer.starts_with(b"\n");
+                self.line_end = Some(if is_crlf { b'\n' } else { b'\r' });
+                if !is_crlf {
+                    return Ok(true);
+                }
+            }
+            let [one, other] = self.line_end.map_or(*b"\n\r", |end| [end; 2]);
             let end = buffer.iter().position(|byte| {
                 quoted ^= *byte == b'"';
-                *byte == b'\n' && !quoted
+                (*byte == one || *byte == other) && !quoted
             });
             let length = end.map_or(buffer.len(), |end| end + 1);
             text.extend(buffer.iter().take(length));
             self.input.consume(length);
-            if end.is_some() {
+            is_after_first_cr = end.is_some() && self.line_end.is_none() && text.ends_with(b"\r");
+            if end.is_some() && !is_after_first_cr {
+                self.line_end.get_or_insert(b'\n');
                 return Ok(true);
             }
         }
@@ -50,12 +63,17 @@ mod tests {
 
     #[test]
     fn records_are_cut_at_line_ends_outside_quotes() {
-        let records = ["1,\"\",\n", "2,\"a\nb \"\"c\"\"\r\n\",x\r\n", "\n", "3,,\"\""];
+        assert_cut(&["1,\"\",\n", "2,\"a\nb \"\"c\"\"\r\n\",x\r\n", "\n", "3,,\"\""]);
+        assert_cut(&["a,b\r", "1,\"x\ry\"\r", "2,\nz\r"]);
+        assert_cut(&["a,b\r\n", "1,x\ry\r\n"]);
+    }
+
+    fn assert_cut(records: &[&str]) {
         let mut reader = CsvRecords::new(io::Cursor::new(records.concat()));
         for record in records {
             let mut text = Vec::new();
             assert!(reader.read(&mut text).expect("it is readable"));
-            assert_eq!(String::from_utf8_lossy(&text), record);
+            assert_eq!(String::from_utf8_lossy(&text), *record);
         }
         assert!(!reader.read(&mut Vec::new()).expect("it is readable"));
     }

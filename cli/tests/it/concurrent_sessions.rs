@@ -1,6 +1,6 @@
 //! Sessions that meet another session, a cancel, a paused reader or a paused node.
 
-use futures::StreamExt as _;
+use futures::{SinkExt as _, StreamExt as _};
 use tokio_postgres::Client;
 
 use crate::cluster::Cluster;
@@ -182,4 +182,18 @@ async fn a_session_of_a_dropped_role_does_not_get_the_rights_of_its_namesake() {
     }
     // The question of psql's \password.
     run(&admin, "SHOW password_encryption").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_of_wide_rows_passes_them_on_before_its_end() {
+    let cluster = Cluster::start(1, 1);
+    let client = cluster.connect("a1").await;
+    run(&client, "CREATE TABLE x (t text)").await;
+    let mut sink = Box::pin(client.copy_in("COPY x FROM STDIN").await.expect("it begins"));
+    let row = bytes::Bytes::from("x".repeat(40_000) + "\n");
+    for _ in 0..500 {
+        sink.send(row.clone()).await.expect("it is sent");
+    }
+    cluster.wait_for("the rows have a chunk", |status| status["chunks"]["total"] == 1);
+    assert_eq!(sink.as_mut().finish().await.expect("it commits"), 500);
 }

@@ -34,6 +34,8 @@ use crate::{
 
 /// Number of rows to collect before they are written.
 const BATCH_ROWS: usize = 1 << 16;
+/// Size of the data at which fewer rows are written, so that wide rows take no more memory than narrow ones.
+const BATCH_BYTES: usize = 16 << 20;
 
 /// A COPY FROM STDIN that waits for data from the client. Dropping it aborts the copy: none of its rows become visible.
 pub struct CopyIn {
@@ -47,6 +49,8 @@ pub struct CopyIn {
     frame: Frame,
     /// The parser; `None` while it runs on another thread, and after an error.
     input: Option<Input>,
+    /// Size of the data since rows were written last.
+    unwritten_bytes: usize,
     writer: Writer,
     count: u64,
     write_id: Option<WriteId>,
@@ -150,6 +154,7 @@ pub(crate) async fn begin(session: &mut Session, copy: &Copy, sql: &str) -> Resu
         deadline: frame.deadline,
         frame,
         input: Some(input),
+        unwritten_bytes: 0,
         writer,
         count: 0,
         write_id,
@@ -181,6 +186,7 @@ impl CopyIn {
         if self.write_id.is_some() {
             self.content.update(&piece);
         }
+        self.unwritten_bytes += piece.len();
         let input = self.input.as_mut().ok_or_else(over)?;
         if input.push(&piece) { self.read(false).await } else { Ok(()) }
     }
@@ -188,15 +194,17 @@ impl CopyIn {
     /// Parses the data received so far, and writes the rows if there are enough.
     async fn read(&mut self, end: bool) -> Result<(), Error> {
         let mut input = self.input.take().ok_or_else(over)?;
+        let is_due = end || self.unwritten_bytes >= BATCH_BYTES;
         let (input, ready) = blocking(move || {
             input.read(end)?;
-            let enough = input.rows() >= BATCH_ROWS || (end && input.rows() > 0);
+            let enough = input.rows() >= BATCH_ROWS || (is_due && input.rows() > 0);
             let rows = input.rows();
             let ready = if enough { Some((rows, input.take()?)) } else { None };
             Ok((input, ready))
         })
         .await?;
         if let Some((count, columns)) = ready {
+            self.unwritten_bytes = 0;
             let batch = self.complete(count, columns).await?;
             self.count += count as u64;
             self.write(batch).await?;

@@ -15,7 +15,7 @@ use hypertide_sql::{
     parser::copy::{Format, Header},
     pg_types::{binary, time_zone::Zone},
 };
-use memchr::{memchr, memchr_iter, memchr2};
+use memchr::{memchr, memchr_iter, memchr2, memchr3};
 
 use crate::Error;
 
@@ -49,6 +49,8 @@ pub(crate) struct Rows {
     wanted: usize,
     line: u64,
     rows: usize,
+    /// True if lines end in CR, false if they end in LF or CRLF; `None` until the first line end has decided it.
+    lines_end_in_cr: Option<bool>,
     header_seen: bool,
     ended: bool,
 }
@@ -109,6 +111,7 @@ impl Rows {
             pending: Vec::new(),
             wanted: BLOCK_BYTES,
             line: 0,
+            lines_end_in_cr: None,
             rows: 0,
             ended: false,
         })
@@ -133,7 +136,7 @@ impl Rows {
             let rest = block.get(at..).unwrap_or_default();
             let cut = match self.format.csv {
                 true => self.csv_row(rest, end)?,
-                false => self.text_row(rest, end),
+                false => self.text_row(rest, end)?,
             };
             let Some(Cut { row, next, plain }) = cut else { break };
             self.line += 1;
@@ -142,7 +145,8 @@ impl Rows {
                 None => self.row(row)?,
             }
             if self.format.csv && !plain {
-                self.line += row.iter().filter(|byte| **byte == b'\n').count() as u64;
+                let line_end = if self.lines_end_in_cr == Some(true) { b'\r' } else { b'\n' };
+                self.line += memchr_iter(line_end, row).count() as u64;
             }
             at += next;
         }
@@ -172,37 +176,54 @@ impl Rows {
     }
 
     /// Cuts the first row of the text format; `None` if it is incomplete.
-    fn text_row<'a>(&self, rest: &'a [u8], end: bool) -> Option<Cut<'a>> {
-        let cut = |row: &'a [u8], next| Cut {
-            row: without_return(row),
-            next,
-            plain: memchr(b'\\', row).is_none(),
-        };
-        let mut from = 0;
-        loop {
-            let found = memchr(b'\n', rest.get(from..)?);
-            let Some(at) = found.map(|at| from + at) else {
-                return end.then(|| cut(rest, rest.len()));
-            };
-            let row = rest.get(..at)?;
-            // A newline after a backslash belongs to the value.
-            let slashes = row.iter().rev().take_while(|byte| **byte == b'\\').count();
-            if slashes % 2 == 0 {
-                return Some(cut(row, at + 1));
+    fn text_row<'a>(&mut self, rest: &'a [u8], end: bool) -> Result<Option<Cut<'a>>, Error> {
+        let is_plain = |row| memchr(b'\\', row).is_none();
+        for at in memchr::memchr2_iter(b'\n', b'\r', rest) {
+            let (row, _) = rest.split_at(at);
+            // A line end after a backslash belongs to the value.
+            if row.iter().rev().take_while(|byte| **byte == b'\\').count() % 2 == 0 {
+                return self.cut_line(rest, at, is_plain(row), end);
             }
-            from = at + 1;
         }
+        Ok(end.then(|| Cut { row: rest, next: rest.len(), plain: is_plain(rest) }))
+    }
+
+    /// Cuts a row before the CR or LF at `at`; `None` if the next byte must be seen first.
+    fn cut_line<'a>(
+        &mut self,
+        rest: &'a [u8],
+        at: usize,
+        plain: bool,
+        end: bool,
+    ) -> Result<Option<Cut<'a>>, Error> {
+        let (row, tail) = rest.split_at(at);
+        let (is_cr, length) = match tail {
+            [b'\r'] => return Ok(end.then_some(Cut { row, next: at + 1, plain })),
+            [b'\r', b'\n', ..] => (false, 2),
+            [b'\r', ..] => (true, 1),
+            _ => (false, 1),
+        };
+        if *self.lines_end_in_cr.get_or_insert(is_cr) == is_cr {
+            return Ok(Some(Cut { row, next: at + length, plain }));
+        }
+        let (name, escape) =
+            if is_cr { ("carriage return", "\"\\r\"") } else { ("newline", "\"\\n\"") };
+        let (kind, remedy) =
+            if self.format.csv { ("unquoted", "quoted CSV field") } else { ("literal", escape) };
+        let error = Error::of("22P04", format_args!("{kind} {name} found in data"));
+        self.line += 1;
+        Err(self.at_line(error.with_hint(format_args!("Use {remedy} to represent {name}.")), row))
     }
 
     /// Cuts the first row of CSV; `None` if it is incomplete.
-    fn csv_row<'a>(&self, rest: &'a [u8], end: bool) -> Result<Option<Cut<'a>>, Error> {
+    fn csv_row<'a>(&mut self, rest: &'a [u8], end: bool) -> Result<Option<Cut<'a>>, Error> {
         let quote = self.format.quote;
         let (mut at, mut within, mut plain) = (0, false, true);
         loop {
             let tail = rest.get(at..).unwrap_or_default();
             let found = match within {
                 true => memchr2(quote, self.format.escape, tail),
-                false => memchr2(quote, b'\n', tail),
+                false => memchr3(quote, b'\n', b'\r', tail),
             };
             let Some(offset) = found else {
                 return match (end, within) {
@@ -210,16 +231,13 @@ impl Rows {
                     (true, true) => {
                         Err(self.at_line(Error::of("22P04", "unterminated CSV quoted field"), rest))
                     }
-                    (true, false) => {
-                        Ok(Some(Cut { row: without_return(rest), next: rest.len(), plain }))
-                    }
+                    (true, false) => Ok(Some(Cut { row: rest, next: rest.len(), plain })),
                 };
             };
             at += offset;
             let byte = rest.get(at).copied();
-            if byte == Some(b'\n') && !within {
-                let row = without_return(rest.get(..at).unwrap_or_default());
-                return Ok(Some(Cut { row, next: at + 1, plain }));
+            if matches!(byte, Some(b'\n' | b'\r')) && !within {
+                return self.cut_line(rest, at, plain, end);
             }
             plain = false;
             // An escape character other than the quote consumes the next byte. A doubled quote closes the quotes and
@@ -467,10 +485,6 @@ fn valid_text(block: &[u8]) -> &str {
     };
     let whole = memchr(0, valid).map_or(valid, |at| valid.get(..at).unwrap_or_default());
     str::from_utf8(whole).unwrap_or_default()
-}
-
-fn without_return(row: &[u8]) -> &[u8] {
-    row.strip_suffix(b"\r").unwrap_or(row)
 }
 
 fn shown(bytes: &[u8]) -> String {

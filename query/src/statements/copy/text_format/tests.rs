@@ -201,3 +201,25 @@ fn faults_name_line_and_column() {
     let unknown = Rows::new("t", format("(FORMAT csv, FORCE_NULL (zzz))"), Vec::new(), Zone::UTC);
     assert_eq!(unknown.expect_err("no such column").state.0, "42P10");
 }
+
+#[test]
+fn the_first_line_end_decides_between_cr_and_lf() {
+    for piece in [1, 2, 100] {
+        let read = |options, data: &str| read(options, &TEXTS, data.as_bytes(), piece);
+        assert_eq!(
+            read("(FORMAT csv, HEADER)", "a,b\r1,\"x\ry\n\"\r2,z\r").unwrap(),
+            ["1|x\ry\n", "2|z"]
+        );
+        assert_eq!(read("", "1\tx\\\ry\r2\tz\r\\.\rnot read").unwrap(), ["1|x\ry", "2|z"]);
+        for (options, data, message) in [
+            ("(FORMAT csv)", "1,x\n2,y\rz\n", "unquoted carriage return found in data"),
+            ("(FORMAT csv)", "1,x\r2,y\n", "unquoted newline found in data"),
+            ("", "1\tx\r\n2\ty\rz\r\n", "literal carriage return found in data"),
+            ("", "1\tx\r2\ty\r\n", "literal newline found in data"),
+        ] {
+            let error = read(options, data).unwrap_err();
+            assert_eq!((error.state.0, error.message.as_str()), ("22P04", message));
+            assert!(error.context.as_ref().unwrap().starts_with("COPY t, line 2"));
+        }
+    }
+}
