@@ -18,6 +18,7 @@ use openraft::{
     BasicNode, Config, SnapshotPolicy,
     error::{CheckIsLeaderError, ClientWriteError, InitializeError, RaftError},
     metrics::RaftServerMetrics,
+    storage::RaftLogStorage as _,
 };
 use tokio::sync::watch;
 
@@ -28,7 +29,7 @@ use super::{
     network::Peers,
     quorum_read::{LogEnd, QuorumRead},
     state_machine::StateMachine,
-    types::{Proposal, TypeConfig},
+    types::{LogId, Proposal, TypeConfig},
 };
 use crate::{
     Error,
@@ -65,6 +66,9 @@ pub(crate) struct Group {
     raft: Raft,
     peers: Peers,
     log_end: LogEnd,
+    /// The last entry of the log when this process started. A leader that returns before an election leads on in its old term,
+    /// with a stored commit index that may lack entries which it has acknowledged.
+    last_at_start: Option<LogId>,
     disk: Arc<DiskWatchdog>,
     marks: Arc<DirectoryMarks>,
     comparison_points: Arc<ComparisonPoints>,
@@ -110,7 +114,7 @@ pub(crate) enum NotRead {
 impl Group {
     /// Starts Raft on this node.
     pub(crate) async fn start(setup: Setup) -> Result<Self, Error> {
-        let Setup { id, dir, formed, log, images, channels, peers, tuning } = setup;
+        let Setup { id, dir, formed, mut log, images, channels, peers, tuning } = setup;
         let storage =
             |error: &dyn fmt::Display| Error::Storage(format!("could not start Raft: {error}"));
         let peers = Peers {
@@ -135,9 +139,21 @@ impl Group {
         let comparison_points = machine.comparison_points();
         let config = raft_config(formed.cluster, &tuning).map_err(|error| storage(&error))?;
         let log_end = log.end();
+        let last_at_start = log.get_log_state().await.map_err(|error| storage(&error))?.last_log_id;
         let raft = Raft::new(id.0, Arc::new(config), peers.clone(), log, machine).await;
         let raft = raft.map_err(|error| storage(&error))?;
-        Ok(Self { id, formed, raft, peers, log_end, disk, marks, comparison_points, open })
+        Ok(Self {
+            id,
+            formed,
+            raft,
+            peers,
+            log_end,
+            last_at_start,
+            disk,
+            marks,
+            comparison_points,
+            open,
+        })
     }
 
     /// Writes the initial membership, unless the log already has one or the node joined an existing group.
@@ -287,7 +303,8 @@ impl Group {
     /// Returns the index that a linearizable read starting now must have applied. Only the leader knows it.
     pub(crate) async fn read_index(&self) -> Result<u64, NotRead> {
         match self.raft.get_read_log_id().await {
-            Ok((Some(id), _)) => Ok(id.index),
+            // Log ids are ordered by term first, so the start matters only in its own term.
+            Ok((Some(id), _)) => Ok(self.last_at_start.map_or(id, |last| last.max(id)).index),
             Ok((None, _)) | Err(RaftError::APIError(CheckIsLeaderError::ForwardToLeader(_))) => {
                 Err(NotRead::NotLeader)
             }

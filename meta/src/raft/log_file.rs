@@ -161,6 +161,9 @@ impl LogFile {
         change: impl FnOnce(&WriteTransaction) -> io::Result<()>,
     ) -> io::Result<()> {
         let mut txn = self.database.begin_write().map_err(disk)?;
+        // After a crash, redb takes a wrong checksum in a commit of one phase for a torn write, and silently opens the commit
+        // before it. That would undo an acknowledged entry or vote; the second fsync makes it an error.
+        txn.set_two_phase_commit(true);
         txn.set_durability(how).map_err(io::Error::other)?;
         change(&txn)?;
         txn.commit().map_err(disk)

@@ -21,8 +21,9 @@ use crate::{Error, encoding::encode};
 
 /// Maximum number of queued writes. openraft waits for most of them, so the queue is nearly always short.
 const WRITES_MAX: usize = 64;
-/// Maximum size of the entries in one message to a follower. A single entry may exceed it.
-const MESSAGE_BYTES: usize = 4 << 20;
+/// Maximum size of the entries in one message to a follower. A single entry may exceed it. openraft gives a message one
+/// heartbeat interval, and repeats one that takes longer without end.
+const MESSAGE_BYTES: usize = 256 << 10;
 
 /// A write to the log file.
 pub(super) enum Write {
@@ -217,7 +218,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     /// Written without an fsync; the next append makes it durable. After a crash an old value only means that fewer
-    /// entries are applied at start.
+    /// entries are applied at start; read barriers do not rely on it.
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), StorageError> {
         let error = failed(ErrorSubject::Store, ErrorVerb::Write);
         let body = match encode(&committed) {

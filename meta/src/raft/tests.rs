@@ -187,3 +187,22 @@ fn a_catalog_that_lost_its_content_is_refused() {
     let empty = StateMachine::open(dir.path(), image()).expect_err("empty").to_string();
     assert_eq!(empty, "catalog.1.redb is damaged");
 }
+
+#[test]
+fn a_wrong_bit_in_the_last_write_before_a_crash_is_not_taken_for_a_torn_write() {
+    let open = |dir: &TempDir| {
+        super::directory::open_log(dir.path(), AccessId(1), ClusterVersion::CURRENT)
+    };
+    let dir = TempDir::new().expect("a temporary directory");
+    let file = open(&dir).expect("it is new");
+    let entry = Entry { log_id: id(1, 0), payload: EntryPayload::Blank };
+    let stored = super::log_file::stored_entry(&entry).expect("encoded");
+    file.append(0, std::slice::from_ref(&stored)).expect("written");
+    let mut bytes = std::fs::read(dir.path().join("raft.redb")).expect("readable");
+    let at = bytes.windows(stored.len()).position(|window| window == stored).expect("it is there");
+    bytes[at] ^= 1;
+    let crashed = TempDir::new().expect("a temporary directory");
+    std::fs::write(crashed.path().join("raft.redb"), bytes).expect("written");
+    let entries = open(&crashed).ok().and_then(|file| file.entries(.., usize::MAX).ok());
+    assert!(entries.is_none(), "the log opened as {entries:?}");
+}

@@ -5,5 +5,6 @@ mod enroll;
 mod harness;
 mod membership;
 mod model;
+mod restarted_leader;
 mod sim;
 mod versions;

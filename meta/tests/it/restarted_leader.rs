@@ -1,0 +1,81 @@
+//! A leader that starts again before an election, and leads on in its old term.
+
+use std::time::{Duration, Instant};
+
+use hypertide_meta::CatalogWriter;
+use hypertide_proto::{
+    client::Channels,
+    wire::meta::{
+        RaftReply, RaftRequest, ReadBarrierRequest,
+        raft_server::{Raft, RaftServer},
+    },
+};
+use serde_json::{Value, json};
+use tokio_stream::wrappers::TcpListenerStream;
+use tonic::{Request, Response, Status, Streaming};
+
+use crate::harness::{Cluster, fast, soon, table_command, until};
+
+type RaftAnswer = Result<Response<RaftReply>, Status>;
+
+/// A follower that confirms the leadership, but no entry.
+struct StalledFollower;
+
+#[tonic::async_trait]
+impl Raft for StalledFollower {
+    async fn append(&self, request: Request<RaftRequest>) -> RaftAnswer {
+        let append = rmp_serde::from_slice::<Value>(&request.get_ref().body);
+        if !append.is_ok_and(|append| {
+            append.get("entries") == Some(&json!([]))
+                && append.get("prev_log_id") == Some(&Value::Null)
+        }) {
+            return Err(Status::unavailable("stalled"));
+        }
+        let body = rmp_serde::to_vec_named(&json!({"Ok": "Success"})).expect("it is plain");
+        Ok(Response::new(RaftReply { body: body.into() }))
+    }
+
+    async fn vote(&self, _: Request<RaftRequest>) -> RaftAnswer {
+        Err(Status::unavailable("stalled"))
+    }
+
+    async fn log_end(&self, _: Request<RaftRequest>) -> RaftAnswer {
+        Err(Status::unavailable("stalled"))
+    }
+
+    async fn snapshot(&self, _: Request<Streaming<RaftRequest>>) -> RaftAnswer {
+        Err(Status::unavailable("stalled"))
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn its_barrier_covers_entries_beyond_its_stored_commit_index() {
+    let mut cluster = Cluster::start(2, fast()).await;
+    let id = cluster.form().await;
+    let leader = cluster.leader().await;
+    let follower = cluster.follower().await;
+    let committed = cluster.node(leader).meta.barrier(soon()).await.expect("a barrier").applied;
+    cluster.halt(follower).await;
+    let listener =
+        tokio::net::TcpListener::bind(cluster.address(follower)).await.expect("it is free");
+    let server = tonic::transport::Server::builder().add_service(RaftServer::new(StalledFollower));
+    tokio::spawn(server.serve_with_incoming(TcpListenerStream::new(listener)));
+    // On disk, this entry looks like one that was acknowledged just before a crash.
+    let proposed = cluster
+        .node(leader)
+        .meta
+        .propose(table_command("t"), Instant::now() + Duration::from_secs(2));
+    proposed.await.expect_err("no majority has it");
+    cluster.restart(leader).await;
+    let mut client = Channels::default().meta(&cluster.address(leader)).expect("an address");
+    let mut index = None;
+    until("it leads again", async || {
+        let answer =
+            client.read_barrier(ReadBarrierRequest { cluster: id.0.to_vec().into() }).await;
+        index = answer.ok().map(|answer| answer.into_inner().index);
+        index.is_some()
+    })
+    .await;
+    assert!(index > Some(committed), "{index:?} after {committed}");
+    cluster.stop().await;
+}
