@@ -9,6 +9,7 @@ mod unlisted;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    ops::Range,
     sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
     time::{Duration, Instant},
 };
@@ -33,6 +34,8 @@ use unlisted::Unlisted;
 
 /// Time of silence after which a data node counts as down.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
+/// Gap between two signs of life of this process from which on it counts as frozen in between.
+const FROZEN_AFTER: Duration = Duration::from_millis(1_200);
 /// Pause between two rounds that write progress to the log.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 /// Pause between two searches for chunks that a node should not have. It keeps them for longer after their removal.
@@ -49,6 +52,8 @@ const PROGRESS_CHUNKS: usize = 4_096;
 #[derive(Debug, Default)]
 pub(crate) struct Fleet {
     nodes: Mutex<BTreeMap<NodeId, Heard>>,
+    /// The time for which this process has been running without a freeze.
+    running: Mutex<Option<Range<Instant>>>,
 }
 
 /// The chunks that a disk has reported.
@@ -85,6 +90,15 @@ pub(crate) struct Summary {
 }
 
 impl Fleet {
+    /// Notes that this process runs, and returns the end of its last freeze. Before that it heard nobody, which is no reason to
+    /// suspect a data node. A task must call this twice a second.
+    pub(crate) fn note_running(&self, now: Instant) -> Instant {
+        let mut running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
+        let unbroken =
+            running.take().filter(|running| now.duration_since(running.end) < FROZEN_AFTER);
+        running.insert(unbroken.map_or(now, |running| running.start)..now).start
+    }
+
     /// Processes a heartbeat. Returns false if a full report is needed first.
     pub(crate) fn hear(&self, rid: Rid, heartbeat: HeartbeatRequest) -> bool {
         let mut nodes = self.lock();
@@ -386,6 +400,15 @@ mod tests {
 
     fn rid(incarnation: u64) -> Rid {
         Rid { node: NodeId(1), incarnation: Incarnation(incarnation) }
+    }
+
+    #[test]
+    fn silence_counts_from_the_end_of_a_freeze_of_this_process() {
+        let fleet = Fleet::default();
+        let start = Instant::now();
+        let since = [0, 500, 1_400, 4_400, 4_900]
+            .map(|ms| (fleet.note_running(start + Duration::from_millis(ms)) - start).as_millis());
+        assert_eq!(since, [0, 0, 0, 4_400, 4_400]);
     }
 
     #[test]

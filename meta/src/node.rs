@@ -518,12 +518,13 @@ async fn watch_raft(node: std::sync::Weak<MetaNode>, group: Arc<Group>) {
     node.fail(reason);
 }
 
-/// Stops the node if its disk does not respond.
+/// Stops the node if its disk does not respond. Its ticks also reveal a freeze of the process.
 async fn watch_disk(node: std::sync::Weak<MetaNode>) {
     let mut warned = false;
     loop {
         tokio::time::sleep(RunningClock::READ_INTERVAL).await;
         let Some(node) = node.upgrade() else { return };
+        node.fleet.note_running(Instant::now());
         let waiting = node.disk_waiting();
         if waiting >= DISK_FATAL {
             let reason = format!("the disk has not responded for {} s", waiting.as_secs());

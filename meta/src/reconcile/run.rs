@@ -6,7 +6,7 @@
 //!
 //! Every round visits all data nodes, to judge them. No round visits all chunks, tables or jobs while the data nodes stay
 //! as they are: see [`ChunkIndex`], [`WriteRates`] and [`JobQueue`]. A plan runs on a thread of its own, and a long one is
-//! followed by a pause.
+//! followed by a pause. Nodes are also judged between the actions of a plan, and a change ends that plan.
 
 use std::{
     collections::BTreeMap,
@@ -97,9 +97,8 @@ pub(crate) async fn run(node: Weak<MetaNode>) {
 async fn round(node: &Arc<MetaNode>, watch: &mut Watch) {
     let leads = *watch.leads.get_or_insert_with(Instant::now);
     watch.round = watch.round.wrapping_add(1);
+    let changed = judge_all(node, watch, leads).await;
     let image = node.image();
-    watch.standing.observe(&image.catalog, leads.elapsed());
-    let changed = judge_nodes(node, &image, watch, leads).await | judge_disks(node, &image).await;
     if watch.round.is_multiple_of(ROUNDS_PER_RATE) {
         watch.rates.measure(&image.catalog, Instant::now());
         keep_time(node, &image).await;
@@ -107,11 +106,34 @@ async fn round(node: &Arc<MetaNode>, watch: &mut Watch) {
     }
     let is_due = watch.paused_until.is_none_or(|until| until <= Instant::now());
     if changed || (is_due && watch.round.is_multiple_of(ROUNDS_PER_PLAN)) {
-        let (image, actions) = next_actions(node, watch, leads).await;
-        for action in actions {
-            perform(node, &image, action).await;
+        while !perform_plan(node, watch, leads).await {}
+    }
+}
+
+/// Plans, and performs the actions. Returns false if the plan was dropped because the state of a node changed.
+async fn perform_plan(node: &Arc<MetaNode>, watch: &mut Watch, leads: Instant) -> bool {
+    let mut judged = Instant::now();
+    let (image, actions) = next_actions(node, watch, leads).await;
+    for action in actions {
+        perform(node, &image, action).await;
+        if judged.elapsed() >= ROUND {
+            if !node.member().is_ok_and(|member| member.leader.here()) {
+                break;
+            }
+            if judge_all(node, watch, leads).await {
+                return false;
+            }
+            judged = Instant::now();
         }
     }
+    true
+}
+
+/// Judges all data nodes and their disks. Returns true if the state of one changed.
+async fn judge_all(node: &Arc<MetaNode>, watch: &mut Watch, leads: Instant) -> bool {
+    let image = node.image();
+    watch.standing.observe(&image.catalog, leads.elapsed());
+    judge_nodes(node, &image, watch, leads).await | judge_disks(node, &image).await
 }
 
 /// Judges all data nodes. Returns true if the health of one changed.
@@ -122,11 +144,12 @@ async fn judge_nodes(
     leads: Instant,
 ) -> bool {
     let nodes: Vec<DataNode> = image.catalog.data_nodes().cloned().collect();
+    let listens = node.fleet().note_running(Instant::now()).max(leads);
     let silence = |data: &DataNode| {
         if data.health != Health::Up {
             return node.fleet().silence(data.rid, None);
         }
-        let (silent, steady) = node.fleet().silence(data.rid, Some(leads));
+        let (silent, steady) = node.fleet().silence(data.rid, Some(listens));
         // A node that has just registered has not had time to send a heartbeat.
         (silent.min(watch.standing.seen_for(data.rid, leads.elapsed())), steady)
     };

@@ -4,16 +4,19 @@ use std::time::{Duration, Instant};
 
 use hypertide_meta::{
     CatalogWriter, Error,
-    catalog::{Chunk, Command, CommitPart, CommitRecord, Health, Outcome},
+    catalog::{
+        Chunk, Command, CommitPart, CommitRecord, DiskState, Health, HypertableSpec, Outcome,
+    },
 };
 use hypertide_proto::{
     client::Channels,
-    ids::{AccessId, ChunkId, ClusterId, Rid},
+    ids::{AccessId, ChunkId, ClusterId, Rid, TableId},
+    schema::{Column, ColumnType, TableSchema},
     version::ClusterVersion,
     wire::meta::{ChunkProgress, HeartbeatRequest, RegisterReply, RegisterRequest},
 };
 
-use crate::harness::{Cluster, create_table, fast, soon, tables};
+use crate::harness::{Cluster, create_table, fast, soon, tables, until};
 
 const HEARTBEAT_PAUSE: Duration = Duration::from_millis(200);
 
@@ -233,5 +236,60 @@ async fn a_silent_data_node_leaves_the_write_set_and_returns_by_itself() {
     };
     assert_eq!(wiped.rid(), Rid { incarnation: two.rid().incarnation.next(), ..two.rid() });
     beat_until(&cluster, &[&one], |chunk, _| chunk.in_sync == [one.rid()]).await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn data_nodes_are_judged_during_a_long_plan() {
+    const CHUNKS: i64 = 3_000;
+    let mut cluster = Cluster::start(1, fast()).await;
+    cluster.form().await;
+    let one = Pulse::register(&cluster, "d1", 1).await.expect("new");
+    let mut two = Pulse::register(&cluster, "d2", 2).await.expect("new");
+    let meta = &cluster.node(1).meta;
+    let table = TableId(1);
+    let columns = TableSchema {
+        columns: vec![Column::new("t", ColumnType::BigInt)],
+        ..TableSchema::default()
+    };
+    let spec = HypertableSpec {
+        distributed: true,
+        time_column: "t".to_owned(),
+        interval: 1,
+        space: None,
+        replication_factor: 2,
+        data_nodes: None,
+        chunk_schema: None,
+        chunk_prefix: None,
+    };
+    let mut commands = vec![
+        Command::CreateTable {
+            schema: "public".to_owned(),
+            name: "m".to_owned(),
+            owner: "ann".to_owned(),
+            columns,
+            if_not_exists: false,
+        },
+        Command::CreateHypertable { table, spec, if_not_exists: false },
+    ];
+    let points: Vec<_> = (0..CHUNKS).map(|time| vec![time]).collect();
+    commands.extend(
+        points.chunks(100).map(|points| Command::EnsureChunks { table, points: points.to_vec() }),
+    );
+    commands.push(Command::SetReplicationFactor { table, factor: 1 });
+    for command in commands {
+        tokio::join!(one.beat(&cluster), two.beat(&cluster));
+        meta.propose(command, soon()).await.expect("proposed").1.expect("it applies");
+    }
+    // Each surplus replica is removed by a log entry of its own.
+    let start = meta.image().applied;
+    let entries = || meta.image().applied - start;
+    until("the disk is found full", async || {
+        two.free_bytes = if entries() > 10 { 0 } else { two.free_bytes };
+        tokio::join!(one.beat(&cluster), two.beat(&cluster));
+        meta.image().catalog.data_nodes().any(|node| node.disk_state == DiskState::Full)
+    })
+    .await;
+    assert!(entries() < CHUNKS.unsigned_abs(), "the plan ran to its end first");
     cluster.stop().await;
 }

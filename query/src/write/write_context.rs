@@ -1,12 +1,23 @@
 //! Handles that a transaction needs to write rows.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use datafusion::execution::memory_pool::MemoryPool;
-use hypertide_meta::CatalogWriter;
-use hypertide_proto::client::Channels;
+use hypertide_meta::{
+    CatalogWriter,
+    catalog::{Chunk, Command, Health, Outcome, Reject},
+};
+use hypertide_proto::{client::Channels, ids::TableId};
 
 use super::{edge_cache::EdgeCache, staged_catalog::StagedCatalog};
+use crate::Error;
+
+/// Longest wait for the verdict on suspect data nodes, and the pause between two attempts.
+const VERDICT_TIMEOUT: Duration = Duration::from_secs(5);
+const VERDICT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Handles that a transaction needs to write rows. They come from the engine of its session.
 #[derive(Debug)]
@@ -26,6 +37,34 @@ pub(crate) struct WriteContext {
 }
 
 impl WriteContext {
+    /// Returns the open chunks of these points, and creates the missing ones. If no data node takes them while one is only
+    /// suspect, waits until that one is up or down.
+    pub(super) async fn ensure_chunks(
+        &self,
+        table: TableId,
+        points: Vec<Vec<i64>>,
+        deadline: Instant,
+    ) -> Result<Vec<Chunk>, Error> {
+        let command = Command::EnsureChunks { table, points };
+        let patience = deadline.min(Instant::now() + VERDICT_TIMEOUT);
+        let has_suspect =
+            || self.catalog.image().catalog.data_nodes().any(|node| node.health == Health::Suspect);
+        let mut is_last = false;
+        loop {
+            match self.catalog.propose(command.clone(), deadline).await? {
+                (_, Ok(Outcome::Chunks(chunks))) => return Ok(chunks),
+                (_, Ok(_)) => return Err(Error::of("XX000", "the catalog returned no chunks")),
+                (index, Err(Reject::NoDataNodes(_))) if !is_last => {
+                    self.catalog.applied(index, deadline).await?;
+                    // Without a suspect, one more attempt covers a verdict that came just after the refusal.
+                    is_last = !has_suspect() || Instant::now() + 2 * VERDICT_PAUSE >= patience;
+                    tokio::time::sleep(VERDICT_PAUSE).await;
+                }
+                (_, Err(reject)) => return Err(reject.into()),
+            }
+        }
+    }
+
     /// Returns true if the transaction has table changes to commit.
     pub(crate) fn has_staged_ddl(&self) -> bool {
         self.staged.as_ref().is_some_and(|staged| staged.has_changes())

@@ -16,7 +16,7 @@ use arrow::array::RecordBatch;
 use datafusion::execution::memory_pool::{MemoryConsumer, MemoryReservation};
 use hypertide_meta::{
     OpenTxn,
-    catalog::{Chunk, ChunkState, Command, Outcome, Table},
+    catalog::{Chunk, ChunkState, Table},
 };
 use hypertide_proto::{
     decision::Decision,
@@ -366,11 +366,7 @@ impl Writer {
         deadline: Instant,
     ) -> Result<(), Error> {
         let points = missing.iter().map(|group| group.point.clone()).collect();
-        let command = Command::EnsureChunks { table: table.id, points };
-        let (_, answer) = self.context.catalog.propose(command, deadline).await?;
-        let Outcome::Chunks(chunks) = answer? else {
-            return Err(Error::of("XX000", "the catalog returned no chunks"));
-        };
+        let chunks = self.context.ensure_chunks(table.id, points, deadline).await?;
         for (group, chunk) in missing.iter().zip(chunks) {
             self.take(table, (table.id, group.key.clone()), chunk);
         }

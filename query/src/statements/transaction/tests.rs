@@ -358,3 +358,24 @@ fn only_a_transaction_that_holds_something_has_an_idle_limit_by_default() {
         beside.block("ROLLBACK");
     }
 }
+
+#[test]
+fn a_new_chunk_waits_for_the_verdict_on_a_suspect_node() {
+    use hypertide_meta::catalog::{Command, Health};
+    let cluster = Cluster::start(1);
+    let mut session = cluster.session();
+    cluster.run(&mut session, "CREATE TABLE t (time bigint NOT NULL)");
+    cluster.run(&mut session, "SELECT create_hypertable('t', 'time', chunk_time_interval => 1)");
+    let rid = session.engine.catalog.image().catalog.data_nodes().next().unwrap().rid;
+    for time in 0..3 {
+        // The node reports, so the leader's next round finds it up.
+        let suspect = Command::SetHealth { rid, health: Health::Suspect };
+        cluster
+            .block_on(session.engine.catalog.propose(suspect, session.deadline()))
+            .unwrap()
+            .1
+            .unwrap();
+        let answer = cluster.run(&mut session, &format!("INSERT INTO t VALUES ({time})"));
+        assert!(answer.contains("INSERT 0 1"), "{answer}");
+    }
+}

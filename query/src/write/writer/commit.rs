@@ -69,12 +69,7 @@ impl Writer {
             return Err(Reject::ChunkClosed(closed).into());
         };
         let point = share.chunk.slices.iter().map(|slice| slice.start()).collect();
-        let command = Command::EnsureChunks { table: share.table.id, points: vec![point] };
-        let (_, answer) = next.context.catalog.propose(command, deadline).await?;
-        let chunk = match answer? {
-            Outcome::Chunks(chunks) => chunks.into_iter().next(),
-            _ => None,
-        };
+        let chunk = next.context.ensure_chunks(share.table.id, vec![point], deadline).await?.pop();
         let chunk = chunk.ok_or_else(|| Error::of("XX000", "the catalog returned no chunk"))?;
         let within = |(new, old): (&TimeRange, &TimeRange)| {
             new.start() <= old.start() && old.end() <= new.end()

@@ -7,7 +7,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use arrow::array::{ArrayRef, Int64Array};
 use async_trait::async_trait;
-use hypertide_meta::{Answer, CatalogWriter, Error as MetaError, Image, MemoryCatalog};
+use hypertide_meta::{
+    Answer, CatalogWriter, Error as MetaError, Image, MemoryCatalog,
+    catalog::{Command, Outcome},
+};
 use hypertide_proto::{
     client::Channels,
     ids::{ClusterId, DiskId},
@@ -222,7 +225,7 @@ async fn reserved_ids_are_released_when_a_majority_responds_again() {
     inner.apply(&register_data(1, "127.0.0.1:1")).1.expect("a data node");
     let lost = AtomicUsize::new(0);
     let catalog = Arc::new(Lossy { inner, lost, applied: false, alone: true });
-    let staged = StagedCatalog::new(Arc::<Lossy>::clone(&catalog));
+    let staged = StagedCatalog::new(Arc::<Lossy>::clone(&catalog), Arc::default());
     let deadline = Instant::now() + Duration::from_secs(60);
     let propose = async |command| {
         let (_, answer) = staged.propose(command, deadline).await.expect("a majority responds");
