@@ -26,7 +26,9 @@ mod rejected_rows;
 mod restore;
 mod restored_table;
 mod row_loader;
+mod schema_file;
 mod snapshot;
+mod taken_names;
 mod verify;
 
 use std::sync::Arc;

@@ -17,13 +17,12 @@ use super::{
     read::read,
     restored_table::RestoredTable,
     row_loader::load_rows,
-    snapshot::{Snapshot, Table as Source, definitions, qualified},
+    schema_file::{check_syntax, read_statements},
+    snapshot::{Snapshot, Table as Source, qualified},
+    taken_names::check_names_free,
     verify::{difference, verify},
 };
-use crate::{
-    load,
-    sql::{Client, statements},
-};
+use crate::{load, sql::Client};
 
 /// Options of the verb.
 #[derive(Debug, clap::Args)]
@@ -44,7 +43,11 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
     let start = Instant::now();
     let manifest = verify(&args.from).await?;
     let (before, after) = schema(&args, &manifest)?;
-    check_absent(&args.cluster, &manifest).await?;
+    let saved = args.from.join(SCHEMA_FILE);
+    check_syntax(args.schema.as_ref().unwrap_or(&saved)).await?;
+    let client = load::connect(&args.cluster.access().await?.pg).await?;
+    check_names_free(&client, &manifest, &read_statements(&saved)?).await?;
+    drop(client);
     let tables = manifest.tables.iter().cloned().map(RestoredTable::new).map(Arc::new);
     let tables: Vec<Arc<RestoredTable>> = tables.collect();
     if let Err(error) = fill(&args, &tables, (&before, &after)).await {
@@ -87,30 +90,11 @@ fn report_rejected(table: &RestoredTable) {
     );
 }
 
-/// Returns an error if a table of the backup exists in the cluster.
-async fn check_absent(place: &Place, manifest: &Manifest) -> anyhow::Result<()> {
-    let client = load::connect(&place.access().await?.pg).await?;
-    let there = definitions(&client).await?;
-    let taken = manifest.tables.iter().filter(|table| {
-        there.iter().any(|other| other.schema == table.schema && other.name == table.name)
-    });
-    let taken: Vec<String> = taken.map(Table::shown).collect();
-    if !taken.is_empty() {
-        bail!("these tables already exist, nothing was changed: {}", taken.join(", "));
-    }
-    Ok(())
-}
-
 /// Returns the statements to run before the rows are loaded, and those to run afterwards.
 fn schema(args: &Args, manifest: &Manifest) -> anyhow::Result<(Vec<String>, Vec<String>)> {
     let saved = args.from.join(SCHEMA_FILE);
-    let read = |path: &Path| {
-        let text = std::fs::read_to_string(path);
-        let text = text.with_context(|| format!("read {}", path.display()))?;
-        anyhow::Ok(statements(&text).map(str::to_owned).collect::<Vec<_>>())
-    };
-    let (expected, mut before) =
-        (read(&saved)?.len(), read(args.schema.as_ref().unwrap_or(&saved))?);
+    let expected = read_statements(&saved)?.len();
+    let mut before = read_statements(args.schema.as_ref().unwrap_or(&saved))?;
     if before.len() != expected {
         bail!(
             "the schema file has {} statements, expected {expected} as in the backup",

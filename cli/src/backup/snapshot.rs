@@ -131,7 +131,7 @@ impl Snapshot {
 }
 
 /// Returns the definitions of all tables, as seen by this connection.
-pub(super) async fn definitions(client: &tokio_postgres::Client) -> anyhow::Result<Vec<Table>> {
+async fn definitions(client: &tokio_postgres::Client) -> anyhow::Result<Vec<Table>> {
     let sql = "SELECT table_schema, table_name, table_id, statement, after_data \
                FROM hypertide.definitions ORDER BY table_schema, table_name, position";
     let mut tables: Vec<Table> = Vec::new();

@@ -13,7 +13,8 @@ use indicatif::{HumanBytes, HumanCount};
 use super::{
     content::Content,
     data_file::{check_bytes, read},
-    manifest::{DataFile, Manifest, Table, hex},
+    manifest::{DataFile, Manifest, SCHEMA_FILE, Table, hex},
+    schema_file::check_syntax,
 };
 
 /// Options of the verb.
@@ -28,6 +29,7 @@ pub(crate) struct Args {
 pub(crate) async fn run(args: &Args) -> anyhow::Result<()> {
     let start = Instant::now();
     let manifest = verify(&args.dir).await?;
+    check_syntax(&args.dir.join(SCHEMA_FILE)).await?;
     let rows = manifest.tables.iter().map(|table| table.rows).sum();
     let files = manifest.tables.iter().flat_map(|table| &table.files);
     let bytes = files.map(|file| file.file.bytes).sum();

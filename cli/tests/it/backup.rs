@@ -322,3 +322,45 @@ async fn refuses(backup: &Path, (source, target): (&Cluster, &Cluster)) {
     let left = left.expect("they can be counted");
     assert_eq!(left.get::<_, i64>(0), 0, "nothing was changed");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_reads_every_quote_and_leaves_other_views_and_sequences_alone() {
+    let cluster = Cluster::start(1, 1);
+    let client = cluster.connect("a1").await;
+    let execute = async |sql: &str| client.batch_execute(sql).await.expect(sql);
+    execute(
+        r"CREATE SEQUENCE s; CREATE TABLE t (i serial PRIMARY KEY, j int DEFAULT nextval('s'), k int GENERATED ALWAYS AS IDENTITY);
+          INSERT INTO t (i) VALUES (DEFAULT), (DEFAULT);
+          CREATE VIEW v AS SELECT E'it\'s' AS e, i AS a$b$ FROM t; CREATE VIEW w AS SELECT 1 AS one",
+    )
+    .await;
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let backup = dir.path().join("backup");
+    let backup = backup.to_str().expect("it is plain");
+    assert!(cluster.run(&["backup", "create", "--to", backup]).status.success());
+    let restore = |options: &[&str]| {
+        cluster.run(&[&["backup", "restore", "--from", backup], options].concat())
+    };
+
+    execute("ALTER TABLE t RENAME TO u; SELECT setval('s', 1)").await;
+    let refusal = text(&restore(&[]).stderr);
+    assert!(
+        refusal
+            .contains("nothing was changed: public.s, public.t_i_seq, public.t_k_seq, public.v\n"),
+        "{refusal}"
+    );
+
+    execute("DROP TABLE u CASCADE; SELECT setval('s', 9)").await;
+    let edited = dir.path().join("edited.sql");
+    let schema = std::fs::read_to_string(Path::new(backup).join("schema.sql")).expect("it is text");
+    std::fs::write(&edited, schema.replace("AS one", "AS one)")).expect("it is new");
+    let refusal = text(&restore(&["--schema", edited.to_str().expect("it is plain")]).stderr);
+    assert!(refusal.contains("edited.sql cannot be restored"), "{refusal}");
+    let restored = restore(&[]);
+    assert!(restored.status.success(), "{}", text(&restored.stderr));
+    let row = client
+        .query_one("SELECT min(e), max(a$b$), nextval('s') FROM v", &[])
+        .await
+        .expect("a row");
+    assert_eq!((row.get(0), row.get(1), row.get(2)), ("it's", 2, 10_i64));
+}

@@ -31,7 +31,7 @@ pub fn split(sql: &str) -> Vec<&str> {
     statements
 }
 
-/// Returns the end of the token that starts at `at`: a quoted text or a single byte.
+/// Returns the end of the token that starts at `at`: a quoted text, a name or a single byte.
 fn token(bytes: &[u8], at: usize) -> usize {
     match bytes.get(at) {
         Some(b'\'') => {
@@ -43,6 +43,10 @@ fn token(bytes: &[u8], at: usize) -> usize {
         Some(b'"') => quoted(bytes, at, b'"', false),
         Some(b'$') if !(at > 0 && bytes.get(at - 1).is_some_and(|byte| is_word(*byte))) => {
             dollar_quoted(bytes, at)
+        }
+        // A dollar sign within a name opens no quote, even after another one.
+        Some(byte) if is_word(*byte) && !byte.is_ascii_digit() => {
+            at + bytes.iter().skip(at).take_while(|byte| is_word(**byte) || **byte == b'$').count()
         }
         _ => at + 1,
     }

@@ -1,0 +1,26 @@
+//! Reads the statements of `schema.sql`.
+
+use std::path::Path;
+
+use anyhow::Context;
+
+use crate::sql::statements;
+
+/// Returns the statements of a schema file, each with the comments before it.
+pub(super) fn read_statements(path: &Path) -> anyhow::Result<Vec<String>> {
+    let text = std::fs::read_to_string(path).with_context(|| format!("read {}", path.display()))?;
+    Ok(statements(&text).map(str::to_owned).collect())
+}
+
+/// Refuses a schema file with a statement that the server cannot parse.
+pub(super) async fn check_syntax(path: &Path) -> anyhow::Result<()> {
+    let statements = read_statements(path)?;
+    // The parser needs the large stack of the runtime's threads.
+    let parsing = tokio::task::spawn_blocking(move || {
+        (1..).zip(statements).try_for_each(|(number, statement): (usize, _)| {
+            let parsed = hypertide_sql::parser::parse(&statement, |_| false);
+            parsed.map(drop).with_context(|| format!("statement {number}"))
+        })
+    });
+    parsing.await?.with_context(|| format!("{} cannot be restored", path.display()))
+}
