@@ -33,6 +33,9 @@ use crate::{
 /// Time for which an access node must have been running before it concludes from silence that a data node is down.
 const LISTENED_MIN: Duration = Duration::from_secs(3);
 
+/// Time within which a running data node sends three heartbeats.
+const LISTEN_FOR: Duration = Duration::from_millis(1_500);
+
 /// The identity that a registering node claims.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Claim {
@@ -53,7 +56,9 @@ pub(crate) async fn admit(
     deadline: Instant,
 ) -> Result<Option<Rid>, RpcError> {
     let image = node.barrier(deadline).await?;
-    let Some(known) = claimed(&image.catalog, &claim, &request.name) else { return Ok(claim.rid) };
+    let Some(known) = claimed(&image.catalog, &claim, &request.name) else {
+        return check_new_name(&request.name).map(|()| claim.rid);
+    };
     let certified = image.catalog.check_certificate(Some(known.id()), claim.certificate);
     certified.map_err(|reject| RpcError::new(Code::WrongNode, reject))?;
     let Claim { rid, disk, certificate } = claim;
@@ -64,10 +69,7 @@ pub(crate) async fn admit(
     let other_disk = why.is_some() && (known.disk != disk || rid != Some(rid_known));
     let other_process = other_disk || known.has_other_certificate(certificate);
     if other_process && (node.fleet().hears(rid_known) || node.age() < LISTENED_MIN) {
-        let name = &known.name;
-        let message =
-            format_args!("data node \"{name}\" ({rid_known}) may still be running elsewhere");
-        return Err(RpcError::new(Code::Unavailable, message));
+        return Err(refuse_namesake(node, known).await);
     }
     let Some(why) = why else { return Ok(rid) };
     let proof = match rid {
@@ -96,6 +98,39 @@ pub(crate) async fn admit(
             format_args!("could not assign a new incarnation: {other:?}"),
         )),
     }
+}
+
+/// Refuses a name that commands would take for that of an access node, or that would break lines of logs and listings.
+fn check_new_name(name: &str) -> Result<(), RpcError> {
+    let reason = if name.strip_prefix('a').is_some_and(|number| number.parse::<u64>().is_ok()) {
+        "is that of an access node"
+    } else if name.contains(char::is_control) {
+        "contains a control character"
+    } else {
+        return Ok(());
+    };
+    Err(RpcError::new(
+        Code::Invalid,
+        format_args!("the name {name:?} {reason}; give this data node another name"),
+    ))
+}
+
+/// Refuses a node that claims to be one which may still run. The refusal is final if that one goes on reporting: a node that
+/// kept trying would take its place at its next restart.
+async fn refuse_namesake(node: &MetaNode, known: &DataNode) -> RpcError {
+    let DataNode { name, rid, rpc, .. } = known;
+    tokio::time::sleep(LISTEN_FOR).await;
+    // The first half of the wait does not count, since the last heartbeat of an ended process may arrive late.
+    if node.fleet().silence(*rid, None).0 < LISTEN_FOR / 2 {
+        let message = format_args!(
+            "data node \"{name}\" is running at {rpc}; give this data node another name"
+        );
+        return RpcError::new(Code::WrongNode, message);
+    }
+    RpcError::new(
+        Code::Unavailable,
+        format_args!("data node \"{name}\" ({rid}) may still be running elsewhere"),
+    )
 }
 
 /// Logs that a chunk is damaged, and the command that can repair it.

@@ -2,7 +2,7 @@
 
 use std::{fs, process::Stdio};
 
-use crate::cluster::{Cluster, hypertide, occupied_port, run, text};
+use crate::cluster::{Cluster, Process, hypertide, occupied_port, run, text, wait_for_file};
 
 #[test]
 fn wrong_use_is_exit_code_two() {
@@ -115,4 +115,28 @@ fn a_reader_that_goes_away_ends_nothing() {
     drop(start.stdout.take());
     let ended = start.wait_with_output().expect("it ends");
     assert!(ended.status.success() && ended.stderr.is_empty(), "{}", text(&ended.stderr));
+}
+
+#[test]
+fn a_data_node_with_a_taken_or_misleading_name_ends() {
+    let cluster = Cluster::start(1, 1);
+    let access = cluster.endpoint("a1", "rpc");
+    for (name, reason) in
+        [("d1", "is running at"), ("a1", "that of an access node"), ("x\ry", "control character")]
+    {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let log = dir.path().join("log");
+        let line = [
+            "data",
+            "--name",
+            name,
+            "--access",
+            &access,
+            "--dir",
+            dir.path().to_str().expect("it is plain"),
+        ];
+        let ports = ["--rpc", "127.0.0.1:0", "--http", "127.0.0.1:0"];
+        let node = std::cell::RefCell::new(Process::start(&[&line[..], &ports].concat(), &log));
+        wait_for_file(&log, |log| log.contains(reason) && !node.borrow_mut().alive());
+    }
 }

@@ -186,7 +186,7 @@ fn create_hypertable(image: &Image, table: &Table, made: &Hypertable) -> String 
 fn placement(image: &Image, made: &Hypertable) -> String {
     let named = |nodes: &[NodeId]| {
         let nodes = nodes.iter().filter_map(|node| image.catalog.data_node(*node));
-        nodes.map(|node| node.name.replace('\n', " ")).collect::<Vec<_>>().join(", ")
+        nodes.map(|node| node.name.replace(char::is_control, " ")).collect::<Vec<_>>().join(", ")
     };
     let mut comment = String::new();
     if made.data_nodes.len() < image.catalog.data_nodes().count() {
