@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use anyhow::Context;
+use hypertide_sql::parser::role::without_password;
 use rustyline::{DefaultEditor, error::ReadlineError};
 
 use super::{Client, client::session_ended, print, split};
@@ -78,7 +79,7 @@ pub(crate) async fn run(
             continue;
         }
         if !text.trim().is_empty() {
-            editor.add_history_entry(text.trim())?;
+            editor.add_history_entry(without_password(text.trim()))?;
         }
         report(statements(&text, &mut client, printing).await);
         text.clear();

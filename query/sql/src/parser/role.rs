@@ -397,10 +397,20 @@ pub fn without_password(sql: &str) -> Cow<'_, str> {
     let mut places = sql.as_bytes().windows(PASSWORD.len());
     let found = places.position(|place| place.eq_ignore_ascii_case(PASSWORD.as_bytes()));
     match found.and_then(|at| sql.split_at_checked(at + PASSWORD.len())) {
-        // A password is a quoted text, so that other uses of the word stay as they are.
-        Some((before, after)) if after.contains(['\'', '$']) => {
+        // A password is a quoted text, or anything in a mistyped statement on a role. Other uses of the word stay.
+        Some((before, after)) if after.contains(['\'', '$']) || defines_role(before) => {
             Cow::Owned(format!("{before}{HIDDEN}"))
         }
         _ => Cow::Borrowed(sql),
     }
+}
+
+/// Returns true if a text has the first two words of a statement that can set a password.
+fn defines_role(text: &str) -> bool {
+    let words = text.split(|c: char| !c.is_alphanumeric()).filter(|word| !word.is_empty());
+    let is_any =
+        |word: &str, known: &[&str]| known.iter().any(|known| word.eq_ignore_ascii_case(known));
+    words.clone().zip(words.skip(1)).any(|(verb, noun)| {
+        is_any(verb, &["create", "alter"]) && is_any(noun, &["role", "user", "group"])
+    })
 }

@@ -58,3 +58,14 @@ fn no_error_repeats_a_quoted_text() {
         assert!(!format!("{error:?}").contains("secret"), "{error:?}");
     }
 }
+
+#[test]
+fn a_mistyped_password_is_hidden_too() {
+    for password in ["\"secret\"", "secret"] {
+        assert_eq!(
+            without_password(&format!("alter user ann password {password}")),
+            "alter user ann password <hidden>"
+        );
+    }
+    assert_eq!(without_password("SELECT password FROM t"), "SELECT password FROM t");
+}
