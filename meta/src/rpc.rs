@@ -246,6 +246,7 @@ impl MetaService {
             dropped_csn: dropped_csn.0,
             definitions: self.definitions(member, &image, held),
             revoked: (!is_informed).then(|| revocations(&image.catalog)),
+            program_version: self.node.tuning().program_version.0,
             cluster_version: image.catalog.cluster_version().0,
         })
     }

@@ -16,7 +16,7 @@ use hypertide_proto::ids::{
 use serde::Serialize;
 use xxhash_rust::xxh3::Xxh3;
 
-use super::{Catalog, Digest, RoleId, RowKey, index::Index};
+use super::{Catalog, Digest, Job, RoleId, RowKey, index::Index};
 use crate::encoding::{self, from_newer_program, is_from_newer_program};
 
 /// The keys of the rows that applied commands changed.
@@ -59,7 +59,13 @@ impl Catalog {
     #[must_use]
     pub fn hash_rows(&self) -> u64 {
         let mut hash = Xxh3::new();
-        for (key, value) in self.rows() {
+        // The wording of an error may differ between programs.
+        let without_text = |job: &Job| {
+            (job.id, Job { error: job.error.as_ref().map(|_| String::new()), ..job.clone() })
+        };
+        let compared =
+            Self { jobs: self.jobs.values().map(without_text).collect(), ..self.clone() };
+        for (key, value) in compared.rows() {
             hash.update(&key);
             hash.update(&value);
         }

@@ -144,10 +144,12 @@ async fn beat(
     let reply = send(node, address, request).await;
     let reply =
         reply.inspect_err(|error| tracing::debug!("heartbeat to {address} failed: {error}"))?;
-    // After `Stale` this node registers again, and stops with the refusal.
-    let supported =
-        ClusterVersion(reply.cluster_version).admit_node("this data node", ClusterVersion::CURRENT);
-    supported.map_err(|refusal| RpcError::new(Code::Stale, refusal))?;
+    // After `Stale`, or `Denied` of most access nodes, this node registers again, and stops with the refusal.
+    let cluster = ClusterVersion(reply.cluster_version);
+    let own = cluster.admit_node("this data node", ClusterVersion::CURRENT);
+    own.map_err(|refusal| RpcError::new(Code::Stale, refusal))?;
+    let other = cluster.admit_node("an access node", ClusterVersion(reply.program_version));
+    other.map_err(|refusal| RpcError::new(Code::Denied, refusal))?;
     (told.reported, told.unacknowledged) = ((!reply.resync).then_some(version), 0);
     if let Some(revoked) = &reply.revoked {
         node.learn_revoked(revoked)?;

@@ -521,9 +521,10 @@ async fn the_format_follows_the_cluster_version_and_a_newer_one_stops_the_node()
 async fn a_node_does_not_serve_an_access_node_without_a_version() {
     let dir = tempfile::tempdir().unwrap();
     let access = access_node().await;
-    access.with(|script| script.is_unversioned = true);
     let (node, _) = data_node(dir.path(), "", &[&access]).await;
-    let refusal = node.ready().await.unwrap_err().to_string();
+    node.ready().await.unwrap();
+    access.with(|script| script.is_unversioned = true);
+    let refusal = tokio::time::timeout(PATIENCE, node.failed()).await.unwrap().to_string();
     assert!(
         refusal.contains("an access node runs a release without cluster versions"),
         "{refusal}"

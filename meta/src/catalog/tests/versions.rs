@@ -1,11 +1,15 @@
 //! The cluster version in the catalog, and rows of newer programs.
 
-use hypertide_proto::{ids::TableId, schema::TableSchema, version::ClusterVersion};
+use hypertide_proto::{
+    ids::{JobId, TableId},
+    schema::TableSchema,
+    version::ClusterVersion,
+};
 use serde_json::{Value, json};
 
 use super::Kept;
 use crate::{
-    catalog::{Catalog, Command, RowKey, TableChange},
+    catalog::{Catalog, Command, Job, Policy, RowKey, Schedule, Span, TableChange},
     encoding::{decode, encode, is_from_newer_program},
 };
 
@@ -64,4 +68,25 @@ fn rows_of_a_newer_program_are_refused_and_not_taken_for_corrupt() {
     assert!(is_from_newer_program(&field) && field.to_string().contains("`shards`"), "{field}");
     assert!(is_from_newer_program(&refusal(vec![200, 1], Vec::new())));
     assert!(!is_from_newer_program(&refusal(RowKey::Counters.to_bytes(), vec![0x8f])));
+}
+
+#[test]
+fn the_hash_covers_the_failure_of_a_job_but_not_its_wording() {
+    let hash = |error: Option<&str>| {
+        let job = Job {
+            id: JobId(1),
+            table: TableId(1),
+            owner: "ann".to_owned(),
+            policy: Policy::Retention { drop_after: Span { months: 1, days: 0, micros: 0 } },
+            schedule: Schedule { every_ms: 1, from_ms: None },
+            next_ms: 0,
+            last_ms: None,
+            last_success_ms: None,
+            error: error.map(str::to_owned),
+            runs: (1, 1),
+        };
+        Catalog { jobs: imbl::OrdMap::unit(job.id, job), ..Catalog::default() }.hash_rows()
+    };
+    assert_eq!(hash(Some("not enabled")), hash(Some("disabled")));
+    assert_ne!(hash(Some("not enabled")), hash(None));
 }

@@ -189,6 +189,7 @@ impl Meta for Access {
                 resync: false,
                 access,
                 leader: 1,
+                program_version: if script.is_unversioned { 0 } else { u32::MAX },
                 dropped,
                 dropped_csn: 1_000,
                 definitions: script.definitions.clone(),
