@@ -321,6 +321,11 @@ impl MetaNode {
         }
     }
 
+    /// Returns true if the log has taken the registration of this start.
+    pub(crate) fn is_registered(&self) -> bool {
+        self.boot.borrow().is_some()
+    }
+
     /// Marks the node as failed for good. Its process reports the reason and ends.
     pub(crate) fn fail(&self, why: String) {
         self.failure.send_replace(Some(why));

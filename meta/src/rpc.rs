@@ -102,6 +102,15 @@ impl MetaService {
             .admit_node(caller, ClusterVersion(program_version))
     }
 
+    /// Refuses a data node whose program is too old, with a code that makes it stop. Only a node whose own registration has
+    /// passed the log may do that: the majority may run the data node's program, and this node be the one that does not fit.
+    /// A read barrier is no such proof, because programs without versions answer it.
+    fn admit_data_node(&self, program_version: u32, code: Code) -> Result<(), RpcError> {
+        let code = if self.node.is_registered() { code } else { Code::Unavailable };
+        self.admit_caller("this data node", program_version)
+            .map_err(|refusal| RpcError::new(code, refusal))
+    }
+
     /// Decodes a forwarded command. One that this node does not know is refused alone, because the others of its group
     /// belong to other clients.
     fn read_command(&self, bytes: &[u8]) -> Result<Command, Reject> {
@@ -171,7 +180,7 @@ impl MetaService {
             // A new cluster would otherwise wait for the first heartbeat of this node.
             crate::upgrade::raise_version(&self.node).await;
         }
-        self.admit_caller("this data node", request.program_version)?;
+        self.admit_data_node(request.program_version, Code::Version)?;
         let disk = DiskId::from_slice(&request.disk)
             .ok_or_else(|| RpcError::new(Code::Invalid, "field disk does not have 16 bytes"))?;
         let was = request.rid.map(Rid::from).filter(|rid| *rid != Rid::default());
@@ -216,8 +225,7 @@ impl MetaService {
         let member = self.member(&request.cluster)?;
         let rid = Rid::from(required(request.rid, "rid")?);
         // After `Stale` the node registers again, and stops with the refusal.
-        self.admit_caller("this data node", request.program_version)
-            .map_err(|refusal| RpcError::new(Code::Stale, refusal))?;
+        self.admit_data_node(request.program_version, Code::Stale)?;
         let mut image = self.node.image();
         let is_registered = |image: &Image| {
             let node = image.catalog.data_node(rid.node).filter(|node| node.rid == rid);

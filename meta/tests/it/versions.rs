@@ -280,3 +280,23 @@ async fn a_node_whose_catalog_differs_from_the_majority_stops_for_good() {
     }
     cluster.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_access_node_without_a_majority_stops_no_data_node_for_its_version() {
+    let mut cluster = Cluster::start(2, fast()).await;
+    let id = cluster.form().await;
+    cluster.halt(2).await;
+    cluster.restart(1).await;
+    let mut client = Channels::default().meta(&cluster.address(1)).expect("an address");
+    let heartbeat = HeartbeatRequest {
+        cluster: id.0.to_vec().into(),
+        rid: Some(Default::default()),
+        ..Default::default()
+    };
+    let heard = client.heartbeat(heartbeat).await.map(drop);
+    let registered = client.register(RegisterRequest::default()).await.map(drop);
+    for answer in [heard, registered] {
+        assert_eq!(RpcError::from(answer.expect_err("it has no version")).code, Code::Unavailable);
+    }
+    cluster.stop().await;
+}
