@@ -7,9 +7,9 @@
 //! because a repeated run makes the same disk calls. `HYPERTIDE_CRASH_KEEP` names a directory to which the disk image
 //! is copied.
 //!
-//! Every cut is tested, which gives at least 21,000 different images in each run of the tests, also in CI. That takes
-//! about 110 seconds of one core without optimization, and 25 with it. One image in eight is cut again during its
-//! recovery. With `HYPERTIDE_CRASH_STRIDE=20`, only every 20th cut is tested.
+//! Every cut is tested. With `HYPERTIDE_LONG_TESTS`, which `scripts/check.sh --long` sets, runs follow each other until
+//! there were 21,000 different images. Without it, each test makes one run, with fewer seeds for the loss of data. One
+//! image in eight is cut again during its recovery. With `HYPERTIDE_CRASH_STRIDE=20`, only every 20th cut is tested.
 //!
 //! The tests were checked with planted bugs, each of which the first seed found: unsynced journal and chunk files, a
 //! directory not synced after a file was created or replaced, and a dropped chunk whose file is deleted before its
@@ -36,7 +36,7 @@ use crate::support::{
 const STEPS: usize = 40;
 /// Number of tests that share the seeds, so that they run in parallel.
 const TESTS: usize = 10;
-/// Minimum number of different disk images per test; 21,000 in total.
+/// Minimum number of different disk images per long test; 21,000 in total.
 const STATES_MIN: usize = 2_100;
 
 /// Environment variable with the case to reproduce, as printed by a failure.
@@ -203,6 +203,10 @@ async fn replay(case: Case) {
 async fn cut_runs(first: u64) {
     if let Some(case) = Case::wanted() {
         return replay(case).await;
+    }
+    if std::env::var_os("HYPERTIDE_LONG_TESTS").is_none() {
+        let states = cut_everywhere(first, 0..4).await;
+        return assert!(states * stride() >= STATES_MIN / 10, "only {states} different images");
     }
     let mut states = 0;
     for seed in (first..).step_by(TESTS) {
