@@ -24,6 +24,7 @@ mod session_schema;
 mod staging;
 pub(crate) mod statement_cache;
 pub(crate) mod transaction_block;
+pub(crate) mod write_id;
 pub(crate) mod write_queue;
 
 pub use engine::{Engine, EngineConfig};
@@ -45,7 +46,6 @@ use hypertide_meta::{
     Image,
     catalog::{Command, Outcome, RoleId},
 };
-use hypertide_proto::ids::WriteId;
 use hypertide_sql::{parser::Statement, pg_types::pg_type::PgType};
 
 use crate::{
@@ -57,12 +57,13 @@ use crate::{
     system_catalog::search_path::SearchPath,
     write::{
         commit_guard::CommitGuard,
-        writer::{Committed, WriteTag, Writer},
+        writer::{Committed, Writer},
     },
 };
 use frame::CurrentStatement;
 use sequences::TakenValues;
 use transaction_block::TransactionBlock;
+use write_id::IdentifiedWrites;
 
 /// Limit for a statement when `statement_timeout` is off.
 const STATEMENT_TIMEOUT_MAX: Duration = Duration::from_secs(24 * 3600);
@@ -477,39 +478,27 @@ impl Session {
         &mut self,
         mut writer: Writer,
         rows: u64,
-        write: Option<WriteTag>,
+        identified: Option<IdentifiedWrites>,
     ) -> Result<u64, Error> {
-        // A write with a write id is always committed by itself.
-        if write.is_none() && self.block.status() == TransactionStatus::Open {
-            let deadline = Instant::now() + self.engine.config.commit_deadline;
-            writer.flush_statement(deadline).await?;
-            self.block.keep_writer(writer);
-            return Ok(rows);
+        if self.block.status() != TransactionStatus::Open {
+            return Ok(match self.commit_writes(Some(writer), identified).await? {
+                Committed::Now(_) | Committed::Empty => rows,
+                Committed::Before(rows) => rows,
+            });
         }
-        match writer.commit(write, self.commit_deadline()).await? {
-            Committed::Now(index) => {
-                self.changed_at(index);
-                Ok(rows)
+        match identified.as_ref().filter(|writes| writes.is_repetition()) {
+            // Dropping the writer discards the rows of earlier statements.
+            Some(writes) => writes.check_repeatable()?,
+            None => {
+                let deadline = Instant::now() + self.engine.config.commit_deadline;
+                writer.flush_statement(deadline).await?;
+                self.block.keep_writer(writer);
             }
-            Committed::Before(rows) => Ok(rows),
-            Committed::Empty => Ok(rows),
         }
-    }
-
-    /// Returns the write id that was set for the next statement, and clears the setting.
-    pub(crate) fn take_write_id(&mut self) -> Result<Option<WriteId>, Error> {
-        let Some(text) = self.settings.get("hypertide.write_id").filter(|text| !text.is_empty())
-        else {
-            return Ok(None);
-        };
-        let id = uuid::Uuid::parse_str(text).map_err(|_| Error::of("22023", "invalid write id"))?;
-        self.settings.reset("hypertide.write_id")?;
-        if self.block.is_explicit() || self.block.writer().is_some() {
-            return Err(Error::of(
-                "25001",
-                "hypertide.write_id is for single statements, not for a transaction block",
-            ));
+        if let Some(mut writes) = identified {
+            writes.reported_rows += rows;
+            self.block.identified = Some(writes);
         }
-        Ok(Some(WriteId(*id.as_bytes())))
+        Ok(rows)
     }
 }

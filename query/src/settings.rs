@@ -301,6 +301,14 @@ impl Settings {
         }
     }
 
+    /// Resets a setting whose value serves only once, so that no rollback restores it. The name is in lower case.
+    pub(crate) fn consume(&mut self, lower: &str) -> Result<(), Error> {
+        if let Some(saved) = &mut self.saved {
+            saved.remove(lower);
+        }
+        self.reset(lower)
+    }
+
     /// Resets all settings to their initial values, except for those of the open transaction and the roles.
     pub fn reset_all(&mut self) {
         let is_role = |name: &str| [ROLE, AUTHORIZATION].contains(&name);

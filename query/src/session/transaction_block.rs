@@ -19,6 +19,7 @@ use chrono::{DateTime, Utc};
 use hypertide_meta::Image;
 use hypertide_proto::ids::ChunkId;
 
+use super::write_id::IdentifiedWrites;
 use crate::{
     Engine, Error, Settings, TransactionStatus,
     distributed::TableUses,
@@ -36,6 +37,8 @@ pub(crate) struct TransactionBlock {
     began: Option<DateTime<Utc>>,
     /// Writer of the block's rows. `None` until the first write and in a failed block.
     writer: Option<Writer>,
+    /// Writing statements of the block, if it has a write id.
+    pub(crate) identified: Option<IdentifiedWrites>,
     /// Catalog image that all statements read, fixed by the first; only in REPEATABLE READ.
     view: Option<Arc<Image>>,
     /// True if the block executed a command on nodes or jobs, which takes effect at once and stays after ROLLBACK.
@@ -79,6 +82,7 @@ pub(crate) struct Rewritten {
 struct Savepoint {
     name: String,
     rows: Option<Kept>,
+    identified: Option<IdentifiedWrites>,
     settings: Settings,
     /// Table changes at the savepoint.
     staged: StagedDdl,
@@ -103,6 +107,8 @@ pub(crate) struct Back {
 pub(crate) struct Ended {
     /// Writer with the block's rows; `None` if there are none or the block failed.
     pub(crate) writer: Option<Writer>,
+    /// Writing statements of the block, if it has a write id.
+    pub(crate) identified: Option<IdentifiedWrites>,
     /// True if the block had failed.
     pub(crate) failed: bool,
     /// True if the block executed a command that cannot be reverted.
@@ -163,9 +169,9 @@ impl TransactionBlock {
 
     /// Ends the block.
     pub(crate) fn end(&mut self) -> Ended {
-        let Self { state, writer, ddl, mut rewritten, .. } = std::mem::take(self);
+        let Self { state, writer, identified, ddl, mut rewritten, .. } = std::mem::take(self);
         rewritten.reverse();
-        Ended { writer, failed: matches!(state, State::Failed(_)), ddl, rewritten }
+        Ended { writer, identified, failed: matches!(state, State::Failed(_)), ddl, rewritten }
     }
 
     /// Marks the block as failed after an error. Dropping the writer aborts its transaction.
@@ -240,7 +246,16 @@ impl TransactionBlock {
         let rows = self.writer.as_ref().map(Writer::kept);
         let (settings, ddl, rewritten) = (settings.clone(), self.ddl, self.rewritten.len());
         let staged = engine.staged.as_ref().map(|staged| staged.ddl()).unwrap_or_default();
-        self.savepoints.push(Savepoint { name, rows, settings, staged, ddl, rewritten });
+        let identified = self.identified.clone();
+        self.savepoints.push(Savepoint {
+            name,
+            rows,
+            identified,
+            settings,
+            staged,
+            ddl,
+            rewritten,
+        });
     }
 
     /// RELEASE SAVEPOINT: forgets the savepoint and all later ones.
@@ -261,6 +276,7 @@ impl TransactionBlock {
         self.writer =
             savepoint.rows.as_ref().map(|rows| Writer::again(&engine.write_context(), rows));
         self.state = State::Open(Kind::Explicit);
+        self.identified.clone_from(&savepoint.identified);
         let rewritten = self.rewritten.drain(savepoint.rewritten..).rev().collect();
         let (settings, ddl) = (savepoint.settings.clone(), self.ddl && !savepoint.ddl);
         Ok(Back { settings, ddl, rewritten })

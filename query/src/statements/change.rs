@@ -37,16 +37,15 @@ use sqlparser::ast::{Statement as Ast, TableFactor, TableObject, Values};
 use super::{
     describe::Description,
     insert::{self, content_hash, literals_of},
-    repeated_write::result_of_failed,
     update_delete,
 };
 use crate::{
     Error, Prepared, Reply, Session, TransactionStatus,
     access::{Object, Right},
     planner::query_plan::QueryPlan,
-    session::{Frame, plan_query, resolve_table::find_named},
+    session::{Frame, plan_query, resolve_table::find_named, write_id::IdentifiedWrites},
     system_catalog::search_path::SearchPath,
-    write::writer::{WriteTag, Writer},
+    write::writer::Writer,
 };
 pub(crate) use conflict_retries::Attempts;
 
@@ -106,8 +105,10 @@ pub(crate) async fn run(
     values: Vec<ScalarValue>,
 ) -> Result<Reply, Error> {
     let StatementProperties { tag: command, returns_rows, .. } = prepared.statement.properties();
-    let write_id = session.take_write_id()?;
-    let tag: Option<WriteTag> = write_id.map(|id| (id, content_hash(&prepared.sql, &values)));
+    let identified = session.take_write_id()?.map(|mut writes| {
+        writes.returns_rows |= returns_rows;
+        writes.with_statement(content_hash(&prepared.sql, &values))
+    });
     let path = session.search_path();
     // The local catalog suffices to choose the write queue; each attempt takes a read barrier of its own.
     let table = match changed_table(ast, &session.engine.catalog.image(), &path) {
@@ -116,10 +117,10 @@ pub(crate) async fn run(
     };
     let Some(table) = table.filter(|table| !adds_rows_only(ast, table)) else {
         // The table does not exist, or no other transaction can be in the way.
-        return Box::pin(once(session, ast, prepared, &values, tag)).await;
+        return Box::pin(once(session, ast, prepared, &values, identified)).await;
     };
     let mut attempts = Attempts::begin(session, table.id).await;
-    let is_transaction = tag.is_none() && session.status() == TransactionStatus::Idle;
+    let is_transaction = identified.is_none() && session.status() == TransactionStatus::Idle;
     if is_transaction
         && in_group::may_join(ast, &table)
         && let Some(rows) = in_group::run(session, &prepared.statement, &values).await?
@@ -127,12 +128,10 @@ pub(crate) async fn run(
         return Ok(Reply::Done(format!("{command} {rows}")));
     }
     loop {
-        match Box::pin(once(session, ast, prepared, &values, tag)).await {
+        match Box::pin(once(session, ast, prepared, &values, identified.clone())).await {
             Err(error) => {
-                let attempts = &mut attempts;
-                let failed = result_of_failed(session, error, attempts, tag, command, returns_rows);
-                if let Some(result) = Box::pin(failed).await {
-                    return result;
+                if !Box::pin(attempts.again(session, &error)).await {
+                    return Err(error);
                 }
             }
             result => return result,
@@ -175,7 +174,7 @@ async fn once(
     ast: &Ast,
     prepared: &Prepared,
     values: &[ScalarValue],
-    tag: Option<WriteTag>,
+    mut identified: Option<IdentifiedWrites>,
 ) -> Result<Reply, Error> {
     let command = prepared.statement.properties().tag;
     let mut writer = session.take_writer()?;
@@ -190,6 +189,13 @@ async fn once(
         if let Part::Change(change) = part {
             check_rights(&frame, change)?;
         }
+    }
+    if let Some(writes) = &mut identified
+        && writes.detect_repetition(&frame.snapshot.image.catalog)
+    {
+        let count = listed_rows(ast).unwrap_or_else(|| writes.unreported_rows());
+        let count = session.end_write(writer, count, identified).await?;
+        return Ok(Reply::Done(format!("{command} {count}")));
     }
     let mut statement = RunningStatement {
         frame: &frame,
@@ -209,7 +215,7 @@ async fn once(
     if let Some((schema, _)) = returned.as_ref().filter(|_| prepared.columns.is_some()) {
         prepared.check_result(schema)?;
     }
-    let count = session.end_write(writer, count, tag).await?;
+    let count = session.end_write(writer, count, identified).await?;
     Ok(match returned {
         None => Reply::Done(format!("{command} {count}")),
         Some((schema, rows)) => {
@@ -218,6 +224,14 @@ async fn once(
             Reply::Rows { schema, stream, tag: command, counted: true }
         }
     })
+}
+
+/// Returns the number of rows of an INSERT that writes its whole VALUES list.
+fn listed_rows(ast: &Ast) -> Option<u64> {
+    let Ast::Insert(insert) = ast else { return None };
+    let source = insert.source.as_deref()?;
+    let writes_all = insert.on.is_none() && source.limit_clause.is_none() && source.fetch.is_none();
+    literals_of(ast).filter(|_| writes_all).map(|list| list.rows.len() as u64)
 }
 
 /// Checks the rights for a change. As in PostgreSQL, a role that may only write can use no values of existing rows.

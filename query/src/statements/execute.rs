@@ -87,7 +87,11 @@ impl Session {
         }
         self.note_statement(&statement.sql);
         let began = self.begin_statement();
-        let result = Box::pin(run::run(self, statement, values)).await;
+        let running = async {
+            let reply = run::run(self, statement, values).await?;
+            transaction::split_at_write_id(self).await.map(|()| reply)
+        };
+        let result = Box::pin(running).await;
         let result = self.end_statement(began, result);
         result.map_err(|error| error.at(&statement.sql))
     }

@@ -18,7 +18,6 @@ use xxhash_rust::xxh3::Xxh3;
 
 use super::{
     insert::fill,
-    repeated_write::earlier_write,
     row_rules,
     unique_keys::{Keyed, Policy, WrittenKeys},
 };
@@ -41,7 +40,7 @@ pub(crate) async fn ingest(
     table: &str,
     mut rows: SendableRecordBatchStream,
 ) -> Result<u64, Error> {
-    let write_id = session.take_write_id()?;
+    let mut identified = session.take_write_id()?;
     let mut writer = session.take_writer()?;
     let mut snapshot = session.fresh_snapshot().await?;
     snapshot.own = Some(writer.written());
@@ -51,27 +50,21 @@ pub(crate) async fn ingest(
     let table = find_named(&frame.snapshot.image, schema, table, path)?;
     frame.rights.check(Right::Write, Object::Table(&table))?;
     let (mut count, mut content) = (0, Xxh3::new());
-    // The earlier write with the same id, once the statement turned out to repeat it. It then writes nothing.
-    let mut repeated = None;
+    let catalog = &frame.snapshot.image.catalog;
+    let is_repetition = identified.as_mut().is_some_and(|writes| writes.detect_repetition(catalog));
     let deadline = session.deadline();
     while let Some(batch) = next_rows(&mut rows).await? {
         let batch = fitted(&frame, &table, &batch).await?;
-        if write_id.is_some() {
+        if identified.is_some() {
             content.update(&encode(&stored_rows(&batch)?)?.hash.to_be_bytes());
         }
         count += batch.num_rows() as u64;
-        if repeated.is_none()
-            && let Err(error) = put(&frame, &table, &mut writer, (batch, deadline)).await
-        {
-            let catalog = &frame.snapshot.image.catalog;
-            repeated = Some(earlier_write(catalog, write_id, &error).ok_or(error)?);
+        if !is_repetition {
+            put(&frame, &table, &mut writer, (batch, deadline)).await?;
         }
     }
-    let tag = write_id.map(|id| (id, content.digest128()));
-    if let Some((earlier, tag)) = repeated.zip(tag) {
-        return Ok(earlier.repeated_by(tag)?);
-    }
-    session.end_write(writer, count, tag).await
+    let identified = identified.map(|writes| writes.with_statement(content.digest128()));
+    session.end_write(writer, count, identified).await
 }
 
 /// Writes rows; fails if one of them violates a constraint.

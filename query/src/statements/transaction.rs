@@ -8,7 +8,7 @@ use crate::{
     admin::compression,
     session::transaction_block::{Back, Ended, Rewritten},
     settings::{READ_COMMITTED, REPEATABLE_READ, no_serializable},
-    write::writer::{Committed, Writer},
+    write::writer::Writer,
 };
 
 /// Runs BEGIN or START TRANSACTION.
@@ -69,12 +69,11 @@ pub(crate) async fn end(session: &mut Session) -> Result<bool, Error> {
     if session.block.status() == TransactionStatus::Idle {
         return Ok(true);
     }
-    let Ended { writer, failed, ddl, rewritten } = session.block.end();
+    let Ended { writer, identified, failed, ddl, rewritten } = session.block.end();
     if failed {
         rolled_back(session, ddl, rewritten).await;
         return Ok(false);
     }
-    let deadline = session.commit_deadline();
     let writer = match writer {
         None if session.engine.has_staged_ddl() => {
             Some(Writer::new(&session.engine.write_context()))
@@ -83,24 +82,30 @@ pub(crate) async fn end(session: &mut Session) -> Result<bool, Error> {
     };
     // The writer has the table changes. If this future is dropped while it waits, the session must not keep them.
     session.end_staging();
-    let result = match writer {
-        Some(writer) => writer.commit(None, deadline).await,
-        None => Ok(Committed::Empty),
-    };
+    let result = session.commit_writes(writer, identified).await;
     session.settings.end(result.is_ok());
-    match result {
-        Ok(Committed::Now(index)) => session.changed_at(index),
-        Ok(_) => {}
-        Err(error) => {
-            bring_back(session, rewritten).await;
-            return Err(error);
-        }
+    if let Err(error) = result {
+        bring_back(session, rewritten).await;
+        return Err(error);
     }
     if let Err(error) = compression::finish_block(session, &rewritten).await {
         let message = format!("COMMIT succeeded, but chunks were not rewritten: {}", error.message);
         session.notice("WARNING", "55000", message);
     }
     Ok(true)
+}
+
+/// Commits the writes of an implicit block under their write id once the client has set the next one, and opens another block
+/// with the same settings. Clients can thus send several transactions together, each after its own id.
+pub(crate) async fn split_at_write_id(session: &mut Session) -> Result<(), Error> {
+    let has_writes = session.block.is_implicit() && session.block.identified.is_some();
+    if has_writes && !session.copying && session.pending_write_id().is_some() {
+        let settings = session.settings.clone();
+        Box::pin(end(session)).await?;
+        session.settings = settings;
+        session.block.begin_implicit();
+    }
+    Ok(())
 }
 
 /// The transaction of a statement that consists of several commands, which must take effect together or not at all.

@@ -5,8 +5,8 @@ use std::{sync::Arc, time::Instant};
 
 use arrow::array::{ArrayRef, RecordBatch};
 use bytes::Bytes;
-use hypertide_meta::catalog::{Table, Write};
-use hypertide_proto::{ids::WriteId, schema::Column};
+use hypertide_meta::catalog::Table;
+use hypertide_proto::schema::Column;
 use hypertide_sql::{
     parser::copy::{Copy, Form, Source},
     pg_types::text_output::{TextStyle, write_text},
@@ -23,11 +23,11 @@ use crate::{
     session::{
         Frame,
         resolve_table::{default_of, find_writable, volatile_function},
+        write_id::IdentifiedWrites,
     },
     statements::{
         insert::{fill, with_defaults},
         record_batches::put,
-        repeated_write::earlier_write,
     },
     write::writer::{Writer, blocking},
 };
@@ -53,9 +53,7 @@ pub struct CopyIn {
     unwritten_bytes: usize,
     writer: Writer,
     count: u64,
-    write_id: Option<WriteId>,
-    /// The earlier write with the same id, once the statement turned out to repeat it. It then writes nothing.
-    repeated: Option<Write>,
+    identified: Option<IdentifiedWrites>,
     content: Xxh3,
     deadline: Instant,
 }
@@ -112,7 +110,7 @@ pub(crate) async fn begin(session: &mut Session, copy: &Copy, sql: &str) -> Resu
     let Source::Table(name, columns) = &copy.source else {
         return Err(Error::of("42601", "COPY FROM requires a table"));
     };
-    let write_id = session.take_write_id()?;
+    let identified = session.take_write_id()?;
     let frame = session.frame().await?;
     let table = find_writable(&frame, name)?;
     let positions = copied_columns(&table, columns)?;
@@ -157,8 +155,7 @@ pub(crate) async fn begin(session: &mut Session, copy: &Copy, sql: &str) -> Resu
         unwritten_bytes: 0,
         writer,
         count: 0,
-        write_id,
-        repeated: None,
+        identified,
         content,
     }))
 }
@@ -183,7 +180,7 @@ fn text_of(array: &ArrayRef) -> Option<String> {
 impl CopyIn {
     /// Adds data from the client, which may end anywhere within a row. After an error, the copy cannot continue.
     pub async fn data(&mut self, piece: Bytes) -> Result<(), Error> {
-        if self.write_id.is_some() {
+        if self.identified.is_some() {
             self.content.update(&piece);
         }
         self.unwritten_bytes += piece.len();
@@ -214,14 +211,11 @@ impl CopyIn {
     }
 
     async fn write(&mut self, rows: RecordBatch) -> Result<(), Error> {
-        if self.repeated.is_some() {
+        let catalog = &self.frame.snapshot.image.catalog;
+        if self.identified.as_mut().is_some_and(|writes| writes.detect_repetition(catalog)) {
             return Ok(());
         }
-        let written = put(&self.frame, &self.table, &mut self.writer, (rows, self.deadline)).await;
-        let Err(error) = written else { return Ok(()) };
-        let catalog = &self.frame.snapshot.image.catalog;
-        self.repeated = Some(earlier_write(catalog, self.write_id, &error).ok_or(error)?);
-        Ok(())
+        put(&self.frame, &self.table, &mut self.writer, (rows, self.deadline)).await
     }
 
     /// Arranges the columns in the table's order and fills the others with their defaults.
@@ -239,11 +233,9 @@ impl CopyIn {
     /// Parses the remaining data and finishes the write; returns the number of rows.
     pub(crate) async fn finish(mut self, session: &mut Session) -> Result<u64, Error> {
         self.read(true).await?;
-        let tag = self.write_id.map(|id| (id, self.content.digest128()));
-        if let Some((earlier, tag)) = self.repeated.zip(tag) {
-            return Ok(earlier.repeated_by(tag)?);
-        }
-        session.end_write(self.writer, self.count, tag).await
+        let hash = self.content.digest128();
+        let identified = self.identified.map(|writes| writes.with_statement(hash));
+        session.end_write(self.writer, self.count, identified).await
     }
 }
 

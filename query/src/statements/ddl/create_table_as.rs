@@ -26,7 +26,7 @@ pub(crate) async fn run(
     tag: &str,
 ) -> Result<Reply, Error> {
     let frame = &session.frame().await?;
-    if session.take_write_id()?.is_some() {
+    if session.block.identified.is_none() && session.take_write_id()?.is_some() {
         return Err(Error::unsupported("hypertide.write_id for CREATE TABLE AS"));
     }
     // The query is bound first, since the new table could hide one that it reads.

@@ -1,0 +1,132 @@
+//! Write ids: a transaction that a client sends again under the same id takes effect once.
+//!
+//! The first write of a transaction takes the id from the setting. The commit stores it with a hash of all writing
+//! statements; for a single statement, that is the statement's own hash.
+//!
+//! Once a statement finds the id in the catalog, the transaction is a repetition. Its statements then only add to the hash,
+//! since they would meet the keys and rows of the first attempt, and its end compares the hashes and commits nothing. If the
+//! first attempt commits later than that, the catalog recognises the repetition.
+
+use hypertide_meta::catalog::{Catalog, Write};
+use hypertide_proto::ids::WriteId;
+use xxhash_rust::xxh3::xxh3_128;
+
+use crate::{
+    Error, Session,
+    write::writer::{Committed, WriteTag, Writer},
+};
+
+/// Setting with the id for the next transaction that writes.
+const WRITE_ID: &str = "hypertide.write_id";
+
+/// The writing statements of a transaction with a write id.
+#[derive(Clone, Debug)]
+pub(crate) struct IdentifiedWrites {
+    pub(crate) id: WriteId,
+    /// Hash of the statements so far; `None` before the first.
+    hash: Option<u128>,
+    /// Sum of the row counts that the client received.
+    pub(super) reported_rows: u64,
+    /// True if a statement returns rows, which only the attempt that commits may do.
+    pub(crate) returns_rows: bool,
+    /// The commit that this transaction repeats.
+    earlier: Option<Write>,
+}
+
+impl IdentifiedWrites {
+    /// Adds a statement with this hash of its text and data.
+    pub(crate) fn with_statement(self, hash: u128) -> Self {
+        let chain = |before: u128| xxh3_128([before, hash].map(u128::to_be_bytes).as_flattened());
+        Self { hash: Some(self.hash.map_or(hash, chain)), ..self }
+    }
+
+    /// Returns true if a transaction with the id has committed, so that this one must write nothing. `catalog` must be at
+    /// least as new as the snapshot of the statement.
+    pub(crate) fn detect_repetition(&mut self, catalog: &Catalog) -> bool {
+        #[cfg(feature = "bug_no_dedupe")]
+        if hypertide_proto::planted::shown("bug_no_dedupe") {
+            return false;
+        }
+        if self.earlier.is_none() {
+            self.earlier = catalog.write(self.id).cloned();
+        }
+        self.is_repetition()
+    }
+
+    /// Returns true once [`IdentifiedWrites::detect_repetition`] has done so.
+    pub(crate) fn is_repetition(&self) -> bool {
+        self.earlier.is_some()
+    }
+
+    /// Returns the row count for a repeated statement that cannot count its rows. The catalog knows only the sum for the
+    /// transaction, so the last statement reports the rest of it, and the others none.
+    pub(crate) fn unreported_rows(&self) -> u64 {
+        let complete = self.earlier.as_ref().filter(|earlier| Some(earlier.hash) == self.hash);
+        complete.map_or(0, |earlier| earlier.rows.saturating_sub(self.reported_rows))
+    }
+
+    /// Refuses a repetition that returns rows: generated values and old rows of the first attempt are not kept.
+    pub(super) fn check_repeatable(&self) -> Result<(), Error> {
+        match self.returns_rows {
+            true => Err(Error::unsupported("RETURNING of a write that was already applied")
+                .with_detail("An earlier statement with the same write id was committed.")),
+            false => Ok(()),
+        }
+    }
+
+    fn tag(&self) -> WriteTag {
+        (self.id, self.hash.expect("a statement adds its hash before it ends"))
+    }
+}
+
+impl Session {
+    /// Returns the write id that is set, and that no transaction has taken yet.
+    pub(crate) fn pending_write_id(&self) -> Option<WriteId> {
+        let text = self.settings.get(WRITE_ID).filter(|text| !text.is_empty())?;
+        Some(WriteId(uuid::Uuid::parse_str(text).expect("SET checks the value").into_bytes()))
+    }
+
+    /// Returns the earlier writes of the transaction if it has a write id. Its first write takes the id from the setting.
+    pub(crate) fn take_write_id(&mut self) -> Result<Option<IdentifiedWrites>, Error> {
+        let Some(id) = self.pending_write_id() else { return Ok(self.block.identified.clone()) };
+        self.settings.consume(WRITE_ID)?;
+        match &self.block.identified {
+            Some(writes) if writes.id == id => Ok(Some(writes.clone())),
+            None if self.block.writer().is_none() => Ok(Some(IdentifiedWrites {
+                id,
+                hash: None,
+                reported_rows: 0,
+                returns_rows: false,
+                earlier: None,
+            })),
+            Some(_) | None => Err(Error::of(
+                "25001",
+                "hypertide.write_id must be set before the first write of a transaction",
+            )),
+        }
+    }
+
+    /// Commits a transaction, unless it repeats an earlier one.
+    pub(crate) async fn commit_writes(
+        &mut self,
+        writer: Option<Writer>,
+        identified: Option<IdentifiedWrites>,
+    ) -> Result<Committed, Error> {
+        let tag = identified.as_ref().map(IdentifiedWrites::tag);
+        let earlier = identified.as_ref().and_then(|writes| writes.earlier.as_ref());
+        let committed = match (earlier.zip(tag), writer) {
+            (Some((earlier, tag)), _) => Committed::Before(earlier.repeated_by(tag)?),
+            (None, Some(writer)) => writer.commit(tag, self.commit_deadline()).await?,
+            (None, None) => Committed::Empty,
+        };
+        match (committed, identified) {
+            (Committed::Now(index), _) => self.changed_at(index),
+            (Committed::Before(_), Some(writes)) => writes.check_repeatable()?,
+            (Committed::Before(_), None) | (Committed::Empty, _) => {}
+        }
+        Ok(committed)
+    }
+}
+
+#[cfg(test)]
+mod tests;

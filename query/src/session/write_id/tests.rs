@@ -1,0 +1,104 @@
+//! Transactions that are repeated under their write id.
+
+use crate::{Session, tests::cluster::Cluster};
+
+const FIRST_ID: &str = "SET hypertide.write_id = 'a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a01'";
+const SECOND_ID: &str = "SET hypertide.write_id = 'a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a02'";
+const ONE: &str = "INSERT INTO t VALUES (1)";
+const TWO: &str = "INSERT INTO t VALUES (2)";
+
+/// Starts a cluster with a table `t` of these columns.
+fn start(columns: &str) -> (Cluster, Session) {
+    let cluster = Cluster::start(1);
+    let mut session = cluster.session();
+    assert_eq!(cluster.run(&mut session, &format!("CREATE TABLE t ({columns})")), "CREATE TABLE\n");
+    (cluster, session)
+}
+
+/// Runs statements as a client sends them together, and returns their answers.
+fn batch(cluster: &Cluster, session: &mut Session, statements: &[&str]) -> String {
+    session.begin_together();
+    let answers: String = statements.iter().map(|sql| cluster.run(session, sql)).collect();
+    match cluster.block_on(session.end_together()) {
+        Ok(()) => answers,
+        Err(error) => format!("{answers}ERROR {}", error.state.0),
+    }
+}
+
+fn stored(cluster: &Cluster) -> Vec<i32> {
+    let answer = cluster.run(&mut cluster.session(), "SELECT i FROM t ORDER BY i");
+    answer.lines().filter_map(|line| line.parse().ok()).collect()
+}
+
+#[test]
+fn a_batch_takes_effect_once_and_as_a_whole() {
+    for columns in ["i int", "i int PRIMARY KEY"] {
+        let (cluster, mut session) = start(columns);
+        let mut send = |statements: &[&str]| {
+            cluster.run(&mut session, FIRST_ID);
+            batch(&cluster, &mut session, statements)
+        };
+        assert!(send(&[ONE, "INSERT INTO t VALUES (1 / 0)"]).contains("22012"));
+        assert!(stored(&cluster).is_empty());
+        let copy = "COPY t FROM STDIN <<< 3\\n4\\n";
+        let all = [ONE, copy, "UPDATE t SET i = i + 10", "SELECT count(*) FROM t"];
+        for _ in 0..2 {
+            assert_eq!(send(&all), "INSERT 0 1\nCOPY 2\nUPDATE 3\ncount\n3\nSELECT 1\n");
+        }
+        for other in [&[ONE][..], &[ONE, TWO], &[ONE, copy, all[2], TWO]] {
+            assert!(send(other).ends_with("ERROR 22023"), "{other:?}");
+        }
+        // A transaction that fails uses up the setting, too.
+        assert_eq!(cluster.run(&mut session, TWO), "INSERT 0 1\n");
+        assert_eq!(stored(&cluster), [2, 11, 13, 14]);
+    }
+}
+
+#[test]
+fn a_block_counts_only_the_writes_that_it_commits() {
+    let (cluster, mut session) = start("i int");
+    let block = ["BEGIN", FIRST_ID, ONE, "SAVEPOINT s", TWO, "ROLLBACK TO s", "COMMIT"];
+    for _ in 0..2 {
+        assert!(batch(&cluster, &mut session, &block).ends_with("COMMIT\n"));
+    }
+    cluster.run(&mut session, FIRST_ID);
+    assert_eq!(cluster.run(&mut session, ONE), "INSERT 0 1\n");
+    assert!(batch(&cluster, &mut session, &[TWO, SECOND_ID, TWO]).contains("25001"));
+    assert_eq!(stored(&cluster), [1]);
+}
+
+#[test]
+fn each_id_of_a_batch_begins_a_transaction() {
+    let (cluster, mut session) = start("i int");
+    batch(&cluster, &mut session, &[FIRST_ID, ONE, SECOND_ID, TWO, "SELECT 1 / 0"]);
+    assert_eq!(stored(&cluster), [1]);
+    for _ in 0..2 {
+        let answers = batch(&cluster, &mut session, &[FIRST_ID, ONE, SECOND_ID, TWO]);
+        assert_eq!(answers, "SET\nINSERT 0 1\n".repeat(2));
+    }
+    assert_eq!(stored(&cluster), [1, 2]);
+}
+
+#[test]
+fn an_attempt_that_another_overtakes_writes_nothing() {
+    let (cluster, mut session) = start("i int");
+    batch(&cluster, &mut session, &["BEGIN", FIRST_ID, ONE]);
+    batch(&cluster, &mut cluster.session(), &[FIRST_ID, ONE, TWO]);
+    assert_eq!(batch(&cluster, &mut session, &[TWO, "COMMIT"]), "INSERT 0 1\nCOMMIT\n");
+    assert_eq!(stored(&cluster), [1, 2]);
+}
+
+#[test]
+fn only_the_attempt_that_commits_returns_generated_values() {
+    let (cluster, mut session) = start("i serial PRIMARY KEY, v int");
+    let insert = "INSERT INTO t (v) VALUES (0) RETURNING i";
+    batch(&cluster, &mut session, &["BEGIN", FIRST_ID, insert]);
+    let mut other = cluster.session();
+    for answer in ["i\n2\n", "ERROR 0A000"] {
+        cluster.run(&mut other, FIRST_ID);
+        assert!(cluster.run(&mut other, insert).starts_with(answer));
+    }
+    assert!(batch(&cluster, &mut other, &[FIRST_ID, insert]).starts_with("SET\nERROR 0A000"));
+    assert!(cluster.run(&mut session, "COMMIT").starts_with("ERROR 0A000"));
+    assert_eq!(stored(&cluster), [2]);
+}
