@@ -68,6 +68,16 @@ async fn statements_of_one_query_are_one_transaction() {
     client.simple_query(ended).await.expect_err("a division by zero");
     assert_eq!(count(&other).await, 4, "COMMIT ends what came together before it");
 
+    for padding in [0, 100_000] {
+        let misspelt = format!(
+            "BEGIN; INSERT INTO m (time) VALUES ('2024-01-06'); COMMIT; SELECT '{}'; SELEC 1",
+            "x".repeat(padding)
+        );
+        let error = client.simple_query(&misspelt).await.expect_err("a syntax error");
+        assert_eq!(state(&error), "42601");
+        assert_eq!(count(&other).await, 4, "nothing runs before the whole message is parsed");
+    }
+
     let named = "SET hypertide.write_id = '8b1f0c1e-5a51-4a5e-9f0b-0b4f1a1c2d3e'; \
                  INSERT INTO m (time, n) VALUES ('2024-01-07', 8)";
     for _ in 0..2 {

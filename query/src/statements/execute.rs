@@ -37,7 +37,25 @@ impl Session {
     /// Parses a statement without parameters that runs at once. Its columns stay unknown until then, which saves planning it
     /// twice.
     pub(crate) fn parse(&mut self, sql: &str) -> Result<Prepared, Error> {
-        let result = self.parse_in_block(sql);
+        let parsed = self.parse_ahead(sql);
+        self.accept_parsed(sql, parsed)
+    }
+
+    /// Makes a result of [`Session::parse_ahead`] the session's next statement.
+    pub(crate) fn accept_parsed(
+        &mut self,
+        sql: &str,
+        parsed: Result<Prepared, Error>,
+    ) -> Result<Prepared, Error> {
+        self.note_statement(sql);
+        let result = parsed.and_then(|prepared| {
+            let properties = prepared.statement.properties();
+            if self.status() == TransactionStatus::Failed && !properties.runs_in_failed_block {
+                return Err(failed_block());
+            }
+            self.note_text(&prepared.sql);
+            Ok(prepared)
+        });
         self.end_preparing(sql, result)
     }
 
@@ -48,8 +66,8 @@ impl Session {
         result.map_err(|error| error.at(sql))
     }
 
-    fn parse_in_block(&mut self, sql: &str) -> Result<Prepared, Error> {
-        self.note_statement(sql);
+    /// Parses a statement without regard to the state of the session.
+    pub(crate) fn parse_ahead(&self, sql: &str) -> Result<Prepared, Error> {
         let size = ParsedSize::of(sql);
         let memory = self.engine.reserve_for_parsing(size.tokens + size.tree)?;
         let statement = Arc::new(parse(sql, registry::has_effects)?);
@@ -60,15 +78,10 @@ impl Session {
             true => memory.grow(size.tree),
             false => memory.try_grow(size.tree)?,
         }
-        if self.status() == TransactionStatus::Failed && !properties.runs_in_failed_block {
-            return Err(failed_block());
-        }
-        let text = Arc::from(sql);
-        self.note_text(&text);
         let memory = Arc::new(memory);
         let sql = match properties.may_hold_password {
             true => Arc::from(without_password(sql)),
-            false => text,
+            false => Arc::from(sql),
         };
         Ok(Prepared { sql, parameters: Vec::new(), columns: None, statement, _memory: memory })
     }

@@ -6,7 +6,13 @@ use super::{
     connection::{Connection, Fault, Stop},
     portal::{Cursor, describe, result_types},
 };
-use crate::Reply;
+use crate::{Prepared, Reply, SqlState};
+
+/// SQLSTATE of a text that is no statement.
+const SYNTAX_ERROR: SqlState = SqlState("42601");
+/// Statements that begin within this many bytes of a message keep their syntax trees until they run. Later ones are parsed
+/// twice, because a tree is many times larger than its text.
+const PARSED_AHEAD_BYTES_MAX: usize = 64 << 10;
 
 impl Connection {
     /// Runs the statements of a Query message, up to the first error.
@@ -34,24 +40,41 @@ impl Connection {
             self.writer.put(&Message::EmptyQueryResponse(EmptyQueryResponse::new()))?;
         }
         let mut searched = 0;
+        let mut checked = Vec::with_capacity(statements.len());
+        // As in PostgreSQL, nothing runs if any statement has a syntax error. Other errors wait for their turn.
         for statement in &statements {
             let rest = sql.get(searched..).unwrap_or_default();
             *offset = searched + rest.find(statement.as_str()).unwrap_or(0);
             searched = *offset + statement.len();
+            let parsed = match self.session.parse_ahead(statement) {
+                Err(error) if error.state == SYNTAX_ERROR => {
+                    self.session.note_statement(statement);
+                    return Err(error.into());
+                }
+                parsed => parsed.ok().filter(|_| *offset <= PARSED_AHEAD_BYTES_MAX),
+            };
+            checked.push((*offset, parsed));
+            tokio::task::coop::consume_budget().await;
+        }
+        for (statement, (start, parsed)) in statements.iter().zip(checked) {
+            *offset = start;
             if statements.len() > 1 {
                 self.session.begin_together();
             }
-            self.simple_statement(statement).await?;
+            self.simple_statement(statement, parsed).await?;
         }
         Ok(())
     }
 
-    async fn simple_statement(&mut self, sql: &str) -> Result<(), Fault> {
+    async fn simple_statement(&mut self, sql: &str, parsed: Option<Prepared>) -> Result<(), Fault> {
         self.begin_statement();
         if let Some(tag) = self.deallocate(sql) {
             return Ok(self.writer.complete(tag)?);
         }
-        let prepared = self.session.parse(sql)?;
+        let prepared = match parsed {
+            Some(parsed) => self.session.accept_parsed(sql, Ok(parsed))?,
+            None => self.session.parse(sql)?,
+        };
         let executing = self.session.execute(&prepared, Vec::new());
         let reply = self.watch.over(&mut self.reader, executing).await??;
         self.notices()?;
