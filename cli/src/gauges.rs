@@ -63,9 +63,10 @@ pub(crate) fn describe() {
     }
 }
 
-/// Updates the gauges of an access node; does nothing while it belongs to no Raft group.
+/// Updates the gauges of an access node; it has none while it belongs to no Raft group.
 pub(crate) fn of_access(name: &str, node: &MetaNode) {
     let set = |gauge: &'static str, value: f64| gauge!(gauge, "node" => name.to_owned()).set(value);
+    hypertide_query::register_statement_outcomes();
     let Some(place) = node.place() else { return };
     set("hypertide_raft_leader", f64::from(u8::from(place.leads)));
     set("hypertide_raft_term", place.term as f64);

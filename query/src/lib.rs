@@ -43,7 +43,7 @@ mod tests;
 mod worker_pool;
 mod write;
 
-pub use self::metrics::describe_metrics;
+pub use self::metrics::{describe_metrics, register_statement_outcomes};
 pub use backends::TransactionStatus;
 pub use data_node::FragmentService;
 pub use distributed::{OwnRows, Snapshot};

@@ -19,6 +19,9 @@ const FRAGMENT_ROWS: &str = "hypertide_fragment_rows_total";
 const FRAGMENT_BYTES: &str = "hypertide_fragment_read_bytes_total";
 /// SQLSTATE of success.
 const SUCCESS: &str = "00000";
+/// SQLSTATEs whose series exist before the first statement.
+const WATCHED_STATES: [&str; 9] =
+    [SUCCESS, "08007", "53000", "53100", "53200", "53300", "57P03", "XX000", "XX001"];
 
 /// Registers the help texts of the metrics.
 pub fn describe_metrics() {
@@ -38,11 +41,26 @@ pub fn describe_metrics() {
     describe_counter!(FRAGMENT_BYTES, "Encoded bytes read by fragments");
 }
 
-/// Records a statement that completed or began to return rows.
-pub(crate) fn statement<T>(took: Duration, outcome: &Result<T, Error>) {
-    let state = outcome.as_ref().map_or_else(|error| error.state.0, |_| SUCCESS);
-    counter!(STATEMENTS, "sqlstate" => state).increment(1);
+/// Creates the series of statements that alerts watch. Prometheus sees no increase in the first value of a series.
+pub fn register_statement_outcomes() {
+    for state in WATCHED_STATES {
+        counter!(STATEMENTS, "sqlstate" => state).increment(0);
+    }
+}
+
+/// Records the time until a statement completed or began to return rows.
+pub(crate) fn statement_took(took: Duration) {
     histogram!(STATEMENT_SECONDS).record(took);
+}
+
+/// Records a success. Servers count an outcome when they send it, since a query can fail until its last row.
+pub(crate) fn statement_succeeded() {
+    counter!(STATEMENTS, "sqlstate" => SUCCESS).increment(1);
+}
+
+/// Records an error that a client receives.
+pub(crate) fn statement_failed(error: &Error) {
+    counter!(STATEMENTS, "sqlstate" => error.state.0).increment(1);
 }
 
 /// Records a lookup in the plan cache.

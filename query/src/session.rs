@@ -208,14 +208,14 @@ impl Session {
         Instant::now()
     }
 
-    /// Records the statement's duration and result. An error also fails the transaction block.
+    /// Records the statement's duration. An error fails the transaction block.
     pub(crate) fn end_statement<T>(
         &mut self,
         began: Instant,
         result: Result<T, Error>,
     ) -> Result<T, Error> {
         self.running = false;
-        metrics::statement(began.elapsed(), &result);
+        metrics::statement_took(began.elapsed());
         if result.is_err() {
             self.fail();
         }

@@ -70,6 +70,24 @@ async fn nodes_tell_what_they_do() {
     wait_for(&cluster, "a1", "hypertide_sessions", 0.0);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn statements_count_with_the_outcome_that_their_client_receives() {
+    let cluster = Cluster::start(1, 1);
+    let client = cluster.connect("a1").await;
+    let count = |state: &str| {
+        measures(&cluster, "a1")[&format!("hypertide_statements_total{{sqlstate=\"{state}\"}}")]
+    };
+    client.batch_execute("CREATE TABLE t AS SELECT 0 AS i").await.expect("a table");
+    let successes = count("00000");
+    for (sql, state) in [("SELECT 1 / i FROM t", "22012"), ("SELEC 1", "42601")] {
+        client.batch_execute(sql).await.expect_err("it fails");
+        client.query(sql, &[]).await.expect_err("it fails");
+        assert_eq!(count(state), 2.0, "{sql}");
+    }
+    assert_eq!(count("00000"), successes);
+    assert_eq!(count("XX001"), 0.0, "alerts need the series before its first error");
+}
+
 /// The rows of an open transaction block stay pending on the data nodes until they learn that its access node is gone.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_killed_access_node_leaves_nothing_pending() {

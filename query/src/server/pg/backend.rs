@@ -19,7 +19,7 @@ use tokio::{
 };
 
 use super::connection::Stop;
-use crate::{Error, Notice, Prepared, SqlState, TransactionStatus};
+use crate::{Error, Notice, Prepared, SqlState, TransactionStatus, metrics};
 
 /// Buffer size at which the buffer is sent.
 const FLUSH_BYTES: usize = 64 << 10;
@@ -68,8 +68,9 @@ impl Writer {
         Ok(())
     }
 
-    /// Buffers CommandComplete.
+    /// Buffers CommandComplete, and counts the statement as a success.
     pub(super) fn complete(&mut self, tag: String) -> Result<(), Stop> {
+        metrics::statement_succeeded();
         self.put(&Message::CommandComplete(CommandComplete::new(tag)))
     }
 

@@ -21,7 +21,7 @@ use super::{
     report::Reported,
 };
 use crate::{
-    Error, Prepared, Session, SqlState, TransactionStatus, backends::Seat,
+    Error, Prepared, Session, SqlState, TransactionStatus, backends::Seat, metrics,
     write::commit_guard::CommitGuard,
 };
 
@@ -138,10 +138,10 @@ fn terminated() -> Error {
 
 /// Ends the session after a panic, since its state is unknown.
 fn panicked<E>(_: E) -> Fault {
-    Fault::Stop(Stop::Fatal(Error::new(
-        SqlState("XX000"),
-        "terminating connection because of an internal error",
-    )))
+    let error =
+        Error::new(SqlState("XX000"), "terminating connection because of an internal error");
+    metrics::statement_failed(&error);
+    Fault::Stop(Stop::Fatal(error))
 }
 
 /// A client connection.
@@ -285,6 +285,7 @@ impl Connection {
 
     /// Sends an error and marks the session's open transaction as failed.
     pub(super) fn fail(&mut self, error: &Error, sql: Option<&str>) -> Result<(), Stop> {
+        metrics::statement_failed(error);
         if self.session.status() == TransactionStatus::Open {
             self.session.fail();
         }
