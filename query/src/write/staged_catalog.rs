@@ -134,6 +134,20 @@ impl StagedCatalog {
         !self.lock().ddl.changes.is_empty()
     }
 
+    /// Returns true if the block has created, altered, truncated or dropped the table with this name.
+    pub(crate) fn changes_table(&self, schema: &str, name: &str) -> bool {
+        let mut state = self.lock();
+        // After a conflict with another transaction, the last usable image still shows the changes.
+        let seen = state.see(self.replicated.image()).ok().or_else(|| state.seen.clone());
+        seen.is_some_and(|StagedImage { replicated, staged }| {
+            let table = staged.catalog.table_named(schema, name);
+            let is_emptied =
+                |id| state.ddl.changes.iter().any(|change| change.replaces_chunks_of(id));
+            table != replicated.catalog.table_named(schema, name)
+                || table.is_some_and(|table| is_emptied(table.id))
+        })
+    }
+
     /// Returns the changes, for a savepoint.
     pub(crate) fn ddl(&self) -> StagedDdl {
         self.lock().ddl.clone()

@@ -1,4 +1,8 @@
 //! Bulk ingest: appends record batches to a table in one statement, and creates the table if the client asks for it.
+//!
+//! ADBC's driver names no transaction in an ingest, even while it has one. Such an ingest commits by itself, as Flight SQL
+//! demands, unless the transaction of its connection has changed the table's definition or truncated it. It then joins that
+//! transaction: outside, it would not find the table, or COMMIT would discard its rows.
 
 use arrow::datatypes::{Schema, SchemaRef};
 use arrow_flight::sql::{CommandStatementIngest, TableExistsOption, TableNotExistOption};
@@ -8,11 +12,11 @@ use tonic::metadata::MetadataMap;
 
 use super::{
     input::plain_type,
-    sessions::{CallSession, Sessions},
+    sessions::{CallSession, SESSION_HEADER, Sessions},
     statement,
 };
 use crate::{
-    Error, Session, SqlState,
+    Error, Session, SqlState, metrics,
     system_catalog::table_ddl::{qualified, quoted},
 };
 
@@ -28,8 +32,14 @@ pub(super) async fn run(
 ) -> Result<i64, Error> {
     check(&command)?;
     let transaction = command.transaction_id.as_deref().unwrap_or_default();
+    let joined = match transaction.is_empty() && !headers.contains_key(SESSION_HEADER) {
+        true => sessions.transaction_changing(schema_of(&command), &command.table)?,
+        false => None,
+    };
+    let transaction = joined.as_ref().map_or(transaction, |id| id.as_bytes());
     let session = statement::session(sessions, headers, transaction).await?;
     let count = statement::while_wanted(session.deadline(), append(session, command, rows)).await?;
+    metrics::statement_succeeded();
     Ok(i64::try_from(count).unwrap_or(i64::MAX))
 }
 
@@ -50,43 +60,58 @@ async fn append(
     command: CommandStatementIngest,
     rows: SendableRecordBatchStream,
 ) -> Result<u64, Error> {
-    let schema = command.schema.as_deref().filter(|name| !name.is_empty());
-    let schema = schema.unwrap_or(DEFAULT_SCHEMA);
-    make_table(&mut session, schema, &command, &rows.schema()).await?;
-    let count = session.ingest(schema, &command.table, rows).await?;
+    let definitions = plan_table(&session, &command, &rows.schema()).await?;
+    if !definitions.is_empty() {
+        session.begin_together();
+    }
+    let writing = async {
+        for sql in &definitions {
+            run_statement(&mut session, sql).await?;
+        }
+        session.ingest(schema_of(&command), &command.table, rows).await
+    };
+    let count = writing.await;
+    session.end_together().await?;
     session.end().await;
-    Ok(count)
+    count
 }
 
-/// Creates the table or returns an error, as the client's options demand for existing and missing tables.
-async fn make_table(
-    session: &mut Session,
-    schema: &str,
+fn schema_of(command: &CommandStatementIngest) -> &str {
+    command.schema.as_deref().filter(|name| !name.is_empty()).unwrap_or(DEFAULT_SCHEMA)
+}
+
+/// Returns the statements that make the table, or an error, as the client's options demand for existing and missing tables.
+async fn plan_table(
+    session: &Session,
     command: &CommandStatementIngest,
     columns: &SchemaRef,
-) -> Result<(), Error> {
+) -> Result<Vec<String>, Error> {
+    let schema = schema_of(command);
+    let table = &command.table;
     let options = command.table_definition_options.unwrap_or_default();
     let image = statement::image(session.engine()).await?;
-    let exists = image.catalog.table_named(schema, &command.table).is_some();
-    if exists {
-        match options.if_exists() {
-            // Without an option, an ingest appends.
-            TableExistsOption::Append | TableExistsOption::Unspecified => return Ok(()),
-            TableExistsOption::Fail => {
-                let message = format!("relation \"{}\" already exists", command.table);
-                return Err(Error::new(SqlState("42P07"), message));
-            }
-            TableExistsOption::Replace => {
-                let name = qualified(schema, &command.table);
-                run_statement(session, &format!("DROP TABLE {name}")).await?;
-            }
+    if image.catalog.table_named(schema, table).is_none() {
+        if options.if_not_exist() != TableNotExistOption::Create {
+            return Err(Error::no_relation(table));
         }
-    } else if options.if_not_exist() != TableNotExistOption::Create {
-        let message = format!("relation \"{}\" does not exist", command.table);
-        return Err(Error::new(SqlState("42P01"), message));
+        return Ok(vec![create_table(schema, table, columns)?]);
     }
-    let sql = create_table(schema, &command.table, columns)?;
-    run_statement(session, &sql).await
+    let taken_id = session.block.identified.as_ref().map(|writes| writes.id);
+    let write_id = session.pending_write_id().or(taken_id);
+    let is_repetition = write_id.is_some_and(|id| image.catalog.write(id).is_some());
+    match options.if_exists() {
+        // Without an option, an ingest appends.
+        TableExistsOption::Append | TableExistsOption::Unspecified => Ok(Vec::new()),
+        // The first attempt has created the table.
+        TableExistsOption::Fail if is_repetition => Ok(Vec::new()),
+        TableExistsOption::Fail => {
+            Err(Error::new(SqlState("42P07"), format!("relation \"{table}\" already exists")))
+        }
+        TableExistsOption::Replace => Ok(vec![
+            format!("DROP TABLE {}", qualified(schema, table)),
+            create_table(schema, table, columns)?,
+        ]),
+    }
 }
 
 async fn run_statement(session: &mut Session, sql: &str) -> Result<(), Error> {

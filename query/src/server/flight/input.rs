@@ -62,27 +62,25 @@ pub(super) async fn batches(
         let message = format!("a batch can have at most {COLUMNS_MAX} columns");
         return Err(Error::new(SqlState("54011"), message));
     }
-    let rest = stream::try_unfold((decoder, Arc::clone(&schema)), next_batch);
+    let rest = stream::try_unfold(decoder, next_batch);
     Ok(Some(Box::pin(RecordBatchStreamAdapter::new(schema, rest))))
 }
 
-type State = (FlightDataDecoder, SchemaRef);
-
 async fn next_batch(
-    (mut decoder, schema): State,
-) -> Result<Option<(RecordBatch, State)>, DataFusionError> {
+    mut decoder: FlightDataDecoder,
+) -> Result<Option<(RecordBatch, FlightDataDecoder)>, DataFusionError> {
     loop {
         let decoded = next(&mut decoder).await;
         match decoded.map_err(|error| DataFusionError::External(Box::new(error)))? {
             None => return Ok(None),
             Some(DecodedPayload::RecordBatch(batch)) => {
-                return Ok(Some((batch, (decoder, schema))));
+                return Ok(Some((batch, decoder)));
             }
-            Some(DecodedPayload::Schema(other)) if other != schema => {
-                let error = Error::new(PROTOCOL_VIOLATION, "the schema changed between batches");
+            Some(DecodedPayload::Schema(_)) => {
+                let error = Error::new(PROTOCOL_VIOLATION, "the stream has a second schema");
                 return Err(DataFusionError::External(Box::new(error)));
             }
-            Some(DecodedPayload::Schema(_) | DecodedPayload::None) => {}
+            Some(DecodedPayload::None) => {}
         }
     }
 }
@@ -287,6 +285,15 @@ mod tests {
         let huge = RecordBatch::try_new(schema, vec![Arc::new(NullArray::new(rows))]).unwrap();
         let error = decode(messages(vec![huge]).await).await.unwrap_err();
         assert_eq!(error.state, SqlState("54000"));
+    }
+
+    #[tokio::test]
+    async fn the_same_schema_twice_is_refused() {
+        for place in [1, 2] {
+            let mut sent = messages(vec![batch()]).await;
+            sent.insert(place, sent[0].clone());
+            assert_eq!(decode(sent).await.unwrap_err().state, PROTOCOL_VIOLATION);
+        }
     }
 
     #[tokio::test]

@@ -36,7 +36,7 @@ use tonic::{
 };
 
 use super::{
-    status::status,
+    status::{status, uncounted_status},
     token::{TokenSigner, named_role},
 };
 use crate::{
@@ -253,7 +253,7 @@ where
             };
             let seat = match logins.log_in(&request.headers().clone(), &caller).await {
                 Ok(seat) => seat,
-                Err(error) => return Ok(status(error).into_http()),
+                Err(error) => return Ok(uncounted_status(error).into_http()),
             };
             let backend = Arc::clone(&seat.backend);
             let login = Login { role: backend.role.clone(), backend, logins };

@@ -1,14 +1,18 @@
 //! Metadata for clients: catalogs, schemas, tables and properties of the server.
 
-use std::{collections::BTreeSet, sync::LazyLock};
+use std::{
+    collections::BTreeSet,
+    iter::repeat_n,
+    sync::{Arc, LazyLock},
+};
 
 use arrow::{
-    array::RecordBatch,
+    array::{ArrayRef, Int32Array, RecordBatch, StringArray},
     datatypes::{DataType, Field, Schema, SchemaRef},
 };
 use arrow_flight::sql::{
-    CommandGetCatalogs, CommandGetDbSchemas, CommandGetSqlInfo, CommandGetTableTypes,
-    CommandGetTables, SqlInfo, SqlNullOrdering, SqlSupportedCaseSensitivity,
+    CommandGetCatalogs, CommandGetDbSchemas, CommandGetPrimaryKeys, CommandGetSqlInfo,
+    CommandGetTableTypes, CommandGetTables, SqlInfo, SqlNullOrdering, SqlSupportedCaseSensitivity,
     SqlSupportedTransaction,
     metadata::{SqlInfoData, SqlInfoDataBuilder},
 };
@@ -18,6 +22,7 @@ use hypertide_sql::{
     pg_types::{catalog::catalog, pg_type::PgType},
 };
 
+use super::sent_columns::SentColumns;
 use crate::{Error, SqlState};
 
 /// Table types.
@@ -92,7 +97,7 @@ pub(super) fn schemas(query: CommandGetDbSchemas, image: &Image) -> Result<Recor
 pub(super) fn tables(query: CommandGetTables, image: &Image) -> Result<RecordBatch, Error> {
     let mut tables = query.into_builder();
     for table in image.catalog.tables() {
-        let schema = table.columns.to_arrow();
+        let schema = SentColumns::new(&table.columns.to_arrow()).schema();
         let (place, name) = (&table.schema, &table.name);
         tables.append(DATABASE, place, name, TABLE, &schema).map_err(metadata)?;
     }
@@ -101,7 +106,7 @@ pub(super) fn tables(query: CommandGetTables, image: &Image) -> Result<RecordBat
             let pg_type = PgType::of(column.type_oid).with_modifier(column.type_modifier);
             pg_type.field(&column.name, catalog().arrow_type(pg_type))
         });
-        let schema = Schema::new(fields.collect::<Vec<_>>());
+        let schema = SentColumns::new(&Schema::new(fields.collect::<Vec<_>>())).schema();
         tables
             .append(DATABASE, &view.header.schema, &view.header.name, VIEW, &schema)
             .map_err(metadata)?;
@@ -117,8 +122,39 @@ pub(super) fn table_types(query: CommandGetTableTypes) -> Result<RecordBatch, Er
     types.build().map_err(metadata)
 }
 
-/// Returns an empty list of primary keys.
-pub(super) fn primary_keys() -> RecordBatch {
+/// Returns the columns of a table's primary key.
+pub(super) fn primary_keys(
+    query: &CommandGetPrimaryKeys,
+    image: &Image,
+) -> Result<RecordBatch, Error> {
+    let tables = image.catalog.tables().filter(|table| {
+        table.name == query.table
+            && query.db_schema.as_ref().is_none_or(|schema| *schema == table.schema)
+            && query.catalog.as_ref().is_none_or(|catalog| catalog == DATABASE)
+    });
+    let mut rows = Vec::new();
+    for table in tables {
+        for key in table.columns.keys.iter().filter(|key| key.primary) {
+            for (number, position) in (1..).zip(table.columns.key_positions(key)) {
+                let column = table.columns.columns.get(position).expect("a key names columns");
+                rows.push((&table.schema, number, &column.name, &key.name));
+            }
+        }
+    }
+    rows.sort_unstable();
+    let columns: Vec<ArrayRef> = vec![
+        Arc::new(StringArray::from_iter_values(repeat_n(DATABASE, rows.len()))),
+        Arc::new(StringArray::from_iter_values(rows.iter().map(|(schema, ..)| schema))),
+        Arc::new(StringArray::from_iter_values(repeat_n(&query.table, rows.len()))),
+        Arc::new(StringArray::from_iter_values(rows.iter().map(|(.., column, _)| column))),
+        Arc::new(Int32Array::from_iter_values(rows.iter().map(|(_, number, ..)| *number))),
+        Arc::new(StringArray::from_iter_values(rows.iter().map(|(.., key)| key))),
+    ];
+    RecordBatch::try_new(primary_keys_schema(), columns).map_err(metadata)
+}
+
+/// Returns the schema of a list of primary keys.
+pub(super) fn primary_keys_schema() -> SchemaRef {
     let text = |name: &str| Field::new(name, DataType::Utf8, true);
     let fields = vec![
         text("catalog_name"),
@@ -128,7 +164,7 @@ pub(super) fn primary_keys() -> RecordBatch {
         Field::new("key_sequence", DataType::Int32, false),
         text("key_name"),
     ];
-    RecordBatch::new_empty(SchemaRef::new(Schema::new(fields)))
+    SchemaRef::new(Schema::new(fields))
 }
 
 /// Returns an empty list of foreign keys.
@@ -165,7 +201,7 @@ mod tests {
     fn there_is_one_catalog_and_two_kinds_of_tables() {
         assert_eq!(catalogs(CommandGetCatalogs {}).unwrap().num_rows(), 1);
         assert_eq!(table_types(CommandGetTableTypes {}).unwrap().num_rows(), 2);
-        assert_eq!(primary_keys().num_columns(), 6);
+        assert_eq!(primary_keys_schema().fields().len(), 6);
         assert_eq!(foreign_keys().num_columns(), 13);
     }
 }

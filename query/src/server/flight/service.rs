@@ -10,7 +10,7 @@ use arrow_flight::{
     sql::{
         ActionBeginTransactionRequest, ActionBeginTransactionResult,
         ActionClosePreparedStatementRequest, ActionCreatePreparedStatementRequest,
-        ActionCreatePreparedStatementResult, ActionEndTransactionRequest, CommandGetCatalogs,
+        ActionCreatePreparedStatementResult, ActionEndTransactionRequest, Any, CommandGetCatalogs,
         CommandGetCrossReference, CommandGetDbSchemas, CommandGetExportedKeys,
         CommandGetImportedKeys, CommandGetPrimaryKeys, CommandGetSqlInfo, CommandGetTableTypes,
         CommandGetTables, CommandPreparedStatementQuery, CommandPreparedStatementUpdate,
@@ -22,10 +22,12 @@ use arrow_flight::{
 };
 use bytes::Bytes;
 use futures::{FutureExt, StreamExt, TryFutureExt, future::BoxFuture, stream};
+use hypertide_proto::error::shorten_for_status;
 use prost::Message;
 use tonic::{Request, Response, Status, Streaming, metadata::MetadataValue};
 
 use super::{
+    finished_results::{FinishedResults, TICKET_TYPE},
     ingest, input,
     login::Login,
     metadata,
@@ -51,24 +53,29 @@ type Call<T> = BoxFuture<'static, Result<T, Status>>;
 #[derive(Clone, Debug)]
 pub(super) struct FlightService {
     sessions: OpaqueArc<Sessions>,
+    results: FinishedResults,
 }
 
 impl FlightService {
     /// Creates the service over this engine.
     pub(super) fn new(engine: Arc<Engine>) -> Self {
-        Self { sessions: OpaqueArc::new(Sessions::new(engine)) }
+        Self {
+            sessions: OpaqueArc::new(Sessions::new(engine)),
+            results: FinishedResults::default(),
+        }
     }
 
     /// Answers GetFlightInfo for a statement with the schema of its result, which requires planning.
     ///
-    /// A statement without rows runs here at once: clients need not fetch an empty result, and some do so only after
-    /// they have continued. The returned ticket stands for an empty result.
+    /// A statement that has effects or no rows runs here at once, because clients may fetch a ticket late, never or twice.
+    /// The returned ticket then stands for its result.
     fn planned(
         &self,
         handle: Handle,
         ticket: Bytes,
         request: Request<FlightDescriptor>,
     ) -> Call<Response<FlightInfo>> {
+        let results = self.results.clone();
         let sessions = self.sessions.get();
         let call = async move {
             let headers = request.metadata();
@@ -76,7 +83,12 @@ impl FlightService {
             let planned = statement::plan(&mut session, &handle.sql).await?;
             let schema = prepared::result_schema(&planned);
             if planned.columns.is_some() {
-                return info(&schema, ticket, request);
+                if !session.has_effects(&planned)? {
+                    return info(&schema, ticket, request);
+                }
+                let role = Login::of_call()?.role;
+                let messages = statement::collect_result(session, planned, &handle).await?;
+                return info(&schema, results.issue_ticket(role, messages), request);
             }
             let rows = statement::bound_rows(&session, &planned, handle.parameters()?)?;
             let changed = statement::whole(session, planned, rows).await?;
@@ -276,6 +288,21 @@ impl FlightSqlService for FlightService {
         self.rows(handle, request).await
     }
 
+    /// Returns the result of a statement that has run already.
+    async fn do_get_fallback(
+        &self,
+        _request: Request<Ticket>,
+        ticket: Any,
+    ) -> Result<Response<RowStream>, Status> {
+        if ticket.type_url != TICKET_TYPE {
+            let message = format!("unknown type of ticket {:?}", ticket.type_url);
+            return Err(Status::unimplemented(shorten_for_status(message)));
+        }
+        let role = Login::of_call().map_err(status)?.role;
+        let messages = self.results.redeem_ticket(&role, ticket.value).map_err(status)?;
+        Ok(Response::new(stream::iter(messages).map(Ok).boxed()))
+    }
+
     async fn do_get_prepared_statement(
         &self,
         query: CommandPreparedStatementQuery,
@@ -359,7 +386,10 @@ impl FlightSqlService for FlightService {
                 }
                 Bytes::new()
             }
-            other => return Err(Status::invalid_argument(format!("unknown action {other:?}"))),
+            other => {
+                let message = shorten_for_status(format!("unknown action {other:?}"));
+                return Err(Status::invalid_argument(message));
+            }
         };
         let results = stream::iter([Ok(arrow_flight::Result { body })]);
         Ok(Response::new(results.boxed()))
@@ -419,7 +449,7 @@ impl FlightSqlService for FlightService {
         query: CommandGetPrimaryKeys,
         request: Request<FlightDescriptor>,
     ) -> Result<Response<FlightInfo>, Status> {
-        command_info(&metadata::primary_keys().schema(), &query, request)
+        command_info(&metadata::primary_keys_schema(), &query, request)
     }
 
     async fn get_flight_info_exported_keys(
@@ -488,10 +518,10 @@ impl FlightSqlService for FlightService {
 
     async fn do_get_primary_keys(
         &self,
-        _query: CommandGetPrimaryKeys,
+        query: CommandGetPrimaryKeys,
         _request: Request<Ticket>,
     ) -> Result<Response<RowStream>, Status> {
-        one(Ok(metadata::primary_keys()))
+        one(metadata::primary_keys(&query, &*self.image().await?))
     }
 
     async fn do_get_exported_keys(

@@ -7,6 +7,7 @@
 
 use std::{
     collections::HashMap,
+    net::SocketAddr,
     ops::{Deref, DerefMut},
     sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
     time::{Duration, Instant},
@@ -20,10 +21,12 @@ use tonic::metadata::MetadataMap;
 use uuid::Uuid;
 
 use super::{login::Login, opaque_arc::OpaqueArc};
-use crate::{Engine, Error, Session, SqlState, TransactionStatus};
+use crate::{Engine, Error, Session, SqlState, write::staged_catalog::StagedCatalog};
 
 /// Header that names an open session.
 pub(super) const SESSION_HEADER: &str = "x-session";
+/// SQLSTATE of a session or transaction that does not exist.
+pub(super) const NO_SESSION: SqlState = SqlState("08003");
 /// Greatest number of calls that run at a time, and of open sessions.
 const SESSIONS_MAX: usize = 500;
 /// Time without a call after which a session outside a transaction ends, if its settings set no limit.
@@ -48,7 +51,13 @@ struct Open {
     /// Role that opened the session; only its calls find it.
     role: String,
     last_call: Instant,
+    /// Client address of the connection that began the transaction; `None` for other sessions.
+    connection: Option<SocketAddr>,
+    staged: StagedTables,
 }
+
+/// Table changes of a session after its last call. Other calls read them without waiting for the session.
+type StagedTables = Arc<Mutex<Weak<StagedCatalog>>>;
 
 /// A session that several calls use in turn.
 type SharedSession = OpaqueArc<AsyncMutex<Session>>;
@@ -65,7 +74,7 @@ enum HeldSession {
     /// Ends with the call.
     Own(Box<Session>),
     /// Stays open; calls of one session run one after the other.
-    Named(OwnedMutexGuard<Session>),
+    Named(OwnedMutexGuard<Session>, StagedTables),
 }
 
 impl Sessions {
@@ -95,10 +104,12 @@ impl Sessions {
         };
         let session = match name {
             Some(name) => {
-                let mut session = unused(self.named(name, &login.role)?).await?;
+                let Open { session, staged, .. } =
+                    self.named(name, &login.role).ok_or_else(|| no_session(transaction))?;
+                let mut session = unused(session.get()).await?;
                 // A cancelled call may have left the transaction of its batch open.
                 session.abandon_together().await?;
-                HeldSession::Named(session)
+                HeldSession::Named(session, staged)
             }
             None => HeldSession::Own(Box::new(self.fresh(&login.role))),
         };
@@ -111,16 +122,39 @@ impl Sessions {
         Session::new(Arc::clone(&self.engine), role)
     }
 
-    fn named(&self, name: Option<Uuid>, role: &str) -> Result<Arc<AsyncMutex<Session>>, Error> {
+    fn named(&self, name: Option<Uuid>, role: &str) -> Option<Open> {
         let mut open = self.lock();
-        let known = name.and_then(|name| open.get_mut(&name));
-        let known = known.filter(|known| known.role == role).ok_or_else(|| {
-            let error = Error::new(SqlState("08003"), "the session does not exist or has ended");
-            error
-                .with_hint("Sessions end when the access node stops or after a time without calls.")
-        })?;
+        let known = open.get_mut(&name?).filter(|known| known.role == role)?;
         known.last_call = Instant::now();
-        Ok(known.session.get())
+        Some(known.clone())
+    }
+
+    /// Records that a session is a transaction of the caller's connection.
+    pub(super) fn mark_transaction(&self, name: Uuid) -> Result<(), Error> {
+        let connection = Login::of_call()?.backend.client;
+        self.lock().get_mut(&name).ok_or_else(|| no_session(name.as_bytes()))?.connection =
+            connection;
+        Ok(())
+    }
+
+    /// Returns the transaction of the caller's connection and role, if it is the only one and has created, altered, truncated or
+    /// dropped this table.
+    pub(super) fn transaction_changing(
+        &self,
+        schema: &str,
+        table: &str,
+    ) -> Result<Option<Uuid>, Error> {
+        let Login { role, backend, .. } = Login::of_call()?;
+        let open = self.lock();
+        let mut own = open.iter().filter(|(_, known)| {
+            known.connection.is_some() && known.connection == backend.client && known.role == role
+        });
+        let Some((&name, known)) = own.next().filter(|_| own.next().is_none()) else {
+            return Ok(None);
+        };
+        let staged = known.staged.lock().unwrap_or_else(PoisonError::into_inner).upgrade();
+        drop(open);
+        Ok(staged.is_some_and(|staged| staged.changes_table(schema, table)).then_some(name))
     }
 
     /// Opens a session and returns its name.
@@ -132,7 +166,11 @@ impl Sessions {
         if open.len() >= SESSIONS_MAX {
             return Err(too_many());
         }
-        open.insert(name, Open { session, role, last_call: Instant::now() });
+        let last_call = Instant::now();
+        open.insert(
+            name,
+            Open { session, role, last_call, connection: None, staged: Arc::default() },
+        );
         drop(open);
         tokio::spawn(end_when_idle(Arc::downgrade(self), name));
         Ok(name)
@@ -192,6 +230,18 @@ async fn unused(session: Arc<AsyncMutex<Session>>) -> Result<OwnedMutexGuard<Ses
     })
 }
 
+/// Returns the error for an unknown transaction, or for an unknown session if the call names no transaction.
+fn no_session(transaction: &[u8]) -> Error {
+    if transaction.is_empty() {
+        return Error::new(NO_SESSION, "the session does not exist or has ended")
+            .with_hint("Sessions end when the access node stops or after a time without calls.");
+    }
+    Error::new(NO_SESSION, "the transaction does not exist or has ended").with_hint(
+        "A prepared statement ends with its transaction: prepare it again, in ADBC with a new \
+         cursor. Transactions also end when the access node stops or after a time without calls.",
+    )
+}
+
 fn too_many() -> Error {
     Error::new(SqlState("53300"), "sorry, too many clients already")
 }
@@ -199,13 +249,22 @@ fn too_many() -> Error {
 impl CallSession {
     /// Returns true if transactions and settings last beyond the call.
     pub(super) fn is_named(&self) -> bool {
-        matches!(self.session, HeldSession::Named(_))
+        matches!(self.session, HeldSession::Named(..))
     }
 
     /// Ends a session that belongs to the call.
-    pub(super) async fn end(self) {
-        if let HeldSession::Own(mut session) = self.session {
+    pub(super) async fn end(mut self) {
+        if let HeldSession::Own(session) = &mut self.session {
             session.close().await;
+        }
+    }
+}
+
+impl Drop for CallSession {
+    fn drop(&mut self) {
+        if let HeldSession::Named(session, staged) = &self.session {
+            *staged.lock().unwrap_or_else(PoisonError::into_inner) =
+                session.engine().staged.as_ref().map_or_else(Weak::new, Arc::downgrade);
         }
     }
 }
@@ -216,7 +275,7 @@ impl Deref for CallSession {
     fn deref(&self) -> &Session {
         match &self.session {
             HeldSession::Own(session) => session,
-            HeldSession::Named(session) => session,
+            HeldSession::Named(session, _) => session,
         }
     }
 }
@@ -225,7 +284,7 @@ impl DerefMut for CallSession {
     fn deref_mut(&mut self) -> &mut Session {
         match &mut self.session {
             HeldSession::Own(session) => session,
-            HeldSession::Named(session) => session,
+            HeldSession::Named(session, _) => session,
         }
     }
 }

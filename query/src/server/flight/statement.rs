@@ -1,22 +1,27 @@
 //! Runs statements for Flight SQL: plans them for their schema, executes them for their rows or row count.
 
-use std::{future::Future, sync::Arc, time::Instant};
+use std::{future::Future, sync::Arc, task::Poll, time::Instant};
 
 use arrow::{
     array::RecordBatch,
     datatypes::{Schema, SchemaRef},
 };
-use arrow_flight::{encode::FlightDataEncoderBuilder, flight_service_server::FlightService as Rpc};
+use arrow_flight::{
+    FlightData, encode::FlightDataEncoderBuilder, error::FlightError,
+    flight_service_server::FlightService as Rpc,
+};
 use bytes::Bytes;
 use datafusion::{
-    common::ScalarValue, error::DataFusionError, execution::SendableRecordBatchStream,
+    common::ScalarValue,
+    error::DataFusionError,
+    execution::{SendableRecordBatchStream, memory_pool::MemoryConsumer},
 };
 use futures::{
     StreamExt, TryStreamExt,
     stream::{self, BoxStream},
 };
 use hypertide_meta::Image;
-use hypertide_sql::parser::StatementEffect;
+use hypertide_sql::parser::{Statement, StatementEffect};
 use tokio::{task::AbortHandle, time::timeout_at};
 use tonic::metadata::MetadataMap;
 
@@ -26,11 +31,11 @@ use super::{
     prepared::Handle,
     sent_columns::SentColumns,
     service::FlightService,
-    sessions::{CallSession, SESSION_HEADER, Sessions},
-    status::{flight_error, status},
+    sessions::{CallSession, NO_SESSION, SESSION_HEADER, Sessions},
+    status::status,
 };
 use crate::{
-    Engine, Error, Prepared, Reply, Session, SqlState, TransactionStatus,
+    Engine, Error, Prepared, Reply, Session, SqlState, TransactionStatus, metrics,
     write::commit_guard::CommitGuard,
 };
 
@@ -56,7 +61,12 @@ pub(super) async fn session(
             id.to_str().ok().and_then(|id| uuid::Uuid::try_parse(id).ok()).ok_or_else(|| {
                 Error::new(SqlState("22023"), format!("the header {WRITE_ID_HEADER} is not a UUID"))
             })?;
-        set(&mut session, &format!("SET hypertide.write_id TO '{id}'")).await?;
+        // Clients may send the header with every call of a transaction.
+        let is_taken =
+            session.block.identified.as_ref().is_some_and(|writes| writes.id.0 == *id.as_bytes());
+        if !is_taken && session.status() != TransactionStatus::Failed {
+            set(&mut session, &format!("SET hypertide.write_id TO '{id}'")).await?;
+        }
     }
     if let Some(name) = headers.get(SNAPSHOT_HEADER) {
         if session.is_named() {
@@ -81,6 +91,7 @@ pub(super) async fn begin_transaction(
     headers: &MetadataMap,
 ) -> Result<Bytes, Error> {
     let id = sessions.open()?;
+    sessions.mark_transaction(id)?;
     let mut session = sessions.of_call(headers, id.as_bytes()).await?;
     set(&mut session, "BEGIN").await?;
     Ok(Bytes::copy_from_slice(id.as_bytes()))
@@ -93,7 +104,11 @@ pub(super) async fn end_transaction(
     id: &[u8],
     commit: bool,
 ) -> Result<(), Error> {
-    let mut session = sessions.of_call(headers, id).await?;
+    let mut session = match sessions.of_call(headers, id).await {
+        // Drivers begin the next transaction only after a rollback has succeeded.
+        Err(error) if !commit && error.state == NO_SESSION => return Ok(()),
+        session => session?,
+    };
     sessions.close(id)?;
     let (failed, deadline) = (session.status() == TransactionStatus::Failed, session.deadline());
     let sql = if commit { "COMMIT" } else { "ROLLBACK" };
@@ -138,6 +153,36 @@ pub(super) async fn rows(
 ) -> Result<RowStream, Error> {
     let mut session = session(sessions, headers, &handle.transaction).await?;
     let statement = plan(&mut session, &handle.sql).await?;
+    Ok(with_statuses(stream_result(session, statement, handle).await?))
+}
+
+/// Runs a statement to its last row, and returns the messages of its result.
+pub(super) async fn collect_result(
+    session: CallSession,
+    statement: Prepared,
+    handle: &Handle,
+) -> Result<Vec<FlightData>, Error> {
+    // A change has computed its rows within the limits of memory, and must not fail after its commit.
+    if matches!(session.executed_statement(&statement), Statement::Change(_)) {
+        return stream_result(session, statement, handle).await?.try_collect().await;
+    }
+    let memory = MemoryConsumer::new("the result of a query with effects");
+    let memory = memory.register(&session.engine().runtime.memory_pool);
+    let deadline = session.deadline().into();
+    let mut messages = stream_result(session, statement, handle).await?;
+    let mut kept = Vec::new();
+    while let Some(message) = until_cancelled(deadline, messages.try_next()).await?? {
+        memory.try_grow(message.data_body.len())?;
+        kept.push(message);
+    }
+    Ok(kept)
+}
+
+async fn stream_result(
+    mut session: CallSession,
+    statement: Prepared,
+    handle: &Handle,
+) -> Result<ResultMessages, Error> {
     let values = match handle.parameters()? {
         Some(batch) if batch.num_rows() > 1 => {
             let message = "a query takes one row of parameters";
@@ -159,12 +204,16 @@ pub(super) async fn rows(
             Ok(encode_rows(session, &schema, until(deadline.into(), stream)))
         }
         Reply::CopyOut { .. } | Reply::CopyIn(_) => Err(no_copy()),
-        Reply::Done(_) | Reply::Empty => Ok(no_rows()),
+        Reply::Done(_) | Reply::Empty => Ok(encode_nothing()),
     }
 }
 
 /// Returns the response to a statement without rows.
 pub(super) fn no_rows() -> RowStream {
+    with_statuses(encode_nothing())
+}
+
+fn encode_nothing() -> ResultMessages {
     encode(Arc::new(Schema::empty()), stream::empty().boxed())
 }
 
@@ -190,11 +239,6 @@ pub(super) async fn whole(
     rows: Vec<Vec<ScalarValue>>,
 ) -> Result<i64, Error> {
     let several = rows.len() > 1;
-    let write_id = session.settings().get("hypertide.write_id");
-    if several && write_id.is_some_and(|id| !id.is_empty()) {
-        let message = "a write id for several rows of parameters is not supported";
-        return Err(Error::new(SqlState("0A000"), message));
-    }
     while_wanted(session.deadline(), async move {
         if several {
             session.begin_together();
@@ -202,7 +246,9 @@ pub(super) async fn whole(
         let changed = execute_all(&mut session, &statement, rows).await;
         let ended = if several { session.end_together().await } else { Ok(()) };
         session.end().await;
-        changed.and_then(|changed| ended.map(|()| changed))
+        changed
+            .and_then(|changed| ended.map(|()| changed))
+            .inspect(|_| metrics::statement_succeeded())
     })
     .await
 }
@@ -329,7 +375,7 @@ fn encode_rows(
     mut session: CallSession,
     schema: &SchemaRef,
     stream: BoxStream<'static, Result<RecordBatch, DataFusionError>>,
-) -> RowStream {
+) -> ResultMessages {
     let columns = SentColumns::new(schema);
     let sent = columns.schema();
     // The session stays alive until its rows are sent. As everywhere, an error fails its transaction block.
@@ -337,25 +383,38 @@ fn encode_rows(
         let batch = batch.and_then(|batch| columns.convert(&batch));
         batch.inspect_err(|_| session.fail()).map_err(Error::from)
     });
-    encode(sent, batches.boxed())
+    // The encoder stops at the first error, so only a complete result gets here.
+    let end = stream::poll_fn(|_| {
+        metrics::statement_succeeded();
+        Poll::Ready(None)
+    });
+    encode(sent, batches.chain(end).boxed())
 }
 
 type Batches = BoxStream<'static, Result<RecordBatch, Error>>;
+type ResultMessages = BoxStream<'static, Result<FlightData, Error>>;
 
-fn encode(schema: SchemaRef, batches: Batches) -> RowStream {
-    let encoder =
-        FlightDataEncoderBuilder::new().with_schema(schema).build(batches.map_err(flight_error));
+fn encode(schema: SchemaRef, batches: Batches) -> ResultMessages {
+    let batches = batches.map_err(|error| FlightError::ExternalError(Box::new(error)));
+    let encoder = FlightDataEncoderBuilder::new().with_schema(schema).build(batches);
     encoder
         .map_err(|error| match error {
-            arrow_flight::error::FlightError::Tonic(status) => *status,
-            other => status(Error::new(SqlState("XX000"), other)),
+            FlightError::ExternalError(error) => match error.downcast::<Error>() {
+                Ok(error) => *error,
+                Err(other) => Error::new(SqlState("XX000"), other),
+            },
+            other => Error::new(SqlState("XX000"), other),
         })
         .boxed()
 }
 
+fn with_statuses(messages: ResultMessages) -> RowStream {
+    messages.map_err(status).boxed()
+}
+
 /// Returns a single batch as the response of DoGet.
 pub(super) fn encode_one(batch: RecordBatch) -> RowStream {
-    encode(batch.schema(), stream::iter([Ok(batch)]).boxed())
+    with_statuses(encode(batch.schema(), stream::iter([Ok(batch)]).boxed()))
 }
 
 /// Returns a catalog image that includes everything acknowledged before the call.

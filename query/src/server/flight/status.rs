@@ -1,15 +1,21 @@
 //! Converts errors to gRPC: a status code for generic clients, and the SQLSTATE in the metadata.
 
-use arrow_flight::error::FlightError;
+use hypertide_proto::error::shorten_for_status;
 use tonic::{Code, Status, metadata::MetadataValue};
 
-use crate::Error;
+use crate::{Error, metrics};
 
 /// Metadata key of the SQLSTATE.
 const SQLSTATE_KEY: &str = "x-sqlstate";
 
-/// Converts an error to a gRPC status.
+/// Converts the error of a call to a gRPC status, and counts it as a failed statement.
 pub(super) fn status(error: Error) -> Status {
+    metrics::statement_failed(&error);
+    uncounted_status(error)
+}
+
+/// Converts an error to a gRPC status.
+pub(super) fn uncounted_status(error: Error) -> Status {
     let error = error.into_inner();
     let sqlstate = error.state.0;
     let mut message = error.message;
@@ -19,7 +25,8 @@ pub(super) fn status(error: Error) -> Status {
             message = format!("{message}\n{name}: {text}");
         }
     }
-    let mut status = Status::new(code(sqlstate), format!("{message} (SQLSTATE {sqlstate})"));
+    let message = shorten_for_status(format!("{message} (SQLSTATE {sqlstate})"));
+    let mut status = Status::new(code(sqlstate), message);
     status.metadata_mut().insert(SQLSTATE_KEY, MetadataValue::from_static(sqlstate));
     status
 }
@@ -33,6 +40,9 @@ fn code(sqlstate: &str) -> Code {
         "0A000" => Code::Unimplemented,
         "42501" => Code::PermissionDenied,
         "XX001" => Code::DataLoss,
+        // Unlike the rest of their class, these two fail again if the client retries.
+        "08P01" => Code::InvalidArgument,
+        "08003" => Code::FailedPrecondition,
         "08007" => Code::Unknown,
         _ => match sqlstate.get(..2) {
             Some("08") => Code::Unavailable,
@@ -44,11 +54,6 @@ fn code(sqlstate: &str) -> Code {
             _ => Code::Internal,
         },
     }
-}
-
-/// Converts an error to an error of a Flight stream.
-pub(super) fn flight_error(error: Error) -> FlightError {
-    FlightError::Tonic(Box::new(status(error)))
 }
 
 #[cfg(test)]
@@ -75,6 +80,8 @@ mod tests {
             ("22P02", Code::InvalidArgument),
             ("53300", Code::ResourceExhausted),
             ("23502", Code::FailedPrecondition),
+            ("08P01", Code::InvalidArgument),
+            ("08003", Code::FailedPrecondition),
             ("08006", Code::Unavailable),
             ("XX000", Code::Internal),
         ] {

@@ -1,16 +1,24 @@
 //! Tests calls of Flight SQL against a cluster in the test process.
 
+mod exactly_once;
+
 use std::{
     sync::Arc,
     time::{Duration, Instant},
 };
 
-use arrow::array::{Int64Array, RecordBatch};
+use arrow::{
+    array::{AsArray, Int64Array, RecordBatch},
+    datatypes::{DataType, Schema},
+};
 use arrow_flight::{
-    Action,
+    Action, FlightInfo, IpcMessage,
     error::FlightError,
     flight_service_client::FlightServiceClient,
-    sql::{CommandStatementIngest, EndTransaction, client::FlightSqlServiceClient},
+    sql::{
+        CommandGetPrimaryKeys, CommandGetTables, CommandStatementIngest, EndTransaction,
+        client::FlightSqlServiceClient,
+    },
 };
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -71,10 +79,12 @@ fn text(error: FlightError) -> String {
 
 async fn rows(client: &mut Client, sql: &str) -> usize {
     let info = client.execute(sql.to_owned(), None).await.unwrap();
+    fetch(client, &info).await.iter().map(RecordBatch::num_rows).sum()
+}
+
+async fn fetch(client: &mut Client, info: &FlightInfo) -> Vec<RecordBatch> {
     let ticket = info.endpoint[0].ticket.clone().unwrap();
-    let batches: Vec<RecordBatch> =
-        client.do_get(ticket).await.unwrap().try_collect().await.unwrap();
-    batches.iter().map(RecordBatch::num_rows).sum()
+    client.do_get(ticket).await.unwrap().try_collect().await.unwrap()
 }
 
 #[test]
@@ -337,5 +347,45 @@ fn a_secured_endpoint_answers_only_after_a_login() {
 
         let mut plain = connect(address);
         assert!(update(&mut plain, "SELECT 1").await.is_err(), "without TLS");
+    });
+}
+
+#[test]
+fn an_unknown_transaction_can_be_rolled_back_but_not_committed() {
+    with_server(async |address| {
+        let mut client = connect(address);
+        let id = Bytes::from_static(&[7; 16]);
+        client.end_transaction(id.clone(), EndTransaction::Rollback).await.unwrap();
+        let refused = client.end_transaction(id, EndTransaction::Commit).await.unwrap_err();
+        assert!(text(refused).contains("08003"));
+    });
+}
+
+#[test]
+fn a_long_error_arrives_with_its_sqlstate() {
+    with_server(async |address| {
+        let sql = "SELECT repeat('é', 100000)::int";
+        let refused = update(&mut connect(address), sql).await.unwrap_err();
+        assert!(refused.ends_with("(SQLSTATE 22P02)"), "{refused}");
+    });
+}
+
+#[test]
+fn metadata_has_primary_keys_and_the_types_of_results() {
+    with_server(async |address| {
+        let mut client = connect(address);
+        let create = "CREATE TABLE t (n numeric, a int UNIQUE, b int, PRIMARY KEY (b, a))";
+        update(&mut client, create).await.unwrap();
+        let query = CommandGetPrimaryKeys { table: "t".to_owned(), ..Default::default() };
+        let info = client.get_primary_keys(query).await.unwrap();
+        let keys = fetch(&mut client, &info).await.remove(0);
+        assert!(keys["column_name"].as_string::<i32>().iter().flatten().eq(["b", "a"]), "{keys:?}");
+
+        let query = CommandGetTables { include_schema: true, ..Default::default() };
+        let info = client.get_tables(query).await.unwrap();
+        let tables = fetch(&mut client, &info).await.remove(0);
+        let schema = Bytes::copy_from_slice(tables["table_schema"].as_binary::<i32>().value(0));
+        let schema = Schema::try_from(IpcMessage(schema)).unwrap();
+        assert_eq!(schema.field(0).data_type(), &DataType::Utf8);
     });
 }
