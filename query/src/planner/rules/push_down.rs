@@ -3,6 +3,7 @@
 
 pub(super) mod aggregate;
 mod filter_and_project;
+mod fragment_depth;
 mod join;
 mod scan_filters;
 pub(super) mod scan_hints;
@@ -41,7 +42,9 @@ pub(super) fn push_down(planned: &Plan) -> Result<Plan> {
     let inputs = inputs.collect::<Result<Vec<_>>>()?;
     let node = with_inputs(planned, inputs.clone())?;
     for step in STEPS.iter().filter(|_| limits_can_travel(&node)) {
-        if let Some(pushed) = step(&node)? {
+        if let Some(pushed) = step(&node)?
+            && !fragment_depth::has_too_deep_fragment(&pushed)?
+        {
             // The operators above a single partition rely on seeing all rows.
             let was_single = planned.output_partitioning().partition_count() == 1;
             return Ok(if was_single { gathered(&pushed) } else { pushed });
