@@ -13,7 +13,10 @@ use hypertide_sql::{
     binder::{
         self, Assignment, Binder, ValuePlace,
         schema::Schema as _,
-        statement::{BoundStatement, Part, Returning, RowRule, bind_statement, is_literal_insert},
+        statement::{
+            BoundStatement, Part, Returning, RowRule, TemporalLiteral, bind_statement,
+            is_literal_insert,
+        },
         tree::{BoundQuery, ColumnId, Relation, Scalar, ScalarKind},
     },
     functions::io::assign,
@@ -85,11 +88,7 @@ async fn bind_query(
 ) -> Result<BoundQuery, Error> {
     query_task::charge_plans(&frame.ctx, &ast)?;
     let Ast::Query(query) = ast else { return Err(unsupported_statement(&ast).into()) };
-    let target = |column: &&Column| Assignment {
-        column: column.name.clone(),
-        pg_type: PgType::of_column(column.column_type),
-    };
-    let targets: Vec<Assignment> = targets.iter().map(target).collect();
+    let targets: Vec<Assignment> = targets.iter().copied().map(assignment_to).collect();
     bind(frame, query, parameters, move |query, schema, environment| {
         let mut binder = Binder::new(schema, environment);
         let mut bound = binder.bind_insert_query(query, &targets)?;
@@ -162,8 +161,31 @@ pub(crate) async fn temporal_literals(
     let literals = bind(frame, expr.clone(), Vec::new(), move |_, schema, environment| {
         Ok(Binder::new(schema, environment).temporal_literals(&table, &rule)?)
     });
+    literal_texts(literals.await?)
+}
+
+/// Like [`temporal_literals`], for the default of a column.
+pub(crate) async fn default_literals(
+    frame: &Frame,
+    column: &Column,
+    default: Expr,
+) -> Result<Vec<(Location, String)>, Error> {
+    let ast = select_of(&[default])?;
+    let Ast::Query(query) = ast else { return Err(unsupported_statement(&ast).into()) };
+    let target = assignment_to(column);
+    let literals = bind(frame, query, Vec::new(), move |query, schema, environment| {
+        Ok(Binder::new(schema, environment).default_literals(query, target)?)
+    });
+    literal_texts(literals.await?)
+}
+
+fn assignment_to(column: &Column) -> Assignment {
+    Assignment { column: column.name.clone(), pg_type: PgType::of_column(column.column_type) }
+}
+
+fn literal_texts(literals: Vec<TemporalLiteral>) -> Result<Vec<(Location, String)>, Error> {
     let mut texts = Vec::new();
-    for literal in literals.await? {
+    for literal in literals {
         texts.extend(text_of(&literal.value, Zone::UTC)?.map(|text| (literal.start, text)));
     }
     Ok(texts)

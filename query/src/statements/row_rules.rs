@@ -60,7 +60,9 @@ pub(crate) async fn define(frame: &Frame, table: &mut Table) -> Result<(), Error
         literals.push(plan_query::temporal_literals(frame, table, rule).await?);
     }
     let mut stored = table.columns.row_expressions_mut().zip(&literals);
-    stored.try_for_each(|(stored, literals)| row_expression::replace_literals(stored, literals))
+    stored.try_for_each(|(stored, literals)| {
+        row_expression::replace_literals(&mut stored.text, literals)
+    })
 }
 
 async fn generate(frame: &Frame, table: &Table, rows: RecordBatch) -> Result<RecordBatch, Error> {

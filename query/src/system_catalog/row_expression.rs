@@ -47,10 +47,10 @@ pub(crate) fn to_stored(
 
 /// Replaces the literals at these places in the text of a stored expression.
 pub(crate) fn replace_literals(
-    stored: &mut RowExpression,
+    stored: &mut String,
     literals: &[(Location, String)],
 ) -> Result<(), Error> {
-    let mut expr = parse_expression(&stored.text)?;
+    let mut expr = parse_expression(stored)?;
     let _ = walk_expressions_mut(&mut expr, |part| {
         if let Expr::Value(literal) | Expr::TypedString(TypedString { value: literal, .. }) = part
             && let Some((_, text)) = literals.iter().find(|(start, _)| *start == literal.span.start)
@@ -59,7 +59,7 @@ pub(crate) fn replace_literals(
         }
         ControlFlow::<()>::Continue(())
     });
-    stored.text = expr.to_string();
+    *stored = expr.to_string();
     Ok(())
 }
 

@@ -17,7 +17,7 @@ use sqlparser::ast::{
 };
 
 use super::{
-    column_definition::{NewColumn, check_default, default_text},
+    column_definition::{NewColumn, default_text, define_default},
     constraints::{add_check, add_column_checks, check_key_types, key_of},
     drop::{drop_readers, note_cascade},
     find_or_skip,
@@ -278,8 +278,9 @@ async fn column_change(
             let known = table.columns.column(&column);
             let known = known.ok_or_else(|| Error::no_column(&column, &table.name))?;
             let default = Some(default_text(frame, value)?);
-            check_default(frame, &Column { default: default.clone(), ..known.clone() }).await?;
-            TableChange::SetDefault { column, default }
+            let mut changed = Column { default, ..known.clone() };
+            define_default(frame, &mut changed).await?;
+            TableChange::SetDefault { column, default: changed.default }
         }
         AlterColumnOperation::SetDataType { .. }
             if table.hypertable().is_some_and(|made| made.compression.is_some()) =>
@@ -315,7 +316,7 @@ async fn added((frame, table): (&Frame, &Table), definition: &ColumnDef) -> Resu
             .with_hint("Existing rows would need values of their own. Copy them into a new table that has the column."));
     };
     let Some(default) = resolve_table::default_of(&column)? else { return Ok(column) };
-    check_default(frame, &column).await?;
+    define_default(frame, &mut column).await?;
     if let Some(name) = resolve_table::volatile_function(&default) {
         let (column, table) = (&column.name, &table.name);
         let message = format_args!(

@@ -20,6 +20,7 @@ use crate::{
         Frame, plan_query,
         resolve_table::{default_of, relation_named, sequence_name, volatile_function},
     },
+    system_catalog::row_expression::replace_literals,
 };
 
 /// A column, with the parts of its definition that need the rest of its table.
@@ -147,8 +148,21 @@ pub(super) fn default_text(frame: &Frame, default: &Expr) -> Result<String, Erro
     failed.break_value().map_or_else(|| Ok(default.to_string()), Err)
 }
 
+/// Checks the default of a column, and gives its literals of dates and times the values that they have in this session, as
+/// PostgreSQL does. Each writer would otherwise read them in its own time zone.
+pub(super) async fn define_default(frame: &Frame, column: &mut Column) -> Result<(), Error> {
+    check_default(frame, column).await?;
+    let Some(mut text) = column.default.clone() else { return Ok(()) };
+    let literals = plan_query::default_literals(frame, column, parse_expression(&text)?).await?;
+    if !literals.is_empty() {
+        replace_literals(&mut text, &literals)?;
+        column.default = Some(text);
+    }
+    Ok(())
+}
+
 /// Refuses a default that cannot be evaluated, or not assigned to the column.
-pub(super) async fn check_default(frame: &Frame, column: &Column) -> Result<(), Error> {
+async fn check_default(frame: &Frame, column: &Column) -> Result<(), Error> {
     let Some(default) = default_of(column)? else { return Ok(()) };
     let checked = match volatile_function(&default) {
         // Evaluating it could take a value of a sequence.

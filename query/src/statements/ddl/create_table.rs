@@ -13,7 +13,7 @@ use sqlparser::ast::{CreateIndex, CreateTable, CreateTableOptions, SqlOption, Ta
 
 use super::{
     choose_name,
-    column_definition::{NewColumn, check_default},
+    column_definition::{NewColumn, define_default},
     constraints::{
         add_check, add_column_checks, check_key_columns, check_key_types, keys_of, plain_columns,
     },
@@ -73,8 +73,8 @@ async fn define(
     add_constraints(create, &header.name, &mut columns)?;
     add_generation_expressions(&new, &header.name, &mut columns)?;
     check_schema(&columns)?;
-    for column in &columns.columns {
-        check_default(frame, column).await?;
+    for column in &mut columns.columns {
+        define_default(frame, column).await?;
     }
     let sequences = add_sequences(frame, &new, header, &mut columns)?;
     let RelationHeader { schema, name, owner } = header.clone();

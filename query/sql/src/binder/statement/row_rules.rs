@@ -3,13 +3,16 @@
 use std::{cell::RefCell, sync::Arc};
 
 use datafusion::common::ScalarValue;
-use sqlparser::{ast::Expr, tokenizer::Location};
+use sqlparser::{
+    ast::{Expr, Query},
+    tokenizer::Location,
+};
 
 use super::Returning;
 use crate::{
     Error,
     binder::{
-        Binder, ChangeScope,
+        Assignment, Binder, ChangeScope,
         change::target_of,
         operand::{BindError, Bound},
         query_level::Clause,
@@ -46,6 +49,17 @@ impl Binder<'_> {
     ) -> Result<Vec<TemporalLiteral>, Error> {
         self.temporal_literals = Some(RefCell::default());
         self.bind_row_rules(table, std::slice::from_ref(rule))?;
+        Ok(self.temporal_literals.map(RefCell::into_inner).unwrap_or_default())
+    }
+
+    /// Binds the query that computes a column's default, and returns its literals of dates and times.
+    pub fn default_literals(
+        mut self,
+        default: &Query,
+        column: Assignment,
+    ) -> Result<Vec<TemporalLiteral>, Error> {
+        self.temporal_literals = Some(RefCell::default());
+        self.bind_insert_query(default, &[column])?;
         Ok(self.temporal_literals.map(RefCell::into_inner).unwrap_or_default())
     }
 
