@@ -3,6 +3,7 @@
 //! | Statement | Tokens for sqlparser |
 //! |---|---|
 //! | `TABLE t` | `SELECT * FROM t` |
+//! | `SELECT WHERE c` | `SELECT FROM (SELECT 1) AS "one row" WHERE c` |
 //! | `FROM ONLY t` | `FROM t`, since no table has children |
 //! | `FROM ROWS FROM (f(), g())` | `FROM "ROWS FROM" (f(), g())` |
 //! | `FROM f() AS (a int)` | `FROM f() AS f (a int)` |
@@ -133,6 +134,7 @@ impl Rewrite<'_> {
                 return self.insert(at);
             }
             Keyword::ONLY => self.only(at),
+            Keyword::SELECT => self.empty_select_list(at),
             Keyword::TABLE if self.begins_query(at) && self.begins_name(at + 1) => {
                 self.replace(at..at + 1, vec![word("SELECT"), Token::Mul, word("FROM")]);
             }
@@ -270,6 +272,19 @@ impl Rewrite<'_> {
             "Expected: other syntax, found: {token}{}",
             span.start
         )))
+    }
+
+    /// Adds FROM after an empty select list, which sqlparser accepts only there.
+    fn empty_select_list(&mut self, at: usize) {
+        use Keyword::{GROUP, HAVING, LIMIT, OFFSET, ORDER, WHERE};
+        if self.is(at, 1, &Token::RParen)
+            || matches!(self.word(at, 1), Some(WHERE | GROUP | HAVING | ORDER | LIMIT | OFFSET))
+        {
+            let one = Token::Number("1".to_owned(), false);
+            let mut from = vec![word("FROM"), Token::LParen, word("SELECT"), one, Token::RParen];
+            from.extend([word("AS"), Token::make_word("one row", Some('"'))]);
+            self.replace(at + 1..at + 1, from);
+        }
     }
 
     /// Removes ONLY before a table, with the parentheses around its name.
