@@ -25,7 +25,7 @@ use crate::{
     },
     generation_cache::GenerationCache,
     planner::rules::{
-        filter_by_join_keys, group_by_ids, group_by_runs, short_circuit, yield_in_joins,
+        filter_by_join_keys, group_by_ids, group_by_runs, prepare_expressions, yield_in_joins,
     },
     worker_pool::cores,
 };
@@ -129,7 +129,7 @@ fn adapt_to_chunks(plan: &Plan, store: &ChunkStore) -> Result<Plan> {
 
 /// Applies the rules that depend only on the number of partitions.
 fn adapt_to_partitions(plan: Plan, partitions: impl Fn(&ScanSpec) -> usize) -> Result<Plan> {
-    group_by_runs(short_circuit(&yield_in_joins(&partition_scans(plan, partitions)?)?)?)
+    group_by_runs(prepare_expressions(&yield_in_joins(&partition_scans(plan, partitions)?)?)?)
 }
 
 fn only_scan(plan: &Plan) -> Option<&ChunkScanExec> {

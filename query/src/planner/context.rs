@@ -45,7 +45,7 @@ use hypertide_sql::{
 
 use super::{
     plan_cache::PlanCache,
-    rules::{PhysicalRule, all_rules, own_rules, spilling_rules},
+    rules::{PhysicalRule, all_rules, own_rules, prepare_expressions, spilling_rules},
 };
 use crate::{OwnRows, Snapshot, distributed::StatementContext, worker_pool::cores};
 
@@ -196,7 +196,8 @@ impl Session for QueryContext {
         if only_projects(plan) {
             context.rules = Arc::clone(&self.setup.own_rules);
         }
-        DefaultPhysicalPlanner::default().create_physical_plan(plan, &context).await
+        let plan = DefaultPhysicalPlanner::default().create_physical_plan(plan, &context).await?;
+        prepare_expressions(&plan)
     }
 
     fn create_physical_expr(&self, expr: Expr, schema: &DFSchema) -> Result<Arc<dyn PhysicalExpr>> {

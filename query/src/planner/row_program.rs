@@ -17,7 +17,7 @@ use datafusion::{
 };
 use hypertide_sql::lower::{RowExpressions, constant_value};
 
-use super::context::QueryContext;
+use super::{context::QueryContext, rules::prepare_expression};
 
 /// A query that filters one table and computes values from each row.
 #[derive(Debug)]
@@ -39,7 +39,8 @@ impl RowProgram {
         });
         let fixed = fixed.collect();
         let physical = |exprs: Vec<Expr>| -> Result<_> {
-            exprs.into_iter().map(|expr| ctx.create_physical_expr(expr, &schema)).collect()
+            let exprs = exprs.into_iter().map(|expr| ctx.create_physical_expr(expr, &schema));
+            exprs.map(|expr| Ok(prepare_expression(&expr?, schema.as_arrow())?.data)).collect()
         };
         Ok(Self { conditions: physical(conditions)?, outputs: physical(outputs)?, scanned, fixed })
     }

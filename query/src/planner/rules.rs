@@ -3,8 +3,8 @@
 //! They run after DataFusion's own, because they need the finished plan: where partitions are merged, which aggregate is
 //! partial and which final, and which sorts have a limit.
 //!
-//! After each rule the plan can run and returns the same rows. With push-down off, fragments stay as small as the first rule
-//! makes them. A data node applies [`filter_by_join_keys`], [`group_by_ids`], [`yield_in_joins()`], [`short_circuit()`] and
+//! After each rule the plan can run and returns the same rows. With push-down off, fragments stay as small as `scan_remotely`
+//! makes them. A data node applies [`filter_by_join_keys`], [`group_by_ids`], [`yield_in_joins()`], [`prepare_expressions()`] and
 //! [`group_by_runs()`] to the fragments that it receives. [`keep_source_order`] is for plans of INSERT only, and
 //! [`spilling_rules`] are for queries whose joins do not fit into memory.
 
@@ -13,6 +13,8 @@ mod group_by_dictionary;
 mod group_by_runs;
 mod join_keys;
 mod merge_by_time;
+mod nan_comparison;
+mod prepare_expressions;
 mod push_down;
 mod remote_scan;
 mod short_circuit;
@@ -27,7 +29,7 @@ use std::sync::Arc;
 pub(crate) use group_by_dictionary::group_by_ids;
 pub(crate) use group_by_runs::group_by_runs;
 pub(crate) use join_keys::filter_by_join_keys;
-pub(crate) use short_circuit::short_circuit;
+pub(crate) use prepare_expressions::{prepare_expression, prepare_expressions};
 pub(crate) use source_order::keep_source_order;
 pub(crate) use yield_in_joins::yield_in_joins;
 
@@ -60,7 +62,9 @@ pub(crate) fn spilling_rules() -> Vec<PhysicalRule> {
 /// Returns Hypertide's physical rules in order.
 pub(crate) fn own_rules() -> Vec<PhysicalRule> {
     let rules = [
-        // First: every other step enlarges a fragment.
+        // Before sorts move into fragments.
+        PlanRewrite("keep_result_order", source_order::keep_result_order),
+        // Every later step enlarges a fragment.
         PlanRewrite("scan_remotely", remote_scan::scan_remotely),
         PlanRewrite("push_down", push_down::push_down),
         // For the joins that stay on the access node.
@@ -68,8 +72,6 @@ pub(crate) fn own_rules() -> Vec<PhysicalRule> {
         // After the rules that look for operators.
         PlanRewrite("merge_by_time", merge_by_time::merge_by_time),
         PlanRewrite("yield_in_joins", yield_in_joins),
-        // Last, since it hides conditions.
-        PlanRewrite("short_circuit", short_circuit),
     ];
     rules.into_iter().map(|rule| Arc::new(rule) as PhysicalRule).collect()
 }

@@ -23,13 +23,25 @@ const NO_SHORT_CUTS: &str = "SET hypertide.enable_pushdown = off; SET hypertide.
 
 #[tokio::test]
 async fn random_queries_get_the_answers_of_the_judge() {
+    compare_with_judge(&Grammar::tables()).await;
+}
+
+/// A scan without chunks has no fragment, so that all operators stay on the access node.
+#[tokio::test]
+async fn random_queries_run_over_empty_tables() {
+    let mut setup = Grammar::tables();
+    setup.retain(|statement| !statement.starts_with("INSERT"));
+    compare_with_judge(&setup).await;
+}
+
+async fn compare_with_judge(setup: &[String]) {
     let mut progress = Progress::start(QUERIES);
     let cluster = Cluster::start(1, 3);
     let client = cluster.connect("a1").await;
-    for statement in Grammar::tables() {
-        client.batch_execute(&statement).await.expect(&statement);
+    for statement in setup {
+        client.batch_execute(statement).await.expect(statement);
     }
-    let judge = connect_judge(&cluster, progress.seed).await;
+    let judge = connect_judge(&cluster, setup, progress.seed).await;
     let grammar = Grammar::load();
     let mut random = StdRng::seed_from_u64(progress.seed);
     let mut setting = String::new();
@@ -53,14 +65,14 @@ async fn random_queries_get_the_answers_of_the_judge() {
     progress.finish();
 }
 
-async fn connect_judge(cluster: &Cluster, seed: u64) -> Client {
+async fn connect_judge(cluster: &Cluster, setup: &[String], seed: u64) -> Client {
     let Ok(server) = std::env::var("HYPERTIDE_COMPARE_WITH") else {
         let judge = cluster.connect("a1").await;
         judge.batch_execute(NO_SHORT_CUTS).await.expect("the settings exist");
         return judge;
     };
-    let judge = new_database(&server, &format!("compared_{seed}")).await;
-    for statement in Grammar::tables().iter().filter(|sql| !is_for_hypertide_only(sql)) {
+    let judge = new_database(&server, &format!("compared_{seed}_{}", setup.len())).await;
+    for statement in setup.iter().filter(|sql| !is_for_hypertide_only(sql)) {
         judge.batch_execute(statement).await.expect(statement);
     }
     judge

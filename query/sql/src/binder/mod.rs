@@ -106,6 +106,8 @@ struct ColumnFacts {
     start: Option<Location>,
     /// Names and types of the fields of a record.
     fields: Vec<(String, PgType)>,
+    /// True for the number of a function's row that only keeps the rows in order: the statement cannot name it.
+    is_hidden_ordinality: bool,
 }
 
 /// Binds the parts of one statement. After an error, it must not be used any more.
@@ -222,7 +224,7 @@ impl<'a> Binder<'a> {
     /// Creates a column that the query with this number can use.
     fn add_column_at(&mut self, level: usize, origin: Origin, start: Option<Location>) -> ColumnId {
         let id = ColumnId(u32::try_from(self.columns.len()).expect("memory ends before"));
-        self.columns.push(ColumnFacts { level, origin, start, fields: Vec::new() });
+        self.columns.push(ColumnFacts { level, origin, start, ..ColumnFacts::default() });
         id
     }
 

@@ -88,7 +88,20 @@ impl KernelCalls {
     pub fn comparable(&self, value: TypedExpr) -> Result<Expr, Error> {
         match key_kernel(value.pg_type) {
             Some((kernel, result)) => self.call(kernel, vec![value], result),
-            None => Ok(value.expr),
+            None => self.call_for_floats("float_key", value),
+        }
+    }
+
+    /// Returns floats with [one NaN](crate::pg_types::nan), and other values as they are.
+    pub(crate) fn unify_nans(&self, value: TypedExpr) -> Result<Expr, Error> {
+        self.call_for_floats("unify_nans", value)
+    }
+
+    fn call_for_floats(&self, kernel: &str, value: TypedExpr) -> Result<Expr, Error> {
+        match PgType::of(value.pg_type.oid) {
+            PgType::FLOAT4 => self.call(kernel, vec![value], DataType::Float32),
+            PgType::FLOAT8 => self.call(kernel, vec![value], DataType::Float64),
+            _ => Ok(value.expr),
         }
     }
 

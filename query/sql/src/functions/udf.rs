@@ -13,6 +13,7 @@ use datafusion::{
 };
 
 use super::{Function, arguments::Arguments, text_runs::call_by_runs};
+use crate::pg_types::nan::unify_nan;
 
 /// Prefix of the names that kernels have in plans.
 pub const KERNEL_PREFIX: &str = "pg.";
@@ -88,7 +89,7 @@ impl ScalarUDFImpl for KernelFunction {
         let arguments = Arguments::new(arrays, rows, self.function.takes_null, result)?;
         let values = (self.function.kernel)(&arguments)?;
         Ok(match one {
-            true => ColumnarValue::Scalar(ScalarValue::try_from_array(&values, 0)?),
+            true => ColumnarValue::Scalar(unify_nan(ScalarValue::try_from_array(&values, 0)?)),
             false => ColumnarValue::Array(values),
         })
     }

@@ -8,6 +8,9 @@
 //! price > 1.505                          r1.price > Decimal128(150, 10, 2)
 //! price = 1.505                          never true
 //! ```
+//!
+//! Floats get keys only where a join may hash them. Scans test the other comparisons by themselves, and the physical plan
+//! [unifies the NaNs](crate::pg_types::nan) of those that remain.
 
 use std::{collections::HashMap, sync::LazyLock};
 
@@ -53,6 +56,11 @@ pub(super) fn comparison_of(procedure: &Procedure) -> Option<Comparison> {
     COMPARISONS.get(&procedure.oid).copied()
 }
 
+/// Returns true for `real` and `double precision`.
+pub(super) const fn is_float(pg_type: PgType) -> bool {
+    pg_type.oid == PgType::FLOAT4.oid || pg_type.oid == PgType::FLOAT8.oid
+}
+
 const fn operator(comparison: Comparison) -> Operator {
     match comparison {
         Comparison::Equal => Operator::Eq,
@@ -72,8 +80,12 @@ impl Lowering<'_> {
         self.calls.comparable(TypedExpr { expr, pg_type })
     }
 
-    /// Returns an expression to group or order by. Unlike [`Lowering::comparable`], it leaves decimals as they are.
+    /// Returns an expression to group or order by. Unlike [`Lowering::comparable`], it leaves decimals as they are. The key of
+    /// a float can stand for its value: zeros keep their signs, which groups ignore.
     pub(super) fn key(&self, rows: &Rows, value: Expr, pg_type: PgType) -> Result<Expr, Error> {
+        if is_float(pg_type) {
+            return self.calls.unify_nans(TypedExpr { expr: value, pg_type });
+        }
         let decimal = pg_type.oid == PgType::NUMERIC.oid
             && matches!(rows.data_type(&value)?, DataType::Decimal128(..));
         // All values of `char(n)` have the same length.
@@ -81,18 +93,17 @@ impl Lowering<'_> {
         if decimal || padded { Ok(value) } else { self.comparable(value, pg_type) }
     }
 
-    /// Returns an expression to order by if more keys follow. Zeros of both signs must then be equal.
+    /// Returns an expression to order by if more keys follow, or to partition by. Zeros of both signs must then be equal.
     pub(super) fn sort_key(
         &self,
         rows: &Rows,
         value: Expr,
         pg_type: PgType,
     ) -> Result<Expr, Error> {
-        let result = catalog().arrow_type(pg_type);
-        if matches!(result, DataType::Float32 | DataType::Float64) {
-            return self.calls.call("float_key", vec![TypedExpr { expr: value, pg_type }], result);
+        match is_float(pg_type) {
+            true => self.comparable(value, pg_type),
+            false => self.key(rows, value, pg_type),
         }
-        self.key(rows, value, pg_type)
     }
 
     /// Compares two values of the same PostgreSQL type.
@@ -109,7 +120,14 @@ impl Lowering<'_> {
         }
         let same_length =
             pg_type.oid == PgType::BPCHAR.oid && pg_type.modifier >= 0 && pg_type == right.pg_type;
-        let (left, right) = match same_length {
+        let may_join = || {
+            use Comparison::{Distinct, Equal, NotDistinct, NotEqual};
+            // The optimizer turns `NOT a <> b` into an equation.
+            matches!(comparison, Equal | NotEqual | Distinct | NotDistinct)
+                && left.expr.any_column_refs()
+                && right.expr.any_column_refs()
+        };
+        let (left, right) = match same_length || is_float(pg_type) && !may_join() {
             true => (left.expr, right.expr),
             false => {
                 (self.comparable(left.expr, pg_type)?, self.comparable(right.expr, right.pg_type)?)
@@ -159,6 +177,9 @@ impl Lowering<'_> {
     ) -> Result<Expr, Error> {
         let pg_type = value.pg_type;
         let list = list.into_iter().map(|one| one.expr);
+        if is_float(pg_type) {
+            return Ok(in_list(value.expr, list.collect()));
+        }
         if pg_type.oid == PgType::NUMERIC.oid
             && let DataType::Decimal128(precision, scale) = rows.data_type(&value.expr)?
         {

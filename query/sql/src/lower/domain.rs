@@ -12,6 +12,8 @@
 //!
 //! domain {d.id, d.limit};  rows of m: d.id is r2.dev, open condition m.v > d.limit
 //! ```
+//!
+//! A subquery with a volatile function runs for each outer row, so its domain also has the number of that row.
 
 use std::{
     cell::Cell,
@@ -19,8 +21,10 @@ use std::{
     sync::Arc,
 };
 
+use arrow::datatypes::DataType;
 use datafusion::{
     common::Column,
+    functions_window::expr_fn::row_number,
     logical_expr::{Distinct, Expr, JoinType, LogicalPlan},
 };
 
@@ -28,13 +32,14 @@ use super::{
     Lowering, Strictness,
     materialized::Source,
     rows::{Rows, project},
-    scalar::{has_subquery, has_volatile, widening},
+    scalar::{has_subquery, has_volatile, is_volatile, widening},
     set_operation::null_safe_equal,
+    window::window_plan,
 };
 use crate::{
     Error,
-    binder::tree::{Cast, ColumnId, Comparison, Scalar, ScalarKind},
-    functions::call::key_kernel,
+    binder::tree::{Cast, ColumnId, Comparison, Relation, Scalar, ScalarKind},
+    functions::{call::key_kernel, find_function, kernel_udf},
     pg_types::pg_type::PgType,
 };
 
@@ -46,6 +51,8 @@ pub(super) struct Domain {
     source: Source,
     /// Conditions for outer rows whose values count.
     guards: Vec<Expr>,
+    /// True if one of the columns numbers the outer rows.
+    is_per_row: bool,
     /// True once a plan reads the outer rows a second time, for their distinct values.
     pub(super) read: Cell<bool>,
 }
@@ -86,6 +93,7 @@ impl Domain {
             columns: Vec::new(),
             source: Source::None,
             guards: Vec::new(),
+            is_per_row: false,
             read: Cell::new(false),
         }
     }
@@ -110,7 +118,8 @@ impl Lowering<'_> {
     pub(super) fn inner_domain(
         &mut self,
         rows: Rows,
-        wanted: &BTreeSet<ColumnId>,
+        subquery: &Relation,
+        mut wanted: BTreeSet<ColumnId>,
         domain: &Domain,
     ) -> Result<(Rows, Domain), Error> {
         let beyond = |id: &ColumnId| rows.column(*id).is_err() && domain.position(*id).is_some();
@@ -120,6 +129,12 @@ impl Lowering<'_> {
         let inline: Vec<_> = inline.collect();
         let mut rows = self.extend(rows, inline)?;
         rows.inline.retain(|id, _| !wanted.contains(id));
+        let is_per_row = subquery.any(&mut is_volatile) && !subquery.outer_columns().is_empty();
+        if is_per_row {
+            let number;
+            (rows, number) = self.number_rows(rows)?;
+            wanted.insert(number);
+        }
 
         let column = |id: &ColumnId| {
             let own = rows.columns.get(id);
@@ -137,7 +152,49 @@ impl Lowering<'_> {
             read => Source::of(&rows, read, "outer rows"),
         };
         let guards = rows.guards.clone();
-        Ok((rows, Domain { columns, source, guards, read: Cell::new(false) }))
+        Ok((rows, Domain { columns, source, guards, is_per_row, read: Cell::new(false) }))
+    }
+
+    /// Adds a column that tells the rows apart.
+    fn number_rows(&mut self, mut rows: Rows) -> Result<(Rows, ColumnId), Error> {
+        let name = self.column_name();
+        rows.plan = window_plan(rows.plan, vec![row_number().alias(&name)])?;
+        // The binder counts its ids up from zero.
+        let id = ColumnId(u32::MAX - self.names);
+        rows.columns.insert(id, Column::new_unqualified(name));
+        Ok((rows, id))
+    }
+
+    /// Replaces outer values that may be long by their digests, before functions repeat each row. An array would otherwise be
+    /// copied for each of its elements. Returns the new columns, which the caller must add to the plan.
+    pub(super) fn shorten_domain(
+        &mut self,
+        rows: &mut Rows,
+        calls: &[&Scalar],
+        domain: &Domain,
+    ) -> Result<Vec<Expr>, Error> {
+        // The steps of a recursion hand the values themselves to each other.
+        if !self.work_tables.is_empty() {
+            return Ok(Vec::new());
+        }
+        let read: BTreeSet<ColumnId> = calls.iter().flat_map(|call| call.outer_columns()).collect();
+        let mut digests = Vec::new();
+        for id in read {
+            let Some(at) = domain.position(id) else { continue };
+            let Some(known) = rows.domain.get(&at).filter(|known| known.is_exact()) else {
+                continue;
+            };
+            if rows.data_type(&Expr::Column(known.column.clone()))?.is_primitive() {
+                continue;
+            }
+            let name = self.column_name();
+            let digest = digest_of(id);
+            digests.push(self.outer_value(rows, &digest, domain)?.alias(&name));
+            let column = Column::new_unqualified(name);
+            rows.domain
+                .insert(at, DomainColumn { column, never_null: true, compared: Some(digest) });
+        }
+        Ok(digests)
     }
 
     /// Returns the outer rows after the subquery with this domain was planned. If it reads them as well, they may have to be
@@ -199,7 +256,8 @@ impl Lowering<'_> {
         domain: &Domain,
     ) -> Result<Rows, Error> {
         let reached = scalars.iter().all(|scalar| self.reached(&rows, scalar, domain));
-        if reached { Ok(rows) } else { self.complete(rows, domain) }
+        let is_per_row = domain.is_per_row && scalars.iter().any(|scalar| has_volatile(scalar));
+        if reached && !is_per_row { Ok(rows) } else { self.complete(rows, domain) }
     }
 
     pub(super) fn reached(&self, rows: &Rows, scalar: &Scalar, domain: &Domain) -> bool {
@@ -355,6 +413,13 @@ impl<'s> Equation<'s> {
         let plain = matches!(self.outer.kind, ScalarKind::Column(_));
         plain && ![PgType::FLOAT4, PgType::FLOAT8].contains(&of) && key_kernel(of).is_none()
     }
+}
+
+fn digest_of(id: ColumnId) -> Scalar {
+    let function = find_function("value_digest").expect("the kernel exists");
+    let value = Scalar { kind: ScalarKind::Column(id), pg_type: PgType::UNKNOWN };
+    let kind = ScalarKind::External(kernel_udf(function, DataType::Binary), vec![value]);
+    Scalar { kind, pg_type: PgType::BYTEA }
 }
 
 /// Returns the column behind casts that cannot fail.

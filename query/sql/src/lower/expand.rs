@@ -36,22 +36,23 @@ impl Lowering<'_> {
                 false => self.list_of_one(&rows, typed),
             }
         });
-        let mut lists = lists.collect::<Result<Vec<_>, _>>()?;
-        if expand.ordinality.is_some() {
-            let list = |list: &Expr| TypedExpr { expr: list.clone(), pg_type: PgType::INT8_ARRAY };
-            let result = DataType::new_list(DataType::Int64, true);
-            lists.push(self.calls.call("ordinals", lists.iter().map(list).collect(), result)?);
-        }
+        let lists = lists.collect::<Result<Vec<_>, _>>()?;
 
-        // The lists are columns of their own, since unnesting replaces them.
+        let digests = self.shorten_domain(&mut rows, &calls, domain)?;
         let mut columns = rows.used_columns();
+        columns.extend(digests);
+        // The lists are columns of their own, since unnesting replaces them.
         let mut unnested = Vec::new();
         for list in lists {
             let name = self.column_name();
             columns.push(list.alias(&name));
             unnested.push(Column::new_unqualified(name));
         }
-        let input = Arc::new(project(rows.plan, columns)?);
+        let mut input = project(rows.plan, columns)?;
+        if expand.ordinality.is_some() {
+            input = self.add_ordinals(input, &mut unnested)?;
+        }
+        let input = Arc::new(input);
         let null_handling = match expand.outer {
             true => NullHandling::PreserveAndExpandEmpty,
             false => NullHandling::Drop,
@@ -77,6 +78,26 @@ impl Lowering<'_> {
         }
         results.extend(expand.ordinality.into_iter().zip(unnested));
         self.extend(rows, results)
+    }
+
+    /// Adds the list that numbers the elements of the others. It reads their columns, since a second call of a volatile
+    /// function may return another number of rows.
+    fn add_ordinals(
+        &mut self,
+        plan: LogicalPlan,
+        lists: &mut Vec<Column>,
+    ) -> Result<LogicalPlan, Error> {
+        let list = |list: &Column| TypedExpr {
+            expr: Expr::Column(list.clone()),
+            pg_type: PgType::INT8_ARRAY,
+        };
+        let result = DataType::new_list(DataType::Int64, true);
+        let ordinals = self.calls.call("ordinals", lists.iter().map(list).collect(), result)?;
+        let name = self.column_name();
+        let columns = plan.schema().columns().into_iter().map(Expr::Column);
+        let columns = columns.chain([ordinals.alias(&name)]).collect();
+        lists.push(Column::new_unqualified(name));
+        project(plan, columns)
     }
 
     fn list_of_one(&self, rows: &Rows, value: TypedExpr) -> Result<Expr, Error> {

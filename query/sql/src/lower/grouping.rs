@@ -12,6 +12,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use arrow::datatypes::DataType;
 use datafusion::{
     common::Column,
     functions_aggregate::expr_fn::{count, first_value},
@@ -23,6 +24,7 @@ use datafusion::{
 
 use super::{
     Lowering,
+    comparison::is_float,
     domain::{Domain, DomainColumns},
     rows::{NodeExprs, Rows},
     scalar::Scope,
@@ -32,6 +34,7 @@ use crate::{
     Error,
     binder::tree::{Aggregate, AggregateCall, Relation, Scalar, SortKey},
     functions::aggregate::{AggregateRequest, OrderKey, plan_aggregate},
+    pg_types::pg_type::PgType,
 };
 
 /// Expressions of an aggregate node.
@@ -94,7 +97,7 @@ impl Lowering<'_> {
         for (id, key) in &aggregate.keys {
             let value = scope.expression(key)?;
             let by = self.key(&rows, value.clone(), key.pg_type)?;
-            let same = by == value;
+            let same = by == value || is_float(key.pg_type);
             let column = grouping.keys.add(by);
             let first =
                 |grouping: &mut Grouping| grouping.aggregates.add(first_value(value, Vec::new()));
@@ -185,10 +188,15 @@ impl Lowering<'_> {
         let mut results = Vec::new();
         for (id, column) in &rows.columns {
             let column = Expr::Column(column.clone());
+            let key = match rows.data_type(&column)? {
+                DataType::Float32 => self.key(&rows, column.clone(), PgType::FLOAT4)?,
+                DataType::Float64 => self.key(&rows, column.clone(), PgType::FLOAT8)?,
+                _ => column.clone(),
+            };
             results.push((
                 *id,
-                match grouping.keys.contains(&column) {
-                    true => column,
+                match grouping.keys.contains(&key) {
+                    true => grouping.keys.add(key),
                     false => grouping.aggregates.add(first_value(column, order.to_vec())),
                 },
             ));

@@ -15,6 +15,7 @@ use datafusion::{
 
 use super::{
     Lowering,
+    comparison::is_float,
     domain::Domain,
     grouping::{Grouping, expressions},
     rows::Rows,
@@ -70,7 +71,8 @@ impl Lowering<'_> {
         let ids = GroupingIds::new(&sets)?;
         for (at, ((id, key), value)) in aggregate.keys.iter().zip(values).enumerate() {
             let Some(column) = columns.get(at) else { continue };
-            let plain = self.key(&rows, value.clone(), key.pg_type)? == value;
+            let plain =
+                is_float(key.pg_type) || self.key(&rows, value.clone(), key.pg_type)? == value;
             results.push((
                 *id,
                 match plain {

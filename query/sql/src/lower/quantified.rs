@@ -89,7 +89,7 @@ impl Lowering<'_> {
         let wanted = wanted.collect::<Result<Vec<_>, _>>()?;
         wanted.iter().for_each(|value| rows.keep(value));
         let columns = subquery.relation.outer_columns();
-        let (rows, inner_domain) = self.inner_domain(rows, &columns, domain)?;
+        let (rows, inner_domain) = self.inner_domain(rows, &subquery.relation, columns, domain)?;
         let inner = self.relation(&subquery.relation, &inner_domain)?;
         let inner = self.settle(inner, &inner_domain)?;
         let (inner, values) = self.scalars(inner, &[inner_value], &inner_domain)?;

@@ -261,7 +261,7 @@ impl Lowering<'_> {
                     wanted
                         .extend(conditions.iter().flat_map(|condition| condition.outer_columns()));
                 }
-                let (left, inner_domain) = self.inner_domain(left, &wanted, domain)?;
+                let (left, inner_domain) = self.inner_domain(left, right, wanted, domain)?;
                 let mut inner = self.relation(right, &inner_domain)?;
                 let kind = if kind == JoinKind::Left { JoinType::Left } else { JoinType::Inner };
                 if kind == JoinType::Left {

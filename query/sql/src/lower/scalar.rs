@@ -24,6 +24,7 @@ use crate::{
     functions::{call::TypedExpr, find_function, io},
     pg_types::{
         catalog::{Procedure, catalog, format_type},
+        nan::unify_nan,
         pg_type::PgType,
     },
 };
@@ -88,12 +89,12 @@ impl Scope<'_> {
                 }
                 None => self.rows.column(*id)?,
             },
-            ScalarKind::Constant(value) => lit(value.clone()),
+            ScalarKind::Constant(value) => lit(unify_nan(value.clone())),
             ScalarKind::Parameter(at) => {
                 let value = self.lowering.environment.parameters.get(*at).cloned();
                 let missing =
                     || Error::of("42P02", format_args!("there is no parameter ${}", at + 1));
-                lit(value.ok_or_else(missing)?)
+                lit(unify_nan(value.ok_or_else(missing)?))
             }
             ScalarKind::Session(value) => self.lowering.session_value(*value),
             ScalarKind::Call(procedure, arguments) => self.call(*procedure, arguments, pg_type)?,
@@ -262,7 +263,10 @@ impl Scope<'_> {
         match method {
             Cast::Relabel | Cast::Elements(None) => io::relabel(calls, value, target),
             Cast::Function(function) => {
-                if let Some(wide) = widening(function.kernel) {
+                // The function that widens a smallint also makes an OID of it.
+                if let Some(wide) = widening(function.kernel)
+                    && wide == catalog().arrow_type(target)
+                {
                     return Ok(cast(value.expr, wide));
                 }
                 if find_function(function.kernel).is_none() {
@@ -368,7 +372,7 @@ impl Scope<'_> {
             _ => return Ok(None),
         };
         let constant = |at| {
-            let expr = lit(ScalarValue::try_from_array(&elements, at)?);
+            let expr = lit(unify_nan(ScalarValue::try_from_array(&elements, at)?));
             Ok(TypedExpr { expr, pg_type: value.pg_type })
         };
         (0..elements.len()).map(constant).collect::<Result<_, Error>>().map(Some)

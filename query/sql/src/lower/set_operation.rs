@@ -153,8 +153,9 @@ impl Lowering<'_> {
 
     /// Numbers equal rows. The number is the only pending column.
     fn numbered(&mut self, rows: Rows, columns: &[SetColumn]) -> Result<Rows, Error> {
-        let keys =
-            columns.iter().map(|column| self.key(&rows, rows.column(column.id)?, column.pg_type));
+        let keys = columns
+            .iter()
+            .map(|column| self.sort_key(&rows, rows.column(column.id)?, column.pg_type));
         let domain = rows.domain.values().map(|column| Ok(Expr::Column(column.column.clone())));
         let partition = keys.chain(domain).collect::<Result<Vec<_>, Error>>()?;
         let number = row_number().partition_by(partition).build()?;

@@ -153,7 +153,7 @@ impl Lowering<'_> {
             Relation::Limit(limit) => self.one_row(rows, &limit.input, domain),
             Relation::Aggregate(aggregate) => {
                 let wanted = relation.outer_columns();
-                let (rows, inner_domain) = self.inner_domain(rows, &wanted, domain)?;
+                let (rows, inner_domain) = self.inner_domain(rows, relation, wanted, domain)?;
                 let groups = self.groups(aggregate, &inner_domain)?;
                 let correlated = !groups.domain.is_empty();
                 let mut rows = self.join_values(rows, groups, &inner_domain)?;
@@ -192,7 +192,8 @@ impl Lowering<'_> {
         subquery: &Subquery,
         domain: &Domain,
     ) -> Result<(Rows, Rows, Domain), Error> {
-        let (rows, inner_domain) = self.inner_domain(rows, &outer_columns(subquery), domain)?;
+        let (rows, inner_domain) =
+            self.inner_domain(rows, &subquery.relation, outer_columns(subquery), domain)?;
         let inner = self.relation(&subquery.relation, &inner_domain)?;
         Ok((rows, inner, inner_domain))
     }
@@ -281,10 +282,7 @@ impl Lowering<'_> {
     ) -> Result<(Rows, Expr), Error> {
         let (rows, inner, inner_domain) = self.inner_rows(rows, subquery, domain)?;
         let inner = self.settle(inner, &inner_domain)?;
-        let order: &[SortKey] = match &subquery.relation {
-            Relation::Limit(limit) => &limit.order,
-            _ => &[],
-        };
+        let order = order_of(&subquery.relation);
         let (inner, order) = self.sorts(inner, order, false, &inner_domain)?;
         let (inner, value) = self.column_value(inner, id, &inner_domain)?;
         let item = inner.data_type(&value)?;
@@ -380,6 +378,15 @@ pub(super) fn filled_groups(
         .iter()
         .filter_map(|(id, call)| Some((*id, value_without_rows(call.procedure.name)?)));
     empty.map(|(id, value)| Ok((id, coalesce(vec![rows.column(id)?, lit(value)])))).collect()
+}
+
+/// Returns the order of a relation's rows.
+fn order_of(relation: &Relation) -> &[SortKey] {
+    match relation {
+        Relation::Limit(limit) => &limit.order,
+        Relation::Map { input, .. } => order_of(input),
+        _ => &[],
+    }
 }
 
 /// Returns the first row of a plan only.

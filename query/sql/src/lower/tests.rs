@@ -10,7 +10,7 @@ use arrow::{
     datatypes::{Field, Schema as ArrowSchema},
 };
 use datafusion::{
-    common::ScalarValue,
+    common::{ScalarValue, tree_node::TreeNode as _},
     datasource::{MemTable, provider_as_source},
     execution::{SessionState, SessionStateBuilder},
     logical_expr::LogicalPlan,
@@ -249,4 +249,15 @@ fn plans() {
         }
     }
     assert!(wrong.is_empty(), "\n{wrong}");
+}
+
+#[test]
+fn an_outer_array_is_not_repeated_for_each_of_its_elements() {
+    let sql = "SELECT (SELECT max(x) FROM unnest(tags) x) FROM k";
+    let plan = Database::new().plan(sql, Strictness::Eager).unwrap().0;
+    let repeats_array = plan.exists(|node| {
+        let has_array = node.schema().fields().iter().any(|field| field.data_type().is_nested());
+        Ok(matches!(node, LogicalPlan::Unnest(_)) && has_array)
+    });
+    assert!(!repeats_array.unwrap(), "{plan}");
 }

@@ -7,7 +7,7 @@ use datafusion::{
     common::ScalarValue,
     logical_expr::{
         Expr, LogicalPlan, LogicalPlanBuilder, SortExpr, WindowFrame, WindowFrameBound,
-        WindowFrameUnits, cast,
+        WindowFrameUnits, cast, when,
     },
 };
 
@@ -21,13 +21,27 @@ use super::{
 };
 use crate::{
     Error,
-    binder::tree::{ColumnId, Frame, FrameBound, FrameUnit, Relation, Scalar, SortKey, WindowCall},
-    functions::aggregate::{WindowRequest, plan_window},
+    binder::tree::{
+        AggregateCall, ColumnId, Frame, FrameBound, FrameUnit, Relation, Scalar, SortKey,
+        WindowCall,
+    },
+    functions::{
+        aggregate::{AggregateRequest, WindowRequest, plan_window},
+        call::TypedExpr,
+    },
     pg_types::pg_type::PgType,
 };
 
 /// Nanoseconds of 24 hours.
 const DAY_NANOS: i64 = 86_400_000_000_000;
+/// Type that holds the sum of two bigints.
+const WIDE_INTEGER: DataType = DataType::Decimal128(38, 0);
+
+/// Values that a window function reads from each row.
+struct WindowOperands {
+    arguments: Vec<TypedExpr>,
+    filter: Option<Expr>,
+}
 
 impl Lowering<'_> {
     /// Plans window functions.
@@ -47,13 +61,16 @@ impl Lowering<'_> {
         let scope = Scope { lowering: self, rows: &rows, domain, subqueries: &subqueries };
         let windows = calls.iter().map(|(_, call)| scope.window(call));
         let mut windows = windows.collect::<Result<Vec<_>, _>>()?;
-        let mut rows = self.keys_as_columns(rows, &mut windows)?;
+        let operands = calls.iter().map(|(_, call)| scope.window_operands(&call.call));
+        let mut operands = operands.collect::<Result<Vec<_>, _>>()?;
+        let mut rows = self.compute_below_windows(rows, &mut windows, &mut operands)?;
         let scope = Scope { lowering: self, rows: &rows, domain, subqueries: &subqueries };
         let mut functions = NodeExprs::default();
         let mut add = |call| functions.add(call);
         let mut results = Vec::new();
-        for ((id, call), window) in calls.iter().zip(&windows) {
-            let request = scope.request(&call.call)?;
+        for (((id, call), window), operands) in calls.iter().zip(&windows).zip(operands) {
+            let WindowOperands { arguments, filter } = operands;
+            let request = AggregateRequest { arguments, filter, ..scope.request(&call.call)? };
             results.push((*id, plan_window(request, window, &self.calls, &mut add)?));
         }
         rows.plan = window_plan(rows.plan, functions.into_vec())?;
@@ -61,15 +78,21 @@ impl Lowering<'_> {
     }
 
     /// Computes the keys of windows below them. DataFusion would extract a key that several functions share for only some of
-    /// them, and then panic because their windows differ.
-    fn keys_as_columns(
+    /// them, and then panic because their windows differ. Operands are computed there too, since only a projection guards the
+    /// right side of AND and OR.
+    fn compute_below_windows(
         &mut self,
         rows: Rows,
         windows: &mut [WindowRequest],
+        operands: &mut [WindowOperands],
     ) -> Result<Rows, Error> {
         let keys = windows.iter_mut().flat_map(|window| {
             window.partition.iter_mut().chain(window.order.iter_mut().map(|sort| &mut sort.expr))
         });
+        let operands = operands.iter_mut().flat_map(|WindowOperands { arguments, filter }| {
+            arguments.iter_mut().map(|argument| &mut argument.expr).chain(filter)
+        });
+        let keys = keys.chain(operands.filter(|operand| operand.any_column_refs()));
         let keys: Vec<&mut Expr> = keys.filter(|key| !matches!(key, Expr::Column(_))).collect();
         let mut computed: Vec<Expr> = Vec::new();
         for key in &keys {
@@ -135,11 +158,29 @@ pub(super) fn window_plan(input: LogicalPlan, functions: Vec<Expr>) -> Result<Lo
 }
 
 impl Scope<'_> {
+    fn window_operands(&self, call: &AggregateCall) -> Result<WindowOperands, Error> {
+        let AggregateRequest { mut arguments, filter, .. } = self.request(call)?;
+        if let ("lag" | "lead", [value, _, default]) = (call.procedure.name, &mut *arguments) {
+            let both = vec![value.expr.clone(), default.expr.clone()];
+            let both = self.lowering.one_type(self.rows, both, value.pg_type)?;
+            [value.expr, default.expr] = both.try_into().expect("each value is converted");
+        }
+        // DataFusion computes arguments also for the rows that FILTER excludes. A volatile filter must not run twice.
+        if let Some(filter) = filter.as_ref().filter(|filter| !filter.is_volatile()) {
+            for TypedExpr { expr, .. } in &mut arguments {
+                if expr.any_column_refs() && !matches!(expr, Expr::Column(_)) {
+                    *expr = when(filter.clone(), expr.clone()).end()?;
+                }
+            }
+        }
+        Ok(WindowOperands { arguments, filter })
+    }
+
     fn window(&self, call: &WindowCall) -> Result<WindowRequest, Error> {
         let keys = call
             .partition
             .iter()
-            .map(|key| self.lowering.key(self.rows, self.expression(key)?, key.pg_type));
+            .map(|key| self.lowering.sort_key(self.rows, self.expression(key)?, key.pg_type));
         let mut partition = keys.collect::<Result<Vec<_>, _>>()?;
         let domain = self.rows.domain.values();
         partition.extend(domain.map(|column| Expr::Column(column.column.clone())));
@@ -154,6 +195,12 @@ impl Scope<'_> {
                 DataType::Date32 => {
                     sort.expr =
                         cast(sort.expr.clone(), DataType::Timestamp(TimeUnit::Microsecond, None));
+                }
+                // After an overflow, DataFusion extends the frame to the end of the partition, where the NULLs are.
+                DataType::Int16 | DataType::Int32 | DataType::Int64
+                    if has_bigint_distance(frame) && self.rows.nullable(&sort.expr)? =>
+                {
+                    sort.expr = cast(sort.expr.clone(), WIDE_INTEGER)
                 }
                 DataType::Int16 | DataType::Int32 => {
                     sort.expr = cast(sort.expr.clone(), DataType::Int64)
@@ -257,7 +304,9 @@ impl Scope<'_> {
                 _ => Err(Error::unsupported("RANGE with an interval for this type")),
             };
         }
-        if !(key_type.is_integer() || key_type.is_floating()) {
+        let is_integer =
+            matches!(PgType::of(pg_type.oid), PgType::INT2 | PgType::INT4 | PgType::INT8);
+        if !(is_integer || key_type.is_floating()) {
             return Err(Error::unsupported("RANGE with a distance for this type"));
         }
         let distance = distance.cast_to(key_type)?;
@@ -274,6 +323,12 @@ impl Scope<'_> {
         }
         Ok(distance)
     }
+}
+
+fn has_bigint_distance(frame: &Frame) -> bool {
+    [&frame.start, &frame.end].into_iter().any(|bound| {
+        matches!(bound, FrameBound::Preceding(by) | FrameBound::Following(by) if by.pg_type == PgType::INT8)
+    })
 }
 
 /// Returns true for a frame such as `BETWEEN 1 PRECEDING AND 3 PRECEDING`.

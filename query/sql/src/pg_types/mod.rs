@@ -9,6 +9,7 @@ pub mod datetime_parse;
 pub(crate) mod fast_parse;
 pub mod interval;
 pub mod json;
+pub mod nan;
 pub mod numeric;
 pub mod pg_type;
 pub mod stored_form;

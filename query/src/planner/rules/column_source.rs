@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use datafusion::{
     common::JoinType,
-    physical_expr::{PhysicalExpr, expressions::Column},
+    physical_expr::{PhysicalExpr, ScalarFunctionExpr, expressions::Column},
     physical_plan::{
         ExecutionPlan, WindowExpr,
         aggregates::AggregateExec,
@@ -35,6 +35,12 @@ pub(super) fn column_source<'a>(
     expr: &Arc<dyn PhysicalExpr>,
     plan: &'a Plan,
 ) -> Option<ColumnSource<'a>> {
+    // These keys of floats equal the values.
+    if let Some(call) = expr.downcast_ref::<ScalarFunctionExpr>()
+        && let ("pg.float_key" | "pg.unify_nans", [value]) = (call.name(), call.args())
+    {
+        return column_source(value, plan);
+    }
     source_at(expr.downcast_ref::<Column>()?.index(), plan)
 }
 

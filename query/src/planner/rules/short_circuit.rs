@@ -5,8 +5,6 @@
 //! fails. If something does, the same batch is evaluated again from left to right, each operand only for the rows that are
 //! still undecided. PostgreSQL guarantees no order either, but statements rely on the one that it has. CASE and COALESCE
 //! evaluate only what they need anyway.
-//!
-//! This concerns the operators that run here: an access node prepares its own part of a plan, and a data node a fragment.
 
 use std::{fmt, hash::Hash, sync::Arc};
 
@@ -27,64 +25,28 @@ use datafusion::{
         expressions::{BinaryExpr, CastExpr},
     },
     physical_expr_common::physical_expr::is_volatile,
-    physical_plan::{
-        ExecutionPlan, ReplaceChildrenOptions,
-        execution_plan::ChildrenPropertiesMode,
-        filter::{FilterExec, FilterExecBuilder},
-        projection::{ProjectionExec, ProjectionExpr},
-    },
 };
 
-/// Prepares the filters and projections of a plan that is about to run.
-pub(crate) fn short_circuit(plan: &Arc<dyn ExecutionPlan>) -> Result<Arc<dyn ExecutionPlan>> {
-    let inputs = plan.children();
-    let prepared = inputs.iter().map(|input| short_circuit(input)).collect::<Result<Vec<_>>>()?;
-    let plan = match inputs.iter().zip(&prepared).all(|(old, new)| Arc::ptr_eq(old, new)) {
-        true => Arc::clone(plan),
-        false => {
-            // The inputs return the same rows in the same order, even if their new conditions hide this.
-            let options = ReplaceChildrenOptions::new(ChildrenPropertiesMode::Keep);
-            Arc::clone(plan).replace_children(prepared, options)?
-        }
-    };
-    if let Some(filter) = plan.downcast_ref::<FilterExec>() {
-        let condition = guarded(filter.predicate())?;
-        if condition.transformed {
-            let filter = FilterExecBuilder::from(filter).with_predicate(condition.data);
-            return Ok(Arc::new(filter.build()?));
-        }
-    }
-    if let Some(projection) = plan.downcast_ref::<ProjectionExec>() {
-        let mut changed = false;
-        let columns = projection.expr().iter().map(|column| {
-            let value = guarded(&column.expr)?;
-            changed |= value.transformed;
-            Ok(ProjectionExpr { expr: value.data, alias: column.alias.clone() })
-        });
-        let columns = columns.collect::<Result<Vec<_>>>()?;
-        if changed {
-            let input = Arc::clone(projection.input());
-            let schema = projection.schema();
-            let new = ProjectionExec::try_new_with_schema_metadata(columns, input, &schema)?;
-            return Ok(Arc::new(new));
-        }
-    }
-    Ok(plan)
+/// Replaces the outermost AND and OR of an expression whose operands may fail. Inner ones, such as in a CASE below an AND,
+/// are replaced only after a failure: otherwise a failure deep inside would repeat the work of each level around it.
+pub(super) fn guarded(expr: &Arc<dyn PhysicalExpr>) -> Result<Transformed<Arc<dyn PhysicalExpr>>> {
+    // Volatile functions would return other values in the second evaluation.
+    guard_outermost(expr, |part| !is_volatile(part))
 }
 
-/// Replaces the outermost AND and OR of an expression whose operands may fail. Inner ones, such as in a CASE below an AND,
-/// stay: otherwise a failure deep inside would repeat the work of each level around it.
-fn guarded(expr: &Arc<dyn PhysicalExpr>) -> Result<Transformed<Arc<dyn PhysicalExpr>>> {
+fn guard_outermost(
+    expr: &Arc<dyn PhysicalExpr>,
+    tries_at_once: fn(&Arc<dyn PhysicalExpr>) -> bool,
+) -> Result<Transformed<Arc<dyn PhysicalExpr>>> {
     Arc::clone(expr).transform_down(|part| {
         if logical(&part).is_none() {
             return Ok(Transformed::no(part));
         }
-        // Volatile functions would return other values in the second evaluation.
-        if is_volatile(&part) || !part.exists(|operand| Ok(may_fail(operand)))? {
+        if !part.exists(|operand| Ok(may_fail(operand)))? {
             return Ok(Transformed::new(part, false, TreeNodeRecursion::Jump));
         }
-        let guarded = Arc::new(ShortCircuitExpr { inner: part });
-        Ok(Transformed::new(guarded as _, true, TreeNodeRecursion::Jump))
+        let guarded = ShortCircuitExpr { tries_at_once: tries_at_once(&part), inner: part };
+        Ok(Transformed::new(Arc::new(guarded) as _, true, TreeNodeRecursion::Jump))
     })
 }
 
@@ -109,6 +71,8 @@ fn may_fail(expr: &Arc<dyn PhysicalExpr>) -> bool {
 #[derive(Clone, Debug)]
 struct ShortCircuitExpr {
     inner: Arc<dyn PhysicalExpr>,
+    /// False if it evaluates from left to right from the start.
+    tries_at_once: bool,
 }
 
 impl PartialEq for ShortCircuitExpr {
@@ -145,10 +109,13 @@ impl PhysicalExpr for ShortCircuitExpr {
     }
 
     fn evaluate(&self, batch: &RecordBatch) -> Result<ColumnarValue> {
-        self.inner.evaluate(batch).or_else(|_| {
-            let all = BooleanArray::from(vec![true; batch.num_rows()]);
-            Ok(ColumnarValue::Array(Arc::new(evaluate_in_order(&self.inner, batch, &all)?)))
-        })
+        if self.tries_at_once
+            && let Ok(values) = self.inner.evaluate(batch)
+        {
+            return Ok(values);
+        }
+        let all = BooleanArray::from(vec![true; batch.num_rows()]);
+        Ok(ColumnarValue::Array(Arc::new(evaluate_in_order(&self.inner, batch, &all)?)))
     }
 
     fn children(&self) -> Vec<&Arc<dyn PhysicalExpr>> {
@@ -160,7 +127,7 @@ impl PhysicalExpr for ShortCircuitExpr {
         children: Vec<Arc<dyn PhysicalExpr>>,
     ) -> Result<Arc<dyn PhysicalExpr>> {
         let inner = children.into_iter().next().unwrap_or_else(|| Arc::clone(&self.inner));
-        Ok(Arc::new(Self { inner }))
+        Ok(Arc::new(Self { inner, tries_at_once: self.tries_at_once }))
     }
 
     fn fmt_sql(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -175,6 +142,7 @@ fn evaluate_in_order(
     selected: &BooleanArray,
 ) -> Result<BooleanArray> {
     let Some((left, op, right)) = logical(expr) else {
+        let expr = guard_outermost(expr, |_| false)?.data;
         let values = expr.evaluate_selection(batch, selected)?.into_array(batch.num_rows())?;
         return Ok(as_boolean_array(&values)?.clone());
     };

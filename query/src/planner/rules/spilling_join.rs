@@ -38,7 +38,7 @@ use datafusion::{
 };
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
-use super::{Plan, short_circuit, yield_in_joins};
+use super::{Plan, prepare_expressions, yield_in_joins};
 use crate::planner::retry_stream::retry_before_rows;
 use partition::{JoinPartitioner, SpilledPartition};
 
@@ -223,7 +223,8 @@ impl JoinRun {
             true => join.swap_inputs(PartitionMode::CollectLeft)?,
             false => Arc::new(join),
         };
-        let rows = short_circuit(&yield_in_joins(&join)?)?.execute(0, self.limited_context())?;
+        let rows =
+            prepare_expressions(&yield_in_joins(&join)?)?.execute(0, self.limited_context())?;
         Ok(retry_before_rows(rows, move |error| {
             Box::pin(async move {
                 let is_too_large =

@@ -142,6 +142,32 @@ async fn errors_of_a_statement_do_not_depend_on_where_it_runs() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_rows_of_a_function_keep_their_order_without_a_sort() {
+    let cluster = Cluster::start(1).await;
+    let expected: Vec<_> = (1..=40).map(|n| n.to_string()).collect();
+    for tail in ["", "LIMIT 40"] {
+        let sql =
+            format!("SELECT g / 5000 FROM generate_series(1, 200000) g WHERE g % 5000 = 0 {tail}");
+        let answer = cluster.query(&sql, true).await.expect("it runs");
+        assert_eq!(answer.lines(), expected);
+        let plan = answer.explain();
+        assert!(!plan.contains("Sort") && !plan.contains("Repartition"), "{plan}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn values_that_are_computed_above_a_sort_keep_its_order() {
+    let cluster = Cluster::start(1).await;
+    let expected: Vec<_> = (1..=40_000).rev().map(|n| n.to_string()).collect();
+    for (zero, tail) in [("floor(random())::int", ""), ("0", "LIMIT 40000")] {
+        let sql =
+            format!("SELECT g + {zero} FROM generate_series(1, 40000) g ORDER BY g DESC {tail}");
+        let answer = cluster.query(&sql, true).await.expect("it runs");
+        assert!(answer.lines() == expected, "{}", answer.explain());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn now_excludes_chunks() {
     let cluster = Cluster::start(2).await;
     cluster.create_conditions(2, 1).await;

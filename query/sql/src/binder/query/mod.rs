@@ -1,6 +1,7 @@
 //! Queries: SELECT, VALUES, set operations and WITH, and the clauses that follow them.
 
 mod from;
+mod function_order;
 mod group;
 mod inline;
 mod join;
@@ -12,6 +13,8 @@ mod table_function;
 mod target;
 mod values;
 mod with;
+
+use std::collections::BTreeSet;
 
 use sqlparser::ast::{
     Expr, Fetch, LimitClause, Offset, OrderBy, OrderByExpr, OrderByKind, Query, SetExpr, Table,
@@ -25,6 +28,7 @@ pub(super) use self::{
 use super::{
     Binder, Origin,
     change::Assignment,
+    is_volatile,
     names::{refuse, syntax_error},
     operand::{BindError, Bound, Operand},
     prune::prune,
@@ -103,6 +107,10 @@ impl Binder<'_> {
             let operand = std::mem::replace(value, Operand::null(value.start));
             *value = self.assign(operand, target)?;
         }
+        // Functions such as `nextval` see the rows in the order of the result.
+        if rows.outputs.iter().any(|(_, value)| is_volatile(&value.scalar)) {
+            rows.relation = ordered(rows.relation, rows.order.clone());
+        }
         let ColumnRows { relation, output, order } = self.compute_outputs(rows)?;
         Ok(BoundQuery { relation: ordered(relation, order), output, parameters: Vec::new() })
     }
@@ -110,6 +118,7 @@ impl Binder<'_> {
     /// Puts common table expressions in their places, and removes columns that nothing uses.
     pub(super) fn finish_query(&mut self, query: &mut BoundQuery) -> Bound<()> {
         self.inline_shared(&mut query.relation)?;
+        self.remove_needless_sort(&mut query.relation);
         prune(&mut query.relation, query.output.iter().map(|column| column.id));
         self.check_parameters(&query.relation)
     }
@@ -117,7 +126,16 @@ impl Binder<'_> {
     /// Binds a query inside of another one.
     pub(super) fn bind_rows(&mut self, query: &Query) -> Bound<ColumnRows> {
         let rows = self.bind_query_rows(query, Tail::default())?;
-        self.compute_outputs(rows)
+        let mut rows = self.compute_outputs(rows)?;
+        // Two outputs of one column differ above: a grouping set may leave out only one of them.
+        let mut seen = BTreeSet::new();
+        let mut copies = Vec::new();
+        for column in rows.output.iter_mut().filter(|column| !seen.insert(column.id)) {
+            let value = Scalar { kind: ScalarKind::Column(column.id), pg_type: column.pg_type };
+            column.id = self.add_computed(value, self.levels.len(), &mut copies);
+        }
+        rows.relation = map(rows.relation, copies);
+        Ok(rows)
     }
 
     /// Refuses parameters that were used before anything determined their type.
@@ -165,6 +183,16 @@ impl Binder<'_> {
         {
             return id;
         }
+        self.add_computed(scalar, level, add)
+    }
+
+    /// Returns a new column of the query with the number `level`, which `add` computes.
+    fn add_computed(
+        &mut self,
+        scalar: Scalar,
+        level: usize,
+        add: &mut Vec<(ColumnId, Scalar)>,
+    ) -> ColumnId {
         let fields = match scalar.pg_type {
             PgType::RECORD => self.fields_of(&scalar),
             _ => Vec::new(),
@@ -251,7 +279,10 @@ pub(super) fn filter(relation: Relation, condition: Option<Scalar>) -> Relation 
 /// Gives a relation its order, if it does not have it already.
 pub(super) fn ordered(relation: Relation, order: Vec<SortKey>) -> Relation {
     let mut inner = &relation;
-    while let Relation::Map { input, .. } = inner {
+    // A subquery becomes a join, which keeps no order.
+    while let Relation::Map { input, add } = inner
+        && !add.iter().any(|(_, value)| has_subquery(value))
+    {
         inner = input;
     }
     let is_ordered = matches!(inner, Relation::Limit(limit) if limit.order == order);
@@ -260,6 +291,10 @@ pub(super) fn ordered(relation: Relation, order: Vec<SortKey>) -> Relation {
     }
     let limit = Limit { input: relation, order, skip: None, fetch: None, with_ties: false };
     Relation::Limit(Box::new(limit))
+}
+
+fn has_subquery(scalar: &Scalar) -> bool {
+    scalar.any(&mut |part| matches!(part.kind, ScalarKind::Subquery(_)))
 }
 
 /// Returns the clauses after the body of a query.

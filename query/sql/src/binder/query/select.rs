@@ -17,14 +17,16 @@ use sqlparser::{
 };
 
 use super::{
-    Rows, Tail, filter, map,
+    Rows, Tail, filter,
+    function_order::ordinality_key,
+    map,
     order::{Limits, SortTarget},
     target::{Target, Targets},
 };
 use crate::{
     Error,
     binder::{
-        Binder, Origin,
+        Binder,
         names::{column_name, refuse, syntax_error, without_brackets},
         operand::{BindError, Bound, NOWHERE, Operand, PointTo as _},
         query_level::{Clause, QueryLevel, SetCall},
@@ -35,7 +37,6 @@ use crate::{
         },
     },
     parser::fold,
-    pg_types::pg_type::PgType,
 };
 
 /// Greatest number of columns of a result.
@@ -236,17 +237,26 @@ impl Binder<'_> {
         if calls.is_empty() {
             return relation;
         }
+        let sorts_rows = calls
+            .iter()
+            .any(|(_, window)| !window.order.is_empty() || !window.partition.is_empty());
         let source_order = &self.level().source_order;
         for (_, window) in &mut calls {
             let is_ranking = RANKING.contains(&window.call.procedure.name);
             if window.order.is_empty() && !source_order.is_empty() && !is_ranking {
                 window.order.clone_from(source_order);
+                // A frame of peers holds the whole partition.
+                window.frame.take_if(|frame| frame.unit != FrameUnit::Rows);
                 window.frame.get_or_insert(Frame {
                     unit: FrameUnit::Rows,
                     start: FrameBound::UnboundedPreceding,
                     end: FrameBound::UnboundedFollowing,
                 });
             }
+        }
+        if sorts_rows && self.is_function_order(source_order) {
+            // As in PostgreSQL, the rows stay in the order of the window.
+            self.level_mut().source_order.clear();
         }
         Relation::Window { input: Box::new(relation), calls }
     }
@@ -292,9 +302,8 @@ impl Binder<'_> {
             if now.is_empty() {
                 continue;
             }
-            let ordinality = self.add_column(Origin::Input, None);
-            let expression = Scalar { kind: ScalarKind::Column(ordinality), pg_type: PgType::INT8 };
-            order.push(SortKey { expression, descending: false, nulls_first: false });
+            let ordinality = self.add_hidden_ordinality();
+            order.push(ordinality_key(ordinality));
             let calls = now.into_iter().map(|call| (call.columns, call.call)).collect();
             relation = Relation::Expand(Box::new(Expand {
                 input: relation,
@@ -316,6 +325,7 @@ impl Binder<'_> {
         let Arrangement { distinct, sort, limits } = arrangement;
         let calls = std::mem::take(&mut self.level_mut().set_calls);
         let mut row_order = Vec::new();
+        let is_one_row = matches!(relation, Relation::OneRow);
         let relation = self.expand(relation, calls, &mut row_order);
         let mut targets = targets;
         let mut add = Vec::new();
@@ -345,7 +355,7 @@ impl Binder<'_> {
         }
         let relation = match distinct {
             Distinctness::All => {
-                if !order.is_empty() {
+                if !order.is_empty() || is_one_row {
                     order.extend(row_order);
                 }
                 relation

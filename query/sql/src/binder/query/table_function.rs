@@ -10,6 +10,7 @@ use sqlparser::{
 
 use super::{
     from::{Item, Source, rename_columns},
+    function_order::ordinality_key,
     map,
 };
 use crate::{
@@ -76,7 +77,11 @@ impl Binder<'_> {
         if let Some(alias) = alias.filter(|_| !has_definitions) {
             rename_columns("table", &name, &mut columns, &alias.columns)?;
         }
-        let item = Item { name, definition: None, columns, relation, order: Vec::new() };
+        let order = match &relation {
+            Relation::Expand(expand) => Vec::from_iter(expand.ordinality.map(ordinality_key)),
+            _ => Vec::new(),
+        };
+        let item = Item { name, definition: None, columns, relation, order };
         let source = self.add_named_item(item, alias.is_some());
         if let (true, [entry]) = (is_value, source.visible.as_slice()) {
             self.level_mut().scope.table_mut(entry.table).is_value = true;
@@ -115,6 +120,7 @@ impl Binder<'_> {
             name: "ordinality".to_owned(),
             pg_type: PgType::INT8,
         }));
+        let ordinality = ordinality.or_else(|| Some(self.add_hidden_ordinality()));
         let expand = Expand { input: Relation::OneRow, calls: bound, ordinality, outer: false };
         (Relation::Expand(Box::new(expand)), all)
     }

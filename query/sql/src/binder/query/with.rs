@@ -217,6 +217,7 @@ impl Binder<'_> {
         let fields = self.facts(id).fields.clone();
         let copy = self.add_column(Origin::Input, None);
         self.facts_mut(copy).fields = fields;
+        self.facts_mut(copy).is_hidden_ordinality = self.facts(id).is_hidden_ordinality;
         copy
     }
 }

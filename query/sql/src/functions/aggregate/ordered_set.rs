@@ -11,7 +11,7 @@ use arrow::datatypes::DataType;
 
 use super::{
     OrderKey,
-    plan::{CallPlanner, ordered_key, text},
+    plan::{CallPlanner, text},
 };
 use crate::{
     Error,
@@ -59,7 +59,7 @@ impl CallPlanner<'_> {
             [] if self.request.distinct => Ok(Some(self.value()?.expr)),
             [] => Ok(None),
             [OrderKey { value, descending: false, nulls_first: false }] => {
-                ordered_key(self.kernels, value.clone()).map(Some)
+                self.kernels.comparable(value.clone()).map(Some)
             }
             keys => {
                 let values = keys.iter().map(|key| key.value.clone()).collect();
@@ -79,7 +79,7 @@ impl CallPlanner<'_> {
         let mut arguments = vec![text(&directions.collect::<String>())];
         for value in values {
             let pg_type = value.pg_type;
-            arguments.push(TypedExpr { expr: ordered_key(self.kernels, value)?, pg_type });
+            arguments.push(TypedExpr { expr: self.kernels.comparable(value)?, pg_type });
         }
         self.kernels.call("sort_key", arguments, DataType::Binary)
     }

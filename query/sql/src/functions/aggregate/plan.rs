@@ -38,15 +38,6 @@ pub fn plan_aggregate(
     CallPlanner { request, kernels, window: None, add }.plan()
 }
 
-/// Returns an expression whose order and equality are those of the value, also for floats.
-pub(super) fn ordered_key(kernels: &KernelCalls, value: TypedExpr) -> Result<Expr, Error> {
-    match PgType::of(value.pg_type.oid) {
-        PgType::FLOAT4 => kernels.call("float_key", vec![value], DataType::Float32),
-        PgType::FLOAT8 => kernels.call("float_key", vec![value], DataType::Float64),
-        _ => kernels.comparable(value),
-    }
-}
-
 /// Plans one call.
 pub(super) struct CallPlanner<'a> {
     pub(super) request: AggregateRequest<'a>,
@@ -167,7 +158,7 @@ impl CallPlanner<'_> {
             return Ok(self.function(count_udaf(), vec![lit(1_i64)], false));
         };
         let value = match self.request.distinct {
-            true => ordered_key(self.kernels, value)?,
+            true => self.kernels.comparable(value)?,
             false => value.expr,
         };
         Ok(self.function(count_udaf(), vec![value], self.request.distinct))
@@ -308,7 +299,12 @@ impl CallPlanner<'_> {
         let padded = value.pg_type.oid == PgType::BPCHAR.oid && value.pg_type.modifier >= 0;
         let decimal = matches!(self.data_type(&value.expr)?, DataType::Decimal128(..));
         if key_kernel(value.pg_type).is_none() || padded || decimal {
-            return Ok(self.function(function, vec![value.expr], false));
+            // Zone maps can answer an aggregate of a plain column, so its NaNs are unified only in the physical plan.
+            let value = match self.window {
+                Some(_) => self.kernels.unify_nans(value)?,
+                None => value.expr,
+            };
+            return Ok(self.function(function, vec![value], false));
         }
         let key = self.kernels.comparable(value.clone())?;
         self.own_filtered(by_key, vec![value.expr, key], None)

@@ -13,12 +13,14 @@ use arrow::{
     datatypes::{DataType, Field, Float32Type, Float64Type},
     row::{RowConverter, SortField},
 };
+use datafusion::common::float_semantics::normalize_floats;
+use sha2::{Digest as _, Sha256};
 
 use super::element::{ArrayElements, list_of};
 use crate::{
     Error,
     functions::{Arguments, Function, call::key_kernel, find_function},
-    pg_types::{catalog::catalog, pg_type::PgType},
+    pg_types::{catalog::catalog, nan::unify_nans, pg_type::PgType},
 };
 
 const ASCENDING: SortOptions = SortOptions { descending: false, nulls_first: false };
@@ -27,6 +29,8 @@ pub(super) const FUNCTIONS: &[Function] = &[
     Function::new("array_key", |args| own_key(args, array_keys)).typed(),
     Function::new("record_key", |args| own_key(args, |values, _| record_keys(values))).typed(),
     Function::new("float_key", |args| Ok(float_keys(&args.array(0)?))),
+    Function::new("unify_nans", |args| Ok(unify_nans(&args.array(0)?))),
+    Function::new("value_digest", value_digest).takes_null(),
     Function::new("sort_key", sort_key).takes_null(),
 ];
 
@@ -135,4 +139,12 @@ fn sort_key(args: &Arguments) -> Result<ArrayRef, Error> {
     });
     let columns = (1..args.count()).map(|at| args.array(at)).collect::<Result<Vec<_>, _>>()?;
     Ok(Arc::new(joined_keys(&columns, &options.collect::<Vec<_>>())?))
+}
+
+/// Returns a short key that is never NULL, and equal for the values that DataFusion puts into one group. It has no order.
+fn value_digest(args: &Arguments) -> Result<ArrayRef, Error> {
+    let values = normalize_floats(&args.array(0)?);
+    let converter = RowConverter::new(vec![SortField::new(values.data_type().clone())])?;
+    let rows = converter.convert_columns(&[values])?;
+    Ok(Arc::new(BinaryArray::from_iter_values(rows.iter().map(Sha256::digest))))
 }

@@ -3,12 +3,13 @@
 use arrow::{
     array::ArrayRef,
     compute::{CastOptions, cast, cast_with_options},
+    datatypes::DataType,
 };
 
 use super::float::{overflow, underflow};
 use crate::{
     Error,
-    functions::{Arguments, Function},
+    functions::{Arguments, Function, io::relabeled},
     pg_types::{
         numeric::{Numeric, SqlInteger, out_of_range},
         pg_type::PgType,
@@ -17,7 +18,10 @@ use crate::{
 
 /// Casts to a type that holds all values, or the nearest ones.
 pub(super) const WIDENING: &[Function] = &[
-    Function::new("i2toi4", widen),
+    // The result may be an OID, which has the bits of the integer.
+    Function::new("i2toi4", |args| {
+        relabeled(&cast(&args.array(0)?, &DataType::Int32)?, args.result_type())
+    }),
     Function::new("int28", widen),
     Function::new("int48", widen),
     Function::new("oidtoi8", widen),
