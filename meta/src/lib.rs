@@ -33,6 +33,7 @@
 mod barrier;
 pub mod catalog;
 mod commit;
+mod config;
 mod definitions;
 mod divergence;
 mod encoding;
@@ -57,11 +58,12 @@ mod rpc;
 mod status;
 mod upgrade;
 
+pub use config::{Config, Tuning};
 pub use error::Error;
 pub use init::{cluster_of, init_cluster};
 pub use members::MemberChange;
 pub use memory::MemoryCatalog;
-pub use node::{Answer, CatalogWriter, Config, Image, MetaNode, Tuning};
+pub use node::{Answer, CatalogWriter, Image, MetaNode};
 pub use open::OpenTxn;
 pub use raft::{Founder, found, survivor};
 pub use status::Place;

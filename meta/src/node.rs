@@ -1,9 +1,7 @@
 //! The catalog service of an access node: Raft, the catalog as its state machine, and the gRPC services.
 
 use std::{
-    collections::BTreeMap,
     fmt,
-    path::PathBuf,
     sync::{
         Arc, Mutex, OnceLock, PoisonError,
         atomic::{AtomicU64, Ordering},
@@ -14,11 +12,10 @@ use std::{
 use async_trait::async_trait;
 use futures::future::BoxFuture;
 use hypertide_proto::{
-    client::{Channels, MESSAGE_BYTES_MAX},
+    client::MESSAGE_BYTES_MAX,
     ids::{AccessId, Boot, ClusterId, Csn, TxnId},
     running_clock::RunningClock,
     tls::Holder,
-    version::ClusterVersion,
     wire::meta::{StatusReply, meta_server::MetaServer, raft_server::RaftServer},
 };
 use tokio::{sync::watch, task::AbortHandle};
@@ -26,14 +23,15 @@ use tokio::{sync::watch, task::AbortHandle};
 use crate::{
     Error,
     barrier::Barrier,
-    catalog::{Catalog, Command, Outcome, Reject, Verifier},
+    catalog::{Catalog, Command, Outcome, Reject},
     commit::Committer,
+    config::{Config, Tuning},
     definitions::DefinitionsCache,
     fleet::Fleet,
     leader::Leader,
     open::{OpenTxn, OpenTxns},
     raft::{Formed, Group, LogStore, RaftService, Setup, mark_failed_disk},
-    reconcile::{Jobs, plan::DEAD_AFTER_MS},
+    reconcile::Jobs,
     rpc::MetaService,
 };
 
@@ -91,58 +89,6 @@ pub trait CatalogWriter: fmt::Debug + Send + Sync {
     fn rpc(&self) -> String;
     /// Returns the cluster status as the leader sees it, or else as this node does.
     async fn status(&self) -> StatusReply;
-}
-
-/// Startup parameters of an access node's catalog.
-#[derive(Clone, Debug)]
-pub struct Config {
-    /// Raft id, from `--id`.
-    pub id: AccessId,
-    /// Data directory, with `raft.redb`, `catalog.*.redb`, `CURRENT` and raft snapshots.
-    pub dir: PathBuf,
-    /// Address of the internal gRPC endpoint, as other nodes reach it. All four endpoints are already bound.
-    pub rpc: String,
-    /// Address of the PostgreSQL endpoint.
-    pub pg: String,
-    /// Address of the Flight SQL endpoint.
-    pub flight: String,
-    /// Address of the HTTP endpoint.
-    pub http: String,
-    /// Channels to other nodes.
-    pub channels: Channels,
-    /// Addresses of the internal gRPC endpoints of other access nodes, which are tried beside the registered ones. They
-    /// matter only if nodes moved while the whole group was stopped: a node registers a new address by itself, but this
-    /// takes a majority whose members reach each other.
-    pub peers: BTreeMap<AccessId, String>,
-    /// Verifier of the first superuser's password, set unless the catalog has or had one.
-    pub first_password: Option<Verifier>,
-}
-
-/// Parameters that tests can change.
-#[derive(Clone, Copy, Debug)]
-pub struct Tuning {
-    /// Interval between the leader's heartbeats. Election timeouts are derived from it.
-    pub heartbeat_ms: u64,
-    /// Number of log entries between two raft snapshots.
-    pub snapshot_entries: u64,
-    /// Number of log entries kept after a raft snapshot.
-    pub kept_entries: u64,
-    /// Time after which the replicas of a dead data node are copied elsewhere.
-    pub dead_after_ms: u64,
-    /// The newest cluster version that the node supports. With a greater one, it stands in for a later release.
-    pub program_version: ClusterVersion,
-}
-
-impl Default for Tuning {
-    fn default() -> Self {
-        Self {
-            heartbeat_ms: 200,
-            snapshot_entries: 20_000,
-            kept_entries: 2_000,
-            dead_after_ms: DEAD_AFTER_MS,
-            program_version: ClusterVersion::CURRENT,
-        }
-    }
 }
 
 /// The parts of a node that exist only while it belongs to a Raft group.

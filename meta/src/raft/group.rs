@@ -33,8 +33,9 @@ use super::{
 };
 use crate::{
     Error,
+    config::Tuning,
     divergence::ComparisonPoints,
-    node::{Answer, Image, Tuning},
+    node::{Answer, Image},
 };
 
 type Raft = openraft::Raft<TypeConfig>;
