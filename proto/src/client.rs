@@ -57,7 +57,16 @@ macro_rules! sized {
     };
 }
 
-type ChannelsByPeer = Vec<(ExpectedPeer, Channel)>;
+type ChannelsByPeer = Vec<((ExpectedPeer, TrafficClass), Channel)>;
+
+/// Calls that share a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum TrafficClass {
+    /// Calls whose answers the caller reads at once, such as those of a commit.
+    Prompt,
+    /// Fragments, whose answers wait for a client. However many do, they take nothing from the window of the others.
+    Rows,
+}
 
 /// gRPC channels by address, created on first use. Creating one does not connect, and cloning is cheap.
 #[derive(Clone, Debug)]
@@ -110,15 +119,25 @@ impl Channels {
 
     /// Returns the channel to an address where only this kind of node is trusted.
     fn channel_to(&self, address: &str, expected: ExpectedPeer) -> Result<Channel, RpcError> {
+        self.channel_for(TrafficClass::Prompt, address, expected)
+    }
+
+    fn channel_for(
+        &self,
+        class: TrafficClass,
+        address: &str,
+        expected: ExpectedPeer,
+    ) -> Result<Channel, RpcError> {
         // Plain connections cannot tell the kinds apart.
         let expected = if self.trust.is_some() { expected } else { ExpectedPeer::Any };
         let mut open = self.open.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
-        let known = open.get(address).into_iter().flatten().find(|known| known.0 == expected);
+        let known =
+            open.get(address).into_iter().flatten().find(|known| known.0 == (expected, class));
         if let Some((_, channel)) = known {
             return Ok(channel.clone());
         }
         let channel = self.connect_lazy(address, expected)?;
-        open.entry(address.to_owned()).or_default().push((expected, channel.clone()));
+        open.entry(address.to_owned()).or_default().push(((expected, class), channel.clone()));
         Ok(channel)
     }
 
@@ -145,7 +164,11 @@ impl Channels {
     /// connection
     /// is broken.
     pub fn link(&self, address: &str) -> Result<Link, RpcError> {
-        let direct = self.channel_to(address, ExpectedPeer::Data)?;
+        self.link_for(TrafficClass::Prompt, address)
+    }
+
+    fn link_for(&self, class: TrafficClass, address: &str) -> Result<Link, RpcError> {
+        let direct = self.channel_for(class, address, ExpectedPeer::Data)?;
         Ok(Link::new(direct, self.way(address), self.relays.clone(), self.clone()))
     }
 
@@ -192,7 +215,7 @@ impl Channels {
 
     /// Returns a client of a data node's fragment service, over a [`Link`].
     pub fn fragments(&self, address: &str) -> Result<FragmentsClient<Link>, RpcError> {
-        Ok(sized!(FragmentsClient::new(self.link(address)?)))
+        Ok(sized!(FragmentsClient::new(self.link_for(TrafficClass::Rows, address)?)))
     }
 }
 

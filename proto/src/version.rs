@@ -25,8 +25,10 @@ impl ClusterVersion {
     pub const UNVERSIONED: Self = Self(0);
     /// The catalog and the directories record the version, and access nodes compare their catalogs.
     pub const COMPARED_CATALOGS: Self = Self(1);
+    /// Reservations follow a chunk that moves, and new constraints have a trial. `docs/storage-format.md` lists the commands.
+    pub const CONCURRENT_CLIENTS: Self = Self(2);
     /// The newest version that this program supports.
-    pub const CURRENT: Self = Self::COMPARED_CATALOGS;
+    pub const CURRENT: Self = Self::CONCURRENT_CLIENTS;
 
     /// Returns the version after this one.
     #[must_use]

@@ -57,6 +57,7 @@ use crate::{
     system_catalog::search_path::SearchPath,
     write::{
         commit_guard::CommitGuard,
+        lock_timeout::LockTimeout,
         writer::{Committed, Writer},
     },
 };
@@ -113,6 +114,8 @@ pub struct Session {
     notices: Vec<Notice>,
     /// The statement that is prepared or runs.
     current: CurrentStatement,
+    /// Its limit for waits on other transactions.
+    pub(crate) lock_timeout: LockTimeout,
     /// True while a statement runs. If it is still set between statements, the statement's future was dropped.
     running: bool,
     /// True while a COPY holds the block's writer; the block cannot continue without it.
@@ -141,6 +144,7 @@ impl Session {
             taken_values: Arc::default(),
             notices: Vec::new(),
             current: CurrentStatement::default(),
+            lock_timeout: LockTimeout::default(),
             running: false,
             copying: false,
             last_index: 0,
@@ -204,6 +208,7 @@ impl Session {
     /// Notes that a statement begins.
     pub(crate) fn begin_statement(&mut self) -> Instant {
         self.running = true;
+        self.lock_timeout = LockTimeout::from_millis(self.settings.millis("lock_timeout"));
         self.current = CurrentStatement::default();
         Instant::now()
     }
@@ -326,13 +331,24 @@ impl Session {
             Some("session") => catalog.applied(self.last_index, deadline).await?,
             _ => catalog.barrier(deadline).await?,
         };
-        Ok(self.snapshot_of(image))
+        self.snapshot_with_own_rows(image).await
     }
 
     /// Returns the newest snapshot, which statements that change rows need at every setting of
     /// `hypertide.read_consistency`.
     pub(crate) async fn fresh_snapshot(&mut self) -> Result<Snapshot, Error> {
         let image = self.engine.catalog.barrier(self.commit_deadline()).await?;
+        self.snapshot_with_own_rows(image).await
+    }
+
+    /// Returns the snapshot of `image`, or a later one after the rows of the open transaction have followed their chunks.
+    async fn snapshot_with_own_rows(&mut self, mut image: Arc<Image>) -> Result<Snapshot, Error> {
+        if let Some(writer) = self.block.writer_mut()
+            && !writer.is_readable_in(&image)
+        {
+            let deadline = Instant::now() + self.engine.config.commit_deadline;
+            image = Box::pin(writer.follow_chunks(deadline)).await?;
+        }
         Ok(self.snapshot_of(image))
     }
 
@@ -469,7 +485,10 @@ impl Session {
     /// Returns the writer for a statement that begins now: the block's writer, or a new one.
     pub(crate) fn take_writer(&mut self) -> Result<Writer, Error> {
         self.check_writable("a write")?;
-        Ok(self.block.take_writer().unwrap_or_else(|| Writer::new(&self.engine.write_context())))
+        let mut writer =
+            self.block.take_writer().unwrap_or_else(|| Writer::new(&self.engine.write_context()));
+        writer.lock_timeout = self.lock_timeout.clone();
+        Ok(writer)
     }
 
     /// Ends the writes of a statement: commits them, or returns the writer to the block. Returns the row count to

@@ -43,6 +43,7 @@ pub(crate) mod commit_guard;
 pub(crate) mod deliver;
 mod dictionary;
 pub(crate) mod edge_cache;
+pub(crate) mod lock_timeout;
 pub(crate) mod row_checks;
 pub(crate) mod split_by_chunk;
 pub(crate) mod staged_catalog;

@@ -41,18 +41,20 @@ use crate::{
     ChunkSpec, OwnParts, Tombstone,
     compact::SEGMENTS_MAX,
     store::memory::Charge,
-    tables::{CommitRow, Compressed, PartKey, Point},
+    tables::{CommitRow, Compressed, PartKey, Point, RecentReservations},
     tombstone::{Delete, DeleteLog},
 };
 
 mod own_deletes;
+mod own_view;
 mod removed;
 mod replica_map;
 mod reports;
 mod reserved;
 mod settled;
 
-pub(crate) use own_deletes::{OwnDeletes, without_own};
+pub(crate) use own_deletes::OwnDeletes;
+use own_view::OwnViews;
 pub(crate) use removed::Presence;
 use removed::Removed;
 use replica_map::ReplicaMap;
@@ -99,6 +101,7 @@ struct Pending {
     since: Instant,
     /// Number of a chunk's parts when the deletes among them were applied to the others (`chunk/own_deletes.rs`).
     own_applied: BTreeMap<ChunkId, usize>,
+    own_views: OwnViews,
 }
 
 /// A committed transaction's rows in one chunk.
@@ -147,7 +150,7 @@ struct Replica {
     /// run.
     deleted_at: BTreeMap<Csn, Option<Instant>>,
     /// Reservations of the commits after `known`. Those of `known` and earlier commits are no longer held in detail.
-    reserved: BTreeMap<Csn, Vec<Tombstone>>,
+    reserved: BTreeMap<Csn, Option<Vec<u64>>>,
     reserved_places: usize,
     known: Csn,
     /// The reason why the whole replica is unusable.
@@ -230,6 +233,7 @@ pub(crate) struct Arrival {
     pub(crate) whole: bool,
     /// Transactions whose commits were copied.
     pub(crate) txns: BTreeSet<TxnId>,
+    pub(crate) reservations: Option<RecentReservations>,
     pub(crate) at: Instant,
 }
 
@@ -246,6 +250,8 @@ pub(crate) struct View {
     pub(crate) held: Csn,
     /// True if some of the requested pending rows are not here.
     pub(crate) lacks_own: bool,
+    /// The pending rows as earlier scans of their transaction saw them.
+    pub(crate) own_views: Option<OwnViews>,
 }
 
 /// All replicas of a data node.
@@ -304,6 +310,7 @@ impl Replicas {
             parts: BTreeMap::new(),
             since: now,
             own_applied: BTreeMap::new(),
+            own_views: OwnViews::default(),
         });
         pending.parts.insert((key.chunk, key.number), rows);
     }
@@ -510,7 +517,7 @@ impl Replicas {
 
     /// Adopts commits copied from another replica and drops them from memory. Later commits continue from there.
     pub(crate) fn arrived(&mut self, chunk: ChunkId, arrival: Arrival) -> Released {
-        let Arrival { spec, stored, whole, txns, at } = arrival;
+        let Arrival { spec, stored, whole, txns, reservations, at } = arrival;
         let replica = self.chunks.get_or_create(chunk);
         let before = replica.stored.flushed.csn;
         assert!(before <= stored.flushed.csn, "what is in a file is not taken back");
@@ -519,7 +526,10 @@ impl Replicas {
             // The real age of these deletes is unknown, so their rows are kept as if the deletes had arrived now.
             replica.deleted_at.insert(stored.deleted, Some(at));
         }
-        replica.forget_reserved(stored.deleted);
+        match reservations {
+            Some(reservations) => replica.inherit_reserved(reservations, stored.flushed.csn),
+            None => replica.forget_reserved(stored.deleted),
+        }
         replica.stored = stored;
         replica.applied = stored.flushed;
         if whole {
@@ -605,15 +615,18 @@ impl Replicas {
         let committed =
             committed.flat_map(|(csn, commit)| commit.parts.iter().map(move |rows| (*csn, rows)));
         let known = own.map_or(0, |own| own.known());
-        let own = own.and_then(|own| Some((own.parts, self.pending.get(&own.txn)?))).into_iter();
-        let own = own.flat_map(|(parts, pending)| pending.parts.range((chunk, 0)..(chunk, parts)));
+        let own = own.and_then(|own| Some((own.parts, self.pending.get(&own.txn)?)));
+        let own_views = own.map(|(_, pending)| pending.own_views.clone());
+        let own = own
+            .into_iter()
+            .flat_map(|(parts, pending)| pending.parts.range((chunk, 0)..(chunk, parts)));
         let own: Vec<_> = own.map(|(_, rows)| (Csn(u64::MAX), rows)).collect();
         let lacks_own = own.len() < known;
         let all = committed.chain(own);
         let all: Vec<(Csn, Arc<Rows>)> = all.map(|(csn, rows)| (csn, Arc::clone(rows))).collect();
         let deletes = Arc::clone(&replica.deletes);
         let (stored, presence, held) = (replica.stored, replica.presence(), replica.held());
-        View { recent: all, deletes, stored, presence, held, lacks_own }
+        View { recent: all, deletes, stored, presence, held, lacks_own, own_views }
     }
 
     /// Marks a chunk as damaged; the first reason is kept.
@@ -937,6 +950,7 @@ mod tests {
                 stored,
                 whole: true,
                 txns: BTreeSet::new(),
+                reservations: None,
                 at: Instant::now(),
             }
         };

@@ -32,7 +32,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     ChunkSummary, CompressionSpec, Error, Scan, ScanRequest,
-    chunk::{Decided, OwnDeletes, Presence, Replicas, Rows, StoreVersion, View, without_own},
+    chunk::{Decided, OwnDeletes, Presence, Replicas, Rows, StoreVersion, View},
     compact::{self, Goal, REWRITE_PATIENCE},
     journal::{Change, Journal},
     scan::{Recent, Source},
@@ -732,14 +732,17 @@ impl Inner {
 /// Returns the rows in memory that a scan sees, and all deletes that it sees: committed ones, and those of its own
 /// transaction. `stored` are the deletes of the chunk's file.
 fn visible(view: View, stored: Option<Arc<DeleteLog>>, snapshot: Csn) -> Result<Recent, Error> {
-    let View { mut recent, deletes, .. } = view;
+    let View { mut recent, deletes, own_views, .. } = view;
     let own = recent.split_off(recent.partition_point(|(csn, _)| *csn < Csn(u64::MAX)));
     let own: Vec<Arc<Rows>> = own.into_iter().map(|(_, rows)| rows).collect();
     let committed = recent.iter();
     deletes.add_missing(committed.filter_map(|(csn, rows)| Some((*csn, rows.tombstone.as_ref()?))));
-    let pending = DeleteLog::pending(own.iter().filter_map(|rows| rows.tombstone.as_ref()))?;
-    let logs = stored.into_iter().chain([deletes, Arc::new(pending)]);
-    recent.extend(without_own(own)?.into_iter().map(|rows| (Csn(u64::MAX), rows)));
+    let mut logs: Vec<_> = stored.into_iter().chain([deletes]).collect();
+    if let Some(views) = own_views {
+        let own = views.view_of(&own)?;
+        logs.push(own.deletes);
+        recent.extend(own.rows.into_iter().map(|rows| (Csn(u64::MAX), rows)));
+    }
     Ok((recent, Deletes::at(snapshot, logs)))
 }
 

@@ -179,6 +179,18 @@ pub(crate) struct Heritage {
     pub(crate) deletes: DeleteRun,
     /// Compression settings, and the number of leading segments that they apply to.
     pub(crate) compression: Option<(CompressionSpec, u64)>,
+    /// Without them, the copy refuses every tombstone whose snapshot is older than `deleted`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) reservations: Option<RecentReservations>,
+}
+
+/// The places that the last commits of a chunk reserved. They are sent with a copy, and never stored.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct RecentReservations {
+    /// The last commit whose places are not listed.
+    pub(crate) after: Csn,
+    /// Each commit with its sorted places; `None` for the whole chunk.
+    pub(crate) commits: Vec<(Csn, Option<Vec<u64>>)>,
 }
 
 /// A position in the sequence of a chunk's commits.

@@ -25,7 +25,7 @@
 use std::sync::Arc;
 
 use arrow::{
-    array::{Array, ArrayRef, RecordBatch, new_null_array},
+    array::{Array, ArrayRef, new_null_array},
     buffer::BooleanBuffer,
     compute::cast,
     datatypes::{DataType, Field, FieldRef, Metadata},
@@ -209,13 +209,6 @@ impl Tombstone {
         }
         Ok(passed)
     }
-
-    /// Returns the rows that remain of earlier parts of its own transaction.
-    pub(crate) fn leave_own(&self, batches: Vec<RecordBatch>) -> Result<Vec<RecordBatch>, Error> {
-        // The snapshot does not matter: a transaction always sees its own rows.
-        let log = DeleteLog::pending([self])?;
-        Deletes::at(Csn(0), [Arc::new(log)]).leave(batches, Csn(0))
-    }
 }
 
 /// Returns the values of a column; `None` if the rows lack it.
@@ -274,7 +267,7 @@ fn fits(test: &Test, data_type: &DataType) -> bool {
 #[cfg(test)]
 mod tests {
     use arrow::{
-        array::{Float64Array, Int64Array, StringArray},
+        array::{Float64Array, Int64Array, RecordBatch, StringArray},
         datatypes::{Field, Schema},
     };
     use hypertide_proto::predicate::Term;
@@ -304,7 +297,8 @@ mod tests {
     fn kept_rows(terms: Vec<(&str, Test)>, csns: [u64; 3]) -> [bool; 3] {
         let batch = batch();
         let column = |name: &str| Ok(batch.column_by_name(name).map(Arc::clone));
-        let log = DeleteLog::pending([&tombstone(terms)]).expect("it is one");
+        let log = DeleteLog::default();
+        log.add_pending(&tombstone(terms)).expect("it is one");
         let deletes = Deletes::at(Csn(0), [Arc::new(log)]);
         let kept = deletes.kept(&csns, None, column).expect("kinds agree");
         let kept: Option<Vec<bool>> = kept.map(|kept| kept.values().iter().collect());

@@ -1,5 +1,7 @@
 //! Sessions that meet another session, a cancel, a paused reader or a paused node.
 
+mod moving_chunks;
+
 use futures::{SinkExt as _, StreamExt as _};
 use tokio_postgres::Client;
 
@@ -196,4 +198,50 @@ async fn a_copy_of_wide_rows_passes_them_on_before_its_end() {
     }
     cluster.wait_for("the rows have a chunk", |status| status["chunks"]["total"] == 1);
     assert_eq!(sink.as_mut().finish().await.expect("it commits"), 500);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn drop_chunks_beside_a_transaction_hides_and_loses_no_row() {
+    let cluster = Cluster::start(1, 1);
+    let block = cluster.connect("a1").await;
+    let other = cluster.connect("a1").await;
+    run(&other, "CREATE TABLE t (time bigint NOT NULL); CREATE TABLE archive (time bigint)").await;
+    run(&other, "SELECT create_hypertable('t', 'time', chunk_time_interval => 10)").await;
+    let drop_old = "SELECT drop_chunks('t', older_than => 20)";
+    for removal in [drop_old, "TRUNCATE t"] {
+        run(&block, "BEGIN; INSERT INTO t VALUES (1), (11)").await;
+        run(&other, removal).await;
+        assert_eq!(count(&block, "t").await, 2, "{removal}");
+        run(&block, "DELETE FROM t WHERE time = 1; COMMIT").await;
+        assert_eq!(count(&other, "t").await, 1, "{removal}");
+    }
+    // Only a row in a chunk that the block drops is in its way.
+    for (time, expected) in [(12, "40001"), (25, SUCCESS)] {
+        run(&block, "BEGIN; INSERT INTO archive SELECT * FROM t WHERE time < 20").await;
+        run(&other, &format!("INSERT INTO t VALUES ({time})")).await;
+        assert_eq!(sqlstate(&block, &format!("{drop_old}; COMMIT")).await, expected);
+        run(&block, "ROLLBACK").await;
+    }
+    assert_eq!((count(&other, "archive").await, count(&other, "t").await), (2, 1));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn lock_timeout_ends_the_wait_for_a_reserved_row() {
+    let cluster = Cluster::start(1, 1);
+    let holder = cluster.connect("a1").await;
+    let other = cluster.connect("a1").await;
+    run(&other, "CREATE TABLE k (id int PRIMARY KEY, v int); INSERT INTO k VALUES (1, 0)").await;
+    run(&holder, "BEGIN; UPDATE k SET v = 1 WHERE id = 1; INSERT INTO k VALUES (2, 0)").await;
+    for (limit, sql) in [
+        (50, "UPDATE k SET v = 2 WHERE id = 1"),
+        (50, "INSERT INTO k VALUES (3, 0); DELETE FROM k"),
+        // Longer than one attempt waits.
+        (1500, "INSERT INTO k VALUES (2, 2)"),
+    ] {
+        run(&other, &format!("SET lock_timeout = {limit}")).await;
+        assert_eq!(sqlstate(&other, sql).await, "55P03", "{sql}");
+    }
+    run(&holder, "COMMIT").await;
+    run(&other, "UPDATE k SET v = v + 1").await;
+    assert_eq!(count(&other, "k WHERE id + v = 3").await, 2);
 }

@@ -53,6 +53,7 @@ pub use relations::{
     SequenceOptions, SequencePosition, View, ViewColumn, ViewQuery, ViewSource,
     alter::TableChange,
     compression::{Asked, Compressed, Compression, OrderBy},
+    constraint_trial::ConstraintTrial,
     dimension::{Dimension, Rule},
     hypertable::{DEFAULT_CHUNK_SCHEMA, Hypertable, default_min_in_sync},
     job::{Job, Policy, Schedule, Span},

@@ -8,6 +8,7 @@
 
 pub(super) mod alter;
 pub(super) mod compression;
+pub(super) mod constraint_trial;
 mod dependency;
 pub(super) mod dimension;
 pub(super) mod hypertable;

@@ -153,6 +153,7 @@ fn each_bug_of_keys_and_write_ids_is_found() {
     let keyed = Setting { classes: [Class::Keyed; 2], ..appends(0, 0, 0) };
     assert_found(Bug::NoReservation, keyed, "I5");
     assert_found(Bug::EpochsNotCompared, Setting { limits: limits(3, 0, 0), ..keyed }, "I5");
+    assert_found(Bug::RenewalUnchecked, Setting { limits: limits(3, 0, 0), ..keyed }, "I5");
     let mixed = Setting { classes: [Class::Upsert, Class::Keyed], ..appends(0, 0, 0) };
     assert_found(Bug::UpsertsIgnoreReservations, mixed, "I5");
     assert_found(Bug::WriteForgotten, Setting { one_write: true, ..appends(0, 0, 0) }, "I6");

@@ -11,14 +11,14 @@ use hypertide_storage::OwnParts;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OwnRows {
     txn: TxnId,
-    /// Number of visible parts in each chunk; `None` if all are visible, also those that are still being written.
-    parts: Option<Arc<BTreeMap<ChunkId, u32>>>,
+    /// Number of visible parts in each chunk.
+    parts: Arc<BTreeMap<ChunkId, u32>>,
 }
 
 impl OwnRows {
     /// Creates the view of a transaction that has written this number of parts to each chunk.
     pub(crate) fn new(txn: TxnId, parts: impl IntoIterator<Item = (ChunkId, u32)>) -> Self {
-        Self { txn, parts: Some(Arc::new(parts.into_iter().collect())) }
+        Self { txn, parts: Arc::new(parts.into_iter().collect()) }
     }
 
     /// Returns the transaction.
@@ -26,15 +26,9 @@ impl OwnRows {
         self.txn
     }
 
-    /// Returns the view that also shows what the statement itself writes, for checks of unique keys.
-    pub(crate) fn with_later(self) -> Self {
-        Self { parts: None, ..self }
-    }
-
     /// Returns the visible parts of a chunk.
     pub(crate) fn of_chunk(&self, chunk: ChunkId) -> OwnParts {
-        let Some(parts) = &self.parts else { return OwnParts::all(self.txn) };
-        OwnParts { txn: self.txn, parts: parts.get(&chunk).copied().unwrap_or(0) }
+        OwnParts { txn: self.txn, parts: self.parts.get(&chunk).copied().unwrap_or(0) }
     }
 }
 
@@ -75,7 +69,8 @@ mod tests {
         cluster.run(&mut session, "INSERT INTO h VALUES ('2024-01-01'), ('2024-03-01')");
         assert_eq!(rows(&cluster, &frame), 1);
         let mut written = frame.clone();
-        written.ctx = frame.ctx.with_written_rows();
+        let own = session.block.writer().unwrap().written();
+        written.ctx = frame.ctx.with_written_rows(own, session.engine.catalog.image());
         assert_eq!(rows(&cluster, &written), 3, "a check of unique keys sees them all");
         cluster.run(&mut session, "DELETE FROM h WHERE time = '2024-01-01'");
         assert_eq!(rows(&cluster, &frame), 1, "a later delete does not count either");

@@ -38,6 +38,7 @@ use datafusion::{
     physical_planner::{DefaultPhysicalPlanner, PhysicalPlanner as _},
     prelude::SessionConfig,
 };
+use hypertide_meta::Image;
 use hypertide_sql::{
     functions::aggregate::{aggregate_functions, window_functions},
     lower::{self, only_projects},
@@ -132,10 +133,10 @@ impl QueryContext {
 
     /// Returns the context in which a statement that writes looks for rows with the keys of new ones. Unlike its queries,
     /// this must find what the statement has written so far, also in chunks that were created for it.
-    pub(crate) fn with_written_rows(&self) -> Self {
+    pub(crate) fn with_written_rows(&self, own: OwnRows, image: Arc<Image>) -> Self {
         let mut statement = self.statement().clone();
-        statement.snapshot.own = statement.snapshot.own.take().map(OwnRows::with_later);
-        statement.snapshot.image = statement.catalog.image();
+        statement.snapshot.own = Some(own);
+        statement.snapshot.image = image;
         Self::new(&self.setup, statement)
     }
 

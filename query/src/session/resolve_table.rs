@@ -53,7 +53,12 @@ pub(crate) fn find(
 pub(crate) fn find_writable(frame: &Frame, name: &ObjectName) -> Result<Arc<Table>, Error> {
     let table = find(&frame.snapshot.image, name, &frame.path)?;
     frame.rights.check(Right::Write, Object::Table(&table))?;
-    Ok(table)
+    Ok(for_writers(table))
+}
+
+/// Returns a table with all constraints that new rows must satisfy.
+pub(crate) fn for_writers(table: Arc<Table>) -> Arc<Table> {
+    Arc::new(Arc::unwrap_or_clone(table).for_writers())
 }
 
 /// Finds a table by its schema and name.

@@ -233,6 +233,10 @@ impl TransactionBlock {
         self.writer.as_ref()
     }
 
+    pub(crate) fn writer_mut(&mut self) -> Option<&mut Writer> {
+        self.writer.as_mut()
+    }
+
     pub(crate) fn take_writer(&mut self) -> Option<Writer> {
         self.writer.take()
     }

@@ -43,7 +43,11 @@ use crate::{
     Error, Prepared, Reply, Session, TransactionStatus,
     access::{Object, Right},
     planner::query_plan::QueryPlan,
-    session::{Frame, plan_query, resolve_table::find_named, write_id::IdentifiedWrites},
+    session::{
+        Frame, plan_query,
+        resolve_table::{find_named, for_writers},
+        write_id::IdentifiedWrites,
+    },
     system_catalog::search_path::SearchPath,
     write::writer::Writer,
 };
@@ -119,7 +123,7 @@ pub(crate) async fn run(
         // The table does not exist, or no other transaction can be in the way.
         return Box::pin(once(session, ast, prepared, &values, identified)).await;
     };
-    let mut attempts = Attempts::begin(session, table.id).await;
+    let mut attempts = Attempts::begin(session, table.id).await?;
     let is_transaction = identified.is_none() && session.status() == TransactionStatus::Idle;
     if is_transaction
         && in_group::may_join(ast, &table)
@@ -130,7 +134,7 @@ pub(crate) async fn run(
     loop {
         match Box::pin(once(session, ast, prepared, &values, identified.clone())).await {
             Err(error) => {
-                if !Box::pin(attempts.again(session, &error)).await {
+                if !Box::pin(attempts.again(session, &error)).await? {
                     return Err(error);
                 }
             }
@@ -165,7 +169,7 @@ fn changed_table(ast: &Ast, image: &Image, path: &SearchPath) -> Option<Arc<Tabl
         _ => None,
     }?;
     let (schema, name) = table_name(&name).ok()?;
-    find_named(image, schema.as_deref(), &name, path).ok()
+    find_named(image, schema.as_deref(), &name, path).map(for_writers).ok()
 }
 
 /// Runs the statement at a new snapshot.
@@ -177,9 +181,9 @@ async fn once(
     mut identified: Option<IdentifiedWrites>,
 ) -> Result<Reply, Error> {
     let command = prepared.statement.properties().tag;
-    let mut writer = session.take_writer()?;
     let deadline = session.deadline();
     let mut snapshot = session.fresh_snapshot().await?;
+    let mut writer = session.take_writer()?;
     snapshot.own = Some(writer.written());
     let frame = session.frame_of(snapshot)?;
     let parameters = frame.declared_parameters();
@@ -246,7 +250,7 @@ fn check_rights(frame: &Frame, change: &BoundChange) -> Result<(), Error> {
 
 fn table_of(frame: &Frame, change: &BoundChange) -> Result<Arc<Table>, Error> {
     let (schema, name) = (&change.table.schema, &change.table.name);
-    find_named(&frame.snapshot.image, Some(schema), name, &frame.path)
+    find_named(&frame.snapshot.image, Some(schema), name, &frame.path).map(for_writers)
 }
 
 /// A bound statement while it runs.

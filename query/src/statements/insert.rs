@@ -139,10 +139,12 @@ fn policy_of(table: &Table, conflict: Option<&Conflict>) -> Result<Option<Policy
     let Some(Conflict { arbiter, update }) = conflict else {
         return Ok((!keys.is_empty()).then_some(Policy::Refuse));
     };
+    // DO UPDATE replaces all rows with the key, so it must be unique already.
+    let mut checked = keys.iter().take_while(|key| !table.is_on_trial(key));
     let key = match arbiter {
         Arbiter::Any => return Ok(Some(Policy::Skip((0..keys.len()).collect()))),
         Arbiter::Columns(positions) => {
-            let mut all = keys.iter().map(|key| table.columns.key_positions(key));
+            let mut all = checked.map(|key| table.columns.key_positions(key));
             let found = all.position(|key| key.into_iter().collect::<BTreeSet<_>>() == *positions);
             found.ok_or_else(|| {
                 let message = "there is no unique or exclusion constraint matching the ON CONFLICT specification";
@@ -150,7 +152,7 @@ fn policy_of(table: &Table, conflict: Option<&Conflict>) -> Result<Option<Policy
             })?
         }
         Arbiter::Constraint(name) => {
-            let found = keys.iter().position(|key| key.name == *name);
+            let found = checked.position(|key| key.name == *name);
             found.ok_or_else(|| {
                 let table = &table.name;
                 let message =

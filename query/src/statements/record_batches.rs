@@ -24,7 +24,10 @@ use super::{
 use crate::{
     Error, Session,
     access::{Object, Right},
-    session::{Frame, resolve_table::find_named},
+    session::{
+        Frame,
+        resolve_table::{find_named, for_writers},
+    },
     write::{stored_rows::stored_rows, writer::Writer},
 };
 
@@ -47,7 +50,7 @@ pub(crate) async fn ingest(
     let frame = session.frame_of(snapshot)?;
     let path = &session.search_path();
     let schema = Some(schema).filter(|schema| !schema.is_empty());
-    let table = find_named(&frame.snapshot.image, schema, table, path)?;
+    let table = for_writers(find_named(&frame.snapshot.image, schema, table, path)?);
     frame.rights.check(Right::Write, Object::Table(&table))?;
     let (mut count, mut content) = (0, Xxh3::new());
     let catalog = &frame.snapshot.image.catalog;

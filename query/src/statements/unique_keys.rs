@@ -9,6 +9,8 @@
 //! A box may have several chunks, called generations. All of them are searched, but only the last one takes new rows.
 //! If a generation is missing in the snapshot, its rows may be missing, too: the statement then runs again.
 
+mod key_search;
+
 use std::{
     collections::{HashMap, HashSet},
     sync::Arc,
@@ -22,16 +24,14 @@ use arrow::{
     row::{RowConverter, SortField},
 };
 use datafusion::{
-    common::{Column as Named, ScalarValue, TableReference},
+    common::ScalarValue,
     execution::memory_pool::{MemoryConsumer, MemoryPool, MemoryReservation},
-    logical_expr::{Expr as Logical, LogicalPlanBuilder, lit},
 };
-use futures::TryStreamExt as _;
 use hypertide_meta::catalog::{Chunk, Table};
 use hypertide_proto::{ids::Generation, schema::Key};
 use hypertide_sql::{
     binder::statement::ConflictUpdate,
-    functions::call::{KernelCalls, TypedExpr, comparison_keys, key_kernel},
+    functions::call::comparison_keys,
     pg_types::{
         pg_type::PgType,
         text_output::{TextStyle, write_text},
@@ -48,18 +48,14 @@ use super::{
 };
 use crate::{
     Error,
-    planner::{query_task, stored_table::StoredTable},
     session::{
         Frame,
         plan_query::{self, in_column_type},
     },
     write::{deliver::contended, row_checks::check_rows, writer::Writer},
 };
+use key_search::existing;
 
-/// Maximum number of distinct values of a key column that a search lists; beyond it the search uses a range.
-const VALUES_MAX: usize = 64;
-/// Maximum number of existing rows that one batch may conflict with.
-const EXISTING_ROWS_MAX: usize = 2_000_000;
 /// Memory of a key in a set, apart from its length.
 const KEY_BYTES: usize = 64;
 
@@ -146,9 +142,7 @@ impl Keyed<'_> {
     ) -> Result<RecordBatch, Error> {
         let rows = plain(self.table, &rows)?;
         check_rows(self.table, &rows)?;
-        // The search for existing rows must also find what this transaction wrote before.
-        writer.flush(deadline).await?;
-        let old = existing(self.frame, self.table, &rows).await?;
+        let old = existing(self.frame, self.table, writer, &rows).await?;
         let fates = self.fates(&rows, &old)?;
         let inserted = take_record_batch(&rows, &UInt32Array::from(fates.inserted.clone()))?;
         let UpdatedRows { gone, changed, excluded } =
@@ -159,7 +153,7 @@ impl Keyed<'_> {
             && changed.num_rows() > 0
         {
             let beside = (std::slice::from_ref(&gone), &inserted);
-            check_free(self.frame, self.table, beside, &changed).await?;
+            check_free(self.frame, self.table, writer, beside, &changed).await?;
         }
         let written = concat_batches(&rows.schema(), [&inserted, &changed])?;
         let written = match changed.num_rows() {
@@ -390,10 +384,11 @@ pub(crate) fn sets_key(table: &Table, assigned: &[usize]) -> bool {
 pub(crate) async fn check_free(
     frame: &Frame,
     table: &Table,
+    writer: &mut Writer,
     (gone, beside): (&[RecordBatch], &RecordBatch),
     rows: &RecordBatch,
 ) -> Result<(), Error> {
-    let there = existing(frame, table, rows).await?;
+    let there = existing(frame, table, writer, rows).await?;
     for key in &table.columns.keys {
         let mut taken: HashSet<Box<[u8]>> =
             values_of(table, key, &there)?.into_iter().flatten().collect();
@@ -488,108 +483,4 @@ fn values_of(table: &Table, key: &Key, rows: &RecordBatch) -> Result<Values, Err
         (!null).then(|| Box::from(row.as_ref()))
     };
     Ok(converted.iter().enumerate().map(value).collect())
-}
-
-/// Reads the existing rows that have a key in common with these rows.
-async fn existing(frame: &Frame, table: &Table, rows: &RecordBatch) -> Result<RecordBatch, Error> {
-    let schema = table.columns.to_arrow();
-    if rows.num_rows() == 0 {
-        return Ok(RecordBatch::new_empty(schema));
-    }
-    let mut filter: Option<Logical> = None;
-    let mut wanted = Vec::with_capacity(table.columns.keys.len());
-    for key in &table.columns.keys {
-        let found = values_of(table, key, rows)?.into_iter().flatten();
-        wanted.push(found.collect::<HashSet<Box<[u8]>>>());
-        let near = near(table, key, rows)?;
-        filter = Some(match filter {
-            Some(filter) => filter.or(near),
-            None => near,
-        });
-    }
-    let source = Arc::clone(&StoredTable::definition(table).source);
-    let scan = LogicalPlanBuilder::scan(TableReference::bare(table.name.as_str()), source, None)?;
-    let plan = scan.filter(filter.unwrap_or_else(|| lit(true)))?.build()?;
-    let mut stream = query_task::execute(&frame.ctx.with_written_rows(), plan).await?;
-    let (mut kept, mut count) = (Vec::new(), 0);
-    while let Some(batch) = stream.try_next().await? {
-        let batch = plain(table, &batch)?;
-        let mut alike = vec![false; batch.num_rows()];
-        for (key, wanted) in table.columns.keys.iter().zip(&wanted) {
-            let values = values_of(table, key, &batch)?;
-            for (alike, value) in alike.iter_mut().zip(values) {
-                *alike |= value.is_some_and(|value| wanted.contains(&value));
-            }
-        }
-        let positions = (0..).zip(alike).filter_map(|(at, alike)| alike.then_some(at));
-        let positions: Vec<u32> = positions.collect();
-        count += positions.len();
-        if count > EXISTING_ROWS_MAX {
-            let what = "rows of the statement conflict with too many existing rows";
-            return Err(Error::of("54000", what));
-        }
-        if !positions.is_empty() {
-            kept.push(take_record_batch(&batch, &UInt32Array::from(positions))?);
-        }
-    }
-    Ok(concat_batches(&schema, &kept)?)
-}
-
-/// Returns a column and values for it in a form in which they can be compared with each other.
-fn comparable(
-    column: Logical,
-    pg_type: PgType,
-    values: &ArrayRef,
-) -> Result<(Logical, ArrayRef), Error> {
-    if key_kernel(pg_type).is_none() {
-        return Ok((column, Arc::clone(values)));
-    }
-    // No key depends on the session.
-    let calls = KernelCalls { zone: lit(ScalarValue::Null), now: lit(ScalarValue::Null) };
-    let key = calls.comparable(TypedExpr { expr: column, pg_type })?;
-    Ok((key, comparison_keys(values, pg_type)?))
-}
-
-/// Returns a filter that all rows with one of these keys pass. Scans use it to skip chunks and segments.
-fn near(table: &Table, key: &Key, rows: &RecordBatch) -> Result<Logical, Error> {
-    let mut all = lit(true);
-    for position in table.columns.key_positions(key) {
-        let (Some(column), Some(array)) =
-            (table.columns.columns.get(position), rows.columns().get(position))
-        else {
-            continue;
-        };
-        let named = Logical::Column(Named::from_name(column.name.clone()));
-        let (value, array) = comparable(named, PgType::of_column(column.column_type), array)?;
-        let (mut values, mut least, mut greatest): (Vec<ScalarValue>, _, _) =
-            (Vec::new(), None::<ScalarValue>, None::<ScalarValue>);
-        let mut seen = HashSet::new();
-        for row in 0..array.len() {
-            let value = ScalarValue::try_from_array(&array, row)?;
-            if value.is_null() {
-                continue;
-            }
-            if least.as_ref().is_none_or(|least| value < *least) {
-                least = Some(value.clone());
-            }
-            if greatest.as_ref().is_none_or(|greatest| value > *greatest) {
-                greatest = Some(value.clone());
-            }
-            if seen.len() <= VALUES_MAX && seen.insert(value.clone()) {
-                values.push(value);
-            }
-        }
-        let float = array.data_type().is_floating();
-        let term = match (least, greatest) {
-            _ if float => continue,
-            (Some(_), Some(_)) if seen.len() <= VALUES_MAX => {
-                value.in_list(values.into_iter().map(lit).collect(), false)
-            }
-            (Some(least), Some(greatest)) => value.between(lit(least), lit(greatest)),
-            // All values are NULL, so that no row can conflict.
-            _ => lit(false),
-        };
-        all = all.and(term);
-    }
-    Ok(all)
 }

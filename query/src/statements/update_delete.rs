@@ -174,7 +174,7 @@ async fn replace(
         check_rows(table, &new)?;
         let none = RecordBatch::new_empty(new.schema());
         let gone = whole_rows(table.columns.columns.len(), &old.batches)?;
-        unique_keys::check_free(frame, table, (&gone, &none), &new).await?;
+        unique_keys::check_free(frame, table, writer, (&gone, &none), &new).await?;
         let rows = (&new, *deadline);
         tombstones.extend(unique_keys::free_places(frame, table, writer, rows).await?);
     }

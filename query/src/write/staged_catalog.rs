@@ -25,6 +25,7 @@ use hypertide_meta::{
 use hypertide_proto::{
     error::{Code, RpcError},
     ids::{ChunkId, ClusterId, TableId},
+    version::ClusterVersion,
     wire::meta::StatusReply,
 };
 
@@ -200,6 +201,12 @@ impl StagedCatalog {
         };
         for mut change in changes {
             change.expect_unwritten(ValueEffect::Discards, first_use);
+            // Older programs would test all chunks of the table.
+            if image.catalog.cluster_version() >= ClusterVersion::CONCURRENT_CLIENTS {
+                change.expect_unwritten(ValueEffect::DiscardsChunks, |table| {
+                    self.reads.first_use(table)
+                });
+            }
             change.append_to(&mut state.ddl.changes);
         }
         for table in command.altered_tables() {

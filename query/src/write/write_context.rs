@@ -52,7 +52,11 @@ impl WriteContext {
         let mut is_last = false;
         loop {
             match self.catalog.propose(command.clone(), deadline).await? {
-                (_, Ok(Outcome::Chunks(chunks))) => return Ok(chunks),
+                (index, Ok(Outcome::Chunks(chunks))) => {
+                    // The transaction reads its rows by the local catalog, and takes a chunk that it lacks for dropped.
+                    self.catalog.applied(index, deadline).await?;
+                    return Ok(chunks);
+                }
                 (_, Ok(_)) => return Err(Error::of("XX000", "the catalog returned no chunks")),
                 (index, Err(Reject::NoDataNodes(_))) if !is_last => {
                     self.catalog.applied(index, deadline).await?;

@@ -29,6 +29,7 @@ use super::{
     abort::abort,
     chunk_buffer::ChunkBuffer,
     deliver::{Delivery, contended, decide},
+    lock_timeout::LockTimeout,
     row_checks::check_rows,
     split_by_chunk::{Edges, Group, split},
     stored_rows::stored_rows,
@@ -40,6 +41,7 @@ use acks::Acked;
 mod acks;
 mod commit;
 mod ddl;
+mod read_back;
 mod replicate;
 mod reserve;
 
@@ -175,6 +177,8 @@ pub(crate) struct Writer {
     held_up: Option<Instant>,
     /// Longest time of that wait.
     reserved_patience: Duration,
+    /// Limit that the running statement has for such waits.
+    pub(crate) lock_timeout: LockTimeout,
     ended: bool,
 }
 
@@ -200,6 +204,7 @@ impl Writer {
             hopeless: false,
             held_up: None,
             reserved_patience: RESERVED_PATIENCE,
+            lock_timeout: LockTimeout::default(),
             ended: false,
         }
     }

@@ -12,11 +12,14 @@ use std::{collections::BTreeMap, sync::Arc};
 use arrow::array::RecordBatch;
 use hypertide_proto::{
     decision::{Decision, Fate},
-    ids::ChunkId,
+    ids::{ChunkId, Csn},
 };
 
 use super::{Replicas, Rows};
-use crate::{Error, Tombstone};
+use crate::{
+    Error, Tombstone,
+    tombstone::{DeleteLog, Deletes},
+};
 
 /// All parts of a transaction in one chunk, where a delete follows rows.
 #[derive(Debug)]
@@ -91,22 +94,27 @@ fn deletes_own(parts: &[Arc<Rows>]) -> bool {
 }
 
 /// Returns the parts of one transaction in order, without the rows that its own later deletes remove.
-pub(crate) fn without_own(mut parts: Vec<Arc<Rows>>) -> Result<Vec<Arc<Rows>>, Error> {
-    for at in 0..parts.len() {
-        let (before, rest) = parts.split_at_mut(at);
-        let taking = rest.first().and_then(|rows| rows.tombstone.as_ref());
-        let Some(taking) = taking.filter(|tombstone| tombstone.takes_rows()) else { continue };
-        for rows in before.iter_mut().filter(|rows| !rows.batches.is_empty()) {
-            let batches = taking.leave_own(rows.batches.clone())?;
+pub(super) fn without_own(mut parts: Vec<Arc<Rows>>) -> Result<Vec<Arc<Rows>>, Error> {
+    let log = Arc::new(DeleteLog::default());
+    let later = Deletes::at(Csn(0), [Arc::clone(&log)]);
+    let before_rows = parts.iter().take_while(|rows| rows.batches.is_empty()).count();
+    for rows in parts.iter_mut().skip(before_rows).rev() {
+        if let Some(tombstone) = &rows.tombstone {
+            log.add_pending(tombstone)?;
+        } else if !later.is_empty() {
+            // Every snapshot has commit 0, as a transaction always sees its own rows.
+            let batches = later.leave(rows.batches.clone(), Csn(0))?;
             if batches.iter().map(RecordBatch::num_rows).sum::<usize>() as u64 != rows.count() {
-                let Rows { key, epoch, hash, journal_bytes, ref charge, .. } = **rows;
-                // The remaining rows are a smaller copy. The memory of the original part stays charged for them.
-                let charge = Arc::clone(charge);
-                let tombstone = None;
-                let left = Rows { key, epoch, hash, batches, tombstone, journal_bytes, charge };
-                *rows = Arc::new(left);
+                *rows = rows.with_batches(batches);
             }
         }
     }
     Ok(parts)
+}
+
+impl Rows {
+    /// Returns the part with other rows, for which the memory of the original parts stays charged.
+    pub(super) fn with_batches(&self, batches: Vec<RecordBatch>) -> Arc<Self> {
+        Arc::new(Self { batches, tombstone: None, charge: Arc::clone(&self.charge), ..*self })
+    }
 }

@@ -2,6 +2,7 @@
 //!
 //! The reservations of recent commits are kept, so that a transaction whose snapshot lacks such a commit is refused if
 //! it touches the same places. Commits whose reservations are no longer kept are at or below [`Replica::known`].
+//! A copy of the chunk inherits them, so that a move refuses no transaction that its source would accept.
 
 use std::{
     sync::Arc,
@@ -11,7 +12,11 @@ use std::{
 use hypertide_proto::ids::{ChunkId, Csn};
 
 use super::{Commit, Replica, Replicas, Rows};
-use crate::{Tombstone, store::DELETES_COST_MAX, tables::PartKey};
+use crate::{
+    Tombstone,
+    store::DELETES_COST_MAX,
+    tables::{PartKey, RecentReservations},
+};
 
 /// Maximum number of commits of a chunk whose reservations are kept, and of reserved places in all of them.
 const RESERVED_MAX: usize = 1 << 15;
@@ -36,10 +41,9 @@ impl Replicas {
     pub(crate) fn contention(&self, key: PartKey, tombstone: &Tombstone) -> Option<Contention> {
         let replica = self.chunks.get(&key.chunk)?;
         let snapshot = tombstone.snapshot;
-        let later = replica.reserved.range(snapshot.next()..);
-        let mut later = later.flat_map(|(csn, all)| all.iter().map(move |other| (*csn, other)));
-        let crossed = later.find(|(_, other)| tombstone.meets(other.touched.as_deref()));
-        let crossed = crossed.map(|(csn, _)| csn);
+        let mut later = replica.reserved.range(snapshot.next()..);
+        let crossed = later.find(|(_, places)| tombstone.meets(places.as_deref()));
+        let crossed = crossed.map(|(csn, _)| *csn);
         if let Some(last) = crossed.or(Some(replica.known).filter(|known| *known > snapshot)) {
             let what = format!("commit {last} changed the same rows after snapshot {snapshot}");
             return Some(Contention::Committed(what));
@@ -55,6 +59,25 @@ impl Replicas {
             }
         }
         None
+    }
+
+    /// Returns true if the part is pending since an earlier epoch than that in which it was sent now. This replica may have
+    /// been outside the write set meanwhile, and have copied commits that it never compared with the part.
+    pub(crate) fn is_renewal(&self, rows: &Rows) -> bool {
+        let PartKey { txn, chunk, number } = rows.key;
+        let first = self.pending.get(&txn).and_then(|pending| pending.parts.get(&(chunk, number)));
+        first.is_some_and(|first| first.epoch < rows.epoch)
+    }
+
+    /// Returns the reservations for a copy that ends at commit `to`.
+    pub(crate) fn recent_reservations(
+        &self,
+        chunk: ChunkId,
+        to: Csn,
+    ) -> Option<RecentReservations> {
+        let replica = self.chunks.get(&chunk)?;
+        let commits = replica.reserved.range(..=to).map(|(csn, places)| (*csn, places.clone()));
+        Some(RecentReservations { after: replica.known.min(to), commits: commits.collect() })
     }
 
     /// Returns the cost of the deletes whose rows have not been purged yet.
@@ -122,11 +145,31 @@ impl Replica {
     /// Keeps the reservations of a commit, and drops the oldest ones beyond the limits.
     pub(super) fn reserve(&mut self, csn: Csn, parts: &[Arc<Rows>]) {
         let tombstones = parts.iter().filter_map(|rows| rows.tombstone.as_ref());
-        let reserving = |tombstone: &Tombstone| {
-            Tombstone::reserving(tombstone.snapshot, tombstone.touched.clone())
-        };
-        let reserved: Vec<Tombstone> = tombstones.map(reserving).collect();
-        if reserved.is_empty() || csn <= self.known {
+        if tombstones.clone().next().is_none() {
+            return;
+        }
+        let lists: Option<Vec<&[u64]>> = tombstones.map(|one| one.touched.as_deref()).collect();
+        let mut places = lists.map(|lists| lists.concat());
+        if let Some(places) = &mut places {
+            places.sort_unstable();
+        }
+        self.keep_reserved(csn, places);
+    }
+
+    /// Replaces the reservations of the commits up to `to` by those of the replica from which they were copied.
+    pub(super) fn inherit_reserved(&mut self, inherited: RecentReservations, to: Csn) {
+        if self.known > to {
+            return;
+        }
+        self.forget_reserved(to);
+        self.known = inherited.after;
+        for (csn, places) in inherited.commits {
+            self.keep_reserved(csn, places);
+        }
+    }
+
+    fn keep_reserved(&mut self, csn: Csn, reserved: Option<Vec<u64>>) {
+        if csn <= self.known {
             return;
         }
         self.reserved_places += places(&reserved);
@@ -144,13 +187,13 @@ impl Replica {
         self.known = self.known.max(csn);
         let later = self.reserved.split_off(&self.known.next());
         let gone = std::mem::replace(&mut self.reserved, later);
-        self.reserved_places -= gone.values().map(|all| places(all)).sum::<usize>();
+        self.reserved_places -= gone.values().map(places).sum::<usize>();
     }
 }
 
-/// Counts the places that tombstones reserve individually.
-fn places(all: &[Tombstone]) -> usize {
-    all.iter().map(|one| one.touched.as_ref().map_or(0, Vec::len)).sum()
+/// Counts the places that a commit reserved individually.
+fn places(reserved: &Option<Vec<u64>>) -> usize {
+    reserved.as_ref().map_or(0, Vec::len)
 }
 
 #[cfg(test)]

@@ -125,7 +125,13 @@ impl Inner {
                     }
                     fresh.push(part);
                 }
-                Admission::Known => {}
+                Admission::Known => {
+                    if let Some(tombstone) = &part.rows.tombstone
+                        && replicas.is_renewal(&part.rows)
+                    {
+                        check_reservation(&replicas, key, tombstone)?;
+                    }
+                }
                 Admission::Conflict => {
                     let PartKey { txn, chunk, number } = key;
                     return Err(Error::Conflict { txn, chunk, number });
@@ -147,15 +153,27 @@ impl Inner {
 /// Refuses a tombstone that conflicts with another transaction, or that exceeds the limit of unpurged deletes.
 fn check_delete(replicas: &Replicas, key: PartKey, tombstone: &Tombstone) -> Result<(), Error> {
     let chunk = key.chunk;
-    match replicas.contention(key, tombstone) {
-        Some(Contention::Committed(what)) => return Err(Error::Contended { chunk, what }),
-        Some(Contention::Pending(what)) => return Err(Error::Reserved { chunk, what }),
-        None if !tombstone.takes_rows() => return Ok(()),
-        None => {}
+    check_reservation(replicas, key, tombstone)?;
+    if !tombstone.takes_rows() {
+        return Ok(());
     }
     if replicas.deletes_cost(chunk) >= DELETES_COST_MAX {
         let what = format!("chunk {chunk} has too many deletes whose rows are not purged yet");
         return Err(Error::Overloaded(what));
     }
     Ok(())
+}
+
+/// Refuses a tombstone that conflicts with another transaction.
+fn check_reservation(
+    replicas: &Replicas,
+    key: PartKey,
+    tombstone: &Tombstone,
+) -> Result<(), Error> {
+    let chunk = key.chunk;
+    match replicas.contention(key, tombstone) {
+        Some(Contention::Committed(what)) => Err(Error::Contended { chunk, what }),
+        Some(Contention::Pending(what)) => Err(Error::Reserved { chunk, what }),
+        None => Ok(()),
+    }
 }

@@ -198,13 +198,9 @@ impl DeleteLog {
         Ok(log)
     }
 
-    /// Creates a log of deletes that are not committed yet. A reader of this log sees them at any snapshot.
-    pub(crate) fn pending<'a>(
-        tombstones: impl IntoIterator<Item = &'a Tombstone>,
-    ) -> Result<Self, Error> {
-        let log = Self::default();
-        tombstones.into_iter().try_for_each(|tombstone| log.write().add(Csn(0), tombstone))?;
-        Ok(log)
+    /// Adds a delete that is not committed yet. A reader of this log sees it at any snapshot.
+    pub(crate) fn add_pending(&self, tombstone: &Tombstone) -> Result<(), Error> {
+        self.write().add(Csn(0), tombstone)
     }
 
     /// Adds the deletes of committed parts, except for commits that the log already has. The deletes of a commit must be

@@ -56,6 +56,8 @@ pub enum ValueEffect {
     Keeps,
     /// Their table or column gets another name, so that a copy can take its place.
     Renames,
+    /// Those in the chunks that the command names are lost.
+    DiscardsChunks,
     /// They are lost.
     Discards,
 }
@@ -90,7 +92,9 @@ impl Command {
             },
             Self::ChangeRelation(change) => change.properties(),
             Self::DropChunks { table, chunks } => {
-                staged(UNVERSIONED).on_table(table, Uses).add_bytes(NUMBER_BYTES * chunks.len())
+                CommandProperties { values: ValueEffect::DiscardsChunks, ..staged(UNVERSIONED) }
+                    .on_table(table, Uses)
+                    .add_bytes(NUMBER_BYTES * chunks.len())
             }
             Self::SetCompression { table, .. } => staged(UNVERSIONED).on_table(table, UsesColumns),
             Self::AttachDataNode { table, .. }
@@ -238,6 +242,9 @@ impl TableChange {
             | Self::AddColumn { .. }
             | Self::SetDefault { .. }
             | Self::DropConstraint { .. } => (UNVERSIONED, Alters, Keeps),
+            Self::BeginTrial(_) | Self::EndTrial(_) => {
+                (ClusterVersion::CONCURRENT_CLIENTS, Alters, Keeps)
+            }
         };
         CommandProperties { effect, values, ..staged(since) }
     }

@@ -8,13 +8,13 @@
 use std::fmt;
 
 use hypertide_proto::{
-    ids::TableId,
+    ids::{TableId, TxnId},
     schema::{CheckConstraint, Column, Key},
 };
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::{
-    Catalog, Dimension, Outcome, Reject, Rule, Table,
+    Catalog, ConstraintTrial, Dimension, Outcome, Reject, Rule, Table,
     apply::Step,
     relations::table::{check_name, invalid_schema},
 };
@@ -81,6 +81,10 @@ pub enum TableChange {
         /// True to allow NULL.
         nullable: bool,
     },
+    /// Puts constraints on trial until the next change of the table.
+    BeginTrial(Box<ConstraintTrial>),
+    /// Refuses the changes unless the trial of this owner has lasted until now.
+    EndTrial(TxnId),
 }
 
 impl fmt::Display for TableChange {
@@ -100,6 +104,8 @@ impl fmt::Display for TableChange {
             Self::AddCheck { check } => write!(f, "add check {}", check.name),
             Self::DropConstraint { name, .. } => write!(f, "drop constraint {name}"),
             Self::SetNullable { column, nullable } => write!(f, "nullable {column} {nullable}"),
+            Self::BeginTrial(trial) => write!(f, "begin trial {}", trial.owner),
+            Self::EndTrial(owner) => write!(f, "end trial {owner}"),
         }
     }
 }
@@ -120,7 +126,7 @@ impl Catalog {
         if same {
             return Ok(Outcome::Table(Box::new(before.clone()), false));
         }
-        if table.is_stricter_than(before) {
+        if table.clone().for_writers().is_stricter_than(&before.clone().for_writers()) {
             // Rows that were checked against the earlier rules may violate the new ones.
             table.oldest = table.version;
         }
@@ -132,7 +138,7 @@ impl Catalog {
     /// Returns a table as it would be after changes, without a test of the objects that depend on it.
     pub fn altered_table(&self, id: TableId, changes: &[TableChange]) -> Result<Table, Reject> {
         let before = self.existing(id)?;
-        let mut table = Table { version: before.version + 1, ..before.clone() };
+        let mut table = Table { version: before.version + 1, trial: None, ..before.clone() };
         changes.iter().try_for_each(|change| self.change_table(&mut table, change))?;
         Ok(table)
     }
@@ -181,6 +187,17 @@ impl Catalog {
                 Err(Reject::UnknownKey(what))
             }
             TableChange::SetNullable { column, nullable } => table.set_nullable(column, *nullable),
+            TableChange::BeginTrial(trial) => {
+                if trial.version != self.existing(table.id)?.version || !self.live(trial.owner) {
+                    return Err(Reject::ChangedConcurrently(table.name.clone()));
+                }
+                table.trial = Some(trial.clone());
+                Ok(())
+            }
+            TableChange::EndTrial(owner) => match &self.existing(table.id)?.trial {
+                Some(trial) if trial.owner == *owner => Ok(()),
+                Some(_) | None => Err(Reject::ChangedConcurrently(table.name.clone())),
+            },
         }
     }
 }

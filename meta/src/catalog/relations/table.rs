@@ -8,7 +8,7 @@ use hypertide_proto::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::catalog::{Catalog, Hypertable, Outcome, Reject, apply::Step};
+use crate::catalog::{Catalog, ConstraintTrial, Hypertable, Outcome, Reject, apply::Step};
 
 /// Schema of tables that are created without one.
 pub const DEFAULT_SCHEMA: &str = "public";
@@ -37,6 +37,9 @@ pub struct Table {
     pub kind: TableKind,
     /// Time of creation: milliseconds since the Unix epoch, by the leader's clock.
     pub created_ms: u64,
+    /// Constraints that a running statement is about to add; see [`Table::for_writers`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub trial: Option<Box<ConstraintTrial>>,
 }
 
 /// The two kinds of tables.
@@ -115,6 +118,7 @@ impl Catalog {
             columns: new.columns.clone(),
             version: 1,
             oldest: 1,
+            trial: None,
             dropped: Vec::new(),
             kind: TableKind::Reference,
             created_ms: step.at_ms,

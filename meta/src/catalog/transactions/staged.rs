@@ -383,7 +383,10 @@ impl Catalog {
 
     /// Repeats one staged change.
     fn repeat(&mut self, change: &StagedChange, step: &mut Step) -> Result<Outcome, Reject> {
-        change.expected.iter().try_for_each(|expected| self.check_expected(expected))?;
+        change
+            .expected
+            .iter()
+            .try_for_each(|expected| self.check_expected(expected, &change.action))?;
         self.with_ids(change.ids, |catalog| match &change.action {
             StagedAction::Run(command) if command.can_be_staged() => catalog.run(command, step),
             StagedAction::Run(command) => {
@@ -404,14 +407,27 @@ impl Catalog {
     }
 
     /// Refuses a change if a concurrent transaction has changed what it relies on.
-    fn check_expected(&self, expected: &Expected) -> Result<(), Reject> {
+    fn check_expected(&self, expected: &Expected, action: &StagedAction) -> Result<(), Reject> {
         let Expected { table, name, version, unwritten_since } = expected;
         let same = self.table(*table).is_some_and(|now| {
             version.is_none_or(|version| version == now.version)
-                && unwritten_since
-                    .is_none_or(|csn| self.chunks_of(*table).all(|chunk| chunk.last_csn <= csn))
+                && unwritten_since.is_none_or(|csn| self.last_commit(*table, action) <= Some(csn))
         });
         if same { Ok(()) } else { Err(Reject::ChangedConcurrently(name.clone())) }
+    }
+
+    /// Returns the last commit to the chunks of a table that an action concerns.
+    fn last_commit(&self, table: TableId, action: &StagedAction) -> Option<Csn> {
+        if let StagedAction::Run(command) = action
+            && let Command::DropChunks { chunks, .. } = command.as_ref()
+        {
+            return chunks
+                .iter()
+                .filter_map(|id| self.chunk(*id))
+                .map(|chunk| chunk.last_csn)
+                .max();
+        }
+        self.chunks_of(table).map(|chunk| chunk.last_csn).max()
     }
 
     /// Creates a chunk that a transaction has written to, with those of its replicas that have not failed.

@@ -67,6 +67,8 @@ pub(crate) enum Bug {
     NoReservation,
     /// Acknowledgements from different epochs are counted together.
     EpochsNotCompared,
+    /// A replica acknowledges a reservation that it holds from an earlier epoch without comparing it again.
+    RenewalUnchecked,
     /// An upsert is accepted although the key is reserved.
     UpsertsIgnoreReservations,
     /// A keyed row goes to a generation that its snapshot does not include, without checking the keys again.
@@ -426,6 +428,11 @@ impl World {
         }
         if class.reserves() && catalog.chunk(chunk).is_none_or(|at| at.epoch != txn.epoch) {
             return false;
+        }
+        if setting.has(Bug::RenewalUnchecked)
+            && self.disks[node].batches[at(chunk)] & bit(number) != 0
+        {
+            return true;
         }
         let there = |other: &usize| {
             *other != number && self.disks[node].batches[at(chunk)] & bit(*other) != 0

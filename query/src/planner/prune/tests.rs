@@ -51,6 +51,7 @@ fn table() -> Table {
         columns: TableSchema::of(columns),
         version: 1,
         oldest: 1,
+        trial: None,
         dropped: Vec::new(),
         kind: TableKind::Hypertable(Hypertable {
             attached_unasked: Vec::new(),

@@ -24,32 +24,38 @@ pub(crate) struct Attempts {
 
 impl Attempts {
     /// Prepares the first run. Queues up if other statements already wait for their turn to change the table.
-    pub(crate) async fn begin(session: &Session, table: TableId) -> Self {
+    pub(crate) async fn begin(session: &Session, table: TableId) -> Result<Self, Error> {
         let first = session.block.writer().is_none() && !session.repeats_reads();
         if first {
-            session.engine.write_queues.yield_to_retries(table).await;
+            session.lock_timeout.limit(session.engine.write_queues.yield_to_retries(table)).await?;
+            session.lock_timeout.end_wait();
         }
-        Self { table, first, retries: 0, turn: None }
+        Ok(Self { table, first, retries: 0, turn: None })
     }
 
     /// Returns true if the statement should run again after this error, and waits for its turn before that.
-    pub(crate) async fn again(&mut self, session: &mut Session, error: &Error) -> bool {
+    pub(crate) async fn again(
+        &mut self,
+        session: &mut Session,
+        error: &Error,
+    ) -> Result<bool, Error> {
         let lost = matches!(error.state.0, "40001" | "72000");
         if !lost || !self.first || self.retries == RETRIES {
-            return false;
+            return Ok(false);
         }
         // The next run must not see what the failed run wrote.
         drop(session.block.take_writer());
         self.retries += 1;
         if self.retries <= FREE_RETRIES {
-            return true;
+            return Ok(true);
         }
         if self.turn.is_none() {
-            self.turn = Some(session.engine.write_queues.wait(self.table).await);
+            let turn = session.engine.write_queues.wait(self.table);
+            self.turn = Some(session.lock_timeout.limit(turn).await?);
         }
         let random = uuid::Uuid::new_v4().as_u64_pair().0;
         let pause = random % (RETRY_PAUSE_MS << (self.retries - FREE_RETRIES));
         tokio::time::sleep(Duration::from_millis(pause)).await;
-        true
+        Ok(true)
     }
 }

@@ -170,12 +170,7 @@ pub(super) async fn change(
     let added = NewConstraints::of(table, &changes);
     check_key_types(&added.keys, &table.columns.columns)?;
     added.check_rows(session, table).await?;
-    session.propose(Command::AlterTable { table: table.id, changes }).await?;
-    // Rows may have been written between the check and the change. From now on the constraint prevents new violations,
-    // so a second check is final; if it fails, the change is undone.
-    let Err(error) = added.check_rows(session, table).await else { return Ok(()) };
-    session.propose(Command::AlterTable { table: table.id, changes: added.undo() }).await?;
-    Err(error)
+    added.apply(session, table, changes).await
 }
 
 /// Converts an operation to changes of the catalog.

@@ -87,6 +87,7 @@ async fn define(
         columns,
         version: 1,
         oldest: 1,
+        trial: None,
         dropped: Vec::new(),
         kind,
         created_ms: 0,

@@ -1,12 +1,16 @@
-//! Tests the existing rows of a table against the constraints that ALTER TABLE adds.
+//! Adds the constraints of ALTER TABLE to a table whose rows satisfy them.
 
 use arrow::array::RecordBatch;
-use hypertide_meta::catalog::{Table, TableChange};
-use hypertide_proto::schema::{CheckConstraint, Key};
+use hypertide_meta::catalog::{Command, ConstraintTrial, Table, TableChange};
+use hypertide_proto::{
+    ids::TxnId,
+    schema::{CheckConstraint, Key},
+    version::ClusterVersion,
+};
 use hypertide_sql::{parser, pg_types::text_output::write_text};
 
 use crate::{
-    Error, Session,
+    Error, Session, TransactionStatus,
     distributed::snapshot::Snapshot,
     session::{Frame, plan_query},
     system_catalog::{
@@ -59,8 +63,64 @@ impl NewConstraints {
         Ok(())
     }
 
+    /// Applies the changes that add the constraints. Rows may have been written since [`Self::check_rows`], so it runs again
+    /// once writers obey the constraints.
+    pub(super) async fn apply(
+        self,
+        session: &mut Session,
+        table: &Table,
+        changes: Vec<TableChange>,
+    ) -> Result<(), Error> {
+        let alter = |changes| Command::AlterTable { table: table.id, changes };
+        let Some((owner, trial)) = self.plan_trial(session, table, &changes)? else {
+            session.propose(alter(changes)).await?;
+            let Err(error) = self.check_rows(session, table).await else { return Ok(()) };
+            session.propose(alter(self.undo())).await?;
+            return Err(error);
+        };
+        let end = vec![TableChange::EndTrial(owner)];
+        let tried = async {
+            session.propose(alter(vec![TableChange::BeginTrial(Box::new(trial))])).await?;
+            self.check_rows(session, table).await?;
+            session.propose(alter([end.clone(), changes].concat())).await
+        };
+        let Err(error) = tried.await else { return Ok(()) };
+        match session.propose(alter(end)).await {
+            // 40001 says that the trial is gone already.
+            Err(lost) if lost.state.0 != "40001" => {
+                tracing::warn!(
+                    "writers of table {:?} may go on obeying constraints that were not added: {lost}",
+                    table.name
+                );
+            }
+            Ok(_) | Err(_) => {}
+        }
+        Err(error)
+    }
+
+    /// Returns the trial of the constraints and its owner. A transaction block needs none: its commit is refused after any
+    /// foreign write.
+    fn plan_trial(
+        &self,
+        session: &Session,
+        table: &Table,
+        changes: &[TableChange],
+    ) -> Result<Option<(TxnId, ConstraintTrial)>, Error> {
+        let catalog = &session.engine.catalog.image().catalog;
+        if (self.not_null.is_empty() && self.keys.is_empty() && self.checks.is_empty())
+            || session.block.status() != TransactionStatus::Idle
+            || catalog.cluster_version() < ClusterVersion::CONCURRENT_CLIENTS
+        {
+            return Ok(None);
+        }
+        let before = catalog.table(table.id).ok_or_else(|| Error::no_relation(&table.name))?;
+        let after = catalog.altered_table(table.id, changes)?;
+        let owner = session.engine.catalog.begin().id();
+        Ok(ConstraintTrial::between(owner, before, &after).map(|trial| (owner, trial)))
+    }
+
     /// Returns the changes that remove the constraints again.
-    pub(super) fn undo(self) -> Vec<TableChange> {
+    fn undo(self) -> Vec<TableChange> {
         let names = self
             .keys
             .into_iter()
@@ -182,4 +242,59 @@ async fn newest_frame(session: &mut Session) -> Result<Frame, Error> {
     let snapshot = session.fresh_snapshot().await?;
     let csn = snapshot.image.snapshot();
     session.frame_of(Snapshot { csn, view: None, dropped_too: false, ..snapshot })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::cluster::Cluster;
+
+    /// Returns a table whose rows violate the primary key that the changes add.
+    fn with_duplicate(cluster: &Cluster, session: &mut Session) -> (Table, Vec<TableChange>) {
+        cluster.run(session, "CREATE TABLE t (id int, v int)");
+        cluster.run(session, "INSERT INTO t VALUES (1, 0), (1, 7)");
+        let image = session.engine.catalog.image();
+        let key = Key { name: "t_pkey".to_owned(), columns: vec!["id".to_owned()], primary: true };
+        let drop = TableChange::DropColumn { column: "v".to_owned(), if_exists: false };
+        (
+            image.catalog.table_named("public", "t").unwrap().clone(),
+            vec![drop, TableChange::AddKey { key }],
+        )
+    }
+
+    #[test]
+    fn a_duplicate_that_arrives_after_the_first_check_leaves_the_table_as_it_was() {
+        let cluster = Cluster::start(1);
+        let mut session = cluster.session();
+        let (table, changes) = with_duplicate(&cluster, &mut session);
+        let applying = NewConstraints::of(&table, &changes).apply(&mut session, &table, changes);
+        assert_eq!(cluster.block_on(applying).unwrap_err().state.0, "23505");
+        let now = session.engine.catalog.image().catalog.table(table.id).unwrap().clone();
+        assert_eq!(now.for_writers().columns, table.columns);
+    }
+
+    #[test]
+    fn an_unchecked_key_binds_only_writers_and_ends_with_its_access_node() {
+        let cluster = Cluster::start(1);
+        let mut session = cluster.session();
+        let (table, changes) = with_duplicate(&cluster, &mut session);
+        let trial = NewConstraints::of(&table, &changes).plan_trial(&session, &table, &changes);
+        let (owner, trial) = trial.unwrap().unwrap();
+        let alter = |change| Command::AlterTable { table: table.id, changes: vec![change] };
+        cluster.block_on(session.propose(alter(TableChange::BeginTrial(Box::new(trial))))).unwrap();
+        for (sql, expected) in [
+            ("INSERT INTO t VALUES (1, 8)", "23505"),
+            ("INSERT INTO t VALUES (NULL, 8)", "23502"),
+            ("INSERT INTO t VALUES (1, 8) ON CONFLICT (id) DO UPDATE SET v = 8", "42P10"),
+            ("UPDATE t SET v = v + 1 WHERE id = 1", "UPDATE 2"),
+            ("SELECT count(*) || ' keys' FROM pg_index", "0 keys"),
+        ] {
+            let answer = cluster.run(&mut session, sql);
+            assert!(answer.contains(expected), "{sql}: {answer}");
+        }
+        cluster.block_on(session.propose(Command::RemoveAccess { id: owner.access })).unwrap();
+        assert_eq!(session.engine.catalog.image().catalog.table(table.id).unwrap().trial, None);
+        let late = cluster.block_on(session.propose(alter(TableChange::EndTrial(owner))));
+        assert_eq!(late.unwrap_err().state.0, "40001");
+    }
 }

@@ -57,7 +57,9 @@ impl CachedExecution<'_> {
     async fn run(&self, session: &mut Session) -> Result<(Frame, CachedRows), Error> {
         let local = session.local_snapshot();
         let applied = local.image.applied;
-        let early = match session.engine.is_log_calm.load(Ordering::Relaxed) {
+        let has_own_rows =
+            session.block.writer().is_none_or(|writer| writer.is_readable_in(&local.image));
+        let early = match has_own_rows && session.engine.is_log_calm.load(Ordering::Relaxed) {
             true => session.frame_of(local).ok(),
             false => None,
         };

@@ -45,6 +45,7 @@ fn table(buckets: usize) -> Table {
         },
         version: 1,
         oldest: 1,
+        trial: None,
         dropped: Vec::new(),
         kind: TableKind::Hypertable(Hypertable {
             attached_unasked: Vec::new(),

@@ -23,6 +23,15 @@ impl Acked {
         }
     }
 
+    /// Removes the numbers that do not pass `keep`.
+    pub(super) fn retain(&mut self, keep: impl Fn(u32) -> bool) {
+        let Self { below, beyond } = std::mem::take(self);
+        (0..below)
+            .chain(beyond)
+            .filter(|number| keep(*number))
+            .for_each(|number| self.insert(number));
+    }
+
     /// Returns the numbers below `count` that are not in the set. The cost does not depend on `below`.
     pub(super) fn lacking(&self, count: u32) -> impl Iterator<Item = u32> {
         (self.below..count).filter(|number| !self.beyond.contains(number))

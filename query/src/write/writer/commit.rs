@@ -63,7 +63,7 @@ impl Writer {
     ///
     /// The rows continue in a new transaction, and the old one is aborted, because the data nodes hold parts of the old
     /// one for the closed chunk.
-    async fn leave(&mut self, closed: ChunkId, deadline: Instant) -> Result<(), Error> {
+    pub(super) async fn leave(&mut self, closed: ChunkId, deadline: Instant) -> Result<(), Error> {
         let mut next = Self::again(&self.context, &self.kept());
         let Some(share) = next.shares.remove(&closed) else {
             return Err(Reject::ChunkClosed(closed).into());
@@ -121,10 +121,7 @@ impl Writer {
                 }
                 Ok((_, Ok(Outcome::Duplicate { rows, .. }))) => return Ok(Committed::Before(rows)),
                 Ok((_, Ok(_))) => return Err(Error::of("40001", "the transaction was aborted")),
-                Ok((_, Err(Reject::Uncovered(chunk)))) => {
-                    self.learn(*chunk);
-                    self.check_epochs()?;
-                }
+                Ok((_, Err(Reject::Uncovered(chunk)))) => self.learn(*chunk),
                 Ok((_, Err(Reject::ChunkClosed(chunk)))) => {
                     self.closed = Some(chunk);
                     return Err(Reject::ChunkClosed(chunk).into());

@@ -128,7 +128,9 @@ impl Writer {
             }
             Some(Ok(Delivery { outcome: Err(error), .. })) if error.reserved => {
                 let since = *self.held_up.get_or_insert_with(Instant::now);
-                if since.elapsed() > self.reserved_patience {
+                if let Err(timeout) = self.lock_timeout.check() {
+                    self.failed.get_or_insert(timeout);
+                } else if since.elapsed() > self.reserved_patience {
                     self.failed.get_or_insert(error.error);
                 }
             }
@@ -158,7 +160,7 @@ impl Writer {
                 return Err(error);
             }
             self.refresh();
-            self.check_epochs()?;
+            self.follow_epochs()?;
             if let Some(share) = self.shares.values().find(|share| !share.is_open()) {
                 let chunk = share.chunk.id;
                 self.closed = Some(chunk);
@@ -166,6 +168,9 @@ impl Writer {
             }
             let missing = self.missing(members);
             if missing.is_empty() {
+                if self.held_up.is_some() {
+                    self.lock_timeout.end_wait();
+                }
                 return Ok(());
             }
             let before = missing.clone();

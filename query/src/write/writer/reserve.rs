@@ -1,14 +1,16 @@
 //! Tombstones of a transaction: they delete rows and reserve them against concurrent changes.
 //!
 //! All replicas must acknowledge a tombstone within one epoch of its chunk. Then at least one replica sees both of
-//! any two transactions that reserve the same rows. If the epoch changes, the transaction can no longer commit, and
-//! its statement must read the rows again.
+//! any two transactions that reserve the same rows. If the epoch changes, the writer sends its tombstones again, and
+//! each replica compares them with what has been committed since their snapshots.
 
 use std::{sync::Arc, time::Instant};
 
 use arrow::array::RecordBatch;
 use hypertide_meta::catalog::{Chunk, Table};
+use hypertide_proto::version::ClusterVersion;
 use hypertide_storage::Tombstone;
+use tokio::task::JoinSet;
 
 use super::{BTreeMap, Members, Share, Writer, closed_concurrently, contended, split};
 use crate::Error;
@@ -98,20 +100,34 @@ impl Writer {
         self.shares.values().any(|share| share.keyed.is_some())
     }
 
-    /// Fails if the epoch of a chunk has changed since the transaction reserved rows in it.
-    pub(super) fn check_epochs(&self) -> Result<(), Error> {
+    /// Forgets the acknowledgements of tombstones whose chunk has a new epoch, so that they are sent again.
+    pub(super) fn follow_epochs(&mut self) -> Result<(), Error> {
         #[cfg(feature = "bug_epoch_rule_off")]
         if hypertide_proto::planted::shown("bug_epoch_rule_off") {
             return Ok(());
         }
-        let changed = |share: &&Share| share.keyed.is_some_and(|epoch| epoch != share.chunk.epoch);
-        match self.shares.values().find(changed) {
-            Some(share) => {
+        let has_changed =
+            |share: &&mut Share| share.keyed.is_some_and(|epoch| epoch != share.chunk.epoch);
+        for share in self.shares.values_mut().filter(has_changed) {
+            // Older data nodes acknowledge a tombstone that they hold without comparing it again.
+            if self.context.catalog.image().catalog.cluster_version()
+                < ClusterVersion::CONCURRENT_CLIENTS
+            {
                 let chunk = share.chunk.id;
-                Err(contended(format_args!("The replicas of chunk {chunk} changed concurrently.")))
+                return Err(contended(format_args!(
+                    "The replicas of chunk {chunk} changed concurrently."
+                )));
             }
-            None => Ok(()),
+            // Deliveries in flight would bring acknowledgements of the old epoch.
+            self.under_way = JoinSet::new();
+            share.keyed = Some(share.chunk.epoch);
+            for acked in share.acks.values_mut() {
+                acked.retain(|number| {
+                    share.parts.get(number as usize).is_some_and(|part| part.rows > 0)
+                });
+            }
         }
+        Ok(())
     }
 
     /// Adopts the current epochs for tombstones that were kept from another transaction.

@@ -110,7 +110,7 @@ impl Builder {
         heritage: Heritage,
     ) -> Result<Built, Error> {
         let chunk = self.chunk;
-        let Heritage { removed, horizon, deleted, compressed, deletes: run, compression } =
+        let Heritage { removed, horizon, deleted, compressed, deletes: run, compression, .. } =
             heritage;
         let deletes = run.cost()?;
         let manifest = Manifest {

@@ -285,7 +285,8 @@ impl Arriving<'_> {
         inner.cancel_removal(chunk)?;
         let stored = crate::store::file::stored(&built.file.manifest());
         let at = Instant::now();
-        let arrival = Arrival { spec, stored, whole: true, txns, at };
+        let reservations = start.heritage.reservations.clone();
+        let arrival = Arrival { spec, stored, whole: true, txns, reservations, at };
         inner.files.swap(&inner.node, (chunk, built.new, built.file), || {
             let mut replicas = inner.replicas();
             let released = replicas.arrived(chunk, arrival);
@@ -348,7 +349,8 @@ impl Arriving<'_> {
             let mut replicas = inner.replicas();
             file.publish(written);
             let at = Instant::now();
-            let arrival = Arrival { spec, stored, whole: false, txns, at };
+            let reservations = start.heritage.reservations.clone();
+            let arrival = Arrival { spec, stored, whole: false, txns, reservations, at };
             replicas.arrived(chunk, arrival)
         };
         flush::save_manifest(inner, chunk, manifest)?;

@@ -6,7 +6,10 @@ use arrow::{
     array::BooleanArray,
     compute::{concat_batches, filter_record_batch},
 };
-use hypertide_proto::ids::{ChunkId, Csn};
+use hypertide_proto::{
+    ids::{ChunkId, Csn},
+    version::ClusterVersion,
+};
 
 use super::{DELTA_BYTES_MAX, Digest, History, Inner, PIECE_COMMITS, Piece, Start, Wanted};
 use crate::{
@@ -16,6 +19,7 @@ use crate::{
     segment::{SEGMENT_ROWS_MAX, Segment, SegmentKey, encode},
     store::{
         block_reader::BlockReader,
+        directory_format::format_of,
         file::{ChunkFile, segment_error},
         sort::{Sorted, runs},
     },
@@ -77,6 +81,9 @@ pub(super) fn prepare(
     let recent: Vec<Commit> =
         standing.recent.into_iter().filter(|commit| commit.csn > start_at).collect();
     let mut heritage = heritage(header, &recent, (whole, source.as_ref()), start_at)?;
+    if inner.node.identity().format >= format_of(ClusterVersion::CONCURRENT_CLIENTS) {
+        heritage.reservations = inner.replicas().recent_reservations(wanted.chunk, applied.csn);
+    }
     let mut further_deletes = heritage.deletes.split(deletes_bytes_max);
     heritage.deletes = further_deletes.remove(0);
     let start = Start {

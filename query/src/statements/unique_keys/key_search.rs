@@ -1,0 +1,143 @@
+//! The search for existing rows with the keys of new ones.
+
+use std::{collections::HashSet, sync::Arc};
+
+use arrow::{
+    array::{Array, ArrayRef, RecordBatch, UInt32Array},
+    compute::{concat_batches, take_record_batch},
+};
+use datafusion::{
+    common::{Column as Named, ScalarValue, TableReference},
+    logical_expr::{Expr as Logical, LogicalPlanBuilder, lit},
+};
+use futures::TryStreamExt as _;
+use hypertide_meta::catalog::Table;
+use hypertide_proto::schema::Key;
+use hypertide_sql::{
+    functions::call::{KernelCalls, TypedExpr, comparison_keys, key_kernel},
+    pg_types::pg_type::PgType,
+};
+
+use super::{plain, values_of};
+use crate::{
+    Error,
+    planner::{query_task, stored_table::StoredTable},
+    session::Frame,
+    write::writer::Writer,
+};
+
+/// Maximum number of distinct values of a key column that a search lists; beyond it the search uses a range.
+const VALUES_MAX: usize = 64;
+/// Maximum number of existing rows that one batch may conflict with.
+const EXISTING_ROWS_MAX: usize = 2_000_000;
+
+/// Reads the existing rows that have a key in common with these rows, also those that the writer has written.
+pub(super) async fn existing(
+    frame: &Frame,
+    table: &Table,
+    writer: &mut Writer,
+    rows: &RecordBatch,
+) -> Result<RecordBatch, Error> {
+    let schema = table.columns.to_arrow();
+    if rows.num_rows() == 0 {
+        return Ok(RecordBatch::new_empty(schema));
+    }
+    let mut filter: Option<Logical> = None;
+    let mut wanted = Vec::with_capacity(table.columns.keys.len());
+    for key in &table.columns.keys {
+        let found = values_of(table, key, rows)?.into_iter().flatten();
+        wanted.push(found.collect::<HashSet<Box<[u8]>>>());
+        let near = near(table, key, rows)?;
+        filter = Some(match filter {
+            Some(filter) => filter.or(near),
+            None => near,
+        });
+    }
+    let source = Arc::clone(&StoredTable::definition(table).source);
+    let scan = LogicalPlanBuilder::scan(TableReference::bare(table.name.as_str()), source, None)?;
+    let plan = scan.filter(filter.unwrap_or_else(|| lit(true)))?.build()?;
+    let image = writer.flush_for_reading(frame.deadline).await?;
+    let ctx = frame.ctx.with_written_rows(writer.written(), image);
+    let mut stream = query_task::execute(&ctx, plan).await?;
+    let (mut kept, mut count) = (Vec::new(), 0);
+    while let Some(batch) = stream.try_next().await? {
+        let batch = plain(table, &batch)?;
+        let mut alike = vec![false; batch.num_rows()];
+        for (key, wanted) in table.columns.keys.iter().zip(&wanted) {
+            let values = values_of(table, key, &batch)?;
+            for (alike, value) in alike.iter_mut().zip(values) {
+                *alike |= value.is_some_and(|value| wanted.contains(&value));
+            }
+        }
+        let positions = (0..).zip(alike).filter_map(|(at, alike)| alike.then_some(at));
+        let positions: Vec<u32> = positions.collect();
+        count += positions.len();
+        if count > EXISTING_ROWS_MAX {
+            let what = "rows of the statement conflict with too many existing rows";
+            return Err(Error::of("54000", what));
+        }
+        if !positions.is_empty() {
+            kept.push(take_record_batch(&batch, &UInt32Array::from(positions))?);
+        }
+    }
+    Ok(concat_batches(&schema, &kept)?)
+}
+
+/// Returns a column and values for it in a form in which they can be compared with each other.
+fn comparable(
+    column: Logical,
+    pg_type: PgType,
+    values: &ArrayRef,
+) -> Result<(Logical, ArrayRef), Error> {
+    if key_kernel(pg_type).is_none() {
+        return Ok((column, Arc::clone(values)));
+    }
+    // No key depends on the session.
+    let calls = KernelCalls { zone: lit(ScalarValue::Null), now: lit(ScalarValue::Null) };
+    let key = calls.comparable(TypedExpr { expr: column, pg_type })?;
+    Ok((key, comparison_keys(values, pg_type)?))
+}
+
+/// Returns a filter that all rows with one of these keys pass. Scans use it to skip chunks and segments.
+fn near(table: &Table, key: &Key, rows: &RecordBatch) -> Result<Logical, Error> {
+    let mut all = lit(true);
+    for position in table.columns.key_positions(key) {
+        let (Some(column), Some(array)) =
+            (table.columns.columns.get(position), rows.columns().get(position))
+        else {
+            continue;
+        };
+        let named = Logical::Column(Named::from_name(column.name.clone()));
+        let (value, array) = comparable(named, PgType::of_column(column.column_type), array)?;
+        let (mut values, mut least, mut greatest): (Vec<ScalarValue>, _, _) =
+            (Vec::new(), None::<ScalarValue>, None::<ScalarValue>);
+        let mut seen = HashSet::new();
+        for row in 0..array.len() {
+            let value = ScalarValue::try_from_array(&array, row)?;
+            if value.is_null() {
+                continue;
+            }
+            if least.as_ref().is_none_or(|least| value < *least) {
+                least = Some(value.clone());
+            }
+            if greatest.as_ref().is_none_or(|greatest| value > *greatest) {
+                greatest = Some(value.clone());
+            }
+            if seen.len() <= VALUES_MAX && seen.insert(value.clone()) {
+                values.push(value);
+            }
+        }
+        let float = array.data_type().is_floating();
+        let term = match (least, greatest) {
+            _ if float => continue,
+            (Some(_), Some(_)) if seen.len() <= VALUES_MAX => {
+                value.in_list(values.into_iter().map(lit).collect(), false)
+            }
+            (Some(least), Some(greatest)) => value.between(lit(least), lit(greatest)),
+            // All values are NULL, so that no row can conflict.
+            _ => lit(false),
+        };
+        all = all.and(term);
+    }
+    Ok(all)
+}

@@ -1,0 +1,58 @@
+//! Keeps the rows of an open transaction readable for itself while their chunks move or are dropped.
+
+use std::{sync::Arc, time::Instant};
+
+use hypertide_meta::Image;
+
+use super::{Share, Writer, closed_concurrently};
+use crate::Error;
+
+/// Times that the parts follow a change of replicas before one read. A replica that still lacks some refuses that read.
+const ROUNDS_MAX: usize = 4;
+
+impl Writer {
+    /// Returns true if `image` has all chunks of the transaction, and their in-sync replicas have all parts.
+    pub(crate) fn is_readable_in(&self, image: &Image) -> bool {
+        self.shares.values().all(|share| {
+            let is_whole =
+                |rid| share.acks.get(rid).is_some_and(|acked| acked.whole(share.count()));
+            let chunk = image.catalog.chunk(share.chunk.id);
+            share.parts.is_empty() || chunk.is_some_and(|chunk| chunk.in_sync.iter().all(is_whole))
+        })
+    }
+
+    /// Sends all rows to the current replicas within a statement, and returns a catalog by which to read them.
+    pub(crate) async fn flush_for_reading(
+        &mut self,
+        deadline: Instant,
+    ) -> Result<Arc<Image>, Error> {
+        for _ in 0..ROUNDS_MAX {
+            self.flush(deadline).await?;
+            let image = self.context.catalog.image();
+            if self.is_readable_in(&image) {
+                return Ok(image);
+            }
+            if let Some(share) = self.dropped_share() {
+                return Err(closed_concurrently(share.chunk.id));
+            }
+        }
+        Ok(self.context.catalog.image())
+    }
+
+    /// Like [`Writer::flush_for_reading`], but between two statements, where the rows of a dropped chunk can go to a new one.
+    pub(crate) async fn follow_chunks(&mut self, deadline: Instant) -> Result<Arc<Image>, Error> {
+        while let Some(chunk) = self.dropped_share().map(|share| share.chunk.id) {
+            if self.reserves() || Instant::now() >= deadline {
+                return Err(closed_concurrently(chunk));
+            }
+            self.leave(chunk, deadline).await?;
+        }
+        self.flush_statement(deadline).await?;
+        self.flush_for_reading(deadline).await
+    }
+
+    fn dropped_share(&self) -> Option<&Share> {
+        let image = self.context.catalog.image();
+        self.shares.values().find(|share| image.catalog.chunk(share.chunk.id).is_none())
+    }
+}
