@@ -194,7 +194,7 @@ async fn check(args: CheckArgs) -> anyhow::Result<()> {
     if bad > 0 {
         bail!("{bad} of {checked} replicas are wrong or could not be checked");
     }
-    eprintln!("checked {checked} replicas, found no problem");
+    note!("checked {checked} replicas, found no problem");
     Ok(())
 }
 

@@ -9,6 +9,8 @@ use comfy_table::{
 use serde::{Serialize, Serializer};
 use serde_json::Value;
 
+use crate::output::escape_to_one_line;
+
 /// Output format of a listing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Format {
@@ -55,7 +57,7 @@ impl Listing {
         let mut table = plain_table();
         table.set_header(&self.columns);
         for row in &self.rows {
-            table.add_row(row.iter().map(text));
+            table.add_row(row.iter().map(|value| escape_to_one_line(&text(value))));
         }
         for (at, column) in table.column_iter_mut().enumerate() {
             let numeric = self.rows.iter().any(|row| row.get(at).is_some_and(Value::is_number));

@@ -12,6 +12,8 @@ use tracing_subscriber::{
     registry::LookupSpan,
 };
 
+use crate::output::escape_to_one_line;
+
 /// Default log filter of servers.
 ///
 /// openraft is off because it warns about ordinary events, such as a peer that cannot be reached. The node itself logs
@@ -37,7 +39,7 @@ pub(crate) fn install(name: Option<String>) {
         .init();
 }
 
-/// The standard log line with the name of the node in front.
+/// The standard log line with the name of the node in front. No text of a client can end the line or steer a terminal.
 struct Named {
     name: String,
     format: Format<Full>,
@@ -54,9 +56,28 @@ where
         mut writer: Writer<'_>,
         event: &Event<'_>,
     ) -> fmt::Result {
-        if !self.name.is_empty() {
-            write!(writer, "{} ", self.name)?;
+        let mut line = self.name.clone();
+        if !line.is_empty() {
+            line.push(' ');
         }
-        self.format.format_event(context, writer, event)
+        self.format.format_event(context, Writer::new(&mut line), event)?;
+        writeln!(writer, "{}", escape_to_one_line(line.trim_end_matches('\n')))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_event_is_one_line_without_control_characters() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let lines = Named { name: "d\r".to_owned(), format: Format::default() };
+        let log = tracing_subscriber::fmt().with_writer(file.reopen().unwrap()).with_ansi(false);
+        tracing::subscriber::with_default(log.event_format(lines).finish(), || {
+            tracing::info!(table = %"t\x1b[31m\u{9b}", "one\nERROR two\r");
+        });
+        let text = std::fs::read_to_string(file.path()).unwrap();
+        assert!(!text.strip_suffix('\n').unwrap().contains(char::is_control), "{text:?}");
     }
 }

@@ -187,7 +187,7 @@ async fn drained(target: &Target, name: &str, deadline: Instant) -> anyhow::Resu
                 return Ok(());
             }
             if left.replace(node.chunks) != Some(node.chunks) {
-                eprintln!("{name}: {} chunks left to move", node.chunks);
+                note!("{name}: {} chunks left to move", node.chunks);
             }
         }
         if Instant::now() + LOOK_DELAY >= deadline {
@@ -257,9 +257,9 @@ async fn change(target: &Target, status: &StatusReply, member: Member) -> anyhow
     };
     let ChangeMemberReply { voters, notice } = target.change_member(request, CHANGE_LIMIT).await?;
     let voters: Vec<String> = voters.iter().map(|voter| format!("a{voter}")).collect();
-    eprintln!("voters: {}", voters.join(", "));
+    note!("voters: {}", voters.join(", "));
     if !notice.is_empty() {
-        eprintln!("{notice}");
+        note!("{notice}");
     }
     Ok(())
 }

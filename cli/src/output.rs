@@ -1,7 +1,8 @@
-//! Prints the results of commands to standard output.
+//! Prints the results of commands to standard output, and their messages to standard error.
+//!
+//! Names and values come from other users, so text for people has its control characters escaped: a terminal would obey them.
 
 use std::{
-    fmt::Arguments,
     io::{self, Write as _},
     process,
 };
@@ -9,12 +10,40 @@ use std::{
 /// Prints a line to standard output.
 macro_rules! say {
     ($($words:tt)*) => {
-        $crate::output::line(format_args!($($words)*))
+        $crate::output::line(&$crate::output::escape_controls(&format!($($words)*)))
     };
 }
 
-/// Prints a line. A closed pipe is ignored, as in `hypertide cluster start | head`; any other error ends the process.
-pub(crate) fn line(words: Arguments<'_>) {
+/// Prints a line to standard error.
+macro_rules! note {
+    ($($words:tt)*) => {
+        eprintln!("{}", $crate::output::escape_controls(&format!($($words)*)))
+    };
+}
+
+/// Escapes control characters as psql does, except for line feeds and tabs.
+pub(crate) fn escape_controls(text: &str) -> String {
+    let mut escaped = String::with_capacity(text.len());
+    for character in text.chars() {
+        let code = u32::from(character);
+        match character {
+            '\n' | '\t' => escaped.push(character),
+            '\r' => escaped.push_str("\\r"),
+            _ if character.is_ascii_control() => escaped.push_str(&format!("\\x{code:02X}")),
+            _ if character.is_control() => escaped.push_str(&format!("\\u{code:04X}")),
+            _ => escaped.push(character),
+        }
+    }
+    escaped
+}
+
+/// Escapes line feeds, too, for output with one entry a line.
+pub(crate) fn escape_to_one_line(text: &str) -> String {
+    escape_controls(text).replace('\n', "\\n")
+}
+
+/// Prints a line as it is. A closed pipe is ignored, as in `hypertide cluster start | head`; any other error ends the process.
+pub(crate) fn line(words: &str) {
     match writeln!(io::stdout(), "{words}") {
         Ok(()) => {}
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => {}

@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use crate::{
     format::{Format, Listing},
     locate::Target,
+    output,
     sql::Remote,
     status::chunk_name,
 };
@@ -91,7 +92,7 @@ fn print(status: &StatusReply, format: Format) -> anyhow::Result<()> {
         copies: copies(status),
     };
     match format {
-        Format::Json => say!("{}", serde_json::to_string(&report)?),
+        Format::Json => output::line(&serde_json::to_string(&report)?),
         Format::Csv => report.copies.print(format)?,
         Format::Table => {
             let state = if report.enabled { "on" } else { "off" };

@@ -4,7 +4,10 @@ use hypertide_proto::wire::meta::{ChunkCounts, FailedTask, NodeStatus, StatusRep
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use crate::format::{Format, Listing};
+use crate::{
+    format::{Format, Listing},
+    output,
+};
 
 /// Columns of `node ls` and of the nodes in the JSON of `cluster status`. Programs rely on them.
 const NODE_COLUMNS: [&str; 6] = ["name", "role", "state", "pid", "chunks", "bytes"];
@@ -40,7 +43,7 @@ fn node_row(node: &NodeStatus) -> Vec<Value> {
 /// Prints the cluster with its leader and term.
 pub(crate) fn print(status: &StatusReply, format: Format) -> anyhow::Result<()> {
     match format {
-        Format::Json => say!("{}", serde_json::to_string(&Report::new(status))?),
+        Format::Json => output::line(&serde_json::to_string(&Report::new(status))?),
         Format::Csv => wide(status).print(format)?,
         Format::Table => {
             wide(status).print(format)?;

@@ -49,7 +49,7 @@ pub(crate) async fn run(args: &Args) -> anyhow::Result<()> {
 pub(super) async fn verify(dir: &Path) -> anyhow::Result<Manifest> {
     let manifest = Manifest::read(dir)?;
     let problems = problems(dir, &manifest).await?;
-    problems.iter().for_each(|problem| eprintln!("{problem}"));
+    problems.iter().for_each(|problem| note!("{problem}"));
     match problems.len() {
         0 => Ok(manifest),
         1 => bail!("{} is damaged: found 1 problem", dir.display()),

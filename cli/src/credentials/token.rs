@@ -42,7 +42,7 @@ pub(crate) async fn run(verb: Verb) -> anyhow::Result<()> {
     };
     let reply = cluster.ask(Instant::now() + ANSWER_LIMIT, create).await;
     say!("{}", token(&reply.context("create a token")?)?);
-    eprintln!(
+    note!(
         "valid for one new node and {hours} hours: hypertide data --dir DIR --host HOST --join TOKEN"
     );
     Ok(())

@@ -119,7 +119,7 @@ async fn script(mut client: Client, text: &str, printing: print::Printing) -> an
         let outcome = client.run(statement).await?;
         printing.print(&outcome)?;
         if printing.timing {
-            eprintln!("{}", print::time(outcome.elapsed));
+            note!("{}", print::time(outcome.elapsed));
         }
     }
     Ok(())

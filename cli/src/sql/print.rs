@@ -16,7 +16,10 @@ use comfy_table::CellAlignment;
 use serde_json::Value;
 
 use super::Outcome;
-use crate::format::{Format, Object, plain_table};
+use crate::{
+    format::{Format, Object, plain_table},
+    output::escape_controls,
+};
 
 /// Options for printing results.
 #[derive(Clone, Copy, Debug)]
@@ -120,14 +123,14 @@ fn formatters<'a>(
 
 fn table(out: &mut impl Write, schema: &SchemaRef, batches: &[RecordBatch]) -> anyhow::Result<()> {
     let mut table = plain_table();
-    table.set_header(schema.fields().iter().map(|field| field.name()));
+    table.set_header(schema.fields().iter().map(|field| escape_controls(field.name())));
     let options = options();
     for batch in batches {
         let formatters = formatters(batch, &options)?;
         for row in 0..batch.num_rows() {
             let cells: Result<Vec<String>, _> =
                 formatters.iter().map(|column| column.value(row).try_to_string()).collect();
-            table.add_row(cells?);
+            table.add_row(cells?.iter().map(|cell| escape_controls(cell)));
         }
     }
     for (column, field) in table.column_iter_mut().zip(schema.fields()) {

@@ -98,7 +98,7 @@ fn history_path() -> Option<PathBuf> {
 /// Prints an error; the shell continues.
 fn report(outcome: anyhow::Result<()>) {
     if let Err(error) = outcome {
-        eprintln!("error: {error:#}");
+        note!("error: {error:#}");
     }
 }
 
