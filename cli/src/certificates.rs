@@ -27,7 +27,7 @@ use hypertide_proto::{
 use tokio::{sync::watch, task::spawn_blocking, time::timeout};
 use tonic::{Response, transport::Channel};
 
-use crate::{endpoints::Node, listen::split, serve::stopping};
+use crate::{endpoints::Node, listen::split, login::operator_in, serve::stopping};
 
 /// Time between two looks at the files.
 const LOOK_INTERVAL: Duration = Duration::from_secs(10);
@@ -70,6 +70,10 @@ impl CertificateKeeper {
 
     /// Runs until `shutdown` turns true.
     pub(crate) async fn run(mut self, shutdown: watch::Receiver<bool>) -> anyhow::Result<()> {
+        let dir = self.dir.clone();
+        if let Err(error) = in_background(move || renew_operator(&dir)).await {
+            tracing::warn!("{error:#}");
+        }
         loop {
             self.look().await;
             if timeout(LOOK_INTERVAL, stopping(shutdown.clone())).await.is_ok() {
@@ -86,7 +90,9 @@ impl CertificateKeeper {
             // The files may be in the middle of a change.
             Err(error) => tracing::debug!("cannot load the certificate again: {error:#}"),
         }
-        let is_due = SystemTime::now() >= self.identity.renew_from() || self.lacks_host();
+        let is_due = SystemTime::now() >= self.identity.renew_from()
+            || self.lacks_host()
+            || self.identity.has_stale_chain();
         if !is_due || self.tried_at.is_some_and(|at| at.elapsed() < RENEW_INTERVAL) {
             return;
         }
@@ -165,15 +171,16 @@ fn issue(identity: &Identity, dir: &Path, hosts: &[String]) -> anyhow::Result<bo
     let Some(authority) = Authority::load(dir)? else { return Ok(false) };
     let holder = identity.holder();
     identity.install(&authority.issue(&identity.request()?, &holder, hosts)?)?;
-    let operator = CertificateFiles::operator(dir);
-    if operator.certificate.exists() {
-        let operator = Identity::open(operator).context("load the operator's certificate")?;
-        if SystemTime::now() >= operator.renew_from() {
-            let renewed = authority.issue(&operator.request()?, &operator.holder(), &[])?;
-            operator.install(&renewed).context("renew the operator's certificate")?;
-        }
-    }
+    renew_operator(dir)?;
     Ok(true)
+}
+
+/// Renews the operator's certificate in the directory of an access node, if it is old or does not name the node.
+fn renew_operator(dir: &Path) -> anyhow::Result<()> {
+    if CertificateFiles::operator(dir).certificate.exists() {
+        operator_in(dir).context("renew the operator's certificate")?;
+    }
+    Ok(())
 }
 
 #[cfg(test)]

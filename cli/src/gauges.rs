@@ -41,7 +41,7 @@ const GAUGES: [(&str, &str); 24] = [
     ("hypertide_pending_oldest_seconds", "Age of the oldest prepared transaction"),
     (
         "hypertide_certificate_expiry_seconds",
-        "Time until the node's certificate expires; negative afterwards",
+        "Time until the node's certificate or that of its CA expires; negative afterwards",
     ),
 ];
 const COUNTERS: [(&str, &str); 6] = [
@@ -84,7 +84,7 @@ pub(crate) fn of_access(name: &str, node: &MetaNode) {
 /// Updates the gauge for the certificate of a secured node.
 pub(crate) fn of_certificate(name: &str, identity: Option<&Identity>) {
     let Some(identity) = identity else { return };
-    let left = match identity.expires_at().duration_since(SystemTime::now()) {
+    let left = match identity.trusted_until().duration_since(SystemTime::now()) {
         Ok(left) => left.as_secs_f64(),
         Err(expired) => -expired.duration().as_secs_f64(),
     };

@@ -7,7 +7,7 @@ use axum::{
     middleware::{self, Next},
     response::Response,
 };
-use hypertide_proto::tls::{Caller, Guard, Holder, Identity};
+use hypertide_proto::tls::{Caller, ClientCertificate, Guard, Holder, Identity};
 use tonic::service::Routes;
 
 /// Puts the guard in front of all services, also of the relay. An open node has no identity and no guard.
@@ -17,14 +17,19 @@ pub(crate) fn guarded(routes: Routes, identity: Option<&Arc<Identity>>) -> Route
     Routes::from(routes.into_axum_router().layer(guard))
 }
 
-/// Lets the identity ask the node which others were removed from the cluster.
+/// Lets the identity ask the node which others were removed from the cluster, and which certificates were revoked.
 pub(crate) fn know_removed<N: Send + Sync + 'static>(
     identity: Option<&Arc<Identity>>,
     node: &Arc<N>,
     is_revoked: fn(&N, &Holder) -> bool,
+    is_client_revoked: fn(&N, &ClientCertificate) -> bool,
 ) {
     let Some(identity) = identity else { return };
     // The node's connections hold the identity: a strong reference would keep both for ever.
+    let known = Arc::downgrade(node);
+    identity.set_revoked_clients(move |certificate| {
+        known.upgrade().is_some_and(|node| is_client_revoked(&node, certificate))
+    });
     let node = Arc::downgrade(node);
     identity
         .set_revoked(move |holder| node.upgrade().is_some_and(|node| is_revoked(&node, holder)));

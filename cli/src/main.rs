@@ -79,7 +79,7 @@ enum Verb {
     /// Let new nodes join a secured cluster.
     #[command(subcommand)]
     Token(token::Verb),
-    /// Create certificates for roles, operators and nodes of a secured cluster.
+    /// Create certificates for roles, operators and nodes of a secured cluster, and revoke them.
     #[command(subcommand)]
     Cert(issue::Verb),
     /// Start, stop and inspect a local cluster that runs each node as a process.
@@ -127,7 +127,7 @@ impl Verb {
             Self::Data(args) => data::run(args).await,
             Self::Init(args) => init::run(args).await,
             Self::Token(verb) => token::run(verb).await,
-            Self::Cert(verb) => issue::run(verb),
+            Self::Cert(verb) => issue::run(verb).await,
             Self::Cluster(verb) => cluster::run(verb).await,
             Self::Node(verb) => node::run(verb).await,
             Self::Chunk(verb) => chunk::run(verb).await,
@@ -157,7 +157,7 @@ fn main() -> ExitCode {
         // The reader closed the pipe, as in `hypertide sql -c ... | head`.
         Err(error) if is_broken_pipe(&error) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("hypertide: {error:#}");
+            note!("hypertide: {error:#}");
             let usage = error.downcast_ref::<UsageError>().is_some();
             ExitCode::from(if usage { 2 } else { 1 })
         }

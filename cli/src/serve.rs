@@ -173,7 +173,7 @@ impl BoundAccess {
         let Self { settings, endpoint, health, pg, flight, rpc, http } = self;
         let (identity, channels) = (settings.shared.identity.clone(), settings.shared.channels());
         let node = start_meta(&settings, &endpoint, &channels).await?;
-        know_removed(identity.as_ref(), &node, MetaNode::is_revoked);
+        know_removed(identity.as_ref(), &node, MetaNode::is_revoked, MetaNode::is_client_revoked);
         publish(&endpoint)?;
         let gauges: ReadGauges = {
             let (name, node, identity) =
@@ -346,7 +346,7 @@ impl BoundData {
         let Self { settings, endpoint, health, rpc, http } = self;
         let (identity, channels) = (settings.shared.identity.clone(), settings.shared.channels());
         let node = start_data(&settings, &endpoint, &channels).await?;
-        know_removed(identity.as_ref(), &node, DataNode::is_revoked);
+        know_removed(identity.as_ref(), &node, DataNode::is_revoked, DataNode::is_client_revoked);
         publish(&endpoint)?;
         let memory_bytes = settings.shared.memory_bytes;
         let fragments = FragmentService::new(Arc::clone(&node), channels, memory_bytes);

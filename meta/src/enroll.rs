@@ -1,4 +1,4 @@
-//! Certificates for nodes: the first one of a new node in exchange for a token, renewals, and the tokens themselves.
+//! Certificates: the first one of a new node in exchange for a token, renewals, revocations, and the tokens themselves.
 //!
 //! ```text
 //! CreateToken: random secret --hash--> catalog          the operator passes the secret to the new node
@@ -19,12 +19,12 @@ use hypertide_proto::{
     tls::{Authority, CertificateRequest, Holder, TlsError, random_bytes},
     wire::meta::{
         CreateTokenReply, CreateTokenRequest, EnrollReply, EnrollRequest, RenewReply, RenewRequest,
+        RevokeReply, RevokeRequest, revoke_request::Target,
     },
 };
-use ring::digest::{SHA256, digest};
 
 use crate::{
-    catalog::{Catalog, Command, Digest, Reject},
+    catalog::{Catalog, Command, Digest, Reject, RevocationTarget},
     members::members_of,
     memory::now_ms,
     node::{CatalogWriter, MetaNode},
@@ -55,7 +55,7 @@ pub(crate) async fn create_token(
     let authority = authority(node).await?;
     let secret: [u8; 16] = random_bytes();
     let expires_ms = now_ms().max(node.image().catalog.time_ms()) + seconds * 1000;
-    let command = Command::AddToken { hash: hash(&secret), expires_ms };
+    let command = Command::AddToken { hash: Digest::of(&secret), expires_ms };
     let (_, answer) = node.propose(command, Instant::now() + TIMEOUT).await?;
     answer.map_err(refused)?;
     Ok(CreateTokenReply {
@@ -72,10 +72,12 @@ pub(crate) async fn enroll(
     request: EnrollRequest,
 ) -> Result<EnrollReply, RpcError> {
     let deadline = Instant::now() + TIMEOUT;
-    let token = hash(&request.secret);
-    let signed = hash(request.csr.as_bytes());
+    let token = Digest::of(&request.secret);
+    let signed = Digest::of(request.csr.as_bytes());
     let image = node.barrier(deadline).await?;
-    image.catalog.valid_token(token, signed, image.catalog.time_ms()).map_err(refused)?;
+    // Log time stands still while the cluster is stopped, and catches up only some seconds after its start.
+    let at_ms = now_ms().max(image.catalog.time_ms());
+    image.catalog.valid_token(token, signed, at_ms).map_err(refused)?;
     let holder = new_holder(&image.catalog, AccessId(request.access))?;
     let authority = authority(node).await?;
     let certificate = sign(&authority, &request.csr, &holder, &request.hosts)?;
@@ -119,6 +121,31 @@ pub(crate) async fn renew(
     Ok(RenewReply { certificate, ca: authority.certificates().to_owned() })
 }
 
+/// Revokes certificates of roles or operators.
+pub(crate) async fn revoke(
+    node: &MetaNode,
+    request: RevokeRequest,
+) -> Result<RevokeReply, RpcError> {
+    let target = request.target.and_then(|target| match target {
+        Target::Key(key) => CertificateId::from_slice(&key).map(RevocationTarget::Key),
+        Target::Holder(holder) => match holder.parse().ok()? {
+            Holder::Operator => Some(RevocationTarget::Operators),
+            Holder::Role(name) => Some(RevocationTarget::Role(name)),
+            Holder::Access(_) | Holder::Data(_) => None,
+        },
+    });
+    let target = target.ok_or_else(|| {
+        RpcError::new(Code::Invalid, "a revocation names a key, a role or the operators")
+    })?;
+    let deadline = Instant::now() + TIMEOUT;
+    let (index, answer) =
+        node.propose(Command::RevokeCertificates(target.clone()), deadline).await?;
+    answer.map_err(refused)?;
+    node.applied(index, deadline).await?;
+    tracing::info!(certificates = ?target, "revoked certificates");
+    Ok(RevokeReply {})
+}
+
 /// Returns the holder of a new node's certificate: the access node `id`, or a data node if the id is zero.
 fn new_holder(catalog: &Catalog, id: AccessId) -> Result<Holder, RpcError> {
     if id == AccessId(0) {
@@ -158,11 +185,6 @@ async fn authority(node: &MetaNode) -> Result<Authority, RpcError> {
         );
         RpcError::new(Code::Invalid, message)
     })
-}
-
-fn hash(bytes: &[u8]) -> Digest {
-    let hash = digest(&SHA256, bytes);
-    Digest(hash.as_ref().try_into().expect("a SHA-256 hash has 32 bytes"))
 }
 
 fn refused(reject: Reject) -> RpcError {

@@ -2,10 +2,7 @@
 
 use std::{
     fmt,
-    sync::{
-        Arc, Mutex, OnceLock, PoisonError,
-        atomic::{AtomicU64, Ordering},
-    },
+    sync::{Arc, Mutex, OnceLock, PoisonError},
     time::{Duration, Instant},
 };
 
@@ -15,7 +12,7 @@ use hypertide_proto::{
     client::MESSAGE_BYTES_MAX,
     ids::{AccessId, Boot, ClusterId, Csn, TxnId},
     running_clock::RunningClock,
-    tls::Holder,
+    tls::{ClientCertificate, Holder},
     wire::meta::{StatusReply, meta_server::MetaServer, raft_server::RaftServer},
 };
 use tokio::{sync::watch, task::AbortHandle};
@@ -108,7 +105,6 @@ pub struct MetaNode {
     group: watch::Sender<Option<Arc<Group>>>,
     member: OnceLock<Member>,
     boot: watch::Sender<Option<Boot>>,
-    seq: AtomicU64,
     open: OpenTxns,
     failure: watch::Sender<Option<String>>,
     fleet: Fleet,
@@ -159,7 +155,6 @@ impl MetaNode {
             group: watch::Sender::new(None),
             member: OnceLock::new(),
             boot: watch::Sender::new(None),
-            seq: AtomicU64::new(0),
             open: OpenTxns::default(),
             failure: watch::Sender::new(None),
             fleet: Fleet::default(),
@@ -224,6 +219,11 @@ impl MetaNode {
             voters.into_iter().any(|(id, _)| Holder::Access(id) == *holder)
         };
         revoked && !self.member.get().is_some_and(votes)
+    }
+
+    /// Returns true if the certificate of an operator was revoked, as far as this node knows.
+    pub fn is_client_revoked(&self, certificate: &ClientCertificate) -> bool {
+        self.images.borrow().catalog.is_client_revoked(certificate)
     }
 
     /// Resolves only if the node has failed for good. The process must then end.
@@ -537,8 +537,7 @@ impl CatalogWriter for MetaNode {
 
     fn begin(&self) -> OpenTxn {
         let boot = self.boot.borrow().unwrap_or_default();
-        let seq = self.seq.fetch_add(1, Ordering::Relaxed) + 1;
-        self.open.open(TxnId { access: self.id(), boot, seq })
+        self.open.open(self.id(), boot)
     }
 
     fn rpc(&self) -> String {

@@ -20,7 +20,8 @@ use hypertide_proto::{
             IdentityReply, IdentityRequest, InitReply, InitRequest, JoinReply, JoinRequest,
             ProposeReply, ProposeRequest, ReadBarrierReply, ReadBarrierRequest, RegisterReply,
             RegisterRequest, RenewReply, RenewRequest, ResolveReply, ResolveRequest, Revocations,
-            StatusReply, StatusRequest, StillOpenReply, StillOpenRequest, meta_server::Meta,
+            RevokeReply, RevokeRequest, StatusReply, StatusRequest, StillOpenReply,
+            StillOpenRequest, meta_server::Meta,
         },
         required, types,
     },
@@ -188,6 +189,9 @@ impl MetaService {
         let claim = Claim { rid: was, disk, certificate };
         let rid = crate::enter::admit(&self.node, claim, &request, deadline).await?;
         let (name, rpc, http) = (request.name.clone(), request.rpc.clone(), request.http.clone());
+        // A disk that joins beside its successor keeps the name that it has just received.
+        let is_renamed = was.zip(rid).is_some_and(|(was, rid)| was.node != rid.node);
+        let name = if is_renamed { String::new() } else { name };
         let command = Command::RegisterData { rid, name, disk, rpc, http, certificate };
         let (index, answer) = self.node.propose(command, deadline).await?;
         let data = match answer {
@@ -377,6 +381,7 @@ fn revocations(catalog: &Catalog) -> Revocations {
     let data = catalog.revoked_certificates();
     Revocations {
         version: catalog.revocations_version(),
+        operator_cutoff_ms: catalog.cutoff_ms(&Holder::Operator),
         access: catalog.retired_access().map(|id| id.0).collect(),
         data: data.map(|id| Bytes::copy_from_slice(&id.0)).collect(),
     }
@@ -493,6 +498,13 @@ impl Meta for MetaService {
         let holder = Caller::of(&request).and_then(Caller::holder).cloned();
         let request = request.into_inner();
         Ok(Response::new(crate::enroll::renew(&self.node, holder.as_ref(), request).await?))
+    }
+
+    async fn revoke(
+        &self,
+        request: Request<RevokeRequest>,
+    ) -> Result<Response<RevokeReply>, Status> {
+        Ok(Response::new(crate::enroll::revoke(&self.node, request.into_inner()).await?))
     }
 
     async fn create_token(

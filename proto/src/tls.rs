@@ -25,6 +25,7 @@ use ring::rand::{SecureRandom as _, SystemRandom};
 mod authority;
 mod certificate;
 mod client;
+mod client_certificate;
 mod connector;
 mod files;
 mod guard;
@@ -42,6 +43,7 @@ mod tests;
 
 pub use authority::Authority;
 pub use client::TlsClient;
+pub use client_certificate::ClientCertificate;
 pub(crate) use connector::{Connector, ExpectedPeer, Trust};
 pub use files::{CertificateFiles, Credentials, write_private};
 pub use guard::Guard;

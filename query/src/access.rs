@@ -21,6 +21,7 @@ mod tests;
 use std::fmt;
 
 use hypertide_meta::catalog::{Catalog, Command, Privilege, Relation, Role, RoleChange, Table};
+use hypertide_proto::tls::ClientCertificate;
 
 use crate::Error;
 
@@ -180,6 +181,21 @@ impl Rights {
         };
         let hint = format_args!("A superuser can allow it: GRANT {privilege} TO {}.", self.name());
         Err(error.with_hint(hint))
+    }
+}
+
+/// Refuses a client whose certificate was revoked.
+pub(crate) fn check_unrevoked(
+    catalog: &Catalog,
+    certificate: Option<&ClientCertificate>,
+) -> Result<(), Error> {
+    match certificate.filter(|certificate| catalog.is_client_revoked(certificate)) {
+        None => Ok(()),
+        Some(ClientCertificate { holder, .. }) => {
+            Err(Error::of("28000", format_args!("this certificate of {holder} was revoked"))
+                .with_detail("Dropping a role or removing a node also revokes its certificates.")
+                .with_hint("Create a new one with \"hypertide cert create\"."))
+        }
     }
 }
 

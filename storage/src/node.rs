@@ -109,6 +109,8 @@ pub struct DataNode {
     stop: watch::Sender<bool>,
     /// Nodes that were removed from the cluster.
     revoked: RwLock<Revoked>,
+    /// Time of issue before which the certificates of operators are revoked.
+    operator_cutoff_ms: std::sync::atomic::AtomicU64,
     /// Held while the definitions of the catalog are saved.
     saving: Arc<tokio::sync::Mutex<()>>,
     task: Mutex<Option<JoinHandle<()>>>,
@@ -142,6 +144,7 @@ impl DataNode {
         if let Some(member) = &identity.member
             && !name.is_empty()
             && name != member.name
+            && !registration::is_returned_name(&member.name, &name)
         {
             let owner = &member.name;
             let text = format!("data directory {dir} belongs to data node {owner}, not {name}");
@@ -160,6 +163,7 @@ impl DataNode {
             phase: watch::Sender::new(phase),
             stop: watch::Sender::new(false),
             revoked: RwLock::new(identity.revoked),
+            operator_cutoff_ms: 0.into(),
             saving: Arc::default(),
             task: Mutex::default(),
             transfers: Arc::default(),

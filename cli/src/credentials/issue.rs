@@ -9,6 +9,7 @@ use hypertide_proto::tls::{Authority, CertificateFiles, Holder, Identity};
 use super::{
     folder::{is_secured, superuser},
     local,
+    revoke::{self, RevokeArgs},
 };
 use crate::{config::usage, endpoints::make_dir, login::role_files};
 
@@ -19,6 +20,10 @@ pub(crate) enum Verb {
     ///
     /// This needs no connection, only the key of the CA, which every access node has in DIR/tls/ca.key.
     Create(Args),
+    /// Revoke certificates of a role or of operators, for good.
+    ///
+    /// Sessions that logged in with them can run no further statement. For nodes, use `hypertide node remove`.
+    Revoke(RevokeArgs),
 }
 
 /// Options of `cert create`.
@@ -53,8 +58,14 @@ struct Owner {
 }
 
 /// Runs the verb.
-pub(crate) fn run(verb: Verb) -> anyhow::Result<()> {
-    let Verb::Create(Args { owner, dir, to, host }) = verb;
+pub(crate) async fn run(verb: Verb) -> anyhow::Result<()> {
+    match verb {
+        Verb::Create(args) => create(args),
+        Verb::Revoke(args) => revoke::run(args).await,
+    }
+}
+
+fn create(Args { owner, dir, to, host }: Args) -> anyhow::Result<()> {
     let authority = Authority::load(&dir)?.ok_or_else(|| {
         usage(format_args!(
             "{} has no key of a CA (tls/ca.key): use the directory of an access node of a secured cluster",
@@ -90,11 +101,15 @@ fn save(
 
 /// Prints the files and the end of their validity.
 fn tell(files: &CertificateFiles) -> anyhow::Result<()> {
-    let expires: DateTime<Utc> = Identity::open(files.clone())?.expires_at().into();
+    let identity = Identity::open(files.clone())?;
+    let expires: DateTime<Utc> = identity.trusted_until().into();
     let show = |path: &Path| path.display().to_string();
     say!("{}", show(&files.certificate));
     say!("{}", show(&files.key));
     say!("{}", show(&files.authority));
-    eprintln!("valid until {}", expires.format("%Y-%m-%d"));
+    note!("valid until {}", expires.format("%Y-%m-%d"));
+    if !identity.holder().is_node() {
+        note!("to revoke it: hypertide cert revoke --id {}", identity.client_certificate().key);
+    }
     Ok(())
 }

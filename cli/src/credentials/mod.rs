@@ -7,6 +7,7 @@
 //!                                    [entry]      then the node enters the cluster
 //! hypertide cluster start --secure   [local]      does all of this for a local cluster, by files
 //! hypertide cert create              [issue]      certificates for roles, operators, and nodes without a token
+//! hypertide cert revoke              [revoke]     ends the validity of those of roles and operators
 //! ```
 //!
 //! A node is secured if its directory has the folder `tls`. [`folder`] creates it as a whole, so that no node starts
@@ -18,6 +19,7 @@ pub(crate) mod first_node;
 mod folder;
 pub(crate) mod issue;
 mod local;
+mod revoke;
 pub(crate) mod token;
 
 pub(crate) use self::{

@@ -10,7 +10,7 @@
 //! ```
 //!
 //! Next to the key of the cluster's CA, a missing or old certificate of the operator is replaced. So the commands work
-//! with the directory of each access node, and go on working.
+//! with the directory of each access node, until that node is removed: the certificate names it as its home.
 
 mod terminal;
 
@@ -25,7 +25,11 @@ use std::{
 use anyhow::Context;
 use hypertide_proto::{
     client::Channels,
-    tls::{Authority, CertificateFiles, Holder, Identity, TlsClient},
+    ids::AccessId,
+    tls::{
+        Authority, CertificateFiles, ClientCertificate, Credentials, Holder, Identity, PrivateKey,
+        TlsClient,
+    },
 };
 
 use crate::config::usage;
@@ -244,15 +248,36 @@ fn identity_in(place: &Path, role: &str) -> anyhow::Result<Option<Arc<Identity>>
 pub(crate) fn operator_in(place: &Path) -> anyhow::Result<Option<Arc<Identity>>> {
     let files = CertificateFiles::operator(place);
     let found = files.certificate.exists().then(|| Identity::open(files.clone())).transpose();
+    let home = access_node_in(place)?;
     if let Ok(Some(identity)) = &found
         && SystemTime::now() < identity.renew_from()
+        && identity.client_certificate().home == home
     {
         return Ok(found?);
     }
     let Some(authority) = Authority::load(place)? else { return Ok(found?) };
-    authority.issue_new(&Holder::Operator, &[])?.save(&files)?;
+    if let Ok(Some(identity)) = found {
+        // The key stays, so that no reader finds a pair that does not match, and its revocation lasts.
+        identity.install(&authority.issue_operator(&identity.request()?, home)?)?;
+    } else {
+        let key = PrivateKey::generate()?;
+        let certificate = authority.issue_operator(&key.request()?, home)?;
+        Credentials { certificate, key, authority: authority.certificates().to_owned() }
+            .save(&files)?;
+    }
     hand_over(place, &files).with_context(|| format!("change the owner in {}", place.display()))?;
     Ok(Some(Identity::open(files)?))
+}
+
+/// Returns the access node whose directory this is.
+fn access_node_in(place: &Path) -> anyhow::Result<Option<AccessId>> {
+    let Some(text) = read_if_exists(&CertificateFiles::node(place).certificate)? else {
+        return Ok(None);
+    };
+    Ok(match ClientCertificate::from_pem(&text)?.holder {
+        Holder::Access(id) => Some(id),
+        Holder::Data(_) | Holder::Operator | Holder::Role(_) => None,
+    })
 }
 
 /// Gives files that root has created to the owner of the directory: the node renews the certificate later.

@@ -17,6 +17,8 @@ pub(crate) struct Step {
     /// The leader's clock in milliseconds, or log time if that is less. Data must not be dropped before its time
     /// because log time is ahead.
     pub(crate) clock_ms: u64,
+    /// The leader's clock in milliseconds, also while log time lags. Only for comparisons with the clocks of others.
+    pub(crate) wall_ms: u64,
     /// Rows changed so far.
     pub(crate) changes: Changes,
 }
@@ -46,7 +48,8 @@ impl Catalog {
     ) -> Result<Outcome, Reject> {
         let at_ms = self.log_time_at(time);
         let clock_ms = time.clock_ms.min(at_ms);
-        let mut step = Step { csn, at_ms, clock_ms, changes: Changes::default() };
+        let wall_ms = time.clock_ms;
+        let mut step = Step { csn, at_ms, clock_ms, wall_ms, changes: Changes::default() };
         let outcome = self.run(command, &mut step)?;
         self.counters.time_ms = step.at_ms;
         step.changes.touch(RowKey::Counters);
@@ -123,6 +126,9 @@ impl Catalog {
             Command::DropJoin { chunk, rid } => self.drop_join(*chunk, *rid, step),
             Command::FinishJoin { rid, held } => self.finish_join(*rid, held, step),
             Command::RemoveReplica { chunk, rid } => self.remove_replica(*chunk, *rid, step),
+            Command::RemoveReplicas { rid, chunks } => Ok(self.remove_replicas(*rid, chunks, step)),
+            Command::MoveBuckets(moves) => Ok(self.move_buckets(moves, step)),
+            Command::PinChunks { chunks, pinned } => Ok(self.pin_chunks(chunks, *pinned, step)),
             Command::AcceptLoss { rid, held, rows } => self.accept_loss(*rid, (held, *rows), step),
             Command::Seal { chunk, epoch } => self.seal(*chunk, *epoch, step),
             Command::AskCompression { chunks, compress } => {
@@ -150,6 +156,7 @@ impl Catalog {
             Command::SetFirstPassword { verifier } => self.set_first_password(verifier, step),
             Command::AddToken { hash, expires_ms } => self.add_token(*hash, *expires_ms, step),
             Command::UseToken { hash, request } => self.use_token(*hash, *request, step),
+            Command::RevokeCertificates(target) => self.revoke_clients(target, step),
             Command::RaiseVersion { to } => Ok(self.raise_version(*to, step)),
         }
     }

@@ -18,9 +18,10 @@ use serde::{Deserialize, Serialize};
 pub(super) use self::properties::TableEffect;
 pub use self::properties::ValueEffect;
 use super::{
-    Block, Chunk, Compression, DataNode, Detach, Digest, DiskState, Health, Held, IdCounts, Job,
-    LastIds, Loss, Notice, Order, Policy, Privilege, Rebalancing, RelationChange, RoleChange,
-    Schedule, SequenceMove, StagedCommit, Table, TableChange, Verifier,
+    Block, BucketMove, Chunk, Compression, DataNode, Detach, Digest, DiskState, Health, Held,
+    IdCounts, Job, LastIds, Loss, Notice, Order, Policy, Privilege, Rebalancing, RelationChange,
+    RevocationTarget, RoleChange, Schedule, SequenceMove, StagedCommit, Table, TableChange,
+    Verifier,
 };
 
 /// A change of the catalog. It contains everything that applying it needs, so that applying is deterministic.
@@ -412,10 +413,28 @@ pub enum Command {
         /// Hash of the signing request.
         request: Digest,
     },
+    /// Revokes certificates of roles or operators.
+    RevokeCertificates(RevocationTarget),
     /// Raises the cluster version, after all nodes have reported that they support the new one.
     RaiseVersion {
         /// The version after the present one. An earlier one changes nothing.
         to: ClusterVersion,
+    },
+    /// Removes the replicas on a disk from chunks for good, wherever another in-sync replica serves.
+    RemoveReplicas {
+        /// The node and the incarnation of its disk.
+        rid: Rid,
+        /// The chunks.
+        chunks: Vec<ChunkId>,
+    },
+    /// Assigns buckets to other nodes, in all hypertables that are cut alike.
+    MoveBuckets(Vec<BucketMove>),
+    /// Keeps chunks from following their buckets, or lets them follow again.
+    PinChunks {
+        /// The chunks.
+        chunks: Vec<ChunkId>,
+        /// True to pin them, false to unpin them.
+        pinned: bool,
     },
 }
 

@@ -52,6 +52,11 @@ impl fmt::Display for Command {
             Self::DropJoin { chunk, rid } => write!(f, "drop join {chunk} {rid}"),
             Self::FinishJoin { rid, held } => write!(f, "finish join {rid} {held}"),
             Self::RemoveReplica { chunk, rid } => write!(f, "remove replica {chunk} {rid}"),
+            Self::RemoveReplicas { rid, chunks } => {
+                write!(f, "remove replicas {rid} {}", list(chunks))
+            }
+            Self::MoveBuckets(moves) => write!(f, "move buckets {}", list(moves)),
+            Self::PinChunks { chunks, pinned } => write!(f, "pin {} {pinned}", list(chunks)),
             Self::AcceptLoss { rid, held, rows } => {
                 write!(f, "accept loss {rid} {held} rows={rows}")
             }
@@ -112,6 +117,7 @@ impl fmt::Display for Command {
             Self::SetFirstPassword { .. } => write!(f, "set first password"),
             Self::AddToken { hash, expires_ms } => write!(f, "add token {hash} {expires_ms}"),
             Self::UseToken { hash, request } => write!(f, "use token {hash} {request}"),
+            Self::RevokeCertificates(target) => write!(f, "revoke certificates {target:?}"),
             Self::RaiseVersion { to } => write!(f, "raise version to {to}"),
         }
     }

@@ -33,6 +33,7 @@ mod transactions;
 mod version;
 
 pub use accounts::{
+    revocation::RevocationTarget,
     role::{Privilege, Role, RoleChange, RoleId, SUPERUSER, Verifier},
     token::{Digest, Token},
 };
@@ -60,7 +61,9 @@ pub use relations::{
     table::{DEFAULT_SCHEMA, Table, TableKind},
 };
 pub use replicas::{
+    bucket::{BucketId, BucketMove},
     chunk::{Chunk, ChunkState, Held, Joiner},
+    chunk_pin::ChunkPin,
     loss::Loss,
     order::{Order, Rebalancing},
     standing::Standings,

@@ -172,7 +172,7 @@ catalog_rows! {
     12 => Role(id: RoleId), roles: Role, Reduced(Role::of_definitions);
     /// Tokens of new nodes, by the hash of their secret.
     13 => Token(hash: Digest), tokens: Token, Omitted;
-    /// Revoked certificates of data nodes, each with the log time of its revocation in milliseconds.
+    /// Revoked keys and certificates of data nodes, each with the log time of its revocation in milliseconds.
     14 => Revoked(id: CertificateId), revoked: u64, Whole;
     /// Views.
     15 => View(id: TableId), views: View, Whole;
@@ -182,4 +182,6 @@ catalog_rows! {
     17 => Position(id: TableId), positions: SequencePosition, Omitted;
     /// Comments on a relation and its columns, by the names that the columns have in chunk stores.
     18 => Comments(id: TableId), comments: BTreeMap<String, String>, Whole;
+    /// Times of issue before which the certificates of a role or of operators are revoked, by the hash of the holder.
+    19 => Cutoff(holder: Digest), cutoffs: u64, Whole;
 }

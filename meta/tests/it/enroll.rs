@@ -1,6 +1,10 @@
 //! Secured access nodes over real TLS: tokens, first certificates, renewals, and removed nodes.
 
-use std::{path::Path, sync::Arc};
+use std::{
+    path::Path,
+    sync::Arc,
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
 
 use axum::{
     extract::{Request, State},
@@ -277,4 +281,22 @@ async fn removed_access_nodes_are_refused_and_notice_it() {
         assert!(failed.contains("was removed from the cluster"), "{failed}");
     }
     left.meta.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_token_expires_while_log_time_stands_still() {
+    let first = Secured::first().await;
+    let other = first.token().await;
+    let mut client = first.channels.meta(&first.address).expect("an address");
+    let made = client.create_token(CreateTokenRequest { ttl_seconds: 2 }).await;
+    let made = made.expect("a token").into_inner();
+    let token = JoinToken { secret: made.secret.as_ref().try_into().expect("16 bytes"), ..other };
+    let end = UNIX_EPOCH + Duration::from_millis(made.expires_ms);
+    while let Ok(left) = end.duration_since(SystemTime::now()) {
+        tokio::time::sleep(left).await;
+    }
+    // With an id that is taken, the request writes no log entry, which would advance log time.
+    let error = enroll(&token, 1, &new_key().1).await.expect_err("it is refused");
+    assert!(error.message.contains("has expired"), "{error}");
+    first.meta.shutdown().await;
 }

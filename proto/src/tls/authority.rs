@@ -17,18 +17,20 @@ use x509_parser::time::ASN1Time;
 use super::{
     CertificateFiles, CertificateRequest, Credentials, Holder, INTERNAL_NAME, PrivateKey, TlsError,
     certificate::{fingerprint, parse, read_pem, to_pem},
+    client_certificate::{HOME_URN, ISSUED_URN},
     files::{read, read_if_exists, write_public},
     holder::SCHEME,
     random_bytes, write_private,
 };
+use crate::ids::AccessId;
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 const AUTHORITY_VALIDITY: Duration = DAY.saturating_mul(3652);
 const NODE_VALIDITY: Duration = DAY.saturating_mul(90);
 /// Validity for operators and roles. Nothing renews their certificates by itself, except next to an access node.
-const PERSON_VALIDITY: Duration = DAY.saturating_mul(365);
+pub(super) const PERSON_VALIDITY: Duration = DAY.saturating_mul(365);
 /// Certificates are valid from this time before their creation, for machines whose clocks are behind.
-const CLOCK_GAP: Duration = DAY;
+pub(super) const CLOCK_GAP: Duration = DAY;
 /// Hosts in the certificates of all nodes, so that clients on the same machine can verify them.
 const LOCAL_HOSTS: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
@@ -53,8 +55,12 @@ impl fmt::Debug for Authority {
 impl Authority {
     /// Creates the CA of a new cluster, valid for ten years.
     pub fn create() -> Result<Self, TlsError> {
+        Self::create_at(SystemTime::now())
+    }
+
+    pub(super) fn create_at(now: SystemTime) -> Result<Self, TlsError> {
         let key = PrivateKey::generate()?;
-        let mut params = draft(SystemTime::now(), AUTHORITY_VALIDITY)?;
+        let mut params = draft(now, AUTHORITY_VALIDITY)?;
         // Each CA has a name of its own, so that errors tell a foreign certificate from a forged one.
         let number = u32::from_be_bytes(random_bytes());
         params.distinguished_name.push(DnType::CommonName, format!("Hypertide CA {number:08x}"));
@@ -131,21 +137,28 @@ impl Authority {
         holder: &Holder,
         hosts: &[String],
     ) -> Result<String, TlsError> {
-        let public = request.public_key()?;
-        let validity = if holder.is_node() { NODE_VALIDITY } else { PERSON_VALIDITY };
-        let mut params = draft(now, validity)?;
-        params.use_authority_key_identifier_extension = true;
-        params.distinguished_name.push(DnType::CommonName, holder.to_string());
-        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
-        let uri = Ia5String::try_from(format!("{SCHEME}{holder}")).map_err(not_issued)?;
-        params.subject_alt_names = vec![SanType::URI(uri)];
-        if holder.is_node() {
-            params.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
-            params.subject_alt_names.extend(node_names(hosts)?);
-        } else if !hosts.is_empty() {
-            return Err(TlsError::invalid(holder, "only the certificates of nodes name hosts"));
+        self.sign(&holder_draft(now, holder, hosts)?, request)
+    }
+
+    /// Issues an operator's certificate. With a `home`, it is valid only while that access node belongs to the cluster.
+    pub fn issue_operator(
+        &self,
+        request: &CertificateRequest,
+        home: Option<AccessId>,
+    ) -> Result<String, TlsError> {
+        let mut params = holder_draft(SystemTime::now(), &Holder::Operator, &[])?;
+        if let Some(AccessId(home)) = home {
+            params.subject_alt_names.push(uri_name(format!("{HOME_URN}{home}"))?);
         }
+        self.sign(&params, request)
+    }
+
+    pub(super) fn sign(
+        &self,
+        params: &CertificateParams,
+        request: &CertificateRequest,
+    ) -> Result<String, TlsError> {
+        let public = request.public_key()?;
         let certificate = params.signed_by(&public, &self.issuer).map_err(not_issued)?;
         Ok(to_pem(certificate.der()) + &to_pem(&self.own))
     }
@@ -156,6 +169,37 @@ impl Authority {
         let certificate = self.issue(&key.request()?, holder, hosts)?;
         Ok(Credentials { certificate, key, authority: self.certificates.clone() })
     }
+}
+
+/// Returns the unsigned certificate of a holder.
+pub(super) fn holder_draft(
+    now: SystemTime,
+    holder: &Holder,
+    hosts: &[String],
+) -> Result<CertificateParams, TlsError> {
+    let validity = if holder.is_node() { NODE_VALIDITY } else { PERSON_VALIDITY };
+    let mut params = draft(now, validity)?;
+    params.use_authority_key_identifier_extension = true;
+    params.distinguished_name.push(DnType::CommonName, holder.to_string());
+    params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+    params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
+    params.subject_alt_names = vec![uri_name(format!("{SCHEME}{holder}"))?];
+    if holder.is_node() {
+        params.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
+        params.subject_alt_names.extend(node_names(hosts)?);
+    } else if !hosts.is_empty() {
+        return Err(TlsError::invalid(holder, "only the certificates of nodes name hosts"));
+    } else {
+        // The validity has whole seconds, within which a script can drop a role, create it again and certify it.
+        let issued_ms =
+            now.duration_since(UNIX_EPOCH).expect("the draft has checked it").as_millis();
+        params.subject_alt_names.push(uri_name(format!("{ISSUED_URN}{issued_ms}"))?);
+    }
+    Ok(params)
+}
+
+fn uri_name(uri: String) -> Result<SanType, TlsError> {
+    Ia5String::try_from(uri).map(SanType::URI).map_err(not_issued)
 }
 
 fn not_issued(error: rcgen::Error) -> TlsError {

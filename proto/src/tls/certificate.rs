@@ -39,6 +39,8 @@ pub(super) struct Details {
     pub(super) holder: Holder,
     /// Host names and addresses, without the internal name.
     pub(super) hosts: Vec<String>,
+    /// URIs among the alternative names that name no holder.
+    pub(super) other_uris: Vec<String>,
     pub(super) valid_from: SystemTime,
     pub(super) expires_at: SystemTime,
 }
@@ -50,9 +52,13 @@ impl Details {
         let names = parsed.subject_alternative_name();
         let names = names.map_err(|error| TlsError::invalid("broken certificate", error))?;
         let (mut holders, mut hosts) = (Vec::new(), Vec::new());
+        let mut other_uris = Vec::new();
         for name in names.iter().flat_map(|names| &names.value.general_names) {
             match name {
-                GeneralName::URI(uri) => holders.extend(uri.strip_prefix(SCHEME)),
+                GeneralName::URI(uri) => match uri.strip_prefix(SCHEME) {
+                    Some(holder) => holders.push(holder),
+                    None => other_uris.push((*uri).to_owned()),
+                },
                 GeneralName::DNSName(host) if *host != INTERNAL_NAME => {
                     hosts.push((*host).to_owned());
                 }
@@ -70,6 +76,7 @@ impl Details {
         Ok(Self {
             holder: holder.parse()?,
             hosts,
+            other_uris,
             valid_from: system_time(valid.not_before)?,
             expires_at: system_time(valid.not_after)?,
         })
@@ -82,6 +89,22 @@ pub(super) fn parse<'a>(
     let parsed = parse_x509_certificate(certificate);
     let broken = |error| TlsError::invalid("broken certificate", error);
     parsed.map(|(_, parsed)| parsed).map_err(broken)
+}
+
+/// Returns the end of the validity of the trusted CA that issued a certificate of the chain; the latest if there are several.
+pub(super) fn authority_expiry(
+    chain: &[CertificateDer<'_>],
+    trusted: &[CertificateDer<'_>],
+) -> Result<Option<SystemTime>, TlsError> {
+    let chain = chain.iter().map(parse).collect::<Result<Vec<_>, _>>()?;
+    let mut latest = None;
+    for authority in trusted {
+        let authority = parse(authority)?;
+        if chain.iter().any(|issued| issued.issuer().as_raw() == authority.subject().as_raw()) {
+            latest = latest.max(Some(system_time(authority.validity().not_after)?));
+        }
+    }
+    Ok(latest)
 }
 
 fn address(bytes: &[u8]) -> Option<String> {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use tonic::Status;
 
-use super::{Caller, Holder, Identity};
+use super::{Caller, ClientCertificate, Holder, Identity};
 use crate::error::{Code, RpcError};
 use Group::{Access, Anybody, Data, Operator};
 
@@ -24,7 +24,7 @@ enum Group {
 }
 
 /// Every method with its callers.
-const METHODS: [(&str, &[Group]); 33] = [
+const METHODS: [(&str, &[Group]); 34] = [
     ("/hypertide.meta.Raft/Append", &[Access]),
     ("/hypertide.meta.Raft/Vote", &[Access]),
     ("/hypertide.meta.Raft/Snapshot", &[Access]),
@@ -43,6 +43,7 @@ const METHODS: [(&str, &[Group]); 33] = [
     ("/hypertide.meta.Meta/Enroll", &[Anybody]),
     ("/hypertide.meta.Meta/Renew", &[Access, Data]),
     ("/hypertide.meta.Meta/CreateToken", &[Access, Operator]),
+    ("/hypertide.meta.Meta/Revoke", &[Access, Operator]),
     ("/hypertide.storage.Storage/Prepare", &[Access]),
     ("/hypertide.storage.Storage/Decide", &[Access]),
     ("/hypertide.storage.Storage/Adopt", &[Access]),
@@ -75,7 +76,7 @@ impl Guard {
 
     /// Returns PERMISSION_DENIED, with the reason, if `caller` may not call the method at `path`.
     pub fn check(&self, path: &str, caller: Option<&Caller>) -> Result<(), Status> {
-        judge(path, caller, |holder| self.identity.is_revoked(holder))
+        judge(path, caller, |certificate| self.identity.is_client_revoked(certificate))
             .map_err(|reason| RpcError::new(Code::Denied, reason).into())
     }
 }
@@ -83,20 +84,21 @@ impl Guard {
 fn judge(
     path: &str,
     caller: Option<&Caller>,
-    is_revoked: impl Fn(&Holder) -> bool,
+    is_revoked: impl Fn(&ClientCertificate) -> bool,
 ) -> Result<(), String> {
     let groups = METHODS.iter().find(|(method, _)| *method == path).map(|(_, groups)| *groups);
     let groups = groups.ok_or_else(|| format!("this version does not know the method {path}"))?;
     if groups.contains(&Anybody) {
         return Ok(());
     }
-    let Some(holder) = caller.and_then(Caller::holder) else {
+    let Some(certificate) = caller.and_then(Caller::certificate) else {
         let refusal = caller.and_then(Caller::refusal);
         let reason = refusal.unwrap_or(
             "this call needs a certificate of the cluster; commands of hypertide find it by --dir or --certs",
         );
         return Err(reason.to_owned());
     };
+    let holder = &certificate.holder;
     let group = match holder {
         Holder::Access(_) => Some(Access),
         Holder::Data(_) => Some(Data),
@@ -107,7 +109,12 @@ fn judge(
     if !group.is_some_and(|group| groups.contains(&group)) {
         return Err(format!("{holder} may not call {path}"));
     }
-    match is_revoked(holder) {
+    match is_revoked(certificate) {
+        true if !holder.is_node() => Err(format!("this certificate of {holder} was revoked")),
+        true if matches!(holder, Holder::Data(_)) => Err(format!(
+            "{holder} was removed from the cluster; if another disk replaced it, start it with a new token (--join) \
+             to bring its rows back"
+        )),
         true => Err(format!("{holder} was removed from the cluster")),
         false => Ok(()),
     }
@@ -159,7 +166,8 @@ mod tests {
         let judged = |path: &str, certificate| {
             let removed = Holder::Access(AccessId(9));
             let caller = Caller::with(Some(certificate));
-            judge(path, Some(&caller), |holder| *holder == removed).expect_err("it is refused")
+            judge(path, Some(&caller), |certificate| certificate.holder == removed)
+                .expect_err("it is refused")
         };
         let vote = "/hypertide.meta.Raft/Vote";
         assert_eq!(judged(vote, Err("it has expired".into())), "it has expired");

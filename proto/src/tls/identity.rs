@@ -21,13 +21,18 @@ use rustls::{
 };
 
 use super::{
-    CertificateFiles, CertificateRequest, Holder, PrivateKey, TlsClient, TlsError, TlsServer,
-    certificate::{Details, binding_hash, in_words, is_out_of_date, read_pem, roots},
+    CertificateFiles, CertificateRequest, ClientCertificate, Holder, PrivateKey, TlsClient,
+    TlsError, TlsServer,
+    certificate::{
+        Details, authority_expiry, binding_hash, in_words, is_out_of_date, read_pem, roots,
+    },
     files::{read, read_if_exists, write_public},
 };
 
 /// Asks whether a holder was removed from the cluster.
 type IsRevoked = Box<dyn Fn(&Holder) -> bool + Send + Sync>;
+/// Asks whether the certificate of an operator was revoked.
+type IsClientRevoked = Box<dyn Fn(&ClientCertificate) -> bool + Send + Sync>;
 
 /// Certificate, key and trusted CAs of this process, as they lie in its files. Connections that begin after
 /// [`Identity::install`] or [`Identity::reload`] use the new certificate.
@@ -35,6 +40,7 @@ pub struct Identity {
     files: CertificateFiles,
     loaded: RwLock<Arc<Loaded>>,
     is_revoked: OnceLock<IsRevoked>,
+    is_client_revoked: OnceLock<IsClientRevoked>,
 }
 
 impl fmt::Debug for Identity {
@@ -65,7 +71,12 @@ impl Identity {
     /// Loads an identity from any files.
     pub fn open(files: CertificateFiles) -> Result<Arc<Self>, TlsError> {
         let loaded = RwLock::new(Arc::new(Loaded::new(Texts::read(&files)?)?));
-        Ok(Arc::new(Self { files, loaded, is_revoked: OnceLock::new() }))
+        Ok(Arc::new(Self {
+            files,
+            loaded,
+            is_revoked: OnceLock::new(),
+            is_client_revoked: OnceLock::new(),
+        }))
     }
 
     pub(super) fn loaded(&self) -> Arc<Loaded> {
@@ -82,6 +93,25 @@ impl Identity {
     #[must_use]
     pub fn expires_at(&self) -> SystemTime {
         self.loaded().details.expires_at
+    }
+
+    /// Returns the time until which clients accept the certificate. Unlike nodes, OpenSSL also heeds the expiry of the CA.
+    #[must_use]
+    pub fn trusted_until(&self) -> SystemTime {
+        let loaded = self.loaded();
+        loaded.authority_expires_at.into_iter().fold(loaded.details.expires_at, Ord::min)
+    }
+
+    /// Returns true if the certificate's file has another certificate of the CA than `ca.crt`, as after its extension.
+    #[must_use]
+    pub fn has_stale_chain(&self) -> bool {
+        self.loaded().has_stale_chain
+    }
+
+    /// Returns the certificate as servers see it.
+    #[must_use]
+    pub fn client_certificate(&self) -> ClientCertificate {
+        self.loaded().presented.clone()
     }
 
     /// Returns the middle of the certificate's validity, from which on it should be renewed.
@@ -143,6 +173,22 @@ impl Identity {
 
     pub(super) fn is_revoked(&self, holder: &Holder) -> bool {
         self.is_revoked.get().is_some_and(|is_revoked| is_revoked(holder))
+    }
+
+    /// Sets the function that knows the revoked certificates of operators. It must not block either.
+    pub fn set_revoked_clients(
+        &self,
+        is_revoked: impl Fn(&ClientCertificate) -> bool + Send + Sync + 'static,
+    ) {
+        let first = self.is_client_revoked.set(Box::new(is_revoked)).is_ok();
+        assert!(first, "an identity belongs to one node, which knows the revocations");
+    }
+
+    pub(super) fn is_client_revoked(&self, certificate: &ClientCertificate) -> bool {
+        match certificate.holder.is_node() {
+            true => self.is_revoked(&certificate.holder),
+            false => self.is_client_revoked.get().is_some_and(|is_revoked| is_revoked(certificate)),
+        }
     }
 
     /// Asks for a new certificate for the same key. With a new key, a crash between the replacement of the two files
@@ -231,6 +277,9 @@ impl Texts {
 pub(super) struct Loaded {
     texts: Texts,
     details: Details,
+    presented: ClientCertificate,
+    authority_expires_at: Option<SystemTime>,
+    has_stale_chain: bool,
     /// Data of the channel binding `tls-server-end-point` for connections to this certificate.
     pub(super) binding_hash: Option<Vec<u8>>,
     /// Without ALPN, which each port adds.
@@ -243,7 +292,8 @@ pub(super) struct Loaded {
 impl Loaded {
     fn new(texts: Texts) -> Result<Self, TlsError> {
         let chain = read_pem("the certificate", &texts.certificate)?;
-        let roots = Arc::new(roots(&read_pem("ca.crt", &texts.authority)?)?);
+        let trusted = read_pem("ca.crt", &texts.authority)?;
+        let roots = Arc::new(roots(&trusted)?);
         let verifier = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), provider());
         let verifier = verifier.allow_unauthenticated().build();
         let verifier = verifier.map_err(|error| TlsError::invalid("ca.crt", error))?;
@@ -258,6 +308,9 @@ impl Loaded {
             return Err(unusable(error));
         }
         let (details, binding_hash) = (Details::read(own)?, binding_hash(own));
+        let presented = ClientCertificate::read(own)?;
+        let authority_expires_at = authority_expiry(&chain, &trusted)?;
+        let has_stale_chain = others.last().is_some_and(|authority| !trusted.contains(authority));
         let late = Arc::new(LateVerifier(Arc::clone(&verifier)));
         let mut server = versions(ServerConfig::builder_with_provider(provider()))
             .with_client_cert_verifier(late)
@@ -270,15 +323,28 @@ impl Loaded {
             .with_client_auth_cert(chain, texts.key.der()?)
             .map_err(unusable)?;
         client.resumption = Resumption::disabled();
-        Ok(Self { texts, details, binding_hash, server, client, verifier })
+        Ok(Self {
+            texts,
+            details,
+            presented,
+            authority_expires_at,
+            has_stale_chain,
+            binding_hash,
+            server,
+            client,
+            verifier,
+        })
     }
 
-    /// Returns the holder of a client's certificate, or the reason why it is not valid.
-    pub(super) fn identify(&self, chain: &[CertificateDer<'_>]) -> Result<Holder, String> {
+    /// Returns a client's certificate, or the reason why it is not valid.
+    pub(super) fn identify(
+        &self,
+        chain: &[CertificateDer<'_>],
+    ) -> Result<ClientCertificate, String> {
         let (own, others) = chain.split_first().ok_or("the client sent no certificate")?;
         let verified = self.verifier.verify_client_cert(own, others, UnixTime::now());
         verified.map_err(|error| in_words(&error))?;
-        Details::read(own).map(|details| details.holder).map_err(|error| error.to_string())
+        ClientCertificate::read(own).map_err(|error| error.to_string())
     }
 }
 

@@ -4,7 +4,10 @@ use std::{
     fmt, io,
     net::SocketAddr,
     pin::Pin,
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
     task::{Context, Poll},
     time::Duration,
 };
@@ -17,18 +20,22 @@ use tokio::{
 use tokio_rustls::{TlsAcceptor, server::TlsStream};
 use tonic::{Request, transport::server::Connected};
 
-use super::{Holder, Identity, TlsError, certificate::in_words};
+use super::{ClientCertificate, Holder, Identity, TlsError, certificate::in_words};
 
 /// Lifetime of a connection to the internal port without a valid certificate. A new node needs it for one call.
 const STRANGER_LIFETIME: Duration = Duration::from_secs(30);
+
+/// Number of the connections that this process has accepted.
+static CONNECTIONS: AtomicU64 = AtomicU64::new(0);
 
 /// The client at the other end of an accepted connection. gRPC handlers find it by [`Caller::of`].
 #[derive(Clone, Debug)]
 pub struct Caller {
     address: Option<SocketAddr>,
     encrypted: bool,
-    /// The holder of the certificate, or the reason why the certificate is not valid.
-    certificate: Option<Result<Holder, Arc<str>>>,
+    connection: u64,
+    /// The certificate, or the reason why it is not valid.
+    certificate: Option<Result<ClientCertificate, Arc<str>>>,
 }
 
 impl Caller {
@@ -45,6 +52,12 @@ impl Caller {
         self.address
     }
 
+    /// Returns the number of the connection. Unlike the address, no later connection has it.
+    #[must_use]
+    pub const fn connection(&self) -> u64 {
+        self.connection
+    }
+
     /// Returns true if the connection uses TLS.
     #[must_use]
     pub const fn is_encrypted(&self) -> bool {
@@ -54,6 +67,12 @@ impl Caller {
     /// Returns the holder of the client's certificate. `None` if the client presented no valid certificate.
     #[must_use]
     pub fn holder(&self) -> Option<&Holder> {
+        self.certificate().map(|certificate| &certificate.holder)
+    }
+
+    /// Returns the client's certificate if it is valid. It may be revoked nevertheless.
+    #[must_use]
+    pub fn certificate(&self) -> Option<&ClientCertificate> {
         self.certificate.as_ref().and_then(|certificate| certificate.as_ref().ok())
     }
 
@@ -68,7 +87,10 @@ impl Caller {
 
     #[cfg(test)]
     pub(super) fn with(certificate: Option<Result<Holder, Arc<str>>>) -> Self {
-        Self { address: None, encrypted: true, certificate }
+        let key = crate::ids::CertificateId([0; 16]);
+        let of_holder = |holder| ClientCertificate { holder, key, issued_ms: 0, home: None };
+        let certificate = certificate.map(|holder| holder.map(of_holder));
+        Self { address: None, connection: 0, encrypted: true, certificate }
     }
 }
 
@@ -97,7 +119,8 @@ impl ServerStream {
     #[must_use]
     pub fn plain(stream: TcpStream) -> Self {
         let address = stream.peer_addr().ok();
-        let caller = Caller { address, encrypted: false, certificate: None };
+        let connection = CONNECTIONS.fetch_add(1, Ordering::Relaxed);
+        let caller = Caller { address, connection, encrypted: false, certificate: None };
         Self { io: Io::Plain(stream), caller, binding_hash: None, end: None }
     }
 
@@ -228,7 +251,8 @@ impl TlsServer {
         })?;
         let chain = stream.get_ref().1.peer_certificates();
         let certificate = chain.map(|chain| loaded.identify(chain).map_err(Arc::from));
-        let caller = Caller { address, encrypted: true, certificate };
+        let connection = CONNECTIONS.fetch_add(1, Ordering::Relaxed);
+        let caller = Caller { address, connection, encrypted: true, certificate };
         let stranger = self.closes_strangers && caller.holder().is_none();
         Ok(ServerStream {
             io: Io::Encrypted(Box::new(stream)),

@@ -306,3 +306,17 @@ fn only_nodes_get_hosts_and_only_valid_ones() {
     }
     assert!(issue(&Holder::Operator, INTERNAL_NAME).is_err());
 }
+
+#[test]
+fn trust_ends_with_the_authority_if_that_expires_first() {
+    let day = Duration::from_secs(24 * 3600);
+    let authority = Authority::create_at(SystemTime::now() - 3650 * day).unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    let files = CertificateFiles::node(dir.path());
+    let mut credentials = authority.issue_new(&Holder::Access(AccessId(1)), &[]).unwrap();
+    credentials.authority += Authority::create().unwrap().certificates();
+    credentials.save(&files).unwrap();
+    let identity = Identity::open(files).unwrap();
+    assert!(identity.trusted_until() + 87 * day < identity.expires_at());
+    assert!(identity.trusted_until() > SystemTime::now());
+}

@@ -26,7 +26,7 @@ use hypertide_proto::{
 use super::failed_logins::FailedLogins;
 use crate::{
     Engine, Error, SqlState,
-    access::{Rights, is_expired},
+    access::{Rights, check_unrevoked, is_expired},
 };
 
 /// SQLSTATE of a login that is refused for another reason than its password.
@@ -63,6 +63,7 @@ impl Logins {
     pub(super) fn proof(&self, role: &str, caller: &Caller) -> Result<Proof, Error> {
         let Some(mocking) = &self.mocking else { return Ok(Proof::Given) };
         check_certificate(caller)?;
+        check_unrevoked(&self.engine.catalog.image().catalog, caller.certificate())?;
         match caller.holder() {
             Some(Holder::Operator) => return Ok(Proof::Given),
             Some(Holder::Role(name)) if name == role => return Ok(Proof::Given),

@@ -15,7 +15,10 @@ use chrono::Utc;
 use hypertide_meta::Image;
 use hypertide_sql::parser::set::SettingScope;
 
-use crate::{Error, Session, Settings, access::Rights};
+use crate::{
+    Error, Session, Settings,
+    access::{Rights, check_unrevoked},
+};
 
 /// Setting with the current user, or [`NO_ROLE`] if it is the session user.
 pub(crate) const ROLE: &str = "role";
@@ -44,9 +47,10 @@ impl Session {
         Ok(Arc::new(rights))
     }
 
-    /// Refuses statements after the login role was dropped or has expired.
+    /// Refuses statements after the login role was dropped or has expired, or the certificate was revoked.
     pub(crate) fn check_login(&self, image: &Image) -> Result<(), Error> {
         self.check_same_login_role(image)?;
+        check_unrevoked(&image.catalog, self.certificate.as_ref())?;
         Rights::of(&image.catalog, &self.user, Utc::now().timestamp_micros()).map(drop)
     }
 

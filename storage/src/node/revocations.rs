@@ -1,14 +1,15 @@
 //! Nodes that were removed from the cluster. This data node refuses their certificates.
 //!
 //! Access nodes send the list with the answers to registrations and heartbeats. It only grows. It is saved with the
-//! node's identity, and therefore holds from the start of the process on, before any access node has answered.
+//! node's identity, and therefore holds from the start of the process on, before any access node has answered. Only the
+//! cutoff for operators is not saved: it arrives with the registration.
 
-use std::sync::PoisonError;
+use std::sync::{PoisonError, atomic::Ordering};
 
 use hypertide_proto::{
     error::{Code, RpcError},
     ids::{AccessId, CertificateId},
-    tls::Holder,
+    tls::{ClientCertificate, Holder},
     wire::meta::Revocations,
 };
 
@@ -27,6 +28,15 @@ impl DataNode {
         }
     }
 
+    /// Returns true if the certificate of an operator was revoked, as far as this node knows.
+    #[must_use]
+    pub fn is_client_revoked(&self, certificate: &ClientCertificate) -> bool {
+        let revoked = self.revoked.read().unwrap_or_else(PoisonError::into_inner);
+        revoked.data.contains(&certificate.key)
+            || certificate.home.is_some_and(|home| revoked.access.contains(&home))
+            || certificate.is_cut_off_at(self.operator_cutoff_ms.load(Ordering::Relaxed))
+    }
+
     /// Returns the removed nodes that are known here.
     pub(super) fn revoked(&self) -> Revoked {
         self.revoked.read().unwrap_or_else(PoisonError::into_inner).clone()
@@ -43,6 +53,7 @@ impl DataNode {
         let mut revoked = self.revoked.write().unwrap_or_else(PoisonError::into_inner);
         revoked.access.extend(reported.access.iter().copied().map(AccessId));
         revoked.data.extend(data);
+        self.operator_cutoff_ms.fetch_max(reported.operator_cutoff_ms, Ordering::Relaxed);
         Ok(())
     }
 }

@@ -83,7 +83,8 @@ async fn removed_nodes_are_refused_from_the_start_on() {
     assert!(!removed.iter().any(|holder| node.is_revoked(holder)));
     let data = vec![vec![8; 16].into()];
     access.with(|script| {
-        script.revoked = Some(Revocations { version: 3, access: vec![2], data });
+        script.revoked =
+            Some(Revocations { version: 3, access: vec![2], data, operator_cutoff_ms: 0 });
     });
     let told = |script: &Script| {
         script.heartbeats.last().is_some_and(|beat| beat.revocations_version == 3)

@@ -12,7 +12,9 @@ use std::{
     fmt,
 };
 
-use hypertide_proto::{schema::NAME_BYTES_MAX, scram::ScramVerifier};
+use hypertide_proto::{
+    schema::NAME_BYTES_MAX, scram::ScramVerifier, tls::Holder, version::ClusterVersion,
+};
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::{Catalog, Job, Notice, Outcome, Reject, Table, apply::Step};
@@ -239,7 +241,7 @@ impl Catalog {
         self.roles.get(&RoleId::SUPERUSER).cloned().unwrap_or_else(Role::first_superuser)
     }
 
-    fn existing_role(&self, name: &str) -> Result<Role, Reject> {
+    pub(super) fn existing_role(&self, name: &str) -> Result<Role, Reject> {
         self.role(name).ok_or_else(|| Reject::UnknownRole(name.to_owned()))
     }
 
@@ -329,6 +331,9 @@ impl Catalog {
         }
         dropped.values().try_for_each(|name| self.check_owns_nothing(name))?;
         dropped.keys().for_each(|id| self.remove_role(*id, step));
+        if self.cluster_version() >= ClusterVersion::CONCURRENT_CLIENTS {
+            dropped.values().for_each(|name| self.cut_off(&Holder::Role(name.clone()), step));
+        }
         Ok(Outcome::Roles { changed: dropped.len() as u64, notices })
     }
 

@@ -10,6 +10,7 @@
 
 use std::fmt;
 
+use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::{Catalog, Outcome, Reject, RowKey, apply::Step};
@@ -21,6 +22,13 @@ const TOKENS_MAX: usize = if cfg!(test) { 4 } else { 1_000 };
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Digest(pub [u8; 32]);
+
+impl Digest {
+    /// Hashes bytes.
+    pub(crate) fn of(bytes: &[u8]) -> Self {
+        Self(digest(&SHA256, bytes).as_ref().try_into().expect("a SHA-256 hash has 32 bytes"))
+    }
+}
 
 impl fmt::Display for Digest {
     /// Writes the first bytes, which are enough to tell tokens apart.

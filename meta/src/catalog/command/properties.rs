@@ -123,6 +123,13 @@ impl Command {
             Self::Progress { applied, .. } => {
                 repeatable(UNVERSIONED).add_bytes(2 * NUMBER_BYTES * applied.len())
             }
+            Self::RemoveReplicas { chunks, .. } | Self::PinChunks { chunks, .. } => {
+                immediate(ClusterVersion::CONCURRENT_CLIENTS).add_bytes(NUMBER_BYTES * chunks.len())
+            }
+            Self::MoveBuckets(moves) => {
+                immediate(ClusterVersion::CONCURRENT_CLIENTS).add_bytes(ITEM_BYTES * moves.len())
+            }
+            Self::RevokeCertificates(_) => immediate(ClusterVersion::CONCURRENT_CLIENTS),
             // Versions rise one at a time, so that every conversion runs.
             Self::RaiseVersion { to } => repeatable(ClusterVersion(to.0.saturating_sub(1))),
             // A repetition only leaves a gap in the ids or values.

@@ -227,7 +227,8 @@ fn touched_rows_are_checked() {
     let mut catalog = whole();
     let mut chunk = catalog.chunk(ChunkId(1)).unwrap().clone();
     chunk.in_sync.clear();
-    let mut step = Step { csn: Csn(0), at_ms: 0, clock_ms: 0, changes: Changes::default() };
+    let mut step =
+        Step { csn: Csn(0), at_ms: 0, clock_ms: 0, wall_ms: 0, changes: Changes::default() };
     catalog.put_chunk(chunk, &mut step);
     assert!(catalog.check_touched(&step.changes).is_err());
     assert_eq!(catalog.check_touched(&Changes::default()), Ok(()));

@@ -352,7 +352,7 @@ proptest! {
             made.dimensions[0].rule = Rule::Time { interval: width, now_function: None };
             let buckets = placement::buckets(&[NodeId(1), NodeId(2)], partitions, 1);
             made.dimensions[1].rule = Rule::Hash { buckets };
-            let mut step = Step { csn: Csn(0), at_ms: 0, clock_ms: 0, changes: Changes::default() };
+            let mut step = Step { csn: Csn(0), at_ms: 0, clock_ms: 0, wall_ms: 0, changes: Changes::default() };
             kept.catalog.put_table(row, &mut step);
             kept.write(&step.changes);
             let points: Vec<_> = points.iter().map(|(time, hash)| vec![*time, *hash]).collect();

@@ -119,7 +119,8 @@ impl Script {
             chunk.joining = joining.map(|rid| Joiner { rid, csn, chain }).collect();
         }
         let text = chunk.to_string();
-        let mut step = Step { csn: Csn(0), at_ms: 0, clock_ms: 0, changes: Changes::default() };
+        let mut step =
+            Step { csn: Csn(0), at_ms: 0, clock_ms: 0, wall_ms: 0, changes: Changes::default() };
         self.kept.catalog.put_chunk(chunk, &mut step);
         self.kept.write(&step.changes);
         Ok(text)

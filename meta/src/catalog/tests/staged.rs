@@ -99,7 +99,8 @@ impl OpenBlock {
 }
 
 fn add_chunk(catalog: &mut Catalog, told: &Chunk) {
-    let mut step = Step { csn: Csn(0), at_ms: 0, clock_ms: 0, changes: Changes::default() };
+    let mut step =
+        Step { csn: Csn(0), at_ms: 0, clock_ms: 0, wall_ms: 0, changes: Changes::default() };
     let mut chunk = told.clone();
     chunk.in_sync.retain(|rid| {
         let node = catalog.data_node(rid.node).filter(|node| node.rid == *rid);

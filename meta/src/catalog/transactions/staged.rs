@@ -284,7 +284,7 @@ impl Catalog {
     /// Returns the step of a command that is not in the log.
     fn local_step(&self) -> Step {
         let now = self.time_ms();
-        Step { csn: Csn(0), at_ms: now, clock_ms: now, changes: Changes::default() }
+        Step { csn: Csn(0), at_ms: now, clock_ms: now, wall_ms: now, changes: Changes::default() }
     }
 
     /// Returns what a command relies on, according to this copy of the catalog.
@@ -366,8 +366,8 @@ impl Catalog {
             return Err(Reject::Fenced(*owner));
         }
         let mut next = self.clone();
-        let Step { csn, at_ms, clock_ms, .. } = *step;
-        let mut inner = Step { csn, at_ms, clock_ms, changes: Changes::default() };
+        let Step { csn, at_ms, clock_ms, wall_ms, .. } = *step;
+        let mut inner = Step { csn, at_ms, clock_ms, wall_ms, changes: Changes::default() };
         for change in changes {
             next.repeat(change, &mut inner)?;
         }

@@ -103,6 +103,7 @@ async fn start(
     let protocol = Protocol::Postgres { short_key: startup.minor() < MINOR_MAX };
     let seat = engine.backends.enter(&role, protocol, stranger.caller.address())?;
     let mut session = Session::new(Arc::clone(engine), user);
+    session.certificate = stranger.caller.certificate().cloned();
     session.set_backend(Arc::clone(&seat.backend));
     startup.apply(&mut session).await?;
     let writer = stranger.writer;

@@ -229,6 +229,10 @@ impl Meta for Access {
         unexpected()
     }
 
+    async fn revoke(&self, _: Request<RevokeRequest>) -> Result<Response<RevokeReply>, Status> {
+        unexpected()
+    }
+
     async fn create_token(
         &self,
         _: Request<CreateTokenRequest>,

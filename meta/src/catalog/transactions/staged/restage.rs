@@ -109,6 +109,7 @@ impl Catalog {
             roles: self.roles.clone(),
             tokens: self.tokens.clone(),
             revoked: self.revoked.clone(),
+            cutoffs: self.cutoffs.clone(),
         })
     }
 

@@ -222,3 +222,22 @@ async fn both_protocols_have_the_rights_of_the_role() {
         assert_eq!(refused.unwrap_err().code().unwrap().code(), "42501");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cancel_request_ends_with_the_closing_message_of_tls() {
+    let secured = Secured::start().await;
+    let talk = async {
+        let mut stream = TcpStream::connect(secured.server.address).await.unwrap();
+        stream.write_all([8, 80_877_103].map(u32::to_be_bytes).as_flattened()).await.unwrap();
+        assert_eq!(stream.read_u8().await.unwrap(), b'S');
+        let tls = TlsClient::new(secured.authority.certificates()).unwrap();
+        let mut stream = tls.connect("localhost", stream).await.unwrap();
+        stream
+            .write_all([16, 80_877_102, 1, 2].map(u32::to_be_bytes).as_flattened())
+            .await
+            .unwrap();
+        stream.flush().await.unwrap();
+        stream.read_to_end(&mut Vec::new()).await
+    };
+    assert_eq!(timeout(DEADLINE, talk).await.unwrap().unwrap(), 0);
+}
