@@ -17,7 +17,6 @@ use std::{
     time::{Duration, Instant},
 };
 
-use arrow_flight::encode::FlightDataEncoderBuilder;
 use datafusion::{
     error::DataFusionError,
     execution::TaskContext,
@@ -47,6 +46,7 @@ use self::{
 };
 use crate::{
     Error, OwnRows,
+    batch_splitter::encode_batches,
     distributed::{Binding, PLAN_VERSION, ScanTotals, bind, plan_lines, rpc_error},
     metrics,
     planner::context::{fragment_context, runtime_env},
@@ -201,10 +201,7 @@ impl FragmentRunner {
                 counter.fetch_add(batch.num_rows() as u64, Ordering::Relaxed);
             })
             .map_err(|error| Status::from(rpc_error(&error)).into());
-        let mut messages = FlightDataEncoderBuilder::new()
-            .with_schema(schema)
-            .with_max_flight_data_size(MESSAGE_BYTES)
-            .build(batches);
+        let mut messages = encode_batches(schema, batches.boxed(), MESSAGE_BYTES);
         while let Some(message) = messages.next().await {
             let message = message.map_err(encode_error)?;
             let (header, body) = (message.data_header, message.data_body);

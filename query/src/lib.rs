@@ -26,6 +26,7 @@
 mod access;
 mod admin;
 mod backends;
+mod batch_splitter;
 mod data_node;
 mod distributed;
 mod error;
@@ -45,6 +46,7 @@ mod write;
 
 pub use self::metrics::{describe_metrics, register_statement_outcomes};
 pub use backends::TransactionStatus;
+pub use batch_splitter::split_by_bytes;
 pub use data_node::FragmentService;
 pub use distributed::{OwnRows, Snapshot};
 pub use error::{Error, SqlState};

@@ -22,7 +22,7 @@ use arrow::{
     compute::{concat_batches, take_record_batch},
     error::ArrowError,
 };
-use arrow_flight::error::FlightError;
+use hypertide_query::split_by_bytes;
 use indicatif::ProgressBar;
 use tokio::{sync::mpsc, task::JoinSet};
 
@@ -37,6 +37,10 @@ const RETRY_LIMIT: Duration = Duration::from_secs(120);
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// Batches read from a file ahead of the connection.
 const BATCHES_AHEAD: usize = 2;
+/// Size to which batches are split, so that no message exceeds the limit of the server.
+const BATCH_BYTES_MAX: usize = 16 << 20;
+/// SQLSTATE of an ingest that has not the announced number of rows.
+const ROWS_MISSING: &str = "22000";
 /// Class of the SQLSTATEs of violated constraints.
 const CONSTRAINT_VIOLATION: &str = "23";
 /// SQLSTATE of a write id that was used for other rows.
@@ -264,16 +268,28 @@ impl Loader {
         let (give, batches) = mpsc::channel(BATCHES_AHEAD);
         let reading = tokio::task::spawn_blocking(move || {
             for batch in rows {
-                let batch = batch.and_then(|batch| unshared(&batch)).map_err(FlightError::from);
-                if give.blocking_send(batch).is_err() {
-                    break;
+                for piece in split_by_bytes(&batch?, BATCH_BYTES_MAX) {
+                    if give.blocking_send(Ok(unshared(&piece)?)).is_err() {
+                        return Ok(());
+                    }
                 }
             }
+            anyhow::Ok(())
         });
         let batches = tokio_stream::wrappers::ReceiverStream::new(batches);
         let (schema, table) = &statement.target;
-        let loaded = client.ingest((Some(schema), table), batches).await?;
-        reading.await.context("the reader ended unexpectedly")?;
+        let loaded = client.ingest((Some(schema), table), batches, Some(statement.count)).await;
+        let loaded = match loaded {
+            // The reader has ended, and may know the cause.
+            Err(error) if sqlstate(&error).as_deref() == Some(ROWS_MISSING) => {
+                return Err(match reading.await.context("the reader ended unexpectedly")? {
+                    Ok(()) => error,
+                    Err(cause) => error.context(cause),
+                });
+            }
+            loaded => loaded?,
+        };
+        reading.await.context("the reader ended unexpectedly")??;
         let (loaded, rows) = (u64::try_from(loaded).unwrap_or(0), statement.count);
         if loaded != rows {
             bail!("only {loaded} of {rows} rows were loaded");

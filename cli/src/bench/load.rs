@@ -239,7 +239,7 @@ async fn send(
         let batches = statements.lock().await.recv().await;
         let Some(batches) = batches else { return Ok(rows) };
         let batches = tokio_stream::wrappers::ReceiverStream::new(batches?);
-        let acknowledged = client.ingest((None, &table), batches).await?;
+        let acknowledged = client.ingest((None, &table), batches, None).await?;
         rows += u64::try_from(acknowledged).context("the server returned no row count")?;
     }
 }

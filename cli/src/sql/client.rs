@@ -2,7 +2,7 @@
 
 use std::{
     sync::Arc,
-    time::{Duration, Instant},
+    time::{Duration, Instant, SystemTime},
 };
 
 use anyhow::Context;
@@ -31,10 +31,12 @@ use futures::{
 use hypertide_proto::client::MESSAGE_BYTES_MAX;
 use tonic::{Request, Streaming, metadata::MetadataValue, transport::Channel};
 
-use crate::login::SqlAddress;
+use crate::login::{Login, SqlAddress};
 
 /// Header with the login of a call.
 const AUTHORIZATION: &str = "authorization";
+/// Age at which a token is replaced, long before it expires.
+const TOKEN_AGE_MAX: Duration = Duration::from_secs(3600);
 
 /// Result of a statement.
 #[derive(Clone, Debug)]
@@ -53,6 +55,9 @@ pub(crate) struct Client {
     flight: FlightSqlServiceClient<Channel>,
     /// Name of the open session.
     session: Option<Bytes>,
+    login: Arc<Login>,
+    /// Time of the next login. Tokens expire by the wall clock, also while this machine is suspended.
+    renew_at: SystemTime,
 }
 
 impl Client {
@@ -84,6 +89,7 @@ impl Client {
 
     /// Performs an action outside of the session, whose name is not sent.
     async fn act(&mut self, name: &str, body: Bytes) -> anyhow::Result<Streaming<ActionResult>> {
+        self.renew_token().await?;
         let mut request = Request::new(Action { r#type: name.to_owned(), body });
         if let Some(token) = self.flight.token() {
             let mut token = MetadataValue::try_from(format!("Bearer {token}"))?;
@@ -106,11 +112,23 @@ impl Client {
         let shaken = log_in(&mut flight, (at.login.role(), password)).await;
         let shaken = shaken.map_err(|error| at.login.explained(error));
         shaken.with_context(|| format!("connect to {at}"))?;
-        Ok(Self { flight, session: None })
+        let renew_at = SystemTime::now() + TOKEN_AGE_MAX;
+        Ok(Self { flight, session: None, login: Arc::clone(&at.login), renew_at })
+    }
+
+    /// Logs in again if the token is old. Arrow's client hides the headers in which the server sends fresh ones.
+    async fn renew_token(&mut self) -> anyhow::Result<()> {
+        if SystemTime::now() >= self.renew_at {
+            let password = self.login.password()?.unwrap_or_default();
+            log_in(&mut self.flight, (self.login.role(), password)).await?;
+            self.renew_at = SystemTime::now() + TOKEN_AGE_MAX;
+        }
+        Ok(())
     }
 
     /// Runs one statement and collects its result.
     pub(crate) async fn run(&mut self, sql: &str) -> anyhow::Result<Outcome> {
+        self.renew_token().await?;
         let start = Instant::now();
         let prepared = self.flight.prepare(sql.to_owned(), None).await.map_err(in_words)?;
         let mut prepared = prepared;
@@ -152,6 +170,7 @@ impl Client {
         &mut self,
         sql: &str,
     ) -> anyhow::Result<(SchemaRef, BoxStream<'static, anyhow::Result<RecordBatch>>)> {
+        self.renew_token().await?;
         let info = self.flight.execute(sql.to_owned(), None).await.map_err(in_words)?;
         let schema = Arc::new(
             info.clone().try_decode_schema().map_err(FlightError::from).map_err(in_words)?,
@@ -163,6 +182,7 @@ impl Client {
 
     /// Lists the tables of the database.
     pub(crate) async fn tables(&mut self) -> anyhow::Result<Outcome> {
+        self.renew_token().await?;
         let start = Instant::now();
         let info = self.flight.get_tables(CommandGetTables::default()).await.map_err(in_words)?;
         let batches = self.fetch(info).await?;
@@ -172,14 +192,18 @@ impl Client {
 
     /// Atomically appends the batches to an existing table, in schema `public` if none is given. Returns the number of
     /// rows.
+    ///
+    /// A stream that can fail must announce its `rows`: to the server, its failure looks like its end.
     pub(crate) async fn ingest<S>(
         &mut self,
         (schema, table): (Option<&str>, &str),
         batches: S,
+        rows: Option<u64>,
     ) -> anyhow::Result<i64>
     where
         S: Stream<Item = Result<RecordBatch, FlightError>> + Send + 'static,
     {
+        self.renew_token().await?;
         let command = CommandStatementIngest {
             table_definition_options: Some(TableDefinitionOptions {
                 if_not_exist: TableNotExistOption::Fail.into(),
@@ -190,7 +214,10 @@ impl Client {
             catalog: None,
             temporary: false,
             transaction_id: None,
-            options: std::collections::HashMap::default(),
+            options: rows
+                .iter()
+                .map(|rows| ("hypertide.rows".to_owned(), rows.to_string()))
+                .collect(),
         };
         self.flight.execute_ingest(command, batches).await.map_err(in_words)
     }

@@ -21,6 +21,7 @@
 //! Not supported: savepoints by actions, Substrait.
 
 mod finished_results;
+mod get_schema;
 mod ingest;
 mod input;
 mod listen;
@@ -31,6 +32,8 @@ mod parameters;
 mod prepared;
 mod sent_columns;
 mod service;
+mod session_actions;
+mod session_options;
 mod sessions;
 mod statement;
 mod status;

@@ -17,7 +17,7 @@ use crate::{
 };
 
 /// Setting with the id for the next transaction that writes.
-const WRITE_ID: &str = "hypertide.write_id";
+pub(crate) const WRITE_ID: &str = "hypertide.write_id";
 
 /// The writing statements of a transaction with a write id.
 #[derive(Clone, Debug)]

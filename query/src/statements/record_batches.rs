@@ -14,6 +14,7 @@ use hypertide_meta::catalog::Table;
 use hypertide_proto::schema::{Column, ColumnType};
 use hypertide_sql::functions::io::assign;
 use hypertide_storage::batch::{DICTIONARY_ENTRIES_MAX, bytes_of, encode, texts_type};
+use sqlparser::ast::Expr;
 use xxhash_rust::xxh3::Xxh3;
 
 use super::{
@@ -26,7 +27,7 @@ use crate::{
     access::{Object, Right},
     session::{
         Frame,
-        resolve_table::{find_named, for_writers},
+        resolve_table::{default_of, find_named, for_writers},
     },
     write::{stored_rows::stored_rows, writer::Writer},
 };
@@ -46,7 +47,7 @@ pub(crate) async fn ingest(
     let mut identified = session.take_write_id()?;
     let mut writer = session.take_writer()?;
     let mut snapshot = session.fresh_snapshot().await?;
-    snapshot.own = Some(writer.written());
+    snapshot.own = writer.written();
     let frame = session.frame_of(snapshot)?;
     let path = &session.search_path();
     let schema = Some(schema).filter(|schema| !schema.is_empty());
@@ -56,10 +57,12 @@ pub(crate) async fn ingest(
     let catalog = &frame.snapshot.image.catalog;
     let is_repetition = identified.as_mut().is_some_and(|writes| writes.detect_repetition(catalog));
     let deadline = session.deadline();
+    let hashed =
+        identified.is_some().then(|| repeatable_columns(&table, &rows.schema())).transpose()?;
     while let Some(batch) = next_rows(&mut rows).await? {
         let batch = fitted(&frame, &table, &batch).await?;
-        if identified.is_some() {
-            content.update(&encode(&stored_rows(&batch)?)?.hash.to_be_bytes());
+        if let Some(hashed) = &hashed {
+            content.update(&encode(&stored_rows(&batch.project(hashed)?)?)?.hash.to_be_bytes());
         }
         count += batch.num_rows() as u64;
         if !is_repetition {
@@ -68,6 +71,19 @@ pub(crate) async fn ingest(
     }
     let identified = identified.map(|writes| writes.with_statement(content.digest128()));
     session.end_write(writer, count, identified).await
+}
+
+/// Returns the positions of the columns that have the same values in a retry: all but those that a computed default fills.
+fn repeatable_columns(table: &Table, sent: &Schema) -> Result<Vec<usize>, Error> {
+    let mut positions = Vec::new();
+    for (position, column) in table.columns.columns.iter().enumerate() {
+        if sent.column_with_name(&column.name).is_some()
+            || matches!(default_of(column)?, None | Some(Expr::Value(_)))
+        {
+            positions.push(position);
+        }
+    }
+    Ok(positions)
 }
 
 /// Writes rows; fails if one of them violates a constraint.
@@ -150,11 +166,11 @@ async fn fitted(
     for column in &table.columns.columns {
         columns.push(match batch.column_by_name(&column.name) {
             Some(array) if table.columns.has_row_expressions() => {
-                assign(array, column, frame.zone)?
+                assign(array, column, frame.text_style())?
             }
             Some(array) => match texts(array, column)? {
                 Some(texts) => texts,
-                None => assign(array, column, frame.zone)?,
+                None => assign(array, column, frame.text_style())?,
             },
             None => fill(frame, column, batch.num_rows()).await?,
         });

@@ -1,17 +1,22 @@
 //! Bulk ingest: appends record batches to a table in one statement, and creates the table if the client asks for it.
 //!
-//! ADBC's driver names no transaction in an ingest, even while it has one. Such an ingest commits by itself, as Flight SQL
-//! demands, unless the transaction of its connection has changed the table's definition or truncated it. It then joins that
-//! transaction: outside, it would not find the table, or COMMIT would discard its rows.
+//! An ingest that names no transaction commits by itself, as Flight SQL demands. It joins the transaction of its connection if
+//! it comes from ADBC's driver ([`super::sessions`]), or if that transaction has changed the table's definition or truncated
+//! it: outside, it would not find the table, or COMMIT would discard its rows.
 
 use arrow::datatypes::{Schema, SchemaRef};
 use arrow_flight::sql::{CommandStatementIngest, TableExistsOption, TableNotExistOption};
-use datafusion::execution::SendableRecordBatchStream;
+use datafusion::{
+    error::DataFusionError, execution::SendableRecordBatchStream,
+    physical_plan::stream::RecordBatchStreamAdapter,
+};
+use futures::{TryStreamExt, stream};
 use hypertide_proto::schema::ColumnType;
 use tonic::metadata::MetadataMap;
 
 use super::{
     input::plain_type,
+    session_options::SessionOptions,
     sessions::{CallSession, SESSION_HEADER, Sessions},
     statement,
 };
@@ -22,18 +27,28 @@ use crate::{
 
 /// Schema used if the client names none.
 const DEFAULT_SCHEMA: &str = "public";
+/// Option with the number of rows that the client will send. Arrow's Rust client ends its stream regularly when its source
+/// fails, so only this number tells a part from the whole.
+const ROWS_OPTION: &str = "hypertide.rows";
 
 /// Runs an ingest and returns the number of rows.
 pub(super) async fn run(
     sessions: &Sessions,
     headers: &MetadataMap,
-    command: CommandStatementIngest,
+    mut command: CommandStatementIngest,
     rows: SendableRecordBatchStream,
 ) -> Result<i64, Error> {
     check(&command)?;
+    let rows = match command.options.get(ROWS_OPTION) {
+        Some(announced) => require_rows(rows, announced)?,
+        None => rows,
+    };
+    if command.schema.as_ref().is_none_or(String::is_empty) {
+        command.schema = SessionOptions::of_call(headers)?.schema();
+    }
     let transaction = command.transaction_id.as_deref().unwrap_or_default();
     let joined = match transaction.is_empty() && !headers.contains_key(SESSION_HEADER) {
-        true => sessions.transaction_changing(schema_of(&command), &command.table)?,
+        true => sessions.transaction_of_ingest(headers, schema_of(&command), &command.table)?,
         false => None,
     };
     let transaction = joined.as_ref().map_or(transaction, |id| id.as_bytes());
@@ -53,6 +68,31 @@ fn check(command: &CommandStatementIngest) -> Result<(), Error> {
             Err(Error::new(SqlState("3D000"), format!("database \"{other}\" does not exist")))
         }
     }
+}
+
+/// Makes a stream end with an error unless it has the announced number of rows.
+fn require_rows(
+    rows: SendableRecordBatchStream,
+    announced: &str,
+) -> Result<SendableRecordBatchStream, Error> {
+    let announced: usize = announced.parse().map_err(|_| {
+        Error::of("22023", format!("invalid value for option {ROWS_OPTION}: \"{announced}\""))
+    })?;
+    let schema = rows.schema();
+    let counted = stream::try_unfold((rows, 0), move |(mut rows, count)| async move {
+        match rows.try_next().await? {
+            Some(batch) => {
+                let count = count + batch.num_rows();
+                Ok(Some((batch, (rows, count))))
+            }
+            None if count == announced => Ok(None),
+            None => {
+                let message = format!("the ingest announced {announced} rows, but has {count}");
+                Err(DataFusionError::from(Error::of("22000", message)))
+            }
+        }
+    });
+    Ok(Box::pin(RecordBatchStreamAdapter::new(schema, counted)))
 }
 
 async fn append(

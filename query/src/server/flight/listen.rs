@@ -12,6 +12,7 @@ use tokio::{net::TcpListener, sync::watch, time::sleep};
 use tonic::transport::Server;
 
 use super::{
+    get_schema::SchemaService,
     login::{CallLogins, LoggedIn},
     service::FlightService,
     upload::Uploads,
@@ -54,7 +55,7 @@ async fn accept_clients(
     let threads = Arc::clone(&engine.sessions);
     let logins = Arc::new(CallLogins::new(Arc::clone(&engine), identity.as_ref()));
     let tls = identity.as_ref().map(|identity| identity.public_server(&[ALPN]));
-    let service = FlightServiceServer::new(FlightService::new(engine))
+    let service = FlightServiceServer::new(SchemaService(FlightService::new(engine)))
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX);
     let service = LoggedIn { service: Uploads(service), logins };

@@ -5,6 +5,8 @@
 //! other call (token, basic authentication or certificate of the role) ──> Login ──> session
 //! ```
 //!
+//! The answer to a call with a token has a fresh one in the header `authorization`, so a client stays logged in while it calls.
+//!
 //! A running call is a backend of the access node: it is listed in `pg_stat_activity`, counts for the role's limit of
 //! connections, and can be cancelled there.
 
@@ -24,13 +26,16 @@ use bytes::Bytes;
 use chrono::Utc;
 use futures::{FutureExt, future::BoxFuture};
 use http_body::{Frame, SizeHint};
-use hypertide_proto::tls::{Caller, Holder, Identity};
+use hypertide_proto::{
+    ids::CertificateId,
+    tls::{Caller, Holder, Identity},
+};
 use tonic::{
     Status,
     body::Body,
     codegen::{
         Service,
-        http::{HeaderMap, Request, Response},
+        http::{HeaderMap, HeaderValue, Request, Response},
     },
     server::NamedService,
 };
@@ -41,7 +46,7 @@ use super::{
 };
 use crate::{
     Engine, Error, SqlState,
-    access::SUPERUSER,
+    access::{SUPERUSER, check_unrevoked},
     backends::{Backend, Protocol, Seat},
     server::login::{Logins, Proof, check_certificate},
     write::writer::blocking,
@@ -66,6 +71,10 @@ tokio::task_local! {
 pub(super) struct Login {
     pub(super) role: String,
     pub(super) backend: Arc<Backend>,
+    /// Number of the client's connection.
+    pub(super) connection: u64,
+    /// Key of the client's certificate.
+    key: Option<CertificateId>,
     logins: Arc<CallLogins>,
 }
 
@@ -79,8 +88,9 @@ impl Login {
     /// Creates a token for the next calls.
     pub(super) fn token(&self) -> Result<String, Error> {
         let role = self.logins.logins.engine.catalog.image().catalog.role(&self.role);
+        let role = role.filter(|role| role.id == self.backend.role_id);
         let dropped = || Error::new(INVALID_AUTHORIZATION, "the role was dropped during the login");
-        Ok(self.logins.signer.issue(&role.ok_or_else(dropped)?, Utc::now().timestamp()))
+        Ok(self.logins.signer.issue(&role.ok_or_else(dropped)?, self.key, Utc::now().timestamp()))
     }
 }
 
@@ -109,7 +119,12 @@ pub(super) async fn as_superuser<T>(engine: &Arc<Engine>, call: impl Future<Outp
     let account = logins.logins.account(SUPERUSER).unwrap();
     let seat = engine.backends.enter(&account, Protocol::Flight, None).unwrap();
     let backend = Arc::clone(&seat.backend);
-    LOGIN.scope(Login { role: SUPERUSER.to_owned(), backend, logins }, call).await
+    LOGIN
+        .scope(
+            Login { role: SUPERUSER.to_owned(), backend, connection: 0, key: None, logins },
+            call,
+        )
+        .await
 }
 
 /// Decides on the logins of an endpoint.
@@ -161,17 +176,28 @@ impl CallLogins {
         Self { logins: Logins::new(engine, identity), signer, open: identity.is_none() }
     }
 
-    /// Finds the role of a call, and makes the call one of its backends.
-    async fn log_in(&self, headers: &HeaderMap, caller: &Caller) -> Result<Seat, Error> {
+    /// Finds the role of a call, and makes the call one of its backends. Also returns the successor of its token.
+    async fn log_in(
+        &self,
+        headers: &HeaderMap,
+        caller: &Caller,
+    ) -> Result<(Seat, Option<String>), Error> {
+        let image = self.logins.engine.catalog.image();
+        check_unrevoked(&image.catalog, caller.certificate())?;
+        let mut renewed = None;
         let role = match Credentials::of(headers)? {
             Credentials::Password { role, password } if !role.is_empty() => {
                 self.check_password(&role, password, caller).await?;
                 role
             }
             Credentials::Token(token) => {
-                let image = self.logins.engine.catalog.image();
-                match self.signer.check(&token, &image.catalog, Utc::now().timestamp()) {
-                    Ok(role) => role,
+                let key = caller.certificate().map(|certificate| certificate.key);
+                let now = Utc::now().timestamp();
+                match self.signer.check(&token, key, &image.catalog, now) {
+                    Ok(role) => {
+                        renewed = Some(self.signer.issue(&role, key, now));
+                        role.name
+                    }
                     // A token proves nothing on an open cluster, and clients may send any.
                     Err(_) if self.open => {
                         named_role(&token).unwrap_or_else(|| SUPERUSER.to_owned())
@@ -182,7 +208,9 @@ impl CallLogins {
             Credentials::None | Credentials::Password { .. } => self.role_of_connection(caller)?,
         };
         let account = self.logins.account(&role)?;
-        self.logins.engine.backends.enter(&account, Protocol::Flight, caller.address())
+        let seat =
+            self.logins.engine.backends.enter(&account, Protocol::Flight, caller.address())?;
+        Ok((seat, renewed))
     }
 
     async fn check_password(
@@ -251,13 +279,21 @@ where
             let Some(caller) = request.extensions().get::<Caller>().cloned() else {
                 return Ok(Status::internal("the connection has no client").into_http());
             };
-            let seat = match logins.log_in(&request.headers().clone(), &caller).await {
-                Ok(seat) => seat,
+            let (seat, renewed) = match logins.log_in(&request.headers().clone(), &caller).await {
+                Ok(entered) => entered,
                 Err(error) => return Ok(uncounted_status(error).into_http()),
             };
             let backend = Arc::clone(&seat.backend);
-            let login = Login { role: backend.role.clone(), backend, logins };
-            let response = LOGIN.scope(login, service.call(request)).await?;
+            let key = caller.certificate().map(|certificate| certificate.key);
+            let connection = caller.connection();
+            let login = Login { role: backend.role.clone(), backend, connection, key, logins };
+            let mut response = LOGIN.scope(login, service.call(request)).await?;
+            if let Some(token) = renewed {
+                let mut bearer =
+                    HeaderValue::try_from(format!("Bearer {token}")).expect("a token is ASCII");
+                bearer.set_sensitive(true);
+                response.headers_mut().entry(AUTHORIZATION).or_insert(bearer);
+            }
             Ok(response.map(|body| Body::new(CallBody::new(body, seat))))
         };
         call.boxed()

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use arrow::datatypes::Schema;
 use arrow_flight::{
-    Action, FlightDescriptor, FlightEndpoint, FlightInfo, HandshakeRequest, HandshakeResponse,
-    Ticket,
+    Action, ActionType, FlightDescriptor, FlightEndpoint, FlightInfo, HandshakeRequest,
+    HandshakeResponse, Ticket,
     flight_service_server::FlightService as Rpc,
     sql::{
         ActionBeginTransactionRequest, ActionBeginTransactionResult,
@@ -24,7 +24,10 @@ use bytes::Bytes;
 use futures::{FutureExt, StreamExt, TryFutureExt, future::BoxFuture, stream};
 use hypertide_proto::error::shorten_for_status;
 use prost::Message;
-use tonic::{Request, Response, Status, Streaming, metadata::MetadataValue};
+use tonic::{
+    Request, Response, Status, Streaming,
+    metadata::{MetadataMap, MetadataValue},
+};
 
 use super::{
     finished_results::{FinishedResults, TICKET_TYPE},
@@ -34,6 +37,7 @@ use super::{
     opaque_arc::OpaqueArc,
     parameters::parameter_schema,
     prepared::{self, Handle},
+    session_actions,
     sessions::Sessions,
     statement::{self, RowStream},
     status::status,
@@ -145,16 +149,15 @@ impl FlightService {
         call.map_err(status).boxed()
     }
 
-    fn prepare(
+    /// Plans a statement without running it.
+    pub(super) fn prepare(
         &self,
-        query: ActionCreatePreparedStatementRequest,
-        request: Request<Action>,
+        handle: Handle,
+        headers: MetadataMap,
     ) -> Call<ActionCreatePreparedStatementResult> {
         let sessions = self.sessions.get();
         let call = async move {
-            let handle = Handle::new(query.query, query.transaction_id);
-            let headers = request.metadata();
-            let mut session = statement::session(&sessions, headers, &handle.transaction).await?;
+            let mut session = statement::session(&sessions, &headers, &handle.transaction).await?;
             let planned = statement::plan(&mut session, &handle.sql).await?;
             Ok(ActionCreatePreparedStatementResult {
                 prepared_statement_handle: handle.bytes(),
@@ -351,7 +354,7 @@ impl FlightSqlService for FlightService {
         query: ActionCreatePreparedStatementRequest,
         request: Request<Action>,
     ) -> Result<ActionCreatePreparedStatementResult, Status> {
-        self.prepare(query, request).await
+        self.prepare(Handle::new(query.query, query.transaction_id), request.into_parts().0).await
     }
 
     async fn do_action_begin_transaction(
@@ -371,28 +374,16 @@ impl FlightSqlService for FlightService {
         self.end(query, request).await
     }
 
-    /// Opens and closes sessions ([`crate::server::flight::sessions`]).
+    async fn list_custom_actions(&self) -> Option<Vec<Result<ActionType, Status>>> {
+        Some(session_actions::list_actions().map(Ok).collect())
+    }
+
     async fn do_action_fallback(
         &self,
         request: Request<Action>,
     ) -> Result<Response<<Self as Rpc>::DoActionStream>, Status> {
-        let Action { r#type: name, body } = request.into_inner();
-        let body = match name.as_str() {
-            "OpenSession" => self.sessions.get().open().map_err(status)?.to_string().into(),
-            "CloseSession" => {
-                let name = std::str::from_utf8(&body).ok();
-                if let Some(name) = name.and_then(|name| uuid::Uuid::try_parse(name).ok()) {
-                    self.sessions.get().close(name.as_bytes()).map_err(status)?;
-                }
-                Bytes::new()
-            }
-            other => {
-                let message = shorten_for_status(format!("unknown action {other:?}"));
-                return Err(Status::invalid_argument(message));
-            }
-        };
-        let results = stream::iter([Ok(arrow_flight::Result { body })]);
-        Ok(Response::new(results.boxed()))
+        let answer = session_actions::perform(&self.sessions.get(), &request).map_err(status)?;
+        Ok(answer.map(|body| stream::iter([Ok(arrow_flight::Result { body })]).boxed()))
     }
 
     /// Does nothing, since the server keeps no state for a prepared statement.

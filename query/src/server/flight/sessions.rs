@@ -4,10 +4,13 @@
 //! the action `OpenSession` and names it in the header `x-session` of each call. A transaction that Flight SQL's action
 //! `BeginTransaction` began is a session as well, whose name is the id of the transaction. Only calls of the role that
 //! opened a session can use it.
+//!
+//! ADBC's driver has one transaction at a time on a connection, but does not always name it: an ingest names none, and a reused
+//! prepared statement names one that has ended. Both run in the transaction of their connection. Other clients may share a
+//! connection among independent users, so that this would be wrong for them.
 
 use std::{
     collections::HashMap,
-    net::SocketAddr,
     ops::{Deref, DerefMut},
     sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
     time::{Duration, Instant},
@@ -20,11 +23,14 @@ use tokio::{
 use tonic::metadata::MetadataMap;
 use uuid::Uuid;
 
-use super::{login::Login, opaque_arc::OpaqueArc};
+use super::{login::Login, opaque_arc::OpaqueArc, session_options::SessionOptions};
 use crate::{Engine, Error, Session, SqlState, write::staged_catalog::StagedCatalog};
 
 /// Header that names an open session.
 pub(super) const SESSION_HEADER: &str = "x-session";
+/// Headers that proxies add.
+const PROXY_HEADERS: [&str; 5] =
+    ["forwarded", "via", "x-forwarded-for", "x-forwarded-proto", "x-real-ip"];
 /// SQLSTATE of a session or transaction that does not exist.
 pub(super) const NO_SESSION: SqlState = SqlState("08003");
 /// Greatest number of calls that run at a time, and of open sessions.
@@ -51,9 +57,11 @@ struct Open {
     /// Role that opened the session; only its calls find it.
     role: String,
     last_call: Instant,
-    /// Client address of the connection that began the transaction; `None` for other sessions.
-    connection: Option<SocketAddr>,
+    /// Number of the connection that began the transaction; `None` for other sessions.
+    connection: Option<u64>,
     staged: StagedTables,
+    /// Options of the last call.
+    options: SessionOptions,
 }
 
 /// Table changes of a session after its last call. Other calls read them without waiting for the session.
@@ -66,6 +74,7 @@ type SharedSession = OpaqueArc<AsyncMutex<Session>>;
 #[derive(Debug)]
 pub(super) struct CallSession {
     session: HeldSession,
+    name: Option<Uuid>,
     _place: OwnedSemaphorePermit,
 }
 
@@ -113,12 +122,13 @@ impl Sessions {
             }
             None => HeldSession::Own(Box::new(self.fresh(&login.role))),
         };
-        let mut session = CallSession { session, _place: place };
+        let mut session = CallSession { session, name: name.flatten(), _place: place };
         session.set_backend(login.backend);
         Ok(session)
     }
 
-    fn fresh(&self, role: &str) -> Session {
+    /// Creates a session with default settings.
+    pub(super) fn fresh(&self, role: &str) -> Session {
         Session::new(Arc::clone(&self.engine), role)
     }
 
@@ -131,30 +141,64 @@ impl Sessions {
 
     /// Records that a session is a transaction of the caller's connection.
     pub(super) fn mark_transaction(&self, name: Uuid) -> Result<(), Error> {
-        let connection = Login::of_call()?.backend.client;
+        let connection = Some(Login::of_call()?.connection);
         self.lock().get_mut(&name).ok_or_else(|| no_session(name.as_bytes()))?.connection =
             connection;
         Ok(())
     }
 
-    /// Returns the transaction of the caller's connection and role, if it is the only one and has created, altered, truncated or
-    /// dropped this table.
-    pub(super) fn transaction_changing(
+    /// Applies the options in the cookie of a call to its session, as far as they differ from those of its last call.
+    pub(super) fn apply_options(
         &self,
+        session: &mut CallSession,
+        headers: &MetadataMap,
+    ) -> Result<(), Error> {
+        let wanted = SessionOptions::of_call(headers)?;
+        let Some(name) = session.name else {
+            return wanted.apply(&SessionOptions::default(), session);
+        };
+        let mut open = self.lock();
+        let known = open.get_mut(&name).ok_or_else(|| no_session(&[]))?;
+        wanted.apply(&known.options, session)?;
+        known.options = wanted;
+        Ok(())
+    }
+
+    /// Returns the transaction of the caller's connection and role, if it is the only one.
+    fn only_transaction(&self) -> Result<Option<(Uuid, StagedTables)>, Error> {
+        let Login { role, connection, .. } = Login::of_call()?;
+        let open = self.lock();
+        let mut own = open
+            .iter()
+            .filter(|(_, known)| known.connection == Some(connection) && known.role == role);
+        let only = own.next().filter(|_| own.next().is_none());
+        Ok(only.map(|(name, known)| (*name, Arc::clone(&known.staged))))
+    }
+
+    /// Returns the transaction that takes the place of the one that a call names.
+    pub(super) fn succeeding_transaction(
+        &self,
+        headers: &MetadataMap,
+        named: &[u8],
+    ) -> Result<Option<Uuid>, Error> {
+        let has_ended = Uuid::from_slice(named).is_ok_and(|name| !self.lock().contains_key(&name));
+        if !has_ended || !is_direct_adbc(headers) {
+            return Ok(None);
+        }
+        Ok(self.only_transaction()?.map(|(name, _)| name))
+    }
+
+    /// Returns the transaction that an ingest into this table joins, although it names none.
+    pub(super) fn transaction_of_ingest(
+        &self,
+        headers: &MetadataMap,
         schema: &str,
         table: &str,
     ) -> Result<Option<Uuid>, Error> {
-        let Login { role, backend, .. } = Login::of_call()?;
-        let open = self.lock();
-        let mut own = open.iter().filter(|(_, known)| {
-            known.connection.is_some() && known.connection == backend.client && known.role == role
-        });
-        let Some((&name, known)) = own.next().filter(|_| own.next().is_none()) else {
-            return Ok(None);
-        };
-        let staged = known.staged.lock().unwrap_or_else(PoisonError::into_inner).upgrade();
-        drop(open);
-        Ok(staged.is_some_and(|staged| staged.changes_table(schema, table)).then_some(name))
+        let Some((name, staged)) = self.only_transaction()? else { return Ok(None) };
+        let staged = staged.lock().unwrap_or_else(PoisonError::into_inner).upgrade();
+        let changes_table = staged.is_some_and(|staged| staged.changes_table(schema, table));
+        Ok((changes_table || is_direct_adbc(headers)).then_some(name))
     }
 
     /// Opens a session and returns its name.
@@ -169,7 +213,14 @@ impl Sessions {
         let last_call = Instant::now();
         open.insert(
             name,
-            Open { session, role, last_call, connection: None, staged: Arc::default() },
+            Open {
+                session,
+                role,
+                last_call,
+                connection: None,
+                staged: Arc::default(),
+                options: SessionOptions::default(),
+            },
         );
         drop(open);
         tokio::spawn(end_when_idle(Arc::downgrade(self), name));
@@ -211,6 +262,13 @@ impl Sessions {
     fn lock(&self) -> MutexGuard<'_, HashMap<Uuid, Open>> {
         self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Returns true for a call of ADBC's driver that has passed no proxy, which could merge the connections of several clients.
+fn is_direct_adbc(headers: &MetadataMap) -> bool {
+    let agent = headers.get("user-agent");
+    agent.is_some_and(|agent| agent.as_bytes().starts_with(b"ADBC Flight SQL Driver"))
+        && !PROXY_HEADERS.iter().any(|name| headers.contains_key(*name))
 }
 
 async fn end_when_idle(sessions: Weak<Sessions>, name: Uuid) {

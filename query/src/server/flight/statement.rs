@@ -6,10 +6,7 @@ use arrow::{
     array::RecordBatch,
     datatypes::{Schema, SchemaRef},
 };
-use arrow_flight::{
-    FlightData, encode::FlightDataEncoderBuilder, error::FlightError,
-    flight_service_server::FlightService as Rpc,
-};
+use arrow_flight::{FlightData, error::FlightError, flight_service_server::FlightService as Rpc};
 use bytes::Bytes;
 use datafusion::{
     common::ScalarValue,
@@ -35,8 +32,8 @@ use super::{
     status::status,
 };
 use crate::{
-    Engine, Error, Prepared, Reply, Session, SqlState, TransactionStatus, metrics,
-    write::commit_guard::CommitGuard,
+    Engine, Error, Prepared, Reply, Session, SqlState, TransactionStatus,
+    batch_splitter::encode_batches, metrics, write::commit_guard::CommitGuard,
 };
 
 /// Header with the write id, by which a repeated write is recognised and applied only once.
@@ -44,6 +41,9 @@ const WRITE_ID_HEADER: &str = "x-write-id";
 
 /// Header with the identifier of an exported snapshot to read.
 const SNAPSHOT_HEADER: &str = "x-snapshot";
+
+/// Size to which results are split: half of what gRPC clients accept by default.
+const MESSAGE_BYTES: usize = 2 << 20;
 
 /// Response stream of DoGet.
 pub(super) type RowStream = <FlightService as Rpc>::DoGetStream;
@@ -55,7 +55,10 @@ pub(super) async fn session(
     headers: &MetadataMap,
     transaction: &[u8],
 ) -> Result<CallSession, Error> {
+    let successor = sessions.succeeding_transaction(headers, transaction)?;
+    let transaction = successor.as_ref().map_or(transaction, |id| id.as_bytes());
     let mut session = sessions.of_call(headers, transaction).await?;
+    sessions.apply_options(&mut session, headers)?;
     if let Some(id) = headers.get(WRITE_ID_HEADER) {
         let id =
             id.to_str().ok().and_then(|id| uuid::Uuid::try_parse(id).ok()).ok_or_else(|| {
@@ -91,9 +94,16 @@ pub(super) async fn begin_transaction(
     headers: &MetadataMap,
 ) -> Result<Bytes, Error> {
     let id = sessions.open()?;
+    let beginning = async {
+        let mut session = sessions.of_call(headers, id.as_bytes()).await?;
+        sessions.apply_options(&mut session, headers)?;
+        set(&mut session, "BEGIN").await
+    };
+    if let Err(error) = beginning.await {
+        sessions.close(id.as_bytes())?;
+        return Err(error);
+    }
     sessions.mark_transaction(id)?;
-    let mut session = sessions.of_call(headers, id.as_bytes()).await?;
-    set(&mut session, "BEGIN").await?;
     Ok(Bytes::copy_from_slice(id.as_bytes()))
 }
 
@@ -133,8 +143,8 @@ pub(super) async fn plan(session: &mut CallSession, sql: &str) -> Result<Prepare
         StatementEffect::Session(name) if !session.is_named() => {
             let message = format!("{name} is not supported over Flight SQL without a session");
             let hint = format!(
-                "Each call has a session of its own. Use the actions of Flight SQL for transactions, \
-                 or open a session with the action OpenSession and name it in the header \
+                "Each call has a session of its own. Use the actions of Flight SQL for transactions \
+                 and session options, or open a session with the action OpenSession and name it in the header \
                  {SESSION_HEADER}."
             );
             Err(Error::new(SqlState("0A000"), message).with_hint(hint))
@@ -396,8 +406,7 @@ type ResultMessages = BoxStream<'static, Result<FlightData, Error>>;
 
 fn encode(schema: SchemaRef, batches: Batches) -> ResultMessages {
     let batches = batches.map_err(|error| FlightError::ExternalError(Box::new(error)));
-    let encoder = FlightDataEncoderBuilder::new().with_schema(schema).build(batches);
-    encoder
+    encode_batches(schema, batches.boxed(), MESSAGE_BYTES)
         .map_err(|error| match error {
             FlightError::ExternalError(error) => match error.downcast::<Error>() {
                 Ok(error) => *error,

@@ -1,5 +1,6 @@
 //! Tests calls of Flight SQL against a cluster in the test process.
 
+mod drivers;
 mod exactly_once;
 
 use std::{
@@ -344,6 +345,12 @@ fn a_secured_endpoint_answers_only_after_a_login() {
         update(&mut operator, "ALTER ROLE ann PASSWORD 'other'").await.unwrap();
         let refused = update(&mut ann, "SELECT 1").await.unwrap_err();
         assert!(refused.contains("the token is not valid"), "{refused}");
+
+        // The token of a certificate is not valid without it.
+        operator.handshake("hypertide", "").await.unwrap();
+        update(&mut operator, "SELECT 1").await.unwrap();
+        ann.set_token(operator.token().unwrap().clone());
+        assert!(update(&mut ann, "SELECT 1").await.unwrap_err().contains("the token is not valid"));
 
         let mut plain = connect(address);
         assert!(update(&mut plain, "SELECT 1").await.is_err(), "without TLS");

@@ -1,12 +1,16 @@
 //! Tokens by which Flight SQL clients prove in each call that they have logged in.
 //!
 //! A token names the role and the end of its validity, and is signed with a secret that all access nodes of the cluster
-//! share. The signature also covers the verifier of the role's password: a new password ends all older tokens.
+//! share. The signature also covers the verifier of the role's password: a new password ends all older tokens. And it covers
+//! the key of the client's certificate, if it has one, so that no token outlives the revocation of the certificate.
 
 use std::fmt;
 
 use hypertide_meta::catalog::{Catalog, Role};
-use hypertide_proto::tls::{Identity, Secret};
+use hypertide_proto::{
+    ids::CertificateId,
+    tls::{Identity, Secret},
+};
 use ring::hmac::{self, HMAC_SHA256};
 
 use crate::{Error, SqlState};
@@ -28,6 +32,8 @@ struct TokenClaim<'a> {
     role: &'a Role,
     /// End of the validity, in seconds since the Unix epoch.
     expires: i64,
+    /// Key of the certificate without which the token is not valid.
+    client: Option<CertificateId>,
 }
 
 impl fmt::Display for TokenClaim<'_> {
@@ -48,26 +54,35 @@ impl TokenSigner {
     }
 
     /// Creates a token for a role with its password. `now` is in seconds since the Unix epoch.
-    pub(super) fn issue(&self, role: &Role, now: i64) -> String {
-        let claim = TokenClaim { role, expires: now.saturating_add(LIFETIME_SECONDS) };
+    pub(super) fn issue(&self, role: &Role, client: Option<CertificateId>, now: i64) -> String {
+        let claim = TokenClaim { role, client, expires: now.saturating_add(LIFETIME_SECONDS) };
         let signature = hmac::sign(&self.key(), &claim.signed());
         format!("{claim}.{}", hex::encode(signature))
     }
 
-    /// Returns the name of the role that a token was issued for.
-    pub(super) fn check(&self, token: &str, catalog: &Catalog, now: i64) -> Result<String, Error> {
+    /// Returns the role that a token was issued for.
+    pub(super) fn check(
+        &self,
+        token: &str,
+        client: Option<CertificateId>,
+        catalog: &Catalog,
+        now: i64,
+    ) -> Result<Role, Error> {
         let invalid = || refused("the token is not valid");
         let (claim, signature) = token.rsplit_once('.').ok_or_else(invalid)?;
         let expires = claim.split_once('.').map(|(expires, _)| i64::from_str_radix(expires, 16));
         let expires = expires.and_then(Result::ok).ok_or_else(invalid)?;
         let role = named_role(token).and_then(|name| catalog.role(&name)).ok_or_else(invalid)?;
         let signature = hex::decode(signature).map_err(|_| invalid())?;
-        let claim = TokenClaim { role: &role, expires };
-        hmac::verify(&self.key(), &claim.signed(), &signature).map_err(|_| invalid())?;
+        let verify = |client| {
+            let claim = TokenClaim { role: &role, expires, client };
+            hmac::verify(&self.key(), &claim.signed(), &signature)
+        };
+        verify(client).or_else(|_| verify(None)).map_err(|_| invalid())?;
         if expires <= now {
             return Err(refused("the token has expired"));
         }
-        Ok(role.name)
+        Ok(role)
     }
 }
 
@@ -80,7 +95,8 @@ pub(super) fn named_role(token: &str) -> Option<String> {
 impl TokenClaim<'_> {
     fn signed(&self) -> Vec<u8> {
         let verifier = self.role.password.as_ref().map_or("", |verifier| verifier.as_str());
-        format!("{self} {} {verifier}", self.role.id).into_bytes()
+        let client = self.client.map_or_else(String::new, |key| format!(" {key}"));
+        format!("{self} {} {verifier}{client}", self.role.id).into_bytes()
     }
 }
 
@@ -111,9 +127,12 @@ mod tests {
         apply(Command::CreateRole { name: "ann".to_owned(), changes: vec![password("a")] });
         let catalog = || hypertide_meta::CatalogWriter::image(&cluster).catalog.clone();
         let signer = TokenSigner::new(None);
-        let token = signer.issue(&catalog().role("ann").unwrap(), 1000);
+        let token = signer.issue(&catalog().role("ann").unwrap(), None, 1000);
         let check = |token: &str, now| {
-            signer.check(token, &catalog(), now).map_err(|error| error.message.clone())
+            signer
+                .check(token, None, &catalog(), now)
+                .map(|role| role.name)
+                .map_err(|error| error.message.clone())
         };
         assert_eq!(check(&token, 1001), Ok("ann".to_owned()));
         assert_eq!(check(&token, 1000 + 12 * 3600), Err("the token has expired".to_owned()));

@@ -138,3 +138,36 @@ fn a_statement_with_effects_runs_once_however_often_its_ticket_is_fetched() {
         }
     });
 }
+
+#[test]
+fn an_ingest_with_computed_defaults_can_be_retried() {
+    with_server(async |address| {
+        let mut client = connect(address);
+        let create = "CREATE TABLE t (n serial, i bigint, at timestamptz DEFAULT now())";
+        update(&mut client, create).await.unwrap();
+        client.set_header("x-write-id", Uuid::new_v4());
+        for _ in 0..2 {
+            assert_eq!(load(&mut client, Append, vec![numbers(2)]).await, Ok(2));
+        }
+        let other = load(&mut client, Append, vec![numbers(3).slice(1, 2)]).await;
+        assert!(other.unwrap_err().contains("22023"));
+        assert_eq!(rows(&mut client, "SELECT i FROM t").await, 2);
+    });
+}
+
+#[test]
+fn an_ingest_that_announces_its_rows_commits_no_part_of_them() {
+    with_server(async |address| {
+        let mut client = connect(address);
+        update(&mut client, "CREATE TABLE t (i bigint)").await.unwrap();
+        let announced = ("hypertide.rows".to_owned(), "3".to_owned());
+        // Without the option, Arrow's client commits the part before the failure.
+        for (options, total) in [([announced].into(), 0), ([].into(), 2)] {
+            let command =
+                CommandStatementIngest { table: "t".to_owned(), options, ..Default::default() };
+            let source = [Ok(numbers(2)), Err(super::FlightError::protocol("the source fails"))];
+            client.execute_ingest(command, stream::iter(source)).await.unwrap_err();
+            assert_eq!(rows(&mut client, "SELECT i FROM t").await, total);
+        }
+    });
+}

@@ -1,0 +1,111 @@
+//! Tests the calls and habits of drivers: schemas, session options, tokens, and ADBC's transactions.
+
+use arrow_flight::{
+    FlightDescriptor,
+    sql::{CommandStatementQuery, ProstMessageExt},
+};
+use prost::Message;
+use tonic::Request;
+
+use super::*;
+
+/// Performs an action as a client that keeps cookies.
+async fn act(client: &mut Client, cookie: &mut String, name: &str, body: Vec<u8>) -> Bytes {
+    let mut request = Request::new(Action::new(name, body));
+    request.metadata_mut().insert("cookie", cookie.parse().unwrap());
+    let answer = client.inner_mut().do_action(request).await.unwrap();
+    if let Some(new) = answer.metadata().get("set-cookie") {
+        *cookie = format!("other=1; {}", new.to_str().unwrap().split(';').next().unwrap());
+        client.set_header("cookie", cookie.as_str());
+    }
+    answer.into_inner().message().await.unwrap().unwrap().body
+}
+
+/// Encodes a short field of Protocol Buffers.
+fn field(number: u8, bytes: &[u8]) -> Vec<u8> {
+    [&[number << 3 | 2, u8::try_from(bytes.len()).unwrap()], bytes].concat()
+}
+
+fn map_entry(name: &str, value: &[u8]) -> Vec<u8> {
+    field(1, &[field(1, name.as_bytes()), field(2, value)].concat())
+}
+
+#[test]
+fn session_options_hold_for_calls_and_transactions_until_the_session_is_closed() {
+    with_server(async |address| {
+        let mut client = connect(address);
+        let cookie = &mut String::new();
+        let option = |name, text: &str| map_entry(name, &field(1, text.as_bytes()));
+        let id = client.begin_transaction().await.unwrap();
+        let zone = option("timezone", "Asia/Tokyo");
+        assert_eq!(act(&mut client, cookie, "SetSessionOptions", zone.clone()).await, "");
+        for (name, error) in [
+            ("nonsense", 1),
+            ("hypertide.write_id", 1),
+            ("timezone", 2),
+            ("catalog", 2),
+            ("role", 2),
+        ] {
+            let refused = act(&mut client, cookie, "SetSessionOptions", option(name, "?")).await;
+            assert_eq!(refused, map_entry(name, &[8, error]), "{name}");
+        }
+        let all = [option("catalog", "hypertide"), option("schema", "public"), zone].concat();
+        assert_eq!(act(&mut client, cookie, "GetSessionOptions", Vec::new()).await, all);
+        let sql = "SELECT 1 WHERE current_setting('timezone') = 'Asia/Tokyo'";
+        for count in [1, 0] {
+            for transaction in [None, Some(id.clone())] {
+                assert_eq!(
+                    client.execute_update(sql.to_owned(), transaction).await.unwrap(),
+                    count
+                );
+            }
+            assert_eq!(act(&mut client, cookie, "CloseSession", Vec::new()).await, "\x08\x01");
+        }
+    });
+}
+
+#[test]
+fn get_schema_runs_nothing_and_each_answer_has_a_fresh_token() {
+    with_server(async |address| {
+        let mut client = connect(address);
+        update(&mut client, "CREATE TABLE t (n numeric)").await.unwrap();
+        client.handshake("hypertide", "").await.unwrap();
+        let mut token = format!("Bearer {}", client.token().unwrap()).parse().unwrap();
+        let query = "INSERT INTO t VALUES (1) RETURNING n".to_owned();
+        for (command, first) in [
+            (CommandStatementQuery { query, transaction_id: None }.as_any(), "n"),
+            (CommandGetTables::default().as_any(), "catalog_name"),
+        ] {
+            let mut request = Request::new(FlightDescriptor::new_cmd(command.encode_to_vec()));
+            request.metadata_mut().insert("authorization", token);
+            let answer = client.inner_mut().get_schema(request).await.unwrap();
+            token = answer.metadata().get("authorization").unwrap().clone();
+            assert_eq!(Schema::try_from(answer.into_inner()).unwrap().field(0).name(), first);
+        }
+        assert_eq!(rows(&mut client, "SELECT n FROM t").await, 0);
+    });
+}
+
+#[test]
+fn ingests_and_reused_statements_of_adbc_run_in_the_transaction_of_their_connection() {
+    with_server(async |address| {
+        let endpoint = Channel::from_shared(format!("http://{address}")).unwrap();
+        let mut client =
+            Client::new(endpoint.user_agent("ADBC Flight SQL Driver v1").unwrap().connect_lazy());
+        update(&mut client, "CREATE TABLE t (i bigint)").await.unwrap();
+        let mut id = client.begin_transaction().await.unwrap();
+        let sql = "INSERT INTO t VALUES (2)".to_owned();
+        let mut insert = client.prepare(sql, Some(id.clone())).await.unwrap();
+        for end in [EndTransaction::Commit, EndTransaction::Rollback] {
+            assert_eq!(ingest(&mut client).await, Ok(1));
+            assert_eq!(insert.execute_update().await.unwrap(), 1);
+            client.end_transaction(id, end).await.unwrap();
+            assert!(text(insert.execute_update().await.unwrap_err()).contains("08003"));
+            assert_eq!(rows(&mut client, "SELECT i FROM t").await, 2);
+            id = client.begin_transaction().await.unwrap();
+        }
+        client.set_header("x-forwarded-proto", "http");
+        assert_eq!(ingest(&mut client).await, Ok(1));
+        assert_eq!(rows(&mut client, "SELECT i FROM t").await, 3);
+    });
+}
