@@ -7,8 +7,9 @@ use std::{
 
 use arrow::error::ArrowError;
 use datafusion::error::DataFusionError;
-use hypertide_meta::catalog::Reject;
+use hypertide_meta::catalog::{Reject, Table};
 use hypertide_proto::error::RpcError;
+use hypertide_sql::ErrorObject;
 pub use hypertide_sql::SqlState;
 
 /// An error for a SQL client. Errors of the catalog and the chunk store convert into it, unlike into the error that it
@@ -55,6 +56,21 @@ impl Error {
     /// Error for a column that the table does not have.
     pub(crate) fn no_column(column: &str, table: &str) -> Self {
         Self(hypertide_sql::Error::no_column(column, table))
+    }
+
+    /// Names the key or check that is violated.
+    pub(crate) fn on_constraint(self, table: &Table, name: &str) -> Self {
+        self.on_object(ErrorObject { constraint: Some(name.to_owned()), ..table_object(table) })
+    }
+
+    /// Names the column that allows no NULL.
+    pub(crate) fn on_column(self, table: &Table, name: &str) -> Self {
+        self.on_object(ErrorObject { column: Some(name.to_owned()), ..table_object(table) })
+    }
+
+    fn on_object(mut self, object: ErrorObject) -> Self {
+        self.object = Some(Box::new(object));
+        self
     }
 
     /// Adds a detail.
@@ -212,7 +228,20 @@ fn explained(error: Error, reject: &Reject) -> Error {
                 .with_detail(lines.collect::<Vec<_>>().join("\n"))
                 .with_hint("Use DROP ... CASCADE to drop the dependent objects too.")
         }
+        Reject::NullValues { table, column } => error.on_object(ErrorObject {
+            table: table.clone(),
+            column: Some(column.clone()),
+            ..ErrorObject::default()
+        }),
         Reject::SequenceLost(_) => error.with_hint("Call setval with the greatest value that is in use."),
         _ => error,
+    }
+}
+
+fn table_object(table: &Table) -> ErrorObject {
+    ErrorObject {
+        schema: Some(table.schema.clone()),
+        table: table.name.clone(),
+        ..ErrorObject::default()
     }
 }

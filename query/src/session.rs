@@ -46,6 +46,7 @@ use hypertide_meta::{
     Image,
     catalog::{Command, Outcome, RoleId},
 };
+use hypertide_proto::tls::ClientCertificate;
 use hypertide_sql::{parser::Statement, pg_types::pg_type::PgType};
 
 use crate::{
@@ -108,6 +109,10 @@ pub struct Session {
     pub(crate) user: String,
     /// Id of that role, by which a later role of the same name is told from it; `None` if there was no such role.
     user_id: Option<RoleId>,
+    /// Certificate of the connection. Its revocation ends the rights of the session.
+    pub(crate) certificate: Option<ClientCertificate>,
+    /// True while a query starts whose rows the client fetches in parts. The connection then limits the time of each fetch.
+    pub(crate) is_fetched_in_parts: bool,
     pub(crate) block: TransactionBlock,
     pub(crate) named: BTreeMap<String, Arc<Prepared>>,
     pub(crate) taken_values: Arc<TakenValues>,
@@ -139,6 +144,8 @@ impl Session {
             engine,
             settings: Settings::of_login(user),
             user: user.to_owned(),
+            certificate: None,
+            is_fetched_in_parts: false,
             block: TransactionBlock::default(),
             named: BTreeMap::new(),
             taken_values: Arc::default(),
@@ -370,9 +377,9 @@ impl Session {
     /// Creates the snapshot of a statement: the newest, or in a REPEATABLE READ transaction that of the first
     /// statement.
     fn snapshot_of(&mut self, image: Arc<Image>) -> Snapshot {
-        let own = self.block.writer().map(Writer::written);
+        let own = self.block.writer().and_then(Writer::written);
         let staged = self.engine.staged.as_ref();
-        let view = self.repeats_reads().then(|| self.block.view(&image));
+        let view = self.repeats_reads().then(|| self.block.view(&image, &self.engine.leases));
         let view = view.map(|view| match staged {
             Some(staged) => staged.without_dropped(view),
             None => view,
@@ -402,7 +409,11 @@ impl Session {
 
     /// Creates the execution context of a statement over this snapshot.
     pub(crate) fn frame_of(&self, snapshot: Snapshot) -> Result<Frame, Error> {
-        Frame::new(self, snapshot, self.deadline())
+        let deadline = match self.is_fetched_in_parts {
+            true => Instant::now() + STATEMENT_TIMEOUT_MAX,
+            false => self.deadline(),
+        };
+        Frame::new(self, snapshot, deadline)
     }
 
     /// Returns the schemas in which the session looks for names without a schema.

@@ -221,3 +221,62 @@ async fn load_keeps_empty_texts() {
     let rows = client.query(empty, &[]).await.expect("it runs");
     assert_eq!(rows.iter().map(|row| row.get(0)).collect::<Vec<i32>>(), [1]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn errors_name_the_violated_constraint() {
+    let cluster = Cluster::start(1, 1);
+    let client = cluster.connect("a1").await;
+    let make = "CREATE TABLE t (k int PRIMARY KEY, v int CONSTRAINT small CHECK (v < 9), w int); \
+                INSERT INTO t VALUES (1, 1), (2, 1)";
+    client.batch_execute(make).await.expect("a table");
+    for (sql, column, constraint) in [
+        ("INSERT INTO t VALUES (1)", None, Some("t_pkey")),
+        ("INSERT INTO t VALUES (NULL)", Some("k"), None),
+        ("UPDATE t SET v = 9 WHERE k = 1", None, Some("small")),
+        ("ALTER TABLE t ADD CONSTRAINT one UNIQUE (v)", None, Some("one")),
+        ("ALTER TABLE t ADD CONSTRAINT big CHECK (v > 1)", None, Some("big")),
+        ("ALTER TABLE t ALTER w SET NOT NULL", Some("w"), None),
+    ] {
+        let error = client.batch_execute(sql).await.expect_err(sql);
+        let error = error.as_db_error().expect("the server sent it");
+        assert_eq!((error.schema(), error.table()), (Some("public"), Some("t")), "{sql}");
+        assert_eq!((error.column(), error.constraint()), (column, constraint), "{sql}");
+    }
+}
+
+async fn numbered_rows(client: &Client, count: usize) {
+    table(client).await;
+    let fill = format!("INSERT INTO m (time, n) SELECT '2024-01-01', generate_series(1, {count})");
+    client.batch_execute(&fill).await.expect("rows");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_fetch_of_a_portal_has_its_own_timeout() {
+    let cluster = Cluster::start(1, 1);
+    let mut client = cluster.connect("a1").await;
+    numbered_rows(&client, 100_000).await;
+    let limit = "SET statement_timeout = '3s'";
+    client.batch_execute(limit).await.expect("a setting");
+    let block = client.transaction().await.expect("a transaction");
+    let portal = block.bind("SELECT repeat(n::text, 200) FROM m", &[]).await.expect("a portal");
+    block.query_portal(&portal, 1).await.expect("a row");
+    // The limit passes while a fetch of another session runs into it.
+    let mut other = cluster.connect("a1").await;
+    other.batch_execute(limit).await.expect("a setting");
+    let other = other.transaction().await.expect("a transaction");
+    let slow = other.bind("SELECT max(a.n * b.n % 7) FROM m a, m b", &[]).await;
+    let late = other.query_portal(&slow.expect("a portal"), 1).await.expect_err("it is too slow");
+    assert_eq!(state(&late), "57014");
+    for _ in 0..9 {
+        assert_eq!(block.query_portal(&portal, 11_111).await.expect("rows").len(), 11_111);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn large_neighbours_pass_from_a_data_node_to_a_flight_client() {
+    let cluster = Cluster::start(1, 1);
+    numbered_rows(&cluster.connect("a1").await, 8000).await;
+    let sql = "SELECT repeat('x', CASE WHEN n <= 70 THEN 1048576 ELSE 1 END) AS x FROM m";
+    let output = cluster.run(&["sql", "--format", "csv", "-c", sql]);
+    assert_eq!(output.stdout.len(), 70 * 1_048_577 + 7931 * 2, "{}", text(&output.stderr));
+}

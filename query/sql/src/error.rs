@@ -1,7 +1,7 @@
 //! Errors as SQL clients see them: a SQLSTATE, a message and optional fields such as detail and hint.
 //!
-//! This file is the only mapping from the errors below SQL (DataFusion, the parser, arrow, the catalog, other nodes) to
-//! SQLSTATEs and PostgreSQL's wording.
+//! This file maps the errors of DataFusion, the parser, arrow and other nodes to SQLSTATEs and PostgreSQL's wording.
+//! `query/src/error.rs` maps those of the catalog.
 
 use std::fmt;
 
@@ -29,13 +29,36 @@ pub struct Error {
     pub position: Option<usize>,
     /// Place of the error in the data, such as `COPY conditions, line 3, column temperature: "x"`.
     pub context: Option<String>,
+    /// The object whose constraint is violated.
+    pub object: Option<Box<ErrorObject>>,
+}
+
+/// Names by which an application tells which constraint is violated, without parsing the message.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ErrorObject {
+    /// Schema of the table.
+    pub schema: Option<String>,
+    /// Table.
+    pub table: String,
+    /// Column that allows no NULL.
+    pub column: Option<String>,
+    /// Key or check.
+    pub constraint: Option<String>,
 }
 
 impl Error {
     /// Creates an error with this SQLSTATE.
     pub fn new(state: SqlState, message: impl fmt::Display) -> Self {
         let message = message.to_string();
-        Self { state, message, detail: None, hint: None, position: None, context: None }
+        Self {
+            state,
+            message,
+            detail: None,
+            hint: None,
+            position: None,
+            context: None,
+            object: None,
+        }
     }
 
     /// Creates an error from a literal SQLSTATE code.
@@ -292,6 +315,7 @@ impl From<RpcError> for Error {
             Code::NotLeader | Code::Unavailable => "57P03",
             Code::DeadlineExceeded | Code::Cancelled => "57014",
             Code::TooLarge => "54000",
+            Code::Version => "55000",
             Code::DiskFull => "53100",
             Code::Damaged => "XX001",
             Code::SnapshotTooOld => "72000",

@@ -8,13 +8,14 @@ mod answers;
 pub mod binder;
 mod error;
 pub mod functions;
+pub mod interrupt;
 pub mod lower;
 pub mod parser;
 pub mod pg_types;
 #[cfg(test)]
 mod recorded;
 
-pub use error::{Error, SqlState, nearest_name};
+pub use error::{Error, ErrorObject, SqlState, nearest_name};
 
 /// Name of the only database of a cluster.
 pub const DATABASE: &str = "hypertide";

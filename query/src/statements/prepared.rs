@@ -4,13 +4,16 @@ use std::sync::Arc;
 
 use datafusion::common::ScalarValue;
 use hypertide_sql::{
-    parser::{ParsedSize, PrepareStatement, fold, table_name},
+    parser::{ParsedSize, PrepareStatement, Statement, fold, table_name},
     pg_types::{pg_type::PgType, type_names::named_type},
 };
 use sqlparser::ast::{DataType as SqlType, Expr, ObjectName};
 
 use super::{describe, run};
 use crate::{Error, Prepared, Reply, Session, session::plan_query};
+
+/// Greatest length of a chain of prepared EXECUTE statements. By the protocol, a client can also prepare a cycle.
+const EXECUTE_DEPTH_MAX: usize = 8;
 
 /// Runs PREPARE. The prepared statement is a part of `text`.
 pub(crate) async fn prepare(
@@ -58,6 +61,7 @@ pub(crate) async fn execute(
 ) -> Result<Reply, Error> {
     let name = &table_name(name)?.1;
     let prepared = session.named.get(name).map(Arc::clone).ok_or_else(|| no_prepared(name))?;
+    check_depth(session, &prepared)?;
     let (wanted, found) = (prepared.parameters.len(), arguments.len());
     if wanted != found {
         let message = format_args!("wrong number of parameters for prepared statement \"{name}\"");
@@ -73,4 +77,13 @@ pub(crate) async fn execute(
         }
     };
     Box::pin(run::run(session, &prepared, values)).await
+}
+
+fn check_depth<'a>(session: &'a Session, mut prepared: &'a Prepared) -> Result<(), Error> {
+    for _ in 0..EXECUTE_DEPTH_MAX {
+        let Statement::Execute(name, _) = prepared.statement.as_ref() else { return Ok(()) };
+        let name = table_name(name)?.1;
+        prepared = session.named.get(&name).ok_or_else(|| no_prepared(&name))?;
+    }
+    Err(Error::of("54001", format_args!("EXECUTE is nested more than {EXECUTE_DEPTH_MAX} deep")))
 }

@@ -83,14 +83,14 @@ async fn check(frame: &Frame, table: &Table, rows: &RecordBatch) -> Result<(), E
         Some((results.as_boolean().iter().position(|result| result == Some(false))?, &check.name))
     });
     let Some((row, name)) = violations.min() else { return Ok(()) };
-    let style = TextStyle { zone: frame.zone, bytea_escape: false };
+    let style = frame.text_style();
     let values: Vec<String> =
         rows.columns().iter().map(|values| shown_value(values, row, style)).collect();
     let message = format_args!(
         "new row for relation \"{}\" violates check constraint \"{name}\"",
         table.name
     );
-    let error = Error::of("23514", message);
+    let error = Error::of("23514", message).on_constraint(table, name);
     // The row of an UPDATE has values that the statement does not name.
     Err(match frame.rights.allows(Right::Read, Object::Table(table)) {
         true => error.with_detail(format_args!("Failing row contains ({}).", values.join(", "))),

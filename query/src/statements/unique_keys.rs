@@ -32,10 +32,7 @@ use hypertide_proto::{ids::Generation, schema::Key};
 use hypertide_sql::{
     binder::statement::ConflictUpdate,
     functions::call::comparison_keys,
-    pg_types::{
-        pg_type::PgType,
-        text_output::{TextStyle, write_text},
-    },
+    pg_types::{pg_type::PgType, text_output::write_text},
 };
 use hypertide_storage::Tombstone;
 
@@ -433,7 +430,7 @@ pub(crate) async fn free_places(
 
 /// The error for a key that already exists.
 fn duplicate(frame: &Frame, table: &Table, key: &Key, (rows, row): (&RecordBatch, usize)) -> Error {
-    let style = TextStyle { zone: frame.zone, ..TextStyle::default() };
+    let style = frame.text_style();
     let text = |position: &usize| {
         let mut out = Vec::new();
         let there = rows.columns().get(*position);
@@ -450,6 +447,7 @@ fn duplicate(frame: &Frame, table: &Table, key: &Key, (rows, row): (&RecordBatch
     let message = format_args!("duplicate key value violates unique constraint \"{name}\"");
     let (names, values) = (names.join(", "), values.join(", "));
     Error::of("23505", message)
+        .on_constraint(table, name)
         .with_detail(format_args!("Key ({names})=({values}) already exists."))
 }
 

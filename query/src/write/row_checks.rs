@@ -41,13 +41,14 @@ pub(crate) fn null_in(table: &Table, column: &str) -> Error {
         let message =
             format_args!("null value in column \"{column}\" violates not-null constraint");
         return Error::of("23502", message)
+            .on_column(table, column)
             .with_hint("Columns used for time partitioning cannot be NULL.");
     }
     let name = &table.name;
     let message = format_args!(
         "null value in column \"{column}\" of relation \"{name}\" violates not-null constraint"
     );
-    Error::of("23502", message)
+    Error::of("23502", message).on_column(table, column)
 }
 
 /// Checks constraints of a type that its Arrow type does not express.

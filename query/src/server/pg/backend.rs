@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use hypertide_proto::tls::ServerStream;
+use hypertide_sql::pg_types::encoding::TextEncoding;
 use pgwire::messages::{
     PgWireBackendMessage as Message,
     copy::{CopyInResponse, CopyOutResponse},
@@ -18,7 +19,7 @@ use tokio::{
     time::timeout,
 };
 
-use super::connection::Stop;
+use super::{client_encoding::append_message, connection::Stop};
 use crate::{Error, Notice, Prepared, SqlState, TransactionStatus, metrics};
 
 /// Buffer size at which the buffer is sent.
@@ -39,12 +40,19 @@ pub(super) struct Writer {
     sent: usize,
     /// Scratch buffer in which pgwire encodes messages.
     message: BytesMut,
+    pub(super) encoding: TextEncoding,
 }
 
 impl Writer {
     /// Creates a writer for this half.
     pub(super) fn new(half: WriteHalf<ServerStream>) -> Self {
-        Self { half, buffer: Vec::with_capacity(FLUSH_BYTES), sent: 0, message: BytesMut::new() }
+        Self {
+            half,
+            buffer: Vec::with_capacity(FLUSH_BYTES),
+            sent: 0,
+            message: BytesMut::new(),
+            encoding: TextEncoding::Utf8,
+        }
     }
 
     /// Returns the output buffer, for encoding rows directly.
@@ -64,7 +72,7 @@ impl Writer {
             let message = format!("could not encode a message: {error}");
             Stop::Fatal(Error::new(SqlState("XX000"), message))
         })?;
-        self.buffer.extend_from_slice(&self.message);
+        append_message(&self.message, self.encoding, &mut self.buffer);
         Ok(())
     }
 
@@ -101,6 +109,12 @@ impl Writer {
         fields.extend(error.hint.as_deref().map(|text| field(b'H', text)));
         fields.extend(position.map(|at| field(b'P', &at.to_string())));
         fields.extend(error.context.as_deref().map(|text| field(b'W', text)));
+        if let Some(object) = &error.object {
+            fields.extend(object.schema.as_deref().map(|name| field(b's', name)));
+            fields.push(field(b't', &object.table));
+            fields.extend(object.column.as_deref().map(|name| field(b'c', name)));
+            fields.extend(object.constraint.as_deref().map(|name| field(b'n', name)));
+        }
         if error.message == Prepared::RESULT_CHANGED {
             // JDBC and asyncpg look for the name of PostgreSQL's routine.
             fields.push(field(b'R', "RevalidateCachedQuery"));

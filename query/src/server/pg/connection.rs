@@ -150,7 +150,8 @@ pub(super) struct Connection {
     pub(super) reader: Reader,
     pub(super) writer: Writer,
     pub(super) session: Session,
-    pub(super) statements: HashMap<String, Arc<Prepared>>,
+    /// The unnamed statement. The session has the named ones, since SQL shares them.
+    pub(super) unnamed: Option<Arc<Prepared>>,
     pub(super) portals: HashMap<String, Portal>,
     pub(super) watch: Watch,
     reported: Reported,
@@ -174,7 +175,7 @@ impl Connection {
             reader,
             writer,
             session,
-            statements: HashMap::new(),
+            unnamed: None,
             portals: HashMap::new(),
             watch,
             reported: Reported::default(),
@@ -294,14 +295,22 @@ impl Connection {
         self.writer.error("ERROR", error, position)
     }
 
+    /// Applies `client_encoding`, which any statement or the end of a transaction may have changed.
+    fn follow_encoding(&mut self) {
+        self.reader.encoding = self.session.settings().client_encoding();
+        self.writer.encoding = self.reader.encoding;
+    }
+
     /// Sends the session's notices.
     pub(super) fn notices(&mut self) -> Result<(), Stop> {
+        self.follow_encoding();
         let notices = self.session.take_notices();
         notices.iter().try_for_each(|notice| self.writer.notice(notice))
     }
 
     /// Sends the settings that changed.
     pub(super) fn report_settings(&mut self) -> Result<(), Stop> {
+        self.follow_encoding();
         let changed = self.reported.changed(self.session.settings());
         changed.iter().try_for_each(|(name, value)| self.writer.parameter(name, value))
     }

@@ -2,7 +2,7 @@
 
 use std::{mem, sync::Arc};
 
-use hypertide_sql::pg_types::binary;
+use hypertide_sql::{parser::Statement, pg_types::binary};
 use pgwire::messages::{
     PgWireBackendMessage as Message,
     data::{NoData, ParameterDescription},
@@ -10,6 +10,7 @@ use pgwire::messages::{
 };
 
 use super::{
+    client_encoding::decode_parameters,
     connection::{Connection, Fault, Stop},
     frontend::{Bind, Frontend, PROTOCOL_VIOLATION, Target},
     parameters::{self, TextContext, declared_type, names_object},
@@ -50,19 +51,22 @@ impl Connection {
 
     async fn parse(&mut self, name: String, sql: &str, types: &[u32]) -> Result<(), Fault> {
         if name.is_empty() {
-            self.statements.remove("");
-        } else if self.statements.contains_key(&name) {
+            self.unnamed = None;
+        } else if self.session.named.contains_key(&name) {
             let message = format!("prepared statement \"{name}\" already exists");
             return Err(Error::new(SqlState("42P05"), message).into());
         }
-        within(self.statements.len(), "prepared statements")?;
+        within(self.session.named.len(), "prepared statements")?;
         self.begin_statement();
         let hints: Vec<_> =
             types.iter().map(|oid| declared_type(*oid)).collect::<Result<_, _>>()?;
         let preparing = self.session.prepare(sql, &hints);
         let prepared = self.watch.over(&mut self.reader, preparing).await??;
         self.notices()?;
-        self.statements.insert(name, Arc::new(prepared));
+        match name.is_empty() {
+            true => self.unnamed = Some(Arc::new(prepared)),
+            false => drop(self.session.named.insert(name, Arc::new(prepared))),
+        }
         Ok(self.writer.put(&Message::ParseComplete(ParseComplete::new()))?)
     }
 
@@ -84,6 +88,7 @@ impl Connection {
             );
             return Err(Error::new(PROTOCOL_VIOLATION, message).into());
         }
+        decode_parameters(&mut bind, &statement.parameters, self.reader.encoding)?;
         for (at, pg_type) in statement.parameters.iter().enumerate() {
             if names_object(*pg_type)
                 && let Some(name) = bind.text_mut(at)
@@ -94,8 +99,8 @@ impl Connection {
                 *name = oid.to_string().into();
             }
         }
-        let (zone, now) = (self.session.settings().zone(), self.session.transaction_start());
-        let context = TextContext { zone: &zone.to_string(), now };
+        let style = self.session.settings().text_style();
+        let context = TextContext { style, now: self.session.transaction_start() };
         let values = parameters::decode(&bind, &statement.parameters, context)?;
         let state = PortalState::Ready(values);
         self.portals.insert(bind.portal, Portal { statement, results: bind.results, state });
@@ -133,16 +138,18 @@ impl Connection {
             }
             PortalState::Running(cursor) => cursor,
             PortalState::Ready(values) => {
-                if let Some(tag) = self.deallocate(&portal.statement.sql) {
-                    return Ok(self.writer.complete(tag)?);
-                }
                 // A statement directly followed by Sync is a transaction of its own and commits
                 // before its response is sent.
                 if !self.reader.sync_follows() {
                     self.session.begin_together();
                 }
+                let executed = self.session.executed_statement(&portal.statement);
+                self.session.is_fetched_in_parts =
+                    rows > 0 && matches!(executed, Statement::Query(_));
                 let executing = self.session.execute(&portal.statement, values);
-                let reply = self.watch.over(&mut self.reader, executing).await??;
+                let reply = self.watch.over(&mut self.reader, executing).await;
+                self.session.is_fetched_in_parts = false;
+                let reply = reply??;
                 self.notices()?;
                 match self.cursor(&portal, reply)? {
                     Ok(cursor) => Box::new(cursor),
@@ -183,38 +190,17 @@ impl Connection {
 
     fn close(&mut self, target: &Target) -> Result<(), Stop> {
         match target {
-            Target::Statement(name) => drop(self.statements.remove(name)),
+            Target::Statement(name) if name.is_empty() => self.unnamed = None,
+            Target::Statement(name) => drop(self.session.named.remove(name)),
             Target::Portal(name) => drop(self.portals.remove(name)),
         }
         self.writer.put(&Message::CloseComplete(CloseComplete::new()))
     }
 
     fn statement(&self, name: &str) -> Result<&Arc<Prepared>, Error> {
-        self.statements.get(name).ok_or_else(|| no_statement(name))
-    }
-
-    /// Runs DEALLOCATE for a statement prepared through the protocol; `None` if the session must run it.
-    pub(super) fn deallocate(&mut self, sql: &str) -> Option<String> {
-        let mut words = sql.trim().trim_end_matches(';').split_ascii_whitespace();
-        words.next().filter(|word| word.eq_ignore_ascii_case("deallocate"))?;
-        if self.session.status() == TransactionStatus::Failed {
-            return None;
-        }
-        let mut name = words.next();
-        if name.is_some_and(|word| word.eq_ignore_ascii_case("prepare")) {
-            name = words.next();
-        }
-        let name = name.filter(|_| words.next().is_none())?;
-        if name.eq_ignore_ascii_case("all") {
-            // ALL also covers statements created with SQL's PREPARE, which the session must drop.
-            self.statements.clear();
-            return None;
-        }
-        let name = match name.strip_prefix('"').and_then(|name| name.strip_suffix('"')) {
-            Some(quoted) => quoted.replace("\"\"", "\""),
-            None => name.to_ascii_lowercase(),
-        };
-        self.statements.remove(&name).map(|_| "DEALLOCATE".to_owned())
+        let found =
+            if name.is_empty() { self.unnamed.as_ref() } else { self.session.named.get(name) };
+        found.ok_or_else(|| no_statement(name))
     }
 }
 

@@ -19,7 +19,7 @@ impl Connection {
     pub(super) async fn simple(&mut self, sql: &str) -> Result<(), Stop> {
         // A Query message closes the unnamed portal and the unnamed statement.
         self.portals.remove("");
-        self.statements.remove("");
+        self.unnamed = None;
         let mut offset = 0;
         let done = match self.simple_statements(sql, &mut offset).await {
             Ok(()) => Ok(()),
@@ -68,9 +68,6 @@ impl Connection {
 
     async fn simple_statement(&mut self, sql: &str, parsed: Option<Prepared>) -> Result<(), Fault> {
         self.begin_statement();
-        if let Some(tag) = self.deallocate(sql) {
-            return Ok(self.writer.complete(tag)?);
-        }
         let prepared = match parsed {
             Some(parsed) => self.session.accept_parsed(sql, Ok(parsed))?,
             None => self.session.parse(sql)?,
@@ -102,7 +99,7 @@ impl Connection {
         match reply {
             Reply::Done(tag) => {
                 if tag == "DISCARD ALL" {
-                    self.statements.clear();
+                    self.unnamed = None;
                     self.portals.clear();
                 }
                 self.report_settings()?;

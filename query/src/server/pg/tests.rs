@@ -1,6 +1,7 @@
 //! Tests the protocol over real sockets with faulty clients: each must get a proper error and must not affect other
 //! sessions.
 
+mod client_encoding;
 mod secured;
 mod values;
 
@@ -340,5 +341,36 @@ async fn long_statements_end_at_their_timeout() {
         let error = timeout(DEADLINE, client.simple_query(sql)).await.expect(sql).unwrap_err();
         assert_eq!(error.code().unwrap().code(), "57014", "{sql}");
         server.idle().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn prepare_and_parse_share_their_names() {
+    let server = Server::start().await;
+    let synced = |kind, body: String| [message(kind, body.as_bytes()), message(b'S', b"")].concat();
+    let parse = |name: &str, sql: &str| synced(b'P', format!("{name}\0{sql}\0\0\0"));
+    let bind = |name: &str| synced(b'B', format!("\0{name}\0\0\0\0\0\0\0"));
+    let prepare = || query("PREPARE a AS SELECT 1");
+    for (messages, expected) in [
+        (vec![prepare(), bind("a"), parse("a", "SELECT 2")], "42P05"),
+        (vec![parse("a", "SELECT 1"), query("EXECUTE a"), prepare()], "42P05"),
+        (vec![prepare(), synced(b'C', "Sa\0".to_owned()), query("EXECUTE a")], "26000"),
+        (
+            vec![parse("A b", "SELECT 1"), query("/**/ DEALLOCATE PREPARE \"A b\""), bind("A b")],
+            "26000",
+        ),
+        (
+            vec![
+                prepare(),
+                parse("b", "EXECUTE a"),
+                query("EXECUTE b; DEALLOCATE a"),
+                parse("a", "EXECUTE b"),
+                query("EXECUTE a"),
+            ],
+            "54001",
+        ),
+    ] {
+        let all = [startup(), messages.concat(), message(b'X', b"")].concat();
+        assert_eq!(states(&server.exchange(&all, false).await), [expected]);
     }
 }

@@ -172,6 +172,7 @@ async fn check_unique(session: &mut Session, table: &Table, key: &Key) -> Result
     let (names, values) = (key.columns.join(", "), values.collect::<Vec<_>>().join(", "));
     let message = format_args!("could not create unique index \"{}\"", key.name);
     Err(Error::of("23505", message)
+        .on_constraint(now, &key.name)
         .with_detail(format_args!("Key ({names})=({values}) is duplicated.")))
 }
 
@@ -187,7 +188,7 @@ async fn check_nulls(session: &mut Session, table: &Table, column: &str) -> Resu
     }
     let table = &now.name;
     let message = format_args!("column \"{column}\" of relation \"{table}\" contains null values");
-    Err(Error::of("23502", message))
+    Err(Error::of("23502", message).on_column(now, column))
 }
 
 /// Refuses a check that a row violates. Does nothing while the table lacks a column of it, which the statement adds.
@@ -219,7 +220,7 @@ async fn check_condition(
         "check constraint \"{}\" of relation \"{}\" is violated by some row",
         check.name, now.name
     );
-    Err(Error::of("23514", message))
+    Err(Error::of("23514", message).on_constraint(now, &check.name))
 }
 
 /// Returns these values of a row that a query finds. `clauses` follow its WHERE.
