@@ -376,8 +376,8 @@ pub(crate) fn seen_chunk(progress: &ChunkProgress) -> SeenChunk {
         .compression
         .as_ref()
         .map(|of| SeenCompression { csn: Csn(of.csn), bytes: (of.before_bytes, of.after_bytes) });
-    let ChunkProgress { applied_csn, bytes, recent_bytes, rows, .. } = *progress;
-    SeenChunk { csn: Csn(applied_csn), chain, bytes, recent_bytes, rows, compression }
+    let ChunkProgress { applied_csn, bytes, recent_bytes, recent_rows, rows, .. } = *progress;
+    SeenChunk { csn: Csn(applied_csn), chain, bytes, recent_bytes, recent_rows, rows, compression }
 }
 
 #[cfg(test)]

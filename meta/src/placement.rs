@@ -26,6 +26,17 @@ pub fn buckets(nodes: &[NodeId], partitions: u16, factor: u16) -> Vec<Vec<NodeId
     (0..usize::from(partitions)).map(|bucket| list(bucket % nodes.len().max(1))).collect()
 }
 
+/// Assigns to each bucket the nodes that it has in `model`. Further replicas go to the following nodes, cyclically.
+#[must_use]
+pub fn copy_buckets(model: &[Vec<NodeId>], nodes: &[NodeId], factor: u16) -> Vec<Vec<NodeId>> {
+    let copy = |bucket: &Vec<NodeId>| {
+        let following = nodes.iter().chain(nodes).skip_while(|node| Some(*node) != bucket.last());
+        let further = following.take(nodes.len()).filter(|node| !bucket.contains(node));
+        bucket.iter().chain(further).take(usize::from(factor)).copied().collect()
+    };
+    model.iter().map(copy).collect()
+}
+
 /// Reassigns the buckets after nodes were added or removed. Each bucket keeps its remaining nodes, and only as many
 /// replicas move as are needed to balance the nodes.
 ///
@@ -190,6 +201,14 @@ mod tests {
             assert!(counts.iter().max().unwrap() - counts.iter().min().unwrap() <= 1);
             let (moved, lost) = (moved(&before, &after), held(&before, gone));
             assert!(moved <= lost + left.len(), "{moved} for {lost}: {before:?} {after:?}");
+        }
+    }
+
+    #[test]
+    fn a_copy_of_unmoved_buckets_equals_new_buckets() {
+        for (before, after) in (1..6).flat_map(|before| (1..6).map(move |after| (before, after))) {
+            let model = buckets(&nodes(4), 7, before);
+            assert_eq!(copy_buckets(&model, &nodes(4), after), buckets(&nodes(4), 7, after));
         }
     }
 

@@ -15,6 +15,8 @@ const STATEMENTS: u64 = 20;
 async fn a_killed_data_node_is_survived_and_catches_up() {
     let cluster = Cluster::start(1, 3);
     let client = cluster.connect("a1").await;
+    // Otherwise the node also receives the chunks that its buckets get meanwhile, as whole copies.
+    client.batch_execute("SELECT set_rebalancing(false)").await.expect("it stops");
     make_table(&client).await;
     commit_marker(&client).await;
     let load = Load::start(&cluster, &["a1", "a1"]).await;

@@ -23,6 +23,8 @@ const STATEMENTS: u64 = 10;
 async fn a_frozen_data_node_is_gone_around_and_catches_up() {
     let cluster = Cluster::start(3, 3);
     let client = cluster.connect("a3").await;
+    // Otherwise the node also receives the chunks that its buckets get meanwhile, as whole copies.
+    client.batch_execute("SELECT set_rebalancing(false)").await.expect("it stops");
     make_table(&client).await;
     commit_marker(&client).await;
     let load = Load::start(&cluster, &["a1", "a2"]).await;

@@ -419,6 +419,7 @@ fn chunk_of(
         chain: last.map_or(0, |last| last.chain),
         rows: last.map_or(0, |last| last.rows),
         lost: Vec::new(),
+        pin: None,
         created_ms,
         asked: compressed.map(|of| Asked { up_to: Some(of.csn), at_ms: now_ms }),
         compressed,

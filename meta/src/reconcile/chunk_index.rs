@@ -6,8 +6,8 @@
 //! | Change | Chunks visited |
 //! |---|---|
 //! | row of a chunk, or a node's report about it | that chunk |
-//! | number of replicas that a hypertable wants | the chunks of that table |
-//! | row of a data node, set of reporting disks, number of replicas that reference tables want | all |
+//! | number of replicas that a hypertable wants, nodes of its buckets | the chunks of that table |
+//! | row of a data node, set of reporting disks, number of replicas that reference tables want, cluster version | all |
 //!
 //! The index depends on no clock and on no copy in progress. A chunk that waits for either stays unsettled, and every
 //! plan visits it.
@@ -17,13 +17,13 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
-use hypertide_proto::ids::{ChunkId, Csn, NodeId, Rid};
+use hypertide_proto::ids::{ChunkId, Csn, NodeId, Rid, TableId};
 use imbl::{OrdMap, ordmap::DiffItem};
 
 use super::{
-    chunk_sizes::ChunkSizes,
     compression,
     plan::{Scene, SeenNode, is_damaged},
+    rebalance::ChunkSizes,
 };
 use crate::catalog::{Catalog, Chunk, DataNode, Table, TableKind};
 
@@ -54,17 +54,18 @@ impl ChunkIndex {
         let changed_reports = self.changed_reports(scene);
         let mut changed: BTreeSet<ChunkId> = changed_reports.iter().map(|(id, _)| *id).collect();
         changed.extend(changed_keys(&self.catalog.chunks, &scene.catalog.chunks));
-        changed.extend(self.chunks_with_changed_factor(scene.catalog));
+        changed.extend(self.chunks_with_changed_placement(scene.catalog));
         let reference_replicas = self.count_reference_replicas(scene.catalog);
-        if reference_replicas != self.reference_replicas || !self.has_nodes_of(scene) {
+        if reference_replicas != self.reference_replicas
+            || !self.has_nodes_of(scene)
+            || self.catalog.cluster_version() != scene.catalog.cluster_version()
+        {
             changed.extend(scene.catalog.chunks.keys());
         }
         self.reference_replicas = reference_replicas;
         self.visits.set(changed.len());
+        self.sizes.update(scene, &self.catalog, &changed, &changed_reports);
         for id in changed {
-            let reporters = changed_reports.range((id, NodeId(0))..=(id, NodeId(u64::MAX)));
-            let reporters = reporters.map(|(_, node)| *node);
-            self.sizes.update(scene, id, self.catalog.chunk(id), reporters);
             self.classify_chunk(scene, id);
         }
         self.catalog = scene.catalog.clone();
@@ -146,14 +147,14 @@ impl ChunkIndex {
         changed
     }
 
-    /// Returns the chunks of the tables that want another number of replicas than at the last update.
-    fn chunks_with_changed_factor(&self, catalog: &Catalog) -> Vec<ChunkId> {
-        let factor = |catalog: &Catalog, id| {
-            let table = catalog.table(id).filter(|table| table.hypertable().is_some());
-            table.map(|table| catalog.replicas_wanted(table))
-        };
+    /// Returns the chunks of the tables that want another number of replicas, or other nodes, than at the last update.
+    fn chunks_with_changed_placement(&self, catalog: &Catalog) -> Vec<ChunkId> {
+        fn placement(catalog: &Catalog, id: TableId) -> Option<(usize, &[Vec<NodeId>])> {
+            let table = catalog.table(id)?;
+            table.hypertable().map(|made| (catalog.replicas_wanted(table), made.buckets()))
+        }
         changed_keys(&self.catalog.tables, &catalog.tables)
-            .filter(|id| factor(&self.catalog, *id) != factor(catalog, *id))
+            .filter(|id| placement(&self.catalog, *id) != placement(catalog, *id))
             .flat_map(|id| catalog.chunks_of(id).map(|chunk| chunk.id))
             .collect()
     }

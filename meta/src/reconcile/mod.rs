@@ -7,13 +7,13 @@
 //! nothing else is handed over, and repeating a completed action has no effect.
 
 pub mod chunk_index;
-mod chunk_sizes;
 mod compression;
 pub mod detect;
-mod even;
 mod job_queue;
 pub mod plan;
 mod progress;
+mod rebalance;
+mod replica_copy;
 mod rewrite;
 pub(crate) mod run;
 pub mod standing;
@@ -22,4 +22,5 @@ mod tests;
 mod write_rates;
 
 pub(crate) use progress::Jobs;
+pub use rebalance::MovePacing;
 pub use rewrite::compress_request;

@@ -18,16 +18,23 @@
 //! A plan visits each data node, the orders, and the chunks that changed since the last plan, receive rows, or have
 //! unfinished work ([`ChunkIndex`]). It visits all chunks only at first and after a data node has changed.
 
+mod action;
+
 use std::{
     cell::OnceCell,
     cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
 };
 
-use hypertide_proto::ids::{ChunkId, Csn, Epoch, NodeId, Rid};
+use hypertide_proto::ids::{ChunkId, Csn, NodeId, Rid};
 use imbl::OrdMap;
 
-use super::{chunk_index::ChunkIndex, compression, even};
+pub use self::action::{Action, Reason};
+use super::{
+    chunk_index::ChunkIndex,
+    compression,
+    rebalance::{self, MovePacing},
+};
 use crate::{
     catalog::{
         Catalog, Chunk, ChunkState, DataNode, DiskState, Health, Held, Order, Table, TableKind,
@@ -38,7 +45,7 @@ use crate::{
 /// Maximum number of copies in which a node takes part at the same time, as source or target.
 pub const COPIES_PER_NODE: usize = 2;
 /// Maximum number of chunks in one command.
-const CHUNKS_PER_COMMAND: usize = 4_096;
+pub(super) const CHUNKS_PER_COMMAND: usize = 4_096;
 /// Maximum number of chunks sealed in one round. Those that receive rows come first, then the newest.
 const SEALS_PER_ROUND: usize = 64;
 /// Time for which a dead node is awaited before its replicas are copied elsewhere, in milliseconds.
@@ -66,6 +73,8 @@ pub struct SeenChunk {
     pub bytes: u64,
     /// Size of the rows in the journal that are not in a segment yet.
     pub recent_bytes: u64,
+    /// Number of these rows.
+    pub recent_rows: u64,
     /// Number of rows.
     pub rows: u64,
     /// Compression state; `None` if nothing is compressed.
@@ -96,92 +105,21 @@ pub struct Scene<'a> {
     pub compressing: &'a BTreeMap<(ChunkId, NodeId), bool>,
     /// Replicas that a move has replaced and that are to be removed.
     pub leaving: &'a BTreeMap<ChunkId, NodeId>,
-    /// Write rates of the chunks that receive rows, in any unit.
+    /// Write rates of the chunks that receive rows, in rows per 1,000 seconds.
     pub hot: &'a BTreeMap<ChunkId, u64>,
     /// Log time now: milliseconds since the Unix epoch.
     pub now_ms: u64,
     /// Nodes that have been down, or without a usable disk, for so long that they are no longer awaited.
     pub lost: &'a BTreeSet<NodeId>,
+    /// Recent moves, which rebalancing must not undo.
+    pub pacing: &'a MovePacing,
 }
 
-/// Reason for a copy, the most urgent first.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Reason {
-    /// A replica was unreachable and catches up.
-    Return,
-    /// The chunk lacks replicas.
-    Repair,
-    /// An operator ordered it.
-    Order,
-    /// The node of a replica is being drained.
-    Drain,
-    /// The nodes are being balanced.
-    Rebalance,
-}
-
-/// An action of the leader.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Action {
-    /// Removes a dead disk from the write sets of chunks.
-    Shrink {
-        /// The disk.
-        rid: Rid,
-        /// The chunks.
-        chunks: Vec<ChunkId>,
-    },
-    /// Returns replicas that missed no commit to the in-sync sets.
-    Return {
-        /// Their disk.
-        rid: Rid,
-        /// The positions that it holds.
-        held: Vec<Held>,
-    },
-    /// Removes a replica from a chunk.
-    Remove {
-        /// The chunk.
-        chunk: ChunkId,
-        /// The replica's disk.
-        rid: Rid,
-        /// True if the replica has corrupt data, false if it is surplus.
-        damaged: bool,
-    },
-    /// Seals a chunk, so that new rows go to a new generation.
-    Seal {
-        /// The chunk.
-        chunk: ChunkId,
-        /// Its epoch.
-        epoch: Epoch,
-    },
-    /// Copies a replica to a node and joins it.
-    Join {
-        /// The chunk.
-        chunk: ChunkId,
-        /// The target disk.
-        target: Rid,
-        /// The source disk.
-        source: Rid,
-        /// The reason.
-        reason: Reason,
-    },
-    /// Compresses or decompresses a replica as requested.
-    Compress {
-        /// The chunk.
-        chunk: ChunkId,
-        /// The replica's disk.
-        rid: Rid,
-    },
-    /// Records in the catalog that all replicas of a chunk are compressed.
-    NoteCompressed {
-        /// The chunk.
-        chunk: ChunkId,
-        /// The last commit that is compressed on all replicas, and the size of one before and after.
-        seen: SeenCompression,
-    },
-    /// Removes the row of a completed order.
-    Done {
-        /// Name of the operation.
-        operation: String,
-    },
+impl Scene<'_> {
+    /// Returns true if a copy of the chunk is in progress.
+    pub(super) fn is_copying(&self, chunk: ChunkId) -> bool {
+        self.running.keys().any(|(running, _)| *running == chunk)
+    }
 }
 
 /// Returns the next actions. They depend on the scene alone: `index` is kept from one call to the next only to save work.
@@ -225,10 +163,12 @@ pub(super) fn plan_unsettled(scene: &Scene<'_>, index: &ChunkIndex) -> Vec<Actio
     for order in scene.catalog.orders() {
         planner.order(order, &mut actions, &mut joins);
     }
-    // Rebalance only when no surplus replica is left: until then, the final weight of the nodes is unknown.
-    let settled = !actions.iter().any(|action| matches!(action, Action::Remove { .. }));
-    if joins.is_empty() && settled && scene.catalog.rebalancing().enabled {
-        joins.extend(even::moves(scene, index));
+    if let Some(action) = rebalance::vacate_nodes(scene, index) {
+        // The next plan knows the new nodes of the buckets.
+        joins.retain(|wish| !matches!(wish.reason, Reason::Repair | Reason::Drain));
+        actions.push(action);
+    } else if joins.is_empty() && scene.catalog.rebalancing().enabled {
+        joins = rebalance::plan_moves(scene, index, &mut actions);
     }
     actions.extend(planner.admit(joins));
     actions.extend(compression::actions(scene, index.unsettled_chunks()));
@@ -464,9 +404,10 @@ impl Planner<'_> {
     fn excess(&self, chunk: &Chunk, table: &Table) -> Option<Action> {
         let id = chunk.id;
         let remove = |rid: Rid| Some(Action::Remove { chunk: id, rid, damaged: false });
-        let ordered = |order: &&Order| order.chunk == id;
-        let busy = self.scene.running.keys().any(|(running, _)| *running == id);
-        if busy || !chunk.joining.is_empty() || self.scene.catalog.orders().any(|o| ordered(&o)) {
+        if self.scene.is_copying(id)
+            || !chunk.joining.is_empty()
+            || self.scene.catalog.has_order(id)
+        {
             return None;
         }
         let (wanted, sound) = (self.wanted(table), self.sound(chunk).count());
@@ -487,12 +428,13 @@ impl Planner<'_> {
         let hash = chunk.slices.get(1).map(|slice| slice.start().max(0));
         let bucket = made.map_or(&[][..], |made| made.bucket_nodes(hash));
         let detached = |rid: &Rid| made.is_some_and(|made| !made.data_nodes.contains(&rid.node));
-        let loads = self.loads.get_or_init(|| even::loads(&self.scene, self.index));
+        let loads = self.loads.get_or_init(|| rebalance::loads(&self.scene, self.index));
         let load = |rid: &Rid| loads.get(&rid.node).copied().unwrap_or(0);
         let worst = self.sound(chunk).max_by_key(|rid| {
             let leaves = self.draining(rid.node) || detached(rid) || !self.takes_rows(rid.node);
             let moved = self.scene.leaving.get(&id) == Some(&rid.node);
-            (leaves, moved, load(rid), !bucket.contains(&rid.node), rid.node)
+            let strays = self.scene.catalog.follows_bucket(chunk) && !bucket.contains(&rid.node);
+            (leaves, strays, moved, load(rid), !bucket.contains(&rid.node), rid.node)
         });
         worst.and_then(remove)
     }
@@ -511,7 +453,7 @@ impl Planner<'_> {
             if self.serves(target.node) && wishes.iter().all(|other| !other.same(&wish)) {
                 wishes.push(wish);
             }
-        } else if let Some(source) = source {
+        } else if let Some(source) = source.filter(|_| self.serves(target.id())) {
             let there = chunk.in_sync.contains(&source);
             actions.push(if there {
                 Action::Remove { chunk: chunk.id, rid: source, damaged: false }

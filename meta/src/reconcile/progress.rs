@@ -3,6 +3,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -10,6 +11,7 @@ use hypertide_proto::{
     ids::{ChunkId, NodeId, Rid},
     wire::meta::{RebalanceStatus, Transfer},
 };
+use tokio::sync::Notify;
 
 use super::plan::Reason;
 use crate::catalog::Catalog;
@@ -71,6 +73,8 @@ pub(crate) struct Jobs {
     rewrites: BTreeMap<(ChunkId, NodeId), Option<Instant>>,
     /// Replicas that a move has replaced and that are to be removed.
     leaving: BTreeMap<ChunkId, NodeId>,
+    /// Wakes the control loop when a move has advanced. At two plans a second, many small chunks would take minutes.
+    pub(super) advanced: Arc<Notify>,
     copies_done: u64,
     moves_done: u64,
     bytes_copied: u64,
@@ -98,7 +102,9 @@ impl Jobs {
 
     /// Records that a surplus replica of the chunk was removed.
     pub(super) fn left(&mut self, chunk: ChunkId) {
-        self.leaving.remove(&chunk);
+        if self.leaving.remove(&chunk).is_some() {
+            self.advanced.notify_one();
+        }
     }
 
     /// Forgets the replicas that moves have replaced, because another node leads now and removes them.
@@ -149,6 +155,9 @@ impl Jobs {
         if job.reason == Reason::Rebalance {
             self.moves_done += 1;
             self.leaving.insert(key.0, job.source.node);
+        }
+        if matches!(job.reason, Reason::Rebalance | Reason::Drain) {
+            self.advanced.notify_one();
         }
         self.done.push_back(transfer(key.0, &job));
         if self.done.len() > DONE_SHOWN {

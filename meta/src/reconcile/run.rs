@@ -9,34 +9,31 @@
 //! followed by a pause. Nodes are also judged between the actions of a plan, and a change ends that plan.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, VecDeque},
     sync::{Arc, Weak},
     time::{Duration, Instant},
 };
 
 use bytes::Bytes;
 use hypertide_proto::{
-    error::{Code, RpcError},
-    ids::{ChunkId, Csn, NodeId, Rid},
-    wire::storage::{CatchUpReply, CatchUpRequest, ChunkSpec, ChunksRequest, LostCommits},
+    ids::{ChunkId, NodeId, Rid},
+    version::ClusterVersion,
+    wire::storage::ChunksRequest,
 };
-use tonic::Request;
 
 use super::{
     chunk_index::ChunkIndex,
     detect::{SUSPECT_AFTER, Sign, judge, judge_disk},
     job_queue::JobQueue,
-    plan::{Action, Reason, Scene, SeenCompression, plan},
-    progress::Phase,
+    plan::{Action, CHUNKS_PER_COMMAND, Scene, SeenCompression, plan},
+    rebalance::MovePacing,
+    replica_copy::copy_replica,
     rewrite,
     standing::Standing,
     write_rates::WriteRates,
 };
 use crate::{
-    Error,
-    catalog::{
-        Chunk, ChunkOrigin, Command, DataNode, DiskState, Health, Held, Joiner, Loss, Outcome,
-    },
+    catalog::{Command, DataNode, DiskState, Health, Outcome},
     fleet::pause_after_walk,
     memory::now_ms,
     node::{CatalogWriter, Image, MetaNode},
@@ -44,22 +41,14 @@ use crate::{
 
 /// Interval between two rounds. Each round checks the heartbeats.
 const ROUND: Duration = Duration::from_millis(250);
-/// Minimum number of rounds between two plans, unless the health of a node has changed.
+/// Minimum number of rounds between two plans, unless the health of a node has changed or a move has advanced.
 const ROUNDS_PER_PLAN: u32 = 2;
 /// Number of rounds between two measurements of the write rate of chunks.
 const ROUNDS_PER_RATE: u32 = 8;
 /// Time limit for the answer to a probe.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 /// Time limit for a proposal.
-const PROPOSE_TIMEOUT: Duration = Duration::from_secs(2);
-/// Time limit for one bulk copy. The next attempt continues where it ended.
-const COPY_TIMEOUT: Duration = Duration::from_secs(600);
-/// Time limit for a joining replica to fetch what it missed. Commits may have to wait for it.
-const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
-/// Maximum number of bulk copies before a join. Each fetches what was committed during the previous one.
-const BULKS: usize = 3;
-/// After a bulk copy smaller than this, little is left for the join.
-const BULK_SMALL_BYTES: u64 = 4 << 20;
+pub(super) const PROPOSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Lag of log time at which the leader advances it, so that an idle hour does not look like a jump.
 const TIME_LAG_MS: u64 = 60_000;
 
@@ -73,6 +62,7 @@ struct Watch {
     rates: WriteRates,
     job_queue: JobQueue,
     index: ChunkIndex,
+    pacing: MovePacing,
     /// End of the pause after the last plan.
     paused_until: Option<Instant>,
     round: u32,
@@ -82,16 +72,36 @@ struct Watch {
 pub(crate) async fn run(node: Weak<MetaNode>) {
     let mut watch = Watch::default();
     loop {
-        tokio::time::sleep(ROUND).await;
+        let next_round = Instant::now() + ROUND;
+        continue_moves(&node, &mut watch, next_round).await;
+        tokio::time::sleep_until(next_round.into()).await;
         let Some(node) = node.upgrade() else { return };
         node.fleet().release_silent(&node.image().catalog, Instant::now());
-        if node.member().is_ok_and(|member| member.leader.here()) {
+        if is_leader(&node) {
             round(&node, &mut watch).await;
         } else {
             watch = Watch::default();
             node.jobs().forget_moves();
         }
     }
+}
+
+/// Plans whenever a move has advanced, until the next round is due.
+async fn continue_moves(node: &Weak<MetaNode>, watch: &mut Watch, next_round: Instant) {
+    let advanced = node.upgrade().map(|node| Arc::clone(&node.jobs().advanced));
+    let Some((advanced, leads)) = advanced.zip(watch.leads) else { return };
+    while let Some(until) =
+        watch.paused_until.filter(|until| Instant::now().max(*until) < next_round)
+        && tokio::time::timeout_at(next_round.into(), advanced.notified()).await.is_ok()
+    {
+        tokio::time::sleep_until(until.into()).await;
+        let Some(node) = node.upgrade().filter(|node| is_leader(node)) else { return };
+        while !perform_plan(&node, watch, leads).await {}
+    }
+}
+
+fn is_leader(node: &MetaNode) -> bool {
+    node.member().is_ok_and(|member| member.leader.here())
 }
 
 async fn round(node: &Arc<MetaNode>, watch: &mut Watch) {
@@ -114,10 +124,16 @@ async fn round(node: &Arc<MetaNode>, watch: &mut Watch) {
 async fn perform_plan(node: &Arc<MetaNode>, watch: &mut Watch, leads: Instant) -> bool {
     let mut judged = Instant::now();
     let (image, actions) = next_actions(node, watch, leads).await;
-    for action in actions {
-        perform(node, &image, action).await;
+    let mut actions = VecDeque::from(actions);
+    while let Some(action) = actions.pop_front() {
+        // An operator, or a node that registers, may have changed a state, too.
+        if node.image().catalog.data_nodes != image.catalog.data_nodes {
+            return !is_leader(node);
+        }
+        watch.pacing.start_rest(&image.catalog, &action, leads.elapsed());
+        perform(node, &image, action, &mut actions).await;
         if judged.elapsed() >= ROUND {
-            if !node.member().is_ok_and(|member| member.leader.here()) {
+            if !is_leader(node) {
                 break;
             }
             if judge_all(node, watch, leads).await {
@@ -171,20 +187,27 @@ async fn judge_nodes(
         if propose(node, command).await.is_some() {
             changed = true;
             let (name, rid) = (&data.name, data.rid);
+            let silence = describe_silence(silent);
             match health {
                 Health::Up => tracing::info!("data node {name} ({rid}) is up"),
-                Health::Suspect => tracing::info!(
-                    "data node {name} ({rid}) has been silent for {} ms: reads avoid it",
-                    silent.as_millis()
-                ),
+                Health::Suspect => {
+                    tracing::info!("data node {name} ({rid}) {silence}: reads avoid it")
+                }
                 Health::Down => tracing::info!(
-                    "data node {name} ({rid}) has been silent for {} ms and does not answer: it is down",
-                    silent.as_millis()
+                    "data node {name} ({rid}) {silence} and does not answer: it is down"
                 ),
             }
         }
     }
     changed
+}
+
+/// Describes the silence of a data node for the log. It is endless if this access node has no report of it.
+pub(super) fn describe_silence(silent: Duration) -> String {
+    if silent == Duration::MAX {
+        return "has not reported to this access node".to_owned();
+    }
+    format!("has been silent for {} ms", silent.as_millis())
 }
 
 /// Judges the disks of all data nodes that report. Returns true if the state of one changed.
@@ -268,7 +291,9 @@ async fn next_actions(
     let (hot, now_ms) = (watch.rates.hot(), log_time_ms(node));
     let (planner, planned) = (Arc::clone(node), Arc::clone(&image));
     let mut index = std::mem::take(&mut watch.index);
+    let mut pacing = std::mem::take(&mut watch.pacing);
     let planning = tokio::task::spawn_blocking(move || {
+        pacing.end_rests(&planned.catalog, &lost, leads.elapsed());
         let scene = Scene {
             catalog: &planned.catalog,
             seen: &planner.fleet().seen(),
@@ -279,14 +304,16 @@ async fn next_actions(
             hot: &hot,
             now_ms,
             lost: &lost,
+            pacing: &pacing,
         };
-        let actions = plan(&scene, &mut index);
+        let mut actions = plan(&scene, &mut index);
+        pacing.delay_moves(&mut actions, !jobs.running.is_empty(), leads.elapsed());
         planner.fleet().note_unlisted(&planned.catalog, &index.unlisted);
         tracing::trace!("planned {} actions in {} visits to chunks", actions.len(), index.visits());
-        (actions, index)
+        (actions, index, pacing)
     });
     let actions;
-    (actions, watch.index) = planning.await.unwrap_or_else(|error| {
+    (actions, watch.index, watch.pacing) = planning.await.unwrap_or_else(|error| {
         tracing::error!("could not plan the replicas of the chunks: {error}");
         Default::default()
     });
@@ -298,7 +325,13 @@ async fn next_actions(
 async fn propose(node: &MetaNode, command: Command) -> Option<Outcome> {
     let line = command.to_string();
     match node.propose(command, Instant::now() + PROPOSE_TIMEOUT).await {
-        Ok((_, Ok(outcome))) => Some(outcome),
+        Ok((index, Ok(outcome))) => {
+            // The next plan may follow at once, and must see the change.
+            if let Err(error) = node.applied(index, Instant::now() + PROPOSE_TIMEOUT).await {
+                tracing::debug!("{line}: {error}");
+            }
+            Some(outcome)
+        }
         Ok((_, Err(reject))) => {
             tracing::debug!("{line}: {reject}");
             None
@@ -310,7 +343,13 @@ async fn propose(node: &MetaNode, command: Command) -> Option<Outcome> {
     }
 }
 
-async fn perform(node: &Arc<MetaNode>, image: &Image, action: Action) {
+/// Performs an action, and those among the `later` ones that fit into the same command.
+async fn perform(
+    node: &Arc<MetaNode>,
+    image: &Image,
+    action: Action,
+    later: &mut VecDeque<Action>,
+) {
     match action {
         Action::Shrink { rid, chunks } => {
             let outcome = propose(node, Command::Shrink { rid, chunks }).await;
@@ -325,16 +364,29 @@ async fn perform(node: &Arc<MetaNode>, image: &Image, action: Action) {
             });
         }
         Action::Remove { chunk, rid, damaged } => {
-            let outcome = propose(node, Command::RemoveReplica { chunk, rid }).await;
-            if outcome.is_some() {
-                node.jobs().left(chunk);
+            let command =
+                match image.catalog.cluster_version() >= ClusterVersion::CONCURRENT_CLIENTS {
+                    true => Command::RemoveReplicas {
+                        rid,
+                        chunks: batch_removals(chunk, rid, damaged, later),
+                    },
+                    false => Command::RemoveReplica { chunk, rid },
+                };
+            if let Some(Outcome::Changed(chunks)) = propose(node, command).await {
+                note_removals(node, rid, &chunks, damaged);
             }
-            log_changed(outcome, |_| match damaged {
-                true => format!(
-                    "removed the corrupt replica of chunk {chunk} on {rid}; it will be copied again"
-                ),
-                false => format!("removed the surplus replica of chunk {chunk} on {rid}"),
-            });
+        }
+        Action::MoveBuckets { moves, reason } => {
+            let command = Command::MoveBuckets(moves);
+            if let Some(Outcome::Nodes { changed, .. }) = propose(node, command.clone()).await {
+                tracing::info!("{command} ({reason:?}): changed {changed} hypertables");
+            }
+        }
+        Action::Pin { chunks, pinned } => {
+            if propose(node, Command::PinChunks { chunks, pinned }).await.is_none() {
+                // A chunk that moved without its pin would return at once.
+                later.clear();
+            }
         }
         Action::Seal { chunk, epoch } => {
             let outcome = propose(node, Command::Seal { chunk, epoch }).await;
@@ -361,9 +413,43 @@ async fn perform(node: &Arc<MetaNode>, image: &Image, action: Action) {
         Action::Join { chunk, target, source, reason } => {
             let Some(row) = image.catalog.chunk(chunk).cloned() else { return };
             node.jobs().begin(chunk, target, source, reason);
-            let copying = copy(Arc::clone(node), row, (target, source), reason);
+            let copying = copy_replica(Arc::clone(node), row, (target, source), reason);
             node.spawn(copying);
         }
+    }
+}
+
+/// Returns the chunks of one command: `first`, and those of like removals from the disk, which it takes out of `later`.
+fn batch_removals(
+    first: ChunkId,
+    rid: Rid,
+    damaged: bool,
+    later: &mut VecDeque<Action>,
+) -> Vec<ChunkId> {
+    let mut chunks = vec![first];
+    later.retain(|action| {
+        let &Action::Remove { chunk, .. } = action else { return true };
+        let fits =
+            *action == Action::Remove { chunk, rid, damaged } && chunks.len() < CHUNKS_PER_COMMAND;
+        chunks.extend(fits.then_some(chunk));
+        !fits
+    });
+    chunks
+}
+
+fn note_removals(node: &MetaNode, rid: Rid, chunks: &[ChunkId], damaged: bool) {
+    chunks.iter().for_each(|chunk| node.jobs().left(*chunk));
+    match chunks {
+        _ if damaged => {
+            for chunk in chunks {
+                tracing::info!(
+                    "removed the corrupt replica of chunk {chunk} on {rid}; it will be copied again"
+                );
+            }
+        }
+        [] => {}
+        [chunk] => tracing::info!("removed the surplus replica of chunk {chunk} on {rid}"),
+        _ => tracing::info!("removed the surplus replicas of {} chunks on {rid}", chunks.len()),
     }
 }
 
@@ -373,186 +459,4 @@ fn log_changed(outcome: Option<Outcome>, text: impl FnOnce(usize) -> String) {
     {
         tracing::info!("{}", text(chunks.len()));
     }
-}
-
-/// Copies a replica to a node, and makes it a member of the in-sync set.
-async fn copy(node: Arc<MetaNode>, chunk: Chunk, (target, source): (Rid, Rid), reason: Reason) {
-    let key = (chunk.id, target.node);
-    match (Copy { node: &node, target, source }).run(chunk).await {
-        Ok(()) => {
-            let (bytes, took) = node.jobs().end(key).unwrap_or_default();
-            let (id, ms) = (key.0, took.as_millis());
-            tracing::info!(
-                "copied chunk {id} from {source} to {target} ({reason:?}): {bytes} bytes in {ms} ms"
-            );
-        }
-        Err(error) => {
-            // Log the first failure only. While a node is down, every attempt fails.
-            let failures = node.jobs().fail(key, error.to_string());
-            if failures == 1 {
-                tracing::info!("could not copy chunk {} from {source} to {target}: {error}", key.0);
-            }
-        }
-    }
-}
-
-struct Copy<'a> {
-    node: &'a MetaNode,
-    target: Rid,
-    source: Rid,
-}
-
-impl Copy<'_> {
-    async fn run(&self, chunk: Chunk) -> Result<(), RpcError> {
-        if chunk.joining.iter().any(|joiner| joiner.rid == self.target) {
-            // An earlier leader started this join. Drop it first, so that commits do not wait for a whole copy.
-            self.change(Command::DropJoin { chunk: chunk.id, rid: self.target }).await?;
-        }
-        for _ in 0..BULKS {
-            let reply = self.catch_up(&chunk, None, COPY_TIMEOUT).await?;
-            self.note(&chunk, Phase::Copying, &reply);
-            if self.returns(&chunk, &reply).await? {
-                return Ok(());
-            }
-            if reply.bytes < BULK_SMALL_BYTES {
-                break;
-            }
-        }
-        let joiner = self.start(&chunk).await?;
-        self.note(&chunk, Phase::Joining, &CatchUpReply::default());
-        let finished = self.finish(&chunk, joiner).await;
-        if finished.is_err() {
-            let drop = Command::DropJoin { chunk: chunk.id, rid: self.target };
-            self.change(drop).await?;
-        }
-        finished
-    }
-
-    /// Tries to return the replica to the in-sync set. This works if no commit has followed its last one.
-    async fn returns(&self, chunk: &Chunk, reply: &CatchUpReply) -> Result<bool, RpcError> {
-        let held = held(chunk.id, reply.reached_csn, &reply.reached_chain)?;
-        let image = self.node.image();
-        if image.catalog.chunk(chunk.id).is_none_or(|now| now.last_csn != held.csn) {
-            return Ok(false);
-        }
-        let command = Command::Return { rid: self.target, held: vec![held] };
-        let outcome = self.change(command).await?;
-        Ok(outcome == Outcome::Changed(vec![chunk.id]))
-    }
-
-    async fn start(&self, chunk: &Chunk) -> Result<Joiner, RpcError> {
-        let outcome = self.change(Command::StartJoin { chunk: chunk.id, rid: self.target }).await?;
-        let Outcome::Chunks(chunks) = outcome else {
-            return Err(RpcError::new(Code::Internal, "unexpected outcome of starting a join"));
-        };
-        let mut joiners = chunks.iter().flat_map(|chunk| &chunk.joining);
-        let joiner = joiners.find(|joiner| joiner.rid == self.target).copied();
-        joiner.ok_or_else(|| {
-            let message =
-                format_args!("{} is already in sync with chunk {}", self.target, chunk.id);
-            RpcError::new(Code::Stale, message)
-        })
-    }
-
-    async fn finish(&self, chunk: &Chunk, joiner: Joiner) -> Result<(), RpcError> {
-        let place = Some((joiner.csn, joiner.chain));
-        let reply = self.catch_up(chunk, place, JOIN_TIMEOUT).await?;
-        self.note(chunk, Phase::Joining, &reply);
-        let held = held(chunk.id, reply.applied_csn, &reply.chain)?;
-        self.change(Command::FinishJoin { rid: self.target, held }).await?;
-        Ok(())
-    }
-
-    fn note(&self, chunk: &Chunk, phase: Phase, reply: &CatchUpReply) {
-        let key = (chunk.id, self.target.node);
-        self.node.jobs().advance(key, phase, reply.bytes, reply.whole);
-    }
-
-    /// Makes the target fetch what it lacks, up to `place` or everything that the source has.
-    async fn catch_up(
-        &self,
-        chunk: &Chunk,
-        place: Option<(Csn, u128)>,
-        within: Duration,
-    ) -> Result<CatchUpReply, RpcError> {
-        let image = self.node.image();
-        let address = |rid: Rid| {
-            let known = image.catalog.data_node(rid.node).filter(|node| node.rid == rid);
-            known.map(|node| node.rpc.clone()).ok_or_else(|| {
-                RpcError::new(Code::Stale, format_args!("{rid} is no longer registered"))
-            })
-        };
-        let now = image.catalog.chunk(chunk.id);
-        let gone =
-            || RpcError::new(Code::NotFound, format_args!("chunk {} no longer exists", chunk.id));
-        let now = now.ok_or_else(gone)?;
-        let cluster = self.node.cluster().unwrap_or(hypertide_proto::ids::ClusterId([0; 16]));
-        let chain = place.map(|(_, chain)| Bytes::copy_from_slice(&chain.to_be_bytes()));
-        let mut request = Request::new(CatchUpRequest {
-            cluster: Bytes::copy_from_slice(&cluster.0),
-            rid: Some(self.target.into()),
-            spec: Some(spec(&image, now)),
-            epoch: now.epoch.0,
-            source: address(self.source)?,
-            source_rid: Some(self.source.into()),
-            to_csn: place.map_or(0, |(csn, _)| csn.0),
-            chain: chain.unwrap_or_default(),
-            deadline_ms: u32::try_from(within.as_millis()).unwrap_or(u32::MAX),
-            bytes_per_second: match place {
-                // Commits wait for the end of a join, so its copy has no rate limit.
-                Some(_) => 0,
-                None => image.catalog.rebalancing().bytes_per_second,
-            },
-            lost: now.lost.iter().map(lost_commits).collect(),
-        });
-        request.set_timeout(within);
-        let mut client = self.node.config().channels.storage(&address(self.target)?)?;
-        let asked = tokio::time::timeout(within, client.catch_up(request)).await;
-        let late = |_| RpcError::new(Code::DeadlineExceeded, "the copy took too long");
-        Ok(asked.map_err(late)??.into_inner())
-    }
-
-    /// Proposes a command and waits until this node has applied it.
-    async fn change(&self, command: Command) -> Result<Outcome, RpcError> {
-        let proposed = self.node.propose(command, Instant::now() + PROPOSE_TIMEOUT).await;
-        let (index, answer) = proposed.map_err(|error: Error| RpcError::from(error))?;
-        // The next read of the catalog must include this change.
-        self.node.applied(index, Instant::now() + PROPOSE_TIMEOUT).await?;
-        answer.map_err(|reject| RpcError::new(Code::Stale, reject))
-    }
-}
-
-fn lost_commits(loss: &Loss) -> LostCommits {
-    LostCommits { after_csn: loss.after.0, up_to_csn: loss.up_to.0 }
-}
-
-/// Returns the properties of a chunk that a data node needs to store it.
-fn spec(image: &Image, chunk: &Chunk) -> ChunkSpec {
-    let table = image.catalog.table(chunk.table);
-    let made = table.and_then(|table| table.hypertable());
-    let columns = made.into_iter().flat_map(|made| &made.dimensions);
-    let stored =
-        |name: &str| table.map_or(name, |table| table.columns.stored_name(name)).to_owned();
-    let mut columns = columns.map(|dimension| stored(&dimension.column));
-    let time = columns.next();
-    ChunkSpec {
-        chunk: chunk.id.0,
-        table: chunk.table.0,
-        time_column: time.unwrap_or_default(),
-        order_columns: columns.collect(),
-        origin: ChunkOrigin::of(chunk).to_bytes().into(),
-    }
-}
-
-fn held(chunk: ChunkId, csn: u64, chain: &[u8]) -> Result<Held, RpcError> {
-    let chain = match chain {
-        // The chunk has no commits.
-        [] => 0,
-        bytes => u128::from_be_bytes(
-            bytes
-                .try_into()
-                .map_err(|_| RpcError::new(Code::Invalid, "field chain does not have 16 bytes"))?,
-        ),
-    };
-    Ok(Held { chunk, csn: Csn(csn), chain })
 }

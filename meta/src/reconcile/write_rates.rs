@@ -1,6 +1,6 @@
 //! Write rates of the chunks that receive rows, as the leader measures them from the catalog.
 //!
-//! A measurement visits only the chunks that changed since the last one. The rates are averages over about half a
+//! A measurement visits only the chunks that changed in the last minute. The rates are averages over about half a
 //! minute: clients write in bursts, and chunks must not be moved after each of them.
 
 use std::{
@@ -17,6 +17,8 @@ use crate::catalog::Catalog;
 const HOT_FOR: Duration = Duration::from_secs(60);
 /// Number of measurements over which a rate is averaged.
 const AVERAGED: u64 = 16;
+/// Number of measurements in which a chunk must grow before its rows count. A single load is no rate.
+const IGNORED_GROWTHS: u8 = 3;
 
 /// The write rates.
 #[derive(Debug, Default)]
@@ -32,6 +34,8 @@ struct WriteRate {
     rate: u64,
     /// Time at which the chunk last grew.
     grown: Instant,
+    /// Number of measurements in which it grew.
+    growths: u8,
 }
 
 impl WriteRates {
@@ -39,6 +43,7 @@ impl WriteRates {
     pub(super) fn measure(&mut self, catalog: &Catalog, now: Instant) {
         let Some((before, since)) = self.last.replace((catalog.clone(), now)) else { return };
         let millis = u64::try_from(now.duration_since(since).as_millis()).unwrap_or(u64::MAX);
+        self.chunks.values_mut().for_each(|chunk| chunk.rate -= chunk.rate / AVERAGED);
         for item in before.chunks.diff(&catalog.chunks) {
             let (chunk, before) = match item {
                 DiffItem::Add(_, chunk) => (chunk, 0),
@@ -57,9 +62,12 @@ impl WriteRates {
     }
 
     fn add(&mut self, id: ChunkId, rate: u64, now: Instant) {
-        let chunk = self.chunks.entry(id).or_insert(WriteRate { rate, grown: now });
-        let rate = chunk.rate - chunk.rate / AVERAGED + rate / AVERAGED;
-        *chunk = WriteRate { rate: rate.max(1), grown: now };
+        let chunk = self.chunks.entry(id).or_insert(WriteRate { rate: 1, grown: now, growths: 0 });
+        chunk.grown = now;
+        chunk.growths = chunk.growths.saturating_add(1);
+        if chunk.growths > IGNORED_GROWTHS {
+            chunk.rate += rate / AVERAGED;
+        }
     }
 
     /// Returns the rates of the chunks that receive rows.

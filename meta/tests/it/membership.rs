@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use hypertide_meta::{
-    CatalogWriter, Error,
+    CatalogWriter, Error, Tuning,
     catalog::{
         Chunk, Command, CommitPart, CommitRecord, DiskState, Health, HypertableSpec, Outcome,
     },
@@ -19,6 +19,7 @@ use hypertide_proto::{
 use crate::harness::{Cluster, create_table, fast, soon, tables, until};
 
 const HEARTBEAT_PAUSE: Duration = Duration::from_millis(200);
+const CHUNKS: i64 = 3_000;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_access_node_is_added_and_a_lost_one_replaced() {
@@ -239,14 +240,18 @@ async fn a_silent_data_node_leaves_the_write_set_and_returns_by_itself() {
     cluster.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn data_nodes_are_judged_during_a_long_plan() {
-    const CHUNKS: i64 = 3_000;
-    let mut cluster = Cluster::start(1, fast()).await;
+/// Starts a cluster in which each of [`CHUNKS`] chunks has just got a surplus replica.
+async fn lower_replication_factor(program_version: ClusterVersion) -> (Cluster, Pulse, Pulse) {
+    let mut cluster = Cluster::start(1, Tuning { program_version, ..fast() }).await;
     cluster.form().await;
     let one = Pulse::register(&cluster, "d1", 1).await.expect("new");
-    let mut two = Pulse::register(&cluster, "d2", 2).await.expect("new");
+    let two = Pulse::register(&cluster, "d2", 2).await.expect("new");
     let meta = &cluster.node(1).meta;
+    until("the version is reached", async || {
+        tokio::join!(one.beat(&cluster), two.beat(&cluster));
+        meta.image().catalog.cluster_version() == program_version
+    })
+    .await;
     let table = TableId(1);
     let columns = TableSchema {
         columns: vec![Column::new("t", ColumnType::BigInt)],
@@ -281,7 +286,29 @@ async fn data_nodes_are_judged_during_a_long_plan() {
         tokio::join!(one.beat(&cluster), two.beat(&cluster));
         meta.propose(command, soon()).await.expect("proposed").1.expect("it applies");
     }
-    // Each surplus replica is removed by a log entry of its own.
+    (cluster, one, two)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn surplus_replicas_are_removed_in_batches() {
+    let (mut cluster, one, two) = lower_replication_factor(ClusterVersion::CURRENT).await;
+    let meta = &cluster.node(1).meta;
+    let start = meta.image().applied;
+    until("each chunk has one replica", async || {
+        tokio::join!(one.beat(&cluster), two.beat(&cluster));
+        meta.image().catalog.chunks().all(|chunk| chunk.in_sync.len() == 1)
+    })
+    .await;
+    let entries = meta.image().applied - start;
+    assert!(entries < 30, "{entries} log entries");
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn data_nodes_are_judged_during_a_long_plan() {
+    // In this version, each surplus replica is removed by a log entry of its own.
+    let (mut cluster, one, mut two) = lower_replication_factor(ClusterVersion::COMPARED_CATALOGS).await;
+    let meta = &cluster.node(1).meta;
     let start = meta.image().applied;
     let entries = || meta.image().applied - start;
     until("the disk is found full", async || {

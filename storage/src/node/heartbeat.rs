@@ -186,6 +186,7 @@ pub(super) fn progress(report: &ChunkReport) -> ChunkProgress {
         rows: report.rows,
         bytes: report.segment_bytes,
         recent_bytes: report.recent_bytes,
+        recent_rows: report.recent_rows,
         chain: report.chain.to_be_bytes().to_vec().into(),
         compression: (report.state != ChunkState::Plain).then_some(ChunkCompression {
             csn: report.compressed_csn.0,

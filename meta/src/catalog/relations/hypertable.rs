@@ -12,7 +12,6 @@ use crate::catalog::{
     Catalog, Compression, DataNode, Dimension, HypertableSpec, Outcome, Reject, Rule, Table,
     TableKind, apply::Step, relations::table::check_name,
 };
-use crate::placement;
 
 /// Default schema of chunks.
 pub const DEFAULT_CHUNK_SCHEMA: &str = "_timescaledb_internal";
@@ -182,7 +181,7 @@ impl Catalog {
         let time = Rule::Time { interval: spec.interval, now_function: None };
         let hash = spec.space.as_ref().map(|(column, partitions)| {
             let partitions = partitions.unwrap_or_else(|| default_partitions(nodes.len()));
-            let buckets = placement::buckets(nodes, partitions, spec.replication_factor);
+            let buckets = self.new_buckets(nodes, partitions, spec.replication_factor);
             (column.clone(), Rule::Hash { buckets })
         });
         let rules = std::iter::once((spec.time_column.clone(), time)).chain(hash);

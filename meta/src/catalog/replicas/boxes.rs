@@ -123,6 +123,7 @@ impl Catalog {
             compressed: None,
             asked: None,
             lost: Vec::new(),
+            pin: None,
         };
         self.put_chunk(chunk.clone(), step);
         chunk

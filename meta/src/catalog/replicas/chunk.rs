@@ -9,7 +9,7 @@ use hypertide_proto::{
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::{
-    Asked, Catalog, Compressed, Loss, Outcome, Reject, apply::Step, index::Corner,
+    Asked, Catalog, ChunkPin, Compressed, Loss, Outcome, Reject, apply::Step, index::Corner,
 };
 
 /// A chunk: the product of one slice per dimension, and the unit of placement and replication.
@@ -59,6 +59,9 @@ pub struct Chunk {
     pub asked: Option<Asked>,
     /// Commits that an operator accepted as lost. A replica that holds one of them has diverged and cannot be used.
     pub lost: Vec<Loss>,
+    /// The reason why the chunk does not follow its bucket; `None` if it does.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pin: Option<ChunkPin>,
 }
 
 /// A replica that is catching up. Every commit since its start needs its acknowledgement, so once it has all commits up
@@ -176,6 +179,7 @@ impl fmt::Display for Chunk {
         self.left.iter().try_for_each(|(rid, csn)| write!(f, " left={rid}@{csn}"))?;
         write!(f, " last={} rows={}", self.last_csn, self.rows)?;
         self.lost.iter().try_for_each(|loss| write!(f, " lost={loss}"))?;
+        self.pin.iter().try_for_each(|pin| write!(f, " {pin}"))?;
         self.asked.iter().try_for_each(|asked| write!(f, " {asked}"))?;
         self.compressed.iter().try_for_each(|compressed| write!(f, " {compressed}"))
     }

@@ -94,6 +94,9 @@ impl Catalog {
         if self.orders.contains_key(&key) || self.orders.values().any(|other| same(&other)) {
             return refuse(format!("operation \"{}\" is already in progress", order.operation));
         }
+        if order.source.is_some() && self.moves_buckets() {
+            self.pin_ordered(chunk.clone(), step);
+        }
         self.orders.insert(key, Order { at_ms: step.at_ms, ..order.clone() });
         step.changes.touch(RowKey::Order(key.0, key.1));
         Ok(Outcome::Done)
@@ -127,6 +130,11 @@ impl Catalog {
     /// Returns all orders, sorted by chunk and target.
     pub fn orders(&self) -> impl Iterator<Item = &Order> {
         self.orders.values()
+    }
+
+    /// Returns true if an order names the chunk.
+    pub(crate) fn has_order(&self, chunk: ChunkId) -> bool {
+        self.orders.range((chunk, NodeId(0))..=(chunk, NodeId(u64::MAX))).next().is_some()
     }
 
     /// Returns the options of rebalancing.

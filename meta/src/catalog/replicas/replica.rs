@@ -47,7 +47,7 @@ impl Chunk {
         was
     }
 
-    fn enter(&mut self, rid: Rid) {
+    pub(super) fn enter(&mut self, rid: Rid) {
         self.take_off(rid);
         self.in_sync.push(rid);
         if self.state == ChunkState::Damaged {
@@ -222,6 +222,30 @@ impl Catalog {
         Ok(Outcome::Changed(vec![id]))
     }
 
+    /// Removes the replicas on a disk from chunks for good, wherever another in-sync replica serves. The outcome names the
+    /// changed chunks.
+    pub(crate) fn remove_replicas(
+        &mut self,
+        rid: Rid,
+        chunks: &[ChunkId],
+        step: &mut Step,
+    ) -> Outcome {
+        let mut changed = Vec::new();
+        for id in chunks {
+            let remains = |other: &Rid| {
+                *other != rid && self.data_node(other.node).is_some_and(DataNode::serves)
+            };
+            if self
+                .chunk(*id)
+                .is_some_and(|chunk| chunk.knows(rid) && chunk.in_sync.iter().any(remains))
+            {
+                self.remove_replica(*id, rid, step).expect("another replica remains");
+                changed.push(*id);
+            }
+        }
+        Outcome::Changed(changed)
+    }
+
     /// Seals an open chunk, so that the next row for its box creates a chunk of the next generation.
     pub(crate) fn seal(
         &mut self,
@@ -271,6 +295,7 @@ impl Catalog {
         let rest: Vec<Held> = held.iter().filter(knows).copied().collect();
         self.forget_disk(rid, step);
         rest.iter().for_each(|held| self.note_rest(node.rid, held, step));
+        held.iter().for_each(|held| self.salvage_replica(node.rid, held, step));
         Ok(Outcome::Data(node))
     }
 
@@ -322,7 +347,7 @@ impl Catalog {
     }
 
     /// Replaces a chunk whose replicas changed, and releases commits that only a removed replica still had to learn.
-    fn put_replicas(&mut self, chunk: Chunk, step: &mut Step) {
+    pub(super) fn put_replicas(&mut self, chunk: Chunk, step: &mut Step) {
         let id = chunk.id;
         self.put_chunk(chunk, step);
         self.refloor(id, step);

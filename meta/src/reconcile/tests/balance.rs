@@ -13,7 +13,7 @@ fn cluster(nodes: u64, replicas: u16, chunks: &[(u64, u64)]) -> Bench {
         let replicas = bench.seen.values_mut().filter_map(|node| node.chunks.get_mut(&id));
         replicas.for_each(|replica| replica.bytes = mib << 20);
         if *rate > 0 {
-            bench.hot.insert(id, *rate);
+            bench.hot.insert(id, *rate * RATE);
         }
     }
     bench
@@ -66,6 +66,40 @@ fn write_rates_are_averages_over_bursts() {
         let near = |rate: &u64| rate.abs_diff(500_000) < 50_000;
         assert!(measurement < 60 || (hot.len() == 2 && hot.values().all(near)), "{hot:?}");
     }
+}
+
+#[test]
+fn a_single_load_has_no_write_rate() {
+    let mut bench = Bench::new(1, 1, 1);
+    let mut rates = WriteRates::default();
+    let start = Instant::now();
+    rates.measure(&bench.catalog, start);
+    bench.catalog.chunks[&ChunkId(1)].rows += 1_000_000;
+    rates.measure(&bench.catalog, start + Duration::from_secs(2));
+    assert_eq!(rates.hot(), [(ChunkId(1), 1)].into());
+}
+
+#[test]
+fn small_gains_and_low_rates_move_nothing() {
+    let mut bench = cluster(2, 1, &[(500, 0), (1, 0), (1, 0), (1, 0), (1, 0)]);
+    assert_eq!(bench.plan(), [], "the large chunk stays, and the others do not matter");
+    bench = Bench::new(2, 8, 1);
+    bench.hot = [1, 3, 5, 7].map(|id| (ChunkId(id), RATE / 10)).into();
+    assert_eq!(bench.plan(), [], "any node can write 400 rows a second");
+}
+
+#[test]
+fn moves_start_only_if_plans_keep_asking_for_them() {
+    let mut bench = Bench::new(1, 4, 1);
+    bench.add_node();
+    let mut pacing = MovePacing::default();
+    let mut starts = |mut actions: Vec<Action>, second| {
+        pacing.delay_moves(&mut actions, false, Duration::from_secs(second));
+        !actions.is_empty()
+    };
+    assert!(!starts(bench.plan(), 0) && !starts(Vec::new(), 3));
+    assert!((4..9).all(|second| !starts(bench.plan(), second)));
+    assert!(starts(bench.plan(), 9));
 }
 
 proptest! {

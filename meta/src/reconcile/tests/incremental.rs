@@ -45,7 +45,7 @@ impl Bench {
             reported.csn = chunk.last_csn;
             reported.bytes += 1_000;
         }
-        self.hot.insert(id, 1_000);
+        self.hot.insert(id, RATE);
     }
 
     /// Plans, expects no actions, and returns the number of visits to chunks.
@@ -93,7 +93,7 @@ fn a_vain_search_for_an_exchange_visits_no_cold_chunk() {
     bench.multiply_chunks(&[2], 1_002);
     for id in [1, 3].map(ChunkId) {
         bench.seen.get_mut(&NodeId(1)).expect("seen").chunks[&id].bytes = 500 * BYTES;
-        bench.hot.insert(id, 1_000);
+        bench.hot.insert(id, RATE);
     }
     bench.count_visits();
     assert_eq!(bench.count_visits(), 2 * 2 + 1, "the hot chunks twice, and one group");
@@ -246,7 +246,7 @@ fn change_leader_state(bench: &mut Bench, random: &mut StdRng) {
     let Some(chunk) = pick_chunk(bench, random) else { return };
     let key = (chunk.id, pick_node(bench, random).node);
     match random.random_range(0..8) {
-        0 => drop(bench.hot.insert(chunk.id, random.random_range(1..1_000))),
+        0 => drop(bench.hot.insert(chunk.id, random.random_range(1..1_000) * RATE)),
         1 => drop(bench.running.insert(key, pick_node(bench, random).node)),
         2 => drop(bench.failed.insert(key)),
         3 => drop(bench.compressing.insert(key, random.random())),

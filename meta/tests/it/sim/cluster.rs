@@ -6,6 +6,7 @@ use hypertide_meta::catalog::{Catalog, Changes, Command, Held, HypertableSpec, O
 use hypertide_proto::{
     ids::{AccessId, Boot, ChunkId, Csn, DiskId, NodeId, Rid, TableId, TxnId},
     schema::{Column, ColumnType, TableSchema},
+    version::ClusterVersion,
 };
 
 use super::{data::Data, leader::Leadership, loss::Taking, writes::Write};
@@ -219,7 +220,8 @@ impl Cluster {
             if_not_exists: false,
         };
         let cut = Command::CreateHypertable { table: TABLE, spec, if_not_exists: false };
-        for command in [create, cut] {
+        let versions = (1..=ClusterVersion::CURRENT.0).map(ClusterVersion);
+        for command in versions.map(|to| Command::RaiseVersion { to }).chain([create, cut]) {
             self.propose_certainly(0, &command).expect("a new cluster").expect("a new table");
         }
     }

@@ -8,6 +8,7 @@ use std::{
 use hypertide_meta::{
     catalog::{Command, DataNode, Health, Held, Outcome},
     reconcile::{
+        MovePacing,
         chunk_index::ChunkIndex,
         detect::{HEARD_WITHIN, Sign, judge},
         plan::{Action, Scene, SeenChunk, SeenNode, plan},
@@ -144,6 +145,7 @@ impl Cluster {
             hot: &hot,
             now_ms: self.clock(leader),
             lost: &lost,
+            pacing: &MovePacing::default(),
         };
         let actions = plan(&scene, &mut self.leadership.index);
         assert_eq!(actions, plan(&scene, &mut ChunkIndex::default()), "the index is outdated");
@@ -157,6 +159,8 @@ impl Cluster {
             Action::Shrink { rid, chunks } => Command::Shrink { rid, chunks },
             Action::Return { rid, held } => Command::Return { rid, held },
             Action::Remove { chunk, rid, .. } => Command::RemoveReplica { chunk, rid },
+            Action::MoveBuckets { moves, .. } => Command::MoveBuckets(moves),
+            Action::Pin { chunks, pinned } => Command::PinChunks { chunks, pinned },
             Action::Seal { chunk, epoch } => Command::Seal { chunk, epoch },
             Action::Done { operation } => Command::CancelOrder { operation },
             // The simulation does not request compression.

@@ -101,6 +101,7 @@ fn chunk(group: &Group, buckets: u16) -> Chunk {
         compressed: None,
         asked: None,
         lost: Vec::new(),
+        pin: None,
         created_ms: 0,
     }
 }

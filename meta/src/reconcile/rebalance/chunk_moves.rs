@@ -1,5 +1,5 @@
-//! Rebalancing: moves replicas so that data nodes hold about the same number of bytes and receive about the same number
-//! of rows.
+//! Moves single replicas so that data nodes hold about the same number of bytes and receive about the same number of
+//! rows. A chunk leaves its bucket only if no other chunk helps.
 //!
 //! Bytes are balanced first, preferably by moving chunks that receive no rows. Then rows are balanced without
 //! unbalancing the bytes: a large chunk that receives rows changes places with one that does not. Moves in progress
@@ -25,25 +25,24 @@ use std::{
 use hypertide_proto::ids::{ChunkId, NodeId, Rid};
 
 use super::{
-    chunk_index::ChunkIndex,
     chunk_sizes::{ChunkGroup, ChunksBySize},
-    plan::{COPIES_PER_NODE, Reason, Scene, Wish, is_damaged},
+    node_loads::{NodeBalance, NodeLoads, TOLERATED_BYTES, TOLERATED_RATES},
 };
-use crate::catalog::{Chunk, ChunkState, DataNode};
+use crate::{
+    catalog::{Chunk, ChunkState},
+    reconcile::{
+        chunk_index::ChunkIndex,
+        plan::{COPIES_PER_NODE, Reason, Scene, Wish, is_damaged},
+    },
+};
 
 /// Shares are fractions of the total, in units of 1/`WHOLE`.
 const WHOLE: u64 = 1 << 32;
-/// Tolerated difference between the heaviest and the lightest node, in percent of the mean: for bytes, and for rows,
-/// which fluctuate more.
-const BYTES_PERCENT: u64 = 15;
-const ROWS_PERCENT: u64 = 25;
-/// Minimum number of bytes on all nodes together. Below it, moves are not worthwhile.
-const BYTES_MIN: u64 = 1 << 20;
 /// Maximum number of moves in progress.
 const MOVES_MAX: usize = 4;
 
 /// Returns the weight of each data node: its share of all bytes plus its share of the rows written now.
-pub(super) fn loads(scene: &Scene<'_>, index: &ChunkIndex) -> BTreeMap<NodeId, u64> {
+pub(crate) fn loads(scene: &Scene<'_>, index: &ChunkIndex) -> BTreeMap<NodeId, u64> {
     let weights = Weights { scene, index };
     let [bytes, rows] = [Kind::Bytes, Kind::Rows].map(|kind| weights.loads(kind));
     let [all_bytes, all_rows] = [Kind::Bytes, Kind::Rows].map(|kind| weights.held(kind).total());
@@ -54,7 +53,7 @@ pub(super) fn loads(scene: &Scene<'_>, index: &ChunkIndex) -> BTreeMap<NodeId, u
 /// Returns the moves that balance the nodes best, as far as they are worthwhile and can begin now.
 pub(super) fn moves(scene: &Scene<'_>, index: &ChunkIndex) -> Vec<Wish> {
     let weights = Weights { scene, index };
-    if weights.held(Kind::Bytes).total() < BYTES_MIN || !weights.are_complete() {
+    if weights.has_ending_copy() {
         return Vec::new();
     }
     let copies = scene.running.iter().flat_map(|((_, target), source)| [*target, *source]);
@@ -69,7 +68,14 @@ pub(super) fn moves(scene: &Scene<'_>, index: &ChunkIndex) -> Vec<Wish> {
         wishes: Vec::new(),
     };
     while scene.running.len() + round.wishes.len() < MOVES_MAX {
-        let mut next = round.even_bytes();
+        let mut next = round.even_bytes(false);
+        // If the nodes are uneven only because of pins, further pins would be released at once.
+        if next.is_empty()
+            && round.is_uneven(&index.sizes.buckets.gathered_bytes)
+            && index.sizes.buckets.assigned_bytes.total() > 0
+        {
+            next = round.even_bytes(true);
+        }
         if next.is_empty() {
             next = round.even_rows();
         }
@@ -96,41 +102,13 @@ enum Kind {
     Rows,
 }
 
-/// Weight of each data node.
-#[derive(Clone, Debug, Default)]
-struct Loads(BTreeMap<NodeId, u64>);
-
-impl Loads {
-    fn of(&self, node: NodeId) -> u64 {
-        self.0.get(&node).copied().unwrap_or(0)
-    }
-
-    fn total(&self) -> u64 {
-        self.0.values().sum()
-    }
-
-    fn add(&mut self, weight: u64, node: NodeId) {
-        *self.0.entry(node).or_default() += weight;
-    }
-
-    fn subtract(&mut self, weight: u64, node: NodeId) {
-        let load = self.0.entry(node).or_default();
-        *load = load.saturating_sub(weight);
-    }
-
-    fn shift(&mut self, weight: u64, from: NodeId, to: NodeId) {
-        self.subtract(weight, from);
-        self.add(weight, to);
-    }
-}
-
 /// State of one planning round, including the moves planned so far.
 struct Round<'a> {
     scene: &'a Scene<'a>,
     index: &'a ChunkIndex,
     weights: Weights<'a>,
-    bytes: Loads,
-    rows: Loads,
+    bytes: NodeLoads,
+    rows: NodeLoads,
     moving: BTreeSet<ChunkId>,
     /// The nodes that take part in copies, once for each.
     copies: Vec<NodeId>,
@@ -138,20 +116,22 @@ struct Round<'a> {
 }
 
 impl Round<'_> {
-    /// Returns a move that balances bytes, if there is one.
-    fn even_bytes(&self) -> Vec<Move> {
-        let Some((heavy, light, gap)) = self.uneven(&self.bytes, BYTES_PERCENT) else {
+    /// Returns a move that balances bytes, if there is one. Only with `splits_buckets` may a chunk leave its bucket.
+    fn even_bytes(&self, splits_buckets: bool) -> Vec<Move> {
+        let balance = NodeBalance::of(self.scene, &self.bytes);
+        let Some((heavy, light, gap)) = balance.find_gap(TOLERATED_BYTES) else {
             return Vec::new();
         };
         // At most half of the difference; otherwise the heavy and the light node would change roles.
-        let best = self.movable_groups(heavy, light).flat_map(|chunks| {
+        let best = self.movable_groups(heavy, light, splits_buckets).flat_map(|chunks| {
             let small = chunks.range(..=(gap / 2, ChunkId(u64::MAX)));
             small.rev().take_while(|(bytes, _)| *bytes > 0)
         });
         let best = best.map(|(_, id)| self.index.visit(*id));
         let best = best.filter(|chunk| self.is_free(chunk, heavy, light));
+        let best = self.worthwhile_chunks(best, Kind::Bytes, balance.gain_min(TOLERATED_BYTES));
         // Prefer chunks that receive no rows, so that the balance of rows is kept.
-        let best = best.max_by_key(|chunk| {
+        let best = best.into_iter().max_by_key(|chunk| {
             let (rows, bytes) = self.weights.both(chunk.id);
             (rows == 0, bytes, Reverse(rows), chunk.id)
         });
@@ -161,16 +141,25 @@ impl Round<'_> {
     /// Returns a move that balances rows, and a second one in the other direction if the first would unbalance the
     /// bytes. Returns none if there is no such pair.
     fn even_rows(&self) -> Vec<Move> {
-        let Some((heavy, light, gap)) = self.uneven(&self.rows, ROWS_PERCENT) else {
+        let balance = NodeBalance::of(self.scene, &self.rows);
+        let Some((heavy, light, gap)) = balance.find_gap(TOLERATED_RATES) else {
             return Vec::new();
         };
         let best = self.weights.hot_chunks().filter(|chunk| {
             let weight = self.weights.weigh(Kind::Rows, chunk.id);
             (1..=gap / 2).contains(&weight)
-                && ChunkGroup::of(chunk).is_some_and(|group| self.is_movable(&group, heavy, light))
+                && ChunkGroup::of(self.scene.catalog, chunk)
+                    .is_some_and(|group| self.is_movable(&group, heavy, light))
                 && self.is_free(chunk, heavy, light)
         });
-        let best = best.max_by_key(|chunk| (self.weights.weigh(Kind::Rows, chunk.id), chunk.id));
+        let best = self.worthwhile_chunks(best, Kind::Rows, balance.gain_min(TOLERATED_RATES));
+        let best = best.into_iter().max_by_key(|chunk| {
+            (
+                !self.scene.catalog.follows_bucket(chunk),
+                self.weights.weigh(Kind::Rows, chunk.id),
+                chunk.id,
+            )
+        });
         let Some(best) = best.map(|chunk| chunk.id) else { return Vec::new() };
         let there = Move { chunk: best, from: heavy, to: light };
         let mut after = self.bytes.clone();
@@ -181,19 +170,37 @@ impl Round<'_> {
         self.find_move_back(there, &after).map_or_else(Vec::new, |back| vec![there, back])
     }
 
+    /// Returns the candidates that are worth a move: none if all together gain too little, and none that is negligible beside
+    /// the heaviest.
+    fn worthwhile_chunks<'c>(
+        &self,
+        candidates: impl Iterator<Item = &'c Chunk>,
+        kind: Kind,
+        gain_min: u64,
+    ) -> Vec<&'c Chunk> {
+        let mut chunks: Vec<&Chunk> = candidates.collect();
+        // One node loses the weight, and the other receives it.
+        let gain = |chunk: &&Chunk| 2 * self.weights.weigh(kind, chunk.id);
+        let total: u64 = chunks.iter().map(gain).sum();
+        let least = chunks.iter().map(gain).max().map_or(0, |best| (best / 2).min(gain_min));
+        chunks.retain(|chunk| total >= gain_min && gain(chunk) >= least);
+        chunks
+    }
+
     /// Finds a chunk of about the same size that receives few rows, for the other direction. `after` has the bytes after
     /// the first move.
-    fn find_move_back(&self, there: Move, after: &Loads) -> Option<Move> {
+    fn find_move_back(&self, there: Move, after: &NodeLoads) -> Option<Move> {
         let Move { chunk, from: heavy, to: light } = there;
         let (rows, weight) = self.weights.both(chunk);
         let keeps_bytes = |(bytes, _): &&(u64, ChunkId)| {
             let mut swapped = after.clone();
-            swapped.shift(*bytes, light.node, heavy.node);
+            // A chunk that is leaving the node is no longer part of its load.
+            swapped.shift(after.of(light.node).min(*bytes), light.node, heavy.node);
             self.keeps_bytes(&swapped, heavy, light)
         };
         // An exchange of equal sizes changes nothing, so the sizes that keep the balance are a range around this one.
         let equal = (weight, ChunkId(0));
-        let back = self.movable_groups(light, heavy).flat_map(|chunks| {
+        let back = self.movable_groups(light, heavy, false).flat_map(|chunks| {
             let smaller = chunks.range(..equal).rev().take_while(keeps_bytes);
             smaller.chain(chunks.range(equal..).take_while(keeps_bytes))
         });
@@ -209,41 +216,27 @@ impl Round<'_> {
     }
 
     /// Returns true if moves between two nodes that balance rows may change the bytes to `after`.
-    fn keeps_bytes(&self, after: &Loads, one: Rid, other: Rid) -> bool {
-        let limit = self.tolerated(&self.bytes, BYTES_PERCENT);
-        if self.spread(&self.bytes) <= limit {
-            return self.spread(after) <= limit;
+    fn keeps_bytes(&self, after: &NodeLoads, one: Rid, other: Rid) -> bool {
+        if !self.is_uneven(&self.bytes) {
+            return !self.is_uneven(after);
         }
-        let gap = |loads: &Loads| loads.of(one.node).abs_diff(loads.of(other.node));
+        let gap = |loads: &NodeLoads| loads.of(one.node).abs_diff(loads.of(other.node));
         gap(after) <= gap(&self.bytes)
     }
 
-    /// Returns the heaviest node, the lightest node and their difference, if it exceeds the tolerance.
-    fn uneven(&self, loads: &Loads, percent: u64) -> Option<(Rid, Rid, u64)> {
-        let nodes = || self.nodes().map(|node| (loads.of(node.id()), node.rid));
-        let (heavy, light) = (nodes().max()?, nodes().min()?);
-        let gap = heavy.0 - light.0;
-        (gap > self.tolerated(loads, percent)).then_some((heavy.1, light.1, gap))
-    }
-
-    fn spread(&self, loads: &Loads) -> u64 {
-        let nodes = || self.nodes().map(|node| loads.of(node.id()));
-        nodes().max().unwrap_or(0) - nodes().min().unwrap_or(0)
-    }
-
-    fn tolerated(&self, loads: &Loads, percent: u64) -> u64 {
-        let total: u64 = self.nodes().map(|node| loads.of(node.id())).sum();
-        total.saturating_mul(percent).checked_div(100 * self.nodes().count() as u64).unwrap_or(0)
-    }
-
-    /// Returns the nodes between which chunks may be moved.
-    fn nodes(&self) -> impl Iterator<Item = &DataNode> {
-        self.scene.catalog.data_nodes().filter(|node| node.takes_new_chunks())
+    fn is_uneven(&self, bytes: &NodeLoads) -> bool {
+        NodeBalance::of(self.scene, bytes).exceeds(TOLERATED_BYTES)
     }
 
     /// Returns the groups of chunks whose replicas on `from` could be on `to` instead.
-    fn movable_groups(&self, from: Rid, to: Rid) -> impl Iterator<Item = &ChunksBySize> {
+    fn movable_groups(
+        &self,
+        from: Rid,
+        to: Rid,
+        splits_buckets: bool,
+    ) -> impl Iterator<Item = &ChunksBySize> {
         let groups = self.index.sizes.groups_on(from.node).inspect(|_| self.index.count_visit());
+        let groups = groups.filter(move |(group, _)| splits_buckets || !group.follows_bucket);
         groups.filter(move |(group, _)| self.is_movable(group, from, to)).map(|(_, chunks)| chunks)
     }
 
@@ -257,11 +250,15 @@ impl Round<'_> {
             && table.zip(target).is_some_and(|(made, target)| catalog.takes_chunks_of(made, target))
     }
 
-    /// Returns true if neither damage nor another copy keeps a chunk of a movable group from moving now.
+    /// Returns true if no damage, copy, operator or rest keeps a chunk of a movable group from moving now.
     fn is_free(&self, chunk: &Chunk, from: Rid, to: Rid) -> bool {
         chunk.state != ChunkState::Damaged
             && !is_damaged(self.scene, chunk, from)
             && chunk.joining.is_empty()
+            && !self.scene.leaving.contains_key(&chunk.id)
+            && !chunk.has_operator_pin(self.scene.catalog.time_ms())
+            && !self.scene.catalog.has_order(chunk.id)
+            && [from, to].iter().all(|rid| !self.scene.pacing.chunk_rests(chunk.id, rid.node))
             && !self.moving.contains(&chunk.id)
             && !self.scene.failed.contains(&(chunk.id, to.node))
     }
@@ -293,20 +290,13 @@ struct Weights<'a> {
 }
 
 impl Weights<'_> {
-    /// Returns true if the weight of every node is known. Otherwise a node would look too light or too heavy, and the
-    /// chunks that it is given would have to leave it again.
-    fn are_complete(&self) -> bool {
-        let Self { scene, index } = *self;
-        // The replica is in sync, but the copy has not ended yet: it is not known that the source is to be removed.
-        let ends = |(id, target): &(ChunkId, NodeId)| {
-            let chunk = scene.catalog.chunk(*id);
+    /// Returns true if a replica is in sync, but its copy has not ended yet: it is not known that the source is to be
+    /// removed.
+    fn has_ending_copy(&self) -> bool {
+        self.scene.running.keys().any(|(id, target)| {
+            let chunk = self.scene.catalog.chunk(*id);
             chunk.is_some_and(|chunk| chunk.in_sync.iter().any(|rid| rid.node == *target))
-        };
-        // The only replica has just been moved, and its new node has not reported it yet.
-        let unreported = |(id, rid): &(ChunkId, Rid)| {
-            index.sizes.bytes_of(*id).is_none() && !is_damaged(scene, index.visit(*id), *rid)
-        };
-        !scene.running.keys().any(ends) && !index.unlisted.iter().any(unreported)
+        })
     }
 
     /// Returns the weights of one replica: rows and bytes.
@@ -329,11 +319,11 @@ impl Weights<'_> {
     }
 
     /// Returns the weight of the in-sync replicas on each node.
-    fn held(&self, kind: Kind) -> Loads {
+    fn held(&self, kind: Kind) -> NodeLoads {
         if kind == Kind::Bytes {
-            return Loads(self.index.sizes.node_bytes().clone());
+            return self.index.sizes.node_bytes().clone();
         }
-        let mut loads = Loads::default();
+        let mut loads = NodeLoads::default();
         for chunk in self.hot_chunks() {
             let weight = self.weigh(kind, chunk.id);
             chunk.in_sync.iter().for_each(|rid| loads.add(weight, rid.node));
@@ -342,20 +332,23 @@ impl Weights<'_> {
     }
 
     /// Returns the weights of the nodes after all copies in progress are complete and have replaced their sources.
-    fn loads(&self, kind: Kind) -> Loads {
+    fn loads(&self, kind: Kind) -> NodeLoads {
         let scene = self.scene;
         let mut loads = self.held(kind);
-        for (id, node) in scene.leaving {
-            let chunk = scene.catalog.chunk(*id);
-            if chunk.is_some_and(|chunk| chunk.in_sync.iter().any(|rid| rid.node == *node)) {
-                loads.subtract(self.weigh(kind, *id), *node);
+        let holds = |id: ChunkId, node: NodeId| {
+            let chunk = scene.catalog.chunk(id);
+            chunk.is_some_and(|chunk| chunk.in_sync.iter().any(|rid| rid.node == node))
+        };
+        let mut replaced: BTreeSet<_> =
+            scene.leaving.iter().map(|(id, node)| (*id, *node)).collect();
+        for (&(id, target), &source) in scene.running {
+            if scene.catalog.chunk(id).is_some() && !holds(id, target) {
+                loads.add(self.weigh(kind, id), target);
+                replaced.insert((id, source));
             }
         }
-        for ((id, target), source) in scene.running {
-            let Some(chunk) = scene.catalog.chunk(*id) else { continue };
-            if chunk.in_sync.iter().all(|rid| rid.node != *target) {
-                loads.shift(self.weigh(kind, *id), *source, *target);
-            }
+        for (id, node) in replaced.into_iter().filter(|(id, node)| holds(*id, *node)) {
+            loads.subtract(self.weigh(kind, id), node);
         }
         loads
     }

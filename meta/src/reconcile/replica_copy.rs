@@ -1,0 +1,217 @@
+//! The task that copies a replica to a data node and joins it.
+
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use bytes::Bytes;
+use hypertide_proto::{
+    error::{Code, RpcError},
+    ids::{ChunkId, Csn, Rid},
+    wire::storage::{CatchUpReply, CatchUpRequest, ChunkSpec, LostCommits},
+};
+use tonic::Request;
+
+use super::{plan::Reason, progress::Phase, run::PROPOSE_TIMEOUT};
+use crate::{
+    Error,
+    catalog::{Chunk, ChunkOrigin, Command, Held, Joiner, Loss, Outcome},
+    node::{CatalogWriter, Image, MetaNode},
+};
+
+/// Time limit for one bulk copy. The next attempt continues where it ended.
+const COPY_TIMEOUT: Duration = Duration::from_secs(600);
+/// Time limit for a joining replica to fetch what it missed. Commits may have to wait for it.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum number of bulk copies before a join. Each fetches what was committed during the previous one.
+const BULKS: usize = 3;
+/// After a bulk copy smaller than this, little is left for the join.
+const BULK_SMALL_BYTES: u64 = 4 << 20;
+
+/// Copies a replica to a node, and makes it a member of the in-sync set.
+pub(super) async fn copy_replica(
+    node: Arc<MetaNode>,
+    chunk: Chunk,
+    (target, source): (Rid, Rid),
+    reason: Reason,
+) {
+    let key = (chunk.id, target.node);
+    match (Copy { node: &node, target, source }).run(chunk).await {
+        Ok(()) => {
+            let (bytes, took) = node.jobs().end(key).unwrap_or_default();
+            let (id, ms) = (key.0, took.as_millis());
+            tracing::info!(
+                "copied chunk {id} from {source} to {target} ({reason:?}): {bytes} bytes in {ms} ms"
+            );
+        }
+        Err(error) => {
+            // Log the first failure only. While a node is down, every attempt fails.
+            let failures = node.jobs().fail(key, error.to_string());
+            if failures == 1 {
+                tracing::info!("could not copy chunk {} from {source} to {target}: {error}", key.0);
+            }
+        }
+    }
+}
+
+struct Copy<'a> {
+    node: &'a MetaNode,
+    target: Rid,
+    source: Rid,
+}
+
+impl Copy<'_> {
+    async fn run(&self, chunk: Chunk) -> Result<(), RpcError> {
+        if chunk.joining.iter().any(|joiner| joiner.rid == self.target) {
+            // An earlier leader started this join. Drop it first, so that commits do not wait for a whole copy.
+            self.change(Command::DropJoin { chunk: chunk.id, rid: self.target }).await?;
+        }
+        for _ in 0..BULKS {
+            let reply = self.catch_up(&chunk, None, COPY_TIMEOUT).await?;
+            self.note(&chunk, Phase::Copying, &reply);
+            if self.returns(&chunk, &reply).await? {
+                return Ok(());
+            }
+            if reply.bytes < BULK_SMALL_BYTES {
+                break;
+            }
+        }
+        let joiner = self.start(&chunk).await?;
+        self.note(&chunk, Phase::Joining, &CatchUpReply::default());
+        let finished = self.finish(&chunk, joiner).await;
+        if finished.is_err() {
+            let drop = Command::DropJoin { chunk: chunk.id, rid: self.target };
+            self.change(drop).await?;
+        }
+        finished
+    }
+
+    /// Tries to return the replica to the in-sync set. This works if no commit has followed its last one.
+    async fn returns(&self, chunk: &Chunk, reply: &CatchUpReply) -> Result<bool, RpcError> {
+        let held = held(chunk.id, reply.reached_csn, &reply.reached_chain)?;
+        let image = self.node.image();
+        if image.catalog.chunk(chunk.id).is_none_or(|now| now.last_csn != held.csn) {
+            return Ok(false);
+        }
+        let command = Command::Return { rid: self.target, held: vec![held] };
+        let outcome = self.change(command).await?;
+        Ok(outcome == Outcome::Changed(vec![chunk.id]))
+    }
+
+    async fn start(&self, chunk: &Chunk) -> Result<Joiner, RpcError> {
+        let outcome = self.change(Command::StartJoin { chunk: chunk.id, rid: self.target }).await?;
+        let Outcome::Chunks(chunks) = outcome else {
+            return Err(RpcError::new(Code::Internal, "unexpected outcome of starting a join"));
+        };
+        let mut joiners = chunks.iter().flat_map(|chunk| &chunk.joining);
+        let joiner = joiners.find(|joiner| joiner.rid == self.target).copied();
+        joiner.ok_or_else(|| {
+            let message =
+                format_args!("{} is already in sync with chunk {}", self.target, chunk.id);
+            RpcError::new(Code::Stale, message)
+        })
+    }
+
+    async fn finish(&self, chunk: &Chunk, joiner: Joiner) -> Result<(), RpcError> {
+        let place = Some((joiner.csn, joiner.chain));
+        let reply = self.catch_up(chunk, place, JOIN_TIMEOUT).await?;
+        self.note(chunk, Phase::Joining, &reply);
+        let held = held(chunk.id, reply.applied_csn, &reply.chain)?;
+        self.change(Command::FinishJoin { rid: self.target, held }).await?;
+        Ok(())
+    }
+
+    fn note(&self, chunk: &Chunk, phase: Phase, reply: &CatchUpReply) {
+        let key = (chunk.id, self.target.node);
+        self.node.jobs().advance(key, phase, reply.bytes, reply.whole);
+    }
+
+    /// Makes the target fetch what it lacks, up to `place` or everything that the source has.
+    async fn catch_up(
+        &self,
+        chunk: &Chunk,
+        place: Option<(Csn, u128)>,
+        within: Duration,
+    ) -> Result<CatchUpReply, RpcError> {
+        let image = self.node.image();
+        let address = |rid: Rid| {
+            let known = image.catalog.data_node(rid.node).filter(|node| node.rid == rid);
+            known.map(|node| node.rpc.clone()).ok_or_else(|| {
+                RpcError::new(Code::Stale, format_args!("{rid} is no longer registered"))
+            })
+        };
+        let now = image.catalog.chunk(chunk.id);
+        let gone =
+            || RpcError::new(Code::NotFound, format_args!("chunk {} no longer exists", chunk.id));
+        let now = now.ok_or_else(gone)?;
+        let cluster = self.node.cluster().unwrap_or(hypertide_proto::ids::ClusterId([0; 16]));
+        let chain = place.map(|(_, chain)| Bytes::copy_from_slice(&chain.to_be_bytes()));
+        let mut request = Request::new(CatchUpRequest {
+            cluster: Bytes::copy_from_slice(&cluster.0),
+            rid: Some(self.target.into()),
+            spec: Some(spec(&image, now)),
+            epoch: now.epoch.0,
+            source: address(self.source)?,
+            source_rid: Some(self.source.into()),
+            to_csn: place.map_or(0, |(csn, _)| csn.0),
+            chain: chain.unwrap_or_default(),
+            deadline_ms: u32::try_from(within.as_millis()).unwrap_or(u32::MAX),
+            bytes_per_second: match place {
+                // Commits wait for the end of a join, so its copy has no rate limit.
+                Some(_) => 0,
+                None => image.catalog.rebalancing().bytes_per_second,
+            },
+            lost: now.lost.iter().map(lost_commits).collect(),
+        });
+        request.set_timeout(within);
+        let mut client = self.node.config().channels.storage(&address(self.target)?)?;
+        let asked = tokio::time::timeout(within, client.catch_up(request)).await;
+        let late = |_| RpcError::new(Code::DeadlineExceeded, "the copy took too long");
+        Ok(asked.map_err(late)??.into_inner())
+    }
+
+    /// Proposes a command and waits until this node has applied it.
+    async fn change(&self, command: Command) -> Result<Outcome, RpcError> {
+        let proposed = self.node.propose(command, Instant::now() + PROPOSE_TIMEOUT).await;
+        let (index, answer) = proposed.map_err(|error: Error| RpcError::from(error))?;
+        // The next read of the catalog must include this change.
+        self.node.applied(index, Instant::now() + PROPOSE_TIMEOUT).await?;
+        answer.map_err(|reject| RpcError::new(Code::Stale, reject))
+    }
+}
+
+fn lost_commits(loss: &Loss) -> LostCommits {
+    LostCommits { after_csn: loss.after.0, up_to_csn: loss.up_to.0 }
+}
+
+/// Returns the properties of a chunk that a data node needs to store it.
+fn spec(image: &Image, chunk: &Chunk) -> ChunkSpec {
+    let table = image.catalog.table(chunk.table);
+    let made = table.and_then(|table| table.hypertable());
+    let columns = made.into_iter().flat_map(|made| &made.dimensions);
+    let stored =
+        |name: &str| table.map_or(name, |table| table.columns.stored_name(name)).to_owned();
+    let mut columns = columns.map(|dimension| stored(&dimension.column));
+    let time = columns.next();
+    ChunkSpec {
+        chunk: chunk.id.0,
+        table: chunk.table.0,
+        time_column: time.unwrap_or_default(),
+        order_columns: columns.collect(),
+        origin: ChunkOrigin::of(chunk).to_bytes().into(),
+    }
+}
+
+fn held(chunk: ChunkId, csn: u64, chain: &[u8]) -> Result<Held, RpcError> {
+    let chain = match chain {
+        // The chunk has no commits.
+        [] => 0,
+        bytes => u128::from_be_bytes(
+            bytes
+                .try_into()
+                .map_err(|_| RpcError::new(Code::Invalid, "field chain does not have 16 bytes"))?,
+        ),
+    };
+    Ok(Held { chunk, csn: Csn(csn), chain })
+}
