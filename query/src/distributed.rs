@@ -22,6 +22,7 @@ mod run_aggregate;
 pub(crate) mod scalar;
 mod scan;
 pub(crate) mod snapshot;
+mod snapshot_lease;
 mod statement_context;
 mod table_uses;
 pub(crate) mod template;
@@ -31,7 +32,9 @@ mod yield_exec;
 pub(crate) use allowed_operators::check_operators;
 pub(crate) use codec::{FragmentCodec, PLAN_VERSION};
 pub(crate) use explain::{explain_lines, plan_lines};
-pub(crate) use failover::{LatencyTracker, Suspects, fresh_snapshot_may_do, rpc_error};
+pub(crate) use failover::{
+    LatencyTracker, PlanAttempt, Suspects, fresh_snapshot_may_do, rpc_error,
+};
 pub use own_rows::OwnRows;
 pub(crate) use remote_fragment::{RemoteFragmentExec, Spread};
 pub(crate) use run_aggregate::RunAggregateExec;
@@ -41,6 +44,7 @@ pub(crate) use scan::{
     scanned_field,
 };
 pub use snapshot::Snapshot;
+pub(crate) use snapshot_lease::{SnapshotLease, SnapshotLeases};
 pub(crate) use statement_context::StatementContext;
 pub(crate) use table_uses::TableUses;
 pub(crate) use time_merge::TimeMergeExec;

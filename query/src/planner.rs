@@ -4,6 +4,7 @@ pub(crate) mod catalog_function;
 pub(crate) mod context;
 mod filtered_scan;
 mod plan_cache;
+mod plan_failover;
 pub(crate) mod prune;
 pub(crate) mod query_plan;
 pub(crate) mod query_task;

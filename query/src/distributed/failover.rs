@@ -5,9 +5,11 @@ pub(crate) mod answer_buffer;
 pub(crate) mod error_class;
 pub(crate) mod hedge;
 mod latency_tracker;
+mod plan_attempt;
 pub(crate) mod resume;
 mod suspects;
 
 pub(crate) use error_class::{fresh_snapshot_may_do, rpc_error};
 pub(crate) use latency_tracker::LatencyTracker;
+pub(crate) use plan_attempt::PlanAttempt;
 pub(crate) use suspects::Suspects;

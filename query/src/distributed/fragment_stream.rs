@@ -4,7 +4,7 @@
 //! node is slow or silent before any of its rows were returned, a second replica runs the same fragment in parallel
 //! (`hedge.rs`). No row is returned twice: either the response is buffered until it is complete (`answer_buffer.rs`),
 //! or, for rows of a scan, every returned row is remembered (`resume.rs`). Large scans are requested in pieces, which
-//! bounds the memory for that.
+//! bounds the memory for that. If no replica can take the fragment over, the query is planned again (`plan_attempt.rs`).
 
 use std::{
     collections::BTreeMap,
@@ -18,7 +18,7 @@ use std::{
 use arrow::{array::RecordBatch, datatypes::SchemaRef};
 use datafusion::{
     common::internal_datafusion_err,
-    error::Result,
+    error::{DataFusionError, Result},
     execution::{SendableRecordBatchStream, TaskContext},
     physical_plan::{
         ExecutionPlan,
@@ -135,6 +135,10 @@ impl RemoteFragmentExec {
     ) -> Result<SendableRecordBatchStream> {
         let schema = self.schema();
         let pieces = self.pieces(partition)?;
+        let statement = StatementContext::of(context.session_config())?;
+        if pieces.iter().any(|piece| self.is_fragile(&piece.fragment, &statement)) {
+            statement.attempt.mark_fragile();
+        }
         let rows = stream::iter(pieces).then(move |piece| {
             let (fragment, context) = (Arc::clone(&self), Arc::clone(&context));
             fragment.run_piece(piece, context)
@@ -175,7 +179,7 @@ impl RemoteFragmentExec {
         let plan = self.encode(&piece.fragment)?;
         let began = Instant::now();
         let mut opening = pin!(self.ask(&statement, &piece, plan, &context));
-        let may_race = statement.hedged && piece.replicated();
+        let may_race = statement.hedged && (piece.replicated() || statement.attempt.is_fragile());
         let slow = async {
             match (may_race, self.rival()) {
                 (false, _) => pending().await,
@@ -195,7 +199,11 @@ impl RemoteFragmentExec {
             self.avoid(&statement, node, &"it does not respond");
         }
         let Some(other) = self.elsewhere(&piece.fragment, slow) else {
-            return self.pass_on(&piece, opening.await, &context);
+            return tokio::select! {
+                biased;
+                kept = opening => self.pass_on(&piece, kept, &context),
+                error = self.abandon_if_silent(&piece, slow, &statement) => Err(error),
+            };
         };
         tracing::debug!(
             node = self.node_name(node),
@@ -215,9 +223,34 @@ impl RemoteFragmentExec {
             rows = &mut rival => match rows {
                 Ok(rows) => Ok(rows),
                 // The second replica failed, too, so the first node's response counts.
-                Err(_) => self.pass_on(&piece, opening.await, &context),
+                Err(_) => tokio::select! {
+                    biased;
+                    kept = opening => self.pass_on(&piece, kept, &context),
+                    error = self.abandon_if_silent(&piece, slow, &statement) => Err(error),
+                },
             },
         }
+    }
+
+    /// Resolves when a slow node is silent and a plan without it will follow, which may never happen.
+    async fn abandon_if_silent(
+        &self,
+        piece: &Piece,
+        slow: Slow,
+        statement: &StatementContext,
+    ) -> DataFusionError {
+        let node = piece.fragment.node;
+        if slow == Slow::Late {
+            silent(statement, node).await;
+            self.avoid(statement, node, &"it does not respond");
+        }
+        if !self.request_new_plan(&piece.fragment, statement) {
+            pending::<()>().await;
+        }
+        sql_error(
+            self.node_name(node),
+            RpcError::new(Code::Unavailable, "the data node does not respond"),
+        )
     }
 
     /// Sends the plan to the node and buffers as much of the response as necessary.
@@ -284,6 +317,7 @@ impl RemoteFragmentExec {
             if let Some(plan) = self.elsewhere(&piece.fragment, Slow::Silent) {
                 return plan.execute(0, Arc::clone(context));
             }
+            self.request_new_plan(&piece.fragment, statement);
         }
         Err(sql_error(self.node_name(node), error))
     }
@@ -375,6 +409,9 @@ impl Passing {
     async fn resume(&mut self, error: RpcError) -> Result<Option<RecordBatch>> {
         let Source::Node { passed, .. } = &mut self.from else { return Ok(None) };
         let Some(passed) = passed.take() else {
+            if other_node_may_do(&error) {
+                self.fragment.request_new_plan(&self.piece.fragment, &self.statement);
+            }
             let name = self.fragment.node_name(self.piece.fragment.node);
             return Err(sql_error(name, error));
         };

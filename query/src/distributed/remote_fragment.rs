@@ -31,7 +31,7 @@ use datafusion_proto::bytes::physical_plan_to_bytes_with_extension_codec;
 use hypertide_proto::ids::NodeId;
 
 use super::{
-    ChunkScanExec, FragmentCodec, ScanPlan, ScanRows,
+    ChunkScanExec, FragmentCodec, ScanPlan, ScanRows, StatementContext,
     failover::hedge::Slow,
     fragment_stream::{Reports, is_repeatable},
     request::NodeReport,
@@ -272,6 +272,44 @@ impl RemoteFragmentExec {
         self.rival
     }
 
+    /// Returns true if other replicas hold the chunks of a fragment, but only another plan can read them there.
+    pub(super) fn is_fragile(&self, fragment: &Fragment, statement: &StatementContext) -> bool {
+        (self.spread != Spread::Any || !self.references.is_empty())
+            && self.has_other_replicas(fragment, statement)
+            && self.reroute(fragment).is_none()
+    }
+
+    /// Asks for a plan without the node of a fragment, if that can help. Returns true if there will be one.
+    pub(super) fn request_new_plan(
+        &self,
+        fragment: &Fragment,
+        statement: &StatementContext,
+    ) -> bool {
+        self.has_other_replicas(fragment, statement)
+            && statement.attempt.request_plan_without(fragment.node)
+    }
+
+    /// Returns true if each chunk of a fragment has another replica that has not failed.
+    fn has_other_replicas(&self, fragment: &Fragment, statement: &StatementContext) -> bool {
+        let except = &self.failed_with(fragment.node) | statement.attempt.avoided_nodes();
+        fragment.chunks.iter().all(|chunk| {
+            // The fragment lists only the replicas beside its reference tables, and the catalog no dropped chunks.
+            let known = statement.snapshot.image.catalog.chunk(chunk.id);
+            let in_sync = known.into_iter().flat_map(|chunk| &chunk.in_sync).map(|rid| &rid.node);
+            in_sync.chain(&chunk.replicas).any(|node| !except.contains(node))
+        })
+    }
+
+    fn failed_with(&self, node: NodeId) -> BTreeSet<NodeId> {
+        self.failed.iter().copied().chain([node]).collect()
+    }
+
+    /// Assigns the chunks of a fragment to other replicas; `None` if that would change the result.
+    fn reroute(&self, fragment: &Fragment) -> Option<Vec<Fragment>> {
+        let fragments = route(&fragment.chunks, &self.failed_with(fragment.node)).ok()?;
+        self.spread.allows(&fragments).then_some(fragments)
+    }
+
     /// Returns the same fragment on other replicas of its chunks, merged into one partition. If the node is only
     /// late, it stays available in case one of these replicas fails.
     pub(super) fn elsewhere(
@@ -279,17 +317,12 @@ impl RemoteFragmentExec {
         fragment: &Fragment,
         why: Slow,
     ) -> Option<Arc<dyn ExecutionPlan>> {
-        let mut except = self.failed.clone();
-        except.insert(fragment.node);
-        let fragments = route(&fragment.chunks, &except).ok()?;
-        if !self.spread.allows(&fragments) {
-            return None;
-        }
+        let fragments = self.reroute(fragment)?;
         let properties = properties_of(&self.inner, fragments.len());
         let late = why == Slow::Late;
         let rerouted = Self {
             fragments,
-            failed: if late { self.failed.clone() } else { except },
+            failed: if late { self.failed.clone() } else { self.failed_with(fragment.node) },
             rival: self.rival || late,
             reports: Reports::default(),
             properties,

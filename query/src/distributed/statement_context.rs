@@ -10,7 +10,7 @@ use hypertide_meta::CatalogWriter;
 use hypertide_proto::client::Channels;
 use hypertide_storage::ScanShortcuts;
 
-use super::{LatencyTracker, Suspects, TableUses};
+use super::{LatencyTracker, PlanAttempt, SnapshotLease, Suspects, TableUses};
 use crate::{Snapshot, worker_pool::WorkerPool};
 
 /// Facts about the statement that its execution nodes need; an extension of the session configuration.
@@ -22,6 +22,8 @@ pub(crate) struct StatementContext {
     pub(crate) channels: Channels,
     /// Data nodes that failed recently.
     pub(crate) suspects: Suspects,
+    /// The present run of a query's plan.
+    pub(crate) attempt: Arc<PlanAttempt>,
     /// Response times of the data nodes.
     pub(crate) latencies: LatencyTracker,
     /// Threads that plan and run the statement.
@@ -32,6 +34,8 @@ pub(crate) struct StatementContext {
     pub(crate) hedged: bool,
     /// Snapshot that the statement reads.
     pub(crate) snapshot: Snapshot,
+    /// Keeps the first snapshot of the statement readable, and so all later ones.
+    pub(crate) _lease: Arc<SnapshotLease>,
     /// Tables that its transaction block has read; `None` outside of a block.
     pub(crate) block_reads: Option<Arc<TableUses>>,
     /// Deadline of the statement.

@@ -46,9 +46,13 @@ use hypertide_sql::{
 
 use super::{
     plan_cache::PlanCache,
-    rules::{PhysicalRule, all_rules, own_rules, prepare_expressions, spilling_rules},
+    rules::{JoinSpilling, PhysicalRule, all_rules, own_rules, prepare_expressions, spill_joins},
 };
-use crate::{OwnRows, Snapshot, distributed::StatementContext, worker_pool::cores};
+use crate::{
+    OwnRows, Snapshot,
+    distributed::{PlanAttempt, StatementContext},
+    worker_pool::cores,
+};
 
 /// Folder in the directory of a node for rows that do not fit into the memory of queries.
 const SPILL_DIR: &str = "spill";
@@ -66,6 +70,7 @@ pub(crate) struct PlannerSetup {
     runtime: Arc<RuntimeEnv>,
     all_rules: Arc<[PhysicalRule]>,
     own_rules: Arc<[PhysicalRule]>,
+    join_spilling: JoinSpilling,
     cache: Arc<PlanCache>,
     properties: ExecutionProps,
     extension_types: ExtensionTypeRegistryRef,
@@ -84,6 +89,7 @@ impl PlannerSetup {
             runtime,
             all_rules: all_rules().into(),
             own_rules: own_rules().into(),
+            join_spilling: JoinSpilling::WhenFull,
             cache: Arc::default(),
             properties,
             extension_types: Arc::new(MemoryExtensionTypeRegistry::default()),
@@ -133,9 +139,9 @@ impl QueryContext {
 
     /// Returns the context in which a statement that writes looks for rows with the keys of new ones. Unlike its queries,
     /// this must find what the statement has written so far, also in chunks that were created for it.
-    pub(crate) fn with_written_rows(&self, own: OwnRows, image: Arc<Image>) -> Self {
+    pub(crate) fn with_written_rows(&self, own: Option<OwnRows>, image: Arc<Image>) -> Self {
         let mut statement = self.statement().clone();
-        statement.snapshot.own = Some(own);
+        statement.snapshot.own = own;
         statement.snapshot.image = image;
         Self::new(&self.setup, statement)
     }
@@ -143,6 +149,12 @@ impl QueryContext {
     /// Returns the context in which queries read another snapshot, until another deadline.
     pub(crate) fn at(&self, snapshot: Snapshot, deadline: Instant) -> Self {
         Self::new(&self.setup, StatementContext { snapshot, deadline, ..self.statement().clone() })
+    }
+
+    /// Returns the context of one run of a query's plan.
+    pub(crate) fn with_attempt(&self, attempt: PlanAttempt) -> Self {
+        let attempt = Arc::new(attempt);
+        Self::new(&self.setup, StatementContext { attempt, ..self.statement().clone() })
     }
 
     /// Returns the context in which joins sort both sides and merge them.
@@ -155,11 +167,11 @@ impl QueryContext {
         Self::new(&Arc::new(setup), self.statement().clone())
     }
 
-    /// Returns the context in which joins write their inputs to disk, and keep only a part of them in memory at a time.
+    /// Returns the context in which the joins of the access node write their inputs to disk, even if they fit into memory.
     pub(crate) fn with_spilling_joins(&self) -> Self {
         let mut setup = PlannerSetup::clone(&self.setup);
         setup.config.options_mut().optimizer.prefer_hash_join = true;
-        setup.all_rules = spilling_rules().into();
+        setup.join_spilling = JoinSpilling::Always;
         Self::new(&Arc::new(setup), self.statement().clone())
     }
 
@@ -198,7 +210,7 @@ impl Session for QueryContext {
             context.rules = Arc::clone(&self.setup.own_rules);
         }
         let plan = DefaultPhysicalPlanner::default().create_physical_plan(plan, &context).await?;
-        prepare_expressions(&plan)
+        spill_joins(&prepare_expressions(&plan)?, self.setup.join_spilling)
     }
 
     fn create_physical_expr(&self, expr: Expr, schema: &DFSchema) -> Result<Arc<dyn PhysicalExpr>> {
@@ -281,6 +293,8 @@ fn task_context(
 /// wherever it comes from. Large sorts and aggregates write to a folder in `node_dir`, which is emptied now, or without one to the
 /// system's temporary directory. They leave most of the disk's space free, since a node stops when that is full.
 pub(crate) fn runtime_env(memory_bytes: usize, node_dir: Option<&Path>) -> Result<Arc<RuntimeEnv>> {
+    // A node uses the time zone data of its start, not that of its first query.
+    hypertide_sql::pg_types::time_zone::ZoneDatabase::get();
     let memory = Arc::new(FairSpillPool::new(memory_bytes));
     let spill_dir = match node_dir {
         Some(dir) => empty_spill_dir(dir)?,

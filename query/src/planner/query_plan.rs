@@ -12,7 +12,7 @@ use datafusion::{
     logical_expr::LogicalPlan,
     physical_plan::{ExecutionPlan, stream::RecordBatchStreamAdapter},
 };
-use futures::{StreamExt as _, TryStreamExt as _, future::BoxFuture};
+use futures::{StreamExt as _, TryStreamExt as _};
 use hypertide_sql::{
     binder::tree::{BoundQuery, OutputColumn},
     lower::{Environment, LoweredQuery, Strictness, lower_query},
@@ -20,37 +20,21 @@ use hypertide_sql::{
     pg_types::pg_type::PgType,
 };
 
-use super::{
-    context::QueryContext, query_task, retry_stream::retry_before_rows, rules::keep_source_order,
-};
+use super::{context::QueryContext, query_task, retry_stream::retry_before_rows};
 use crate::Error;
 
 /// Class of the SQLSTATEs for values that a function or cast does not accept.
 const DATA_EXCEPTION: &str = "22";
-/// SQLSTATE of a statement that needs more memory than its node has.
-const OUT_OF_MEMORY: &str = "53200";
 
 /// A bound query with its plan.
 ///
-/// The query runs by the fastest plan first. If that fails before the first row, it may run again by another one:
-///
-/// - The first plan is *eager*: it computes subqueries also for keys that no outer row has. If an expression fails for such a
-///   key, a *strict* plan follows, whose error counts.
-/// - The first plan joins in memory. If that does not suffice, a plan follows whose joins spill to disk.
+/// The first plan is *eager*: it computes subqueries also for keys that no outer row has. If an expression fails for such a key
+/// before the first row, the query runs again by a *strict* plan, whose error counts.
 #[derive(Debug)]
 pub(crate) struct QueryPlan {
     query: BoundQuery,
     environment: Environment,
     lowered: LoweredQuery,
-}
-
-/// The properties in which a plan differs from the fastest one.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct PlanVariant {
-    strict: bool,
-    spilling_joins: bool,
-    /// True if rows keep the order of their source.
-    source_order: bool,
 }
 
 impl QueryPlan {
@@ -84,7 +68,17 @@ impl QueryPlan {
         self: &Arc<Self>,
         ctx: &QueryContext,
     ) -> Result<SendableRecordBatchStream, Error> {
-        let rows = Arc::clone(self).run(ctx.clone(), PlanVariant::default()).await?;
+        let rows = match query_task::execute(ctx, self.lowered.plan.clone()).await {
+            Ok(rows) if self.lowered.strict_differs => {
+                let plan = Arc::clone(self);
+                let ctx = ctx.clone();
+                retry_before_rows(rows, move |error| Box::pin(plan.repeat_strictly(ctx, error)))
+            }
+            Err(error) if self.strict_may_help(&error) => {
+                query_task::execute(ctx, self.strict_plan(ctx).await?).await?
+            }
+            started => started?,
+        };
         Ok(named(rows, self.columns()))
     }
 
@@ -94,8 +88,7 @@ impl QueryPlan {
         self: &Arc<Self>,
         ctx: &QueryContext,
     ) -> Result<SendableRecordBatchStream, Error> {
-        let variant = PlanVariant { strict: true, spilling_joins: false, source_order: true };
-        Arc::clone(self).run(ctx.clone(), variant).await
+        query_task::execute_in_source_order(ctx, self.strict_plan(ctx).await?).await
     }
 
     /// Runs the query and returns all of its rows.
@@ -106,77 +99,35 @@ impl QueryPlan {
         Ok(self.execute(ctx).await?.try_collect().await?)
     }
 
-    /// Runs a variant of the plan, and others as long as they may help against its error.
-    fn run(
-        self: Arc<Self>,
-        ctx: QueryContext,
-        variant: PlanVariant,
-    ) -> BoxFuture<'static, Result<SendableRecordBatchStream, Error>> {
-        Box::pin(async move {
-            let has_fallback = |state| self.fallback(variant, state).is_some();
-            let rows = match self.start(&ctx, variant).await {
-                Ok(rows) if has_fallback(DATA_EXCEPTION) || has_fallback(OUT_OF_MEMORY) => rows,
-                Ok(rows) => return Ok(rows),
-                Err(error) => {
-                    let Some(next) = self.fallback(variant, error.state.0) else {
-                        return Err(error);
-                    };
-                    return self.run(ctx, next).await;
-                }
-            };
-            Ok(retry_before_rows(rows, move |error| Box::pin(self.repeat(ctx, variant, error))))
-        })
-    }
-
-    async fn start(
-        &self,
-        ctx: &QueryContext,
-        variant: PlanVariant,
-    ) -> Result<SendableRecordBatchStream, Error> {
-        let plan = match variant.strict && self.lowered.strict_differs {
-            true => lower_query(&self.query, &self.environment, Strictness::Strict)?.plan,
-            false => self.lowered.plan.clone(),
-        };
-        let spilling = variant.spilling_joins.then(|| ctx.with_spilling_joins());
-        let ctx = spilling.as_ref().unwrap_or(ctx);
-        if !variant.source_order {
-            return query_task::execute(ctx, plan).await;
+    async fn strict_plan(self: &Arc<Self>, ctx: &QueryContext) -> Result<LogicalPlan, Error> {
+        if !self.lowered.strict_differs {
+            return Ok(self.lowered.plan.clone());
         }
-        let ordered = keep_source_order(&query_task::physical_plan(ctx, plan).await?)?;
-        query_task::execute_physical(ctx, ordered).await
+        let owned = Arc::clone(self);
+        let lowering = async move {
+            Ok(lower_query(&owned.query, &owned.environment, Strictness::Strict)?.plan)
+        };
+        query_task::on_query_threads(ctx, Box::pin(lowering)).await
     }
 
-    /// Runs the query again if another variant may help against an error.
-    async fn repeat(
+    /// Runs the strict plan if that may help against an error of the eager one.
+    async fn repeat_strictly(
         self: Arc<Self>,
         ctx: QueryContext,
-        failed: PlanVariant,
         error: DataFusionError,
     ) -> Result<SendableRecordBatchStream, DataFusionError> {
         let error = Arc::new(error);
         let known = Error::from(DataFusionError::Shared(Arc::clone(&error)));
-        let Some(next) = self.fallback(failed, known.state.0) else {
+        if !self.strict_may_help(&known) {
             return Err(Arc::into_inner(error).unwrap_or_else(|| known.into()));
-        };
-        tracing::debug!(error = %known, ?next, "running a query again with another plan");
-        Ok(self.run(ctx, next).await?)
+        }
+        tracing::debug!(error = %known, "running a query again with a strict plan");
+        Ok(query_task::execute(&ctx, self.strict_plan(&ctx).await?).await?)
     }
 
-    /// Returns the variant to run after one has failed with this SQLSTATE.
-    fn fallback(&self, failed: PlanVariant, state: &str) -> Option<PlanVariant> {
-        let next = match state {
-            OUT_OF_MEMORY => PlanVariant { spilling_joins: has_join(&self.lowered.plan), ..failed },
-            _ if state.starts_with(DATA_EXCEPTION) && self.lowered.strict_differs => {
-                PlanVariant { strict: true, ..failed }
-            }
-            _ => failed,
-        };
-        (next != failed).then_some(next)
+    fn strict_may_help(&self, error: &Error) -> bool {
+        self.lowered.strict_differs && error.state.0.starts_with(DATA_EXCEPTION)
     }
-}
-
-fn has_join(plan: &LogicalPlan) -> bool {
-    matches!(plan, LogicalPlan::Join(_)) || plan.inputs().into_iter().any(has_join)
 }
 
 /// Returns the columns of a query's result, with the Arrow types of its plan.

@@ -4,7 +4,7 @@
 //! other nodes. The exception is the start of a plan that only passes on the rows of data nodes. The callers can be dropped at
 //! any time, which cancels the query.
 
-use std::sync::Arc;
+use std::{future::poll_fn, sync::Arc};
 
 use datafusion::{
     error::DataFusionError,
@@ -22,13 +22,19 @@ use datafusion::{
     },
 };
 use futures::{StreamExt, TryStreamExt as _, future::BoxFuture, stream};
-use hypertide_sql::parser::limits::{EXPRESSION_BYTES, check_expressions};
+use hypertide_sql::{
+    interrupt::InterruptFlag,
+    parser::limits::{EXPRESSION_BYTES, check_expressions},
+};
 use sqlparser::ast::Statement as Ast;
 
-use super::{context::QueryContext, plan_cache};
+use super::{
+    context::QueryContext, plan_cache, plan_failover::run_with_failover, rules::keep_source_order,
+};
 use crate::{
     Error,
     distributed::{RemoteFragmentExec, TimeMergeExec},
+    worker_pool::WorkerPool,
 };
 
 /// Batches that a query may be ahead of its reader.
@@ -43,13 +49,31 @@ const PLANNER_FAILED: &str = "the planner does not support this form of the stat
 /// Work on the query threads. Boxed, so that the compiler proves once that it is `Send`.
 pub(crate) type Work<T> = BoxFuture<'static, Result<T, DataFusionError>>;
 
-/// Runs planning or execution on the query threads.
+/// Runs planning or execution on the query threads. Dropping the returned future interrupts the planning.
 pub(crate) async fn on_query_threads<T: Send + 'static>(
     ctx: &QueryContext,
     work: Work<T>,
 ) -> Result<T, Error> {
-    let queries = &ctx.statement().queries;
-    Ok(queries.run(work).await.map_err(DataFusionError::IoError)??)
+    run_interruptibly(&ctx.statement().queries, work).await
+}
+
+/// Runs work on a pool, under a flag that rises when the returned future is dropped.
+pub(crate) async fn run_interruptibly<T: Send + 'static>(
+    pool: &WorkerPool,
+    mut work: Work<T>,
+) -> Result<T, Error> {
+    let flag = InterruptFlag::default();
+    let _interrupt = InterruptOnDrop(flag.clone());
+    let watched = poll_fn(move |context| flag.watch(|| work.as_mut().poll(context)));
+    Ok(pool.run(watched).await.map_err(DataFusionError::IoError)??)
+}
+
+struct InterruptOnDrop(InterruptFlag);
+
+impl Drop for InterruptOnDrop {
+    fn drop(&mut self) {
+        self.0.raise();
+    }
 }
 
 /// Refuses a statement that is too large to plan, and charges the plans of others to the memory of all queries.
@@ -91,7 +115,26 @@ pub(crate) async fn execute(
     ctx: &QueryContext,
     plan: LogicalPlan,
 ) -> Result<SendableRecordBatchStream, Error> {
-    start(ctx, physical_planning(ctx.clone(), plan)).await
+    run_with_failover(ctx, move |ctx| {
+        let planning = physical_planning(ctx.clone(), plan.clone());
+        Box::pin(async move { start(&ctx, planning).await })
+    })
+    .await
+}
+
+/// Like [`execute`], with rows in the order of their source.
+pub(super) async fn execute_in_source_order(
+    ctx: &QueryContext,
+    plan: LogicalPlan,
+) -> Result<SendableRecordBatchStream, Error> {
+    run_with_failover(ctx, move |ctx| {
+        let plan = plan.clone();
+        Box::pin(async move {
+            let ordered = keep_source_order(&physical_plan(&ctx, plan).await?)?;
+            execute_physical(&ctx, ordered).await
+        })
+    })
+    .await
 }
 
 /// Runs a plan that [`physical_plan`] returned.

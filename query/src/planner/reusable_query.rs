@@ -25,10 +25,11 @@ use super::{
     context::QueryContext,
     filtered_scan::{ScanShape, as_scan_condition, tested_rows},
     plan_cache::ShapePlans,
+    plan_failover::run_with_failover,
     query_plan::{named, result_columns},
     query_task::{self, not_planned},
 };
-use crate::Error;
+use crate::{Error, distributed::ScanRows};
 
 /// Greatest size of the parameters with which a query runs on the thread of its session, in bytes.
 const PARAMETER_BYTES_MAX: usize = 16 << 10;
@@ -49,7 +50,7 @@ impl ReusableQuery {
         example: &Environment,
         ctx: &QueryContext,
     ) -> Option<Self> {
-        let QueryTemplate { shape, conditions } = QueryTemplate::of(query, &example.time_zone)?;
+        let QueryTemplate { shape, conditions } = QueryTemplate::of(query, example.style)?;
         let columns = result_columns(query, &shape);
         if let Some(values) = literal_row(&shape) {
             let arrays = values.iter().map(|value| value.to_array().ok()).collect::<Option<_>>()?;
@@ -93,22 +94,44 @@ impl ReusableScan {
             Some(conditions) => conditions.lower(environment)?,
             None => Vec::new(),
         };
-        let conditions = conditions.iter().flat_map(split_conjunction);
-        let Some(rows) = tested_rows(&self.plans.shape.table, conditions, ctx.statement())? else {
-            return Ok(None);
-        };
-        let plan = match self.plans.cached(&rows)? {
-            Some(plan) => plan,
-            None => {
-                let (plans, owned) = (Arc::clone(&self.plans), ctx.clone());
-                let planning =
-                    async move { plans.create(&rows, &owned).await.map_err(not_planned) };
-                query_task::on_query_threads(ctx, Box::pin(planning)).await?
-            }
-        };
-        let rows = query_task::execute_physical(ctx, plan).await?;
-        Ok(Some(named(rows, Arc::clone(&self.columns))))
+        let Some(rows) = find_rows(&self.plans, &conditions, ctx)? else { return Ok(None) };
+        let plans = Arc::clone(&self.plans);
+        let mut first = Some(rows);
+        let rows = run_with_failover(ctx, move |ctx| {
+            let rows =
+                first.take().map(Ok).or_else(|| find_rows(&plans, &conditions, &ctx).transpose());
+            let rows = rows.expect("the scan tested these conditions before");
+            let plans = Arc::clone(&plans);
+            Box::pin(async move { start_scan(plans, rows?, &ctx).await })
+        });
+        Ok(Some(named(rows.await?, Arc::clone(&self.columns))))
     }
+}
+
+/// Returns the chunks to read with their nodes; `None` if the scan cannot test the conditions.
+fn find_rows(
+    plans: &ShapePlans,
+    conditions: &[Expr],
+    ctx: &QueryContext,
+) -> Result<Option<ScanRows>, Error> {
+    let conditions = conditions.iter().flat_map(split_conjunction);
+    Ok(tested_rows(&plans.shape.table, conditions, ctx.statement())?)
+}
+
+async fn start_scan(
+    plans: Arc<ShapePlans>,
+    rows: ScanRows,
+    ctx: &QueryContext,
+) -> Result<SendableRecordBatchStream, Error> {
+    let plan = match plans.cached(&rows)? {
+        Some(plan) => plan,
+        None => {
+            let owned = ctx.clone();
+            let planning = async move { plans.create(&rows, &owned).await.map_err(not_planned) };
+            query_task::on_query_threads(ctx, Box::pin(planning)).await?
+        }
+    };
+    query_task::execute_physical(ctx, plan).await
 }
 
 /// Returns a stream of one batch.

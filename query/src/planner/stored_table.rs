@@ -105,10 +105,12 @@ impl StoredTable {
     /// Assigns the chunks to nodes, if possible without those that failed recently or that the leader calls silent.
     fn route(&self, chunks: &[ScanChunk], statement: &StatementContext) -> Result<Vec<Fragment>> {
         let catalog = &statement.snapshot.image.catalog;
-        let mut avoided = statement.suspects.now();
+        let failed = statement.attempt.avoided_nodes();
+        let mut avoided = &statement.suspects.now() | failed;
         let silent = catalog.data_nodes().filter(|node| !node.serves());
         avoided.extend(silent.map(|node| node.id()));
-        route(chunks, &avoided).or_else(|_| route(chunks, &BTreeSet::new())).map_err(|error| {
+        let fragments = route(chunks, &avoided).or_else(|_| route(chunks, failed));
+        fragments.or_else(|_| route(chunks, &BTreeSet::new())).map_err(|error| {
             let message = format_args!("table \"{}\": {error}", self.table.name);
             let chunk = catalog.chunk(error.0);
             match chunk.filter(|chunk| chunk.state == ChunkState::Damaged) {
@@ -176,7 +178,8 @@ impl TableProvider for StoredTable {
 /// Returns advice for the operator of a damaged chunk.
 pub(crate) fn advice(chunk: &Chunk) -> String {
     if chunk.left.is_empty() {
-        return "No usable replica is left: drop the chunk.".to_owned();
+        return "If a data node was replaced, start it with its old directory, and in a secured cluster with a new \
+                token. If that disk is lost, drop the chunk.".to_owned();
     }
     format!(
         "Bring back a disk with a complete replica, or accept the loss: hypertide chunk accept-loss {}",

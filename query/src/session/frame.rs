@@ -10,8 +10,9 @@ use std::{
 use chrono::{DateTime, Utc};
 use datafusion::{datasource::MemTable, execution::memory_pool::MemoryConsumer};
 use hypertide_meta::Image;
-use hypertide_proto::schema::UTC;
-use hypertide_sql::pg_types::{pg_type::PgType, time_zone::Zone};
+use hypertide_sql::pg_types::{
+    datetime_parse::DateOrder, pg_type::PgType, text_output::TextStyle, time_zone::Zone,
+};
 use hypertide_storage::ScanShortcuts;
 use uuid::Uuid;
 
@@ -27,7 +28,7 @@ pub(crate) const PUSHDOWN: &str = "hypertide.enable_pushdown";
 const HEDGED: &str = "hypertide.enable_hedged_reads";
 /// Setting that replaces hash joins by merge joins.
 const HASH_JOINS: &str = "enable_hashjoin";
-/// Setting that makes all joins spill to disk.
+/// Setting that makes all joins of the access node spill to disk.
 const IN_MEMORY_JOINS: &str = "hypertide.enable_in_memory_joins";
 /// Setting that turns off the plan cache and the statement cache.
 pub(super) const PLAN_CACHE: &str = "hypertide.enable_plan_cache";
@@ -53,6 +54,8 @@ pub(crate) struct Frame {
     pub(crate) deadline: Instant,
     /// The session's time zone.
     pub(crate) zone: Zone,
+    /// Order in which the binder reads literals of dates.
+    pub(super) literal_order: DateOrder,
     /// Schemas of names without a schema.
     pub(crate) path: SearchPath,
     /// Rights of the role that runs the statement.
@@ -80,11 +83,13 @@ impl Frame {
             catalog: Arc::clone(&engine.catalog),
             channels: engine.channels.clone(),
             suspects: engine.suspects.clone(),
+            attempt: Arc::default(),
             latencies: engine.latencies.clone(),
             queries: Arc::clone(&engine.queries),
             plans: Arc::new(plans.register(&engine.runtime.memory_pool)),
             hedged: settings.on(HEDGED),
             snapshot: snapshot.clone(),
+            _lease: Arc::new(engine.leases.acquire(snapshot.csn)),
             block_reads: session.block.reads(),
             deadline,
             reports_plans: false,
@@ -110,6 +115,7 @@ impl Frame {
             ctx,
             deadline,
             zone: settings.zone(),
+            literal_order: settings.date_order(),
             path: session.search_path(),
             engine: Arc::clone(engine),
             statement: session.current.clone(),
@@ -151,9 +157,14 @@ impl Frame {
         *known = new.max(*known);
     }
 
-    /// Returns the name of the session's time zone.
-    pub(super) fn zone_name(&self) -> &str {
-        self.facts.settings.get("timezone").unwrap_or(UTC)
+    /// Returns the context for an expression from the catalog. Its dates are either unambiguous or have the month first.
+    pub(crate) fn for_stored_text(&self) -> Self {
+        Self { literal_order: DateOrder::Mdy, ..self.clone() }
+    }
+
+    /// Returns the session's settings for the texts of values.
+    pub(crate) fn text_style(&self) -> TextStyle {
+        self.facts.settings.text_style()
     }
 }
 
