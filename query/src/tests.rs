@@ -3,6 +3,7 @@
 pub(crate) mod cluster;
 mod compatibility;
 mod functions;
+mod interrupt;
 mod memory;
 mod scripts;
 mod statement_cache;

@@ -60,22 +60,25 @@ pub(crate) enum Taken {
 pub(crate) fn take(ast: &mut Ast) -> Result<Vec<Taken>, Error> {
     let mut calls = Vec::new();
     if let Ast::Query(query) = ast {
-        take_query(query, &mut calls)?;
+        take_query(query, &mut calls, false)?;
     }
     Ok(calls)
 }
 
-fn take_query(query: &mut Query, calls: &mut Vec<Taken>) -> Result<(), Error> {
+fn take_query(query: &mut Query, calls: &mut Vec<Taken>, in_expression: bool) -> Result<(), Error> {
     for cte in query.with.iter_mut().flat_map(|with| &mut with.cte_tables) {
-        take_query(&mut cte.query, calls)?;
+        take_query(&mut cte.query, calls, in_expression)?;
     }
     let SetExpr::Select(select) = query.body.as_mut() else { return Ok(()) };
-    take_subqueries(&mut select.projection, calls)?;
-    take_subqueries(&mut select.selection, calls)?;
+    // The walk over an expression reaches subqueries at any depth. Another one would double the work at each level.
+    if !in_expression {
+        take_subqueries(&mut select.projection, calls)?;
+        take_subqueries(&mut select.selection, calls)?;
+    }
     for from in &mut select.from {
-        take_factor(&mut from.relation, calls)?;
+        take_factor(&mut from.relation, calls, in_expression)?;
         for join in &mut from.joins {
-            take_factor(&mut join.relation, calls)?;
+            take_factor(&mut join.relation, calls, in_expression)?;
         }
     }
     if !select.from.is_empty() {
@@ -111,7 +114,7 @@ fn take_subqueries(within: &mut dyn SyntaxTree, calls: &mut Vec<Taken>) -> Resul
             Expr::Exists { subquery, .. } | Expr::InSubquery { subquery, .. } => subquery,
             _ => return ControlFlow::Continue(()),
         };
-        match take_query(query, calls) {
+        match take_query(query, calls, true) {
             Ok(()) => ControlFlow::Continue(()),
             Err(error) => ControlFlow::Break(error),
         }
@@ -199,13 +202,17 @@ fn one_column(call: &Call, column: &str) -> Result<Query, Error> {
     Ok(*query)
 }
 
-fn take_factor(factor: &mut TableFactor, calls: &mut Vec<Taken>) -> Result<(), Error> {
+fn take_factor(
+    factor: &mut TableFactor,
+    calls: &mut Vec<Taken>,
+    in_expression: bool,
+) -> Result<(), Error> {
     let (name, arguments, alias) = match factor {
         TableFactor::Table { name, args: Some(arguments), alias, .. } => {
             (name, &arguments.args, alias)
         }
         TableFactor::Function { name, args, alias, .. } => (name, &*args, alias),
-        TableFactor::Derived { subquery, .. } => return take_query(subquery, calls),
+        TableFactor::Derived { subquery, .. } => return take_query(subquery, calls, in_expression),
         _ => return Ok(()),
     };
     let Some(admin) = registry::find(name) else { return Ok(()) };
@@ -287,12 +294,13 @@ impl Call {
         let expressions: Vec<Expr> = plain.iter().map(|(_, expr)| expr.clone()).collect();
         let computed = plan_query::evaluate(&frame, &expressions, values).await?;
         let values = plain.into_iter().map(|(name, _)| name).zip(computed).collect();
-        let mut arguments = Arguments::new(self.admin.parameters, values, session.settings.zone());
+        let mut arguments =
+            Arguments::new(self.admin.parameters, values, session.settings.text_style());
         arguments.inner = inner;
         let mut results = self.admin.run(session, &frame, &[arguments]).await?;
         let batch = results.pop().expect("each call has a result");
         match &self.record {
-            Some(_) => as_records(batch, self.schema()),
+            Some(_) => as_records(batch, self.schema(), session.settings.text_style()),
             None => Ok(batch),
         }
     }
@@ -369,13 +377,17 @@ pub(crate) async fn procedure(
 }
 
 /// Converts rows to a single column: the value itself if there is one column, else a record such as `(a,b)`.
-fn as_records(batch: RecordBatch, schema: SchemaRef) -> Result<RecordBatch, Error> {
+fn as_records(
+    batch: RecordBatch,
+    schema: SchemaRef,
+    style: TextStyle,
+) -> Result<RecordBatch, Error> {
     if batch.num_columns() == 1 {
         return Ok(RecordBatch::try_new(schema, batch.columns().to_vec())?);
     }
     let rows = batch.num_rows();
     let records: ArrayRef = Arc::new(StructArray::from(batch));
-    let column = TextColumn::new(&records, TextStyle::default());
+    let column = TextColumn::new(&records, style);
     let mut texts = StringBuilder::new();
     for row in 0..rows {
         let mut out = Vec::new();

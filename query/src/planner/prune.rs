@@ -17,6 +17,7 @@ use hypertide_proto::{
     time::{DAY_MICROS, TimeRange},
 };
 use hypertide_sql::functions::KERNEL_PREFIX;
+use hypertide_sql::pg_types::text_output::TextStyle;
 
 use crate::distributed::scalar::value_of;
 
@@ -49,7 +50,7 @@ impl Condition {
             Self::Always => true,
             Self::Within { dimension, ranges } => slices
                 .get(*dimension)
-                .is_none_or(|slice| ranges.iter().any(|range| range.overlaps(slice))),
+                .is_none_or(|slice| overlapping(ranges, slice).next().is_some()),
             Self::All(parts) => parts.iter().all(|part| part.may_hold(slices)),
             Self::Any(parts) => parts.iter().any(|part| part.may_hold(slices)),
         }
@@ -136,7 +137,16 @@ fn union(mut ranges: Vec<TimeRange>) -> Vec<TimeRange> {
 
 /// Returns the intersection of two lists of ranges.
 fn cut(a: &[TimeRange], b: &[TimeRange]) -> Vec<TimeRange> {
-    union(a.iter().flat_map(|a| b.iter().filter_map(|b| a.intersection(b))).collect())
+    union(a.iter().flat_map(|a| overlapping(b, a).filter_map(|b| a.intersection(b))).collect())
+}
+
+/// Finds those of some sorted, disjoint ranges that overlap another range.
+fn overlapping<'a>(
+    ranges: &'a [TimeRange],
+    other: &'a TimeRange,
+) -> impl Iterator<Item = &'a TimeRange> {
+    let before = ranges.partition_point(|range| range.end() <= other.start());
+    ranges.iter().skip(before).take_while(|range| range.overlaps(other))
 }
 
 /// Converts the filters, all of which must hold, into a condition on the table's chunks.
@@ -155,6 +165,7 @@ impl Scope<'_> {
         let never = || Condition::Any(Vec::new());
         match filter {
             Expr::Alias(alias) => self.condition(&alias.expr),
+            Expr::IsTrue(inner) => self.condition(inner),
             Expr::Literal(ScalarValue::Boolean(Some(false) | None), _) => never(),
             Expr::BinaryExpr(BinaryExpr { left, op: Operator::And, right }) => {
                 self.condition(left).and(self.condition(right))
@@ -166,12 +177,21 @@ impl Scope<'_> {
             Expr::Between(between) if !between.negated => self
                 .comparison(&between.expr, Operator::GtEq, &between.low)
                 .and(self.comparison(&between.expr, Operator::LtEq, &between.high)),
-            Expr::InList(InList { expr, list, negated: false }) => {
-                let equal = |value: &Expr| self.comparison(expr, Operator::Eq, value);
-                list.iter().map(equal).reduce(Condition::or).unwrap_or_else(never)
-            }
+            Expr::InList(InList { expr, list, negated: false }) => self.equal_to_any(expr, list),
             Expr::IsNull(inner) => self.hashed(inner, HashKey::Null).unwrap_or(Condition::Always),
             _ => Condition::Always,
+        }
+    }
+
+    /// Converts an IN list by halves, since each disjunction sorts the ranges of both sides.
+    fn equal_to_any(&self, expr: &Expr, values: &[Expr]) -> Condition {
+        match values {
+            [] => Condition::Any(Vec::new()),
+            [value] => self.comparison(expr, Operator::Eq, value),
+            _ => {
+                let (first, second) = values.split_at(values.len() / 2);
+                self.equal_to_any(expr, first).or(self.equal_to_any(expr, second))
+            }
         }
     }
 
@@ -325,7 +345,11 @@ fn rounded_by_function<'e>(name: &str, arguments: &'e [Expr]) -> Option<(&'e Exp
 /// Returns the greatest difference between local time and UTC, in microseconds.
 fn local_offset(zone: &Expr) -> i128 {
     match zone {
-        Expr::Literal(ScalarValue::Utf8(Some(zone)), _) if is_utc(zone) => 0,
+        Expr::Literal(ScalarValue::Utf8(Some(zone)), _)
+            if is_utc(TextStyle::zone_name_in(zone)) =>
+        {
+            0
+        }
         _ => i128::from(DAY_MICROS),
     }
 }

@@ -25,6 +25,7 @@ pub mod schema;
 mod scope;
 mod similar_names;
 pub mod statement;
+pub(crate) mod subscript_loop;
 #[cfg(test)]
 mod tests;
 pub mod tree;
@@ -51,18 +52,20 @@ use self::{
     statement::{StatementWith, TemporalLiteral},
     tree::{BoundQuery, ColumnId, Relation, Scalar, ScalarKind},
 };
-use crate::{Error, pg_types::pg_type::PgType};
-
-/// Greatest depth of nested expressions and queries. The threads that plan statements have stacks for it.
-const DEPTH_MAX: usize = 2_000;
+use crate::{
+    Error,
+    interrupt::check_interrupt,
+    parser::limits::{DEPTH_MAX, too_deep},
+    pg_types::{pg_type::PgType, text_output::TextStyle},
+};
 
 /// Facts about the session and the statement that decide the meaning of expressions.
 #[derive(Clone, Debug, Default)]
 pub struct Environment<'a> {
     /// Text of the statement, for the positions of errors.
     pub text: &'a str,
-    /// Time zone of the session, in which timestamps without a zone are read.
-    pub time_zone: &'a str,
+    /// Settings of the session by which literals are read.
+    pub style: TextStyle,
     /// Start of the transaction in microseconds since the Unix epoch, for `'now'` and `'today'`.
     pub transaction_start: i64,
     /// Declared types of parameters; `None` for one whose use determines its type. The list is `None` for a statement that
@@ -136,6 +139,8 @@ pub struct Binder<'a> {
     view_expressions: usize,
     /// Number of queries around the current view, whose names the view cannot use.
     hidden_levels: usize,
+    /// True while the stored text of a view or default is bound.
+    is_in_stored_text: bool,
     /// Literals of dates and times, by their places; `None` unless a caller asks for them.
     temporal_literals: Option<RefCell<Vec<TemporalLiteral>>>,
     /// True if a literal was read whose value may depend on the clock.
@@ -168,6 +173,7 @@ impl<'a> Binder<'a> {
             relation_starts: Vec::new(),
             view_expressions: 0,
             hidden_levels: 0,
+            is_in_stored_text: false,
             temporal_literals: None,
             reads_clock: Cell::new(false),
             depth: 0,
@@ -272,11 +278,10 @@ impl<'a> Binder<'a> {
 
     /// Binds a nested expression or query, unless the nesting is too deep.
     fn nested<T>(&mut self, bind: impl FnOnce(&mut Self) -> Bound<T>) -> Bound<T> {
-        if self.depth >= DEPTH_MAX {
-            let detail = format_args!("An expression is nested more than {DEPTH_MAX} levels deep.");
-            return Err(Error::of("54001", "stack depth limit exceeded")
-                .with_detail(detail)
-                .into());
+        check_interrupt()?;
+        // The outermost query and the innermost operand are no levels.
+        if self.depth >= DEPTH_MAX + 2 {
+            return Err(too_deep().into());
         }
         self.depth += 1;
         let bound = bind(self);

@@ -1,4 +1,5 @@
-//! Wire form of kernels in fragments: the name, and the Arrow type that the call returns.
+//! Wire form of kernels in fragments: the name, and an Arrow field. It has the type that the call returns, and in place of a
+//! name the [`UsedZone`] as JSON, or nothing. Fused calls send a field for each step.
 
 use std::sync::Arc;
 
@@ -11,24 +12,51 @@ use arrow::{
 };
 use datafusion::logical_expr::ScalarUDF;
 
-use super::{KERNEL_PREFIX, find_function, kernel_udf};
+use super::{
+    KERNEL_PREFIX, find_function,
+    fused_calls::{FUSED_PREFIX, FusedCalls},
+    kernel_udf,
+    udf::used_zone,
+    used_zones::UsedZone,
+};
 
 /// Encodes what a data node needs besides the name to call a kernel; `None` if the function is no kernel.
 #[must_use]
 pub fn encode_function(function: &ScalarUDF) -> Option<Vec<u8>> {
+    let fields = match FusedCalls::of(function) {
+        Some(fused) => fused.encode(kernel_field)?,
+        None => vec![kernel_field(function)?],
+    };
+    Some(IpcSchemaEncoder::new().schema_to_fb(&Schema::new(fields)).finished_data().to_vec())
+}
+
+fn kernel_field(function: &ScalarUDF) -> Option<Field> {
     find_function(function.name().strip_prefix(KERNEL_PREFIX)?)?;
     let result = function.return_type(&[]).ok()?;
-    let schema = Schema::new(vec![Field::new("", result, true)]);
-    Some(IpcSchemaEncoder::new().schema_to_fb(&schema).finished_data().to_vec())
+    let zone =
+        used_zone(function).map(|zone| serde_json::to_string(zone).expect("it is plain data"));
+    Some(Field::new(zone.unwrap_or_default(), result, true))
 }
 
 /// Decodes a kernel from its name in the plan and the bytes of [`encode_function`]; `None` if this node does not know it.
 #[must_use]
 pub fn decode_function(name: &str, encoded: &[u8]) -> Option<Arc<ScalarUDF>> {
-    let function = find_function(name.strip_prefix(KERNEL_PREFIX)?)?;
     let schema = try_fb_to_schema(root_as_schema(encoded).ok()?).ok()?;
+    if name.starts_with(FUSED_PREFIX) {
+        return Some(Arc::new(FusedCalls::decode(schema.fields())?.into()));
+    }
+    let function = find_function(name.strip_prefix(KERNEL_PREFIX)?)?;
     let result = schema.fields().first()?.data_type().clone();
     Some(kernel_udf(function, result))
+}
+
+/// Fails with a description if the node that encoded a kernel has other rules for its time zone than this one.
+pub fn check_zone_rules(encoded: &[u8]) -> Result<(), String> {
+    let schema = root_as_schema(encoded).map_err(|error| error.to_string())?;
+    let zones = schema.fields().into_iter().flatten().filter_map(|field| field.name());
+    zones.filter(|zone| !zone.is_empty()).try_for_each(|zone| {
+        serde_json::from_str::<UsedZone>(zone).map_err(|error| error.to_string())?.check()
+    })
 }
 
 #[cfg(test)]

@@ -17,6 +17,7 @@ pub mod call;
 mod datetime;
 mod expression;
 mod function_codec;
+pub(crate) mod fused_calls;
 mod general;
 mod growth;
 pub mod io;
@@ -25,14 +26,15 @@ mod number;
 mod text;
 mod text_runs;
 mod udf;
+mod used_zones;
 
 use std::{collections::HashMap, sync::LazyLock};
 
 pub use arguments::{Arguments, Output, Reader, Value};
 use arrow::array::ArrayRef;
-pub use function_codec::{decode_function, encode_function};
+pub use function_codec::{check_zone_rules, decode_function, encode_function};
 pub use text::quoting::{quote_identifier, quote_literal};
-pub use udf::{KERNEL_PREFIX, kernel_udf};
+pub use udf::{KERNEL_PREFIX, kernel_call, kernel_udf};
 
 use crate::Error;
 
@@ -46,8 +48,13 @@ pub struct Function {
     pub name: &'static str,
     /// Computes the values.
     pub kernel: Kernel,
-    /// True if the kernel takes the session's time zone as an additional last argument, a text constant.
+    /// True if the kernel takes the session's time zone and its other settings for texts as an additional last argument; see
+    /// [`Arguments::text_style`].
     pub zoned: bool,
+    /// Position of an argument that may name a time zone.
+    pub zone_argument: Option<usize>,
+    /// Position of an argument that names another kernel, whose additional arguments follow.
+    pub kernel_argument: Option<usize>,
     /// True if the kernel takes the start of the transaction, a timestamptz constant, as an additional last argument.
     /// It follows the time zone if the kernel takes both.
     pub takes_now: bool,
@@ -67,6 +74,8 @@ impl Function {
             name,
             kernel,
             zoned: false,
+            zone_argument: None,
+            kernel_argument: None,
             takes_now: false,
             takes_null: false,
             volatile: false,
@@ -78,6 +87,18 @@ impl Function {
     #[must_use]
     pub const fn zoned(self) -> Self {
         Self { zoned: true, ..self }
+    }
+
+    /// Declares the argument that may name a time zone, so that nodes compare their rules for it.
+    #[must_use]
+    pub const fn names_zone(self, at: usize) -> Self {
+        Self { zone_argument: Some(at), ..self }
+    }
+
+    /// Declares the argument that names a kernel to apply to the elements of arrays.
+    #[must_use]
+    pub const fn names_kernel(self, at: usize) -> Self {
+        Self { kernel_argument: Some(at), ..self }
     }
 
     /// Adds the start of the transaction as last argument.
@@ -106,8 +127,9 @@ impl Function {
 }
 
 /// Tables of all families.
-const FAMILIES: [&[&[Function]]; 9] = [
+const FAMILIES: [&[&[Function]]; 10] = [
     aggregate::FUNCTIONS,
+    &[aggregate::range_frame::FUNCTIONS],
     array::FUNCTIONS,
     datetime::FUNCTIONS,
     expression::FUNCTIONS,

@@ -19,6 +19,7 @@
 //! are `o0`, `o1` and so on; the client's names stay in [`BoundQuery::output`].
 
 mod comparison;
+mod connectives;
 mod constant;
 mod domain;
 mod expand;
@@ -26,9 +27,12 @@ mod grouping;
 mod grouping_sets;
 mod limit;
 mod materialized;
+mod nesting;
 mod optimizer;
 mod per_row;
 mod quantified;
+mod range_frame;
+mod record_type;
 mod recursive;
 mod relation;
 mod rows;
@@ -54,8 +58,9 @@ pub use template::{QueryTemplate, ScanConditions};
 use self::{domain::Domain, materialized::Materialized, recursive::WorkTable, rows::project};
 use crate::{
     Error,
-    binder::tree::{BoundQuery, SessionValue},
+    binder::tree::{BoundQuery, ColumnId, SessionValue},
     functions::call::KernelCalls,
+    pg_types::text_output::TextStyle,
 };
 
 /// Values that a plan takes from the session.
@@ -67,8 +72,8 @@ pub struct Environment {
     pub transaction_start: i64,
     /// Start of the statement, in microseconds since 1970.
     pub statement_start: i64,
-    /// Name of the time zone.
-    pub time_zone: String,
+    /// Time zone, and the other settings for texts.
+    pub style: TextStyle,
 }
 
 /// Treatment of errors in rows of subqueries that no outer row asks for.
@@ -130,11 +135,11 @@ struct Lowering<'a> {
 
 impl<'a> Lowering<'a> {
     fn new(environment: &'a Environment, strictness: Strictness) -> Self {
-        let zone = lit(environment.time_zone.as_str());
+        let style = lit(environment.style.to_string());
         let now = timestamp(environment.transaction_start);
         Self {
             environment,
-            calls: KernelCalls { zone, now },
+            calls: KernelCalls { style, now },
             statement_start: timestamp(environment.statement_start),
             strictness,
             strict_differs: false,
@@ -148,6 +153,12 @@ impl<'a> Lowering<'a> {
     fn column_name(&mut self) -> String {
         self.names += 1;
         format!("c{}", self.names)
+    }
+
+    /// Returns a new id for a column that the statement does not have. The binder counts its ids up from zero.
+    fn column_id(&mut self) -> ColumnId {
+        self.names += 1;
+        ColumnId(u32::MAX - self.names)
     }
 
     /// Returns a new name for a scanned table.

@@ -26,7 +26,8 @@ use datafusion::{
     },
 };
 
-use crate::Error;
+use super::connectives::BalanceConditions;
+use crate::{Error, interrupt::check_interrupt};
 
 /// Rules in order. They keep the meaning of bound queries:
 ///
@@ -53,6 +54,7 @@ fn rules() -> Rules {
         Arc::new(EliminateOuterJoin::new()),
         Arc::new(PushDownLimit::new()),
         Arc::new(GuardedRule { rule: PushDownFilter::new(), skip: filters_total }),
+        Arc::new(BalanceConditions),
         Arc::new(EliminateAggregateDistinct::new()),
         Arc::new(SingleDistinctToGroupBy::new()),
         Arc::new(EliminateGroupByConstant::new()),
@@ -75,6 +77,7 @@ fn projection_rules() -> Rules {
 pub fn optimize(plan: LogicalPlan, options: Arc<ConfigOptions>) -> Result<LogicalPlan, Error> {
     let context = OptimizerContext::new_with_config_options(options);
     let rules = if only_projects(&plan) { projection_rules() } else { rules() };
+    let rules = rules.into_iter().map(|rule| Arc::new(InterruptibleRule(rule)) as _).collect();
     Ok(Optimizer::with_rules(rules).optimize(plan, &context, |_, _| {})?)
 }
 
@@ -172,6 +175,29 @@ impl OptimizerRule for ExtractJoinKeys {
             join.filter = join.filter.take().into_iter().chain(not_null).reduce(Expr::and);
         }
         Ok(rewritten)
+    }
+}
+
+/// A rule that stops before the next node of a plan once the statement is cancelled.
+#[derive(Debug)]
+struct InterruptibleRule(Arc<dyn OptimizerRule + Send + Sync>);
+
+impl OptimizerRule for InterruptibleRule {
+    fn name(&self) -> &str {
+        self.0.name()
+    }
+
+    fn apply_order(&self) -> Option<ApplyOrder> {
+        self.0.apply_order()
+    }
+
+    fn rewrite(
+        &self,
+        plan: LogicalPlan,
+        config: &dyn OptimizerConfig,
+    ) -> datafusion::error::Result<Transformed<LogicalPlan>> {
+        check_interrupt()?;
+        self.0.rewrite(plan, config)
     }
 }
 

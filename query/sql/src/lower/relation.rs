@@ -23,6 +23,7 @@ use super::{
 use crate::{
     Error,
     binder::tree::{ColumnId, Comparison, Join, JoinKind, Relation, Scalar, ScalarKind, TableScan},
+    interrupt::check_interrupt,
     pg_types::pg_type::PgType,
 };
 
@@ -56,6 +57,7 @@ impl Lowering<'_> {
             Relation::Recursive(recursive) => self.recursive(recursive, domain)?,
             Relation::LastStep { recursion, columns } => self.last_step(*recursion, columns)?,
         };
+        check_interrupt()?;
         rows.pending.clear();
         rows.inline.clear();
         Ok(rows)
@@ -183,7 +185,7 @@ impl Lowering<'_> {
         Ok((plan, names.into_iter().map(Column::new_unqualified).collect()))
     }
 
-    fn map(
+    pub(super) fn map(
         &mut self,
         rows: Rows,
         add: &[(ColumnId, Scalar)],

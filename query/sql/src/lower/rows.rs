@@ -1,7 +1,7 @@
 //! Rows of a planned relation, and the places of the bound query's columns among the columns of the plan.
 
 use std::{
-    collections::{BTreeMap, HashSet},
+    collections::{BTreeMap, HashMap, HashSet},
     sync::Arc,
 };
 
@@ -10,11 +10,10 @@ use datafusion::{
     common::{Column, NullEquality},
     logical_expr::{
         Expr, ExprSchemable as _, Filter, Join, JoinConstraint, JoinType, LogicalPlan, Projection,
-        utils::conjunction,
     },
 };
 
-use super::{Lowering, domain::DomainColumns};
+use super::{Lowering, connectives::filter_predicate, domain::DomainColumns};
 use crate::{
     Error,
     binder::tree::{ColumnId, Scalar},
@@ -95,7 +94,7 @@ impl Rows {
 
     /// Keeps the rows for which all conditions are true.
     pub(super) fn filter(mut self, conditions: Vec<Expr>) -> Result<Self, Error> {
-        if let Some(condition) = conjunction(conditions) {
+        if let Some(condition) = filter_predicate(conditions) {
             self.plan = LogicalPlan::Filter(Filter::try_new(condition, Arc::new(self.plan))?);
         }
         Ok(self)
@@ -158,40 +157,43 @@ impl Lowering<'_> {
 
 /// Functions or keys that a node of the plan computes, each of them once.
 #[derive(Debug, Default)]
-pub(super) struct NodeExprs(Vec<Expr>);
+pub(super) struct NodeExprs {
+    exprs: Vec<Expr>,
+    /// The column of each expression that was added.
+    columns: HashMap<Expr, Expr>,
+    taken_columns: HashSet<Expr>,
+}
 
 impl NodeExprs {
     /// Adds an expression, and returns the column that holds its value above the node.
     pub(super) fn add(&mut self, expr: Expr) -> Expr {
-        let same = |known: &&Expr| match known {
-            Expr::Alias(alias) => *alias.expr == expr,
-            known => **known == expr,
-        };
-        if let Some(known) = self.0.iter().find(same) {
-            return column_of(known);
+        if let Some(column) = self.columns.get(&expr) {
+            return column.clone();
         }
         let column = column_of(&expr);
         // DataFusion leaves casts out of names, so that others may have the same one.
-        let expr = match self.0.iter().any(|known| column_of(known) == column) {
-            true => expr.alias(format!("{} {}", column.schema_name(), self.0.len())),
-            false => expr,
+        let named = match self.taken_columns.contains(&column) {
+            true => expr.clone().alias(format!("{} {}", column.schema_name(), self.exprs.len())),
+            false => expr.clone(),
         };
-        let column = column_of(&expr);
-        self.0.push(expr);
+        let column = column_of(&named);
+        self.exprs.push(named);
+        self.taken_columns.insert(column.clone());
+        self.columns.insert(expr, column.clone());
         column
     }
 
     /// Returns true if the expression was added.
     pub(super) fn contains(&self, expr: &Expr) -> bool {
-        self.0.contains(expr)
+        self.exprs.contains(expr)
     }
 
     pub(super) const fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.exprs.is_empty()
     }
 
     pub(super) fn into_vec(self) -> Vec<Expr> {
-        self.0
+        self.exprs
     }
 }
 
@@ -229,7 +231,7 @@ pub(super) fn join(
         Arc::new(left),
         Arc::new(right),
         Vec::new(),
-        conjunction(conditions),
+        filter_predicate(conditions),
         kind,
         JoinConstraint::On,
         NullEquality::NullEqualsNothing,

@@ -8,20 +8,24 @@ use std::{collections::HashMap, sync::Arc};
 use arrow::datatypes::{DataType, Fields};
 use datafusion::{
     common::ScalarValue,
-    functions::expr_fn::coalesce,
-    logical_expr::{
-        Expr, Volatility, cast,
-        expr::Case,
-        utils::{conjunction, disjunction},
-    },
+    logical_expr::{Expr, Volatility, cast, expr::Case},
     prelude::lit,
 };
 
-use super::{Lowering, comparison::comparison_of, domain::Domain, rows::Rows};
+use super::{
+    Lowering,
+    comparison::comparison_of,
+    connectives::{conjunction, disjunction},
+    constant_value,
+    domain::Domain,
+    nesting::{flat_case, flat_coalesce, is_deep},
+    rows::Rows,
+};
 use crate::{
     Error,
     binder::tree::{Cast, Comparison, ProcedureRef, Scalar, ScalarKind, Subquery},
-    functions::{call::TypedExpr, find_function, io},
+    functions::{call::TypedExpr, find_function, fused_calls::fuse_calls, io},
+    interrupt::check_interrupt,
     pg_types::{
         catalog::{Procedure, catalog, format_type},
         nan::unify_nan,
@@ -52,7 +56,7 @@ impl Lowering<'_> {
             .expression(scalar)
     }
 
-    /// Gives values of one PostgreSQL type the same Arrow type. Only numerics have several.
+    /// Gives values of one PostgreSQL type the same Arrow type. Only numerics and records have several.
     pub(super) fn one_type(
         &self,
         rows: &Rows,
@@ -60,6 +64,9 @@ impl Lowering<'_> {
         pg_type: PgType,
     ) -> Result<Vec<Expr>, Error> {
         let element = catalog().element_of(pg_type).unwrap_or(pg_type);
+        if element.oid == PgType::RECORD.oid {
+            return self.unify_records(rows, values);
+        }
         let numeric = element.oid == PgType::NUMERIC.oid;
         let untyped = |value: &Expr| matches!(value, Expr::Literal(ScalarValue::Null, _));
         if !numeric && !values.iter().any(untyped) {
@@ -79,8 +86,9 @@ impl Lowering<'_> {
 impl Scope<'_> {
     /// Plans an expression.
     pub(super) fn expression(&self, scalar: &Scalar) -> Result<Expr, Error> {
+        check_interrupt()?;
         let pg_type = scalar.pg_type;
-        Ok(match &scalar.kind {
+        Ok(fuse_calls(match &scalar.kind {
             ScalarKind::Column(id) => match self.domain.position(*id) {
                 Some(at) => {
                     let column = self.rows.domain.get(&at).map(|outer| outer.column.clone());
@@ -97,6 +105,7 @@ impl Scope<'_> {
                 lit(unify_nan(value.ok_or_else(missing)?))
             }
             ScalarKind::Session(value) => self.lowering.session_value(*value),
+            ScalarKind::RowSerial => self.kernel("row_serial", Vec::new(), DataType::Int64)?,
             ScalarKind::Call(procedure, arguments) => self.call(*procedure, arguments, pg_type)?,
             ScalarKind::External(function, arguments) => {
                 Arc::clone(function).call(self.expressions(arguments)?)
@@ -124,7 +133,7 @@ impl Scope<'_> {
             }
             ScalarKind::Cast(value, cast) => self.cast(self.typed(value)?, *cast, pg_type)?,
             _ => self.choice_or_container(scalar)?,
-        })
+        }))
     }
 
     /// Plans expressions that choose between values, and those that build or open arrays and records.
@@ -159,7 +168,7 @@ impl Scope<'_> {
                     Some(Box::new(result)),
                 )))
             }
-            ScalarKind::Coalesce(values) => Ok(coalesce(self.alike(values, pg_type)?)),
+            ScalarKind::Coalesce(values) => Ok(flat_coalesce(self.alike(values, pg_type)?)),
             ScalarKind::Greatest(values) => self.extreme("greatest", values, pg_type),
             ScalarKind::Least(values) => self.extreme("least", values, pg_type),
             ScalarKind::Array(elements) => {
@@ -266,6 +275,7 @@ impl Scope<'_> {
                 // The function that widens a smallint also makes an OID of it.
                 if let Some(wide) = widening(function.kernel)
                     && wide == catalog().arrow_type(target)
+                    && !(is_deep(&value.expr) && find_function(function.kernel).is_some())
                 {
                     return Ok(cast(value.expr, wide));
                 }
@@ -429,11 +439,17 @@ impl Scope<'_> {
         pg_type: PgType,
     ) -> Result<Expr, Error> {
         let results = results.chain(otherwise).map(|result| self.expression(result));
-        let mut results =
-            self.lowering.one_type(self.rows, results.collect::<Result<_, _>>()?, pg_type)?;
+        let mut results: Vec<Expr> = results.collect::<Result<_, _>>()?;
+        // With a constant condition, the optimizer leaves one record, whose fields may differ from those of the others.
+        let is_constant = |condition: &Expr| {
+            matches!(constant_value(condition), Ok(Some(ScalarValue::Boolean(Some(_)))))
+        };
+        if !(pg_type == PgType::RECORD && value.is_none() && conditions.iter().all(is_constant)) {
+            results = self.lowering.one_type(self.rows, results, pg_type)?;
+        }
         let otherwise = otherwise.and_then(|_| results.pop()).map(Box::new);
         let branches = conditions.into_iter().map(Box::new).zip(results.into_iter().map(Box::new));
-        Ok(Expr::Case(Case::new(value.map(Box::new), branches.collect(), otherwise)))
+        Ok(flat_case(Case::new(value.map(Box::new), branches.collect(), otherwise)))
     }
 
     fn alike(&self, values: &[Scalar], pg_type: PgType) -> Result<Vec<Expr>, Error> {

@@ -2,6 +2,9 @@
 //!
 //! INTERSECT and EXCEPT are semi and anti joins in which NULL equals NULL. With ALL, the n-th of several equal rows of one side
 //! belongs to the n-th of the other.
+//!
+//! A chain is planned as a whole, so that its plan is no deeper than that of two sides: unions become one union, and
+//! `a EXCEPT b EXCEPT c` becomes `a EXCEPT (b UNION ALL c)`.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -16,6 +19,7 @@ use datafusion::{
 use super::{
     Lowering,
     domain::{Domain, DomainColumn, DomainColumns},
+    record_type::common_type,
     rows::{Rows, project},
     window::window_plan,
 };
@@ -39,17 +43,22 @@ impl Lowering<'_> {
         operation: &SetOperation,
         domain: &Domain,
     ) -> Result<Rows, Error> {
-        let SetOperation { kind, all, left, right, columns } = operation;
-        let left = self.side(left, columns, |column| column.left, domain)?;
-        let right = self.side(right, columns, |column| column.right, domain)?;
-        let (left, right) = self.same_keys(left, right, domain)?;
-        let (left, right) = self.same_types(left, right, columns)?;
-        let left = self.named(left, columns)?;
-        let right = self.named(right, columns)?;
+        let SetOperation { kind, all, columns, .. } = operation;
+        let mut sides = Vec::new();
+        for (relation, ids) in chained_sides(operation) {
+            let id = |column: &SetColumn| *ids.get(&column.id).expect("a side has all columns");
+            sides.push(self.side(relation, columns, id, domain)?);
+        }
+        let mut sides = self.same_keys(sides, domain)?;
+        self.same_types(&mut sides, columns)?;
+        let sides = sides.into_iter().map(|side| self.named(side, columns));
+        let mut sides = sides.collect::<Result<Vec<_>, _>>()?;
         if *kind == SetKind::Union {
-            let rows = union(left, right)?;
+            let rows = union(sides)?;
             return if *all { Ok(rows) } else { self.distinct(rows, columns) };
         }
+        let left = sides.remove(0);
+        let right = union(sides)?;
         let (left, right) = match all {
             true => (self.numbered(left, columns)?, self.numbered(right, columns)?),
             false => (self.distinct(left, columns)?, right),
@@ -86,40 +95,39 @@ impl Lowering<'_> {
         Ok(Side { rows, columns })
     }
 
-    /// Lets both sides hold the same columns of the domain.
-    fn same_keys(
-        &mut self,
-        mut left: Side,
-        mut right: Side,
-        domain: &Domain,
-    ) -> Result<(Side, Side), Error> {
+    /// Lets all sides hold the same columns of the domain.
+    fn same_keys(&mut self, sides: Vec<Side>, domain: &Domain) -> Result<Vec<Side>, Error> {
         let exact = |side: &Side| side.rows.domain.values().all(DomainColumn::is_exact);
-        let same = left.rows.domain.keys().eq(right.rows.domain.keys());
-        if !(same && exact(&left) && exact(&right)) {
-            left.rows = self.complete(left.rows, domain)?;
-            right.rows = self.complete(right.rows, domain)?;
+        let same = |(one, next): (&Side, &Side)| one.rows.domain.keys().eq(next.rows.domain.keys());
+        if sides.iter().all(exact) && sides.iter().zip(sides.iter().skip(1)).all(same) {
+            return Ok(sides);
         }
-        Ok((left, right))
+        let complete = |side: Side| Ok(Side { rows: self.complete(side.rows, domain)?, ..side });
+        sides.into_iter().map(complete).collect()
     }
 
-    /// Gives the columns of both sides the same Arrow types. Only numerics have several.
-    fn same_types(
-        &self,
-        mut left: Side,
-        mut right: Side,
-        columns: &[SetColumn],
-    ) -> Result<(Side, Side), Error> {
-        let pairs = left.columns.iter_mut().zip(&mut right.columns).zip(columns);
-        for ((one, other), column) in pairs {
-            if left.rows.data_type(one)? != right.rows.data_type(other)? {
-                let target = PgType::of(column.pg_type.oid);
-                for side in [one, other] {
-                    let value = TypedExpr { expr: side.clone(), pg_type: column.pg_type };
-                    *side = io::relabel(&self.calls, value, target)?;
-                }
+    /// Gives the columns of all sides the same Arrow types. Only numerics and records have several.
+    #[expect(clippy::indexing_slicing, reason = "a side has all columns")]
+    fn same_types(&self, sides: &mut [Side], columns: &[SetColumn]) -> Result<(), Error> {
+        for (at, column) in columns.iter().enumerate() {
+            let types = sides.iter().map(|side| side.rows.data_type(&side.columns[at]));
+            let types = types.collect::<Result<Vec<_>, _>>()?;
+            if types.iter().all(|one| *one == types[0]) {
+                continue;
+            }
+            let common =
+                types.iter().try_fold(types[0].clone(), |one, next| common_type(&one, next));
+            for side in &mut *sides {
+                let value = TypedExpr { expr: side.columns[at].clone(), pg_type: column.pg_type };
+                side.columns[at] = match &common {
+                    Some(common) if common.is_nested() => {
+                        self.convert_record(value.expr, common)?
+                    }
+                    _ => io::relabel(&self.calls, value, PgType::of(column.pg_type.oid))?,
+                };
             }
         }
-        Ok((left, right))
+        Ok(())
     }
 
     /// Reduces a side to the columns of the result and of the domain, with new names.
@@ -165,19 +173,72 @@ impl Lowering<'_> {
     }
 }
 
-/// Appends the rows of the right side to those of the left, whose names count.
-fn union(left: Rows, right: Rows) -> Result<Rows, Error> {
+/// The column of a side for each column of the result.
+type SideColumns = BTreeMap<ColumnId, ColumnId>;
+
+/// Returns the sides of an operation from left to right. An operation on its left that continues the chain gives its own.
+fn chained_sides(outer: &SetOperation) -> Vec<(&Relation, SideColumns)> {
+    let mut sides = Vec::new();
+    let mut operation = outer;
+    loop {
+        let ids = |id: fn(&SetColumn) -> ColumnId| -> SideColumns {
+            outer
+                .columns
+                .iter()
+                .map(|column| column.id)
+                .zip(operation.columns.iter().map(id))
+                .collect()
+        };
+        sides.push((&operation.right, ids(|column| column.right)));
+        match &operation.left {
+            Relation::SetOperation(inner)
+                if continues(outer, inner) && passes_columns(operation, inner) =>
+            {
+                operation = inner;
+            }
+            first => {
+                sides.push((first, ids(|column| column.left)));
+                sides.reverse();
+                return sides;
+            }
+        }
+    }
+}
+
+fn continues(outer: &SetOperation, inner: &SetOperation) -> bool {
+    outer.kind == inner.kind
+        && match outer.kind {
+            SetKind::Union => inner.all || !outer.all,
+            SetKind::Except => inner.all == outer.all,
+            SetKind::Intersect => false,
+        }
+}
+
+/// Returns true if an operation takes all columns of the one on its left, in their order and with their types.
+fn passes_columns(outer: &SetOperation, inner: &SetOperation) -> bool {
+    let taken = outer.columns.iter().map(|column| (column.left, column.pg_type));
+    taken.eq(inner.columns.iter().map(|column| (column.id, column.pg_type)))
+}
+
+/// Appends the rows of the other sides to those of the first, whose names count.
+fn union(mut sides: Vec<Rows>) -> Result<Rows, Error> {
+    let mut rows = sides.remove(0);
+    if sides.is_empty() {
+        return Ok(rows);
+    }
     let never_null = |rows: &Rows, at| rows.domain.get(at).is_some_and(|column| column.never_null);
-    let mut rows = left.clone();
     for (at, column) in &mut rows.domain {
-        column.never_null = never_null(&left, at) && never_null(&right, at);
+        column.never_null &= sides.iter().all(|side| never_null(side, at));
     }
     // The optimizer joins nested unions, and then takes all their inputs to have the same names.
-    let names = left.plan.schema().columns().into_iter().zip(right.plan.schema().columns());
-    let renamed = names.map(|(name, column)| Expr::Column(column).alias(name.name));
-    let right = project(right.plan, renamed.collect())?;
-    let plan = Union::try_new(vec![Arc::new(left.plan), Arc::new(right)])?;
-    Ok(Rows { plan: LogicalPlan::Union(plan), ..rows })
+    let names = rows.plan.schema().columns();
+    let mut inputs = vec![Arc::new(rows.plan)];
+    for side in sides {
+        let columns = names.iter().zip(side.plan.schema().columns());
+        let renamed = columns.map(|(name, column)| Expr::Column(column).alias(&name.name));
+        inputs.push(Arc::new(project(side.plan, renamed.collect())?));
+    }
+    Ok(Rows { plan: LogicalPlan::Union(Union::try_new(inputs)?), ..rows })
 }
 
 /// Compares two columns, where NULL equals NULL. Plain equations are the only conditions for which DataFusion hashes rows in

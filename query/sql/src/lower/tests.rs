@@ -3,6 +3,8 @@
 //! Each query in the files of `tests/` is followed by its rows after `> `, or by its error after `! `, or by its plan. The rows
 //! of queries without ORDER BY, and those of generated queries, are sorted.
 
+mod long_statements;
+
 use std::{collections::BTreeMap, fmt::Write as _, sync::Arc};
 
 use arrow::{
@@ -84,14 +86,17 @@ impl Database {
     ) -> Result<(LogicalPlan, Vec<OutputColumn>), Error> {
         let statement = Parser::parse_sql(&PostgreSqlDialect {}, sql).unwrap().remove(0);
         let Statement::Query(query) = statement else { panic!("{sql} is no query") };
-        let session =
-            binder::Environment { text: sql, time_zone: self.time_zone, ..Default::default() };
+        let session = binder::Environment {
+            text: sql,
+            style: self.time_zone.parse().unwrap(),
+            ..Default::default()
+        };
         let query = bind_query(&query, self, &session)?;
         let environment = Environment {
             parameters: Vec::new(),
             transaction_start: 0,
             statement_start: 0,
-            time_zone: self.time_zone.to_owned(),
+            style: self.time_zone.parse().unwrap(),
         };
         let plan = lower_query(&query, &environment, strictness)?.plan;
         let plan = optimize(plan, Arc::clone(self.state.config_options()))?;
@@ -105,7 +110,7 @@ impl Database {
             let plan = self.state.query_planner().create_physical_plan(&plan, &self.state).await?;
             collect(plan, self.state.task_ctx()).await
         })?;
-        let style = TextStyle { zone: Zone::parse(self.time_zone).unwrap(), bytea_escape: false };
+        let style = TextStyle::from(Zone::parse(self.time_zone).unwrap());
         Ok(batches.iter().flat_map(|batch| rows(batch, &output, style)).collect())
     }
 }
@@ -153,7 +158,7 @@ fn value(pg_type: PgType, text: &str) -> ScalarValue {
             let value = Numeric::parse(text).unwrap().to_decimal(precision, scale).unwrap();
             ScalarValue::Decimal128(Some(value), precision, scale)
         }
-        None => read_constant(pg_type, text, "UTC", 0).unwrap(),
+        None => read_constant(pg_type, text, TextStyle::default(), 0).unwrap(),
     }
 }
 
