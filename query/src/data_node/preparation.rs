@@ -25,7 +25,8 @@ use crate::{
     },
     generation_cache::GenerationCache,
     planner::rules::{
-        filter_by_join_keys, group_by_ids, group_by_runs, prepare_expressions, yield_in_joins,
+        JoinSpilling, filter_by_join_keys, group_by_ids, group_by_runs, prepare_expressions,
+        spill_joins, yield_in_joins,
     },
     worker_pool::cores,
 };
@@ -129,7 +130,8 @@ fn adapt_to_chunks(plan: &Plan, store: &ChunkStore) -> Result<Plan> {
 
 /// Applies the rules that depend only on the number of partitions.
 fn adapt_to_partitions(plan: Plan, partitions: impl Fn(&ScanSpec) -> usize) -> Result<Plan> {
-    group_by_runs(prepare_expressions(&yield_in_joins(&partition_scans(plan, partitions)?)?)?)
+    let plan = prepare_expressions(&yield_in_joins(&partition_scans(plan, partitions)?)?)?;
+    spill_joins(&group_by_runs(plan)?, JoinSpilling::WhenFull)
 }
 
 fn only_scan(plan: &Plan) -> Option<&ChunkScanExec> {
@@ -156,5 +158,9 @@ fn few_texts(store: &ChunkStore, spec: &ScanSpec, at: usize) -> bool {
 }
 
 fn invalid(error: DataFusionError) -> RpcError {
-    RpcError::new(Code::Invalid, format_args!("plan: {error}"))
+    match rpc_error(&error) {
+        // Another replica may have the time zone data of the access node.
+        refusal if refusal.code == Code::Version => refusal,
+        _ => RpcError::new(Code::Invalid, format_args!("plan: {error}")),
+    }
 }

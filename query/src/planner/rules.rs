@@ -5,8 +5,8 @@
 //!
 //! After each rule the plan can run and returns the same rows. With push-down off, fragments stay as small as `scan_remotely`
 //! makes them. A data node applies [`filter_by_join_keys`], [`group_by_ids`], [`yield_in_joins()`], [`prepare_expressions()`] and
-//! [`group_by_runs()`] to the fragments that it receives. [`keep_source_order`] is for plans of INSERT only, and
-//! [`spilling_rules`] are for queries whose joins do not fit into memory.
+//! [`group_by_runs()`] to the fragments that it receives. [`keep_source_order`] is for plans of INSERT only.
+//! [`spill_joins`] is the last step on both kinds of nodes.
 
 mod column_source;
 mod group_by_dictionary;
@@ -31,32 +31,29 @@ pub(crate) use group_by_runs::group_by_runs;
 pub(crate) use join_keys::filter_by_join_keys;
 pub(crate) use prepare_expressions::{prepare_expression, prepare_expressions};
 pub(crate) use source_order::keep_source_order;
+pub(crate) use spilling_join::{JoinSpilling, spill_joins};
 pub(crate) use yield_in_joins::yield_in_joins;
 
 use datafusion::{
     common::config::ConfigOptions,
     error::Result,
-    physical_optimizer::{PhysicalOptimizerRule, optimizer::PhysicalOptimizer},
+    physical_optimizer::{
+        PhysicalOptimizerRule,
+        optimizer::{PhysicalOptimizer, PhysicalOptimizerContext},
+    },
     physical_plan::{
         ExecutionPlan, ReplaceChildrenOptions, execution_plan::ChildrenPropertiesMode,
     },
 };
+use hypertide_sql::interrupt::check_interrupt;
 
 /// A rule of the physical optimizer.
 pub(crate) type PhysicalRule = Arc<dyn PhysicalOptimizerRule + Send + Sync>;
 
 /// Returns DataFusion's physical rules, followed by [`own_rules`].
 pub(crate) fn all_rules() -> Vec<PhysicalRule> {
-    let mut rules = PhysicalOptimizer::new().rules;
-    rules.extend(own_rules());
-    rules
-}
-
-/// Returns the rules for a plan whose joins write their inputs to disk, and all run on the access node.
-pub(crate) fn spilling_rules() -> Vec<PhysicalRule> {
-    let mut rules = all_rules();
-    rules.insert(0, Arc::new(PlanRewrite("spill_joins", spilling_join::spill_joins)));
-    rules
+    let rules = PhysicalOptimizer::new().rules.into_iter();
+    rules.map(|rule| Arc::new(InterruptibleRule(rule)) as PhysicalRule).chain(own_rules()).collect()
 }
 
 /// Returns Hypertide's physical rules in order.
@@ -85,6 +82,7 @@ struct PlanRewrite(&'static str, fn(&Plan) -> Result<Plan>);
 
 impl PhysicalOptimizerRule for PlanRewrite {
     fn optimize(&self, plan: Plan, _config: &ConfigOptions) -> Result<Plan> {
+        check_interrupt()?;
         (self.1)(&plan)
     }
 
@@ -97,8 +95,37 @@ impl PhysicalOptimizerRule for PlanRewrite {
     }
 }
 
+/// A rule of DataFusion that does not start once the statement is cancelled.
+#[derive(Debug)]
+struct InterruptibleRule(PhysicalRule);
+
+impl PhysicalOptimizerRule for InterruptibleRule {
+    fn optimize(&self, plan: Plan, config: &ConfigOptions) -> Result<Plan> {
+        check_interrupt()?;
+        self.0.optimize(plan, config)
+    }
+
+    fn optimize_with_context(
+        &self,
+        plan: Plan,
+        context: &dyn PhysicalOptimizerContext,
+    ) -> Result<Plan> {
+        check_interrupt()?;
+        self.0.optimize_with_context(plan, context)
+    }
+
+    fn name(&self) -> &str {
+        self.0.name()
+    }
+
+    fn schema_check(&self) -> bool {
+        self.0.schema_check()
+    }
+}
+
 /// Returns an operator over other inputs.
 fn with_inputs(node: &Plan, inputs: Vec<Plan>) -> Result<Plan> {
+    check_interrupt()?;
     if node.children().into_iter().zip(&inputs).all(|(old, new)| Arc::ptr_eq(old, new)) {
         return Ok(Arc::clone(node));
     }

@@ -26,7 +26,7 @@ fn sorts_and_groups_spill_to_disk() {
 }
 
 #[test]
-fn a_join_that_does_not_fit_runs_again_and_spills_to_disk() {
+fn a_join_that_does_not_fit_spills_to_disk() {
     let cluster = Cluster::with_memory(1, 24 << 20);
     let rows = "(SELECT n, repeat('x', 500) || n AS wide FROM generate_series(1, 80000) n)";
     let join = format!("{rows} a JOIN {rows} b USING (wide) WHERE a.n + b.n > 2");
@@ -40,4 +40,27 @@ fn a_value_that_cannot_spill_gives_a_clear_error() {
     let cluster = Cluster::with_memory(1, MEMORY_BYTES);
     let error = answer(&cluster, &format!("SELECT length(string_agg(wide, ',')) FROM {ROWS} a"));
     assert!(error.starts_with("ERROR 53200: out of memory"), "{error}");
+}
+
+#[test]
+fn a_loop_over_subscripts_does_not_repeat_its_array() {
+    let cluster = Cluster::with_memory(1, 32 << 20);
+    answer(&cluster, "CREATE TABLE t AS SELECT ARRAY(SELECT generate_series(1, 8000)) a");
+    let subscripts = "generate_subscripts(a, 1) i WHERE i < cardinality(a)";
+    for query in [
+        format!("SELECT (SELECT sum(a[i + 1] - a[i]) FROM {subscripts}) FROM t"),
+        format!("SELECT sum(a[i + 1] - a[i]) FROM t, {subscripts}"),
+    ] {
+        assert_eq!(answer(&cluster, &query), "7999");
+        // The pool does not count batches on their way between operators.
+        let plan = cluster.run(&mut cluster.session(), &format!("EXPLAIN {query}"));
+        assert!(plan.contains("array_elements_at(") && !plan.contains("array_element("), "{plan}");
+    }
+}
+
+#[test]
+fn a_limit_does_not_wait_for_all_rows_of_joined_functions() {
+    let cluster = Cluster::with_memory(1, MEMORY_BYTES);
+    let pairs = "SELECT * FROM generate_series(1, 100000) x, generate_series(1, 100000) y";
+    assert_eq!(answer(&cluster, &format!("SELECT count(*) FROM ({pairs} LIMIT 3) s")), "3");
 }

@@ -1,102 +1,121 @@
-//! Joins whose inputs do not fit into memory, by the Grace hash join algorithm.
+//! Hash joins that move to disk when their hash table does not fit into memory.
+//!
+//! DataFusion's hash join runs first, over inputs that can be taken back from it. It needs memory only before it reads the first
+//! row of its probe side. If it fails for lack of memory, the rows that it has read and the rest of both inputs go to a Grace
+//! hash join:
 //!
 //! ```text
-//! left  ── by the hash of the keys ── 16 files ─┐
-//!                                               ├─ a hash join for each pair of files, one after the other
-//! right ── by the hash of the keys ── 16 files ─┘
+//! build side ── by the hash of the keys ── 16 files ─┐
+//!                                                    ├─ a hash join for each pair of files, one after the other
+//! probe side ── by the hash of the keys ── 16 files ─┘
 //! ```
 //!
 //! Rows with equal keys are in the same pair, so this works for all join types. A pair that still does not fit is divided
-//! again, by another hash function.
+//! again, by another hash function. The result has the partitions and the order that the hash join promises.
 
+mod grace_join;
+mod join_input;
+mod join_run;
 mod partition;
+mod probe_order;
+mod stream_source;
 #[cfg(test)]
 mod tests;
 
-use std::{collections::HashMap, fmt, sync::Arc};
+use std::{
+    fmt,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
 
 use datafusion::{
-    common::{
-        NullEquality,
-        tree_node::{Transformed, TransformedResult, TreeNode, TreeNodeRecursion},
-    },
-    error::{DataFusionError, Result},
-    execution::{
-        SendableRecordBatchStream, TaskContext,
-        memory_pool::{GreedyMemoryPool, MemoryConsumer, MemoryLimit, MemoryReservation},
-        runtime_env::RuntimeEnv,
-    },
-    physical_expr::{EquivalenceProperties, PhysicalExpr},
+    common::tree_node::TreeNodeRecursion,
+    error::Result,
+    execution::{SendableRecordBatchStream, TaskContext},
+    physical_expr::PhysicalExpr,
     physical_plan::{
-        DisplayAs, DisplayFormatType, Distribution, ExecutionPlan, InputDistributionRequirements,
-        Partitioning, PlanProperties, ReplaceChildrenOptions,
-        execution_plan::{Boundedness, ChildrenPropertiesMode, EmissionType},
+        DisplayAs, DisplayFormatType, ExecutionPlan, PlanProperties, ReplaceChildrenOptions,
+        execution_plan::ChildrenPropertiesMode,
         joins::{HashJoinExec, PartitionMode},
-        metrics::{ExecutionPlanMetricsSet, MetricsSet, SpillMetrics},
-        stream::RecordBatchStreamAdapter,
+        metrics::{ExecutionPlanMetricsSet, MetricsSet},
     },
 };
-use futures::{StreamExt as _, TryStreamExt as _, stream};
 
-use super::{Plan, prepare_expressions, yield_in_joins};
-use crate::planner::retry_stream::retry_before_rows;
-use partition::{JoinPartitioner, SpilledPartition};
+use super::Plan;
+use join_run::JoinRun;
 
-/// Number of times that rows are divided. If they still do not fit, too many have the same key.
-const LEVELS_MAX: u64 = 4;
-/// Part of the memory of all queries that the hash tables of one join may take: one in this number.
+/// Part of the memory of all queries that a join on disk may take, and that joins in memory leave free: one in this number.
 const MEMORY_SHARE: usize = 4;
-/// Memory that suffices for a hash table, as a multiple of the size of its rows. Narrow rows need that much.
-const TABLE_BYTES_PER_BYTE: usize = 8;
-/// Least memory with which a join runs.
+/// Memory that a join on disk gets even if none is free.
 const MEMORY_BYTES_MIN: usize = 1 << 20;
 
-/// Replaces hash joins by joins that spill. It must run before the rules that rely on the order and partitions of a join's
-/// rows. The join of NOT IN stays, since one NULL in it decides about all rows.
-pub(super) fn spill_joins(plan: &Plan) -> Result<Plan> {
-    Arc::clone(plan)
-        .transform_up(|node| match node.downcast_ref::<HashJoinExec>() {
-            Some(join) if !join.null_aware => {
-                let inputs = join.children().into_iter().cloned().collect();
-                Ok(Transformed::yes(SpillingJoinExec::over(join, inputs)?))
-            }
-            _ => Ok(Transformed::no(node)),
-        })
-        .data()
+/// The occasions on which a join writes its inputs to disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum JoinSpilling {
+    WhenFull,
+    Always,
 }
 
-/// Operator with the inputs and rows of a hash join. It returns them in one partition and in no order.
-#[derive(Debug)]
-struct SpillingJoinExec {
-    join: Arc<HashJoinExec>,
-    properties: Arc<PlanProperties>,
-    metrics: ExecutionPlanMetricsSet,
-}
-
-impl SpillingJoinExec {
-    fn over(join: &HashJoinExec, inputs: Vec<Plan>) -> Result<Plan> {
-        let properties = PlanProperties::new(
-            EquivalenceProperties::new(join.schema()),
-            Partitioning::UnknownPartitioning(1),
-            EmissionType::Final,
-            Boundedness::Bounded,
-        );
-        Ok(Arc::new(Self {
-            join: Arc::new(hash_join_over(join, inputs)?),
-            properties: Arc::new(properties),
-            metrics: ExecutionPlanMetricsSet::new(),
-        }))
+/// Lets the hash joins of a finished plan spill. The join of NOT IN stays, since one NULL in it decides about all rows.
+pub(crate) fn spill_joins(plan: &Plan, spilling: JoinSpilling) -> Result<Plan> {
+    let old = plan.children();
+    let new = old.iter().map(|input| spill_joins(input, spilling)).collect::<Result<Vec<_>>>()?;
+    let mut node = Arc::clone(plan);
+    if !old.iter().zip(&new).all(|(old, new)| Arc::ptr_eq(old, new)) {
+        node =
+            node.replace_children(new, ReplaceChildrenOptions::new(ChildrenPropertiesMode::Keep))?;
+    }
+    match node.downcast_ref::<HashJoinExec>() {
+        Some(join) if !join.null_aware => SpillingJoinExec::around(join, spilling),
+        _ => Ok(node),
     }
 }
 
-fn hash_join_over(join: &HashJoinExec, inputs: Vec<Plan>) -> Result<HashJoinExec> {
-    let builder = join.builder().with_partition_mode(PartitionMode::CollectLeft);
-    builder.with_new_children(inputs)?.reset_state().build()
+/// Operator with the inputs, properties and rows of a hash join.
+struct SpillingJoinExec {
+    /// Describes the join, and never runs.
+    join: Arc<HashJoinExec>,
+    spilling: JoinSpilling,
+    metrics: ExecutionPlanMetricsSet,
+    /// The run of partitions that share a build side, with the number of them that have not started.
+    shared_run: Mutex<Option<(Arc<JoinRun>, usize)>>,
+}
+
+impl SpillingJoinExec {
+    fn around(join: &HashJoinExec, spilling: JoinSpilling) -> Result<Plan> {
+        Ok(Arc::new(Self {
+            join: Arc::new(join.builder().build()?),
+            spilling,
+            metrics: ExecutionPlanMetricsSet::new(),
+            shared_run: Mutex::default(),
+        }))
+    }
+
+    /// Returns the run over the build side of a partition.
+    fn run_for(&self, partition: usize, context: Arc<TaskContext>) -> Result<Arc<JoinRun>> {
+        if *self.join.partition_mode() == PartitionMode::Partitioned {
+            return JoinRun::start(self, partition, context);
+        }
+        let mut shared = lock(&self.shared_run);
+        let (run, unstarted) = match shared.take() {
+            Some(started) => started,
+            None => (JoinRun::start(self, 0, context)?, partition_count(&self.join)),
+        };
+        *shared = (unstarted > 1).then(|| (Arc::clone(&run), unstarted - 1));
+        Ok(run)
+    }
+}
+
+impl fmt::Debug for SpillingJoinExec {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("SpillingJoinExec").field("join", &self.join).finish_non_exhaustive()
+    }
 }
 
 impl DisplayAs for SpillingJoinExec {
     fn fmt_as(&self, format: DisplayFormatType, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Spilling")?;
+        if self.spilling == JoinSpilling::Always {
+            f.write_str("Spilling")?;
+        }
         self.join.fmt_as(format, f)
     }
 }
@@ -107,15 +126,15 @@ impl ExecutionPlan for SpillingJoinExec {
     }
 
     fn properties(&self) -> &Arc<PlanProperties> {
-        &self.properties
+        self.join.properties()
     }
 
     fn children(&self) -> Vec<&Plan> {
         self.join.children()
     }
 
-    fn input_distribution_requirements(&self) -> InputDistributionRequirements {
-        InputDistributionRequirements::new(vec![Distribution::SinglePartition; 2])
+    fn maintains_input_order(&self) -> Vec<bool> {
+        self.join.maintains_input_order()
     }
 
     fn apply_expressions(
@@ -128,9 +147,10 @@ impl ExecutionPlan for SpillingJoinExec {
     fn replace_children(
         self: Arc<Self>,
         children: Vec<Plan>,
-        _options: ReplaceChildrenOptions,
+        options: ReplaceChildrenOptions,
     ) -> Result<Plan> {
-        Self::over(&self.join, children)
+        let join = Arc::clone(&self.join).replace_children(children, options)?;
+        Self::around(join.downcast_ref().expect("it stays a hash join"), self.spilling)
     }
 
     fn with_new_children(self: Arc<Self>, children: Vec<Plan>) -> Result<Plan> {
@@ -147,110 +167,14 @@ impl ExecutionPlan for SpillingJoinExec {
         partition: usize,
         context: Arc<TaskContext>,
     ) -> Result<SendableRecordBatchStream> {
-        let join = JoinRun {
-            join: Arc::clone(&self.join),
-            metrics: SpillMetrics::new(&self.metrics, partition),
-            memory: MemoryConsumer::new("the hash table of a join").register(context.memory_pool()),
-            context,
-        };
-        let rows = stream::once(Arc::new(join).run()).try_flatten();
-        Ok(Box::pin(RecordBatchStreamAdapter::new(self.schema(), rows)))
+        self.run_for(partition, context)?.probe(partition, self.spilling)
     }
 }
 
-/// The rows of the left and the right input whose keys have the same hash.
-type Pair = [Arc<SpilledPartition>; 2];
-
-/// One execution of a join.
-struct JoinRun {
-    join: Arc<HashJoinExec>,
-    context: Arc<TaskContext>,
-    metrics: SpillMetrics,
-    /// Memory of the current hash table. It is kept between pairs, since a sort above the join would take all that is free.
-    memory: MemoryReservation,
+fn partition_count(join: &HashJoinExec) -> usize {
+    join.properties().partitioning.partition_count()
 }
 
-impl JoinRun {
-    async fn run(self: Arc<Self>) -> Result<SendableRecordBatchStream> {
-        let pairs = self.divide([self.join.left(), self.join.right()], 1).await?;
-        // Only now, since the operators below have ended and freed their memory.
-        self.reserve(pairs.iter().map(|[left, right]| left.bytes().min(right.bytes())).sum())?;
-        Ok(self.join_pairs(pairs, 1))
-    }
-
-    /// Writes both inputs to files, one after the other.
-    async fn divide(&self, [left, right]: [&Plan; 2], level: u64) -> Result<Vec<Pair>> {
-        let (left_keys, right_keys): (Vec<_>, Vec<_>) = self.join.on().iter().cloned().unzip();
-        let partitioner = JoinPartitioner {
-            context: &self.context,
-            metrics: &self.metrics,
-            seed: level,
-            nulls_match: self.join.null_equality() == NullEquality::NullEqualsNull,
-        };
-        let left = partitioner.write(left, &left_keys).await?;
-        let right = partitioner.write(right, &right_keys).await?;
-        let has_rows = |pair: &Pair| pair.iter().any(|partition| !partition.is_empty());
-        Ok(left.into_iter().zip(right).map(Pair::from).filter(has_rows).collect())
-    }
-
-    /// Reserves memory for hash tables over rows of this size, or as much of it as is free.
-    fn reserve(&self, row_bytes: usize) -> Result<()> {
-        let mut bytes = row_bytes.saturating_mul(TABLE_BYTES_PER_BYTE);
-        if let MemoryLimit::Finite(limit) = self.context.memory_pool().memory_limit() {
-            bytes = bytes.min(limit / MEMORY_SHARE);
-        }
-        loop {
-            match self.memory.try_grow(bytes.max(MEMORY_BYTES_MIN)) {
-                Err(_) if bytes > MEMORY_BYTES_MIN => bytes /= 2,
-                reserved => return reserved,
-            }
-        }
-    }
-
-    fn join_pairs(self: Arc<Self>, pairs: Vec<Pair>, level: u64) -> SendableRecordBatchStream {
-        let schema = self.join.schema();
-        let rows = stream::iter(pairs).map(move |pair| Arc::clone(&self).join_pair(&pair, level));
-        Box::pin(RecordBatchStreamAdapter::new(schema, rows.try_flatten()))
-    }
-
-    /// Joins a pair with a hash table of its smaller side, and divides it further if that does not fit.
-    fn join_pair(self: Arc<Self>, pair: &Pair, level: u64) -> Result<SendableRecordBatchStream> {
-        let [left, right] = pair;
-        let (left_scan, right_scan) = (left.scan()?, right.scan()?);
-        let join =
-            hash_join_over(&self.join, vec![Arc::clone(&left_scan), Arc::clone(&right_scan)])?;
-        let join: Plan = match right.bytes() < left.bytes() && join.join_type().supports_swap() {
-            true => join.swap_inputs(PartitionMode::CollectLeft)?,
-            false => Arc::new(join),
-        };
-        let rows =
-            prepare_expressions(&yield_in_joins(&join)?)?.execute(0, self.limited_context())?;
-        Ok(retry_before_rows(rows, move |error| {
-            Box::pin(async move {
-                let is_too_large =
-                    matches!(error.find_root(), DataFusionError::ResourcesExhausted(_));
-                if !is_too_large || level == LEVELS_MAX {
-                    return Err(error);
-                }
-                let pairs = self.divide([&left_scan, &right_scan], level + 1).await?;
-                Ok(self.join_pairs(pairs, level + 1))
-            })
-        }))
-    }
-
-    /// Returns a context whose operators take their memory from the reservation of the join.
-    fn limited_context(&self) -> Arc<TaskContext> {
-        let mut runtime = RuntimeEnv::clone(&self.context.runtime_env());
-        runtime.memory_pool = Arc::new(GreedyMemoryPool::new(self.memory.size()));
-        Arc::new(TaskContext::new(
-            None,
-            String::new(),
-            self.context.session_config().clone(),
-            HashMap::new(),
-            HashMap::new(),
-            HashMap::new(),
-            HashMap::new(),
-            Arc::new(runtime),
-        ))
-    }
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,55 +1,70 @@
 //! Divides the rows of a join's input into spill files by the hash of their keys.
 
-use std::{fmt, sync::Arc};
+use std::sync::Arc;
 
 use arrow::{
     array::{ArrayRef, RecordBatch, UInt32Array},
     buffer::NullBuffer,
     compute::take_record_batch,
-    datatypes::SchemaRef,
 };
 use datafusion::{
-    common::hash_utils::{QualityRandomState, create_hashes},
+    common::{
+        NullEquality,
+        hash_utils::{QualityRandomState, create_hashes},
+    },
     error::Result,
     execution::{SendableRecordBatchStream, SpillFile, TaskContext},
     physical_expr::PhysicalExpr,
     physical_plan::{
-        SpillManager,
-        metrics::SpillMetrics,
-        stream::RecordBatchStreamAdapter,
-        streaming::{PartitionStream, StreamingTableExec},
+        SpillManager, joins::HashJoinExec, metrics::SpillMetrics, stream::RecordBatchStreamAdapter,
     },
 };
-use futures::{TryStreamExt as _, stream};
-
-use crate::planner::rules::Plan;
+use futures::{StreamExt as _, TryStreamExt as _, stream};
 
 /// Number of partitions into which an input is divided.
 const PARTITIONS: usize = 16;
 
 /// The way in which both inputs of a join are divided.
-pub(super) struct JoinPartitioner<'a> {
-    pub(super) context: &'a Arc<TaskContext>,
-    pub(super) metrics: &'a SpillMetrics,
-    /// Selects the hash function.
-    pub(super) seed: u64,
-    /// True if a NULL in a key matches another NULL.
-    pub(super) nulls_match: bool,
+#[derive(Clone)]
+pub(super) struct JoinPartitioner {
+    pub(super) join: Arc<HashJoinExec>,
+    pub(super) context: Arc<TaskContext>,
+    pub(super) metrics: SpillMetrics,
+    /// Number of this division of the rows, from 1. It selects the hash function.
+    pub(super) level: u64,
 }
 
-impl JoinPartitioner<'_> {
-    /// Runs a plan and writes its rows to partitions.
-    pub(super) async fn write(
+impl JoinPartitioner {
+    /// Writes rows of the build side to partitions.
+    pub(super) async fn write_build(
         &self,
-        input: &Plan,
+        rows: SendableRecordBatchStream,
+    ) -> Result<Vec<SpilledPartition>> {
+        let keys: Vec<_> = self.join.on().iter().map(|(key, _)| Arc::clone(key)).collect();
+        self.write(rows, &keys).await
+    }
+
+    /// Writes rows of the probe side to partitions.
+    pub(super) async fn write_probe(
+        &self,
+        rows: SendableRecordBatchStream,
+    ) -> Result<Vec<SpilledPartition>> {
+        let keys: Vec<_> = self.join.on().iter().map(|(_, key)| Arc::clone(key)).collect();
+        self.write(rows, &keys).await
+    }
+
+    async fn write(
+        &self,
+        mut rows: SendableRecordBatchStream,
         keys: &[Arc<dyn PhysicalExpr>],
-    ) -> Result<Vec<Arc<SpilledPartition>>> {
+    ) -> Result<Vec<SpilledPartition>> {
         let spills =
-            SpillManager::new(self.context.runtime_env(), self.metrics.clone(), input.schema())
+            SpillManager::new(self.context.runtime_env(), self.metrics.clone(), rows.schema())
                 .with_compression_type(self.context.session_config().spill_compression());
         let mut files: Vec<_> = (0..PARTITIONS).map(|_| (None, 0)).collect();
-        let mut rows = input.execute(0, Arc::clone(self.context))?;
         while let Some(batch) = rows.try_next().await? {
+            // Rows from memory never wait, and the statement may be cancelled.
+            tokio::task::yield_now().await;
             for ((file, bytes), positions) in files.iter_mut().zip(self.positions(&batch, keys)?) {
                 if positions.is_empty() {
                     continue;
@@ -64,7 +79,7 @@ impl JoinPartitioner<'_> {
         }
         let partitions = files.into_iter().map(|(file, bytes)| {
             let file = file.map(|mut file| file.finish()).transpose()?.flatten();
-            Ok(Arc::new(SpilledPartition { spills: spills.clone(), file, bytes }))
+            Ok(SpilledPartition { spills: spills.clone(), files: Vec::from_iter(file), bytes })
         });
         partitions.collect()
     }
@@ -78,9 +93,10 @@ impl JoinPartitioner<'_> {
         let keys = keys.iter().map(|key| key.evaluate(batch)?.into_array(batch.num_rows()));
         let keys: Vec<ArrayRef> = keys.collect::<Result<_>>()?;
         let mut hashes = vec![0; batch.num_rows()];
-        create_hashes(&keys, &QualityRandomState::with_seed(self.seed), &mut hashes)?;
+        create_hashes(&keys, &QualityRandomState::with_seed(self.level), &mut hashes)?;
+        let nulls_match = self.join.null_equality() == NullEquality::NullEqualsNull;
         // A row that has no partner anywhere may go to any partition. There can be many of them.
-        let unmatched = keys.iter().filter(|_| !self.nulls_match).fold(None, |nulls, key| {
+        let unmatched = keys.iter().filter(|_| !nulls_match).fold(None, |nulls, key| {
             NullBuffer::union(nulls.as_ref(), key.logical_nulls().as_ref())
         });
         let mut positions = vec![Vec::new(); PARTITIONS];
@@ -93,17 +109,17 @@ impl JoinPartitioner<'_> {
     }
 }
 
-/// Rows in a spill file, which is deleted with this value.
+/// Rows in spill files, which are deleted with the last copy of this value.
+#[derive(Clone)]
 pub(super) struct SpilledPartition {
     spills: SpillManager,
-    /// `None` if there are no rows.
-    file: Option<Arc<dyn SpillFile>>,
+    files: Vec<Arc<dyn SpillFile>>,
     bytes: usize,
 }
 
 impl SpilledPartition {
     pub(super) fn is_empty(&self) -> bool {
-        self.file.is_none()
+        self.files.is_empty()
     }
 
     /// Returns the size of the rows in memory.
@@ -111,27 +127,17 @@ impl SpilledPartition {
         self.bytes
     }
 
-    /// Returns a plan that reads the rows. It can run more than once.
-    pub(super) fn scan(self: &Arc<Self>) -> Result<Plan> {
-        let (schema, rows) = (Arc::clone(self.schema()), Arc::clone(self));
-        Ok(Arc::new(StreamingTableExec::try_new(schema, vec![rows], None, [], false, None)?))
-    }
-}
-
-impl PartitionStream for SpilledPartition {
-    fn schema(&self) -> &SchemaRef {
-        self.spills.schema()
+    /// Adds rows with the same columns.
+    pub(super) fn append(&mut self, other: Self) {
+        self.files.extend(other.files);
+        self.bytes += other.bytes;
     }
 
-    fn execute(&self, _context: Arc<TaskContext>) -> SendableRecordBatchStream {
-        let rows = self.file.clone().map(|file| self.spills.read_spill_as_stream(file, None));
-        let rows = stream::iter(rows).try_flatten();
-        Box::pin(RecordBatchStreamAdapter::new(Arc::clone(self.schema()), rows))
-    }
-}
-
-impl fmt::Debug for SpilledPartition {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("SpilledPartition").field("bytes", &self.bytes).finish_non_exhaustive()
+    /// Reads the rows.
+    pub(super) fn read(&self) -> SendableRecordBatchStream {
+        let spills = self.spills.clone();
+        let files = stream::iter(self.files.clone());
+        let rows = files.map(move |file| spills.read_spill_as_stream(file, None)).try_flatten();
+        Box::pin(RecordBatchStreamAdapter::new(Arc::clone(self.spills.schema()), rows))
     }
 }

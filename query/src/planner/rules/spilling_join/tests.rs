@@ -6,10 +6,13 @@ use arrow::{
     util::display::array_value_to_string,
 };
 use datafusion::{
-    common::JoinType,
+    common::{JoinType, NullEquality},
     datasource::memory::MemorySourceConfig,
-    physical_expr::expressions::Column,
-    physical_plan::{collect, joins::HashJoinExecBuilder},
+    physical_expr::{PhysicalSortExpr, expressions::Column},
+    physical_plan::{
+        Partitioning, collect, joins::HashJoinExecBuilder, projection::ProjectionExec,
+        repartition::RepartitionExec, sorts::sort::SortExec,
+    },
 };
 
 use super::*;
@@ -47,6 +50,12 @@ fn join(left: &Plan, right: &Plan, join_type: JoinType, nulls: NullEquality) -> 
 
 /// Returns the sorted rows of a plan, with the lengths of its texts.
 async fn rows(plan: &Plan, memory_bytes: usize) -> Result<Vec<Vec<String>>> {
+    let mut rows = rows_in_order(plan, memory_bytes).await?;
+    rows.sort();
+    Ok(rows)
+}
+
+async fn rows_in_order(plan: &Plan, memory_bytes: usize) -> Result<Vec<Vec<String>>> {
     let runtime = runtime_env(memory_bytes, None)?;
     let context = Arc::new(TaskContext::default().with_runtime(Arc::clone(&runtime)));
     let mut rows = Vec::new();
@@ -62,13 +71,12 @@ async fn rows(plan: &Plan, memory_bytes: usize) -> Result<Vec<Vec<String>>> {
     }
     // A plain hash join keeps its table as long as the plan exists.
     assert!(plan.is::<HashJoinExec>() || runtime.memory_pool.reserved() == 0);
-    rows.sort();
     Ok(rows)
 }
 
 /// Compares a join in little memory with the hash join in much; returns the number of its spill files.
 async fn check(join: &Plan) -> usize {
-    let spilling = spill_joins(join).unwrap();
+    let spilling = spill_joins(join, JoinSpilling::Always).unwrap();
     let expected = rows(join, 1 << 30).await.unwrap();
     assert!(!expected.is_empty());
     assert!(rows(&spilling, MEMORY_BYTES).await.unwrap() == expected, "{join:?}");
@@ -108,6 +116,78 @@ async fn a_frequent_key_fits_unless_both_sides_have_it() {
     let (frequent, rare) = (table((0..4000).map(|_| Some(7)), 1000), table((0..10).map(Some), 1));
     check(&join(&frequent, &rare, JoinType::Inner, NullEquality::NullEqualsNothing)).await;
     let both = join(&frequent, &frequent, JoinType::LeftSemi, NullEquality::NullEqualsNothing);
-    let error = rows(&spill_joins(&both).unwrap(), MEMORY_BYTES).await.unwrap_err();
+    let error =
+        rows(&spill_joins(&both, JoinSpilling::WhenFull).unwrap(), MEMORY_BYTES).await.unwrap_err();
     assert_eq!(crate::Error::from(error).state.0, "53200");
+}
+
+fn builder(join: &Plan) -> HashJoinExecBuilder {
+    join.downcast_ref::<HashJoinExec>().unwrap().builder()
+}
+
+#[tokio::test]
+async fn a_join_over_several_partitions_spills_only_if_it_must() {
+    use JoinType::*;
+    let build = table((0..3000).map(Some), 2500);
+    let probe = table((2000..4000).map(Some), 1);
+    let spread = |input: &Plan, partitioning: &Partitioning| -> Plan {
+        Arc::new(RepartitionExec::try_new(Arc::clone(input), partitioning.clone()).unwrap())
+    };
+    let hashed = Partitioning::Hash(vec![Arc::new(Column::new("key", 0))], 2);
+    for (mode, partitioning) in [
+        (PartitionMode::CollectLeft, &Partitioning::RoundRobinBatch(2)),
+        (PartitionMode::CollectLeft, &hashed),
+        (PartitionMode::Partitioned, &hashed),
+    ] {
+        for join_type in [Inner, Full, LeftAnti, RightMark] {
+            let mut answers = Vec::new();
+            for memory_bytes in [1 << 30, MEMORY_BYTES] {
+                let is_shared = mode == PartitionMode::CollectLeft;
+                let build = if is_shared { Arc::clone(&build) } else { spread(&build, &hashed) };
+                let plan = join(
+                    &build,
+                    &spread(&probe, partitioning),
+                    join_type,
+                    NullEquality::NullEqualsNothing,
+                );
+                let last = plan.schema().fields().len() - 1;
+                let plan =
+                    builder(&plan).with_partition_mode(mode).with_projection(Some(vec![last, 1]));
+                let plan =
+                    spill_joins(&plan.build_exec().unwrap(), JoinSpilling::WhenFull).unwrap();
+                let answer = rows(&plan, memory_bytes).await.unwrap();
+                let metrics = plan.metrics().unwrap();
+                assert_eq!(metrics.spill_count() > Some(0), memory_bytes == MEMORY_BYTES);
+                assert_eq!(metrics.output_rows(), Some(answer.len()));
+                answers.push(answer);
+            }
+            assert!(answers[0] == answers[1], "{mode:?} {partitioning} {join_type}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn the_order_of_the_probe_side_and_a_limit_hold_on_disk() {
+    use JoinType::*;
+    let build = table((0..50).map(Some), 1);
+    let number = PhysicalSortExpr::new_default(Arc::new(Column::new("number", 1))).desc();
+    let sorted = SortExec::new([number].into(), table((0..200).map(|n| Some(n * 7 % 97)), 1));
+    let key = (Arc::new(Column::new("key", 0)) as Arc<dyn PhysicalExpr>, "key".to_owned());
+    let probe: Plan = Arc::new(ProjectionExec::try_new([key], Arc::new(sorted)).unwrap());
+    let keys = (0..200).rev().map(|n| n * 7 % 97);
+    for (join_type, column, kept) in [
+        (Inner, 3, 0..50),
+        (Right, 3, 0..97),
+        (RightSemi, 0, 0..50),
+        (RightAnti, 0, 50..97),
+        (RightMark, 0, 0..97),
+    ] {
+        let plan = join(&build, &probe, join_type, NullEquality::NullEqualsNothing);
+        let plan = builder(&plan).with_fetch(Some(60)).build_exec().unwrap();
+        let plan = spill_joins(&plan, JoinSpilling::Always).unwrap();
+        let rows = rows_in_order(&plan, 1 << 30).await.unwrap();
+        let found: Vec<i64> = rows.iter().map(|row| row[column].parse().unwrap()).collect();
+        let expected: Vec<i64> = keys.clone().filter(|key| kept.contains(key)).take(60).collect();
+        assert_eq!(found, expected, "{join_type}");
+    }
 }
