@@ -7,6 +7,7 @@
 
 use std::{fmt, future::Future, io, num::NonZero, panic, sync::LazyLock, thread};
 
+use hypertide_sql::parser::limits::STACK_BYTES;
 use tokio::{
     runtime::{Builder, Handle, Runtime},
     task::JoinSet,
@@ -14,8 +15,6 @@ use tokio::{
 
 /// Least and greatest number of threads of a pool with more threads than cores.
 const SHARED_THREADS: (usize, usize) = (8, 64);
-/// Stack of a thread. Parser and planner recurse as deep as an expression; only touched pages take memory.
-const STACK_BYTES: usize = 256 << 20;
 
 /// Threads that run tasks; they end when the pool is dropped.
 pub(crate) struct WorkerPool {

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use anyhow::Context;
+use hypertide_sql::parser::limits::STACK_BYTES;
 
 use crate::sql::statements;
 
@@ -15,12 +16,13 @@ pub(super) fn read_statements(path: &Path) -> anyhow::Result<Vec<String>> {
 /// Refuses a schema file with a statement that the server cannot parse.
 pub(super) async fn check_syntax(path: &Path) -> anyhow::Result<()> {
     let statements = read_statements(path)?;
-    // The parser needs the large stack of the runtime's threads.
-    let parsing = tokio::task::spawn_blocking(move || {
+    let parse_all = move || {
         (1..).zip(statements).try_for_each(|(number, statement): (usize, _)| {
             let parsed = hypertide_sql::parser::parse(&statement, |_| false);
             parsed.map(drop).with_context(|| format!("statement {number}"))
         })
-    });
+    };
+    let thread = std::thread::Builder::new().stack_size(STACK_BYTES).spawn(parse_all)?;
+    let parsing = tokio::task::spawn_blocking(|| thread.join().expect("the parser does not panic"));
     parsing.await?.with_context(|| format!("{} cannot be restored", path.display()))
 }

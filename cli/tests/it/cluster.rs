@@ -84,6 +84,13 @@ impl Cluster {
         Self::start_with(command, access, data, &[])
     }
 
+    /// Starts a cluster whose nodes each have this much memory for queries.
+    pub(crate) fn start_with_memory(access: u16, data: u16, memory_mib: usize) -> Self {
+        let mut command = hypertide();
+        command.env("HYPERTIDE_MEMORY_MIB", memory_mib.to_string());
+        Self::start_with(command, access, data, &[])
+    }
+
     fn start_with(mut command: Command, access: u16, data: u16, options: &[&str]) -> Self {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let cluster = Self { dir };

@@ -19,6 +19,7 @@ use hypertide_meta::{
     catalog::{Chunk, ChunkState, Table},
 };
 use hypertide_proto::{
+    client::MESSAGE_BYTES_MAX,
     decision::Decision,
     ids::{ChunkId, Epoch, Rid, TableId, WriteId},
 };
@@ -30,8 +31,7 @@ use super::{
     chunk_buffer::ChunkBuffer,
     deliver::{Delivery, contended, decide},
     lock_timeout::LockTimeout,
-    row_checks::check_rows,
-    split_by_chunk::{Edges, Group, split},
+    split_by_chunk::{Edges, Group},
     stored_rows::stored_rows,
     write_context::WriteContext,
 };
@@ -41,12 +41,15 @@ use acks::Acked;
 mod acks;
 mod commit;
 mod ddl;
+mod find_chunks;
 mod read_back;
 mod replicate;
 mod reserve;
 
 /// Greatest total size of the encoded parts that a transaction keeps for sending again.
 const KEPT_BYTES_MAX: usize = 256 << 20;
+/// Greatest size of an encoded part, which must fit into one message. Only huge rows make a part that large.
+const PART_BYTES_MAX: usize = MESSAGE_BYTES_MAX - (1 << 20);
 /// Parts of one transaction being encoded at a time.
 const ENCODINGS_MAX: usize = 4;
 /// Size of rows up to which the task of the session checks and splits them itself.
@@ -243,9 +246,11 @@ impl Writer {
         writer
     }
 
-    /// Returns the rows written so far, as a statement that begins now sees them.
-    pub(crate) fn written(&self) -> OwnRows {
-        OwnRows::new(self.txn.id(), self.shares.iter().map(|(id, share)| (*id, share.count())))
+    /// Returns the rows written so far, as a statement that begins now sees them. Without any, the transaction needs no
+    /// number yet.
+    pub(crate) fn written(&self) -> Option<OwnRows> {
+        let parts = self.shares.iter().map(|(id, share)| (*id, share.count()));
+        (!self.shares.is_empty()).then(|| OwnRows::new(self.txn.id(), parts))
     }
 
     /// Accepts rows whose columns are exactly the table's.
@@ -257,30 +262,19 @@ impl Writer {
     ) -> Result<(), Error> {
         // Statements may run long, but each of their steps has a limit.
         let deadline = deadline.min(Instant::now() + self.context.commit_deadline);
-        let (cut, edges) = (Arc::clone(table), self.edges(table));
+        let groups = self.group_rows(table, &rows, deadline).await?;
+        let table = Arc::clone(table);
         let mut gathers = std::mem::take(&mut self.gathers);
-        let (gathers, groups, parts) = compute(bytes_of(&rows), move || {
-            check_rows(&cut, &rows)?;
-            let groups = split(&cut, &edges, &rows)?;
-            let parts = gather(&mut gathers, &cut, &stored_rows(&rows)?, &groups)?;
-            Ok((gathers, groups, parts))
+        let (gathers, parts) = compute(bytes_of(&rows), move || {
+            let parts = gather(&mut gathers, &table, &stored_rows(&rows)?, &groups)?;
+            Ok((gathers, parts))
         })
         .await?;
         self.gathers = gathers;
-        self.find_chunks(table, &groups, deadline).await?;
         for (place, rows) in parts {
             self.encode(place, move || Ok(Some(encode(&rows)?)));
         }
         self.send_encoded(ENCODINGS_MAX, deadline).await
-    }
-
-    /// Returns the irregular edges of the table's chunks.
-    fn edges(&mut self, table: &Table) -> Arc<Edges> {
-        let edges = self.edges.entry(table.id).or_insert_with(|| {
-            let image = self.context.catalog.image();
-            self.context.edges.get(table, &image.catalog)
-        });
-        Arc::clone(edges)
     }
 
     /// Starts encoding a part.
@@ -338,61 +332,6 @@ impl Writer {
         self.cover(Members::All, deadline).await
     }
 
-    /// Finds the chunk of every group, creates missing ones, and checks that the group's rows lie within its chunk.
-    async fn find_chunks(
-        &mut self,
-        table: &Arc<Table>,
-        groups: &[Group],
-        deadline: Instant,
-    ) -> Result<(), Error> {
-        let mut missing = Vec::new();
-        let image = self.context.catalog.image();
-        for group in groups {
-            let key = (table.id, group.key.clone());
-            if self.found.contains_key(&key) {
-                continue;
-            }
-            match image.catalog.chunk_at(table.id, &group.point) {
-                Some(chunk) => self.take(table, key, chunk.clone()),
-                None => missing.push(group),
-            }
-        }
-        if !missing.is_empty() {
-            self.make_chunks(table, &missing, deadline).await?;
-        }
-        self.check_places(table, groups)
-    }
-
-    /// Creates the missing chunks of these groups.
-    async fn make_chunks(
-        &mut self,
-        table: &Arc<Table>,
-        missing: &[&Group],
-        deadline: Instant,
-    ) -> Result<(), Error> {
-        let points = missing.iter().map(|group| group.point.clone()).collect();
-        let chunks = self.context.ensure_chunks(table.id, points, deadline).await?;
-        for (group, chunk) in missing.iter().zip(chunks) {
-            self.take(table, (table.id, group.key.clone()), chunk);
-        }
-        Ok(())
-    }
-
-    /// Refuses rows outside the box of the chunk that was found for them. This happens if the chunk interval or the
-    /// partitions were changed while the statement ran; reads that exclude chunks would miss such rows.
-    fn check_places(&self, table: &Table, groups: &[Group]) -> Result<(), Error> {
-        let place = |group: &Group| {
-            let chunk = self.found.get(&(table.id, group.key.clone()))?;
-            self.shares.get(chunk).map(|share| &share.chunk)
-        };
-        let astray = |group: &&Group| !place(group).is_some_and(|chunk| group.lies_in(chunk));
-        match groups.iter().find(astray) {
-            None => Ok(()),
-            Some(_) if table.hypertable().is_none() => Ok(()),
-            Some(_) => Err(repartitioned(table)),
-        }
-    }
-
     fn take(&mut self, table: &Arc<Table>, key: Place, chunk: Chunk) {
         self.found.insert(key, chunk.id);
         self.shares.entry(chunk.id).or_insert_with(|| Share {
@@ -407,6 +346,11 @@ impl Writer {
 
     /// Adds a part to the kept bytes and checks the limit.
     fn keep_bytes(&mut self, part: &Encoded) -> Result<(), Error> {
+        if part.payload.len() > PART_BYTES_MAX {
+            let limit = PART_BYTES_MAX >> 20;
+            let message = format_args!("row is too big: it takes more than {limit} MiB compressed");
+            return Err(Error::of("54000", message));
+        }
         self.kept_bytes += part.payload.len();
         self.memory.try_grow(part.payload.len())?;
         if self.kept_bytes <= KEPT_BYTES_MAX {

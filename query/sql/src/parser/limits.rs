@@ -16,6 +16,7 @@ use sqlparser::{
 
 use super::{
     names::fold,
+    tokens::is_word,
     tree_walk::{WalkStep, walk},
 };
 use crate::Error;
@@ -25,15 +26,31 @@ const COLUMNS_MAX: usize = 1664;
 /// Greatest number of expressions in a statement that is planned. The rows of INSERT ... VALUES are not.
 pub const EXPRESSIONS_MAX: usize = 200_000;
 /// Functions that become a CASE, which names every argument but the last one twice.
-const COPYING: [&str; 3] = ["coalesce", "nvl", "ifnull"];
+const COPYING: [&str; 4] = ["coalesce", "nullif", "nvl", "ifnull"];
 /// Memory that the copies of an expression take in the syntax trees, the logical plans and the physical plan of a
 /// statement: up to three copies of a tree node of some 300 bytes, two of a logical expression, and a physical one.
 pub const EXPRESSION_BYTES: usize = 2 << 10;
-/// Greatest depth of an expression, where `a + b + c` counts as two levels.
-const DEPTH_MAX: usize = 2_000;
-/// Levels that a set operation or join counts for: the planner needs more of its stack for a query than for an
-/// expression.
-const QUERY_LEVELS: usize = 4;
+/// Greatest depth of an expression, where `a + b + c` counts as two levels. The threads that parse and plan statements have
+/// stacks for it.
+pub(crate) const DEPTH_MAX: usize = 2_000;
+/// Greatest number of subqueries within each other.
+const SUBQUERY_DEPTH_MAX: usize = 200;
+/// Levels that a join counts for: the planner needs more of its stack for it than for an expression.
+const JOIN_LEVELS: usize = 4;
+/// Further words with which the parser wraps an operand or a table in another level.
+const OPERATOR_WORDS: [Keyword; 9] = [
+    Keyword::AT,
+    Keyword::COLLATE,
+    Keyword::NOT,
+    Keyword::NOTNULL,
+    Keyword::OPERATOR,
+    Keyword::OVERLAPS,
+    Keyword::PIVOT,
+    Keyword::SIMILAR,
+    Keyword::UNPIVOT,
+];
+/// Stack that a thread needs to parse and plan the deepest statement. Only touched pages take memory.
+pub const STACK_BYTES: usize = 256 << 20;
 
 /// Refuses a statement that is too large to plan; returns the number of its expressions.
 pub fn check_expressions(ast: &Ast) -> Result<usize, Error> {
@@ -42,6 +59,11 @@ pub fn check_expressions(ast: &Ast) -> Result<usize, Error> {
         ControlFlow::Continue(()) => Ok(size.expressions),
         ControlFlow::Break(TooLarge::Columns) => Err(too_many_columns()),
         ControlFlow::Break(TooLarge::Expressions) => Err(too_many_expressions()),
+        ControlFlow::Break(TooLarge::Subqueries) => {
+            let message =
+                format_args!("subqueries are nested more than {SUBQUERY_DEPTH_MAX} levels deep");
+            Err(Error::of("54001", message))
+        }
     }
 }
 
@@ -57,6 +79,12 @@ pub fn too_many_expressions() -> Error {
     Error::of("54001", message).with_detail(detail)
 }
 
+/// The error for a statement with more than [`DEPTH_MAX`] levels.
+pub(crate) fn too_deep() -> Error {
+    let detail = format_args!("An expression is nested more than {DEPTH_MAX} levels deep.");
+    Error::of("54001", "stack depth limit exceeded").with_detail(detail)
+}
+
 fn too_many_columns() -> Error {
     Error::of("54011", format_args!("target lists can have at most {COLUMNS_MAX} entries"))
 }
@@ -65,6 +93,7 @@ fn too_many_columns() -> Error {
 enum TooLarge {
     Columns,
     Expressions,
+    Subqueries,
 }
 
 /// Counts the expressions and table references that the planner gets to see.
@@ -123,6 +152,9 @@ impl Size {
     }
 
     fn begin_query(&mut self, query: &Query) -> ControlFlow<TooLarge> {
+        if self.around.len() > SUBQUERY_DEPTH_MAX {
+            return ControlFlow::Break(TooLarge::Subqueries);
+        }
         let with = query.with.iter().flat_map(|with| &with.cte_tables);
         let names = with.rev().map(|table| fold(&table.alias.name)).collect();
         let (expressions, tables) = (self.expressions, self.tables.len());
@@ -207,10 +239,10 @@ pub(super) fn check_depth(tokens: &[TokenWithSpan]) -> Result<(), Error> {
             Token::RParen | Token::RBracket => {
                 let depth = open.pop().map_or(0, |chain| chain.depth() + 1);
                 if let Some(outer) = open.last_mut() {
-                    outer.operand = outer.operand.max(depth);
+                    outer.add_operand(OperatorKind::Other, depth);
                     // `a[1][2]` and `int[][]` are chains, too.
                     if token.token == Token::RBracket {
-                        outer.put(4, 1);
+                        outer.put(OperatorKind::Other, 1);
                     }
                 }
                 if open.is_empty() {
@@ -220,69 +252,106 @@ pub(super) fn check_depth(tokens: &[TokenWithSpan]) -> Result<(), Error> {
             token => open.last_mut().into_iter().for_each(|chain| chain.add(token)),
         }
         if open.last().is_some_and(|chain| chain.depth() > DEPTH_MAX) {
-            let detail = format_args!("An expression is nested more than {DEPTH_MAX} levels deep.");
-            return Err(Error::of("54001", "stack depth limit exceeded").with_detail(detail));
+            return Err(too_deep());
         }
     }
     Ok(())
+}
+
+/// Kinds of operators, from those that bind least tightly.
+#[derive(Clone, Copy)]
+enum OperatorKind {
+    SetOperation,
+    Join,
+    Or,
+    And,
+    Comparison,
+    Other,
 }
 
 /// Operators between two brackets or commas, counted by how tightly they bind. Those that bind less tightly hold the
 /// others as operands.
 #[derive(Debug, Default)]
 struct Chain {
-    /// Levels of set operations and joins, OR, AND, comparisons, and all other operators.
-    levels: [usize; 5],
+    /// The operators of each kind since the last one that binds less tightly.
+    runs: [OperatorRun; OperatorKind::Other as usize + 1],
+}
+
+/// Operators of one kind that hold each other.
+#[derive(Clone, Copy, Debug, Default)]
+struct OperatorRun {
+    levels: usize,
     /// Greatest depth of an operand that has ended.
     operand: usize,
 }
 
+impl OperatorRun {
+    /// Returns the depth with a last operand that is this deep.
+    fn depth_over(last: usize, run: Self) -> usize {
+        run.levels + run.operand.max(last)
+    }
+}
+
 impl Chain {
     fn depth(&self) -> usize {
-        self.operand + self.levels.iter().sum::<usize>()
+        self.runs.into_iter().rfold(0, OperatorRun::depth_over)
     }
 
     fn add(&mut self, token: &Token) {
         match token {
-            Token::Comma | Token::SemiColon => self.end_operands(0),
+            Token::SemiColon => *self = Self::default(),
+            Token::Comma => self.end_operands(OperatorKind::SetOperation),
             Token::Word(word) => match word.keyword {
-                Keyword::UNION | Keyword::EXCEPT | Keyword::INTERSECT | Keyword::JOIN => {
-                    self.put(0, QUERY_LEVELS);
+                Keyword::UNION | Keyword::EXCEPT | Keyword::INTERSECT | Keyword::MINUS => {
+                    self.put(OperatorKind::SetOperation, 1);
                 }
-                Keyword::OR => self.put(1, 1),
-                Keyword::AND => self.put(2, 1),
+                Keyword::JOIN => self.put(OperatorKind::Join, JOIN_LEVELS),
+                Keyword::OR => self.put(OperatorKind::Or, 1),
+                Keyword::AND => self.put(OperatorKind::And, 1),
                 Keyword::IS | Keyword::IN | Keyword::LIKE | Keyword::ILIKE | Keyword::BETWEEN => {
-                    self.put(3, 1);
+                    self.put(OperatorKind::Comparison, 1);
                 }
                 Keyword::SELECT | Keyword::WHERE | Keyword::WHEN | Keyword::THEN => {
-                    self.end_operands(1);
+                    self.end_operands(OperatorKind::Join);
                 }
-                Keyword::NoKeyword => {}
-                // Many keywords are operators, such as NOT, COLLATE, NOTNULL and OVERLAPS.
-                _ => self.put(4, 1),
+                keyword if OPERATOR_WORDS.contains(&keyword) || is_word(token, "isnull") => {
+                    self.put(OperatorKind::Other, 1);
+                }
+                _ => {}
             },
             Token::Eq | Token::Neq | Token::Lt | Token::Gt | Token::LtEq | Token::GtEq => {
-                self.put(3, 1);
+                self.put(OperatorKind::Comparison, 1);
             }
             Token::EOF
             | Token::Whitespace(_)
             | Token::Number(..)
             | Token::SingleQuotedString(_)
+            | Token::EscapedStringLiteral(_)
             | Token::Placeholder(_)
             | Token::Period => {}
-            _ => self.put(4, 1),
+            _ => self.put(OperatorKind::Other, 1),
         }
     }
 
-    fn put(&mut self, at: usize, levels: usize) {
-        self.end_operands(at + 1);
-        self.levels.get_mut(at).into_iter().for_each(|level| *level += levels);
+    fn put(&mut self, kind: OperatorKind, levels: usize) {
+        self.end_operands(kind);
+        self.run_of(kind).levels += levels;
     }
 
-    /// Ends the operands that consist of operators from this level on.
-    fn end_operands(&mut self, from: usize) {
-        let ended = self.levels.iter_mut().skip(from).map(std::mem::take).sum();
-        self.operand = self.operand.max(ended);
+    /// Ends the operands that consist of operators which bind more tightly than this.
+    fn end_operands(&mut self, kind: OperatorKind) {
+        let ended = self.runs.iter_mut().skip(kind as usize + 1).map(std::mem::take);
+        let depth = ended.rfold(0, OperatorRun::depth_over);
+        self.add_operand(kind, depth);
+    }
+
+    fn add_operand(&mut self, kind: OperatorKind, depth: usize) {
+        let run = self.run_of(kind);
+        run.operand = run.operand.max(depth);
+    }
+
+    fn run_of(&mut self, kind: OperatorKind) -> &mut OperatorRun {
+        self.runs.get_mut(kind as usize).expect("each kind has a run")
     }
 }
 
@@ -328,6 +397,7 @@ mod tests {
         };
         assert_eq!(size_state(&nested("coalesce(", ", 1)", 10)), None);
         assert_eq!(size_state(&nested("coalesce(", ", 1)", 40)), Some("54001"));
+        assert_eq!(size_state(&nested("nullif(", ", 1)", 40)), Some("54001"));
         assert_eq!(size_state(&nested("coalesce(1, ", ")", 40)), None, "the last is not copied");
         assert_eq!(size_state(&nested("(", " BETWEEN false AND true)", 40)), Some("54001"));
         assert_eq!(size_state(&format!("SELECT 1{}", ", coalesce(a, b, c)".repeat(1_000))), None);
@@ -342,6 +412,8 @@ mod tests {
             format!("SELECT a{}", many("::int")),
             format!("SELECT {} 1", many("NOT ")),
             format!("SELECT 1{}", many(" NOTNULL")),
+            format!("SELECT 1{}", many(" ISNULL")),
+            format!("SELECT 1, 2{}", many(" UNION SELECT 1, 2")),
             format!("SELECT a{}", many("[1]")),
             format!("SELECT NULL::int{}", many("[]")),
             format!("SELECT 1{}", many(" UNION SELECT 1")),
@@ -350,6 +422,7 @@ mod tests {
             assert_eq!(depth_state(&deep), Some("54001"), "{}", deep.get(..60).unwrap());
         }
         for flat in [
+            format!("SELECT value{}", " + value".repeat(DEPTH_MAX)),
             format!("SELECT 1 WHERE a IN (1{})", many(", -1")),
             format!("INSERT INTO t VALUES (1, -2){}", many(", (1 + 1, -2)")),
             format!("SELECT 1{}", many(", a = 1 AND b = 2 OR c = 3")),

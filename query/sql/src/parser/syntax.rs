@@ -25,11 +25,11 @@ use self::{
     rewrite::rewrite,
 };
 pub(super) use self::{keywords::is_name, lexer::lex};
-use super::limits::check_depth;
+use super::limits::{DEPTH_MAX, check_depth};
 use crate::Error;
 
-/// Maximum depth of nested expressions.
-const DEPTH_MAX: usize = 128;
+/// Greatest recursion of the parser. It also counts the statement, its query and the innermost operand.
+const RECURSION_MAX: usize = DEPTH_MAX + 3;
 /// PostgreSQL's syntax that sqlparser does not have: a word that is somewhere before it, if there must be one; its first
 /// words; and its name.
 const UNSUPPORTED: [(&str, &[&str], &str); 26] = [
@@ -67,7 +67,7 @@ pub fn parser(text: &str) -> Result<Parser<'static>, Error> {
     lex(text, &mut tokens)?;
     check_depth(&tokens)?;
     let tokens = rewrite(tokens).map_err(|error| syntax_error(&error, text))?;
-    let parser = Parser::new(&Postgres).with_recursion_limit(DEPTH_MAX);
+    let parser = Parser::new(&Postgres).with_recursion_limit(RECURSION_MAX);
     Ok(parser.with_tokens_with_locations(tokens))
 }
 
