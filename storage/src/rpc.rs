@@ -181,6 +181,11 @@ impl Storage for Service {
     ) -> Result<Response<messages::ChunksReply>, Status> {
         let messages::ChunksRequest { cluster, chunks } = request.into_inner();
         self.member(&cluster)?;
+        // Access nodes probe a node by asking for chunk 0, which does not exist.
+        if chunks == [0] && self.node.store().has_stalled_read() {
+            let message = "the disk of this data node does not respond to a read";
+            return Err(RpcError::new(Code::Unavailable, message).into());
+        }
         let chunks = ids(chunks);
         let chunks = self.blocking(move |node| {
             let sized = node.store().report(&chunks).into_iter().map(|of| sized(node, of));

@@ -26,7 +26,6 @@ use hypertide_proto::{
     error::{Code, RpcError},
     ids::{ChunkId, Csn, Epoch, TableId, TxnId},
     predicate::Predicate,
-    running_clock::RunningClock,
 };
 use serde::{Deserialize, Serialize};
 
@@ -81,7 +80,7 @@ use admit::decode_parts;
 use cache::CacheStats;
 use check::{CheckReport, Pace};
 pub use config::StoreConfig;
-use disk::{Disk, FileDisk};
+use disk::{Disk, FileDisk, disk_watch::DiskWatch};
 use file::{ChunkFile, stored};
 use files::Files;
 use identity::NodeFile;
@@ -97,8 +96,6 @@ pub(crate) const DELETES_COST_MAX: u64 = 4 << 20;
 /// Longest time that a scan waits while a chunk's file is being replaced, and the pause between two attempts.
 const SCAN_PATIENCE: Duration = Duration::from_secs(10);
 const SCAN_PAUSE: Duration = Duration::from_micros(100);
-/// Duration of a write to the journal after which the process ends, as access nodes do.
-const HUNG_AFTER: Duration = Duration::from_secs(10);
 /// Payloads up to this size are decoded on the calling thread, larger ones on a blocking thread.
 const DECODE_INLINE_BYTES: u32 = 64 << 10;
 
@@ -183,6 +180,7 @@ pub struct ChunkReport {
 pub(crate) struct Inner {
     pub(crate) config: StoreConfig,
     disk: Arc<dyn Disk>,
+    disk_watch: Arc<DiskWatch>,
     pub(crate) node: NodeFile,
     pub(crate) files: Files,
     journal: Journal,
@@ -194,7 +192,7 @@ pub(crate) struct Inner {
     pub(crate) rewriting: compact::Rewriting,
     opened: Instant,
     /// Snapshots whose old row versions are kept regardless of age.
-    pub(crate) leases: lease::Leases,
+    leases: lease::Leases,
     stop: Stop,
     retries: Retries,
     pub(crate) counters: Arc<Counters>,
@@ -530,21 +528,6 @@ impl ChunkStore {
         if journal.watch().is_slow() && journal.watch().waiting().is_zero() {
             // Only the duration of the write matters.
             drop(journal.submit(Vec::new()));
-        }
-    }
-
-    /// Waits until the disk has not responded for some time, without an error. The process must end then.
-    pub async fn hung(&self) -> Error {
-        loop {
-            let waiting = self.inner.journal.watch().waiting();
-            if waiting >= HUNG_AFTER {
-                let seconds = waiting.as_secs();
-                return Error::Disk {
-                    action: "write to the journal".into(),
-                    cause: format!("the disk has not responded for {seconds} s").into(),
-                };
-            }
-            tokio::time::sleep(RunningClock::READ_INTERVAL).await;
         }
     }
 

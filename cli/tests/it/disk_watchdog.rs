@@ -16,7 +16,7 @@ const FREEZE: Duration = Duration::from_secs(11);
 const NODES: [&str; 2] = ["a1", "d1"];
 const VERDICT: &str = "the disk has not responded for";
 
-/// An access node and a data node, each of which waits for a sync.
+/// A cluster whose disks can be made to hang.
 struct StalledCluster {
     cluster: Cluster,
     /// Status from before the stall.
@@ -26,7 +26,8 @@ struct StalledCluster {
 }
 
 impl StalledCluster {
-    async fn start() -> Self {
+    /// Starts a cluster whose disks still work.
+    fn with_data_nodes(data: u16) -> Self {
         let control = tempfile::tempdir().expect("a temporary directory");
         let library = control.path().join("stall_syncs.so");
         let compiled = Command::new("cc")
@@ -35,12 +36,17 @@ impl StalledCluster {
             .arg(format!("-DCONTROL_DIR=\"{}\"", control.path().display()))
             .status();
         assert!(compiled.expect("a C compiler is installed").success());
-        let cluster = Cluster::start_preloading(1, 1, &library);
-        let client = cluster.connect("a1").await;
+        let cluster = Cluster::start_preloading(1, data, &library);
+        Self { status: cluster.status(), cluster, control }
+    }
+
+    /// Starts an access node and a data node, each of which waits for a sync.
+    async fn start() -> Self {
+        let stalled = Self::with_data_nodes(1);
+        let client = stalled.cluster.connect("a1").await;
         for statement in ["CREATE TABLE t (n int)", "INSERT INTO t VALUES (1)"] {
             client.batch_execute(statement).await.expect(statement);
         }
-        let stalled = Self { status: cluster.status(), cluster, control };
         stalled.stall("d1", "INSERT INTO t VALUES (2)").await;
         stalled.stall("a1", "CREATE TABLE u (n int)").await;
         stalled
@@ -110,4 +116,32 @@ async fn nodes_that_are_frozen_during_a_sync_go_on() {
         let log = cluster.log_of(node);
         assert!(stalled.is_running(node) && !log.contains(VERDICT), "{log}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn queries_leave_a_node_whose_reads_hang_and_the_node_ends() {
+    let stalled = StalledCluster::with_data_nodes(2);
+    let client = stalled.cluster.connect("a1").await;
+    for statement in [
+        "CREATE TABLE t (time bigint NOT NULL, device int, v float8)",
+        "SELECT create_distributed_hypertable('t', 'time', 'device', 2, \
+         chunk_time_interval => 100000, replication_factor => 2)",
+        "INSERT INTO t SELECT n, n % 16, random() FROM generate_series(1, 20000) n",
+        "ALTER TABLE t SET (timescaledb.compress)",
+        "SELECT compress_chunk(chunk) FROM show_chunks('t') chunk",
+    ] {
+        client.batch_execute(statement).await.expect(statement);
+    }
+    let file = stalled.control_file("d1").with_extension("reads");
+    std::fs::write(file, "").expect("the control file can be made");
+    let read = client.query_one("SELECT count(*) FROM t WHERE sqrt(v) < 2", &[]);
+    let row = tokio::time::timeout(LIMIT, read).await.expect("the query ends");
+    assert_eq!(row.expect("d2 answers").get::<_, i64>(0), 20_000);
+    assert!(!stalled.cluster.log_of("d1").contains(VERDICT), "the query waited for the end of d1");
+    let deadline = Instant::now() + LIMIT;
+    while stalled.is_running("d1") {
+        assert!(Instant::now() < deadline, "d1 does not end");
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    assert!(stalled.cluster.log_of("d1").contains(VERDICT));
 }

@@ -4,6 +4,9 @@
 //! data at every call. redb reports only that an operation failed; the kind of the I/O error is kept in the file's
 //! [`Health`].
 
+pub(super) mod disk_watch;
+pub(super) mod timed_disk;
+
 use std::{
     fmt,
     fs::{File, OpenOptions},

@@ -34,7 +34,7 @@ use super::{
     admit::decode_part,
     aside,
     cache::StoreCaches,
-    disk::{Disk, sync_dir},
+    disk::{Disk, sync_dir, timed_disk::TimedDisk},
     file::stored,
     files::{FileLimits, Files},
     handle::OpenFiles,
@@ -61,6 +61,8 @@ pub(super) fn open(
     config: StoreConfig,
     disk: Arc<dyn Disk>,
 ) -> Result<(Inner, Vec<Decision>), Error> {
+    let disk_watch = Arc::default();
+    let disk: Arc<dyn Disk> = Arc::new(TimedDisk { inner: disk, watch: Arc::clone(&disk_watch) });
     make_dir(disk.as_ref(), &config.dir)?;
     let poison = Arc::new(Poison::new(Arc::clone(&disk), &config.dir));
     let marked = poison.marked()?;
@@ -70,12 +72,7 @@ pub(super) fn open(
     }
     let node = NodeFile::open(disk.as_ref(), &config.dir)?;
     let (mut journal, renewed) = open_journal(disk.as_ref(), &config.dir, &node)?;
-    let limits = FileLimits {
-        open: OpenFiles::new(config.open_files_max),
-        directory: Memory::new(config.directory_bytes),
-        deletes: Memory::new(config.deletes_bytes),
-        caches: Arc::new(StoreCaches::new(config.cache_bytes)),
-    };
+    let limits = file_limits(&config);
     let files = Files::open(Arc::clone(&disk), config.dir.join("chunks"), &node, limits)?;
     if !node.settled() {
         node.settle(disk.as_ref(), &config.dir)?;
@@ -114,6 +111,7 @@ pub(super) fn open(
     let inner = Inner {
         config,
         disk,
+        disk_watch,
         node,
         files,
         journal,
@@ -131,6 +129,15 @@ pub(super) fn open(
         closed: false.into(),
     };
     Ok((inner, decisions))
+}
+
+fn file_limits(config: &StoreConfig) -> FileLimits {
+    FileLimits {
+        open: OpenFiles::new(config.open_files_max),
+        directory: Memory::new(config.directory_bytes),
+        deletes: Memory::new(config.deletes_bytes),
+        caches: Arc::new(StoreCaches::new(config.cache_bytes)),
+    }
 }
 
 fn decision((txn, row): (TxnId, DecisionRow)) -> Decision {

@@ -1,6 +1,7 @@
 /* A library that nodes load before their C library, so that a test can make their disk hang.
  *
  * While the file CONTROL_DIR/PID exists, the syncs of that process wait. A sync that waits writes a word into the file.
+ * CONTROL_DIR/PID.reads does the same for reads.
  */
 #define _GNU_SOURCE
 #include <fcntl.h>
@@ -8,9 +9,9 @@
 #include <sys/syscall.h>
 #include <unistd.h>
 
-static void wait_while_stalled(void) {
+static void wait_while_stalled(const char *suffix) {
     char path[4096];
-    snprintf(path, sizeof path, "%s/%d", CONTROL_DIR, getpid());
+    snprintf(path, sizeof path, "%s/%d%s", CONTROL_DIR, getpid(), suffix);
     int file = open(path, O_WRONLY | O_CLOEXEC);
     if (file < 0) return;
     dprintf(file, "waiting");
@@ -19,11 +20,16 @@ static void wait_while_stalled(void) {
 }
 
 int fsync(int file) {
-    wait_while_stalled();
+    wait_while_stalled("");
     return syscall(SYS_fsync, file);
 }
 
 int fdatasync(int file) {
-    wait_while_stalled();
+    wait_while_stalled("");
     return syscall(SYS_fdatasync, file);
+}
+
+ssize_t pread64(int file, void *bytes, size_t count, off64_t offset) {
+    wait_while_stalled(".reads");
+    return syscall(SYS_pread64, file, bytes, count, offset);
 }
