@@ -8,6 +8,9 @@
 //! On a secured cluster, the first registration binds the certificate of the caller to the data node. No other node can
 //! register with it, and the node can get another one only while it is silent.
 //!
+//! A disk that was replaced may return, and keeps the replicas that the cluster lacks. If its successor is silent, it takes
+//! that one's place. Otherwise it joins as a further data node, since each of the two may have rows that no other disk has.
+//!
 //! If the answer is lost, the node registers again under its old incarnation. It is then reset once more, on the basis
 //! of what its disk holds at that time. Whichever answer the node receives, it keeps what the catalog expects it to
 //! keep.
@@ -20,7 +23,7 @@ use std::{
 use hypertide_proto::{
     error::{Code, RpcError},
     ids::{CertificateId, ChunkId, Csn, DiskId, Rid},
-    wire::meta::RegisterRequest,
+    wire::{RETURNED_SUFFIX, meta::RegisterRequest},
 };
 
 use crate::{
@@ -69,9 +72,64 @@ pub(crate) async fn admit(
     let other_disk = why.is_some() && (known.disk != disk || rid != Some(rid_known));
     let other_process = other_disk || known.has_other_certificate(certificate);
     if other_process && (node.fleet().hears(rid_known) || node.age() < LISTENED_MIN) {
-        return Err(refuse_namesake(node, known).await);
+        let refusal = refuse_namesake(node, known).await;
+        let was_replaced = known.disk != disk && rid.is_some_and(|rid| rid != rid_known);
+        let is_needed =
+            self::held(&sound(request)).any(|held| image.catalog.needs_replica(&held, None));
+        if refusal.code != Code::WrongNode || !was_replaced || !is_needed {
+            return Err(refusal);
+        }
+        let added = register_beside(node, known, claim, request, deadline).await?;
+        let why = "its disk was replaced and has returned";
+        return reset_disk(node, added, why, claim, request, deadline).await.map(Some);
     }
     let Some(why) = why else { return Ok(rid) };
+    reset_disk(node, rid_known, why, claim, request, deadline).await.map(Some)
+}
+
+/// Registers a replaced disk as a new data node, which is named after its successor.
+async fn register_beside(
+    node: &MetaNode,
+    successor: &DataNode,
+    claim: Claim,
+    request: &RegisterRequest,
+    deadline: Instant,
+) -> Result<Rid, RpcError> {
+    let image = node.image();
+    let name = (1u64..)
+        .map(|number| format!("{}{RETURNED_SUFFIX}{number}", successor.name))
+        .find(|name| image.catalog.data_node_named(name).is_none())
+        .expect("there are fewer data nodes than numbers");
+    let command = Command::RegisterData {
+        rid: None,
+        name,
+        disk: claim.disk,
+        rpc: request.rpc.clone(),
+        http: request.http.clone(),
+        certificate: claim.certificate,
+    };
+    match node.propose(command, deadline).await?.1 {
+        Ok(Outcome::Data(data)) => Ok(data.rid),
+        Ok(other) => Err(RpcError::new(
+            Code::Internal,
+            format_args!("unexpected outcome of registering a data node: {other:?}"),
+        )),
+        Err(reject) => Err(RpcError::new(Code::WrongNode, reject)),
+    }
+}
+
+/// Makes the claimed disk the next incarnation after `rid_known`, and returns that.
+async fn reset_disk(
+    node: &MetaNode,
+    rid_known: Rid,
+    why: &str,
+    claim: Claim,
+    request: &RegisterRequest,
+    deadline: Instant,
+) -> Result<Rid, RpcError> {
+    let Claim { rid, disk, .. } = claim;
+    let image = node.image();
+    let held = reported(request);
     let proof = match rid {
         Some(_) => proof(&image.catalog, rid_known, &sound(request)),
         // A node that does not know its rid cannot vouch for the data of the old disk.
@@ -91,7 +149,7 @@ pub(crate) async fn admit(
             for chunk in lost(&after.catalog, &image.catalog, rid_known) {
                 tell_damaged(chunk, name, held.get(&chunk.id).copied().unwrap_or_default().csn);
             }
-            Ok(Some(new))
+            Ok(new)
         }
         other => Err(RpcError::new(
             Code::Unavailable,
@@ -137,7 +195,7 @@ async fn refuse_namesake(node: &MetaNode, known: &DataNode) -> RpcError {
 fn tell_damaged(chunk: &Chunk, name: &str, held: Csn) {
     let Chunk { id, name: chunk_name, last_csn, .. } = chunk;
     let way = match chunk.left.is_empty() {
-        true => "and cannot be repaired, because no usable replica is left".to_owned(),
+        true => format!("unless {name} is started with its previous directory"),
         false => {
             format!("until the loss is accepted with `hypertide chunk accept-loss {chunk_name}`")
         }
@@ -179,7 +237,7 @@ fn proof(catalog: &Catalog, rid: Rid, held: &BTreeMap<ChunkId, SeenChunk>) -> Ve
         catalog.chunk(held.chunk).is_some_and(|chunk| {
             let last = chunk.in_sync == [rid] || chunk.state == ChunkState::Damaged;
             chunk.knows(rid) && (last || chunk.ends_at(held))
-        })
+        }) || catalog.needs_replica(held, Some(rid))
     };
     self::held(held).filter(of_use).collect()
 }
@@ -198,7 +256,10 @@ fn lost<'a>(after: &'a Catalog, before: &'a Catalog, rid: Rid) -> impl Iterator<
 /// Returns the data node that a registering node claims to be: by its rid, its name, or its certificate.
 fn claimed<'a>(catalog: &'a Catalog, claim: &Claim, name: &str) -> Option<&'a DataNode> {
     match claim.rid {
-        Some(rid) => catalog.data_node(rid.node),
+        // A disk that joined beside its successor still names its old node if the answer was lost.
+        Some(rid) => catalog.data_node(rid.node).map(|named| {
+            catalog.data_nodes().find(|node| node.disk == claim.disk).unwrap_or(named)
+        }),
         None if name.is_empty() => catalog.data_node_certified(claim.certificate?),
         None => catalog.data_node_named(name),
     }

@@ -106,6 +106,9 @@ impl meta::NodeStatus {
     }
 }
 
+/// Part of the name under which a replaced disk joins beside its successor: `d1` becomes `d1-returned1`.
+pub const RETURNED_SUFFIX: &str = "-returned";
+
 /// Returns the value of a required field, or an error that names the missing field.
 pub fn required<T>(field: Option<T>, name: &str) -> Result<T, RpcError> {
     field.ok_or_else(|| RpcError::new(Code::Invalid, format_args!("field {name} is missing")))

@@ -11,12 +11,13 @@ use anyhow::{Context, bail};
 use bytes::Bytes;
 use hypertide_proto::{
     client::{AccessNodes, Channels},
+    error::Code,
     ids::AccessId,
     tls::{
         Authority, CertificateRequest, Credentials, Holder, Identity, JoinToken, PrivateKey,
         write_private,
     },
-    wire::meta::{EnrollReply, EnrollRequest, meta_client::MetaClient},
+    wire::meta::{EnrollReply, EnrollRequest, ResolveRequest, meta_client::MetaClient},
 };
 use serde::Deserialize;
 use tonic::{Response, transport::Channel};
@@ -26,6 +27,8 @@ use crate::config::usage;
 
 /// Time limit for the cluster to answer a new node.
 const ENROLL_LIMIT: Duration = Duration::from_secs(60);
+/// Time limit for asking whether the cluster still accepts a certificate.
+const REFUSAL_LIMIT: Duration = Duration::from_secs(2);
 /// Files with the new node's key and its signing request. A token serves one signing request, so the same one is sent
 /// again if the node ends before it has the answer.
 const KEY_FILE: &str = "join.key";
@@ -87,6 +90,17 @@ impl Admission<'_> {
         }
         if let Some(identity) = &known {
             self.check_holder(&identity.holder())?;
+            if let Some(token) = self.token.filter(|_| self.access.is_none())
+                && is_refused(identity, token).await
+            {
+                // The certificate of a disk is revoked when another one replaces it. The token may be its first, used one.
+                match self.enroll(token).await {
+                    Ok(()) => return Ok(Identity::load(self.dir)?),
+                    Err(error) => {
+                        tracing::warn!("cannot replace the refused certificate: {error:#}")
+                    }
+                }
+            }
             // An access node renews its certificate by itself, even an expired one.
             if self.access.is_some() || SystemTime::now() < identity.expires_at() {
                 return Ok(known);
@@ -154,6 +168,17 @@ impl Admission<'_> {
         tracing::info!("got the certificate of this node, valid for 90 days and renewed by itself");
         Ok(())
     }
+}
+
+/// Returns true if the cluster of the token can be reached, and refuses the certificate of a data node.
+async fn is_refused(identity: &Arc<Identity>, token: &JoinToken) -> bool {
+    let cluster = AccessNodes::new(Channels::secured(Arc::clone(identity)), token.access.clone());
+    // Every data node may make this call, which asks for nothing.
+    let ask = async |mut client: MetaClient<Channel>| {
+        client.resolve(ResolveRequest::default()).await.map(drop)
+    };
+    let answer = cluster.ask(Instant::now() + REFUSAL_LIMIT, ask).await;
+    answer.is_err_and(|error| error.code == Code::Denied)
 }
 
 /// Returns the key and the signing request of an earlier attempt, or new ones.

@@ -41,6 +41,7 @@ impl DataNode {
     ) -> Result<(), Error> {
         let identity = self.store.identity();
         let member = identity.member.as_ref();
+        self.complete_commits().await?;
         let reply = self.ask_to_register(&identity, name).await?;
         let version = ClusterVersion(reply.cluster_version);
         version.admit_node("an access node", ClusterVersion(reply.program_version))?;
@@ -51,7 +52,7 @@ impl DataNode {
             wire::check_cluster(&reply.cluster, expected)?;
         }
         if let Some(member) = member {
-            if member.rid.node != rid.node {
+            if member.rid.node != rid.node && !is_returned_name(&reply.name, &member.name) {
                 let (own, given) = (member.rid, rid);
                 let text = format!("the cluster registered data node {own} as {given}");
                 return Err(Error::Identity(text));
@@ -75,6 +76,27 @@ impl DataNode {
             ..identity
         };
         self.save(identity).await
+    }
+
+    /// Applies the commits that the disk holds as pending parts, durably. Otherwise a disk that stopped just after a commit
+    /// could not prove that it is complete.
+    async fn complete_commits(&self) -> Result<(), Error> {
+        if self.store.pending(&[]).is_empty() {
+            return Ok(());
+        }
+        while let Err(error) = self.resolve(Duration::ZERO).await {
+            let Error::Rpc(error) = error else { return Err(error) };
+            if refuses(error.code) || error.code == Code::Denied {
+                // The registration meets the same refusal, and judges it.
+                break;
+            }
+            tracing::info!("cannot resolve pending transactions yet: {error}");
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+        let store = Arc::clone(&self.store);
+        let saved = tokio::task::spawn_blocking(move || store.decide_durably(&[])).await;
+        saved
+            .map_err(|error| Error::Disk { action: "save decisions".into(), cause: error.into() })?
     }
 
     async fn ask_to_register(
@@ -169,4 +191,9 @@ impl DataNode {
 /// Returns true if a registration error is final, so that a retry cannot succeed.
 fn refuses(code: Code) -> bool {
     matches!(code, Code::Invalid | Code::WrongNode | Code::NotFound | Code::Version)
+}
+
+/// Returns true if the cluster gives this name to a replaced disk of the node `original`.
+pub(super) fn is_returned_name(name: &str, original: &str) -> bool {
+    name.strip_prefix(original).is_some_and(|rest| rest.starts_with(wire::RETURNED_SUFFIX))
 }

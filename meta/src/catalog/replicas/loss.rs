@@ -1,4 +1,4 @@
-//! Repair of a damaged chunk by an operator who accepts the loss of commits.
+//! Repair of a damaged chunk: by a replaced disk that returns, or by an operator who accepts the loss of commits.
 //!
 //! A chunk is damaged when the last disk with all its commits is gone. Other disks may hold the first part of its
 //! commits. No automatic rule may take that part for the whole, so readers are refused. An operator can decide to
@@ -16,11 +16,13 @@ use std::fmt;
 use hypertide_proto::{
     decision::Fate,
     ids::{ChunkId, Csn, Rid, TxnId},
+    version::ClusterVersion,
 };
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::{
-    Asked, Catalog, Chunk, ChunkState, Decided, Held, Outcome, Reject, RowKey, Tail, apply::Step,
+    Asked, Catalog, Chunk, ChunkState, DataNode, Decided, Held, Outcome, Reject, RowKey, Tail,
+    apply::Step,
 };
 
 /// A range of lost commits of a chunk: after the first CSN, up to and including the second.
@@ -63,6 +65,36 @@ impl Catalog {
             let mut chunk = chunk.clone();
             chunk.left.push((rid, held.csn));
             self.put_chunk(chunk, step);
+        }
+    }
+
+    /// Returns true if a chunk needs this replica, even from a disk that it does not list: it is damaged, or the replica is
+    /// complete and no other one serves. The disk `leaving` does not count, because it is about to be reset.
+    pub(crate) fn needs_replica(&self, held: &Held, leaving: Option<Rid>) -> bool {
+        let Some(chunk) = self.chunks.get(&held.chunk) else { return false };
+        let others = || chunk.in_sync.iter().filter(|rid| Some(**rid) != leaving);
+        let is_served = others().any(|rid| self.data_node(rid.node).is_some_and(DataNode::serves));
+        let has_diverged =
+            chunk.lost.iter().any(|loss| loss.after < held.csn && held.csn <= loss.up_to);
+        let is_usable = held.csn > Csn(0) && chunk.may_hold(held) && !has_diverged;
+        self.cluster_version() >= ClusterVersion::CONCURRENT_CLIENTS
+            && is_usable
+            && (others().next().is_none() || (!is_served && chunk.ends_at(held)))
+    }
+
+    /// Takes a replica of a reset disk that its chunk needs. The running hash proves a complete one, which ends the damage.
+    pub(crate) fn salvage_replica(&mut self, rid: Rid, held: &Held, step: &mut Step) {
+        if !self.needs_replica(held, None) {
+            return;
+        }
+        self.note_rest(rid, held, step);
+        let is_repaired =
+            |chunk: &&Chunk| chunk.state == ChunkState::Damaged && chunk.ends_at(held);
+        if let Some(mut chunk) = self.chunks.get(&held.chunk).filter(is_repaired).cloned() {
+            chunk.enter(rid);
+            chunk.epoch = chunk.epoch.next();
+            self.put_replicas(chunk, step);
+            self.note_applied(rid, (held.chunk, held.csn), step);
         }
     }
 
