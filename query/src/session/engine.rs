@@ -23,7 +23,7 @@ use super::{
 use crate::{
     Error,
     backends::Backends,
-    distributed::{LatencyTracker, Suspects},
+    distributed::{LatencyTracker, SnapshotLeases, Suspects},
     planner::context::{PlannerSetup, runtime_env},
     system_catalog::pg_catalog::routines::ListedRoutine,
     worker_pool::{WorkerPool, cores},
@@ -81,6 +81,8 @@ pub struct Engine {
     pub(crate) point_queues: PointQueues,
     /// Irregular chunk edges of the tables.
     pub(crate) edges: EdgeCache,
+    /// Snapshots in use.
+    pub(crate) leases: Arc<SnapshotLeases>,
     /// Snapshots exported to other sessions.
     pub(crate) exported_snapshots: ExportedSnapshots,
     /// Connections and calls of clients.
@@ -106,6 +108,8 @@ impl Engine {
         let exported_snapshots = ExportedSnapshots::default();
         let sessions = WorkerPool::shared("session").map_err(DataFusionError::IoError)?;
         let queries = WorkerPool::shared("query").map_err(DataFusionError::IoError)?;
+        let leases =
+            SnapshotLeases::start(Arc::clone(&catalog), channels.clone(), sessions.handle());
         Ok(Arc::new(Self {
             catalog,
             channels,
@@ -121,6 +125,7 @@ impl Engine {
             write_queues,
             point_queues: PointQueues::default(),
             edges: EdgeCache::default(),
+            leases,
             exported_snapshots,
             backends: Arc::default(),
             routines,

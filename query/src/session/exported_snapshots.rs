@@ -2,18 +2,11 @@
 //!
 //! A REPEATABLE READ transaction exports its snapshot under a name, and other transactions on the same access node can
 //! import it. The name is the position in the Raft log that `hypertide_snapshot()` returns. A snapshot exists as long
-//! as a transaction uses it; the list of names has only weak references. During this time the access node regularly
-//! asks the data nodes to keep the deleted rows and dropped chunks that the snapshot sees. These are removed early only
-//! if a data node runs out of disk space, or if the access node does not reach it for longer than a lease.
+//! as a transaction uses it; the list of names has only weak references.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
-    time::Duration,
-};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
-use hypertide_meta::{CatalogWriter, Image};
-use hypertide_proto::{client::Channels, wire::storage::HoldSnapshotRequest};
+use hypertide_meta::Image;
 
 use super::Frame;
 use crate::{
@@ -23,36 +16,31 @@ use crate::{
 
 /// Name of the function that exports a snapshot.
 pub(super) const EXPORT_FUNCTION: &str = "pg_export_snapshot";
-/// Time for which data nodes keep the data of a snapshot after the last request to do so.
-const LEASE: Duration = Duration::from_secs(60);
-/// Pause between two renewals of a lease. Several may fail before the lease ends, and data nodes keep old versions for
-/// longer than this even without a lease.
-const RENEWAL: Duration = Duration::from_secs(10);
-/// Maximum wait for a data node to confirm a renewal.
-const RENEWAL_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Exported snapshots, by their position in the Raft log.
+/// The exported snapshots of open transactions. Several may have the same name.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct ExportedSnapshots(Arc<Mutex<BTreeMap<u64, Weak<Image>>>>);
+pub(crate) struct ExportedSnapshots(Arc<Mutex<Vec<Weak<Image>>>>);
 
 impl ExportedSnapshots {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, Weak<Image>>> {
+    fn lock(&self) -> MutexGuard<'_, Vec<Weak<Image>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Adds a snapshot; returns true if it was not exported before.
+    /// Adds the snapshot of a transaction; returns true if it was not exported before.
     fn add(&self, view: &Arc<Image>) -> bool {
-        let mut named = self.lock();
-        named.retain(|_, view| view.strong_count() > 0);
-        let new = !named.contains_key(&view.applied);
+        let view = Arc::downgrade(view);
+        let mut views = self.lock();
+        views.retain(|view| view.strong_count() > 0);
+        let new = !views.iter().any(|other| other.ptr_eq(&view));
         if new {
-            named.insert(view.applied, Arc::downgrade(view));
+            views.push(view);
         }
         new
     }
 
     fn find(&self, name: &str) -> Option<Arc<Image>> {
-        self.lock().get(&name.parse().ok()?)?.upgrade()
+        let index: u64 = name.parse().ok()?;
+        self.lock().iter().filter_map(Weak::upgrade).find(|view| view.applied == index)
     }
 }
 
@@ -71,7 +59,7 @@ pub(crate) fn import(session: &mut Session, name: &str) -> Result<(), Error> {
             "A snapshot exists only on its access node, and only as long as the transaction that exported it.",
         )
     })?;
-    session.block.set_view(view);
+    session.block.set_view(view, &session.engine.leases);
     Ok(())
 }
 
@@ -86,37 +74,8 @@ pub(super) fn export(frame: &Frame) -> Result<String, Error> {
     })?;
     let engine = &frame.engine;
     if engine.exported_snapshots.add(view) {
-        tokio::spawn(hold(
-            Arc::downgrade(view),
-            Arc::clone(&engine.catalog),
-            engine.channels.clone(),
-        ));
+        // An export announces a long use.
+        tokio::spawn(Arc::clone(&engine.leases).renew(view.snapshot()));
     }
     Ok(view.applied.to_string())
-}
-
-/// Asks the data nodes to keep what a snapshot sees, for as long as the snapshot exists. A node that cannot be reached
-/// is asked again the next time. If it stays away for longer than [`LEASE`], it may drop old versions, and then refuses
-/// to read at the snapshot.
-async fn hold(view: Weak<Image>, catalog: Arc<dyn CatalogWriter>, channels: Channels) {
-    while let Some(csn) = view.upgrade().map(|view| view.snapshot()) {
-        let Some(cluster) = catalog.cluster() else { return };
-        let image = catalog.image();
-        let asked = image.catalog.data_nodes().filter_map(|node| {
-            let mut client = channels.linked_storage(&node.rpc).ok()?;
-            let request = HoldSnapshotRequest {
-                cluster: cluster.0.to_vec().into(),
-                csn: csn.0,
-                lease_ms: u32::try_from(LEASE.as_millis()).unwrap_or(u32::MAX),
-            };
-            let (id, call) = (node.id(), async move { client.hold_snapshot(request).await });
-            Some(async move { (id, tokio::time::timeout(RENEWAL_TIMEOUT, call).await) })
-        });
-        for (node, answer) in futures::future::join_all(asked).await {
-            if !matches!(answer, Ok(Ok(_))) {
-                tracing::debug!(%node, "data node did not confirm the lease of a snapshot");
-            }
-        }
-        tokio::time::sleep(RENEWAL).await;
-    }
 }

@@ -22,7 +22,7 @@ use hypertide_proto::ids::ChunkId;
 use super::write_id::IdentifiedWrites;
 use crate::{
     Engine, Error, Settings, TransactionStatus,
-    distributed::TableUses,
+    distributed::{SnapshotLease, SnapshotLeases, TableUses},
     write::{
         staged_catalog::StagedDdl,
         writer::{Kept, Writer},
@@ -40,7 +40,7 @@ pub(crate) struct TransactionBlock {
     /// Writing statements of the block, if it has a write id.
     pub(crate) identified: Option<IdentifiedWrites>,
     /// Catalog image that all statements read, fixed by the first; only in REPEATABLE READ.
-    view: Option<Arc<Image>>,
+    view: Option<(Arc<Image>, SnapshotLease)>,
     /// True if the block executed a command on nodes or jobs, which takes effect at once and stays after ROLLBACK.
     ddl: bool,
     /// Chunks that the block compressed or decompressed, in order.
@@ -203,18 +203,20 @@ impl TransactionBlock {
     /// Returns the catalog image that all statements of the block read, which is `newest` at the first call. The
     /// block gets its own copy of the image, which lives as long as a transaction reads it
     /// ([`crate::session::exported_snapshots`]).
-    pub(crate) fn view(&mut self, newest: &Arc<Image>) -> Arc<Image> {
-        Arc::clone(self.view.get_or_insert_with(|| Arc::new(Image::clone(newest))))
+    pub(crate) fn view(&mut self, newest: &Image, leases: &SnapshotLeases) -> Arc<Image> {
+        let fix = || (Arc::new(newest.clone()), leases.acquire(newest.snapshot()));
+        Arc::clone(&self.view.get_or_insert_with(fix).0)
     }
 
     /// Makes the block read the snapshot of another transaction.
-    pub(crate) fn set_view(&mut self, view: Arc<Image>) {
-        self.view = Some(view);
+    pub(crate) fn set_view(&mut self, view: Arc<Image>, leases: &SnapshotLeases) {
+        let lease = leases.acquire_imported(view.snapshot());
+        self.view = Some((view, lease));
     }
 
     /// Returns the catalog image that all statements of the block read, if it is fixed already.
     pub(crate) fn settled_view(&self) -> Option<&Arc<Image>> {
-        self.view.as_ref()
+        self.view.as_ref().map(|(view, _)| view)
     }
 
     /// Returns true if the block executed a command that cannot be reverted.

@@ -166,7 +166,7 @@ fn run(inner: &Inner, chunk: ChunkId, goal: Goal) -> Result<(), Error> {
 /// Returns the last commit whose deletes are so old that no reader, with or without a lease, needs the deleted rows.
 fn aged_up_to(inner: &Inner, chunk: ChunkId) -> Csn {
     let aged = inner.replicas().deletes_aged(chunk, inner.config.version_age, inner.times());
-    aged.min(inner.leases.oldest(Instant::now()))
+    aged.min(inner.kept_snapshot_of(chunk, Instant::now()))
 }
 
 fn open(inner: &Inner, chunk: ChunkId) -> Result<Arc<ChunkFile>, Error> {

@@ -2,8 +2,10 @@
 //!
 //! While a long transaction reads at one snapshot, its access node keeps renewing the lease; without renewal the lease
 //! expires. Leases are kept in memory only. After a restart, a node counts the age of its old versions from the start,
-//! which leaves more than enough time for the next renewal. Low disk space overrides leases, as it does every other
-//! reason to keep old data.
+//! which leaves more than enough time for the next renewal.
+//!
+//! Leases yield before writers are refused: on the whole node if disk space gets low, and in a chunk whose deletes
+//! approach their limit. Old versions are then kept for their usual age only.
 
 use std::{
     collections::BTreeMap,
@@ -11,14 +13,20 @@ use std::{
     time::{Duration, Instant},
 };
 
-use hypertide_proto::ids::Csn;
+use hypertide_proto::ids::{ChunkId, Csn};
 
-use super::{ChunkStore, lock};
+use super::{ChunkStore, DELETES_COST_MAX, Inner, lock};
 
 /// Maximum duration of a lease, so that a mistaken request cannot fill the disk.
 const LEASE_MAX: Duration = Duration::from_secs(10 * 60);
 /// Maximum number of leases; beyond it, the one that ends first is dropped.
 const LEASES_MAX: usize = 1024;
+/// Cost of a chunk's deletes from which on leases do not delay their purge. The rest leaves time for the rewrite.
+const LEASED_COST_MAX: u64 = DELETES_COST_MAX / 4 * 3;
+/// Free disk space below which leases yield, as a multiple of the reserve.
+const LEASED_RESERVES_MIN: u64 = 2;
+/// Stands for the oldest leased snapshot if there is none.
+const NO_LEASE: Csn = Csn(u64::MAX);
 
 /// Leased snapshots with the end of each lease.
 #[derive(Debug, Default)]
@@ -40,10 +48,42 @@ impl Leases {
     }
 
     /// Returns the oldest leased snapshot; the greatest possible snapshot if there is none.
-    pub(crate) fn oldest(&self, now: Instant) -> Csn {
+    fn oldest(&self, now: Instant) -> Csn {
         let leases = lock(&self.0);
         let held = leases.iter().find(|(_, end)| **end > now);
-        held.map_or(Csn(u64::MAX), |(snapshot, _)| *snapshot)
+        held.map_or(NO_LEASE, |(snapshot, _)| *snapshot)
+    }
+}
+
+impl Inner {
+    /// Returns the oldest leased snapshot, as far as disk space allows to keep it.
+    pub(super) fn kept_snapshot(&self, now: Instant) -> Csn {
+        let oldest = self.leases.oldest(now);
+        let needed = self.config.space_reserve_bytes.saturating_mul(LEASED_RESERVES_MIN);
+        // Nothing is given up for a disk that cannot tell its free space; writers report that error.
+        let yields = oldest < NO_LEASE && self.free_bytes().is_ok_and(|free| free < needed);
+        if yields { NO_LEASE } else { oldest }
+    }
+
+    /// Returns the oldest leased snapshot for which a purge of this chunk keeps deleted rows.
+    pub(crate) fn kept_snapshot_of(&self, chunk: ChunkId, now: Instant) -> Csn {
+        let yields = self.replicas().deletes_cost(chunk) >= LEASED_COST_MAX;
+        if yields { NO_LEASE } else { self.kept_snapshot(now) }
+    }
+
+    /// Returns the chunks whose deleted rows are due for a purge.
+    pub(super) fn due_purges(&self, now: Instant) -> Vec<ChunkId> {
+        let kept = self.kept_snapshot(now);
+        let replicas = self.replicas();
+        let due_at =
+            |kept| replicas.with_deletes(self.config.version_age, kept, (self.opened, now));
+        let mut due = due_at(kept);
+        if kept < NO_LEASE {
+            let yields = |chunk: &ChunkId| replicas.deletes_cost(*chunk) >= LEASED_COST_MAX;
+            due.retain(|chunk| !yields(chunk));
+            due.extend(due_at(NO_LEASE).into_iter().filter(yields));
+        }
+        due
     }
 }
 
@@ -57,7 +97,7 @@ impl ChunkStore {
     /// Returns the oldest leased snapshot.
     #[must_use]
     pub fn held_snapshot(&self) -> Option<Csn> {
-        Some(self.inner.leases.oldest(Instant::now())).filter(|oldest| *oldest < Csn(u64::MAX))
+        Some(self.inner.leases.oldest(Instant::now())).filter(|oldest| *oldest < NO_LEASE)
     }
 }
 

@@ -118,7 +118,7 @@ impl Inner {
         let now = Instant::now();
         let (age, held) = match scarce {
             true => (Duration::ZERO, Csn(u64::MAX)),
-            false => (self.config.version_age, self.leases.oldest(now)),
+            false => (self.config.version_age, self.kept_snapshot(now)),
         };
         let unneeded = self.replicas().unneeded(age, held, now);
         self.unlink(&unneeded)

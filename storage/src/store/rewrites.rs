@@ -36,9 +36,7 @@ impl Rewrites {
     /// Purges and merges all chunks that are due.
     pub(super) fn run(&mut self, inner: &Inner, now: Instant) {
         let retries = &inner.retries;
-        let held = inner.leases.oldest(now);
-        let age = inner.config.version_age;
-        let purged = inner.replicas().with_deletes(age, held, (inner.opened, now));
+        let purged = inner.due_purges(now);
         retries.retain_due(Task::Purge, || purged.iter().copied().collect());
         for chunk in purged.into_iter().take_while(|_| !inner.stop.stopped()) {
             let purge = || compact::rewrite(inner, chunk, Goal::Purge, Duration::ZERO);

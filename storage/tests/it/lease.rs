@@ -79,3 +79,35 @@ async fn a_snapshot_that_has_a_removal_holds_nothing_of_it() {
     store.drop_chunks(&[ChunkId(1)], Csn(30)).unwrap();
     assert_eq!(store.removed(), []);
 }
+
+#[tokio::test]
+async fn a_lease_yields_before_deletes_are_refused() {
+    let config = StoreConfig { background: true, ..at_once(Path::new("/data")) };
+    let store = ChunkStore::open_on(config, Arc::new(Machine::default())).unwrap();
+    filled(&store).await;
+    store.hold_snapshot(Csn(19), LEASE);
+    let gone = Gone { snapshot: 10, device: rows_of(1, 1)[0].1.clone(), until: i64::MAX };
+    // A chunk takes 4,096 deletes by condition.
+    let deletes = (0..3_100).map(|number| delete(1, number, &gone)).collect();
+    store.prepare(txn(2), deletes).await.unwrap();
+    store.decide(&[commit(2, 20, &[(1, 10)])]).unwrap();
+    store.flush(&[]).unwrap();
+    let deadline = std::time::Instant::now() + Duration::from_secs(30);
+    while count(&store, 19).is_ok() {
+        assert!(std::time::Instant::now() < deadline, "the deletes are not purged");
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    assert!(matches!(count(&store, 19).unwrap_err(), Error::SnapshotTooOld { .. }));
+}
+
+#[tokio::test]
+async fn a_lease_yields_before_the_disk_is_full() {
+    let machine = Machine::default();
+    let config = StoreConfig { space_reserve_bytes: 1 << 30, ..at_once(Path::new("/data")) };
+    let store = ChunkStore::open_on(config, Arc::new(machine.clone())).unwrap();
+    filled(&store).await;
+    store.hold_snapshot(Csn(29), LEASE);
+    machine.set_free_bytes(3 << 29);
+    store.drop_chunks(&[ChunkId(1)], Csn(30)).unwrap();
+    assert_eq!(store.removed(), []);
+}

@@ -188,3 +188,57 @@ async fn an_exported_snapshot_keeps_what_would_be_gone_at_once() {
     }
     assert!(run(&mut other, WALK).await.is_err());
 }
+
+async fn execute(session: &mut Session, sql: &str) -> Reply {
+    let prepared = session.prepare(sql, &[]).await.expect(sql);
+    session.execute(&prepared, Vec::new()).await.expect(sql)
+}
+
+/// Returns the snapshot that data nodes would be asked to keep in half a minute.
+fn leased_soon(cluster: &Cluster) -> Option<Csn> {
+    cluster.engine.leases.oldest_in_long_use(Instant::now() + Duration::from_secs(30))
+}
+
+async fn wait_released(cluster: &Cluster) {
+    let deadline = Instant::now() + Duration::from_secs(30);
+    while leased_soon(cluster).is_some() {
+        assert!(Instant::now() < deadline, "a lease outlives its use");
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_snapshot_is_leased_for_as_long_as_it_is_used() {
+    let cluster = filled(Duration::ZERO, 1).await;
+    let leases = &cluster.engine.leases;
+    let session = || Session::new(Arc::clone(&cluster.engine), "hypertide");
+    let (mut holder, mut other) = (session(), session());
+    // No cache may keep a lease.
+    for sql in [COUNT, WALK].repeat(3) {
+        run(&mut other, sql).await.expect(sql);
+    }
+    wait_released(&cluster).await;
+    let long = "SELECT * FROM conditions, generate_series(1, 100000)";
+    for sql in [long, &format!("COPY ({long}) TO STDOUT"), "COPY conditions FROM STDIN"] {
+        let began = Instant::now();
+        let mut paused = session();
+        let reply = execute(&mut paused, sql).await;
+        assert!(leased_soon(&cluster).is_some(), "{sql}");
+        assert_eq!(leases.oldest_in_long_use(began + Duration::from_secs(10)), None);
+        drop(reply);
+        wait_released(&cluster).await;
+    }
+    execute(&mut holder, "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY").await;
+    let expected = run(&mut holder, WALK).await.expect("it is read");
+    Arc::clone(leases).renew(leased_soon(&cluster).expect("the transaction has a lease")).await;
+    execute(&mut other, "DELETE FROM conditions WHERE humidity < 100").await;
+    for store in cluster.data.values().map(|data| data.node.store()) {
+        for report in store.report(&[]) {
+            store.compress(report.chunk, CompressionSpec::default()).expect("it is rewritten");
+        }
+    }
+    drop_days(&cluster, true).await;
+    assert_eq!(run(&mut holder, WALK).await.expect("it is read"), expected);
+    execute(&mut holder, "COMMIT").await;
+    wait_released(&cluster).await;
+}
