@@ -3,16 +3,13 @@
 use std::{
     fmt,
     sync::Arc,
-    sync::{
-        Mutex, PoisonError,
-        atomic::{AtomicU64, Ordering},
-    },
+    sync::{Mutex, PoisonError},
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
 
 use async_trait::async_trait;
 use hypertide_proto::{
-    ids::{AccessId, Boot, ClusterId, Csn, TxnId},
+    ids::{AccessId, Boot, ClusterId, Csn},
     version::ClusterVersion,
     wire::meta::StatusReply,
 };
@@ -32,7 +29,6 @@ const OWN: AccessId = AccessId(1);
 pub struct MemoryCatalog {
     cluster: ClusterId,
     boot: Boot,
-    seq: AtomicU64,
     open: OpenTxns,
     // Held while a command is applied, so that indexes and images are published in order.
     applying: Mutex<()>,
@@ -60,7 +56,6 @@ impl MemoryCatalog {
         let mut made = Self {
             cluster,
             boot: Boot(0),
-            seq: AtomicU64::new(0),
             open: OpenTxns::default(),
             applying: Mutex::new(()),
             images: watch::Sender::new(Arc::new(Image { applied: 0, catalog })),
@@ -121,8 +116,7 @@ impl CatalogWriter for MemoryCatalog {
     }
 
     fn begin(&self) -> OpenTxn {
-        let seq = self.seq.fetch_add(1, Ordering::Relaxed) + 1;
-        self.open.open(TxnId { access: OWN, boot: self.boot, seq })
+        self.open.open(OWN, self.boot)
     }
 
     fn rpc(&self) -> String {

@@ -184,7 +184,7 @@ async fn once(
     let deadline = session.deadline();
     let mut snapshot = session.fresh_snapshot().await?;
     let mut writer = session.take_writer()?;
-    snapshot.own = Some(writer.written());
+    snapshot.own = writer.written();
     let frame = session.frame_of(snapshot)?;
     let parameters = frame.declared_parameters();
     let bound = plan_query::bind_change(&frame, ast, parameters).await?;

@@ -56,8 +56,8 @@ struct State {
     ddl: StagedDdl,
     /// The newest image to which the changes were applied; `None` if they were reduced to those of a savepoint since.
     seen: Option<StagedImage>,
-    /// True if the block reserved chunk ids.
-    reserved: bool,
+    /// True if the owner has drawn its number, which the log must then decide.
+    has_owner_id: bool,
 }
 
 impl State {
@@ -181,7 +181,7 @@ impl StagedCatalog {
         let counts = self.see(Arc::clone(&newest))?.staged.catalog.count_ids(command)?;
         let mut ids = LastIds::default();
         if !counts.is_empty() {
-            self.lock().reserved |= counts.chunks > 0;
+            self.lock().has_owner_id = true;
             let reserve = Command::ReserveIds { owner: self.owner.id(), counts };
             let (index, answer) = self.replicated.propose(reserve, deadline).await?;
             let Outcome::Reserved(last) = answer? else {
@@ -271,12 +271,13 @@ impl StagedCatalog {
         if changes.is_empty() {
             return self.replicated.propose(Command::Commit(record), deadline).await;
         }
+        self.lock().has_owner_id = true;
         let commit = StagedCommit { owner: self.owner.id(), changes, record };
         let command = Command::CommitStaged(Box::new(commit));
         let answered = self.replicated.propose(command, deadline).await;
         if let Ok((_, Ok(Outcome::Committed { .. }))) = &answered {
             // The replicated catalog has the changes now.
-            *self.lock() = State::default();
+            *self.lock() = State { has_owner_id: true, ..State::default() };
         }
         answered
     }
@@ -344,10 +345,10 @@ impl CatalogWriter for StagedCatalog {
     }
 }
 
-/// Releases the ids of a block that was not committed, so that data nodes delete its chunks.
+/// Ends the owner in the log. That releases the ids of a block that was not committed, so that data nodes delete its chunks.
 impl Drop for StagedCatalog {
     fn drop(&mut self) {
-        if !self.lock().reserved {
+        if !self.lock().has_owner_id {
             return;
         }
         let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };

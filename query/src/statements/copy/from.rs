@@ -71,7 +71,7 @@ impl std::fmt::Debug for CopyIn {
 /// Parser for the format of the data.
 #[derive(Debug)]
 enum Input {
-    Lines(Rows),
+    Lines(Box<Rows>),
     Binary(Tuples),
 }
 
@@ -115,10 +115,14 @@ pub(crate) async fn begin(session: &mut Session, copy: &Copy, sql: &str) -> Resu
     let table = find_writable(&frame, name)?;
     let positions = copied_columns(&table, columns)?;
     let columns = positions.iter().filter_map(|position| table.columns.columns.get(*position));
+    let encoding = session.settings.client_encoding();
     let input = match &copy.form {
-        Form::Binary => {
-            Input::Binary(Tuples::new(&table.name, columns.cloned().collect(), frame.zone))
-        }
+        Form::Binary => Input::Binary(Tuples::new(
+            &table.name,
+            columns.cloned().collect(),
+            frame.zone,
+            encoding,
+        )),
         Form::Lines(format) => {
             let mut fields = Vec::with_capacity(positions.len());
             for column in columns {
@@ -128,7 +132,9 @@ pub(crate) async fn begin(session: &mut Session, copy: &Copy, sql: &str) -> Resu
                 };
                 fields.push(Field { column: column.clone(), default });
             }
-            Input::Lines(Rows::new(&table.name, format.clone(), fields, frame.zone)?)
+            let style = frame.text_style();
+            let rows = Rows::new(&table.name, format.clone(), fields, style, encoding)?;
+            Input::Lines(Box::new(rows))
         }
     };
     let mut content = Xxh3::new();
@@ -140,7 +146,7 @@ pub(crate) async fn begin(session: &mut Session, copy: &Copy, sql: &str) -> Resu
         // The key check must also see what this transaction wrote before.
         false => {
             let snapshot = session.fresh_snapshot().await?;
-            session.frame_of(Snapshot { own: Some(writer.written()), ..snapshot })?
+            session.frame_of(Snapshot { own: writer.written(), ..snapshot })?
         }
     };
     session.copying = true;

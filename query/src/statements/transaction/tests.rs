@@ -379,3 +379,54 @@ fn a_new_chunk_waits_for_the_verdict_on_a_suspect_node() {
         assert!(answer.contains("INSERT 0 1"), "{answer}");
     }
 }
+
+#[test]
+fn statements_leave_no_gaps_in_the_numbers_of_transactions() {
+    let mut beside = Beside::start();
+    beside.other("CREATE TABLE k (id int PRIMARY KEY, v int)");
+    let catalog = Arc::clone(&beside.cluster.engine.catalog);
+    for statements in [
+        "UPDATE t SET v = 0 WHERE v < 0",
+        "DELETE FROM t WHERE time = 5000",
+        "INSERT INTO t SELECT * FROM t WHERE v < 0",
+        "INSERT INTO k VALUES (1, 1); INSERT INTO k VALUES (1, 1) ON CONFLICT DO NOTHING",
+        "UPDATE k SET v = 2 WHERE id = 7",
+        "BEGIN; UPDATE t SET v = 0 WHERE v < 0; SELECT * FROM t; COMMIT",
+        "BEGIN; CREATE TABLE u (n int); COMMIT",
+        "BEGIN; CREATE TABLE w (n int); ROLLBACK",
+    ] {
+        let first = catalog.begin().id();
+        for sql in statements.split(';') {
+            beside.other(sql);
+        }
+        for seq in first.seq + 1..catalog.begin().id().seq {
+            let txn = hypertide_proto::ids::TxnId { seq, ..first };
+            let deadline = std::time::Instant::now() + std::time::Duration::from_secs(30);
+            let mut image = catalog.image();
+            while image.catalog.fate(txn).is_none() {
+                let next = catalog.applied(image.applied + 1, deadline);
+                image = beside.cluster.block_on(next).expect(statements);
+            }
+        }
+    }
+}
+
+#[test]
+fn the_second_export_of_a_snapshot_outlives_the_first() {
+    let mut beside = Beside::start();
+    let begin = "BEGIN ISOLATION LEVEL REPEATABLE READ";
+    let export = "SELECT pg_export_snapshot()";
+    // An entry of the control loop may come between two exports.
+    let exported = (0..100).find_map(|_| {
+        for sql in ["ROLLBACK", begin] {
+            beside.block(sql);
+            beside.other(sql);
+        }
+        Some(beside.other(export)).filter(|first| *first == beside.block(export))
+    });
+    let exported = exported.expect("two exports have one index");
+    let name = exported.lines().nth(1).expect("it has a row");
+    for sql in ["COMMIT", begin, &format!("SET TRANSACTION SNAPSHOT '{name}'")] {
+        beside.other(sql);
+    }
+}
