@@ -1,8 +1,10 @@
 //! SQL statements on real processes: recorded answers of PostgreSQL, random queries, and mutated statements.
 
 mod answer;
+mod empty_tables;
 mod fuzz;
 mod grammar;
 mod progress;
 mod random_queries;
 mod recorded;
+mod time_zone_data;

@@ -14,7 +14,8 @@ use datafusion::{
     physical_plan::ExecutionPlan,
 };
 use datafusion_proto::physical_plan::{PhysicalExtensionCodec, PhysicalProtoConverterExtension};
-use hypertide_sql::functions::{decode_function, encode_function};
+use hypertide_proto::error::{Code, RpcError};
+use hypertide_sql::functions::{check_zone_rules, decode_function, encode_function};
 use serde::{Deserialize, Serialize};
 
 use super::{AnswerExec, ChunkScanExec, ScanSpec, State};
@@ -82,7 +83,9 @@ impl PhysicalExtensionCodec for FragmentCodec {
 
     fn try_decode_udf(&self, name: &str, bytes: &[u8]) -> Result<Arc<ScalarUDF>> {
         match decode_function(name, bytes) {
-            Some(function) => Ok(function),
+            Some(function) => check_zone_rules(bytes).map(|()| function).map_err(|message| {
+                DataFusionError::External(Box::new(RpcError::new(Code::Version, message)))
+            }),
             None => not_impl_err!("this node does not know the function {name}"),
         }
     }

@@ -7,12 +7,12 @@ use datafusion::{
     common::ScalarValue,
     error::Result,
     logical_expr::{
-        ColumnarValue, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, TypeSignature,
-        Volatility,
+        ColumnarValue, Expr, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature,
+        TypeSignature, Volatility,
     },
 };
 
-use super::{Function, arguments::Arguments, text_runs::call_by_runs};
+use super::{Function, arguments::Arguments, text_runs::call_by_runs, used_zones::UsedZone};
 use crate::pg_types::nan::unify_nan;
 
 /// Prefix of the names that kernels have in plans.
@@ -26,6 +26,8 @@ struct KernelFunction {
     name: String,
     result: DataType,
     signature: Signature,
+    /// Follows from the arguments of the call, so comparisons ignore it.
+    zone: Option<UsedZone>,
 }
 
 impl PartialEq for KernelFunction {
@@ -46,6 +48,26 @@ impl std::hash::Hash for KernelFunction {
 /// Returns a kernel as a function of DataFusion. A call of it returns `result`.
 #[must_use]
 pub fn kernel_udf(function: &'static Function, result: DataType) -> Arc<ScalarUDF> {
+    udf_in_zone(function, result, None)
+}
+
+/// Returns a call of a kernel. The arguments include those from the session.
+#[must_use]
+pub fn kernel_call(function: &'static Function, arguments: Vec<Expr>, result: DataType) -> Expr {
+    let zone = UsedZone::of_call(function, &arguments, &result);
+    udf_in_zone(function, result, zone).call(arguments)
+}
+
+/// Returns the time zone on which a call of a kernel depends.
+pub(super) fn used_zone(function: &ScalarUDF) -> Option<&UsedZone> {
+    function.inner().downcast_ref::<KernelFunction>()?.zone.as_ref()
+}
+
+fn udf_in_zone(
+    function: &'static Function,
+    result: DataType,
+    zone: Option<UsedZone>,
+) -> Arc<ScalarUDF> {
     let volatility = if function.volatile { Volatility::Volatile } else { Volatility::Immutable };
     // The binder has checked the types of the arguments.
     let any = vec![TypeSignature::Nullary, TypeSignature::VariadicAny];
@@ -53,6 +75,7 @@ pub fn kernel_udf(function: &'static Function, result: DataType) -> Arc<ScalarUD
         function,
         name: format!("{KERNEL_PREFIX}{}", function.name),
         result,
+        zone,
         signature: Signature::one_of(any, volatility),
     }))
 }

@@ -3,11 +3,13 @@
 mod abbreviations;
 mod named_zone;
 mod offset_cursor;
+mod zone_database;
 
 use std::fmt;
 
 pub use named_zone::{NamedZone, OffsetSpan};
 pub use offset_cursor::OffsetCursor;
+pub use zone_database::ZoneDatabase;
 
 use super::calendar::{DAY_MICROS, SECOND_MICROS};
 use crate::Error;
@@ -139,7 +141,9 @@ impl fmt::Display for Zone {
         match self {
             Self::Fixed(0) => f.write_str("UTC"),
             Self::Fixed(seconds) => {
-                let sign = if *seconds < 0 { '-' } else { '+' };
+                // Only the form of POSIX, which counts west, can name such a large offset.
+                let is_posix = seconds.abs() / 3600 > OFFSET_HOURS_MAX;
+                let sign = if (*seconds < 0) == is_posix { '+' } else { '-' };
                 let seconds = seconds.abs();
                 write!(f, "{sign}{:02}:{:02}", seconds / 3600, seconds / 60 % 60)
             }

@@ -18,8 +18,8 @@ use crate::{
 };
 
 pub(super) const FUNCTIONS: &[Function] = &[
-    Function::new("timestamp_zone", |args| by_name(args, instant_of)),
-    Function::new("timestamptz_zone", |args| by_name(args, local_of)),
+    Function::new("timestamp_zone", |args| by_name(args, instant_of)).names_zone(0),
+    Function::new("timestamptz_zone", |args| by_name(args, local_of)).names_zone(0),
     Function::new("timestamp_izone", |args| by_interval(args, instant_of)),
     Function::new("timestamptz_izone", |args| by_interval(args, local_of)),
     // A zone with summer time has its present offset.
@@ -28,6 +28,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
             Ok(TimeTz::parse(time)?.with_offset(Zone::find(name)?.offset_at(now)))
         })
     })
+    .names_zone(0)
     .takes_now(),
     Function::new("timetz_izone", |args| {
         args.binary(|offset, time: &str| Ok(TimeTz::parse(time)?.with_offset(seconds_of(offset)?)))

@@ -46,7 +46,8 @@ pub(super) const FUNCTIONS: &[Function] = &[
             let zone = zones.get(names.value(row), |name| zone_of(name).map(OffsetCursor::new))?;
             instant_of(fields.timestamp(row)?, zone)
         })?)
-    }),
+    })
+    .names_zone(6),
     Function::new("make_interval", make_interval),
     Function::new("float8_timestamptz", |args| args.unary(timestamp_of_seconds)),
     Function::new("clock_timestamp", |args| {

@@ -34,7 +34,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
         DataType::Date32 => dates(args),
         _ => timestamps(args),
     }),
-    Function::new("time_bucket_zone", in_zone).takes_null(),
+    Function::new("time_bucket_zone", in_zone).names_zone(2).takes_null(),
 ];
 
 /// Monday 2000-01-03, in microseconds since the Unix epoch.

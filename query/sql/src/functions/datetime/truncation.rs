@@ -34,7 +34,8 @@ pub(super) const FUNCTIONS: &[Function] = &[
                 zone => zone,
             })
         })
-    }),
+    })
+    .names_zone(2),
     Function::new("interval_trunc", |args| {
         args.binary(|unit: &str, interval| truncate_interval(unit, interval))
     }),

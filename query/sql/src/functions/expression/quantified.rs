@@ -15,8 +15,8 @@ use crate::{
 };
 
 pub(super) const FUNCTIONS: &[Function] = &[
-    Function::new("any_element", |args| quantified(args, false)).takes_null(),
-    Function::new("all_elements", |args| quantified(args, true)).takes_null(),
+    Function::new("any_element", |args| quantified(args, false)).names_kernel(2).takes_null(),
+    Function::new("all_elements", |args| quantified(args, true)).names_kernel(2).takes_null(),
 ];
 
 /// Elements of all arrays of a batch, one after the other, without those of arrays that are NULL.

@@ -1,20 +1,19 @@
 //! Zones of the IANA database, with their changes of clocks as a table.
 //!
-//! The crate `chrono_tz` tells the offset at a moment, but not when it ends. Kernels need both: most rows of a batch
-//! are close in time, and then one comparison replaces a search.
+//! Kernels need the offset at a moment and also its end: most rows of a batch are close in time, and then one comparison
+//! replaces a search.
 
-use std::{
-    collections::HashMap,
-    sync::{LazyLock, OnceLock},
+use std::{borrow::Cow, fmt, sync::OnceLock};
+
+use jiff::{
+    Timestamp,
+    tz::{Offset, TimeZone},
 };
+use sha2::{Digest as _, Sha256};
 
-use chrono::{DateTime, Offset, TimeZone};
-use chrono_tz::{OffsetName, TZ_VARIANTS, Tz, TzOffset};
-
+use super::ZoneDatabase;
 use crate::pg_types::calendar::{self, DAY_MICROS, SECOND_MICROS};
 
-/// No zone had two changes of clocks within this many seconds, so that a search in such steps finds all of them.
-const STEP: i64 = 6 * 86_400;
 /// 1840-01-01, before the first change of clocks, in seconds since the Unix epoch.
 const FIRST: i64 = -4_102_444_800;
 /// 2100-01-01, the end of the database, in seconds and microseconds since the Unix epoch.
@@ -44,44 +43,73 @@ struct LikeYear {
     shift: i64,
 }
 
+/// An offset from UTC with its abbreviation.
+#[derive(Debug, PartialEq, Eq)]
+struct NamedOffset {
+    micros: i64,
+    abbreviation: String,
+}
+
 /// A zone of the IANA database.
-#[derive(Debug)]
 pub struct NamedZone {
-    zone: Tz,
+    name: String,
+    /// Valid TZif data.
+    tzif: Cow<'static, [u8]>,
     /// Start of each offset, in order. Computed when the zone is used for the first time.
-    offsets: OnceLock<Vec<(i64, TzOffset)>>,
+    offsets: OnceLock<Vec<(i64, NamedOffset)>>,
+    digest: OnceLock<String>,
 }
 
 impl PartialEq for NamedZone {
     fn eq(&self, other: &Self) -> bool {
-        self.zone == other.zone
+        self.name == other.name
     }
 }
 
 impl Eq for NamedZone {}
 
-/// All zones by their names in lower case.
-static ZONES: LazyLock<HashMap<String, NamedZone>> = LazyLock::new(|| {
-    let named = |zone: &Tz| {
-        (zone.name().to_ascii_lowercase(), NamedZone { zone: *zone, offsets: OnceLock::new() })
-    };
-    TZ_VARIANTS.iter().map(named).collect()
-});
+impl fmt::Debug for NamedZone {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.name)
+    }
+}
 
 impl NamedZone {
+    pub(super) fn new(name: &str, tzif: Cow<'static, [u8]>) -> Self {
+        Self { name: name.to_owned(), tzif, offsets: OnceLock::new(), digest: OnceLock::new() }
+    }
+
     /// Finds a zone by its name in upper or lower case.
     pub(super) fn find(name: &str) -> Option<&'static Self> {
-        let name = name.to_ascii_lowercase();
-        ZONES.get(name.strip_prefix("posix/").unwrap_or(&name))
+        ZoneDatabase::get().find(name)
     }
 
     /// Returns the name with its usual letters.
-    pub(super) fn name(&self) -> &'static str {
-        self.zone.name()
+    pub(crate) fn name(&self) -> &str {
+        &self.name
     }
 
-    fn offsets(&self) -> &[(i64, TzOffset)] {
-        self.offsets.get_or_init(|| find_offsets(self.zone))
+    pub(super) fn tzif(&self) -> &[u8] {
+        &self.tzif
+    }
+
+    /// Returns a hash of the zone's rules, which does not depend on the layout of its file.
+    pub(crate) fn digest(&self) -> &str {
+        self.digest.get_or_init(|| {
+            let mut hash = Sha256::new();
+            for (start, offset) in self.offsets() {
+                hash.update(start.to_be_bytes());
+                hash.update(offset.micros.to_be_bytes());
+                hash.update(&offset.abbreviation);
+            }
+            hex::encode(hash.finalize())
+        })
+    }
+
+    fn offsets(&self) -> &[(i64, NamedOffset)] {
+        self.offsets.get_or_init(|| {
+            find_offsets(&TimeZone::tzif(&self.name, &self.tzif).expect("the data is valid"))
+        })
     }
 
     /// Returns the offset at a moment and the time in which it is valid.
@@ -94,7 +122,7 @@ impl NamedZone {
             None if self.is_periodic() => LAST_MICROS,
             None => i64::MAX,
         };
-        let span = OffsetSpan { start, end, offset: offset_micros(offset) };
+        let span = OffsetSpan { start, end, offset: offset.micros };
         match like {
             None => span,
             Some(LikeYear { start, end, shift }) => OffsetSpan {
@@ -105,13 +133,13 @@ impl NamedZone {
         }
     }
 
-    fn find_offset(&self, instant: i64) -> (usize, i64, TzOffset) {
+    fn find_offset(&self, instant: i64) -> (usize, i64, &NamedOffset) {
         let offsets = self.offsets();
         let after = offsets.partition_point(|(start, _)| *start <= instant);
         let position = after.saturating_sub(1);
         let (start, offset) =
             offsets.get(position).expect("the first offset starts at the least moment");
-        (position, *start, *offset)
+        (position, *start, offset)
     }
 
     /// Returns true if clocks still change at the end of the database.
@@ -145,7 +173,7 @@ impl NamedZone {
     pub(super) fn abbreviation_at(&self, instant: i64) -> String {
         let shift = self.like_year(instant).map_or(0, |like| like.shift);
         let (_, _, offset) = self.find_offset(instant - shift);
-        name_of(offset)
+        offset.abbreviation.clone()
     }
 
     /// Returns the offset that an abbreviation last meant at a moment, or else next; `None` if the zone never used it.
@@ -153,52 +181,26 @@ impl NamedZone {
         let offsets = self.offsets();
         let (before, after) =
             offsets.split_at(offsets.partition_point(|(start, _)| *start <= instant));
-        let meant = |entry: &&(i64, TzOffset)| name_of(entry.1).eq_ignore_ascii_case(abbreviation);
+        let meant =
+            |entry: &&(i64, NamedOffset)| entry.1.abbreviation.eq_ignore_ascii_case(abbreviation);
         let found = before.iter().rev().find(meant).or_else(|| after.iter().find(meant));
-        found.map(|(_, offset)| offset_micros(*offset))
+        found.map(|(_, offset)| offset.micros)
     }
 }
 
-fn offset_micros(offset: TzOffset) -> i64 {
-    i64::from(offset.fix().local_minus_utc()) * SECOND_MICROS
-}
-
-fn name_of(offset: TzOffset) -> String {
-    if let Some(name) = offset.abbreviation() {
-        return name.to_owned();
-    }
-    let seconds = offset.fix().local_minus_utc();
-    let sign = if seconds < 0 { '-' } else { '+' };
-    let hours = seconds.abs() / 3600;
-    let minutes = seconds.abs() / 60 % 60;
-    match minutes {
-        0 => format!("{sign}{hours:02}"),
-        _ => format!("{sign}{hours:02}{minutes:02}"),
-    }
-}
-
-/// Finds all changes of a zone's offset or abbreviation, each to the second.
-fn find_offsets(zone: Tz) -> Vec<(i64, TzOffset)> {
-    let offset_at = |seconds: i64| {
-        let moment = DateTime::from_timestamp(seconds, 0).unwrap_or_default();
-        zone.offset_from_utc_datetime(&moment.naive_utc())
+/// Lists all changes of a zone's offset or abbreviation.
+fn find_offsets(zone: &TimeZone) -> Vec<(i64, NamedOffset)> {
+    let named = |offset: Offset, abbreviation: &str| NamedOffset {
+        micros: i64::from(offset.seconds()) * SECOND_MICROS,
+        abbreviation: abbreviation.to_owned(),
     };
-    let mut current = offset_at(FIRST);
-    let mut offsets = vec![(i64::MIN, current)];
-    let mut seconds = FIRST;
-    while seconds < LAST {
-        let next = offset_at(seconds + STEP);
-        if next != current {
-            let mut before = seconds;
-            let mut after = seconds + STEP;
-            while after - before > 1 {
-                let middle = before.midpoint(after);
-                if offset_at(middle) == current { before = middle } else { after = middle }
-            }
-            offsets.push((after * SECOND_MICROS, next));
-            current = next;
-        }
-        seconds += STEP;
+    let start = Timestamp::from_second(FIRST).expect("the year is in range");
+    let first = zone.to_offset_info(start);
+    let mut offsets = vec![(i64::MIN, named(first.offset(), first.abbreviation()))];
+    for change in zone.following(start).take_while(|change| change.timestamp().as_second() < LAST) {
+        let offset = named(change.offset(), change.abbreviation());
+        offsets.push((change.timestamp().as_microsecond(), offset));
     }
+    offsets.dedup_by(|later, earlier| later.1 == earlier.1);
     offsets
 }
