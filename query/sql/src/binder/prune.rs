@@ -4,11 +4,14 @@ use std::collections::BTreeSet;
 
 use super::{
     is_volatile,
+    subscript_loop::hoist_array_reads,
     tree::{ColumnId, Relation, Scalar, ScalarKind, SubqueryKind},
 };
 
 /// Removes the columns of a relation that neither it nor `output` uses.
 pub(super) fn prune(relation: &mut Relation, output: impl IntoIterator<Item = ColumnId>) {
+    // Arrays that were read only by their subscripts then end below the functions that would repeat them.
+    hoist_array_reads(relation);
     prune_relation(relation, &mut output.into_iter().collect());
 }
 

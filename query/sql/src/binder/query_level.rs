@@ -206,4 +206,6 @@ pub(super) struct QueryLevel {
     pub(super) is_recursive_step: bool,
     /// Order of the only item in FROM, if it has one.
     pub(super) source_order: Vec<SortKey>,
+    /// True if a function in FROM reads the rows to its left.
+    pub(super) has_lateral_function: bool,
 }

@@ -411,6 +411,8 @@ pub enum ScalarKind {
     Parameter(usize),
     /// Value that is fixed for the statement, such as its time.
     Session(SessionValue),
+    /// A bigint that differs between all rows, and rises within a stream of them.
+    RowSerial,
     /// Call of a function. An expanded VARIADIC call has its elements as arguments.
     Call(ProcedureRef, Vec<Scalar>),
     /// Call of a function that the session provides, such as `has_table_privilege`.

@@ -16,6 +16,7 @@ macro_rules! operand_walker {
                 ScalarKind::Column(_)
                 | ScalarKind::Constant(_)
                 | ScalarKind::Parameter(_)
+                | ScalarKind::RowSerial
                 | ScalarKind::Session(_) => {}
                 ScalarKind::Call(_, operands)
                 | ScalarKind::External(_, operands)
@@ -323,7 +324,7 @@ impl Relation {
         self.each_input(&mut |input| input.each_definition(visit));
     }
 
-    fn each_own_definition(&self, visit: &mut dyn FnMut(ColumnId)) {
+    pub(super) fn each_own_definition(&self, visit: &mut dyn FnMut(ColumnId)) {
         match self {
             Self::OneRow | Self::Filter { .. } | Self::Join(_) => {}
             Self::FirstOfEach { .. } | Self::Limit(_) => {}

@@ -159,8 +159,7 @@ impl Lowering<'_> {
     fn number_rows(&mut self, mut rows: Rows) -> Result<(Rows, ColumnId), Error> {
         let name = self.column_name();
         rows.plan = window_plan(rows.plan, vec![row_number().alias(&name)])?;
-        // The binder counts its ids up from zero.
-        let id = ColumnId(u32::MAX - self.names);
+        let id = self.column_id();
         rows.columns.insert(id, Column::new_unqualified(name));
         Ok((rows, id))
     }

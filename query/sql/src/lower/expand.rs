@@ -16,8 +16,11 @@ use super::{
 };
 use crate::{
     Error,
-    binder::tree::{Expand, OutputColumn, Scalar, ScalarKind},
-    functions::{call::TypedExpr, find_function, kernel_udf},
+    binder::{
+        subscript_loop::is_elements_call,
+        tree::{Expand, OutputColumn, Scalar, ScalarKind},
+    },
+    functions::{call::TypedExpr, find_function, kernel_call},
     pg_types::pg_type::PgType,
 };
 
@@ -117,7 +120,7 @@ fn with_columns(value: Expr, call: &Scalar, columns: &[OutputColumn]) -> (Expr, 
         {
             let record =
                 record_type(columns.iter().map(|column| (column.name.as_str(), column.pg_type)));
-            (kernel_udf(function, DataType::new_list(record, true)).call(value.args), true)
+            (kernel_call(function, value.args, DataType::new_list(record, true)), true)
         }
         (value, _) => (value, false),
     }
@@ -126,6 +129,7 @@ fn with_columns(value: Expr, call: &Scalar, columns: &[OutputColumn]) -> (Expr, 
 /// Returns true if a call gives a list of rows. Others give one row.
 fn returns_set(call: &Scalar) -> bool {
     matches!(&call.kind, ScalarKind::Call(function, _) if function.returns_set)
+        || is_elements_call(call)
 }
 
 /// Returns the list that a call gives: for `unnest`, its argument.

@@ -107,6 +107,8 @@ impl Lowering<'_> {
     /// Gives a column the Arrow field that both terms have. DataFusion requires equal metadata, too.
     fn relabeled(&self, rows: &Rows, expr: Expr, pg_type: PgType) -> Result<Expr, Error> {
         let expr = io::relabel(&self.calls, TypedExpr { expr, pg_type }, PgType::of(pg_type.oid))?;
+        // UNION compares the rows by their bits.
+        let expr = self.calls.unify_nans(TypedExpr { expr, pg_type })?;
         let result = rows.data_type(&expr)?;
         self.calls.call("without_metadata", vec![TypedExpr { expr, pg_type }], result)
     }

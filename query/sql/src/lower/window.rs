@@ -7,7 +7,7 @@ use datafusion::{
     common::ScalarValue,
     logical_expr::{
         Expr, LogicalPlan, LogicalPlanBuilder, SortExpr, WindowFrame, WindowFrameBound,
-        WindowFrameUnits, cast, when,
+        WindowFrameUnits, cast, lit, when,
     },
 };
 
@@ -16,17 +16,18 @@ use super::{
     constant::constant_value,
     domain::Domain,
     limit::ROWS_MAX,
+    range_frame::invalid_distance,
     rows::{NodeExprs, Rows},
-    scalar::{Scope, has_subquery},
+    scalar::{Scope, has_subquery, has_volatile},
 };
 use crate::{
     Error,
     binder::tree::{
-        AggregateCall, ColumnId, Frame, FrameBound, FrameUnit, Relation, Scalar, SortKey,
-        WindowCall,
+        AggregateCall, ColumnId, Frame, FrameBound, FrameUnit, Relation, Scalar, ScalarKind,
+        SortKey, WindowCall,
     },
     functions::{
-        aggregate::{AggregateRequest, WindowRequest, plan_window},
+        aggregate::{AggregateRequest, RangePoints, WindowRequest, plan_window},
         call::TypedExpr,
     },
     pg_types::pg_type::PgType,
@@ -53,8 +54,11 @@ impl Lowering<'_> {
     ) -> Result<Rows, Error> {
         let rows = self.relation(input, domain)?;
         let rows = self.settle(rows, domain)?;
+        let mut calls = calls.to_vec();
+        let rows = self.compute_volatile_parts(rows, &mut calls, domain)?;
+        let rows = self.defer_null_distances(rows, &mut calls)?;
         let mut scalars = Vec::new();
-        for (_, call) in calls {
+        for (_, call) in &calls {
             call.each_scalar(&mut |scalar| scalars.push(scalar));
         }
         let (rows, subqueries) = self.attach(rows, &scalars, domain)?;
@@ -77,6 +81,67 @@ impl Lowering<'_> {
         self.extend(rows, results)
     }
 
+    /// Lets a frame with a NULL parameter fail when it runs, not now: a prepared statement is described with NULL for all
+    /// parameters.
+    fn defer_null_distances(
+        &self,
+        rows: Rows,
+        calls: &mut [(ColumnId, WindowCall)],
+    ) -> Result<Rows, Error> {
+        let mut failures = Vec::new();
+        for (_, call) in calls {
+            let bounds = call
+                .frame
+                .iter()
+                .flat_map(|frame| [(&frame.start, "starting"), (&frame.end, "ending")]);
+            let error = bounds.into_iter().find_map(|(bound, end)| {
+                let (FrameBound::Preceding(by) | FrameBound::Following(by)) = bound else {
+                    return None;
+                };
+                let has_parameter =
+                    by.any(&mut |part| matches!(part.kind, ScalarKind::Parameter(_)));
+                self.distance(by, end)
+                    .err()
+                    .filter(|error| has_parameter && error.state.0 == "22004")
+            });
+            if let Some(error) = error {
+                let message =
+                    TypedExpr { expr: lit(error.message.as_str()), pg_type: PgType::TEXT };
+                failures.push(self.calls.call("refuse_null", vec![message], DataType::Boolean)?);
+                call.frame = None;
+            }
+        }
+        rows.filter(failures)
+    }
+
+    /// Replaces the volatile parts of calls that the plan reads more than once by columns: FILTER and sort keys.
+    fn compute_volatile_parts(
+        &mut self,
+        rows: Rows,
+        calls: &mut [(ColumnId, WindowCall)],
+        domain: &Domain,
+    ) -> Result<Rows, Error> {
+        let mut filters = Vec::new();
+        let mut keys: Vec<(ColumnId, Scalar)> = Vec::new();
+        for (_, call) in calls {
+            if let Some(filter) = call.call.filter.as_mut().filter(|filter| has_volatile(filter)) {
+                let id = self.column_id();
+                filters.push((id, filter.clone()));
+                filter.kind = ScalarKind::Column(id);
+            }
+            for key in
+                call.order.iter_mut().map(|key| &mut key.expression).filter(|key| has_volatile(key))
+            {
+                // Calls over one window share its keys.
+                let known = keys.iter().find(|(_, known)| known == key).map(|(id, _)| *id);
+                let id = known.unwrap_or_else(|| self.column_id());
+                keys.extend(known.is_none().then(|| (id, key.clone())));
+                key.kind = ScalarKind::Column(id);
+            }
+        }
+        self.map(rows, &[keys, filters].concat(), domain)
+    }
+
     /// Computes the keys of windows below them. DataFusion would extract a key that several functions share for only some of
     /// them, and then panic because their windows differ. Operands are computed there too, since only a projection guards the
     /// right side of AND and OR.
@@ -87,12 +152,24 @@ impl Lowering<'_> {
         operands: &mut [WindowOperands],
     ) -> Result<Rows, Error> {
         let keys = windows.iter_mut().flat_map(|window| {
-            window.partition.iter_mut().chain(window.order.iter_mut().map(|sort| &mut sort.expr))
+            let points = window.range.iter_mut().flat_map(|RangePoints { own, start, end }| {
+                std::iter::once(own).chain(start).chain(end)
+            });
+            let order = window.order.iter_mut().map(|sort| &mut sort.expr);
+            window.partition.iter_mut().chain(order).chain(points)
         });
         let operands = operands.iter_mut().flat_map(|WindowOperands { arguments, filter }| {
             arguments.iter_mut().map(|argument| &mut argument.expr).chain(filter)
         });
-        let keys = keys.chain(operands.filter(|operand| operand.any_column_refs()));
+        // Equal volatile operands of two calls have different values.
+        let (volatile, operands): (Vec<_>, Vec<_>) =
+            operands.partition(|operand| operand.is_volatile());
+        let (rows, columns) =
+            self.as_columns(rows, volatile.iter().map(|expr| Expr::clone(expr)).collect())?;
+        for (operand, column) in volatile.into_iter().zip(columns) {
+            *operand = Expr::Column(column);
+        }
+        let keys = keys.chain(operands.into_iter().filter(|operand| operand.any_column_refs()));
         let keys: Vec<&mut Expr> = keys.filter(|key| !matches!(key, Expr::Column(_))).collect();
         let mut computed: Vec<Expr> = Vec::new();
         for key in &keys {
@@ -142,13 +219,19 @@ impl Lowering<'_> {
     }
 
     /// Returns the distance of a frame's end, which must be constant.
-    fn distance(&self, distance: &Scalar) -> Result<ScalarValue, Error> {
+    pub(super) fn distance(&self, distance: &Scalar, end: &str) -> Result<ScalarValue, Error> {
         let nothing = Rows::new(LogicalPlanBuilder::empty(true).build()?, BTreeMap::new());
         let varying = || Error::unsupported("a window frame whose size is not a constant");
         if !distance.outer_columns().is_empty() || has_subquery(distance) {
             return Err(varying());
         }
-        constant_value(&self.expression(&nothing, distance, &Domain::none())?)?.ok_or_else(varying)
+        let value = constant_value(&self.expression(&nothing, distance, &Domain::none())?)?;
+        match value.ok_or_else(varying)? {
+            null if null.is_null() => {
+                Err(Error::of("22004", format_args!("frame {end} offset must not be null")))
+            }
+            value => Ok(value),
+        }
     }
 }
 
@@ -165,10 +248,12 @@ impl Scope<'_> {
             let both = self.lowering.one_type(self.rows, both, value.pg_type)?;
             [value.expr, default.expr] = both.try_into().expect("each value is converted");
         }
-        // DataFusion computes arguments also for the rows that FILTER excludes. A volatile filter must not run twice.
-        if let Some(filter) = filter.as_ref().filter(|filter| !filter.is_volatile()) {
+        // DataFusion computes arguments also for the rows that FILTER excludes.
+        if let Some(filter) = &filter {
             for TypedExpr { expr, .. } in &mut arguments {
-                if expr.any_column_refs() && !matches!(expr, Expr::Column(_)) {
+                if (expr.any_column_refs() || expr.is_volatile())
+                    && !matches!(expr, Expr::Column(_))
+                {
                     *expr = when(filter.clone(), expr.clone()).end()?;
                 }
             }
@@ -187,6 +272,11 @@ impl Scope<'_> {
         let order = call.order.iter().map(|key| self.expression(&key.expression));
         let order = order.collect::<Result<_, _>>()?;
         let mut order = self.lowering.sort_exprs(self.rows, &call.order, order, true)?;
+        if let (Some(frame), [key]) = (&call.frame, call.order.as_slice())
+            && let range @ Some(_) = self.range_points(frame, key)?
+        {
+            return Ok(WindowRequest { partition, order, frame: WindowFrame::new(None), range });
+        }
         if let (Some(frame), Some(sort)) = (&call.frame, order.first_mut())
             && frame.has_range_distance()
         {
@@ -209,36 +299,23 @@ impl Scope<'_> {
             }
         }
         let frame = match &call.frame {
-            Some(frame) => self.frame(frame, &call.order, &order)?,
+            Some(frame) => self.frame(frame, &order)?,
             None => WindowFrame::new((!order.is_empty()).then_some(false)),
         };
-        Ok(WindowRequest { partition, order, frame })
+        Ok(WindowRequest { partition, order, frame, range: None })
     }
 
-    fn frame(
-        &self,
-        frame: &Frame,
-        keys: &[SortKey],
-        order: &[SortExpr],
-    ) -> Result<WindowFrame, Error> {
+    fn frame(&self, frame: &Frame, order: &[SortExpr]) -> Result<WindowFrame, Error> {
         let units = match frame.unit {
             FrameUnit::Rows => WindowFrameUnits::Rows,
             FrameUnit::Range => WindowFrameUnits::Range,
             FrameUnit::Groups => WindowFrameUnits::Groups,
         };
-        let key = keys.first().zip(order.first());
         let distance = |distance: &Scalar, end: &str| {
-            let value = self.lowering.distance(distance)?;
-            if value.is_null() {
-                return Err(Error::of(
-                    "22004",
-                    format_args!("frame {end} offset must not be null"),
-                ));
-            }
-            match (frame.unit, key) {
-                (FrameUnit::Range, Some((key, sort))) => {
-                    let key_type = self.rows.data_type(&sort.expr)?;
-                    self.range_distance(value, key.expression.pg_type, &key_type)
+            let value = self.lowering.distance(distance, end)?;
+            match (frame.unit, order.first()) {
+                (FrameUnit::Range, Some(sort)) => {
+                    range_distance(value, &self.rows.data_type(&sort.expr)?)
                 }
                 _ => row_distance(&value, end),
             }
@@ -272,57 +349,30 @@ impl Scope<'_> {
         }
         Ok(WindowFrame::new_bounds(units, start, end))
     }
+}
 
-    /// Returns a distance between values of the sort key, in the Arrow type that can be added to them.
-    fn range_distance(
-        &self,
-        distance: ScalarValue,
-        pg_type: PgType,
-        key_type: &DataType,
-    ) -> Result<ScalarValue, Error> {
-        let negative =
-            || Error::of("22013", "invalid preceding or following size in window function");
-        if let ScalarValue::IntervalMonthDayNano(Some(interval)) = &distance {
-            let IntervalMonthDayNano { months, days, nanoseconds } = *interval;
-            if months < 0 || days < 0 || nanoseconds < 0 {
-                return Err(negative());
-            }
-            let utc = self.lowering.environment.time_zone == hypertide_proto::schema::UTC;
-            let clock = PgType::of(pg_type.oid) == PgType::TIMESTAMPTZ && !utc;
-            if clock && (months, days) != (0, 0) {
-                let what = "a window frame of days or months in a local time zone";
-                return Err(Error::unsupported(what).with_hint("Write the distance in hours."));
-            }
-            // Every day has 24 hours here. Without days, DataFusion orders the distances of both ends rightly.
-            let time = i64::from(days)
-                .checked_mul(DAY_NANOS)
-                .and_then(|days| days.checked_add(nanoseconds));
-            return match key_type {
-                DataType::Timestamp(..) => {
-                    Ok(time.map_or(distance, |time| ScalarValue::new_interval_mdn(months, 0, time)))
-                }
-                _ => Err(Error::unsupported("RANGE with an interval for this type")),
-            };
-        }
-        let is_integer =
-            matches!(PgType::of(pg_type.oid), PgType::INT2 | PgType::INT4 | PgType::INT8);
-        if !(is_integer || key_type.is_floating()) {
-            return Err(Error::unsupported("RANGE with a distance for this type"));
-        }
-        let distance = distance.cast_to(key_type)?;
-        let infinite = |distance: &ScalarValue| match distance {
-            ScalarValue::Float32(Some(distance)) => !distance.is_finite(),
-            ScalarValue::Float64(Some(distance)) => !distance.is_finite(),
-            _ => false,
-        };
-        if infinite(&distance) {
-            return Err(Error::unsupported("an infinite distance in a window frame"));
-        }
-        if distance < ScalarValue::new_zero(key_type)? {
-            return Err(negative());
-        }
-        Ok(distance)
+/// Returns a distance between values of the sort key, in the Arrow type that can be added to them.
+fn range_distance(distance: ScalarValue, key_type: &DataType) -> Result<ScalarValue, Error> {
+    if let ScalarValue::IntervalMonthDayNano(Some(interval)) = &distance {
+        let IntervalMonthDayNano { months, days, nanoseconds } = *interval;
+        // Every day has 24 hours here. Without days, DataFusion orders the distances of both ends rightly.
+        let time =
+            i64::from(days).checked_mul(DAY_NANOS).and_then(|days| days.checked_add(nanoseconds));
+        return Ok(time.map_or(distance, |time| ScalarValue::new_interval_mdn(months, 0, time)));
     }
+    let distance = distance.cast_to(key_type)?;
+    let infinite = |distance: &ScalarValue| match distance {
+        ScalarValue::Float32(Some(distance)) => !distance.is_finite(),
+        ScalarValue::Float64(Some(distance)) => !distance.is_finite(),
+        _ => false,
+    };
+    if infinite(&distance) {
+        return Err(Error::unsupported("an infinite distance in a window frame"));
+    }
+    if distance < ScalarValue::new_zero(key_type)? {
+        return Err(invalid_distance());
+    }
+    Ok(distance)
 }
 
 fn has_bigint_distance(frame: &Frame) -> bool {
@@ -338,16 +388,7 @@ fn may_start_after_end(start: &WindowFrameBound, end: &WindowFrameBound) -> bool
         | (WindowFrameBound::Following(near), WindowFrameBound::Following(far)) => (near, far),
         _ => return false,
     };
-    match (near, far) {
-        // Each part counts by itself, since a month may be shorter or longer than 30 days.
-        (
-            ScalarValue::IntervalMonthDayNano(Some(near)),
-            ScalarValue::IntervalMonthDayNano(Some(far)),
-        ) => {
-            near.months > far.months || (near.days, near.nanoseconds) > (far.days, far.nanoseconds)
-        }
-        _ => !near.is_null() && !far.is_null() && near > far,
-    }
+    !near.is_null() && !far.is_null() && near > far
 }
 
 /// Returns a number of rows or groups.

@@ -57,7 +57,11 @@ fn as_one_stream(plan: &Plan) -> Result<Option<Plan>> {
     if !keeps_one_stream && plan.maintains_input_order() != [true] {
         return Ok(None);
     }
-    as_one_stream(input)?.map(|input| with_inputs(plan, vec![input])).transpose()
+    match as_one_stream(input)? {
+        Some(input) => with_inputs(plan, vec![input]).map(Some),
+        // The rows of each call have an order, even if the calls have none.
+        None => Ok(plan.is::<UnnestExec>().then(|| Arc::clone(plan))),
+    }
 }
 
 /// Returns true if an operator only spreads the rows of one stream over the cores. The rows of a table have no order of

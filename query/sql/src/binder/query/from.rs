@@ -20,7 +20,7 @@ use crate::{
         query_level::Clause,
         schema::ViewDefinition,
         scope::{ItemDefinition, Reach, ScopeColumn, ScopeTable, Visible},
-        tree::{OutputColumn, Relation, SortKey, TableScan},
+        tree::{JoinKind, OutputColumn, Relation, SortKey, TableScan},
     },
     parser::{
         fold,
@@ -54,29 +54,27 @@ pub(super) struct Item {
 impl Binder<'_> {
     /// Binds a FROM clause and makes its tables visible in the current query.
     pub(in crate::binder) fn bind_from(&mut self, items: &[TableWithJoins]) -> Bound<Relation> {
-        let mut relation: Option<Relation> = None;
-        let mut order = Vec::new();
+        let mut joined: Option<Source> = None;
         for item in items {
-            let source = self.bind_joined(item)?;
+            let mut source = self.bind_joined(item)?;
             let scope = &mut self.level_mut().scope;
             scope.check_conflicts(&scope.visible, &source.visible)?;
             // Only LATERAL items can use the tables to their left until the clause ends.
-            let visible = source.visible.into_iter();
+            let visible = source.visible.drain(..);
             scope.visible.extend(visible.map(|entry| Visible { reach: Reach::Lateral, ..entry }));
-            order = source.order;
-            relation = Some(match relation {
-                None => source.relation,
-                Some(left) => super::join::cross_join(left, source.relation),
-            });
+            if let Some(mut left) = joined {
+                source.order = self.join_order(&mut left, &source, JoinKind::Inner);
+                source.relation = super::join::cross_join(left.relation, source.relation);
+            }
+            joined = Some(source);
         }
         let level = self.level_mut();
         for entry in &mut level.scope.visible {
             entry.reach = Reach::Everywhere;
         }
-        if items.len() == 1 {
-            level.source_order = order;
-        }
-        Ok(relation.unwrap_or(Relation::OneRow))
+        let Some(source) = joined else { return Ok(Relation::OneRow) };
+        level.source_order = source.order;
+        Ok(source.relation)
     }
 
     fn bind_joined(&mut self, item: &TableWithJoins) -> Bound<Source> {
@@ -242,7 +240,9 @@ impl Binder<'_> {
         }
         let known = self.relation_starts.len();
         let hidden = std::mem::replace(&mut self.hidden_levels, self.levels.len());
+        let was_stored = std::mem::replace(&mut self.is_in_stored_text, true);
         let rows = self.bind_subquery_rows(&view.query, false);
+        self.is_in_stored_text = was_stored;
         self.hidden_levels = hidden;
         // The places belong to the text of the view.
         self.relation_starts.truncate(known);

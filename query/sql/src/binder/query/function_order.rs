@@ -3,11 +3,11 @@
 //! Statements rely on it without ORDER BY, as in `ARRAY(SELECT x FROM unnest(a) x LIMIT 3)`. So the rows get their ordinality
 //! as a sort key, which is dropped where nothing uses it or nothing can reorder the rows.
 
-use super::has_subquery;
+use super::{from::Source, has_subquery, map};
 use crate::{
     binder::{
         Binder, Origin,
-        tree::{ColumnId, Relation, Scalar, ScalarKind, SortKey},
+        tree::{ColumnId, JoinKind, Relation, Scalar, ScalarKind, SortKey},
     },
     pg_types::pg_type::PgType,
 };
@@ -27,6 +27,48 @@ impl Binder<'_> {
         })
     }
 
+    /// Returns the order of a join with a function, which is that of a nested loop. If the function reads the rows to its
+    /// left, they get numbers that keep the results of each call together.
+    pub(super) fn join_order(
+        &mut self,
+        left: &mut Source,
+        right: &Source,
+        kind: JoinKind,
+    ) -> Vec<SortKey> {
+        if matches!(kind, JoinKind::Right | JoinKind::Full) {
+            return Vec::new();
+        }
+        let is_function =
+            self.is_function_order(&right.order) || matches!(right.relation, Relation::Expand(_));
+        if is_function
+            && !right.order.is_empty()
+            && reads_columns_of(&right.relation, &left.relation)
+        {
+            let id = self.add_hidden_ordinality();
+            let serial = Scalar { kind: ScalarKind::RowSerial, pg_type: PgType::INT8 };
+            left.relation =
+                map(std::mem::replace(&mut left.relation, Relation::OneRow), vec![(id, serial)]);
+            self.level_mut().has_lateral_function = true;
+            return [left.order.as_slice(), &[ordinality_key(id)], &right.order].concat();
+        }
+        let sides = [Some(&left.order), Some(&right.order).filter(|_| kind == JoinKind::Inner)];
+        sides
+            .into_iter()
+            .flatten()
+            .filter(|order| self.is_function_order(order))
+            .flatten()
+            .cloned()
+            .collect()
+    }
+
+    /// Returns true if an order is that of functions in a join whose sides PostgreSQL may swap. Such a join can generate any
+    /// number of rows, so neither the result of a statement nor a LIMIT waits for their sort.
+    pub(super) fn is_optional_order(&self, order: &[SortKey], relation: &Relation) -> bool {
+        self.is_function_order(order)
+            && has_swappable_join(relation)
+            && relation.outer_columns().is_empty()
+    }
+
     /// Removes the last sort of a statement that only filters the rows of functions and computes values from them, such as
     /// `INSERT … SELECT … FROM generate_series(…)`. The physical plan keeps such rows in one stream.
     pub(super) fn remove_needless_sort(&self, relation: &mut Relation) {
@@ -34,7 +76,8 @@ impl Binder<'_> {
             Relation::Map { input, .. } => self.remove_needless_sort(input),
             Relation::Limit(limit)
                 if self.is_function_order(&limit.order)
-                    && is_one_stream(&limit.input)
+                    && (is_one_stream(&limit.input, &limit.order)
+                        || self.is_optional_order(&limit.order, &limit.input))
                     && !limit.skip.iter().chain(&limit.fetch).any(has_subquery) =>
             {
                 limit.order.clear();
@@ -53,13 +96,38 @@ pub(super) const fn ordinality_key(id: ColumnId) -> SortKey {
     SortKey { expression, descending: false, nulls_first: false }
 }
 
-/// Returns true if a relation computes its rows from one row, without a join.
-fn is_one_stream(relation: &Relation) -> bool {
+fn reads_columns_of(reader: &Relation, source: &Relation) -> bool {
+    let read = reader.outer_columns();
+    let mut reads = false;
+    if !read.is_empty() {
+        source.each_definition(&mut |id| reads |= read.contains(&id));
+    }
+    reads
+}
+
+fn has_swappable_join(relation: &Relation) -> bool {
+    let mut is_found = match relation {
+        Relation::Join(join) => !reads_columns_of(&join.right, &join.left),
+        Relation::Shared { definition, .. } => has_swappable_join(&definition.relation),
+        _ => false,
+    };
+    relation.each_input(&mut |input| is_found = is_found || has_swappable_join(input));
+    is_found
+}
+
+/// Returns true if a relation computes its rows without a join from one row, or from rows that `order` takes as they come.
+fn is_one_stream(relation: &Relation, order: &[SortKey]) -> bool {
+    if let Relation::Map { add, .. } = relation
+        && let [(id, Scalar { kind: ScalarKind::RowSerial, .. })] = add.as_slice()
+        && order.first() == Some(&ordinality_key(*id))
+    {
+        return true;
+    }
     let mut is_one = matches!(
         relation,
         Relation::OneRow | Relation::Map { .. } | Relation::Filter { .. } | Relation::Expand(_)
     );
     relation.each_scalar(&mut |scalar| is_one = is_one && !has_subquery(scalar));
-    relation.each_input(&mut |input| is_one = is_one && is_one_stream(input));
+    relation.each_input(&mut |input| is_one = is_one && is_one_stream(input, order));
     is_one
 }

@@ -164,6 +164,7 @@ impl Binder<'_> {
         let others = [&left, &right].map(|side| self.side_columns(side)).concat();
         let others: Vec<ScopeColumn> =
             others.into_iter().filter(|column| !names.contains(&column.name)).collect();
+        let order = self.join_order(&mut left, &right, kind);
         if matches!(kind, JoinKind::Right | JoinKind::Full) {
             self.mark_rows(&mut left);
         }
@@ -193,7 +194,7 @@ impl Binder<'_> {
         let mut visible: Vec<Visible> =
             left.visible.into_iter().chain(right.visible).map(hide).collect();
         visible.push(Visible { table, by_name: false, by_column: true, reach: Reach::Everywhere });
-        Source { relation, visible, order: Vec::new() }
+        Source { relation, visible, order }
     }
 
     /// Adds a constant to the rows of each table that an outer join may extend with NULLs, so that its row can be told from

@@ -350,8 +350,15 @@ impl Binder<'_> {
             Some(SortKey { expression, descending, nulls_first })
         };
         let mut order: Vec<SortKey> = sort.iter().filter_map(key).collect();
-        if order.is_empty() {
-            order = std::mem::take(&mut self.level_mut().source_order);
+        // `FROM t, unnest(t.a) ORDER BY t.id` keeps the elements of each row in their order.
+        let breaks_ties = self.level().has_lateral_function
+            && !limits.with_ties
+            && !matches!(distinct, Distinctness::Rows);
+        if order.is_empty() || breaks_ties {
+            order.append(&mut self.level_mut().source_order);
+        }
+        if limits.fetch.is_some() && self.is_optional_order(&order, &relation) {
+            order.clear();
         }
         let relation = match distinct {
             Distinctness::All => {

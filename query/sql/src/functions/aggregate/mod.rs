@@ -21,6 +21,8 @@ mod ordered_set;
 mod over_frames;
 mod own_function;
 mod plan;
+pub(super) mod range_frame;
+mod range_function;
 mod results;
 mod row_offset;
 mod sum;
@@ -41,6 +43,8 @@ use datafusion::{
 use over_frames::over_frames;
 use own_function::{DEFINITIONS, OwnFunction};
 pub use plan::plan_aggregate;
+pub use range_frame::RangePoints;
+use range_function::over_ranges;
 pub use sum::CheckedSum;
 pub use window::{WindowRequest, plan_window};
 
@@ -95,6 +99,7 @@ pub fn aggregate_functions() -> Vec<Arc<AggregateUDF>> {
 /// Returns all window functions that plans use. Data nodes find them by name.
 #[must_use]
 pub fn window_functions() -> Vec<Arc<WindowUDF>> {
-    let own = row_offset::functions().map(|function| Arc::new(WindowUDF::from(function)));
-    all_default_window_functions().into_iter().chain(own).collect()
+    let own = || row_offset::functions().map(|function| Arc::new(WindowUDF::from(function)));
+    let inner = aggregate_functions().into_iter().map(Into::into).chain(own().map(Into::into));
+    all_default_window_functions().into_iter().chain(own()).chain(inner.map(over_ranges)).collect()
 }

@@ -10,10 +10,11 @@ use datafusion::{
     logical_expr::{
         Expr, SortExpr, WindowFrame, WindowFunctionDefinition, WindowUDF, cast,
         expr::{WindowFunction, WindowFunctionParams},
+        lit,
     },
 };
 
-use super::{AggregateRequest, plan::CallPlanner, row_offset};
+use super::{AggregateRequest, RangePoints, over_ranges, plan::CallPlanner, row_offset};
 use crate::{Error, functions::call::KernelCalls, pg_types::catalog::ProcedureKind};
 
 /// Window of a call, with keys that are equal, and ordered, where the values are.
@@ -25,16 +26,24 @@ pub struct WindowRequest {
     pub order: Vec<SortExpr>,
     /// Frame.
     pub frame: WindowFrame,
+    /// Ends of a RANGE frame that DataFusion cannot compute; `frame` then is the whole partition.
+    pub range: Option<RangePoints>,
 }
 
 impl WindowRequest {
     /// Returns a call over this window.
     pub(super) fn call(
         &self,
-        function: WindowFunctionDefinition,
-        args: Vec<Expr>,
-        filter: Option<Box<Expr>>,
+        mut function: WindowFunctionDefinition,
+        mut args: Vec<Expr>,
+        mut filter: Option<Box<Expr>>,
     ) -> Expr {
+        if let Some(points) = &self.range {
+            function = over_ranges(function).into();
+            args.push(filter.take().map_or_else(|| lit(true), |filter| *filter));
+            args.extend(points.to_arguments());
+            args.push(lit(self.order.iter().any(|key| !key.asc)));
+        }
         let params = WindowFunctionParams {
             args,
             partition_by: self.partition.clone(),
@@ -70,6 +79,9 @@ pub fn plan_window(
         };
         return Err(Error::of("0A000", refused));
     }
+    let reads_frame = matches!(procedure.name, "first_value" | "last_value" | "nth_value");
+    let mut window = window.clone();
+    window.range.take_if(|_| !reads_frame);
     let mut ranking = |function: std::sync::Arc<WindowUDF>, result: DataType| {
         cast(add(window.call(function.into(), Vec::new(), None)), result)
     };

@@ -6,20 +6,21 @@ use arrow::{
     array::{Array, ArrayRef, AsArray, Int64Array, ListArray, UInt32Array, new_empty_array},
     buffer::OffsetBuffer,
     compute::{interleave, take},
-    datatypes::{DataType, FieldRef},
+    datatypes::{DataType, FieldRef, Int32Type},
 };
 
 use super::quantified::{Elements, call_kernel};
 use crate::{
     Error,
-    functions::{Arguments, Function},
+    functions::{Arguments, Function, io::relabeled},
 };
 
 pub(super) const FUNCTIONS: &[Function] = &[
     Function::new("array", array).takes_null(),
     Function::new("array_element", array_element),
+    Function::new("array_elements_at", array_elements_at).takes_null(),
     Function::new("array_slice", array_slice),
-    Function::new("cast_elements", cast_elements),
+    Function::new("cast_elements", cast_elements).names_kernel(1),
     Function::new("ordinals", ordinals).takes_null(),
 ];
 
@@ -48,15 +49,48 @@ fn array(args: &Arguments) -> Result<ArrayRef, Error> {
 
 /// Returns the element at a subscript, counted from 1; NULL outside of the array.
 fn array_element(args: &Arguments) -> Result<ArrayRef, Error> {
-    let arrays = args.array(0)?;
+    // A constant array is not repeated for each row.
+    let arrays = args.datum(0)?;
+    let (arrays, is_constant) = arrays.get();
+    let arrays = arrays.slice(0, arrays.len());
     let arrays = list(&arrays)?;
     let subscripts = args.reader::<Option<i32>>(1)?;
     let places = (0..args.rows()).map(|row| {
-        let at = subscripts.value(row).filter(|_| arrays.is_valid(row))?;
-        let at = at.checked_sub(1).filter(|at| (0..arrays.value_length(row)).contains(at))?;
-        u32::try_from(arrays.value_offsets().get(row)? + at).ok()
+        element_place(arrays, if is_constant { 0 } else { row }, subscripts.value(row)?)
     });
     Ok(take(arrays.values(), &UInt32Array::from_iter(places), None)?)
+}
+
+/// Returns an element of an array for each number of a list. The subscript is a linear function of the number; the last two
+/// arguments are its values for 0 and 1.
+fn array_elements_at(args: &Arguments) -> Result<ArrayRef, Error> {
+    let arrays = args.array(0)?;
+    let arrays = list(&arrays)?;
+    let Elements { values: numbers, lengths, .. } = Elements::of(list(&args.array(1)?)?)?;
+    let at_zero = args.reader::<Option<i32>>(2)?;
+    let at_one = args.reader::<Option<i32>>(3)?;
+    let rows = lengths.iter().enumerate().flat_map(|(row, length)| repeat_n(row, *length));
+    let places = rows.zip(numbers.as_primitive::<Int32Type>()).map(|(row, number)| {
+        let origin = i128::from(at_zero.value(row)?);
+        let subscript = origin + (i128::from(at_one.value(row)?) - origin) * i128::from(number?);
+        element_place(arrays, row, subscript.try_into().ok()?)
+    });
+    let field = element_field(args)?;
+    let values = take(arrays.values(), &UInt32Array::from_iter(places), None)?;
+    let values = relabeled(&values, field.data_type())?;
+    Ok(Arc::new(ListArray::try_new(
+        Arc::clone(field),
+        OffsetBuffer::from_lengths(lengths),
+        values,
+        None,
+    )?))
+}
+
+/// Returns the position of an element among those of all arrays; `None` if its array has no such subscript.
+fn element_place(arrays: &ListArray, row: usize, subscript: i32) -> Option<u32> {
+    let is_inside = |at: &i32| arrays.is_valid(row) && (0..arrays.value_length(row)).contains(at);
+    let at = subscript.checked_sub(1).filter(is_inside)?;
+    u32::try_from(arrays.value_offsets().get(row)? + at).ok()
 }
 
 /// Returns the elements between two subscripts, both included.

@@ -7,8 +7,13 @@ mod extreme;
 mod list;
 mod quantified;
 
+use std::sync::{
+    Arc,
+    atomic::{AtomicI64, Ordering},
+};
+
 use arrow::{
-    array::{Array, ArrayRef, AsArray, make_array},
+    array::{Array, ArrayRef, AsArray, Int64Array, make_array},
     buffer::NullBuffer,
 };
 
@@ -25,7 +30,21 @@ const FIELD_AND_ROW: &[Function] = &[
     // The result of a function has no field metadata, unlike a column.
     Function::new("without_metadata", |args| args.array(0)).takes_null(),
     Function::new("row_count", row_count),
+    // Fails with its argument as the message.
+    Function::new("refuse_null", |args| {
+        args.unary(|message: &str| Err::<bool, _>(Error::of("22004", message)))
+    })
+    .volatile(),
+    Function::new("row_serial", row_serial).volatile(),
 ];
+
+/// Returns rising numbers that no other row has. Unlike `row_number`, it lets filters pass and needs no single stream.
+fn row_serial(args: &Arguments) -> Result<ArrayRef, Error> {
+    static NEXT: AtomicI64 = AtomicI64::new(0);
+    let rows = args.rows() as i64;
+    let first = NEXT.fetch_add(rows, Ordering::Relaxed);
+    Ok(Arc::new(Int64Array::from_iter_values(first..first + rows)))
+}
 
 /// Returns a field of a record; the second argument is its position, from 0.
 fn record_field(args: &Arguments) -> Result<ArrayRef, Error> {
