@@ -3,174 +3,33 @@
 //! Every setting has a row in [`KNOWN`]: its name as SHOW prints it, its default and the values it accepts. Names
 //! with another prefix (`myapp.user`) accept any text, as in PostgreSQL.
 
-use std::{borrow::Cow, collections::BTreeMap, sync::LazyLock};
+mod definitions;
+mod values;
 
-use datafusion::common::HashMap;
+use std::collections::BTreeMap;
+
 use hypertide_sql::{
     parser::set::{AUTHORIZATION, ROLE, SettingScope},
-    pg_types::{boolean::parse_bool, text_output::TextStyle, time_zone::Zone},
+    pg_types::{
+        datetime_parse::DateOrder, encoding::TextEncoding, text_output::TextStyle, time_zone::Zone,
+    },
 };
 
+pub(crate) use self::values::no_serializable;
+use self::{
+    definitions::{KNOWN, Known, folded, known},
+    values::{Kind, MILLIS_MAX, check, date_order_of, parse_millis},
+};
 use crate::{Error, SqlState};
 
 /// Server version reported to clients: the PostgreSQL version whose behaviour Hypertide follows.
 pub(crate) const SERVER_VERSION: &str = concat!("15.0 (Hypertide ", env!("CARGO_PKG_VERSION"), ")");
-/// Longest duration in milliseconds, as in PostgreSQL.
-const MILLIS_MAX: i64 = i32::MAX as i64;
-/// Prefixes under which unknown names are refused.
-const OWN_CLASSES: [&str; 2] = ["hypertide.", "timescaledb."];
-
-/// Values that a setting accepts.
-#[derive(Clone, Copy, Debug)]
-enum Kind {
-    /// Any text.
-    Text,
-    /// on, off and their spellings.
-    Bool,
-    /// off in any spelling; the behaviour that on asks for is not supported.
-    Off,
-    /// A value of `extra_float_digits` that asks for the shortest exact text.
-    FloatDigits,
-    /// Milliseconds, or a number with a unit.
-    Millis,
-    /// An integer within these bounds.
-    Int(i64, i64),
-    /// One of these words.
-    Enum(&'static [&'static str]),
-    /// A supported isolation level.
-    Isolation,
-    /// A time zone.
-    Zone,
-    /// UTF8 in any spelling.
-    Encoding,
-    /// `ISO` with an optional order of fields.
-    DateStyle,
-    /// A UUID, or empty.
-    WriteId,
-    /// Read-only.
-    Fixed,
-}
-
-impl Kind {
-    /// Returns the words of which a value must be one; none if others are accepted.
-    const fn words(self) -> &'static [&'static str] {
-        match self {
-            Self::Enum(words) => words,
-            Self::Isolation => ISOLATION,
-            _ => &[],
-        }
-    }
-}
-
-/// Definition of a setting: name, default, accepted values.
-struct Known(&'static str, &'static str, Kind);
-
-const LEVELS: &[&str] =
-    &["debug5", "debug4", "debug3", "debug2", "debug1", "log", "notice", "warning", "error"];
 /// Isolation level in which each statement reads the newest snapshot.
 pub(crate) const READ_COMMITTED: &str = "read committed";
 /// Isolation level in which all statements read one snapshot, and a write fails if its rows changed since.
 pub(crate) const REPEATABLE_READ: &str = "repeatable read";
-const SERIALIZABLE: &str = "serializable";
-const ISOLATION: &[&str] = &[READ_COMMITTED, REPEATABLE_READ, "read uncommitted"];
-
-/// Every setting, sorted by its name in lower case.
-const KNOWN: &[Known] = &[
-    Known("application_name", "", Kind::Text),
-    Known("backslash_quote", "safe_encoding", Kind::Text),
-    Known("bytea_output", "hex", Kind::Enum(&["hex", "escape"])),
-    Known("check_function_bodies", "on", Kind::Bool),
-    Known("client_encoding", "UTF8", Kind::Encoding),
-    Known("client_min_messages", "notice", Kind::Enum(LEVELS)),
-    Known("DateStyle", "ISO, MDY", Kind::DateStyle),
-    Known("default_table_access_method", "heap", Kind::Text),
-    Known("default_tablespace", "", Kind::Text),
-    Known("default_transaction_deferrable", "off", Kind::Bool),
-    Known("default_transaction_isolation", READ_COMMITTED, Kind::Isolation),
-    Known("default_transaction_read_only", "off", Kind::Bool),
-    Known("enable_hashjoin", "on", Kind::Bool),
-    Known("escape_string_warning", "on", Kind::Bool),
-    Known("extra_float_digits", "1", Kind::FloatDigits),
-    Known("hypertide.enable_bloom_filters", "on", Kind::Bool),
-    Known("hypertide.enable_filter_cache", "on", Kind::Bool),
-    Known("hypertide.enable_hedged_reads", "on", Kind::Bool),
-    Known("hypertide.enable_in_memory_joins", "on", Kind::Bool),
-    Known("hypertide.enable_plan_cache", "on", Kind::Bool),
-    Known("hypertide.enable_pushdown", "on", Kind::Bool),
-    Known("hypertide.enable_summaries", "on", Kind::Bool),
-    Known(
-        "hypertide.read_consistency",
-        "linearizable",
-        Kind::Enum(&["local", "session", "linearizable"]),
-    ),
-    Known("hypertide.write_id", "", Kind::WriteId),
-    Known("idle_in_transaction_session_timeout", "1min", Kind::Millis),
-    Known("idle_session_timeout", "0", Kind::Millis),
-    Known("in_hot_standby", "off", Kind::Fixed),
-    Known("integer_datetimes", "on", Kind::Fixed),
-    Known("IntervalStyle", "postgres", Kind::Enum(&["postgres"])),
-    Known("is_superuser", "on", Kind::Fixed),
-    Known("jit", "off", Kind::Bool),
-    Known("lc_collate", "C", Kind::Fixed),
-    Known("lc_ctype", "C", Kind::Fixed),
-    Known("lc_messages", "C", Kind::Text),
-    Known("lc_monetary", "C", Kind::Text),
-    Known("lc_numeric", "C", Kind::Text),
-    Known("lc_time", "C", Kind::Text),
-    Known("lock_timeout", "0", Kind::Millis),
-    Known("maintenance_work_mem", "64MB", Kind::Text),
-    Known("max_identifier_length", "63", Kind::Fixed),
-    Known("max_index_keys", "32", Kind::Fixed),
-    Known("password_encryption", "scram-sha-256", Kind::Enum(&["scram-sha-256"])),
-    Known("role", "none", Kind::Text),
-    Known("row_security", "on", Kind::Bool),
-    Known("search_path", "\"$user\", public", Kind::Text),
-    Known("server_encoding", "UTF8", Kind::Fixed),
-    Known("server_version", SERVER_VERSION, Kind::Fixed),
-    Known("server_version_num", "150000", Kind::Fixed),
-    Known("session_authorization", "", Kind::Text),
-    Known("standard_conforming_strings", "on", Kind::Enum(&["on"])),
-    Known("statement_timeout", "0", Kind::Millis),
-    Known("synchronous_commit", "on", Kind::Text),
-    Known("TimeZone", "UTC", Kind::Zone),
-    Known("timescaledb.enable_2pc", "on", Kind::Bool),
-    Known("timescaledb.enable_async_append", "on", Kind::Bool),
-    Known("timescaledb.enable_chunk_append", "on", Kind::Bool),
-    Known("timescaledb.enable_client_ddl_on_data_nodes", "off", Kind::Bool),
-    Known("timescaledb.enable_connection_binary_data", "on", Kind::Bool),
-    Known("timescaledb.enable_distributed_insert_with_copy", "on", Kind::Bool),
-    Known("timescaledb.enable_now_constify", "on", Kind::Bool),
-    Known("timescaledb.enable_parameterized_data_node_scan", "on", Kind::Bool),
-    Known("timescaledb.enable_per_data_node_queries", "on", Kind::Bool),
-    Known("timescaledb.enable_remote_explain", "off", Kind::Bool),
-    Known("timescaledb.enable_runtime_exclusion", "on", Kind::Bool),
-    Known("timescaledb.enable_skipscan", "on", Kind::Bool),
-    Known("timescaledb.dist_copy_transfer_format", "auto", Kind::Enum(&["auto", "binary", "text"])),
-    Known(
-        "timescaledb.hypertable_distributed_default",
-        "auto",
-        Kind::Enum(&["auto", "local", "distributed"]),
-    ),
-    Known("timescaledb.hypertable_replication_factor_default", "1", Kind::Int(1, 32_767)),
-    Known("timescaledb.max_cached_chunks_per_hypertable", "1024", Kind::Int(0, 65_536)),
-    Known("timescaledb.max_insert_batch_size", "1000", Kind::Int(0, 65_536)),
-    Known("timescaledb.max_open_chunks_per_insert", "1024", Kind::Int(0, 65_536)),
-    Known("timescaledb.passfile", "", Kind::Text),
-    Known(
-        "timescaledb.remote_data_fetcher",
-        "auto",
-        Kind::Enum(&["auto", "copy", "cursor", "prepared"]),
-    ),
-    Known("timescaledb.ssl_dir", "", Kind::Text),
-    Known("timescaledb.telemetry_level", "off", Kind::Text),
-    Known("timescaledb_experimental.enable_distributed_ddl", "off", Kind::Bool),
-    Known("transaction_deferrable", "off", Kind::Bool),
-    Known("transaction_isolation", READ_COMMITTED, Kind::Isolation),
-    Known("transaction_read_only", "off", Kind::Bool),
-    Known("transform_null_equals", "off", Kind::Off),
-    Known("work_mem", "4MB", Kind::Text),
-    Known("xmloption", "content", Kind::Text),
-];
+/// Prefixes under which unknown names are refused.
+const OWN_CLASSES: [&str; 2] = ["hypertide.", "timescaledb."];
 
 /// Values that SET changed.
 #[derive(Clone, Debug, Default)]
@@ -203,20 +62,6 @@ pub(crate) struct SettingDescription {
     pub(crate) is_fixed: bool,
 }
 
-fn known(name: &str) -> Option<&'static Known> {
-    static BY_NAME: LazyLock<HashMap<String, &Known>> =
-        LazyLock::new(|| KNOWN.iter().map(|known| (known.0.to_ascii_lowercase(), known)).collect());
-    BY_NAME.get(folded(name).as_ref()).copied()
-}
-
-/// Returns a name in lower case. Each statement reads many settings, so this avoids a copy where it can.
-fn folded(name: &str) -> Cow<'_, str> {
-    match name.bytes().any(|byte| byte.is_ascii_uppercase()) {
-        true => name.to_ascii_lowercase().into(),
-        false => name.into(),
-    }
-}
-
 impl Settings {
     /// Creates the settings of a session in which this role has logged in.
     pub(crate) fn of_login(role: &str) -> Self {
@@ -237,7 +82,7 @@ impl Settings {
             return Some("off");
         }
         let set = self.local.get(lower).or_else(|| self.changed.get(lower));
-        set.map(String::as_str).or_else(|| known(lower).map(|known| known.1))
+        set.map(String::as_str).or_else(|| known(lower).map(Known::default_value))
     }
 
     /// Returns true if the client has given a value to the setting with this name in lower case.
@@ -249,7 +94,7 @@ impl Settings {
     pub fn set(&mut self, name: &str, value: &str, scope: SettingScope) -> Result<(), Error> {
         let lower = name.to_ascii_lowercase();
         let value = match known(name) {
-            Some(known) => check(known, value)?,
+            Some(known) => check(known, value, self)?,
             None if is_custom(&lower) => value.to_owned(),
             None => return Err(unknown(name)),
         };
@@ -273,7 +118,7 @@ impl Settings {
 
     /// Returns the value to which RESET returns.
     fn initial(&self, lower: &str) -> Option<&str> {
-        let default = || known(lower).map(|known| known.1);
+        let default = || known(lower).map(Known::default_value);
         self.initial.get(lower).map(String::as_str).or_else(default)
     }
 
@@ -289,7 +134,7 @@ impl Settings {
         let lower = name.to_ascii_lowercase();
         match known(name) {
             None if !is_custom(&lower) => Err(unknown(name)),
-            Some(Known(name, _, Kind::Fixed)) => Err(fixed(name)),
+            Some(Known(name, _, Kind::Fixed | Kind::OfNode(_))) => Err(fixed(name)),
             _ => {
                 match self.initial.get(&lower) {
                     Some(value) => self.changed.insert(lower.clone(), value.clone()),
@@ -337,7 +182,8 @@ impl Settings {
 
     /// Describes all defined settings.
     pub(crate) fn describe(&self) -> impl Iterator<Item = SettingDescription> {
-        KNOWN.iter().map(|Known(name, default, kind)| {
+        KNOWN.iter().map(|known @ Known(name, _, kind)| {
+            let default = known.default_value();
             let shown = |value: Option<&str>| {
                 let value = value.unwrap_or(default);
                 let millis = parse_millis(value).filter(|_| matches!(kind, Kind::Millis));
@@ -360,7 +206,7 @@ impl Settings {
                 type_name,
                 bounds,
                 words: kind.words(),
-                is_fixed: matches!(kind, Kind::Fixed),
+                is_fixed: matches!(kind, Kind::Fixed | Kind::OfNode(_)),
             }
         })
     }
@@ -385,9 +231,23 @@ impl Settings {
         self.get("timezone").and_then(Zone::parse).unwrap_or(Zone::UTC)
     }
 
-    /// Returns the settings that affect how values are printed as text.
+    /// Returns the order of the fields of a date.
+    pub(crate) fn date_order(&self) -> DateOrder {
+        date_order_of(self.get("datestyle"))
+    }
+
+    /// Returns the encoding of the texts that the client sends and receives.
+    pub(crate) fn client_encoding(&self) -> TextEncoding {
+        self.get("client_encoding").and_then(TextEncoding::parse).expect("SET has checked the name")
+    }
+
+    /// Returns the settings that affect how values are read and printed as text.
     pub(crate) fn text_style(&self) -> TextStyle {
-        TextStyle { zone: self.zone(), bytea_escape: self.get("bytea_output") == Some("escape") }
+        TextStyle {
+            zone: self.zone(),
+            date_order: self.date_order(),
+            bytea_escape: self.get("bytea_output") == Some("escape"),
+        }
     }
 
     /// Saves the values at the start of a transaction block.
@@ -434,103 +294,6 @@ fn fixed(name: &str) -> Error {
     Error::new(SqlState("55P02"), format_args!("parameter \"{name}\" cannot be changed"))
 }
 
-/// Parses a duration such as `250`, `250ms`, `5s`, `2min`, `1h` or `1d` into milliseconds.
-fn parse_millis(value: &str) -> Option<i64> {
-    let value = value.trim();
-    let digits = value.find(|c: char| !c.is_ascii_digit() && c != '-').unwrap_or(value.len());
-    let (number, unit) = value.split_at(digits);
-    let factor = match unit.trim() {
-        "" | "ms" => 1,
-        "s" => 1000,
-        "min" => 60_000,
-        "h" => 3_600_000,
-        "d" => 86_400_000,
-        _ => return None,
-    };
-    let millis = number.parse::<i64>().ok()?.checked_mul(factor)?;
-    (0..=MILLIS_MAX).contains(&millis).then_some(millis)
-}
-
-/// Checks a value and returns it in its canonical spelling.
-fn check(known: &Known, value: &str) -> Result<String, Error> {
-    let Known(name, _, kind) = known;
-    let kept = match kind {
-        Kind::Text => Some(value.to_owned()),
-        Kind::Bool => parse_bool(value).map(|on| if on { "on" } else { "off" }.to_owned()),
-        Kind::Off | Kind::FloatDigits if is_unsupported(*kind, value) => {
-            return Err(Error::unsupported(format_args!("{name} = {value}")));
-        }
-        Kind::Off => parse_bool(value).map(|_| "off".to_owned()),
-        Kind::FloatDigits => one_of(&["1", "2", "3"], value.trim()),
-        Kind::Millis => parse_millis(value).map(|_| value.trim().to_owned()),
-        Kind::Int(min, max) => value
-            .trim()
-            .parse::<i64>()
-            .ok()
-            .filter(|number| (min..=max).contains(&number))
-            .map(|number| number.to_string()),
-        Kind::Enum(words) => one_of(words, value),
-        Kind::Isolation if value.eq_ignore_ascii_case(SERIALIZABLE) => {
-            return Err(no_serializable());
-        }
-        Kind::Isolation => one_of(ISOLATION, value),
-        Kind::Zone => Zone::parse(value).map(|zone| zone.to_string()),
-        Kind::Encoding => {
-            let plain = value.to_ascii_lowercase().replace(['-', '_'], "");
-            ["utf8", "unicode", "sqlascii"].contains(&plain.as_str()).then(|| "UTF8".to_owned())
-        }
-        Kind::DateStyle => date_style(value)?,
-        Kind::WriteId => {
-            let empty = value.is_empty();
-            (empty || uuid::Uuid::parse_str(value).is_ok()).then(|| value.to_owned())
-        }
-        Kind::Fixed => return Err(fixed(name)),
-    };
-    kept.ok_or_else(|| {
-        let message = format_args!("invalid value for parameter \"{name}\": \"{value}\"");
-        let mut error = Error::new(SqlState("22023"), message);
-        if !kind.words().is_empty() {
-            error.hint = Some(format!("Available values: {}.", kind.words().join(", ")));
-        }
-        error
-    })
-}
-
-/// Returns true for a value that PostgreSQL accepts, and that would change the answers to queries.
-fn is_unsupported(kind: Kind, value: &str) -> bool {
-    match kind {
-        Kind::FloatDigits => matches!(value.trim().parse(), Ok(-15..=0)),
-        _ => parse_bool(value) == Some(true),
-    }
-}
-
-/// Refuses SERIALIZABLE instead of silently providing a weaker level.
-pub(crate) fn no_serializable() -> Error {
-    Error::unsupported("isolation level SERIALIZABLE")
-        .with_hint("Use REPEATABLE READ, which provides snapshot isolation.")
-}
-
-fn one_of(words: &[&str], value: &str) -> Option<String> {
-    words.iter().find(|word| word.eq_ignore_ascii_case(value)).map(|word| (*word).to_owned())
-}
-
-/// Accepts the style ISO only. The order of fields is stored, but has no effect on ISO output.
-fn date_style(value: &str) -> Result<Option<String>, Error> {
-    for word in value.split(',').map(|word| word.trim().to_ascii_uppercase()) {
-        match word.as_str() {
-            "ISO" | "DEFAULT" | "" | "MDY" | "US" | "NONEURO" | "NONEUROPEAN" => {}
-            "DMY" | "EURO" | "EUROPEAN" | "YMD" | "POSTGRES" | "SQL" | "GERMAN" => {
-                let what = format_args!("DateStyle \"{value}\"");
-                let hint =
-                    "Dates are written as 2024-12-31; 12/31/2024 is read with the month first.";
-                return Err(Error::unsupported(what).with_hint(hint));
-            }
-            _ => return Ok(None),
-        }
-    }
-    Ok(Some("ISO, MDY".to_owned()))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -547,8 +310,9 @@ mod tests {
         settings.set("statement_timeout", "2s", SettingScope::Session).expect("a duration");
         assert_eq!(settings.millis("statement_timeout"), 2000);
         settings.set("myapp.user", "x", SettingScope::Session).expect("a class of its own");
-        let error =
-            settings.set("client_encoding", "LATIN1", SettingScope::Session).expect_err("not UTF8");
+        let error = settings
+            .set("client_encoding", "LATIN2", SettingScope::Session)
+            .expect_err("not supported");
         assert_eq!(error.state, SqlState("22023"));
         let error =
             settings.set("server_version", "1", SettingScope::Session).expect_err("it is fixed");

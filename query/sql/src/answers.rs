@@ -69,13 +69,14 @@ impl Session {
             },
             _ => panic!("{sql} is no query"),
         };
-        let session = binder::Environment { text: sql, time_zone: ZONE, ..Default::default() };
+        let session =
+            binder::Environment { text: sql, style: ZONE.parse().unwrap(), ..Default::default() };
         let bound = bind_query(&query, &NoTables, &session)?;
         let environment = Environment {
             parameters: Vec::new(),
             transaction_start: 0,
             statement_start: 0,
-            time_zone: ZONE.to_owned(),
+            style: ZONE.parse().unwrap(),
         };
         let plan = lower_query(&bound, &environment, Strictness::Strict)?.plan;
         let plan = optimize(plan, Arc::clone(self.state.config_options()))?;

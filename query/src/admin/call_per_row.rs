@@ -29,7 +29,7 @@ use hypertide_sql::{
         self, fold,
         tree_walk::{walk_expressions, walk_expressions_mut},
     },
-    pg_types::time_zone::Zone,
+    pg_types::text_output::TextStyle,
 };
 
 use super::{
@@ -293,7 +293,7 @@ impl Over {
         let mut results = Vec::with_capacity(self.calls.len());
         let mut first = kept.len();
         for call in &self.calls {
-            let arguments = call.arguments(&rows, first, session.settings.zone())?;
+            let arguments = call.arguments(&rows, first, session.settings.text_style())?;
             first += call.parameters.len();
             let found = call.admin.run(session, &frame, &arguments).await?;
             let lengths: Vec<usize> = found.iter().map(RecordBatch::num_rows).collect();
@@ -384,7 +384,7 @@ impl RowCall {
         &self,
         rows: &RecordBatch,
         first: usize,
-        zone: Zone,
+        style: TextStyle,
     ) -> Result<Vec<Arguments>, Error> {
         let columns = rows.columns().get(first..).unwrap_or_default();
         let row = |row: usize| {
@@ -393,7 +393,7 @@ impl RowCall {
                 ScalarValue::try_from_array(column, row).map(|value| (*parameter, value))
             });
             let values: HashMap<&'static str, ScalarValue> = values.collect::<Result<_, _>>()?;
-            Ok(Arguments::new(self.admin.parameters, values, zone))
+            Ok(Arguments::new(self.admin.parameters, values, style))
         };
         (0..rows.num_rows()).map(row).collect()
     }

@@ -17,6 +17,7 @@ use hypertide_sql::{
     pg_types::{
         calendar::{DAY_MICROS, SECOND_MICROS},
         interval::Interval,
+        text_output::TextStyle,
         time_zone::{OffsetCursor, Zone},
     },
 };
@@ -196,12 +197,12 @@ fn chosen(
         .and_then(|dimension| table.columns.column(&dimension.column));
     let time_type = time_column.map(|column| column.column_type.without_precision());
     let time_type = time_type.unwrap_or(ColumnType::TimestampTz);
-    let zone = session.settings.zone();
+    let style = session.settings.text_style();
     let bound = |name: &str| {
-        arguments.get(name).map(|value| point(name, value, time_type, zone)).transpose()
+        arguments.get(name).map(|value| point(name, value, time_type, style)).transpose()
     };
     let age = |name: &str| {
-        let moment = |value| point(name, value, ColumnType::TimestampTz, zone);
+        let moment = |value| point(name, value, ColumnType::TimestampTz, style);
         arguments.get(name).map(moment).transpose()
     };
     let (older, newer) = (bound("older_than")?, bound("newer_than")?);
@@ -238,7 +239,7 @@ fn point(
     name: &str,
     value: &ScalarValue,
     column_type: ColumnType,
-    zone: Zone,
+    style: TextStyle,
 ) -> Result<i64, Error> {
     let bad = || {
         let found = match value.data_type() {
@@ -260,18 +261,18 @@ fn point(
     let now = || chrono::Utc::now().timestamp_micros();
     let moment = match value {
         ScalarValue::IntervalMonthDayNano(Some(span)) => {
-            return ago(*span, column_type, zone, now());
+            return ago(*span, column_type, style.zone, now());
         }
-        ScalarValue::Utf8(Some(_)) => assigned(value, column_type, zone).or_else(|_| {
+        ScalarValue::Utf8(Some(_)) => assigned(value, column_type, style).or_else(|_| {
             let wanted = DataType::Interval(arrow::datatypes::IntervalUnit::MonthDayNano);
             value.cast_to(&wanted).map_err(|_| bad())
         })?,
-        _ => assigned(value, column_type, zone).map_err(|_| bad())?,
+        _ => assigned(value, column_type, style).map_err(|_| bad())?,
     };
     match moment {
         ScalarValue::TimestampMicrosecond(Some(micros), _) => Ok(micros),
         ScalarValue::Date32(Some(days)) => Ok(i64::from(days).saturating_mul(DAY_MICROS)),
-        ScalarValue::IntervalMonthDayNano(Some(span)) => ago(span, column_type, zone, now()),
+        ScalarValue::IntervalMonthDayNano(Some(span)) => ago(span, column_type, style.zone, now()),
         _ => Err(bad()),
     }
 }
@@ -297,9 +298,13 @@ fn ago(
 }
 
 /// Converts a value to this type, with the rules for assigning to a column.
-fn assigned(value: &ScalarValue, wanted: ColumnType, zone: Zone) -> Result<ScalarValue, Error> {
+fn assigned(
+    value: &ScalarValue,
+    wanted: ColumnType,
+    style: TextStyle,
+) -> Result<ScalarValue, Error> {
     let column = Column::new("time", wanted);
-    let array = assign(&value.to_array()?, &column, zone)?;
+    let array = assign(&value.to_array()?, &column, style)?;
     Ok(ScalarValue::try_from_array(&array, 0)?)
 }
 

@@ -247,7 +247,7 @@ async fn builder_arguments(
     let expressions: Vec<Expr> = found.iter().map(|(_, expr)| expr.clone()).collect();
     let values = plan_query::evaluate(frame, &expressions, &[]).await?;
     let values = found.into_iter().map(|(name, _)| name).zip(values).collect();
-    Ok(Arguments::new(parameters, values, frame.zone))
+    Ok(Arguments::new(parameters, values, frame.text_style()))
 }
 
 /// Checks the request against the table.

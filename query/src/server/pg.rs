@@ -21,6 +21,7 @@
 //! Not supported: encryption by GSSAPI, function calls, and replication.
 
 mod backend;
+mod client_encoding;
 mod connection;
 mod copy;
 mod encode;

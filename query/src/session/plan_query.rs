@@ -161,7 +161,7 @@ pub(crate) async fn temporal_literals(
     let literals = bind(frame, expr.clone(), Vec::new(), move |_, schema, environment| {
         Ok(Binder::new(schema, environment).temporal_literals(&table, &rule)?)
     });
-    literal_texts(literals.await?)
+    literal_texts(literals.await?, frame.zone)
 }
 
 /// Like [`temporal_literals`], for the default of a column.
@@ -172,21 +172,40 @@ pub(crate) async fn default_literals(
 ) -> Result<Vec<(Location, String)>, Error> {
     let ast = select_of(&[default])?;
     let Ast::Query(query) = ast else { return Err(unsupported_statement(&ast).into()) };
-    let target = assignment_to(column);
+    query_literals(frame, query, vec![assignment_to(column)]).await
+}
+
+/// Like [`temporal_literals`], for a query whose first columns get the types of `targets`.
+pub(crate) async fn query_literals(
+    frame: &Frame,
+    query: Box<Query>,
+    targets: Vec<Assignment>,
+) -> Result<Vec<(Location, String)>, Error> {
     let literals = bind(frame, query, Vec::new(), move |query, schema, environment| {
-        Ok(Binder::new(schema, environment).default_literals(query, target)?)
+        Ok(Binder::new(schema, environment).query_literals(query, &targets)?)
     });
-    literal_texts(literals.await?)
+    literal_texts(literals.await?, frame.zone)
 }
 
 fn assignment_to(column: &Column) -> Assignment {
     Assignment { column: column.name.clone(), pg_type: PgType::of_column(column.column_type) }
 }
 
-fn literal_texts(literals: Vec<TemporalLiteral>) -> Result<Vec<(Location, String)>, Error> {
+fn literal_texts(
+    mut literals: Vec<TemporalLiteral>,
+    zone: Zone,
+) -> Result<Vec<(Location, String)>, Error> {
+    literals.sort_by_key(|literal| literal.start);
+    literals.dedup_by(|one, other| one.start == other.start && one.value == other.value);
     let mut texts = Vec::new();
-    for literal in literals {
-        texts.extend(text_of(&literal.value, Zone::UTC)?.map(|text| (literal.start, text)));
+    for readings in literals.chunk_by(|one, other| one.start == other.start) {
+        // `'…' BETWEEN day AND moment` reads one literal as two types. The longer text in local time gives both values.
+        let zone = if readings.len() > 1 { zone } else { Zone::UTC };
+        let mut candidates = Vec::new();
+        for literal in readings {
+            candidates.extend(text_of(&literal.value, zone)?.map(|text| (literal.start, text)));
+        }
+        texts.extend(candidates.into_iter().max_by_key(|(_, text)| text.len()));
     }
     Ok(texts)
 }
@@ -239,7 +258,7 @@ async fn bind<S: SyntaxTree + Send + 'static, T: Send + 'static>(
         let schema = SessionSchema::load(&owned, &mut syntax).await;
         let environment = binder::Environment {
             text: &owned.statement.text,
-            time_zone: owned.zone_name(),
+            style: TextStyle { date_order: owned.literal_order, ..owned.text_style() },
             transaction_start: owned.transaction_start,
             parameters: Some(parameters),
         };
@@ -278,7 +297,7 @@ pub(crate) fn lowering_environment(frame: &Frame, values: &[ScalarValue]) -> low
         parameters: values.to_vec(),
         transaction_start: frame.transaction_start,
         statement_start: frame.statement.began.timestamp_micros(),
-        time_zone: frame.zone_name().to_owned(),
+        style: frame.text_style(),
     }
 }
 
@@ -392,7 +411,7 @@ pub(crate) async fn evaluate_arguments(
 
 /// Returns the text of a value; `None` for NULL.
 fn text_of(value: &ScalarValue, zone: Zone) -> Result<Option<String>, Error> {
-    let (mut out, style) = (Vec::new(), TextStyle { zone, bytea_escape: false });
+    let (mut out, style) = (Vec::new(), TextStyle::from(zone));
     let written = write_text(&value.to_array()?, 0, style, &mut out);
     Ok(written.then(|| String::from_utf8_lossy(&out).into_owned()))
 }

@@ -33,6 +33,10 @@ const FUNCTIONS: &[FunctionEntry<Frame>] = &[
     function("current_schemas", Texts(current_schemas)),
     function("current_setting", CheckedText(current_setting)),
     function("pg_backend_pid", Integer(|frame, _| frame.facts.number.try_into().ok())),
+    function(
+        "pg_client_encoding",
+        Text(|frame, _| Some(frame.facts.settings.client_encoding().name().to_owned())),
+    ),
     function("pg_is_in_recovery", Flag(|_, _| Some(false))),
     function("inet_server_port", Integer(|_, _| None)),
     function("inet_server_addr", Text(|_, _| None)),

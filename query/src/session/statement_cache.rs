@@ -36,7 +36,7 @@ pub(crate) struct StatementKey {
     /// Login role, session user and current user.
     roles: [String; 3],
     search_path: Option<String>,
-    time_zone: Option<String>,
+    text_style: String,
 }
 
 /// The outcome of preparing a text.
@@ -96,7 +96,7 @@ impl Session {
             parameters: prepared.parameters.clone(),
             roles: [&self.user, self.session_user(), self.current_user()].map(str::to_owned),
             search_path: setting("search_path"),
-            time_zone: setting("timezone"),
+            text_style: self.settings.text_style().to_string(),
         })
     }
 

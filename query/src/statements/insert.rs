@@ -21,8 +21,8 @@ use hypertide_meta::catalog::{Relation, Sequence, Table};
 use hypertide_proto::schema::Column;
 use hypertide_sql::{
     binder::statement::{Arbiter, Conflict, Insertion},
-    parser::regclass,
-    pg_types::pg_type::PgType,
+    parser::{parse_expression, regclass},
+    pg_types::{datetime_parse::DateOrder, pg_type::PgType},
 };
 use hypertide_storage::batch::bytes_of;
 use sqlparser::ast::{Expr, SetExpr, Statement as Ast, Values};
@@ -41,6 +41,7 @@ use crate::{
         resolve_table::{default_of, sequence_name, volatile_function},
         sequences,
     },
+    system_catalog::row_expression::replace_literals,
     write::{batches::Batches, writer::Writer},
 };
 
@@ -209,7 +210,7 @@ async fn literal_column(
 ) -> Result<ArrayRef, Error> {
     let frame = change.frame;
     let types = frame.declared_parameters();
-    let default = default_of(column)?;
+    let default = unambiguous_default(frame, column).await?;
     let own_type = PgType::of_column(column.column_type).oid;
     let has_own_type =
         |at: usize| types.get(at).copied().flatten().is_some_and(|t| t.oid == own_type);
@@ -230,9 +231,26 @@ async fn literal_column(
         true => None,
         false => Some(plan_query::evaluate_for(frame, column, &computed, change.values).await?),
     };
-    let inputs =
-        Inputs { parameters: change.values, computed: computed.as_ref(), zone: frame.zone };
+    let inputs = Inputs {
+        parameters: change.values,
+        computed: computed.as_ref(),
+        style: frame.text_style(),
+    };
     build(column, &cells, inputs)
+}
+
+/// Returns the default of a column in a form that can be bound together with the session's own literals.
+async fn unambiguous_default(frame: &Frame, column: &Column) -> Result<Option<Expr>, Error> {
+    let is_at_risk =
+        |text: &&String| text.contains('\'') && frame.text_style().date_order != DateOrder::Mdy;
+    let Some(mut text) = column.default.as_ref().filter(is_at_risk).cloned() else {
+        return default_of(column);
+    };
+    let literals =
+        plan_query::default_literals(&frame.for_stored_text(), column, parse_expression(&text)?)
+            .await?;
+    replace_literals(&mut text, &literals)?;
+    Ok(Some(parse_expression(&text)?))
 }
 
 /// Fills the columns of a table for which no values are given with their defaults.
@@ -267,7 +285,8 @@ pub(crate) async fn fill(frame: &Frame, column: &Column, rows: usize) -> Result<
     }
     let count = if volatile_function(&default).is_some() { rows } else { 1 };
     let expressions = vec![default; count];
-    let values = plan_query::evaluate_for(frame, column, &expressions, &[]).await?;
+    let values =
+        plan_query::evaluate_for(&frame.for_stored_text(), column, &expressions, &[]).await?;
     match count == rows {
         true => Ok(values),
         false => Ok(take(&values, &UInt32Array::from_value(0, rows), None)?),

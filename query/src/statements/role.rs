@@ -134,7 +134,7 @@ fn until(session: &Session, text: &str) -> Result<Option<i64>, Error> {
     if text.trim().eq_ignore_ascii_case("infinity") {
         return Ok(None);
     }
-    let parsed = datetime_parse::parse_timestamptz(text, session.settings.zone());
+    let parsed = datetime_parse::parse_timestamptz(text, session.settings.text_style());
     parsed.map(Some).map_err(|_| {
         let message = "invalid input syntax for type timestamp with time zone";
         Error::of("22007", format_args!("{message}: \"{text}\""))

@@ -9,7 +9,7 @@ use datafusion::common::ScalarValue;
 use hypertide_proto::schema::{Column, ColumnType};
 use hypertide_sql::{
     functions::io::{ValueBuilder, assign},
-    pg_types::{pg_type::PgType, time_zone::Zone, type_names::column_type},
+    pg_types::{pg_type::PgType, text_output::TextStyle, type_names::column_type},
 };
 use sqlparser::ast::{DataType as SqlType, Expr, UnaryOperator, Value};
 
@@ -117,8 +117,8 @@ pub(crate) struct Inputs<'a> {
     pub(crate) parameters: &'a [ScalarValue],
     /// Values of the column's [`Cell::Computed`] cells, in order; `None` if there are none.
     pub(crate) computed: Option<&'a ArrayRef>,
-    /// The session's time zone.
-    pub(crate) zone: Zone,
+    /// The session's settings for texts.
+    pub(crate) style: TextStyle,
 }
 
 /// Builds a column from its cells.
@@ -130,7 +130,7 @@ pub(crate) fn build(
     const LITERAL: usize = 0;
     const PARAMETER: usize = 1;
     const COMPUTED: usize = 2;
-    let mut literals = ValueBuilder::new(column.column_type, inputs.zone);
+    let mut literals = ValueBuilder::new(column.column_type, inputs.style);
     let mut parameters = Vec::new();
     let mut counts = [0; 3];
     let mut places = Vec::with_capacity(cells.len());
@@ -163,7 +163,7 @@ pub(crate) fn build(
     }
     let parameters = match parameters.is_empty() {
         true => literals.slice(0, 0),
-        false => assign(&ScalarValue::iter_to_array(parameters)?, column, inputs.zone)?,
+        false => assign(&ScalarValue::iter_to_array(parameters)?, column, inputs.style)?,
     };
     let computed = inputs.computed.cloned().unwrap_or_else(|| literals.slice(0, 0));
     let sources: [&dyn Array; 3] = [&literals, &parameters, &computed];

@@ -232,3 +232,17 @@ fn a_block_sees_its_own_rows_and_tables() {
     twins.cluster.run(&mut twins.cached, "ROLLBACK");
     assert_eq!(twins.repeat(query), committed);
 }
+
+#[test]
+fn cached_queries_follow_the_date_order_and_the_style_of_bytes() {
+    let mut twins = TwinSessions::start();
+    let query = "SELECT count(*), min(host::bytea::text) FROM m WHERE time < '02.01.1970'";
+    for (setting, row) in [
+        ("datestyle = mdy", r"1440|\x6830"),
+        ("datestyle = dmy", r"144|\x6830"),
+        ("bytea_output = escape", "144|h0"),
+    ] {
+        twins.both(&format!("SET {setting}"));
+        assert!(twins.repeat(query).contains(row), "{setting}");
+    }
+}

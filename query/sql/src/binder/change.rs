@@ -162,7 +162,9 @@ impl Binder<'_> {
             return Ok(Scalar { kind: ScalarKind::Constant(null), pg_type: target.pg_type });
         };
         self.levels.push(QueryLevel { clause: Clause::Default, ..QueryLevel::default() });
+        let was_stored = std::mem::replace(&mut self.is_in_stored_text, true);
         let value = self.bind(&default).and_then(|value| self.assign(value, &target));
+        self.is_in_stored_text = was_stored;
         self.levels.pop();
         // The places belong to the text of the default.
         value.map(|value| value.scalar).map_err(BindError::without_place)

@@ -155,7 +155,7 @@ fn bind_statement(
     };
     let environment = Environment {
         text: sql,
-        time_zone: "UTC",
+        style: Default::default(),
         transaction_start: 0,
         parameters: Some(Vec::new()),
     };

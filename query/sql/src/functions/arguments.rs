@@ -28,7 +28,10 @@ use arrow::{
     },
 };
 
-use crate::{Error, pg_types::pg_type::PgType};
+use crate::{
+    Error,
+    pg_types::{pg_type::PgType, text_output::TextStyle},
+};
 
 /// Arguments of one call of a kernel.
 #[derive(Debug)]
@@ -96,6 +99,15 @@ impl Arguments {
         let oids = last.value(0).split(',').filter(|oid| !oid.is_empty());
         let parse = |oid: &str| oid.parse().map(PgType::of);
         oids.map(parse).collect::<Result<_, _>>().map_err(|error| Error::of("XX000", error))
+    }
+
+    /// Returns the settings of the session from the argument that [`super::Function::zoned`] adds.
+    pub fn text_style(&self, at: usize) -> Result<TextStyle, Error> {
+        match self.rows {
+            // The argument may have no value then.
+            0 => Ok(TextStyle::default()),
+            _ => self.reader::<&str>(at)?.value(0).parse(),
+        }
     }
 
     /// Returns true if an argument has one value for all rows.

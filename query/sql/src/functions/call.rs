@@ -8,7 +8,7 @@ use arrow::{
 };
 use datafusion::{common::ScalarValue, logical_expr::Expr, prelude::lit};
 
-use super::{Arguments, Function, find_function, kernel_udf};
+use super::{Arguments, Function, find_function, kernel_call};
 use crate::{
     Error,
     pg_types::{
@@ -32,8 +32,8 @@ pub struct TypedExpr {
 /// Values of a session that kernels take as additional arguments.
 #[derive(Clone, Debug)]
 pub struct KernelCalls {
-    /// Name of the time zone.
-    pub zone: Expr,
+    /// Text of the [style](crate::pg_types::text_output::TextStyle), which includes the time zone.
+    pub style: Expr,
     /// Start of the transaction.
     pub now: Expr,
 }
@@ -128,7 +128,7 @@ impl KernelCalls {
         let types: Vec<String> = arguments.iter().map(|one| one.pg_type.oid.to_string()).collect();
         let mut exprs: Vec<Expr> = arguments.into_iter().map(|one| one.expr).collect();
         if function.zoned {
-            exprs.push(self.zone.clone());
+            exprs.push(self.style.clone());
         }
         if function.takes_now {
             exprs.push(self.now.clone());
@@ -136,6 +136,6 @@ impl KernelCalls {
         if function.typed {
             exprs.push(lit(ScalarValue::Utf8(Some(types.join(",")))));
         }
-        kernel_udf(function, result).call(exprs)
+        kernel_call(function, exprs, result)
     }
 }

@@ -248,7 +248,7 @@ impl Lowering<'_> {
         if let (ScalarValue::TimestampMicrosecond(Some(instant), _), PgType::TIMESTAMP) =
             (constant, PgType::of(target.oid))
             && of == PgType::TIMESTAMPTZ
-            && !are_clocks_steady(&self.environment.time_zone, instant)
+            && !are_clocks_steady(self.environment.style.zone, instant)
         {
             return None;
         }
@@ -261,10 +261,10 @@ impl Lowering<'_> {
 
 /// Returns true if clocks do not change near a moment. Local times then lie before and after it as the moments do for which
 /// they stand.
-fn are_clocks_steady(zone: &str, instant: i64) -> bool {
-    let offset_after = |zone: Zone, days| zone.offset_at(instant.saturating_add(days * DAY_MICROS));
+fn are_clocks_steady(zone: Zone, instant: i64) -> bool {
+    let offset_after = |days| zone.offset_at(instant.saturating_add(days * DAY_MICROS));
     // Two offsets differ by less than two days.
-    Zone::parse(zone).is_some_and(|zone| offset_after(zone, -2) == offset_after(zone, 2))
+    offset_after(-2) == offset_after(2)
 }
 
 const fn swapped(comparison: Comparison) -> Comparison {

@@ -16,7 +16,7 @@ use super::{
 use crate::{
     Error,
     binder::tree::{BoundQuery, Cast, Relation, Scalar, ScalarKind, TableScan},
-    pg_types::{catalog::catalog, pg_type::PgType},
+    pg_types::{catalog::catalog, pg_type::PgType, text_output::TextStyle},
 };
 
 /// A query whose executions differ only in the rows that they take from a table.
@@ -31,16 +31,12 @@ pub struct QueryTemplate {
 impl QueryTemplate {
     /// Splits a query; `None` if it reads parameters or the clock elsewhere, or if it cannot be planned.
     #[must_use]
-    pub fn of(query: &BoundQuery, time_zone: &str) -> Option<Self> {
+    pub fn of(query: &BoundQuery, style: TextStyle) -> Option<Self> {
         let mut unfiltered = query.clone();
         let conditions = take_conditions(&mut unfiltered.relation);
         // Without parameters, any use of one fails. A use of the clock fails, or leaves a placeholder in the plan.
-        let environment = Environment {
-            parameters: Vec::new(),
-            transaction_start: 0,
-            statement_start: 0,
-            time_zone: time_zone.to_owned(),
-        };
+        let environment =
+            Environment { parameters: Vec::new(), transaction_start: 0, statement_start: 0, style };
         let mut lowering = Lowering::new(&environment, Strictness::Eager);
         let field = Field::new("", catalog().arrow_type(PgType::TIMESTAMPTZ), false);
         let clock = Placeholder::new_with_field("$clock".to_owned(), Some(Arc::new(field)));

@@ -11,7 +11,10 @@ use super::{
     syntax::syntax_error,
     tokens::{unexpected, word},
 };
-use crate::{Error, pg_types::boolean::parse_bool};
+use crate::{
+    Error,
+    pg_types::{boolean::parse_bool, encoding::TextEncoding},
+};
 
 /// The table or query that COPY names.
 #[derive(Clone, Debug)]
@@ -58,6 +61,8 @@ pub enum Header {
 pub struct Format {
     /// True for CSV, false for the text format.
     pub csv: bool,
+    /// Encoding of the data; `None` for that of the client.
+    pub encoding: Option<TextEncoding>,
     /// Separates two values.
     pub delimiter: u8,
     /// Marker for NULL.
@@ -314,6 +319,7 @@ impl Given {
         let null = self.null.unwrap_or_else(|| if csv { String::new() } else { "\\N".to_owned() });
         let format = Format {
             csv,
+            encoding: self.encoding.as_deref().map(find_encoding).transpose()?,
             delimiter,
             null,
             default: self.default,
@@ -331,12 +337,6 @@ impl Given {
     /// Refuses options that do not apply to the format or the direction.
     fn check_allowed(&self, csv: bool, from: bool) -> Result<(), Error> {
         let wrong = |message: &str| Err(Error::of("22023", message));
-        if let Some(encoding) = &self.encoding {
-            let plain = encoding.to_ascii_lowercase().replace(['-', '_'], "");
-            if plain != "utf8" {
-                return Err(Error::unsupported(format_args!("encoding \"{encoding}\"")));
-            }
-        }
         for (given, name) in [
             (self.quote.is_some(), "quote"),
             (self.escape.is_some(), "escape"),
@@ -359,6 +359,11 @@ impl Given {
         }
         Ok(())
     }
+}
+
+fn find_encoding(name: &str) -> Result<TextEncoding, Error> {
+    let message = "argument to option \"encoding\" must be a valid encoding name";
+    TextEncoding::find(name)?.ok_or_else(|| Error::of("22023", message))
 }
 
 impl Format {

@@ -6,11 +6,13 @@
 mod array;
 mod column;
 mod network;
+mod transcode;
 
 use std::{mem, str};
 
 pub use column::read_column;
 pub use network::write_network;
+pub use transcode::Transcoder;
 
 use super::{
     calendar::{self, DATE_END, DATE_MIN, DAY_MICROS},

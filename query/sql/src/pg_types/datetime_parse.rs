@@ -1,4 +1,4 @@
-//! Reads dates, times and timestamps as PostgreSQL does with `datestyle = 'ISO, MDY'`: `2024-01-05`, `Jan 5, 2024`,
+//! Reads dates, times and timestamps as PostgreSQL does: `2024-01-05`, `Jan 5, 2024`,
 //! `1/5/2024`, `20240105T040506`, `January 8, 99 BC`, `J2451187`, with zones by offset, name or abbreviation, and words
 //! such as `now`, `today` and `infinity`.
 
@@ -19,6 +19,7 @@ pub(super) use word::is_word;
 use super::{
     calendar::{DATE_END, DATE_MIN, DAY_MICROS, SECOND_MICROS, TIMESTAMP_END, TIMESTAMP_MIN},
     fast_parse,
+    text_output::TextStyle,
     time_zone::Zone,
 };
 use crate::Error;
@@ -73,18 +74,59 @@ impl Fault {
     }
 }
 
-/// Time zone of a session, and the moment that `now` stands for.
+/// Order in which the numbers of a date such as `01/02/03` are read. A first number of three or more digits is always the year.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum DateOrder {
+    /// Month, day, year.
+    #[default]
+    Mdy,
+    /// Day, month, year.
+    Dmy,
+    /// Year, month, day.
+    Ymd,
+}
+
+impl DateOrder {
+    /// Finds the order for a word of `DateStyle` in upper case.
+    pub fn parse(word: &str) -> Option<Self> {
+        match word {
+            "MDY" | "US" | "NONEURO" | "NONEUROPEAN" => Some(Self::Mdy),
+            "DMY" | "EURO" | "EUROPEAN" => Some(Self::Dmy),
+            "YMD" => Some(Self::Ymd),
+            _ => None,
+        }
+    }
+
+    /// Returns the word that SHOW prints.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Mdy => "MDY",
+            Self::Dmy => "DMY",
+            Self::Ymd => "YMD",
+        }
+    }
+}
+
+/// Time zone and date order of a session, and the moment that `now` stands for.
 #[derive(Clone, Copy, Debug)]
 pub struct SessionTime {
     /// Time zone.
     pub zone: Zone,
+    /// Order of the fields of a date.
+    pub date_order: DateOrder,
     /// Start of the transaction in microseconds since the Unix epoch; `None` for the time at which a text is read.
     pub now: Option<i64>,
 }
 
 impl From<Zone> for SessionTime {
     fn from(zone: Zone) -> Self {
-        Self { zone, now: None }
+        TextStyle::from(zone).into()
+    }
+}
+
+impl From<TextStyle> for SessionTime {
+    fn from(style: TextStyle) -> Self {
+        Self { zone: style.zone, date_order: style.date_order, now: None }
     }
 }
 

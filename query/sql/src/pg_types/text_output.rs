@@ -20,6 +20,7 @@ use arrow::{
 };
 use hypertide_proto::schema::NUMERIC_DEFAULT;
 
+pub use super::text_style::TextStyle;
 use super::{
     calendar::{self, DAY_MICROS, SECOND_MICROS},
     catalog::{catalog, format_type},
@@ -33,21 +34,6 @@ const NANOS_OF_MICRO: i64 = 1000;
 const FLOAT_EXPONENT_MIN: f64 = 1e-4;
 const FLOAT32_EXPONENT_MAX: f32 = 1e6;
 const FLOAT64_EXPONENT_MAX: f64 = 1e15;
-
-/// Settings that affect the text of values.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct TextStyle {
-    /// Setting `timezone`.
-    pub zone: Zone,
-    /// Setting `bytea_output`: true for `escape`, false for `hex`.
-    pub bytea_escape: bool,
-}
-
-impl Default for TextStyle {
-    fn default() -> Self {
-        Self { zone: Zone::UTC, bytea_escape: false }
-    }
-}
 
 /// A column of a batch, prepared for writing it row by row.
 pub struct TextColumn {

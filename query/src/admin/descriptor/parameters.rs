@@ -11,7 +11,7 @@ use arrow::datatypes::{DataType, IntervalMonthDayNano, IntervalUnit, TimeUnit};
 use datafusion::common::ScalarValue;
 use hypertide_proto::schema::ColumnType;
 use hypertide_sql::pg_types::{
-    boolean::parse_bool, datetime_parse::parse_timestamptz, pg_type::PgType, time_zone::Zone,
+    boolean::parse_bool, datetime_parse::parse_timestamptz, pg_type::PgType, text_output::TextStyle,
 };
 use sqlparser::ast::Expr;
 
@@ -98,7 +98,7 @@ impl ParameterType {
         self,
         name: &str,
         value: &ScalarValue,
-        zone: Zone,
+        style: TextStyle,
     ) -> Result<ScalarValue, Error> {
         let text = value.try_as_str().flatten();
         let cast_to = |wanted| value.cast_to(&wanted).ok().filter(|cast| !cast.is_null());
@@ -124,7 +124,7 @@ impl ParameterType {
                         .with_hint("Use an interval, such as INTERVAL '7 days'.")
                 }),
             Self::Timestamptz => match value {
-                ScalarValue::Utf8(Some(text)) => parse_timestamptz(text, zone)
+                ScalarValue::Utf8(Some(text)) => parse_timestamptz(text, style)
                     .map(|micros| ScalarValue::TimestampMicrosecond(Some(micros), None))
                     .map_err(|_| invalid(INVALID_DATETIME_FORMAT)),
                 _ => cast_to(DataType::Timestamp(TimeUnit::Microsecond, None))
@@ -140,8 +140,8 @@ impl ParameterType {
 pub(crate) struct Arguments {
     parameters: &'static [FunctionParameter],
     values: HashMap<&'static str, ScalarValue>,
-    /// Time zone of timestamps without an offset.
-    zone: Zone,
+    /// Settings by which timestamps are read.
+    style: TextStyle,
     /// Arguments that build a dimension, such as `by_range('time')`.
     pub(crate) inner: HashMap<&'static str, Expr>,
 }
@@ -151,9 +151,9 @@ impl Arguments {
     pub(crate) fn new(
         parameters: &'static [FunctionParameter],
         values: HashMap<&'static str, ScalarValue>,
-        zone: Zone,
+        style: TextStyle,
     ) -> Self {
-        Self { parameters, values, zone, inner: HashMap::new() }
+        Self { parameters, values, style, inner: HashMap::new() }
     }
 
     /// Returns the value as the caller gave it; `None` if it is NULL or not given.
@@ -221,7 +221,7 @@ impl Arguments {
         let parameter = self.parameter(name);
         let default = parameter.default.map(ScalarValue::from);
         let value = self.get(name).or(default.as_ref());
-        value.map(|value| parameter.kind.cast(name, value, self.zone)).transpose()
+        value.map(|value| parameter.kind.cast(name, value, self.style)).transpose()
     }
 
     fn parameter(&self, name: &str) -> &FunctionParameter {

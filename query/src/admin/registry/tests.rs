@@ -25,7 +25,7 @@ fn defaults_come_last_and_have_their_types() {
         assert!(parameters.is_sorted_by_key(|parameter| !parameter.is_required), "{name}");
         for parameter in *parameters {
             if let Some(default) = parameter.default {
-                parameter.kind.cast(parameter.name, &default.into(), Zone::UTC).expect(name);
+                parameter.kind.cast(parameter.name, &default.into(), Zone::UTC.into()).expect(name);
             }
         }
     }

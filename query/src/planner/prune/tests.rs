@@ -90,13 +90,14 @@ impl Schema for OneTable {
 fn filter(sql: &str) -> Expr {
     let text = format!("SELECT * FROM t WHERE {sql}");
     let Ast::Query(query) = one_statement(&text).unwrap() else { panic!("{text} is no query") };
-    let session = binder::Environment { text: &text, time_zone: "UTC", ..Default::default() };
+    let session =
+        binder::Environment { text: &text, style: Default::default(), ..Default::default() };
     let query = bind_query(&query, &OneTable, &session).unwrap();
     let environment = lower::Environment {
         parameters: Vec::new(),
         transaction_start: 1000 * DAY_MICROS,
         statement_start: 1000 * DAY_MICROS,
-        time_zone: "UTC".to_owned(),
+        style: Default::default(),
     };
     let plan = lower_query(&query, &environment, Strictness::Eager).unwrap().plan;
     let mut plan = &optimize(plan, Arc::default()).unwrap();

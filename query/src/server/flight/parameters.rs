@@ -15,7 +15,6 @@ use hypertide_sql::{
         catalog::catalog,
         pg_type::PgType,
         text_output::{TextStyle, write_text},
-        time_zone::Zone,
     },
 };
 
@@ -38,8 +37,8 @@ pub(super) fn parameter_schema(statement: &Prepared) -> Schema {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ParameterReader<'a> {
     types: &'a [PgType],
-    /// Time zone of the session, for times without one.
-    zone: Zone,
+    /// Settings of the session for texts.
+    style: TextStyle,
     /// Start of the transaction in microseconds since the Unix epoch.
     now: i64,
 }
@@ -47,8 +46,8 @@ pub(super) struct ParameterReader<'a> {
 impl<'a> ParameterReader<'a> {
     /// Creates a reader for the parameters of a statement.
     pub(super) fn new(statement: &'a Prepared, session: &Session) -> Self {
-        let (zone, now) = (session.settings().zone(), session.transaction_start());
-        Self { types: &statement.parameters, zone, now }
+        let style = session.settings().text_style();
+        Self { types: &statement.parameters, style, now: session.transaction_start() }
     }
 
     /// Returns the values in one row of the batch.
@@ -77,11 +76,9 @@ impl<'a> ParameterReader<'a> {
         if own == wanted && own != DataType::Utf8 && !own.is_nested() {
             return Ok(ScalarValue::try_from_array(&value, 0)?);
         }
-        let (mut text, style) = (Vec::new(), TextStyle { zone: self.zone, bytea_escape: false });
-        match write_text(&value, 0, style, &mut text) {
-            true => {
-                Ok(read_constant(pg_type, binary::text(&text)?, &self.zone.to_string(), self.now)?)
-            }
+        let mut text = Vec::new();
+        match write_text(&value, 0, self.style, &mut text) {
+            true => Ok(read_constant(pg_type, binary::text(&text)?, self.style, self.now)?),
             false => Ok(ScalarValue::try_new_null(&wanted)?),
         }
     }
@@ -98,8 +95,8 @@ mod tests {
     use super::*;
 
     fn read(value: impl Array + 'static, pg_type: PgType) -> Result<String, &'static str> {
-        let zone = Zone::parse("Europe/Berlin").unwrap();
-        let reader = ParameterReader { types: &[pg_type], zone, now: 0 };
+        let style = "Europe/Berlin".parse().unwrap();
+        let reader = ParameterReader { types: &[pg_type], style, now: 0 };
         let value: ArrayRef = Arc::new(value);
         let value = reader.value(&value, pg_type).map_err(|error| error.state.0)?;
         assert_eq!(value.data_type(), catalog().arrow_type(pg_type));

@@ -7,6 +7,7 @@ use hypertide_sql::pg_types::binary::SIGNATURE;
 use pgwire::messages::{PgWireBackendMessage as Message, copy::CopyDone};
 
 use super::{
+    client_encoding::encode_tuple,
     connection::{Connection, Fault, QUERY_CANCELED, Stop},
     encode::Rows,
     frontend::{Format, Frontend, PROTOCOL_VIOLATION},
@@ -132,7 +133,10 @@ impl Connection {
         let (mut count, mut tuple) = (0, binary_header());
         while let Some(batch) = self.watch.over(&mut self.reader, batches.next()).await? {
             let mut rows = Rows::new(&batch.map_err(Error::from)?, &types, style)?;
-            while rows.copy_next(&mut tuple) {
+            while let start = tuple.len()
+                && rows.copy_next(&mut tuple)
+            {
+                encode_tuple(&mut tuple, start, &types, self.writer.encoding)?;
                 count += 1;
                 self.copy_row(&tuple).await?;
                 tuple.clear();

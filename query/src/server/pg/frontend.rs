@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::{Buf, Bytes, BytesMut};
 use datafusion::execution::memory_pool::{MemoryConsumer, MemoryPool, MemoryReservation};
 use hypertide_proto::tls::ServerStream;
+use hypertide_sql::pg_types::encoding::TextEncoding;
 use tokio::io::{AsyncReadExt, ReadHalf};
 
 use super::connection::Stop;
@@ -25,8 +26,6 @@ const HEADER_BYTES: usize = 5;
 
 /// SQLSTATE of a protocol violation.
 pub(super) const PROTOCOL_VIOLATION: SqlState = SqlState("08P01");
-/// SQLSTATE of text that is not UTF-8.
-const NOT_IN_ENCODING: SqlState = SqlState("22021");
 
 /// Object of a Describe or Close message.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -103,7 +102,7 @@ pub(super) enum Frontend {
     CopyFail(String),
     /// The client ends the connection.
     Terminate,
-    /// A well-framed message that cannot be executed: its text is not UTF-8, or it is not supported.
+    /// A well-framed message that cannot be executed: its text is invalid, or it is not supported.
     Refused { error: Error, extended: bool },
 }
 
@@ -114,6 +113,7 @@ pub(super) struct Reader {
     buffer: BytesMut,
     /// Accounts for the buffer while it is large: hundreds of clients may each send a message of 64 MiB.
     memory: MemoryReservation,
+    pub(super) encoding: TextEncoding,
 }
 
 impl Reader {
@@ -125,7 +125,7 @@ impl Reader {
         pool: &Arc<dyn MemoryPool>,
     ) -> Self {
         let memory = MemoryConsumer::new("message of a client").register(pool);
-        Self { half, buffer: received, memory }
+        Self { half, buffer: received, memory, encoding: TextEncoding::Utf8 }
     }
 
     /// Waits for the next message.
@@ -140,7 +140,7 @@ impl Reader {
 
     /// Returns the next message if it has been received completely.
     pub(super) fn buffered(&mut self) -> Result<Option<Frontend>, Stop> {
-        take_message(&mut self.buffer).map_err(Stop::Fatal)
+        take_message(&mut self.buffer, self.encoding).map_err(Stop::Fatal)
     }
 
     /// Returns the next message if it is a complete CopyData; leaves other messages in the buffer.
@@ -245,7 +245,7 @@ fn take_response(buffer: &mut BytesMut) -> Result<Option<Bytes>, Error> {
 }
 
 /// Removes a message from the buffer if it is complete.
-fn take_message(buffer: &mut BytesMut) -> Result<Option<Frontend>, Error> {
+fn take_message(buffer: &mut BytesMut, encoding: TextEncoding) -> Result<Option<Frontend>, Error> {
     let Some([kind, length @ ..]) = buffer.first_chunk::<HEADER_BYTES>() else {
         return Ok(None);
     };
@@ -269,22 +269,19 @@ fn take_message(buffer: &mut BytesMut) -> Result<Option<Frontend>, Error> {
     }
     let mut frame = buffer.split_to(length + 1);
     frame.advance(HEADER_BYTES);
-    decode(kind, frame.freeze()).map(Some)
+    decode(kind, frame.freeze(), encoding).map(Some)
 }
 
-fn decode(kind: u8, body: Bytes) -> Result<Frontend, Error> {
+fn decode(kind: u8, body: Bytes, encoding: TextEncoding) -> Result<Frontend, Error> {
     if kind == b'd' {
         return Ok(Frontend::CopyData(body));
     }
-    let mut fields = Fields(body);
+    let mut fields = Fields(body, encoding);
     match fields.decode(kind) {
         Ok(message) if fields.0.is_empty() => Ok(message),
         Ok(_) => Err(malformed(kind)),
         Err(Bad::Frame) => Err(malformed(kind)),
-        Err(Bad::Text) => {
-            let error = Error::new(NOT_IN_ENCODING, "invalid byte sequence for encoding \"UTF8\"");
-            Ok(Frontend::Refused { error, extended: kind != b'Q' })
-        }
+        Err(Bad::Text(error)) => Ok(Frontend::Refused { error, extended: kind != b'Q' }),
         Err(Bad::Unsupported) => {
             let error = Error::new(SqlState("0A000"), "function calls are not supported");
             Ok(Frontend::Refused { error, extended: false })
@@ -301,14 +298,14 @@ fn malformed(kind: u8) -> Error {
 enum Bad {
     /// A length or count does not fit the message.
     Frame,
-    /// Text that is not UTF-8.
-    Text,
+    /// Text that is invalid in the client's encoding.
+    Text(Error),
     /// A known message type that is not supported.
     Unsupported,
 }
 
 /// Cursor over the body of a message.
-struct Fields(Bytes);
+struct Fields(Bytes, TextEncoding);
 
 impl Fields {
     fn decode(&mut self, kind: u8) -> Result<Frontend, Bad> {
@@ -353,7 +350,7 @@ impl Fields {
         let end = memchr::memchr(0, &self.0).ok_or(Bad::Frame)?;
         let bytes = self.0.split_to(end);
         self.0.advance(1);
-        String::from_utf8(bytes.into()).map_err(|_| Bad::Text)
+        self.1.decode(&bytes).map(String::from).map_err(|error| Bad::Text(error.into()))
     }
 
     /// Reads a count and that many items. The count is checked against the message's size before memory is reserved.
@@ -402,6 +399,10 @@ mod tests {
     use bytes::BufMut;
 
     use super::*;
+
+    fn take_message(buffer: &mut BytesMut) -> Result<Option<Frontend>, Error> {
+        super::take_message(buffer, TextEncoding::Utf8)
+    }
 
     fn frame(kind: u8, body: &[u8]) -> BytesMut {
         let mut bytes = BytesMut::new();
@@ -480,6 +481,6 @@ mod tests {
     fn text_that_is_not_utf8_is_refused_but_in_frame() {
         let message = take_message(&mut frame(b'Q', b"select '\xff'\0")).unwrap().unwrap();
         let Frontend::Refused { error, extended } = message else { panic!("refused") };
-        assert_eq!((error.state, extended), (NOT_IN_ENCODING, false));
+        assert_eq!((error.state, extended), (SqlState("22021"), false));
     }
 }

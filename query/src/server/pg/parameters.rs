@@ -4,7 +4,7 @@ use arrow::array::ArrayRef;
 use datafusion::common::ScalarValue;
 use hypertide_sql::{
     functions::io::read_constant,
-    pg_types::{binary, catalog::catalog, pg_type::PgType},
+    pg_types::{binary, catalog::catalog, pg_type::PgType, text_output::TextStyle},
 };
 
 use super::frontend::{Bind, Format, PROTOCOL_VIOLATION};
@@ -12,9 +12,9 @@ use crate::{Error, SqlState};
 
 /// Facts about the session that decide the meaning of texts.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct TextContext<'a> {
-    /// Time zone of the session.
-    pub(super) zone: &'a str,
+pub(super) struct TextContext {
+    /// Settings of the session for texts.
+    pub(super) style: TextStyle,
     /// Start of the transaction in microseconds since the Unix epoch.
     pub(super) now: i64,
 }
@@ -42,7 +42,7 @@ pub(super) fn names_object(pg_type: PgType) -> bool {
 pub(super) fn decode(
     bind: &Bind,
     types: &[PgType],
-    context: TextContext<'_>,
+    context: TextContext,
 ) -> Result<Vec<ScalarValue>, Error> {
     let (given, wanted) = (bind.formats.len(), types.len());
     if given > 1 && given != wanted {
@@ -82,10 +82,10 @@ fn in_context(mut error: Error, line: &str) -> Error {
 fn read_text(
     pg_type: PgType,
     value: &[u8],
-    TextContext { zone, now }: TextContext<'_>,
+    TextContext { style, now }: TextContext,
 ) -> Result<ScalarValue, Error> {
     let pg_type = if names_object(pg_type) { PgType::OID } else { pg_type };
-    Ok(read_constant(pg_type, binary::text(value)?, zone, now)?)
+    Ok(read_constant(pg_type, binary::text(value)?, style, now)?)
 }
 
 /// Reads the binary value of the parameter with this number.
@@ -106,7 +106,9 @@ mod tests {
 
     use super::*;
 
-    const BERLIN: TextContext<'_> = TextContext { zone: "Europe/Berlin", now: 0 };
+    fn berlin() -> TextContext {
+        TextContext { style: "Europe/Berlin".parse().unwrap(), now: 0 }
+    }
 
     fn bind(formats: Vec<Format>, values: Vec<Option<&'static [u8]>>) -> Bind {
         Bind {
@@ -121,7 +123,7 @@ mod tests {
     #[test]
     fn text_values_are_read_in_the_zone_of_the_session() {
         let bind = bind(Vec::new(), vec![Some(b"2000-01-01 00:00"), None]);
-        let values = decode(&bind, &[PgType::TIMESTAMPTZ, PgType::INT4], BERLIN).unwrap();
+        let values = decode(&bind, &[PgType::TIMESTAMPTZ, PgType::INT4], berlin()).unwrap();
         let time = ScalarValue::TimestampMicrosecond(Some(946_681_200_000_000), Some(UTC.into()));
         assert_eq!(values, [time, ScalarValue::Int32(None)]);
     }
@@ -130,12 +132,12 @@ mod tests {
     fn faults_tell_the_parameter() {
         let context = |error: Error| (error.state.0, error.message.clone(), error.context.clone());
         let text = bind(Vec::new(), vec![None, Some(b"x")]);
-        let error = decode(&text, &[PgType::INT4; 2], BERLIN).unwrap_err();
+        let error = decode(&text, &[PgType::INT4; 2], berlin()).unwrap_err();
         let message = "invalid input syntax for type integer: \"x\"".to_owned();
         let place = Some("unnamed portal parameter $2 = '...'".to_owned());
         assert_eq!(context(error), ("22P02", message, place));
         let binary = bind(vec![Format::Binary], vec![Some(&[0; 5])]);
-        let error = decode(&binary, &[PgType::INT4], BERLIN).unwrap_err();
+        let error = decode(&binary, &[PgType::INT4], berlin()).unwrap_err();
         let message = "incorrect binary data format in bind parameter 1".to_owned();
         let place = Some("unnamed portal parameter $1".to_owned());
         assert_eq!(context(error), ("22P03", message, place));

@@ -13,6 +13,7 @@ use pgwire::messages::{
 
 use super::{
     backend::Writer,
+    client_encoding::encode_row,
     connection::{Fault, Watch},
     encode::Rows,
     frontend::{Format, PROTOCOL_VIOLATION, Reader},
@@ -82,10 +83,12 @@ impl Cursor {
                 if self.sent == most {
                     return Ok(false);
                 }
+                let start = writer.buffer().len();
                 if !rows.write_next(writer.buffer()) {
                     self.rows = None;
                     break;
                 }
+                encode_row(writer.buffer(), start, &self.types, reader.encoding)?;
                 self.sent += 1;
                 if writer.large() {
                     watch.over(reader, writer.flush()).await??;

@@ -15,7 +15,8 @@ use hypertide_proto::schema::Column;
 use hypertide_sql::{
     functions::io::assign,
     pg_types::{
-        binary::{SIGNATURE, read_column},
+        binary::{SIGNATURE, Transcoder, read_column},
+        encoding::TextEncoding,
         pg_type::PgType,
         time_zone::Zone,
     },
@@ -38,6 +39,7 @@ pub(crate) struct Tuples {
     table: String,
     columns: Vec<Column>,
     zone: Zone,
+    encoding: TextEncoding,
     /// Values of each column, one array for each block of data.
     values: Vec<Vec<ArrayRef>>,
     pending: Vec<u8>,
@@ -50,12 +52,18 @@ pub(crate) struct Tuples {
 
 impl Tuples {
     /// Creates a parser for these columns, in the order of the data.
-    pub(crate) fn new(table: &str, columns: Vec<Column>, zone: Zone) -> Self {
+    pub(crate) fn new(
+        table: &str,
+        columns: Vec<Column>,
+        zone: Zone,
+        encoding: TextEncoding,
+    ) -> Self {
         Self {
             table: table.to_owned(),
             values: vec![Vec::new(); columns.len()],
             columns,
             zone,
+            encoding,
             pending: Vec::new(),
             wanted: BLOCK_BYTES,
             line: 0,
@@ -132,7 +140,7 @@ impl Tuples {
         }
         let mut first: Option<(usize, usize, Error)> = None;
         for (at, (column, fields)) in self.columns.iter().zip(fields).enumerate() {
-            match (decode_column(column, fields, self.zone), self.values.get_mut(at)) {
+            match (self.convert_column(column, fields), self.values.get_mut(at)) {
                 (Ok(array), Some(values)) => values.push(array),
                 (Err((row, error)), _) if first.as_ref().is_none_or(|(known, ..)| row < *known) => {
                     first = Some((row, at, error));
@@ -143,6 +151,29 @@ impl Tuples {
         let Some((row, at, error)) = first else { return Ok(()) };
         self.line = before + 1 + row as u64;
         Err(self.at_column(at, error))
+    }
+
+    /// [`decode_column`] for fields whose texts have the encoding of the client.
+    fn convert_column(
+        &self,
+        column: &Column,
+        fields: &[Option<&[u8]>],
+    ) -> Result<ArrayRef, (usize, Error)> {
+        if self.encoding == TextEncoding::Utf8 {
+            return decode_column(column, fields, self.zone);
+        }
+        let pg_type = PgType::of_column(column.column_type);
+        let mut converted = Vec::with_capacity(fields.len());
+        for (row, field) in fields.iter().enumerate() {
+            let value =
+                field.map(|value| Transcoder::Decode(self.encoding).convert_value(pg_type, value));
+            converted.push(value.transpose().map_err(|error| (row, error.into()))?);
+        }
+        decode_column(
+            column,
+            &converted.iter().map(Option::as_deref).collect::<Vec<_>>(),
+            self.zone,
+        )
     }
 
     /// Adds the fields of the first tuple to their columns if it is complete; returns the data after it.
@@ -272,7 +303,7 @@ mod tests {
     fn tuples() -> Tuples {
         let column = |name: &str, column_type| Column::new(name, column_type);
         let columns = vec![column("n", ColumnType::Integer), column("t", ColumnType::Text)];
-        Tuples::new("m", columns, Zone::UTC)
+        Tuples::new("m", columns, Zone::UTC, TextEncoding::Utf8)
     }
 
     fn data(tuples: &[(Option<i32>, &str)]) -> Vec<u8> {

@@ -13,7 +13,7 @@ use hypertide_proto::schema::Column;
 use hypertide_sql::{
     functions::io::ValueBuilder,
     parser::copy::{Format, Header},
-    pg_types::{binary, time_zone::Zone},
+    pg_types::{binary, encoding::TextEncoding, text_output::TextStyle},
 };
 use memchr::{memchr, memchr_iter, memchr2, memchr3};
 
@@ -44,7 +44,11 @@ pub(crate) struct Rows {
     force_not_null: Vec<bool>,
     force_null: Vec<bool>,
     builders: Vec<ValueBuilder>,
+    encoding: TextEncoding,
+    /// Data in UTF-8 that is not parsed yet.
     pending: Vec<u8>,
+    /// Error of the byte after `pending`. Parsing the rows before it tells its line.
+    undecodable: Option<Error>,
     /// Size that `pending` must reach before it is parsed.
     wanted: usize,
     line: u64,
@@ -81,7 +85,8 @@ impl Rows {
         table: &str,
         format: Format,
         fields: Vec<Field>,
-        zone: Zone,
+        style: TextStyle,
+        client_encoding: TextEncoding,
     ) -> Result<Self, Error> {
         let flags = |names: &[String]| -> Result<Vec<bool>, Error> {
             let known = |name: &String| {
@@ -103,9 +108,11 @@ impl Rows {
             force_null: flags(&format.force_null)?,
             builders: fields
                 .iter()
-                .map(|field| ValueBuilder::new(field.column.column_type, zone))
+                .map(|field| ValueBuilder::new(field.column.column_type, style))
                 .collect(),
             header_seen: format.header == Header::None,
+            encoding: format.encoding.unwrap_or(client_encoding),
+            undecodable: None,
             format,
             fields,
             pending: Vec::new(),
@@ -119,14 +126,24 @@ impl Rows {
 
     /// Adds received data; returns true if there is enough to call [`Rows::read`].
     pub(crate) fn push(&mut self, piece: &[u8]) -> bool {
-        if !self.ended {
-            self.pending.extend_from_slice(piece);
+        if !self.ended && self.undecodable.is_none() {
+            self.undecodable =
+                self.encoding.decode_piece(piece, &mut self.pending).err().map(Error::from);
         }
-        self.pending.len() >= self.wanted
+        self.pending.len() >= self.wanted || self.undecodable.is_some()
     }
 
     /// Parses all complete rows. With `end`, the last row needs no line ending.
     pub(crate) fn read(&mut self, end: bool) -> Result<(), Error> {
+        let Some(mut error) = self.undecodable.take() else { return self.read_block(end) };
+        // A stand-in for the byte lets a CR before it end its line.
+        self.pending.push(b'?');
+        self.read_block(false)?;
+        error.context = Some(format!("COPY {}, line {}", self.table, self.line + 1));
+        if self.ended { Ok(()) } else { Err(error) }
+    }
+
+    fn read_block(&mut self, end: bool) -> Result<(), Error> {
         let block = std::mem::take(&mut self.pending);
         // A delimiter byte that is not ASCII could split a UTF-8 character, so the fast path does not apply.
         let cuts = self.format.delimiter.is_ascii() && !self.fields.is_empty();

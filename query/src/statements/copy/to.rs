@@ -10,6 +10,7 @@ use hypertide_sql::{
         copy::{Copy, Form, Format, Header, Source},
     },
     pg_types::{
+        encoding::TextEncoding,
         pg_type::PgType,
         text_output::{TextColumn, TextStyle},
     },
@@ -47,9 +48,27 @@ pub(crate) async fn run(session: &mut Session, copy: &Copy) -> Result<Reply, Err
     }
     let style = session.settings.text_style();
     let lines = Arc::new(Lines::new(format.clone(), &schema, style));
-    let header = lines.header(&schema);
-    let rows = rows.map_err(Error::from).map(move |batch| Ok(lines.encode(&batch?))).boxed();
+    let encoding = format.encoding.unwrap_or_else(|| session.settings.client_encoding());
+    let header =
+        lines.header(&schema).map(|line| encoding.encode(&line).map(Vec::from)).transpose()?;
+    let rows = rows
+        .map_err(Error::from)
+        .map(move |batch| convert_lines(lines.encode(&batch?), encoding))
+        .boxed();
     Ok(Reply::CopyOut { columns, rows: CopyOut::Lines { header, rows } })
+}
+
+/// Converts lines from UTF-8 to the encoding of the data.
+fn convert_lines(lines: CopyLines, encoding: TextEncoding) -> Result<CopyLines, Error> {
+    if encoding == TextEncoding::Utf8 {
+        return Ok(lines);
+    }
+    let mut converted = CopyLines { text: Vec::with_capacity(lines.text.len()), ends: Vec::new() };
+    for line in lines.rows() {
+        converted.text.extend_from_slice(&encoding.encode(line)?);
+        converted.ends.push(converted.text.len());
+    }
+    Ok(converted)
 }
 
 /// Builds the query that reads the columns of a table.

@@ -5,6 +5,7 @@ use hypertide_sql::{
     parser::definition::{CreateView, view_text::ViewText},
     pg_types::catalog::catalog,
 };
+use sqlparser::ast::Query;
 
 use super::column_names;
 use crate::{
@@ -44,8 +45,11 @@ pub(super) async fn create(
     let columns = columns.collect::<Result<_, _>>()?;
     // A query that cannot be planned is refused now, not at its first use.
     plan_query::plan_bound(frame, bound, &[]).await?;
-    // The view must not depend on the search path of its readers.
-    let text = ViewText::new(sql, query_bytes.clone(), query)?.with_items(|named| {
+    // The view must depend neither on the time zone and date order of its readers, nor on their search path.
+    let literals =
+        plan_query::query_literals(frame, Box::new(Query::clone(query)), Vec::new()).await?;
+    let text = ViewText::new(sql, query_bytes.clone(), query)?.with_literals(&literals)?;
+    let text = text.with_items(|named| {
         let schema =
             named.schema.as_deref().or_else(|| frame.path.schema_of(image, &named.name))?;
         relation_starts.contains(&named.start).then(|| view_query::full_name(schema, &named.name))

@@ -93,7 +93,7 @@ fn comparable(
         return Ok((column, Arc::clone(values)));
     }
     // No key depends on the session.
-    let calls = KernelCalls { zone: lit(ScalarValue::Null), now: lit(ScalarValue::Null) };
+    let calls = KernelCalls { style: lit(ScalarValue::Null), now: lit(ScalarValue::Null) };
     let key = calls.comparable(TypedExpr { expr: column, pg_type })?;
     Ok((key, comparison_keys(values, pg_type)?))
 }

@@ -21,6 +21,7 @@ use crate::{
             CastContext, INTERVAL_FULL_PRECISION, INTERVAL_FULL_RANGE, INTERVAL_PRECISION_BITS,
             catalog, interval_range,
         },
+        datetime_parse::DateOrder,
         pg_type::PgType,
         type_names::named_type,
     },
@@ -125,9 +126,13 @@ impl Binder<'_> {
         text: &str,
         start: Location,
     ) -> Bound<ScalarValue> {
-        let environment = self.environment;
-        let (zone, now) = (environment.time_zone, environment.transaction_start);
-        let value = read_constant(pg_type, text, zone, now).at(start)?;
+        let mut style = self.environment.style;
+        if self.is_in_stored_text {
+            // A stored date is either unambiguous or has the month first.
+            style.date_order = DateOrder::Mdy;
+        }
+        let value =
+            read_constant(pg_type, text, style, self.environment.transaction_start).at(start)?;
         self.note_literal(pg_type, &value, start);
         let element = catalog().type_entry(catalog().element_of(pg_type).unwrap_or(pg_type).oid);
         // Dates and times, and the ranges, rows and pseudo-types that may hold them.

@@ -52,14 +52,14 @@ impl Binder<'_> {
         Ok(self.temporal_literals.map(RefCell::into_inner).unwrap_or_default())
     }
 
-    /// Binds the query that computes a column's default, and returns its literals of dates and times.
-    pub fn default_literals(
+    /// Binds the query of a view, or one that computes the defaults of `targets`, and returns its literals of dates and times.
+    pub fn query_literals(
         mut self,
-        default: &Query,
-        column: Assignment,
+        query: &Query,
+        targets: &[Assignment],
     ) -> Result<Vec<TemporalLiteral>, Error> {
         self.temporal_literals = Some(RefCell::default());
-        self.bind_insert_query(default, &[column])?;
+        self.bind_insert_query(query, targets)?;
         Ok(self.temporal_literals.map(RefCell::into_inner).unwrap_or_default())
     }
 
@@ -70,7 +70,11 @@ impl Binder<'_> {
         value: &ScalarValue,
         start: Location,
     ) {
-        let Some(literals) = &self.temporal_literals else { return };
+        // The places in another view belong to its own text.
+        let Some(literals) = self.temporal_literals.as_ref().filter(|_| !self.is_in_stored_text)
+        else {
+            return;
+        };
         let element = catalog().element_of(pg_type).unwrap_or(pg_type);
         if catalog().type_entry(element.oid).is_some_and(|entry| entry.category == 'D') {
             literals.borrow_mut().push(TemporalLiteral { start, value: value.clone() });

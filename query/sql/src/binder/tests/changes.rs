@@ -20,7 +20,12 @@ fn clauses(sql: &str) -> (Vec<SelectItem>, Vec<TableWithJoins>) {
 }
 
 fn environment(text: &str) -> Environment<'_> {
-    Environment { text, time_zone: "UTC", transaction_start: 0, parameters: Some(Vec::new()) }
+    Environment {
+        text,
+        style: Default::default(),
+        transaction_start: 0,
+        parameters: Some(Vec::new()),
+    }
 }
 
 fn target(column: &str, pg_type: PgType) -> Assignment {

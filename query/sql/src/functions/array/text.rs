@@ -12,10 +12,7 @@ use crate::{
     Error,
     functions::growth::Growth,
     functions::{Arguments, Function},
-    pg_types::{
-        text_output::{TextColumn, TextStyle},
-        time_zone::Zone,
-    },
+    pg_types::text_output::TextColumn,
 };
 
 pub(super) const FUNCTIONS: &[Function] = &[
@@ -34,8 +31,7 @@ fn joined(args: &Arguments, replaces_null: bool) -> Result<ArrayRef, Error> {
     let lists = list_of(&arrays)?;
     let delimiters = args.reader::<Option<&str>>(1)?;
     let replacements = replaces_null.then(|| args.reader::<Option<&str>>(2)).transpose()?;
-    let zone = args.reader::<&str>(2 + usize::from(replaces_null))?.value(0);
-    let style = TextStyle { zone: Zone::parse(zone).unwrap_or(Zone::UTC), ..TextStyle::default() };
+    let style = args.text_style(2 + usize::from(replaces_null))?;
     let elements = TextColumn::of_type(lists.values(), element_type(args, 0)?, style);
     let growth = Growth::default();
     args.each_row(&mut |row| {

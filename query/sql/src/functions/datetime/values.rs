@@ -50,12 +50,7 @@ impl Output for Interval {
 /// Returns the session's time zone, which is the last argument of a kernel, or the one before the start of the
 /// transaction.
 pub(super) fn session_zone(args: &Arguments, at: usize) -> Result<Zone, Error> {
-    if args.rows() == 0 {
-        return Ok(Zone::UTC);
-    }
-    let name = args.reader::<&str>(at)?.value(0);
-    Zone::parse(name)
-        .ok_or_else(|| Error::of("22023", format_args!("time zone \"{name}\" not recognized")))
+    Ok(args.text_style(at)?.zone)
 }
 
 /// Value that is made from a text argument. The text mostly is the same for all rows, so that it is read once.

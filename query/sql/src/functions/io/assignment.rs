@@ -18,22 +18,27 @@ use crate::{
     pg_types::{
         catalog::{CastContext, CastMethod, cast_method, catalog, format_type, length_cast},
         pg_type::PgType,
-        time_zone::Zone,
+        text_output::TextStyle,
     },
 };
 
-/// Converts values to the type of a table column; `zone` is the session's time zone.
+/// Converts values to the type of a table column, with the settings of a session.
 ///
 /// The Arrow type tells the type of the values. Texts are read by the input function of the column's type, since they may
 /// come from a literal. So are the texts in arrays: Arrow has no other type for the elements of `uuid[]` or `jsonb[]`.
-pub fn assign(array: &ArrayRef, column: &Column, zone: Zone) -> Result<ArrayRef, Error> {
+pub fn assign(
+    array: &ArrayRef,
+    column: &Column,
+    style: impl Into<TextStyle>,
+) -> Result<ArrayRef, Error> {
+    let style = style.into();
     let target = PgType::of_column(column.column_type);
     let wanted = column.column_type.to_arrow();
     let values = in_own_form(array, &wanted)?;
     match values.data_type() {
         DataType::Null => return Ok(new_null_array(&wanted, values.len())),
         DataType::Utf8 if target == PgType::TEXT => return Ok(values),
-        DataType::Utf8 => return read_texts(&values, ValueBuilder::new(column.column_type, zone)),
+        DataType::Utf8 => return read_texts(&values, ValueBuilder::new(column.column_type, style)),
         _ => {}
     }
     if let Some(lists) = values.as_list_opt::<i32>()
@@ -41,11 +46,11 @@ pub fn assign(array: &ArrayRef, column: &Column, zone: Zone) -> Result<ArrayRef,
         && let DataType::List(field) = &wanted
         && let Some(element) = catalog().element_of(target).filter(|own| *own != PgType::TEXT)
     {
-        let builder = ValueBuilder::of_type(element, field.data_type().clone(), zone);
+        let builder = ValueBuilder::of_type(element, field.data_type().clone(), style);
         return with_elements(lists, read_texts(lists.values(), builder)?);
     }
     let source = PgType::of_arrow_field(&Field::new("", values.data_type().clone(), true));
-    let converted = convert(&values, source, PgType::of(target.oid), zone)?;
+    let converted = convert(&values, source, PgType::of(target.oid), style)?;
     let converted = converted.ok_or_else(|| {
         let (own, given) = (format_type(PgType::of(target.oid)), format_type(source));
         let message = format_args!(
@@ -93,8 +98,8 @@ fn in_own_form(array: &ArrayRef, wanted: &DataType) -> Result<ArrayRef, Error> {
         DataType::Time32(_) | DataType::Time64(TimeUnit::Nanosecond) => {
             DataType::Time64(TimeUnit::Microsecond)
         }
-        DataType::Timestamp(unit, zone) if *unit != TimeUnit::Microsecond => {
-            DataType::Timestamp(TimeUnit::Microsecond, zone.clone())
+        DataType::Timestamp(unit, style) if *unit != TimeUnit::Microsecond => {
+            DataType::Timestamp(TimeUnit::Microsecond, style.clone())
         }
         DataType::Duration(_) | DataType::Interval(_) => {
             DataType::Interval(IntervalUnit::MonthDayNano)
@@ -126,7 +131,7 @@ fn convert(
     values: &ArrayRef,
     source: PgType,
     target: PgType,
-    zone: Zone,
+    style: TextStyle,
 ) -> Result<Option<ArrayRef>, Error> {
     let result = catalog().arrow_type(target);
     if source.oid == target.oid {
@@ -137,16 +142,19 @@ fn convert(
     };
     let as_texts = || {
         let types: ArrayRef = Arc::new(StringArray::from(vec![source.oid.to_string()]));
-        let texts =
-            compute("to_text", vec![Arc::clone(values), zone_of(zone), types], DataType::Utf8)?;
-        read_texts(&texts, ValueBuilder::of_type(target, result.clone(), zone))
+        let texts = compute(
+            "to_text",
+            vec![Arc::clone(values), style_argument(style), types],
+            DataType::Utf8,
+        )?;
+        read_texts(&texts, ValueBuilder::of_type(target, result.clone(), style))
     };
     let converted = match method {
         CastMethod::Relabel => relabeled(values, &result)?,
         CastMethod::Function(procedure) => {
             let mut arguments = vec![Arc::clone(values)];
             if find_function(procedure.kernel).is_some_and(|function| function.zoned) {
-                arguments.push(zone_of(zone));
+                arguments.push(style_argument(style));
             }
             compute(procedure.kernel, arguments, result)?
         }
@@ -155,7 +163,7 @@ fn convert(
             let lists = values.as_list::<i32>();
             let types = catalog().element_of(source).zip(catalog().element_of(target));
             let Some((source, target)) = types else { return Ok(None) };
-            let Some(elements) = convert(lists.values(), source, target, zone)? else {
+            let Some(elements) = convert(lists.values(), source, target, style)? else {
                 return Ok(None);
             };
             with_elements(lists, elements)?
@@ -164,8 +172,8 @@ fn convert(
     Ok(Some(converted))
 }
 
-fn zone_of(zone: Zone) -> ArrayRef {
-    Arc::new(StringArray::from(vec![zone.to_string()]))
+fn style_argument(style: TextStyle) -> ArrayRef {
+    Arc::new(StringArray::from(vec![style.to_string()]))
 }
 
 /// Adjusts values to the modifier of their type, and gives them the Arrow type of the column.
@@ -208,7 +216,7 @@ mod tests {
             "numeric(10,2)" => ColumnType::Numeric { precision: 10, scale: 2 },
             name => ColumnType::Catalog(name.parse().expect("columns can have it")),
         };
-        let zone = Zone::parse("America/New_York").expect("it exists");
+        let zone: TextStyle = "America/New_York".parse().expect("it exists");
         let values = assign(&(Arc::new(array) as _), &Column::new("x", column_type), zone)?;
         assert_eq!(*values.data_type(), column_type.to_arrow());
         let pg_type = PgType::of_column(column_type);

@@ -7,21 +7,24 @@ use datafusion::common::ScalarValue;
 use hypertide_proto::schema::UTC;
 
 use super::input::read_column;
-use crate::{Error, pg_types::pg_type::PgType};
+use crate::{
+    Error,
+    pg_types::{pg_type::PgType, text_output::TextStyle},
+};
 
 /// Reads a quoted literal by the input function of its type.
 ///
-/// `zone` is the session's time zone, and `now` the start of the transaction in microseconds since the Unix epoch. The
+/// `now` is the start of the transaction in microseconds since the Unix epoch. The
 /// value is not adjusted to the modifier of the type: PostgreSQL does that by a cast after it. Only the fields of an
 /// interval matter here: they tell the unit of `interval '5' minute`.
 pub fn read_constant(
     pg_type: PgType,
     text: &str,
-    zone: &str,
+    style: TextStyle,
     now: i64,
 ) -> Result<ScalarValue, Error> {
     let now = TimestampMicrosecondArray::from(vec![now]).with_timezone(UTC);
-    let session = [Arc::new(StringArray::from(vec![zone])) as _, Arc::new(now) as _];
+    let session = [Arc::new(StringArray::from(vec![style.to_string()])) as _, Arc::new(now) as _];
     let value = read_column(Arc::new(StringArray::from(vec![text])), pg_type, session)?;
     Ok(ScalarValue::try_from_array(&value, 0)?)
 }

@@ -3,16 +3,16 @@
 use std::sync::Arc;
 
 use arrow::{
-    array::{Array, ArrayRef, AsArray, ListArray, StringBuilder},
+    array::{Array, ArrayRef, AsArray, ListArray, StringBuilder, StructArray},
     compute::cast,
-    datatypes::{DataType, Int32Type, UInt32Type},
+    datatypes::{DataType, Fields, Int32Type, UInt32Type},
 };
 use datafusion::{
     common::ScalarValue,
     logical_expr::{Expr, lit},
 };
 
-use super::input::{input_function, session_zone, type_arguments};
+use super::input::{input_function, type_arguments};
 use crate::{
     Error,
     functions::{
@@ -23,7 +23,7 @@ use crate::{
         catalog::{catalog, length_cast},
         numeric::Numeric,
         pg_type::PgType,
-        text_output::{TextColumn, TextStyle},
+        text_output::TextColumn,
     },
 };
 
@@ -92,9 +92,8 @@ fn write_values(args: &Arguments) -> Result<ArrayRef, Error> {
     if pg_type == PgType::REGCLASS {
         return Err(Error::unsupported("a cast from regclass to text"));
     }
-    let zone = session_zone(args, 1)?;
     let values = args.array(0)?;
-    let texts = TextColumn::of_type(&values, pg_type, TextStyle { zone, bytea_escape: false });
+    let texts = TextColumn::of_type(&values, pg_type, args.text_style(1)?);
     let mut builder = StringBuilder::with_capacity(values.len(), 0);
     let mut out = Vec::new();
     for row in 0..values.len() {
@@ -133,6 +132,14 @@ pub(in crate::functions) fn relabeled(
             Arc::new(ListArray::try_new(Arc::clone(field), offsets, values, nulls)?)
         }
         (DataType::Null | DataType::Utf8View | DataType::LargeUtf8, _) => cast(array, target)?,
+        (DataType::Struct(own), DataType::Struct(fields))
+            if field_oids(own).eq(field_oids(fields)) =>
+        {
+            let columns = array.as_struct().columns().iter().zip(fields);
+            let columns = columns.map(|(column, field)| relabeled(column, field.data_type()));
+            let columns = columns.collect::<Result<_, _>>()?;
+            Arc::new(StructArray::try_new(fields.clone(), columns, array.nulls().cloned())?)
+        }
         (DataType::Struct(_), _) | (_, DataType::Struct(_)) => {
             return Err(Error::unsupported(
                 "combining records whose fields differ or are not known",
@@ -142,5 +149,13 @@ pub(in crate::functions) fn relabeled(
             let message = format_args!("values of {source} are no values of {target}");
             return Err(Error::of("XX000", message));
         }
+    })
+}
+
+/// Returns the types of a record's fields. Those that are held as text count as `text`.
+fn field_oids(fields: &Fields) -> impl Iterator<Item = u32> {
+    fields.iter().map(|field| match field.data_type() {
+        DataType::Utf8 => PgType::TEXT.oid,
+        _ => PgType::of_field(field).oid,
     })
 }

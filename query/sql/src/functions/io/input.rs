@@ -31,7 +31,6 @@ use crate::{
             parse_uuid,
         },
         text_output::write_timetz,
-        time_zone::Zone,
     },
 };
 
@@ -59,7 +58,10 @@ pub(super) const FUNCTIONS: &[Function] = &[
     Function::new("jsonb_in", |args| args.unary(json::canonical)),
     Function::new("date_in", |args| date_time(args, parse_date)).zoned().takes_now(),
     Function::new("time_in", |args| date_time(args, parse_time)).zoned().takes_now(),
-    Function::new("timetz_in", |args| date_time(args, read_timetz)).zoned().takes_now(),
+    Function::new("timetz_in", |args| date_time(args, read_timetz))
+        .names_zone(0)
+        .zoned()
+        .takes_now(),
     Function::new("timestamp_in", |args| date_time(args, parse_timestamp)).zoned().takes_now(),
     Function::new("timestamptz_in", |args| date_time(args, parse_timestamptz)).zoned().takes_now(),
     Function::new("interval_in", |args| {
@@ -88,15 +90,8 @@ fn date_time<R: Output>(
 /// Returns zone and time of the session from the last two arguments.
 fn session_time(args: &Arguments) -> Result<SessionTime, Error> {
     let last = args.count().saturating_sub(1);
-    let zone = session_zone(args, last.saturating_sub(1))?;
-    Ok(SessionTime { zone, now: Some(args.reader::<i64>(last)?.value(0)) })
-}
-
-/// Returns the session's time zone, which is a constant argument.
-pub(super) fn session_zone(args: &Arguments, at: usize) -> Result<Zone, Error> {
-    let name = args.reader::<&str>(at)?.value(0);
-    Zone::parse(name)
-        .ok_or_else(|| Error::of("22023", format_args!("time zone \"{name}\" not recognized")))
+    let style = args.text_style(last.saturating_sub(1))?;
+    Ok(SessionTime { now: Some(args.reader::<i64>(last)?.value(0)), ..style.into() })
 }
 
 pub(super) fn read_timetz(text: &str, session: SessionTime) -> Result<String, Fault> {

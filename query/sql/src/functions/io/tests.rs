@@ -31,14 +31,14 @@ fn type_of(name: &str) -> PgType {
 
 fn calls() -> KernelCalls {
     let now = ScalarValue::TimestampMicrosecond(Some(0), Some("UTC".into()));
-    KernelCalls { zone: lit(ZONE), now: lit(now) }
+    KernelCalls { style: lit(ZONE), now: lit(now) }
 }
 
 /// Reads a literal and adjusts it to the modifier of its type, as the binder does.
 fn typed(text: &str, name: &str) -> Result<TypedExpr, Error> {
     let pg_type = type_of(name);
     let value = TypedExpr {
-        expr: lit(read_constant(pg_type, text, ZONE, 0)?),
+        expr: lit(read_constant(pg_type, text, ZONE.parse()?, 0)?),
         pg_type: PgType::of(pg_type.oid),
     };
     if pg_type.modifier < 0 {

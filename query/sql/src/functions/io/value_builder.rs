@@ -32,7 +32,7 @@ use crate::{
             fit_text, invalid_syntax, parse_bytea, parse_decimal, parse_float4, parse_float8,
             parse_integer, parse_oid, parse_uuid,
         },
-        time_zone::Zone,
+        text_output::TextStyle,
     },
 };
 
@@ -41,7 +41,7 @@ use crate::{
 pub struct ValueBuilder {
     pg_type: PgType,
     data_type: DataType,
-    zone: Zone,
+    style: TextStyle,
     values: Values,
 }
 
@@ -99,13 +99,13 @@ macro_rules! with_builder {
 }
 
 impl ValueBuilder {
-    /// Creates a builder for values of this type. Timestamps without a zone are read in `zone`.
+    /// Creates a builder for values of this type. Dates and times are read in this style.
     #[must_use]
-    pub fn new(column_type: ColumnType, zone: Zone) -> Self {
-        Self::of_type(PgType::of_column(column_type), column_type.to_arrow(), zone)
+    pub fn new(column_type: ColumnType, style: TextStyle) -> Self {
+        Self::of_type(PgType::of_column(column_type), column_type.to_arrow(), style)
     }
 
-    pub(super) fn of_type(pg_type: PgType, data_type: DataType, zone: Zone) -> Self {
+    pub(super) fn of_type(pg_type: PgType, data_type: DataType, style: TextStyle) -> Self {
         let values = match &data_type {
             DataType::Int16 => Values::Int16(Int16Builder::new()),
             DataType::Int32 => Values::Int32(Int32Builder::new()),
@@ -128,14 +128,14 @@ impl ValueBuilder {
             DataType::Binary => Values::Bytes(BinaryBuilder::new()),
             DataType::List(field) => {
                 let element = catalog().element_of(pg_type).unwrap_or(PgType::TEXT);
-                let elements = Self::of_type(element, field.data_type().clone(), zone);
+                let elements = Self::of_type(element, field.data_type().clone(), style);
                 let (lengths, present) = (Vec::new(), Vec::new());
                 let lists = Lists { field: Arc::clone(field), elements, lengths, present };
                 Values::Lists(Box::new(lists))
             }
             _ => Values::Text(StringBuilder::new()),
         };
-        Self { pg_type, data_type, zone, values }
+        Self { pg_type, data_type, style, values }
     }
 
     /// Appends NULL.
@@ -148,7 +148,7 @@ impl ValueBuilder {
 
     /// Reads a text as a value of the column's type, and adjusts it to the modifier of the type.
     pub fn append_text(&mut self, text: &str) -> Result<(), Error> {
-        let (pg_type, zone) = (self.pg_type, self.zone);
+        let (pg_type, style) = (self.pg_type, self.style);
         let data_type = &self.data_type;
         let fault = |fault: Fault| fault.error(text, data_type);
         match &mut self.values {
@@ -175,11 +175,11 @@ impl ValueBuilder {
                 let value = parse_bool(text);
                 builder.append_value(value.ok_or_else(|| invalid_syntax("boolean", text))?);
             }
-            Values::Text(builder) => append_text(builder, text, pg_type, zone)?,
+            Values::Text(builder) => append_text(builder, text, pg_type, style)?,
             Values::Timestamp(builder) => {
                 let parsed = match data_type {
-                    DataType::Timestamp(_, None) => parse_timestamp(text, zone),
-                    _ => parse_timestamptz(text, zone),
+                    DataType::Timestamp(_, None) => parse_timestamp(text, style),
+                    _ => parse_timestamptz(text, style),
                 };
                 let parsed = parsed.map_err(fault)?;
                 builder.append_value(match pg_type.modifier {
@@ -187,9 +187,9 @@ impl ValueBuilder {
                     precision => round_timestamp(parsed, precision)?,
                 });
             }
-            Values::Date(builder) => builder.append_value(parse_date(text, zone).map_err(fault)?),
+            Values::Date(builder) => builder.append_value(parse_date(text, style).map_err(fault)?),
             Values::Time(builder) => {
-                let parsed = parse_time(text, zone).map_err(fault)?;
+                let parsed = parse_time(text, style).map_err(fault)?;
                 builder.append_value(match pg_type.modifier {
                     ..0 => parsed,
                     precision => round_to_precision(parsed, precision),
@@ -230,7 +230,7 @@ fn append_text(
     builder: &mut StringBuilder,
     text: &str,
     pg_type: PgType,
-    zone: Zone,
+    style: TextStyle,
 ) -> Result<(), Error> {
     match PgType::of(pg_type.oid) {
         PgType::TEXT => builder.append_value(text),
@@ -244,7 +244,7 @@ fn append_text(
             builder.append_value(text);
         }
         PgType::TIMETZ => {
-            let value = read_timetz(text, zone.into());
+            let value = read_timetz(text, style.into());
             builder.append_value(value.map_err(|fault| fault.error(text, &DataType::Utf8))?);
         }
         plain => {
@@ -273,7 +273,7 @@ mod tests {
             "jsonb" => ColumnType::Jsonb,
             name => ColumnType::Catalog(name.parse().expect("columns can have it")),
         };
-        let mut builder = ValueBuilder::new(column_type, Zone::UTC);
+        let mut builder = ValueBuilder::new(column_type, TextStyle::default());
         for text in texts {
             builder.append_text(text).map_err(|error| (error.state.0, error.message))?;
         }

@@ -16,7 +16,6 @@ use crate::{
         json::write_string,
         pg_type::PgType,
         text_output::{TextColumn, TextStyle},
-        time_zone::Zone,
     },
 };
 
@@ -48,9 +47,9 @@ enum JsonForm {
 
 impl JsonColumn {
     /// Prepares a column with values of this type.
-    pub(super) fn new(array: &ArrayRef, pg_type: PgType, zone: Zone) -> Self {
+    pub(super) fn new(array: &ArrayRef, pg_type: PgType, style: TextStyle) -> Self {
         let of = PgType::of(pg_type.oid);
-        let text = || TextColumn::of_type(array, of, TextStyle { zone, ..TextStyle::default() });
+        let text = || TextColumn::of_type(array, of, style);
         let form = match of {
             PgType::BOOL => JsonForm::Boolean,
             PgType::INT2
@@ -65,14 +64,14 @@ impl JsonColumn {
                 DataType::List(_) => {
                     let lists = array.as_list::<i32>();
                     let element = catalog().element_of(of).unwrap_or(PgType::RECORD);
-                    let elements = Self::new(lists.values(), element, zone);
+                    let elements = Self::new(lists.values(), element, style);
                     JsonForm::Array(lists.offsets().clone(), Box::new(elements))
                 }
                 DataType::Struct(_) => {
                     let records = array.as_struct();
                     let fields = records.fields().iter().zip(records.columns());
                     let fields = fields.map(|(field, column)| {
-                        (field.name().clone(), Self::new(column, PgType::of_field(field), zone))
+                        (field.name().clone(), Self::new(column, PgType::of_field(field), style))
                     });
                     JsonForm::Record(fields.collect())
                 }
@@ -84,10 +83,9 @@ impl JsonColumn {
 
     /// Prepares an argument of a kernel that takes zone and types as its last arguments.
     pub(super) fn of_argument(args: &Arguments, at: usize) -> Result<Self, Error> {
-        let zone = args.reader::<&str>(args.count().saturating_sub(2))?.value(0);
-        let zone = Zone::parse(zone).unwrap_or(Zone::UTC);
+        let style = args.text_style(args.count().saturating_sub(2))?;
         let pg_type = args.pg_types()?.get(at).copied().unwrap_or(PgType::UNKNOWN);
-        Ok(Self::new(&args.array(at)?, pg_type, zone))
+        Ok(Self::new(&args.array(at)?, pg_type, style))
     }
 
     /// Returns true if the value of a row is NULL.

@@ -22,7 +22,7 @@ fn call(question: &[String]) -> Result<Option<String>, Error> {
     let [kernel, result, arguments @ ..] = question else { panic!("{question:?} is no call") };
     let function = find_function(kernel).unwrap_or_else(|| panic!("{kernel} has no kernel"));
     let argument = |argument: &[String]| {
-        let value = read_constant(type_named(&argument[0]), &argument[1], "UTC", 0)?;
+        let value = read_constant(type_named(&argument[0]), &argument[1], TextStyle::default(), 0)?;
         Ok((value.to_array()?, true))
     };
     let arrays = arguments.chunks(2).map(argument).collect::<Result<_, Error>>()?;

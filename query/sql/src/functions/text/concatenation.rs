@@ -10,7 +10,6 @@ use crate::{
     pg_types::{
         pg_type::PgType,
         text_output::{TextColumn, TextStyle},
-        time_zone::Zone,
     },
 };
 
@@ -126,10 +125,7 @@ const INET: PgType = PgType::of(869);
 
 /// Returns the style in which the session writes values. The function is typed and zoned.
 fn session_style(args: &Arguments) -> Result<TextStyle, Error> {
-    let zone = args.reader::<&str>(args.count().saturating_sub(2))?.value(0);
-    let zone = Zone::parse(zone);
-    let zone = zone.ok_or_else(|| Error::of("XX000", "a kernel got no time zone"))?;
-    Ok(TextStyle { zone, bytea_escape: false })
+    args.text_style(args.count().saturating_sub(2))
 }
 
 /// Returns the text that output functions wrote.

@@ -4,11 +4,11 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use md5::{Digest as _, Md5};
 use sha2::{Sha224, Sha256, Sha384, Sha512};
 
-use super::{
-    super::Function,
-    substring::{Sequence as _, to_int},
+use super::{super::Function, substring::to_int};
+use crate::{
+    Error,
+    pg_types::{encoding::TextEncoding, text_input::parse_bytea},
 };
-use crate::{Error, pg_types::text_input::parse_bytea};
 
 /// Length of a line in base64.
 const BASE64_LINE: usize = 76;
@@ -17,24 +17,20 @@ pub(super) const FUNCTIONS: &[Function] = &[
     Function::new("binary_encode", |args| args.binary(encode)),
     Function::new("binary_decode", |args| args.binary(decode)),
     Function::new("pg_convert_from", |args| {
-        args.binary(|bytes, encoding| check_encoding(encoding).and_then(|()| check_utf8(bytes)))
-    }),
-    Function::new("pg_convert_to", |args| {
-        args.binary(|text: &str, encoding| check_encoding(encoding).map(|()| text.as_bytes()))
-    }),
-    Function::new("pg_convert", |args| {
-        args.ternary(|bytes: &[u8], from, to| {
-            check_encoding(from).and_then(|()| check_encoding(to))?;
-            Ok(check_utf8(bytes)?.as_bytes())
+        args.binary(|bytes: &[u8], name| {
+            Ok(find_encoding(name, "source encoding")?.decode(bytes)?.into_owned())
         })
     }),
+    Function::new("pg_convert_to", |args| {
+        args.binary(|text: &str, name| convert(text.as_bytes(), "UTF8", name))
+    }),
+    Function::new("pg_convert", |args| args.ternary(convert)),
     Function::new("length_in_encoding", |args| {
-        args.binary(|bytes, encoding| {
-            check_encoding(encoding).and_then(|()| to_int(check_utf8(bytes)?.length()))
+        args.binary(|bytes: &[u8], name| {
+            to_int(find_encoding(name, "encoding")?.count_characters(bytes)?)
         })
     }),
     Function::new("getdatabaseencoding", |args| args.each_row(&mut |_| Ok("UTF8"))),
-    Function::new("pg_client_encoding", |args| args.each_row(&mut |_| Ok("UTF8"))),
     Function::new("to_hex32", |args| args.unary(|value: i32| Ok(format!("{value:x}")))),
     Function::new("to_hex64", |args| args.unary(|value: i64| Ok(format!("{value:x}")))),
     Function::new("md5_text", |args| {
@@ -53,40 +49,26 @@ fn hash<D: sha2::Digest>(bytes: &[u8]) -> Vec<u8> {
     D::digest(bytes).to_vec()
 }
 
-/// Accepts the names of UTF-8, the only encoding of texts.
-fn check_encoding(name: &str) -> Result<(), Error> {
-    let letters = name.chars().filter(char::is_ascii_alphanumeric).collect::<String>();
-    match letters.to_ascii_lowercase().as_str() {
-        "utf8" | "unicode" => Ok(()),
-        _ => Err(Error::unsupported(format_args!("encoding \"{name}\""))),
-    }
+/// Finds the encoding that an argument names. `role` describes the argument in errors.
+fn find_encoding(name: &str, role: &str) -> Result<TextEncoding, Error> {
+    TextEncoding::find(name)?
+        .ok_or_else(|| Error::of("22023", format_args!("invalid {role} name \"{name}\"")))
 }
 
-/// Returns bytes as text.
-fn check_utf8(bytes: &[u8]) -> Result<&str, Error> {
-    let zero = bytes.iter().position(|byte| *byte == 0);
-    let (at, length) = match (std::str::from_utf8(bytes), zero) {
-        (Ok(text), None) => return Ok(text),
-        (Err(error), zero) if zero.is_none_or(|zero| error.valid_up_to() < zero) => {
-            let at = error.valid_up_to();
-            (at, bytes.get(at).map_or(1, |first| sequence_length(*first)))
-        }
-        (_, zero) => (zero.unwrap_or_default(), 1),
-    };
-    let wrong = bytes.iter().skip(at).take(length).map(|byte| format!("0x{byte:02x}"));
-    let wrong = wrong.collect::<Vec<_>>().join(" ");
-    let message = format_args!("invalid byte sequence for encoding \"UTF8\": {wrong}");
-    Err(Error::of("22021", message))
-}
-
-/// Returns the number of bytes that a character with this first byte has.
-const fn sequence_length(first: u8) -> usize {
-    match first {
-        0xc0..=0xdf => 2,
-        0xe0..=0xef => 3,
-        0xf0..=0xf7 => 4,
-        _ => 1,
+/// Converts bytes between two encodings. As in PostgreSQL, they must be the same unless one is UTF8.
+fn convert(bytes: &[u8], from: &str, to: &str) -> Result<Vec<u8>, Error> {
+    let from = find_encoding(from, "source encoding")?;
+    let to = find_encoding(to, "destination encoding")?;
+    if from == to {
+        return from.count_characters(bytes).map(|_| bytes.to_vec());
     }
+    if ![from, to].contains(&TextEncoding::Utf8) && !bytes.is_empty() {
+        let pair = format!("\"{}\" to \"{}\"", from.name(), to.name());
+        let message =
+            format_args!("default conversion function for encoding {pair} does not exist");
+        return Err(Error::of("42883", message));
+    }
+    Ok(to.encode(from.decode(bytes)?.as_bytes())?.into_owned())
 }
 
 fn unknown_format(name: &str) -> Error {

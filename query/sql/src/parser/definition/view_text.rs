@@ -3,7 +3,7 @@
 //! A view is stored as its author wrote it, so that no printer of syntax trees has to be right.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     ops::{ControlFlow, Range},
 };
 
@@ -33,6 +33,8 @@ pub struct ViewText<'a> {
     pub relations: Vec<NamedRelation>,
     /// Bytes of the schemas in names such as `public.t.a`, with their periods.
     column_schemas: Vec<Range<usize>>,
+    /// Bytes of literals, with the texts that replace them.
+    literals: Vec<(Range<usize>, String)>,
     /// All words and quoted names.
     names: BTreeSet<String>,
     /// Names of the relations of which the query reads columns without naming them.
@@ -77,7 +79,32 @@ impl<'a> ViewText<'a> {
         relations.sort_by_key(|relation| relation.bytes.start);
         let names = tokens.iter().filter_map(name_of);
         let column_schemas = column_schemas(text, &tokens, &relations);
-        Ok(Self { text, bytes, relations, column_schemas, names: names.collect(), read_whole })
+        Ok(Self {
+            text,
+            bytes,
+            relations,
+            column_schemas,
+            literals: Vec::new(),
+            names: names.collect(),
+            read_whole,
+        })
+    }
+
+    /// Gives other values to the quoted literals at these places.
+    pub fn with_literals(mut self, values: &[(Location, String)]) -> Result<Self, Error> {
+        let values: BTreeMap<_, _> = values.iter().map(|(start, value)| (start, value)).collect();
+        let mut tokens = Vec::new();
+        lex(self.text, &mut tokens)?;
+        for TokenWithSpan { token, span } in tokens {
+            if let Some(value) = values.get(&span.start) {
+                if !is_quoted_literal(&token) {
+                    return Err(Error::unsupported(format_args!("storing the literal at {token}")));
+                }
+                let bytes = offset(self.text, span.start)..offset(self.text, span.end);
+                self.literals.push((bytes, format!("'{}'", value.replace('\'', "''"))));
+            }
+        }
+        Ok(self)
     }
 
     /// Returns true if a column of a relation could change the meaning of the query. The answer errs towards true.
@@ -100,6 +127,7 @@ impl<'a> ViewText<'a> {
         });
         let mut edits: Vec<_> =
             items.chain(self.column_schemas.iter().map(|bytes| (bytes, String::new()))).collect();
+        edits.extend(self.literals.iter().map(|(bytes, value)| (bytes, value.clone())));
         edits.sort_by_key(|(bytes, _)| bytes.start);
         for (bytes, item) in edits {
             text.push_str(part(copied..bytes.start));
@@ -126,6 +154,16 @@ pub(super) fn end_of_statement(text: &str) -> Result<usize, Error> {
     lex(text, &mut tokens)?;
     let last = tokens.iter().rfind(|token| token.token != Token::SemiColon);
     Ok(last.map_or(0, |token| offset(text, token.span.end)))
+}
+
+const fn is_quoted_literal(token: &Token) -> bool {
+    matches!(
+        token,
+        Token::SingleQuotedString(_)
+            | Token::EscapedStringLiteral(_)
+            | Token::UnicodeStringLiteral(_)
+            | Token::DollarQuotedString(_)
+    )
 }
 
 fn offset(text: &str, location: Location) -> usize {

@@ -1,7 +1,6 @@
-//! Meaning of numbers in a date or time, which depends on the fields before them. The order of a date is month, day,
-//! year unless the year is written with more than two digits.
+//! Meaning of numbers in a date or time, which depends on the fields before them and on the [`DateOrder`].
 
-use super::{Fault, field::is_digit, word};
+use super::{DateOrder, Fault, field::is_digit, word};
 use crate::pg_types::calendar::{self, DAY_MICROS, SECOND_MICROS};
 
 /// Parts of a date and time, as bits.
@@ -25,6 +24,7 @@ pub(super) const DATE: Parts = YEAR | MONTH | DAY;
 pub(super) struct Decoder {
     /// Parts that the text has named.
     pub(super) seen: Parts,
+    order: DateOrder,
     year: i32,
     month: i32,
     day: i32,
@@ -73,6 +73,10 @@ pub(super) fn split_fraction(text: &str) -> (&str, Option<&str>) {
 }
 
 impl Decoder {
+    pub(super) fn new(order: DateOrder) -> Self {
+        Self { order, ..Self::default() }
+    }
+
     /// Notes parts that the text names. Each may be named once.
     pub(super) fn add(&mut self, parts: Parts) -> Result<(), Fault> {
         if self.seen & parts != 0 {
@@ -221,9 +225,11 @@ impl Decoder {
             return self.add(DAY_OF_YEAR | MONTH | DAY);
         }
         let long = text.len() >= 3;
+        let year_leads = long || self.order == DateOrder::Ymd;
         let part = match date {
-            0 if long => YEAR,
-            MONTH if self.text_month && long => YEAR,
+            0 if year_leads => YEAR,
+            0 if self.order == DateOrder::Dmy => DAY,
+            MONTH if self.text_month && year_leads => YEAR,
             0 | YEAR | DAY => MONTH,
             MONTH => DAY,
             // The number before was the day and not the year.

@@ -76,7 +76,7 @@ fn read(text: &str, session: SessionTime, time_only: bool) -> Result<Reader, Fau
     let mut reader = Reader {
         session,
         time_only,
-        decoder: Decoder::default(),
+        decoder: Decoder::new(session.date_order),
         zone: None,
         label: None,
         special: None,

@@ -86,7 +86,7 @@ fn texts_are_read_as_by_postgresql() {
 fn now_is_the_start_of_the_transaction() {
     let now = parse_timestamptz("2024-07-04 23:30:00.5+00", Zone::UTC).expect("a time");
     let session =
-        SessionTime { zone: Zone::parse("Europe/Berlin").expect("a zone"), now: Some(now) };
+        SessionTime { now: Some(now), ..Zone::parse("Europe/Berlin").expect("a zone").into() };
     assert_eq!(parse_timestamptz("now", session), Ok(now));
     let local = |text| parse_timestamp(text, Zone::UTC);
     assert_eq!(parse_timestamp("now", session), local("2024-07-05 01:30:00.5"));

@@ -59,7 +59,8 @@ fn values_have_the_bytes_that_postgres_sends() {
     for line in include_str!("values.tsv").lines() {
         let [name, text, bytes] = line.split('\t').collect::<Vec<_>>().try_into().unwrap();
         let pg_type = PgType::of(catalog().type_named(name).unwrap().oid);
-        let value = read_constant(pg_type, text, "UTC", 0).unwrap().to_array().unwrap();
+        let value =
+            read_constant(pg_type, text, TextStyle::default(), 0).unwrap().to_array().unwrap();
         let field = pg_type.field("x", value.data_type().clone());
         let written = fields(field.clone(), Arc::clone(&value), Format::Text).remove(0).unwrap();
         assert_eq!(String::from_utf8(written).unwrap(), text, "{name}");

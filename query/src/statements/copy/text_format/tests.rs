@@ -25,7 +25,8 @@ fn reader(options: &str, types: &[ColumnType]) -> Rows {
         default: Some("7".into()),
     };
     let fields = types.iter().enumerate().map(field).collect();
-    Rows::new("t", format(options), fields, Zone::UTC).expect("the options are right")
+    Rows::new("t", format(options), fields, TextStyle::default(), TextEncoding::Utf8)
+        .expect("the options are right")
 }
 
 /// Returns each row as a line of text.
@@ -198,7 +199,13 @@ fn faults_name_line_and_column() {
     ] {
         assert_eq!(fault(options, data), (state, message.to_owned(), context(place)));
     }
-    let unknown = Rows::new("t", format("(FORMAT csv, FORCE_NULL (zzz))"), Vec::new(), Zone::UTC);
+    let unknown = Rows::new(
+        "t",
+        format("(FORMAT csv, FORCE_NULL (zzz))"),
+        Vec::new(),
+        TextStyle::default(),
+        TextEncoding::Utf8,
+    );
     assert_eq!(unknown.expect_err("no such column").state.0, "42P10");
 }
 
@@ -220,6 +227,25 @@ fn the_first_line_end_decides_between_cr_and_lf() {
             let error = read(options, data).unwrap_err();
             assert_eq!((error.state.0, error.message.as_str()), ("22P04", message));
             assert!(error.context.as_ref().unwrap().starts_with("COPY t, line 2"));
+        }
+    }
+}
+
+#[test]
+fn other_encodings_are_converted_and_errors_name_their_line() {
+    for piece in [1, 100] {
+        let read = |encoding: &str, data: &[u8]| {
+            read(&format!("(FORMAT csv, NULL 'ø', ENCODING '{encoding}')"), &TEXTS, data, piece)
+        };
+        assert_eq!(read("WIN1252", b"\"\xb0C \x80\",\xf8\n").unwrap(), ["°C €|NULL"]);
+        assert_eq!(read("iso-8859-1", b"\xe9,\x81").unwrap(), ["é|\u{81}"]);
+        assert_eq!(read("WIN1252", b"a,b\n\\.\n\x81").unwrap(), ["a|b"]);
+        for data in [b"a,b\nc,\x81\n", b"a,b\r\x81,c\r"] {
+            let error = read("WIN1252", data).unwrap_err();
+            assert_eq!(
+                (error.state.0, error.context.as_deref()),
+                ("22P05", Some("COPY t, line 2"))
+            );
         }
     }
 }

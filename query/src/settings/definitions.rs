@@ -1,0 +1,133 @@
+//! The table of settings, with their defaults.
+
+use std::{borrow::Cow, sync::LazyLock};
+
+use datafusion::common::HashMap;
+use hypertide_sql::pg_types::time_zone::ZoneDatabase;
+
+use super::{READ_COMMITTED, SERVER_VERSION, values::Kind};
+
+/// Definition of a setting: name, default, accepted values.
+pub(super) struct Known(pub(super) &'static str, pub(super) &'static str, pub(super) Kind);
+
+impl Known {
+    pub(super) fn default_value(&self) -> &'static str {
+        if let Kind::OfNode(read) = self.2 { read() } else { self.1 }
+    }
+}
+
+const LEVELS: &[&str] =
+    &["debug5", "debug4", "debug3", "debug2", "debug1", "log", "notice", "warning", "error"];
+
+/// Every setting, sorted by its name in lower case.
+pub(super) const KNOWN: &[Known] = &[
+    Known("application_name", "", Kind::Text),
+    Known("backslash_quote", "safe_encoding", Kind::Text),
+    Known("bytea_output", "hex", Kind::Enum(&["hex", "escape"])),
+    Known("check_function_bodies", "on", Kind::Bool),
+    Known("client_encoding", "UTF8", Kind::Encoding),
+    Known("client_min_messages", "notice", Kind::Enum(LEVELS)),
+    Known("DateStyle", "ISO, MDY", Kind::DateStyle),
+    Known("default_table_access_method", "heap", Kind::Text),
+    Known("default_tablespace", "", Kind::Text),
+    Known("default_transaction_deferrable", "off", Kind::Bool),
+    Known("default_transaction_isolation", READ_COMMITTED, Kind::Isolation),
+    Known("default_transaction_read_only", "off", Kind::Bool),
+    Known("enable_hashjoin", "on", Kind::Bool),
+    Known("escape_string_warning", "on", Kind::Bool),
+    Known("extra_float_digits", "1", Kind::FloatDigits),
+    Known("hypertide.enable_bloom_filters", "on", Kind::Bool),
+    Known("hypertide.enable_filter_cache", "on", Kind::Bool),
+    Known("hypertide.enable_hedged_reads", "on", Kind::Bool),
+    Known("hypertide.enable_in_memory_joins", "on", Kind::Bool),
+    Known("hypertide.enable_plan_cache", "on", Kind::Bool),
+    Known("hypertide.enable_pushdown", "on", Kind::Bool),
+    Known("hypertide.enable_summaries", "on", Kind::Bool),
+    Known(
+        "hypertide.read_consistency",
+        "linearizable",
+        Kind::Enum(&["local", "session", "linearizable"]),
+    ),
+    Known("hypertide.tzdata_version", "", Kind::OfNode(|| ZoneDatabase::get().version())),
+    Known("hypertide.write_id", "", Kind::WriteId),
+    Known("idle_in_transaction_session_timeout", "1min", Kind::Millis),
+    Known("idle_session_timeout", "0", Kind::Millis),
+    Known("in_hot_standby", "off", Kind::Fixed),
+    Known("integer_datetimes", "on", Kind::Fixed),
+    Known("IntervalStyle", "postgres", Kind::Enum(&["postgres"])),
+    Known("is_superuser", "on", Kind::Fixed),
+    Known("jit", "off", Kind::Bool),
+    Known("lc_collate", "C", Kind::Fixed),
+    Known("lc_ctype", "C", Kind::Fixed),
+    Known("lc_messages", "C", Kind::Text),
+    Known("lc_monetary", "C", Kind::Text),
+    Known("lc_numeric", "C", Kind::Text),
+    Known("lc_time", "C", Kind::Text),
+    Known("lock_timeout", "0", Kind::Millis),
+    Known("maintenance_work_mem", "64MB", Kind::Text),
+    Known("max_identifier_length", "63", Kind::Fixed),
+    Known("max_index_keys", "32", Kind::Fixed),
+    Known("password_encryption", "scram-sha-256", Kind::Enum(&["scram-sha-256"])),
+    Known("role", "none", Kind::Text),
+    Known("row_security", "on", Kind::Bool),
+    Known("search_path", "\"$user\", public", Kind::Text),
+    Known("server_encoding", "UTF8", Kind::Fixed),
+    Known("server_version", SERVER_VERSION, Kind::Fixed),
+    Known("server_version_num", "150000", Kind::Fixed),
+    Known("session_authorization", "", Kind::Text),
+    Known("standard_conforming_strings", "on", Kind::Enum(&["on"])),
+    Known("statement_timeout", "0", Kind::Millis),
+    Known("synchronous_commit", "on", Kind::Text),
+    Known("TimeZone", "UTC", Kind::Zone),
+    Known("timescaledb.enable_2pc", "on", Kind::Bool),
+    Known("timescaledb.enable_async_append", "on", Kind::Bool),
+    Known("timescaledb.enable_chunk_append", "on", Kind::Bool),
+    Known("timescaledb.enable_client_ddl_on_data_nodes", "off", Kind::Bool),
+    Known("timescaledb.enable_connection_binary_data", "on", Kind::Bool),
+    Known("timescaledb.enable_distributed_insert_with_copy", "on", Kind::Bool),
+    Known("timescaledb.enable_now_constify", "on", Kind::Bool),
+    Known("timescaledb.enable_parameterized_data_node_scan", "on", Kind::Bool),
+    Known("timescaledb.enable_per_data_node_queries", "on", Kind::Bool),
+    Known("timescaledb.enable_remote_explain", "off", Kind::Bool),
+    Known("timescaledb.enable_runtime_exclusion", "on", Kind::Bool),
+    Known("timescaledb.enable_skipscan", "on", Kind::Bool),
+    Known("timescaledb.dist_copy_transfer_format", "auto", Kind::Enum(&["auto", "binary", "text"])),
+    Known(
+        "timescaledb.hypertable_distributed_default",
+        "auto",
+        Kind::Enum(&["auto", "local", "distributed"]),
+    ),
+    Known("timescaledb.hypertable_replication_factor_default", "1", Kind::Int(1, 32_767)),
+    Known("timescaledb.max_cached_chunks_per_hypertable", "1024", Kind::Int(0, 65_536)),
+    Known("timescaledb.max_insert_batch_size", "1000", Kind::Int(0, 65_536)),
+    Known("timescaledb.max_open_chunks_per_insert", "1024", Kind::Int(0, 65_536)),
+    Known("timescaledb.passfile", "", Kind::Text),
+    Known(
+        "timescaledb.remote_data_fetcher",
+        "auto",
+        Kind::Enum(&["auto", "copy", "cursor", "prepared"]),
+    ),
+    Known("timescaledb.ssl_dir", "", Kind::Text),
+    Known("timescaledb.telemetry_level", "off", Kind::Text),
+    Known("timescaledb_experimental.enable_distributed_ddl", "off", Kind::Bool),
+    Known("transaction_deferrable", "off", Kind::Bool),
+    Known("transaction_isolation", READ_COMMITTED, Kind::Isolation),
+    Known("transaction_read_only", "off", Kind::Bool),
+    Known("transform_null_equals", "off", Kind::Off),
+    Known("work_mem", "4MB", Kind::Text),
+    Known("xmloption", "content", Kind::Text),
+];
+
+pub(super) fn known(name: &str) -> Option<&'static Known> {
+    static BY_NAME: LazyLock<HashMap<String, &Known>> =
+        LazyLock::new(|| KNOWN.iter().map(|known| (known.0.to_ascii_lowercase(), known)).collect());
+    BY_NAME.get(folded(name).as_ref()).copied()
+}
+
+/// Returns a name in lower case. Each statement reads many settings, so this avoids a copy where it can.
+pub(super) fn folded(name: &str) -> Cow<'_, str> {
+    match name.bytes().any(|byte| byte.is_ascii_uppercase()) {
+        true => name.to_ascii_lowercase().into(),
+        false => name.into(),
+    }
+}

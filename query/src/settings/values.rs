@@ -1,0 +1,162 @@
+//! Checks of the values of settings, and their canonical spellings.
+
+use hypertide_sql::pg_types::{
+    boolean::parse_bool, datetime_parse::DateOrder, encoding::TextEncoding, time_zone::Zone,
+};
+
+use super::{READ_COMMITTED, REPEATABLE_READ, Settings, definitions::Known, fixed};
+use crate::{Error, SqlState};
+
+/// Longest duration in milliseconds, as in PostgreSQL.
+pub(super) const MILLIS_MAX: i64 = i32::MAX as i64;
+const SERIALIZABLE: &str = "serializable";
+const ISOLATION: &[&str] = &[READ_COMMITTED, REPEATABLE_READ, "read uncommitted"];
+
+/// Values that a setting accepts.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Kind {
+    /// Any text.
+    Text,
+    /// on, off and their spellings.
+    Bool,
+    /// off in any spelling; the behaviour that on asks for is not supported.
+    Off,
+    /// A value of `extra_float_digits` that asks for the shortest exact text.
+    FloatDigits,
+    /// Milliseconds, or a number with a unit.
+    Millis,
+    /// An integer within these bounds.
+    Int(i64, i64),
+    /// One of these words.
+    Enum(&'static [&'static str]),
+    /// A supported isolation level.
+    Isolation,
+    /// A time zone.
+    Zone,
+    /// A supported encoding.
+    Encoding,
+    /// `ISO` with an optional order of fields.
+    DateStyle,
+    /// A UUID, or empty.
+    WriteId,
+    /// Read-only.
+    Fixed,
+    /// Read-only, and known only when the node runs.
+    OfNode(fn() -> &'static str),
+}
+
+impl Kind {
+    /// Returns the words of which a value must be one; none if others are accepted.
+    pub(super) const fn words(self) -> &'static [&'static str] {
+        match self {
+            Self::Enum(words) => words,
+            Self::Isolation => ISOLATION,
+            _ => &[],
+        }
+    }
+}
+
+/// Parses a duration such as `250`, `250ms`, `5s`, `2min`, `1h` or `1d` into milliseconds.
+pub(super) fn parse_millis(value: &str) -> Option<i64> {
+    let value = value.trim();
+    let digits = value.find(|c: char| !c.is_ascii_digit() && c != '-').unwrap_or(value.len());
+    let (number, unit) = value.split_at(digits);
+    let factor = match unit.trim() {
+        "" | "ms" => 1,
+        "s" => 1000,
+        "min" => 60_000,
+        "h" => 3_600_000,
+        "d" => 86_400_000,
+        _ => return None,
+    };
+    let millis = number.parse::<i64>().ok()?.checked_mul(factor)?;
+    (0..=MILLIS_MAX).contains(&millis).then_some(millis)
+}
+
+/// Checks a value and returns it in its canonical spelling.
+pub(super) fn check(known: &Known, value: &str, settings: &Settings) -> Result<String, Error> {
+    let Known(name, _, kind) = known;
+    let kept = match kind {
+        Kind::Text => Some(value.to_owned()),
+        Kind::Bool => parse_bool(value).map(|on| if on { "on" } else { "off" }.to_owned()),
+        Kind::Off | Kind::FloatDigits if is_unsupported(*kind, value) => {
+            return Err(Error::unsupported(format_args!("{name} = {value}")));
+        }
+        Kind::Off => parse_bool(value).map(|_| "off".to_owned()),
+        Kind::FloatDigits => one_of(&["1", "2", "3"], value.trim()),
+        Kind::Millis => parse_millis(value).map(|_| value.trim().to_owned()),
+        Kind::Int(min, max) => value
+            .trim()
+            .parse::<i64>()
+            .ok()
+            .filter(|number| (min..=max).contains(&number))
+            .map(|number| number.to_string()),
+        Kind::Enum(words) => one_of(words, value),
+        Kind::Isolation if value.eq_ignore_ascii_case(SERIALIZABLE) => {
+            return Err(no_serializable());
+        }
+        Kind::Isolation => one_of(ISOLATION, value),
+        Kind::Zone => Zone::parse(value).map(|zone| zone.to_string()),
+        Kind::Encoding => TextEncoding::parse(value).map(|encoding| encoding.name().to_owned()),
+        Kind::DateStyle => date_style(value, settings)?,
+        Kind::WriteId => {
+            let empty = value.is_empty();
+            (empty || uuid::Uuid::parse_str(value).is_ok()).then(|| value.to_owned())
+        }
+        Kind::Fixed | Kind::OfNode(_) => return Err(fixed(name)),
+    };
+    kept.ok_or_else(|| {
+        let message = format_args!("invalid value for parameter \"{name}\": \"{value}\"");
+        let mut error = Error::new(SqlState("22023"), message);
+        if !kind.words().is_empty() {
+            error.hint = Some(format!("Available values: {}.", kind.words().join(", ")));
+        }
+        error
+    })
+}
+
+/// Returns true for a value that PostgreSQL accepts, and that would change the answers to queries.
+fn is_unsupported(kind: Kind, value: &str) -> bool {
+    match kind {
+        Kind::FloatDigits => matches!(value.trim().parse(), Ok(-15..=0)),
+        _ => parse_bool(value) == Some(true),
+    }
+}
+
+/// Refuses SERIALIZABLE instead of silently providing a weaker level.
+pub(crate) fn no_serializable() -> Error {
+    Error::unsupported("isolation level SERIALIZABLE")
+        .with_hint("Use REPEATABLE READ, which provides snapshot isolation.")
+}
+
+fn one_of(words: &[&str], value: &str) -> Option<String> {
+    words.iter().find(|word| word.eq_ignore_ascii_case(value)).map(|word| (*word).to_owned())
+}
+
+/// Accepts the output style ISO with any order of fields. A value without an order keeps the present one.
+fn date_style(value: &str, settings: &Settings) -> Result<Option<String>, Error> {
+    let mut named = None;
+    let mut implied = settings.date_order();
+    for word in value.split(',').map(|word| word.trim().to_ascii_uppercase()) {
+        match word.as_str() {
+            "ISO" | "" => {}
+            "DEFAULT" => implied = date_order_of(settings.initial("datestyle")),
+            "POSTGRES" | "SQL" | "GERMAN" => {
+                let what = format_args!("DateStyle \"{value}\"");
+                let hint = "Dates are written as 2024-12-31. Use \"ISO, DMY\" to read 31.12.2024.";
+                return Err(Error::unsupported(what).with_hint(hint));
+            }
+            word => match DateOrder::parse(word) {
+                Some(order) if named.is_none_or(|named| named == order) => named = Some(order),
+                _ => return Ok(None),
+            },
+        }
+    }
+    Ok(Some(format!("ISO, {}", named.unwrap_or(implied).name())))
+}
+
+/// Returns the order in a stored value of `DateStyle`.
+pub(super) fn date_order_of(style: Option<&str>) -> DateOrder {
+    let word = style.and_then(|style| style.strip_prefix("ISO, "));
+    word.and_then(DateOrder::parse).expect("SET stores the canonical spelling")
+}
