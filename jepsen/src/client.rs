@@ -4,6 +4,8 @@
 //! of class 08, if the node was shutting down (57P01, 57P02), after an internal error, after a timeout, and after a
 //! lost connection.
 
+mod open_blocks;
+pub(crate) mod paused_read;
 mod sessions;
 pub(crate) mod updates;
 
@@ -19,13 +21,16 @@ use tokio_postgres::{
 
 use crate::{
     cluster::{Node, admin, certificates::Login},
+    config::Config,
     flight,
-    history::{Action, Answer, Figures, Filter, Outcome, Path, runs},
+    history::{Action, Answer, EntryTable, Figures, Filter, Outcome, Path, runs},
     workload::rows::{Row, Source},
 };
 
 /// Time limit for connecting.
 const CONNECT_LIMIT: Duration = Duration::from_secs(4);
+/// Rows in each statement of a batch.
+const BATCH_ROWS: usize = 3;
 
 /// A failed operation.
 #[derive(Debug)]
@@ -75,12 +80,15 @@ impl From<tokio_postgres::Error> for Failure {
 #[derive(Debug)]
 pub(crate) struct Client {
     pg: Pg,
+    socket_task: tokio::task::AbortHandle,
     flight: flight::Client,
     /// Login at a secured cluster, also for requests to cancel a statement.
     login: Option<Login>,
     /// Prepared INSERT of one row, created when it is first needed.
     prepared: Option<tokio_postgres::Statement>,
     source: Source,
+    /// Replication factor of the tables that the client creates.
+    replication: u8,
     limit: Duration,
 }
 
@@ -88,11 +96,12 @@ impl Client {
     /// Connects to an access node. Statements time out after `limit`.
     pub(crate) async fn connect(
         node: &Node,
-        source: Source,
+        config: &Config,
         limit: Duration,
     ) -> Result<Self, Failure> {
-        let pg = admin::connect(node, CONNECT_LIMIT).await;
-        let pg = pg.map_err(|error| Failure::never("connect", format_args!("{error:#}")))?;
+        let pg = admin::connect_abortable(node, CONNECT_LIMIT).await;
+        let (pg, socket_task) =
+            pg.map_err(|error| Failure::never("connect", format_args!("{error:#}")))?;
         let set = format!("SET statement_timeout = {}", limit.as_millis() * 3 / 4);
         match tokio::time::timeout(CONNECT_LIMIT, pg.batch_execute(&set)).await {
             Ok(Ok(())) => {}
@@ -100,7 +109,16 @@ impl Client {
             Err(_) => return Err(Failure::never("connect", "no answer")),
         }
         let flight = flight::Client::new(node).map_err(|error| Failure::never("connect", error))?;
-        Ok(Self { pg, flight, login: node.login.clone(), prepared: None, source, limit })
+        Ok(Self {
+            pg,
+            socket_task,
+            flight,
+            login: node.login.clone(),
+            prepared: None,
+            source: config.source(),
+            replication: config.replication(),
+            limit,
+        })
     }
 
     /// Runs an action within the time limit.
@@ -155,6 +173,17 @@ impl Client {
             Action::Swap { wid } => self.swap(*wid).await,
             Action::Registers => self.pairs("registers", "value", "key >= 0").await,
             Action::Squeeze { salt, undo } => self.squeeze(*salt, *undo).await,
+            Action::Stall { resumes, .. } => self.stall(action.held(), *resumes).await,
+            Action::Enter { wid } => self.enter(EntryTable::Ledger, *wid, *wid).await,
+            Action::Migrate { wid, form, .. } => self.migrate(*wid, *form, action.held()).await,
+            Action::Claim { wid, key, held_ms: None } => {
+                self.enter(EntryTable::Claims, *key, *wid).await
+            }
+            Action::Claim { wid, key, .. } => self.claim_late(*key, *wid, action.held()).await,
+            Action::Entries(table) => {
+                self.pairs(table.name(), "coalesce(value, -1)", "key >= 0").await
+            }
+            Action::Sweep { held_ms } => self.sweep(Duration::from_millis(*held_ms)).await,
         }
     }
 
@@ -168,6 +197,10 @@ impl Client {
         }
         let written = match path {
             Path::Text => self.changed(&insert_text(&rows)).await?,
+            Path::Batch => {
+                let statements: Vec<String> = rows.chunks(BATCH_ROWS).map(insert_text).collect();
+                self.changed(&statements.join("; ")).await?
+            }
             Path::Prepared => self.insert_prepared(&rows).await?,
             Path::Cancelled => self.insert_cancelled(&insert_text(&rows), wid).await?,
             Path::Bound => self.insert_bound(&rows).await?,

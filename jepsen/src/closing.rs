@@ -8,7 +8,7 @@ use crate::{
     checker::evidence::{Closing, Complaint, Replica},
     cluster::{Cluster, Node, Role, STOP_LIMIT},
     config::Config,
-    history::{Action, Filter},
+    history::{Action, EntryTable, Filter},
     load::Load,
     run::data_names,
     workload::{
@@ -62,6 +62,9 @@ pub(crate) async fn observe(
         Err(why) => closing.not_restored = why,
     }
     view.read_all(workload).await;
+    // Replicas can only be compared while they stay in place.
+    let stopped = async { cluster.sql().await?.run("SELECT set_rebalancing(false)").await }.await;
+    closing.missing.extend(stopped.err().map(|error| format!("{error:#}")));
     compare(cluster, closing).await;
     // A chunk that already lacks a replica could not be read with another one paused.
     if config.replication() > 1 && closing.restored_us.is_some() {
@@ -89,6 +92,8 @@ impl View<'_> {
             (Kind::Transfer, Action::Balances),
             (Kind::Count, Action::Counters),
             (Kind::Swap, Action::Registers),
+            (Kind::Enter, Action::Entries(EntryTable::Ledger)),
+            (Kind::Claim, Action::Entries(EntryTable::Claims)),
             (Kind::Put, Action::Keys(self.load.all_keys())),
         ] {
             if workload.does(doing) {
@@ -218,7 +223,22 @@ async fn look(cluster: &Cluster, closing: &mut Closing) -> anyhow::Result<()> {
             }
         }
     }
+    anyhow::ensure!(closing.catalogs == cluster.catalogs().await?, "chunks are still moving");
     Ok(())
+}
+
+/// Counts the chunk files of each running data node.
+pub(crate) fn count_chunk_files(cluster: &Cluster, closing: &mut Closing) {
+    for node in cluster.of(Role::Data).filter(|node| node.alive()) {
+        match std::fs::read_dir(node.dir.join("chunks")) {
+            Ok(files) => {
+                closing.chunk_files.insert(node.name.clone(), files.count() as u64);
+            }
+            Err(error) => {
+                closing.missing.push(format!("list the chunks of {}: {error}", node.name))
+            }
+        }
+    }
 }
 
 /// Stops every node with SIGTERM, data nodes first, and kills those that do not end.

@@ -52,6 +52,9 @@ pub(crate) struct Config {
     /// Factor for the frequency of faults.
     #[serde(default = "one")]
     pub(crate) rate: f64,
+    /// True if the kinds of faults without an effect are injected again after the schedule.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) each_fault: bool,
 }
 
 const fn one() -> f64 {

@@ -41,6 +41,9 @@ pub(crate) struct Op {
     /// True for the final reads, after all faults have ended.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) closing: bool,
+    /// True if the client sent a cancel request while the statement ran.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) cancelled: bool,
 }
 
 /// Outcome of an operation.
@@ -75,6 +78,48 @@ pub(crate) enum Path {
     Prepared,
     /// INSERT that the client cancels while it runs.
     Cancelled,
+    /// Several INSERT statements in one message, and so in one implicit transaction.
+    Batch,
+}
+
+/// A table whose rows have one key each, and keep their value for good.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum EntryTable {
+    /// The table that migrations rewrite.
+    Ledger,
+    /// The table with a primary key for which clients compete.
+    Claims,
+}
+
+impl EntryTable {
+    /// Returns the name of the table.
+    pub(crate) const fn name(self) -> &'static str {
+        match self {
+            Self::Ledger => "ledger",
+            Self::Claims => "claims",
+        }
+    }
+}
+
+/// A migration that leaves the rows and the columns of its table as they were.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum MigrationForm {
+    /// Renames the table, copies it to a new one, and drops it.
+    CopyTable,
+    /// Fills a new table, which then takes the name of the old one.
+    SwapTable,
+    /// Copies a column to a new one, and drops it.
+    CopyColumn,
+    /// Saves the rows, truncates the table, and inserts them again.
+    Refill,
+}
+
+impl MigrationForm {
+    /// All forms.
+    pub(crate) const ALL: [Self; 4] =
+        [Self::CopyTable, Self::SwapTable, Self::CopyColumn, Self::Refill];
 }
 
 /// Handling of keys that already exist. Each key is only written under one rule.
@@ -205,6 +250,43 @@ pub(crate) enum Action {
         /// True to decompress.
         undo: bool,
     },
+    /// Stops reading after the first row of a large result.
+    Stall {
+        /// Length of the pause in milliseconds.
+        held_ms: u64,
+        /// True to read the other rows after the pause, false to close the connection.
+        resumes: bool,
+    },
+    /// Inserts a row into the ledger.
+    Enter {
+        /// Number of the statement, which is the key and the value.
+        wid: u64,
+    },
+    /// Rewrites the ledger in a transaction block, and inserts a row that shows if the block has committed.
+    Migrate {
+        /// Number of the statement, which is the key and the value of that row.
+        wid: u64,
+        /// Statements of the block.
+        form: MigrationForm,
+        /// Pause before the COMMIT, in milliseconds.
+        held_ms: u64,
+    },
+    /// Inserts a key that other clients insert too.
+    Claim {
+        /// Number of the statement, which is the value.
+        wid: u64,
+        /// The key.
+        key: u64,
+        /// Milliseconds between the snapshot of a REPEATABLE READ block and the INSERT; `None` without a block.
+        held_ms: Option<u64>,
+    },
+    /// Reads a whole table.
+    Entries(EntryTable),
+    /// Increments one row in each chunk of the skewed table and reads these rows, in one transaction block.
+    Sweep {
+        /// Pause before the read and before the COMMIT, in milliseconds.
+        held_ms: u64,
+    },
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde gives a reference")]
@@ -227,13 +309,19 @@ impl Action {
                 | Self::Balances
                 | Self::Counters
                 | Self::Registers
+                | Self::Stall { .. }
+                | Self::Entries(_)
         )
     }
 
     /// Returns the time for which the statement itself waits.
     pub(crate) const fn held(&self) -> Duration {
         match self {
-            Self::Count { held_ms, .. } => Duration::from_millis(*held_ms),
+            Self::Count { held_ms, .. }
+            | Self::Stall { held_ms, .. }
+            | Self::Migrate { held_ms, .. }
+            | Self::Claim { held_ms: Some(held_ms), .. } => Duration::from_millis(*held_ms),
+            Self::Sweep { held_ms } => Duration::from_millis(2 * *held_ms),
             _ => Duration::ZERO,
         }
     }
@@ -261,6 +349,12 @@ impl Action {
             Self::Swap { .. } => "swap",
             Self::Registers => "registers",
             Self::Squeeze { .. } => "squeeze",
+            Self::Stall { .. } => "stall",
+            Self::Enter { .. } => "enter",
+            Self::Migrate { .. } => "migrate",
+            Self::Claim { .. } => "claim",
+            Self::Sweep { .. } => "sweep",
+            Self::Entries(table) => table.name(),
         }
     }
 }
@@ -407,6 +501,7 @@ mod tests {
             state: String::new(),
             message: String::new(),
             closing: true,
+            cancelled: false,
         };
         let line = serde_json::to_string(&op).expect("it is plain data");
         assert_eq!(serde_json::from_str::<Op>(&line).expect("it was written so"), op);

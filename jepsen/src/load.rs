@@ -16,7 +16,7 @@ use crate::{
     cluster::{Cluster, Node, Role},
     config::Config,
     history::{Action, Answer, Op, Outcome, Rule},
-    workload::{Next, Workload, rows::Source},
+    workload::{Next, Workload},
 };
 
 /// Time limit for a statement in seconds, before it is multiplied by the slack factor.
@@ -33,9 +33,8 @@ const AGAIN_PERCENT: u64 = 20;
 pub(crate) struct Load {
     cluster: Arc<Cluster>,
     clock: Instant,
-    source: Source,
+    config: Config,
     limit: Duration,
-    pause_ms: u64,
     statements: AtomicU64,
     ops: AtomicU64,
     acks: AtomicU64,
@@ -55,9 +54,8 @@ impl Load {
         Self {
             cluster,
             clock,
-            source: config.source(),
+            config: config.clone(),
             limit: Duration::from_micros(config.limit_us(STATEMENT_SECONDS)),
-            pause_ms: config.pause_ms,
             statements: AtomicU64::new(0),
             ops: AtomicU64::new(0),
             acks: AtomicU64::new(0),
@@ -71,7 +69,7 @@ impl Load {
     pub(crate) fn start(self: &Arc<Self>, workload: &Workload, clients: u64) -> JoinSet<()> {
         let mut tasks = JoinSet::new();
         for number in 0..clients {
-            let next = Next::new(workload, self.source, number);
+            let next = Next::new(workload, self.config.source(), number);
             tasks.spawn(Worker::new(Arc::clone(self), next, number).run());
         }
         tasks
@@ -98,7 +96,7 @@ impl Load {
     /// Returns all keys that a statement may have written.
     pub(crate) fn all_keys(&self) -> Vec<u64> {
         let wids = 0..self.statements.load(Ordering::SeqCst);
-        let puts = wids.flat_map(|wid| Rule::ALL.map(|rule| self.source.puts(wid, rule)));
+        let puts = wids.flat_map(|wid| Rule::ALL.map(|rule| self.config.source().puts(wid, rule)));
         let mut keys: Vec<u64> = puts.flatten().map(|(key, _)| key).collect();
         keys.sort_unstable();
         keys.dedup();
@@ -114,12 +112,16 @@ impl Load {
     ) -> bool {
         loop {
             let start_us = self.now_us();
-            let result = match Client::connect(node, self.source, self.limit * 4).await {
+            let result = match Client::connect(node, &self.config, self.limit * 4).await {
                 Ok(mut client) => client.run(&action).await,
                 Err(failure) => Err(failure),
             };
             let (answered, late) = (result.is_ok(), Instant::now() > deadline);
-            self.note(Note { process: u64::MAX, node, start_us, closing: true }, &action, result);
+            self.note(
+                Note { process: u64::MAX, node, start_us, closing: true, cancelled: false },
+                &action,
+                result,
+            );
             if answered || late {
                 return answered;
             }
@@ -144,6 +146,7 @@ impl Load {
             state,
             message,
             closing: note.closing,
+            cancelled: note.cancelled,
         };
         self.acks.fetch_add(u64::from(outcome == Outcome::Ok), Ordering::SeqCst);
         // The receiver lives as long as the run.
@@ -158,6 +161,7 @@ struct Note<'a> {
     node: &'a Node,
     start_us: u64,
     closing: bool,
+    cancelled: bool,
 }
 
 struct Worker {
@@ -185,7 +189,7 @@ impl Worker {
                     self.once(&action).await;
                 }
             }
-            let pause = self.next.rng().range(0, 2 * self.load.pause_ms + 1);
+            let pause = self.next.rng().range(0, 2 * self.load.config.pause_ms + 1);
             tokio::time::sleep(Duration::from_millis(pause)).await;
         }
     }
@@ -212,9 +216,9 @@ impl Worker {
             return Outcome::Fail;
         };
         let start_us = load.now_us();
-        let result = self.attempt(node, action).await;
+        let (result, cancelled) = self.attempt(node, action).await;
         let lost = result.as_ref().is_err_and(|failure| failure.lost);
-        let note = Note { process: self.process, node, start_us, closing: false };
+        let note = Note { process: self.process, node, start_us, closing: false, cancelled };
         let outcome = load.note(note, action, result);
         if outcome == Outcome::Info {
             self.process = load.processes.fetch_add(1, Ordering::SeqCst);
@@ -229,14 +233,33 @@ impl Worker {
         outcome
     }
 
-    async fn attempt(&mut self, node: &Node, action: &Action) -> Result<Answer, Failure> {
-        if self.client.is_none() {
-            self.client = Some(Client::connect(node, self.load.source, self.load.limit).await?);
-        }
-        match &mut self.client {
-            Some(client) => client.run(action).await,
-            None => Err(Failure::never("connect", "no connection")),
-        }
+    /// Runs an action. Returns its result, and true if the client sent a cancel request meanwhile.
+    async fn attempt(&mut self, node: &Node, action: &Action) -> (Result<Answer, Failure>, bool) {
+        let delay = self.next.cancel_delay();
+        let mut client = match self.client.take() {
+            Some(client) => client,
+            None => match Client::connect(node, &self.load.config, self.load.limit).await {
+                Ok(client) => client,
+                Err(failure) => return (Err(failure), false),
+            },
+        };
+        let request = client.cancel_request();
+        let mut cancelled = false;
+        let cancelling = async {
+            if let Some(delay) = delay {
+                tokio::time::sleep(delay).await;
+                cancelled = true;
+                request.await;
+            }
+            std::future::pending().await
+        };
+        let result = tokio::select! {
+            result = client.run(action) => result,
+            never = cancelling => never,
+        };
+        // A late request would cancel a later statement of this connection.
+        self.client = (!cancelled).then_some(client);
+        (result, cancelled)
     }
 
     /// Switches to the next access node.

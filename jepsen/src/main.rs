@@ -32,6 +32,7 @@ mod run;
 mod seed;
 mod shrink;
 mod suite;
+mod summary;
 mod timeline;
 mod workload;
 
@@ -47,6 +48,7 @@ use config::Config;
 use nemesis::plan::{Event, Record, Target};
 use results::Results;
 use run::Run;
+use workload::ClientConduct;
 
 /// Run workloads and inject faults on real Hypertide processes, and check the results.
 #[derive(Debug, Parser)]
@@ -128,7 +130,7 @@ struct SharedArgs {
     /// Number of data nodes.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=64))]
     data: u8,
-    /// Number of concurrent clients.
+    /// Number of concurrent clients; the workload `lone` always has one.
     #[arg(long, default_value_t = 6)]
     clients: u64,
     /// Mean pause of a client between two statements, in milliseconds.
@@ -153,6 +155,9 @@ struct SharedArgs {
     /// Factor for the frequency of faults.
     #[arg(long, default_value_t = 1.0)]
     rate: f64,
+    /// Prolong the run to inject each requested kind of fault that has had no effect yet, up to five times.
+    #[arg(long)]
+    each_fault: bool,
     /// Keep the data of the nodes even if the run has no violation.
     #[arg(long)]
     keep: bool,
@@ -192,7 +197,7 @@ impl SharedArgs {
             seconds,
             access: self.access,
             data: self.data,
-            clients: self.clients,
+            clients: if found.conduct == ClientConduct::Lone { 1 } else { self.clients },
             pause_ms: self.pause_ms,
             slack: self.slack,
             version: version(&binary)?,
@@ -203,6 +208,7 @@ impl SharedArgs {
             backup: self.backup,
             secure: self.secure,
             rate: self.rate,
+            each_fault: self.each_fault,
         })
     }
 }

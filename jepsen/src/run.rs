@@ -1,6 +1,7 @@
 //! One run: starts a cluster, clients and faults, reads everything at the end, and checks the results.
 
 use std::{
+    collections::BTreeSet,
     fs::File,
     io::{BufRead, BufReader, BufWriter, Write},
     path::{Path, PathBuf},
@@ -15,27 +16,33 @@ use tokio::{sync::mpsc, task::JoinSet};
 use crate::{
     backup::Saving,
     checker::evidence::{Closing, Evidence},
-    client, closing,
+    closing,
     cluster::{Cluster, Role, Wish, leftover},
     config::Config,
     history::Op,
     load::Load,
     metrics,
     nemesis::{
-        self, HEAVY_ROWS, Nemesis,
-        plan::{Event, Frame, Kind, Record, plan},
+        self, Nemesis,
+        plan::{Event, Frame, Kind, Record, plan, plan_repetition},
     },
     results::Results,
-    timeline,
-    workload::{self, Workload},
+    summary, timeline,
+    workload::{self, Workload, tables::define_tables},
 };
 
+/// Time limit in seconds for a statement that creates or fills a table, before the slack factor.
+const SETUP_SECONDS: u64 = 30;
 /// Seconds of load after the last fault, to measure how fast writes and reads recover.
 const RECOVERY_SECONDS: u64 = 12;
 /// Idle time after the final reads, in which the nodes close what clients had open.
 const IDLE_TIME: Duration = Duration::from_secs(6);
 /// Time limit for the last faults to end, after the end of the load.
 const FAULTS_LIMIT: Duration = Duration::from_secs(300);
+/// Maximum number of further attempts for a kind of fault that had no effect.
+const REPETITIONS_MAX: usize = 5;
+/// Time without a fault before each of these attempts.
+const REPETITION_PAUSE: Duration = Duration::from_secs(2);
 /// Interval for checking the number of acknowledgements that a fault waits for.
 const ACKS_INTERVAL: Duration = Duration::from_millis(10);
 /// Time limit for the clients to end.
@@ -102,7 +109,7 @@ impl Run {
         workload: Workload,
         dir: &Path,
     ) -> anyhow::Result<()> {
-        self.make_tables(cluster, &workload).await.context("create the tables")?;
+        self.create_tables(cluster, &workload).await.context("create the tables")?;
         let clock = Instant::now();
         let (sender, receiver) = mpsc::unbounded_channel();
         let writer = tokio::spawn(write_lines(dir.join("history.jsonl"), receiver));
@@ -141,6 +148,7 @@ impl Run {
                 Err(error) => closing.missing.push(format!("restore the backups: {error:#}")),
             }
         }
+        closing::count_chunk_files(cluster, &mut closing);
         closing.idle_us = Some(micros());
         tokio::time::sleep(IDLE_TIME).await;
         sampling.abort();
@@ -154,59 +162,11 @@ impl Run {
         scheduler.await.context("write the schedule")?
     }
 
-    /// Creates the tables of the workload with their initial rows.
-    async fn make_tables(&self, cluster: &Cluster, workload: &Workload) -> anyhow::Result<()> {
-        use workload::{
-            Kind as Doing,
-            rows::{ACCOUNTS, BALANCE, COUNTERS, REGISTERS},
-        };
+    async fn create_tables(&self, cluster: &Cluster, workload: &Workload) -> anyhow::Result<()> {
         let sql = cluster.sql().await?;
-        let replication = self.config.replication();
-        let make = async |table: &str, columns: &str, space: &str| {
-            sql.run(&format!("CREATE TABLE {table} (time timestamptz NOT NULL, {columns})"))
-                .await?;
-            sql.run(&format!(
-                "SELECT create_distributed_hypertable('{table}', 'time', '{space}', \
-                 chunk_time_interval => INTERVAL '1 day', replication_factor => {replication})"
-            ))
-            .await
-        };
-        make("m", "series text, uid bigint, value double precision, note text", "series").await?;
-        if workload.does(Doing::Squeeze) {
-            let sorted =
-                "timescaledb.compress_segmentby = 'series', timescaledb.compress_orderby = 'time'";
-            sql.run(&format!("ALTER TABLE m SET (timescaledb.compress, {sorted})")).await?;
-        }
-        make("lists", "key bigint, value bigint", "key").await?;
-        if workload.does(Doing::Put) {
-            let columns = "key bigint NOT NULL, value bigint, PRIMARY KEY (time, key)";
-            make("keyed", columns, "key").await?;
-        }
-        if self.config.faults.contains(&Kind::Heavy) {
-            make("ex", "n bigint", "n").await?;
-            sql.run(&format!(
-                "INSERT INTO ex SELECT timestamptz '2026-05-01' + n * INTERVAL '3 seconds', n \
-                 FROM generate_series(1, {HEAVY_ROWS}) AS s (n)"
-            ))
-            .await?;
-        }
-        for (doing, table, count, value) in [
-            (Doing::Transfer, "accounts", ACCOUNTS, BALANCE),
-            (Doing::Count, "counters", COUNTERS, 0),
-            (Doing::Swap, "registers", REGISTERS, 0),
-        ] {
-            if workload.does(doing) {
-                if doing == Doing::Count {
-                    // An ordinary table, so that concurrent increments commit in groups.
-                    let columns = "time timestamptz NOT NULL, key bigint PRIMARY KEY, value bigint";
-                    sql.run(&format!("CREATE TABLE {table} ({columns})")).await?;
-                } else {
-                    make(table, "key bigint, value bigint", "key").await?;
-                }
-                let row = |key| format!("({}, {key}, {value})", client::updates::day(4, key));
-                let rows: Vec<String> = (0..count).map(row).collect();
-                sql.run(&format!("INSERT INTO {table} VALUES {}", rows.join(", "))).await?;
-            }
+        let limit = Duration::from_micros(self.config.limit_us(SETUP_SECONDS));
+        for statement in define_tables(&self.config, workload) {
+            sql.run_within(&statement, limit).await?;
         }
         Ok(())
     }
@@ -231,33 +191,60 @@ impl Run {
             rate: self.config.rate,
         };
         let events = self.schedule.clone().unwrap_or_else(|| plan(frame, &self.config.faults));
+        let mut next_id = events.len() as u64;
         let mut tasks = JoinSet::new();
         for event in events {
             wait_for(&event, start, load).await;
-            let (nemesis, records, acks) = (Arc::clone(nemesis), records.clone(), load.acks());
-            tasks.spawn(async move {
-                let record = nemesis.run(event, acks).await;
-                let Record { event, nodes, status, effective, proof, .. } = &record;
-                eprintln!(
-                    "fault {:>3} {:<10} {:<12} {status:?}{}: {proof}",
-                    event.id,
-                    event.kind.name(),
-                    nodes.join(","),
-                    if *effective { ", effective" } else { "" }
-                );
-                // The writer lives as long as the run.
-                records.send(record).ok();
-            });
+            tasks.spawn(inject(Arc::clone(nemesis), event, load.acks(), records.clone()));
         }
         tokio::time::sleep_until((start + length).into()).await;
+        let mut effective = BTreeSet::new();
         let over = tokio::time::timeout(FAULTS_LIMIT, async {
             while let Some(done) = tasks.join_next().await {
-                done.context("a fault's task")?;
+                effective.extend(done.context("a fault's task")?);
             }
             anyhow::Ok(())
         });
-        over.await.context("the faults did not end in time")?
+        over.await.context("the faults did not end in time")??;
+        // A given schedule already contains the repetitions of its run.
+        if !self.config.each_fault || self.schedule.is_some() {
+            return Ok(());
+        }
+        for kind in self.config.faults.repeat(REPETITIONS_MAX) {
+            if !effective.contains(&kind) {
+                tokio::time::sleep(REPETITION_PAUSE).await;
+                let event =
+                    plan_repetition(frame, kind, next_id, start.elapsed().as_millis().try_into()?);
+                next_id += 1;
+                let fault = inject(Arc::clone(nemesis), event, load.acks(), records.clone());
+                let ended = tokio::time::timeout(FAULTS_LIMIT, fault).await;
+                effective.extend(ended.context("a repeated fault did not end in time")?);
+            }
+        }
+        Ok(())
     }
+}
+
+/// Injects and records a fault. Returns its kind if it had an effect.
+async fn inject(
+    nemesis: Arc<Nemesis>,
+    event: Event,
+    acks: u64,
+    records: mpsc::UnboundedSender<Record>,
+) -> Option<Kind> {
+    let record = nemesis.run(event, acks).await;
+    let Record { event, nodes, status, effective, proof, .. } = &record;
+    eprintln!(
+        "fault {:>3} {:<10} {:<12} {status:?}{}: {proof}",
+        event.id,
+        event.kind.name(),
+        nodes.join(","),
+        if *effective { ", effective" } else { "" }
+    );
+    let kind = effective.then_some(event.kind);
+    // The writer lives as long as the run.
+    records.send(record).ok();
+    kind
 }
 
 /// Waits until a fault is due. A fault of a replay is due after the same number of acknowledgements as before, or at
@@ -306,11 +293,13 @@ fn fresh(dir: &Path) -> anyhow::Result<PathBuf> {
     dir.canonicalize().with_context(|| format!("resolve {}", dir.display()))
 }
 
-/// Checks a finished run, and writes its results and timeline.
+/// Checks a finished run, and writes its results, summary and timeline.
 pub(crate) fn judge(dir: &Path) -> anyhow::Result<Results> {
     let evidence = read(dir)?;
     let results = Results::of(&evidence);
     write_json(&dir.join("results.json"), &results)?;
+    let table = summary::table(&evidence, &results);
+    std::fs::write(dir.join("summary.txt"), table).context("write the summary")?;
     let page = timeline::page(&evidence, &results);
     std::fs::write(dir.join("timeline.html"), page).context("write the timeline")?;
     Ok(results)

@@ -79,6 +79,22 @@ fn faults_of_a_random_seed_do_no_harm() {
     assert_eq!(results["valid"], true);
 }
 
+#[test]
+fn clients_that_cancel_pause_and_migrate_do_no_harm() {
+    let results = scenario("all", "unread,pause", FIXED_SEED, &["--each-fault"]);
+    for count in ["/checked/C22", "/checked/C23", "/faults/unread/effective"] {
+        assert!(results.pointer(count).and_then(Value::as_u64) > Some(0), "{count}: {results}");
+    }
+}
+
+#[test]
+fn background_work_fails_no_statement_of_a_lone_client() {
+    let results = scenario("lone", "add,move,drain", FIXED_SEED, &["--each-fault"]);
+    for count in ["/checked/C25", "/by_action/sweep/ok", "/faults/add/effective"] {
+        assert!(results.pointer(count).and_then(Value::as_u64) > Some(0), "{count}: {results}");
+    }
+}
+
 /// Returns kind and planned target of each fault of a run.
 fn faults_of(dir: &Path) -> Vec<(Value, Value)> {
     let text = std::fs::read_to_string(dir.join("schedule.jsonl")).expect("it was written");

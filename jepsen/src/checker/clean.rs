@@ -6,7 +6,7 @@ use super::{Verdict, evidence::Evidence, usage, violation};
 use crate::history::{Action, Op, Outcome, Path};
 
 /// Seconds after a fault in which statements may still fail.
-const GRACE_SECONDS: u64 = 10;
+pub(super) const GRACE_SECONDS: u64 = 10;
 /// Without a fault, at most one of this many statements may fail.
 const PER_FAILURE: u64 = 1_000;
 
@@ -71,10 +71,13 @@ fn quiet_times(evidence: &Evidence, verdict: &mut Verdict) {
 /// Returns true if the workload expects this failure.
 pub(super) fn expected(op: &Op) -> bool {
     match op.action {
+        _ if op.cancelled && op.state == "57014" => true,
+        Action::Migrate { .. } | Action::Enter { .. } => op.state == "40001",
         Action::Create(_) => op.state == "42P07",
         Action::Drop(_) => op.state == "42P01",
         // Another transaction changed the same rows: the statement can be retried.
         Action::Put { .. }
+        | Action::Claim { .. }
         | Action::Transfer { .. }
         | Action::Count { .. }
         | Action::Swap { .. } => {
@@ -88,6 +91,21 @@ pub(super) fn expected(op: &Op) -> bool {
 #[cfg(test)]
 mod tests {
     use super::super::{evidence::Complaint, plant::Plant};
+
+    #[test]
+    fn a_cancel_excuses_only_its_own_error_and_no_effect() {
+        let mut plant = Plant::default();
+        plant.failed_insert(1, 0, 10);
+        for (cancelled, state, found) in
+            [(false, "57014", 1), (true, "57P03", 1), (true, "57014", 0)]
+        {
+            plant.evidence.ops[0].cancelled = cancelled;
+            plant.evidence.ops[0].state = state.into();
+            assert_eq!(plant.verdict("C16").found, found, "{cancelled} {state}");
+        }
+        plant.read_all(20, 30, &plant.uids(1));
+        assert!(plant.verdict("C2").found > 0);
+    }
 
     #[test]
     fn a_panic_is_found() {

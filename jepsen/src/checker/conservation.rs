@@ -1,10 +1,14 @@
 //! C12: no update is lost or applied twice. The sum of all accounts is the same in every snapshot. A counter is at
 //! least the number of increments acknowledged before the read, and at most the number of those started by its end.
+//! The same holds for the rows of a sweep, which sees its own increment.
 
 use super::{Verdict, evidence::Evidence, violation};
 use crate::{
     history::{Action, Answer, Op, Outcome},
-    workload::rows::{ACCOUNTS, BALANCE, COUNTERS},
+    workload::{
+        rows::{ACCOUNTS, BALANCE, COUNTERS},
+        tables::SKEWED_CHUNKS,
+    },
 };
 
 pub(super) fn check(evidence: &Evidence) -> Verdict {
@@ -21,6 +25,9 @@ pub(super) fn check(evidence: &Evidence) -> Verdict {
             (Action::Count { .. }, Answer::Written { rows, .. }) => {
                 written(op, *rows, 1, &mut verdict);
             }
+            (Action::Sweep { .. }, Answer::Pairs { pairs, .. }) => {
+                check_sweep(evidence, op, pairs, &mut verdict);
+            }
             _ => {}
         }
     }
@@ -31,6 +38,20 @@ fn written(op: &Op, rows: u64, wanted: u64, verdict: &mut Verdict) {
     verdict.fact(rows == wanted, || {
         let name = op.action.name();
         violation(format_args!("{name} {} changed {rows} rows, expected {wanted}", op.id), &[op.id])
+    });
+}
+
+fn check_sweep(evidence: &Evidence, sweep: &Op, pairs: &[(u64, i64)], verdict: &mut Verdict) {
+    let mut least = 1;
+    let mut most = 0;
+    for op in evidence.ops.iter().filter(|op| matches!(op.action, Action::Sweep { .. })) {
+        least += i64::from(op.outcome == Outcome::Ok && op.end_us < sweep.start_us);
+        most += i64::from(op.outcome != Outcome::Fail && op.start_us <= sweep.end_us);
+    }
+    let all_have = |value| (0..SKEWED_CHUNKS).map(|key| (key, value)).eq(pairs.iter().copied());
+    verdict.fact((least..=most).any(all_have), || {
+        let what = format!("sweep {} saw {pairs:?} after {least} to {most} increments", sweep.id);
+        violation(what, &[sweep.id])
     });
 }
 
@@ -84,6 +105,23 @@ mod tests {
     fn read(plant: &mut Plant, times: (u64, u64), action: Action, values: &[i64]) {
         let pairs = (0..).zip(values.iter().copied()).collect();
         plant.op(times, action, Outcome::Ok, Answer::Pairs { at: Some(1), pairs });
+    }
+
+    #[test]
+    fn a_sweep_that_misses_an_increment_or_a_row_is_found() {
+        for (first_key, value, found) in [(0, 2, 0), (0, 1, 1), (0, 3, 1), (1, 2, 1)] {
+            let mut plant = Plant::default();
+            for (times, first_key, value) in [((0, 10), 0, 1), ((20, 30), first_key, value)] {
+                let pairs = (first_key..SKEWED_CHUNKS).map(|key| (key, value)).collect();
+                plant.op(
+                    times,
+                    Action::Sweep { held_ms: 0 },
+                    Outcome::Ok,
+                    Answer::Pairs { at: None, pairs },
+                );
+            }
+            assert_eq!(plant.verdict("C12").found, found, "{first_key} {value}");
+        }
     }
 
     #[test]

@@ -72,6 +72,9 @@ pub(crate) struct Closing {
     pub(crate) catalogs: BTreeMap<String, Vec<CatalogChunk>>,
     /// Replicas on all data nodes.
     pub(crate) replicas: Vec<Replica>,
+    /// Number of chunk files of each data node. Those of dropped and moved chunks stay readable for a minute.
+    #[serde(default)]
+    pub(crate) chunk_files: BTreeMap<String, u64>,
     /// Panics, and the first errors and warnings in the log of each node.
     pub(crate) complaints: Vec<Complaint>,
     /// Number of log lines that report detected corruption.

@@ -2,7 +2,7 @@
 //! again, and no node needed help to restart.
 
 use super::{Verdict, evidence::Evidence, violation};
-use crate::history::{Op, Outcome};
+use crate::history::{Action, Op, Outcome};
 
 /// Time limit in seconds for the first acknowledged write.
 const WRITE_SECONDS: u64 = 10;
@@ -14,7 +14,11 @@ pub(super) fn check(evidence: &Evidence) -> Verdict {
         Verdict::new("C15", "the cluster recovers within seconds after the last fault");
     let closing = &evidence.closing;
     for (writes, word, seconds) in [(true, "write", WRITE_SECONDS), (false, "read", READ_SECONDS)] {
-        let of_kind = |op: &&Op| op.action.writes() == writes && !op.closing;
+        // A sweep both writes and reads, and its lone client may send no other read for seconds.
+        let of_kind = |op: &&Op| {
+            (op.action.writes() == writes || matches!(op.action, Action::Sweep { .. }))
+                && !op.closing
+        };
         if !evidence.ops.iter().any(|op| of_kind(&op)) {
             continue;
         }

@@ -1,6 +1,6 @@
 //! Properties that the history of a run must have. Each is a pure function of the evidence, in a file of its own.
 //!
-//! The names C1 to C21 are explained in `docs/reliability-report.md`.
+//! The names C1 to C25 are explained in `docs/fault-testing.md`.
 
 mod acked;
 mod atomic;
@@ -12,12 +12,15 @@ mod corruption;
 mod coverage;
 mod ddl;
 mod derived;
+mod entries;
 pub(crate) mod evidence;
 mod facts;
 mod isolation;
 mod keys;
 mod liveness;
+mod lone_client;
 mod once;
+mod paused_reads;
 mod phantom;
 #[cfg(test)]
 mod plant;
@@ -114,5 +117,9 @@ pub(crate) fn check(evidence: &Evidence) -> Vec<Verdict> {
         restore::check(&facts),
         coverage::check(evidence),
         availability::check(evidence),
+        entries::check_ledger(evidence),
+        entries::check_claims(evidence),
+        paused_reads::check(evidence),
+        lone_client::check(evidence),
     ]
 }

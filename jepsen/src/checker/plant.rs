@@ -36,6 +36,7 @@ impl Default for Plant {
             backup: false,
             secure: false,
             rate: 1.0,
+            each_fault: false,
         };
         let closing = Closing { restored_us: Some(0), ..Closing::default() };
         Self {
@@ -72,6 +73,7 @@ impl Plant {
             state: String::new(),
             message: String::new(),
             closing: false,
+            cancelled: false,
         });
         id
     }

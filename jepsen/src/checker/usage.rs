@@ -6,7 +6,8 @@
 //!   The medians of four quarters of its time are compared. A single step between two quarters, as a Raft snapshot of
 //!   the catalog causes, is not steady growth.
 //! - When the load is over, a process has at most [`FILES_MORE_MAX`] more file descriptors than at the beginning, apart
-//!   from one for the file of each of its chunks. Processes that are starting do not count.
+//!   from one for the file of each of its chunks, also of those that it keeps for older snapshots.
+//!   Processes that are starting do not count.
 
 use std::collections::BTreeMap;
 
@@ -93,6 +94,7 @@ fn files(evidence: &Evidence, (node, samples): (&str, &[&Usage]), verdict: &mut 
     let end = median(idle);
     let replicas = evidence.closing.replicas.iter();
     let held = replicas.filter(|replica| replica.node == node).count() as u64;
+    let held = evidence.closing.chunk_files.get(node).map_or(held, |files| held.max(*files));
     let limit = first + held + FILES_MORE_MAX;
     verdict.fact(end <= limit, || {
         let what = format!(
@@ -169,6 +171,11 @@ mod tests {
         assert_eq!(plant.verdict("C16").found, 0);
         plant.evidence.closing.replicas.truncate(40);
         assert_eq!(plant.verdict("C16").found, 1);
+        for (files, found) in [(46, 0), (42, 1)] {
+            plant.evidence.closing.chunk_files.insert("d1".into(), files);
+            assert_eq!(plant.verdict("C16").found, found, "with the files of dropped chunks");
+        }
+        plant.evidence.closing.chunk_files.clear();
         // Chunks on other nodes do not count.
         for replica in &mut plant.evidence.closing.replicas {
             replica.node = "d2".into();

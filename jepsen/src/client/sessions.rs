@@ -46,23 +46,31 @@ impl Client {
 
     /// Runs an INSERT, and sends a request to cancel it after a random time.
     pub(super) async fn insert_cancelled(&self, sql: &str, salt: u64) -> Result<u64, Failure> {
-        let cancel = self.pg.cancel_token();
         let after = Rng::new(salt, 7).range(0, CANCEL_AFTER_US);
         let cancelling = async {
             tokio::time::sleep(Duration::from_micros(after)).await;
-            // A request that is too late or fails does not matter.
-            let request = async {
-                match &self.login {
-                    None => cancel.cancel_query(NoTls).await,
-                    Some(login) => cancel.cancel_query(login.postgres()).await,
-                }
-            };
-            tokio::time::timeout(CANCEL_LIMIT, request).await.ok();
+            self.cancel_request().await;
         };
         let (written, ()) = tokio::join!(self.changed(sql), cancelling);
         // As in PostgreSQL, a late request would cancel the next statement, so run a harmless one.
         self.query("SELECT 1").await.ok();
         written
+    }
+
+    /// Returns a future that asks the server to cancel the running statement of this connection.
+    pub(crate) fn cancel_request(&self) -> impl Future<Output = ()> + use<> {
+        let cancel = self.pg.cancel_token();
+        let login = self.login.clone();
+        async move {
+            let request = async {
+                match &login {
+                    None => cancel.cancel_query(NoTls).await,
+                    Some(login) => cancel.cancel_query(login.postgres()).await,
+                }
+            };
+            // A request that is too late or fails does not matter.
+            tokio::time::timeout(CANCEL_LIMIT, request).await.ok();
+        }
     }
 
     /// Reads rows in pages through a portal. All pages must be of one snapshot.

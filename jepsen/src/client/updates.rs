@@ -62,27 +62,36 @@ impl Client {
     }
 
     /// Runs statements in a transaction block, and waits for `held` before the COMMIT.
-    async fn block(&self, statements: &[&str], held: Duration) -> Result<Answer, Failure> {
+    pub(super) async fn block(
+        &self,
+        statements: &[&str],
+        held: Duration,
+    ) -> Result<Answer, Failure> {
         self.begin().await?;
         let mut rows = 0;
         for sql in statements {
-            match self.changed(sql).await {
-                Ok(changed) => rows += changed,
-                Err(failure) => return Err(self.roll_back(failure).await),
-            }
+            rows += self.step(sql).await?;
         }
         tokio::time::sleep(held).await;
         self.changed("COMMIT").await?;
         Ok(self.written(rows).await)
     }
 
-    async fn begin(&self) -> Result<(), Failure> {
+    pub(super) async fn begin(&self) -> Result<(), Failure> {
         self.changed("BEGIN").await.map_err(before_commit)?;
         Ok(())
     }
 
+    /// Runs a statement of a transaction block, and rolls the block back if it fails.
+    pub(super) async fn step(&self, sql: &str) -> Result<u64, Failure> {
+        match self.changed(sql).await {
+            Ok(rows) => Ok(rows),
+            Err(failure) => Err(self.roll_back(failure).await),
+        }
+    }
+
     /// Rolls back a failed transaction. If that fails too, the connection must be replaced.
-    async fn roll_back(&self, failure: Failure) -> Failure {
+    pub(super) async fn roll_back(&self, failure: Failure) -> Failure {
         let ended = self.changed("ROLLBACK").await;
         Failure { lost: failure.lost || ended.is_err(), ..before_commit(failure) }
     }

@@ -6,16 +6,14 @@ use std::{
 };
 
 use anyhow::Context;
-use hypertide_proto::{
-    tls::attend,
-    wire::{
-        meta::{IdentityRequest, StatusReply, StatusRequest},
-        storage::{CheckChunkRequest, ChunksRequest},
-    },
+use hypertide_proto::wire::{
+    meta::{IdentityRequest, StatusReply, StatusRequest},
+    storage::{CheckChunkRequest, ChunksRequest},
 };
 use tokio::{
     io::{AsyncBufReadExt, AsyncRead, AsyncWrite, AsyncWriteExt, BufReader},
     net::TcpStream,
+    task::AbortHandle,
 };
 use tokio_postgres::{NoTls, SimpleQueryMessage, SimpleQueryRow, config::SslMode};
 
@@ -55,7 +53,7 @@ impl Sql {
         let (host, port) = address.rsplit_once(':').context("an address has a port")?;
         let port = port.parse().context("a port is a number")?;
         let client = connect_to((host, port), None, CONNECT_LIMIT).await;
-        Ok(Self { client: client.with_context(|| format!("connect to {address}"))? })
+        Ok(Self { client: client.with_context(|| format!("connect to {address}"))?.0 })
     }
 
     /// Runs statements, and returns the rows of all of them.
@@ -85,6 +83,14 @@ pub(crate) async fn connect(
     node: &Node,
     limit: Duration,
 ) -> Result<tokio_postgres::Client, anyhow::Error> {
+    Ok(connect_abortable(node, limit).await?.0)
+}
+
+/// Connects, and also returns a handle that closes the socket at once. A dropped client first reads its pending results.
+pub(crate) async fn connect_abortable(
+    node: &Node,
+    limit: Duration,
+) -> anyhow::Result<(tokio_postgres::Client, AbortHandle)> {
     connect_to((&node.ip.to_string(), PG), node.login.as_ref(), limit).await
 }
 
@@ -92,17 +98,18 @@ async fn connect_to(
     (host, port): (&str, u16),
     login: Option<&Login>,
     limit: Duration,
-) -> Result<tokio_postgres::Client, anyhow::Error> {
+) -> anyhow::Result<(tokio_postgres::Client, AbortHandle)> {
     let mut settings = tokio_postgres::Config::new();
     settings.host(host).port(port).user("hypertide").dbname("hypertide");
+    // The client's own calls report an error of the connection's task.
     let connect = async {
         let Some(login) = login else {
             let (client, connection) = settings.connect(NoTls).await?;
-            return anyhow::Ok(attend(client, connection));
+            return anyhow::Ok((client, tokio::spawn(connection).abort_handle()));
         };
         settings.password(login.password()).ssl_mode(SslMode::Require);
         let (client, connection) = settings.connect(login.postgres()).await?;
-        Ok(attend(client, connection))
+        Ok((client, tokio::spawn(connection).abort_handle()))
     };
     tokio::time::timeout(limit, connect).await.context("no answer")?
 }

@@ -278,7 +278,9 @@ async fn link(shared: Arc<Shared>, to: End, (stream, peer): (TcpStream, SocketAd
     stream.set_nodelay(true).ok();
     upstream.set_nodelay(true).ok();
     let mut client = hyper::client::conn::http2::Builder::new(TokioExecutor::new());
-    client.initial_stream_window_size(WINDOW_BYTES).initial_connection_window_size(WINDOW_BYTES);
+    client
+        .initial_stream_window_size(WINDOW_BYTES)
+        .initial_connection_window_size(SHARED_WINDOW_BYTES);
     let Ok((sender, connection)) = client.handshake(TokioIo::new(upstream)).await else { return };
     let passing = hyper::service::service_fn(|request| {
         let (shared, from, to) = (Arc::clone(&shared), from.clone(), to.name.clone());
@@ -286,7 +288,9 @@ async fn link(shared: Arc<Shared>, to: End, (stream, peer): (TcpStream, SocketAd
         async move { call(&shared, (&from, &to), sender, request).await }
     });
     let mut server = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
-    server.initial_stream_window_size(WINDOW_BYTES).initial_connection_window_size(WINDOW_BYTES);
+    server
+        .initial_stream_window_size(WINDOW_BYTES)
+        .initial_connection_window_size(SHARED_WINDOW_BYTES);
     let served = server.serve_connection(TokioIo::new(stream), passing);
     tokio::select! {
         _ = served => {}
@@ -297,6 +301,8 @@ async fn link(shared: Arc<Shared>, to: End, (stream, peer): (TcpStream, SocketAd
 
 /// Flow control window for each direction, in bytes.
 const WINDOW_BYTES: u32 = 8 << 20;
+/// Window of a connection: the greatest of HTTP/2, so that an unread answer stops no other call in the proxy.
+const SHARED_WINDOW_BYTES: u32 = (1 << 31) - 1;
 
 /// Resolves when a fault resets the link.
 async fn reset(shared: &Shared, from: &str, to: &str) {

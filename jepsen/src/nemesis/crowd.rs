@@ -1,4 +1,5 @@
-//! Faults by other clients: idle connections that use up all connections of an access node, and heavy statements.
+//! Faults by other clients: idle connections that use up all connections of an access node, heavy statements, and
+//! readers that stop reading.
 
 use std::time::{Duration, Instant};
 
@@ -6,13 +7,16 @@ use futures::future::join_all;
 use tokio_postgres::NoTls;
 
 use super::{
-    Effect, Nemesis,
+    Down, Effect, Nemesis,
     plan::{Event, Trial},
     rest,
 };
-use crate::cluster::{
-    Node, PG,
-    admin::{connect, in_words},
+use crate::{
+    client::paused_read::PausedRead,
+    cluster::{
+        Node, PG,
+        admin::{connect, connect_abortable, in_words},
+    },
 };
 
 /// Number of connections to open, more than a node accepts.
@@ -28,8 +32,35 @@ const HEAVY_STATEMENT: &str = "SELECT m1.time FROM ex m1 \
 const HEAVY_SESSIONS: usize = 2;
 /// Time limit for the cancellation of a statement.
 const CANCEL_LIMIT: Duration = Duration::from_secs(5);
+/// Number of readers that stop reading: at least five for one of a chunk's two replicas.
+const PAUSED_READERS: usize = 9;
+/// A read and a write of the chunk of the paused readers. The new row is not part of their result.
+const BYSTANDER_STATEMENTS: &str =
+    "SELECT sum(n) FROM wide; INSERT INTO wide VALUES ('2026-06-01', 1, 0, '')";
+/// Time after which a statement beside paused readers counts as stopped by them.
+const STOPPED_LIMIT: Duration = Duration::from_secs(25);
 
 impl Nemesis {
+    /// Leaves large results unread at an access node, which must still answer each further reader and another client.
+    pub(super) async fn unread(&self, event: &Event, node: &Node) -> anyhow::Result<Effect> {
+        if let Err(error) = self.back().await {
+            return Ok(Effect::Skipped(format!("{error:#}")));
+        }
+        let start_us = self.now_us();
+        let mut readers = Vec::new();
+        for paused in 0..PAUSED_READERS {
+            let (client, socket_task) = connect_abortable(node, CONNECT_LIMIT).await?;
+            let read = await_beside(paused, PausedRead::start(&client)).await?;
+            readers.push((socket_task, client, read));
+        }
+        rest(event).await;
+        let bystander = connect(node, CONNECT_LIMIT).await?;
+        await_beside(readers.len(), bystander.batch_execute(BYSTANDER_STATEMENTS)).await?;
+        readers.iter().for_each(|(socket_task, ..)| socket_task.abort());
+        let proof = format!("{} readers stopped after their first row", readers.len());
+        Ok(Effect::of_trial(true, proof, Trial { start_us, end_us: self.now_us() }))
+    }
+
     pub(super) async fn crowd(&self, event: &Event, node: &Node) -> anyhow::Result<Effect> {
         let mut held = Vec::with_capacity(CONNECTIONS);
         let mut refused = 0;
@@ -72,6 +103,20 @@ impl Nemesis {
         let least = busy.iter().min().copied().unwrap_or_default();
         let proof = format!("{} sessions ran heavy statements for {busy:.1?}", busy.len());
         Ok(Effect::of_trial(least > wanted / 2, proof, trial))
+    }
+}
+
+/// Waits for the answer to a statement beside this number of paused readers.
+async fn await_beside<T>(
+    paused: usize,
+    statement: impl Future<Output = Result<T, tokio_postgres::Error>>,
+) -> anyhow::Result<T> {
+    match tokio::time::timeout(STOPPED_LIMIT, statement).await {
+        Ok(answer) => answer.map_err(|error| in_words(&error)),
+        Err(_) => {
+            Err(Down(format!("no answer within {STOPPED_LIMIT:?} beside {paused} paused readers"))
+                .into())
+        }
     }
 }
 

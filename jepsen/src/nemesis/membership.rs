@@ -30,12 +30,11 @@ impl Nemesis {
     }
 
     async fn add(&self) -> anyhow::Result<Effect> {
-        let Some(spare) =
-            self.cluster.of(Role::Data).find(|node| node.pid().is_none() && !node.died())
-        else {
-            return Ok(Effect::Skipped("no prepared data node is left".into()));
-        };
-        self.revive(spare).await?;
+        let spare = self.cluster.of(Role::Data).last().expect("the run has a spare data node");
+        // Another fault may have interrupted an earlier attempt.
+        if !spare.alive() {
+            self.revive(spare).await?;
+        }
         let deadline = Instant::now() + UP_LIMIT;
         loop {
             let status = self.cluster.status().await;
@@ -52,7 +51,8 @@ impl Nemesis {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
         let sql = self.cluster.sql().await?;
-        let attach = format!("SELECT attach_data_node('{}', 'm')", spare.name);
+        let attach =
+            format!("SELECT attach_data_node('{}', 'm', if_not_attached => true)", spare.name);
         sql.run(&attach).await.context("attach the new node")?;
         Ok(Effect::seen(format!("{} is up and attached", spare.name)))
     }

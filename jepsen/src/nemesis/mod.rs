@@ -247,7 +247,7 @@ impl Nemesis {
     }
 }
 
-/// Error: a node did not recover from a fault.
+/// Error: a node did not recover from a fault, or stopped answering under one that it must bear.
 #[derive(Debug)]
 struct Down(String);
 

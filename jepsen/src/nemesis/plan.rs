@@ -114,6 +114,8 @@ kinds! {
     Crowd = "crowd" in Resources,
     /// two access nodes run heavy statements, while writes and reads must go on
     Heavy = "heavy" in Resources,
+    /// many clients of one access node stop reading large results, while writes and reads must go on
+    Unread = "unread" in Resources,
     /// the clock of one node is off, by up to an hour
     Clock = "clock" in Clock,
     /// the clock of one node jumps back and forth
@@ -154,7 +156,9 @@ impl Kind {
 
     /// Returns true if no other fault may be active at the same time.
     pub(crate) const fn alone(self) -> bool {
-        matches!(self.class(), Class::Disk) || self.must_serve() || matches!(self, Self::Depose)
+        matches!(self.class(), Class::Disk)
+            || self.must_serve()
+            || matches!(self, Self::Depose | Self::Unread)
     }
 }
 
@@ -333,6 +337,14 @@ pub(crate) fn plan(frame: Frame<'_>, kinds: &[Kind]) -> Vec<Event> {
     events
 }
 
+/// Returns a further fault of a kind that had no effect in the schedule.
+pub(crate) fn plan_repetition(frame: Frame<'_>, kind: Kind, id: u64, at_ms: u64) -> Event {
+    let mut rng = Rng::new(frame.seed, 6_000_000_000 + id);
+    let for_ms = duration(kind, &mut rng);
+    let target = target(kind, frame, &mut rng);
+    Event { id, at_ms, for_ms, kind, target, salt: rng.next(), after_acks: None }
+}
+
 /// Divides a time by the rate.
 fn faster(ms: u64, rate: f64) -> u64 {
     let time = std::time::Duration::from_millis(ms).div_f64(rate);
@@ -400,7 +412,7 @@ fn target(kind: Kind, frame: Frame<'_>, rng: &mut Rng) -> Target {
             Target::Nodes(names)
         }
         Kind::Depose => Target::Leader,
-        Kind::Roles | Kind::Crowd => one(frame.access, rng),
+        Kind::Roles | Kind::Crowd | Kind::Unread => one(frame.access, rng),
         Kind::KillAll | Kind::PowerAll | Kind::Roll => Target::Nodes(everyone()),
         Kind::Flip
         | Kind::Truncate

@@ -27,6 +27,7 @@ impl Nemesis {
             Kind::Files => self.files(event, node).await,
             Kind::Memory => self.memory(event, node).await,
             Kind::SyncStall => self.stalling(event, node).await,
+            Kind::Unread => self.unread(event, node).await,
             Kind::Crowd => self.crowd(event, node).await,
             Kind::Heavy => self.heavy(event, nodes).await,
             _ => self.throttle(event, node).await,

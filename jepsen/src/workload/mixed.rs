@@ -1,12 +1,13 @@
 //! A mix of all workloads that need neither unique keys nor UPDATE.
 
-use super::{Kind, Workload, rows::Times};
+use super::{ClientConduct, Kind, Workload, rows::Times};
 
 /// The workload.
 pub(super) const WORKLOAD: Workload = Workload {
     name: "mixed",
     about: "all kinds of inserts, retries, lists, aggregates, CREATE TABLE and DROP TABLE",
     times: Times::Spread,
+    conduct: ClientConduct::Patient,
     mix: &[
         (Kind::Insert, 20),
         (Kind::Named, 8),

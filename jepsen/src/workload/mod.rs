@@ -19,6 +19,7 @@
 //! | [`hold`] | the same, also in long transaction blocks |
 //! | [`registers`] | transaction blocks that read two registers and write one |
 //! | [`mixed`] | all of the above that need neither unique keys nor UPDATE |
+//! | [`interference`] | paused readers, cancels, migrations, old snapshots, batches, a lone client, and all at once |
 
 mod aggregate;
 mod append;
@@ -28,6 +29,7 @@ mod ddl;
 mod edges;
 mod hold;
 mod insert;
+mod interference;
 mod keys;
 mod mixed;
 mod next;
@@ -38,6 +40,7 @@ pub(crate) mod rows;
 mod session;
 mod squeeze;
 mod stream;
+pub(crate) mod tables;
 
 use rows::Times;
 
@@ -102,6 +105,35 @@ pub(crate) enum Kind {
     Registers,
     /// Compression or decompression of a chunk.
     Squeeze,
+    /// Several INSERT statements with one write id.
+    Batch,
+    /// Read of a large result with a pause.
+    Stall,
+    /// INSERT into the table that migrations rewrite.
+    Enter,
+    /// Migration in a transaction block.
+    Migrate,
+    /// Read of the table that migrations rewrite.
+    Ledger,
+    /// INSERT of a key that other clients insert too.
+    Claim,
+    /// The same in REPEATABLE READ, some time after the snapshot.
+    LateClaim,
+    /// Read of those keys.
+    Claims,
+    /// UPDATE of one row in each chunk of a table that the cluster rebalances and compresses.
+    Sweep,
+}
+
+/// Behaviour of the clients, apart from their statements.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ClientConduct {
+    /// Several clients, which wait for their answers.
+    Patient,
+    /// Several clients, which cancel some statements of every kind.
+    Cancelling,
+    /// One patient client.
+    Lone,
 }
 
 impl Workload {
@@ -120,12 +152,14 @@ pub(crate) struct Workload {
     pub(crate) about: &'static str,
     /// Distribution of the times of its rows.
     pub(crate) times: Times,
+    /// Behaviour of its clients.
+    pub(crate) conduct: ClientConduct,
     /// Kinds of statements with their relative frequency.
     pub(crate) mix: &'static [(Kind, u64)],
 }
 
 /// All workloads.
-pub(crate) const WORKLOADS: [Workload; 16] = [
+pub(crate) const WORKLOADS: [Workload; 23] = [
     insert::WORKLOAD,
     retry::WORKLOAD,
     append::WORKLOAD,
@@ -142,6 +176,13 @@ pub(crate) const WORKLOADS: [Workload; 16] = [
     hold::WORKLOAD,
     registers::WORKLOAD,
     mixed::WORKLOAD,
+    interference::STALL,
+    interference::CANCEL,
+    interference::MIGRATE,
+    interference::CLAIMS,
+    interference::BATCH,
+    interference::LONE,
+    interference::ALL,
 ];
 
 /// Returns the workload with this name.

@@ -1,11 +1,13 @@
 //! Generator of the statements of one client.
 
+use std::time::Duration;
+
 use super::{
-    Kind, Workload,
+    ClientConduct, Kind, Workload,
     rows::{BASE_US, CHUNK_US, COUNTERS, DAYS, HOUR_US, SERIES, Source},
 };
 use crate::{
-    history::{Action, Filter, Path, Rule},
+    history::{Action, EntryTable, Filter, MigrationForm, Path, Rule},
     seed::Rng,
 };
 
@@ -20,19 +22,38 @@ const RECENT: u64 = 12;
 const HELD_MS: (u64, u64) = (12_000, 26_000);
 /// Number of statements after which the whole table is no longer read: such reads would take all the time.
 const WHOLE_READS_UNTIL: u64 = 2_000;
+/// Percentage of statements that a cancelling client cancels.
+const CANCEL_PERCENT: u64 = 20;
+/// Number of statements after which clients claim the next key.
+const CLAIM_AGE: u64 = 8;
+/// Maximum age of a snapshot at its INSERT, in milliseconds: enough for a failover to seal a chunk.
+const SNAPSHOT_AGE_MS_MAX: u64 = 15_000;
+/// Maximum pause of a reader, in milliseconds.
+const STALL_MS_MAX: u64 = 3_000;
+/// Maximum pause before the COMMIT of a migration or a sweep, in milliseconds.
+const OPEN_MS_MAX: u64 = 150;
 
 /// Generator of the statements of one client.
 #[derive(Clone, Debug)]
 pub(crate) struct Next {
     source: Source,
     mix: &'static [(Kind, u64)],
+    conduct: ClientConduct,
+    /// True for every other client. The others never wait for long, so that writes go on.
+    holds_snapshots: bool,
     rng: Rng,
 }
 
 impl Next {
     /// Creates the generator of a client.
     pub(crate) fn new(workload: &Workload, source: Source, client: u64) -> Self {
-        Self { source, mix: workload.mix, rng: Rng::new(source.seed, 10 + client) }
+        Self {
+            source,
+            mix: workload.mix,
+            conduct: workload.conduct,
+            holds_snapshots: client % 2 == 1,
+            rng: Rng::new(source.seed, 10 + client),
+        }
     }
 
     /// Returns the random numbers of the client, for pauses and other choices.
@@ -87,6 +108,41 @@ impl Next {
             Kind::Swap => Action::Swap { wid },
             Kind::Registers => Action::Registers,
             Kind::Squeeze => Action::Squeeze { salt: self.rng.next(), undo: self.rng.chance(40) },
+            Kind::Batch if self.rng.chance(50) => insert(Path::Batch, true),
+            Kind::Batch => insert(Path::Prepared, true),
+            Kind::Stall => Action::Stall {
+                held_ms: self.rng.range(0, STALL_MS_MAX),
+                resumes: self.rng.chance(60),
+            },
+            Kind::Enter => Action::Enter { wid },
+            Kind::Migrate => {
+                let form = *self.rng.pick(&MigrationForm::ALL).expect("there are forms");
+                Action::Migrate { wid, form, held_ms: self.rng.range(0, OPEN_MS_MAX) }
+            }
+            Kind::Ledger => Action::Entries(EntryTable::Ledger),
+            Kind::Claim => Action::Claim { wid, key: wid / CLAIM_AGE, held_ms: None },
+            Kind::LateClaim => self.late_claim(wid),
+            Kind::Claims => Action::Entries(EntryTable::Claims),
+            Kind::Sweep => Action::Sweep { held_ms: self.rng.range(0, OPEN_MS_MAX) },
+        }
+    }
+
+    /// Returns the time after which the client cancels its next statement, if it does so. Every order of magnitude from
+    /// 0.25 to 256 ms is equally likely, so that requests meet all phases of fast and of slow statements.
+    pub(crate) fn cancel_delay(&mut self) -> Option<Duration> {
+        (self.conduct == ClientConduct::Cancelling && self.rng.chance(CANCEL_PERCENT)).then(|| {
+            let least_us = 250 << self.rng.range(0, 10);
+            Duration::from_micros(self.rng.range(least_us, 2 * least_us))
+        })
+    }
+
+    /// Returns a claim of the key that the other clients reach soon after its snapshot.
+    fn late_claim(&mut self, wid: u64) -> Action {
+        let longest_ms = if self.holds_snapshots { SNAPSHOT_AGE_MS_MAX } else { OPEN_MS_MAX };
+        Action::Claim {
+            wid,
+            key: wid / CLAIM_AGE + 1,
+            held_ms: Some(self.rng.range(0, longest_ms)),
         }
     }
 

@@ -1,12 +1,13 @@
 //! COPY and Flight ingest; the client aborts some of the streams.
 
-use super::{Kind, Workload, rows::Times};
+use super::{ClientConduct, Kind, Workload, rows::Times};
 
 /// The workload.
 pub(super) const WORKLOAD: Workload = Workload {
     name: "stream",
     about: "COPY and Flight ingest, some of them aborted by the client",
     times: Times::Spread,
+    conduct: ClientConduct::Patient,
     mix: &[
         (Kind::Copy, 20),
         (Kind::CopyCut, 10),
