@@ -4,19 +4,24 @@ import argparse
 import math
 import os
 import random
+import re
 import statistics
+import subprocess
 import sys
 import tempfile
 import time
 from contextlib import ExitStack
 from datetime import date, datetime, timezone
 from functools import partial
+from importlib.metadata import version
 from pathlib import Path
 
-from engines import ClickHouse, DuckDB, Hypertide, PostgreSQL, call
+from engines import ClickHouse, DuckDB, Hypertide, PostgreSQL, call, find_pg_ctl
 from workload import QUERIES, parameters
 
 REPORT = Path("docs/benchmarks.md")
+# From this heading on, the page has other benchmarks, which this script keeps.
+KEPT_HEADING = "\n## Ingest and compression\n"
 CLUSTER = "Hypertide 3 + 3"
 OTHERS = {"PostgreSQL": PostgreSQL, "DuckDB": DuckDB, "ClickHouse": ClickHouse}
 ENGINES = {"Hypertide 1 + 1": partial(Hypertide, nodes=1), CLUSTER: partial(Hypertide, nodes=3), **OTHERS}
@@ -25,8 +30,9 @@ QUERY_SECONDS = 1
 
 INTRODUCTION = """# Benchmarks
 
-`scripts/bench.sh` wrote this page on {today}, from one run on a machine with {cores} cores: {rows:,} rows of 21 columns,
+`scripts/bench.sh` measured the queries on {today}, from one run on a machine with {cores} cores: {rows:,} rows of 21 columns,
 one client, warm caches, one database at a time. All five gave the same answer to each query.
+{setup}
 
 Hypertide runs as one or three access nodes and as many data nodes, on the same cores, with compressed chunks. PostgreSQL has
 indexes on `time` and on `(hostname, time)`. Both answer prepared statements over a socket; DuckDB and ClickHouse run inside
@@ -107,6 +113,14 @@ def plot(times):
     figure.savefig(REPORT.with_suffix(".png"))
 
 
+def describe_setup():
+    processor = re.search(r"model name\s*: (.*)", Path("/proc/cpuinfo").read_text())
+    memory_gib = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") / 2**30
+    postgres = subprocess.check_output([find_pg_ctl(), "--version"], text=True).split()[2]
+    return (f"The machine: {processor[1] if processor else os.uname().machine}, {memory_gib:.0f} GiB of memory. "
+            f"The others: PostgreSQL {postgres}, DuckDB {version('duckdb')}, ClickHouse as chdb {version('chdb')}.")
+
+
 def main():
     queries = {name: sql for group in QUERIES.values() for name, sql in group.items()}
     parser = argparse.ArgumentParser(prog="scripts/bench.sh", description=__doc__)
@@ -123,7 +137,8 @@ def main():
         return
     plot(times)
     sections = "".join(f"\n## {group}\n\n{table(names, times)}" for group, names in QUERIES.items())
-    REPORT.write_text(INTRODUCTION.format(today=date.today(), cores=os.cpu_count(), rows=options.rows) + sections)
+    sections += KEPT_HEADING + REPORT.read_text().split(KEPT_HEADING)[1]
+    REPORT.write_text(INTRODUCTION.format(today=date.today(), cores=os.cpu_count(), rows=options.rows, setup=describe_setup()) + sections)
     print(f"wrote {REPORT}")
 
 

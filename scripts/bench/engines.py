@@ -22,6 +22,13 @@ def call(*words, **options):
     subprocess.run(words, check=True, stdout=subprocess.DEVNULL, **options)
 
 
+def find_pg_ctl():
+    pg_ctl = shutil.which("pg_ctl") or max(glob.glob("/usr/lib/postgresql/*/bin/pg_ctl"), default=None)
+    if not pg_ctl:
+        sys.exit("pg_ctl was not found: install a PostgreSQL server, or add its programs to PATH")
+    return pg_ctl
+
+
 class Server:
     """A database behind the PostgreSQL protocol. Statements are prepared, and results are received but not converted."""
 
@@ -63,9 +70,7 @@ class Hypertide(Server):
 
 class PostgreSQL(Server):
     def __init__(self, csv, directory, cleanup):
-        pg_ctl = shutil.which("pg_ctl") or max(glob.glob("/usr/lib/postgresql/*/bin/pg_ctl"), default=None)
-        if not pg_ctl:
-            sys.exit("pg_ctl was not found: install a PostgreSQL server, or add its programs to PATH")
+        pg_ctl = find_pg_ctl()
         # PostgreSQL refuses to run as root.
         owner = {"user": "nobody" if os.geteuid() == 0 else None, "cwd": directory}
         if owner["user"]:

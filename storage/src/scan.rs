@@ -19,18 +19,7 @@
 //! - [`Scan::top`] also skips the rows that are worse than a given number of others (scan/top.rs).
 //! - A batch may be empty: a scan that finds nothing for a while returns one, so that its reader can cancel it.
 //!
-//! Measured with the TSBS `cpu` table, a chunk of 432,000 rows of 100 hosts (`cargo bench -p hypertide-storage --
-//! scan`), on one core of an idle 2-core EPYC machine:
-//!
-//! ```text
-//! one column of doubles, warm      719 M values/s
-//! the same, cold                   312 M values/s    no caches, neither ours nor the system's; includes opening the file
-//! all 21 columns, warm           1,170 M values/s
-//! one series of 100, warm           12 microseconds
-//! last row of a series, warm        18 microseconds
-//! 420 chunks of 7 rows, warm       0.5 milliseconds  however few files stay open
-//! the same, first after a start     32 milliseconds
-//! ```
+//! `docs/benchmarks.md` has the measured speeds.
 
 mod blocks;
 mod latest;

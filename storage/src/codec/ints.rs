@@ -22,10 +22,7 @@
 //! symbol. For residuals of a few bits this comes closer to their entropy than one symbol each, and needs half as many
 //! symbols. Each plane is compressed separately, or stored as it is if it is noise.
 //!
-//! Measured with 8,192 values on one core of a 2-core EPYC machine at 2.6 GHz under load. A random walk of whole
-//! numbers (entropy about 2.2 bits per step) takes 3.16 bits per value packed, decoded at 590 to 800 M values/s; 2.24
-//! bits in planes at 650 M/s; 2.27 bits with pco at 180 to 240 M/s. A walk with two decimals takes 9.63, 9.13 and 8.84
-//! bits, decoded at 400, 340 and 210 M/s.
+//! `docs/benchmarks.md` compares the sizes and speeds of the layouts.
 
 mod decoder;
 

@@ -48,11 +48,6 @@
 //! - Zone maps in the header and Bloom filters decide whether a block is read. They never exclude a matching row.
 //! - Stored bytes are not trusted: every frame is verified on every read, sizes are bounded by what the rows can take,
 //!   and any fault is returned as a [`SegmentError`].
-//! - The standard data set of the TSBS `cpu` table (2,592,000 rows of 100 hosts in six chunks, 314 MB as CSV) takes
-//!   8.06 MB in segments, and 9.07 MB as complete compressed chunk files (`cargo bench -p hypertide-storage -- sizes`).
-//!   Flushing 80,000 of its rows, from batches in memory to the synced file, runs at 53 M values/s. Encoding sorted
-//!   rows alone runs at 97 M values/s, or 66 M with the strongest encodings. Measured on one core of an idle 2-core
-//!   EPYC machine.
 //! - Segments deliberately have no deletes, row versions or value indexes. A new encoding gets a new number; the format
 //!   version stays the same.
 
