@@ -5,7 +5,11 @@ use arrow::datatypes::{DataType, FieldRef};
 use datafusion::{common::ScalarValue, logical_expr::Expr, prelude::lit};
 
 use super::{Lowering, rows::Rows};
-use crate::{Error, functions::call::TypedExpr, pg_types::pg_type::PgType};
+use crate::{
+    Error,
+    functions::call::TypedExpr,
+    pg_types::{catalog::catalog, pg_type::PgType},
+};
 
 impl Lowering<'_> {
     /// Gives records, or arrays of them, one Arrow type.
@@ -17,9 +21,7 @@ impl Lowering<'_> {
         let mut types = types.collect::<Result<Vec<_>, _>>()?.into_iter();
         let Some(first) = types.next() else { return Ok(values) };
         let target = types.try_fold(first, |common, next| common_type(&common, &next));
-        let target = target.ok_or_else(|| {
-            Error::unsupported("combining records whose fields differ or are not known")
-        })?;
+        let target = target.ok_or_else(differing_records)?;
         let convert = |value: Expr| match rows.data_type(&value)? == target {
             true => Ok(value),
             false if is_null(&value) => Ok(lit(ScalarValue::try_from(&target)?)),
@@ -63,4 +65,14 @@ fn common_field(one: &FieldRef, other: &FieldRef) -> Option<FieldRef> {
         _ => return None,
     };
     Some(pg_type.field(one.name(), data_type).into())
+}
+
+/// Returns true for records and arrays of them.
+pub(super) fn holds_records(pg_type: PgType) -> bool {
+    catalog().element_of(pg_type).unwrap_or(pg_type).oid == PgType::RECORD.oid
+}
+
+/// Error for records that have no common type.
+pub(super) fn differing_records() -> Error {
+    Error::unsupported("combining records whose fields differ or are not known")
 }

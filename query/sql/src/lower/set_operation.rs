@@ -19,7 +19,7 @@ use datafusion::{
 use super::{
     Lowering,
     domain::{Domain, DomainColumn, DomainColumns},
-    record_type::common_type,
+    record_type::{common_type, differing_records, holds_records},
     rows::{Rows, project},
     window::window_plan,
 };
@@ -123,6 +123,7 @@ impl Lowering<'_> {
                     Some(common) if common.is_nested() => {
                         self.convert_record(value.expr, common)?
                     }
+                    None if holds_records(column.pg_type) => return Err(differing_records()),
                     _ => io::relabel(&self.calls, value, PgType::of(column.pg_type.oid))?,
                 };
             }
