@@ -73,3 +73,29 @@ async fn a_copy_finds_the_keys_that_its_transaction_wrote_before_a_move() {
     let error = sink.as_mut().finish().await.expect_err("the key exists");
     assert_eq!(error.code().expect("the server sent it").code(), "23505");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_transaction_goes_on_when_a_new_node_changes_the_partitions() {
+    let cluster = Cluster::start(1, 3);
+    let block = cluster.connect("a1").await;
+    let other = cluster.connect("a1").await;
+    for key in ["", ", PRIMARY KEY (t, s)"] {
+        run(
+            &other,
+            &format!("DROP TABLE IF EXISTS m; CREATE TABLE m (t bigint NOT NULL, s int{key})"),
+        )
+        .await;
+        run(&other, "SELECT create_distributed_hypertable('m', 't', 's', chunk_time_interval => 10, data_nodes => '{d1,d2}')").await;
+        run(&block, "BEGIN; INSERT INTO m SELECT 1, generate_series(1, 12)").await;
+        let mut sink = Box::pin(block.copy_in("COPY m FROM STDIN").await.expect("it begins"));
+        run(&other, "SELECT attach_data_node('d3', 'm')").await;
+        let rows: Vec<String> = (1..=12).map(|s| format!("2\t{s}\n12\t{s}\n")).collect();
+        sink.send(bytes::Bytes::from(rows.concat())).await.expect("it is sent");
+        sink.as_mut().finish().await.expect("the rows find their chunks");
+        run(&block, "INSERT INTO m SELECT t, s FROM generate_series(3, 23, 10) t, generate_series(1, 12) s; COMMIT").await;
+        for s in 1..=12 {
+            assert_eq!(count(&other, &format!("m WHERE s = {s}")).await, 6);
+        }
+    }
+    cluster.check_chunks();
+}

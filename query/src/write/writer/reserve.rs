@@ -12,7 +12,7 @@ use hypertide_proto::version::ClusterVersion;
 use hypertide_storage::Tombstone;
 use tokio::task::JoinSet;
 
-use super::{BTreeMap, Members, Share, Writer, closed_concurrently, contended, split};
+use super::{BTreeMap, Members, Share, Writer, closed_concurrently, contended};
 use crate::Error;
 
 impl Writer {
@@ -86,8 +86,7 @@ impl Writer {
         deadline: Instant,
     ) -> Result<Vec<(Chunk, Vec<u32>)>, Error> {
         let deadline = deadline.min(Instant::now() + self.context.commit_deadline);
-        let groups = split(table, &self.edges(table), rows)?;
-        self.find_chunks(table, &groups, deadline).await?;
+        let groups = self.group_rows(table, rows, deadline).await?;
         let found = groups.into_iter().filter_map(|group| {
             let chunk = self.found.get(&(table.id, group.key))?;
             Some((self.shares.get(chunk)?.chunk.clone(), group.rows))

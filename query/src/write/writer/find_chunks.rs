@@ -1,0 +1,111 @@
+//! Finds or creates the chunks for new rows, also while the partitioning of their table changes.
+
+use std::{sync::Arc, time::Instant};
+
+use arrow::array::RecordBatch;
+use hypertide_meta::catalog::Table;
+use hypertide_storage::batch::bytes_of;
+
+use super::{Writer, compute, repartitioned};
+use crate::{
+    Error,
+    write::{
+        row_checks::check_rows,
+        split_by_chunk::{Edges, Group, split},
+    },
+};
+
+impl Writer {
+    /// Checks rows and divides them into groups, each of which lies within the chunk that `found` has for it.
+    ///
+    /// After a change of the partitions, as for a new data node, a group may exceed its chunk; reads that exclude chunks
+    /// would miss such rows. They are then divided again, along the edges of the chunks that exist by now.
+    pub(super) async fn group_rows(
+        &mut self,
+        table: &Arc<Table>,
+        rows: &RecordBatch,
+        deadline: Instant,
+    ) -> Result<Vec<Group>, Error> {
+        loop {
+            let edges = self.edges(table);
+            let definition = Arc::clone(table);
+            let batch = rows.clone();
+            let groups = compute(bytes_of(rows), move || {
+                check_rows(&definition, &batch)?;
+                split(&definition, &edges, &batch)
+            })
+            .await?;
+            self.find_chunks(table, &groups, deadline).await?;
+            if table.hypertable().is_none()
+                || groups.iter().all(|group| self.fits_chunk(table, group))
+            {
+                return Ok(groups);
+            }
+            if Instant::now() >= deadline {
+                return Err(repartitioned(table));
+            }
+            // The collected rows name their chunks by the keys of the earlier groups.
+            self.encode_gathered();
+            self.send_encoded(0, deadline).await?;
+            self.found.retain(|(id, _), _| *id != table.id);
+            self.edges.remove(&table.id);
+            tokio::task::yield_now().await;
+        }
+    }
+
+    /// Returns the irregular edges of the table's chunks.
+    fn edges(&mut self, table: &Table) -> Arc<Edges> {
+        let edges = self.edges.entry(table.id).or_insert_with(|| {
+            let image = self.context.catalog.image();
+            self.context.edges.get(table, &image.catalog)
+        });
+        Arc::clone(edges)
+    }
+
+    /// Finds the chunk of every group, and creates the missing ones.
+    async fn find_chunks(
+        &mut self,
+        table: &Arc<Table>,
+        groups: &[Group],
+        deadline: Instant,
+    ) -> Result<(), Error> {
+        let mut missing = Vec::new();
+        let image = self.context.catalog.image();
+        for group in groups {
+            let key = (table.id, group.key.clone());
+            if self.found.contains_key(&key) {
+                continue;
+            }
+            match image.catalog.chunk_at(table.id, &group.point) {
+                Some(chunk) => self.take(table, key, chunk.clone()),
+                None => missing.push(group),
+            }
+        }
+        if !missing.is_empty() {
+            self.make_chunks(table, &missing, deadline).await?;
+        }
+        Ok(())
+    }
+
+    /// Creates the missing chunks of these groups.
+    async fn make_chunks(
+        &mut self,
+        table: &Arc<Table>,
+        missing: &[&Group],
+        deadline: Instant,
+    ) -> Result<(), Error> {
+        let points = missing.iter().map(|group| group.point.clone()).collect();
+        let chunks = self.context.ensure_chunks(table.id, points, deadline).await?;
+        for (group, chunk) in missing.iter().zip(chunks) {
+            self.take(table, (table.id, group.key.clone()), chunk);
+        }
+        Ok(())
+    }
+
+    fn fits_chunk(&self, table: &Table, group: &Group) -> bool {
+        let chunk = self.found.get(&(table.id, group.key.clone()));
+        chunk
+            .and_then(|chunk| self.shares.get(chunk))
+            .is_some_and(|share| group.lies_in(&share.chunk))
+    }
+}
