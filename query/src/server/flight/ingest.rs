@@ -48,7 +48,7 @@ pub(super) async fn run(
     }
     let transaction = command.transaction_id.as_deref().unwrap_or_default();
     let joined = match transaction.is_empty() && !headers.contains_key(SESSION_HEADER) {
-        true => sessions.transaction_of_ingest(headers, schema_of(&command), &command.table)?,
+        true => sessions.transaction_of_ingest(schema_of(&command), &command.table)?,
         false => None,
     };
     let transaction = joined.as_ref().map_or(transaction, |id| id.as_bytes());

@@ -5,9 +5,9 @@
 //! `BeginTransaction` began is a session as well, whose name is the id of the transaction. Only calls of the role that
 //! opened a session can use it.
 //!
-//! ADBC's driver has one transaction at a time on a connection, but does not always name it: an ingest names none, and a reused
-//! prepared statement names one that has ended. Both run in the transaction of their connection. Other clients may share a
-//! connection among independent users, so that this would be wrong for them.
+//! ADBC's driver has one transaction at a time on a connection, but a reused prepared statement names one that has ended. It runs
+//! in the transaction of its connection. Other clients may share a connection among independent users, so that this would be
+//! wrong for them.
 
 use std::{
     collections::HashMap,
@@ -188,17 +188,17 @@ impl Sessions {
         Ok(self.only_transaction()?.map(|(name, _)| name))
     }
 
-    /// Returns the transaction that an ingest into this table joins, although it names none.
+    /// Returns the transaction that an ingest into this table joins, although it names none: one that has created, altered,
+    /// truncated or dropped the table. Any other ingest commits at once, since its client may never commit.
     pub(super) fn transaction_of_ingest(
         &self,
-        headers: &MetadataMap,
         schema: &str,
         table: &str,
     ) -> Result<Option<Uuid>, Error> {
         let Some((name, staged)) = self.only_transaction()? else { return Ok(None) };
         let staged = staged.lock().unwrap_or_else(PoisonError::into_inner).upgrade();
         let changes_table = staged.is_some_and(|staged| staged.changes_table(schema, table));
-        Ok((changes_table || is_direct_adbc(headers)).then_some(name))
+        Ok(changes_table.then_some(name))
     }
 
     /// Opens a session and returns its name.

@@ -87,7 +87,7 @@ fn get_schema_runs_nothing_and_each_answer_has_a_fresh_token() {
 }
 
 #[test]
-fn ingests_and_reused_statements_of_adbc_run_in_the_transaction_of_their_connection() {
+fn reused_statements_of_adbc_join_the_next_transaction_and_ingests_commit_at_once() {
     with_server(async |address| {
         let endpoint = Channel::from_shared(format!("http://{address}")).unwrap();
         let mut client =
@@ -96,16 +96,19 @@ fn ingests_and_reused_statements_of_adbc_run_in_the_transaction_of_their_connect
         let mut id = client.begin_transaction().await.unwrap();
         let sql = "INSERT INTO t VALUES (2)".to_owned();
         let mut insert = client.prepare(sql, Some(id.clone())).await.unwrap();
-        for end in [EndTransaction::Commit, EndTransaction::Rollback] {
+        for (end, kept) in [(EndTransaction::Commit, 2), (EndTransaction::Rollback, 3)] {
             assert_eq!(ingest(&mut client).await, Ok(1));
             assert_eq!(insert.execute_update().await.unwrap(), 1);
             client.end_transaction(id, end).await.unwrap();
             assert!(text(insert.execute_update().await.unwrap_err()).contains("08003"));
-            assert_eq!(rows(&mut client, "SELECT i FROM t").await, 2);
+            assert_eq!(rows(&mut client, "SELECT i FROM t").await, kept);
             id = client.begin_transaction().await.unwrap();
         }
         client.set_header("x-forwarded-proto", "http");
-        assert_eq!(ingest(&mut client).await, Ok(1));
-        assert_eq!(rows(&mut client, "SELECT i FROM t").await, 3);
+        let mut proxied =
+            client.prepare("DELETE FROM t".to_owned(), Some(id.clone())).await.unwrap();
+        client.end_transaction(id, EndTransaction::Commit).await.unwrap();
+        client.begin_transaction().await.unwrap();
+        assert!(text(proxied.execute_update().await.unwrap_err()).contains("08003"));
     });
 }
