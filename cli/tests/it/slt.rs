@@ -74,7 +74,7 @@ impl AsyncDB for Session {
     }
 }
 
-fn scripts() -> Vec<PathBuf> {
+pub(crate) fn scripts() -> Vec<PathBuf> {
     let directory = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/sql");
     let entries = std::fs::read_dir(directory).expect("the scripts are part of the repository");
     let mut paths: Vec<PathBuf> =

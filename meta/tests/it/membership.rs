@@ -307,7 +307,8 @@ async fn surplus_replicas_are_removed_in_batches() {
 #[tokio::test(flavor = "multi_thread")]
 async fn data_nodes_are_judged_during_a_long_plan() {
     // In this version, each surplus replica is removed by a log entry of its own.
-    let (mut cluster, one, mut two) = lower_replication_factor(ClusterVersion::COMPARED_CATALOGS).await;
+    let (mut cluster, one, mut two) =
+        lower_replication_factor(ClusterVersion::COMPARED_CATALOGS).await;
     let meta = &cluster.node(1).meta;
     let start = meta.image().applied;
     let entries = || meta.image().applied - start;

@@ -34,6 +34,19 @@ async fn random_queries_run_over_empty_tables() {
     compare_with_judge(&setup).await;
 }
 
+/// The hypertables have chunks, but views in their place exclude all of them.
+#[tokio::test]
+async fn random_queries_run_over_empty_time_ranges() {
+    let mut setup = Grammar::tables();
+    for table in ["spread", "copied"] {
+        setup.push(format!("ALTER TABLE {table} RENAME TO {table}_all"));
+        setup.push(format!(
+            "CREATE VIEW {table} AS SELECT * FROM {table}_all WHERE t > '2100-01-01'"
+        ));
+    }
+    compare_with_judge(&setup).await;
+}
+
 async fn compare_with_judge(setup: &[String]) {
     let mut progress = Progress::start(QUERIES);
     let cluster = Cluster::start(1, 3);
