@@ -24,14 +24,14 @@ LAG_GOAL = 0.2
 CASES = [(100_000, 1), (100_000, 100), (10_000_000, 1), (10_000_000, 100)]
 
 
-def output(*words):
+def output(*words: str | Path) -> str:
     return subprocess.run(words, check=True, stdout=subprocess.PIPE, text=True, timeout=120).stdout
 
 
 class Cluster:
     """One access node and three data nodes, with a table of 6 partitions and 2 replicas."""
 
-    def __init__(self, options, cleanup):
+    def __init__(self, options: argparse.Namespace, cleanup: ExitStack) -> None:
         self.options = options
         self.directory = Path(cleanup.enter_context(tempfile.TemporaryDirectory()))
         self.run("cluster", "start", "--base-port", "0", "--access", "1", "--data", "3")
@@ -43,38 +43,40 @@ class Cluster:
         self.query("SELECT create_distributed_hypertable('m', 't', 'device', 6, "
                    f"chunk_time_interval => {SLICE_WIDTH}, replication_factor => 2)")
 
-    def run(self, *words):
+    def run(self, *words: str) -> str:
         return output(self.options.binary, *words, "--dir", self.directory)
 
-    def query(self, sql):
+    def query(self, sql: str) -> str:
         return output(*self.psql, "-c", sql).strip()
 
-    def insert_statement(self, time_slice, first, rows):
+    def insert_statement(self, time_slice: int, first: int, rows: int) -> str:
         return (f"INSERT INTO m SELECT {time_slice * SLICE_WIDTH} + i, i % {self.options.devices}, random() "
                 f"FROM generate_series({first}::bigint, {first + rows - 1}) i;")
 
-    def write(self, time_slice, stop):
+    def write(self, time_slice: int, stop: threading.Event) -> int:
         """Inserts until `stop` is set. Returns the number of rows."""
         with subprocess.Popen(self.psql, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as psql:
-            for rows in itertools.count(0, INSERT_ROWS):
-                if stop.wait(INSERT_PAUSE):
-                    return rows
+            assert psql.stdout is not None
+            rows = 0
+            while not stop.wait(INSERT_PAUSE):
                 print(self.insert_statement(time_slice, rows, INSERT_ROWS), file=psql.stdin, flush=True)
                 if not psql.stdout.readline():
                     sys.exit("an INSERT failed")
+                rows += INSERT_ROWS
+            return rows
 
-    def sizes(self):
+    def sizes(self) -> dict[str, dict[str, int]]:
         """Returns the rows and the bytes of each data node."""
         lines = self.query("SELECT node_name, rows, bytes FROM hypertide.nodes WHERE role = 'data'").splitlines()
         nodes = [line.split("|") for line in lines]
         return {unit: {node[0]: int(node[column]) for node in nodes} for column, unit in enumerate(("rows", "bytes"), 1)}
 
 
-def watch_new_node(cluster, options):
+def watch_new_node(cluster: Cluster, options: argparse.Namespace) -> list[str]:
     """Adds a node. Returns the cells with the time at which it was first within the goal, and its lag at the end."""
     start = time.monotonic()
     cluster.run("cluster", "add-data")
-    reached = {}
+    reached: dict[str, str] = {}
     while True:
         sizes = cluster.sizes()
         seconds = time.monotonic() - start
@@ -89,7 +91,7 @@ def watch_new_node(cluster, options):
         time.sleep(1)
 
 
-def measure(options, rows, slices):
+def measure(options: argparse.Namespace, rows: int, slices: int) -> list[str]:
     """Returns the cells of one line of the table."""
     with ExitStack() as cleanup:
         cluster = Cluster(options, cleanup)
@@ -110,7 +112,7 @@ def measure(options, rows, slices):
         return [f"{rows:,}", str(slices), f"{megabytes:.0f}", *cells, cluster.query("SELECT moves_done FROM hypertide.rebalancing")]
 
 
-def main():
+def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("binary", help="the hypertide binary to measure")
     parser.add_argument("--case", nargs=2, type=int, action="append", metavar=("ROWS", "SLICES"), help=f"default: {CASES}")
