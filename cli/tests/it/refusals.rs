@@ -140,3 +140,22 @@ fn a_data_node_with_a_taken_or_misleading_name_ends() {
         wait_for_file(&log, |log| log.contains(reason) && !node.borrow_mut().alive());
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn null_in_a_new_column_and_endless_joins_are_refused() {
+    let cluster = Cluster::start(1, 1);
+    let client = cluster.connect("a1").await;
+    let setup = "CREATE TABLE t (id int, v int); INSERT INTO t VALUES (1, 1)";
+    client.batch_execute(setup).await.expect(setup);
+    let joins = format!("SELECT * FROM {}", ("t JOIN ".repeat(490) + "(").repeat(60));
+    for (sql, expected) in [
+        ("ALTER TABLE t ADD x int, ALTER x SET NOT NULL", "23502"),
+        ("ALTER TABLE t DROP v, ADD v int, ALTER v SET NOT NULL", "23502"),
+        (joins.as_str(), "54001"),
+    ] {
+        let error = client.batch_execute(sql).await.expect_err(expected);
+        assert_eq!(error.code().expect("the server sent it").code(), expected);
+    }
+    let filled = "ALTER TABLE t ADD x int DEFAULT 3, ALTER x SET NOT NULL";
+    client.batch_execute(filled).await.expect(filled);
+}

@@ -235,7 +235,10 @@ pub(super) fn check_depth(tokens: &[TokenWithSpan]) -> Result<(), Error> {
     let mut open = vec![Chain::default()];
     for token in tokens {
         match &token.token {
-            Token::LParen | Token::LBracket => open.push(Chain::default()),
+            Token::LParen | Token::LBracket => {
+                let around = open.last().map_or(0, Chain::open_levels);
+                open.push(Chain { around, ..Chain::default() });
+            }
             Token::RParen | Token::RBracket => {
                 let depth = open.pop().map_or(0, |chain| chain.depth() + 1);
                 if let Some(outer) = open.last_mut() {
@@ -251,7 +254,7 @@ pub(super) fn check_depth(tokens: &[TokenWithSpan]) -> Result<(), Error> {
             }
             token => open.last_mut().into_iter().for_each(|chain| chain.add(token)),
         }
-        if open.last().is_some_and(|chain| chain.depth() > DEPTH_MAX) {
+        if open.last().is_some_and(|chain| chain.around + chain.depth() > DEPTH_MAX) {
             return Err(too_deep());
         }
     }
@@ -273,6 +276,8 @@ enum OperatorKind {
 /// others as operands.
 #[derive(Debug, Default)]
 struct Chain {
+    /// Levels of the chains around this one. They count even if its bracket is never closed.
+    around: usize,
     /// The operators of each kind since the last one that binds less tightly.
     runs: [OperatorRun; OperatorKind::Other as usize + 1],
 }
@@ -293,13 +298,18 @@ impl OperatorRun {
 }
 
 impl Chain {
+    /// Returns the levels above an operand that begins now.
+    fn open_levels(&self) -> usize {
+        self.around + self.runs.iter().map(|run| run.levels).sum::<usize>()
+    }
+
     fn depth(&self) -> usize {
         self.runs.into_iter().rfold(0, OperatorRun::depth_over)
     }
 
     fn add(&mut self, token: &Token) {
         match token {
-            Token::SemiColon => *self = Self::default(),
+            Token::SemiColon => self.runs = Default::default(),
             Token::Comma => self.end_operands(OperatorKind::SetOperation),
             Token::Word(word) => match word.keyword {
                 Keyword::UNION | Keyword::EXCEPT | Keyword::INTERSECT | Keyword::MINUS => {

@@ -75,6 +75,7 @@ async fn alter_table(
     for operation in operations {
         changes.extend(changes_of(session, (frame, table), operation).await?);
     }
+    forbid_null_in_new_columns(&mut changes);
     let checks = new_checks(frame, table, operations, &changes).await?;
     let drop_views = drop_reading_views(session, frame, table, &[cascading, generated].concat());
     // A check that fails after the change is dropped again, but the other changes would stay.
@@ -89,6 +90,19 @@ async fn alter_table(
     };
     let result = result.await;
     statement.end(session, result).await
+}
+
+/// Adds a column as NOT NULL if a later change makes it so. The check of existing rows cannot read it yet, but the catalog
+/// refuses such a column if they have no value for it.
+fn forbid_null_in_new_columns(changes: &mut [TableChange]) {
+    let mut forbidden = Vec::new();
+    for change in changes.iter_mut().rev() {
+        if let TableChange::SetNullable { column, nullable: false } = change {
+            forbidden.push(column.clone());
+        } else if let TableChange::AddColumn { column, .. } = change {
+            column.nullable &= !forbidden.contains(&column.name);
+        }
+    }
 }
 
 /// Returns the checks that the operations add, after their other `changes`.

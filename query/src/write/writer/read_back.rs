@@ -26,6 +26,7 @@ impl Writer {
         &mut self,
         deadline: Instant,
     ) -> Result<Arc<Image>, Error> {
+        let deadline = deadline.min(Instant::now() + self.context.commit_deadline);
         for _ in 0..ROUNDS_MAX {
             self.flush(deadline).await?;
             let image = self.context.catalog.image();
