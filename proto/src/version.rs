@@ -27,8 +27,10 @@ impl ClusterVersion {
     pub const COMPARED_CATALOGS: Self = Self(1);
     /// Reservations follow a chunk that moves, and new constraints have a trial. `docs/storage-format.md` lists the commands.
     pub const CONCURRENT_CLIENTS: Self = Self(2);
+    /// Continuous aggregates, schemas, indexes, changed dimensions and the schedules of jobs.
+    pub const TIMESCALE_API: Self = Self(3);
     /// The newest version that this program supports.
-    pub const CURRENT: Self = Self::CONCURRENT_CLIENTS;
+    pub const CURRENT: Self = Self::TIMESCALE_API;
 
     /// Returns the version after this one.
     #[must_use]
