@@ -142,15 +142,17 @@ impl Lowering<'_> {
             Some(OuterColumn { id: *id, column: own.or_else(outer)?.clone() })
         };
         let columns: Vec<_> = wanted.iter().filter_map(column).collect();
-        let read: Vec<_> = columns.iter().map(|outer| &outer.column).collect();
+        let read = columns.iter().map(|outer| &outer.column);
+        let read: Vec<_> = read.chain(rows.guards.iter().flat_map(Expr::column_refs)).collect();
         if self.strictness == Strictness::Strict {
             // It may have rows that conditions have excluded since.
             rows.base = None;
         }
-        let source = match read.as_slice() {
-            [] => Source::None,
-            read => Source::of(&rows, read, "outer rows"),
+        let source = match columns.is_empty() {
+            true => Source::None,
+            false => Source::of(&rows, &read, "outer rows"),
         };
+        self.strict_differs |= rows.base.is_some() && !columns.is_empty();
         let guards = rows.guards.clone();
         Ok((rows, Domain { columns, source, guards, is_per_row, read: Cell::new(false) }))
     }
@@ -231,7 +233,8 @@ impl Lowering<'_> {
         let open = std::mem::take(&mut rows.open);
         let exact = rows.domain.values().filter(|column| column.compared.is_none()).count();
         if exact < domain.columns.len() {
-            let outer = self.domain_rows(domain)?;
+            let mut outer = self.domain_rows(domain)?;
+            outer.guards = std::mem::take(&mut rows.guards);
             let conditions = self.same_domain(&outer, &rows, domain)?;
             rows = outer.join(rows, JoinType::Inner, conditions)?;
         }

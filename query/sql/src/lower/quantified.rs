@@ -7,7 +7,7 @@
 use datafusion::{
     common::ScalarValue,
     functions_aggregate::expr_fn::count,
-    logical_expr::{Expr, ExprFunctionExt as _, JoinType, when},
+    logical_expr::{Case, Expr, ExprFunctionExt as _, JoinType, when},
     prelude::lit,
 };
 
@@ -110,7 +110,7 @@ impl Lowering<'_> {
         };
         let rows = self.after_subquery(rows, &inner_domain)?;
         let mut conditions = self.outer_conditions(&rows, &inner, &inner_domain)?;
-        conditions.push(wanted.clone().eq(key.clone()));
+        conditions.push(under_guards(&rows, wanted.clone())?.eq(key.clone()));
         let rows = rows.join(inner, JoinType::Left, conditions)?;
         let found = key.is_not_null();
         let Some((counted, counts)) = flags else {
@@ -127,4 +127,14 @@ impl Lowering<'_> {
             .otherwise(lit(*negated))?;
         Ok((rows, value))
     }
+}
+
+/// Returns a value that is NULL, and is not computed, for the rows that a guard excludes.
+fn under_guards(rows: &Rows, value: Expr) -> Result<Expr, Error> {
+    if rows.guards.is_empty() || matches!(value, Expr::Column(_) | Expr::Literal(..)) {
+        return Ok(value);
+    }
+    let null = Box::new(lit(ScalarValue::try_from(&rows.data_type(&value)?)?));
+    let excluded = rows.guards.iter().map(|guard| (Box::new(!guard.clone()), null.clone()));
+    Ok(Expr::Case(Case::new(None, excluded.collect(), Some(Box::new(value)))))
 }

@@ -34,7 +34,7 @@ pub(super) struct Rows {
     pub(super) inline: BTreeMap<ColumnId, Expr>,
     /// Columns that hold values of subqueries, until the expressions around them are computed.
     pub(super) pending: Vec<Column>,
-    /// Conditions under which the subquery that is planned now is evaluated; only for [`super::Strictness::Strict`].
+    /// Conditions under which the subquery that is planned now is evaluated.
     pub(super) guards: Vec<Expr>,
     /// Cheap plan without the subqueries of these rows, which has at least their values in its columns.
     pub(super) base: Option<LogicalPlan>,

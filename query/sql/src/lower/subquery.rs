@@ -9,6 +9,8 @@
 //! | other quantified ones | numbers of rows for which the condition is true or unknown |
 //! | ARRAY | the array |
 
+mod guards;
+
 use std::{collections::BTreeSet, sync::Arc};
 
 use datafusion::{
@@ -21,8 +23,9 @@ use datafusion::{
     prelude::lit,
 };
 
+use self::guards::SubqueryUse;
 use super::{
-    Lowering, Strictness,
+    Lowering,
     domain::Domain,
     materialized::is_cheap,
     rows::{Rows, join},
@@ -60,21 +63,21 @@ impl Lowering<'_> {
         domain: &Domain,
     ) -> Result<(Rows, SubqueryValues), Error> {
         let mut rows = self.reach(rows, scalars, domain)?;
-        let mut uses = Vec::new();
-        for scalar in scalars {
-            SubqueryUse::collect(scalar, &mut Vec::new(), &mut uses);
-        }
         let mut values = SubqueryValues::new();
-        for SubqueryUse { subquery, guards } in uses {
+        for used in SubqueryUse::find_all(scalars) {
+            let subquery = used.subquery;
             rows = self.settle(rows, domain)?;
-            if self.strictness == Strictness::Strict {
+            let outer_guards = rows.guards.len();
+            if !outer_columns(subquery).is_empty() {
                 let scope = Scope { lowering: self, rows: &rows, domain, subqueries: &values };
-                let guards = guards.iter().map(|guard| guard.plan(&scope));
-                rows.guards = guards.collect::<Result<_, _>>()?;
+                for guard in used.plan_guards(&scope)? {
+                    rows.keep(&guard);
+                    rows.guards.push(guard);
+                }
             }
             let (joined, value) = self.subquery_value(rows, subquery, domain)?;
             rows = joined;
-            rows.guards.clear();
+            rows.guards.truncate(outer_guards);
             rows.keep(&value);
             values.insert(std::ptr::from_ref(subquery), value);
         }
@@ -401,68 +404,6 @@ fn no_column() -> Error {
 
 pub(super) fn only_column(columns: Vec<Column>) -> Result<Expr, Error> {
     columns.into_iter().next().map(Expr::Column).ok_or_else(no_column)
-}
-
-/// A subquery in an expression, and what must hold for the operands before it so that PostgreSQL evaluates it.
-struct SubqueryUse<'s> {
-    subquery: &'s Subquery,
-    guards: Vec<Guard<'s>>,
-}
-
-/// Condition on an operand of CASE, AND, OR or COALESCE.
-#[derive(Clone, Copy)]
-enum Guard<'s> {
-    True(&'s Scalar),
-    NotTrue(&'s Scalar),
-    NotFalse(&'s Scalar),
-    Null(&'s Scalar),
-}
-
-impl Guard<'_> {
-    fn plan(self, scope: &Scope<'_>) -> Result<Expr, Error> {
-        Ok(match self {
-            Self::True(operand) => scope.expression(operand)?.is_true(),
-            Self::NotTrue(operand) => scope.expression(operand)?.is_not_true(),
-            Self::NotFalse(operand) => scope.expression(operand)?.is_not_false(),
-            Self::Null(operand) => scope.expression(operand)?.is_null(),
-        })
-    }
-}
-
-impl<'s> SubqueryUse<'s> {
-    /// Collects the subqueries of an expression that are not inside of another one, or of its condition.
-    fn collect(scalar: &'s Scalar, guards: &mut Vec<Guard<'s>>, found: &mut Vec<Self>) {
-        let before = guards.len();
-        match &scalar.kind {
-            ScalarKind::Subquery(subquery) => {
-                found.push(Self { subquery, guards: guards.clone() });
-            }
-            ScalarKind::Case(branches, otherwise) => {
-                for (condition, result) in branches {
-                    Self::collect(condition, guards, found);
-                    guards.push(Guard::True(condition));
-                    Self::collect(result, guards, found);
-                    guards.pop();
-                    guards.push(Guard::NotTrue(condition));
-                }
-                otherwise.iter().for_each(|result| Self::collect(result, guards, found));
-            }
-            ScalarKind::And(operands)
-            | ScalarKind::Or(operands)
-            | ScalarKind::Coalesce(operands) => {
-                for operand in operands {
-                    Self::collect(operand, guards, found);
-                    guards.push(match &scalar.kind {
-                        ScalarKind::And(_) => Guard::NotFalse(operand),
-                        ScalarKind::Or(_) => Guard::NotTrue(operand),
-                        _ => Guard::Null(operand),
-                    });
-                }
-            }
-            _ => scalar.each_operand(&mut |operand| Self::collect(operand, guards, found)),
-        }
-        guards.truncate(before);
-    }
 }
 
 /// Returns the columns that a subquery reads and does not define.

@@ -15,9 +15,9 @@ use crate::{
         operand::{BindError, Bound, NOWHERE, Operand, PointTo as _},
         query_level::QueryLevel,
         scope::{Reach, ScopeColumn, ScopeTable, Visible},
-        tree::{Relation, ScalarKind, SetColumn, SetKind, SetOperation},
+        tree::{Relation, Scalar, ScalarKind, SetColumn, SetKind, SetOperation, SortKey},
     },
-    pg_types::catalog::common_type,
+    pg_types::{catalog::common_type, pg_type::PgType},
 };
 
 impl Binder<'_> {
@@ -41,8 +41,9 @@ impl Binder<'_> {
             SetQuantifier::None | SetQuantifier::Distinct => false,
             _ => return Err(syntax_error("by")),
         };
-        let left = self.nested(|binder| binder.bind_body(left, Tail::default()))?;
-        let right = self.nested(|binder| binder.bind_body(right, Tail::default()))?;
+        let is_chain = matches!(left, SetExpr::SetOperation { .. });
+        let mut left = self.nested(|binder| binder.bind_body(left, Tail::default()))?;
+        let mut right = self.nested(|binder| binder.bind_body(right, Tail::default()))?;
         if kind != SetKind::Union {
             if all || kind == SetKind::Except {
                 self.check_recursion(&right.relation, name)?;
@@ -51,8 +52,43 @@ impl Binder<'_> {
                 self.check_recursion(&left.relation, name)?;
             }
         }
-        let (relation, targets) = self.combine(left, right, kind, all, name)?;
-        self.arrange_outputs(relation, targets, tail)
+        let width = left.outputs.len();
+        let is_correlated = !self.levels.is_empty() && [&left, &right].into_iter().any(reads_outer);
+        let mut order = match kind == SetKind::Union && all && is_correlated {
+            true => self.output_orders(&mut left, &mut right, is_chain),
+            false => Vec::new(),
+        };
+        let (relation, mut targets) = self.combine(left, right, kind, all, name)?;
+        for (key, target) in order.iter_mut().zip(targets.split_off(width)) {
+            key.expression = target.value.scalar;
+        }
+        self.arrange_outputs(relation, targets, order, tail)
+    }
+
+    /// Adds outputs to both sides by which their rows can be put in order again after a join with outer rows: the number of
+    /// the side, and the sort keys of each. Returns a key for each new output. In a chain, the left side may have numbers.
+    fn output_orders(&mut self, left: &mut Rows, right: &mut Rows, is_chain: bool) -> Vec<SortKey> {
+        let side_number = |number: u32| {
+            let kind = ScalarKind::Constant(i64::from(number).into());
+            let expression = Scalar { kind, pg_type: PgType::INT8 };
+            SortKey { expression, descending: false, nulls_first: false }
+        };
+        let output = |key: &SortKey| {
+            let Scalar { kind, pg_type } = key.expression.clone();
+            (String::new(), Operand::new(kind, pg_type, NOWHERE))
+        };
+        let null = |_: &SortKey| (String::new(), Operand::null(NOWHERE));
+        let mut keys = std::mem::take(&mut left.order);
+        if !is_chain || keys.is_empty() {
+            keys.insert(0, side_number(0));
+        }
+        // The ids of columns rise along the statement.
+        let later = self.add_column_at(self.levels.len(), Origin::Input, None).0 + 1;
+        left.outputs.extend(keys.iter().map(output).chain(right.order.iter().map(null)));
+        right.outputs.push(output(&side_number(later)));
+        right.outputs.extend(keys.iter().skip(1).map(null).chain(right.order.iter().map(output)));
+        keys.append(&mut right.order);
+        keys
     }
 
     /// Joins two sides whose columns get common types.
@@ -110,10 +146,11 @@ impl Binder<'_> {
         &mut self,
         relation: Relation,
         targets: Targets,
+        source_order: Vec<SortKey>,
         tail: Tail<'_>,
     ) -> Bound<Rows> {
         let mut targets = targets;
-        self.levels.push(QueryLevel::default());
+        self.levels.push(QueryLevel { source_order, ..QueryLevel::default() });
         self.add_outputs(&targets);
         let count = targets.len();
         let sort = self.bind_order(tail.order, &mut targets)?;
@@ -149,4 +186,12 @@ impl Binder<'_> {
         let reach = Reach::Everywhere;
         scope.visible.push(Visible { table, by_name: false, by_column: true, reach });
     }
+}
+
+/// Returns true if rows or their outputs read columns of an outer query.
+fn reads_outer(rows: &Rows) -> bool {
+    let mut columns = rows.relation.outer_columns();
+    columns.extend(rows.outputs.iter().flat_map(|(_, value)| value.scalar.outer_columns()));
+    rows.relation.each_definition(&mut |id| _ = columns.remove(&id));
+    !columns.is_empty()
 }

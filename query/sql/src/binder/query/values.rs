@@ -5,6 +5,7 @@ use sqlparser::ast::Values;
 use super::{
     Rows, Tail,
     from::Item,
+    function_order::ordinality_key,
     select::{Arrangement, Distinctness},
     target::Target,
 };
@@ -15,8 +16,9 @@ use crate::{
         names::{refuse, syntax_error},
         operand::{BindError, Bound, NOWHERE, Operand},
         query_level::{Clause, QueryLevel},
-        tree::{OutputColumn, Relation, Scalar},
+        tree::{ColumnId, OutputColumn, Relation, Scalar, ScalarKind, SortKey},
     },
+    pg_types::pg_type::PgType,
 };
 
 impl Binder<'_> {
@@ -52,16 +54,36 @@ impl Binder<'_> {
             let id = self.add_column(Origin::Input, None);
             output.push(OutputColumn { id, name: format!("column{}", at + 1), pg_type });
         }
-        let columns = output.iter().map(|column| (column.id, column.pg_type)).collect();
+        let mut columns = output.iter().map(|column| (column.id, column.pg_type)).collect();
+        let order = self.number_listed_rows(&mut bound, &mut columns);
         let item = Item {
             name: "*VALUES*".to_owned(),
             definition: None,
             columns: output,
             relation: Relation::Values { rows: bound, columns },
-            order: Vec::new(),
+            order,
         };
         self.level_mut().clause = Clause::Select;
         self.arrange_item(item, tail)
+    }
+
+    /// Adds their position to rows that may be joined with those of an outer query, and returns the order by it.
+    fn number_listed_rows(
+        &mut self,
+        rows: &mut [Vec<Scalar>],
+        columns: &mut Vec<(ColumnId, PgType)>,
+    ) -> Vec<SortKey> {
+        let is_in_from_of_subquery = self.levels.len() > 2;
+        let is_correlated = || rows.iter().flatten().any(|value| !value.outer_columns().is_empty());
+        if rows.len() < 2 || !(is_in_from_of_subquery || is_correlated()) {
+            return Vec::new();
+        }
+        for (row, position) in rows.iter_mut().zip(0_i64..) {
+            row.push(Scalar { kind: ScalarKind::Constant(position.into()), pg_type: PgType::INT8 });
+        }
+        let id = self.add_column(Origin::Input, None);
+        columns.push((id, PgType::INT8));
+        vec![ordinality_key(id)]
     }
 
     /// Binds `TABLE name`.

@@ -1,0 +1,123 @@
+//! Guards of subqueries: the conditions under which CASE, AND, OR and COALESCE evaluate them.
+//!
+//! A subquery is a join, which runs before the expression around it. It must not fail for a row that the expression excludes.
+
+use datafusion::logical_expr::Expr;
+
+use crate::{
+    Error,
+    binder::tree::{Comparison, Scalar, ScalarKind, Subquery},
+    lower::scalar::{Scope, has_subquery, has_volatile},
+    pg_types::pg_type::PgType,
+};
+
+/// A subquery in an expression, and what must hold for the operands before it so that PostgreSQL evaluates it.
+pub(super) struct SubqueryUse<'s> {
+    pub(super) subquery: &'s Subquery,
+    guards: Vec<Guard<'s>>,
+}
+
+/// Condition on an operand of CASE, AND, OR or COALESCE.
+#[derive(Clone, Copy)]
+enum Guard<'s> {
+    True(&'s Scalar),
+    NotTrue(&'s Scalar),
+    NotFalse(&'s Scalar),
+    Null(&'s Scalar),
+    /// The value of a CASE equals that of a branch, or does not.
+    Branch {
+        value: &'s Scalar,
+        compared: &'s Scalar,
+        is_taken: bool,
+    },
+}
+
+impl Guard<'_> {
+    /// Returns true if the condition can be computed a second time, with the same result.
+    fn is_repeatable(self) -> bool {
+        match self {
+            Self::True(operand)
+            | Self::NotTrue(operand)
+            | Self::NotFalse(operand)
+            | Self::Null(operand) => !has_volatile(operand),
+            // The values of subqueries are found by their address, which a copy lacks.
+            Self::Branch { value, compared, .. } => {
+                ![value, compared].into_iter().any(|side| has_volatile(side) || has_subquery(side))
+            }
+        }
+    }
+
+    fn plan(self, scope: &Scope<'_>) -> Result<Expr, Error> {
+        Ok(match self {
+            Self::True(operand) => scope.expression(operand)?.is_true(),
+            Self::NotTrue(operand) => scope.expression(operand)?.is_not_true(),
+            Self::NotFalse(operand) => scope.expression(operand)?.is_not_false(),
+            Self::Null(operand) => scope.expression(operand)?.is_null(),
+            Self::Branch { value, compared, is_taken } => {
+                let [value, compared] = [value, compared].map(|side| Box::new(side.clone()));
+                let kind = ScalarKind::Compare(Comparison::Equal, value, compared);
+                let equal = scope.expression(&Scalar { kind, pg_type: PgType::BOOL })?;
+                if is_taken { equal.is_true() } else { equal.is_not_true() }
+            }
+        })
+    }
+}
+
+impl<'s> SubqueryUse<'s> {
+    /// Returns the subqueries of expressions that are not inside of another one, or of its condition.
+    pub(super) fn find_all(scalars: &[&'s Scalar]) -> Vec<Self> {
+        let mut found = Vec::new();
+        scalars.iter().for_each(|scalar| Self::collect(scalar, &mut Vec::new(), &mut found));
+        found
+    }
+
+    /// Plans the conditions under which the subquery runs. None of them is ever NULL.
+    pub(super) fn plan_guards(&self, scope: &Scope<'_>) -> Result<Vec<Expr>, Error> {
+        let guards = self.guards.iter().filter(|guard| guard.is_repeatable());
+        guards.map(|guard| guard.plan(scope)).collect()
+    }
+
+    fn collect(scalar: &'s Scalar, guards: &mut Vec<Guard<'s>>, found: &mut Vec<Self>) {
+        let before = guards.len();
+        match &scalar.kind {
+            ScalarKind::Subquery(subquery) => {
+                found.push(Self { subquery, guards: guards.clone() });
+            }
+            ScalarKind::Case(branches, otherwise) => {
+                for (condition, result) in branches {
+                    Self::collect(condition, guards, found);
+                    guards.push(Guard::True(condition));
+                    Self::collect(result, guards, found);
+                    guards.pop();
+                    guards.push(Guard::NotTrue(condition));
+                }
+                otherwise.iter().for_each(|result| Self::collect(result, guards, found));
+            }
+            ScalarKind::Switch { value, branches, otherwise } => {
+                Self::collect(value, guards, found);
+                for (compared, result) in branches {
+                    Self::collect(compared, guards, found);
+                    guards.push(Guard::Branch { value, compared, is_taken: true });
+                    Self::collect(result, guards, found);
+                    guards.pop();
+                    guards.push(Guard::Branch { value, compared, is_taken: false });
+                }
+                otherwise.iter().for_each(|result| Self::collect(result, guards, found));
+            }
+            ScalarKind::And(operands)
+            | ScalarKind::Or(operands)
+            | ScalarKind::Coalesce(operands) => {
+                for operand in operands {
+                    Self::collect(operand, guards, found);
+                    guards.push(match &scalar.kind {
+                        ScalarKind::And(_) => Guard::NotFalse(operand),
+                        ScalarKind::Or(_) => Guard::NotTrue(operand),
+                        _ => Guard::Null(operand),
+                    });
+                }
+            }
+            _ => scalar.each_operand(&mut |operand| Self::collect(operand, guards, found)),
+        }
+        guards.truncate(before);
+    }
+}
