@@ -401,8 +401,20 @@ pub fn without_password(sql: &str) -> Cow<'_, str> {
         Some((before, after)) if after.contains(['\'', '$']) || defines_role(before) => {
             Cow::Owned(format!("{before}{HIDDEN}"))
         }
-        _ => Cow::Borrowed(sql),
+        _ => match before_stray_text(sql) {
+            Some(before) => Cow::Owned(format!("{before}{HIDDEN}")),
+            None => Cow::Borrowed(sql),
+        },
     }
+}
+
+/// Returns the start of a statement on a role whose first quoted text can only be a password, as after IDENTIFIED BY.
+fn before_stray_text(sql: &str) -> Option<&str> {
+    let before = sql.split_once(['\'', '$'])?.0.trim_end();
+    let statement = before.rsplit(';').next()?;
+    let takes_text =
+        |word: &str| ["set", "until"].iter().any(|known| word.eq_ignore_ascii_case(known));
+    (defines_role(statement) && !statement.split_whitespace().any(takes_text)).then_some(before)
 }
 
 /// Returns true if a text has the first two words of a statement that can set a password.

@@ -67,5 +67,14 @@ fn a_mistyped_password_is_hidden_too() {
             "alter user ann password <hidden>"
         );
     }
-    assert_eq!(without_password("SELECT password FROM t"), "SELECT password FROM t");
+    for start in ["CREATE USER ann IDENTIFIED BY", "ALTER ROLE ann PASWORD"] {
+        assert_eq!(without_password(&format!("{start} 'secret'")), format!("{start} <hidden>"));
+    }
+    for sql in [
+        "SELECT password FROM t",
+        "ALTER ROLE ann VALID UNTIL '2030-01-01'",
+        "CREATE ROLE ann; SELECT 'a'",
+    ] {
+        assert_eq!(without_password(sql), sql);
+    }
 }
