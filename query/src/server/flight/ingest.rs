@@ -1,8 +1,10 @@
 //! Bulk ingest: appends record batches to a table in one statement, and creates the table if the client asks for it.
 //!
 //! An ingest that names no transaction commits by itself, as Flight SQL demands. It joins the transaction of its connection if
-//! it comes from ADBC's driver ([`super::sessions`]), or if that transaction has changed the table's definition or truncated
-//! it: outside, it would not find the table, or COMMIT would discard its rows.
+//! that has changed the table's definition or truncated it: outside, it would not find the table, or COMMIT would discard its
+//! rows. ADBC's driver never names its transaction, which must not take the ingest for a write of others.
+
+use std::sync::Arc;
 
 use arrow::datatypes::{Schema, SchemaRef};
 use arrow_flight::sql::{CommandStatementIngest, TableExistsOption, TableNotExistOption};
@@ -21,7 +23,9 @@ use super::{
     statement,
 };
 use crate::{
-    Error, Session, SqlState, metrics,
+    Error, Session, SqlState,
+    distributed::TableUses,
+    metrics,
     system_catalog::table_ddl::{qualified, quoted},
 };
 
@@ -53,7 +57,9 @@ pub(super) async fn run(
     };
     let transaction = joined.as_ref().map_or(transaction, |id| id.as_bytes());
     let session = statement::session(sessions, headers, transaction).await?;
-    let count = statement::while_wanted(session.deadline(), append(session, command, rows)).await?;
+    let reads = sessions.reads_of_driver(headers)?.filter(|_| !session.is_named());
+    let count =
+        statement::while_wanted(session.deadline(), append(session, command, rows, reads)).await?;
     metrics::statement_succeeded();
     Ok(i64::try_from(count).unwrap_or(i64::MAX))
 }
@@ -99,8 +105,10 @@ async fn append(
     mut session: CallSession,
     command: CommandStatementIngest,
     rows: SendableRecordBatchStream,
+    reads_of_driver: Option<Arc<TableUses>>,
 ) -> Result<u64, Error> {
     let definitions = plan_table(&session, &command, &rows.schema()).await?;
+    let before = session.engine.catalog.image();
     if !definitions.is_empty() {
         session.begin_together();
     }
@@ -112,6 +120,19 @@ async fn append(
     };
     let count = writing.await;
     session.end_together().await?;
+    if let (Some(reads), Ok(count)) = (reads_of_driver, &count)
+        && let Some(table) = before.catalog.table_named(schema_of(&command), &command.table)
+    {
+        let after = session.engine.catalog.image();
+        if let Some(commit) = after
+            .catalog
+            .chunks_of(table.id)
+            .map(|chunk| chunk.last_csn)
+            .find(|csn| csn.index() == session.last_index)
+        {
+            reads.pass_own_commit(table.id, commit, *count, &before.catalog, &after.catalog);
+        }
+    }
     session.end().await;
     count
 }

@@ -70,15 +70,14 @@ async fn next_batch(
     mut decoder: FlightDataDecoder,
 ) -> Result<Option<(RecordBatch, FlightDataDecoder)>, DataFusionError> {
     loop {
-        let decoded = next(&mut decoder).await;
-        match decoded.map_err(|error| DataFusionError::External(Box::new(error)))? {
+        match next(&mut decoder).await? {
             None => return Ok(None),
             Some(DecodedPayload::RecordBatch(batch)) => {
                 return Ok(Some((batch, decoder)));
             }
             Some(DecodedPayload::Schema(_)) => {
                 let error = Error::new(PROTOCOL_VIOLATION, "the stream has a second schema");
-                return Err(DataFusionError::External(Box::new(error)));
+                return Err(error.into());
             }
             Some(DecodedPayload::None) => {}
         }
@@ -226,10 +225,7 @@ mod tests {
     async fn decode(messages: Vec<FlightData>) -> Result<Vec<RecordBatch>, Error> {
         let decoded = batches(stream::iter(messages.into_iter().map(Ok))).await?;
         let Some(decoded) = decoded else { return Ok(Vec::new()) };
-        decoded.try_collect().await.map_err(|error| match error {
-            DataFusionError::External(error) => *error.downcast::<Error>().unwrap(),
-            other => panic!("{other}"),
-        })
+        Ok(decoded.try_collect().await?)
     }
 
     #[tokio::test]

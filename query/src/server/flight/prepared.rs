@@ -96,7 +96,7 @@ pub(super) async fn collect(rows: SendableRecordBatchStream) -> Result<RecordBat
             if bytes > 2 * PARAMETER_BYTES_MAX {
                 let message = format!("bound parameters exceed {PARAMETER_BYTES_MAX} bytes");
                 let error = Error::new(SqlState("54000"), message);
-                return Err(datafusion::error::DataFusionError::External(Box::new(error)));
+                return Err(datafusion::error::DataFusionError::from(error));
             }
             Ok((batches, bytes))
         })

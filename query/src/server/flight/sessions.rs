@@ -24,7 +24,9 @@ use tonic::metadata::MetadataMap;
 use uuid::Uuid;
 
 use super::{login::Login, opaque_arc::OpaqueArc, session_options::SessionOptions};
-use crate::{Engine, Error, Session, SqlState, write::staged_catalog::StagedCatalog};
+use crate::{
+    Engine, Error, Session, SqlState, distributed::TableUses, write::staged_catalog::StagedCatalog,
+};
 
 /// Header that names an open session.
 pub(super) const SESSION_HEADER: &str = "x-session";
@@ -60,6 +62,8 @@ struct Open {
     /// Number of the connection that began the transaction; `None` for other sessions.
     connection: Option<u64>,
     staged: StagedTables,
+    /// Tables that the transaction has read; `None` for other sessions.
+    reads: Option<Arc<TableUses>>,
     /// Options of the last call.
     options: SessionOptions,
 }
@@ -140,10 +144,12 @@ impl Sessions {
     }
 
     /// Records that a session is a transaction of the caller's connection.
-    pub(super) fn mark_transaction(&self, name: Uuid) -> Result<(), Error> {
+    pub(super) fn mark_transaction(&self, name: Uuid, session: &Session) -> Result<(), Error> {
         let connection = Some(Login::of_call()?.connection);
-        self.lock().get_mut(&name).ok_or_else(|| no_session(name.as_bytes()))?.connection =
-            connection;
+        let mut open = self.lock();
+        let known = open.get_mut(&name).ok_or_else(|| no_session(name.as_bytes()))?;
+        known.connection = connection;
+        known.reads = session.block.reads();
         Ok(())
     }
 
@@ -165,14 +171,14 @@ impl Sessions {
     }
 
     /// Returns the transaction of the caller's connection and role, if it is the only one.
-    fn only_transaction(&self) -> Result<Option<(Uuid, StagedTables)>, Error> {
+    fn only_transaction(&self) -> Result<Option<(Uuid, Open)>, Error> {
         let Login { role, connection, .. } = Login::of_call()?;
         let open = self.lock();
         let mut own = open
             .iter()
             .filter(|(_, known)| known.connection == Some(connection) && known.role == role);
         let only = own.next().filter(|_| own.next().is_none());
-        Ok(only.map(|(name, known)| (*name, Arc::clone(&known.staged))))
+        Ok(only.map(|(name, known)| (*name, known.clone())))
     }
 
     /// Returns the transaction that takes the place of the one that a call names.
@@ -195,10 +201,21 @@ impl Sessions {
         schema: &str,
         table: &str,
     ) -> Result<Option<Uuid>, Error> {
-        let Some((name, staged)) = self.only_transaction()? else { return Ok(None) };
+        let Some((name, Open { staged, .. })) = self.only_transaction()? else { return Ok(None) };
         let staged = staged.lock().unwrap_or_else(PoisonError::into_inner).upgrade();
         let changes_table = staged.is_some_and(|staged| staged.changes_table(schema, table));
         Ok(changes_table.then_some(name))
+    }
+
+    /// Returns the tables that the transaction of the caller's connection has read, if the caller is ADBC's driver.
+    pub(super) fn reads_of_driver(
+        &self,
+        headers: &MetadataMap,
+    ) -> Result<Option<Arc<TableUses>>, Error> {
+        Ok(self
+            .only_transaction()?
+            .and_then(|(_, known)| known.reads)
+            .filter(|_| is_direct_adbc(headers)))
     }
 
     /// Opens a session and returns its name.
@@ -219,6 +236,7 @@ impl Sessions {
                 last_call,
                 connection: None,
                 staged: Arc::default(),
+                reads: None,
                 options: SessionOptions::default(),
             },
         );

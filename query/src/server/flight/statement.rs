@@ -97,13 +97,13 @@ pub(super) async fn begin_transaction(
     let beginning = async {
         let mut session = sessions.of_call(headers, id.as_bytes()).await?;
         sessions.apply_options(&mut session, headers)?;
-        set(&mut session, "BEGIN").await
+        set(&mut session, "BEGIN").await?;
+        sessions.mark_transaction(id, &session)
     };
     if let Err(error) = beginning.await {
         sessions.close(id.as_bytes())?;
         return Err(error);
     }
-    sessions.mark_transaction(id)?;
     Ok(Bytes::copy_from_slice(id.as_bytes()))
 }
 

@@ -89,9 +89,7 @@ fn get_schema_runs_nothing_and_each_answer_has_a_fresh_token() {
 #[test]
 fn reused_statements_of_adbc_join_the_next_transaction_and_ingests_commit_at_once() {
     with_server(async |address| {
-        let endpoint = Channel::from_shared(format!("http://{address}")).unwrap();
-        let mut client =
-            Client::new(endpoint.user_agent("ADBC Flight SQL Driver v1").unwrap().connect_lazy());
+        let mut client = connect_as_adbc(address);
         update(&mut client, "CREATE TABLE t (i bigint)").await.unwrap();
         let mut id = client.begin_transaction().await.unwrap();
         let sql = "INSERT INTO t VALUES (2)".to_owned();
@@ -111,4 +109,32 @@ fn reused_statements_of_adbc_join_the_next_transaction_and_ingests_commit_at_onc
         client.begin_transaction().await.unwrap();
         assert!(text(proxied.execute_update().await.unwrap_err()).contains("08003"));
     });
+}
+
+#[test]
+fn a_transaction_of_adbc_drops_a_table_after_its_own_ingest_but_not_after_that_of_others() {
+    with_server(async |address| {
+        let mut client = connect_as_adbc(address);
+        for has_other_writer in [false, true] {
+            update(&mut client, "CREATE TABLE t (i bigint)").await.unwrap();
+            let id = client.begin_transaction().await.unwrap();
+            let info = client.execute("TABLE t".to_owned(), Some(id.clone())).await.unwrap();
+            fetch(&mut client, &info).await;
+            if has_other_writer {
+                assert_eq!(ingest(&mut connect_as_adbc(address)).await, Ok(1));
+            }
+            assert_eq!(ingest(&mut client).await, Ok(1));
+            let dropping = async {
+                client.execute_update("DROP TABLE t".to_owned(), Some(id.clone())).await?;
+                client.end_transaction(id, EndTransaction::Commit).await
+            };
+            let is_conflict = dropping.await.err().map(|error| text(error).contains("40001"));
+            assert_eq!(is_conflict, has_other_writer.then_some(true));
+        }
+    });
+}
+
+fn connect_as_adbc(address: std::net::SocketAddr) -> Client {
+    let endpoint = Channel::from_shared(format!("http://{address}")).unwrap();
+    Client::new(endpoint.user_agent("ADBC Flight SQL Driver v1").unwrap().connect_lazy())
 }
