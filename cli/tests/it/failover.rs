@@ -52,3 +52,15 @@ fn an_access_node_without_a_majority_is_not_healthy() {
         assert!(Instant::now() < deadline, "a1 passes for healthy");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_chunk_without_a_live_data_node_fails_as_unavailable() {
+    let cluster = Cluster::start(1, 1);
+    let client = cluster.connect("a1").await;
+    let setup = "CREATE TABLE t (time timestamptz); SELECT create_hypertable('t', 'time')";
+    client.batch_execute(setup).await.expect(setup);
+    cluster.verb("kill", &["d1"]);
+    cluster.wait_for("the node to be down", |status| status.to_string().contains(":\"down\""));
+    let error = client.batch_execute("INSERT INTO t VALUES (now())").await.expect_err("no node");
+    assert_eq!(error.code().expect("the server sent it").code(), "57P03");
+}

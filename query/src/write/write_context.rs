@@ -64,9 +64,19 @@ impl WriteContext {
                     is_last = !has_suspect() || Instant::now() + 2 * VERDICT_PAUSE >= patience;
                     tokio::time::sleep(VERDICT_PAUSE).await;
                 }
+                (_, Err(reject @ Reject::NoDataNodes(_))) if self.are_all_nodes_away() => {
+                    return Err(Error::of("57P03", reject));
+                }
                 (_, Err(reject)) => return Err(reject.into()),
             }
         }
+    }
+
+    /// Returns true if there are data nodes, but none is up. A retry may then succeed.
+    fn are_all_nodes_away(&self) -> bool {
+        let catalog = &self.catalog.image().catalog;
+        catalog.data_nodes().next().is_some()
+            && catalog.data_nodes().all(|node| node.health != Health::Up)
     }
 
     /// Returns true if the transaction has table changes to commit.
