@@ -40,6 +40,8 @@ async fn a_migration_does_not_commit_over_rows_that_it_missed() {
         ("CREATE TABLE old AS SELECT * FROM t", "TRUNCATE t", "40001"),
         ("SAVEPOINT s; SELECT * FROM t; ROLLBACK TO s", "DROP TABLE t", "40001"),
         ("ALTER TABLE t RENAME TO old", "DROP TABLE old", "40001"),
+        ("ALTER TABLE t ADD k int; CREATE TABLE old AS TABLE t", "DELETE FROM t", "40001"),
+        ("ALTER TABLE t ADD k int", "DELETE FROM t WHERE id = 1", SUCCESS),
         (fill, "", SUCCESS),
         ("ALTER TABLE t RENAME TO old", "", SUCCESS),
         ("TRUNCATE t; SELECT * FROM t", "", SUCCESS),

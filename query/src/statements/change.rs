@@ -192,6 +192,7 @@ async fn once(
     for part in parts {
         if let Part::Change(change) = part {
             check_rights(&frame, change)?;
+            check_migration(session, &frame, change)?;
         }
     }
     if let Some(writes) = &mut identified
@@ -246,6 +247,17 @@ fn check_rights(frame: &Frame, change: &BoundChange) -> Result<(), Error> {
         true => frame.rights.check(Right::Read, Object::Table(&table)),
         false => Ok(()),
     }
+}
+
+/// Refuses a change by which a migration could delete rows that it has not seen.
+fn check_migration(session: &Session, frame: &Frame, change: &BoundChange) -> Result<(), Error> {
+    if let (Some(staged), Action::Delete(_) | Action::Merge(_)) =
+        (&session.engine.staged, &change.action)
+    {
+        let visible = frame.snapshot.view.as_ref().unwrap_or(&frame.snapshot.image);
+        staged.check_delete(&*table_of(frame, change)?, &visible.catalog)?;
+    }
+    Ok(())
 }
 
 fn table_of(frame: &Frame, change: &BoundChange) -> Result<Arc<Table>, Error> {

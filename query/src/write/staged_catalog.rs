@@ -12,14 +12,15 @@ use std::{
     collections::BTreeSet,
     fmt,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::{Duration, Instant},
+    time::Instant,
 };
 
 use async_trait::async_trait;
 use hypertide_meta::{
     Answer, CatalogWriter, Error as MetaError, Image, OpenTxn,
     catalog::{
-        Command, CommitRecord, LastIds, Outcome, Reject, StagedChange, StagedCommit, ValueEffect,
+        Catalog, Command, CommitRecord, LastIds, Outcome, Reject, StagedChange, StagedCommit,
+        Table, ValueEffect,
     },
 };
 use hypertide_proto::{
@@ -29,12 +30,8 @@ use hypertide_proto::{
     wire::meta::StatusReply,
 };
 
-use super::abort::abort;
+use super::abort::release_transaction;
 use crate::distributed::TableUses;
-
-/// Time limit for releasing the reserved ids of a block that was rolled back. Without an answer they stay reserved until
-/// this access node restarts, which only delays the removal of empty files.
-const RELEASE_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Table changes of a block; a savepoint keeps a copy.
 #[derive(Clone, Debug, Default)]
@@ -147,6 +144,17 @@ impl StagedCatalog {
             table != replicated.catalog.table_named(schema, name)
                 || table.is_some_and(|table| is_emptied(table.id))
         })
+    }
+
+    /// Refuses to delete from a table that the block has altered and read, if `visible` shows later commits to it. In
+    /// PostgreSQL their writers would wait, so the block expects to delete only rows that it may have copied.
+    pub(crate) fn check_delete(&self, table: &Table, visible: &Catalog) -> Result<(), Reject> {
+        match self.alterations.first_use(table.id).and(self.reads.first_use(table.id)) {
+            Some(read) if visible.chunks_of(table.id).any(|chunk| chunk.last_csn > read) => {
+                Err(Reject::ChangedConcurrently(table.name.clone()))
+            }
+            Some(_) | None => Ok(()),
+        }
     }
 
     /// Returns the changes, for a savepoint.
@@ -348,14 +356,9 @@ impl CatalogWriter for StagedCatalog {
 /// Ends the owner in the log. That releases the ids of a block that was not committed, so that data nodes delete its chunks.
 impl Drop for StagedCatalog {
     fn drop(&mut self) {
-        if !self.lock().has_owner_id {
-            return;
+        if self.lock().has_owner_id {
+            release_transaction(Arc::clone(&self.replicated), self.owner.id());
         }
-        let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
-        let (catalog, txn) = (Arc::clone(&self.replicated), self.owner.id());
-        runtime.spawn(async move {
-            abort(catalog.as_ref(), txn, Instant::now() + RELEASE_TIMEOUT).await;
-        });
     }
 }
 

@@ -1,5 +1,7 @@
 //! Adds the constraints of ALTER TABLE to a table whose rows satisfy them.
 
+use std::sync::Arc;
+
 use arrow::array::RecordBatch;
 use hypertide_meta::catalog::{Command, ConstraintTrial, Table, TableChange};
 use hypertide_proto::{
@@ -17,6 +19,7 @@ use crate::{
         row_expression,
         table_ddl::{qualified, quoted},
     },
+    write::abort::release_transaction,
 };
 
 /// The constraints that changes of a table add.
@@ -116,6 +119,7 @@ impl NewConstraints {
         let before = catalog.table(table.id).ok_or_else(|| Error::no_relation(&table.name))?;
         let after = catalog.altered_table(table.id, changes)?;
         let owner = session.engine.catalog.begin().id();
+        release_transaction(Arc::clone(&session.engine.catalog), owner);
         Ok(ConstraintTrial::between(owner, before, &after).map(|trial| (owner, trial)))
     }
 

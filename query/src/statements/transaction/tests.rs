@@ -391,6 +391,7 @@ fn statements_leave_no_gaps_in_the_numbers_of_transactions() {
         "INSERT INTO t SELECT * FROM t WHERE v < 0",
         "INSERT INTO k VALUES (1, 1); INSERT INTO k VALUES (1, 1) ON CONFLICT DO NOTHING",
         "UPDATE k SET v = 2 WHERE id = 7",
+        "ALTER TABLE k ADD CHECK (v > 0)",
         "BEGIN; UPDATE t SET v = 0 WHERE v < 0; SELECT * FROM t; COMMIT",
         "BEGIN; CREATE TABLE u (n int); COMMIT",
         "BEGIN; CREATE TABLE w (n int); ROLLBACK",
