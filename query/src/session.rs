@@ -114,6 +114,8 @@ pub struct Session {
     /// True while a query starts whose rows the client fetches in parts. The connection then limits the time of each fetch.
     pub(crate) is_fetched_in_parts: bool,
     pub(crate) block: TransactionBlock,
+    /// Hash of the TRUNCATE and DROP statements since the write id was set.
+    removals_hash: u128,
     pub(crate) named: BTreeMap<String, Arc<Prepared>>,
     pub(crate) taken_values: Arc<TakenValues>,
     notices: Vec<Notice>,
@@ -147,6 +149,7 @@ impl Session {
             certificate: None,
             is_fetched_in_parts: false,
             block: TransactionBlock::default(),
+            removals_hash: 0,
             named: BTreeMap::new(),
             taken_values: Arc::default(),
             notices: Vec::new(),

@@ -2,7 +2,10 @@
 
 use hypertide_sql::parser::set::SettingScope;
 
-use super::roles::{check_becoming, follow_authorization};
+use super::{
+    roles::{check_becoming, follow_authorization},
+    write_id::WRITE_ID,
+};
 use crate::{Error, Session, TransactionStatus, settings::is_of_transaction};
 
 /// Changes a setting and returns its new value. Outside a transaction block, a value for the transaction is checked, but
@@ -27,6 +30,9 @@ pub(crate) fn set_one(
     let shown = changed.show(name)?.to_owned();
     if scope == SettingScope::Session || session.status() != TransactionStatus::Idle {
         session.settings = changed;
+    }
+    if name.eq_ignore_ascii_case(WRITE_ID) {
+        session.removals_hash = 0;
     }
     Ok(shown)
 }

@@ -39,6 +39,8 @@ pub(crate) struct TransactionBlock {
     writer: Option<Writer>,
     /// Writing statements of the block, if it has a write id.
     pub(crate) identified: Option<IdentifiedWrites>,
+    /// Hash of its TRUNCATE and DROP statements under a write id. It identifies the block if that writes no rows.
+    pub(crate) removal: Option<u128>,
     /// Catalog image that all statements read, fixed by the first; only in REPEATABLE READ.
     view: Option<(Arc<Image>, SnapshotLease)>,
     /// True if the block executed a command on nodes or jobs, which takes effect at once and stays after ROLLBACK.
@@ -169,7 +171,10 @@ impl TransactionBlock {
 
     /// Ends the block.
     pub(crate) fn end(&mut self) -> Ended {
-        let Self { state, writer, identified, ddl, mut rewritten, .. } = std::mem::take(self);
+        let Self { state, writer, identified, removal, ddl, mut rewritten, .. } =
+            std::mem::take(self);
+        let removal = removal.filter(|_| writer.is_none());
+        let identified = identified.or(removal.map(IdentifiedWrites::of_removal));
         rewritten.reverse();
         Ended { writer, identified, failed: matches!(state, State::Failed(_)), ddl, rewritten }
     }

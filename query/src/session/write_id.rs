@@ -6,6 +6,9 @@
 //! Once a statement finds the id in the catalog, the transaction is a repetition. Its statements then only add to the hash,
 //! since they would meet the keys and rows of the first attempt, and its end compares the hashes and commits nothing. If the
 //! first attempt commits later than that, the catalog recognises the repetition.
+//!
+//! A transaction that truncates or drops tables, but writes no rows, leaves the id to the next write. It commits under an id
+//! that is derived from that one and from all such statements since the SET.
 
 use hypertide_meta::catalog::{Catalog, Write};
 use hypertide_proto::ids::WriteId;
@@ -34,6 +37,15 @@ pub(crate) struct IdentifiedWrites {
 }
 
 impl IdentifiedWrites {
+    /// Describes a transaction that only removes rows, by the result of [`Session::note_removal`].
+    pub(crate) fn of_removal(hash: u128) -> Self {
+        Self::new(WriteId(hash.to_be_bytes())).with_statement(hash)
+    }
+
+    const fn new(id: WriteId) -> Self {
+        Self { id, hash: None, reported_rows: 0, returns_rows: false, earlier: None }
+    }
+
     /// Adds a statement with this hash of its text and data.
     pub(crate) fn with_statement(self, hash: u128) -> Self {
         let chain = |before: u128| xxh3_128([before, hash].map(u128::to_be_bytes).as_flattened());
@@ -86,19 +98,21 @@ impl Session {
         Some(WriteId(uuid::Uuid::parse_str(text).expect("SET checks the value").into_bytes()))
     }
 
+    /// Records a TRUNCATE or DROP. If a write id is pending, returns a hash that only a retry of the statement gets again.
+    pub(crate) fn note_removal(&mut self, sql: &str) -> Option<u128> {
+        let id = self.pending_write_id()?;
+        let before = self.removals_hash.to_be_bytes();
+        self.removals_hash = xxh3_128(&[&id.0, &before, sql.as_bytes()].concat());
+        Some(self.removals_hash)
+    }
+
     /// Returns the earlier writes of the transaction if it has a write id. Its first write takes the id from the setting.
     pub(crate) fn take_write_id(&mut self) -> Result<Option<IdentifiedWrites>, Error> {
         let Some(id) = self.pending_write_id() else { return Ok(self.block.identified.clone()) };
         self.settings.consume(WRITE_ID)?;
         match &self.block.identified {
             Some(writes) if writes.id == id => Ok(Some(writes.clone())),
-            None if self.block.writer().is_none() => Ok(Some(IdentifiedWrites {
-                id,
-                hash: None,
-                reported_rows: 0,
-                returns_rows: false,
-                earlier: None,
-            })),
+            None if self.block.writer().is_none() => Ok(Some(IdentifiedWrites::new(id))),
             Some(_) | None => Err(Error::of(
                 "25001",
                 "hypertide.write_id must be set before the first write of a transaction",

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use datafusion::{common::ScalarValue, execution::SendableRecordBatchStream};
 use hypertide_sql::{
-    parser::{ParsedSize, parse, role::without_password, split},
+    parser::{ParsedSize, Statement, parse, role::without_password, split},
     pg_types::pg_type::PgType,
 };
 use sqlparser::ast::{Expr, Value};
@@ -101,7 +101,13 @@ impl Session {
         self.note_statement(&statement.sql);
         let began = self.begin_statement();
         let running = async {
-            let reply = run::run(self, statement, values).await?;
+            let removes =
+                matches!(*statement.statement, Statement::Truncate(_) | Statement::Drop(..));
+            let removal = removes.then(|| self.note_removal(&statement.sql)).flatten();
+            let atomic = transaction::AtomicStatement::begin(self, removal.is_some());
+            self.block.removal = removal.or(self.block.removal);
+            let result = run::run(self, statement, values).await;
+            let reply = atomic.end(self, result).await?;
             transaction::split_at_write_id(self).await.map(|()| reply)
         };
         let result = Box::pin(running).await;

@@ -75,7 +75,9 @@ pub(crate) async fn end(session: &mut Session) -> Result<bool, Error> {
         return Ok(false);
     }
     let writer = match writer {
-        None if session.engine.has_staged_ddl() => {
+        None if session.engine.has_staged_ddl()
+            || identified.as_ref().is_some_and(|writes| !writes.is_repetition()) =>
+        {
             Some(Writer::new(&session.engine.write_context()))
         }
         writer => writer,

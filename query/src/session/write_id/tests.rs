@@ -102,3 +102,26 @@ fn only_the_attempt_that_commits_returns_generated_values() {
     assert!(cluster.run(&mut session, "COMMIT").starts_with("ERROR 0A000"));
     assert_eq!(stored(&cluster), [2]);
 }
+
+#[test]
+fn the_retry_of_a_truncate_keeps_later_rows() {
+    for attempt in [
+        &[FIRST_ID, "TRUNCATE t"][..],
+        &["BEGIN", FIRST_ID, "TRUNCATE t", "COMMIT"],
+        &["BEGIN", FIRST_ID, "DROP TABLE t", "CREATE TABLE t (i int)", "COMMIT"],
+    ] {
+        let (cluster, mut session) = start("i int");
+        for insert in [ONE, TWO] {
+            cluster.run(&mut cluster.session(), insert);
+            let answers: String =
+                attempt.iter().map(|sql| cluster.run(&mut session, sql)).collect();
+            assert!(!answers.contains("ERROR"), "{answers}");
+        }
+        assert_eq!(stored(&cluster), [2], "{attempt:?}");
+        // Without a SET before it, the same statement is no retry. The id is left for the next write.
+        for sql in ["TRUNCATE t", ONE, FIRST_ID, ONE] {
+            cluster.run(&mut session, sql);
+        }
+        assert_eq!(stored(&cluster), [1], "{attempt:?}");
+    }
+}
