@@ -1,5 +1,7 @@
 //! ALTER TABLE for columns, constraints and names. Options are in [`crate::statements::ddl::table_options`].
 
+mod key_dependents;
+
 use arrow::{
     array::{Array, ArrayRef, AsArray},
     compute::cast,
@@ -76,8 +78,12 @@ async fn alter_table(
         changes.extend(changes_of(session, (frame, table), operation).await?);
     }
     forbid_null_in_new_columns(&mut changes);
-    let checks = new_checks(frame, table, operations, &changes).await?;
-    let drop_views = drop_reading_views(session, frame, table, &[cascading, generated].concat());
+    let after = frame.snapshot.image.catalog.altered_table(table.id, &changes)?;
+    let grouping =
+        key_dependents::find_cascading(session, frame, table, &after, operations).await?;
+    let checks = new_checks(frame, table, operations, after).await?;
+    let drop_views =
+        drop_reading_views(session, frame, table, &[cascading, generated].concat(), grouping);
     // A check that fails after the change is dropped again, but the other changes would stay.
     let has_parts = drop_views.is_some() || !(checks.is_empty() || changes.is_empty());
     changes.extend(checks.into_iter().map(|check| TableChange::AddCheck { check }));
@@ -105,14 +111,13 @@ fn forbid_null_in_new_columns(changes: &mut [TableChange]) {
     }
 }
 
-/// Returns the checks that the operations add, after their other `changes`.
+/// Returns the checks that the operations add to the table, which their other parts have `changed`.
 async fn new_checks(
     frame: &Frame,
     table: &Table,
     operations: &[AlterTableOperation],
-    changes: &[TableChange],
+    mut changed: Table,
 ) -> Result<Vec<CheckConstraint>, Error> {
-    let mut changed = frame.snapshot.image.catalog.altered_table(table.id, changes)?;
     let known = changed.columns.checks.len();
     for operation in operations {
         match operation {
@@ -158,18 +163,20 @@ fn generated_readers<'a>(table: &'a Table, columns: &[&Column]) -> Vec<&'a Colum
     others.filter(|other| columns.iter().any(|column| reads(other, column))).collect()
 }
 
-/// Returns the command that drops the views which read these columns; `None` if there are none.
+/// Returns the command that drops the views which read these columns, and `others`; `None` if there are none.
 fn drop_reading_views(
     session: &mut Session,
     frame: &Frame,
     table: &Table,
     columns: &[&Column],
+    others: Vec<&View>,
 ) -> Option<Command> {
     let catalog = &frame.snapshot.image.catalog;
     let views = columns
         .iter()
         .flat_map(|column| catalog.views_reading_column(table.id, column.stored_name()));
     let mut views: Vec<&View> = views.collect();
+    views.extend(others);
     views.sort_by_key(|view| view.id);
     views.dedup_by_key(|view| view.id);
     drop_readers(session, catalog, &views)
