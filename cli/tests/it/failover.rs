@@ -60,7 +60,11 @@ async fn a_new_chunk_without_a_live_data_node_fails_as_unavailable() {
     let setup = "CREATE TABLE t (time timestamptz); SELECT create_hypertable('t', 'time')";
     client.batch_execute(setup).await.expect(setup);
     cluster.verb("kill", &["d1"]);
-    cluster.wait_for("the node to be down", |status| status.to_string().contains(":\"down\""));
+    let down = "SELECT 1 FROM hypertide.nodes WHERE node_name = 'd1' AND state = 'down'";
+    let deadline = Instant::now() + LIMIT;
+    while client.query(down, &[]).await.expect(down).is_empty() {
+        assert!(Instant::now() < deadline, "d1 passes for healthy");
+    }
     let error = client.batch_execute("INSERT INTO t VALUES (now())").await.expect_err("no node");
     assert_eq!(error.code().expect("the server sent it").code(), "57P03");
 }
