@@ -11,7 +11,7 @@ use std::{borrow::Cow, fmt, mem::discriminant};
 
 use sqlparser::{parser::Parser, tokenizer::Token};
 
-use super::tokens::{unexpected, word};
+use super::tokens::{is_word, unexpected, word};
 use crate::Error;
 
 /// Word before each password in a statement.
@@ -327,7 +327,7 @@ impl Rest<'_, '_> {
         loop {
             let name = self.name()?;
             if !PREDEFINED_ROLES.contains(&name.as_str()) {
-                return Err(no_privilege(statement, &name));
+                return Err(no_privilege(self.parser, statement, &name));
             }
             privileges.push(name);
             if !self.parser.consume_token(&Token::Comma) {
@@ -386,9 +386,15 @@ impl Rest<'_, '_> {
 }
 
 /// The error for a privilege or role that cannot be granted.
-fn no_privilege(statement: &str, name: &str) -> Error {
+fn no_privilege(parser: &Parser<'_>, statement: &str, name: &str) -> Error {
+    let rest = (parser.index()..).map(|at| &parser.token_at(at).token);
+    let what =
+        match rest.take_while(|token| **token != Token::EOF).any(|token| is_word(token, "on")) {
+            true => "privileges on objects".to_owned(),
+            false => format!("role \"{name}\""),
+        };
     let names = PREDEFINED_ROLES.join(", ");
-    Error::unsupported(format_args!("{statement} {name}"))
+    Error::unsupported(format_args!("{statement} of {what}"))
         .with_hint(format_args!("Roles can be members of {names}. They apply to all tables."))
 }
 

@@ -75,6 +75,10 @@ pub(super) fn parse_set(parser: &mut Parser<'_>, sql: &str) -> Result<Statement,
     let name = if word(parser, "time") {
         expect(parser, "zone", sql)?;
         "timezone".to_owned()
+    } else if matches!(parser.peek_nth_token_ref(1).token, Token::SingleQuotedString(_))
+        && word(parser, "schema")
+    {
+        "search_path".to_owned()
     } else if word(parser, "names") {
         "client_encoding".to_owned()
     } else {

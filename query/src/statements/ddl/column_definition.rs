@@ -77,7 +77,9 @@ impl<'a> NewColumn<'a> {
                 }
                 ColumnOption::Collation(name) => {
                     let name = name.to_string();
-                    if !["\"C\"", "\"POSIX\"", "\"default\""].contains(&name.as_str()) {
+                    if !["\"C\"", "\"POSIX\"", "\"default\""]
+                        .contains(&name.trim_start_matches("pg_catalog."))
+                    {
                         return Err(Error::unsupported(format_args!("collation {name}")));
                     }
                 }

@@ -5,11 +5,15 @@ use std::sync::Arc;
 use sqlparser::{
     ast::{self, Expr, ObjectType, SelectItem, SetExpr},
     keywords::Keyword,
-    parser::{Parser, ParserError},
+    parser::{IsOptional, Parser, ParserError},
     tokenizer::Token,
 };
 
-use super::{DropRelations, DroppedKind, PrepareStatement, Statement, row_change::query_or_change};
+use super::{
+    DropRelations, DroppedKind, PrepareStatement, Statement,
+    feature_name::{statement_name, unknown_table_action},
+    row_change::query_or_change,
+};
 use crate::{
     Error,
     parser::{
@@ -19,7 +23,7 @@ use crate::{
         fold, role, set,
         syntax::{is_name, parser, syntax_error},
         table_options,
-        tokens::unexpected,
+        tokens::{is_word, unexpected},
     },
 };
 
@@ -35,11 +39,11 @@ const PARSED: [&str; 23] = [
     "ANALYZE",
     "BEGIN",
     "CREATE INDEX",
-    "CREATE MATERIALIZED VIEW",
     "CREATE TABLE",
     "CREATE VIEW",
     "DELETE",
     "DROP INDEX",
+    "DROP MATERIALIZED VIEW",
     "DROP SEQUENCE",
     "DROP TABLE",
     "DROP VIEW",
@@ -55,32 +59,21 @@ const PARSED: [&str; 23] = [
     "VALUES",
     "WITH",
 ];
-/// Words between the first one and the kind of an object.
-const OPTIONS: [Keyword; 7] = [
-    Keyword::GLOBAL,
-    Keyword::LOCAL,
-    Keyword::OR,
-    Keyword::REPLACE,
-    Keyword::TEMP,
-    Keyword::TEMPORARY,
-    Keyword::UNIQUE,
-];
-/// Kinds of objects that sqlparser does not know.
-const OTHER_OBJECTS: [&str; 4] = ["conversion", "publication", "routine", "subscription"];
-/// Greatest number of words in the name of a statement.
-const NAME_WORDS_MAX: usize = 3;
 
 /// Parses one statement. Refuses it if a function that `has_effects` might not run exactly as often as the statement says.
 pub fn parse(sql: &str, has_effects: HasEffects) -> Result<Statement, Error> {
     let places = CallPlaces { has_effects };
     let mut parser = parser(sql)?;
     while parser.consume_token(&Token::SemiColon) {}
+    let (mut parser, options) = table_options::take_storage_clauses(parser, sql)?;
     if let Some(statement) = parse_by_hand(&mut parser, sql)? {
         end(&mut parser, sql)?;
         if let Statement::CreateView(CreateView { query, .. })
         | Statement::CreateTableAs(CreateTableAs { query, .. }) = &statement
         {
             places.check_inner_query(query)?;
+        } else if let Statement::CreateMaterialized(create) = &statement {
+            places.check_inner_query(&create.view.query)?;
         } else if let Statement::CopyTo(copy) = &statement
             && let Source::Query(query) = &copy.source
         {
@@ -89,12 +82,22 @@ pub fn parse(sql: &str, has_effects: HasEffects) -> Result<Statement, Error> {
         return Ok(statement);
     }
     let mut tree = Box::new(parse_tree(&mut parser, sql)?);
-    end(&mut parser, sql)?;
+    if let Err(error) = end(&mut parser, sql) {
+        // sqlparser does not know all clauses of the statements that cannot run.
+        return Err(if let Statement::Unsupported(refusal) = convert_tree(tree) {
+            *refusal
+        } else {
+            error
+        });
+    }
     if let ast::Statement::Query(query) = tree.as_mut()
         && let Some(create) = definition::select_into(query)?
     {
         places.check_inner_query(&create.query)?;
         return Ok(Statement::CreateTableAs(create));
+    }
+    if let ast::Statement::CreateTable(create) = tree.as_mut() {
+        table_options::store_options(create, options);
     }
     places.check_statement(&tree)?;
     Ok(convert_tree(tree))
@@ -102,11 +105,20 @@ pub fn parse(sql: &str, has_effects: HasEffects) -> Result<Statement, Error> {
 
 /// Parses a statement that has a parser of its own. Returns `None` and consumes nothing if it is another one.
 fn parse_by_hand(parser: &mut Parser<'_>, sql: &str) -> Result<Option<Statement>, Error> {
+    if let Some(statement) = definition::object::parse(parser, sql)? {
+        return Ok(Some(Statement::Object(Box::new(statement))));
+    }
     if let Some(statement) = role::parse(parser, sql)? {
         return Ok(Some(Statement::Role(statement)));
     }
     if let Some(definition) = definition::parse(parser, sql)? {
         return Ok(Some(definition));
+    }
+    if ["analyse", "analyze", "vacuum"]
+        .iter()
+        .any(|verb| is_word(&parser.peek_token_ref().token, verb))
+    {
+        return parser.maybe_parse(parse_maintenance).map_err(|error| syntax_error(&error, sql));
     }
     let keyword = match &parser.peek_token_ref().token {
         Token::EOF => return Ok(Some(Statement::Empty)),
@@ -127,6 +139,24 @@ fn parse_by_hand(parser: &mut Parser<'_>, sql: &str) -> Result<Option<Statement>
         }
         _ => None,
     })
+}
+
+/// Parses ANALYZE or VACUUM with a list of tables. sqlparser knows only one.
+fn parse_maintenance(parser: &mut Parser<'_>) -> Result<Statement, ParserError> {
+    let is_vacuum = is_word(&parser.next_token().token, "vacuum");
+    let is_at_end = |parser: &Parser<'_>| {
+        matches!(parser.peek_token_ref().token, Token::EOF | Token::SemiColon)
+    };
+    if !is_at_end(parser) {
+        parser.parse_comma_separated(|parser| {
+            parser.parse_object_name(false)?;
+            parser.parse_parenthesized_column_list(IsOptional::Optional, false)
+        })?;
+    }
+    if !is_at_end(parser) {
+        return parser.expected("end of statement", parser.peek_token());
+    }
+    Ok(if is_vacuum { Statement::Vacuum } else { Statement::Analyze })
 }
 
 /// Converts a tree of sqlparser. Kinds that are not listed here cannot run.
@@ -157,17 +187,21 @@ fn convert_tree(tree: Box<ast::Statement>) -> Statement {
         Ast::UNLISTEN { .. } => Statement::Unlisten,
         Ast::Close { .. } => Statement::Close,
         Ast::Call(function) => Statement::Call(Box::new(function)),
-        Ast::CreateExtension(extension) => Statement::CreateExtension(extension.name),
         Ast::CreateTable(create) => Statement::CreateTable(Box::new(create)),
         Ast::AlterTable(alter) => Statement::AlterTable(Box::new(alter)),
         Ast::Truncate(truncate) => Statement::Truncate(Box::new(truncate)),
-        Ast::CreateIndex(index) => Statement::CreateIndex(Box::new(index)),
         Ast::Drop { object_type: ObjectType::Table, names, if_exists, cascade, .. } => {
             Statement::Drop(DroppedKind::Table, DropRelations { names, if_exists, cascade })
         }
         Ast::Drop { object_type: ObjectType::View, names, if_exists, cascade, .. } => {
             Statement::Drop(DroppedKind::View, DropRelations { names, if_exists, cascade })
         }
+        Ast::Drop {
+            object_type: ObjectType::MaterializedView, names, if_exists, cascade, ..
+        } => Statement::Drop(
+            DroppedKind::MaterializedView,
+            DropRelations { names, if_exists, cascade },
+        ),
         Ast::Drop { object_type: ObjectType::Sequence, names, if_exists, cascade, .. } => {
             Statement::Drop(DroppedKind::Sequence, DropRelations { names, if_exists, cascade })
         }
@@ -182,10 +216,18 @@ fn parse_tree(parser: &mut Parser<'_>, sql: &str) -> Result<ast::Statement, Erro
     if !name.is_empty() && !COMMANDS.split_whitespace().any(|command| command == first) {
         return Err(unexpected(parser, sql));
     }
+    if name.ends_with(" PREPARED") {
+        return Err(Error::unsupported(name));
+    }
     let tree = match parser.parse_statement() {
         Ok(tree) => tree,
         Err(error) => {
-            let is_parsed = PARSED.iter().any(|known| name.starts_with(known));
+            if name == "ALTER TABLE"
+                && let Some(action) = unknown_table_action(parser)
+            {
+                return Err(Error::unsupported(format_args!("{name} … {action}")));
+            }
+            let is_parsed = PARSED.contains(&name.as_str());
             if !is_parsed && !matches!(name.as_str(), "" | "ALTER" | "CREATE" | "DROP") {
                 return Err(Error::unsupported(name));
             }
@@ -206,7 +248,9 @@ fn check_names(tree: &ast::Statement, sql: &str) -> Result<(), Error> {
     };
     let names: Vec<ast::Ident> = match tree {
         ast::Statement::CreateTable(table) => {
-            let parts = table.name.0.iter().filter_map(ast::ObjectNamePart::as_ident).cloned();
+            // Every word can follow a period.
+            let parts =
+                table.name.0.iter().take(1).filter_map(ast::ObjectNamePart::as_ident).cloned();
             parts.chain(table.columns.iter().map(|column| column.name.clone())).collect()
         }
         ast::Statement::AlterTable(table) => table.operations.iter().filter_map(added).collect(),
@@ -219,21 +263,6 @@ fn check_names(tree: &ast::Statement, sql: &str) -> Result<(), Error> {
         }
         None => Ok(()),
     }
-}
-
-/// Returns the first keywords of a statement without options, such as `CREATE TABLE`.
-fn statement_name(parser: &Parser<'_>) -> String {
-    let words = (0..).map_while(|at| match &parser.peek_nth_token_ref(at).token {
-        Token::Word(word) => Some((at, word)),
-        _ => None,
-    });
-    let words = words.filter(|(_, word)| !OPTIONS.contains(&word.keyword));
-    let words = words.take_while(|(at, word)| {
-        let is_object = OTHER_OBJECTS.iter().any(|object| word.value.eq_ignore_ascii_case(object));
-        *at == 0 || is_object || word.keyword != Keyword::NoKeyword
-    });
-    let words = words.take(NAME_WORDS_MAX).map(|(_, word)| word.value.to_ascii_uppercase());
-    words.collect::<Vec<String>>().join(" ")
 }
 
 /// Refuses tokens after the statement.
@@ -280,7 +309,7 @@ pub fn select_of(expressions: &[Expr]) -> Result<ast::Statement, Error> {
     Ok(ast)
 }
 
-/// The error for a statement that can be parsed but not executed. It names the first keywords of the statement.
+/// The error for a statement that can be parsed but not executed.
 pub fn unsupported_statement(statement: &ast::Statement) -> Error {
     match statement {
         ast::Statement::Commit { .. } | ast::Statement::Rollback { .. } => {
@@ -288,14 +317,11 @@ pub fn unsupported_statement(statement: &ast::Statement) -> Error {
         }
         other => {
             let text = other.to_string();
-            let words: Vec<&str> = text
-                .split_whitespace()
-                .take_while(|word| {
-                    word.bytes().all(|byte| byte.is_ascii_uppercase() || byte == b'_')
-                })
-                .take(3)
-                .collect();
-            Error::unsupported(words.join(" "))
+            // The printer does not write all literals in a form that the lexer reads.
+            let head: String =
+                text.chars().take_while(|c| c.is_ascii_uppercase() || *c == ' ').collect();
+            parser(&head)
+                .map_or_else(|error| error, |parser| Error::unsupported(statement_name(&parser)))
         }
     }
 }

@@ -14,6 +14,8 @@
 //! | `INSERT INTO t (VALUES …)` | without the parentheses |
 //! | `BEGIN … DEFERRABLE`, `VACUUM ANALYZE t` | without the options, which have no effect |
 
+mod optional_words;
+
 use std::ops::Range;
 
 use sqlparser::{
@@ -162,7 +164,7 @@ impl Rewrite<'_> {
                 self.deferrable(at);
             }
             Keyword::VACUUM | Keyword::ANALYZE if at == 0 => self.options(),
-            _ => {}
+            _ => self.optional_words(at, keyword),
         }
         Ok(())
     }
