@@ -30,6 +30,12 @@ const SCHEMA: &str = r#"
     SELECT create_distributed_hypertable('writes', 'n', 'writer', 2, chunk_time_interval => 20, replication_factor => 2);
     CREATE TABLE plain (id int PRIMARY KEY, "name" text);
     INSERT INTO plain VALUES (1, 'one'), (2, NULL);
+    CREATE INDEX "In;dex" ON "Odd Schema"."Ta""ble" USING gin ((l->'it''s'), lower("Dev ""x")) WHERE h;
+    CREATE UNIQUE INDEX ON plain ("name" DESC) INCLUDE (id);
+    COMMENT ON INDEX plain_pkey IS 'it''s first';
+    DROP INDEX writes_n_idx;
+    CREATE SCHEMA empty; CREATE SCHEMA tools; CREATE EXTENSION pg_trgm SCHEMA tools;
+    COMMENT ON SCHEMA "Odd Schema" IS 'odd';
 "#;
 const ROWS: &str = r#"
     INSERT INTO "Odd Schema"."Ta""ble" VALUES
@@ -177,6 +183,9 @@ async fn what_was_committed_up_to_the_snapshot_is_restored() {
     run_ok(&["backup", "create", "--to", second_name, "--dir", to]);
     assert_eq!(tables(&second), tables(&first));
     assert_eq!(schema(&second), schema(&first));
+    for kept in ["In;dex", "UNIQUE INDEX", "s first", "\"empty\"", "pg_trgm", "'odd'"] {
+        assert!(schema(&second).contains(kept), "{kept}");
+    }
     let compressed = "SELECT count(*) FROM timescaledb_information.chunks WHERE is_compressed";
     assert_eq!(restored.query_one(compressed, &[]).await.unwrap().get::<_, i64>(0), 1);
     assert_eq!(source.complaints(&[]), Vec::<String>::new());

@@ -54,7 +54,7 @@ async fn command_of(session: &mut Session, statement: &RoleStatement) -> Result<
     })
 }
 
-fn resolve(role: &RoleName, session: &Session) -> String {
+pub(super) fn resolve(role: &RoleName, session: &Session) -> String {
     match role {
         RoleName::Named(name) => name.clone(),
         RoleName::CurrentUser => session.current_user().to_owned(),

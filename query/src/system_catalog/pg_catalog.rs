@@ -1,8 +1,8 @@
 //! `pg_catalog`, as far as PostgreSQL tools and drivers query it, for example psql's `\d`, `\dt` and `\l`.
 //!
 //! ```text
-//! tables      relations, columns, constraints and indexes
-//! database    schemas, types and access methods
+//! tables      relations, columns and constraints; `indexes`
+//! database    schemas, types and access methods; `extensions`
 //! roles       accounts; `privileges`: functions that tell what they may do
 //! routines    functions, operators and casts
 //! sequences   sequences, and the dependencies among relations; `descriptions`: comments
@@ -18,9 +18,11 @@
 pub(super) mod database;
 pub(super) mod descriptions;
 pub(super) mod empty_tables;
+pub(crate) mod extensions;
 mod functions;
+pub(super) mod indexes;
 mod object_names;
-pub(super) mod oid;
+pub(crate) mod oid;
 mod privileges;
 pub(super) mod roles;
 pub(crate) mod routines;
@@ -60,5 +62,6 @@ pub(crate) fn find_function(
         path: path.clone(),
         rights: Arc::clone(rights),
         routines,
+        chunk_oids: Default::default(),
     })
 }

@@ -49,14 +49,14 @@ impl SearchPath {
 
     /// Returns the schema that receives new tables: the first one that exists.
     pub(crate) fn creation_schema(&self, image: &Image) -> Option<&str> {
-        self.searched(false).find(|schema| exists(image, schema))
+        self.searched(false).find(|schema| schema_exists(image, schema))
     }
 
     /// Returns the schemas of the path that exist, each once. `with_implied` is as for [`SearchPath::searched`].
     pub(crate) fn existing(&self, image: &Image, with_implied: bool) -> Vec<&str> {
         let mut seen = BTreeSet::new();
         let schemas = self.searched(with_implied);
-        schemas.filter(|schema| exists(image, schema) && seen.insert(*schema)).collect()
+        schemas.filter(|schema| schema_exists(image, schema) && seen.insert(*schema)).collect()
     }
 
     /// Returns the schemas in order. With `with_implied`, `pg_catalog` comes first unless the setting names it.
@@ -66,10 +66,11 @@ impl SearchPath {
     }
 }
 
-fn exists(image: &Image, schema: &str) -> bool {
+/// Returns true for a schema of the system or of the catalog.
+pub(crate) fn schema_exists(image: &Image, schema: &str) -> bool {
     schema == DEFAULT_SCHEMA
         || is_system_schema(schema)
-        || image.catalog.relations().any(|relation| relation.schema() == schema)
+        || image.catalog.schema_named(schema).is_some()
 }
 
 /// Returns true for a table of `pg_catalog` and for a view of the system, which no statement can change.

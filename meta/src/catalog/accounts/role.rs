@@ -241,7 +241,7 @@ impl Catalog {
         self.roles.get(&RoleId::SUPERUSER).cloned().unwrap_or_else(Role::first_superuser)
     }
 
-    pub(super) fn existing_role(&self, name: &str) -> Result<Role, Reject> {
+    pub(crate) fn existing_role(&self, name: &str) -> Result<Role, Reject> {
         self.role(name).ok_or_else(|| Reject::UnknownRole(name.to_owned()))
     }
 
@@ -337,19 +337,22 @@ impl Catalog {
         Ok(Outcome::Roles { changed: dropped.len() as u64, notices })
     }
 
-    /// Refuses to drop a role that owns a relation or a policy.
+    /// Refuses to drop a role that owns a relation, a policy or a schema.
     fn check_owns_nothing(&self, name: &str) -> Result<(), Reject> {
         let relation = self.relations().find(|relation| relation.owner() == name);
         let job = self.jobs.values().find(|job| job.owner == name);
         let what = match (relation, job) {
             (Some(relation), _) => format!("{} \"{}\"", relation.kind(), relation.name()),
             (None, Some(job)) => format!("job {}", job.id.0),
-            (None, None) => return Ok(()),
+            (None, None) => match self.recorded_schemas().find(|schema| schema.owner == name) {
+                Some(schema) => format!("schema \"{}\"", schema.name),
+                None => return Ok(()),
+            },
         };
         Err(Reject::RoleInUse { role: name.to_owned(), what })
     }
 
-    /// Gives the relations and policies of some roles to another one.
+    /// Gives the relations, policies and schemas of some roles to another one.
     pub(crate) fn reassign_owned(
         &mut self,
         from: &[String],
@@ -359,6 +362,7 @@ impl Catalog {
         self.existing_role(to)?;
         from.iter().try_for_each(|name| self.existing_role(name).map(drop))?;
         self.reassign_others(from, to, step);
+        self.reassign_schemas(from, to, step);
         let to = || to.to_owned();
         let tables = self.tables.values().filter(|table| from.contains(&table.owner));
         let tables: Vec<Table> = tables.map(|at| Table { owner: to(), ..at.clone() }).collect();

@@ -7,7 +7,7 @@ use arrow::{
     compute::cast,
     datatypes::DataType,
 };
-use hypertide_meta::catalog::{Command, Relation, Table, TableChange, View};
+use hypertide_meta::catalog::{AnyView, Command, Relation, Table, TableChange};
 use hypertide_proto::schema::{CheckConstraint, Column, Generated};
 use hypertide_sql::{
     parser::{fold, table_name},
@@ -20,9 +20,9 @@ use sqlparser::ast::{
 
 use super::{
     column_definition::{NewColumn, default_text, define_default},
-    constraints::{add_check, add_column_checks, check_key_types, key_of},
+    constraints::{add_check, add_column_checks, check_key_types, key_of, warn_of_deferrable_keys},
     drop::{drop_readers, note_cascade},
-    find_or_skip,
+    find_or_skip, materialized,
     new_constraints::NewConstraints,
     view,
 };
@@ -40,7 +40,18 @@ pub(crate) async fn run(session: &mut Session, alter: &AlterTable) -> Result<(),
         alter.operations.as_slice(),
     ) {
         (None, _) => {}
+        (
+            Some(view),
+            [AlterTableOperation::RenameColumn { old_column_name: from, new_column_name: to }],
+        ) if view.kind() == materialized::KIND => {
+            materialized::rename_column(session, view, fold(from), fold(to)).await?;
+        }
         (Some(Relation::Table(table)), operations) => {
+            if table.materialized.is_some()
+                && !matches!(operations, [AlterTableOperation::RenameTable { .. }])
+            {
+                return Err(Error::wrong_kind(&table.name, "table"));
+            }
             Box::pin(alter_table(session, &frame, table, operations)).await?
         }
         // PostgreSQL allows this form for views, too.
@@ -169,13 +180,13 @@ fn drop_reading_views(
     frame: &Frame,
     table: &Table,
     columns: &[&Column],
-    others: Vec<&View>,
+    others: Vec<AnyView<'_>>,
 ) -> Option<Command> {
     let catalog = &frame.snapshot.image.catalog;
     let views = columns
         .iter()
         .flat_map(|column| catalog.views_reading_column(table.id, column.stored_name()));
-    let mut views: Vec<&View> = views.collect();
+    let mut views: Vec<AnyView<'_>> = views.collect();
     views.extend(others);
     views.sort_by_key(|view| view.id);
     views.dedup_by_key(|view| view.id);
@@ -188,6 +199,7 @@ pub(super) async fn change(
     table: &Table,
     changes: Vec<TableChange>,
 ) -> Result<(), Error> {
+    resolve_table::refuse_store(&session.engine.catalog.image().catalog, table.id)?;
     let added = NewConstraints::of(table, &changes);
     check_key_types(&added.keys, &table.columns.columns)?;
     added.check_rows(session, table).await?;
@@ -252,7 +264,14 @@ async fn changes_of(
                 let message = format!("relation \"{}\" already exists", key.name);
                 return Err(Error::of("42P07", message));
             }
+            warn_of_deferrable_keys(session, &[], std::slice::from_ref(constraint));
             vec![TableChange::AddKey { key }]
+        }
+        AlterTableOperation::RenameConstraint { old_name, new_name } => {
+            vec![TableChange::RenameConstraint { name: fold(old_name), to: fold(new_name) }]
+        }
+        AlterTableOperation::OwnerTo { .. } => {
+            return Err(Error::unsupported("ALTER TABLE … OWNER TO with other actions"));
         }
         AlterTableOperation::DropConstraint { if_exists, name, .. } => {
             vec![TableChange::DropConstraint { name: fold(name), if_exists: *if_exists }]
@@ -304,6 +323,7 @@ async fn column_change(
             let message = "operation not supported on hypertables that have compression enabled";
             return Err(Error::of("0A000", message));
         }
+        AlterColumnOperation::SetDataType { .. } => return Err(unsupported("ALTER COLUMN TYPE")),
         other => return Err(unsupported(&format!("ALTER COLUMN {other}"))),
     })
 }
@@ -311,10 +331,8 @@ async fn column_change(
 /// The error for an operation that is not supported. It names the first keywords of the operation.
 fn unsupported(operation: &str) -> Error {
     let upper = |word: &&str| word.bytes().all(|byte| byte.is_ascii_uppercase() || byte == b'_');
-    let words: Vec<&str> = operation.split_whitespace().take_while(upper).take(3).collect();
-    let message = format_args!("operation not supported on distributed hypertable");
-    Error::of("0A000", message)
-        .with_detail(format_args!("ALTER TABLE … {} is not supported.", words.join(" ")))
+    let words: Vec<&str> = operation.split_whitespace().take_while(upper).take(5).collect();
+    Error::unsupported(format_args!("ALTER TABLE … {}", words.join(" ")))
 }
 
 /// Creates a column to be added, with the value that existing rows have in it.

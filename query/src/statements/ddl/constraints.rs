@@ -3,12 +3,12 @@
 use hypertide_proto::schema::{CheckConstraint, Column, Key, TableSchema};
 use hypertide_sql::{parser::fold, pg_types::pg_type::PgType};
 use sqlparser::ast::{
-    self, ColumnDef, ColumnOption, ColumnOptionDef, CreateTable, Expr, Ident, IndexColumn,
-    NullsDistinctOption, TableConstraint,
+    self, ColumnDef, ColumnOption, ColumnOptionDef, CreateTable, DeferrableInitial, Expr, Ident,
+    IndexColumn, NullsDistinctOption, TableConstraint,
 };
 
 use super::choose_name;
-use crate::{Error, system_catalog::row_expression};
+use crate::{Error, Session, system_catalog::row_expression};
 
 /// Returns the unique keys that the statement defines.
 pub(super) fn keys_of(create: &CreateTable, table: &str) -> Result<Vec<Key>, Error> {
@@ -32,6 +32,35 @@ pub(super) fn keys_of(create: &CreateTable, table: &str) -> Result<Vec<Key>, Err
         keys.push(key_of(table, &keys, constraint)?);
     }
     Ok(keys)
+}
+
+/// Warns if a key of these columns or constraints is DEFERRABLE. It is enforced like any other.
+pub(super) fn warn_of_deferrable_keys(
+    session: &mut Session,
+    columns: &[ColumnDef],
+    constraints: &[TableConstraint],
+) {
+    let of_columns = columns.iter().flat_map(|column| &column.options).filter_map(|option| {
+        match &option.option {
+            ColumnOption::PrimaryKey(key) => key.characteristics,
+            ColumnOption::Unique(key) => key.characteristics,
+            _ => None,
+        }
+    });
+    let of_table = constraints.iter().filter_map(|constraint| match constraint {
+        TableConstraint::PrimaryKey(key) => key.characteristics,
+        TableConstraint::Unique(key) => key.characteristics,
+        _ => None,
+    });
+    if of_columns.chain(of_table).any(|key| {
+        key.deferrable == Some(true) || key.initially == Some(DeferrableInitial::Deferred)
+    }) {
+        session.notice(
+            "WARNING",
+            "0A000",
+            "DEFERRABLE is not supported: each statement checks the key, not COMMIT",
+        );
+    }
 }
 
 /// Refuses keys with a column of type `json`, whose values cannot be compared.

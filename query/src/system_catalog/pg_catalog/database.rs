@@ -2,11 +2,11 @@
 
 use hypertide_meta::{
     Image,
-    catalog::{DEFAULT_SCHEMA, Relation},
+    catalog::{DEFAULT_SCHEMA, Relation, SUPERUSER},
 };
 use hypertide_sql::{DATABASE, pg_types::catalog::catalog};
 
-use super::{PG_CATALOG, oid};
+use super::{oid, roles};
 use crate::system_catalog::{system_tables::SYSTEM_TABLES, typed_row::typed_row};
 
 /// OID of the only tablespace.
@@ -17,9 +17,15 @@ pub(crate) fn schema_names(image: &Image) -> Vec<&str> {
     let mut names: Vec<&str> = SYSTEM_TABLES.iter().map(|table| table.schema).collect();
     names.push(DEFAULT_SCHEMA);
     names.extend(image.catalog.relations().map(Relation::schema));
+    names.extend(image.catalog.recorded_schemas().map(|schema| schema.name.as_str()));
     names.sort_unstable();
     names.dedup();
     names
+}
+
+/// Returns the owner of a schema. Those of the system belong to the first superuser.
+pub(crate) fn schema_owner(image: &Image, name: &str) -> String {
+    image.catalog.schema_named(name).map_or_else(|| SUPERUSER.to_owned(), |schema| schema.owner)
 }
 
 typed_row! {
@@ -27,14 +33,20 @@ typed_row! {
     pub(crate) struct NamespaceRow {
         oid: Oid,
         nspname: Name,
-        nspowner: Oid = oid::ROLE,
+        nspowner: Oid,
         nspacl: Option<TextArray> = None,
     }
 }
 
 pub(crate) fn namespaces(image: &Image) -> Vec<NamespaceRow> {
     let names = schema_names(image).into_iter();
-    names.map(|name| NamespaceRow { oid: oid::of_schema(name), nspname: name.into() }).collect()
+    names
+        .map(|name| NamespaceRow {
+            oid: oid::of_schema(name),
+            nspname: name.into(),
+            nspowner: roles::of_owner(image, &schema_owner(image, name)),
+        })
+        .collect()
 }
 
 typed_row! {
@@ -42,7 +54,7 @@ typed_row! {
     pub(crate) struct TypeRow {
         oid: Oid,
         typname: Name,
-        typnamespace: Oid = oid::of_schema(PG_CATALOG),
+        typnamespace: Oid,
         typowner: Oid = oid::ROLE,
         typlen: Int2,
         typbyval: Bool,
@@ -79,6 +91,7 @@ pub(crate) fn types(_image: &Image) -> Vec<TypeRow> {
     let rows = catalog().types().iter().map(|entry| TypeRow {
         oid: entry.oid.into(),
         typname: entry.name.into(),
+        typnamespace: oid::of_schema(entry.schema()),
         typlen: entry.length.into(),
         typbyval: matches!(entry.length, 1 | 2 | 4 | 8),
         typtype: entry.kind,
@@ -127,10 +140,14 @@ typed_row! {
 }
 
 pub(crate) fn access_methods(_image: &Image) -> Vec<AccessMethodRow> {
-    vec![
-        AccessMethodRow { oid: oid::HEAP, amname: "heap".into(), amhandler: 3, amtype: 't' },
-        AccessMethodRow { oid: oid::BTREE, amname: "btree".into(), amhandler: 330, amtype: 'i' },
-    ]
+    let heap = AccessMethodRow { oid: oid::HEAP, amname: "heap".into(), amhandler: 3, amtype: 't' };
+    let indexes = oid::INDEX_METHODS.map(|(name, oid, amhandler)| AccessMethodRow {
+        oid,
+        amname: name.into(),
+        amhandler,
+        amtype: 'i',
+    });
+    [heap].into_iter().chain(indexes).collect()
 }
 
 typed_row! {

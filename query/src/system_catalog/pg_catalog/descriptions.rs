@@ -4,11 +4,12 @@ use datafusion::common::ScalarValue;
 use hypertide_meta::Image;
 
 use super::{
+    extensions,
     functions::{number, text},
     oid::{self, Relations},
     routines,
 };
-use crate::system_catalog::typed_row::typed_row;
+use crate::system_catalog::{indexes::RelationIndex, typed_row::typed_row};
 
 typed_row! {
     /// Row of `pg_description`.
@@ -38,15 +39,50 @@ pub(crate) fn descriptions(image: &Image) -> Vec<DescriptionRow> {
             })
         }));
     }
+    let row = |objoid, classoid, text: &str| DescriptionRow {
+        objoid,
+        classoid,
+        objsubid: 0,
+        description: text.into(),
+    };
+    for index in RelationIndex::all(&image.catalog) {
+        let comment = image.catalog.index_comment(index.relation.id(), index.name());
+        rows.extend(comment.map(|text| row(oid::of_index(&index), oid::PG_CLASS, text)));
+    }
+    for schema in image.catalog.recorded_schemas() {
+        rows.extend(
+            schema
+                .comment
+                .as_deref()
+                .map(|text| row(oid::of_schema(&schema.name), oid::PG_NAMESPACE, text)),
+        );
+    }
+    rows.extend(
+        extensions::numbered(image)
+            .map(|(oid, extension, _)| row(oid, oid::PG_EXTENSION, extension.comment)),
+    );
     rows
 }
 
-/// `obj_description(object [, catalog])`. Only relations and administrative functions have comments.
+/// `obj_description(object [, catalog])`.
 pub(super) fn of_object(relations: &Relations, values: &[ScalarValue]) -> Option<String> {
     let object = number(values, 0)?;
-    let (catalog, comment) = match routines::find_listed(relations, object) {
-        Some(routine) => ("pg_proc", routine.summary),
-        None => ("pg_class", relations.catalog.comment(oid::relation(relations, object)?.id())?),
+    let (catalog, comment) = if let Some(routine) = routines::find_listed(relations, object) {
+        ("pg_proc", routine.summary)
+    } else if let Some(relation) = oid::relation(relations, object) {
+        ("pg_class", relations.catalog.comment(relation.id())?)
+    } else if let Some(index) = oid::index(relations, object) {
+        ("pg_class", relations.catalog.index_comment(index.relation.id(), index.name())?)
+    } else if let Some((_, extension, _)) =
+        extensions::numbered(relations).find(|(oid, ..)| *oid == object)
+    {
+        ("pg_extension", extension.comment)
+    } else {
+        let mut schemas = relations.catalog.recorded_schemas();
+        (
+            "pg_namespace",
+            schemas.find(|schema| oid::of_schema(&schema.name) == object)?.comment.as_deref()?,
+        )
     };
     (values.len() == 1 || text(values, 1)? == catalog).then(|| comment.to_owned())
 }

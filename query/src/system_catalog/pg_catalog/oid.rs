@@ -4,12 +4,9 @@ use std::{ops::Deref, sync::Arc};
 
 use hypertide_meta::{
     Image,
-    catalog::{Relation, Table},
+    catalog::{INDEXES_MAX, Relation, Table},
 };
-use hypertide_proto::{
-    ids::TableId,
-    schema::{CheckConstraint, Key},
-};
+use hypertide_proto::{ids::TableId, schema::CheckConstraint};
 use hypertide_sql::pg_types::{
     catalog::{self, TypeEntry, catalog},
     pg_type::PgType,
@@ -20,6 +17,8 @@ use super::{PG_CATALOG, routines::ListedRoutine};
 use crate::{
     access::Rights,
     system_catalog::{
+        chunk_relations::{ChunkOidIndex, ChunkRelation},
+        indexes::{IndexOrigin, RelationIndex, find_index},
         search_path::SearchPath,
         system_tables::{SYSTEM_TABLES, SystemTable},
     },
@@ -33,8 +32,18 @@ pub(crate) const DATABASE: i64 = 5;
 pub(super) const UTF8: i64 = 6;
 /// OID of the table access method.
 pub(super) const HEAP: i64 = 2;
-/// OID of the index access method; keys are reported as B-tree indexes.
-pub(super) const BTREE: i64 = 403;
+/// Access methods of indexes, each with its OID and that of its handler. Keys are reported as B-tree indexes.
+pub(super) const INDEX_METHODS: [(&str, i64, i64); 7] = [
+    ("btree", 403, 330),
+    ("hash", 405, 331),
+    ("gist", 783, 332),
+    ("gin", 2742, 333),
+    ("spgist", 4000, 334),
+    ("brin", 3580, 335),
+    ("bloom", 13_100, 0),
+];
+/// First OID of index definitions.
+const INDEXES: i64 = 500_000_000;
 /// First OID of keys, and the number of OIDs reserved for each table.
 const KEYS: i64 = 1_000_000_000;
 const KEYS_OF_TABLE: u64 = 64;
@@ -43,6 +52,8 @@ const CHECKS: i64 = 1_250_000_000;
 const CHECKS_OF_TABLE: u64 = 256;
 /// OIDs of the system tables that rows of others refer to.
 pub(crate) const PG_CLASS: i64 = 1259;
+pub(crate) const PG_EXTENSION: i64 = 3079;
+pub(crate) const PG_NAMESPACE: i64 = 2615;
 pub(crate) const PG_PROC: i64 = 1255;
 pub(crate) const PG_REWRITE: i64 = 2618;
 /// OID of `pg_largeobject`. Tools use the name as a `regclass`, but there is no such table.
@@ -63,14 +74,15 @@ pub(super) struct Relations {
     pub(super) rights: Arc<Rights>,
     /// The administrative functions.
     pub(super) routines: &'static [ListedRoutine],
+    pub(super) chunk_oids: ChunkOidIndex,
 }
 
 impl Relations {
-    /// Returns true if the session finds the relation with this OID by its name alone. For a key, that of its table
+    /// Returns true if the session finds the relation with this OID by its name alone. For an index, that of its table
     /// counts. Returns `None` if there is no such relation.
     pub(super) fn sees(&self, oid: i64) -> Option<bool> {
-        let of_key = || key(self, oid).map(|(table, _)| Relation::Table(table));
-        let (schema, name) = match relation(self, oid).or_else(of_key) {
+        let indexed = || index(self, oid).map(|index| index.relation);
+        let (schema, name) = match relation(self, oid).or_else(indexed) {
             Some(relation) => (relation.schema(), relation.name()),
             None => view(oid).map(|view| (view.schema, view.name))?,
         };
@@ -92,7 +104,7 @@ pub(super) fn of_relation(id: TableId) -> i64 {
 }
 
 /// Returns the OID of a table.
-pub(super) fn of_table(table: &Table) -> i64 {
+pub(crate) fn of_table(table: &Table) -> i64 {
     of_relation(table.id)
 }
 
@@ -113,6 +125,11 @@ pub(super) fn views() -> impl Iterator<Item = (i64, &'static SystemTable)> {
     views.map(|view| (view.oid.expect("every table outside pg_catalog has an OID"), view))
 }
 
+/// Returns true for the OID of an index, or of a table or view of the system.
+pub(crate) fn is_computed_relation(image: &Image, oid: i64) -> bool {
+    SYSTEM_TABLES.iter().any(|table| table.oid == Some(oid)) || index(image, oid).is_some()
+}
+
 /// Returns the names in `pg_catalog` that are values of `regclass`, with their OIDs.
 fn catalog_classes() -> impl Iterator<Item = (&'static str, i64)> {
     let tables = SYSTEM_TABLES.iter().filter(|table| table.schema == PG_CATALOG);
@@ -127,41 +144,37 @@ fn view(oid: i64) -> Option<&'static SystemTable> {
 
 /// Returns the OID of a table's key, given its position.
 pub(super) fn of_key(table: &Table, at: usize) -> i64 {
-    KEYS.saturating_add_unsigned(table.id.0 * KEYS_OF_TABLE + at as u64 % KEYS_OF_TABLE)
+    of_constraint(table.id, at)
 }
 
-/// Returns the key with this OID and its table.
-pub(super) fn key(image: &Image, oid: i64) -> Option<(&Table, &Key)> {
-    image.catalog.tables().find_map(|table| {
-        let mut keys = table.columns.keys.iter().enumerate();
-        keys.find(|(at, _)| of_key(table, *at) == oid).map(|(_, key)| (table, key))
+fn of_constraint(table: TableId, at: usize) -> i64 {
+    KEYS.saturating_add_unsigned(table.0 * KEYS_OF_TABLE + at as u64 % KEYS_OF_TABLE)
+}
+
+/// Returns the OID of an index. A constraint and its index have the same.
+pub(super) fn of_index(index: &RelationIndex<'_>) -> i64 {
+    let id = index.relation.id();
+    match index.origin {
+        IndexOrigin::Statement(number) => {
+            INDEXES.saturating_add_unsigned(id.0 * INDEXES_MAX as u64 + u64::from(number))
+        }
+        IndexOrigin::Constraint { position, .. } => of_constraint(id, position),
+    }
+}
+
+/// Returns the index with this OID.
+pub(crate) fn index(image: &Image, oid: i64) -> Option<RelationIndex<'_>> {
+    [(KEYS, KEYS_OF_TABLE), (INDEXES, INDEXES_MAX as u64)].into_iter().find_map(|(first, count)| {
+        let id = TableId(u64::try_from(oid.checked_sub(first)?).ok()? / count);
+        RelationIndex::all_of(&image.catalog, image.catalog.relation(id)?)
+            .find(|index| of_index(index) == oid)
     })
 }
 
-/// Returns the columns of a key in SQL syntax.
-pub(super) fn key_columns<'a>(
-    table: &'a Table,
-    key: &Key,
-) -> impl Iterator<Item = String> + use<'a> {
-    let positions = table.columns.key_positions(key).into_iter();
-    positions.filter_map(|at| table.columns.columns.get(at)).map(|column| quoted(&column.name))
-}
-
-fn columns(table: &Table, key: &Key) -> String {
-    key_columns(table, key).collect::<Vec<_>>().join(", ")
-}
-
-/// Returns the CREATE INDEX statement for a key.
-pub(super) fn index_definition(table: &Table, key: &Key) -> String {
-    let (schema, name, index) = (quoted(&table.schema), quoted(&table.name), quoted(&key.name));
-    let columns = columns(table, key);
-    format!("CREATE UNIQUE INDEX {index} ON {schema}.{name} USING btree ({columns})")
-}
-
-/// Returns a key in the syntax of a table constraint.
-pub(super) fn constraint_definition(table: &Table, key: &Key) -> String {
-    let kind = if key.primary { "PRIMARY KEY" } else { "UNIQUE" };
-    format!("{kind} ({})", columns(table, key))
+/// Returns the OID of an index's access method.
+pub(super) fn of_index_method(method: &str) -> i64 {
+    let found = INDEX_METHODS.into_iter().find(|(name, ..)| *name == method);
+    found.map(|(_, oid, _)| oid).expect("CREATE INDEX refuses other methods")
 }
 
 /// Returns the OID of a schema.
@@ -190,13 +203,19 @@ pub(super) fn of_name(relations: &Relations, text: &str) -> Option<i64> {
         return Some(oid);
     }
     let (schema, name) = split(text);
-    let found = relations.path.schema_of(relations, &name).unwrap_or(PG_CATALOG);
-    let schema = schema.as_deref().unwrap_or(found);
+    let index = || find_index(relations, &relations.path, schema.as_deref(), &name);
+    of_relation_name(relations, schema.as_deref(), &name).or_else(|| Some(of_index(&index()?)))
+}
+
+fn of_relation_name(relations: &Relations, schema: Option<&str>, name: &str) -> Option<i64> {
+    let found = relations.path.schema_of(relations, name).unwrap_or(PG_CATALOG);
+    let schema = schema.unwrap_or(found);
     if schema == PG_CATALOG {
         return catalog_classes().find(|(known, _)| *known == name).map(|(_, oid)| oid);
     }
-    let relation = relations.catalog.relation_named(schema, &name);
-    relation.map(|relation| of_relation(relation.id())).or_else(|| {
+    let relation = relations.catalog.relation_named(schema, name);
+    let chunk = || relations.chunk_oids.find_oid(&relations.catalog, schema, name);
+    relation.map(|relation| of_relation(relation.id())).or_else(chunk).or_else(|| {
         views().find(|(_, view)| view.schema == schema && view.name == name).map(|(oid, _)| oid)
     })
 }
@@ -231,11 +250,15 @@ fn push(parts: &mut [String], character: char) {
 
 /// Returns the name of a relation in SQL syntax, qualified unless its schema is in the search path.
 pub(super) fn name(relations: &Relations, oid: i64) -> Option<String> {
+    if let Some(found) = ChunkRelation::with_oid(&relations.catalog, oid) {
+        return Some(format!("{}.{}", quoted(found.schema), quoted(&found.chunk.name)));
+    }
     if let Some((name, _)) = catalog_classes().find(|(_, known)| *known == oid) {
         return Some(name.to_owned());
     }
-    let (schema, name) = match (key(relations, oid), relation(relations, oid)) {
-        (Some((table, key)), _) => (table.schema.as_str(), key.name.as_str()),
+    let index = index(relations, oid);
+    let (schema, name) = match (&index, relation(relations, oid)) {
+        (Some(index), _) => (index.relation.schema(), index.name()),
         (None, Some(relation)) => (relation.schema(), relation.name()),
         (None, None) => view(oid).map(|view| (view.schema, view.name))?,
     };
@@ -246,7 +269,7 @@ pub(super) fn name(relations: &Relations, oid: i64) -> Option<String> {
 }
 
 /// Quotes a name if necessary.
-pub(super) fn quoted(name: &str) -> String {
+pub(crate) fn quoted(name: &str) -> String {
     let first = name.bytes().next().is_some_and(|byte| byte.is_ascii_lowercase() || byte == b'_');
     let plain = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'_';
     if first && name.bytes().all(plain) {

@@ -1,4 +1,4 @@
-//! Relations in `pg_catalog`, with their columns, constraints and indexes.
+//! Relations in `pg_catalog`, with their columns and constraints.
 
 use hypertide_meta::{
     Image,
@@ -12,6 +12,7 @@ use crate::{
     access::SUPERUSER,
     system_catalog::{
         columns::ColumnDescription,
+        indexes::{RelationIndex, constraint_keys},
         row_expression,
         typed_row::{signed, typed_row},
         view_query,
@@ -45,7 +46,7 @@ typed_row! {
         relhassubclass: Bool = false,
         relrowsecurity: Bool = false,
         relforcerowsecurity: Bool = false,
-        relispopulated: Bool = true,
+        relispopulated: Bool,
         relreplident: Char = 'd',
         relispartition: Bool = false,
         relacl: Option<TextArray> = None,
@@ -59,17 +60,18 @@ typed_row! {
 
 pub(crate) fn classes(image: &Image) -> Vec<ClassRow> {
     let relations = image.catalog.relations().map(|relation| relation_class(image, relation));
-    let keys = keys(image).map(|(table, at, key)| ClassRow {
-        oid: oid::of_key(table, at),
-        relname: key.name.clone(),
-        relnamespace: oid::of_schema(&table.schema),
-        relowner: roles::of_owner(image, &table.owner),
-        relam: oid::BTREE,
-        relfilenode: oid::of_key(table, at),
+    let indexes = RelationIndex::all(&image.catalog).map(|index| ClassRow {
+        oid: oid::of_index(&index),
+        relname: index.name().into(),
+        relnamespace: oid::of_schema(index.relation.schema()),
+        relowner: roles::of_owner(image, index.relation.owner()),
+        relam: oid::of_index_method(&index.definition.method),
+        relfilenode: oid::of_index(&index),
         relhasindex: false,
         relkind: 'i',
-        relnatts: signed(key.columns.len()),
+        relnatts: signed(index.column_positions().len()),
         relchecks: 0,
+        relispopulated: true,
     });
     let views = oid::views().map(|(oid, view)| ClassRow {
         oid,
@@ -82,12 +84,14 @@ pub(crate) fn classes(image: &Image) -> Vec<ClassRow> {
         relkind: 'v',
         relnatts: signed(view.columns().len()),
         relchecks: 0,
+        relispopulated: true,
     });
-    relations.chain(keys).chain(views).collect()
+    relations.chain(indexes).chain(views).collect()
 }
 
 fn relation_class(image: &Image, relation: Relation<'_>) -> ClassRow {
     let (relkind, table) = match relation {
+        Relation::Table(table) if table.materialized.is_some() => ('m', Some(&table.columns)),
         Relation::Table(table) => ('r', Some(&table.columns)),
         Relation::View(_) => ('v', None),
         Relation::Sequence(_) => ('S', None),
@@ -100,17 +104,22 @@ fn relation_class(image: &Image, relation: Relation<'_>) -> ClassRow {
         relowner: roles::of_owner(image, relation.owner()),
         relam: table.map_or(0, |_| oid::HEAP),
         relfilenode: table.map_or(0, |_| oid),
-        relhasindex: table.is_some_and(|table| !table.keys.is_empty()),
+        relhasindex: has_indexes(image, relation),
         relkind,
+        relispopulated: !image.catalog.table(relation.id()).is_some_and(Table::is_unpopulated),
         relnatts: signed(ColumnDescription::all(relation).len()),
         relchecks: table.map_or(0, |table| signed(table.checks.len())),
     }
 }
 
-/// Returns every key with its table and its position there.
+fn has_indexes(image: &Image, relation: Relation<'_>) -> bool {
+    RelationIndex::all_of(&image.catalog, relation).next().is_some()
+}
+
+/// Returns the key of every constraint with its table and its position there.
 fn keys(image: &Image) -> impl Iterator<Item = (&Table, usize, &Key)> {
     image.catalog.tables().flat_map(|table| {
-        let keys = table.columns.keys.iter().enumerate();
+        let keys = constraint_keys(&image.catalog, table);
         keys.map(move |(at, key)| (table, at, key))
     })
 }
@@ -183,66 +192,6 @@ pub(crate) fn constraints(image: &Image) -> Vec<ConstraintRow> {
 }
 
 typed_row! {
-    /// Row of `pg_index`.
-    pub(crate) struct IndexRow {
-        indexrelid: Oid,
-        indrelid: Oid,
-        indnatts: Int2,
-        indnkeyatts: Int2,
-        indisunique: Bool = true,
-        indisprimary: Bool,
-        indisexclusion: Bool = false,
-        indimmediate: Bool = true,
-        indisclustered: Bool = false,
-        indisvalid: Bool = true,
-        indisready: Bool = true,
-        indislive: Bool = true,
-        indisreplident: Bool = false,
-        indkey: Int2Array,
-        indcollation: Option<OidArray> = None,
-        indclass: Option<OidArray> = None,
-        indoption: Option<Int2Array> = None,
-        indexprs: Option<NodeTree> = None,
-        indpred: Option<NodeTree> = None,
-        indnullsnotdistinct: Bool = false,
-        indcheckxmin: Option<Bool> = None,
-    }
-}
-
-pub(crate) fn indexes(image: &Image) -> Vec<IndexRow> {
-    let rows = keys(image).map(|(table, at, key)| IndexRow {
-        indexrelid: oid::of_key(table, at),
-        indrelid: oid::of_table(table),
-        indnatts: signed(key.columns.len()),
-        indnkeyatts: signed(key.columns.len()),
-        indisprimary: key.primary,
-        indkey: numbers_of_columns(table, key),
-    });
-    rows.collect()
-}
-
-typed_row! {
-    /// Row of `pg_indexes`.
-    pub(crate) struct IndexListRow {
-        schemaname: Name,
-        tablename: Name,
-        indexname: Name,
-        tablespace: Option<Name> = None,
-        indexdef: Text,
-    }
-}
-
-pub(crate) fn index_list(image: &Image) -> Vec<IndexListRow> {
-    let rows = keys(image).map(|(table, _, key)| IndexListRow {
-        schemaname: table.schema.clone(),
-        tablename: table.name.clone(),
-        indexname: key.name.clone(),
-        indexdef: oid::index_definition(table, key),
-    });
-    rows.collect()
-}
-
-typed_row! {
     /// Row of `pg_attribute`.
     pub(crate) struct AttributeRow {
         attrelid: Oid,
@@ -278,6 +227,17 @@ pub(crate) fn attributes(image: &Image) -> Vec<AttributeRow> {
     let mut rows: Vec<_> = numbered_columns(image)
         .map(|(oid, number, column)| attribute(oid, number, &column))
         .collect();
+    for index in RelationIndex::all(&image.catalog) {
+        let columns = ColumnDescription::all(index.relation);
+        for (number, position) in (1_i64..).zip(index.column_positions()) {
+            // The catalog does not keep the type of an expression.
+            let column = match position.and_then(|at| columns.get(at)) {
+                Some(column) => ColumnDescription::plain(column.name, column.pg_type),
+                None => ColumnDescription::plain("expr", PgType::UNKNOWN),
+            };
+            rows.push(attribute(oid::of_index(&index), number, &column));
+        }
+    }
     for (oid, view) in oid::views() {
         for (number, column) in (1_i64..).zip(view.columns()) {
             let column = ColumnDescription::plain(column.name, column.pg_type);
@@ -349,11 +309,13 @@ typed_row! {
 }
 
 pub(crate) fn table_list(image: &Image) -> Vec<TableListRow> {
-    let rows = image.catalog.tables().map(|table| TableListRow {
-        schemaname: table.schema.clone(),
-        tablename: table.name.clone(),
-        tableowner: table.owner.clone(),
-        hasindexes: !table.columns.keys.is_empty(),
+    let rows = image.catalog.tables().filter(|table| table.materialized.is_none()).map(|table| {
+        TableListRow {
+            schemaname: table.schema.clone(),
+            tablename: table.name.clone(),
+            tableowner: table.owner.clone(),
+            hasindexes: has_indexes(image, Relation::Table(table)),
+        }
     });
     rows.collect()
 }
@@ -382,4 +344,32 @@ pub(crate) fn view_list(image: &Image) -> Vec<ViewListRow> {
         definition: Some(view_query::current_text(&image.catalog, view) + ";"),
     });
     system.chain(defined).collect()
+}
+
+typed_row! {
+    /// Row of `pg_matviews`. As in TimescaleDB, continuous aggregates are in `pg_views` instead.
+    pub(crate) struct MaterializedListRow {
+        schemaname: Name,
+        matviewname: Name,
+        matviewowner: Name,
+        tablespace: Option<Name> = None,
+        hasindexes: Bool,
+        ispopulated: Bool,
+        definition: Text,
+    }
+}
+
+pub(crate) fn materialized_list(image: &Image) -> Vec<MaterializedListRow> {
+    let rows = image.catalog.tables().filter_map(|table| {
+        let view = Relation::Table(table).as_view()?;
+        Some(MaterializedListRow {
+            schemaname: table.schema.clone(),
+            matviewname: table.name.clone(),
+            matviewowner: table.owner.clone(),
+            hasindexes: has_indexes(image, view.relation),
+            ispopulated: !table.is_unpopulated(),
+            definition: view_query::current_text(&image.catalog, view) + ";",
+        })
+    });
+    rows.collect()
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use hypertide_meta::{
     Image,
-    catalog::{Command, IdCounts, LastIds, Reject, Relation, Table, TableChange, View},
+    catalog::{AnyView, Command, IdCounts, LastIds, Reject, Table, TableChange},
 };
 use hypertide_proto::schema::Key;
 use hypertide_sql::parser::fold;
@@ -30,7 +30,7 @@ pub(super) async fn find_cascading<'a>(
     table: &Table,
     after: &Table,
     operations: &[AlterTableOperation],
-) -> Result<Vec<&'a View>, Error> {
+) -> Result<Vec<AnyView<'a>>, Error> {
     let Some(key) = table.columns.keys.iter().find(|key| key.primary) else {
         return Ok(Vec::new());
     };
@@ -58,7 +58,7 @@ pub(super) async fn find_cascading<'a>(
         return Ok(views);
     }
     let object = format!("constraint {} on table {}", key.name, table.name);
-    let dependents = views.iter().map(|view| Relation::View(view).to_string()).collect();
+    let dependents = views.iter().map(|view| view.relation.to_string()).collect();
     Err(Reject::HasDependents { object, dependents }.into())
 }
 
@@ -75,7 +75,7 @@ fn frame_without(
     session.frame_of(Snapshot::newest_of(Arc::new(image)))
 }
 
-async fn lacks_key(frame: &Frame, view: &View) -> Result<bool, Error> {
+async fn lacks_key(frame: &Frame, view: AnyView<'_>) -> Result<bool, Error> {
     let definition = view_query::definition(&frame.snapshot.image.catalog, view)?;
     match plan_query::bind_defining_query(frame, &definition.query, Vec::new()).await {
         Ok(_) => Ok(false),
