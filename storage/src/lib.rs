@@ -41,8 +41,8 @@ pub use hypertide_proto::schema::OLDER_ROWS_KEY;
 pub use node::{DataNode, Membership, NodeConfig, TransferStats};
 pub use remains::{RemainingReplica, Remains};
 pub use scan::{
-    Answer, Asked, ColumnAnswer, Latest, LatestBy, OwnParts, Scan, ScanRequest, ScanShortcuts,
-    ScanStats, Seen, Top,
+    Answer, Asked, ColumnAnswer, Latest, LatestBy, OwnParts, RowsSince, Scan, ScanRequest,
+    ScanShortcuts, ScanStats, Seen, Top,
 };
 pub use store::{
     ChunkReport, ChunkSpec, ChunkState, ChunkStore, Part, StoreConfig,

@@ -17,6 +17,7 @@
 //!   blocks first, while its reader excludes useless rows with [`Scan::narrow`] (scan/listed.rs). [`Scan::latest`]
 //!   returns the last rows of each key (scan/latest.rs).
 //! - [`Scan::top`] also skips the rows that are worse than a given number of others (scan/top.rs).
+//! - [`Scan::since`] leaves out the rows of earlier commits (scan/since.rs).
 //! - A batch may be empty: a scan that finds nothing for a while returns one, so that its reader can cancel it.
 //!
 //! `docs/benchmarks.md` has the measured speeds.
@@ -25,6 +26,7 @@ mod blocks;
 mod latest;
 mod listed;
 mod numbers;
+mod since;
 mod top;
 
 use std::{ops::Range, sync::Arc};
@@ -39,12 +41,14 @@ pub(crate) use self::blocks::older;
 use self::{
     blocks::Blocks,
     latest::Finder,
+    since::PassingShare,
     top::{BestRows, Ranked},
 };
 pub use self::{
     blocks::ScanShortcuts,
     latest::{Latest, LatestBy, Seen},
     listed::{Answer, Asked, ColumnAnswer},
+    since::RowsSince,
     top::Top,
 };
 use crate::{
@@ -233,7 +237,7 @@ impl Scan {
         let snapshot = self.request.snapshot;
         let recent = self.recent.as_slice().iter().any(|(_, rows)| !rows.batches.is_empty());
         let later = self.segments.iter().any(|s| s.rows() > 0 && s.csn_range().1 > snapshot);
-        let exact = !recent && !later && !self.blocks.has_deletes();
+        let exact = !recent && !later && !self.blocks.has_deletes() && self.blocks.since.is_none();
         exact.then(|| summarize(&self.segments))
     }
 
@@ -266,7 +270,8 @@ impl Scan {
     /// Returns a segment with its matching series; `None` if it cannot hold matching rows.
     fn candidate(&mut self, segment: Arc<Segment>) -> Option<Candidate> {
         let predicate = &self.request.predicate;
-        let visible = segment.csn_range().0 <= self.request.snapshot;
+        let visible = segment.csn_range().0 <= self.request.snapshot
+            && self.blocks.share_since(&segment, None) != PassingShare::None;
         let series = segment.rows_of_series(predicate).map(Arc::new);
         let any = series.as_ref().is_none_or(|series| !series.is_empty());
         if visible && any && predicate.may_pass(|column| segment.zone(column)) {
@@ -287,6 +292,7 @@ impl Scan {
         let visible = segment.block_csn_range(block).is_none_or(|(min, _)| min <= snapshot);
         let predicate = &self.request.predicate;
         let may = visible
+            && self.blocks.share_since(segment, Some(block)) != PassingShare::None
             && !candidate.at(block).series.is_empty()
             && predicate.may_pass(|column| segment.block_zone(block, column));
         if !may {

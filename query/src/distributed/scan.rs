@@ -21,5 +21,7 @@ pub(crate) use count::count_rows;
 pub(crate) use dictionary_groups::TextsExec;
 pub(crate) use key_filter::{JoinKeysExec, KeyFilter};
 pub(crate) use scan_reader::{Binding, ScanTotals};
-pub(crate) use scan_spec::{ScanOrder, ScanSpec, ScannedChunk, fixes_value, scanned_field};
+pub(crate) use scan_spec::{
+    CHUNK_COLUMN, ScanOrder, ScanSpec, ScannedChunk, fixes_value, scanned_field,
+};
 pub(crate) use zone_map_aggregate::{AnswerExec, State};

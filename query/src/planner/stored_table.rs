@@ -8,12 +8,13 @@ use datafusion::{
     catalog::{Session, TableProvider},
     datasource::{provider_as_source, source_as_provider},
     error::{DataFusionError, Result},
-    logical_expr::{Expr, TableProviderFilterPushDown, TableScan, TableType},
+    logical_expr::{Expr, TableProviderFilterPushDown, TableScan, TableSource, TableType},
     physical_plan::ExecutionPlan,
 };
 use hypertide_meta::catalog::{Chunk, ChunkState, Table};
 use hypertide_proto::{
     error::{Code, RpcError},
+    ids::ChunkId,
     schema::Generated,
 };
 use hypertide_sql::{
@@ -40,8 +41,22 @@ pub(crate) struct StoredTable {
 }
 
 impl StoredTable {
+    /// Creates the provider of a table of the catalog.
+    pub(crate) fn new(table: &Table) -> Self {
+        let fields: Fields = table.columns.columns.iter().map(scanned_field).collect();
+        Self { table: Arc::new(table.clone()), schema: Arc::new(Schema::new(fields)) }
+    }
+
     /// Defines a table of the catalog for the binder.
     pub(crate) fn definition(table: &Table) -> Arc<TableDefinition> {
+        Self::definition_with_source(table, provider_as_source(Arc::new(Self::new(table))))
+    }
+
+    /// Defines a table whose rows come from another provider with the same columns.
+    pub(crate) fn definition_with_source(
+        table: &Table,
+        source: Arc<dyn TableSource>,
+    ) -> Arc<TableDefinition> {
         let columns = table.columns.columns.iter().map(|column| ColumnDefinition {
             name: column.name.clone(),
             pg_type: PgType::of_column(column.column_type),
@@ -52,23 +67,24 @@ impl StoredTable {
                 Some(Generated::Identity { always: false }) | None => None,
             },
         });
-        let fields: Fields = table.columns.columns.iter().map(scanned_field).collect();
         let primary = table.columns.keys.iter().find(|key| key.primary);
         Arc::new(TableDefinition {
             schema: table.schema.clone(),
             name: table.name.clone(),
             columns: columns.collect(),
             primary_key: primary.map(|key| table.columns.key_positions(key)).unwrap_or_default(),
-            source: provider_as_source(Arc::new(Self {
-                table: Arc::new(table.clone()),
-                schema: Arc::new(Schema::new(fields)),
-            })),
+            source,
         })
     }
 
     /// Returns the table that a plan scans; `None` for views and computed rows.
     pub(super) fn of_scan(scan: &TableScan) -> Option<Self> {
-        source_as_provider(&scan.source).ok()?.downcast_ref::<Self>().cloned()
+        Self::of_source(&scan.source)
+    }
+
+    /// Like [`Self::of_scan`], for the table of a bound query.
+    pub(super) fn of_source(source: &Arc<dyn TableSource>) -> Option<Self> {
+        source_as_provider(source).ok()?.downcast_ref::<Self>().cloned()
     }
 
     /// Returns the definition in the catalog.
@@ -79,16 +95,41 @@ impl StoredTable {
     /// Finds the chunks that may hold rows which pass the filters, and the nodes that read them. Looks only at the chunks
     /// within the filters' time range.
     pub(super) fn rows(&self, filters: &[Expr], statement: &StatementContext) -> Result<ScanRows> {
+        self.rows_among(filters, statement, &|_| true)
+    }
+
+    /// Like [`StoredTable::rows`], but only for chosen chunks.
+    pub(super) fn rows_among(
+        &self,
+        filters: &[Expr],
+        statement: &StatementContext,
+        is_chosen: &dyn Fn(ChunkId) -> bool,
+    ) -> Result<ScanRows> {
         let catalog = &statement.snapshot.image.catalog;
+        if statement
+            .snapshot
+            .defining()
+            .catalog
+            .table(self.table.id)
+            .is_some_and(Table::is_unpopulated)
+        {
+            let message =
+                format_args!("materialized view \"{}\" has not been populated", self.table.name);
+            return Err(Error::of("55000", message)
+                .with_hint("Use the REFRESH MATERIALIZED VIEW command.")
+                .into());
+        }
         if let Some(reads) = &statement.block_reads {
             reads.note_use(self.table.id, statement.snapshot.csn);
         }
         let condition = prune::condition(&self.table, filters);
-        let dropped = self.dropped(&statement.snapshot)?;
+        let dropped = self.dropped(&statement.snapshot, is_chosen)?;
         let total = catalog.chunk_count(self.table.id) + dropped.len();
         let span = condition.time_span();
         let within = span.iter().flat_map(|span| catalog.chunks_overlapping(self.table.id, span));
-        let kept = within.chain(dropped).filter(|chunk| condition.may_hold(&chunk.slices));
+        let kept = within
+            .chain(dropped)
+            .filter(|chunk| is_chosen(chunk.id) && condition.may_hold(&chunk.slices));
         let mut chunks: Vec<_> = kept.map(|chunk| ScanChunk::new(&self.table, chunk)).collect();
         chunks.sort_by_key(|chunk| chunk.id);
         let plan = ScanPlan {
@@ -123,11 +164,17 @@ impl StoredTable {
         })
     }
 
-    /// Returns the chunks of the snapshot that have been dropped since. Statements that cannot read them get an error,
+    /// Returns the chosen chunks of the snapshot that have been dropped since. Statements that cannot read them get an error,
     /// because they would otherwise miss rows.
-    fn dropped<'a>(&self, snapshot: &'a Snapshot) -> Result<Vec<&'a Chunk>> {
+    fn dropped<'a>(
+        &self,
+        snapshot: &'a Snapshot,
+        is_chosen: &dyn Fn(ChunkId) -> bool,
+    ) -> Result<Vec<&'a Chunk>> {
         let before = snapshot.view.iter().flat_map(|view| view.catalog.chunks_of(self.table.id));
-        let gone = before.filter(|chunk| snapshot.image.catalog.chunk(chunk.id).is_none());
+        let gone = before.filter(|chunk| {
+            is_chosen(chunk.id) && snapshot.image.catalog.chunk(chunk.id).is_none()
+        });
         let gone: Vec<&Chunk> = gone.collect();
         match gone.first().filter(|_| !snapshot.dropped_too) {
             None => Ok(gone),

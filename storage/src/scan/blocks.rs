@@ -25,7 +25,10 @@ use self::{
     columns::{as_dictionary, assemble, not_requested, wanted_type},
     selection::{RowSelection, mask_of},
 };
-use super::{ScanRequest, ScanStats, Source};
+use super::{
+    ScanRequest, ScanStats, Source,
+    since::{PassingShare, SinceFilter},
+};
 use crate::{
     Error, exact,
     segment::{self, Segment, SegmentKey},
@@ -79,6 +82,8 @@ impl Series {
 pub(super) struct Blocks {
     chunk: ChunkId,
     snapshot: Csn,
+    /// `None` if the rows of all commits up to the snapshot count.
+    pub(super) since: Option<Arc<SinceFilter>>,
     columns: SchemaRef,
     /// Positions of these columns in the segment whose size was asked for last.
     positions: Option<(SegmentKey, Vec<usize>)>,
@@ -102,6 +107,7 @@ impl Blocks {
         Self {
             chunk: request.chunk,
             snapshot: request.snapshot,
+            since: None,
             columns: Arc::clone(&request.columns),
             positions: None,
             terms: request.predicate.terms.as_slice().into(),
@@ -127,6 +133,11 @@ impl Blocks {
     /// Returns true if rows of a block may be deleted.
     pub(super) fn may_delete(&self, segment: &Segment, block: usize) -> bool {
         self.deletes.as_ref().is_some_and(|deletes| deletes.concern_block(segment, block))
+    }
+
+    /// Judges by zone maps which rows of a block, or of a whole segment, were committed late enough.
+    pub(super) fn share_since(&self, segment: &Segment, block: Option<usize>) -> PassingShare {
+        self.since.as_ref().map_or(PassingShare::All, |since| since.share_of(segment, block))
     }
 
     /// Returns true if rows that lack the term's column pass it; also true if the column's definition is unknown.
@@ -205,6 +216,7 @@ impl Blocks {
             return Ok(None);
         };
         self.leave_out_later(place, &mut left, stats)?;
+        self.leave_out_earlier(place, &mut left, &mut decoded, stats)?;
         self.leave_out_failing(place, more, (&mut left, &mut decoded), stats)?;
         // Last, because comparing rows with deleted ones takes longest.
         self.leave_out_deleted(place, (&mut left, &decoded), stats)?;
@@ -326,6 +338,10 @@ impl Blocks {
                 None => {}
             }
         }
+        if let Some(since) = self.since.as_ref().filter(|_| left.count() > 0) {
+            let times = batch.column_by_name(&since.column).ok_or_else(|| since.no_time())?;
+            left.and(&since.passing(times, std::iter::repeat_n(csn, rows))?);
+        }
         if let Some(deletes) = self.deletes.as_ref().filter(|_| left.count() > 0) {
             let column = |name: &str| Ok(batch.column_by_name(name).map(Arc::clone));
             let kept = deletes.kept(&vec![csn.0; rows], Some(&left.bits()), column)?;
@@ -357,6 +373,23 @@ impl Blocks {
         if left.count() > 0 && range.is_none_or(|(_, last)| last > snapshot) {
             let csns = self.csns(place, stats)?;
             left.and(&csns.iter().map(|csn| *csn <= snapshot.0).collect());
+        }
+        Ok(())
+    }
+
+    /// Excludes the rows that were committed too early for [`Scan::since`](super::Scan::since).
+    fn leave_out_earlier(
+        &mut self,
+        place: &Place,
+        left: &mut RowSelection,
+        decoded: &mut BTreeMap<usize, ArrayRef>,
+        stats: &mut ScanStats,
+    ) -> Result<(), Error> {
+        let Some(since) = self.since.clone().filter(|_| left.count() > 0) else { return Ok(()) };
+        if since.share_of(&place.segment, Some(place.block)) != PassingShare::All {
+            let times = self.deciding(place, Some(&since.column), decoded, stats)?;
+            let times = times.ok_or_else(|| since.no_time())?;
+            left.and(&since.passing(&times, self.csns(place, stats)?.into_iter().map(Csn))?);
         }
         Ok(())
     }

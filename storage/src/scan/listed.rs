@@ -15,6 +15,7 @@ use super::{
     BLOCKS_A_CALL, Candidate, Progress, Scan,
     blocks::{RowChoice as _, requested},
     latest::Use,
+    since::PassingShare,
     top::{self, BestRows},
 };
 use crate::{Error, exact, segment::Segment};
@@ -119,6 +120,7 @@ impl Scan {
             zone.is_some_and(|zone| exact::all_pass(&term.test, zone))
         };
         visible
+            && self.blocks.share_since(segment, Some(block)) == PassingShare::All
             && !self.blocks.may_delete(segment, block)
             && self.request.predicate.terms.iter().all(passes)
     }

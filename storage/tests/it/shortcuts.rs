@@ -1,4 +1,4 @@
-//! Bloom filters and the filter cache skip blocks, but never a row.
+//! Bloom filters, the filter cache and the zone maps of commits skip blocks, but never a row.
 
 use std::{path::Path, sync::Arc};
 
@@ -7,12 +7,14 @@ use arrow::{
     datatypes::{Int64Type, SchemaRef, TimestampMicrosecondType},
 };
 use hypertide_proto::{
-    ids::ChunkId,
+    ids::{ChunkId, Csn},
     predicate::{Predicate, Term, Test, Value},
     schema::{Column, ColumnType, TableSchema},
+    time::TimeRange,
 };
 use hypertide_storage::{
-    ChunkStore, CompressionSpec, ScanRequest, ScanShortcuts, ScanStats, batch,
+    ChunkStore, CompressionSpec, Latest, LatestBy, RowsSince, Scan, ScanRequest, ScanShortcuts,
+    ScanStats, Top, batch,
 };
 use rand::{Rng, SeedableRng, rngs::StdRng};
 
@@ -38,20 +40,25 @@ fn trace(time: i64) -> Option<String> {
     (time % 9 != 0).then(|| format!("{:x}", user(time * 2)))
 }
 
+/// Writes the rows of commit `10 * id` to chunk 1.
+async fn insert(store: &Arc<ChunkStore>, id: u64) {
+    let times = || (id as i64 - 1) * ROWS..id as i64 * ROWS;
+    let columns: Vec<ArrayRef> = vec![
+        Arc::new(TimestampMicrosecondArray::from_iter_values(times()).with_timezone("UTC")),
+        Arc::new(StringArray::from_iter_values(times().map(|time| format!("d{}", time % 4)))),
+        Arc::new(Int64Array::from_iter_values(times().map(user))),
+        Arc::new(times().map(trace).collect::<StringArray>()),
+    ];
+    let rows = batch::encode(&RecordBatch::try_new(schema(), columns).unwrap()).unwrap();
+    store.prepare(txn(id), vec![part_of(1, 0, rows)]).await.unwrap();
+    store.decide(&[commit(id, id * 10, &[(1, (id - 1) * 10)])]).unwrap();
+}
+
 /// Creates chunk 1 with commits 10 and 20 in segments, and a delete at 30.
 async fn filled(dir: &Path) -> Arc<ChunkStore> {
     let store = ChunkStore::open(config(dir)).unwrap();
     for id in 1..=2 {
-        let times = || (id as i64 - 1) * ROWS..id as i64 * ROWS;
-        let columns: Vec<ArrayRef> = vec![
-            Arc::new(TimestampMicrosecondArray::from_iter_values(times()).with_timezone("UTC")),
-            Arc::new(StringArray::from_iter_values(times().map(|time| format!("d{}", time % 4)))),
-            Arc::new(Int64Array::from_iter_values(times().map(user))),
-            Arc::new(times().map(trace).collect::<StringArray>()),
-        ];
-        let rows = batch::encode(&RecordBatch::try_new(schema(), columns).unwrap()).unwrap();
-        store.prepare(txn(id), vec![part_of(1, 0, rows)]).await.unwrap();
-        store.decide(&[commit(id, id * 10, &[(1, (id - 1) * 10)])]).unwrap();
+        insert(&store, id).await;
         store.flush(&[]).unwrap();
     }
     let gone = Gone { snapshot: 20, device: "d1".into(), until: 30_000 };
@@ -67,9 +74,15 @@ fn times(
     snapshot: u64,
     shortcuts: ScanShortcuts,
 ) -> (Vec<i64>, ScanStats) {
+    read_times(open_scan(store, terms, snapshot).with_shortcuts(shortcuts))
+}
+
+fn open_scan(store: &ChunkStore, terms: &[Term], snapshot: u64) -> Scan {
     let predicate = Predicate { terms: terms.to_vec() };
-    let request = ScanRequest { columns: schema(), predicate, ..request(1, snapshot) };
-    let mut scan = store.scan(request).unwrap().with_shortcuts(shortcuts);
+    store.scan(ScanRequest { columns: schema(), predicate, ..request(1, snapshot) }).unwrap()
+}
+
+fn read_times(mut scan: Scan) -> (Vec<i64>, ScanStats) {
     let mut found = Vec::new();
     for batch in scan.by_ref() {
         let batch = batch.unwrap();
@@ -147,4 +160,62 @@ async fn each_shortcut_leaves_only_the_block_with_the_row() {
     let with_range = [by_trace[0].clone(), term("time", Test::GtEq(Value::Int(-7)))];
     assert_eq!(blocks_read(&with_range, cache), 1, "all rows pass the new term");
     assert!(store.check(ChunkId(1)).unwrap().faults.is_empty());
+}
+
+/// Returns disjoint ranges with gaps between some of them.
+fn random_ranges(random: &mut StdRng) -> Vec<RowsSince> {
+    let mut edges = vec![i64::MIN, i64::MAX];
+    edges.extend((0..3).map(|_| random.random_range(0..4 * ROWS)));
+    edges.sort_unstable();
+    let range = |[start, end]: &[i64; 2]| {
+        let time = TimeRange::new(*start, *end).filter(|_| random.random_bool(0.8))?;
+        Some(RowsSince { time, after: Csn([0, 9, 10, 20, 40][random.random_range(0..5)]) })
+    };
+    edges.array_windows().rev().filter_map(range).collect()
+}
+
+#[tokio::test]
+async fn every_kind_of_scan_returns_only_the_rows_since_a_commit() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = filled(dir.path()).await;
+    insert(&store, 4).await;
+    let mut random = StdRng::seed_from_u64(17);
+    for round in 0..16 {
+        if round == 8 {
+            let spec = CompressionSpec { segment_by: vec!["device".into()], order_by: vec![] };
+            store.compress(ChunkId(1), spec).unwrap();
+        }
+        let terms: Vec<Term> = (0..round % 2).map(|_| random_term(&mut random)).collect();
+        let snapshot = [20, 40][random.random_range(0..2)];
+        let ranges = random_ranges(&mut random);
+        let (all, _) = times(&store, &terms, snapshot, NONE);
+        let is_wanted = |time: &i64| {
+            let csn = Csn((time / ROWS + 1) as u64 * 10);
+            ranges.iter().any(|range| range.time.contains(*time) && csn > range.after)
+        };
+        let wanted: Vec<i64> = all.iter().copied().filter(is_wanted).collect();
+        let scan = || open_scan(&store, &terms, snapshot).since("time", ranges.clone()).unwrap();
+        assert_eq!(read_times(scan()).0, wanted, "{terms:?} {ranges:?}");
+        assert_eq!(scan().summary(), None);
+        let mut counting = scan();
+        let answered = counting.answer(&[]).rows as usize;
+        assert_eq!(answered + read_times(counting).0.len(), wanted.len());
+        let top = Top { column: "time".into(), descending: false, rows: 1 };
+        assert_eq!(read_times(scan().top(top)).0.first(), wanted.first());
+        let by = Some(LatestBy { column: "time".into(), descending: true });
+        let latest = scan().latest(Latest { keys: vec!["device".into()], by }, Arc::default());
+        assert_eq!(read_times(latest).0.last(), wanted.last());
+        assert_eq!(times(&store, &terms, snapshot, ScanShortcuts::default()).0, all);
+    }
+}
+
+#[tokio::test]
+async fn a_scan_since_a_commit_reads_no_older_segment() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = filled(dir.path()).await;
+    let since = |csn| RowsSince { time: TimeRange::ALL, after: Csn(csn) };
+    let scan = |ranges| open_scan(&store, &[], 20).since("time", ranges);
+    assert_eq!(read_times(scan(vec![since(10)]).unwrap()).1.segments_skipped, 1);
+    assert_eq!(read_times(scan(vec![since(20)]).unwrap()).1.bytes_read, 0);
+    assert!(scan(vec![since(10), since(20)]).is_err());
 }

@@ -11,6 +11,7 @@ use arrow::{
     datatypes::SchemaRef,
 };
 use datafusion::{
+    common::internal_err,
     error::{DataFusionError, Result},
     execution::memory_pool::MemoryPool,
     physical_plan::metrics::Count,
@@ -168,15 +169,16 @@ impl Reader {
         let useful = self.useful()?;
         loop {
             let at = self.bound.next.fetch_add(1, Ordering::Relaxed);
-            let Some(chunk) = self.spec.chunks.get(at).copied() else { return Ok(None) };
+            let Some(chunk) = self.spec.chunks.get(at) else { return Ok(None) };
             if self.wanted() > 0 && self.spec.may_hold(chunk, &useful) {
-                return Ok(Some(chunk));
+                return Ok(Some(chunk.clone()));
             }
         }
     }
 
     /// Starts the scan of a chunk with everything that lets it skip rows.
-    fn open(&self, chunk: ScannedChunk) -> Result<Scan> {
+    fn open(&mut self, chunk: ScannedChunk) -> Result<Scan> {
+        self.spec.enter_chunk(chunk.id);
         let binding = &self.bound.binding;
         binding.totals.chunks_opened.fetch_add(1, Ordering::Relaxed);
         let request = ScanRequest {
@@ -189,6 +191,12 @@ impl Reader {
         };
         let scan = binding.store.scan(request).map_err(store_error)?;
         let mut scan = scan.knowing(self.spec.tested_schema()).with_shortcuts(binding.shortcuts);
+        if let Some(ranges) = chunk.since {
+            let Some(time) = &self.spec.time else {
+                return internal_err!("a scan since a commit needs a time column");
+            };
+            scan = scan.since(time, ranges).map_err(store_error)?;
+        }
         if let Some(latest) = &self.spec.latest {
             scan = scan.latest(latest.clone(), Arc::clone(&self.bound.seen));
         } else if let Some(ScanOrder { column, descending, rows }) = self.spec.order.clone() {

@@ -11,10 +11,10 @@ use hypertide_meta::catalog::{Rule, Table, TableKind};
 use hypertide_proto::{
     ids::{ChunkId, Csn, TableId},
     predicate::{Predicate, Term, Test, Value, Zone},
-    schema::{Column, ColumnType},
+    schema::{Column, ColumnType, NAME_BYTES_MAX},
     time::TimeRange,
 };
-use hypertide_storage::{Asked, Latest, LatestBy};
+use hypertide_storage::{Asked, Latest, LatestBy, RowsSince};
 use serde::{Deserialize, Serialize};
 
 use super::KeyFilter;
@@ -22,9 +22,15 @@ use crate::distributed::route::ScanChunk;
 
 /// Up to this limit, a single partition reads all rows.
 const FEW_ROWS: u64 = 8192;
+/// Number of chunks whose commits EXPLAIN lists.
+const SHOWN_CHUNKS_MAX: usize = 8;
+/// Name of a `bigint` column that holds the id of each row's chunk. It is too long for a column of a table.
+pub(crate) const CHUNK_COLUMN: &str =
+    "hypertide_chunk_id______________________________________________";
+const _: () = assert!(CHUNK_COLUMN.len() > NAME_BYTES_MAX);
 
 /// A chunk to scan.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ScannedChunk {
     /// Chunk id.
     pub(crate) id: ChunkId,
@@ -32,6 +38,8 @@ pub(crate) struct ScannedChunk {
     pub(crate) time: Option<TimeRange>,
     /// The chunk's last commit. A replica that lacks it must not answer.
     pub(crate) last: Csn,
+    /// The rows to read; `None` for all.
+    pub(crate) since: Option<Vec<RowsSince>>,
 }
 
 /// Sort column of a scan whose first rows in this order are needed first.
@@ -134,8 +142,13 @@ impl ScanSpec {
     /// Returns the same scan, restricted to these chunks. If an order is given, the chunks with the first rows come
     /// first.
     pub(crate) fn of_chunks<'a>(&self, chunks: impl IntoIterator<Item = &'a ScanChunk>) -> Self {
-        let leaf_chunk =
-            |chunk: &ScanChunk| ScannedChunk { id: chunk.id, time: chunk.time, last: chunk.last };
+        let mut since: BTreeMap<_, _> = self.chunks_since().collect();
+        let leaf_chunk = |chunk: &ScanChunk| ScannedChunk {
+            id: chunk.id,
+            time: chunk.time,
+            last: chunk.last,
+            since: since.remove(&chunk.id).map(<[_]>::to_vec),
+        };
         let mut chunks: Vec<ScannedChunk> = chunks.into_iter().map(leaf_chunk).collect();
         let descending = match (&self.order, &self.latest) {
             (Some(order), _) => Some(order.descending),
@@ -149,6 +162,33 @@ impl ScanSpec {
             }
         }
         Self { chunks, ..self.clone() }
+    }
+
+    /// Returns the chunks of which only some rows are read.
+    fn chunks_since(&self) -> impl Iterator<Item = (ChunkId, &[RowsSince])> {
+        self.chunks.iter().filter_map(|chunk| Some((chunk.id, chunk.since.as_deref()?)))
+    }
+
+    /// Sets the value of [`CHUNK_COLUMN`]. The chunk store treats it like a column that is newer than all rows.
+    pub(super) fn enter_chunk(&mut self, chunk: ChunkId) {
+        let columns = self.columns.iter_mut().chain(&mut self.tested);
+        for column in columns.filter(|column| column.name == CHUNK_COLUMN) {
+            column.older = Some(chunk.0.to_string());
+        }
+    }
+
+    /// Describes the commits after which the first chunks are read, as `chunk: commit`.
+    fn describe_since(&self) -> Vec<String> {
+        let oldest = |(id, ranges): (ChunkId, &[RowsSince])| {
+            Some((id, ranges.iter().map(|range| range.after).min()?))
+        };
+        let mut all =
+            self.chunks_since().filter_map(oldest).map(|(id, csn)| format!("{id}: {csn}"));
+        let mut shown: Vec<String> = all.by_ref().take(SHOWN_CHUNKS_MAX).collect();
+        if let more @ 1.. = all.count() {
+            shown.push(format!("{more} more"));
+        }
+        shown
     }
 
     /// Returns the same scan with the key filters in its predicate.
@@ -185,11 +225,13 @@ impl ScanSpec {
     }
 
     /// Returns true if a chunk may hold rows that pass these terms, judging by its time slice alone.
-    pub(crate) fn may_hold(&self, chunk: ScannedChunk, terms: &[Term]) -> bool {
+    pub(crate) fn may_hold(&self, chunk: &ScannedChunk, terms: &[Term]) -> bool {
         let (Some(time), Some(slice)) = (&self.time, chunk.time) else { return true };
         let column = self.columns.iter().find(|column| column.name == *time);
-        // Date columns hold days, but their slices are in microseconds.
-        if column.is_none_or(|column| column.column_type == ColumnType::Date) {
+        // Dates are days and UUIDs are texts, but their slices are in microseconds.
+        if column
+            .is_none_or(|column| matches!(column.column_type, ColumnType::Date | ColumnType::Uuid))
+        {
             return true;
         }
         let last = if slice.end() == i64::MAX { i64::MAX } else { slice.end() - 1 };
@@ -284,6 +326,7 @@ impl fmt::Display for ScanSpec {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let named = |(at, column): (usize, &Column)| match self.ids.contains(&at) {
             true => format!("{} (id)", column.name),
+            false if column.name == CHUNK_COLUMN => "(chunk)".to_owned(),
             false => column.name.clone(),
         };
         let columns: Vec<String> = match self.rows_only {
@@ -302,6 +345,10 @@ impl fmt::Display for ScanSpec {
         }
         if !prune.is_empty() {
             write!(f, ", prune={}", shown(prune))?;
+        }
+        let since = self.describe_since();
+        if !since.is_empty() {
+            write!(f, ", since=[{}]", since.join(", "))?;
         }
         for filter in &self.key_filters {
             write!(f, ", {} among the join's keys", filter.column)?;
