@@ -270,6 +270,12 @@ impl Backend {
         self.lock().cancel.cancel();
     }
 
+    /// Waits until someone cancels the running statement or ends the backend.
+    pub(crate) async fn interrupted(&self) {
+        let cancel = self.lock().cancel.clone();
+        self.ended.run_until_cancelled(cancel.cancelled()).await;
+    }
+
     /// Ends the backend: closes the connection, or aborts the call.
     pub(crate) fn terminate(&self) {
         self.ended.cancel();

@@ -9,6 +9,7 @@
 //!   pending rows through [`Snapshot::own`]. Each statement reads a new snapshot.
 //! - If a statement fails or its future is dropped, the block has failed and its rows are aborted.
 
+pub(crate) mod bound_caggs;
 pub(crate) mod change_setting;
 mod engine;
 pub(crate) mod exported_snapshots;
@@ -21,6 +22,7 @@ pub(crate) mod roles;
 pub(crate) mod sequences;
 mod session_functions;
 mod session_schema;
+pub(crate) mod sizes;
 mod staging;
 pub(crate) mod statement_cache;
 pub(crate) mod transaction_block;
@@ -327,6 +329,21 @@ impl Session {
         Instant::now() + limit
     }
 
+    /// Waits until work that begins now is cancelled or exceeds the statement timeout, and returns the error for that.
+    pub(crate) fn interruption(&self) -> impl Future<Output = Error> + use<> {
+        let backend = self.backend.clone();
+        let cancelled = tokio::time::timeout_at(self.deadline().into(), async move {
+            match backend {
+                Some(backend) => backend.interrupted().await,
+                None => std::future::pending().await,
+            }
+        });
+        async move {
+            let reason = if cancelled.await.is_ok() { "user request" } else { "statement timeout" };
+            Error::of("57014", format_args!("canceling statement due to {reason}"))
+        }
+    }
+
     /// Returns the deadline of a catalog command or commit that begins now.
     pub(crate) fn commit_deadline(&self) -> Instant {
         self.deadline().min(Instant::now() + self.engine.config.commit_deadline)
@@ -384,7 +401,7 @@ impl Session {
         let staged = self.engine.staged.as_ref();
         let view = self.repeats_reads().then(|| self.block.view(&image, &self.engine.leases));
         let view = view.map(|view| match staged {
-            Some(staged) => staged.without_dropped(view),
+            Some(staged) => staged.without_dropped(view, &image),
             None => view,
         });
         let csn = view.as_ref().unwrap_or(&image).snapshot();

@@ -13,6 +13,7 @@ mod dependency;
 pub(super) mod dimension;
 pub(super) mod hypertable;
 pub(super) mod job;
+mod materialized_view;
 mod sequence;
 pub(super) mod table;
 mod view;
@@ -24,10 +25,11 @@ use serde::{Deserialize, Serialize};
 
 use self::table::check_name;
 pub use self::{
+    materialized_view::{MaterializedChange, MaterializedQuery},
     sequence::{OwningColumn, Sequence, SequenceMove, SequenceOptions, SequencePosition},
-    view::{View, ViewColumn, ViewQuery, ViewSource},
+    view::{AnyView, View, ViewColumn, ViewQuery, ViewSource},
 };
-use super::{Catalog, Outcome, Reject, RowKey, Table, apply::Step, display::list};
+use super::{CaggChange, Catalog, Outcome, Reject, RowKey, Table, apply::Step, display::list};
 
 /// Key of the comment on a relation itself, among those on its columns. No column has an empty name.
 const WHOLE_RELATION: &str = "";
@@ -35,7 +37,7 @@ const WHOLE_RELATION: &str = "";
 /// A relation of any kind.
 #[derive(Clone, Copy, Debug)]
 pub enum Relation<'a> {
-    /// A hypertable or a reference table.
+    /// A hypertable, a reference table or a plain materialized view.
     Table(&'a Table),
     /// A view.
     View(&'a View),
@@ -75,8 +77,12 @@ pub enum RelationChange {
         /// Its new name.
         to: String,
     },
-    /// Drops views. If another view reads one of them, none is dropped.
+    /// Drops views, also materialized ones. If another view reads one of them, none is dropped.
     DropViews(Vec<TableId>),
+    /// Creates or alters a continuous aggregate.
+    Cagg(CaggChange),
+    /// Changes a materialized view.
+    Materialized(TableId, MaterializedChange),
     /// Creates a sequence.
     CreateSequence {
         /// Its name and owner.
@@ -154,14 +160,27 @@ impl<'a> Relation<'a> {
         }
     }
 
-    /// Returns `table`, `view` or `sequence`.
+    /// Returns `table`, `view`, `materialized view` or `sequence`.
     #[must_use]
     pub const fn kind(self) -> &'static str {
         match self {
+            Self::Table(Table { materialized: Some(_), .. })
+            | Self::View(View { cagg: Some(_), .. }) => "materialized view",
             Self::Table(_) => "table",
             Self::View(_) => "view",
             Self::Sequence(_) => "sequence",
         }
+    }
+
+    /// Returns the relation with its query; `None` unless it is a view of some kind.
+    #[must_use]
+    pub fn as_view(self) -> Option<AnyView<'a>> {
+        let query = match self {
+            Self::Table(table) => &table.materialized.as_ref()?.query,
+            Self::View(view) => &view.query,
+            Self::Sequence(_) => return None,
+        };
+        Some(AnyView { id: self.id(), relation: self, query })
     }
 
     /// Returns the columns under their current names. Those of a view cannot be renamed, and those of a sequence are not
@@ -195,6 +214,8 @@ impl fmt::Display for RelationChange {
                 write!(f, "create view {}.{}", header.schema, header.name)
             }
             Self::RenameView { view, to } => write!(f, "rename view {view} to {to}"),
+            Self::Cagg(change) => change.fmt(f),
+            Self::Materialized(view, change) => write!(f, "materialized view {view}: {change}"),
             Self::DropViews(views) => write!(f, "drop views {}", list(views)),
             Self::CreateSequence { header, .. } => {
                 write!(f, "create sequence {}.{}", header.schema, header.name)
@@ -250,6 +271,10 @@ impl Catalog {
         match change {
             RelationChange::CreateView { header, query, or_replace } => {
                 self.create_view(header, query, *or_replace, step)
+            }
+            RelationChange::Cagg(change) => self.change_cagg(change, step),
+            RelationChange::Materialized(view, change) => {
+                self.change_materialized(*view, change, step)
             }
             RelationChange::RenameView { view, to } => self.rename_view(*view, to, step),
             RelationChange::DropViews(ids) | RelationChange::DropSequences(ids) => {
@@ -320,11 +345,16 @@ impl Catalog {
     /// Drops views or sequences.
     fn drop_others(&mut self, ids: &[TableId], step: &mut Step) -> Result<(), Reject> {
         for id in ids {
-            if let Relation::Table(_) = self.existing_relation(*id)? {
+            if let Relation::Table(Table { materialized: None, .. }) =
+                self.existing_relation(*id)?
+            {
                 return Err(Reject::UnknownTable(*id));
             }
         }
         self.check_unused(ids)?;
+        let chunks: Vec<_> =
+            ids.iter().flat_map(|id| self.chunks_of(*id)).map(|chunk| chunk.id).collect();
+        self.remove_chunks(&chunks, step);
         ids.iter().for_each(|id| self.remove_relation(*id, step));
         Ok(())
     }

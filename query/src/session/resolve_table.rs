@@ -4,9 +4,9 @@ use std::{ops::ControlFlow, sync::Arc};
 
 use hypertide_meta::{
     Image,
-    catalog::{Relation, RelationHeader, Table},
+    catalog::{Catalog, Relation, RelationHeader, Table},
 };
-use hypertide_proto::schema::Column;
+use hypertide_proto::{ids::TableId, schema::Column};
 use hypertide_sql::parser::{
     self, parse_expression,
     tree_walk::{walk_expressions, walk_expressions_mut},
@@ -23,11 +23,16 @@ use super::Frame;
 use crate::{
     Error,
     access::{Object, Right},
-    system_catalog::search_path::{SearchPath, is_system},
+    system_catalog::{
+        chunk_relations::ChunkRelation,
+        search_path::{SearchPath, is_system},
+    },
 };
 
 /// Functions that may return another value at every call.
-const VOLATILE: [&str; 9] = [
+const VOLATILE: [&str; 11] = [
+    "generate_uuidv7",
+    "to_uuidv7",
     "random",
     "gen_random_uuid",
     "uuid",
@@ -52,8 +57,32 @@ pub(crate) fn find(
 /// Finds the table whose rows a statement changes, if its role may do so.
 pub(crate) fn find_writable(frame: &Frame, name: &ObjectName) -> Result<Arc<Table>, Error> {
     let table = find(&frame.snapshot.image, name, &frame.path)?;
-    frame.rights.check(Right::Write, Object::Table(&table))?;
+    check_writable(frame, &table)?;
     Ok(for_writers(table))
+}
+
+/// Refuses to change the rows of a table without the right, or if only refreshes write them.
+pub(crate) fn check_writable(frame: &Frame, table: &Table) -> Result<(), Error> {
+    frame.rights.check(Right::Write, Object::Table(table))?;
+    match table.materialized {
+        Some(_) => Err(unchangeable_view(&table.name)),
+        None => refuse_store(&frame.snapshot.image.catalog, table.id),
+    }
+}
+
+/// Refuses a user's change of the rows or columns of a table that is the store of a continuous aggregate.
+pub(crate) fn refuse_store(catalog: &Catalog, table: TableId) -> Result<(), Error> {
+    catalog.cagg_stored_in(table).map_or(Ok(()), |cagg| {
+        let name = &cagg.view.header.name;
+        Err(Error::of(
+            "0A000",
+            format_args!("cannot change the store of continuous aggregate \"{name}\""),
+        ))
+    })
+}
+
+fn unchangeable_view(name: &str) -> Error {
+    Error::of("42809", format_args!("cannot change materialized view \"{name}\""))
 }
 
 /// Returns a table with all constraints that new rows must satisfy.
@@ -74,6 +103,20 @@ pub(crate) fn find_named(
     }
 }
 
+/// Like [`find_named`], but the name of a continuous aggregate stands for its store.
+pub(crate) fn find_with_chunks(
+    image: &Image,
+    schema: Option<&str>,
+    name: &str,
+    path: &SearchPath,
+) -> Result<Arc<Table>, Error> {
+    let cagg = image.catalog.cagg(relation_named(image, schema, name, path)?.id());
+    match cagg.and_then(|found| image.catalog.table(found.cagg.store)) {
+        Some(store) => Ok(Arc::new(store.clone())),
+        None => find_named(image, schema, name, path),
+    }
+}
+
 /// Finds the table of an INSERT, UPDATE, DELETE or MERGE.
 pub(crate) fn find_changed(
     image: &Image,
@@ -83,6 +126,7 @@ pub(crate) fn find_changed(
 ) -> Result<Arc<Table>, Error> {
     find_named(image, schema, table, path).map_err(|error| {
         match relation_named(image, schema, table, path) {
+            Ok(Relation::View(view)) if view.cagg.is_some() => unchangeable_view(table),
             Ok(Relation::View(_)) => Error::unsupported("changing rows through a view"),
             _ => error,
         }
@@ -112,9 +156,17 @@ pub(crate) fn relation_named<'a>(
         return Err(Error::of("42501", message));
     }
     let shown = || schema.map_or_else(|| name.to_owned(), |schema| format!("{schema}.{name}"));
-    found
-        .and_then(|schema| image.catalog.relation_named(schema, name))
-        .ok_or_else(|| Error::no_relation(&shown()))
+    found.and_then(|schema| image.catalog.relation_named(schema, name)).ok_or_else(|| match schema
+        .and_then(|schema| ChunkRelation::named(&image.catalog, schema, name))
+    {
+        Some(found) => Error::unsupported(format_args!("this use of chunk \"{name}\"")).with_hint(
+            format_args!(
+                "Name its hypertable \"{}\". drop_chunks removes chunks.",
+                found.table.name
+            ),
+        ),
+        None => Error::no_relation(&shown()),
+    })
 }
 
 /// Returns the name and the owner of a new relation. Without a schema, it gets the first of the search path that exists.
@@ -122,9 +174,8 @@ pub(crate) fn new_header(frame: &Frame, name: &ObjectName) -> Result<RelationHea
     let (schema, name) = parser::table_name(name)?;
     let first = || frame.path.creation_schema(&frame.snapshot.image).map(str::to_owned);
     let schema = schema.or_else(first).ok_or_else(|| {
-        Error::of("3F000", "no schema has been selected to create in").with_hint(
-            "A schema exists while it has a table. Name the schema of its first table: CREATE TABLE schema.table (…).",
-        )
+        Error::of("3F000", "no schema has been selected to create in")
+            .with_hint("Create a schema of the search path with CREATE SCHEMA.")
     })?;
     if ["pg_catalog", "information_schema", "timescaledb_information"].contains(&schema.as_str()) {
         return Err(Error::of("42501", format_args!("permission denied for schema {schema}")));

@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 use chrono::{DateTime, Utc};
 use hypertide_meta::Image;
-use hypertide_proto::ids::ChunkId;
+use hypertide_proto::ids::{ChunkId, TableId};
 
 use super::write_id::IdentifiedWrites;
 use crate::{
@@ -47,6 +47,8 @@ pub(crate) struct TransactionBlock {
     ddl: bool,
     /// Chunks that the block compressed or decompressed, in order.
     rewritten: Vec<Rewritten>,
+    /// Continuous aggregates whose first refresh waits for the commit.
+    pub(crate) new_caggs: Vec<TableId>,
     savepoints: Vec<Savepoint>,
     /// Tables that the block has read; `None` while no block is open.
     reads: Option<Arc<TableUses>>,

@@ -24,10 +24,9 @@ use super::{
 };
 use crate::{
     Error, Session,
-    access::{Object, Right},
     session::{
         Frame,
-        resolve_table::{default_of, find_named, for_writers},
+        resolve_table::{check_writable, default_of, find_named, for_writers},
     },
     write::{stored_rows::stored_rows, writer::Writer},
 };
@@ -52,7 +51,7 @@ pub(crate) async fn ingest(
     let path = &session.search_path();
     let schema = Some(schema).filter(|schema| !schema.is_empty());
     let table = for_writers(find_named(&frame.snapshot.image, schema, table, path)?);
-    frame.rights.check(Right::Write, Object::Table(&table))?;
+    check_writable(&frame, &table)?;
     let (mut count, mut content) = (0, Xxh3::new());
     let catalog = &frame.snapshot.image.catalog;
     let is_repetition = identified.as_mut().is_some_and(|writes| writes.detect_repetition(catalog));

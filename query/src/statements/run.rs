@@ -8,20 +8,18 @@ use arrow::{
 };
 use datafusion::common::ScalarValue;
 use hypertide_sql::parser::{
-    CheckedAt, Statement, StatementEffect, fold,
+    CheckedAt, Statement, StatementEffect,
     set::{Set, SettingScope},
 };
-use sqlparser::ast::Ident;
 
 use super::{
     change, copy,
-    ddl::{self, alter_table, create_table, create_table_as, drop, table_options},
+    ddl::{self, alter_table, create_table, create_table_as, drop, materialized, table_options},
     prepared, query, role, transaction,
 };
 use crate::{
     Error, Prepared, Reply, Session, Settings, TransactionStatus,
     access::{Object, Right},
-    admin::call,
     planner::reusable_query::single_batch,
     session::{change_setting::set_one, exported_snapshots, roles::follow_authorization},
 };
@@ -30,6 +28,7 @@ use crate::{
 ///
 /// The futures of all kinds are boxed: otherwise each statement would allocate and copy the state of the largest.
 #[deny(clippy::wildcard_enum_match_arm, clippy::match_wildcard_for_single_variants)]
+#[expect(clippy::too_many_lines, reason = "an arm for each kind of statement")]
 pub(crate) async fn run(
     session: &mut Session,
     prepared: &Prepared,
@@ -77,9 +76,11 @@ pub(crate) async fn run(
         }
         Statement::CopyFrom(copy) => return Box::pin(copy::from::begin(session, copy, sql)).await,
         Statement::CopyTo(copy) => return Box::pin(copy::to::run(session, copy)).await,
-        Statement::Call(function) => Box::pin(call::procedure(session, function, &values)).await?,
+        Statement::Call(function) => {
+            Box::pin(query::run_procedure(session, function, &values)).await?
+        }
         Statement::Role(statement) => Box::pin(role::run(session, statement, tag)).await?,
-        Statement::CreateExtension(name) => create_extension(session, name)?,
+        Statement::Object(object) => Box::pin(ddl::objects::run(session, object)).await?,
         Statement::CreateTable(create) => Box::pin(create_table::run(session, create)).await?,
         Statement::CreateTableAs(create) => {
             return Box::pin(create_table_as::run(session, create, &values, tag)).await;
@@ -87,9 +88,17 @@ pub(crate) async fn run(
         Statement::AlterTable(alter) => Box::pin(alter_table::run(session, alter)).await?,
         Statement::TableOptions(options) => Box::pin(table_options::run(session, options)).await?,
         Statement::Truncate(truncate) => Box::pin(drop::truncate(session, truncate)).await?,
-        Statement::CreateIndex(new) => Box::pin(create_table::create_index(session, new)).await?,
         Statement::CreateView(view) => Box::pin(ddl::create_view(session, view, sql)).await?,
         Statement::RenameView(rename) => Box::pin(ddl::rename_view(session, rename)).await?,
+        Statement::CreateMaterialized(new) => {
+            return Box::pin(materialized::create(session, new, sql, tag)).await;
+        }
+        Statement::AlterMaterialized(alter) => {
+            Box::pin(materialized::alter(session, alter, sql)).await?
+        }
+        Statement::RefreshMaterialized(view) => {
+            Box::pin(materialized::refresh(session, view)).await?
+        }
         Statement::CreateSequence(new) => Box::pin(ddl::create_sequence(session, new)).await?,
         Statement::AlterSequence(alter) => Box::pin(ddl::alter_sequence(session, alter)).await?,
         Statement::Drop(kind, relations) => Box::pin(drop::run(session, *kind, relations)).await?,
@@ -130,18 +139,6 @@ fn discard_all(session: &mut Session) -> Result<(), Error> {
     session.reset_roles()?;
     session.named.clear();
     session.taken_values.clear();
-    Ok(())
-}
-
-/// Runs CREATE EXTENSION. The extensions that scripts for TimescaleDB create always exist, so that it only gives a
-/// notice.
-fn create_extension(session: &mut Session, name: &Ident) -> Result<(), Error> {
-    let name = fold(name);
-    if !["timescaledb", "plpgsql"].contains(&name.as_str()) {
-        return Err(Error::of("0A000", format_args!("extension \"{name}\" is not available")));
-    }
-    let message = format_args!("extension \"{name}\" already exists, skipping");
-    session.notice("NOTICE", "42710", message);
     Ok(())
 }
 

@@ -3,6 +3,7 @@
 use hypertide_sql::parser::{fold, set::SettingScope};
 use sqlparser::ast::{Ident, TransactionAccessMode, TransactionIsolationLevel, TransactionMode};
 
+use super::ddl::materialized::create_cagg;
 use crate::{
     Error, Session, TransactionStatus,
     admin::compression,
@@ -10,6 +11,9 @@ use crate::{
     settings::{READ_COMMITTED, REPEATABLE_READ, no_serializable},
     write::writer::Writer,
 };
+
+/// Number of times that an [`AtomicStatement`] runs while it conflicts with other transactions.
+const ATTEMPTS_MAX: u32 = 3;
 
 /// Runs BEGIN or START TRANSACTION.
 pub(crate) fn begin(session: &mut Session, modes: &[TransactionMode]) -> Result<(), Error> {
@@ -69,6 +73,7 @@ pub(crate) async fn end(session: &mut Session) -> Result<bool, Error> {
     if session.block.status() == TransactionStatus::Idle {
         return Ok(true);
     }
+    let new_caggs = std::mem::take(&mut session.block.new_caggs);
     let Ended { writer, identified, failed, ddl, rewritten } = session.block.end();
     if failed {
         rolled_back(session, ddl, rewritten).await;
@@ -93,6 +98,9 @@ pub(crate) async fn end(session: &mut Session) -> Result<bool, Error> {
     if let Err(error) = compression::finish_block(session, &rewritten).await {
         let message = format!("COMMIT succeeded, but chunks were not rewritten: {}", error.message);
         session.notice("WARNING", "55000", message);
+    }
+    if !new_caggs.is_empty() {
+        Box::pin(create_cagg::finish_block(session, new_caggs)).await;
     }
     Ok(true)
 }
@@ -127,6 +135,24 @@ impl AtomicStatement {
             session.block.begin_implicit();
         }
         Self { has_own_block }
+    }
+
+    /// Like [`Self::end`], but returns `None` if the statement has lost a conflict, has left no trace, and should run again.
+    pub(crate) async fn end_attempt<T>(
+        self,
+        session: &mut Session,
+        result: Result<T, Error>,
+        attempts: &mut u32,
+    ) -> Result<Option<T>, Error> {
+        *attempts += 1;
+        let may_repeat = self.has_own_block && !session.block.has_ddl() && *attempts < ATTEMPTS_MAX;
+        match self.end(session, result).await {
+            Err(error) if may_repeat && error.state.0 == "40001" => {
+                session.take_notices();
+                Ok(None)
+            }
+            result => result.map(Some),
+        }
     }
 
     /// Commits the statement's own block, or rolls it back after an error.

@@ -9,7 +9,7 @@
 //! a is renamed to b, c added    SELECT * FROM (SELECT b AS a FROM public.u) AS t
 //! ```
 
-use hypertide_meta::catalog::{Catalog, Relation, View, ViewSource};
+use hypertide_meta::catalog::{AnyView, Catalog, Relation, ViewSource};
 use hypertide_proto::schema::ColumnReference;
 use hypertide_sql::{
     binder::schema::ViewDefinition,
@@ -22,18 +22,24 @@ use hypertide_sql::{
 };
 use sqlparser::ast::{Query, Statement as Ast};
 
+use super::chunk_relations::ChunkRelation;
 use crate::Error;
 
 /// Defines a view for the binder.
-pub(crate) fn definition(catalog: &Catalog, view: &View) -> Result<ViewDefinition, Error> {
+pub(crate) fn definition<'a>(
+    catalog: &Catalog,
+    view: impl Into<AnyView<'a>>,
+) -> Result<ViewDefinition, Error> {
+    let view: AnyView<'_> = view.into();
     let columns = view.query.columns.iter().map(|column| column.name.clone()).collect();
     let query = parse_query(&current_text(catalog, view))?;
     let expressions = check_expressions(&Ast::Query(Box::new(query.clone())))?;
-    Ok(ViewDefinition { schema: view.header.schema.clone(), columns, query, expressions })
+    Ok(ViewDefinition { schema: view.relation.schema().to_owned(), columns, query, expressions })
 }
 
 /// Returns a text that has the meaning of the view's query in this catalog.
-pub(crate) fn current_text(catalog: &Catalog, view: &View) -> String {
+pub(crate) fn current_text<'a>(catalog: &Catalog, view: impl Into<AnyView<'a>>) -> String {
+    let view: AnyView<'_> = view.into();
     // A text that this version cannot parse is shown as it is. Statements that need it report the error.
     let Ok(text) = analyse(&view.query.text) else { return view.query.text.clone() };
     text.with_items(|named| {
@@ -50,6 +56,13 @@ pub(crate) fn current_text(catalog: &Catalog, view: &View) -> String {
 /// Returns the relations that the text of a new view names. All its relations must have schemas.
 pub(crate) fn sources(catalog: &Catalog, text: &str) -> Result<Vec<ViewSource>, Error> {
     let text = analyse(text)?;
+    // A policy may drop a chunk at any time, and a restore gives it another name.
+    let mut names = text.relations.iter();
+    let chunk =
+        names.find_map(|named| ChunkRelation::named(catalog, named.schema.as_ref()?, &named.name));
+    if let Some(ChunkRelation { chunk, .. }) = chunk {
+        return Err(Error::unsupported(format_args!("a view of chunk \"{}\"", chunk.name)));
+    }
     let relations = text.relations.iter();
     let relations =
         relations.filter_map(|named| catalog.relation_named(named.schema.as_deref()?, &named.name));
@@ -60,6 +73,12 @@ pub(crate) fn sources(catalog: &Catalog, text: &str) -> Result<Vec<ViewSource>, 
         columns: columns_read(&text, relation.name(), relation),
     });
     let mut sources: Vec<ViewSource> = sources.collect();
+    // A restore gives a store another name, too.
+    if let Some(store) =
+        sources.iter().find(|source| catalog.cagg_stored_in(source.relation).is_some())
+    {
+        return Err(Error::unsupported(format_args!("a view of store \"{}\"", store.name)));
+    }
     sources.sort_by_key(|source| source.relation);
     sources.dedup();
     Ok(sources)
@@ -91,7 +110,7 @@ fn changed_item(
             }
         });
         item = format!("(SELECT {} FROM {item})", selected.collect::<Vec<_>>().join(", "));
-    } else if relation.name() == source.name {
+    } else if relation.name() == source.name && relation.schema() == source.schema {
         return None;
     }
     Some(if named.alias.is_some() {
@@ -110,7 +129,7 @@ fn analyse(text: &str) -> Result<ViewText<'_>, Error> {
     Ok(ViewText::new(text, 0..text.len(), &parse_query(text)?)?)
 }
 
-fn parse_query(text: &str) -> Result<Query, Error> {
+pub(crate) fn parse_query(text: &str) -> Result<Query, Error> {
     match one_statement(text)? {
         Ast::Query(query) => Ok(*query),
         other => Err(unsupported_statement(&other).into()),

@@ -4,18 +4,18 @@ use std::collections::BTreeSet;
 
 use hypertide_proto::{ids::TableId, schema::Column};
 
-use super::{Relation, Sequence, View};
+use super::{AnyView, Relation, Sequence};
 use crate::catalog::{Catalog, Reject, Table};
 
 impl Catalog {
     /// Returns the other views that read one of these relations, directly or through views.
     #[must_use]
-    pub fn dependent_views(&self, relations: &[TableId]) -> Vec<&View> {
+    pub fn dependent_views(&self, relations: &[TableId]) -> Vec<AnyView<'_>> {
         let mut reached: BTreeSet<TableId> = relations.iter().copied().collect();
         let mut found = Vec::new();
         loop {
             let known = found.len();
-            for view in self.views() {
+            for view in self.views_of_any_kind() {
                 let reads =
                     view.query.sources.iter().any(|source| reached.contains(&source.relation));
                 if reads && reached.insert(view.id) {
@@ -33,8 +33,8 @@ impl Catalog {
         &self,
         table: TableId,
         stored: &str,
-    ) -> impl Iterator<Item = &View> {
-        self.views().filter(move |view| {
+    ) -> impl Iterator<Item = AnyView<'_>> {
+        self.views_of_any_kind().filter(move |view| {
             let sources = view.query.sources.iter().filter(|source| source.relation == table);
             sources.flat_map(|source| &source.columns).any(|column| column.stored == stored)
         })
@@ -63,11 +63,12 @@ impl Catalog {
 
     /// Refuses to drop relations that others depend on.
     pub(crate) fn check_unused(&self, dropped: &[TableId]) -> Result<(), Reject> {
+        self.check_stores_unused(dropped)?;
         for relation in dropped.iter().filter_map(|id| self.relation(*id)) {
             let readers = self.dependent_views(&[relation.id()]).into_iter();
             let readers = readers.filter(|view| !dropped.contains(&view.id));
             let mut dependents: Vec<String> =
-                readers.map(|view| Relation::View(view).to_string()).collect();
+                readers.map(|view| view.relation.to_string()).collect();
             if let Relation::Sequence(sequence) = relation {
                 let defaults = self
                     .dependent_defaults(sequence)
@@ -93,8 +94,7 @@ impl Catalog {
         {
             let stored = column.stored_name();
             let views = self.views_reading_column(before.id, stored);
-            let mut dependents: Vec<String> =
-                views.map(|view| Relation::View(view).to_string()).collect();
+            let mut dependents: Vec<String> = views.map(|view| view.relation.to_string()).collect();
             let generated = after.columns.columns.iter();
             let generated = generated.filter(|other| {
                 other.generation_expression().is_some_and(|value| value.reads(stored))
@@ -109,7 +109,7 @@ impl Catalog {
                 });
                 dependents.extend(kept.map(default_name));
                 let readers = self.dependent_views(&[sequence.id]).into_iter();
-                dependents.extend(readers.map(|view| Relation::View(view).to_string()));
+                dependents.extend(readers.map(|view| view.relation.to_string()));
                 sequences.push(sequence.id);
             }
             refuse_dependents(column_name(before, column), dependents)?;

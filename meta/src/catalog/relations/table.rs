@@ -8,7 +8,9 @@ use hypertide_proto::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::catalog::{Catalog, ConstraintTrial, Hypertable, Outcome, Reject, apply::Step};
+use crate::catalog::{
+    Catalog, ConstraintTrial, Hypertable, MaterializedQuery, Outcome, Reject, apply::Step,
+};
 
 /// Schema of tables that are created without one.
 pub const DEFAULT_SCHEMA: &str = "public";
@@ -40,6 +42,9 @@ pub struct Table {
     /// Constraints that a running statement is about to add; see [`Table::for_writers`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trial: Option<Box<ConstraintTrial>>,
+    /// The query of a plain materialized view; `None` for other tables.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub materialized: Option<Box<MaterializedQuery>>,
 }
 
 /// The two kinds of tables.
@@ -119,6 +124,7 @@ impl Catalog {
             version: 1,
             oldest: 1,
             trial: None,
+            materialized: None,
             dropped: Vec::new(),
             kind: TableKind::Reference,
             created_ms: step.at_ms,
@@ -142,14 +148,16 @@ impl Catalog {
         Ok(Outcome::Dropped(dropped))
     }
 
-    /// Drops all chunks of the tables. If one table does not exist, nothing is dropped.
+    /// Drops all chunks of the tables and of their continuous aggregates. If one table does not exist, nothing is dropped.
     pub(crate) fn truncate_tables(
         &mut self,
         tables: &[TableId],
         step: &mut Step,
     ) -> Result<Outcome, Reject> {
-        let dropped = self.chunks_of_all(tables)?;
+        let tables = self.with_derived_stores(tables);
+        let dropped = self.chunks_of_all(&tables)?;
         self.remove_chunks(&dropped, step);
+        tables.iter().for_each(|id| self.reset_stored_cagg(*id, step));
         Ok(Outcome::Dropped(dropped))
     }
 

@@ -4,7 +4,7 @@ use hypertide_proto::{ids::TableId, schema::ColumnReference};
 use serde::{Deserialize, Serialize};
 
 use super::{Relation, RelationHeader};
-use crate::catalog::{Catalog, Reject, apply::Step};
+use crate::catalog::{Cagg, Catalog, Reject, apply::Step};
 
 /// A view.
 ///
@@ -19,6 +19,26 @@ pub struct View {
     pub header: RelationHeader,
     /// The query.
     pub query: ViewQuery,
+    /// The store and options of a continuous aggregate; `None` for an ordinary view.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cagg: Option<Cagg>,
+}
+
+/// A relation that a query defines: a view, a continuous aggregate or a plain materialized view.
+#[derive(Clone, Copy, Debug)]
+pub struct AnyView<'a> {
+    /// Id of the relation.
+    pub id: TableId,
+    /// The relation.
+    pub relation: Relation<'a>,
+    /// Its query.
+    pub query: &'a ViewQuery,
+}
+
+impl<'a> From<&'a View> for AnyView<'a> {
+    fn from(view: &'a View) -> Self {
+        Self { id: view.id, relation: Relation::View(view), query: &view.query }
+    }
 }
 
 /// The query of a view.
@@ -60,12 +80,17 @@ pub struct ViewSource {
 }
 
 impl Catalog {
+    /// Returns the plain materialized views, followed by [`Catalog::views`].
+    pub fn views_of_any_kind(&self) -> impl Iterator<Item = AnyView<'_>> {
+        self.relations().filter_map(Relation::as_view)
+    }
+
     /// Returns all views, ordered by id.
     pub fn views(&self) -> impl Iterator<Item = &View> {
         self.views.values()
     }
 
-    pub(super) fn create_view(
+    pub(in crate::catalog) fn create_view(
         &mut self,
         header: &RelationHeader,
         query: &ViewQuery,
@@ -76,13 +101,14 @@ impl Catalog {
             return Err(Reject::ChangedConcurrently(source.name.clone()));
         }
         let view = match self.relation_named(&header.schema, &header.name) {
-            Some(Relation::View(old)) if or_replace => {
+            Some(Relation::View(old)) if or_replace && old.cagg.is_none() => {
                 self.check_replacement(old, query)?;
                 View { query: query.clone(), ..old.clone() }
             }
             _ => {
                 self.check_new_name(&header.schema, &header.name)?;
-                View { id: self.next_relation_id(), header: header.clone(), query: query.clone() }
+                let id = self.next_relation_id();
+                View { id, header: header.clone(), query: query.clone(), cagg: None }
             }
         };
         self.put_view(view, step);
@@ -126,10 +152,21 @@ impl Catalog {
                 return invalid(format!("cannot change data type of view column \"{name}\""));
             }
         }
-        let readers = self.dependent_views(&[old.id]);
-        let reads_view = |id| id == old.id || readers.iter().any(|reader| reader.id == id);
-        match new.sources.iter().any(|source| reads_view(source.relation)) {
-            true => invalid(format!("view \"{}\" would read itself", old.header.name)),
+        self.check_no_cycle(Relation::View(old), new)
+    }
+
+    /// Refuses a query for an existing relation that reads this relation, directly or through views.
+    pub(super) fn check_no_cycle(
+        &self,
+        view: Relation<'_>,
+        query: &ViewQuery,
+    ) -> Result<(), Reject> {
+        let readers = self.dependent_views(&[view.id()]);
+        let reads_view = |id| id == view.id() || readers.iter().any(|reader| reader.id == id);
+        match query.sources.iter().any(|source| reads_view(source.relation)) {
+            true => {
+                Err(Reject::InvalidSchema(format!("view \"{}\" would read itself", view.name())))
+            }
             false => Ok(()),
         }
     }

@@ -99,7 +99,8 @@ pub(super) fn tables(query: CommandGetTables, image: &Image) -> Result<RecordBat
     for table in image.catalog.tables() {
         let schema = SentColumns::new(&table.columns.to_arrow()).schema();
         let (place, name) = (&table.schema, &table.name);
-        tables.append(DATABASE, place, name, TABLE, &schema).map_err(metadata)?;
+        let kind = if table.materialized.is_some() { VIEW } else { TABLE };
+        tables.append(DATABASE, place, name, kind, &schema).map_err(metadata)?;
     }
     for view in image.catalog.views() {
         let fields = view.query.columns.iter().map(|column| {

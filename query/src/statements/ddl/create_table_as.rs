@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use datafusion::common::ScalarValue;
-use hypertide_meta::catalog::{Command, Outcome, RelationHeader};
+use hypertide_meta::catalog::{Command, Outcome, RelationHeader, Table};
 use hypertide_proto::schema::{Column, TableSchema};
 use hypertide_sql::{
     binder::{statement::Insertion, tree::BoundQuery},
@@ -26,9 +26,7 @@ pub(crate) async fn run(
     tag: &str,
 ) -> Result<Reply, Error> {
     let frame = &session.frame().await?;
-    if session.block.identified.is_none() && session.take_write_id()?.is_some() {
-        return Err(Error::unsupported("hypertide.write_id for CREATE TABLE AS"));
-    }
+    refuse_write_id(session, "CREATE TABLE AS")?;
     // The query is bound first, since the new table could hide one that it reads.
     let (query, _) =
         plan_query::bind_defining_query(frame, &create.query, frame.declared_parameters()).await?;
@@ -48,7 +46,16 @@ pub(crate) async fn run(
     Ok(Reply::Done(format!("SELECT {}", statement.end(session, result).await?)))
 }
 
-fn columns_of(query: &BoundQuery, names: &[String]) -> Result<TableSchema, Error> {
+/// Refuses a statement that fills a table as the first write under a write id: its repetition would not be detected.
+pub(super) fn refuse_write_id(session: &mut Session, statement: &str) -> Result<(), Error> {
+    if session.block.identified.is_none() && session.take_write_id()?.is_some() {
+        return Err(Error::unsupported(format_args!("hypertide.write_id for {statement}")));
+    }
+    Ok(())
+}
+
+/// Returns the columns of a table for the rows of a query. The first ones get these names.
+pub(super) fn columns_of(query: &BoundQuery, names: &[String]) -> Result<TableSchema, Error> {
     let columns =
         column_names(&query.output, names)?.into_iter().zip(&query.output).map(|(name, column)| {
             let unsupported = || {
@@ -72,11 +79,22 @@ async fn create_and_fill(
     let Outcome::Table(table, _) = session.propose(command).await? else {
         return Err(Error::of("XX000", "the catalog returned no table"));
     };
+    fill_table(session, frame, *table, query, values).await
+}
+
+/// Writes the rows of a query to a table with its columns, and returns their number.
+pub(super) async fn fill_table(
+    session: &mut Session,
+    frame: &Frame,
+    table: Table,
+    query: BoundQuery,
+    values: &[ScalarValue],
+) -> Result<u64, Error> {
     let insertion =
         Insertion { columns: (0..query.output.len()).collect(), rows: Some(query), conflict: None };
     let change = TableChange {
         frame,
-        table: Arc::from(table),
+        table: Arc::new(table),
         values,
         deadline: frame.deadline,
         is_changed_already: false,

@@ -1,16 +1,20 @@
-//! DROP TABLE, DROP VIEW, DROP SEQUENCE and TRUNCATE.
+//! DROP TABLE, DROP VIEW, DROP MATERIALIZED VIEW, DROP SEQUENCE and TRUNCATE.
 
 use hypertide_meta::catalog::{
-    Catalog, Command, Outcome, Relation, RelationChange, Sequence, TableChange, View,
+    AnyView, Catalog, Command, Outcome, Relation, RelationChange, Sequence, TableChange,
 };
 use hypertide_proto::ids::TableId;
 use hypertide_sql::parser::{DropRelations, DroppedKind, table_name};
 use sqlparser::ast::{ObjectName, Truncate, TruncateIdentityOption};
 
+use super::materialized;
 use crate::{
     Error, Session,
     admin::chunks::tell_dropped,
-    session::{Frame, resolve_table::find_relation},
+    session::{
+        Frame,
+        resolve_table::{find_relation, refuse_store},
+    },
     statements::transaction::AtomicStatement,
 };
 
@@ -24,15 +28,20 @@ pub(crate) async fn run(
     let word = match kind {
         DroppedKind::Table => "table",
         DroppedKind::View => "view",
+        DroppedKind::MaterializedView => materialized::KIND,
         DroppedKind::Sequence => "sequence",
     };
-    let mut ids = find_all(session, &frame, &relations.names, relations.if_exists, word)?;
+    let found = find_all(session, &frame, &relations.names, relations.if_exists, word)?;
+    let mut ids = found
+        .into_iter()
+        .map(|relation| dropped_id(relation, word))
+        .collect::<Result<Vec<_>, _>>()?;
     let catalog = &frame.snapshot.image.catalog;
     let mut commands = Vec::new();
-    if relations.cascade && kind == DroppedKind::View {
+    if relations.cascade && matches!(kind, DroppedKind::View | DroppedKind::MaterializedView) {
         // One command drops all of them, since a named view may in turn read one of the readers.
         for reader in catalog.dependent_views(&ids) {
-            note_cascade(session, Relation::View(reader));
+            note_cascade(session, reader.relation);
             ids.push(reader.id);
         }
     } else if relations.cascade {
@@ -40,7 +49,9 @@ pub(crate) async fn run(
     }
     if !ids.is_empty() {
         commands.push(match kind {
-            DroppedKind::View => relation_command(RelationChange::DropViews(ids)),
+            DroppedKind::View | DroppedKind::MaterializedView => {
+                relation_command(RelationChange::DropViews(ids))
+            }
             DroppedKind::Sequence => relation_command(RelationChange::DropSequences(ids)),
             DroppedKind::Table => Command::DropTables { tables: ids },
         });
@@ -58,7 +69,11 @@ pub(crate) async fn truncate(session: &mut Session, truncate: &Truncate) -> Resu
             find_relation(&frame.snapshot.image, name, &frame.path).map(drop)
         })?;
     }
-    let tables = find_all(session, &frame, &names, truncate.if_exists, "table")?;
+    let found = find_all(session, &frame, &names, truncate.if_exists, "table")?;
+    let tables = found
+        .into_iter()
+        .map(|relation| truncated_id(&frame.snapshot.image.catalog, relation))
+        .collect::<Result<Vec<_>, _>>()?;
     let mut commands = Vec::new();
     if truncate.identity == Some(TruncateIdentityOption::Restart) {
         let owned =
@@ -73,12 +88,12 @@ pub(crate) async fn truncate(session: &mut Session, truncate: &Truncate) -> Resu
 pub(super) fn drop_readers(
     session: &mut Session,
     catalog: &Catalog,
-    views: &[&View],
+    views: &[AnyView<'_>],
 ) -> Option<Command> {
     let mut ids: Vec<TableId> = views.iter().map(|view| view.id).collect();
     let readers = catalog.dependent_views(&ids);
     ids.extend(readers.iter().map(|view| view.id));
-    views.iter().chain(&readers).for_each(|view| note_cascade(session, Relation::View(view)));
+    views.iter().chain(&readers).for_each(|view| note_cascade(session, view.relation));
     (!ids.is_empty()).then(|| relation_command(RelationChange::DropViews(ids)))
 }
 
@@ -133,7 +148,10 @@ fn relation_command(change: RelationChange) -> Command {
 }
 
 /// Proposes commands that take effect together or not at all.
-async fn propose_together(session: &mut Session, commands: Vec<Command>) -> Result<(), Error> {
+pub(super) async fn propose_together(
+    session: &mut Session,
+    commands: Vec<Command>,
+) -> Result<(), Error> {
     let statement = AtomicStatement::begin(session, commands.len() > 1);
     let result = async {
         for command in commands {
@@ -147,20 +165,48 @@ async fn propose_together(session: &mut Session, commands: Vec<Command>) -> Resu
     statement.end(session, result).await
 }
 
-/// Finds relations that must be of a `kind`: `table`, `view` or `sequence`.
-fn find_all(
+/// Returns the id of a relation that DROP has named with this [`Relation::kind`].
+fn dropped_id(relation: Relation<'_>, kind: &str) -> Result<TableId, Error> {
+    if relation.kind() == kind {
+        return Ok(relation.id());
+    }
+    let error = match kind == "view" && matches!(relation, Relation::View(_)) {
+        true => Error::of("0A000", "cannot drop continuous aggregate using DROP VIEW"),
+        false => Error::wrong_kind(relation.name(), kind),
+    };
+    Err(if relation.kind() == materialized::KIND {
+        error.with_hint("Use DROP MATERIALIZED VIEW.")
+    } else {
+        error
+    })
+}
+
+/// Returns the table that TRUNCATE empties: of a continuous aggregate, its store.
+fn truncated_id(catalog: &Catalog, relation: Relation<'_>) -> Result<TableId, Error> {
+    match catalog.cagg(relation.id()) {
+        Some(found) => Ok(found.cagg.store),
+        None if relation.kind() == "table" => {
+            refuse_store(catalog, relation.id()).map(|()| relation.id())
+        }
+        None => Err(Error::wrong_kind(relation.name(), "table")),
+    }
+}
+
+/// Finds relations, each once. Messages call a missing one a `kind`.
+fn find_all<'a>(
     session: &mut Session,
-    frame: &Frame,
+    frame: &'a Frame,
     names: &[ObjectName],
     if_exists: bool,
     kind: &str,
-) -> Result<Vec<TableId>, Error> {
-    let mut ids = Vec::with_capacity(names.len());
+) -> Result<Vec<Relation<'a>>, Error> {
+    let mut found: Vec<Relation<'a>> = Vec::with_capacity(names.len());
     for name in names {
         let missing = format!("{kind} \"{}\" does not exist", table_name(name)?.1);
         match find_relation(&frame.snapshot.image, name, &frame.path) {
-            Ok(other) if other.kind() != kind => return Err(Error::wrong_kind(other.name(), kind)),
-            Ok(relation) if !ids.contains(&relation.id()) => ids.push(relation.id()),
+            Ok(relation) if found.iter().all(|known| known.id() != relation.id()) => {
+                found.push(relation)
+            }
             Ok(_) => {}
             Err(error) if error.state.0 != "42P01" => return Err(error),
             Err(_) if if_exists => {
@@ -169,5 +215,5 @@ fn find_all(
             Err(_) => return Err(Error::of("42P01", missing)),
         }
     }
-    Ok(ids)
+    Ok(found)
 }

@@ -234,6 +234,9 @@ async fn find_row(
     values: &str,
     clauses: &str,
 ) -> Result<Option<RecordBatch>, Error> {
+    if table.is_unpopulated() {
+        return Ok(None);
+    }
     let sql = format!(
         "SELECT {values} FROM {} WHERE {clauses} LIMIT 1",
         qualified(&table.schema, &table.name)

@@ -20,12 +20,23 @@ pub(super) async fn create(
     create: &CreateView,
     sql: &str,
 ) -> Result<RelationChange, Error> {
-    let CreateView { name, or_replace, columns, query, query_bytes } = create;
-    let (image, header) = (&frame.snapshot.image, new_header(frame, name)?);
-    let existing = image.catalog.relation_named(&header.schema, &header.name);
-    if *or_replace && matches!(existing, Some(Relation::Table(_) | Relation::Sequence(_))) {
+    let header = new_header(frame, &create.name)?;
+    let existing = frame.snapshot.image.catalog.relation_named(&header.schema, &header.name);
+    if create.or_replace && existing.is_some_and(|relation| relation.kind() != "view") {
         return Err(Error::wrong_kind(&header.name, "view"));
     }
+    let query = define_query(frame, create, sql).await?;
+    Ok(RelationChange::CreateView { header, query, or_replace: create.or_replace })
+}
+
+/// Returns the query of a view of any kind, which was parsed from `sql`, in the form that the catalog keeps.
+pub(super) async fn define_query(
+    frame: &Frame,
+    create: &CreateView,
+    sql: &str,
+) -> Result<ViewQuery, Error> {
+    let CreateView { columns, query, query_bytes, .. } = create;
+    let image = &frame.snapshot.image;
     let (bound, relation_starts) =
         plan_query::bind_defining_query(frame, query, Vec::new()).await?;
     if !bound.parameters.is_empty() {
@@ -54,8 +65,7 @@ pub(super) async fn create(
             named.schema.as_deref().or_else(|| frame.path.schema_of(image, &named.name))?;
         relation_starts.contains(&named.start).then(|| view_query::full_name(schema, &named.name))
     });
-    let query = ViewQuery { sources: view_query::sources(&image.catalog, &text)?, text, columns };
-    Ok(RelationChange::CreateView { header, query, or_replace: *or_replace })
+    Ok(ViewQuery { sources: view_query::sources(&image.catalog, &text)?, text, columns })
 }
 
 /// Returns the change that renames a view.

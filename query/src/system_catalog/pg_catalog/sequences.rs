@@ -95,7 +95,7 @@ typed_row! {
 }
 
 pub(crate) fn rules(image: &Image) -> Vec<RewriteRuleRow> {
-    let oids = image.catalog.views().map(|view| oid::of_relation(view.id));
+    let oids = image.catalog.views_of_any_kind().map(|view| oid::of_relation(view.id));
     oids.map(|oid| RewriteRuleRow { oid, ev_class: oid }).collect()
 }
 
@@ -125,8 +125,8 @@ pub(crate) fn dependencies(image: &Image) -> Vec<DependencyRow> {
             deptype: if image.catalog.is_identity_sequence(sequence) { 'i' } else { 'a' },
         })
     });
-    let views = image.catalog.views().flat_map(|view| {
-        view.query.sources.iter().map(|source| DependencyRow {
+    let views = image.catalog.views_of_any_kind().flat_map(|view| {
+        view.query.sources.iter().map(move |source| DependencyRow {
             classid: PG_REWRITE,
             objid: oid::of_relation(view.id),
             refobjid: oid::of_relation(source.relation),

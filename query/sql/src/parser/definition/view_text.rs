@@ -156,6 +156,26 @@ pub(super) fn end_of_statement(text: &str) -> Result<usize, Error> {
     Ok(last.map_or(0, |token| offset(text, token.span.end)))
 }
 
+/// Adds an item at the end of the select list of a single SELECT with a FROM clause.
+pub fn with_select_item(text: &str, item: &str) -> Result<String, Error> {
+    let mut tokens = Vec::new();
+    lex(text, &mut tokens)?;
+    let mut depth = 0;
+    // The whole query may stand in parentheses.
+    for [last, next] in tokens.array_windows().skip_while(|[first, _]| first.token == Token::LParen)
+    {
+        depth += i32::from(last.token == Token::LParen) - i32::from(last.token == Token::RParen);
+        let is_within_item = last.token == Token::Period
+            || is_word(&last.token, "distinct")
+            || is_word(&last.token, "as");
+        if depth == 0 && is_word(&next.token, "from") && !is_within_item {
+            let (list, rest) = text.split_at(offset(text, last.span.end));
+            return Ok(format!("{list}, {item} {}", rest.trim_start_matches(' ')));
+        }
+    }
+    Err(Error::unsupported("adding a column to a query without FROM"))
+}
+
 const fn is_quoted_literal(token: &Token) -> bool {
     matches!(
         token,
