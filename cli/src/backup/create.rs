@@ -84,13 +84,14 @@ fn schema_text(snapshot: &Snapshot, tables: &[Table], others: &[String]) -> (Str
             before += 1;
         }
     }
+    // Continuous aggregates must exist before a retention policy drops their rows.
+    if !others.is_empty() {
+        text.push_str("\n-- To run after the rows are loaded: views, and sequences that belong to no table.\n");
+        text.extend(others.iter().map(|statement| format!("{statement};\n")));
+    }
     text.push_str("\n-- To run after the rows are loaded: compression and policies.\n");
     for statement in tables.iter().flat_map(|table| &table.after_rows) {
         let _ = writeln!(text, "{statement};");
-    }
-    if !others.is_empty() {
-        text.push_str("\n-- Views, and sequences that belong to no table.\n");
-        text.extend(others.iter().map(|statement| format!("{statement};\n")));
     }
     (text, before)
 }

@@ -90,7 +90,8 @@ fn parts(tables: &[Table], files: &[Files]) -> VecDeque<Part> {
                 // Six digits, because a table may have that many time slices.
                 (dir.clone(), format!("{path}/{:06}", at + 1))
             });
-            let sql = format!("SELECT * FROM {} WHERE {condition}", table.quoted());
+            let from = table.rows_from.clone().unwrap_or_else(|| table.quoted());
+            let sql = format!("SELECT * FROM {from} WHERE {condition}");
             all.push_back(Part { table: number, number: at, name: table.shown(), sql, files });
         }
     }

@@ -50,14 +50,12 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
     drop(client);
     let tables = manifest.tables.iter().cloned().map(RestoredTable::new).map(Arc::new);
     let tables: Vec<Arc<RestoredTable>> = tables.collect();
-    if let Err(error) = fill(&args, &tables, (&before, &after)).await {
-        let made = tables
-            .iter()
-            .flat_map(|table| names(table).map(move |name| qualified(&table.listed.schema, name)));
-        let made = made.collect::<Vec<_>>().join(", ");
-        return Err(error.context(format!(
-            "the restore failed; before you run it again: DROP TABLE IF EXISTS {made} CASCADE"
-        )));
+    let mut done = Vec::new();
+    if let Err(error) = fill(&args, &tables, (&before, &after), &mut done).await {
+        let cleanup = cleanup_statements(&tables, &done);
+        return Err(
+            error.context(format!("the restore failed; before you run it again: {cleanup}"))
+        );
     }
     for table in &tables {
         report_rejected(table);
@@ -71,6 +69,23 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
         start.elapsed().as_secs_f64()
     );
     Ok(())
+}
+
+/// Returns the statements that drop the restored tables, some of which the statements `done` have made materialized views.
+fn cleanup_statements(tables: &[Arc<RestoredTable>], done: &[String]) -> String {
+    let made = tables
+        .iter()
+        .flat_map(|table| names(table).map(move |name| qualified(&table.listed.schema, name)));
+    let (views, tables): (Vec<_>, Vec<_>) = made.partition(|name| {
+        let start = format!("CREATE MATERIALIZED VIEW {name} ");
+        done.iter().any(|statement| statement.contains(&start))
+    });
+    let kinds = [("MATERIALIZED VIEW", views), ("TABLE", tables)]
+        .into_iter()
+        .filter(|(_, names)| !names.is_empty());
+    let drops =
+        kinds.map(|(kind, names)| format!("DROP {kind} IF EXISTS {} CASCADE", names.join(", ")));
+    drops.collect::<Vec<_>>().join("; ")
 }
 
 /// Returns the name of a restored table and, if there is one, that of the table with its rejected rows.
@@ -105,24 +120,30 @@ fn schema(args: &Args, manifest: &Manifest) -> anyhow::Result<(Vec<String>, Vec<
     Ok((before, after))
 }
 
-/// Creates the tables, loads and compares their rows, and runs the remaining statements.
+/// Creates the tables, loads and compares their rows, and runs the remaining statements. Adds those that succeed to `done`.
 async fn fill(
     args: &Args,
     tables: &[Arc<RestoredTable>],
     (before, after): (&[String], &[String]),
+    done: &mut Vec<String>,
 ) -> anyhow::Result<()> {
     let mut client = Client::connect(&args.cluster.access().await?.flight).await?;
-    execute(&mut client, before).await?;
+    execute(&mut client, before, done).await?;
     let bar = super::bar("loaded");
     load_rows((args.from.clone(), args.cluster.clone()), tables, &bar).await?;
     bar.finish_and_clear();
     compare(args, tables).await?;
-    execute(&mut client, after).await
+    execute(&mut client, after, done).await
 }
 
-async fn execute(client: &mut Client, statements: &[String]) -> anyhow::Result<()> {
+async fn execute(
+    client: &mut Client,
+    statements: &[String],
+    done: &mut Vec<String>,
+) -> anyhow::Result<()> {
     for statement in statements {
         client.run(statement).await.with_context(|| statement.clone())?;
+        done.push(statement.clone());
     }
     Ok(())
 }

@@ -31,6 +31,8 @@ pub(super) struct Table {
     pub(super) after_rows: Vec<String>,
     /// SQL conditions that split the table into parts: each row satisfies exactly one.
     pub(super) parts: Vec<String>,
+    /// For a materialized view, the item of FROM with the rows to save.
+    pub(super) rows_from: Option<String>,
 }
 
 impl Table {
@@ -110,14 +112,25 @@ impl Snapshot {
             }
             tables.retain(|table| names.iter().any(|name| table.is_called(name)));
         }
-        let sql = "SELECT table_schema, table_name, condition FROM hypertide.parts \
-                   ORDER BY table_schema, table_name, position";
+        let sql = "SELECT * FROM hypertide.parts ORDER BY table_schema, table_name, position";
         for row in self.holder.query(sql, &[]).await.map_err(in_words)? {
             let (schema, name): (String, String) = (row.try_get(0)?, row.try_get(1)?);
             let of = tables.iter_mut().find(|table| table.schema == schema && table.name == name);
             if let Some(table) = of {
-                table.parts.push(row.try_get(2)?);
+                table.parts.push(row.try_get("condition")?);
+                // Servers without materialized views lack the column.
+                if row.columns().iter().any(|column| column.name() == "rows_from") {
+                    table.rows_from = row.try_get("rows_from")?;
+                }
             }
+        }
+        if let Some(view) =
+            tables.iter().find(|table| !names.is_empty() && table.rows_from.is_some())
+        {
+            bail!(
+                "{} is a materialized view, which only a backup without --table can hold",
+                view.shown()
+            );
         }
         Ok(tables)
     }
@@ -140,7 +153,15 @@ async fn definitions(client: &tokio_postgres::Client) -> anyhow::Result<Vec<Tabl
             (row.try_get(0)?, row.try_get(1)?, row.try_get(2)?);
         if tables.last().is_none_or(|last| last.id != id) {
             let (before_rows, after_rows, parts) = (Vec::new(), Vec::new(), Vec::new());
-            tables.push(Table { schema, name, id, before_rows, after_rows, parts });
+            tables.push(Table {
+                schema,
+                name,
+                id,
+                before_rows,
+                after_rows,
+                parts,
+                rows_from: None,
+            });
         }
         let Some(table) = tables.last_mut() else { continue };
         let (statement, after): (String, bool) = (row.try_get(3)?, row.try_get(4)?);

@@ -29,7 +29,7 @@ pub(super) async fn check_names_free(
     let present = SortedStatements::new(&present);
     let saved = SortedStatements::new(statements);
     let relations = "SELECT nspname::text, relname::text FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace \
-                     WHERE relkind IN ('r', 'v', 'S') ORDER BY 1, 2";
+                     WHERE relkind IN ('r', 'v', 'm', 'S') ORDER BY 1, 2";
     let mut tables = Vec::new();
     let mut others = Vec::new();
     for row in ask(relations).await? {

@@ -1,12 +1,15 @@
 //! Generates the statements that create views, sequences and comments again.
 
+pub(super) mod materialized;
+
 use std::collections::BTreeSet;
 
-use hypertide_meta::catalog::{Catalog, Relation, Sequence, SequenceOptions, Table};
+use hypertide_meta::catalog::{AnyView, Catalog, Relation, Sequence, SequenceOptions, Table};
 use hypertide_proto::schema::Column;
 use hypertide_sql::functions::quote_literal;
 
 use super::{
+    indexes::index_statements,
     table_ddl::{qualified, quoted},
     view_query,
 };
@@ -14,7 +17,7 @@ use super::{
 /// Returns the statements for all that belongs to no table: views, and sequences that no column owns or calls. They run after
 /// those of the tables, in this order.
 pub(super) fn other_definitions(catalog: &Catalog) -> Vec<String> {
-    let mut statements = Vec::new();
+    let mut statements = schema_definitions(catalog);
     let is_free = |sequence: &&Sequence| {
         sequence.owned_by.is_none() && catalog.dependent_defaults(sequence).next().is_none()
     };
@@ -23,27 +26,66 @@ pub(super) fn other_definitions(catalog: &Catalog) -> Vec<String> {
         statements.push(set_position(catalog, sequence));
         statements.extend(comments(catalog, Relation::Sequence(sequence)));
     }
-    let mut missing: BTreeSet<_> = catalog.views().map(|view| view.id).collect();
+    let mut missing: BTreeSet<_> = catalog.views_of_any_kind().map(|view| view.id).collect();
     // Each round creates a view at least, since none reads itself.
     while !missing.is_empty() {
-        for view in catalog.views() {
+        for view in catalog.views_of_any_kind() {
             let is_ready =
                 view.query.sources.iter().all(|source| !missing.contains(&source.relation));
             if is_ready && missing.remove(&view.id) {
-                let columns: Vec<String> =
-                    view.query.columns.iter().map(|column| quoted(&column.name)).collect();
-                let columns = if columns.is_empty() {
-                    String::new()
-                } else {
-                    format!(" ({})", columns.join(", "))
-                };
-                let (name, query) =
-                    (name_of(Relation::View(view)), view_query::current_text(catalog, view));
-                statements.push(format!("CREATE OR REPLACE VIEW {name}{columns} AS {query}"));
-                statements.extend(comments(catalog, Relation::View(view)));
+                statements.extend(view_statements(catalog, view));
             }
         }
     }
+    statements
+}
+
+fn view_statements(catalog: &Catalog, view: AnyView<'_>) -> Vec<String> {
+    let columns: Vec<String> =
+        view.relation.columns().iter().map(|column| quoted(&column.name)).collect();
+    let columns =
+        if columns.is_empty() { String::new() } else { format!(" ({})", columns.join(", ")) };
+    let query = view_query::current_text(catalog, view);
+    let mut statements = match view.relation.kind() {
+        "view" => {
+            vec![format!("CREATE OR REPLACE VIEW {}{columns} AS {query}", name_of(view.relation))]
+        }
+        _ => materialized::create_statements(catalog, view, &columns, &query),
+    };
+    // A plain materialized view has got its comments and indexes as a table.
+    if matches!(view.relation, Relation::View(_)) {
+        statements.extend(comments(catalog, view.relation));
+    }
+    statements
+}
+
+/// Returns the statements that create schemas and extensions. Restored relations create their schemas themselves.
+fn schema_definitions(catalog: &Catalog) -> Vec<String> {
+    let implied: BTreeSet<&str> = catalog.relations().map(Relation::schema).collect();
+    let recorded = catalog
+        .recorded_schemas()
+        .filter(|schema| schema.comment.is_some() || !implied.contains(schema.name.as_str()))
+        .map(|schema| schema.name.as_str());
+    let names = recorded.chain(catalog.extensions().map(|extension| extension.schema.as_str()));
+    let mut statements = Vec::new();
+    for schema in
+        names.collect::<BTreeSet<_>>().into_iter().filter_map(|name| catalog.schema_named(name))
+    {
+        let name = quoted(&schema.name);
+        statements.push(format!("CREATE SCHEMA IF NOT EXISTS {name}"));
+        statements.extend(
+            schema
+                .comment
+                .map(|text| format!("COMMENT ON SCHEMA {name} IS {}", quote_literal(&text))),
+        );
+    }
+    statements.extend(catalog.extensions().map(|extension| {
+        format!(
+            "CREATE EXTENSION IF NOT EXISTS {} SCHEMA {}",
+            quoted(&extension.name),
+            quoted(&extension.schema)
+        )
+    }));
     statements
 }
 
@@ -96,7 +138,7 @@ pub(super) fn sequence_options(options: &SequenceOptions) -> String {
     )
 }
 
-/// Returns the statements that set the comments on a relation and its columns.
+/// Returns the statements that set the comments on a relation and its columns, and those of its indexes.
 pub(super) fn comments(catalog: &Catalog, relation: Relation<'_>) -> Vec<String> {
     let (id, name) = (relation.id(), name_of(relation));
     let own = catalog
@@ -111,6 +153,7 @@ pub(super) fn comments(catalog: &Catalog, relation: Relation<'_>) -> Vec<String>
     own.into_iter()
         .chain(columns)
         .map(|(object, text)| format!("COMMENT ON {object} IS {}", quote_literal(text)))
+        .chain(index_statements(catalog, relation))
         .collect()
 }
 

@@ -4,7 +4,11 @@
 use hypertide_meta::Image;
 
 use crate::system_catalog::{
-    relation_ddl, table_ddl,
+    relation_ddl::{
+        self,
+        materialized::{saved_rows, saved_table},
+    },
+    table_ddl,
     typed_row::{signed, typed_row},
 };
 
@@ -26,6 +30,7 @@ typed_row! {
 pub(crate) fn definitions(image: &Image) -> Vec<TableDefinitionRow> {
     let mut rows = Vec::new();
     for table in image.catalog.tables() {
+        let table = &saved_table(&image.catalog, table);
         for (at, definition) in table_ddl::definitions(image, table).into_iter().enumerate() {
             rows.push(TableDefinitionRow {
                 table_schema: table.schema.clone(),
@@ -63,18 +68,23 @@ typed_row! {
         table_name: Text,
         position: Int4,
         condition: Text,
+        /// For a materialized view, the item of FROM to read in its place.
+        rows_from: Option<Text>,
     }
 }
 
 pub(crate) fn parts(image: &Image) -> Vec<TablePartRow> {
     let mut rows = Vec::new();
     for table in image.catalog.tables() {
+        let rows_from = saved_rows(&image.catalog, table);
+        let table = &saved_table(&image.catalog, table);
         for (at, condition) in table_ddl::parts(image, table).into_iter().enumerate() {
             rows.push(TablePartRow {
                 table_schema: table.schema.clone(),
                 table_name: table.name.clone(),
                 position: signed(at + 1),
                 condition,
+                rows_from: rows_from.clone(),
             });
         }
     }

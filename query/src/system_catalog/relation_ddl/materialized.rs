@@ -1,0 +1,77 @@
+//! Materialized views in backups.
+//!
+//! Each is saved as a table under the name of the view, which `hypertide.prebuilt` turns into the view after its rows are
+//! restored. Of a continuous aggregate, that table is the store. Restored chunks have new ids, so it keeps only the partials of
+//! dropped chunks, under chunk 0, and a refresh computes the others again.
+
+use hypertide_meta::catalog::{AnyView, Catalog, Table};
+use hypertide_proto::schema::Column;
+use hypertide_sql::functions::quote_literal;
+
+use super::name_of;
+use crate::system_catalog::table_ddl::{qualified, quoted};
+
+/// Returns a table in the form in which a restore first creates it.
+pub(crate) fn saved_table(catalog: &Catalog, table: &Table) -> Table {
+    let mut saved = Table { materialized: None, ..table.clone() };
+    if let Some(cagg) = catalog.cagg_stored_in(table.id) {
+        saved.schema.clone_from(&cagg.view.header.schema);
+        saved.name.clone_from(&cagg.view.header.name);
+    }
+    saved
+}
+
+/// Returns the item of FROM with the rows to save of a materialized view or a store; `None` for other tables.
+pub(crate) fn saved_rows(catalog: &Catalog, table: &Table) -> Option<String> {
+    let name = qualified(&table.schema, &table.name);
+    let Some(cagg) = catalog.cagg_stored_in(table.id) else {
+        let is_empty = !table.materialized.as_ref()?.is_populated;
+        return Some(if is_empty {
+            format!("(SELECT * FROM {name} WHERE false) AS saved")
+        } else {
+            name
+        });
+    };
+    if !cagg.cagg.incremental {
+        return Some(name);
+    }
+    let item = |column: &Column| match column.name.as_str() {
+        "chunk" => "0::bigint AS chunk".to_owned(),
+        other => quoted(other),
+    };
+    let items: Vec<String> = table.columns.columns.iter().map(item).collect();
+    Some(format!(
+        "(SELECT {} FROM {name} WHERE NOT EXISTS (SELECT FROM hypertide.cagg_chunks WHERE chunk_id = chunk)) AS saved",
+        items.join(", ")
+    ))
+}
+
+/// Returns the statements that turn a restored table into its view. `columns` is the list of the view's columns.
+pub(super) fn create_statements(
+    catalog: &Catalog,
+    view: AnyView<'_>,
+    columns: &str,
+    query: &str,
+) -> Vec<String> {
+    let name = name_of(view.relation);
+    let create = |options: &str, data: &str| {
+        format!(
+            "CREATE MATERIALIZED VIEW {name}{columns} WITH (hypertide.prebuilt{options}) AS {query} WITH {data}"
+        )
+    };
+    let Some(cagg) = catalog.cagg(view.id).map(|found| found.cagg) else {
+        let is_unpopulated = catalog.table(view.id).is_some_and(Table::is_unpopulated);
+        return vec![create("", if is_unpopulated { "NO DATA" } else { "DATA" })];
+    };
+    let dropped: Vec<_> =
+        cagg.dropped.iter().map(|range| format!("[{}, {}]", range.start(), range.end())).collect();
+    let mut options = format!(
+        ", timescaledb.continuous, timescaledb.materialized_only = {}, hypertide.dropped = '[{}]'",
+        cagg.materialized_only,
+        dropped.join(", ")
+    );
+    options.extend(cagg.floor.map(|floor| format!(", hypertide.floor = '{floor}'")));
+    let refresh =
+        format!("CALL refresh_continuous_aggregate({}, NULL, NULL)", quote_literal(&name));
+    vec![create(&options, "NO DATA"), refresh]
+}
