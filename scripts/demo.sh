@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Shows Hypertide at work on this machine: starts a cluster of three access nodes and three data nodes, loads weather
-# data, runs two distributed queries, kills a data node and starts it again. The cluster stays up afterwards.
+# data, runs two distributed queries, adds a late row to a continuous aggregate, kills a data node and starts it again.
+# The cluster stays up afterwards.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -104,6 +105,28 @@ run() {
     fi
 }
 
+# Shows that a continuous aggregate has a late row without a refresh.
+late_row() {
+    local create="CREATE MATERIALIZED VIEW IF NOT EXISTS daily WITH (timescaledb.continuous) AS
+SELECT time_bucket('1 day', time) AS day, location, count(*), max(temperature) FROM conditions GROUP BY day, location"
+    local one_day="FROM daily WHERE day = '2013-07-01' AND location = 'Seattle'"
+    local insert="INSERT INTO conditions VALUES ('2013-07-01 15:05+00', 'Seattle', 40)"
+    local before after
+    printf '\n%s\n' "$create"
+    sql -c "$create" >/dev/null
+    sql -c "SELECT * $one_day"
+    before=$(sql --format csv -c "SELECT count $one_day" | tail -n 1)
+    printf '\n%s\n' "$insert"
+    sql -c "$insert" >/dev/null
+    sql -c "SELECT * $one_day"
+    after=$(sql --format csv -c "SELECT count $one_day" | tail -n 1)
+    if [ "$after" != $((before + 1)) ]; then
+        echo 'The continuous aggregate lacks the late row.' >&2
+        exit 1
+    fi
+    echo 'The continuous aggregate has the late row at once, without a refresh.'
+}
+
 build
 if ! "$hypertide" cluster start --access 3 --data 3 --dir "$dir" >"$target/demo.start"; then
     echo 'To use other ports, run:  HYPERTIDE_BASE_PORT=6440 scripts/demo.sh' >&2
@@ -117,6 +140,7 @@ one_place="SELECT time_bucket('1 hour', time) AS hour, avg(temperature)
 FROM conditions WHERE location = 'Seattle' GROUP BY hour ORDER BY hour LIMIT 10"
 run "$everywhere"
 run "$one_place"
+late_row
 
 all_hours=${everywhere% LIMIT 10}
 victim=$(answering "$everywhere")

@@ -2,6 +2,7 @@
 //! and updated.
 
 mod ahead;
+mod caggs;
 mod chunks;
 mod cpu;
 mod gen_csv;
@@ -32,6 +33,8 @@ pub(crate) enum Verb {
     Update(update::Args),
     /// Create very many chunks, and print the times of statements on one of them and the processor time of idle nodes.
     Chunks(chunks::Args),
+    /// Measure continuous aggregates: their cost for COPY, for late rows and for a policy, and their gain for queries.
+    Caggs(caggs::Args),
 }
 
 /// Runs the verb.
@@ -42,5 +45,6 @@ pub(crate) async fn run(verb: Verb) -> anyhow::Result<()> {
         Verb::Query(args) => query::run(args).await,
         Verb::Update(args) => update::run(args).await,
         Verb::Chunks(args) => chunks::run(args).await,
+        Verb::Caggs(args) => caggs::run(args).await,
     }
 }
