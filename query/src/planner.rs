@@ -1,8 +1,11 @@
 //! From bound queries to running plans: the tables that they scan, chunk exclusion, and Hypertide's own rules.
 
+pub(crate) mod cagg;
 pub(crate) mod catalog_function;
+pub(crate) mod chosen_chunks;
 pub(crate) mod context;
 mod filtered_scan;
+mod gap_fill;
 mod plan_cache;
 mod plan_failover;
 pub(crate) mod prune;

@@ -45,6 +45,8 @@ use hypertide_sql::{
 };
 
 use super::{
+    cagg::{cagg_table::CaggTable, plan_capture::PlanCapture},
+    gap_fill::GapFillPlanner,
     plan_cache::PlanCache,
     rules::{JoinSpilling, PhysicalRule, all_rules, own_rules, prepare_expressions, spill_joins},
 };
@@ -175,6 +177,18 @@ impl QueryContext {
         Self::new(&Arc::new(setup), self.statement().clone())
     }
 
+    /// Plans the operators that a table's scan consists of. The physical rules run later, over the whole plan.
+    pub(super) async fn create_input_plan(
+        &self,
+        plan: &LogicalPlan,
+    ) -> Result<Arc<dyn ExecutionPlan>> {
+        let capture = Arc::new(PlanCapture::default());
+        let context =
+            Self { rules: Arc::new([Arc::clone(&capture) as PhysicalRule]), ..self.clone() };
+        DefaultPhysicalPlanner::default().create_physical_plan(plan, &context).await?;
+        Ok(capture.plan())
+    }
+
     /// Returns the context in which data nodes also report their plans with the metrics of each operator.
     pub(crate) fn with_plan_reports(&self) -> Self {
         Self::new(&self.setup, StatementContext { reports_plans: true, ..self.statement().clone() })
@@ -206,10 +220,12 @@ impl Session for QueryContext {
 
     async fn create_physical_plan(&self, plan: &LogicalPlan) -> Result<Arc<dyn ExecutionPlan>> {
         let mut context = self.clone();
-        if only_projects(plan) {
+        if only_projects(plan) && !CaggTable::is_scanned_by(plan) {
             context.rules = Arc::clone(&self.setup.own_rules);
         }
-        let plan = DefaultPhysicalPlanner::default().create_physical_plan(plan, &context).await?;
+        let planner =
+            DefaultPhysicalPlanner::with_extension_planners(vec![Arc::new(GapFillPlanner)]);
+        let plan = planner.create_physical_plan(plan, &context).await?;
         spill_joins(&prepare_expressions(&plan)?, self.setup.join_spilling)
     }
 

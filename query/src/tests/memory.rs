@@ -64,3 +64,18 @@ fn a_limit_does_not_wait_for_all_rows_of_joined_functions() {
     let pairs = "SELECT * FROM generate_series(1, 100000) x, generate_series(1, 100000) y";
     assert_eq!(answer(&cluster, &format!("SELECT count(*) FROM ({pairs} LIMIT 3) s")), "3");
 }
+
+#[test]
+fn gaps_are_streamed_above_an_aggregate_on_the_data_nodes() {
+    let cluster = Cluster::with_memory(2, 64 << 20);
+    answer(&cluster, "CREATE TABLE m (t int NOT NULL, v text)");
+    answer(&cluster, "SELECT create_hypertable('m', 't', chunk_time_interval => 10)");
+    answer(&cluster, "INSERT INTO m VALUES (0, repeat('x', 500)), (10, repeat('y', 500))");
+    let gaps = "SELECT time_bucket_gapfill(1, t, 0, 1000000), locf(max(v)) FROM m GROUP BY 1";
+    let last = format!("{gaps} ORDER BY 1 OFFSET 999999");
+    assert_eq!(answer(&cluster, &last), format!("999999|{}", "y".repeat(500)));
+    let plan = cluster.run(&mut cluster.session(), &format!("EXPLAIN {last}"));
+    let (above, below) = plan.split_once("GapFillExec").unwrap();
+    let (_, fragment) = below.split_once("fragment:").unwrap();
+    assert!(!above.contains("Sort") && fragment.contains("AggregateExec"), "{plan}");
+}

@@ -27,6 +27,9 @@ fn prune_relation(relation: &mut Relation, used: &mut BTreeSet<ColumnId>) {
             aggregate.aggregates.retain(|(id, _)| used.contains(id));
             aggregate.grouping_calls.retain(|(id, _)| used.contains(id));
         }
+        Relation::GapFill(gaps) => {
+            gaps.fills.retain(|fill| !fill.column.outer_columns().is_disjoint(used));
+        }
         Relation::Expand(expand) => {
             expand.ordinality = expand.ordinality.filter(|id| used.contains(id))
         }

@@ -15,10 +15,13 @@
 //! - Every cast is written out. Both sides of a [`ScalarKind::Compare`] have the same type.
 //! - A subquery may use columns of the queries around it: those that its relation uses but does not define.
 
+mod gap_fill;
+
 use std::sync::Arc;
 
 use datafusion::{common::ScalarValue, logical_expr::ScalarUDF};
 
+pub use self::gap_fill::{BucketRange, FillMethod, FillRule, FilledColumn, GapFill, RangeEnd};
 use super::schema::TableDefinition;
 use crate::pg_types::{catalog::Procedure, pg_type::PgType};
 
@@ -80,6 +83,8 @@ pub enum Relation {
     Join(Box<Join>),
     /// Groups rows; only keys and aggregates remain. Without aggregates, this is DISTINCT.
     Aggregate(Box<Aggregate>),
+    /// Adds the groups of empty time buckets.
+    GapFill(Box<GapFill>),
     /// Adds window functions. The calls use only columns of `input`.
     Window {
         /// Rows to extend.

@@ -96,6 +96,7 @@ macro_rules! scalar_walker {
                     keys.into_iter().for_each(|(_, key)| visit(key));
                     aggregates.into_iter().for_each(|(_, call)| call.$name(visit));
                 }
+                Self::GapFill(gaps) => gaps.$name(visit),
                 Self::Window { calls, .. } => {
                     calls.into_iter().for_each(|(_, call)| call.$name(visit));
                 }
@@ -138,6 +139,7 @@ macro_rules! input_walker {
                     visit(right);
                 }
                 Self::Aggregate(aggregate) => visit(&$($mutable)? aggregate.input),
+                Self::GapFill(gaps) => visit(&$($mutable)? gaps.input),
                 Self::Expand(expand) => visit(&$($mutable)? expand.input),
                 Self::Limit(limit) => visit(&$($mutable)? limit.input),
                 Self::SetOperation(operation) => {
@@ -327,7 +329,7 @@ impl Relation {
     pub(super) fn each_own_definition(&self, visit: &mut dyn FnMut(ColumnId)) {
         match self {
             Self::OneRow | Self::Filter { .. } | Self::Join(_) => {}
-            Self::FirstOfEach { .. } | Self::Limit(_) => {}
+            Self::FirstOfEach { .. } | Self::GapFill(_) | Self::Limit(_) => {}
             Self::Table(scan) => scan.columns.iter().for_each(|(id, _)| visit(*id)),
             Self::Values { columns, .. } | Self::LastStep { columns, .. } => {
                 columns.iter().for_each(|(id, _)| visit(*id));
@@ -378,7 +380,7 @@ impl Relation {
     fn each_own_id_mut(&mut self, visit: &mut dyn FnMut(&mut ColumnId)) {
         match self {
             Self::OneRow | Self::Filter { .. } | Self::Join(_) => {}
-            Self::FirstOfEach { .. } | Self::Limit(_) => {}
+            Self::FirstOfEach { .. } | Self::GapFill(_) | Self::Limit(_) => {}
             Self::Table(scan) => scan.columns.iter_mut().for_each(|(id, _)| visit(id)),
             Self::Values { columns, .. } | Self::LastStep { columns, .. } => {
                 columns.iter_mut().for_each(|(id, _)| visit(id));

@@ -23,6 +23,7 @@ mod connectives;
 mod constant;
 mod domain;
 mod expand;
+mod gap_fill;
 mod grouping;
 mod grouping_sets;
 mod limit;
@@ -45,12 +46,14 @@ mod tests;
 
 mod window;
 
-pub use constant::constant_value;
+pub use comparison::comparison_of;
+pub use constant::{constant_value, scalar_value};
 use datafusion::{
     common::ScalarValue,
     logical_expr::{Expr, LogicalPlan},
     prelude::lit,
 };
+pub use gap_fill::{GapColumn, GapFillLayout, GapFillNode};
 pub use optimizer::{only_projects, optimize};
 pub use per_row::{RowExpressions, lower_per_row};
 pub use template::{QueryTemplate, ScanConditions};

@@ -53,7 +53,10 @@ fn rules() -> Rules {
         Arc::new(FilterNullJoinKeys::default()),
         Arc::new(EliminateOuterJoin::new()),
         Arc::new(PushDownLimit::new()),
-        Arc::new(GuardedRule { rule: PushDownFilter::new(), skip: filters_total }),
+        Arc::new(GuardedRule {
+            rule: PushDownFilter::new(),
+            skip: |plan| filters_total(plan) || samples_gaps(plan),
+        }),
         Arc::new(BalanceConditions),
         Arc::new(EliminateAggregateDistinct::new()),
         Arc::new(SingleDistinctToGroupBy::new()),
@@ -232,6 +235,17 @@ fn filters_total(plan: &LogicalPlan) -> bool {
     let LogicalPlan::Filter(filter) = plan else { return false };
     let LogicalPlan::Aggregate(aggregate) = &*filter.input else { return false };
     matches!(aggregate.group_expr.as_slice(), [] | [Expr::GroupingSet(_)])
+}
+
+/// Returns true for a volatile filter above gap filling. Below it, the rows that it drops would return as gaps.
+fn samples_gaps(plan: &LogicalPlan) -> bool {
+    let mut below = plan;
+    let mut is_volatile = false;
+    while let LogicalPlan::Filter(filter) = below {
+        is_volatile |= filter.predicate.is_volatile();
+        below = &filter.input;
+    }
+    is_volatile && matches!(below, LogicalPlan::Extension(_))
 }
 
 /// Returns true if the plan has an inner join that does not survive reordering.

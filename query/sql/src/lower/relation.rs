@@ -46,6 +46,7 @@ impl Lowering<'_> {
             }
             Relation::Join(join) => self.join(join, domain)?,
             Relation::Aggregate(aggregate) => self.aggregate(aggregate, domain)?,
+            Relation::GapFill(gaps) => self.gap_fill(gaps, domain)?,
             Relation::Window { input, calls } => self.window(input, calls, domain)?,
             Relation::Expand(expand) => self.expand(expand, domain)?,
             Relation::FirstOfEach { input, keys, order } => {

@@ -241,6 +241,9 @@ impl Scope<'_> {
         arguments: &[Scalar],
         result: PgType,
     ) -> Result<Expr, Error> {
+        if let Some(plain) = self.call_without_gaps(procedure.name, arguments)? {
+            return Ok(plain);
+        }
         let arguments = self.typed_all(arguments)?;
         if let Some(comparison) = comparison_of(&procedure)
             && let Ok(sides) = <[TypedExpr; 2]>::try_from(arguments.clone())

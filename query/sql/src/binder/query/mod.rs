@@ -2,6 +2,7 @@
 
 mod from;
 mod function_order;
+mod gap_fill;
 mod group;
 mod inline;
 mod join;

@@ -1,7 +1,7 @@
 //! SELECT: the select list, and the order in which the clauses work on the rows.
 //!
 //! ```text
-//! FROM, WHERE ─ functions that return rows, if keys use them ─ GROUP BY ─ HAVING ─ window functions
+//! FROM, WHERE ─ functions that return rows, if keys use them ─ GROUP BY ─ HAVING ─ gap filling ─ window functions
 //!   ─ functions that return rows ─ select list ─ DISTINCT ─ ORDER BY, LIMIT
 //! ```
 
@@ -88,8 +88,14 @@ impl Binder<'_> {
         let grouping = self.bind_group_by(&select.group_by, &mut targets)?;
         let distinct = self.bind_distinct(select.distinct.as_ref(), &mut targets, &sort)?;
         let limits = self.bind_limits(tail)?;
-        let relation = self.group(relation, grouping, &mut targets, &mut having)?;
-        let relation = self.add_windows(filter(relation, having));
+        let has_group_by = grouping.is_given;
+        let relation = match self.group(relation, grouping, &mut targets, &mut having)? {
+            Relation::Aggregate(groups) if has_group_by => {
+                self.fill_gaps(groups, having, &mut targets)?
+            }
+            other => filter(other, having),
+        };
+        let relation = self.add_windows(relation);
         let rows = self.arrange(relation, targets, Arrangement { distinct, sort, limits })?;
         self.levels.pop();
         self.forget_uses(first_use, level);

@@ -42,6 +42,7 @@ fn outline(relation: &Relation) -> String {
             format!("Window({order} sort keys)")
         }
         Relation::Expand(expand) => format!("Expand({})", if expand.outer { "outer" } else { "" }),
+        Relation::GapFill(gaps) => format!("GapFill({} filled)", gaps.fills.len()),
         Relation::FirstOfEach { order, .. } => format!("FirstOfEach({} sort keys)", order.len()),
         Relation::Limit(limit) => {
             let fetch = if limit.fetch.is_some() { ", fetch" } else { "" };

@@ -15,7 +15,7 @@ mod interval_operators;
 mod overlaps;
 mod series;
 mod template;
-mod time_bucket;
+pub(super) mod time_bucket;
 mod timetz;
 mod truncation;
 mod values;

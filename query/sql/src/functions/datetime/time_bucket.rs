@@ -8,6 +8,8 @@
 //! Most queries call this function for each row, with a constant width and times almost in order. So the last bucket is
 //! remembered: a row within it costs two comparisons.
 
+pub(in crate::functions) mod bucket_series;
+
 use std::ops::Range;
 
 use arrow::{
@@ -23,6 +25,7 @@ use crate::{
         calendar::{self, DAY_MICROS},
         interval::{Interval, interval_out_of_range},
         time_zone::{OffsetCursor, Zone},
+        uuid_v7::UuidTime,
     },
 };
 
@@ -35,6 +38,10 @@ pub(super) const FUNCTIONS: &[Function] = &[
         _ => timestamps(args),
     }),
     Function::new("time_bucket_zone", in_zone).names_zone(2).takes_null(),
+    Function::new("uuid_bucket", |args| timestamps(&with_uuid_times(args)?)),
+    Function::new("uuid_bucket_zone", |args| in_zone(&with_uuid_times(args)?))
+        .names_zone(2)
+        .takes_null(),
 ];
 
 /// Monday 2000-01-03, in microseconds since the Unix epoch.
@@ -186,6 +193,15 @@ fn timestamps(args: &Arguments) -> Result<ArrayRef, Error> {
         let bucket = alignment.bucket(row, Width::new(widths.value(row))?, time)?;
         Ok((bucket.start, bucket.valid))
     })?)
+}
+
+/// Replaces the UUIDs of the second argument by their times.
+fn with_uuid_times(args: &Arguments) -> Result<Arguments, Error> {
+    let ids = args.reader::<Option<&str>>(1)?;
+    let times = args.each_row(&mut |row| {
+        Ok(ids.value(row).map(UuidTime::require_of).transpose()?.map(|time| time.start))
+    })?;
+    Ok(args.with_argument(1, &times))
 }
 
 fn dates(args: &Arguments) -> Result<ArrayRef, Error> {
