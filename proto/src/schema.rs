@@ -18,6 +18,7 @@
 //! | interval | Interval | Binary | |
 //! | json, jsonb | Utf8 | the same | jsonb in canonical form |
 //! | uuid, inet, cidr | Utf8 | the same | in canonical form |
+//! | uddsketch and other summaries | Utf8 | the same | Base64 |
 //! | bytea | Binary | the same | |
 //! | oid | UInt32 | Int64 | |
 //! | T[] | List(T) | Binary | one dimension |
@@ -28,6 +29,7 @@
 
 mod catalog_type;
 mod row_rules;
+mod summary_type;
 
 use std::{collections::HashMap, fmt, sync::Arc};
 
@@ -35,6 +37,7 @@ use arrow::datatypes::{DataType, Field, Schema, SchemaRef, TimeUnit};
 pub use catalog_type::{CatalogType, UnknownType};
 pub use row_rules::{CheckConstraint, ColumnReference, Generated, RowExpression};
 use serde::{Deserialize, Serialize};
+pub use summary_type::SummaryType;
 
 /// Field metadata key of the SQL type, as [`ColumnType`] displays it.
 pub const SQL_TYPE_KEY: &str = "hypertide.type";
@@ -247,6 +250,7 @@ impl ColumnType {
                 | Self::SmallInt
                 | Self::Integer
                 | Self::BigInt
+                | Self::Uuid
         )
     }
 

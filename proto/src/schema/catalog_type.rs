@@ -8,7 +8,8 @@ use std::{fmt, str::FromStr};
 use arrow::datatypes::{DataType, Field, IntervalUnit, TimeUnit};
 use serde::{Deserialize, Serialize};
 
-use super::{ColumnType, NUMERIC_DEFAULT, UTC};
+use super::{ColumnType, NUMERIC_DEFAULT, SummaryType, UTC};
+use crate::version::ClusterVersion;
 
 const BOOL: u32 = 16;
 const BYTEA: u32 = 17;
@@ -37,7 +38,7 @@ const UUID: u32 = 2950;
 const JSONB: u32 = 3802;
 
 /// OID, OID of the type of arrays with such elements, and name in SQL.
-const TYPES: [(u32, u32, &str); 25] = [
+const TYPES: [(u32, u32, &str); 32] = [
     (BOOL, 1000, "boolean"),
     (BYTEA, 1001, "bytea"),
     (CHAR, 1002, "\"char\""),
@@ -63,6 +64,13 @@ const TYPES: [(u32, u32, &str); 25] = [
     (NUMERIC, 1231, "numeric"),
     (UUID, 2951, "uuid"),
     (JSONB, 3807, "jsonb"),
+    SummaryType::Percentiles.entry(),
+    SummaryType::OneVariable.entry(),
+    SummaryType::TwoVariables.entry(),
+    SummaryType::TimeWeight.entry(),
+    SummaryType::Counter.entry(),
+    SummaryType::Candlestick.entry(),
+    SummaryType::DistinctValues.entry(),
 ];
 /// Name of `character` without a length. The word `character` alone declares `character(1)`.
 const BLANK_PADDED: &str = "bpchar";
@@ -164,6 +172,19 @@ impl CatalogType {
     fn precision_and_scale(self) -> Option<(i32, i32)> {
         let packed = self.modifier.checked_sub(MODIFIER_HEADER).filter(|packed| *packed >= 0)?;
         Some((packed >> 16, ((packed & 0x7ff) ^ 0x400) - 0x400))
+    }
+}
+
+impl ColumnType {
+    /// Returns the first cluster version in which columns can have this type.
+    #[must_use]
+    pub fn since(self) -> ClusterVersion {
+        let Self::Catalog(catalog_type) = self else { return ClusterVersion::UNVERSIONED };
+        let (element, ..) = catalog_type.element().expect("only known types are created");
+        match SummaryType::of_oid(element) {
+            Some(_) => ClusterVersion::TIMESCALE_API,
+            None => ClusterVersion::UNVERSIONED,
+        }
     }
 }
 

@@ -5,7 +5,10 @@ use std::slice;
 use hypertide_proto::{ids::TableId, version::ClusterVersion};
 
 use super::Command;
-use crate::catalog::{RelationChange, SequenceMove, StagedChange, TableChange};
+use crate::catalog::{DimensionChange, 
+    CaggChange, CommitRecord, ObjectChange, RelationChange, SequenceMove, StagedChange,
+    TableChange, row::encode,
+};
 
 const UNVERSIONED: ClusterVersion = ClusterVersion::UNVERSIONED;
 /// Estimated size in the log of a command without lists, and of a column or a part of a commit, in bytes.
@@ -70,7 +73,12 @@ impl Command {
         use ValueEffect::{Discards, Keeps};
         match self {
             Self::CreateTable { columns, .. } => {
-                staged(UNVERSIONED).add_bytes(ITEM_BYTES * columns.columns.len())
+                let versions = columns.columns.iter().map(|column| column.column_type.since());
+                staged(versions.fold(UNVERSIONED, Ord::max))
+                    .add_bytes(ITEM_BYTES * columns.columns.len())
+            }
+            Self::CreateHypertable { table, spec, .. } if spec.skips_default_indexes => {
+                staged(ClusterVersion::TIMESCALE_API).on_table(table, Converts)
             }
             Self::CreateHypertable { table, .. } => staged(UNVERSIONED).on_table(table, Converts),
             Self::AlterTable { table, changes } => {
@@ -90,18 +98,35 @@ impl Command {
                 values: Discards,
                 ..staged(UNVERSIONED)
             },
+            Self::ChangeObject(change) => change.properties(),
             Self::ChangeRelation(change) => change.properties(),
-            Self::DropChunks { table, chunks } => {
-                CommandProperties { values: ValueEffect::DiscardsChunks, ..staged(UNVERSIONED) }
+            Self::DropChunks { table, chunks, force } => {
+                let since = if *force { ClusterVersion::TIMESCALE_API } else { UNVERSIONED };
+                CommandProperties { values: ValueEffect::DiscardsChunks, ..staged(since) }
                     .on_table(table, Uses)
                     .add_bytes(NUMBER_BYTES * chunks.len())
             }
+            Self::ChangeDimension { table, change } => {
+                let effect = match change {
+                    DimensionChange::AddHash { .. } => Alters,
+                    DimensionChange::SetPartitions { .. } => UsesColumns,
+                    DimensionChange::SetInterval(_) => Uses,
+                };
+                staged(ClusterVersion::TIMESCALE_API).on_table(table, effect)
+            }
+            Self::RequireChunks { table, chunks } => staged(ClusterVersion::TIMESCALE_API)
+                .on_table(table, UsesColumns)
+                .add_bytes(NUMBER_BYTES * chunks.len()),
             Self::SetCompression { table, .. } => staged(UNVERSIONED).on_table(table, UsesColumns),
             Self::AttachDataNode { table, .. }
             | Self::DetachDataNode { table: Some(table), .. }
             | Self::SetReplicationFactor { table, .. }
-            | Self::SetMinInSync { table, .. }
-            | Self::AddJob { table, .. } => staged(UNVERSIONED).on_table(table, Uses),
+            | Self::SetMinInSync { table, .. } => staged(UNVERSIONED).on_table(table, Uses),
+            Self::AddJob { table, policy, schedule, .. } => {
+                staged(policy.since().max(schedule.since())).on_table(table, Uses)
+            }
+            Self::AlterJob { .. } => staged(ClusterVersion::TIMESCALE_API),
+            Self::FinishJob { .. } => immediate(ClusterVersion::TIMESCALE_API),
             Self::RemoveJob { .. }
             | Self::CreateRole { .. }
             | Self::AlterRole { .. }
@@ -113,12 +138,13 @@ impl Command {
                 repeatable(UNVERSIONED).on_table(table, Uses).add_bytes(bytes)
             }
             Self::Commit(record) => {
-                repeatable(UNVERSIONED).add_bytes(ITEM_BYTES * record.parts.len())
+                repeatable(record.since()).add_bytes(ITEM_BYTES * record.parts.len())
             }
             // The version of each change was checked when it was staged.
             Self::CommitStaged(commit) => {
                 let changes: usize = commit.changes.iter().map(StagedChange::bytes).sum();
-                repeatable(UNVERSIONED).add_bytes(ITEM_BYTES * commit.record.parts.len() + changes)
+                repeatable(commit.record.since())
+                    .add_bytes(ITEM_BYTES * commit.record.parts.len() + changes)
             }
             Self::Progress { applied, .. } => {
                 repeatable(UNVERSIONED).add_bytes(2 * NUMBER_BYTES * applied.len())
@@ -235,6 +261,13 @@ impl TableEffect {
     }
 }
 
+impl CommitRecord {
+    fn since(&self) -> ClusterVersion {
+        let concerns_caggs = self.fold.is_some() || self.erases.is_some();
+        if concerns_caggs { ClusterVersion::TIMESCALE_API } else { UNVERSIONED }
+    }
+}
+
 impl TableChange {
     fn properties(&self) -> CommandProperties<'static> {
         use TableEffect::{Alters, Constrains};
@@ -245,10 +278,11 @@ impl TableChange {
             | Self::SetNullable { nullable: false, .. } => (UNVERSIONED, Constrains, Keeps),
             Self::DropColumn { .. } => (UNVERSIONED, Alters, Discards),
             Self::RenameColumn { .. } | Self::Rename { .. } => (UNVERSIONED, Alters, Renames),
+            Self::AddColumn { column, .. } => (column.column_type.since(), Alters, Keeps),
             Self::SetNullable { nullable: true, .. }
-            | Self::AddColumn { .. }
             | Self::SetDefault { .. }
             | Self::DropConstraint { .. } => (UNVERSIONED, Alters, Keeps),
+            Self::RenameConstraint { .. } => (ClusterVersion::TIMESCALE_API, Alters, Keeps),
             Self::BeginTrial(_) | Self::EndTrial(_) => {
                 (ClusterVersion::CONCURRENT_CLIENTS, Alters, Keeps)
             }
@@ -258,9 +292,15 @@ impl TableChange {
 }
 
 impl RelationChange {
-    fn properties(&self) -> CommandProperties<'static> {
+    fn properties(&self) -> CommandProperties<'_> {
         match self {
             Self::CreateView { query, .. } => staged(UNVERSIONED).add_bytes(query.text.len()),
+            Self::Cagg(CaggChange::Create(new)) => staged(ClusterVersion::TIMESCALE_API)
+                .add_bytes(new.query.text.len() + ITEM_BYTES * new.store_columns.columns.len()),
+            Self::Cagg(_) => staged(ClusterVersion::TIMESCALE_API),
+            Self::Materialized(view, change) => staged(ClusterVersion::TIMESCALE_API)
+                .on_table(view, TableEffect::Alters)
+                .add_bytes(encode(change).len()),
             Self::SetComment { text, .. } => {
                 staged(UNVERSIONED).add_bytes(text.as_ref().map_or(0, String::len))
             }
@@ -269,6 +309,23 @@ impl RelationChange {
             | Self::CreateSequence { .. }
             | Self::AlterSequence { .. }
             | Self::DropSequences(_) => staged(UNVERSIONED),
+        }
+    }
+}
+
+impl ObjectChange {
+    fn properties(&self) -> CommandProperties<'_> {
+        let properties = staged(ClusterVersion::TIMESCALE_API).add_bytes(encode(self).len());
+        match self {
+            Self::Index(relation, _) | Self::SetOwner { relation, .. } => {
+                properties.on_table(relation, TableEffect::Uses)
+            }
+            Self::CreateSchema { .. }
+            | Self::SetSchemaOwner { .. }
+            | Self::SetSchemaComment { .. }
+            | Self::DropSchema(_)
+            | Self::PutExtension(_)
+            | Self::DropExtension(_) => properties,
         }
     }
 }

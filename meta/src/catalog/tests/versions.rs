@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::Kept;
 use crate::{
-    catalog::{Catalog, Command, Job, Policy, RowKey, Schedule, Span, TableChange},
+    catalog::{Catalog, Command, Job, JobHistory, Policy, RowKey, Schedule, Span, TableChange},
     encoding::{decode, encode, is_from_newer_program},
 };
 
@@ -78,15 +78,35 @@ fn the_hash_covers_the_failure_of_a_job_but_not_its_wording() {
             table: TableId(1),
             owner: "ann".to_owned(),
             policy: Policy::Retention { drop_after: Span { months: 1, days: 0, micros: 0 } },
-            schedule: Schedule { every_ms: 1, from_ms: None },
+            schedule: Schedule::new(1, None),
             next_ms: 0,
             last_ms: None,
             last_success_ms: None,
             error: error.map(str::to_owned),
             runs: (1, 1),
+            history: JobHistory::default(),
         };
         Catalog { jobs: imbl::OrdMap::unit(job.id, job), ..Catalog::default() }.hash_rows()
     };
     assert_eq!(hash(Some("not enabled")), hash(Some("disabled")));
     assert_ne!(hash(Some("not enabled")), hash(None));
+}
+
+#[test]
+fn columns_of_summaries_need_their_version() {
+    use hypertide_proto::schema::{Column, ColumnType};
+    for (name, since) in [("inet", 0), ("uddsketch", 3), ("candlestick[]", 3)] {
+        let column = Column::new("c", ColumnType::Catalog(name.parse().expect("it is a type")));
+        let create = Command::CreateTable {
+            schema: "public".to_owned(),
+            name: "t".to_owned(),
+            owner: "ann".to_owned(),
+            columns: TableSchema { columns: vec![column.clone()], ..TableSchema::default() },
+            if_not_exists: false,
+        };
+        let changes = vec![TableChange::AddColumn { column, if_not_exists: false }];
+        for command in [create, Command::AlterTable { table: TableId(1), changes }] {
+            assert_eq!(command.properties().since, ClusterVersion(since), "{name}");
+        }
+    }
 }

@@ -25,6 +25,7 @@ mod json;
 mod number;
 mod text;
 mod text_runs;
+mod toolkit;
 mod udf;
 mod used_zones;
 
@@ -32,6 +33,7 @@ use std::{collections::HashMap, sync::LazyLock};
 
 pub use arguments::{Arguments, Output, Reader, Value};
 use arrow::array::ArrayRef;
+pub use datetime::time_bucket::bucket_series::{BucketSeries, invalid_gapfill_argument};
 pub use function_codec::{check_zone_rules, decode_function, encode_function};
 pub use text::quoting::{quote_identifier, quote_literal};
 pub use udf::{KERNEL_PREFIX, kernel_call, kernel_udf};
@@ -127,7 +129,7 @@ impl Function {
 }
 
 /// Tables of all families.
-const FAMILIES: [&[&[Function]]; 10] = [
+const FAMILIES: [&[&[Function]]; 11] = [
     aggregate::FUNCTIONS,
     &[aggregate::range_frame::FUNCTIONS],
     array::FUNCTIONS,
@@ -138,6 +140,7 @@ const FAMILIES: [&[&[Function]]; 10] = [
     json::FUNCTIONS,
     number::FUNCTIONS,
     text::FUNCTIONS,
+    toolkit::FUNCTIONS,
 ];
 
 /// Returns the entries of all families.

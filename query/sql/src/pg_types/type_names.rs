@@ -118,7 +118,9 @@ fn custom_type(name: &ObjectName, modifiers: &[String]) -> Result<PgType, Error>
     let pg_type = match parts.as_slice() {
         [name] if name == "nchar" => PgType::BPCHAR,
         [name] => catalog_type(name, &shown)?,
-        [schema, name] if schema == "pg_catalog" => catalog_type(name, &shown)?,
+        [schema, name] if catalog().type_named(name).is_some_and(|own| own.schema() == schema) => {
+            catalog_type(name, &shown)?
+        }
         _ => return Err(unknown(&shown)),
     };
     if modifiers.is_empty() {

@@ -9,6 +9,7 @@ use sqlparser::{
     tokenizer::Location,
 };
 
+use super::toolkit::{counter_bounds, is_counter_bounds};
 use crate::{
     Error,
     binder::{
@@ -40,10 +41,10 @@ pub(in crate::binder) struct CallSyntax<'a> {
     /// Name without its schema.
     pub(super) name: String,
     pub(super) start: Location,
-    arguments: Vec<Argument<'a>>,
+    pub(super) arguments: Vec<Argument<'a>>,
     /// Names of the last arguments.
-    argument_names: Vec<String>,
-    is_variadic: bool,
+    pub(super) argument_names: Vec<String>,
+    pub(super) is_variadic: bool,
     /// True for `f(*)`.
     pub(super) has_star: bool,
     pub(super) is_distinct: bool,
@@ -57,7 +58,7 @@ pub(in crate::binder) struct CallSyntax<'a> {
 
 /// Argument as written.
 #[derive(Clone, Copy, Debug)]
-enum Argument<'a> {
+pub(super) enum Argument<'a> {
     /// Expression.
     Value(&'a Expr),
     /// `table.*`.
@@ -179,7 +180,7 @@ impl Binder<'_> {
         Ok(Operand::new(ScalarKind::Row(fields), PgType::RECORD, start))
     }
 
-    fn bind_argument(&mut self, argument: Argument<'_>) -> Bound<Operand> {
+    pub(super) fn bind_argument(&mut self, argument: Argument<'_>) -> Bound<Operand> {
         match argument {
             Argument::Value(expr) => self.bind(expr),
             Argument::Row(table) => self.bind_whole_row(table),
@@ -240,6 +241,9 @@ impl Binder<'_> {
                     let operand = operand.expect("each argument is used once");
                     match takes_any(call.procedure, at) && stays_unknown(call.procedure, &operand) {
                         true => operand.scalar,
+                        false if is_counter_bounds(call.procedure, *wanted) => {
+                            counter_bounds(operand)?
+                        }
                         false => self.cast(operand, *wanted, CastContext::Implicit)?.scalar,
                     }
                 }
@@ -376,7 +380,7 @@ fn is_variadic(prefix: &Ident) -> bool {
 }
 
 /// Refuses the clauses that only aggregate and window functions have.
-fn check_plain(syntax: &CallSyntax<'_>) -> Bound<()> {
+pub(super) fn check_plain(syntax: &CallSyntax<'_>) -> Bound<()> {
     let name = &syntax.name;
     let clause = match syntax {
         CallSyntax { has_star: true, .. } => {
@@ -400,7 +404,7 @@ fn check_plain(syntax: &CallSyntax<'_>) -> Bound<()> {
 }
 
 /// Takes a call apart and refuses the syntax of other databases.
-fn call_syntax<'a>(function: &'a Function, parts: &[&Ident]) -> Bound<CallSyntax<'a>> {
+pub(super) fn call_syntax<'a>(function: &'a Function, parts: &[&Ident]) -> Bound<CallSyntax<'a>> {
     let Function {
         name: _,
         uses_odbc_syntax,
@@ -505,6 +509,10 @@ fn argument_name(name: &Ident, operator: &FunctionArgOperator) -> Bound<String> 
 
 /// Returns the name of a function, if the schema before it has it.
 fn function_name(parts: &[&Ident]) -> Bound<String> {
+    let own_name = parts.last().map(|name| fold(name));
+    if let Some(error) = own_name.as_deref().and_then(crate::binder::refuse_timescale_function) {
+        return Err(error.into());
+    }
     let (schema, name) = match parts {
         [name] => return Ok(fold(name)),
         [schema, name] => (fold(schema), fold(name)),
@@ -512,6 +520,8 @@ fn function_name(parts: &[&Ident]) -> Bound<String> {
     };
     match schema.as_str() {
         "pg_catalog" => Ok(name),
+        // CREATE EXTENSION "uuid-ossp" accepts any schema.
+        _ if name == "uuid_generate_v4" => Ok(name),
         "information_schema" if name == EXPAND_ARRAY => Ok(name),
         _ if catalog().procedures(&name).iter().any(|known| known.schema() == schema) => Ok(name),
         _ => {

@@ -11,6 +11,7 @@ mod operator;
 mod reference;
 mod subquery;
 mod syntax_function;
+mod toolkit;
 mod window;
 
 pub(super) use call::CallValue;

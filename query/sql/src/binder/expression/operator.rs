@@ -1,5 +1,6 @@
 //! Operators: overload resolution, logic, and the operators that are functions.
 
+use hypertide_proto::schema::SummaryType;
 use sqlparser::ast::{BinaryOperator, Expr, UnaryOperator, Value};
 
 use super::{cast::title, comparison::compared_type};
@@ -37,6 +38,12 @@ impl Binder<'_> {
             && let Expr::Subquery(query) = without_brackets(right)
         {
             return self.compare_with_row(&name, left, query);
+        }
+        if name == "->"
+            && SummaryType::of_oid(left.pg_type().oid).is_some()
+            && let Expr::Function(accessor) = without_brackets(right)
+        {
+            return self.bind_accessor(left, accessor);
         }
         let right = self.bind(right)?;
         if chained && is_comparison(op) {

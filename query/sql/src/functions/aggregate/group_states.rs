@@ -1,7 +1,7 @@
 //! States of own aggregate functions, and their use as DataFusion's accumulators.
 //!
-//! A state consists of one or more Arrow columns, the first of which holds the result. So data nodes send states, and access
-//! nodes merge them, without any form in between.
+//! A state consists of one or more Arrow columns, the first of which has the type of the result. So data nodes send states,
+//! and access nodes merge them, without any form in between.
 
 use std::{fmt, mem::size_of_val};
 
@@ -37,6 +37,11 @@ pub(super) trait GroupStates: Send + Sync {
     /// Returns the states of the first groups.
     fn states(&self, count: usize) -> Result<Vec<ArrayRef>, Error>;
 
+    /// Returns the results of the first groups. For most functions they are the first column of the states.
+    fn results(&self, count: usize) -> Result<ArrayRef, Error> {
+        Ok(self.states(count)?.into_iter().next().expect("a state has at least one column"))
+    }
+
     /// Removes the first groups. The numbers of the others fall accordingly.
     fn remove(&mut self, count: usize) -> Result<(), Error>;
 
@@ -53,12 +58,16 @@ pub(super) trait GroupStates: Send + Sync {
 pub(super) struct ManyGroups(pub(super) Box<dyn GroupStates>);
 
 impl ManyGroups {
-    fn take(&mut self, emit: EmitTo) -> Result<Vec<ArrayRef>> {
+    fn take<T>(
+        &mut self,
+        emit: EmitTo,
+        read: fn(&dyn GroupStates, usize) -> Result<T, Error>,
+    ) -> Result<T> {
         let count = match emit {
             EmitTo::All => self.0.count(),
             EmitTo::First(count) => count,
         };
-        let states = self.0.states(count)?;
+        let states = read(self.0.as_ref(), count)?;
         self.0.remove(count)?;
         Ok(states)
     }
@@ -87,11 +96,11 @@ impl GroupsAccumulator for ManyGroups {
     }
 
     fn evaluate(&mut self, emit: EmitTo) -> Result<ArrayRef> {
-        Ok(result(self.take(emit)?))
+        self.take(emit, |groups, count| groups.results(count))
     }
 
     fn state(&mut self, emit: EmitTo) -> Result<Vec<ArrayRef>> {
-        self.take(emit)
+        self.take(emit, |groups, count| groups.states(count))
     }
 
     fn convert_to_state(
@@ -117,10 +126,6 @@ impl GroupsAccumulator for ManyGroups {
     fn size(&self) -> usize {
         self.0.size()
     }
-}
-
-fn result(states: Vec<ArrayRef>) -> ArrayRef {
-    states.into_iter().next().expect("a state has at least one column")
 }
 
 /// Accumulator for a single group, or for the growing frame of a window.
@@ -155,7 +160,7 @@ impl Accumulator for OneGroup {
     }
 
     fn evaluate(&mut self) -> Result<ScalarValue> {
-        ScalarValue::try_from_array(&result(self.0.states(1)?), 0)
+        ScalarValue::try_from_array(&self.0.results(1)?, 0)
     }
 
     fn state(&mut self) -> Result<Vec<ScalarValue>> {

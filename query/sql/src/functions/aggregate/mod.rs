@@ -25,7 +25,9 @@ pub(super) mod range_frame;
 mod range_function;
 mod results;
 mod row_offset;
+mod stored_states;
 mod sum;
+mod summaries;
 mod window;
 
 use std::sync::Arc;
@@ -41,7 +43,7 @@ use datafusion::{
     logical_expr::{AggregateUDF, Expr, WindowUDF},
 };
 use over_frames::over_frames;
-use own_function::{DEFINITIONS, OwnFunction};
+use own_function::{OwnFunction, all_definitions};
 pub use plan::plan_aggregate;
 pub use range_frame::RangePoints;
 use range_function::over_ranges;
@@ -93,7 +95,7 @@ pub fn aggregate_functions() -> Vec<Arc<AggregateUDF>> {
     let in_windows = monotonic.clone().map(over_frames);
     let positional = [array_agg::array_agg_udaf(), first_value_udaf(), last_value_udaf()];
     let builtin = [monotonic, in_windows, positional].into_iter().flatten();
-    DEFINITIONS.iter().map(OwnFunction::udaf).chain(sums).chain(builtin).collect()
+    all_definitions().map(OwnFunction::udaf).chain(sums).chain(builtin).collect()
 }
 
 /// Returns all window functions that plans use. Data nodes find them by name.

@@ -27,6 +27,8 @@ use super::{
     fold::{Fold, Folded, wrong_arguments},
     group_states::{FrameRows, GroupStates, ManyGroups, OneGroup},
     histogram::BucketCounts,
+    stored_states::StoredStates,
+    summaries::SUMMARY_DEFINITIONS,
 };
 use crate::{
     Error,
@@ -34,7 +36,7 @@ use crate::{
 };
 
 /// States without groups, or an error if there are none for the types of the arguments.
-type NewStates = Result<Box<dyn GroupStates>, Error>;
+pub(super) type NewStates = Result<Box<dyn GroupStates>, Error>;
 
 /// An own aggregate function.
 pub(super) struct AggregateDefinition {
@@ -50,7 +52,7 @@ pub(super) struct AggregateDefinition {
 
 impl AggregateDefinition {
     /// Defines a function whose states are of the types of its arguments.
-    const fn new(
+    pub(super) const fn new(
         name: &'static str,
         arguments: usize,
         create: fn(&[DataType]) -> NewStates,
@@ -59,13 +61,13 @@ impl AggregateDefinition {
     }
 
     /// Sets the types of the states' columns.
-    const fn with_state(self, state: fn(&[DataType]) -> Vec<DataType>) -> Self {
+    pub(super) const fn with_state(self, state: fn(&[DataType]) -> Vec<DataType>) -> Self {
         Self { state, ..self }
     }
 }
 
-/// All own functions.
-pub(super) static DEFINITIONS: [AggregateDefinition; 16] = [
+/// The own functions whose results are no summaries.
+static DEFINITIONS: [AggregateDefinition; 19] = [
     AggregateDefinition::new("pg.sum_float4", 1, |types| {
         fold(types, |a: f32, b: f32| {
             checked_float((a + b).into(), [a.into(), b.into()]).map(|()| a + b)
@@ -110,6 +112,9 @@ pub(super) static DEFINITIONS: [AggregateDefinition; 16] = [
         Ok(Box::new(Collected::new(types.to_vec(), true)))
     })
     .with_state(|types| types.iter().map(list_of).collect()),
+    AggregateDefinition::new("pg.float8_combine", 1, |_| merging(float_moments::of_values())),
+    AggregateDefinition::new("pg.float8_regr_combine", 1, |_| merging(float_moments::of_pairs())),
+    AggregateDefinition::new("pg.sum_buckets", 1, |_| merging(BucketCounts::default())),
     AggregateDefinition::new("first", 2, |types| best_rows(End::First, types)),
     AggregateDefinition::new("last", 2, |types| best_rows(End::Last, types)),
 ];
@@ -120,6 +125,10 @@ where
 {
     let data_type = types.first().ok_or_else(wrong_arguments)?;
     Ok(Box::new(Fold::new(data_type.clone(), combine)))
+}
+
+fn merging(states: impl GroupStates + 'static) -> NewStates {
+    Ok(Box::new(StoredStates(Box::new(states))))
 }
 
 fn best_rows(end: End, types: &[DataType]) -> NewStates {
@@ -133,9 +142,14 @@ fn list_of(element: &DataType) -> DataType {
     DataType::new_list(element.clone(), true)
 }
 
+/// Returns all own functions.
+pub(super) fn all_definitions() -> impl Iterator<Item = &'static AggregateDefinition> {
+    DEFINITIONS.iter().chain(SUMMARY_DEFINITIONS)
+}
+
 /// Returns the function with this name in plans; `None` if there is none.
 pub(super) fn find_definition(name: &str) -> Option<&'static AggregateDefinition> {
-    DEFINITIONS.iter().find(|definition| definition.name == name)
+    all_definitions().find(|definition| definition.name == name)
 }
 
 /// An own function, as DataFusion calls it.

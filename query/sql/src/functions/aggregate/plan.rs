@@ -12,7 +12,7 @@ use datafusion::{
     logical_expr::{AggregateUDF, Expr, ExprSchemable as _, cast, expr::AggregateFunction},
     prelude::lit,
 };
-use hypertide_proto::schema::NUMERIC_DEFAULT;
+use hypertide_proto::schema::{NUMERIC_DEFAULT, SummaryType};
 
 use super::{
     AggregateRequest, CheckedSum, WindowRequest,
@@ -71,6 +71,10 @@ impl CallPlanner<'_> {
             "corr" | "covar_pop" | "covar_samp" | "regr_avgx" | "regr_avgy" | "regr_count"
             | "regr_intercept" | "regr_r2" | "regr_slope" | "regr_sxx" | "regr_sxy"
             | "regr_syy" => self.regression(),
+            // Continuous aggregates compute and merge their partials by these names.
+            "pg.sum_counts" => self.value().map(|counts| self.checked_sum(counts.expr)),
+            name if name.starts_with("pg.") => self.own(name),
+            _ if SummaryType::of_oid(self.request.procedure.result).is_some() => self.summary(),
             _ => self.collecting(),
         }
     }
@@ -336,6 +340,19 @@ impl CallPlanner<'_> {
             PgType::INT2 | PgType::INT4 | PgType::INT8 => self.own(name),
             _ => Err(self.unsupported()),
         }
+    }
+
+    /// Plans an aggregate of the Toolkit.
+    fn summary(&mut self) -> Result<Expr, Error> {
+        let kernel = self.request.procedure.kernel;
+        let name = format!("pg.{kernel}");
+        if !matches!(kernel, "hyperloglog" | "approx_count_distinct") {
+            return self.own(&name);
+        }
+        // Equal values must hash alike. DISTINCT then changes nothing.
+        let keys = self.request.arguments.iter().map(|one| self.kernels.comparable(one.clone()));
+        let keys = keys.collect::<Result<_, _>>()?;
+        self.own_filtered(&name, keys, None)
     }
 
     fn histogram(&mut self) -> Result<Expr, Error> {

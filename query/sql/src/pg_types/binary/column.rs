@@ -10,7 +10,7 @@ use arrow::{
     },
     datatypes::DataType,
 };
-use hypertide_proto::schema::UTC;
+use hypertide_proto::schema::{SummaryType, UTC};
 
 use super::{
     array::read_arrays, network::take_network, take_bool, take_bytes, take_char, take_date,
@@ -22,6 +22,7 @@ use crate::{
     pg_types::{
         catalog::{catalog, format_type},
         pg_type::{Oid, PgType},
+        summary::check_summary,
     },
 };
 
@@ -107,6 +108,9 @@ impl<'a> Reader<'a, '_> {
 
     /// Reads values of a type that is held as text.
     fn read_texts(self, pg_type: PgType) -> Result<StringArray, Error> {
+        if let Some(summary_type) = SummaryType::of_oid(pg_type.oid) {
+            return self.read(|data| check_summary(summary_type, take_text(data)?));
+        }
         match pg_type {
             PgType::TEXT | PgType::VARCHAR | PgType::BPCHAR => self.read(take_text),
             PgType::NAME => self.read(take_name),

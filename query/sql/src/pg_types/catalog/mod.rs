@@ -25,7 +25,7 @@ pub use resolve::{resolve_function, resolve_operator};
 use super::pg_type::{Oid, PgType};
 use crate::Error;
 
-/// First OID of functions that are not PostgreSQL's.
+/// First OID of functions and types that are not PostgreSQL's.
 const FIRST_OWN_OID: Oid = 16_384;
 
 /// Entry of `pg_type`.
@@ -55,6 +55,14 @@ pub struct TypeEntry {
     pub input: &'static str,
 }
 
+impl TypeEntry {
+    /// Returns the name of the type's schema. Those of the Toolkit belong to `public`.
+    #[must_use]
+    pub const fn schema(&self) -> &'static str {
+        if self.oid < FIRST_OWN_OID { "pg_catalog" } else { "public" }
+    }
+}
+
 /// Kind of an entry in `pg_proc`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProcedureKind {
@@ -74,7 +82,7 @@ pub struct Procedure {
     /// SQL name.
     pub name: &'static str,
     /// Name of the kernel in [`crate::functions`]: `prosrc`, or for functions whose `prosrc` is SQL text, the name and
-    /// the argument types joined by `_` (`round_numeric`). Aggregates have their SQL name.
+    /// the argument types joined by `_` (`round_numeric`). PostgreSQL's aggregates have their SQL name.
     pub kernel: &'static str,
     /// Kind.
     pub kind: ProcedureKind,

@@ -95,6 +95,15 @@ pub fn resolve_function(
         .iter()
         .filter_map(|procedure| candidate(procedure, given.len(), names, variadic))
         .collect();
+    // A time of unknown type stays a timestamp: the forms for UUIDs would make the call ambiguous.
+    if name == "time_bucket" && !given.contains(&PgType::UUID.oid) {
+        candidates.retain(|candidate| !candidate.types.contains(&PgType::UUID.oid));
+    }
+    // The accessors of summaries must not make `stddev($1)` ambiguous.
+    let is_built_in = |one: &Candidate<Match>| one.item.procedure.schema() == "pg_catalog";
+    if candidates.iter().any(is_built_in) && given.iter().all(|oid| *oid == UNKNOWN) {
+        candidates.retain(is_built_in);
+    }
     prefer_plain(&mut candidates);
     let found = match candidates.iter().position(|candidate| *candidate.types == *given) {
         Some(at) => Ok(candidates.swap_remove(at)),

@@ -12,12 +12,15 @@ use super::{
 };
 use crate::pg_types::pg_type::Oid;
 
-const TYPES: &str = include_str!("data/types.tsv");
+const TYPES: &str = concat!(include_str!("data/types.tsv"), include_str!("data/toolkit_types.tsv"));
 const CASTS: &str = include_str!("data/casts.tsv");
 const OPERATORS: &str = include_str!("data/operators.tsv");
 /// Functions of PostgreSQL, and those of TimescaleDB, which are written by hand.
-const PROCEDURES: [&str; 2] =
-    [include_str!("data/procedures.tsv"), include_str!("data/time_series.tsv")];
+const PROCEDURES: [&str; 3] = [
+    include_str!("data/procedures.tsv"),
+    include_str!("data/time_series.tsv"),
+    include_str!("data/toolkit.tsv"),
+];
 
 /// OIDs of types by their names.
 type TypeNames = HashMap<&'static str, Oid>;

@@ -31,8 +31,7 @@ fn aggregate_elements(args: &Arguments) -> Result<ArrayRef, Error> {
     let mut states = (definition.create)(&types)?;
     states.resize(args.rows());
     states.update(&columns, &groups)?;
-    let result = states.states(args.rows())?.into_iter().next();
-    result.ok_or_else(|| Error::of("XX000", format_args!("function {name} has no result")))
+    states.results(args.rows())
 }
 
 /// Returns the bucket of a value, as `width_bucket`. Arguments: value, lower and upper bound, number of buckets.

@@ -1,0 +1,39 @@
+//! Functions of TimescaleDB that are not supported. Their error must not look like that of a typo.
+
+use crate::Error;
+
+/// Names of functions, with a hint for their callers.
+pub const REFUSED_FUNCTIONS: &[(&[&str], &str)] = &[
+    (&["add_job"], "Run the statements from a scheduler outside the database."),
+    (
+        &["set_integer_now_func"],
+        "Policies on integer time can use drop_created_before and compress_created_before.",
+    ),
+    (
+        &["add_compaction_policy", "remove_compaction_policy"],
+        "Data nodes compact chunks by themselves.",
+    ),
+    (
+        &["merge_chunks", "merge_chunks_concurrently", "split_chunk", "set_adaptive_chunking"],
+        "set_chunk_time_interval changes the size of new chunks.",
+    ),
+    (&["attach_chunk", "detach_chunk"], "Copy the rows with INSERT … SELECT."),
+    (
+        &["distributed_exec", "subscription_exec"],
+        "Run the statement itself; it applies to the whole cluster.",
+    ),
+    (&["create_distributed_restore_point"], "Use \"hypertide backup create\"."),
+    (&["time_bucket_ng"], "Use time_bucket, which takes months and time zones."),
+    (&["tdigest"], "Use percentile_agg or uddsketch."),
+    (&["gauge_agg"], "Use first, last and stats_agg."),
+    (&["state_agg", "heartbeat_agg"], "Compute the durations with the window function lead."),
+    (&["mcv_agg", "min_n", "max_n", "min_n_by", "max_n_by"], "Use ORDER BY with LIMIT."),
+    (&["lttb", "asap_smooth", "timevector"], "Downsample with time_bucket."),
+    (&["cagg_migrate"], "Continuous aggregates have only one format."),
+];
+
+/// Returns the error for a function of TimescaleDB that is not supported; `None` for other names.
+pub fn refuse_timescale_function(name: &str) -> Option<Error> {
+    let (_, hint) = REFUSED_FUNCTIONS.iter().find(|(names, _)| names.contains(&name))?;
+    Some(Error::unsupported(format_args!("the function {name}")).with_hint(hint))
+}
