@@ -214,7 +214,10 @@ impl BoundAccess {
                 "ready to accept SQL connections"
             );
             served(&endpoint);
-            serve_clients((pg, flight), &engine, identity.as_ref(), &shutdown).await
+            tokio::select! {
+                served = serve_clients((pg, flight), &engine, identity.as_ref(), &shutdown) => served,
+                never = hypertide_query::schedule_jobs(&engine, &node) => match never {},
+            }
         };
         let failed = async { anyhow::Error::new(node.failed().await) };
         let outcome = servers.run(serve_sql, failed, shutdown.clone()).await;

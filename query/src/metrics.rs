@@ -13,6 +13,7 @@ const SESSIONS: &str = "hypertide_sessions";
 const ROWS_WRITTEN: &str = "hypertide_rows_written_total";
 const COMMIT_GROUPS: &str = "hypertide_commit_groups_total";
 const GROUPED_STATEMENTS: &str = "hypertide_grouped_statements_total";
+const JOB_FAILURES: &str = "hypertide_job_failures_total";
 const FRAGMENTS: &str = "hypertide_fragments_total";
 const FRAGMENT_SECONDS: &str = "hypertide_fragment_seconds";
 const FRAGMENT_ROWS: &str = "hypertide_fragment_rows_total";
@@ -35,14 +36,16 @@ pub fn describe_metrics() {
     describe_counter!(ROWS_WRITTEN, "Rows committed by statements");
     describe_counter!(COMMIT_GROUPS, "Groups in which single-row changes were committed");
     describe_counter!(GROUPED_STATEMENTS, "Statements in these groups");
+    describe_counter!(JOB_FAILURES, "Runs of jobs that failed on this access node");
     describe_counter!(FRAGMENTS, "Fragments completed on this data node, by outcome");
     describe_histogram!(FRAGMENT_SECONDS, "Run time of fragments");
     describe_counter!(FRAGMENT_ROWS, "Rows returned by fragments");
     describe_counter!(FRAGMENT_BYTES, "Encoded bytes read by fragments");
 }
 
-/// Creates the series of statements that alerts watch. Prometheus sees no increase in the first value of a series.
+/// Creates the series of statements and jobs that alerts watch. Prometheus sees no increase in the first value of a series.
 pub fn register_statement_outcomes() {
+    counter!(JOB_FAILURES).increment(0);
     for state in WATCHED_STATES {
         counter!(STATEMENTS, "sqlstate" => state).increment(0);
     }
@@ -77,6 +80,11 @@ pub(crate) fn rows_written(rows: u64) {
 pub(crate) fn group_committed(statements: usize) {
     counter!(COMMIT_GROUPS).increment(1);
     counter!(GROUPED_STATEMENTS).increment(statements as u64);
+}
+
+/// Records a failed run of a job.
+pub(crate) fn job_failed() {
+    counter!(JOB_FAILURES).increment(1);
 }
 
 /// Records a fragment that succeeded.

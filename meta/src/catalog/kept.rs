@@ -19,7 +19,8 @@ use imbl::{OrdMap, ordmap::DiffItem};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Catalog, Chunk, Counters, DataNode, DiskState, Health, Job, Role, Table, TableKind, row::encode,
+    Catalog, Chunk, Counters, DataNode, DiskState, Health, Job, JobHistory, Role, Table, TableKind,
+    row::encode,
 };
 use crate::encoding::decode;
 
@@ -144,8 +145,10 @@ impl Job {
     /// Removes the statistics. Of the next start of a job that has run, only the place in the schedule's grid is left.
     pub(super) fn of_definitions(&self) -> Self {
         let period = if self.last_ms.is_some() { self.schedule.every_ms.max(1) } else { u64::MAX };
+        let has_grid = !self.schedule.options.is_drifting;
         Self {
-            next_ms: self.next_ms % period,
+            next_ms: if has_grid { self.next_ms % period } else { 0 },
+            history: JobHistory::default(),
             last_ms: None,
             last_success_ms: None,
             error: None,

@@ -59,10 +59,7 @@ impl Catalog {
     #[must_use]
     pub fn hash_rows(&self) -> u64 {
         let mut hash = Xxh3::new();
-        // The wording of an error may differ between programs.
-        let without_text = |job: &Job| {
-            (job.id, Job { error: job.error.as_ref().map(|_| String::new()), ..job.clone() })
-        };
+        let without_text = |job: &Job| (job.id, job.without_messages());
         let compared =
             Self { jobs: self.jobs.values().map(without_text).collect(), ..self.clone() };
         for (key, value) in compared.rows() {

@@ -5,26 +5,40 @@ use std::collections::BTreeSet;
 use hypertide_proto::ids::JobId;
 use imbl::OrdMap;
 
-use super::chunk_index::changed_keys;
-use crate::catalog::{Catalog, Job};
+use super::{
+    chunk_index::changed_keys,
+    run::{is_leader, log_time_ms},
+};
+use crate::{
+    CatalogWriter, MetaNode,
+    catalog::{Catalog, Job},
+};
 
 /// The queue.
 #[derive(Debug, Default)]
-pub(super) struct JobQueue {
+pub struct JobQueue {
     /// The jobs at the last call.
     jobs: OrdMap<JobId, Job>,
-    /// The same jobs, each with the log time of its next run in milliseconds.
+    /// Those that are not paused, each with the log time of its next run in milliseconds.
     next_runs: BTreeSet<(u64, JobId)>,
 }
 
 impl JobQueue {
+    /// Returns the jobs that this access node has to run now; `None` if it is not the leader.
+    pub fn find_due_at(&mut self, node: &MetaNode) -> Option<Vec<Job>> {
+        let catalog = &node.image().catalog;
+        let due = is_leader(node).then(|| self.find_due(catalog, log_time_ms(node)))?;
+        Some(due.into_iter().filter_map(|id| catalog.job(id).cloned()).collect())
+    }
+
     /// Returns the jobs of the catalog that are due at this log time, the most overdue first.
     pub(super) fn find_due(&mut self, catalog: &Catalog, now_ms: u64) -> Vec<JobId> {
         for id in changed_keys(&self.jobs, &catalog.jobs) {
             if let Some(before) = self.jobs.get(&id) {
                 self.next_runs.remove(&(before.next_ms, id));
             }
-            self.next_runs.extend(catalog.jobs.get(&id).map(|job| (job.next_ms, id)));
+            let scheduled = catalog.job(id).filter(|job| !job.schedule.options.is_paused);
+            self.next_runs.extend(scheduled.map(|job| (job.next_ms, id)));
         }
         self.jobs = catalog.jobs.clone();
         let due = self.next_runs.iter().take_while(|(next_ms, _)| *next_ms <= now_ms);

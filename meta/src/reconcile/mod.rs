@@ -21,6 +21,7 @@ pub mod standing;
 mod tests;
 mod write_rates;
 
+pub use job_queue::JobQueue;
 pub(crate) use progress::Jobs;
 pub use rebalance::MovePacing;
 pub use rewrite::compress_request;

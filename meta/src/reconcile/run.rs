@@ -4,8 +4,8 @@
 //! leadership, running tasks may finish, because the catalog accepts or refuses each of their steps by its current
 //! state.
 //!
-//! Every round visits all data nodes, to judge them. No round visits all chunks, tables or jobs while the data nodes stay
-//! as they are: see [`ChunkIndex`], [`WriteRates`] and [`JobQueue`]. A plan runs on a thread of its own, and a long one is
+//! Every round visits all data nodes, to judge them. No round visits all chunks or tables while the data nodes stay
+//! as they are: see [`ChunkIndex`] and [`WriteRates`]. A plan runs on a thread of its own, and a long one is
 //! followed by a pause. Nodes are also judged between the actions of a plan, and a change ends that plan.
 
 use std::{
@@ -24,7 +24,6 @@ use hypertide_proto::{
 use super::{
     chunk_index::ChunkIndex,
     detect::{SUSPECT_AFTER, Sign, judge, judge_disk},
-    job_queue::JobQueue,
     plan::{Action, CHUNKS_PER_COMMAND, Scene, SeenCompression, plan},
     rebalance::MovePacing,
     replica_copy::copy_replica,
@@ -60,7 +59,6 @@ struct Watch {
     standing: Standing,
     probes: BTreeMap<NodeId, bool>,
     rates: WriteRates,
-    job_queue: JobQueue,
     index: ChunkIndex,
     pacing: MovePacing,
     /// End of the pause after the last plan.
@@ -100,7 +98,7 @@ async fn continue_moves(node: &Weak<MetaNode>, watch: &mut Watch, next_round: In
     }
 }
 
-fn is_leader(node: &MetaNode) -> bool {
+pub(super) fn is_leader(node: &MetaNode) -> bool {
     node.member().is_ok_and(|member| member.leader.here())
 }
 
@@ -112,7 +110,6 @@ async fn round(node: &Arc<MetaNode>, watch: &mut Watch) {
     if watch.round.is_multiple_of(ROUNDS_PER_RATE) {
         watch.rates.measure(&image.catalog, Instant::now());
         keep_time(node, &image).await;
-        run_jobs(node, &image, &mut watch.job_queue).await;
     }
     let is_due = watch.paused_until.is_none_or(|until| until <= Instant::now());
     if changed || (is_due && watch.round.is_multiple_of(ROUNDS_PER_PLAN)) {
@@ -246,7 +243,7 @@ async fn probe(node: &MetaNode, data: &DataNode) -> bool {
 }
 
 /// Returns log time now, as far as it would have advanced without commands.
-fn log_time_ms(node: &MetaNode) -> u64 {
+pub(super) fn log_time_ms(node: &MetaNode) -> u64 {
     let clock_ms = now_ms();
     node.member().map_or(clock_ms, |member| member.leader.log_time_ms(clock_ms))
 }
@@ -256,19 +253,6 @@ async fn keep_time(node: &MetaNode, image: &Image) {
     if log_time_ms(node).saturating_sub(image.catalog.time_ms()) > TIME_LAG_MS {
         let command = Command::AdvanceTime { access: node.id(), at_ms: now_ms() };
         drop(propose(node, command).await);
-    }
-}
-
-/// Runs the jobs that are due.
-async fn run_jobs(node: &MetaNode, image: &Image, queue: &mut JobQueue) {
-    for job in queue.find_due(&image.catalog, log_time_ms(node)) {
-        let ran = propose(node, Command::RunJob { job, at_once: false }).await;
-        if let Some(Outcome::Job(job, true)) = ran {
-            match &job.error {
-                Some(error) => tracing::warn!("job {job} failed: {error}"),
-                None => tracing::info!("job {job} succeeded"),
-            }
-        }
     }
 }
 

@@ -1,43 +1,44 @@
-//! Retention and compression policies, and their jobs.
-//!
-//! The jobs are stored in the catalog, and the Raft leader runs them. This module converts arguments to commands.
+//! Functions that add and remove policies. [`super::jobs`] changes and runs their jobs.
 
-use std::sync::Arc;
+use hypertide_meta::catalog::{
+    Catalog, Command, Outcome, Policy, PolicyKind, Rule, Schedule, Span, Table,
+};
 
-use arrow::datatypes::IntervalMonthDayNano;
-use hypertide_meta::catalog::{Command, Outcome, Policy, Rule, Schedule, Span, Table};
-use hypertide_proto::{ids::JobId, time::DAY_MICROS};
-use hypertide_sql::parser::regclass;
-
-use super::descriptor::{
-    AdminFunction, FunctionEffect,
-    parameters::{Arguments, ParameterType as Type, flag, optional, required},
-    result_shape::{EmptyText, OneValue},
-    returning,
+use super::{
+    chunks::hypertable,
+    descriptor::{
+        AdminFunction, FunctionEffect,
+        parameters::{Arguments, ParameterType as Type, flag, optional, required},
+        result_shape::{EmptyText, OneValue},
+        returning,
+    },
+    jobs::schedule::{read_schedule, read_span},
 };
 use crate::{
     Error, Session,
     access::Right,
-    session::{Frame, resolve_table::find_named},
-    system_catalog::typed_row::{
-        cell_types::{Bool, Int4},
-        signed,
+    session::Frame,
+    system_catalog::{
+        job_config::in_days,
+        typed_row::{
+            cell_types::{Bool, Int4},
+            signed,
+        },
     },
 };
 
 const DAY_MS: u64 = 24 * 3600 * 1000;
-/// Default interval of compression jobs; half a time slice if that is shorter.
-const COMPRESSION_EVERY_MS: u64 = DAY_MS / 2;
-/// Days in a month, to convert an interval to a fixed length.
-const MONTH_DAYS: i64 = 30;
-const MICROS_PER_MS: i64 = 1000;
+const DUPLICATE_OBJECT: &str = "42710";
+const INVALID_OBJECT_DEFINITION: &str = "42P17";
+const INVALID_PARAMETER_VALUE: &str = "22023";
+const UNDEFINED_OBJECT: &str = "42704";
 
 pub(super) const ADD_RETENTION_POLICY: AdminFunction = AdminFunction {
     name: "add_retention_policy",
     summary: "Adds a job that drops old chunks, and returns its id.",
     parameters: &[
         required("relation", Type::Regclass),
-        required("drop_after", Type::Interval),
+        optional("drop_after", Type::Interval),
         flag("if_not_exists", false),
         optional("schedule_interval", Type::Interval),
         optional("initial_start", Type::Timestamptz),
@@ -46,7 +47,7 @@ pub(super) const ADD_RETENTION_POLICY: AdminFunction = AdminFunction {
     ],
     right: Right::Define,
     effect: FunctionEffect::Writes,
-    body: returning!(OneValue<Int4>, add, Kind::Retention),
+    body: returning!(OneValue<Int4>, add, &RETENTION),
 };
 
 pub(super) const REMOVE_RETENTION_POLICY: AdminFunction = AdminFunction {
@@ -63,7 +64,7 @@ pub(super) const ADD_COMPRESSION_POLICY: AdminFunction = AdminFunction {
     summary: "Adds a job that compresses old chunks, and returns its id.",
     parameters: &[
         required("hypertable", Type::Regclass),
-        required("compress_after", Type::Interval),
+        optional("compress_after", Type::Interval),
         flag("if_not_exists", false),
         optional("schedule_interval", Type::Interval),
         optional("initial_start", Type::Timestamptz),
@@ -72,7 +73,7 @@ pub(super) const ADD_COMPRESSION_POLICY: AdminFunction = AdminFunction {
     ],
     right: Right::Define,
     effect: FunctionEffect::Writes,
-    body: returning!(OneValue<Int4>, add, Kind::Compression),
+    body: returning!(OneValue<Int4>, add, &COMPRESSION),
 };
 
 pub(super) const REMOVE_COMPRESSION_POLICY: AdminFunction = AdminFunction {
@@ -81,140 +82,180 @@ pub(super) const REMOVE_COMPRESSION_POLICY: AdminFunction = AdminFunction {
     parameters: &[required("hypertable", Type::Regclass), flag("if_exists", false)],
     right: Right::Define,
     effect: FunctionEffect::Writes,
-    body: returning!(OneValue<Bool>, remove, Kind::Compression),
+    body: returning!(OneValue<Bool>, remove, &COMPRESSION),
 };
 
-pub(super) const DELETE_JOB: AdminFunction = AdminFunction {
-    name: "delete_job",
-    summary: "Removes a job.",
-    parameters: &[required("job_id", Type::Integer)],
-    right: Right::Define,
-    effect: FunctionEffect::Writes,
-    body: returning!(EmptyText, delete),
+pub(super) const ADD_COLUMNSTORE_POLICY: AdminFunction = AdminFunction {
+    name: "add_columnstore_policy",
+    parameters: &[
+        required("hypertable", Type::Regclass),
+        optional("after", Type::Interval),
+        flag("if_not_exists", false),
+        optional("schedule_interval", Type::Interval),
+        optional("initial_start", Type::Timestamptz),
+        optional("timezone", Type::Text),
+        optional("created_before", Type::Interval),
+    ],
+    body: returning!(OneValue<Int4>, add, &COLUMNSTORE),
+    ..ADD_COMPRESSION_POLICY
 };
 
-pub(super) const RUN_JOB: AdminFunction = AdminFunction {
-    name: "run_job",
-    summary: "Runs a job now.",
-    parameters: &[required("job_id", Type::Integer)],
-    right: Right::Define,
-    effect: FunctionEffect::Writes,
-    body: returning!(EmptyText, run),
-};
+pub(super) const REMOVE_COLUMNSTORE_POLICY: AdminFunction =
+    AdminFunction { name: "remove_columnstore_policy", ..REMOVE_COMPRESSION_POLICY };
 
-/// Kind of policy. Its functions have their own names for the same parameters.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kind {
-    /// Drops old chunks.
-    Retention,
-    /// Compresses old chunks.
-    Compression,
+/// A kind of policy for old chunks, with the names that its functions give to their parameters.
+pub(super) struct ChunkPolicyForm {
+    kind: PolicyKind,
+    table: &'static str,
+    /// The age of a chunk's rows.
+    after: &'static str,
+    /// The age of the chunk itself.
+    created: &'static str,
+    by_rows: fn(Span) -> Policy,
+    by_creation: fn(Span) -> Policy,
 }
 
-impl Kind {
-    const fn table(self) -> &'static str {
-        match self {
-            Self::Retention => "relation",
-            Self::Compression => "hypertable",
-        }
-    }
+pub(super) const RETENTION: ChunkPolicyForm = ChunkPolicyForm {
+    kind: PolicyKind::Retention,
+    table: "relation",
+    after: "drop_after",
+    created: "drop_created_before",
+    by_rows: |drop_after| Policy::Retention { drop_after },
+    by_creation: |created_before| Policy::RetentionByCreation { created_before },
+};
 
-    const fn after(self) -> &'static str {
-        match self {
-            Self::Retention => "drop_after",
-            Self::Compression => "compress_after",
-        }
-    }
+pub(super) const COMPRESSION: ChunkPolicyForm = ChunkPolicyForm {
+    kind: PolicyKind::Compression,
+    table: "hypertable",
+    after: "compress_after",
+    created: "compress_created_before",
+    by_rows: |compress_after| Policy::Compression { compress_after },
+    by_creation: |created_before| Policy::CompressionByCreation { created_before },
+};
 
-    const fn created(self) -> &'static str {
-        match self {
-            Self::Retention => "drop_created_before",
-            Self::Compression => "compress_created_before",
-        }
-    }
+const COLUMNSTORE: ChunkPolicyForm =
+    ChunkPolicyForm { after: "after", created: "created_before", ..COMPRESSION };
 
-    const fn name(self) -> &'static str {
-        match self {
-            Self::Retention => "retention",
-            Self::Compression => "compression",
-        }
-    }
-
-    const fn of(policy: Policy) -> Self {
-        match policy {
-            Policy::Retention { .. } => Self::Retention,
-            Policy::Compression { .. } => Self::Compression,
+impl ChunkPolicyForm {
+    /// Makes the policy of the one age that `read_age` finds by its name.
+    pub(super) fn read_policy(
+        &self,
+        mut read_age: impl FnMut(&str) -> Result<Option<Span>, Error>,
+    ) -> Result<Policy, Error> {
+        let Self { after, created, .. } = self;
+        match (read_age(after)?, read_age(created)?) {
+            (Some(age), None) => Ok((self.by_rows)(age)),
+            (None, Some(age)) => Ok((self.by_creation)(age)),
+            _ => Err(Error::of(
+                INVALID_PARAMETER_VALUE,
+                format_args!("need to specify one of \"{after}\" or \"{created}\""),
+            )),
         }
     }
 }
 
-/// `add_retention_policy` and `add_compression_policy`.
+/// Adds a retention or compression policy.
 async fn add(
     session: &mut Session,
     frame: &Frame,
     arguments: &Arguments,
-    kind: Kind,
+    form: &ChunkPolicyForm,
 ) -> Result<i64, Error> {
-    let table = hypertable(session, frame, arguments, kind)?;
-    if arguments.get(kind.created()).is_some() {
-        return Err(Error::unsupported(format_args!("the argument {}", kind.created())));
+    let table = hypertable(session, frame, arguments, form.table)?;
+    if arguments.get(form.created).is_none() {
+        check_has_clock(&table)?;
     }
-    if time_is_integer(&table) {
-        let message = format_args!("integer_now function not set on hypertable \"{}\"", table.name);
-        return Err(Error::of("42P17", message)
-            .with_hint("Use drop_chunks and compress_chunk instead of policies."));
-    }
-    let after = kind.after();
-    let after = arguments.interval(after)?.map(span).ok_or_else(|| {
-        Error::of(
-            "22023",
-            format_args!("need to specify one of \"{after}\" or \"{}\"", kind.created()),
-        )
-    })?;
-    let policy = match kind {
-        Kind::Retention => Policy::Retention { drop_after: after },
-        Kind::Compression => Policy::Compression { compress_after: after },
-    };
-    let schedule = schedule(arguments, &table, kind)?;
+    let policy = form.read_policy(|name| read_span(arguments, name))?;
+    add_policy(session, frame, arguments, &table, policy).await
+}
+
+/// Adds a policy with the arguments `if_not_exists`, `schedule_interval`, `initial_start` and `timezone`. Returns the id of
+/// its job, or -1 if there was one already.
+pub(crate) async fn add_policy(
+    session: &mut Session,
+    frame: &Frame,
+    arguments: &Arguments,
+    table: &Table,
+    policy: Policy,
+) -> Result<i64, Error> {
+    let catalog = &frame.snapshot.image.catalog;
+    check_policy(catalog, table, policy)?;
+    let kind = policy.kind();
     let command = Command::AddJob {
         table: table.id,
         owner: session.current_user().to_owned(),
         policy,
-        schedule,
+        schedule: read_schedule(session, arguments, policy, default_interval_ms(table, kind))?,
         if_not_exists: arguments.flag("if_not_exists")?,
     };
-    let Outcome::Job(job, made) = session.propose(command).await? else {
+    let Outcome::Job(job, is_new) = session.propose(command).await? else {
         return Err(Error::of("XX000", "unexpected reply from the catalog: no job"));
     };
-    if !made {
-        let (kind, name) = (kind.name(), &table.name);
-        let message = format!("{kind} policy already exists for hypertable \"{name}\", skipping");
-        let same = job.policy == policy;
-        session.notice(if same { "NOTICE" } else { "WARNING" }, "42710", message);
-        // As in TimescaleDB, the result is -1 if the existing policy has other settings.
-        return Ok(if same { signed(job.id.0) } else { -1 });
+    if is_new {
+        return Ok(signed(job.id.0));
     }
-    Ok(signed(job.id.0))
+    let message = format!(
+        "{kind} policy already exists for {}, skipping",
+        catalog.describe_hypertable(table)
+    );
+    let severity = if job.policy.is_equivalent(policy) { "NOTICE" } else { "WARNING" };
+    session.notice(severity, DUPLICATE_OBJECT, message);
+    Ok(-1)
 }
 
-/// `remove_retention_policy` and `remove_compression_policy`; returns true if there was a policy.
+/// Adds the compression policy of `CREATE TABLE … WITH (tsdb.hypertable)`, whose age is the chunk interval.
+pub(crate) async fn add_default_columnstore_policy(
+    session: &mut Session,
+    table: &Table,
+) -> Result<(), Error> {
+    let Some(interval) = chunk_interval_micros(table) else {
+        let message = format!(
+            "hypertable \"{}\" has integer time and gets no columnstore policy; add one with created_before",
+            table.name
+        );
+        session.notice("NOTICE", "00000", message);
+        return Ok(());
+    };
+    let command = Command::AddJob {
+        table: table.id,
+        owner: session.current_user().to_owned(),
+        policy: Policy::Compression { compress_after: in_days(interval) },
+        schedule: Schedule::new(default_interval_ms(table, PolicyKind::Compression), None),
+        if_not_exists: true,
+    };
+    session.propose(command).await.map(drop)
+}
+
+/// Refuses a policy that does not suit its table.
+pub(crate) fn check_policy(catalog: &Catalog, table: &Table, policy: Policy) -> Result<(), Error> {
+    match policy {
+        Policy::Retention { .. } | Policy::Compression { .. } => check_has_clock(table),
+        Policy::RetentionByCreation { .. } if catalog.cagg_stored_in(table.id).is_some() => {
+            Err(Error::unsupported("drop_created_before for a continuous aggregate"))
+        }
+        Policy::RetentionByCreation { .. } | Policy::CompressionByCreation { .. } => Ok(()),
+        Policy::Refresh { .. } => super::caggs::check_refresh_window(catalog, table, policy),
+    }
+}
+
+/// Removes a retention or compression policy; returns true if there was one.
 async fn remove(
     session: &mut Session,
     frame: &Frame,
     arguments: &Arguments,
-    kind: Kind,
+    form: &ChunkPolicyForm,
 ) -> Result<bool, Error> {
-    let table = hypertable(session, frame, arguments, kind)?;
-    let mut jobs = frame.snapshot.image.catalog.jobs();
-    let found = jobs.find(|job| job.table == table.id && Kind::of(job.policy) == kind);
+    let table = hypertable(session, frame, arguments, form.table)?;
+    let catalog = &frame.snapshot.image.catalog;
+    let found = catalog.jobs().find(|job| job.table == table.id && job.policy.kind() == form.kind);
     let Some(job) = found.map(|job| job.id) else {
-        let (kind, name) = (kind.name(), &table.name);
-        let message = format!("{kind} policy not found for hypertable \"{name}\"");
+        let message =
+            format!("{} policy not found for {}", form.kind, catalog.describe_hypertable(&table));
         if arguments.flag("if_exists")? {
-            session.notice("NOTICE", "42704", format!("{message}, skipping"));
+            session.notice("NOTICE", UNDEFINED_OBJECT, format!("{message}, skipping"));
             return Ok(false);
         }
-        return Err(Error::of("42704", message));
+        return Err(Error::of(UNDEFINED_OBJECT, message));
     };
     session.propose(Command::RemoveJob { job }).await?;
     Ok(true)
@@ -226,81 +267,34 @@ async fn remove_retention(
     frame: &Frame,
     arguments: &Arguments,
 ) -> Result<(), Error> {
-    remove(session, frame, arguments, Kind::Retention).await.map(drop)
+    remove(session, frame, arguments, &RETENTION).await.map(drop)
 }
 
-/// `delete_job`.
-async fn delete(session: &mut Session, _frame: &Frame, arguments: &Arguments) -> Result<(), Error> {
-    let job = job_id(arguments)?;
-    session.propose(Command::RemoveJob { job }).await?;
-    Ok(())
-}
-
-/// `run_job`.
-async fn run(session: &mut Session, _frame: &Frame, arguments: &Arguments) -> Result<(), Error> {
-    let job = job_id(arguments)?;
-    let ran = session.propose(Command::RunJob { job, at_once: true }).await?;
-    if let Outcome::Job(job, _) = ran
-        && let Some(error) = &job.error
-    {
-        return Err(Error::of("55000", format_args!("job {} failed: {error}", job.id.0)));
+/// Refuses a table with integer time, whose rows have no age.
+fn check_has_clock(table: &Table) -> Result<(), Error> {
+    if chunk_interval_micros(table).is_some() {
+        return Ok(());
     }
-    Ok(())
+    let message = format_args!("integer_now function not set on hypertable \"{}\"", table.name);
+    Err(Error::of(INVALID_OBJECT_DEFINITION, message)
+        .with_hint("Use the age of the chunks: drop_created_before or compress_created_before."))
 }
 
-fn job_id(arguments: &Arguments) -> Result<JobId, Error> {
-    let id = arguments.int("job_id")?.and_then(|id| u64::try_from(id).ok());
-    id.map(JobId).ok_or_else(|| Error::of("22023", "job ID cannot be NULL"))
-}
-
-fn hypertable(
-    session: &Session,
-    frame: &Frame,
-    arguments: &Arguments,
-    kind: Kind,
-) -> Result<Arc<Table>, Error> {
-    let relation = arguments.text(kind.table())?;
-    let relation = relation.ok_or_else(|| Error::of("22023", "relation cannot be NULL"))?;
-    let (schema, name) = regclass(&relation)?;
-    let path = &session.search_path();
-    let table = find_named(&frame.snapshot.image, schema.as_deref(), &name, path)?;
-    if table.hypertable().is_some() {
-        return Ok(table);
-    }
-    Err(Error::of("TS001", format_args!("table \"{}\" is not a hypertable", table.name)))
-}
-
-fn time_is_integer(table: &Table) -> bool {
-    let time = table.hypertable().and_then(|made| made.dimensions.first());
-    let column = time.and_then(|dimension| table.columns.column(&dimension.column));
-    column.is_some_and(|column| column.column_type.integer())
-}
-
-fn span(interval: IntervalMonthDayNano) -> Span {
-    Span { months: interval.months, days: interval.days, micros: interval.nanoseconds / 1000 }
-}
-
-fn schedule(arguments: &Arguments, table: &Table, kind: Kind) -> Result<Schedule, Error> {
-    let every_ms = match arguments.interval("schedule_interval")?.map(span) {
-        Some(Span { months, days, micros }) => {
-            let days = i64::from(months) * MONTH_DAYS + i64::from(days);
-            let micros = days.saturating_mul(DAY_MICROS).saturating_add(micros);
-            let every = u64::try_from(micros / MICROS_PER_MS).ok().filter(|every| *every > 0);
-            every.ok_or_else(|| Error::of("22023", "schedule interval must be positive"))?
+/// Returns the default time between runs. Compression runs twice a day, or twice in a shorter chunk interval.
+pub(super) fn default_interval_ms(table: &Table, kind: PolicyKind) -> u64 {
+    match (kind, chunk_interval_micros(table)) {
+        (PolicyKind::Compression, Some(micros)) => {
+            (micros.unsigned_abs() / 1000 / 2).clamp(1, DAY_MS / 2)
         }
-        None if kind == Kind::Retention => DAY_MS,
-        None => COMPRESSION_EVERY_MS.min(slice_ms(table) / 2).max(1),
-    };
-    let start = arguments.timestamp("initial_start")?;
-    // A start before 1970 has passed like any other.
-    let from_ms = start.map(|micros| (micros / MICROS_PER_MS).max(0).unsigned_abs());
-    Ok(Schedule { every_ms, from_ms })
+        (PolicyKind::Compression, None) | (PolicyKind::Retention | PolicyKind::Refresh, _) => {
+            DAY_MS
+        }
+    }
 }
 
-fn slice_ms(table: &Table) -> u64 {
-    let time = table.hypertable().and_then(|made| made.dimensions.first());
-    match time.map(|dimension| &dimension.rule) {
-        Some(Rule::Time { interval, .. }) => u64::try_from(interval / MICROS_PER_MS).unwrap_or(0),
-        _ => 0,
-    }
+/// Returns the width of new time slices; `None` for integer time.
+pub(super) fn chunk_interval_micros(table: &Table) -> Option<i64> {
+    let time = table.hypertable()?.dimensions.first()?;
+    let Rule::Time { interval, .. } = time.rule else { return None };
+    (!table.columns.column(&time.column)?.column_type.integer()).then_some(interval)
 }

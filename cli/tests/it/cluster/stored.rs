@@ -101,6 +101,7 @@ impl StoredCluster {
         answers.retain(|statement, _| selects(statement));
         assert!(!answers.is_empty(), "{self:?}: no statement is selected");
         for (statement, recorded) in answers {
+            let recorded = with_jsonb_config(&recorded);
             assert_eq!(format_answer(client, &statement).await, recorded, "{self:?}: {statement}");
         }
     }
@@ -137,6 +138,17 @@ impl Deref for UnpackedCluster {
 
     fn deref(&self) -> &Cluster {
         &self.cluster
+    }
+}
+
+/// Puts the keys of a recorded `config` of a job into the order of `jsonb`. In the stored releases, the column is `text`.
+fn with_jsonb_config(recorded: &str) -> String {
+    const AGE: &str = r#""compress_after": "200 years""#;
+    match recorded.split_once(&format!("{{{AGE}, ")) {
+        Some((before, rest)) => {
+            format!("{before}{{{}", rest.replacen('}', &format!(", {AGE}}}"), 1))
+        }
+        None => recorded.to_owned(),
     }
 }
 

@@ -207,7 +207,7 @@ fn change_chunk(bench: &mut Bench, random: &mut StdRng) {
     let Some(row) = pick_chunk(bench, random) else { return };
     let (chunk, rid) = (row.id, pick_node(bench, random));
     let command = match random.random_range(0..9) {
-        0 => Command::DropChunks { table: TABLE, chunks: vec![chunk] },
+        0 => Command::DropChunks { table: TABLE, chunks: vec![chunk], force: false },
         1 | 2 => Command::AskCompression { chunks: vec![chunk], compress: random.random_bool(0.7) },
         3 => Command::StartJoin { chunk, rid },
         4 => Command::RemoveReplica { chunk, rid },
@@ -270,7 +270,7 @@ fn the_queue_finds_the_jobs_that_are_due() {
         table: TABLE,
         owner: "ann".to_owned(),
         policy: Policy::Retention { drop_after: Span::default() },
-        schedule: Schedule { every_ms: 60_000, from_ms: Some(5_000) },
+        schedule: Schedule::new(60_000, Some(5_000)),
         if_not_exists: false,
     });
     let job = JobId(1_000);

@@ -10,10 +10,11 @@ use std::collections::HashMap;
 use arrow::datatypes::{DataType, IntervalMonthDayNano, IntervalUnit, TimeUnit};
 use datafusion::common::ScalarValue;
 use hypertide_proto::schema::ColumnType;
+use hypertide_sql::functions::io::array_literal::read_array;
 use hypertide_sql::pg_types::{
-    boolean::parse_bool, datetime_parse::parse_timestamptz, pg_type::PgType, text_output::TextStyle,
+    boolean::parse_bool, datetime_parse::parse_timestamptz, interval::parse_interval,
+    pg_type::PgType, text_output::TextStyle,
 };
-use sqlparser::ast::Expr;
 
 use crate::Error;
 
@@ -70,8 +71,12 @@ pub(crate) enum ParameterType {
     Bigint,
     Interval,
     Timestamptz,
+    /// Read as text, which the function parses itself.
+    Jsonb,
     /// An array of names or its text, which the function converts itself.
     NameArray,
+    /// Any number of texts at the end of a call, which arrive as one array.
+    VariadicText,
     /// A value whose type depends on the time column of a table, so that the function converts it itself.
     Any,
 }
@@ -88,7 +93,9 @@ impl ParameterType {
             Self::Bigint => PgType::INT8,
             Self::Interval => PgType::INTERVAL,
             Self::Timestamptz => PgType::TIMESTAMPTZ,
+            Self::Jsonb => PgType::JSONB,
             Self::NameArray => PgType::of(1003),
+            Self::VariadicText => PgType::of(1009),
             Self::Any => PgType::of(2276),
         }
     }
@@ -104,7 +111,12 @@ impl ParameterType {
         let cast_to = |wanted| value.cast_to(&wanted).ok().filter(|cast| !cast.is_null());
         let invalid = |state| Error::of(state, format_args!("invalid value for parameter {name}"));
         match self {
-            Self::Text | Self::Name | Self::Regclass | Self::Regproc => {
+            Self::Text
+            | Self::VariadicText
+            | Self::Name
+            | Self::Regclass
+            | Self::Regproc
+            | Self::Jsonb => {
                 text.map(ScalarValue::from).ok_or_else(|| wrong_type(name, "text", value))
             }
             Self::Boolean if matches!(value, ScalarValue::Boolean(_)) => Ok(value.clone()),
@@ -115,7 +127,12 @@ impl ParameterType {
             Self::Integer | Self::Bigint => cast_to(DataType::Int64)
                 .filter(|_| !matches!(value, ScalarValue::Float64(_)))
                 .ok_or_else(|| wrong_type(name, "integer", value)),
+            // Arrow's reading comes first: to scripts for released versions, a bare number means months, not seconds.
             Self::Interval => cast_to(DataType::Interval(IntervalUnit::MonthDayNano))
+                .or_else(|| {
+                    let interval = parse_interval(text?, -1).ok()?.to_arrow().ok()?;
+                    Some(ScalarValue::IntervalMonthDayNano(Some(interval)))
+                })
                 .filter(|_| {
                     matches!(value, ScalarValue::Utf8(_) | ScalarValue::IntervalMonthDayNano(_))
                 })
@@ -142,18 +159,26 @@ pub(crate) struct Arguments {
     values: HashMap<&'static str, ScalarValue>,
     /// Settings by which timestamps are read.
     style: TextStyle,
-    /// Arguments that build a dimension, such as `by_range('time')`.
-    pub(crate) inner: HashMap<&'static str, Expr>,
 }
 
 impl Arguments {
-    /// Creates arguments without dimension builders, from values by the names of their parameters.
+    /// Creates arguments from values by the names of their parameters.
     pub(crate) fn new(
         parameters: &'static [FunctionParameter],
         values: HashMap<&'static str, ScalarValue>,
         style: TextStyle,
     ) -> Self {
-        Self { parameters, values, style, inner: HashMap::new() }
+        Self { parameters, values, style }
+    }
+
+    /// Returns the arguments of a dimension builder within the call, which has these parameters.
+    pub(crate) fn of_builder(&self, parameters: &'static [FunctionParameter]) -> Self {
+        Self::new(parameters, self.values.clone(), self.style)
+    }
+
+    /// Returns true if the function has a parameter of this name.
+    pub(crate) fn declares(&self, name: &str) -> bool {
+        self.parameters.iter().any(|parameter| parameter.name == name)
     }
 
     /// Returns the value as the caller gave it; `None` if it is NULL or not given.
@@ -187,6 +212,12 @@ impl Arguments {
             Some(ScalarValue::Utf8(value)) => Ok(value),
             Some(_) => unreachable!("parameter {name} is declared with another type"),
         }
+    }
+
+    /// Returns the arguments for a variadic parameter, without NULLs.
+    pub(crate) fn texts(&self, name: &str) -> Result<Vec<String>, Error> {
+        let Some(array) = self.text(name)? else { return Ok(Vec::new()) };
+        Ok(read_array(&array)?.into_iter().flatten().collect())
     }
 
     /// Returns an argument of type `integer` or `bigint`.

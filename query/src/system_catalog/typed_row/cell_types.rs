@@ -63,6 +63,7 @@ cell_types! {
     Int4(i64) = PgType::INT4, append_integer::<Int32Type>;
     Int8(i64) = PgType::INT8, append_integer::<Int64Type>;
     Oid(i64) = PgType::OID, append_integer::<UInt32Type>;
+    RegClass(i64) = PgType::REGCLASS, append_integer::<UInt32Type>;
     RegProc(i64) = PgType::REGPROC, append_integer::<UInt32Type>;
     RegType(i64) = PgType::REGTYPE, append_integer::<UInt32Type>;
     Float4(f32) = PgType::FLOAT4, append_float;
@@ -74,13 +75,18 @@ cell_types! {
     NodeTree(String) = PgType::of(194), append_text;
     /// `pg_lsn`.
     Lsn(String) = PgType::of(3220), append_text;
+    /// The canonical text of the value.
+    Jsonb(String) = PgType::JSONB, append_text;
     Bytea(Vec<u8>) = PgType::BYTEA, append_bytes;
     /// Microseconds since the Unix epoch.
     TimestampTz(i64) = PgType::TIMESTAMPTZ, append_integer::<TimestampMicrosecondType>;
     /// Microseconds, which appear as days and a rest.
     Interval(i64) = PgType::INTERVAL, append_interval;
+    /// An interval that may have months.
+    CalendarInterval(IntervalMonthDayNano) = PgType::INTERVAL, append_calendar_interval;
     CharArray(Vec<char>) = PgType::of(1002), append_array::<Char>;
     Int2Array(Vec<i64>) = PgType::INT2_ARRAY, append_array::<Int2>;
+    NameArray(Vec<String>) = PgType::of(1003), append_array::<Name>;
     OidArray(Vec<i64>) = PgType::of(1028), append_array::<Oid>;
     TextArray(Vec<String>) = PgType::TEXT_ARRAY, append_array::<Text>;
 }
@@ -129,7 +135,14 @@ fn append_interval(value: Option<&i64>, column: &mut dyn ArrayBuilder) -> Append
             i32::try_from(micros / DAY_MICROS).expect("2^63 microseconds are under 2^27 days");
         IntervalMonthDayNano::new(0, days, micros % DAY_MICROS * 1000)
     });
-    downcast::<IntervalMonthDayNanoBuilder>(column).append_option(interval);
+    append_calendar_interval(interval.as_ref(), column)
+}
+
+fn append_calendar_interval(
+    value: Option<&IntervalMonthDayNano>,
+    column: &mut dyn ArrayBuilder,
+) -> AppendResult {
+    downcast::<IntervalMonthDayNanoBuilder>(column).append_option(value.copied());
     Ok(())
 }
 

@@ -1,66 +1,88 @@
-//! `timescaledb_information.jobs` and `job_stats`.
+//! `timescaledb_information.jobs`, `job_stats`, `job_history` and `job_errors`.
 
+use arrow::datatypes::IntervalMonthDayNano;
 use hypertide_meta::{
     Image,
-    catalog::{Job, Policy, Span},
+    catalog::{Catalog, Job, Relation, Span},
 };
-use hypertide_sql::pg_types::text_output::write_interval;
 
 use super::to_micros;
-use crate::system_catalog::typed_row::{signed, typed_row};
-
-/// Schema of TimescaleDB's procedures for jobs.
-const PROCEDURE_SCHEMA: &str = "_timescaledb_functions";
+use crate::system_catalog::{
+    job_config::{
+        PROCEDURE_SCHEMA, application_name, config_text, procedure_name, schedule_interval,
+    },
+    typed_row::{signed, typed_row},
+};
 
 typed_row! {
     /// Row of `timescaledb_information.jobs`.
     pub(crate) struct JobRow {
         job_id: Int4,
         application_name: Text,
-        schedule_interval: Interval,
-        max_runtime: Interval = 0,
-        max_retries: Int4 = -1,
+        schedule_interval: CalendarInterval,
+        max_runtime: Interval,
+        max_retries: Int4,
         retry_period: Interval,
         proc_schema: Text = PROCEDURE_SCHEMA.into(),
         proc_name: Text,
         owner: Text,
-        scheduled: Bool = true,
-        fixed_schedule: Bool = true,
-        config: Text,
-        next_start: TimestampTz,
+        scheduled: Bool,
+        fixed_schedule: Bool,
+        config: Jsonb,
+        next_start: Option<TimestampTz>,
         initial_start: Option<TimestampTz>,
-        hypertable_schema: Option<Text>,
-        hypertable_name: Option<Text>,
+        hypertable_schema: Text,
+        hypertable_name: Text,
         check_schema: Text = PROCEDURE_SCHEMA.into(),
         check_name: Text,
     }
 }
 
 pub(crate) fn jobs(image: &Image) -> Vec<JobRow> {
-    let mut rows = Vec::new();
-    for job in image.catalog.jobs() {
-        let (function, title) = match job.policy {
-            Policy::Retention { .. } => ("policy_retention", "Retention Policy"),
-            Policy::Compression { .. } => ("policy_compression", "Compression Policy"),
-        };
-        let table = image.catalog.table(job.table);
-        let every = to_micros(job.schedule.every_ms);
-        rows.push(JobRow {
-            job_id: signed(job.id.0),
-            application_name: format!("{title} [{}]", job.id.0),
-            schedule_interval: every,
-            retry_period: every,
-            proc_name: function.into(),
-            owner: job.owner.clone(),
-            config: config(job),
-            next_start: to_micros(job.next_ms),
-            initial_start: job.schedule.from_ms.map(to_micros),
-            hypertable_schema: table.map(|table| table.schema.clone()),
-            hypertable_name: table.map(|table| table.name.clone()),
-            check_name: format!("{function}_check"),
-        });
+    image
+        .catalog
+        .jobs()
+        .map(|job| {
+            let relation = relation_of(&image.catalog, job);
+            let options = &job.schedule.options;
+            JobRow {
+                job_id: signed(job.id.0),
+                application_name: application_name(job),
+                schedule_interval: interval_cell(job),
+                max_runtime: to_micros(options.max_runtime_ms),
+                max_retries: options.max_retries.map_or(-1, i64::from),
+                retry_period: to_micros(job.retry_ms()),
+                proc_name: procedure_name(job.policy).into(),
+                owner: job.owner.clone(),
+                scheduled: !options.is_paused,
+                fixed_schedule: !options.is_drifting,
+                config: config_text(job.table, job.policy),
+                next_start: next_start(job),
+                initial_start: job.schedule.from_ms.map(to_micros),
+                hypertable_schema: relation.schema().into(),
+                hypertable_name: relation.name().into(),
+                check_name: format!("{}_check", procedure_name(job.policy)),
+            }
+        })
+        .collect()
+}
+
+/// Returns the hypertable of a job, or the continuous aggregate that it stores.
+fn relation_of<'a>(catalog: &'a Catalog, job: &Job) -> Relation<'a> {
+    match catalog.cagg_stored_in(job.table) {
+        Some(cagg) => Relation::View(cagg.view),
+        None => catalog.relation(job.table).expect("a job belongs to an existing table"),
     }
-    rows
+}
+
+/// Returns the `schedule_interval` of a job.
+pub(crate) fn interval_cell(job: &Job) -> IntervalMonthDayNano {
+    let Span { months, days, micros } = schedule_interval(&job.schedule);
+    IntervalMonthDayNano::new(months, days, micros * 1000)
+}
+
+fn next_start(job: &Job) -> Option<i64> {
+    (!job.schedule.options.is_paused).then(|| to_micros(job.next_ms))
 }
 
 typed_row! {
@@ -72,9 +94,9 @@ typed_row! {
         last_run_started_at: Option<TimestampTz>,
         last_successful_finish: Option<TimestampTz>,
         last_run_status: Option<Text>,
-        job_status: Text = "Scheduled".into(),
+        job_status: Text,
         last_run_duration: Option<Interval>,
-        next_start: TimestampTz,
+        next_start: Option<TimestampTz>,
         total_runs: Int8,
         total_successes: Int8,
         total_failures: Int8,
@@ -85,6 +107,7 @@ pub(crate) fn job_stats(image: &Image) -> Vec<JobStatisticsRow> {
     let mut rows = Vec::new();
     for job in image.catalog.jobs() {
         let table = image.catalog.table(job.table);
+        let took_ms = job.history.runs.last().map_or(0, |run| run.finished_ms - run.started_ms);
         let (runs, failures) = job.runs;
         let status = if job.error.is_some() { "Failed" } else { "Success" };
         rows.push(JobStatisticsRow {
@@ -94,8 +117,9 @@ pub(crate) fn job_stats(image: &Image) -> Vec<JobStatisticsRow> {
             last_run_started_at: job.last_ms.map(to_micros),
             last_successful_finish: job.last_success_ms.map(to_micros),
             last_run_status: job.last_ms.map(|_| status.into()),
-            last_run_duration: job.last_ms.map(|_| 0),
-            next_start: to_micros(job.next_ms),
+            job_status: if job.schedule.options.is_paused { "Paused" } else { "Scheduled" }.into(),
+            last_run_duration: job.last_ms.map(|_| to_micros(took_ms)),
+            next_start: next_start(job),
             total_runs: signed(runs),
             total_successes: signed(runs - failures),
             total_failures: signed(failures),
@@ -104,14 +128,96 @@ pub(crate) fn job_stats(image: &Image) -> Vec<JobStatisticsRow> {
     rows
 }
 
-/// Formats the settings of a job for column `config` of `jobs`.
-fn config(job: &Job) -> String {
-    let (name, Span { months, days, micros }) = match job.policy {
-        Policy::Retention { drop_after } => ("drop_after", drop_after),
-        Policy::Compression { compress_after } => ("compress_after", compress_after),
-    };
-    let mut shown = Vec::new();
-    write_interval(months.into(), days.into(), micros, &mut shown);
-    let shown = String::from_utf8_lossy(&shown);
-    format!("{{\"{name}\": \"{shown}\", \"hypertable_id\": {}}}", job.table.0)
+typed_row! {
+    /// Row of `timescaledb_information.job_history`.
+    pub(crate) struct JobHistoryRow {
+        id: Int8,
+        job_id: Int4,
+        succeeded: Bool,
+        proc_schema: Text = PROCEDURE_SCHEMA.into(),
+        proc_name: Text,
+        pid: Option<Int4> = None,
+        start_time: TimestampTz,
+        finish_time: TimestampTz,
+        config: Jsonb,
+        sqlerrcode: Option<Text>,
+        err_message: Option<Text>,
+    }
+}
+
+pub(crate) fn job_history(image: &Image) -> Vec<JobHistoryRow> {
+    let mut rows = Vec::new();
+    for job in image.catalog.jobs() {
+        rows.extend(job.history.runs.iter().map(|run| JobHistoryRow {
+            id: signed(run.csn.0),
+            job_id: signed(job.id.0),
+            succeeded: run.error.is_none(),
+            proc_name: procedure_name(run.policy).into(),
+            start_time: to_micros(run.started_ms),
+            finish_time: to_micros(run.finished_ms),
+            config: config_text(job.table, run.policy),
+            sqlerrcode: run.error.as_ref().map(|error| error.state.clone()),
+            err_message: run.error.as_ref().map(|error| error.message.clone()),
+        }));
+    }
+    rows
+}
+
+typed_row! {
+    /// Row of `timescaledb_information.job_errors`.
+    pub(crate) struct JobErrorRow {
+        job_id: Int4,
+        proc_schema: Text = PROCEDURE_SCHEMA.into(),
+        proc_name: Text,
+        pid: Option<Int4> = None,
+        start_time: TimestampTz,
+        finish_time: TimestampTz,
+        sqlerrcode: Text,
+        err_message: Text,
+    }
+}
+
+pub(crate) fn job_errors(image: &Image) -> Vec<JobErrorRow> {
+    let failed = job_history(image).into_iter().filter_map(|run| {
+        Some(JobErrorRow {
+            job_id: run.job_id,
+            proc_name: run.proc_name,
+            start_time: run.start_time,
+            finish_time: run.finish_time,
+            sqlerrcode: run.sqlerrcode?,
+            err_message: run.err_message?,
+        })
+    });
+    failed.collect()
+}
+
+typed_row! {
+    /// Row of `timescaledb_experimental.policies`, which lists the jobs of continuous aggregates.
+    pub(crate) struct CaggPolicyRow {
+        relation_name: Name,
+        relation_schema: Name,
+        schedule_interval: CalendarInterval,
+        proc_schema: Name = PROCEDURE_SCHEMA.into(),
+        proc_name: Name,
+        config: Jsonb,
+        hypertable_schema: Name,
+        hypertable_name: Name,
+    }
+}
+
+pub(crate) fn cagg_policies(image: &Image) -> Vec<CaggPolicyRow> {
+    let rows = image.catalog.jobs().filter_map(|job| {
+        let view = &image.catalog.cagg_stored_in(job.table)?.view.header;
+        let store = image.catalog.table(job.table).expect("a job belongs to an existing table");
+        Some(CaggPolicyRow {
+            relation_name: view.name.clone(),
+            relation_schema: view.schema.clone(),
+            schedule_interval: interval_cell(job),
+            proc_name: procedure_name(job.policy).into(),
+            config: config_text(job.table, job.policy),
+            hypertable_schema: store.schema.clone(),
+            hypertable_name: store.name.clone(),
+        })
+    });
+    rows.collect()
 }

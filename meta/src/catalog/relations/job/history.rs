@@ -1,0 +1,88 @@
+//! Reports of the runs of a job, and its bounded history.
+
+use hypertide_proto::ids::Csn;
+use serde::{Deserialize, Serialize};
+
+use super::Policy;
+
+/// Number of successful runs that a job remembers, and also of failed ones. Every run rewrites the job's row.
+const RUNS_KEPT: usize = 16;
+/// Maximum length of the message of an error, in characters.
+const MESSAGE_CHARS_MAX: usize = 500;
+
+/// The report of an access node that has done its part of a run.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct RunReport {
+    /// The scheduled start that the run serves; `None` for a run on request.
+    pub due_ms: Option<u64>,
+    /// Duration of that part.
+    pub took_ms: u64,
+    /// Its error.
+    pub error: Option<RunError>,
+    /// The next regular start of a schedule that follows the calendar.
+    pub calendar_next_ms: Option<u64>,
+}
+
+/// The error of a run.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct RunError {
+    /// SQLSTATE.
+    pub state: String,
+    /// Message.
+    pub message: String,
+}
+
+/// A finished run.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct JobRun {
+    /// Position of its report in the log.
+    pub csn: Csn,
+    /// Log time of its start.
+    pub started_ms: u64,
+    /// Log time of its end.
+    pub finished_ms: u64,
+    /// The job's policy at that time.
+    pub policy: Policy,
+    /// Its error; `None` if it succeeded.
+    pub error: Option<RunError>,
+}
+
+/// The latest runs of a job.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct JobHistory {
+    /// The runs, oldest first. Successes never displace failures.
+    pub runs: Vec<JobRun>,
+    /// Failures of scheduled runs since the job last succeeded or was resumed.
+    pub failure_streak: u32,
+}
+
+impl RunError {
+    /// Creates an error, and shortens a long message.
+    #[must_use]
+    pub fn new(state: &str, message: &str) -> Self {
+        Self { state: state.to_owned(), message: message.chars().take(MESSAGE_CHARS_MAX).collect() }
+    }
+}
+
+impl JobHistory {
+    pub(super) fn is_empty(&self) -> bool {
+        self.runs.is_empty()
+    }
+
+    /// Appends a run, and forgets the oldest with the same outcome if there are too many.
+    pub(super) fn add_run(&mut self, run: JobRun) {
+        let alike = self
+            .runs
+            .iter()
+            .enumerate()
+            .filter(|(_, known)| known.error.is_some() == run.error.is_some());
+        if let Some((oldest, _)) = alike.rev().nth(RUNS_KEPT - 1) {
+            self.runs.remove(oldest);
+        }
+        self.runs.push(run);
+    }
+}
