@@ -1,7 +1,11 @@
 //! Views of the catalog in SQL: `pg_catalog` for PostgreSQL's tools, the information views, and the search path that
 //! finds relations by their names. Also the SQL that the catalog stores: queries of views, checks and generated columns.
 
+pub(crate) mod chunk_relations;
 pub(crate) mod columns;
+pub(crate) mod indexes;
+pub(crate) mod job_config;
+mod job_ddl;
 pub(crate) mod pg_catalog;
 mod relation_ddl;
 pub(crate) mod row_expression;

@@ -1,39 +1,48 @@
 //! Sizes of hypertables and chunks, and compression statistics.
 //!
-//! Sizes are requested from the data nodes. They are sizes of files on disk, including free space within the files;
-//! rows that are still in memory do not count. If a data node does not respond, its sizes are missing and a warning
-//! says so, since a partial result is better than none. Compression statistics of that node then come from the catalog,
-//! which has them for one replica of each chunk.
+//! Sizes are requested from the data nodes. If one does not respond, its sizes are missing and a warning says so, since a
+//! partial result is better than none. Compression statistics of that node then come from the catalog, which has them for
+//! one replica of each chunk.
 //!
 //! PostgreSQL divides a size among table, indexes and TOAST. Here the table accounts for all of it.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::collections::BTreeMap;
 
-use hypertide_meta::{
-    Image,
-    catalog::{Chunk, Table},
-};
+use datafusion::common::ScalarValue;
+use hypertide_meta::catalog::{Chunk, Table};
 use hypertide_proto::{
     ids::{ChunkId, NodeId, Rid},
-    wire::storage::{ChunkReport, ChunkState, ChunksRequest},
+    wire::storage::{ChunkReport, ChunkState},
 };
 use hypertide_sql::parser::regclass;
 
-use super::descriptor::{
-    AdminFunction, FunctionEffect,
-    parameters::{Arguments, ParameterType as Type, required},
-    result_shape::{OneValue, RowSet},
-    returning,
+use super::{
+    chunks::hypertable,
+    descriptor::{
+        AdminFunction, FunctionEffect,
+        parameters::{Arguments, ParameterType as Type, required},
+        result_shape::{OneRow, OneValue, RowSet},
+        returning,
+    },
 };
 use crate::{
     Error, Session,
     access::Right,
-    session::{Frame, resolve_table::find_named},
-    system_catalog::typed_row::{cell_types::Int8, signed, typed_row},
+    session::{
+        Frame,
+        resolve_table::relation_named,
+        sizes::{
+            chunks_of,
+            replica_reports::{ReplicaReports, stored_bytes},
+            storing_table,
+        },
+    },
+    system_catalog::{
+        chunk_relations::ChunkRelation,
+        indexes::find_index,
+        typed_row::{cell_types::Int8, signed, typed_row},
+    },
 };
-
-/// Maximum wait for the reply of a data node.
-const ASK_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) const HYPERTABLE_SIZE: AdminFunction = AdminFunction {
     name: "hypertable_size",
@@ -46,7 +55,7 @@ pub(super) const HYPERTABLE_SIZE: AdminFunction = AdminFunction {
 
 pub(super) const HYPERTABLE_DETAILED_SIZE: AdminFunction = AdminFunction {
     name: "hypertable_detailed_size",
-    summary: "Lists the size of a hypertable on each data node.",
+    summary: "Lists the size of a hypertable, by data node if it is distributed.",
     parameters: &[required("hypertable", Type::Regclass)],
     right: Right::Measure,
     effect: FunctionEffect::Reads,
@@ -82,12 +91,49 @@ pub(super) const CHUNK_COMPRESSION_STATS: AdminFunction = AdminFunction {
 
 pub(super) const HYPERTABLE_COMPRESSION_STATS: AdminFunction = AdminFunction {
     name: "hypertable_compression_stats",
-    summary: "Lists the sizes before and after compression for each data node.",
+    summary: "Lists the sizes before and after compression, by data node if the hypertable is distributed.",
     parameters: &[required("hypertable", Type::Regclass)],
     right: Right::Measure,
     effect: FunctionEffect::Reads,
     body: returning!(RowSet<NodeCompressionRow>, hypertable_compression_stats),
 };
+
+pub(super) const CHUNK_COLUMNSTORE_STATS: AdminFunction =
+    AdminFunction { name: "chunk_columnstore_stats", ..CHUNK_COMPRESSION_STATS };
+
+pub(super) const HYPERTABLE_COLUMNSTORE_STATS: AdminFunction =
+    AdminFunction { name: "hypertable_columnstore_stats", ..HYPERTABLE_COMPRESSION_STATS };
+
+pub(super) const HYPERTABLE_APPROXIMATE_SIZE: AdminFunction =
+    AdminFunction { name: "hypertable_approximate_size", ..HYPERTABLE_SIZE };
+
+pub(super) const HYPERTABLE_APPROXIMATE_DETAILED_SIZE: AdminFunction = AdminFunction {
+    name: "hypertable_approximate_detailed_size",
+    summary: "Returns the size of a hypertable as one row.",
+    parameters: &[required("relation", Type::Regclass)],
+    right: Right::Measure,
+    effect: FunctionEffect::Reads,
+    body: returning!(OneRow<TotalSizeRow>, total_size_row),
+};
+
+pub(super) const HYPERTABLE_INDEX_SIZE: AdminFunction = AdminFunction {
+    name: "hypertable_index_size",
+    summary: "Returns 0, since indexes take no space.",
+    parameters: &[required("index_name", Type::Regclass)],
+    right: Right::Measure,
+    effect: FunctionEffect::Reads,
+    body: returning!(OneValue<Option<Int8>>, index_size),
+};
+
+typed_row! {
+    /// Row of `hypertable_approximate_detailed_size`.
+    struct TotalSizeRow {
+        table_bytes: Int8,
+        index_bytes: Int8 = 0,
+        toast_bytes: Int8 = 0,
+        total_bytes: Int8,
+    }
+}
 
 typed_row! {
     /// Row of `hypertable_detailed_size`.
@@ -154,30 +200,57 @@ async fn hypertable_size(
     frame: &Frame,
     arguments: &Arguments,
 ) -> Result<Option<i64>, Error> {
-    let Some(table) = table_of(session, frame, arguments, "hypertable")? else {
-        return Ok(None);
-    };
-    let sizes = ask(session, frame, &table).await?;
-    let total = sizes.values().map(|report| report.file_bytes).sum::<u64>();
-    Ok(Some(signed(total)))
+    let Some(chunks) = named_chunks(frame, arguments, "hypertable")? else { return Ok(None) };
+    let reports = fetch_reports(session, frame, &chunks).await;
+    Ok(Some(signed(reports.values().map(stored_bytes).sum::<u64>())))
 }
 
-/// `hypertable_detailed_size`: one row for each data node, and one without a name for the access nodes, which hold no
-/// rows.
+/// `hypertable_approximate_detailed_size`.
+async fn total_size_row(
+    session: &mut Session,
+    frame: &Frame,
+    arguments: &Arguments,
+) -> Result<TotalSizeRow, Error> {
+    let table = hypertable(session, frame, arguments, "relation")?;
+    let bytes =
+        signed(table_reports(session, frame, &table).await.values().map(stored_bytes).sum::<u64>());
+    Ok(TotalSizeRow { table_bytes: bytes, total_bytes: bytes })
+}
+
+/// `hypertable_index_size`: NULL for a relation that is no index, as in TimescaleDB.
+async fn index_size(
+    _session: &Session,
+    frame: &Frame,
+    arguments: &Arguments,
+) -> Result<Option<i64>, Error> {
+    let Some(text) = arguments.text("index_name")? else { return Ok(None) };
+    let (schema, name) = regclass(&text)?;
+    let image = &frame.snapshot.image;
+    match find_index(image, &frame.path, schema.as_deref(), &name) {
+        Some(_) => Ok(Some(0)),
+        None => relation_named(image, schema.as_deref(), &name, &frame.path).map(|_| None),
+    }
+}
+
+/// `hypertable_detailed_size`: one row for each data node of a distributed hypertable, and one without a name for the rest.
 async fn hypertable_detailed_size(
     session: &mut Session,
     frame: &Frame,
     arguments: &Arguments,
 ) -> Result<Vec<NodeSizeRow>, Error> {
-    let table = hypertable(session, frame, arguments)?;
-    let sizes = ask(session, frame, &table).await?;
-    let mut by_node: BTreeMap<NodeId, u64> = attached(&table).map(|node| (node, 0)).collect();
+    let table = hypertable(session, frame, arguments, "hypertable")?;
+    let sizes = table_reports(session, frame, &table).await;
+    let mut by_node: BTreeMap<_, u64> =
+        attached(&table).map(|node| (shown_node(&table, node), 0)).collect();
     for ((_, rid), report) in &sizes {
-        *by_node.entry(rid.node).or_default() += report.file_bytes;
+        *by_node.entry(shown_node(&table, rid.node)).or_default() += stored_bytes(report);
     }
+    let rest = by_node.remove(&None).unwrap_or(0);
     let names = node_names(frame);
-    let rows = by_node.iter().map(|(node, bytes)| (*bytes, names.get(node).cloned()));
-    let rows = rows.chain([(0, None)]).map(|(bytes, node_name)| NodeSizeRow {
+    let rows = by_node
+        .iter()
+        .map(|(node, bytes)| (*bytes, node.and_then(|node| names.get(&node).cloned())));
+    let rows = rows.chain([(rest, None)]).map(|(bytes, node_name)| NodeSizeRow {
         table_bytes: signed(bytes),
         total_bytes: signed(bytes),
         node_name,
@@ -191,15 +264,15 @@ async fn chunks_detailed_size(
     frame: &Frame,
     arguments: &Arguments,
 ) -> Result<Vec<ReplicaSizeRow>, Error> {
-    let table = hypertable(session, frame, arguments)?;
-    let sizes = ask(session, frame, &table).await?;
+    let table = hypertable(session, frame, arguments, "hypertable")?;
+    let sizes = table_reports(session, frame, &table).await;
     let names = node_names(frame);
     let catalog = &frame.snapshot.image.catalog;
     let rows = sizes.iter().map(|((chunk, rid), report)| ReplicaSizeRow {
         chunk_schema: chunk_schema(&table),
         chunk_name: catalog.chunk(*chunk).map(|chunk| chunk.name.clone()),
-        table_bytes: signed(report.file_bytes),
-        total_bytes: signed(report.file_bytes),
+        table_bytes: signed(stored_bytes(report)),
+        total_bytes: signed(stored_bytes(report)),
         node_name: names.get(&rid.node).cloned(),
     });
     Ok(rows.collect())
@@ -207,16 +280,12 @@ async fn chunks_detailed_size(
 
 /// `approximate_row_count`: number of committed rows, counted once for each chunk.
 async fn approximate_row_count(
-    session: &Session,
+    _session: &Session,
     frame: &Frame,
     arguments: &Arguments,
 ) -> Result<Option<i64>, Error> {
-    let table = table_of(session, frame, arguments, "relation")?;
-    let rows = table.map(|table| {
-        let chunks = frame.snapshot.image.catalog.chunks_of(table.id);
-        signed(chunks.map(|chunk| chunk.rows).sum::<u64>())
-    });
-    Ok(rows)
+    let chunks = named_chunks(frame, arguments, "relation")?;
+    Ok(chunks.map(|chunks| signed(chunks.iter().map(|chunk| chunk.rows).sum::<u64>())))
 }
 
 /// `chunk_compression_stats`: one row for each replica.
@@ -225,8 +294,8 @@ async fn chunk_compression_stats(
     frame: &Frame,
     arguments: &Arguments,
 ) -> Result<Vec<ReplicaCompressionRow>, Error> {
-    let table = hypertable(session, frame, arguments)?;
-    let found = ask(session, frame, &table).await?;
+    let table = hypertable(session, frame, arguments, "hypertable")?;
+    let found = table_reports(session, frame, &table).await;
     let names = node_names(frame);
     let chunks = frame.snapshot.image.catalog.chunks_of(table.id);
     let replicas = chunks.flat_map(|chunk| chunk.in_sync.iter().map(move |rid| (chunk, *rid)));
@@ -264,18 +333,23 @@ fn compressed(chunk: &Chunk, replica: Option<&ChunkReport>) -> Option<(u64, u64)
 /// Number of chunks on a node, number of compressed chunks, and their bytes before and after compression.
 type NodeChunks = (u64, u64, Option<(u64, u64)>);
 
-/// `hypertable_compression_stats`: one row for each data node that holds chunks.
+/// `hypertable_compression_stats`: one row for each data node with chunks of a distributed hypertable, or one of totals.
 async fn hypertable_compression_stats(
     session: &mut Session,
     frame: &Frame,
     arguments: &Arguments,
 ) -> Result<Vec<NodeCompressionRow>, Error> {
-    let table = hypertable(session, frame, arguments)?;
-    let found = ask(session, frame, &table).await?;
-    let mut by_node: BTreeMap<NodeId, NodeChunks> = BTreeMap::new();
+    let table = hypertable(session, frame, arguments, "hypertable")?;
+    let found = table_reports(session, frame, &table).await;
+    let mut by_node: BTreeMap<Option<NodeId>, NodeChunks> = BTreeMap::new();
+    if !is_distributed(&table) {
+        by_node.insert(None, NodeChunks::default());
+    }
     for chunk in frame.snapshot.image.catalog.chunks_of(table.id) {
-        for rid in &chunk.in_sync {
-            let (chunks, count, bytes) = by_node.entry(rid.node).or_default();
+        // Totals count each chunk once.
+        let counted = if is_distributed(&table) { chunk.in_sync.len() } else { 1 };
+        for rid in chunk.in_sync.iter().take(counted) {
+            let (chunks, count, bytes) = by_node.entry(shown_node(&table, rid.node)).or_default();
             *chunks += 1;
             if let Some(done) = compressed(chunk, found.get(&(chunk.id, *rid))) {
                 *count += 1;
@@ -299,76 +373,69 @@ async fn hypertable_compression_stats(
             after_compression_index_bytes: after.and(Some(0)),
             after_compression_toast_bytes: after.and(Some(0)),
             after_compression_total_bytes: after.map(signed),
-            node_name: names.get(&node).cloned(),
+            node_name: node.and_then(|node| names.get(&node).cloned()),
         }
     });
     Ok(rows.collect())
 }
 
-/// Returns the table that an argument names; `None` if the argument is NULL.
-fn table_of(
-    session: &Session,
-    frame: &Frame,
+/// Returns the chunks of the table, continuous aggregate or chunk that an argument names; `None` for NULL or an unknown OID.
+fn named_chunks<'a>(
+    frame: &'a Frame,
     arguments: &Arguments,
     parameter: &str,
-) -> Result<Option<Arc<Table>>, Error> {
-    let Some(relation) = arguments.text(parameter)? else { return Ok(None) };
-    let (schema, name) = regclass(&relation)?;
-    let path = &session.search_path();
-    find_named(&frame.snapshot.image, schema.as_deref(), &name, path).map(Some)
-}
-
-fn hypertable(
-    session: &Session,
-    frame: &Frame,
-    arguments: &Arguments,
-) -> Result<Arc<Table>, Error> {
-    let table = table_of(session, frame, arguments, "hypertable")?;
-    let table = table.ok_or_else(|| Error::of("22023", "hypertable cannot be NULL"))?;
-    if table.hypertable().is_some() {
-        return Ok(table);
+) -> Result<Option<Vec<&'a Chunk>>, Error> {
+    let image = &frame.snapshot.image;
+    if let Some(ScalarValue::Int64(Some(oid))) = arguments.get(parameter) {
+        return Ok(chunks_of(image, *oid));
     }
-    Err(Error::of("TS001", format_args!("table \"{}\" is not a hypertable", table.name)))
+    let Some(text) = arguments.text(parameter)? else { return Ok(None) };
+    if let Ok(oid) = text.parse() {
+        return Ok(chunks_of(image, oid));
+    }
+    let (schema, name) = regclass(&text)?;
+    if let Some(found) =
+        schema.as_ref().and_then(|schema| ChunkRelation::named(&image.catalog, schema, &name))
+    {
+        return Ok(Some(vec![found.chunk]));
+    }
+    let relation = relation_named(image, schema.as_deref(), &name, &frame.path)?;
+    let table =
+        storing_table(&image.catalog, relation).ok_or_else(|| Error::wrong_kind(&name, "table"))?;
+    Ok(Some(image.catalog.chunks_of(table.id).collect()))
 }
 
-/// Requests a report about every replica of a table's chunks, by chunk and disk.
-async fn ask(
+type ReportsByReplica = BTreeMap<(ChunkId, Rid), ChunkReport>;
+
+async fn table_reports(session: &mut Session, frame: &Frame, table: &Table) -> ReportsByReplica {
+    let chunks: Vec<&Chunk> = frame.snapshot.image.catalog.chunks_of(table.id).collect();
+    fetch_reports(session, frame, &chunks).await
+}
+
+/// Requests a report about every replica of these chunks, and warns of missing ones.
+async fn fetch_reports(
     session: &mut Session,
     frame: &Frame,
-    table: &Table,
-) -> Result<BTreeMap<(ChunkId, Rid), ChunkReport>, Error> {
-    let image: &Image = &frame.snapshot.image;
-    let mut by_disk: BTreeMap<Rid, Vec<u64>> = BTreeMap::new();
-    for chunk in image.catalog.chunks_of(table.id) {
-        for rid in chunk.members() {
-            by_disk.entry(rid).or_default().push(chunk.id.0);
-        }
-    }
-    let cluster = session.engine.catalog.cluster();
-    let cluster: bytes::Bytes =
-        cluster.map_or_else(Default::default, |cluster| cluster.0.to_vec().into());
-    let channels = &session.engine.channels;
-    let asked = by_disk.into_iter().map(async |(rid, chunks)| {
-        let node = image.catalog.data_node(rid.node).filter(|node| node.rid == rid);
-        let mut client = channels.linked_storage(&node?.rpc).ok()?;
-        let request = ChunksRequest { cluster: cluster.clone(), chunks };
-        let answer = tokio::time::timeout(ASK_TIMEOUT, client.chunks(request)).await;
-        Some((rid, answer.ok()?.ok()?.into_inner().chunks))
-    });
-    let asked: Vec<_> = asked.collect();
-    let count = asked.len();
-    let answers: Vec<_> = futures::future::join_all(asked).await.into_iter().flatten().collect();
-    if answers.len() < count {
+    chunks: &[&Chunk],
+) -> ReportsByReplica {
+    let ReplicaReports { reports, asked, silent } = ReplicaReports::fetch(frame, chunks).await;
+    if !silent.is_empty() {
         let message = format!(
-            "{} of {count} data nodes did not respond: their sizes are missing from the result",
-            count - answers.len()
+            "{} of {asked} data nodes did not respond: their sizes are missing from the result",
+            silent.len()
         );
         session.notice("WARNING", "01000", message);
     }
-    let replicas = answers.into_iter().flat_map(|(rid, reports)| {
-        reports.into_iter().map(move |report| ((ChunkId(report.chunk), rid), report))
-    });
-    Ok(replicas.collect())
+    reports
+}
+
+fn is_distributed(table: &Table) -> bool {
+    table.hypertable().is_some_and(|made| made.distributed)
+}
+
+/// Returns the node whose row counts a replica. Users of a hypertable that is not distributed expect one row.
+fn shown_node(table: &Table, node: NodeId) -> Option<NodeId> {
+    is_distributed(table).then_some(node)
 }
 
 fn attached(table: &Table) -> impl Iterator<Item = NodeId> {

@@ -307,12 +307,13 @@ async fn move_sequence(
     Ok(answer?)
 }
 
-/// Waits for the log within a function of a query, which cannot be asynchronous. Another thread takes over the other tasks of
+/// Waits for other nodes within a function of a query, which cannot be asynchronous. Another thread takes over the other tasks of
 /// this one meanwhile.
-fn wait_for<T>(answer: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+pub(super) fn wait_for<T>(answer: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
     let runtime = Handle::try_current()
         .ok()
         .filter(|runtime| runtime.runtime_flavor() == RuntimeFlavor::MultiThread);
-    let runtime = runtime.ok_or_else(|| Error::unsupported("changing a sequence in this place"))?;
+    let runtime = runtime
+        .ok_or_else(|| Error::unsupported("a function of sequences or sizes in this place"))?;
     tokio::task::block_in_place(|| runtime.block_on(answer))
 }

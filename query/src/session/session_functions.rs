@@ -9,6 +9,7 @@ use hypertide_sql::DATABASE;
 use super::{
     Frame, exported_snapshots,
     sequences::{self, SequenceCalls, TakenValues},
+    sizes,
 };
 use crate::{
     Error, Session, Settings,
@@ -48,6 +49,11 @@ const FUNCTIONS: &[FunctionEntry<Frame>] = &[
     // Positions in the Raft log: the snapshot of the statement, and the last commit of the session.
     function("hypertide_snapshot", Bigint(|frame, _| frame.snapshot.index().try_into().ok())),
     function("hypertide_last_commit", Bigint(|frame, _| frame.facts.last_index.try_into().ok())),
+    function("pg_relation_size", VolatileBigint(sizes::relation_size)),
+    function("pg_table_size", VolatileBigint(sizes::relation_size)),
+    function("pg_total_relation_size", VolatileBigint(sizes::relation_size)),
+    function("pg_indexes_size", VolatileBigint(sizes::indexes_size)),
+    function("pg_database_size", VolatileBigint(sizes::database_size)),
     function("nextval", VolatileBigint(sequences::nextval)),
     function("setval", VolatileBigint(sequences::setval)),
     function("currval", VolatileBigint(sequences::currval)),

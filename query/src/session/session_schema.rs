@@ -9,6 +9,7 @@ use datafusion::{catalog::TableProvider, datasource::provider_as_source};
 use hypertide_meta::catalog::Relation;
 use hypertide_sql::{
     binder::schema::{ColumnDefinition, Schema, SessionFunction, TableDefinition, ViewDefinition},
+    binder::tree::{Relation as BoundRelation, SortKey},
     functions::find_function,
     nearest_name,
     parser::{
@@ -24,14 +25,20 @@ use sqlparser::ast::{Expr, ObjectName, SetExpr, TableFactor, TableFunctionArgs};
 
 use super::{
     frame::{CatalogUse, Frame},
-    resolve_table::{default_of, find_changed},
+    resolve_table::{check_writable, default_of, find_changed},
     sequences, session_functions,
 };
 use crate::{
     Error,
     access::{Object, Right},
-    planner::{catalog_function::entry::ConversionTypes, stored_table::StoredTable},
-    system_catalog::{pg_catalog, row_source::SystemTableContext, system_tables, view_query},
+    planner::{
+        cagg::cagg_table::CaggTable, catalog_function::entry::ConversionTypes,
+        chosen_chunks::ChosenChunks, stored_table::StoredTable,
+    },
+    system_catalog::{
+        chunk_relations::ChunkRelation, pg_catalog, row_source::SystemTableContext, system_tables,
+        view_query,
+    },
 };
 
 /// SQLSTATE of a table that does not exist.
@@ -94,6 +101,23 @@ impl Schema for SessionSchema<'_> {
         }
     }
 
+    /// Lets a continuous aggregate read its store.
+    fn rewrite_view(
+        &self,
+        schema: &str,
+        name: &str,
+        relation: &mut BoundRelation,
+        order: &[SortKey],
+    ) -> Result<(), hypertide_sql::Error> {
+        let catalog = &self.frame.snapshot.defining().catalog;
+        match catalog.relation_named(schema, name).and_then(|view| catalog.cagg(view.id())) {
+            Some(cagg) => {
+                CaggTable::replace_groups(catalog, cagg, relation, order).map_err(Error::into_inner)
+            }
+            None => Ok(()),
+        }
+    }
+
     /// Finds a table by the search path. As in PostgreSQL, a missing right to change it counts before one to read others.
     fn target(
         &self,
@@ -105,7 +129,7 @@ impl Schema for SessionSchema<'_> {
             Err(error) if error.state.0 == UNDEFINED_TABLE => return Ok(None),
             Err(error) => return Err(error.into_inner()),
         };
-        self.frame.rights.check(Right::Write, Object::Table(&table)).map_err(Error::into_inner)?;
+        check_writable(self.frame, &table).map_err(Error::into_inner)?;
         Ok(Some(StoredTable::definition(&table)))
     }
 
@@ -176,7 +200,9 @@ async fn find_table(frame: &Frame, schema: Option<&str>, name: &str) -> Found {
         system_tables::read_table(schema, name, &context).await?
     } else {
         let catalog = &snapshot.defining().catalog;
-        let Some(relation) = catalog.relation_named(schema, name) else { return Ok(None) };
+        let Some(relation) = catalog.relation_named(schema, name) else {
+            return find_chunk(frame, schema, name);
+        };
         rights.check(Right::Read, relation.into())?;
         match relation {
             Relation::Table(table) => {
@@ -194,6 +220,19 @@ async fn find_table(frame: &Frame, schema: Option<&str>, name: &str) -> Found {
     };
     frame.note_catalog_use(CatalogUse::Content);
     Ok(rows.map(|rows| definition_of(schema, name, rows)))
+}
+
+/// Finds a chunk by its name, and checks the right to read its hypertable.
+fn find_chunk(frame: &Frame, schema: &str, name: &str) -> Found {
+    let catalog = &frame.snapshot.defining().catalog;
+    let Some(ChunkRelation { table, chunk, .. }) = ChunkRelation::named(catalog, schema, name)
+    else {
+        return Ok(None);
+    };
+    frame.rights.check(Right::Read, Object::Table(table))?;
+    // The query must be bound again, since the chunk may be dropped while its table stays.
+    frame.note_catalog_use(CatalogUse::Content);
+    Ok(Some(FoundRelation::Rows(ChosenChunks::definition_of_chunk(table, schema, chunk))))
 }
 
 /// Defines a relation of the system, a sequence or computed rows. Their fields tell the types.

@@ -9,21 +9,24 @@ use datafusion::catalog::{MemTable, TableProvider};
 
 use super::{
     pg_catalog::{
-        PG_CATALOG, database, descriptions, empty_tables,
-        oid::{PG_CLASS, PG_PROC, PG_REWRITE},
+        PG_CATALOG, database, descriptions, empty_tables, extensions, indexes,
+        oid::{PG_CLASS, PG_EXTENSION, PG_NAMESPACE, PG_PROC, PG_REWRITE},
         roles, routines, sequences, settings, tables,
     },
     row_source::{
         FromCluster, FromImage, FromSession, FromSnapshot, RowSource, SystemTableContext,
     },
     typed_row::TypedColumn,
-    views::{activity, cluster, definitions, information, jobs, timescale},
+    views::{
+        activity, caggs, cluster, columnstore, definitions, information, jobs, timescale,
+        timescale_catalog,
+    },
 };
 use crate::{
     Error,
     access::{
         Object,
-        Right::{self, Any, Define, Monitor, Read},
+        Right::{self, Any, Define, Measure, Monitor, Read},
     },
 };
 
@@ -42,16 +45,20 @@ pub(super) static SYSTEM_TABLES: &[SystemTable] = &[
     table(PG_CATALOG, "pg_attribute", Some(1249), Any, &FromImage(tables::attributes)),
     table(PG_CATALOG, "pg_auth_members", None, Any, &FromImage(roles::members)),
     table(PG_CATALOG, "pg_authid", Some(1260), Define, &FromImage(roles::authid)),
+    table(PG_CATALOG, "pg_available_extension_versions", None, Any, &FromImage(extensions::versions)),
+    table(PG_CATALOG, "pg_available_extensions", None, Any, &FromImage(extensions::available)),
     table(PG_CATALOG, "pg_cast", Some(2605), Any, &FromImage(routines::casts)),
     table(PG_CATALOG, "pg_class", Some(PG_CLASS), Any, &FromImage(tables::classes)),
     table(PG_CATALOG, "pg_constraint", Some(2606), Any, &FromImage(tables::constraints)),
     table(PG_CATALOG, "pg_database", Some(1262), Any, &FromImage(database::databases)),
     table(PG_CATALOG, "pg_depend", None, Any, &FromImage(sequences::dependencies)),
     table(PG_CATALOG, "pg_description", None, Any, &FromImage(descriptions::descriptions)),
-    table(PG_CATALOG, "pg_index", Some(2610), Any, &FromImage(tables::indexes)),
-    table(PG_CATALOG, "pg_indexes", None, Any, &FromImage(tables::index_list)),
+    table(PG_CATALOG, "pg_extension", Some(PG_EXTENSION), Any, &FromImage(extensions::installed)),
+    table(PG_CATALOG, "pg_index", Some(2610), Any, &FromImage(indexes::indexes)),
+    table(PG_CATALOG, "pg_indexes", None, Any, &FromImage(indexes::index_list)),
     table(PG_CATALOG, "pg_language", None, Any, &FromImage(routines::languages)),
-    table(PG_CATALOG, "pg_namespace", Some(2615), Any, &FromImage(database::namespaces)),
+    table(PG_CATALOG, "pg_matviews", None, Any, &FromImage(tables::materialized_list)),
+    table(PG_CATALOG, "pg_namespace", Some(PG_NAMESPACE), Any, &FromImage(database::namespaces)),
     table(PG_CATALOG, "pg_operator", Some(2617), Any, &FromImage(routines::operators)),
     table(PG_CATALOG, "pg_proc", Some(PG_PROC), Any, &FromSession(routines::procedures)),
     table(PG_CATALOG, "pg_rewrite", Some(PG_REWRITE), Any, &FromImage(sequences::rules)),
@@ -72,13 +79,11 @@ pub(super) static SYSTEM_TABLES: &[SystemTable] = &[
     table(PG_CATALOG, "pg_default_acl", None, Any, &empty_tables::DEFAULT_ACL),
     table(PG_CATALOG, "pg_enum", None, Any, &empty_tables::ENUM),
     table(PG_CATALOG, "pg_event_trigger", None, Any, &empty_tables::EVENT_TRIGGER),
-    table(PG_CATALOG, "pg_extension", Some(3079), Any, &empty_tables::EXTENSION),
     table(PG_CATALOG, "pg_foreign_data_wrapper", None, Any, &empty_tables::FOREIGN_DATA_WRAPPER),
     table(PG_CATALOG, "pg_foreign_server", None, Any, &empty_tables::FOREIGN_SERVER),
     table(PG_CATALOG, "pg_foreign_table", None, Any, &empty_tables::FOREIGN_TABLE),
     table(PG_CATALOG, "pg_inherits", None, Any, &empty_tables::INHERITS),
     table(PG_CATALOG, "pg_largeobject_metadata", None, Any, &empty_tables::LARGEOBJECT_METADATA),
-    table(PG_CATALOG, "pg_matviews", None, Any, &empty_tables::MATVIEWS),
     table(PG_CATALOG, "pg_opclass", Some(2616), Any, &empty_tables::OPCLASS),
     table(PG_CATALOG, "pg_opfamily", Some(2753), Any, &empty_tables::OPFAMILY),
     table(PG_CATALOG, "pg_parameter_acl", None, Any, &empty_tables::PARAMETER_ACL),
@@ -103,13 +108,21 @@ pub(super) static SYSTEM_TABLES: &[SystemTable] = &[
 
     table(TIMESCALE, "chunks", Some(14_000), Any, &FromImage(timescale::chunks)),
     table(TIMESCALE, "compression_settings", Some(14_001), Any, &FromImage(timescale::compression_settings)),
+    table(TIMESCALE, "continuous_aggregates", Some(14_040), Any, &FromImage(caggs::continuous_aggregates)),
     table(TIMESCALE, "data_nodes", Some(14_002), Any, &FromImage(timescale::data_nodes)),
     table(TIMESCALE, "dimensions", Some(14_003), Any, &FromImage(timescale::dimensions)),
     table(TIMESCALE, "hypertables", Some(14_004), Any, &FromImage(timescale::hypertables)),
     table(TIMESCALE, "job_stats", Some(14_005), Any, &FromImage(jobs::job_stats)),
     table(TIMESCALE, "jobs", Some(14_006), Any, &FromImage(jobs::jobs)),
+    table(TIMESCALE, "job_errors", Some(14_060), Measure, &FromImage(jobs::job_errors)),
+    table(TIMESCALE, "job_history", Some(14_061), Measure, &FromImage(jobs::job_history)),
+    table(TIMESCALE, "hypertable_compression_settings", Some(14_062), Any, &FromImage(columnstore::hypertable_settings)),
+    table(TIMESCALE, "hypertable_columnstore_settings", Some(14_063), Any, &FromImage(columnstore::hypertable_settings)),
+    table(TIMESCALE, "chunk_compression_settings", Some(14_064), Any, &FromImage(columnstore::chunk_settings)),
+    table(TIMESCALE, "chunk_columnstore_settings", Some(14_065), Any, &FromImage(columnstore::chunk_settings)),
 
     table(EXPERIMENTAL, "chunk_replication_status", Some(14_007), Any, &FromImage(cluster::chunk_replication_status)),
+    table(EXPERIMENTAL, "policies", Some(14_068), Any, &FromImage(jobs::cagg_policies)),
 
     table(INFORMATION, "check_constraints", Some(14_008), Any, &FromImage(information::check_constraints)),
     table(INFORMATION, "columns", Some(14_009), Any, &FromImage(information::columns)),
@@ -121,7 +134,11 @@ pub(super) static SYSTEM_TABLES: &[SystemTable] = &[
     table(INFORMATION, "views", Some(14_015), Any, &FromImage(information::views)),
 
     table(TIMESCALE_CATALOG, "chunk", Some(14_016), Any, &FromImage(timescale::chunk_catalog)),
+    table(TIMESCALE_CATALOG, "hypertable", Some(14_066), Any, &FromImage(timescale_catalog::hypertables)),
+    table(TIMESCALE_CATALOG, "dimension", Some(14_067), Any, &FromImage(timescale_catalog::dimensions)),
 
+    table(HYPERTIDE, "cagg_chunks", Some(14_041), Any, &FromSnapshot(caggs::source_chunks)),
+    table(HYPERTIDE, "caggs", Some(14_042), Any, &FromSnapshot(caggs::states)),
     table(HYPERTIDE, "definitions", Some(14_017), Read, &FromSnapshot(definitions::definitions)),
     table(HYPERTIDE, "joins", Some(14_018), Monitor, &FromCluster(cluster::joins)),
     table(HYPERTIDE, "moves", Some(14_019), Monitor, &FromCluster(cluster::moves)),
@@ -176,6 +193,9 @@ pub(crate) async fn read_table(
     name: &str,
     context: &SystemTableContext<'_>,
 ) -> Result<Option<Arc<dyn TableProvider>>, Error> {
+    if (schema, name) == (TIMESCALE, "stat_chunk_activity") {
+        return Err(Error::unsupported(format_args!("the view {name}")));
+    }
     let Some(table) = find_table(schema, name) else { return Ok(None) };
     context.rights.check(table.right, Object::View(name))?;
     let status = match table.rows.needs_status() {

@@ -5,15 +5,18 @@
 //! of TimescaleDB 2.13 and PostgreSQL; the schema `hypertide` has its own.
 
 pub(super) mod activity;
+pub(super) mod caggs;
 pub(super) mod cluster;
+pub(super) mod columnstore;
 pub(super) mod definitions;
 pub(super) mod information;
-pub(super) mod jobs;
+pub(crate) mod jobs;
 pub(crate) mod timescale;
+pub(super) mod timescale_catalog;
 
 use super::typed_row::signed;
 
 /// Converts a time or duration of the catalog to the value of a cell.
-fn to_micros(ms: u64) -> i64 {
+pub(crate) fn to_micros(ms: u64) -> i64 {
     signed(ms).saturating_mul(1000)
 }

@@ -2,7 +2,6 @@
 
 use arrow::datatypes::DataType;
 use datafusion::common::ScalarValue;
-use hypertide_meta::catalog::Relation;
 use hypertide_sql::pg_types::pg_type::PgType;
 
 use super::{
@@ -51,11 +50,6 @@ const FUNCTIONS: &[FunctionEntry<Relations>] = &[
     // Expressions are stored as text.
     function("pg_get_expr", Text(|_, values| text(values, 0))),
     function("pg_encoding_to_char", CheckedText(encoding_name)),
-    // Chunks are stored on data nodes; the catalog does not know their size.
-    function("pg_table_size", Bigint(|_, _| None)),
-    function("pg_relation_size", Bigint(|_, _| None)),
-    function("pg_total_relation_size", Bigint(|_, _| None)),
-    function("pg_database_size", Bigint(|_, _| None)),
     // There are no advisory locks. Connection pools call this function when a connection is
     // returned.
     function("pg_advisory_unlock_all", Text(|_, _| Some(String::new()))),
@@ -103,22 +97,23 @@ fn constraint_definition(image: &Relations, values: Values<'_>) -> Option<String
             row_expression::current_text(&table.columns, &check.condition)
         ));
     }
-    let (table, key) = oid::key(image, wanted)?;
-    Some(oid::constraint_definition(table, key))
+    let index = oid::index(image, wanted).filter(|index| index.definition.unique)?;
+    let kind = if index.is_primary() { "PRIMARY KEY" } else { "UNIQUE" };
+    Some(format!("{kind} ({})", index.value_texts().join(", ")))
 }
 
 fn view_definition(image: &Relations, values: Values<'_>) -> Option<String> {
-    let Relation::View(view) = oid::relation_named(image, &text(values, 0)?)? else { return None };
+    let view = oid::relation_named(image, &text(values, 0)?)?.as_view()?;
     Some(format!("{};", view_query::current_text(&image.catalog, view)))
 }
 
 /// Returns the definition of an index, or of its column with the number in the second argument.
 fn index_definition(image: &Relations, values: Values<'_>) -> Option<String> {
-    let (table, key) = oid::key(image, number(values, 0)?)?;
+    let index = oid::index(image, number(values, 0)?)?;
     Some(match number(values, 1) {
-        None | Some(0) => oid::index_definition(table, key),
+        None | Some(0) => index.create_statement(),
         Some(wanted) => {
-            let column = oid::key_columns(table, key).zip(1..).find(|(_, at)| *at == wanted);
+            let column = index.value_texts().into_iter().zip(1..).find(|(_, at)| *at == wanted);
             column.map(|(name, _)| name).unwrap_or_default()
         }
     })

@@ -50,12 +50,18 @@ typed_row! {
         replication_factor: Int4,
         data_nodes: TextArray,
         tablespaces: Option<TextArray> = None,
+        primary_dimension: Option<Text>,
+        primary_dimension_type: Option<Text>,
     }
 }
 
 pub(crate) fn hypertables(image: &Image) -> Vec<HypertableRow> {
     let mut rows = Vec::new();
     for (table, hypertable) in hypertables_of(image) {
+        if image.catalog.cagg_stored_in(table.id).is_some() {
+            continue;
+        }
+        let time = time_column(table, hypertable);
         rows.push(HypertableRow {
             hypertable_schema: table.schema.clone(),
             hypertable_name: table.name.clone(),
@@ -66,13 +72,15 @@ pub(crate) fn hypertables(image: &Image) -> Vec<HypertableRow> {
             is_distributed: hypertable.distributed,
             replication_factor: hypertable.replication_factor.into(),
             data_nodes: node_names(image, hypertable.data_nodes.iter().copied()),
+            primary_dimension: time.map(|column| column.name.clone()),
+            primary_dimension_type: time.map(|column| column.column_type.to_string()),
         });
     }
     rows
 }
 
 /// Returns the column of the time dimension.
-fn time_column<'a>(table: &'a Table, hypertable: &Hypertable) -> Option<&'a Column> {
+pub(super) fn time_column<'a>(table: &'a Table, hypertable: &Hypertable) -> Option<&'a Column> {
     let dimension = hypertable.dimensions.first()?;
     table.columns.column(&dimension.column)
 }
