@@ -4,6 +4,7 @@
 //! with another prefix (`myapp.user`) accept any text, as in PostgreSQL.
 
 mod definitions;
+mod timescale;
 mod values;
 
 use std::collections::BTreeMap;
@@ -15,11 +16,11 @@ use hypertide_sql::{
     },
 };
 
-pub(crate) use self::values::no_serializable;
 use self::{
     definitions::{KNOWN, Known, folded, known},
     values::{Kind, MILLIS_MAX, check, date_order_of, parse_millis},
 };
+pub(crate) use self::{timescale::is_without_effect, values::no_serializable};
 use crate::{Error, SqlState};
 
 /// Server version reported to clients: the PostgreSQL version whose behaviour Hypertide follows.

@@ -9,11 +9,14 @@ use hypertide_meta::catalog::{Chunk, Command, DataNode, Order};
 use hypertide_proto::ids::{ChunkId, NodeId};
 use hypertide_sql::parser::regclass;
 
-use super::descriptor::{
-    AdminFunction, FunctionEffect,
-    parameters::{Arguments, FunctionParameter, ParameterType as Type, optional, required},
-    result_shape::{EmptyText, OneValue},
-    returning,
+use super::{
+    descriptor::{
+        AdminFunction, FunctionEffect,
+        parameters::{Arguments, ParameterType as Type, optional, required},
+        result_shape::{EmptyText, OneValue},
+        returning,
+    },
+    registry::without_effect::{NO_TABLESPACES, report_no_effect},
 };
 use crate::{
     Error, Session, access::Right, session::Frame, system_catalog::typed_row::cell_types::Text,
@@ -25,7 +28,12 @@ const LOOK_DELAY: Duration = Duration::from_millis(100);
 pub(super) const COPY_CHUNK: AdminFunction = AdminFunction {
     name: "copy_chunk",
     summary: "Copies a chunk to another data node.",
-    parameters: PARAMETERS,
+    parameters: &[
+        required("chunk", Type::Regclass),
+        required("source_node", Type::Name),
+        required("destination_node", Type::Name),
+        optional("operation_id", Type::Name),
+    ],
     right: Right::Define,
     effect: FunctionEffect::Writes,
     body: returning!(OneValue<Text>, order, false),
@@ -34,10 +42,19 @@ pub(super) const COPY_CHUNK: AdminFunction = AdminFunction {
 pub(super) const MOVE_CHUNK: AdminFunction = AdminFunction {
     name: "move_chunk",
     summary: "Moves a replica of a chunk to another data node.",
-    parameters: PARAMETERS,
+    parameters: &[
+        required("chunk", Type::Regclass),
+        required("source_node", Type::Name),
+        required("destination_node", Type::Name),
+        optional("operation_id", Type::Name),
+        optional("destination_tablespace", Type::Name),
+        optional("index_destination_tablespace", Type::Name),
+        optional("reorder_index", Type::Regclass),
+        optional("verbose", Type::Boolean),
+    ],
     right: Right::Define,
     effect: FunctionEffect::Writes,
-    body: returning!(OneValue<Text>, order, true),
+    body: returning!(OneValue<Text>, move_chunk),
 };
 
 pub(super) const CLEANUP_COPY_CHUNK_OPERATION: AdminFunction = AdminFunction {
@@ -49,13 +66,28 @@ pub(super) const CLEANUP_COPY_CHUNK_OPERATION: AdminFunction = AdminFunction {
     body: returning!(EmptyText, cleanup),
 };
 
-/// Parameters of `copy_chunk` and `move_chunk`.
-const PARAMETERS: &[FunctionParameter] = &[
-    required("chunk", Type::Regclass),
-    required("source_node", Type::Name),
-    required("destination_node", Type::Name),
-    optional("operation_id", Type::Name),
-];
+/// `move_chunk`, to a data node or to a tablespace.
+async fn move_chunk(
+    session: &mut Session,
+    frame: &Frame,
+    arguments: &Arguments,
+) -> Result<String, Error> {
+    let has_any = |names: &[&str]| names.iter().any(|name| arguments.get(name).is_some());
+    if has_any(&[
+        "destination_tablespace",
+        "index_destination_tablespace",
+        "reorder_index",
+        "verbose",
+    ]) {
+        if has_any(&["source_node", "destination_node", "operation_id"]) {
+            return Err(Error::of("22023", "move_chunk takes either data nodes or tablespaces"));
+        }
+        chunk_of(frame, arguments)?;
+        report_no_effect(session, NO_TABLESPACES);
+        return Ok(String::new());
+    }
+    order(session, frame, arguments, true).await
+}
 
 /// Orders a copy or a move, and waits until it is done.
 async fn order(
@@ -144,7 +176,7 @@ async fn wait(
     }
 }
 
-fn chunk_of<'a>(frame: &'a Frame, arguments: &Arguments) -> Result<&'a Chunk, Error> {
+pub(super) fn chunk_of<'a>(frame: &'a Frame, arguments: &Arguments) -> Result<&'a Chunk, Error> {
     let text = arguments.text("chunk")?.ok_or_else(|| Error::of("22023", "invalid chunk"))?;
     find_chunk(frame, &text)
 }

@@ -2,6 +2,7 @@
 
 #[cfg(test)]
 mod tests;
+pub(super) mod without_effect;
 
 use std::sync::{Arc, LazyLock};
 
@@ -14,10 +15,10 @@ use hypertide_sql::{
 use sqlparser::ast::ObjectName;
 
 use super::{
-    accept_loss, add_data_node, backend_signals, chunks, compression, create_hypertable,
+    accept_loss, add_data_node, backend_signals, caggs::{policy_sets, refresh_policy}, chunks, compression, hypertables::{create_hypertable, dimensions},
     data_nodes,
     descriptor::{AdminFunction, FunctionEffect},
-    health, move_chunk, policies, replica_check, set_config, sizes,
+    health, jobs, move_chunk, policies, refresh_cagg, replica_check, set_config, sizes,
 };
 use crate::{Engine, EngineConfig, Error, system_catalog::pg_catalog::routines::ListedRoutine};
 
@@ -60,14 +61,48 @@ pub(crate) static FUNCTIONS: &[&AdminFunction] = &[
     &policies::REMOVE_RETENTION_POLICY,
     &policies::ADD_COMPRESSION_POLICY,
     &policies::REMOVE_COMPRESSION_POLICY,
-    &policies::DELETE_JOB,
-    &policies::RUN_JOB,
+    &jobs::DELETE_JOB,
+    &jobs::RUN_JOB,
     &replica_check::HYPERTIDE_CHECK,
     &accept_loss::HYPERTIDE_ACCEPT_LOSS,
     &health::HEALTH,
     &backend_signals::PG_CANCEL_BACKEND,
     &backend_signals::PG_TERMINATE_BACKEND,
     &set_config::SET_CONFIG,
+    &policies::ADD_COLUMNSTORE_POLICY,
+    &policies::REMOVE_COLUMNSTORE_POLICY,
+    &jobs::alter::ALTER_JOB,
+    &compression::CONVERT_TO_COLUMNSTORE,
+    &compression::CONVERT_TO_ROWSTORE,
+    &dimensions::ADD_DIMENSION,
+    &dimensions::SET_CHUNK_TIME_INTERVAL,
+    &dimensions::SET_PARTITIONING_INTERVAL,
+    &dimensions::SET_NUMBER_PARTITIONS,
+    &sizes::CHUNK_COLUMNSTORE_STATS,
+    &sizes::HYPERTABLE_COLUMNSTORE_STATS,
+    &sizes::HYPERTABLE_APPROXIMATE_SIZE,
+    &sizes::HYPERTABLE_APPROXIMATE_DETAILED_SIZE,
+    &sizes::HYPERTABLE_INDEX_SIZE,
+    &without_effect::ATTACH_TABLESPACE,
+    &without_effect::DETACH_TABLESPACE,
+    &without_effect::DETACH_TABLESPACES,
+    &without_effect::SHOW_TABLESPACES,
+    &without_effect::REORDER_CHUNK,
+    &without_effect::ADD_REORDER_POLICY,
+    &without_effect::REMOVE_REORDER_POLICY,
+    &without_effect::ENABLE_CHUNK_SKIPPING,
+    &without_effect::DISABLE_CHUNK_SKIPPING,
+    &without_effect::TIMESCALEDB_PRE_RESTORE,
+    &without_effect::TIMESCALEDB_POST_RESTORE,
+    &without_effect::GET_TELEMETRY_REPORT,
+    &refresh_policy::ADD_CONTINUOUS_AGGREGATE_POLICY,
+    &refresh_policy::REMOVE_CONTINUOUS_AGGREGATE_POLICY,
+    &policy_sets::ADD_POLICIES,
+    &policy_sets::ALTER_POLICIES,
+    &policy_sets::REMOVE_POLICIES,
+    &policy_sets::REMOVE_ALL_POLICIES,
+    &policy_sets::SHOW_POLICIES,
+    &refresh_cagg::REFRESH_CONTINUOUS_AGGREGATE,
 ];
 
 /// Entries for `pg_proc`. Functions of PostgreSQL, such as `set_config`, have theirs in its catalog.

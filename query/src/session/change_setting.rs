@@ -6,7 +6,10 @@ use super::{
     roles::{check_becoming, follow_authorization},
     write_id::WRITE_ID,
 };
-use crate::{Error, Session, TransactionStatus, settings::is_of_transaction};
+use crate::{
+    Error, Session, TransactionStatus,
+    settings::{is_of_transaction, is_without_effect},
+};
 
 /// Changes a setting and returns its new value. Outside a transaction block, a value for the transaction is checked, but
 /// ends at once.
@@ -22,6 +25,13 @@ pub(crate) fn set_one(
             check_isolation(session, name, value)?;
             check_becoming(session, name, value)?;
             changed.set(name, value, scope)?;
+            if is_without_effect(name) {
+                session.notice(
+                    "NOTICE",
+                    "00000",
+                    format!("parameter \"{name}\" has no effect in Hypertide"),
+                );
+            }
         }
         (None, SettingScope::Local) => changed.reset_local(name)?,
         (None, SettingScope::Session) => changed.reset(name)?,

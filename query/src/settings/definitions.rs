@@ -5,7 +5,7 @@ use std::{borrow::Cow, sync::LazyLock};
 use datafusion::common::HashMap;
 use hypertide_sql::pg_types::time_zone::ZoneDatabase;
 
-use super::{READ_COMMITTED, SERVER_VERSION, values::Kind};
+use super::{READ_COMMITTED, SERVER_VERSION, timescale::WITHOUT_EFFECT, values::Kind};
 
 /// Definition of a setting: name, default, accepted values.
 pub(super) struct Known(pub(super) &'static str, pub(super) &'static str, pub(super) Kind);
@@ -20,7 +20,14 @@ const LEVELS: &[&str] =
     &["debug5", "debug4", "debug3", "debug2", "debug1", "log", "notice", "warning", "error"];
 
 /// Every setting, sorted by its name in lower case.
-pub(super) const KNOWN: &[Known] = &[
+pub(super) static KNOWN: LazyLock<Vec<&Known>> = LazyLock::new(|| {
+    let mut all: Vec<&Known> = SETTINGS.iter().chain(WITHOUT_EFFECT).collect();
+    all.sort_by_cached_key(|known| known.0.to_ascii_lowercase());
+    all
+});
+
+/// The settings of PostgreSQL and Hypertide, and those of TimescaleDB that have an effect.
+const SETTINGS: &[Known] = &[
     Known("application_name", "", Kind::Text),
     Known("backslash_quote", "safe_encoding", Kind::Text),
     Known("bytea_output", "hex", Kind::Enum(&["hex", "escape"])),
@@ -49,6 +56,7 @@ pub(super) const KNOWN: &[Known] = &[
         Kind::Enum(&["local", "session", "linearizable"]),
     ),
     Known("hypertide.tzdata_version", "", Kind::OfNode(|| ZoneDatabase::get().version())),
+    Known("hypertide.use_caggs", "on", Kind::Bool),
     Known("hypertide.write_id", "", Kind::WriteId),
     Known("idle_in_transaction_session_timeout", "1min", Kind::Millis),
     Known("idle_session_timeout", "0", Kind::Millis),
@@ -79,37 +87,13 @@ pub(super) const KNOWN: &[Known] = &[
     Known("statement_timeout", "0", Kind::Millis),
     Known("synchronous_commit", "on", Kind::Text),
     Known("TimeZone", "UTC", Kind::Zone),
-    Known("timescaledb.enable_2pc", "on", Kind::Bool),
-    Known("timescaledb.enable_async_append", "on", Kind::Bool),
-    Known("timescaledb.enable_chunk_append", "on", Kind::Bool),
-    Known("timescaledb.enable_client_ddl_on_data_nodes", "off", Kind::Bool),
-    Known("timescaledb.enable_connection_binary_data", "on", Kind::Bool),
-    Known("timescaledb.enable_distributed_insert_with_copy", "on", Kind::Bool),
-    Known("timescaledb.enable_now_constify", "on", Kind::Bool),
-    Known("timescaledb.enable_parameterized_data_node_scan", "on", Kind::Bool),
-    Known("timescaledb.enable_per_data_node_queries", "on", Kind::Bool),
-    Known("timescaledb.enable_remote_explain", "off", Kind::Bool),
-    Known("timescaledb.enable_runtime_exclusion", "on", Kind::Bool),
-    Known("timescaledb.enable_skipscan", "on", Kind::Bool),
-    Known("timescaledb.dist_copy_transfer_format", "auto", Kind::Enum(&["auto", "binary", "text"])),
+    Known("timescaledb.default_chunk_time_interval", "", Kind::Interval),
     Known(
         "timescaledb.hypertable_distributed_default",
         "auto",
         Kind::Enum(&["auto", "local", "distributed"]),
     ),
     Known("timescaledb.hypertable_replication_factor_default", "1", Kind::Int(1, 32_767)),
-    Known("timescaledb.max_cached_chunks_per_hypertable", "1024", Kind::Int(0, 65_536)),
-    Known("timescaledb.max_insert_batch_size", "1000", Kind::Int(0, 65_536)),
-    Known("timescaledb.max_open_chunks_per_insert", "1024", Kind::Int(0, 65_536)),
-    Known("timescaledb.passfile", "", Kind::Text),
-    Known(
-        "timescaledb.remote_data_fetcher",
-        "auto",
-        Kind::Enum(&["auto", "copy", "cursor", "prepared"]),
-    ),
-    Known("timescaledb.ssl_dir", "", Kind::Text),
-    Known("timescaledb.telemetry_level", "off", Kind::Text),
-    Known("timescaledb_experimental.enable_distributed_ddl", "off", Kind::Bool),
     Known("transaction_deferrable", "off", Kind::Bool),
     Known("transaction_isolation", READ_COMMITTED, Kind::Isolation),
     Known("transaction_read_only", "off", Kind::Bool),
@@ -119,8 +103,9 @@ pub(super) const KNOWN: &[Known] = &[
 ];
 
 pub(super) fn known(name: &str) -> Option<&'static Known> {
-    static BY_NAME: LazyLock<HashMap<String, &Known>> =
-        LazyLock::new(|| KNOWN.iter().map(|known| (known.0.to_ascii_lowercase(), known)).collect());
+    static BY_NAME: LazyLock<HashMap<String, &Known>> = LazyLock::new(|| {
+        KNOWN.iter().map(|known| (known.0.to_ascii_lowercase(), *known)).collect()
+    });
     BY_NAME.get(folded(name).as_ref()).copied()
 }
 

@@ -1,7 +1,8 @@
 //! Checks of the values of settings, and their canonical spellings.
 
 use hypertide_sql::pg_types::{
-    boolean::parse_bool, datetime_parse::DateOrder, encoding::TextEncoding, time_zone::Zone,
+    boolean::parse_bool, datetime_parse::DateOrder, encoding::TextEncoding,
+    interval::parse_interval, time_zone::Zone,
 };
 
 use super::{READ_COMMITTED, REPEATABLE_READ, Settings, definitions::Known, fixed};
@@ -31,6 +32,8 @@ pub(super) enum Kind {
     Enum(&'static [&'static str]),
     /// A supported isolation level.
     Isolation,
+    /// A positive interval, or empty.
+    Interval,
     /// A time zone.
     Zone,
     /// A supported encoding.
@@ -96,6 +99,10 @@ pub(super) fn check(known: &Known, value: &str, settings: &Settings) -> Result<S
             return Err(no_serializable());
         }
         Kind::Isolation => one_of(ISOLATION, value),
+        Kind::Interval => {
+            let is_positive = parse_interval(value, -1).is_ok_and(|interval| interval.key() > 0);
+            (is_positive || value.is_empty()).then(|| value.to_owned())
+        }
         Kind::Zone => Zone::parse(value).map(|zone| zone.to_string()),
         Kind::Encoding => TextEncoding::parse(value).map(|encoding| encoding.name().to_owned()),
         Kind::DateStyle => date_style(value, settings)?,

@@ -20,6 +20,7 @@ mod operand;
 mod prune;
 mod query;
 mod query_level;
+mod refused_functions;
 mod rows_table;
 pub mod schema;
 mod scope;
@@ -39,6 +40,7 @@ use std::{
 
 pub use change::{Assignment, ChangeScope, ValuePlace};
 use datafusion::logical_expr::Volatility;
+pub use refused_functions::{REFUSED_FUNCTIONS, refuse_timescale_function};
 pub use rows_table::RowsTable;
 use sqlparser::{ast::Query, tokenizer::Location};
 
