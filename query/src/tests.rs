@@ -5,5 +5,6 @@ mod compatibility;
 mod functions;
 mod interrupt;
 mod memory;
+mod reference;
 mod scripts;
 mod statement_cache;
