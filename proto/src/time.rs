@@ -1,7 +1,7 @@
 //! Points and ranges of the time dimension.
 //!
 //! A point is an `i64` in the unit of its column: microseconds since the Unix epoch for the timestamp types and for
-//! dates, the number itself for integer columns.
+//! dates, the number itself for integer columns. The point of a UUID of version 7 is the start of its millisecond.
 
 use std::fmt;
 
@@ -68,6 +68,26 @@ impl TimeRange {
     #[must_use]
     pub const fn overlaps(&self, other: &Self) -> bool {
         self.start < other.end && other.start < self.end
+    }
+
+    /// Returns the smallest range that contains both ranges.
+    #[must_use]
+    pub fn hull(&self, other: &Self) -> Self {
+        Self { start: self.start.min(other.start), end: self.end.max(other.end) }
+    }
+
+    /// Sorts ranges, and joins those that overlap or touch.
+    #[must_use]
+    pub fn union(mut ranges: Vec<Self>) -> Vec<Self> {
+        ranges.sort_unstable();
+        ranges.dedup_by(|next, earlier| {
+            let touches = next.start <= earlier.end;
+            if touches {
+                *earlier = earlier.hull(next);
+            }
+            touches
+        });
+        ranges
     }
 
     /// Returns the common part of the ranges, or `None` if they do not overlap.

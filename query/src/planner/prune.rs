@@ -4,6 +4,8 @@
 //! comparing integers. An unsupported expression excludes nothing: pruning may keep too many chunks, but must never
 //! lose a row.
 
+mod uuid_times;
+
 use datafusion::{
     arrow::datatypes::{DataType, TimeUnit},
     common::ScalarValue,
@@ -17,7 +19,7 @@ use hypertide_proto::{
     time::{DAY_MICROS, TimeRange},
 };
 use hypertide_sql::functions::KERNEL_PREFIX;
-use hypertide_sql::pg_types::text_output::TextStyle;
+use hypertide_sql::pg_types::{text_output::TextStyle, uuid_v7::MILLISECOND_MICROS};
 
 use crate::distributed::scalar::value_of;
 
@@ -108,7 +110,7 @@ impl Condition {
                 Self::Within { dimension: b, ranges: more },
             ) if a == b => {
                 ranges.extend(more);
-                Self::Within { dimension: a, ranges: union(ranges) }
+                Self::Within { dimension: a, ranges: TimeRange::union(ranges) }
             }
             (Self::Any(mut parts), other) => {
                 parts.push(other);
@@ -119,25 +121,11 @@ impl Condition {
     }
 }
 
-/// Merges overlapping ranges and sorts them.
-fn union(mut ranges: Vec<TimeRange>) -> Vec<TimeRange> {
-    ranges.sort();
-    let mut merged: Vec<TimeRange> = Vec::with_capacity(ranges.len());
-    for range in ranges {
-        match merged.last_mut() {
-            Some(last) if range.start() <= last.end() => {
-                let end = last.end().max(range.end());
-                *last = TimeRange::new(last.start(), end).unwrap_or(*last);
-            }
-            _ => merged.push(range),
-        }
-    }
-    merged
-}
-
 /// Returns the intersection of two lists of ranges.
 fn cut(a: &[TimeRange], b: &[TimeRange]) -> Vec<TimeRange> {
-    union(a.iter().flat_map(|a| overlapping(b, a).filter_map(|b| a.intersection(b))).collect())
+    TimeRange::union(
+        a.iter().flat_map(|a| overlapping(b, a).filter_map(|b| a.intersection(b))).collect(),
+    )
 }
 
 /// Finds those of some sorted, disjoint ranges that overlap another range.
@@ -240,6 +228,10 @@ impl Scope<'_> {
         if rounded.column != time.column {
             return None;
         }
+        if column_type == ColumnType::Uuid && matches!(expr, Expr::Column(_)) {
+            let range = uuid_times::matching_times(op, value.try_as_str()??)?;
+            return Some(Condition::Within { dimension: 0, ranges: vec![range] });
+        }
         let value = Point::of(value, column_type)?;
         let range = match op {
             Operator::Lt => rounded.before(value.ceil()),
@@ -320,10 +312,11 @@ fn rounded_by_function<'e>(name: &str, arguments: &'e [Expr]) -> Option<(&'e Exp
     let day = i128::from(DAY_MICROS);
     // Buckets and units of local time may be an hour or two longer than others.
     Some(match (name.strip_prefix(KERNEL_PREFIX).unwrap_or(name), arguments) {
-        ("time_bucket", [width, time]) => (time, bucket_width(width)?, 0),
-        ("time_bucket" | "time_bucket_zone", [width, time, ..]) => {
-            (time, bucket_width(width)? + day, 0)
-        }
+        ("time_bucket" | "uuid_bucket", [width, time]) => (time, bucket_width(width)?, 0),
+        (
+            "time_bucket" | "time_bucket_zone" | "uuid_bucket" | "uuid_bucket_zone",
+            [width, time, ..],
+        ) => (time, bucket_width(width)? + day, 0),
         (
             "date_trunc" | "timestamp_trunc" | "timestamptz_trunc" | "timestamptz_trunc_zone",
             [unit, time, ..],
@@ -331,7 +324,8 @@ fn rounded_by_function<'e>(name: &str, arguments: &'e [Expr]) -> Option<(&'e Exp
         ("timestamp_bin" | "timestamptz_bin", [width, time, _]) => {
             (time, 2 * bucket_width(width)?, 0)
         }
-        ("date_timestamp", [time]) => (time, 1, 0),
+        ("date_timestamp" | "uuid_timestamp", [time]) => (time, 1, 0),
+        ("uuid_timestamp_micros", [time]) => (time, 1, MILLISECOND_MICROS.into()),
         ("timestamp_date", [time]) => (time, day, 0),
         ("timestamptz_date", [time, zone]) => (time, day + local_offset(zone), local_offset(zone)),
         ("date_timestamptz" | "timestamp_timestamptz" | "timestamptz_timestamp", [time, zone])

@@ -23,7 +23,7 @@ use hypertide_proto::{
 };
 use hypertide_sql::{
     functions::call::comparison_keys,
-    pg_types::{pg_type::PgType, stored_form::to_stored},
+    pg_types::{pg_type::PgType, stored_form::to_stored, uuid_v7::UuidTime},
 };
 use xxhash_rust::xxh3::Xxh3;
 
@@ -208,7 +208,7 @@ fn slices(times: &[i64], interval: i64) -> Vec<i64> {
     times.iter().map(number).collect()
 }
 
-/// Returns the points of a time column; refuses NULL and infinity.
+/// Returns the points of a time column; refuses NULL, infinity and UUIDs without a time.
 fn times(table: &Table, column: &str, array: &dyn Array) -> Result<Vec<i64>, Error> {
     if array.null_count() > 0 {
         return Err(null_in(table, column));
@@ -242,6 +242,13 @@ fn times(table: &Table, column: &str, array: &dyn Array) -> Result<Vec<i64>, Err
             Ok(array.as_primitive::<Int32Type>().values().iter().map(|v| (*v).into()).collect())
         }
         DataType::Int64 => Ok(array.as_primitive::<Int64Type>().values().to_vec()),
+        DataType::Utf8 | DataType::Dictionary(..) => {
+            let ids = arrow::compute::cast(array, &DataType::Utf8)?;
+            let time = |id: Option<&str>| {
+                Ok(UuidTime::require_of(id.ok_or_else(|| null_in(table, column))?)?.start)
+            };
+            ids.as_string::<i32>().iter().map(time).collect()
+        }
         other => Err(Error::of(
             "42804",
             format_args!("column \"{column}\" of type {other} cannot be a time dimension"),
@@ -250,7 +257,11 @@ fn times(table: &Table, column: &str, array: &dyn Array) -> Result<Vec<i64>, Err
 }
 
 /// Returns the hash of each value of a table column. Values that are equal in PostgreSQL have the same hash.
-fn column_hashes(table: &Table, name: &str, array: &ArrayRef) -> Result<Vec<i64>, Error> {
+pub(crate) fn column_hashes(
+    table: &Table,
+    name: &str,
+    array: &ArrayRef,
+) -> Result<Vec<i64>, Error> {
     match table.columns.column(name).map(|column| column.column_type) {
         Some(column_type) if !column_type.is_stored_as_is() => {
             let keys = comparison_keys(array, PgType::of_column(column_type))?;

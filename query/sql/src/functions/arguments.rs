@@ -70,6 +70,15 @@ impl Arguments {
         Ok(Self { columns, rows, takes_null, result })
     }
 
+    /// Returns the same arguments, with one of them replaced by an array that has a value for each row.
+    pub(super) fn with_argument(&self, replaced: usize, array: &ArrayRef) -> Self {
+        let columns = self.columns.iter().enumerate().map(|(at, column)| Column {
+            array: Arc::clone(if at == replaced { array } else { &column.array }),
+            constant: column.constant && at != replaced,
+        });
+        Self { columns: columns.collect(), result: self.result.clone(), ..*self }
+    }
+
     /// Returns the number of arguments.
     #[must_use]
     pub fn count(&self) -> usize {

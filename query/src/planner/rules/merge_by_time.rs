@@ -51,8 +51,8 @@ fn is_limited_to(plan: &Plan, rows: usize) -> bool {
     }
 }
 
-/// Returns true if an expression over the rows of a fragment is the time column of its chunks. Dates do not count, because
-/// their slices have another unit.
+/// Returns true if an expression over the rows of a fragment is the time column of its chunks. Dates and UUIDs do not count,
+/// because their slices have another unit.
 fn is_time(plan: &Plan, expr: &Arc<dyn PhysicalExpr>) -> bool {
     if let Some(sort) = plan.downcast_ref::<SortExec>() {
         return is_time(sort.input(), expr);
@@ -66,6 +66,8 @@ fn is_time(plan: &Plan, expr: &Arc<dyn PhysicalExpr>) -> bool {
         return source.is_some_and(|source| is_time(projection.input(), &source.expr));
     }
     let time = scan_below(plan, true).and_then(|scan| scan.spec().time.as_ref());
-    column_below(plan, expr)
-        .is_some_and(|column| Some(&column.name) == time && column.column_type != ColumnType::Date)
+    column_below(plan, expr).is_some_and(|column| {
+        Some(&column.name) == time
+            && !matches!(column.column_type, ColumnType::Date | ColumnType::Uuid)
+    })
 }

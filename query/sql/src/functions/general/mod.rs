@@ -4,9 +4,14 @@ mod any_value;
 pub(super) mod network;
 #[cfg(test)]
 mod tests;
+mod uuid_v7;
 
 use super::Function;
 
 /// Tables of the family, one a file.
-pub(super) const FUNCTIONS: &[&[Function]] =
-    &[any_value::FUNCTIONS, network::ADDRESS_FUNCTIONS, network::COMPARISON_FUNCTIONS];
+pub(super) const FUNCTIONS: &[&[Function]] = &[
+    any_value::FUNCTIONS,
+    uuid_v7::FUNCTIONS,
+    network::ADDRESS_FUNCTIONS,
+    network::COMPARISON_FUNCTIONS,
+];

@@ -184,7 +184,9 @@ fn last_by(
     time: &str,
 ) -> Option<bool> {
     let is_time = |expr: &Arc<dyn PhysicalExpr>| {
-        column_below(input, expr).is_some_and(|column| column.name == time)
+        // The store finds the last rows only by numbers.
+        column_below(input, expr)
+            .is_some_and(|column| column.name == time && column.column_type != ColumnType::Uuid)
     };
     let arguments = function.expressions();
     match (function.fun().name(), arguments.as_slice()) {
