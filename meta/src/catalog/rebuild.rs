@@ -15,6 +15,7 @@ use std::{
 use hypertide_proto::{
     decision::Decision,
     ids::{AccessId, Boot, ChunkId, Csn, DiskId, Epoch, Rid},
+    time::TimeRange,
 };
 
 use super::{
@@ -238,6 +239,7 @@ pub fn rebuild(
     let last_chunk = last.clone().map(|replica| replica.chunk.0).max().unwrap_or(0);
     let last_entry = last.map(|replica| replica.csn.index()).max().unwrap_or(0).max(seen);
     let last_chunk = last_chunk.max(known.map_or(0, |known| known.catalog.counters.chunk.0));
+    let last_chunk = catalog.caggs().map(|of| of.cagg.last_dropped.0).fold(last_chunk, Ord::max);
     catalog.counters.chunk = ChunkId(last_chunk + CHUNKS_UNSEEN);
     catalog.counters.time_ms = terms.now_ms;
     catalog.start_jobs_after(terms.now_ms);
@@ -335,16 +337,22 @@ fn by_chunk<'a>(
     for (id, replicas) in all {
         let origin =
             replicas.iter().find_map(|(_, replica)| ChunkOrigin::from_bytes(&replica.origin));
-        let fits = |origin: &ChunkOrigin| {
-            let table = catalog.tables.get(&origin.table);
-            table.is_some_and(|table| table.arity() == origin.slices.len())
-        };
-        match origin.filter(fits) {
+        match origin.and_then(|origin| fit_origin(catalog, origin)) {
             Some(origin) => drop(known.insert(id, (origin, replicas))),
             None => unknown.push(id),
         }
     }
     (known, unknown)
+}
+
+/// Gives an origin one slice for each dimension of its table; `None` if it belongs to no known table. A chunk covers all
+/// values of the dimensions that were added after it, whether its replica or the definitions know of them first.
+fn fit_origin(catalog: &Catalog, mut origin: ChunkOrigin) -> Option<ChunkOrigin> {
+    let arity = catalog.tables.get(&origin.table)?.arity();
+    let fits = (arity == 0) == origin.slices.is_empty()
+        && origin.slices.iter().skip(arity).all(|slice| *slice == TimeRange::ALL);
+    origin.slices.resize(arity, TimeRange::ALL);
+    fits.then_some(origin)
 }
 
 /// Removes chunks that a remaining access node no longer had, although it had applied all of their commits.
@@ -420,6 +428,7 @@ fn chunk_of(
         rows: last.map_or(0, |last| last.rows),
         lost: Vec::new(),
         pin: None,
+        erased: Default::default(),
         created_ms,
         asked: compressed.map(|of| Asked { up_to: Some(of.csn), at_ms: now_ms }),
         compressed,

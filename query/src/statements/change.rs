@@ -119,10 +119,22 @@ pub(crate) async fn run(
         Some(table) => Some(table),
         None => changed_table(ast, &session.fresh_snapshot().await?.image, &path),
     };
-    let Some(table) = table.filter(|table| !adds_rows_only(ast, table)) else {
-        // The table does not exist, or no other transaction can be in the way.
+    let Some(table) = table else {
         return Box::pin(once(session, ast, prepared, &values, identified)).await;
     };
+    if adds_rows_only(ast, &table) {
+        // No other transaction can be in the way, but the table may get a dimension meanwhile.
+        let is_first = session.block.writer().is_none() && !session.repeats_reads();
+        match Box::pin(once(session, ast, prepared, &values, identified.clone())).await {
+            Err(error) if is_first && error.state.0 == "40001" => {
+                let image = session.fresh_snapshot().await?.image;
+                if image.catalog.table(table.id).is_none_or(|now| now.arity() == table.arity()) {
+                    return Err(error);
+                }
+            }
+            result => return result,
+        }
+    }
     let mut attempts = Attempts::begin(session, table.id).await?;
     let is_transaction = identified.is_none() && session.status() == TransactionStatus::Idle;
     if is_transaction

@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use hypertide_meta::{
     Image,
     catalog::{
-        Catalog, Chunk, Compression, DEFAULT_CHUNK_SCHEMA, Hypertable, Job, Policy, Relation, Rule,
-        Span, Table, default_min_in_sync,
+        Catalog, Chunk, Compression, DEFAULT_CHUNK_SCHEMA, Hypertable, Relation, Rule, Span, Table,
+        default_min_in_sync,
     },
 };
 use hypertide_proto::{
@@ -18,12 +18,13 @@ use hypertide_proto::{
     schema::{Column, ColumnType, Generated, Key},
     time::{DAY_MICROS, TimeRange},
 };
-use hypertide_sql::pg_types::{text_output, time_zone::Zone};
+use hypertide_sql::pg_types::{text_output, time_zone::Zone, uuid_v7::uuid_at};
 
-use super::{relation_ddl, row_expression};
+use super::{indexes::constraint_keys, job_ddl::job_statements, relation_ddl, row_expression};
 
 const SECOND_MICROS: i64 = 1_000_000;
-const MICROS_PER_MS: i64 = 1000;
+/// Number of dimensions that `create_hypertable` takes.
+const CREATED_DIMENSIONS: usize = 2;
 /// Timestamps of the years 1 to 9999, in microseconds. Outside of this range their text differs between systems.
 const PLAIN_MICROS: std::ops::Range<i64> = -62_135_596_800_000_000..253_402_300_800_000_000;
 
@@ -50,6 +51,7 @@ pub(crate) fn definitions(image: &Image, table: &Table) -> Vec<Definition> {
     let mut all: Vec<Definition> = all.map(early).collect();
     if let Some(made) = table.hypertable() {
         all.push(early(create_hypertable(image, table, made)));
+        all.extend(added_dimensions(table, made).map(early));
         if made.min_in_sync != default_min_in_sync(made.replication_factor) {
             let (name, replicas) = (relation(table), made.min_in_sync);
             all.push(early(format!("SELECT set_min_in_sync({name}, {replicas})")));
@@ -58,8 +60,9 @@ pub(crate) fn definitions(image: &Image, table: &Table) -> Vec<Definition> {
         all.extend(compressed(image, table).into_iter().map(late));
     }
     all.extend(late_defaults(&image.catalog, table).into_iter().map(late));
-    let jobs = image.catalog.jobs().filter(|job| job.table == table.id);
-    all.extend(jobs.map(|job| late(policy(table, job))));
+    all.extend(
+        job_statements(&image.catalog, table.id, &table.schema, &table.name).into_iter().map(late),
+    );
     all
 }
 
@@ -73,7 +76,7 @@ pub(crate) fn qualified(schema: &str, name: &str) -> String {
     format!("{}.{}", quoted(schema), quoted(name))
 }
 
-fn literal(text: &str) -> String {
+pub(super) fn literal(text: &str) -> String {
     format!("'{}'", text.replace('\'', "''"))
 }
 
@@ -93,7 +96,7 @@ fn create_table(catalog: &Catalog, table: &Table) -> String {
         let null = if *nullable { "" } else { " NOT NULL" };
         format!("    {} {column_type}{default}{null}", quoted(name))
     });
-    let keys = table.columns.keys.iter().map(|key| {
+    let keys = constraint_keys(catalog, table).map(|(_, key)| {
         let Key { name, primary, .. } = key;
         let positions = table.columns.key_positions(key).into_iter();
         let columns = positions.filter_map(|at| table.columns.columns.get(at));
@@ -153,7 +156,7 @@ fn late_defaults(catalog: &Catalog, table: &Table) -> Vec<String> {
 
 fn create_hypertable(image: &Image, table: &Table, made: &Hypertable) -> String {
     let mut arguments = vec![relation(table)];
-    for dimension in &made.dimensions {
+    for dimension in made.dimensions.iter().take(CREATED_DIMENSIONS) {
         let column = literal(&dimension.column);
         match &dimension.rule {
             Rule::Time { interval, .. } => {
@@ -178,8 +181,20 @@ fn create_hypertable(image: &Image, table: &Table, made: &Hypertable) -> String 
     {
         arguments.push(format!("associated_table_prefix => {}", literal(&made.chunk_prefix)));
     }
+    // Each index has a statement of its own.
+    arguments.push("create_default_indexes => false".to_owned());
     let function = if distributed { "create_distributed_hypertable" } else { "create_hypertable" };
     format!("{}SELECT {function}({})", placement(image, made), arguments.join(", "))
+}
+
+fn added_dimensions(table: &Table, made: &Hypertable) -> impl Iterator<Item = String> {
+    let name = relation(table);
+    made.dimensions.iter().skip(CREATED_DIMENSIONS).map(move |dimension| {
+        let Rule::Hash { buckets } = &dimension.rule else {
+            unreachable!("only the first dimension is time")
+        };
+        format!("SELECT add_dimension({name}, {}, {})", literal(&dimension.column), buckets.len())
+    })
 }
 
 /// Returns a comment if the table is not attached to all data nodes, or if some are blocked for its new chunks.
@@ -215,7 +230,7 @@ fn width(table: &Table, made: &Hypertable, width: i64) -> String {
 
 /// Formats a length of time as a literal. All units have a fixed length, except for months and days that were given as
 /// such.
-fn span(Span { months, days, micros }: Span) -> String {
+pub(super) fn span(Span { months, days, micros }: Span) -> String {
     let mut parts = Vec::new();
     let mut push = |value: i64, unit: &str| {
         if value != 0 {
@@ -262,28 +277,7 @@ fn compression(table: &Table, made: &Hypertable, how: &Compression) -> String {
     format!("ALTER TABLE {name} SET ({})", options.join(", "))
 }
 
-fn policy(table: &Table, job: &Job) -> String {
-    let (function, after, age) = match job.policy {
-        Policy::Retention { drop_after } => ("add_retention_policy", "drop_after", drop_after),
-        Policy::Compression { compress_after } => {
-            ("add_compression_policy", "compress_after", compress_after)
-        }
-    };
-    let milliseconds = i64::try_from(job.schedule.every_ms).unwrap_or(i64::MAX);
-    let every = Span { micros: milliseconds.saturating_mul(MICROS_PER_MS), ..Span::default() };
-    let mut arguments = vec![
-        relation(table),
-        format!("{after} => INTERVAL {}", span(age)),
-        format!("schedule_interval => INTERVAL {}", span(every)),
-    ];
-    if let Some(from) = job.schedule.from_ms {
-        let micros = i64::try_from(from).unwrap_or(i64::MAX).saturating_mul(MICROS_PER_MS);
-        arguments.push(format!("initial_start => {}", literal(&moment(micros, true))));
-    }
-    format!("SELECT {function}({})", arguments.join(", "))
-}
-
-fn moment(micros: i64, zoned: bool) -> String {
+pub(super) fn moment(micros: i64, zoned: bool) -> String {
     let mut shown = Vec::new();
     text_output::write_timestamp(micros, zoned.then_some(Zone::UTC), &mut shown);
     String::from_utf8_lossy(&shown).into_owned()
@@ -300,6 +294,7 @@ fn point(column_type: ColumnType, point: i64) -> Option<String> {
     }
     Some(match column_type {
         ColumnType::TimestampTz => format!("TIMESTAMPTZ '{}'", moment(point, true)),
+        ColumnType::Uuid => format!("UUID '{}'", uuid_at(point, 0).ok()?),
         ColumnType::Timestamp => format!("TIMESTAMP '{}'", moment(point, false)),
         _ => {
             let days = point.div_euclid(DAY_MICROS) + i64::from(point.rem_euclid(DAY_MICROS) > 0);
@@ -373,7 +368,7 @@ fn compressed(image: &Image, table: &Table) -> Vec<String> {
 fn compress(table: &Table, column_type: ColumnType, (start, end): (i64, i64)) -> String {
     let bound = |name: &str, edge: i64| {
         let kind = match column_type {
-            ColumnType::Date => ColumnType::TimestampTz,
+            ColumnType::Date | ColumnType::Uuid => ColumnType::TimestampTz,
             other => other,
         };
         point(kind, edge).map(|edge| format!(", {name} => {edge}")).unwrap_or_default()

@@ -169,13 +169,13 @@ impl StagedCatalog {
     }
 
     /// Removes the chunks that the block dropped from an older image, so that it does not miss them there.
-    pub(crate) fn without_dropped(&self, view: Arc<Image>) -> Arc<Image> {
+    pub(crate) fn without_dropped(&self, view: Arc<Image>, staged: &Image) -> Arc<Image> {
         let state = self.lock();
         if state.ddl.dropped.iter().all(|chunk| view.catalog.chunk(*chunk).is_none()) {
             return view;
         }
         let mut image = Image::clone(&view);
-        image.catalog.forget_chunks(&state.ddl.dropped);
+        image.catalog.forget_chunks(&state.ddl.dropped, &staged.catalog);
         Arc::new(image)
     }
 
@@ -235,7 +235,7 @@ impl StagedCatalog {
     /// Returns the open chunks of these points, and creates the missing ones.
     ///
     /// They are created in the replicated catalog where possible, as without DDL, so that concurrent transactions use
-    /// the same ones. A table that the block created or truncated needs chunks of its own, and so does a place whose
+    /// the same ones. A table that the block created, truncated or repartitioned needs chunks of its own, and so does a place whose
     /// chunk the block dropped.
     async fn ensure_chunks(
         &self,
@@ -245,7 +245,12 @@ impl StagedCatalog {
         let newest = self.replicated.image();
         let seen = self.see(Arc::clone(&newest))?.staged;
         let own = newest.catalog.table(table).is_none()
-            || self.lock().ddl.changes.iter().any(|change| change.replaces_chunks_of(table));
+            || self
+                .lock()
+                .ddl
+                .changes
+                .iter()
+                .any(|change| change.replaces_chunks_of(table) || change.repartitions(table));
         let nowhere = |point: &&Vec<i64>| {
             [&seen, &newest].iter().all(|image| image.catalog.chunk_at(table, point).is_none())
         };

@@ -67,6 +67,11 @@ impl WriteContext {
                 (_, Err(reject @ Reject::NoDataNodes(_))) if self.are_all_nodes_away() => {
                     return Err(Error::of("57P03", reject));
                 }
+                (_, Err(Reject::InvalidDimension(_))) => {
+                    return Err(super::deliver::contended(
+                        "A concurrent command added a dimension to the table.",
+                    ));
+                }
                 (_, Err(reject)) => return Err(reject.into()),
             }
         }

@@ -340,7 +340,7 @@ impl Catalog {
     }
 
     /// Returns the nodes, ordered by name.
-    fn by_name(&self, nodes: &[NodeId]) -> Vec<NodeId> {
+    pub(crate) fn by_name(&self, nodes: &[NodeId]) -> Vec<NodeId> {
         let mut named: Vec<_> = nodes.iter().filter_map(|id| self.data_nodes.get(id)).collect();
         named.sort_by(|one, other| one.name.cmp(&other.name));
         named.iter().map(|node| node.id()).collect()

@@ -1,5 +1,7 @@
 //! Partitioning dimensions of hypertables.
 
+pub(in crate::catalog) mod change;
+
 use std::fmt;
 
 use hypertide_proto::{
@@ -35,7 +37,7 @@ pub enum Rule {
     /// Buckets of the column's hash.
     Hash {
         /// The nodes of each bucket. New chunks of bucket `i` are placed on `buckets[i]`, which has one node per
-        /// replica.
+        /// replica. Only the first hash dimension has nodes.
         buckets: Vec<Vec<NodeId>>,
     },
 }

@@ -5,6 +5,8 @@ use std::{collections::BTreeSet, fmt};
 use hypertide_proto::{
     ids::{NodeId, TableId},
     partition::PARTITIONS_MAX,
+    schema::ColumnType,
+    version::ClusterVersion,
 };
 use serde::{Deserialize, Serialize};
 
@@ -89,6 +91,10 @@ impl Catalog {
         step: &mut Step,
     ) -> Result<Outcome, Reject> {
         let table = self.existing(id)?;
+        if table.materialized.is_some() {
+            let what = format!("materialized view \"{}\" cannot be a hypertable", table.name);
+            return Err(Reject::NotSupported(what));
+        }
         if table.hypertable().is_some() {
             if if_not_exists {
                 return Ok(Outcome::Table(Box::new(table.clone()), false));
@@ -98,7 +104,7 @@ impl Catalog {
         if self.chunks_of(id).any(|chunk| chunk.rows > 0) {
             return Err(Reject::NotEmpty(table.name.clone()));
         }
-        check_dimensions(table, spec)?;
+        check_dimensions(table, spec, self.cluster_version())?;
         let nodes = self.assigned(table, spec)?;
         let (chunk_schema, chunk_prefix) = self.chunk_names(table, spec)?;
 
@@ -120,10 +126,13 @@ impl Catalog {
             chunk_prefix,
             next_chunk: 1,
         });
-        table.check_keys()?;
+        table.check_keys(self.cluster_version())?;
         let empty: Vec<_> = self.chunks_of(id).map(|chunk| chunk.id).collect();
         self.remove_chunks(&empty, step);
         self.put_table(table.clone(), step);
+        if !spec.skips_default_indexes {
+            self.add_default_indexes(id, step);
+        }
         Ok(Outcome::Table(Box::new(table), true))
     }
 
@@ -220,12 +229,18 @@ pub(crate) fn check_factor(table: &str, factor: u16, nodes: usize) -> Result<(),
 }
 
 /// Checks the columns, the interval and the number of partitions.
-fn check_dimensions(table: &Table, spec: &HypertableSpec) -> Result<(), Reject> {
+fn check_dimensions(
+    table: &Table,
+    spec: &HypertableSpec,
+    version: ClusterVersion,
+) -> Result<(), Reject> {
     let column = |name: &str| {
         table.columns.column(name).ok_or_else(|| Reject::UnknownColumn(name.to_owned()))
     };
     let time = column(&spec.time_column)?;
-    if !time.column_type.can_be_time() {
+    let is_too_new =
+        time.column_type == ColumnType::Uuid && version < ClusterVersion::TIMESCALE_API;
+    if !time.column_type.can_be_time() || is_too_new {
         return Err(Reject::InvalidDimension(format!(
             "column \"{}\" of type {} cannot be a time dimension",
             time.name, time.column_type

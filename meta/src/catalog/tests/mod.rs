@@ -3,6 +3,7 @@
 
 mod alter;
 mod broken;
+mod dimensions;
 mod laws;
 mod rebuild;
 mod relations;

@@ -2,7 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use hypertide_proto::ids::{AccessId, Boot, ChunkId, Csn, DiskId, Incarnation, NodeId, Rid, TxnId};
+use hypertide_proto::{
+    ids::{AccessId, Boot, ChunkId, Csn, DiskId, Incarnation, NodeId, Rid, TxnId},
+    time::TimeRange,
+};
 use proptest::{collection::vec, prelude::*, strategy::ValueTree};
 
 use super::{
@@ -11,8 +14,8 @@ use super::{
     roles::verifier,
 };
 use crate::catalog::{
-    Catalog, Chunk, ChunkOrigin, ChunkState, Command, Health, Outcome, Policy, Role, SUPERUSER,
-    Schedule, Span,
+    Catalog, Chunk, ChunkOrigin, ChunkState, Command, Dimension, Health, Outcome, Policy, Role,
+    Rule, SUPERUSER, Schedule, Span,
     rebuild::{CatalogRemains, Finding, NodeRemains, Refusal, ReplicaRemains, Terms, rebuild},
 };
 
@@ -126,6 +129,20 @@ proptest! {
         let kept_one = new.chunks().any(|chunk| chunk.id == given);
         prop_assert!(!kept_one || new.counters.chunk > given);
     }
+}
+
+#[test]
+fn a_chunk_covers_all_of_a_dimension_that_its_replicas_do_not_know() {
+    let mut old = written().catalog;
+    let chunk = twice(&old);
+    let mut nodes = remains(&old);
+    old.counters.dimension = old.counters.dimension.next();
+    let dimensions = &mut old.tables[&chunk.table].hypertable_mut().unwrap().dimensions;
+    let rule = Rule::Hash { buckets: vec![Vec::new(); 2] };
+    dimensions.push(Dimension { id: old.counters.dimension, rule, ..dimensions[0].clone() });
+    nodes.iter_mut().for_each(|node| node.definitions = Some((8, old.definitions())));
+    let new = rebuild(&nodes, &[], &terms()).expect("all is there").catalog;
+    assert_eq!(new.chunk(chunk.id).unwrap().slices, [chunk.slices, vec![TimeRange::ALL]].concat());
 }
 
 #[test]
@@ -271,7 +288,7 @@ fn health_and_runs_of_jobs_change_no_copy() {
     let mut kept = written();
     let (table, rid) = (twice(&kept.catalog).table, twice(&kept.catalog).in_sync[0]);
     let policy = Policy::Retention { drop_after: Span { months: 1 << 20, ..Span::default() } };
-    let schedule = Schedule { every_ms: 10_000, from_ms: Some(3_000) };
+    let schedule = Schedule::new(10_000, Some(3_000));
     let owner = "ann".to_owned();
     let add = Command::AddJob { table, owner, policy, schedule, if_not_exists: false };
     let Ok(Outcome::Job(job, true)) = kept.apply(&add) else { panic!("no job") };
@@ -315,7 +332,7 @@ fn an_access_node_that_is_left_knows_more() {
     let known = |catalog: Catalog| CatalogRemains { index: index + 1, catalog };
     // A chunk that was dropped while a data node was down does not return.
     let mut dropped = Kept { catalog: old.clone(), csn: chunk.last_csn, ..Kept::default() };
-    let drop = Command::DropChunks { table: chunk.table, chunks: vec![chunk.id] };
+    let drop = Command::DropChunks { table: chunk.table, chunks: vec![chunk.id], force: false };
     let mut changes = crate::catalog::Changes::default();
     let csn = Csn::at(index + 1, 0);
     dropped.catalog.apply(&drop, csn, 0, &mut changes).expect("it is there");

@@ -39,6 +39,7 @@ impl Bench {
             data_nodes: None,
             chunk_schema: None,
             chunk_prefix: None,
+            skips_default_indexes: false,
         };
         self.apply(&Command::CreateHypertable { table: table.id, spec, if_not_exists: false });
         (0..slices).for_each(|time| self.add_slice(table.id, time, sizes));

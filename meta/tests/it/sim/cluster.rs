@@ -211,6 +211,7 @@ impl Cluster {
             data_nodes: None,
             chunk_schema: None,
             chunk_prefix: None,
+            skips_default_indexes: false,
         };
         let create = Command::CreateTable {
             schema: "public".to_owned(),

@@ -53,10 +53,11 @@ pub(crate) async fn taking(
     let place = |position: &usize| rows.columns.iter().position(|at| at == position);
     let places_of: Vec<usize> = columns.iter().filter_map(place).collect();
     let edges = frame.engine.edges.get(table, &image.catalog);
+    let has_places = has_common_places(frame, table);
     compute(batches.iter().map(bytes_of).sum(), move || {
         let mut chunks: BTreeMap<ChunkId, (Chunk, Taking)> = BTreeMap::new();
         for batch in &batches {
-            let all = places(&of, batch)?;
+            let all = places(&of, batch)?.filter(|_| has_places);
             let batch = batch.project(&places_of)?;
             for group in split(&of, &edges, &batch)? {
                 let positions = UInt32Array::from(group.rows.clone());
@@ -90,7 +91,7 @@ pub(crate) fn reserving(
     rows: &RecordBatch,
     chunks: Vec<(Chunk, Vec<u32>)>,
 ) -> Result<Vec<(Chunk, Tombstone)>, Error> {
-    let all = places(table, rows)?;
+    let all = places(table, rows)?.filter(|_| has_common_places(frame, table));
     let csn = frame.snapshot.csn;
     let reserving = |(chunk, positions): (Chunk, Vec<u32>)| {
         let touched = all.as_ref().map(|all| {
@@ -99,6 +100,16 @@ pub(crate) fn reserving(
         (chunk, Tombstone::reserving(csn, bounded(touched)))
     };
     Ok(chunks.into_iter().map(reserving).collect())
+}
+
+/// Returns false if a transaction that the snapshot does not see may have computed its places from fewer dimensions. Only a
+/// reservation of the whole chunk conflicts with those.
+fn has_common_places(frame: &Frame, table: &Table) -> bool {
+    let committed = frame.engine.staged.as_ref().map(|staged| staged.replicated().image());
+    let images = frame.snapshot.view.iter().chain(&committed);
+    images
+        .filter_map(|image| image.catalog.table(table.id))
+        .all(|seen| seen.arity() == table.arity())
 }
 
 /// The distinct places in ascending order; `None` if there are more than [`PLACES_MAX`].
@@ -175,14 +186,15 @@ fn different(parts: &[RecordBatch]) -> Result<Vec<RecordBatch>, Error> {
     Ok(starts.map(|start| whole.slice(start, most.min(whole.num_rows() - start))).collect())
 }
 
-/// Returns a predicate on the partitioning columns that all these rows pass. Every stored row has these columns, since
-/// they cannot be added later.
+/// Returns a predicate on the partitioning columns that all these rows pass. It leaves out a column that was added
+/// with a default, since a predicate would compare NULL for the older rows.
 fn bounds(table: &Table, columns: &[&Column], rows: &RecordBatch) -> Result<Predicate, Error> {
     let Some(hypertable) = table.hypertable() else { return Ok(Predicate::default()) };
     let mut terms = Vec::new();
     for dimension in &hypertable.dimensions {
         let mut all = columns.iter().zip(rows.columns());
-        let found = all.find(|(column, _)| column.name == dimension.column);
+        let found =
+            all.find(|(column, _)| column.name == dimension.column && column.older.is_none());
         let Some((column, array)) = found else { continue };
         let name = || column.stored_name().to_owned();
         if let Some(values) = few(array)? {

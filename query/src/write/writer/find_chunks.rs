@@ -49,6 +49,12 @@ impl Writer {
             self.send_encoded(0, deadline).await?;
             self.found.retain(|(id, _), _| *id != table.id);
             self.edges.remove(&table.id);
+            // Chunks that already have rows of the transaction may have got another dimension.
+            self.refresh();
+            let image = self.context.catalog.image();
+            if image.catalog.table(table.id).is_some_and(|now| now.arity() != table.arity()) {
+                return Err(repartitioned(table));
+            }
             tokio::task::yield_now().await;
         }
     }

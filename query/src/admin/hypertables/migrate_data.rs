@@ -1,0 +1,115 @@
+//! `create_hypertable(…, migrate_data => true)`: moves the rows of a table into chunks.
+//!
+//! One transaction reads the rows, empties and converts the table, and writes them again. Other sessions use the old table
+//! until it commits. It holds no lock: if one of them writes to the table meanwhile, its commit is refused.
+
+use std::sync::Arc;
+
+use arrow::array::RecordBatch;
+use datafusion::{
+    execution::{SendableRecordBatchStream, memory_pool::MemoryConsumer},
+    physical_plan::memory::MemoryStream,
+};
+use futures::TryStreamExt as _;
+use hypertide_meta::catalog::{Command, Outcome, Reject, Table};
+use hypertide_proto::ids::TableId;
+use hypertide_sql::parser::one_statement;
+use hypertide_storage::batch::bytes_of;
+
+use super::create_hypertable::changed_table;
+use crate::{
+    Error, Session, Snapshot,
+    session::{Frame, plan_query},
+    system_catalog::table_ddl::qualified,
+    write::{batches::Batches, row_checks::null_in},
+};
+
+const OUT_OF_MEMORY: &str = "53200";
+
+/// Runs the command that converts a table, and keeps its rows. The session must have an open block.
+pub(super) async fn convert_with_rows(
+    session: &mut Session,
+    id: TableId,
+    conversion: Command,
+) -> Result<Outcome, Error> {
+    // Even a REPEATABLE READ transaction has to move the newest rows.
+    let snapshot = session.fresh_snapshot().await?;
+    let csn = snapshot.image.snapshot();
+    let frame = session.frame_of(Snapshot { csn, view: None, dropped_too: false, ..snapshot })?;
+    let catalog = &frame.snapshot.image.catalog;
+    let table = catalog.table(id).ok_or(Reject::UnknownTable(id))?;
+    let has_own_changes = session.block.writer().is_some_and(|writer| writer.has_changed(id));
+    let has_rows = has_own_changes || catalog.chunks_of(id).any(|chunk| chunk.rows > 0);
+    if table.hypertable().is_some() || !has_rows {
+        return session.propose(conversion).await;
+    }
+    let reads = session.block.reads().expect("a call with migrate_data runs in a block");
+    reads.note_use(id, csn);
+    let query = one_statement(&format!("SELECT * FROM {}", qualified(&table.schema, &table.name)))?;
+    let plan = plan_query::plan_query(&frame, &query, &[]).await?;
+    let mut rows = plan.execute_for_insert(&frame.ctx).await?;
+    if has_own_changes {
+        // Data nodes forget these changes when the table is emptied.
+        rows = read_ahead(&frame, rows).await.map_err(explain_limit)?;
+    }
+    let chunks = catalog.chunks_of(id).map(|chunk| chunk.id).collect();
+    session.propose(Command::RequireChunks { table: id, chunks }).await?;
+    session.propose(Command::TruncateTables { tables: vec![id] }).await?;
+    let (made, is_converted) = changed_table(session.propose(conversion).await?)?;
+    if !is_converted || made.version != table.version + 1 {
+        return Err(Reject::ChangedConcurrently(made.name).into());
+    }
+    session.notice("NOTICE", "00000", "migrating data to chunks");
+    write_rows(session, &frame, &Arc::new(made.clone()), rows).await.map_err(explain_limit)?;
+    Ok(Outcome::Table(Box::new(made), true))
+}
+
+/// Reads all rows into memory.
+async fn read_ahead(
+    frame: &Frame,
+    mut rows: SendableRecordBatchStream,
+) -> Result<SendableRecordBatchStream, Error> {
+    let memory = MemoryConsumer::new("rows to migrate").register(frame.ctx.task().memory_pool());
+    let mut batches = Vec::new();
+    while let Some(batch) = rows.try_next().await? {
+        memory.try_grow(bytes_of(&batch))?;
+        batches.push(batch);
+    }
+    Ok(Box::pin(MemoryStream::try_new(batches, rows.schema(), None)?.with_reservation(memory)))
+}
+
+/// Writes the rows to the new chunks. They satisfy all keys and checks, and no other transaction knows these chunks.
+async fn write_rows(
+    session: &mut Session,
+    frame: &Frame,
+    table: &Arc<Table>,
+    mut rows: SendableRecordBatchStream,
+) -> Result<(), Error> {
+    let in_table_types = |rows: RecordBatch| -> Result<RecordBatch, Error> {
+        let arrays = rows.columns().iter().zip(&table.columns.columns);
+        let arrays = arrays.map(|(values, column)| match values.null_count() {
+            1.. if !column.nullable => Err(null_in(table, &column.name)),
+            _ => plan_query::in_column_type(values, column, frame.zone),
+        });
+        Ok(RecordBatch::try_new(table.columns.to_arrow(), arrays.collect::<Result<_, _>>()?)?)
+    };
+    let mut writer = session.take_writer()?;
+    let mut batches = Batches::new(rows.schema());
+    while let Some(batch) = rows.try_next().await? {
+        if let Some(full) = batches.add(batch)? {
+            writer.write(table, in_table_types(full)?, frame.deadline).await?;
+        }
+    }
+    if let Some(last) = batches.finish()? {
+        writer.write(table, in_table_types(last)?, frame.deadline).await?;
+    }
+    session.end_write(writer, 0, None).await.map(drop)
+}
+
+fn explain_limit(error: Error) -> Error {
+    match error.state.0 {
+        OUT_OF_MEMORY => error
+            .with_hint("Create a new hypertable, and copy the rows to it in several transactions."),
+        _ => error,
+    }
+}
