@@ -11,7 +11,7 @@ use hypertide_sql::pg_types::{
 };
 
 use self::{
-    parameters::{Arguments, FunctionParameter},
+    parameters::{Arguments, FunctionParameter, ParameterType},
     result_shape::ResultShape,
 };
 use crate::{
@@ -100,6 +100,11 @@ impl AdminFunction {
         (self.body.columns)(self.name).iter().map(TypedColumn::field).collect()
     }
 
+    /// Returns true if a call can return any number of rows.
+    pub(super) fn returns_set(&self) -> bool {
+        self.body.returns_set
+    }
+
     /// Runs calls, and returns one result for each. Refuses them if the role of the statement may not make them, or if they
     /// change the cluster in a read-only transaction.
     pub(super) async fn run(
@@ -114,6 +119,11 @@ impl AdminFunction {
             FunctionEffect::Reads | FunctionEffect::Session => {}
         }
         (self.body.run)(self.name, session, frame, calls).await
+    }
+
+    /// Returns true if the last parameter takes any number of arguments.
+    pub(super) fn is_variadic(&self) -> bool {
+        self.parameters.last().is_some_and(|last| matches!(last.kind, ParameterType::VariadicText))
     }
 
     /// Returns the entry for `pg_proc`.
@@ -132,7 +142,7 @@ impl AdminFunction {
             arguments: parameters().map(|parameter| parameter.kind.pg_type().oid).collect(),
             argument_names: parameters().map(|parameter| parameter.name).collect(),
             defaults: optional.map(|parameter| parameter.default).collect(),
-            variadic: 0,
+            variadic: if self.is_variadic() { PgType::TEXT.oid } else { 0 },
             result: result.oid,
             returns_set: self.body.returns_set,
             columns,

@@ -7,12 +7,12 @@ use hypertide_sql::{
     parser::{Statement, first_change, table_name, tree_walk::walk_expressions},
     pg_types::{pg_type::PgType, type_names::named_type},
 };
-use sqlparser::ast::{Expr, Statement as Ast, Value};
+use sqlparser::ast::{Expr, Function, Statement as Ast, Value};
 
 use super::{change, prepared, query, run};
 use crate::{
     Error, Session,
-    admin::call::{self, Taken},
+    admin::call::{self, TakenCalls},
     session::{Frame, plan_query},
 };
 
@@ -31,6 +31,7 @@ pub(crate) async fn describe(
     hints: &[Option<PgType>],
 ) -> Result<Description, Error> {
     let (parameters, columns) = match statement {
+        Statement::Call(function) => (procedure_parameters(function, hints)?, None),
         Statement::Query(tree) | Statement::Explain(tree) => {
             describe_tree(session, tree, sql, hints).await?
         }
@@ -67,16 +68,17 @@ pub(crate) async fn describe(
         | Statement::Close
         | Statement::CopyFrom(_)
         | Statement::CopyTo(_)
-        | Statement::Call(_)
         | Statement::Role(_)
-        | Statement::CreateExtension(_)
+        | Statement::Object(_)
         | Statement::CreateTable(_)
         | Statement::AlterTable(_)
         | Statement::TableOptions(_)
         | Statement::Truncate(_)
-        | Statement::CreateIndex(_)
         | Statement::CreateView(_)
         | Statement::RenameView(_)
+        | Statement::CreateMaterialized(_)
+        | Statement::AlterMaterialized(_)
+        | Statement::RefreshMaterialized(_)
         | Statement::CreateSequence(_)
         | Statement::AlterSequence(_)
         | Statement::Drop(..)
@@ -118,16 +120,26 @@ async fn plan(frame: &Frame, ast: &Ast, hints: &[Option<PgType>]) -> Result<Desc
     query::check(ast)?;
     let mut query = ast.clone();
     let calls = call::take(&mut query)?;
-    call::register_empty(frame, &calls).await?;
     let hints = with_call_parameters(&calls, ast, hints);
+    call::register_empty(frame, &calls, &hints).await?;
     let plan = plan_query::describe_query(frame, &query, &hints).await?;
     Ok((plan.parameters().to_vec(), Some(plan.columns())))
+}
+
+/// Returns the types of the parameters of a CALL.
+fn procedure_parameters(
+    function: &Function,
+    hints: &[Option<PgType>],
+) -> Result<Vec<PgType>, Error> {
+    let calls = [call::take_procedure(function)?];
+    let types = with_call_parameters(&calls, &Ast::Call(function.clone()), hints);
+    Ok(types.into_iter().map(|known| known.unwrap_or(PgType::TEXT)).collect())
 }
 
 /// Returns the types that the client declared, plus those of parameters of administrative functions, which the binder does
 /// not see: that of a cast, or else text.
 fn with_call_parameters(
-    calls: &[Taken],
+    calls: &[TakenCalls],
     ast: &Ast,
     hints: &[Option<PgType>],
 ) -> Vec<Option<PgType>> {

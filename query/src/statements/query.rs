@@ -1,4 +1,4 @@
-//! Queries and EXPLAIN.
+//! Queries, EXPLAIN and CALL.
 
 mod cached_execution;
 mod explain;
@@ -7,14 +7,20 @@ use std::{ops::ControlFlow, sync::Arc};
 
 use datafusion::{common::ScalarValue, execution::SendableRecordBatchStream};
 use hypertide_sql::parser::{tree_walk::walk_relations, unsupported_statement};
-use sqlparser::ast::{SetExpr, Statement as Ast};
+use sqlparser::ast::{Function, SetExpr, Statement as Ast};
 
-use super::{run::uncounted_rows, stale_snapshot_retry::StaleSnapshotRetry};
+use super::{
+    run::uncounted_rows, stale_snapshot_retry::StaleSnapshotRetry, transaction::AtomicStatement,
+};
 use crate::{
     Error, Prepared, Reply, Session,
-    admin::call,
+    admin::call::{self, TakenCalls},
     planner::query_plan::QueryPlan,
-    session::{Frame, frame::CatalogUse, plan_query::plan_query},
+    session::{
+        Frame,
+        frame::{CatalogUse, ComputedTables},
+        plan_query::plan_query,
+    },
 };
 use explain::Explain;
 pub(crate) use explain::explain_schema;
@@ -50,11 +56,11 @@ async fn run_planned(
         return run_plain(session, ast, prepared, values).await;
     }
     let mut frame = session.frame().await?;
-    call::register_empty(&frame, &calls).await?;
+    call::register_empty(&frame, &calls, &frame.declared_parameters()).await?;
     if !calls.is_empty() && explain.as_ref().is_none_or(|explain| explain.analyze) {
         // A query that cannot be planned must have no effects.
         plan_query(&frame, &query, &values).await?;
-        let tables = call::run_all(session, &calls, &values).await?;
+        let tables = run_calls(session, &calls, &values).await?;
         frame = session.frame().await?;
         frame.add_computed(tables);
     }
@@ -64,6 +70,31 @@ async fn run_planned(
             prepared,
             plan_query(&frame, &query, &values).await?.execute(&frame.ctx).await?,
         )),
+    }
+}
+
+/// Runs CALL: executes an administrative function and discards its result.
+pub(super) async fn run_procedure(
+    session: &mut Session,
+    function: &Function,
+    values: &[ScalarValue],
+) -> Result<(), Error> {
+    run_calls(session, &[call::take_procedure(function)?], values).await.map(drop)
+}
+
+/// Runs the administrative functions of a statement, as one transaction if one of them needs that.
+async fn run_calls(
+    session: &mut Session,
+    calls: &[TakenCalls],
+    values: &[ScalarValue],
+) -> Result<ComputedTables, Error> {
+    let mut attempts = 0;
+    loop {
+        let statement = AtomicStatement::begin(session, calls.iter().any(TakenCalls::needs_block));
+        let result = call::run_all(session, calls, values).await;
+        if let Some(tables) = statement.end_attempt(session, result, &mut attempts).await? {
+            return Ok(tables);
+        }
     }
 }
 

@@ -1,7 +1,8 @@
 //! Refuses functions with side effects wherever they might not run exactly as often as the statement says.
 //!
 //! Their calls are taken out of a query and run before it. This is right only where nothing in the query decides
-//! whether they run: `SELECT f(…)`, `SELECT … FROM f(…)`, `CALL f(…)`, and a call for each row of a query.
+//! whether they run: `SELECT f(…)`, `SELECT … FROM f(…)`, `CALL f(…)`, and a call for each row of a query. A query
+//! without FROM has one row, or none if its WHERE says so.
 
 use std::ops::ControlFlow;
 
@@ -87,8 +88,6 @@ impl CallPlaces {
         let limited = query.limit_clause.is_some() || query.fetch.is_some();
         let plain = query.with.is_none() && select.selection.is_none() && !limited;
         match select.from.as_slice() {
-            [] if plain => items(select).filter(|item| self.called(item).is_some()).count(),
-            [] => 0,
             [only] if only.joins.is_empty() && self.called_factor(&only.relation).is_some() => {
                 usize::from(plain)
             }
@@ -96,7 +95,9 @@ impl CallPlaces {
                 let alone = items(select).filter(|item| self.called(item).is_some()).count();
                 let within: usize = items(select).map(|expr| self.evaluated(expr)).sum();
                 // With calls inside of expressions, the function runs for all rows before the limit applies.
-                if limited && within > alone { 0 } else { within }
+                let listed = if limited && within > alone { 0 } else { within };
+                let derived = only_subquery(select).filter(|_| plain);
+                listed + derived.map_or(0, |subquery| self.of_query(subquery))
             }
         }
     }
@@ -104,8 +105,10 @@ impl CallPlaces {
     /// Counts the calls in an expression that run whenever it is evaluated.
     fn evaluated(self, expr: &Expr) -> usize {
         match expr {
-            Expr::Function(_) if self.called(expr).is_some() => 1,
-            Expr::Function(function) => arguments(function).map(|expr| self.evaluated(expr)).sum(),
+            Expr::Function(function) => {
+                let inner: usize = arguments(function).map(|expr| self.evaluated(expr)).sum();
+                inner + usize::from(self.called(expr).is_some())
+            }
             Expr::BinaryOp { op: BinaryOperator::And | BinaryOperator::Or, .. } => 0,
             Expr::BinaryOp { left, right, .. } => self.evaluated(left) + self.evaluated(right),
             Expr::Nested(inner)
@@ -131,6 +134,13 @@ impl CallPlaces {
         };
         Some(name).filter(|name| (self.has_effects)(name))
     }
+}
+
+/// Returns the subquery that is all of FROM.
+fn only_subquery(select: &Select) -> Option<&Query> {
+    let [only] = select.from.as_slice() else { return None };
+    let TableFactor::Derived { subquery, .. } = &only.relation else { return None };
+    only.joins.is_empty().then_some(&**subquery)
 }
 
 fn items(select: &Select) -> impl Iterator<Item = &Expr> {

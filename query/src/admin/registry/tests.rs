@@ -50,13 +50,15 @@ fn calls_run_exactly_where_the_statement_says() {
         "SELECT compress_chunk(c) FROM show_chunks('t') c WHERE c LIKE 'x' ORDER BY c LIMIT 1",
         "SELECT count(compress_chunk(c)) FROM show_chunks('t') c",
         "SELECT * FROM show_chunks('t') WHERE show_chunks LIKE 'x' LIMIT 1",
+        "SELECT drop_chunks('t') WHERE false",
+        "SELECT * FROM (SELECT drop_chunks('t')) x",
         "EXPLAIN SELECT drop_chunks('t')",
     ] {
         parse(sql, has_effects).unwrap_or_else(|error| panic!("{sql}: {error}"));
     }
     for sql in [
-        "SELECT drop_chunks('t') WHERE false",
-        "SELECT drop_chunks('t') LIMIT 0",
+        "SELECT upper(drop_chunks('t')) LIMIT 0",
+        "SELECT * FROM (SELECT drop_chunks('t')) x WHERE false",
         "SELECT DISTINCT drop_chunks('t')",
         "SELECT CASE WHEN 1 = 2 THEN drop_chunks('t') END",
         "SELECT coalesce('x', drop_chunks('t'))",
@@ -64,7 +66,6 @@ fn calls_run_exactly_where_the_statement_says() {
         "SELECT 1 WHERE EXISTS (SELECT drop_chunks('t'))",
         "SELECT * FROM drop_chunks('t') WHERE false",
         "SELECT * FROM drop_chunks('t') LIMIT 0",
-        "SELECT * FROM (SELECT drop_chunks('t')) x",
         "SELECT 1 UNION SELECT drop_chunks('t')",
         "SELECT 1 FROM t JOIN drop_chunks('t') x ON false",
         "SELECT CASE WHEN c = 'x' THEN compress_chunk(c) END FROM show_chunks('t') c",
