@@ -1,4 +1,4 @@
-//! The functions `compress_chunk`, `decompress_chunk` and `recompress_chunk`.
+//! The functions `compress_chunk`, `decompress_chunk` and `recompress_chunk`, also under the names of the columnstore.
 //!
 //! The catalog first stores the requested state of the chunk, then every in-sync replica is asked to rewrite the chunk,
 //! and finally the catalog records that all replicas have done so. If this access node, the statement or a replica
@@ -27,9 +27,7 @@ use super::{
     chunks::quoted,
     descriptor::{
         AdminFunction, FunctionEffect,
-        parameters::{
-            Arguments, FunctionParameter, ParameterType as Type, flag, optional, required,
-        },
+        parameters::{Arguments, ParameterType as Type, flag, optional, required},
         result_shape::OneValue,
         returning,
     },
@@ -44,6 +42,8 @@ use crate::{
     },
 };
 
+/// Another name of the parameter `chunk`.
+const CHUNK_ALIAS: &str = "uncompressed_chunk";
 /// Number of chunks that a statement rewrites at the same time.
 const CHUNKS_AT_ONCE: usize = 4;
 /// Pause before a failed replica, or its replacement, is asked again.
@@ -52,10 +52,19 @@ const RETRY_DELAY: Duration = Duration::from_millis(200);
 pub(super) const COMPRESS_CHUNK: AdminFunction = AdminFunction {
     name: "compress_chunk",
     summary: "Compresses a chunk.",
-    parameters: COMPRESS_PARAMETERS,
+    parameters: &[
+        required("chunk", Type::Regclass),
+        flag("if_not_compressed", true),
+        optional(CHUNK_ALIAS, Type::Regclass),
+        flag("recompress", false),
+    ],
     right: Right::Define,
     effect: FunctionEffect::Writes,
-    body: returning!(OneValue<Option<Text>>, all_calls = run, Change::Compress),
+    body: returning!(
+        OneValue<Option<Text>>,
+        all_calls = run,
+        ChunkFunction::new(Change::Compress, "if_not_compressed")
+    ),
 };
 
 pub(super) const DECOMPRESS_CHUNK: AdminFunction = AdminFunction {
@@ -63,31 +72,80 @@ pub(super) const DECOMPRESS_CHUNK: AdminFunction = AdminFunction {
     summary: "Decompresses a chunk.",
     parameters: &[
         required("chunk", Type::Regclass),
-        flag("if_compressed", false),
-        optional("uncompressed_chunk", Type::Regclass),
+        flag("if_compressed", true),
+        optional(CHUNK_ALIAS, Type::Regclass),
     ],
     right: Right::Define,
     effect: FunctionEffect::Writes,
-    body: returning!(OneValue<Option<Text>>, all_calls = run, Change::Decompress),
+    body: returning!(
+        OneValue<Option<Text>>,
+        all_calls = run,
+        ChunkFunction::new(Change::Decompress, "if_compressed")
+    ),
 };
 
 pub(super) const RECOMPRESS_CHUNK: AdminFunction = AdminFunction {
     name: "recompress_chunk",
     summary: "Compresses a chunk again after its rows have changed.",
-    parameters: COMPRESS_PARAMETERS,
+    parameters: &[
+        required("chunk", Type::Regclass),
+        flag("if_not_compressed", false),
+        optional(CHUNK_ALIAS, Type::Regclass),
+    ],
     right: Right::Define,
     effect: FunctionEffect::Writes,
-    body: returning!(OneValue<Option<Text>>, all_calls = run, Change::Recompress),
+    body: returning!(
+        OneValue<Option<Text>>,
+        all_calls = run,
+        ChunkFunction::new(Change::Recompress, "if_not_compressed")
+    ),
 };
 
-/// Parameters of both functions that compress. As for `decompress_chunk`, the last is an alias of the first.
-const COMPRESS_PARAMETERS: &[FunctionParameter] = &[
-    required("chunk", Type::Regclass),
-    flag("if_not_compressed", false),
-    optional("uncompressed_chunk", Type::Regclass),
-];
+pub(super) const CONVERT_TO_COLUMNSTORE: AdminFunction = AdminFunction {
+    name: "convert_to_columnstore",
+    summary: "Compresses a chunk, as compress_chunk does.",
+    parameters: &[
+        required("chunk", Type::Regclass),
+        flag("if_not_columnstore", true),
+        flag("recompress", false),
+    ],
+    right: Right::Define,
+    effect: FunctionEffect::Writes,
+    body: returning!(
+        OneValue<Option<Text>>,
+        all_calls = run,
+        ChunkFunction::new(Change::Compress, "if_not_columnstore")
+    ),
+};
+
+pub(super) const CONVERT_TO_ROWSTORE: AdminFunction = AdminFunction {
+    name: "convert_to_rowstore",
+    summary: "Decompresses a chunk, as decompress_chunk does.",
+    parameters: &[required("chunk", Type::Regclass), flag("if_columnstore", true)],
+    right: Right::Define,
+    effect: FunctionEffect::Writes,
+    body: returning!(
+        OneValue<Option<Text>>,
+        all_calls = run,
+        ChunkFunction::new(Change::Decompress, "if_columnstore")
+    ),
+};
 
 /// The function that was called.
+#[derive(Clone, Copy, Debug)]
+struct ChunkFunction {
+    change: Change,
+    /// Name of the flag that makes a chunk in the wrong state a notice instead of an error.
+    lenient_flag: &'static str,
+}
+
+impl ChunkFunction {
+    const fn new(change: Change, lenient_flag: &'static str) -> Self {
+        Self { change, lenient_flag }
+    }
+}
+
+/// The change that a function makes to a chunk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Change {
     /// `compress_chunk`.
@@ -103,15 +161,16 @@ async fn run(
     session: &mut Session,
     frame: &Frame,
     calls: &[Arguments],
-    change: Change,
+    function: ChunkFunction,
 ) -> Result<Vec<Option<String>>, Error> {
     let by_name = by_name(frame);
     let mut names = Vec::with_capacity(calls.len());
     let mut wanted: Vec<Rewritten> = Vec::new();
-    let compress = change != Change::Decompress;
+    let compress = function.change != Change::Decompress;
     let after_commit = session.engine.has_staged_ddl().then_some(compress);
     for arguments in calls {
-        let Some(text) = arguments.text("chunk")?.or(arguments.text("uncompressed_chunk")?) else {
+        let uses_alias = arguments.get("chunk").is_none() && arguments.declares(CHUNK_ALIAS);
+        let Some(text) = arguments.text(if uses_alias { CHUNK_ALIAS } else { "chunk" })? else {
             names.push(None);
             continue;
         };
@@ -132,7 +191,8 @@ async fn run(
             Some(false) => 0,
             None => compression_status(chunk),
         };
-        if judge(session, change, (chunk, table, state), arguments)? && !wanted.contains(&before) {
+        if judge(session, function, (chunk, table, state), arguments)? && !wanted.contains(&before)
+        {
             wanted.push(before);
         }
     }
@@ -202,16 +262,13 @@ fn by_name(frame: &Frame) -> HashMap<&str, Vec<(&Chunk, &Table)>> {
 /// Returns true if the chunk must be rewritten; refuses requests that are not possible.
 fn judge(
     session: &mut Session,
-    change: Change,
+    function: ChunkFunction,
     (chunk, table, state): (&Chunk, &Table, i64),
     arguments: &Arguments,
 ) -> Result<bool, Error> {
     let name = &chunk.name;
-    let lenient = match change {
-        Change::Decompress => arguments.flag("if_compressed")?,
-        Change::Compress | Change::Recompress => arguments.flag("if_not_compressed")?,
-    };
-    let (code, message) = match change {
+    let lenient = arguments.flag(function.lenient_flag)?;
+    let (code, message) = match function.change {
         Change::Compress | Change::Recompress
             if table.hypertable().is_none_or(|made| made.compression.is_none()) =>
         {
@@ -220,7 +277,7 @@ fn judge(
                 "Enable compression using ALTER TABLE with the timescaledb.compress option.",
             ));
         }
-        Change::Compress if state == STATUS_COMPRESSED => {
+        Change::Compress if !arguments.flag("recompress")? && state == STATUS_COMPRESSED => {
             ("42710", format!("chunk \"{name}\" is already compressed"))
         }
         // A chunk whose compression has only started can be decompressed, too.

@@ -10,6 +10,7 @@ use std::fmt;
 use hypertide_proto::{
     ids::{TableId, TxnId},
     schema::{CheckConstraint, Column, Key},
+    version::ClusterVersion,
 };
 use serde::{Deserialize, Serialize};
 
@@ -74,6 +75,13 @@ pub enum TableChange {
         /// True to accept that the constraint does not exist instead of refusing the change.
         if_exists: bool,
     },
+    /// Renames a key or a check.
+    RenameConstraint {
+        /// Its name.
+        name: String,
+        /// Its new name.
+        to: String,
+    },
     /// Allows or forbids NULL. Before forbidding it, the caller must have checked the existing rows.
     SetNullable {
         /// The column.
@@ -103,6 +111,7 @@ impl fmt::Display for TableChange {
             Self::AddKey { key } => write!(f, "add key {}", key.name),
             Self::AddCheck { check } => write!(f, "add check {}", check.name),
             Self::DropConstraint { name, .. } => write!(f, "drop constraint {name}"),
+            Self::RenameConstraint { name, to } => write!(f, "rename constraint {name} to {to}"),
             Self::SetNullable { column, nullable } => write!(f, "nullable {column} {nullable}"),
             Self::BeginTrial(trial) => write!(f, "begin trial {}", trial.owner),
             Self::EndTrial(owner) => write!(f, "end trial {owner}"),
@@ -131,6 +140,7 @@ impl Catalog {
             table.oldest = table.version;
         }
         self.put_table(table.clone(), step);
+        self.adapt_indexes(id, changes, step);
         sequences.into_iter().for_each(|id| self.remove_relation(id, step));
         Ok(Outcome::Table(Box::new(table), true))
     }
@@ -143,7 +153,22 @@ impl Catalog {
         Ok(table)
     }
 
+    fn rename_constraint(&self, table: &mut Table, name: &str, to: &str) -> Result<(), Reject> {
+        let key = table.columns.keys.iter_mut().map(|key| &mut key.name).find(|key| *key == name);
+        if key.is_some() && self.is_name_taken(&table.schema, to) {
+            return Err(Reject::TableExists(to.to_owned()));
+        }
+        let mut checks = table.columns.checks.iter_mut().map(|check| &mut check.name);
+        let Some(renamed) = key.or_else(|| checks.find(|check| *check == name)) else {
+            let what = format!("constraint \"{name}\" for table \"{}\" does not exist", table.name);
+            return Err(Reject::UnknownKey(what));
+        };
+        to.clone_into(renamed);
+        Ok(())
+    }
+
     fn change_table(&self, table: &mut Table, change: &TableChange) -> Result<(), Reject> {
+        table.check_materialized(change)?;
         match change {
             TableChange::AddColumn { column, if_not_exists } => {
                 if table.columns.column(&column.name).is_some() && *if_not_exists {
@@ -174,7 +199,7 @@ impl Catalog {
                 changed.default.clone_from(default);
                 Ok(())
             }
-            TableChange::AddKey { key } => table.add_key(key),
+            TableChange::AddKey { key } => table.add_key(key, self.cluster_version()),
             TableChange::AddCheck { check } => table.add_check(check),
             TableChange::DropConstraint { name, if_exists } => {
                 if *if_exists || table.columns.constraint_names().any(|known| known == name) {
@@ -186,6 +211,7 @@ impl Catalog {
                 let what = format!("constraint \"{name}\" of relation \"{table}\" does not exist");
                 Err(Reject::UnknownKey(what))
             }
+            TableChange::RenameConstraint { name, to } => self.rename_constraint(table, name, to),
             TableChange::SetNullable { column, nullable } => table.set_nullable(column, *nullable),
             TableChange::BeginTrial(trial) => {
                 if trial.version != self.existing(table.id)?.version || !self.live(trial.owner) {
@@ -270,7 +296,7 @@ impl Table {
         Ok(())
     }
 
-    fn add_key(&mut self, key: &Key) -> Result<(), Reject> {
+    fn add_key(&mut self, key: &Key, version: ClusterVersion) -> Result<(), Reject> {
         let mut stored = Vec::with_capacity(key.columns.len());
         for name in &key.columns {
             let column = self.column_mut(name)?;
@@ -280,7 +306,7 @@ impl Table {
             }
         }
         self.columns.keys.push(Key { columns: stored, ..key.clone() });
-        self.check_keys()
+        self.check_keys(version)
     }
 
     fn add_check(&mut self, check: &CheckConstraint) -> Result<(), Reject> {
@@ -309,7 +335,7 @@ impl Table {
     }
 
     /// Refuses a key that lacks a partitioning column: rows with equal keys could lie in different chunks.
-    pub(crate) fn check_keys(&self) -> Result<(), Reject> {
+    pub(crate) fn check_keys(&self, version: ClusterVersion) -> Result<(), Reject> {
         let Some(made) = self.hypertable() else { return Ok(()) };
         for Dimension { column, .. } in &made.dimensions {
             if !self.columns.keys.iter().all(|key| self.columns.in_key(key, column)) {
@@ -317,7 +343,7 @@ impl Table {
             }
         }
         match &made.compression {
-            Some(compression) => compression.check_keys(self),
+            Some(compression) => compression.check_keys(self, version),
             None => Ok(()),
         }
     }

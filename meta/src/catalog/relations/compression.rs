@@ -8,6 +8,7 @@ use std::fmt;
 use hypertide_proto::{
     ids::{ChunkId, Csn, TableId},
     schema::Key,
+    version::ClusterVersion,
 };
 use serde::{Deserialize, Serialize};
 
@@ -70,23 +71,28 @@ impl Compression {
         self.segment_by.iter().chain(orders).any(|name| name == column)
     }
 
-    /// Refuses settings that leave out a column of a key.
-    pub(crate) fn check_keys(&self, table: &Table) -> Result<(), Reject> {
+    /// Returns the columns of keys that the settings leave out, key by key.
+    #[must_use]
+    pub fn unused_key_columns<'t>(&self, table: &'t Table) -> Vec<&'t str> {
         let columns = |key: &Key| table.columns.key_positions(key);
         let positions = table.columns.keys.iter().flat_map(columns);
-        let mut names = positions.filter_map(|at| table.columns.columns.get(at));
+        let names = positions.filter_map(|at| table.columns.columns.get(at));
         let by_time = |name: &str| {
             let made = table.hypertable().filter(|_| self.order_by.is_empty());
             let time = made.and_then(|made| made.dimensions.first());
             time.is_some_and(|time| time.column == name)
         };
         let used = |name: &str| self.names(name) || by_time(name);
-        match names.find(|column| !used(&column.name)) {
-            None => Ok(()),
-            Some(column) => Err(Reject::Compression(format!(
-                "column \"{}\" must be used for segmenting or ordering",
-                column.name
-            ))),
+        names.map(|column| column.name.as_str()).filter(|name| !used(name)).collect()
+    }
+
+    /// Refuses settings that leave out a column of a key, in the cluster versions that have this rule.
+    pub(crate) fn check_keys(&self, table: &Table, version: ClusterVersion) -> Result<(), Reject> {
+        match self.unused_key_columns(table).first() {
+            Some(column) if version < ClusterVersion::TIMESCALE_API => Err(Reject::Compression(
+                format!("column \"{column}\" must be used for segmenting or ordering"),
+            )),
+            Some(_) | None => Ok(()),
         }
     }
 
@@ -136,7 +142,8 @@ impl Chunk {
 }
 
 impl Catalog {
-    /// Changes the compression settings of a hypertable. Refused while any of its chunks is compressed.
+    /// Changes the compression settings of a hypertable. Compressed chunks keep their layout until they are compressed
+    /// again, and prevent that compression is disabled.
     pub(crate) fn set_compression(
         &mut self,
         id: TableId,
@@ -148,7 +155,9 @@ impl Catalog {
         if made.compression.as_ref() == compression {
             return Ok(Outcome::Table(Box::new(table.clone()), false));
         }
-        if self.chunks_of(id).any(Chunk::wants_compression) {
+        let version = self.cluster_version();
+        let needs_plain_chunks = compression.is_none() || version < ClusterVersion::TIMESCALE_API;
+        if needs_plain_chunks && self.chunks_of(id).any(Chunk::wants_compression) {
             return Err(Reject::Compression(match compression {
                 Some(_) => "cannot change configuration on already compressed chunks".to_owned(),
                 None => format!(
@@ -159,7 +168,7 @@ impl Catalog {
         }
         if let Some(compression) = compression {
             check_columns(table, compression)?;
-            compression.check_keys(table)?;
+            compression.check_keys(table, version)?;
         }
         let mut table = table.clone();
         if let Some(made) = table.hypertable_mut() {

@@ -1,14 +1,24 @@
-//! Parses `ALTER TABLE … SET (…)` and `RESET (…)`.
+//! Parses `ALTER TABLE … SET (…)` and `RESET (…)`, and the same options in CREATE TABLE.
 
 use sqlparser::{
-    ast::ObjectName,
+    ast::{CreateTable, CreateTableOptions, Expr, Ident, ObjectName, SqlOption, Value},
     keywords::Keyword,
     parser::{Parser, ParserError},
     tokenizer::Token,
 };
 
-use super::{names::fold, syntax::syntax_error, tokens::unexpected};
+use super::{
+    names::fold,
+    syntax::syntax_error,
+    tokens::{is_word, unexpected},
+};
 use crate::Error;
+
+/// Name of the option that stands for a TABLESPACE clause.
+pub const TABLESPACE_OPTION: &str = "TABLESPACE";
+
+/// The name of an option with its prefix, and its value if it has one.
+pub type NamedOption = (String, Option<String>);
 
 /// A parsed `ALTER TABLE … SET (…)` or `RESET (…)`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,7 +42,13 @@ pub(super) fn parse_alter(
     let head = parser.maybe_parse(|parser| read(parser).ok_or_else(other));
     let head = head.map_err(|error| syntax_error(&error, sql))?;
     let Some(Head { table, if_exists, reset }) = head else { return Ok(None) };
-    let options = read_options(parser, sql, reset)?;
+    let options = match read_words(parser, &["tablespace"]) {
+        true => vec![read_tablespace(parser, sql)?],
+        false => {
+            parser.advance_token();
+            read_options(parser, sql, reset)?
+        }
+    };
     Ok(Some(TableOptions { table, if_exists, options, reset }))
 }
 
@@ -42,7 +58,7 @@ struct Head {
     reset: bool,
 }
 
-/// Parses `ALTER TABLE name SET (`, up to the parenthesis.
+/// Parses `ALTER TABLE name SET`, if a parenthesis or TABLESPACE follows.
 fn read(parser: &mut Parser<'_>) -> Option<Head> {
     if !parser.parse_keywords(&[Keyword::ALTER, Keyword::TABLE]) {
         return None;
@@ -52,14 +68,26 @@ fn read(parser: &mut Parser<'_>) -> Option<Head> {
     let table = parser.parse_object_name(false).ok()?;
     let verb = parser.parse_one_of_keywords(&[Keyword::SET, Keyword::RESET])?;
     let reset = verb == Keyword::RESET;
-    parser.consume_token(&Token::LParen).then_some(Head { table, if_exists, reset })
+    let next = &parser.peek_token_ref().token;
+    let has_options = *next == Token::LParen || (!reset && is_word(next, "tablespace"));
+    has_options.then_some(Head { table, if_exists, reset })
 }
 
-fn read_options(
+/// Parses a list of options after its opening parenthesis, which no other command may follow.
+pub(super) fn read_options(
     parser: &mut Parser<'_>,
     sql: &str,
     reset: bool,
-) -> Result<Vec<(String, Option<String>)>, Error> {
+) -> Result<Vec<NamedOption>, Error> {
+    let options = read_list(parser, sql, reset)?;
+    if parser.peek_token().token == Token::Comma {
+        return Err(Error::of("0A000", "incompatible sub-commands in single statement")
+            .with_hint("Set options in a separate ALTER TABLE statement."));
+    }
+    Ok(options)
+}
+
+fn read_list(parser: &mut Parser<'_>, sql: &str, reset: bool) -> Result<Vec<NamedOption>, Error> {
     let mut options = Vec::new();
     loop {
         let mut name = Vec::new();
@@ -80,19 +108,21 @@ fn read_options(
             return Err(unexpected(parser, sql));
         }
     }
-    if parser.peek_token().token == Token::Comma {
-        return Err(Error::of("0A000", "incompatible sub-commands in single statement")
-            .with_hint("Set options in a separate ALTER TABLE statement."));
-    }
     Ok(options)
 }
 
-/// Parses a text, a number or a word; a value with a sign or a unit must be a text.
+/// Parses a text, a number or a word; a value with a unit must be a text.
 fn read_value(parser: &mut Parser<'_>, sql: &str) -> Result<String, Error> {
     // Some scripts write `INTERVAL '1 day'`.
     let _interval = parser.parse_keyword(Keyword::INTERVAL);
+    let is_negative = parser.consume_token(&Token::Minus);
     let token = parser.next_token();
     match token.token {
+        Token::Number(text, _) if is_negative => Ok(format!("-{text}")),
+        _ if is_negative => {
+            parser.prev_token();
+            Err(unexpected(parser, sql))
+        }
         Token::SingleQuotedString(text) | Token::EscapedStringLiteral(text) => Ok(text),
         Token::DollarQuotedString(text) => Ok(text.value),
         Token::Number(text, _) => Ok(text),
@@ -101,5 +131,109 @@ fn read_value(parser: &mut Parser<'_>, sql: &str) -> Result<String, Error> {
             parser.prev_token();
             Err(unexpected(parser, sql))
         }
+    }
+}
+
+/// Takes the clauses on storage out of a CREATE TABLE, since sqlparser knows only some of their forms. Returns a parser
+/// for the rest, and the options. Other statements stay as they are.
+pub(super) fn take_storage_clauses<'a>(
+    mut parser: Parser<'a>,
+    sql: &str,
+) -> Result<(Parser<'a>, Vec<NamedOption>), Error> {
+    let is_at = |at, word| is_word(&parser.peek_nth_token_ref(at).token, word);
+    let mut options = Vec::new();
+    if !(is_at(0, "create") && (is_at(1, "table") || is_at(2, "table"))) {
+        return Ok((parser, options));
+    }
+    let mut kept = Vec::new();
+    let mut depth = 0_i64;
+    let mut has_columns = false;
+    let mut in_query = false;
+    while parser.peek_token_ref().token != Token::EOF {
+        let follows_columns = has_columns && depth == 0;
+        // At depth 1, the clauses are those of a key.
+        if !in_query
+            && depth <= 1
+            && let Some(more) = read_storage_clause(&mut parser, sql, follows_columns)?
+        {
+            options.extend(more);
+            continue;
+        }
+        let token = parser.next_token();
+        depth += i64::from(token.token == Token::LParen) - i64::from(token.token == Token::RParen);
+        has_columns |= depth > 0;
+        in_query |= depth == 0 && is_word(&token.token, "as");
+        kept.push(token);
+    }
+    if in_query && !options.is_empty() {
+        return Err(Error::unsupported("CREATE TABLE AS with column types or options"));
+    }
+    Ok((parser.with_tokens_with_locations(kept), options))
+}
+
+/// Parses a clause on storage; `None` if something else comes next.
+fn read_storage_clause(
+    parser: &mut Parser<'_>,
+    sql: &str,
+    follows_columns: bool,
+) -> Result<Option<Vec<NamedOption>>, Error> {
+    if parser.peek_nth_token_ref(1).token == Token::LParen && read_words(parser, &["with"]) {
+        parser.advance_token();
+        return read_list(parser, sql, false).map(Some);
+    }
+    if read_words(parser, &["using", "index", "tablespace"])
+        || (follows_columns && read_words(parser, &["tablespace"]))
+    {
+        return Ok(Some(vec![read_tablespace(parser, sql)?]));
+    }
+    let is_default = follows_columns
+        && (read_words(parser, &["without", "oids"]) || read_words(parser, &["using", "heap"]));
+    Ok(is_default.then(Vec::new))
+}
+
+fn read_tablespace(parser: &mut Parser<'_>, sql: &str) -> Result<NamedOption, Error> {
+    let name = parser.parse_identifier().map_err(|error| syntax_error(&error, sql))?;
+    Ok((TABLESPACE_OPTION.to_owned(), Some(fold(&name))))
+}
+
+/// Consumes these words and returns true, if all of them come next.
+fn read_words(parser: &mut Parser<'_>, words: &[&str]) -> bool {
+    let is_next = |(at, word): (usize, &&str)| is_word(&parser.peek_nth_token_ref(at).token, word);
+    let found = words.iter().enumerate().all(is_next);
+    if found {
+        words.iter().for_each(|_| parser.advance_token());
+    }
+    found
+}
+
+/// Puts the options of [`take_storage_clauses`] into the statement, unless it has some in the syntax of another database.
+pub(super) fn store_options(create: &mut CreateTable, options: Vec<NamedOption>) {
+    let stored = options.into_iter().map(|(name, value)| match value {
+        Some(text) => SqlOption::KeyValue {
+            key: Ident::new(name),
+            value: Expr::value(Value::SingleQuotedString(text)),
+        },
+        None => SqlOption::Ident(Ident::new(name)),
+    });
+    if create.table_options == CreateTableOptions::None {
+        create.table_options = CreateTableOptions::With(stored.collect());
+    }
+}
+
+/// Returns the options of a CREATE TABLE.
+#[must_use]
+pub fn options_of(create: &CreateTable) -> Vec<NamedOption> {
+    let named = |option: &SqlOption| match option {
+        SqlOption::KeyValue { key, value: Expr::Value(value) } => {
+            (key.value.clone(), value.value.clone().into_string())
+        }
+        other => (other.to_string(), None),
+    };
+    match &create.table_options {
+        CreateTableOptions::None => Vec::new(),
+        CreateTableOptions::With(options)
+        | CreateTableOptions::Options(options)
+        | CreateTableOptions::Plain(options)
+        | CreateTableOptions::TableProperties(options) => options.iter().map(named).collect(),
     }
 }

@@ -1,27 +1,29 @@
-//! CREATE TABLE and CREATE INDEX.
+//! CREATE TABLE.
 
 use hypertide_meta::catalog::{
     Command, Outcome, OwningColumn, RelationChange, RelationHeader, Sequence, SequenceOptions,
-    Table, TableChange, TableKind,
+    Table, TableKind,
 };
 use hypertide_proto::{
     ids::TableId,
-    schema::{Generated, Key, SchemaError, TableSchema},
+    schema::{Generated, SchemaError, TableSchema},
 };
-use hypertide_sql::parser::{fold, table_name};
-use sqlparser::ast::{CreateIndex, CreateTable, CreateTableOptions, SqlOption, TableConstraint};
+use hypertide_sql::parser::table_name;
+use sqlparser::ast::{CreateTable, TableConstraint};
 
 use super::{
     choose_name,
     column_definition::{NewColumn, define_default},
     constraints::{
-        add_check, add_column_checks, check_key_columns, check_key_types, keys_of, plain_columns,
+        add_check, add_column_checks, check_key_columns, check_key_types, keys_of,
+        warn_of_deferrable_keys,
     },
     new_or_skip, note_existing,
+    table_options::CreationOptions,
 };
 use crate::{
     Error, Session,
-    session::{Frame, resolve_table},
+    session::Frame,
     statements::{row_rules, transaction::AtomicStatement},
     system_catalog::row_expression,
 };
@@ -36,14 +38,24 @@ struct ColumnSequence {
 /// Runs CREATE TABLE.
 pub(crate) async fn run(session: &mut Session, create: &CreateTable) -> Result<(), Error> {
     check(create)?;
-    let frame = session.frame().await?;
-    if let Some(header) = new_or_skip(session, &frame, &create.name, create.if_not_exists)? {
+    let options = CreationOptions::read(create)?;
+    let mut attempts = 0;
+    // After a conflict, another session may have created the table.
+    loop {
+        let frame = session.frame().await?;
+        let Some(header) = new_or_skip(session, &frame, &create.name, create.if_not_exists)? else {
+            return Ok(());
+        };
+        warn_of_deferrable_keys(session, &create.columns, &create.constraints);
         let (table, sequences) = define(&frame, create, &header).await?;
-        let statement = AtomicStatement::begin(session, !sequences.is_empty());
-        let result = Box::pin(propose(session, table, sequences, create.if_not_exists)).await;
-        statement.end(session, result).await?;
+        let statement =
+            AtomicStatement::begin(session, !sequences.is_empty() || options.makes_hypertable);
+        let result =
+            Box::pin(propose(session, table, sequences, &options, create.if_not_exists)).await;
+        if statement.end_attempt(session, result, &mut attempts).await?.is_some() {
+            return Ok(());
+        }
     }
-    Ok(())
 }
 
 /// Refuses columns and constraints that no table can have.
@@ -88,6 +100,7 @@ async fn define(
         version: 1,
         oldest: 1,
         trial: None,
+        materialized: None,
         dropped: Vec::new(),
         kind,
         created_ms: 0,
@@ -184,6 +197,7 @@ async fn propose(
     session: &mut Session,
     table: Table,
     sequences: Vec<ColumnSequence>,
+    options: &CreationOptions,
     if_not_exists: bool,
 ) -> Result<(), Error> {
     let Table { schema, name, owner, columns, .. } = table;
@@ -198,7 +212,7 @@ async fn propose(
         let change = RelationChange::CreateSequence { header, options, owned_by };
         session.propose(Command::ChangeRelation(Box::new(change))).await?;
     }
-    Ok(())
+    options.apply(session, &table).await
 }
 
 /// Refuses clauses that are not supported.
@@ -218,82 +232,6 @@ fn check(create: &CreateTable) -> Result<(), Error> {
     ];
     if let Some((_, what)) = refused.iter().find(|(found, _)| *found) {
         return Err(Error::unsupported(what));
-    }
-    match &create.table_options {
-        CreateTableOptions::None => Ok(()),
-        CreateTableOptions::With(options)
-        | CreateTableOptions::Options(options)
-        | CreateTableOptions::Plain(options)
-        | CreateTableOptions::TableProperties(options) => match options.first() {
-            None => Ok(()),
-            Some(option) => {
-                let name = match option {
-                    SqlOption::KeyValue { key, .. } | SqlOption::Ident(key) => key.value.clone(),
-                    other => other.to_string(),
-                };
-                Err(Error::of("22023", format_args!("unrecognized parameter \"{name}\""))
-                    .with_hint("Use create_distributed_hypertable after CREATE TABLE."))
-            }
-        },
-    }
-}
-
-/// Runs CREATE INDEX. Nothing has to be created, since segments store the minimum and maximum of every column.
-pub(crate) async fn create_index(session: &mut Session, index: &CreateIndex) -> Result<(), Error> {
-    let snapshot = session.snapshot().await?;
-    let path = &session.search_path();
-    let found = resolve_table::find(&snapshot.image, &index.table_name, path)?;
-    for column in &index.columns {
-        if let sqlparser::ast::Expr::Identifier(name) = &column.column.expr
-            && found.columns.column(&fold(name)).is_none()
-        {
-            return Err(Error::of(
-                "42703",
-                format_args!("column \"{}\" does not exist", fold(name)),
-            ));
-        }
-    }
-    if let Some(sqlparser::ast::IndexType::Custom(method)) = &index.using {
-        let message = format!("access method \"{}\" does not exist", fold(method));
-        return Err(Error::of("42704", message));
-    }
-    if index.unique {
-        return create_unique_index(session, index, &found).await;
-    }
-    session.notice(
-        "NOTICE",
-        "00000",
-        "CREATE INDEX has no effect: segments are sorted and have min/max statistics",
-    );
-    Ok(())
-}
-
-/// Runs CREATE UNIQUE INDEX: adds a unique key to the table.
-async fn create_unique_index(
-    session: &mut Session,
-    index: &CreateIndex,
-    table: &Table,
-) -> Result<(), Error> {
-    if index.predicate.is_some() {
-        return Err(Error::unsupported("a partial unique index"));
-    }
-    if index.nulls_distinct == Some(false) {
-        return Err(Error::unsupported("UNIQUE NULLS NOT DISTINCT"));
-    }
-    let columns = plain_columns(&index.columns)?;
-    let name = match &index.name {
-        Some(name) => table_name(name)?.1,
-        None => format!("{}_{}_idx", table.name, columns.join("_")),
-    };
-    if table.columns.keys.iter().any(|key| key.name == name) {
-        let message = format!("relation \"{name}\" already exists");
-        if !index.if_not_exists {
-            return Err(Error::of("42P07", message));
-        }
-        session.notice("NOTICE", "42P07", format_args!("{message}, skipping"));
-    } else {
-        let change = TableChange::AddKey { key: Key { name, columns, primary: false } };
-        Box::pin(super::alter_table::change(session, table, vec![change])).await?;
     }
     Ok(())
 }
