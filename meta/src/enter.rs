@@ -343,7 +343,7 @@ mod tests {
                 keyed: false,
             };
             let txn = TxnId { access: id, boot: Boot(1), seq };
-            commands.push(Command::Commit(CommitRecord { txn, write: None, parts: vec![part] }));
+            commands.push(Command::Commit(CommitRecord::new(txn, None, vec![part])));
         }
         commands.push(Command::Progress { rid, applied: vec![(ChunkId(1), Csn(6))] });
         for (csn, command) in (1..).zip(&commands) {

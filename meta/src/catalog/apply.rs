@@ -82,12 +82,17 @@ impl Catalog {
                 self.create_hypertable(*table, spec, *if_not_exists, step)
             }
             Command::AlterTable { table, changes } => self.alter_table(*table, changes, step),
+            Command::ChangeDimension { table, change } => {
+                self.change_dimension(*table, change, step)
+            }
+            Command::RequireChunks { table, chunks } => self.require_chunks(*table, chunks),
             Command::DropTables { tables } => self.drop_tables(tables, step),
             Command::TruncateTables { tables } => self.truncate_tables(tables, step),
+            Command::ChangeObject(change) => self.change_object(change, step),
             Command::ChangeRelation(change) => self.change_relation(change, step),
             Command::MoveSequence { sequence, how } => self.move_sequence(*sequence, *how, step),
             Command::EnsureChunks { table, points } => self.ensure_chunks(*table, points, step),
-            Command::DropChunks { table, chunks } => self.drop_chunks(*table, chunks, step),
+            Command::DropChunks { table, chunks, force } => self.drop_chunks(*table, chunks, *force, step),
             Command::Commit(record) => self.commit(record, step),
             Command::Abort { txn } => self.abort(*txn, step),
             Command::Progress { rid, applied } => self.progress(*rid, applied, step),
@@ -138,8 +143,10 @@ impl Catalog {
                 self.set_chunk_compressed(*chunk, *bytes, *csn, step)
             }
             Command::AddJob { table, owner, policy, schedule, if_not_exists } => {
-                self.add_job((*table, owner), *policy, *schedule, *if_not_exists, step)
+                self.add_job((*table, owner), *policy, schedule.clone(), *if_not_exists, step)
             }
+            Command::AlterJob { job, changes } => self.alter_job(*job, changes, step),
+            Command::FinishJob { job, report } => self.finish_job(*job, report, step),
             Command::RemoveJob { job } => self.remove_job(*job, step),
             Command::RunJob { job, at_once } => self.run_job(*job, *at_once, step),
             Command::OrderCopy(order) => self.order_copy(order, step),

@@ -35,6 +35,8 @@ impl Catalog {
         self.check_ids()?;
         self.check_names()?;
         self.check_other_relations()?;
+        self.check_caggs()?;
+        self.check_index_definitions()?;
         self.check_nodes()?;
         self.check_boxes()?;
         self.check_decisions()?;
@@ -106,6 +108,7 @@ impl Catalog {
         let known = chunk.nodes().all(|node| self.data_nodes.contains_key(&node));
         hold(RULE, known, || says("unknown node"))?;
         hold(RULE, (chunk.last_csn == Csn(0)) == (chunk.chain == 0), || says("chain"))?;
+        hold(RULE, chunk.erased.is_valid(), || says("erased ranges"))?;
         self.check_joining_and_left(chunk)
     }
 
@@ -152,6 +155,11 @@ impl Catalog {
         Ok(())
     }
 
+    fn check_index_definitions(&self) -> Check {
+        let rule = "indexes refer to existing columns and keys";
+        self.find_broken_indexes().map_or(Ok(()), |id| Err(Broken { rule, what: id.to_string() }))
+    }
+
     /// No id is greater than the last assigned one, and each row is stored under its own id.
     fn check_ids(&self) -> Check {
         const RULE: &str = "ids do not exceed the last assigned one";
@@ -195,9 +203,10 @@ impl Catalog {
     fn check_other_relations(&self) -> Check {
         const RULE: &str = "views, sequences and comments refer to existing objects";
         let is_assigned = |id| id <= self.counters.table && self.table(id).is_none();
-        for view in self.views() {
+        for view in self.views_of_any_kind() {
             let has_sources = view.query.sources.iter().all(|source| self.has_source(source));
-            hold(RULE, has_sources && is_assigned(view.id), || view.header.name.clone())?;
+            let has_id = !self.views.contains_key(&view.id) || is_assigned(view.id);
+            hold(RULE, has_sources && has_id, || view.relation.name().to_owned())?;
         }
         for sequence in self.sequences() {
             let valid =
@@ -211,6 +220,21 @@ impl Catalog {
             hold(RULE, self.relation(*id).is_some(), || format!("comments on {id}"))?;
         }
         Ok(())
+    }
+
+    /// A continuous aggregate has a source and a store of its own, and coverage belongs to one.
+    fn check_caggs(&self) -> Check {
+        const RULE: &str = "a continuous aggregate has a source, a store and ordered coverage";
+        let mut stores = BTreeSet::new();
+        for found in self.caggs() {
+            let tables = [found.cagg.source, found.cagg.store];
+            let exist = tables.iter().all(|id| self.table(*id).and_then(Table::hypertable).is_some());
+            let is_own = found.cagg.source != found.cagg.store && stores.insert(found.cagg.store);
+            hold(RULE, exist && is_own, || found.view.header.name.clone())?;
+        }
+        self.coverage.iter().try_for_each(|(id, coverage)| {
+            hold(RULE, self.cagg(*id).is_some() && coverage.is_valid(), || format!("coverage of {id}"))
+        })
     }
 
     /// No two data nodes share a name or a disk.

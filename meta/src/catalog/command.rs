@@ -2,7 +2,7 @@
 
 mod properties;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use hypertide_proto::{
     decision::Decision,
@@ -11,6 +11,7 @@ use hypertide_proto::{
         WriteId,
     },
     schema::TableSchema,
+    time::TimeRange,
     version::ClusterVersion,
 };
 use serde::{Deserialize, Serialize};
@@ -18,10 +19,10 @@ use serde::{Deserialize, Serialize};
 pub(super) use self::properties::TableEffect;
 pub use self::properties::ValueEffect;
 use super::{
-    Block, BucketMove, Chunk, Compression, DataNode, Detach, Digest, DiskState, Health, Held,
-    IdCounts, Job, LastIds, Loss, Notice, Order, Policy, Privilege, Rebalancing, RelationChange,
-    RevocationTarget, RoleChange, Schedule, SequenceMove, StagedCommit, Table, TableChange,
-    Verifier,
+    Block, BucketMove, Chunk, Compression, DataNode, Detach, Digest, DimensionChange, DiskState, Fold, Health, Held,
+    IdCounts, Job, JobChange, LastIds, Loss, Notice, ObjectChange, Order, Policy, Privilege,
+    Rebalancing, RelationChange, RevocationTarget, RoleChange, RunReport, Schedule, SequenceMove,
+    StagedCommit, Table, TableChange, Verifier,
 };
 
 /// A change of the catalog. It contains everything that applying it needs, so that applying is deterministic.
@@ -98,6 +99,8 @@ pub enum Command {
     },
     /// Changes a view, a sequence or a comment.
     ChangeRelation(Box<RelationChange>),
+    /// Changes an index, a schema, an extension or an owner.
+    ChangeObject(Box<ObjectChange>),
     /// Takes values of a sequence, or sets its position.
     MoveSequence {
         /// The sequence.
@@ -120,6 +123,9 @@ pub enum Command {
         table: TableId,
         /// The chunks. Chunks that do not exist or belong to another table are ignored.
         chunks: Vec<ChunkId>,
+        /// True to drop rows that a continuous aggregate has not folded instead of refusing the command.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        force: bool,
     },
     /// Commits a transaction whose parts are durable on the acknowledging replicas.
     Commit(CommitRecord),
@@ -315,6 +321,20 @@ pub enum Command {
         /// True to return an existing policy of the same kind instead of refusing the command.
         if_not_exists: bool,
     },
+    /// Changes settings of a job.
+    AlterJob {
+        /// The job.
+        job: JobId,
+        /// The changes, in order.
+        changes: Vec<JobChange>,
+    },
+    /// Completes a run of a job, and records it.
+    FinishJob {
+        /// The job.
+        job: JobId,
+        /// The part that the access node has done.
+        report: RunReport,
+    },
     /// Removes a job.
     RemoveJob {
         /// The job.
@@ -436,6 +456,21 @@ pub enum Command {
         /// True to pin them, false to unpin them.
         pinned: bool,
     },
+    /// Adds a dimension to a hypertable, or changes how one slices new chunks.
+    ChangeDimension {
+        /// The hypertable.
+        table: TableId,
+        /// The change.
+        change: DimensionChange,
+    },
+    /// Changes nothing, but refuses its transaction if one of these chunks was dropped, so that a copy of their rows cannot
+    /// undo a concurrent TRUNCATE.
+    RequireChunks {
+        /// The table.
+        table: TableId,
+        /// Its chunks.
+        chunks: Vec<ChunkId>,
+    },
 }
 
 /// Partitioning options of a new hypertable.
@@ -458,6 +493,9 @@ pub struct HypertableSpec {
     pub chunk_schema: Option<String>,
     /// Prefix of the chunk names; the default is `_dist_hyper_<id>` or `_hyper_<id>`.
     pub chunk_prefix: Option<String>,
+    /// True to add no indexes on the partitioning columns.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub skips_default_indexes: bool,
 }
 
 /// The record that commits a transaction: the chunks that it changes, and the replicas that acknowledged its batches.
@@ -470,6 +508,21 @@ pub struct CommitRecord {
     pub write: Option<(WriteId, u128)>,
     /// One part per chunk, ordered by chunk id.
     pub parts: Vec<CommitPart>,
+    /// Bounds of the times of the deleted rows, by chunk. `None` if the writer knew of no continuous aggregate: any keyed
+    /// part may then have deleted any row.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub erases: Option<BTreeMap<ChunkId, TimeRange>>,
+    /// The buckets of a continuous aggregate that the parts bring up to date.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fold: Option<Box<Fold>>,
+}
+
+impl CommitRecord {
+    /// Creates a record that says nothing about continuous aggregates.
+    #[must_use]
+    pub const fn new(txn: TxnId, write: Option<(WriteId, u128)>, parts: Vec<CommitPart>) -> Self {
+        Self { txn, write, parts, erases: None, fold: None }
+    }
 }
 
 /// The part of a transaction that concerns one chunk.

@@ -26,12 +26,13 @@ impl fmt::Display for Command {
             }
             Self::DropTables { tables } => write!(f, "drop tables {}", list(tables)),
             Self::TruncateTables { tables } => write!(f, "truncate tables {}", list(tables)),
+            Self::ChangeObject(change) => change.fmt(f),
             Self::ChangeRelation(change) => change.fmt(f),
             Self::MoveSequence { sequence, how } => write!(f, "sequence {sequence} {how}"),
             Self::EnsureChunks { table, points } => {
                 write!(f, "ensure chunks {table} points={}", points.len())
             }
-            Self::DropChunks { table, chunks } => {
+            Self::DropChunks { table, chunks, .. } => {
                 write!(f, "drop chunks {table} {}", list(chunks))
             }
             Self::Commit(record) => write!(f, "commit {record}"),
@@ -77,6 +78,8 @@ impl fmt::Display for Command {
                 write!(f, "delete {node} force={}", how.force)
             }
             Self::SetReplicationFactor { table, factor } => write!(f, "factor {table} {factor}"),
+            Self::ChangeDimension { table, change } => write!(f, "dimension {table} {change}"),
+            Self::RequireChunks { table, chunks } => write!(f, "require {table} {}", list(chunks)),
             Self::SetMinInSync { table, replicas } => write!(f, "min in sync {table} {replicas}"),
             Self::SetCompression { table, compression: Some(how) } => {
                 write!(f, "set compression {table} {how}")
@@ -92,6 +95,8 @@ impl fmt::Display for Command {
             Self::AddJob { table, policy, schedule, .. } => {
                 write!(f, "add job {table} {policy:?} every={}", schedule.every_ms)
             }
+            Self::AlterJob { job, changes } => write!(f, "alter job {job} {changes:?}"),
+            Self::FinishJob { job, report } => write!(f, "finish job {job} {report:?}"),
             Self::RemoveJob { job } => write!(f, "remove job {job}"),
             Self::RunJob { job, at_once } => write!(f, "run job {job} at_once={at_once}"),
             Self::OrderCopy(order) => write!(f, "order {order}"),
@@ -147,6 +152,9 @@ impl fmt::Display for CommitRecord {
         write!(f, "{}", self.txn)?;
         if let Some((id, hash)) = &self.write {
             write!(f, " write={id}:{hash:x}")?;
+        }
+        if let Some(fold) = &self.fold {
+            write!(f, " fold={}{}@{}", fold.cagg, fold.buckets, fold.snapshot)?;
         }
         self.parts.iter().try_for_each(|part| write!(f, " [{part}]"))
     }

@@ -18,6 +18,8 @@ pub(crate) type Corner = (TableId, i64, i64, ChunkId);
 pub(crate) struct Index {
     /// Relations by schema and name.
     pub(crate) names: OrdMap<(String, String), TableId>,
+    /// Views of continuous aggregates, once after their source and once after their store.
+    pub(crate) caggs: OrdSet<(TableId, TableId)>,
     /// Chunks by table.
     pub(crate) table_chunks: OrdMap<TableId, OrdSet<ChunkId>>,
     /// Chunks by the lower corner of their boxes.
@@ -41,6 +43,7 @@ impl Index {
     pub(crate) fn of(catalog: &Catalog) -> Self {
         let mut index = Self::default();
         catalog.relations().for_each(|relation| index.add_name(relation));
+        catalog.views().for_each(|view| index.add_cagg(view));
         catalog.chunks.values().for_each(|chunk| index.add_chunk(chunk));
         for (txn, decided) in &catalog.decided {
             // A chunk that was dropped, or whose replicas all have the commit, retains nothing.
@@ -61,6 +64,12 @@ impl Index {
 
     fn add_name(&mut self, relation: Relation<'_>) {
         self.names.insert(name_of(relation), relation.id());
+    }
+
+    fn add_cagg(&mut self, view: &View) {
+        if let Some(cagg) = &view.cagg {
+            self.caggs.extend([(cagg.source, view.id), (cagg.store, view.id)]);
+        }
     }
 
     fn add_chunk(&mut self, chunk: &Chunk) {
@@ -121,6 +130,8 @@ impl Catalog {
     pub(crate) fn put_view(&mut self, view: View, step: &mut Step) {
         step.changes.touch(RowKey::View(view.id));
         self.put_name(Relation::View(&view));
+        self.index.add_cagg(&view);
+        self.align_store_owner(&view, step);
         self.views.insert(view.id, view);
     }
 
@@ -138,11 +149,14 @@ impl Catalog {
         self.index.add_name(relation);
     }
 
-    /// Removes a relation with its comments.
+    /// Removes a relation with its indexes and comments.
     pub(crate) fn remove_relation(&mut self, id: TableId, step: &mut Step) {
         let Some(name) = self.relation(id).map(name_of) else { return };
         self.index.names.remove(&name);
+        self.remove_cagg(id, step);
+        self.keep_schema(&name.0, step);
         let removed = [
+            self.indexes.remove(&id).map(|_| RowKey::Indexes(id)),
             self.tables.remove(&id).map(|_| RowKey::Table(id)),
             self.views.remove(&id).map(|_| RowKey::View(id)),
             self.sequences.remove(&id).map(|_| RowKey::Sequence(id)),

@@ -14,6 +14,7 @@
 
 mod accounts;
 mod apply;
+mod caggs;
 mod check;
 mod clock;
 mod command;
@@ -21,6 +22,7 @@ mod display;
 mod index;
 mod kept;
 mod nodes;
+mod objects;
 pub mod rebuild;
 mod reject;
 mod relations;
@@ -37,6 +39,9 @@ pub use accounts::{
     role::{Privilege, Role, RoleChange, RoleId, SUPERUSER, Verifier},
     token::{Digest, Token},
 };
+pub use caggs::{
+    BucketRead, Cagg, CaggChange, CaggView, Coverage, Fold, NewCagg, OwnChanges, RangeLog, StoreHistory,
+};
 pub use check::Broken;
 pub use clock::JUMP_MAX_MS;
 pub(crate) use clock::LeaderTime;
@@ -48,16 +53,20 @@ pub use nodes::{
     block::Block,
     data::{DataNode, DiskState, Health, NodeState},
 };
+pub use objects::{
+    INDEXES_MAX, IndexChange, IndexDefinition, IndexElement, IndexValue, InstalledExtension,
+    ObjectChange, RecordedSchema, choose_name,
+};
 pub use reject::Reject;
 pub use relations::{
-    OwningColumn, Relation, RelationChange, RelationHeader, Sequence, SequenceMove,
+    AnyView, MaterializedChange, MaterializedQuery, OwningColumn, Relation, RelationChange, RelationHeader, Sequence, SequenceMove,
     SequenceOptions, SequencePosition, View, ViewColumn, ViewQuery, ViewSource,
     alter::TableChange,
     compression::{Asked, Compressed, Compression, OrderBy},
     constraint_trial::ConstraintTrial,
-    dimension::{Dimension, Rule},
+    dimension::{Dimension, Rule, change::DimensionChange},
     hypertable::{DEFAULT_CHUNK_SCHEMA, Hypertable, default_min_in_sync},
-    job::{Job, Policy, Schedule, Span},
+    job::{Job, JobChange, JobHistory, JobOptions, JobRun, Policy, PolicyKind, RunError, RunReport, Schedule, Span},
     table::{DEFAULT_SCHEMA, Table, TableKind},
 };
 pub use replicas::{

@@ -179,12 +179,32 @@ pub enum Reject {
     /// The hypertable already has a policy of that kind.
     #[error("{0}")]
     PolicyExists(String),
+    /// The window of a refresh policy overlaps that of this job.
+    #[error("refresh interval overlaps with an existing continuous aggregate policy, job {}", .0.0)]
+    PoliciesOverlap(JobId),
     /// The slices of a new chunk would overlap those of another.
     #[error("slice {0} overlaps an existing chunk")]
     Overlap(TimeRange),
     /// A transaction changed a table in a way that no longer fits what others have committed since.
     #[error("relation \"{0}\" was changed by a concurrent transaction")]
     ChangedConcurrently(String),
+    /// The partials of the buckets have changed since the snapshot of a fold.
+    #[error("could not refresh continuous aggregate \"{0}\" due to a concurrent refresh")]
+    StaleFold(String),
+    /// A continuous aggregate would lose rows of a chunk that is to be dropped.
+    #[error("cannot drop chunk \"{chunk}\": it has changed since continuous aggregate \"{cagg}\" was refreshed")]
+    Unfolded {
+        /// Name of the continuous aggregate.
+        cagg: String,
+        /// Name of the chunk.
+        chunk: String,
+    },
+    /// The schema does not exist.
+    #[error("schema \"{0}\" does not exist")]
+    UnknownSchema(String),
+    /// A schema of that name exists.
+    #[error("schema \"{0}\" already exists")]
+    SchemaExists(String),
     /// The role does not exist.
     #[error("role \"{0}\" does not exist")]
     UnknownRole(String),

@@ -9,10 +9,11 @@ use hypertide_proto::ids::{
 use imbl::OrdMap;
 
 use super::{
-    AccessNode, Chunk, Counters, DataNode, Decided, Digest, Job, Order, Role, RoleId, Sequence,
+    AccessNode, Chunk, Counters, Coverage, DataNode, Decided, Digest, Job, Order, Role, RoleId, Sequence,
     SequencePosition, Table, Tail, Token, View, Write,
     index::Index,
     kept::DataNodeCopy::{Omitted, Reduced, Whole},
+    objects::{InstalledExtension, RecordedSchema, RelationIndexes},
     row::{KeyPart, encode},
 };
 use crate::encoding::decode;
@@ -184,4 +185,12 @@ catalog_rows! {
     18 => Comments(id: TableId), comments: BTreeMap<String, String>, Whole;
     /// Times of issue before which the certificates of a role or of operators are revoked, by the hash of the holder.
     19 => Cutoff(holder: Digest), cutoffs: u64, Whole;
+    /// Coverage of continuous aggregates. It is kept apart from their views, since it changes with every refresh.
+    20 => Coverage(id: TableId), coverage: Coverage, Omitted;
+    /// Index definitions of a relation.
+    21 => Indexes(id: TableId), indexes: RelationIndexes, Whole;
+    /// Schemas, by the hash of their name.
+    22 => Schema(name: Digest), schemas: RecordedSchema, Whole;
+    /// Extensions, by the hash of their name.
+    23 => Extension(name: Digest), extensions: InstalledExtension, Whole;
 }

@@ -187,7 +187,7 @@ async fn a_silent_data_node_leaves_the_write_set_and_returns_by_itself() {
         table_version: 1,
         keyed: false,
     };
-    let record = CommitRecord { txn: meta.begin().id(), write: None, parts: vec![part] };
+    let record = CommitRecord::new(meta.begin().id(), None, vec![part]);
     let (index, _) = meta.propose(Command::Commit(record), soon()).await.expect("proposed");
     let image = meta.applied(index, soon()).await.expect("applied");
     let held = image.catalog.chunk(chunks[0].id).cloned();
@@ -266,6 +266,7 @@ async fn lower_replication_factor(program_version: ClusterVersion) -> (Cluster, 
         data_nodes: None,
         chunk_schema: None,
         chunk_prefix: None,
+        skips_default_indexes: false,
     };
     let mut commands = vec![
         Command::CreateTable {

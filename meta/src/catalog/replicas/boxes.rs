@@ -124,6 +124,7 @@ impl Catalog {
             asked: None,
             lost: Vec::new(),
             pin: None,
+            erased: Default::default(),
         };
         self.put_chunk(chunk.clone(), step);
         chunk

@@ -9,7 +9,7 @@ use hypertide_proto::{
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::{
-    Asked, Catalog, ChunkPin, Compressed, Loss, Outcome, Reject, apply::Step, index::Corner,
+    Asked, Catalog, ChunkPin, Compressed, Loss, Outcome, RangeLog, Reject, apply::Step, index::Corner,
 };
 
 /// A chunk: the product of one slice per dimension, and the unit of placement and replication.
@@ -62,6 +62,9 @@ pub struct Chunk {
     /// The reason why the chunk does not follow its bucket; `None` if it does.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pin: Option<ChunkPin>,
+    /// Times of deleted rows that a continuous aggregate of the table has not folded yet.
+    #[serde(default, skip_serializing_if = "RangeLog::is_empty")]
+    pub erased: RangeLog<8>,
 }
 
 /// A replica that is catching up. Every commit since its start needs its acknowledgement, so once it has all commits up
@@ -179,6 +182,7 @@ impl fmt::Display for Chunk {
         self.left.iter().try_for_each(|(rid, csn)| write!(f, " left={rid}@{csn}"))?;
         write!(f, " last={} rows={}", self.last_csn, self.rows)?;
         self.lost.iter().try_for_each(|loss| write!(f, " lost={loss}"))?;
+        self.erased.entries().iter().try_for_each(|(at, csn)| write!(f, " erased={at}@{csn}"))?;
         self.pin.iter().try_for_each(|pin| write!(f, " {pin}"))?;
         self.asked.iter().try_for_each(|asked| write!(f, " {asked}"))?;
         self.compressed.iter().try_for_each(|compressed| write!(f, " {compressed}"))
@@ -192,6 +196,7 @@ impl Catalog {
         &mut self,
         table: TableId,
         chunks: &[ChunkId],
+        force: bool,
         step: &mut Step,
     ) -> Result<Outcome, Reject> {
         self.existing(table)?;
@@ -199,8 +204,22 @@ impl Catalog {
         let mut dropped: Vec<ChunkId> = chunks.iter().copied().filter(of_table).collect();
         dropped.sort_unstable();
         dropped.dedup();
-        self.remove_chunks(&dropped, step);
+        self.check_droppable(&dropped, force)?;
+        self.remove_keeping_history(table, &dropped, step);
         Ok(Outcome::Dropped(dropped))
+    }
+
+    /// Refuses if one of these chunks of a table no longer exists.
+    pub(crate) fn require_chunks(
+        &self,
+        table: TableId,
+        chunks: &[ChunkId],
+    ) -> Result<Outcome, Reject> {
+        let table = self.existing(table)?;
+        match chunks.iter().all(|id| self.chunk(*id).is_some()) {
+            true => Ok(Outcome::Done),
+            false => Err(Reject::ChangedConcurrently(table.name.clone())),
+        }
     }
 
     pub(crate) fn remove_chunks(&mut self, ids: &[ChunkId], step: &mut Step) {

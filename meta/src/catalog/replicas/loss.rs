@@ -131,6 +131,7 @@ impl Catalog {
         self.release(id, loss.up_to);
         self.unlink(id, loss.after, step);
         self.put_chunk(chunk, step);
+        self.note_lost_rows(id, step);
         let applied = [(rid, held.csn)].into_iter().collect();
         self.tails.insert(id, Tail { applied, floor: held.csn });
         step.changes.touch(RowKey::Tail(id));

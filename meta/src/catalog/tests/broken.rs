@@ -47,6 +47,7 @@ fn whole() -> Catalog {
         data_nodes: None,
         chunk_schema: None,
         chunk_prefix: None,
+        skips_default_indexes: false,
     };
     let table = TableId(1);
     let cut = Command::CreateHypertable { table, spec, if_not_exists: false };
@@ -68,7 +69,7 @@ fn whole() -> Catalog {
         };
         let txn = TxnId { access: AccessId(1), boot: Boot(1), seq: number };
         let write = Some((WriteId([number as u8; 16]), 1));
-        kept.apply(&Command::Commit(CommitRecord { txn, write, parts: vec![part] })).unwrap();
+        kept.apply(&Command::Commit(CommitRecord::new(txn, write, vec![part]))).unwrap();
     }
     kept.catalog
 }

@@ -69,6 +69,7 @@ fn spec(interval: i64, partitions: Option<Option<u16>>, factor: u16) -> Hypertab
         data_nodes: None,
         chunk_schema: None,
         chunk_prefix: None,
+        skips_default_indexes: false,
     }
 }
 
@@ -183,7 +184,7 @@ pub(super) fn draft() -> impl Strategy<Value = Draft> {
     let chunks = (table(), vec(point(), 1..6))
         .prop_map(|(table, points)| Command::EnsureChunks { table, points });
     let dropped = (table(), vec((1u64..30).prop_map(ChunkId), 1..4))
-        .prop_map(|(table, chunks)| Command::DropChunks { table, chunks });
+        .prop_map(|(table, chunks)| Command::DropChunks { table, chunks, force: false });
     let abort = txn().prop_map(|txn| Command::Abort { txn });
     let counts = IdCounts { tables: 1, dimensions: 2, chunks: 3, jobs: 4 };
     let reserve = txn().prop_map(move |owner| Command::ReserveIds { owner, counts });
@@ -242,7 +243,7 @@ pub(super) fn finish(draft: &Draft, kept: &mut Kept) -> Option<Command> {
             let parts: BTreeMap<_, _> = chunks.iter().map(|id| (*id, part(id))).collect();
             let parts = parts.into_values().flatten().collect();
             let write = write.map(|id| (WriteId([id / 2; 16]), u128::from(id % 2)));
-            Command::Commit(CommitRecord { txn: *txn, write, parts })
+            Command::Commit(CommitRecord::new(*txn, write, parts))
         }
     })
 }

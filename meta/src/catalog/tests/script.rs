@@ -229,7 +229,7 @@ fn manipulation(script: &Script, name: &str, words: &[&str], line: &Line) -> Ans
         ("drop_chunks", [table, chunks @ ..]) => {
             let chunks = chunks.iter().map(|chunk| Ok(ChunkId(id(chunk, "c")?)));
             let chunks = chunks.collect::<Answer<_>>()?;
-            Command::DropChunks { table: script.table(table)?, chunks }
+            Command::DropChunks { table: script.table(table)?, chunks, force: false }
         }
         ("commit", [txn]) => Command::Commit(commit(txn_id(txn)?, line)?),
         ("abort", [txn]) => Command::Abort { txn: txn_id(txn)? },
@@ -263,7 +263,7 @@ fn commit(txn: TxnId, line: &Line) -> Answer<CommitRecord> {
         let keyed = keyed.is_some();
         parts.push(CommitPart { chunk, epoch, acks, hash, rows, table_version, keyed });
     }
-    Ok(CommitRecord { txn, write: write.map(|number: u8| (WriteId([number; 16]), hash)), parts })
+    Ok(CommitRecord::new(txn, write.map(|number: u8| (WriteId([number; 16]), hash)), parts))
 }
 
 /// Parses the columns among the arguments, such as `x=bigint`.
@@ -299,6 +299,7 @@ fn spec(line: &Line) -> Answer<HypertableSpec> {
             .map(|names| names.map(str::to_owned).collect()),
         chunk_schema: args.take_key("schema").map(str::to_owned),
         chunk_prefix: args.take_key("prefix").map(str::to_owned),
+        skips_default_indexes: false,
     };
     args.next_pos();
     args.reject_next()?;

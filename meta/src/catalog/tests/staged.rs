@@ -84,7 +84,7 @@ impl OpenBlock {
     /// told.
     fn commit(self, kept: &mut Kept, txn: TxnId) -> Result<Result<Outcome, Reject>, String> {
         let replayed = self.replay(kept);
-        let record = CommitRecord { txn, write: None, parts: Vec::new() };
+        let record = CommitRecord::new(txn, None, Vec::new());
         let commit = StagedCommit { owner: self.owner, changes: self.changes, record };
         let answer = kept.apply(&Command::CommitStaged(Box::new(commit)));
         if let Ok(Outcome::Committed { .. }) = &answer {
@@ -190,7 +190,7 @@ fn add_job(table: TableId) -> Command {
         owner: "ann".to_owned(),
         policy: Policy::Retention { drop_after: Span::default() },
         // A job without a first time starts with the log time, which differs between the looks of a block.
-        schedule: Schedule { every_ms: 1_000, from_ms: Some(5) },
+        schedule: Schedule::new(1_000, Some(5)),
         if_not_exists: false,
     }
 }

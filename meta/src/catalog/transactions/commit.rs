@@ -55,9 +55,12 @@ impl Catalog {
             return Err(Reject::Fenced(txn));
         }
         check_order(&record.parts)?;
+        record.fold.iter().try_for_each(|fold| self.check_fold(fold))?;
         record.parts.iter().try_for_each(|part| self.check_part(part))?;
 
         let links = record.parts.iter().map(|part| self.append(part, step)).collect();
+        self.record_erases(record, step);
+        record.fold.iter().for_each(|fold| self.apply_fold(fold, step));
         let fate = Fate::Committed { csn: step.csn, links };
         self.decide(txn, fate.clone(), step);
         if let Some((id, hash)) = record.write {

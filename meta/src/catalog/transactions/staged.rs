@@ -169,6 +169,13 @@ impl StagedChange {
         properties.effect.replaces_chunks() && properties.tables.contains(&table)
     }
 
+    /// Returns true if the change gives new chunks of the table other boxes than the replicated catalog would.
+    #[must_use]
+    pub fn repartitions(&self, id: TableId) -> bool {
+        let StagedAction::Run(command) = &self.action else { return false };
+        matches!(**command, Command::ChangeDimension { table, .. } if table == id)
+    }
+
     /// Returns true if the change is an ALTER SEQUENCE of this sequence.
     #[must_use]
     pub fn alters_sequence(&self, id: TableId) -> bool {
@@ -275,10 +282,17 @@ impl Catalog {
         Ok((outcome, actions.into_iter().map(change).collect()))
     }
 
-    /// Removes chunks from this copy of the catalog.
-    pub fn forget_chunks<'a>(&mut self, chunks: impl IntoIterator<Item = &'a ChunkId>) {
+    /// Removes the chunks that a block has dropped from this older copy of the catalog. `staged` is the catalog of the block.
+    pub fn forget_chunks<'a>(
+        &mut self,
+        chunks: impl IntoIterator<Item = &'a ChunkId>,
+        staged: &Self,
+    ) {
         let mut step = self.local_step();
-        chunks.into_iter().for_each(|id| self.remove_chunk(*id, &mut step));
+        for id in chunks {
+            self.follow_staged_drop(*id, staged, &mut step);
+            self.remove_chunk(*id, &mut step);
+        }
     }
 
     /// Returns the step of a command that is not in the log.

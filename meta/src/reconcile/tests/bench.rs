@@ -64,6 +64,7 @@ impl Bench {
             data_nodes: None,
             chunk_schema: None,
             chunk_prefix: None,
+            skips_default_indexes: false,
         };
         let table = TableId(1);
         bench.apply(&Command::CreateHypertable { table, spec, if_not_exists: false });
@@ -123,7 +124,7 @@ impl Bench {
             keyed: false,
         };
         let txn = TxnId { access: AccessId(1), boot: Boot(1), seq: self.csn };
-        Command::Commit(CommitRecord { txn, write: None, parts: vec![part] })
+        Command::Commit(CommitRecord::new(txn, None, vec![part]))
     }
 
     /// Makes the node report the chunk as the catalog has it.

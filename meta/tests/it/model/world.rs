@@ -203,6 +203,7 @@ impl World {
             data_nodes: None,
             chunk_schema: None,
             chunk_prefix: None,
+            skips_default_indexes: false,
         };
         commands.push(Command::CreateHypertable { table: TABLE, spec, if_not_exists: false });
         commands.push(Command::EnsureChunks { table: TABLE, points: vec![vec![0]] });
@@ -480,6 +481,8 @@ impl World {
         let record = CommitRecord {
             txn: TxnId { boot, ..txn_id(number) },
             write: (setting.one_write && !forgotten).then_some((WriteId([1; 16]), 5)),
+            erases: None,
+            fold: None,
             parts: vec![CommitPart {
                 chunk: chunk.id,
                 epoch: txn.epoch,

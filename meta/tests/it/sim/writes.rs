@@ -209,7 +209,7 @@ impl Cluster {
         };
         let write_id = Some((statement.id, hash_of(statement.id)));
         let txn = statement.txn;
-        let record = CommitRecord { txn, write: write_id, parts: vec![part] };
+        let record = CommitRecord::new(txn, write_id, vec![part]);
         match self.propose_noted(access, write, record) {
             Ok(Ok(Outcome::Committed { .. })) => self.acknowledge(write),
             Ok(Ok(Outcome::Duplicate { .. })) => {

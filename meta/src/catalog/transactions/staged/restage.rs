@@ -64,7 +64,8 @@ impl Catalog {
         let mut chunks = staged.chunks.clone();
         for item in base.chunks.diff(&self.chunks) {
             let DiffItem::Update { new: (id, chunk), .. } = item else { return None };
-            if changes.iter().any(|change| change.relies_on(chunk.table)) {
+            // The block drops the chunks of a store without naming it.
+            if changes.iter().any(|change| change.relies_on(chunk.table)) || !chunks.contains_key(id) {
                 return None;
             }
             chunks.insert(*id, chunk.clone());
@@ -72,6 +73,7 @@ impl Catalog {
         let (old, own, new) = (&base.index, &staged.index, &self.index);
         let index = Index {
             names: own.names.clone(),
+            caggs: own.caggs.clone(),
             table_chunks: own.table_chunks.clone(),
             corners: own.corners.clone(),
             replicas: own.replicas.clone(),
@@ -89,6 +91,9 @@ impl Catalog {
             views: staged.views.clone(),
             sequences: staged.sequences.clone(),
             comments: staged.comments.clone(),
+            indexes: staged.indexes.clone(),
+            schemas: staged.schemas.clone(),
+            extensions: staged.extensions.clone(),
             orders: staged.orders.clone(),
             jobs: staged.jobs.clone(),
             // Either side may have changed these.
@@ -96,6 +101,7 @@ impl Catalog {
                 [&base.positions, &staged.positions, &self.positions],
                 OrdMap::ptr_eq,
             )?,
+            coverage: merge([&base.coverage, &staged.coverage, &self.coverage], OrdMap::ptr_eq)?,
             tails: merge([&base.tails, &staged.tails, &self.tails], OrdMap::ptr_eq)?,
             chunks,
             index,
@@ -119,6 +125,9 @@ impl Catalog {
         let (one, two) = (&self.index, &other.index);
         self.tables.ptr_eq(&other.tables)
             && self.views.ptr_eq(&other.views) && self.sequences.ptr_eq(&other.sequences) && self.comments.ptr_eq(&other.comments)
+            && self.indexes.ptr_eq(&other.indexes)
+            && self.schemas.ptr_eq(&other.schemas)
+            && self.extensions.ptr_eq(&other.extensions)
             && self.jobs.ptr_eq(&other.jobs)
             && self.orders.ptr_eq(&other.orders)
             && self.data_nodes.ptr_eq(&other.data_nodes)

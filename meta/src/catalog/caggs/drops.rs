@@ -1,0 +1,161 @@
+//! Effects of dropped chunks, TRUNCATE and lost commits on continuous aggregates.
+//!
+//! | Event | Of the source | Of the store |
+//! |---|---|---|
+//! | dropped chunk | must be folded; its partials stay | its buckets are no longer covered, unless they lie below the floor |
+//! | TRUNCATE | truncates the store | ends all coverage, and removes the floor |
+//! | accepted loss | erases the whole slice | its buckets are no longer covered |
+
+use std::collections::BTreeSet;
+
+use hypertide_proto::{
+    ids::{ChunkId, TableId},
+    time::TimeRange,
+};
+
+use super::{Cagg, CaggView};
+use crate::catalog::{Catalog, Chunk, ChunkState, Reject, apply::Step};
+
+impl Catalog {
+    /// Returns the continuous aggregates that have to fold the times of a chunk before it can be dropped. Nobody can read a
+    /// damaged chunk, so none waits for it.
+    #[must_use]
+    pub fn caggs_lacking(&self, chunk: &Chunk) -> Vec<CaggView<'_>> {
+        if chunk.state == ChunkState::Damaged {
+            return Vec::new();
+        }
+        self.caggs_of(chunk.table).filter(|cagg| !cagg.has_folded(chunk, TimeRange::ALL)).collect()
+    }
+
+    /// Refuses to drop chunks whose rows a continuous aggregate would lose or count twice.
+    pub(crate) fn check_droppable(&self, chunks: &[ChunkId], force: bool) -> Result<(), Reject> {
+        for chunk in chunks.iter().filter_map(|id| self.chunk(*id)) {
+            // The reader would keep the dropped partials, and add those of the next fold.
+            if let Some(stored) = self.cagg_showing(chunk)
+                && let Some(reader) = self.caggs_of(chunk.table).next()
+            {
+                return Err(Reject::NotSupported(format!(
+                    "only the oldest chunks of continuous aggregate \"{}\" can be dropped, because \"{}\" reads it",
+                    stored.view.header.name, reader.view.header.name
+                )));
+            }
+            if !force && let Some(cagg) = self.caggs_lacking(chunk).first() {
+                let cagg = cagg.view.header.name.clone();
+                return Err(Reject::Unfolded { cagg, chunk: chunk.name.clone() });
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the floor after these chunks of a store are dropped: the end of the last one that is older than all others.
+    #[must_use]
+    pub fn floor_after_drop(&self, store: TableId, chunks: &[ChunkId]) -> Option<i64> {
+        let ids: BTreeSet<_> = chunks.iter().collect();
+        let mut oldest_first = self.chunks_overlapping(store, &TimeRange::ALL);
+        let kept = oldest_first.find(|chunk| !ids.contains(&chunk.id));
+        let ends = chunks.iter().filter_map(|id| Some(self.chunk(*id)?.time().end()));
+        ends.filter(|end| kept.is_none_or(|kept| *end <= kept.time().start())).max()
+    }
+
+    /// Drops the expired chunks of a retention policy, except those that are not folded. The buckets of a store go for good.
+    pub(crate) fn expire_chunks(&mut self, table: TableId, chunks: &[ChunkId], step: &mut Step) {
+        let mut ids = chunks.to_vec();
+        ids.retain(|id| self.chunk(*id).is_some_and(|chunk| self.caggs_lacking(chunk).is_empty()));
+        if let Some(cagg) = self.cagg_stored_in(table).map(|cagg| cagg.view.id) {
+            let floor = self.floor_after_drop(table, &ids);
+            self.update_cagg(cagg, step, |cagg| cagg.floor = cagg.floor.max(floor));
+            ids.retain(|id| {
+                self.chunk(*id).is_some_and(|chunk| self.cagg_showing(chunk).is_none())
+            });
+        }
+        self.remove_keeping_history(table, &ids, step);
+    }
+
+    /// Removes chunks of a table, whose partials stay in the stores of its continuous aggregates.
+    pub(crate) fn remove_keeping_history(
+        &mut self,
+        table: TableId,
+        ids: &[ChunkId],
+        step: &mut Step,
+    ) {
+        let written = ids.iter().filter_map(|id| self.chunk(*id)).filter(|chunk| chunk.rows > 0);
+        let slices: Vec<_> = written.map(|chunk| (chunk.id, chunk.time())).collect();
+        for cagg in self.caggs_of(table).map(|cagg| cagg.view.id).collect::<Vec<_>>() {
+            self.update_cagg(cagg, step, |cagg| cagg.add_dropped(&slices));
+        }
+        ids.iter().for_each(|id| self.uncover_stored(*id, step));
+        self.remove_chunks(ids, step);
+    }
+
+    /// Returns the continuous aggregate whose store has this chunk, unless the chunk lies below its floor.
+    fn cagg_showing(&self, chunk: &Chunk) -> Option<CaggView<'_>> {
+        self.cagg_stored_in(chunk.table).filter(|found| found.cagg.floor < Some(chunk.time().end()))
+    }
+
+    /// Shows a block with an older snapshot what its drop of a chunk has done to continuous aggregates.
+    pub(crate) fn follow_staged_drop(&mut self, chunk: ChunkId, staged: &Self, step: &mut Step) {
+        let concerned = self.chunk(chunk).into_iter().flat_map(|of| self.caggs_using(of.table));
+        for new in concerned.filter_map(|old| staged.cagg(old.view.id)).collect::<Vec<_>>() {
+            self.update_cagg(new.view.id, step, |cagg| {
+                cagg.floor = new.cagg.floor;
+                cagg.dropped.clone_from(&new.cagg.dropped);
+            });
+        }
+        self.uncover_stored(chunk, step);
+    }
+
+    /// Records that an operator has accepted the loss of commits of a chunk.
+    pub(crate) fn note_lost_rows(&mut self, chunk: ChunkId, step: &mut Step) {
+        self.erase_times(chunk, TimeRange::ALL, step);
+        self.uncover_stored(chunk, step);
+    }
+
+    /// Ends the coverage of the buckets in a chunk, if it belongs to a store. Whole ranges go, because the edges of the chunk
+    /// need not be edges of buckets.
+    fn uncover_stored(&mut self, chunk: ChunkId, step: &mut Step) {
+        if let Some(chunk) = self.chunk(chunk)
+            && let Some(cagg) = self.cagg_showing(chunk)
+        {
+            self.uncover(cagg.view.id, chunk.time(), step);
+        }
+    }
+
+    pub(super) fn uncover(&mut self, cagg: TableId, range: TimeRange, step: &mut Step) {
+        let mut coverage = self.coverage.get(&cagg).cloned().unwrap_or_default();
+        let ended = coverage.covered.extract_if(.., |(covered, _)| covered.overlaps(&range));
+        let ended = ended.fold(range, |hull, (covered, _)| hull.hull(&covered));
+        coverage.rewritten.record(ended, step.csn);
+        self.put_coverage(cagg, coverage, step);
+    }
+
+    /// Returns these tables, and the stores of all continuous aggregates that are computed from them.
+    #[must_use]
+    pub fn with_derived_stores(&self, tables: &[TableId]) -> Vec<TableId> {
+        let mut all = tables.to_vec();
+        let mut visited = 0;
+        while let Some(&table) = all.get(visited) {
+            all.extend(self.caggs_of(table).map(|found| found.cagg.store));
+            visited += 1;
+        }
+        all
+    }
+
+    /// Resets the continuous aggregate of a truncated table, if that is a store.
+    pub(crate) fn reset_stored_cagg(&mut self, table: TableId, step: &mut Step) {
+        if let Some(cagg) = self.cagg_stored_in(table).map(|cagg| cagg.view.id) {
+            self.update_cagg(cagg, step, |cagg| {
+                cagg.floor = None;
+                cagg.dropped.clear();
+            });
+            self.uncover(cagg, TimeRange::ALL, step);
+        }
+    }
+}
+
+impl Cagg {
+    fn add_dropped(&mut self, chunks: &[(ChunkId, TimeRange)]) {
+        self.last_dropped = chunks.iter().map(|(id, _)| *id).fold(self.last_dropped, Ord::max);
+        let slices = chunks.iter().map(|(_, slice)| slice);
+        self.dropped = TimeRange::union(slices.chain(&self.dropped).copied().collect());
+    }
+}
