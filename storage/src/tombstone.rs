@@ -143,7 +143,8 @@ impl Tombstone {
     }
 
     /// Returns true if it may delete rows; false if it only reserves places.
-    pub(crate) fn takes_rows(&self) -> bool {
+    #[must_use]
+    pub fn takes_rows(&self) -> bool {
         self.listed.as_ref().is_none_or(|listed| listed.rows() > 0)
     }
 

@@ -2,7 +2,11 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use hypertide_proto::ids::{ChunkId, TxnId};
+use hypertide_meta::catalog::OwnChanges;
+use hypertide_proto::{
+    ids::{ChunkId, TxnId},
+    time::TimeRange,
+};
 use hypertide_storage::OwnParts;
 
 /// Rows of an open transaction that a statement sees.
@@ -13,12 +17,27 @@ pub struct OwnRows {
     txn: TxnId,
     /// Number of visible parts in each chunk.
     parts: Arc<BTreeMap<ChunkId, u32>>,
+    /// Bounds of the times of the deleted rows in each chunk. Only the access node knows them.
+    erased: Arc<BTreeMap<ChunkId, TimeRange>>,
 }
 
 impl OwnRows {
     /// Creates the view of a transaction that has written this number of parts to each chunk.
     pub(crate) fn new(txn: TxnId, parts: impl IntoIterator<Item = (ChunkId, u32)>) -> Self {
-        Self { txn, parts: Arc::new(parts.into_iter().collect()) }
+        Self { txn, parts: Arc::new(parts.into_iter().collect()), erased: Arc::default() }
+    }
+
+    /// Adds the times in which the transaction has deleted rows.
+    pub(crate) fn with_erased(self, erased: BTreeMap<ChunkId, TimeRange>) -> Self {
+        Self { erased: Arc::new(erased), ..self }
+    }
+
+    /// Returns the changes of a chunk that a reader of a continuous aggregate has to add.
+    pub(crate) fn changes(&self, chunk: ChunkId) -> OwnChanges {
+        OwnChanges {
+            has_rows: self.of_chunk(chunk).parts > 0,
+            erased: self.erased.get(&chunk).copied(),
+        }
     }
 
     /// Returns the transaction.

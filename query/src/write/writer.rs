@@ -16,12 +16,13 @@ use arrow::array::RecordBatch;
 use datafusion::execution::memory_pool::{MemoryConsumer, MemoryReservation};
 use hypertide_meta::{
     OpenTxn,
-    catalog::{Chunk, ChunkState, Table},
+    catalog::{Chunk, ChunkState, Fold, Table},
 };
 use hypertide_proto::{
     client::MESSAGE_BYTES_MAX,
     decision::Decision,
     ids::{ChunkId, Epoch, Rid, TableId, WriteId},
+    time::TimeRange,
 };
 use hypertide_storage::batch::{Encoded, bytes_of, encode};
 use tokio::task::{JoinHandle, JoinSet};
@@ -41,6 +42,7 @@ use acks::Acked;
 mod acks;
 mod commit;
 mod ddl;
+mod erases;
 mod find_chunks;
 mod read_back;
 mod replicate;
@@ -84,6 +86,8 @@ struct Share {
     rows: u64,
     /// Set if the parts include a tombstone: the epoch in which every replica must acknowledge the parts.
     keyed: Option<Epoch>,
+    /// Bounds of the times of the rows that the tombstones delete.
+    erased: Option<TimeRange>,
     /// Parts that are durable on each disk.
     acks: BTreeMap<Rid, Acked>,
 }
@@ -182,6 +186,8 @@ pub(crate) struct Writer {
     reserved_patience: Duration,
     /// Limit that the running statement has for such waits.
     pub(crate) lock_timeout: LockTimeout,
+    /// The buckets of a continuous aggregate that the commit brings up to date.
+    fold: Option<Fold>,
     ended: bool,
 }
 
@@ -208,6 +214,7 @@ impl Writer {
             held_up: None,
             reserved_patience: RESERVED_PATIENCE,
             lock_timeout: LockTimeout::default(),
+            fold: None,
             ended: false,
         }
     }
@@ -225,6 +232,7 @@ impl Writer {
             parts: share.parts.clone(),
             rows: share.rows,
             keyed: share.keyed,
+            erased: share.erased,
             acks: BTreeMap::new(),
         };
         Kept {
@@ -250,7 +258,8 @@ impl Writer {
     /// number yet.
     pub(crate) fn written(&self) -> Option<OwnRows> {
         let parts = self.shares.iter().map(|(id, share)| (*id, share.count()));
-        (!self.shares.is_empty()).then(|| OwnRows::new(self.txn.id(), parts))
+        (!self.shares.is_empty())
+            .then(|| OwnRows::new(self.txn.id(), parts).with_erased(self.erased_times()))
     }
 
     /// Accepts rows whose columns are exactly the table's.
@@ -340,6 +349,7 @@ impl Writer {
             parts: Vec::new(),
             rows: 0,
             keyed: None,
+            erased: None,
             acks: BTreeMap::new(),
         });
     }
@@ -405,7 +415,7 @@ impl Writer {
 
 impl Drop for Writer {
     fn drop(&mut self) {
-        if self.ended || self.shares.is_empty() {
+        if self.ended || (self.shares.is_empty() && self.fold.is_none()) {
             return;
         }
         self.under_way.abort_all();

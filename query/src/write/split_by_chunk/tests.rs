@@ -46,6 +46,7 @@ fn table(buckets: usize) -> Table {
         version: 1,
         oldest: 1,
         trial: None,
+        materialized: None,
         dropped: Vec::new(),
         kind: TableKind::Hypertable(Hypertable {
             attached_unasked: Vec::new(),
@@ -102,6 +103,7 @@ fn chunk(group: &Group, buckets: u16) -> Chunk {
         asked: None,
         lost: Vec::new(),
         pin: None,
+        erased: Default::default(),
         created_ms: 0,
     }
 }

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use hypertide_meta::{
     Error as MetaError,
-    catalog::{Command, CommitPart, CommitRecord, Outcome, Reject},
+    catalog::{Command, CommitPart, CommitRecord, Fold, Outcome, Reject},
 };
 use hypertide_proto::{decision::Decision, ids::ChunkId, time::TimeRange};
 
@@ -23,7 +23,11 @@ impl Writer {
         write: Option<WriteTag>,
         deadline: Instant,
     ) -> Result<Committed, Error> {
-        if self.shares.is_empty() && write.is_none() && !self.context.has_staged_ddl() {
+        if self.shares.is_empty()
+            && write.is_none()
+            && self.fold.is_none()
+            && !self.context.has_staged_ddl()
+        {
             self.ended = true;
             return Ok(Committed::Empty);
         }
@@ -42,6 +46,18 @@ impl Writer {
                 _ => return Err(error),
             }
         }
+    }
+
+    /// Commits the transaction as a fold, even without rows. Fails with 55P03 if another fold of these buckets came first.
+    ///
+    /// The statement can still be cancelled: a refresh consists of many folds, and each is right whether it commits or not.
+    pub(crate) async fn commit_fold(
+        mut self,
+        fold: Fold,
+        deadline: Instant,
+    ) -> Result<Committed, Error> {
+        self.fold = Some(fold);
+        CommitGuard::default().over(self.commit(None, deadline)).await
     }
 
     /// Waits until the rows of a complete statement are durable on every replica. The rows of a chunk that was closed
@@ -87,6 +103,7 @@ impl Writer {
             }
             None => drop(next.shares.insert(chunk.id, Share { chunk, ..share })),
         }
+        next.fold = self.fold;
         *self = next;
         Ok(())
     }
@@ -188,6 +205,10 @@ impl Writer {
             table_version: share.table.version,
             keyed: share.keyed.is_some(),
         };
-        CommitRecord { txn: self.txn.id(), write, parts: self.shares.values().map(part).collect() }
+        CommitRecord {
+            erases: self.erases_for_record(),
+            fold: self.fold.map(Box::new),
+            ..CommitRecord::new(self.txn.id(), write, self.shares.values().map(part).collect())
+        }
     }
 }

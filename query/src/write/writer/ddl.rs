@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use hypertide_meta::{
     Image,
-    catalog::{Command, Reject, TableChange},
+    catalog::{Command, Reject, RelationChange, TableChange},
 };
 use hypertide_proto::ids::TableId;
 
@@ -17,7 +17,12 @@ impl Writer {
         self.context = context;
     }
 
-    /// Refuses DDL that requires an empty table if the transaction has written rows to it. The catalog does not know
+    /// Returns true if the transaction has added or deleted rows of a table.
+    pub(crate) fn has_changed(&self, table: TableId) -> bool {
+        self.shares.values().any(|share| share.table.id == table)
+    }
+
+    /// Refuses DDL that requires an empty or folded table if the transaction has written rows to it. The catalog does not know
     /// these rows yet.
     pub(crate) fn check_ddl(&self, command: &Command) -> Result<(), Reject> {
         let written = |table: TableId| {
@@ -44,6 +49,17 @@ impl Writer {
                     None => Ok(()),
                 }
             }
+            Command::DropChunks { table, chunks, force: false } => {
+                let image = self.context.catalog.image();
+                let changed = chunks.iter().find_map(|id| self.shares.get(id));
+                match changed.zip(image.catalog.caggs_of(*table).next()) {
+                    Some((share, cagg)) => Err(Reject::NotSupported(format!(
+                        "cannot drop chunk \"{}\" in the transaction that changed it: continuous aggregate \"{}\" would lose the changes",
+                        share.chunk.name, cagg.view.header.name
+                    ))),
+                    None => Ok(()),
+                }
+            }
             _ => Ok(()),
         }
     }
@@ -56,6 +72,9 @@ impl Writer {
                 tables.contains(&share.table.id)
             }
             Command::DropChunks { chunks, .. } => chunks.contains(&share.chunk.id),
+            Command::ChangeRelation(change) => {
+                matches!(&**change, RelationChange::DropViews(views) if views.contains(&share.table.id))
+            }
             // The table was empty, and its chunk has been replaced.
             Command::CreateHypertable { table, .. } => share.table.id == *table,
             _ => false,

@@ -65,9 +65,11 @@ impl Writer {
                 parts: Vec::new(),
                 rows: 0,
                 keyed: None,
+                erased: None,
                 acks: BTreeMap::new(),
             });
             share.parts.push(Arc::new(part));
+            share.note_erased(&tombstone);
             if share.keyed.is_none() {
                 let image = self.context.catalog.image();
                 let newer = image.catalog.chunk(id).filter(|at| at.epoch >= share.chunk.epoch);

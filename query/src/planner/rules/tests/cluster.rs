@@ -347,7 +347,7 @@ impl Cluster {
     }
 
     async fn commit(&self, table: &Table, txn: TxnId, parts: Vec<(Chunk, Vec<Encoded>)>) {
-        let mut record = CommitRecord { txn, write: None, parts: Vec::new() };
+        let mut record = CommitRecord::new(txn, None, Vec::new());
         for (chunk, encoded) in parts {
             let hashes: Vec<u128> = encoded.iter().map(|part| part.hash).collect();
             record.parts.push(CommitPart {
@@ -452,6 +452,7 @@ pub(super) fn spec(
         data_nodes: None,
         chunk_schema: None,
         chunk_prefix: None,
+        skips_default_indexes: false,
     }
 }
 
