@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use arrow::datatypes::{DataType, IntervalMonthDayNano};
 use datafusion::common::ScalarValue;
-use hypertide_meta::catalog::{Chunk, Command, Hypertable, Outcome, Table, TableKind};
+use hypertide_meta::catalog::{Chunk, Hypertable, Outcome, Table, TableKind};
 use hypertide_proto::{
     ids::{ChunkId, NodeId},
     schema::{Column, ColumnType},
@@ -19,9 +19,11 @@ use hypertide_sql::{
         interval::Interval,
         text_output::TextStyle,
         time_zone::{OffsetCursor, Zone},
+        uuid_v7::UuidTime,
     },
 };
 
+use super::caggs::ChunkDrop;
 use super::descriptor::{
     AdminFunction, FunctionEffect,
     parameters::{Arguments, ParameterType as Type, flag, optional, required},
@@ -31,7 +33,7 @@ use super::descriptor::{
 use crate::{
     Error, Session,
     access::Right,
-    session::{Frame, resolve_table::find_named},
+    session::{Frame, resolve_table::find_with_chunks},
     system_catalog::typed_row::cell_types::Text,
 };
 
@@ -64,6 +66,7 @@ pub(super) const DROP_CHUNKS: AdminFunction = AdminFunction {
         flag("verbose", false),
         optional("created_before", Type::Any),
         optional("created_after", Type::Any),
+        flag("force", false),
     ],
     right: Right::Define,
     effect: FunctionEffect::Writes,
@@ -76,7 +79,7 @@ async fn show(
     frame: &Frame,
     arguments: &Arguments,
 ) -> Result<Vec<String>, Error> {
-    let table = hypertable_of(session, frame, arguments)?;
+    let table = hypertable(session, frame, arguments, "relation")?;
     let chunks = chosen(session, frame, &table, arguments)?;
     Ok(names(&table, &chunks))
 }
@@ -87,7 +90,7 @@ async fn drop(
     frame: &Frame,
     arguments: &Arguments,
 ) -> Result<Vec<String>, Error> {
-    let table = hypertable_of(session, frame, arguments)?;
+    let table = hypertable(session, frame, arguments, "relation")?;
     let bounds = ["older_than", "newer_than", "created_before", "created_after"];
     if bounds.iter().all(|bound| arguments.get(bound).is_none()) {
         return Err(Error::of("22023", "invalid time range for dropping chunks")
@@ -97,8 +100,14 @@ async fn drop(
     if chunks.is_empty() {
         return Ok(names(&table, &[]));
     }
-    let ids: Vec<ChunkId> = chunks.iter().map(|chunk| chunk.id).collect();
-    let outcome = session.propose(Command::DropChunks { table: table.id, chunks: ids }).await?;
+    let call = ChunkDrop {
+        table: table.id,
+        chunks: chunks.iter().map(|chunk| chunk.id).collect(),
+        force: arguments.flag("force")?,
+        drops_oldest: arguments.get("older_than").is_some()
+            && arguments.get("newer_than").is_none(),
+    };
+    let outcome = call.run(session, frame).await?;
     if let Outcome::Dropped(dropped) = outcome {
         tell_dropped(session, dropped);
     }
@@ -137,16 +146,19 @@ pub(crate) fn tell_dropped(session: &Session, chunks: Vec<ChunkId>) {
     });
 }
 
-fn hypertable_of(
+/// Finds the hypertable that an argument names, or the store of such a continuous aggregate.
+pub(super) fn hypertable(
     session: &Session,
     frame: &Frame,
     arguments: &Arguments,
+    parameter: &str,
 ) -> Result<Arc<Table>, Error> {
-    let relation = arguments.text("relation")?;
-    let relation = relation.ok_or_else(|| Error::of("22023", "relation cannot be NULL"))?;
+    let relation = arguments.text(parameter)?;
+    let relation =
+        relation.ok_or_else(|| Error::of("22023", format_args!("{parameter} cannot be NULL")))?;
     let (schema, name) = regclass(&relation)?;
     let path = &session.search_path();
-    let table = find_named(&frame.snapshot.image, schema.as_deref(), &name, path)?;
+    let table = find_with_chunks(&frame.snapshot.image, schema.as_deref(), &name, path)?;
     match &table.kind {
         TableKind::Hypertable(_) => Ok(table),
         TableKind::Reference => {
@@ -235,12 +247,18 @@ fn chosen(
 
 /// Converts a bound to a point of a time dimension with this column type. As in TimescaleDB, a text is read as a value of
 /// the column's type, and an interval counts back from now: from the session's local time if the column has no time zone.
-fn point(
+pub(super) fn point(
     name: &str,
     value: &ScalarValue,
     column_type: ColumnType,
     style: TextStyle,
 ) -> Result<i64, Error> {
+    if column_type == ColumnType::Uuid {
+        return match value.try_as_str().flatten().and_then(UuidTime::of_text) {
+            Some(time) => Ok(time.start),
+            None => point(name, value, ColumnType::TimestampTz, style),
+        };
+    }
     let bad = || {
         let found = match value.data_type() {
             DataType::Interval(_) => "interval".to_owned(),

@@ -18,7 +18,7 @@ use super::descriptor::{
 use crate::{
     Error, Session,
     access::Right,
-    session::{Frame, resolve_table::find_named},
+    session::{Frame, resolve_table::find_with_chunks},
     system_catalog::typed_row::{
         cell_types::{Bool, Int4},
         signed, typed_row,
@@ -421,7 +421,7 @@ fn distributed(
     let Some(relation) = arguments.text("hypertable")? else { return Ok(None) };
     let (schema, name) = regclass(&relation)?;
     let path = &session.search_path();
-    let table = find_named(&frame.snapshot.image, schema.as_deref(), &name, path)?;
+    let table = find_with_chunks(&frame.snapshot.image, schema.as_deref(), &name, path)?;
     match &table.kind {
         TableKind::Hypertable(made) if made.distributed => Ok(Some(table)),
         TableKind::Hypertable(_) => {

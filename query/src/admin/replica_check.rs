@@ -43,7 +43,7 @@ use crate::{
     access::Right,
     distributed::count_rows,
     planner::stored_table::advice,
-    session::{Frame, resolve_table::find_named},
+    session::{Frame, resolve_table::find_with_chunks},
     system_catalog::typed_row::{signed, typed_row},
 };
 
@@ -143,7 +143,7 @@ fn chosen<'a>(
     };
     let (schema, name) = regclass(&relation)?;
     let path = &session.search_path();
-    if let Ok(found) = find_named(image, schema.as_deref(), &name, path) {
+    if let Ok(found) = find_with_chunks(image, schema.as_deref(), &name, path) {
         return Ok(catalog.table(found.id).into_iter().flat_map(all).collect());
     }
     let chunk = find_chunk(frame, &relation).map_err(|_| Error::no_relation(&relation))?;

@@ -5,7 +5,7 @@ use std::str::Chars;
 use crate::Error;
 
 /// Returns the texts of an array's elements, `None` for NULL.
-pub(in crate::functions) fn read_array(text: &str) -> Result<Vec<Option<String>>, Error> {
+pub fn read_array(text: &str) -> Result<Vec<Option<String>>, Error> {
     let mut reader = Reader { text, rest: text.chars() };
     reader.skip_spaces();
     let declared = if reader.skip('[') { Some(reader.dimension()?) } else { None };

@@ -1,6 +1,6 @@
 //! Conversions between values and their text, casts that keep or adjust a value, and values for the columns of tables.
 
-mod array_literal;
+pub mod array_literal;
 mod assignment;
 mod constant;
 mod conversion;
