@@ -6,6 +6,7 @@
 
 mod open_blocks;
 pub(crate) mod paused_read;
+mod rollups;
 mod sessions;
 pub(crate) mod updates;
 
@@ -24,7 +25,10 @@ use crate::{
     config::Config,
     flight,
     history::{Action, Answer, EntryTable, Figures, Filter, Outcome, Path, runs},
-    workload::rows::{Row, Source},
+    workload::{
+        caggs,
+        rows::{Row, Source},
+    },
 };
 
 /// Time limit for connecting.
@@ -183,6 +187,13 @@ impl Client {
             Action::Entries(table) => {
                 self.pairs(table.name(), "coalesce(value, -1)", "key >= 0").await
             }
+            Action::Revise { salt } => {
+                Ok(self.written(self.changed(&caggs::revision(*salt)).await?).await)
+            }
+            Action::Refresh { view, salt } => {
+                self.changed(&caggs::refresh(*view, *salt)).await.map(|_| Answer::Nothing)
+            }
+            Action::Rollup(view) => self.rollup(*view).await,
             Action::Sweep { held_ms } => self.sweep(Duration::from_millis(*held_ms)).await,
         }
     }

@@ -8,7 +8,7 @@ use crate::{
     checker::evidence::{Closing, Complaint, Replica},
     cluster::{Cluster, Node, Role, STOP_LIMIT},
     config::Config,
-    history::{Action, EntryTable, Filter},
+    history::{Action, EntryTable, Filter, RollupView},
     load::Load,
     run::data_names,
     workload::{
@@ -94,6 +94,9 @@ impl View<'_> {
             (Kind::Swap, Action::Registers),
             (Kind::Enter, Action::Entries(EntryTable::Ledger)),
             (Kind::Claim, Action::Entries(EntryTable::Claims)),
+            (Kind::Rollup, Action::Rollup(RollupView::Fine)),
+            (Kind::Rollup, Action::Rollup(RollupView::Stacked)),
+            (Kind::Rollup, Action::Rollup(RollupView::Recomputed)),
             (Kind::Put, Action::Keys(self.load.all_keys())),
         ] {
             if workload.does(doing) {

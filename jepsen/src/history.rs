@@ -102,6 +102,32 @@ impl EntryTable {
     }
 }
 
+/// A continuous aggregate.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum RollupView {
+    /// One whose aggregates all have partials.
+    Fine,
+    /// One that reads the first.
+    Stacked,
+    /// One with an aggregate that has no partial.
+    Recomputed,
+}
+
+impl RollupView {
+    /// All views, in the order of their creation.
+    pub(crate) const ALL: [Self; 3] = [Self::Fine, Self::Stacked, Self::Recomputed];
+
+    /// Returns the name of the view.
+    pub(crate) const fn name(self) -> &'static str {
+        match self {
+            Self::Fine => "fine",
+            Self::Stacked => "stacked",
+            Self::Recomputed => "recomputed",
+        }
+    }
+}
+
 /// A migration that leaves the rows and the columns of its table as they were.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -282,6 +308,20 @@ pub(crate) enum Action {
     },
     /// Reads a whole table.
     Entries(EntryTable),
+    /// Inserts, updates or deletes rows below the continuous aggregates.
+    Revise {
+        /// Random number from which the statement is derived.
+        salt: u64,
+    },
+    /// Refreshes a continuous aggregate.
+    Refresh {
+        /// The view.
+        view: RollupView,
+        /// Random number from which the window is derived.
+        salt: u64,
+    },
+    /// Reads a continuous aggregate and computes its definition, in one statement.
+    Rollup(RollupView),
     /// Increments one row in each chunk of the skewed table and reads these rows, in one transaction block.
     Sweep {
         /// Pause before the read and before the COMMIT, in milliseconds.
@@ -311,6 +351,7 @@ impl Action {
                 | Self::Registers
                 | Self::Stall { .. }
                 | Self::Entries(_)
+                | Self::Rollup(_)
         )
     }
 
@@ -354,6 +395,9 @@ impl Action {
             Self::Migrate { .. } => "migrate",
             Self::Claim { .. } => "claim",
             Self::Sweep { .. } => "sweep",
+            Self::Revise { .. } => "revise",
+            Self::Refresh { .. } => "refresh",
+            Self::Rollup(_) => "rollup",
             Self::Entries(table) => table.name(),
         }
     }
@@ -418,6 +462,15 @@ pub(crate) enum Answer {
         /// All requested lists with their values, including empty ones.
         lists: Vec<(u64, Vec<u64>)>,
     },
+    /// Groups of a continuous aggregate, as sorted lines.
+    Rollup {
+        /// Snapshot of the read, as a Raft log index.
+        at: Option<u64>,
+        /// The rows of the view.
+        shown: Vec<String>,
+        /// The result of its definition.
+        defined: Vec<String>,
+    },
     /// True if the table exists.
     Exists(bool),
     /// Keys, accounts, counters or registers, each with its value.
@@ -448,6 +501,7 @@ impl Answer {
             | Self::Figures { at, .. }
             | Self::Buckets { at, .. }
             | Self::Lists { at, .. }
+            | Self::Rollup { at, .. }
             | Self::Pairs { at, .. } => *at,
             Self::Nothing | Self::Written { .. } | Self::Swapped { .. } | Self::Exists(_) => None,
         }

@@ -95,6 +95,14 @@ fn background_work_fails_no_statement_of_a_lone_client() {
     }
 }
 
+#[test]
+fn continuous_aggregates_match_their_rows_while_nodes_die() {
+    let results = scenario("caggs", "kill", FIXED_SEED, &["--each-fault"]);
+    for count in ["/checked/C26", "/by_action/refresh/ok", "/by_action/revise/ok"] {
+        assert!(results.pointer(count).and_then(Value::as_u64) > Some(0), "{count}: {results}");
+    }
+}
+
 /// Returns kind and planned target of each fault of a run.
 fn faults_of(dir: &Path) -> Vec<(Value, Value)> {
     let text = std::fs::read_to_string(dir.join("schedule.jsonl")).expect("it was written");

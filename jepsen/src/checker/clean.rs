@@ -73,11 +73,13 @@ pub(super) fn expected(op: &Op) -> bool {
     match op.action {
         _ if op.cancelled && op.state == "57014" => true,
         Action::Migrate { .. } | Action::Enter { .. } => op.state == "40001",
+        Action::Refresh { .. } => op.state == "55P03",
         Action::Create(_) => op.state == "42P07",
         Action::Drop(_) => op.state == "42P01",
         // Another transaction changed the same rows: the statement can be retried.
         Action::Put { .. }
         | Action::Claim { .. }
+        | Action::Revise { .. }
         | Action::Transfer { .. }
         | Action::Count { .. }
         | Action::Swap { .. } => {

@@ -1,6 +1,6 @@
 //! Properties that the history of a run must have. Each is a pure function of the evidence, in a file of its own.
 //!
-//! The names C1 to C25 are explained in `docs/fault-testing.md`.
+//! The names C1 to C26 are explained in `docs/fault-testing.md`.
 
 mod acked;
 mod atomic;
@@ -29,6 +29,7 @@ mod registers;
 mod replicas;
 pub(crate) mod restore;
 mod retention;
+mod rollups;
 mod snapshot;
 mod structure;
 mod usage;
@@ -121,5 +122,6 @@ pub(crate) fn check(evidence: &Evidence) -> Vec<Verdict> {
         entries::check_claims(evidence),
         paused_reads::check(evidence),
         lone_client::check(evidence),
+        rollups::check(evidence),
     ]
 }

@@ -19,11 +19,13 @@
 //! | [`hold`] | the same, also in long transaction blocks |
 //! | [`registers`] | transaction blocks that read two registers and write one |
 //! | [`mixed`] | all of the above that need neither unique keys nor UPDATE |
+//! | [`caggs`] | continuous aggregates beside refreshes, late rows, updates and deletes |
 //! | [`interference`] | paused readers, cancels, migrations, old snapshots, batches, a lone client, and all at once |
 
 mod aggregate;
 mod append;
 mod bank;
+pub(crate) mod caggs;
 mod counter;
 mod ddl;
 mod edges;
@@ -123,6 +125,12 @@ pub(crate) enum Kind {
     Claims,
     /// UPDATE of one row in each chunk of a table that the cluster rebalances and compresses.
     Sweep,
+    /// Change of the rows below continuous aggregates.
+    Revise,
+    /// Refresh of a continuous aggregate.
+    Refresh,
+    /// Read of a continuous aggregate and its rows.
+    Rollup,
 }
 
 /// Behaviour of the clients, apart from their statements.
@@ -159,7 +167,7 @@ pub(crate) struct Workload {
 }
 
 /// All workloads.
-pub(crate) const WORKLOADS: [Workload; 23] = [
+pub(crate) const WORKLOADS: [Workload; 24] = [
     insert::WORKLOAD,
     retry::WORKLOAD,
     append::WORKLOAD,
@@ -176,6 +184,7 @@ pub(crate) const WORKLOADS: [Workload; 23] = [
     hold::WORKLOAD,
     registers::WORKLOAD,
     mixed::WORKLOAD,
+    caggs::WORKLOAD,
     interference::STALL,
     interference::CANCEL,
     interference::MIGRATE,

@@ -7,7 +7,7 @@ use super::{
     rows::{BASE_US, CHUNK_US, COUNTERS, DAYS, HOUR_US, SERIES, Source},
 };
 use crate::{
-    history::{Action, EntryTable, Filter, MigrationForm, Path, Rule},
+    history::{Action, EntryTable, Filter, MigrationForm, Path, RollupView, Rule},
     seed::Rng,
 };
 
@@ -123,6 +123,9 @@ impl Next {
             Kind::Claim => Action::Claim { wid, key: wid / CLAIM_AGE, held_ms: None },
             Kind::LateClaim => self.late_claim(wid),
             Kind::Claims => Action::Entries(EntryTable::Claims),
+            Kind::Revise => Action::Revise { salt: self.rng.next() },
+            Kind::Refresh => Action::Refresh { view: self.view(), salt: self.rng.next() },
+            Kind::Rollup => Action::Rollup(self.view()),
             Kind::Sweep => Action::Sweep { held_ms: self.rng.range(0, OPEN_MS_MAX) },
         }
     }
@@ -156,6 +159,10 @@ impl Next {
             left -= weight;
         }
         Kind::Read
+    }
+
+    fn view(&mut self) -> RollupView {
+        *self.rng.pick(&RollupView::ALL).expect("there are views")
     }
 
     fn table(&mut self) -> String {

@@ -56,6 +56,9 @@ fn small_tables(config: &Config, workload: &Workload) -> Vec<String> {
             "timescaledb.compress_segmentby = 'series', timescaledb.compress_orderby = 'time'";
         script.push(format!("ALTER TABLE m SET (timescaledb.compress, {sorted})"));
     }
+    if workload.does(Kind::Rollup) {
+        script.extend(super::caggs::define_views(config.replication()));
+    }
     script.extend(define("lists", PAIR_COLUMNS, "key"));
     let keyed = "key bigint NOT NULL, value bigint, PRIMARY KEY (time, key)";
     for (kind, table, columns) in [
