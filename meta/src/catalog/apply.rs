@@ -92,7 +92,9 @@ impl Catalog {
             Command::ChangeRelation(change) => self.change_relation(change, step),
             Command::MoveSequence { sequence, how } => self.move_sequence(*sequence, *how, step),
             Command::EnsureChunks { table, points } => self.ensure_chunks(*table, points, step),
-            Command::DropChunks { table, chunks, force } => self.drop_chunks(*table, chunks, *force, step),
+            Command::DropChunks { table, chunks, force } => {
+                self.drop_chunks(*table, chunks, *force, step)
+            }
             Command::Commit(record) => self.commit(record, step),
             Command::Abort { txn } => self.abort(*txn, step),
             Command::Progress { rid, applied } => self.progress(*rid, applied, step),

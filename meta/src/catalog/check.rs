@@ -228,12 +228,15 @@ impl Catalog {
         let mut stores = BTreeSet::new();
         for found in self.caggs() {
             let tables = [found.cagg.source, found.cagg.store];
-            let exist = tables.iter().all(|id| self.table(*id).and_then(Table::hypertable).is_some());
+            let exist =
+                tables.iter().all(|id| self.table(*id).and_then(Table::hypertable).is_some());
             let is_own = found.cagg.source != found.cagg.store && stores.insert(found.cagg.store);
             hold(RULE, exist && is_own, || found.view.header.name.clone())?;
         }
         self.coverage.iter().try_for_each(|(id, coverage)| {
-            hold(RULE, self.cagg(*id).is_some() && coverage.is_valid(), || format!("coverage of {id}"))
+            hold(RULE, self.cagg(*id).is_some() && coverage.is_valid(), || {
+                format!("coverage of {id}")
+            })
         })
     }
 

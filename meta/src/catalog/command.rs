@@ -19,10 +19,10 @@ use serde::{Deserialize, Serialize};
 pub(super) use self::properties::TableEffect;
 pub use self::properties::ValueEffect;
 use super::{
-    Block, BucketMove, Chunk, Compression, DataNode, Detach, Digest, DimensionChange, DiskState, Fold, Health, Held,
-    IdCounts, Job, JobChange, LastIds, Loss, Notice, ObjectChange, Order, Policy, Privilege,
-    Rebalancing, RelationChange, RevocationTarget, RoleChange, RunReport, Schedule, SequenceMove,
-    StagedCommit, Table, TableChange, Verifier,
+    Block, BucketMove, Chunk, Compression, DataNode, Detach, Digest, DimensionChange, DiskState,
+    Fold, Health, Held, IdCounts, Job, JobChange, LastIds, Loss, Notice, ObjectChange, Order,
+    Policy, Privilege, Rebalancing, RelationChange, RevocationTarget, RoleChange, RunReport,
+    Schedule, SequenceMove, StagedCommit, Table, TableChange, Verifier,
 };
 
 /// A change of the catalog. It contains everything that applying it needs, so that applying is deterministic.

@@ -40,7 +40,8 @@ pub use accounts::{
     token::{Digest, Token},
 };
 pub use caggs::{
-    BucketRead, Cagg, CaggChange, CaggView, Coverage, Fold, NewCagg, OwnChanges, RangeLog, StoreHistory,
+    BucketRead, Cagg, CaggChange, CaggView, Coverage, Fold, NewCagg, OwnChanges, RangeLog,
+    StoreHistory,
 };
 pub use check::Broken;
 pub use clock::JUMP_MAX_MS;
@@ -59,14 +60,18 @@ pub use objects::{
 };
 pub use reject::Reject;
 pub use relations::{
-    AnyView, MaterializedChange, MaterializedQuery, OwningColumn, Relation, RelationChange, RelationHeader, Sequence, SequenceMove,
-    SequenceOptions, SequencePosition, View, ViewColumn, ViewQuery, ViewSource,
+    AnyView, MaterializedChange, MaterializedQuery, OwningColumn, Relation, RelationChange,
+    RelationHeader, Sequence, SequenceMove, SequenceOptions, SequencePosition, View, ViewColumn,
+    ViewQuery, ViewSource,
     alter::TableChange,
     compression::{Asked, Compressed, Compression, OrderBy},
     constraint_trial::ConstraintTrial,
     dimension::{Dimension, Rule, change::DimensionChange},
     hypertable::{DEFAULT_CHUNK_SCHEMA, Hypertable, default_min_in_sync},
-    job::{Job, JobChange, JobHistory, JobOptions, JobRun, Policy, PolicyKind, RunError, RunReport, Schedule, Span},
+    job::{
+        Job, JobChange, JobHistory, JobOptions, JobRun, Policy, PolicyKind, RunError, RunReport,
+        Schedule, Span,
+    },
     table::{DEFAULT_SCHEMA, Table, TableKind},
 };
 pub use replicas::{

@@ -192,7 +192,9 @@ pub enum Reject {
     #[error("could not refresh continuous aggregate \"{0}\" due to a concurrent refresh")]
     StaleFold(String),
     /// A continuous aggregate would lose rows of a chunk that is to be dropped.
-    #[error("cannot drop chunk \"{chunk}\": it has changed since continuous aggregate \"{cagg}\" was refreshed")]
+    #[error(
+        "cannot drop chunk \"{chunk}\": it has changed since continuous aggregate \"{cagg}\" was refreshed"
+    )]
     Unfolded {
         /// Name of the continuous aggregate.
         cagg: String,

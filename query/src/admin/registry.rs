@@ -15,10 +15,13 @@ use hypertide_sql::{
 use sqlparser::ast::ObjectName;
 
 use super::{
-    accept_loss, add_data_node, backend_signals, caggs::{policy_sets, refresh_policy}, chunks, compression, hypertables::{create_hypertable, dimensions},
-    data_nodes,
+    accept_loss, add_data_node, backend_signals,
+    caggs::{policy_sets, refresh_policy},
+    chunks, compression, data_nodes,
     descriptor::{AdminFunction, FunctionEffect},
-    health, jobs, move_chunk, policies, refresh_cagg, replica_check, set_config, sizes,
+    health,
+    hypertables::{create_hypertable, dimensions},
+    jobs, move_chunk, policies, refresh_cagg, replica_check, set_config, sizes,
 };
 use crate::{Engine, EngineConfig, Error, system_catalog::pg_catalog::routines::ListedRoutine};
 

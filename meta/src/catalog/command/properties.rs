@@ -5,9 +5,9 @@ use std::slice;
 use hypertide_proto::{ids::TableId, version::ClusterVersion};
 
 use super::Command;
-use crate::catalog::{DimensionChange, 
-    CaggChange, CommitRecord, ObjectChange, RelationChange, SequenceMove, StagedChange,
-    TableChange, row::encode,
+use crate::catalog::{
+    CaggChange, CommitRecord, DimensionChange, ObjectChange, RelationChange, SequenceMove,
+    StagedChange, TableChange, row::encode,
 };
 
 const UNVERSIONED: ClusterVersion = ClusterVersion::UNVERSIONED;

@@ -9,7 +9,8 @@ use hypertide_proto::{
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::{
-    Asked, Catalog, ChunkPin, Compressed, Loss, Outcome, RangeLog, Reject, apply::Step, index::Corner,
+    Asked, Catalog, ChunkPin, Compressed, Loss, Outcome, RangeLog, Reject, apply::Step,
+    index::Corner,
 };
 
 /// A chunk: the product of one slice per dimension, and the unit of placement and replication.

@@ -65,7 +65,9 @@ impl Catalog {
         for item in base.chunks.diff(&self.chunks) {
             let DiffItem::Update { new: (id, chunk), .. } = item else { return None };
             // The block drops the chunks of a store without naming it.
-            if changes.iter().any(|change| change.relies_on(chunk.table)) || !chunks.contains_key(id) {
+            if changes.iter().any(|change| change.relies_on(chunk.table))
+                || !chunks.contains_key(id)
+            {
                 return None;
             }
             chunks.insert(*id, chunk.clone());
