@@ -75,6 +75,7 @@ const FOLDER_ORDERS: [(&str, &[&str]); 2] = [
             "planner",
             "system_catalog",
             "session",
+            "caggs",
             "admin",
             "statements",
             "server",

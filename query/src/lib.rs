@@ -16,6 +16,7 @@
 //! | `planner` | DataFusion sessions, table provider, chunk pruning, optimizer rules |
 //! | `system_catalog` | `pg_catalog`, `information_schema` and other views, and the search path |
 //! | `session` | engine of an access node, sessions, transaction blocks, settings |
+//! | `caggs` | continuous aggregates: checks of definitions, and refreshes |
 //! | `admin` | functions that change the cluster, such as `create_hypertable` |
 //! | `statements` | one kind of statement a file |
 //! | `server` | the PostgreSQL protocol and Arrow Flight SQL |
@@ -27,6 +28,7 @@ mod access;
 mod admin;
 mod backends;
 mod batch_splitter;
+mod caggs;
 mod data_node;
 mod distributed;
 mod error;
@@ -45,6 +47,7 @@ mod worker_pool;
 mod write;
 
 pub use self::metrics::{describe_metrics, register_statement_outcomes};
+pub use admin::jobs::runner::schedule_jobs;
 pub use backends::TransactionStatus;
 pub use batch_splitter::split_by_bytes;
 pub use data_node::FragmentService;

@@ -35,7 +35,7 @@ use sqlparser::{
     tokenizer::Location,
 };
 
-use super::{Frame, session_schema::SessionSchema};
+use super::{Frame, bound_caggs::use_caggs, session_schema::SessionSchema};
 use crate::{
     Error,
     planner::{
@@ -62,7 +62,8 @@ pub(crate) async fn plan_query(
     let values = values.to_vec();
     // One task for both steps: waking another thread takes as long as planning a short query.
     let work = async move {
-        let query = bind_query(&owned, ast, &[], owned.declared_parameters()).await?;
+        let mut query = bind_query(&owned, ast, &[], owned.declared_parameters()).await?;
+        use_caggs(&owned, &mut query, &values).await?;
         Ok(plan_bound(&owned, query, &values).await?)
     };
     query_task::on_query_threads(&frame.ctx, Box::pin(work)).await
@@ -418,7 +419,7 @@ fn text_of(value: &ScalarValue, zone: Zone) -> Result<Option<String>, Error> {
 
 /// Converts a value to a type that administrative functions read: numerics to decimals, arrays to texts, and OIDs to
 /// integers.
-fn as_argument(value: ScalarValue) -> Result<ScalarValue, Error> {
+pub(crate) fn as_argument(value: ScalarValue) -> Result<ScalarValue, Error> {
     Ok(match value {
         ScalarValue::LargeBinary(None) => ScalarValue::Decimal128(None, DIGITS_MAX, 0),
         ScalarValue::LargeBinary(Some(bytes)) => {

@@ -13,6 +13,7 @@ use hypertide_sql::pg_types::pg_type::PgType;
 use sqlparser::ast::Query;
 
 use super::{
+    bound_caggs::{USE_CAGGS, use_caggs},
     frame::{CatalogUse, PLAN_CACHE, PUSHDOWN},
     plan_query::{bind_timeless, lowering_environment},
 };
@@ -37,6 +38,7 @@ pub(crate) struct StatementKey {
     roles: [String; 3],
     search_path: Option<String>,
     text_style: String,
+    uses_caggs: bool,
 }
 
 /// The outcome of preparing a text.
@@ -97,6 +99,7 @@ impl Session {
             roles: [&self.user, self.session_user(), self.current_user()].map(str::to_owned),
             search_path: setting("search_path"),
             text_style: self.settings.text_style().to_string(),
+            uses_caggs: self.settings.on(USE_CAGGS),
         })
     }
 
@@ -110,11 +113,16 @@ impl Session {
         let bound = bind_timeless(&frame, query).await?;
         let uses_catalog = bound.is_none() || frame.catalog_use() != CatalogUse::None;
         let definitions = uses_catalog.then(|| frame.snapshot.image.catalog.only_definitions());
-        let Some(bound) = bound.filter(|_| frame.catalog_use() <= CatalogUse::Definitions) else {
+        let Some(mut bound) = bound.filter(|_| frame.catalog_use() <= CatalogUse::Definitions) else {
             return Ok(CachedStatement { definitions, query: None });
         };
-        let (example, ctx) = (lowering_environment(&frame, values), frame.ctx.clone());
-        let preparing = async move { Ok(ReusableQuery::new(&bound, &example, &ctx)) };
+        let example = lowering_environment(&frame, values);
+        let owned = frame.clone();
+        let preparing = async move {
+            // A query that a continuous aggregate answers is not reusable.
+            use_caggs(&owned, &mut bound, &example.parameters).await?;
+            Ok(ReusableQuery::new(&bound, &example, &owned.ctx))
+        };
         let query = on_query_threads(&frame.ctx, Box::pin(preparing)).await?;
         // A constant takes no read barrier, so it must not come from a view.
         let query =

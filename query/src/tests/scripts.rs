@@ -10,6 +10,7 @@ use test_each_file::test_each_path;
 use super::{cluster::Cluster, statement_cache::is_reusable};
 use crate::Session;
 
+test_each_path! { in "./query/src/testscripts/cagg_queries" as cagg_queries => run_script }
 test_each_path! { in "./query/src/testscripts/ddl" as ddl => run_script }
 test_each_path! { in "./query/src/testscripts/queries" as queries => run_script }
 test_each_path! { in "./query/src/testscripts/queries" as new_york => run_in_new_york }

@@ -5,6 +5,7 @@ use std::{fmt, sync::Arc};
 use datafusion::logical_expr::{ScalarUDF, TableSource};
 use sqlparser::ast::{Expr, Query};
 
+use super::tree::{Relation, SortKey};
 use crate::{Error, pg_types::pg_type::PgType};
 
 /// Names that a session can use.
@@ -19,6 +20,17 @@ pub trait Schema {
     /// Finds a view that a user has defined. The binder asks for it before it asks for a table.
     fn view(&self, _schema: Option<&str>, _name: &str) -> Option<Arc<ViewDefinition>> {
         None
+    }
+
+    /// Replaces parts of a view's bound query, whose rows have this order, by others with the same columns.
+    fn rewrite_view(
+        &self,
+        _schema: &str,
+        _name: &str,
+        _relation: &mut Relation,
+        _order: &[SortKey],
+    ) -> Result<(), Error> {
+        Ok(())
     }
 
     /// Finds the table whose rows a statement changes.

@@ -52,7 +52,8 @@ static COMPARISONS: LazyLock<HashMap<Oid, Comparison>> = LazyLock::new(|| {
 });
 
 /// Returns the comparison that a function computes.
-pub(super) fn comparison_of(procedure: &Procedure) -> Option<Comparison> {
+#[must_use]
+pub fn comparison_of(procedure: &Procedure) -> Option<Comparison> {
     COMPARISONS.get(&procedure.oid).copied()
 }
 

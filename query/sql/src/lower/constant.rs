@@ -15,7 +15,11 @@ use datafusion::{
     physical_expr::create_physical_expr,
 };
 
-use crate::Error;
+use super::{Environment, Lowering, Strictness, domain::Domain, scalar::has_subquery};
+use crate::{
+    Error,
+    binder::tree::{Relation, Scalar},
+};
 
 /// Properties with options. Without them, DataFusion builds default options for each function call that it plans.
 static PROPERTIES: LazyLock<ExecutionProps> = LazyLock::new(|| {
@@ -40,4 +44,17 @@ pub fn constant_value(expr: &Expr) -> Result<Option<ScalarValue>, Error> {
         ColumnarValue::Scalar(value) => value,
         ColumnarValue::Array(values) => ScalarValue::try_from_array(&values, 0)?,
     }))
+}
+
+/// Computes a bound expression; `None` if it has columns or subqueries, or calls volatile functions.
+pub fn scalar_value(
+    scalar: &Scalar,
+    environment: &Environment,
+) -> Result<Option<ScalarValue>, Error> {
+    if has_subquery(scalar) || !scalar.outer_columns().is_empty() {
+        return Ok(None);
+    }
+    let mut lowering = Lowering::new(environment, Strictness::Strict);
+    let row = lowering.relation(&Relation::OneRow, &Domain::none())?;
+    constant_value(&lowering.expression(&row, scalar, &Domain::none())?)
 }

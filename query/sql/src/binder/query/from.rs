@@ -246,7 +246,9 @@ impl Binder<'_> {
         self.hidden_levels = hidden;
         // The places belong to the text of the view.
         self.relation_starts.truncate(known);
-        let ColumnRows { relation, mut output, order } = rows.map_err(BindError::without_place)?;
+        let ColumnRows { mut relation, mut output, order } =
+            rows.map_err(BindError::without_place)?;
+        self.schema.rewrite_view(&view.schema, name, &mut relation, &order)?;
         for (column, name) in output.iter_mut().zip(&view.columns) {
             column.name.clone_from(name);
         }

@@ -1,0 +1,25 @@
+//! Plans over continuous aggregates.
+//!
+//! A continuous aggregate is bound like any view. Its GROUP BY is then replaced by a `CaggTable`, which holds only
+//! definitions. Each scan of that table reads the coverage of its own snapshot, and plans the store and the source:
+//!
+//! ```text
+//! HAVING, select list            bound with the statement
+//!   CaggTable: finish            avg := sum / count
+//!     merge by bucket and keys
+//!       union
+//!         store                  without the partials that a delete has outdated
+//!         partials of source     only the chunks that changed, and only their rows since the last fold
+//! ```
+
+pub(crate) mod bucket_grid;
+pub(crate) mod bucketed_query;
+pub(crate) mod cagg_state;
+pub(crate) mod cagg_table;
+pub(crate) mod finer_cagg;
+pub(crate) mod fold_plan;
+mod group_rows;
+pub(crate) mod partials;
+pub(super) mod plan_capture;
+pub(crate) mod range_set;
+pub(crate) mod tree_builder;

@@ -1,0 +1,107 @@
+//! The relations by which queries read a continuous aggregate. Each is `None` if it has no rows for certain.
+
+use hypertide_sql::binder::tree::{Comparison, Relation, Scalar, ScalarKind};
+
+use super::{
+    bucketed_query::scan_below,
+    cagg_state::{CaggState, ChunkRead, times_of},
+    cagg_table::{CaggReading, CaggTable},
+    range_set::RangeSet,
+    tree_builder::{ORIGIN, boolean, compare, filter, group, negate, union},
+};
+use crate::Error;
+
+/// Number of stored rows from which the folded buckets get a branch of their own. Data nodes can then finish their groups, which
+/// is worth the longer planning.
+const OWN_BRANCH_ROWS: u64 = 10_000;
+
+impl CaggState<'_> {
+    /// Returns the groups as of their last folds.
+    pub(super) fn stored_groups(&self, window: &RangeSet) -> Option<Relation> {
+        Some(self.query.finish(self.scan_store(&self.above_floor(window))?))
+    }
+
+    /// Returns the groups at the snapshot.
+    pub(super) async fn exact_groups(&self, window: &RangeSet) -> Result<Option<Relation>, Error> {
+        let window = self.above_floor(window);
+        if self.query.is_incremental() {
+            return Ok(self.merged_groups(&window));
+        }
+        let stale = self.find_stale(&window, &self.unfolded_below(&window)?).await?.computed;
+        let reading =
+            self.query.lower.as_ref().map_or(CaggReading::Exact, |lower| lower.view_reading());
+        let computed = self.source_rows(&stale, reading).map(|rows| self.group_source(rows, None));
+        let history = self
+            .is_history()
+            .and_then(|condition| Some(filter(self.scan_store(&stale)?, [condition])));
+        let sides = [self.scan_store(&window.difference(&stale)), history, computed];
+        Ok(union(sides, &self.query.value_columns()).map(|rows| self.query.finish(rows)))
+    }
+
+    fn merged_groups(&self, window: &RangeSet) -> Option<Relation> {
+        let reads = self.unfolded_reads(window, false);
+        let stored_rows: u64 =
+            self.whole_reads(self.cagg.store.id, window).iter().map(|read| read.chunk.rows).sum();
+        let mixed = if stored_rows < OWN_BRANCH_ROWS { window.clone() } else { times_of(&reads) };
+        let unfolded = self.scan_source(&reads).map(|rows| self.group_source(rows, None));
+        let partials =
+            union([self.valid_partials(&mixed, &reads), unfolded], &self.query.value_columns());
+        let sides = [
+            self.stored_groups(&window.difference(&mixed)),
+            partials.map(|rows| self.query.finish(rows)),
+        ];
+        union(sides, &self.query.result_columns())
+    }
+
+    /// Returns partials of exactly the rows that the source has in a window. Cut and dropped buckets come from the source.
+    pub(super) fn live_partials(&self, window: &RangeSet) -> Option<Relation> {
+        let whole = self.above_floor(
+            &window.ranges().filter_map(|range| self.query.grid.narrow(range)).collect(),
+        );
+        let mut reads = self.unfolded_reads(&whole, false);
+        let stored = self
+            .valid_partials(&whole, &reads)
+            .map(|rows| filter(rows, [self.has_live_origin(&whole)]));
+        reads.extend(self.whole_reads(self.query.source.id, &window.difference(&whole)));
+        let unfolded =
+            self.scan_source(&reads).map(|rows| self.group_source(rows, Some(ORIGIN.value())));
+        union([stored, unfolded], &self.query.store_columns())
+    }
+
+    /// Returns the rows of the store that reads of the source do not replace.
+    pub(super) fn valid_partials(
+        &self,
+        window: &RangeSet,
+        reads: &[ChunkRead<'_>],
+    ) -> Option<Relation> {
+        Some(filter(self.scan_store(window)?, self.replaced_by(reads).map(negate)))
+    }
+
+    /// Computes rows of the store's form from rows of the source; with `origin`, apart for each value of the column `chunk`.
+    pub(super) fn group_source(&self, rows: Relation, origin: Option<Scalar>) -> Relation {
+        let mut keys = self.query.source_keys();
+        keys.extend(origin.map(|origin| (ORIGIN.id, origin)));
+        group(rows, keys, self.query.source_calls())
+    }
+
+    /// Returns all rows to group in a window. `reading` applies to a lower continuous aggregate.
+    pub(super) fn source_rows(&self, window: &RangeSet, reading: CaggReading) -> Option<Relation> {
+        let query = self.query;
+        let Some(lower) = &query.lower else {
+            return self.scan_source(&self.whole_reads(query.source.id, window));
+        };
+        // The edges of both grids differ if their time zones do.
+        let widened = lower.query.grid.widen_all(window);
+        let within = window.ranges().map(|range| query.lies_in(query.time, range));
+        let within = (widened != *window).then(|| boolean(ScalarKind::Or(within.collect())));
+        let mut rows = query.rows.clone();
+        scan_below(&mut rows).table = CaggTable::definition(lower, reading, widened);
+        (!window.is_empty()).then(|| filter(rows, within))
+    }
+
+    /// Returns the condition for the partials of buckets that the lower continuous aggregate has dropped.
+    pub(super) fn is_history(&self) -> Option<Scalar> {
+        let floor = self.lower_floor().filter(|_| self.query.partials.is_some())?;
+        Some(compare(ORIGIN, Comparison::Less, floor.into()))
+    }
+}

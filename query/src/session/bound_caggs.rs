@@ -1,0 +1,74 @@
+//! Binds continuous aggregates that a statement does not name: to refresh them, or to answer a query on their source.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use datafusion::common::ScalarValue;
+use hypertide_proto::ids::TableId;
+use hypertide_sql::binder::tree::{BoundQuery, Relation};
+
+use super::{
+    Frame,
+    plan_query::{bind_defining_query, lowering_environment},
+};
+use crate::{
+    Error,
+    planner::cagg::{
+        bucketed_query::below_row_operators,
+        cagg_table::{BoundCagg, CaggTable},
+        finer_cagg::{add_bucketed_tables, answer_from_caggs},
+    },
+    system_catalog::view_query::{full_name, parse_query},
+};
+
+/// Setting that lets continuous aggregates answer queries on their hypertables.
+pub(super) const USE_CAGGS: &str = "hypertide.use_caggs";
+
+/// Binds the definition of a continuous aggregate.
+pub(crate) async fn bind_cagg(frame: &Frame, view: TableId) -> Result<Arc<BoundCagg>, Error> {
+    let found = frame.snapshot.defining().catalog.cagg(view);
+    let header = &found
+        .ok_or_else(|| {
+            Error::of("42P01", "the continuous aggregate was dropped, or is not committed yet")
+        })?
+        .view
+        .header;
+    let query = parse_query(&format!("SELECT 1 FROM {}", full_name(&header.schema, &header.name)))?;
+    let (mut bound, _) = bind_defining_query(frame, &query, Vec::new()).await?;
+    let Relation::Table(scan) = below_row_operators(&mut bound.relation) else {
+        unreachable!("a table has replaced the GROUP BY")
+    };
+    Ok(CaggTable::cagg_of(&scan.table).expect("the view is a continuous aggregate"))
+}
+
+/// Binds the continuous aggregates that may stand in for the rows of a hypertable.
+pub(crate) async fn bind_usable_caggs(
+    frame: &Frame,
+    source: TableId,
+) -> Result<Vec<Arc<BoundCagg>>, Error> {
+    let mut caggs = Vec::new();
+    if frame.facts.settings.on(USE_CAGGS) {
+        let all = frame.snapshot.defining().catalog.caggs_of(source);
+        let usable =
+            all.filter(|found| found.cagg.incremental && found.view.query.sources.len() == 1);
+        let views: Vec<TableId> = usable.map(|found| found.view.id).collect();
+        for view in views {
+            caggs.push(bind_cagg(frame, view).await?);
+        }
+    }
+    Ok(caggs)
+}
+
+/// Lets continuous aggregates answer the parts of a query that group their hypertables. The result holds these parameter values.
+pub(super) async fn use_caggs(
+    frame: &Frame,
+    query: &mut BoundQuery,
+    values: &[ScalarValue],
+) -> Result<(), Error> {
+    let mut tables = BTreeSet::new();
+    add_bucketed_tables(&query.relation, &frame.snapshot.defining().catalog, &mut tables);
+    for table in tables {
+        let caggs = Box::pin(bind_usable_caggs(frame, table)).await?;
+        answer_from_caggs(&mut query.relation, &caggs, &lowering_environment(frame, values));
+    }
+    Ok(())
+}
