@@ -83,6 +83,12 @@ impl Error {
         Self(self.0.with_hint(hint))
     }
 
+    /// Removes a position that refers to another text than the client's statement.
+    pub(crate) fn without_position(mut self) -> Self {
+        self.position = None;
+        self
+    }
+
     /// Fills in the position of an undefined column by searching `sql` for its name, if the error has no position
     /// yet.
     pub(crate) fn at(self, sql: &str) -> Self {
@@ -198,10 +204,15 @@ impl From<Reject> for Error {
             Reject::NotAttached(_) => "TS171",
             Reject::NodeHoldsData(_) => "TS172",
             Reject::InvalidMove(_) => "22023",
+            Reject::StaleFold(_) => "55P03",
+            Reject::Unfolded { .. } => "40001",
             Reject::UnknownJob(_) => "42704",
+            Reject::PoliciesOverlap(_) => "22023",
             Reject::PolicyExists(_) => "42710",
             Reject::Compression(_) | Reject::NotSupported(_) => "0A000",
             Reject::Identity(_) | Reject::Overlap(_) => "XX000",
+            Reject::UnknownSchema(_) => "3F000",
+            Reject::SchemaExists(_) => "42P06",
             Reject::UnknownRole(_) => "42704",
             Reject::RoleExists(_) => "42710",
             Reject::ReservedRole(_) => "42939",

@@ -40,7 +40,12 @@ examples! {
     Statement::Vacuum => "VACUUM t";
     Statement::Unlisten => "UNLISTEN *";
     Statement::Close => "CLOSE ALL";
-    Statement::CreateExtension(_) => "CREATE EXTENSION timescaledb";
+    Statement::Object(_) => "CREATE EXTENSION timescaledb",
+        "CREATE EXTENSION pgcrypto",
+        "CREATE INDEX ON t (i)",
+        "DROP INDEX i",
+        "DROP SCHEMA public CASCADE",
+        "ALTER TABLE t OWNER TO nobody";
     Statement::Query(_) => "SELECT * FROM t";
     Statement::Explain(_) => "EXPLAIN SELECT * FROM t";
     Statement::Change(_) => "INSERT INTO t VALUES (1)",
@@ -56,10 +61,13 @@ examples! {
     Statement::AlterTable(_) => "ALTER TABLE t ADD COLUMN j int";
     Statement::Drop(DroppedKind::Table, _) => "DROP TABLE t";
     Statement::Truncate(_) => "TRUNCATE t";
-    Statement::CreateIndex(_) => "CREATE INDEX ON t (i)";
     Statement::CreateView(_) => "CREATE VIEW v AS SELECT 1";
     Statement::RenameView(_) => "ALTER VIEW v RENAME TO w";
     Statement::Drop(DroppedKind::View, _) => "DROP VIEW v";
+    Statement::CreateMaterialized(_) => "CREATE MATERIALIZED VIEW m AS SELECT 1";
+    Statement::AlterMaterialized(_) => "ALTER MATERIALIZED VIEW m RENAME TO n";
+    Statement::RefreshMaterialized(_) => "REFRESH MATERIALIZED VIEW m";
+    Statement::Drop(DroppedKind::MaterializedView, _) => "DROP MATERIALIZED VIEW m";
     Statement::CreateSequence(_) => "CREATE SEQUENCE s";
     Statement::AlterSequence(_) => "ALTER SEQUENCE s RESTART";
     Statement::Drop(DroppedKind::Sequence, _) => "DROP SEQUENCE s";
@@ -69,7 +77,7 @@ examples! {
     Statement::RollbackTo(_) => "ROLLBACK TO a";
     Statement::CreateTableAs(_) => "CREATE TABLE other AS SELECT 1";
     Statement::TableOptions(_) => "ALTER TABLE t SET (timescaledb.compress)";
-    Statement::Unsupported(_) => "DROP INDEX i";
+    Statement::Unsupported(_) => "LISTEN x";
 }
 
 #[test]
@@ -111,9 +119,11 @@ fn a_read_only_transaction_refuses_every_statement_that_writes() {
     });
     assert_eq!(
         refused.collect::<Vec<_>>().join(", "),
-        "CREATE EXTENSION, INSERT, UPDATE, DELETE, MERGE, DELETE, COPY FROM, run_job(), CREATE ROLE, \
-         CREATE TABLE, ALTER TABLE, DROP TABLE, TRUNCATE TABLE, CREATE INDEX, CREATE VIEW, ALTER VIEW, \
-         DROP VIEW, CREATE SEQUENCE, ALTER SEQUENCE, DROP SEQUENCE, COMMENT, CREATE TABLE AS, ALTER TABLE"
+        "CREATE EXTENSION, CREATE EXTENSION, CREATE INDEX, DROP INDEX, DROP SCHEMA, ALTER TABLE, \
+         INSERT, UPDATE, DELETE, MERGE, DELETE, COPY FROM, run_job(), CREATE ROLE, \
+         CREATE TABLE, ALTER TABLE, DROP TABLE, TRUNCATE TABLE, CREATE VIEW, ALTER VIEW, \
+         DROP VIEW, CREATE MATERIALIZED VIEW, ALTER MATERIALIZED VIEW, REFRESH MATERIALIZED VIEW, DROP MATERIALIZED VIEW, \
+         CREATE SEQUENCE, ALTER SEQUENCE, DROP SEQUENCE, COMMENT, CREATE TABLE AS, ALTER TABLE"
     );
 }
 

@@ -6,15 +6,16 @@ mod constraints;
 pub(crate) mod create_table;
 pub(crate) mod create_table_as;
 pub(crate) mod drop;
+pub(crate) mod materialized;
 mod new_constraints;
+pub(crate) mod objects;
 mod sequence;
 pub(crate) mod table_options;
 mod view;
 
 use std::collections::BTreeSet;
 
-use hypertide_meta::catalog::{Command, Relation, RelationChange, RelationHeader};
-use hypertide_proto::schema::NAME_BYTES_MAX;
+use hypertide_meta::catalog::{Command, Relation, RelationChange, RelationHeader, choose_name};
 use hypertide_sql::{
     binder::tree::OutputColumn,
     parser::definition::{
@@ -38,6 +39,7 @@ pub(super) async fn create_view(
     sql: &str,
 ) -> Result<(), Error> {
     let frame = session.frame().await?;
+    objects::note_new_relation(session, &frame, &new_header(&frame, &create.name)?);
     propose_change(session, view::create(&frame, create, sql).await?).await
 }
 
@@ -85,6 +87,8 @@ pub(super) async fn comment(session: &mut Session, comment: &CommentOn) -> Resul
     let relation = find_relation(&frame.snapshot.image, name, &frame.path)?;
     let column = match target {
         CommentTarget::Relation(kind) if *kind == relation.kind() => None,
+        // In TimescaleDB, a continuous aggregate is a view.
+        CommentTarget::Relation("view") if matches!(relation, Relation::View(_)) => None,
         CommentTarget::Relation(kind) => return Err(Error::wrong_kind(relation.name(), kind)),
         CommentTarget::Column(column) => Some(column.clone()),
     };
@@ -127,36 +131,12 @@ fn new_or_skip(
         note_existing(session, &header.name);
         return Ok(None);
     }
+    objects::note_new_relation(session, frame, &header);
     Ok(Some(header))
 }
 
 fn note_existing(session: &mut Session, name: &str) {
     session.notice("NOTICE", "42P07", format_args!("relation \"{name}\" already exists, skipping"));
-}
-
-/// Chooses a name as PostgreSQL does: `table_columns_suffix`, with a number after it if that is taken. The longer of the first
-/// two parts is cut until the name fits.
-fn choose_name(
-    table: &str,
-    columns: &str,
-    suffix: &str,
-    is_taken: impl Fn(&str) -> bool,
-) -> String {
-    let candidate = |suffix: String| {
-        let (mut table, mut columns) = (table.to_owned(), columns.to_owned());
-        let separators = 1 + usize::from(!columns.is_empty());
-        while table.len() + columns.len() + suffix.len() + separators > NAME_BYTES_MAX {
-            if table.len() > columns.len() { &mut table } else { &mut columns }.pop();
-        }
-        [table, columns, suffix]
-            .into_iter()
-            .filter(|part| !part.is_empty())
-            .collect::<Vec<_>>()
-            .join("_")
-    };
-    let suffixes = std::iter::once(suffix.to_owned())
-        .chain((1_u64..).map(|number| format!("{suffix}{number}")));
-    suffixes.map(candidate).find(|name| !is_taken(name)).expect("there are more numbers than names")
 }
 
 /// Gives the first columns of a query other names.

@@ -152,7 +152,7 @@ fn wish(script: &Script, name: &str, words: &[&str], line: &Line) -> Answer<Opti
                 "retention" => Policy::Retention { drop_after: after },
                 _ => Policy::Compression { compress_after: after },
             };
-            let schedule = Schedule { every_ms: 100_000, from_ms: None };
+            let schedule = Schedule::new(100_000, None);
             let (table, owner) = (script.table(table)?, "ann".to_owned());
             Command::AddJob { table, owner, policy, schedule, if_not_exists: false }
         }

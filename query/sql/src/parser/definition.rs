@@ -1,5 +1,7 @@
 //! Parses the statements that define views, sequences and comments, and those that create a table from a query.
 
+pub mod materialized_view;
+pub mod object;
 mod sequence;
 pub mod view_text;
 
@@ -97,7 +99,7 @@ pub struct CommentOn {
 /// The object of COMMENT ON.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CommentTarget {
-    /// The relation itself, which must be a `table`, `view` or `sequence`, as given here.
+    /// The relation itself, which must be a `table`, `view`, `materialized view` or `sequence`, as given here.
     Relation(&'static str),
     /// Its column with this name.
     Column(String),
@@ -112,6 +114,12 @@ pub(super) fn parse(parser: &mut Parser<'_>, sql: &str) -> Result<Option<Stateme
         reader.create_view(true)?
     } else if reader.words(&["alter", "view"]) {
         reader.rename_view()?
+    } else if reader.words(&["create", "materialized", "view"]) {
+        reader.create_materialized()?
+    } else if reader.words(&["alter", "materialized", "view"]) {
+        reader.alter_materialized()?
+    } else if reader.words(&["refresh", "materialized", "view"]) {
+        reader.refresh_materialized()?
     } else if reader.words(&["create", "sequence"]) {
         let if_not_exists = reader.words(&["if", "not", "exists"]);
         Statement::CreateSequence(Box::new(CreateSequence {
@@ -197,8 +205,7 @@ impl<'a> DefinitionReader<'_, 'a> {
 
     fn alter_sequence(&mut self) -> Result<Statement, Error> {
         let (if_exists, name) = (self.words(&["if", "exists"]), self.name()?);
-        if let Some(action) =
-            ["rename", "owner", "set"].into_iter().find(|action| word(self.parser, action))
+        if let Some(action) = ["rename", "set"].into_iter().find(|action| word(self.parser, action))
         {
             return Err(Error::unsupported(format_args!(
                 "ALTER SEQUENCE … {}",
@@ -214,6 +221,8 @@ impl<'a> DefinitionReader<'_, 'a> {
 
     fn comment(&mut self) -> Result<Statement, Error> {
         let kind = ["table", "view", "sequence"].into_iter().find(|kind| word(self.parser, kind));
+        let kind =
+            kind.or_else(|| self.words(&["materialized", "view"]).then_some("materialized view"));
         if kind.is_none() && !self.words(&["column"]) {
             let Token::Word(kind) = self.parser.peek_token().token else {
                 return Err(unexpected(self.parser, self.sql));
@@ -234,6 +243,11 @@ impl<'a> DefinitionReader<'_, 'a> {
                 )
             }
         };
+        Ok(Statement::Comment(CommentOn { relation, target, text: self.comment_text()? }))
+    }
+
+    /// Parses `IS text`. NULL and an empty text remove the comment.
+    fn comment_text(&mut self) -> Result<Option<String>, Error> {
         expect(self.parser, "is", self.sql)?;
         let text = match self.parser.peek_token().token {
             Token::SingleQuotedString(text) | Token::EscapedStringLiteral(text) => text,
@@ -242,11 +256,7 @@ impl<'a> DefinitionReader<'_, 'a> {
             _ => return Err(unexpected(self.parser, self.sql)),
         };
         self.parser.advance_token();
-        Ok(Statement::Comment(CommentOn {
-            relation,
-            target,
-            text: Some(text).filter(|text| !text.is_empty()),
-        }))
+        Ok(Some(text).filter(|text| !text.is_empty()))
     }
 
     fn create_table_as(&mut self) -> Result<Option<CreateTableAs>, Error> {
@@ -259,7 +269,7 @@ impl<'a> DefinitionReader<'_, 'a> {
         })?;
         let Some((if_not_exists, name, columns)) = head else { return Ok(None) };
         let query = self.by_sqlparser(Parser::parse_query)?;
-        let with_data = self.words(&["with", "data"]) || !self.words(&["with", "no", "data"]);
+        let with_data = self.data_clause();
         Ok(Some(CreateTableAs { name, if_not_exists, columns, query, with_data }))
     }
 

@@ -3,6 +3,7 @@
 //! A new variant does not compile until [`Statement::properties`] covers it, and the crate `hypertide-query` describes and
 //! runs it.
 
+mod feature_name;
 pub(super) mod parse;
 pub(super) mod properties;
 pub(super) mod row_change;
@@ -14,7 +15,11 @@ use sqlparser::ast::{self, DataType, Expr, Ident, ObjectName, TransactionMode};
 use self::row_change::RowChange;
 use super::{
     copy::Copy,
-    definition::{AlterSequence, CommentOn, CreateSequence, CreateTableAs, CreateView, RenameView},
+    definition::{
+        AlterSequence, CommentOn, CreateSequence, CreateTableAs, CreateView, RenameView,
+        materialized_view::{AlterMaterialized, CreateMaterialized, RefreshMaterialized},
+        object::ObjectStatement,
+    },
     role::RoleStatement,
     set::Set,
     table_options::TableOptions,
@@ -84,8 +89,8 @@ pub enum Statement {
     Call(Box<ast::Function>),
     /// CREATE ROLE, GRANT and the like.
     Role(RoleStatement),
-    /// CREATE EXTENSION.
-    CreateExtension(Ident),
+    /// A statement about an index, a schema, an extension or an owner.
+    Object(Box<ObjectStatement>),
     /// CREATE TABLE with a list of columns.
     CreateTable(Box<ast::CreateTable>),
     /// CREATE TABLE AS, and SELECT INTO.
@@ -96,12 +101,16 @@ pub enum Statement {
     TableOptions(Box<TableOptions>),
     /// TRUNCATE.
     Truncate(Box<ast::Truncate>),
-    /// CREATE INDEX.
-    CreateIndex(Box<ast::CreateIndex>),
     /// CREATE VIEW.
     CreateView(CreateView),
     /// ALTER VIEW … RENAME TO.
     RenameView(RenameView),
+    /// CREATE MATERIALIZED VIEW.
+    CreateMaterialized(Box<CreateMaterialized>),
+    /// ALTER MATERIALIZED VIEW, except for OWNER TO.
+    AlterMaterialized(Box<AlterMaterialized>),
+    /// REFRESH MATERIALIZED VIEW.
+    RefreshMaterialized(RefreshMaterialized),
     /// CREATE SEQUENCE.
     CreateSequence(Box<CreateSequence>),
     /// ALTER SEQUENCE.
@@ -132,6 +141,8 @@ pub enum DroppedKind {
     Table,
     /// DROP VIEW.
     View,
+    /// DROP MATERIALIZED VIEW.
+    MaterializedView,
     /// DROP SEQUENCE.
     Sequence,
 }

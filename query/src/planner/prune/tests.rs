@@ -52,6 +52,7 @@ fn table() -> Table {
         version: 1,
         oldest: 1,
         trial: None,
+        materialized: None,
         dropped: Vec::new(),
         kind: TableKind::Hypertable(Hypertable {
             attached_unasked: Vec::new(),

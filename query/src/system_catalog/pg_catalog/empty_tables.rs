@@ -32,10 +32,6 @@ empty_tables! {
         oid: Oid, evtname: Name, evtevent: Name, evtowner: Oid, evtfoid: Oid, evtenabled: Char,
         evttags: TextArray,
     }
-    EXTENSION {
-        oid: Oid, extname: Name, extowner: Oid, extnamespace: Oid, extrelocatable: Bool,
-        extversion: Text, extconfig: OidArray, extcondition: TextArray,
-    }
     FOREIGN_DATA_WRAPPER {
         oid: Oid, fdwname: Name, fdwowner: Oid, fdwhandler: Oid, fdwvalidator: Oid,
         fdwacl: TextArray, fdwoptions: TextArray,
@@ -47,10 +43,6 @@ empty_tables! {
     FOREIGN_TABLE { ftrelid: Oid, ftserver: Oid, ftoptions: TextArray }
     INHERITS { inhrelid: Oid, inhparent: Oid, inhseqno: Int4, inhdetachpending: Bool }
     LARGEOBJECT_METADATA { oid: Oid, lomowner: Oid, lomacl: TextArray }
-    MATVIEWS {
-        schemaname: Name, matviewname: Name, matviewowner: Name, tablespace: Name, hasindexes: Bool,
-        ispopulated: Bool, definition: Text,
-    }
     OPCLASS {
         oid: Oid, opcmethod: Oid, opcname: Name, opcnamespace: Oid, opcowner: Oid, opcfamily: Oid,
         opcintype: Oid, opcdefault: Bool, opckeytype: Oid,

@@ -13,15 +13,13 @@ use hypertide_sql::{
     },
 };
 
-use crate::{
-    access::SUPERUSER,
-    system_catalog::{
-        columns::ColumnDescription,
-        pg_catalog::database::schema_names,
-        row_expression,
-        typed_row::{signed, typed_row},
-        view_query,
-    },
+use crate::system_catalog::{
+    columns::ColumnDescription,
+    indexes::constraint_keys,
+    pg_catalog::database::{schema_names, schema_owner},
+    row_expression,
+    typed_row::{signed, typed_row},
+    view_query,
 };
 
 typed_row! {
@@ -29,12 +27,15 @@ typed_row! {
     pub(crate) struct SchemaRow {
         catalog_name: Text = DATABASE.into(),
         schema_name: Text,
-        schema_owner: Text = SUPERUSER.into(),
+        schema_owner: Text,
     }
 }
 
 pub(crate) fn schemata(image: &Image) -> Vec<SchemaRow> {
-    schema_names(image).into_iter().map(|name| SchemaRow { schema_name: name.into() }).collect()
+    schema_names(image)
+        .into_iter()
+        .map(|name| SchemaRow { schema_name: name.into(), schema_owner: schema_owner(image, name) })
+        .collect()
 }
 
 typed_row! {
@@ -286,8 +287,14 @@ pub(crate) fn check_constraints(image: &Image) -> Vec<CheckConstraintRow> {
     rows
 }
 
+/// Returns the relations of the SQL standard, which has no materialized views.
 fn tables_and_views(image: &Image) -> impl Iterator<Item = Relation<'_>> {
-    image.catalog.relations().filter(|relation| !matches!(relation, Relation::Sequence(_)))
+    image.catalog.relations().filter(|relation| {
+        !matches!(
+            relation,
+            Relation::Sequence(_) | Relation::Table(Table { materialized: Some(_), .. })
+        )
+    })
 }
 
 fn yes_or_no(is_true: bool) -> String {
@@ -302,7 +309,10 @@ fn checks(image: &Image) -> impl Iterator<Item = (&Table, &CheckConstraint)> {
 }
 
 fn keys(image: &Image) -> impl Iterator<Item = (&Table, &Key)> {
-    image.catalog.tables().flat_map(|table| table.columns.keys.iter().map(move |key| (table, key)))
+    image
+        .catalog
+        .tables()
+        .flat_map(|table| constraint_keys(&image.catalog, table).map(move |(_, key)| (table, key)))
 }
 
 /// Returns length, precision, scale and fractional digits of seconds.

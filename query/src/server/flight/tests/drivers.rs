@@ -134,7 +134,7 @@ fn a_transaction_of_adbc_drops_a_table_after_its_own_ingest_but_not_after_that_o
     });
 }
 
-fn connect_as_adbc(address: std::net::SocketAddr) -> Client {
+fn connect_as_adbc(address: &str) -> Client {
     let endpoint = Channel::from_shared(format!("http://{address}")).unwrap();
     Client::new(endpoint.user_agent("ADBC Flight SQL Driver v1").unwrap().connect_lazy())
 }
