@@ -67,6 +67,33 @@ async fn a_migration_does_not_commit_over_rows_that_it_missed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_migration_does_not_discard_a_table_that_has_replaced_the_one_it_copied() {
+    let cluster = Cluster::start(1, 1);
+    let block = cluster.connect("a1").await;
+    let other = cluster.connect("a1").await;
+    run(&other, "CREATE TABLE t (id int, c int)").await;
+    let swap = "CREATE TABLE new AS TABLE t; DROP TABLE t; ALTER TABLE new RENAME TO t";
+    let changes = [
+        "DROP TABLE t",
+        "TRUNCATE t",
+        "ALTER TABLE t RENAME TO old",
+        "ALTER TABLE t DROP c",
+        "DROP SCHEMA public CASCADE",
+    ];
+    for change in changes {
+        run(&block, "BEGIN; CREATE TABLE copied AS TABLE t").await;
+        run(&other, "INSERT INTO t VALUES (1, 10)").await;
+        run(&other, &format!("BEGIN; {swap}; COMMIT")).await;
+        assert_eq!(sqlstate(&block, &format!("{change}; COMMIT")).await, "40001", "{change}");
+        run(&block, "ROLLBACK").await;
+    }
+    // The block's own replacements are no conflict.
+    let trial = "SAVEPOINT s; DROP TABLE t; CREATE TABLE t (i int); TABLE t; ROLLBACK TO s";
+    run(&block, &format!("BEGIN; {trial}; {swap}; {swap}; COMMIT")).await;
+    assert_eq!(count(&other, "t WHERE c = 10").await, 5);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_key_stays_unique_across_generations_of_a_chunk_in_repeatable_read() {
     let cluster = Cluster::start(1, 2);
     let block = cluster.connect("a1").await;

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
 
-use super::{Effect, Nemesis, plan::Event, plan::Kind, rest};
+use super::{BUSY_LIMIT, Effect, Nemesis, POLL_INTERVAL, plan::Event, plan::Kind, rest};
 use crate::{
     checker::evidence::Usage,
     cluster::{Node, command, group::Group},
@@ -65,9 +65,14 @@ impl Nemesis {
             group.get("memory.failcnt")
         }
         .await;
-        let ended = !node.alive();
         // Remove the limit even after an error.
         group.leave()?;
+        // A process that the kernel has just killed takes a moment to end.
+        let deadline = Instant::now() + BUSY_LIMIT;
+        while node.alive() && !self.cluster.answers(node).await && Instant::now() < deadline {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        let ended = !node.alive();
         if ended {
             self.revive(node).await?;
         }

@@ -96,7 +96,7 @@ pub(super) const LONE: Workload = Workload {
 /// longer than a failover may.
 pub(super) const ALL: Workload = Workload {
     name: "all",
-    about: "all workloads at once, except edges, retire, hold and lone",
+    about: "all workloads at once, except edges, retire, hold, lone and caggs",
     times: Times::Spread,
     conduct: ClientConduct::Cancelling,
     mix: &[

@@ -8,7 +8,7 @@ use hypertide_proto::{
     schema::{Column, TableSchema},
 };
 use hypertide_sql::{
-    binder::tree::ColumnId,
+    binder::tree::{ColumnId, Relation},
     parser::tree_walk::{WalkStep, walk},
     pg_types::catalog::format_type,
 };
@@ -40,6 +40,8 @@ pub(crate) struct CaggLayout {
     pub(crate) stored_as: Vec<Option<String>>,
     /// True if the column `chunk` holds chunks of the source.
     pub(crate) incremental: bool,
+    /// True if the select list has a set-returning function.
+    pub(crate) returns_sets: bool,
     /// Width in the units of slices, with months of 30 days.
     pub(crate) bucket_width: i64,
 }
@@ -127,9 +129,18 @@ pub(crate) async fn define(frame: &Frame, view: &ViewQuery) -> Result<CaggLayout
         hash_column: query.hash_key().and_then(stored_as),
         stored_as: bound.output.iter().map(|column| stored_as(column.id)).collect(),
         incremental: query.is_incremental(),
+        returns_sets: expands_groups(&bound.relation),
         bucket_width: query.grid.nominal_width().try_into().map_err(too_wide)?,
         key_columns,
     })
+}
+
+fn expands_groups(relation: &Relation) -> bool {
+    let mut expands = matches!(relation, Relation::Expand(_));
+    if !matches!(relation, Relation::Aggregate(_)) {
+        relation.each_input(&mut |input| expands |= expands_groups(input));
+    }
+    expands
 }
 
 fn store_schema(query: &BucketedQuery, keys: &[String]) -> Result<TableSchema, Error> {

@@ -2,19 +2,41 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Mutex, PoisonError},
+    sync::{Mutex, MutexGuard, PoisonError},
 };
 
-use hypertide_meta::catalog::Catalog;
+use hypertide_meta::catalog::{Catalog, Table};
 use hypertide_proto::ids::{Csn, TableId};
 
 /// The first snapshot for each table. A rollback to a savepoint forgets none, since the client has seen the rows.
 #[derive(Debug, Default)]
-pub(crate) struct TableUses(Mutex<BTreeMap<TableId, Csn>>);
+pub(crate) struct TableUses(Mutex<FirstUses>);
+
+#[derive(Debug, Default)]
+struct FirstUses {
+    snapshots: BTreeMap<TableId, Csn>,
+    /// The table that was first read under each schema and name.
+    names: BTreeMap<(String, String), TableId>,
+}
 
 impl TableUses {
     pub(crate) fn note_use(&self, table: TableId, snapshot: Csn) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).entry(table).or_insert(snapshot);
+        self.lock().snapshots.entry(table).or_insert(snapshot);
+    }
+
+    pub(crate) fn note_read(&self, table: &Table, snapshot: Csn) {
+        self.note_use(table.id, snapshot);
+        self.lock().names.entry(name_of(table)).or_insert(table.id);
+    }
+
+    /// Returns true if the block has read another table under the name of this one.
+    pub(crate) fn has_read_namesake(&self, table: &Table) -> bool {
+        self.lock().names.get(&name_of(table)).is_some_and(|read| *read != table.id)
+    }
+
+    /// Forgets the name of a table that the block's own client has replaced outside the block.
+    pub(crate) fn pass_own_replacement(&self, table: &Table) {
+        self.lock().names.retain(|_, read| *read != table.id);
     }
 
     /// Moves the snapshot of a table past a commit that the block's own client made outside the block, unless the
@@ -27,8 +49,8 @@ impl TableUses {
         before: &Catalog,
         after: &Catalog,
     ) {
-        let mut uses = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let Some(first) = uses.get_mut(&table) else { return };
+        let mut uses = self.lock();
+        let Some(first) = uses.snapshots.get_mut(&table) else { return };
         let written =
             |catalog: &Catalog| catalog.chunks_of(table).map(|chunk| chunk.rows).sum::<u64>();
         let mut chunks = before.chunks_of(table).chain(after.chunks_of(table));
@@ -40,6 +62,14 @@ impl TableUses {
     }
 
     pub(crate) fn first_use(&self, table: TableId) -> Option<Csn> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).get(&table).copied()
+        self.lock().snapshots.get(&table).copied()
     }
+
+    fn lock(&self) -> MutexGuard<'_, FirstUses> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn name_of(table: &Table) -> (String, String) {
+    (table.schema.clone(), table.name.clone())
 }

@@ -120,7 +120,7 @@ impl StoredTable {
                 .into());
         }
         if let Some(reads) = &statement.block_reads {
-            reads.note_use(self.table.id, statement.snapshot.csn);
+            reads.note_read(&self.table, statement.snapshot.csn);
         }
         let condition = prune::condition(&self.table, filters);
         let dropped = self.dropped(&statement.snapshot, is_chosen)?;

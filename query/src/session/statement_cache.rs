@@ -113,7 +113,8 @@ impl Session {
         let bound = bind_timeless(&frame, query).await?;
         let uses_catalog = bound.is_none() || frame.catalog_use() != CatalogUse::None;
         let definitions = uses_catalog.then(|| frame.snapshot.image.catalog.only_definitions());
-        let Some(mut bound) = bound.filter(|_| frame.catalog_use() <= CatalogUse::Definitions) else {
+        let Some(mut bound) = bound.filter(|_| frame.catalog_use() <= CatalogUse::Definitions)
+        else {
             return Ok(CachedStatement { definitions, query: None });
         };
         let example = lowering_environment(&frame, values);

@@ -4,7 +4,10 @@ use std::sync::Arc;
 
 use datafusion::{common::ScalarValue, execution::SendableRecordBatchStream};
 use hypertide_sql::{
-    parser::{ParsedSize, Statement, parse, role::without_password, split},
+    parser::{
+        ParsedSize, Statement, definition::object::ObjectStatement, parse, role::without_password,
+        split,
+    },
     pg_types::pg_type::PgType,
 };
 use sqlparser::ast::{Expr, Value};
@@ -101,8 +104,10 @@ impl Session {
         self.note_statement(&statement.sql);
         let began = self.begin_statement();
         let running = async {
-            let removes =
-                matches!(*statement.statement, Statement::Truncate(_) | Statement::Drop(..));
+            let removes = match &*statement.statement {
+                Statement::Object(object) => matches!(**object, ObjectStatement::DropSchema(_)),
+                other => matches!(other, Statement::Truncate(_) | Statement::Drop(..)),
+            };
             let removal = removes.then(|| self.note_removal(&statement.sql)).flatten();
             let atomic = transaction::AtomicStatement::begin(self, removal.is_some());
             self.block.removal = removal.or(self.block.removal);

@@ -41,6 +41,7 @@ use crate::{
         resolve_table::{default_of, sequence_name, volatile_function},
         sequences,
     },
+    system_catalog::indexes::constraint_name,
     system_catalog::row_expression::replace_literals,
     write::{batches::Batches, writer::Writer},
 };
@@ -153,7 +154,7 @@ fn policy_of(table: &Table, conflict: Option<&Conflict>) -> Result<Option<Policy
             })?
         }
         Arbiter::Constraint(name) => {
-            let found = checked.position(|key| key.name == *name);
+            let found = checked.position(|key| key.name == constraint_name(table, name));
             found.ok_or_else(|| {
                 let table = &table.name;
                 let message =

@@ -154,6 +154,18 @@ pub(super) fn constraint_keys<'a>(
     })
 }
 
+/// Returns the name of the constraint that a statement means. Programs also name an unnamed unique index without the number
+/// that it gets beside a plain index on the same columns.
+pub(crate) fn constraint_name<'a>(table: &'a Table, written: &'a str) -> &'a str {
+    let mut keys = table.columns.keys.iter().map(|key| key.name.as_str());
+    let checks = table.columns.checks.iter().map(|check| check.name.as_str());
+    if !written.ends_with("_idx") || keys.clone().chain(checks).any(|name| name == written) {
+        return written;
+    }
+    keys.find(|name| name.trim_end_matches(|c: char| c.is_ascii_digit()) == written)
+        .unwrap_or(written)
+}
+
 /// Returns the statements that create the indexes of a relation again, with their comments.
 pub(super) fn index_statements(catalog: &Catalog, relation: Relation<'_>) -> Vec<String> {
     let mut statements = Vec::new();

@@ -18,7 +18,13 @@ pub(crate) fn job_statements(
 ) -> Vec<String> {
     let relation = literal(&qualified(schema, name));
     let mut statements = Vec::new();
+    let compression =
+        catalog.table(table).and_then(|table| table.hypertable()?.compression.as_ref());
     for job in catalog.jobs().filter(|job| job.table == table) {
+        // The policy stays when compression is turned off, but cannot be added then.
+        if job.policy.kind() == PolicyKind::Compression && compression.is_none() {
+            continue;
+        }
         let altered = altered_arguments(&job.schedule.options);
         let start = job.schedule.from_ms.map(timestamp);
         if altered.is_empty() {

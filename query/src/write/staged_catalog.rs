@@ -55,9 +55,31 @@ struct State {
     seen: Option<StagedImage>,
     /// True if the owner has drawn its number, which the log must then decide.
     has_owner_id: bool,
+    /// Tables of the block's DDL, also of that which was rolled back. The block itself may have given their names to others.
+    defined: BTreeSet<TableId>,
 }
 
 impl State {
+    /// Refuses DDL on a table that another transaction has put in the place of one that the block has read. In PostgreSQL that
+    /// transaction would wait, so the block takes the two tables for one.
+    fn check_not_replaced(
+        &mut self,
+        command: &Command,
+        replicated: &Catalog,
+        reads: &TableUses,
+    ) -> Result<(), Reject> {
+        if matches!(command, Command::EnsureChunks { .. }) {
+            return Ok(());
+        }
+        for table in command.used_tables().iter().filter_map(|id| replicated.table(*id)) {
+            if !self.defined.contains(&table.id) && reads.has_read_namesake(table) {
+                return Err(Reject::ChangedConcurrently(table.name.clone()));
+            }
+            self.defined.insert(table.id);
+        }
+        Ok(())
+    }
+
     /// Applies the changes of the block to an image of the replicated catalog.
     fn see(&mut self, newest: Arc<Image>) -> Result<StagedImage, Reject> {
         let Self { ddl: StagedDdl { changes, .. }, seen, .. } = self;
@@ -202,6 +224,7 @@ impl StagedCatalog {
         // One hold of the lock: the partitions of a query take values of a sequence at the same time.
         let mut state = self.lock();
         let seen = state.see(newest)?;
+        state.check_not_replaced(command, &seen.replicated.catalog, &self.reads)?;
         let mut image = Image::clone(&seen.staged);
         let (outcome, changes) = image.catalog.stage(command, ids, counts)?;
         let first_use = |table| {

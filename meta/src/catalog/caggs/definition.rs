@@ -372,6 +372,19 @@ impl Catalog {
         }
     }
 
+    /// Refuses to partition a table that a continuous aggregate joins: its definition can read only one hypertable.
+    pub(crate) fn check_not_joined(&self, table: &Table) -> Result<(), Reject> {
+        let joining = self
+            .caggs()
+            .find(|found| found.view.query.sources.iter().any(|read| read.relation == table.id));
+        joining.map_or(Ok(()), |found| {
+            Err(Reject::NotSupported(format!(
+                "table \"{}\" cannot be a hypertable, because continuous aggregate \"{}\" joins it",
+                table.name, found.view.header.name
+            )))
+        })
+    }
+
     /// Refuses to drop a store without its view, and a view whose store others read.
     pub(crate) fn check_stores_unused(&self, dropped: &[TableId]) -> Result<(), Reject> {
         let stores = dropped.iter().filter_map(|id| Some(self.cagg(*id)?.cagg.store));

@@ -415,3 +415,24 @@ fn caggs_that_break_a_rule_are_found() {
         assert!(catalog.check().unwrap_err().rule.contains("continuous aggregate"));
     }
 }
+
+#[test]
+fn stored_fields_are_frozen() {
+    fn check<T: serde::Serialize + serde::de::DeserializeOwned>(text: &str) {
+        let value: T = serde_json::from_str(text).unwrap();
+        assert_eq!(serde_json::to_string(&value).unwrap(), text);
+    }
+    check::<Cagg>(concat!(
+        r#"{"source":1,"store":3,"bucket_width":2,"incremental":true,"materialized_only":false,"#,
+        r#""floor":4,"dropped":[{"start":0,"end":3}],"last_dropped":5}"#,
+    ));
+    check::<Coverage>(
+        r#"{"covered":[[{"start":0,"end":2},7]],"rewritten":[[{"start":0,"end":2},8]]}"#,
+    );
+    check::<Fold>(r#"{"cagg":2,"buckets":{"start":0,"end":2},"snapshot":7}"#);
+    check::<StoreHistory>(r#"{"floor":4,"dropped":[{"start":0,"end":3}]}"#);
+    check::<Vec<CaggChange>>(concat!(
+        r#"[{"SetMaterializedOnly":{"view":2,"value":true}},{"RaiseFloor":{"view":2,"floor":4}},"#,
+        r#"{"RenameColumn":{"view":2,"from":"a","to":"b"}}]"#,
+    ));
+}

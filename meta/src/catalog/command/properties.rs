@@ -202,6 +202,12 @@ impl Command {
         self.properties().is_staged
     }
 
+    /// Returns the tables on which the command relies in a transaction block.
+    #[must_use]
+    pub fn used_tables(&self) -> &[TableId] {
+        self.properties().tables
+    }
+
     /// Returns the tables whose columns or kind the command changes, which gives them a new version.
     #[must_use]
     pub fn altered_tables(&self) -> &[TableId] {

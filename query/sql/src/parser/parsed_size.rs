@@ -128,6 +128,7 @@ fn token(sql: &str, at: usize, before: Kind) -> Option<(Kind, usize)> {
         }
         (b'e', Some(b'\'')) => text(at + 1, b'\'', true),
         (b'u', Some(b'&')) if bytes.get(at + 2) == Some(&b'\'') => text(at + 2, b'\'', false),
+        (b'.', Some(b'.')) => (Kind::Other, at + 2),
         (b'0'..=b'9' | b'.', _) => (Kind::Literal, number_end(bytes, at)),
         (b'$', _) => return parameter(sql, at),
         (b'a'..=b'z' | b'_' | 0x80..=0xff, _) => (Kind::Word, end_of(bytes, at, is_name_part)),
@@ -161,7 +162,7 @@ fn number_end(bytes: &[u8], at: usize) -> usize {
         return end_of(bytes, whole + 1, |byte| byte.is_ascii_hexdigit() || byte == b'_');
     }
     let mut end = whole;
-    if byte(end) == b'.' {
+    if byte(end) == b'.' && byte(end + 1) != b'.' {
         end = digits(end + 1);
         if whole == at && end == at + 1 {
             return end;
@@ -217,6 +218,13 @@ mod tests {
             let sql = pieces.concat();
             let least = tokens(&sql) * (TOKEN_BYTES + TEXT_BYTES);
             prop_assert!(ParsedSize::of(&sql).tokens >= least, "{sql:?}");
+        }
+    }
+
+    #[test]
+    fn two_periods_are_no_part_of_a_number() {
+        for sql in ["7..1", "7...1.1", "..1.1"] {
+            assert!(ParsedSize::of(sql).tokens >= tokens(sql) * TOKEN_BYTES, "{sql}");
         }
     }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use hypertide_meta::catalog::{CaggChange, Catalog, Command, Outcome, RelationChange};
+use hypertide_meta::catalog::{CaggChange, Catalog, ChunkState, Command, Outcome, RelationChange};
 use hypertide_proto::{
     ids::{ChunkId, TableId},
     time::TimeRange,
@@ -124,7 +124,11 @@ fn needed_folds(catalog: &Catalog, ids: &[ChunkId]) -> Vec<(TableId, TimeRange)>
     }
     let mut lacking: BTreeMap<TableId, Vec<TimeRange>> = BTreeMap::new();
     for chunk in chunks() {
-        for cagg in catalog.caggs_lacking(chunk) {
+        // Without partials, the drop freezes whole buckets, whose other chunks may have changed.
+        let freezes = chunk.rows > 0 && chunk.state != ChunkState::Damaged;
+        let frozen =
+            catalog.caggs_of(chunk.table).filter(|found| freezes && !found.cagg.incremental);
+        for cagg in catalog.caggs_lacking(chunk).into_iter().chain(frozen) {
             lacking.entry(cagg.view.id).or_default().push(chunk.time());
         }
     }

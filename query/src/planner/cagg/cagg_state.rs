@@ -67,7 +67,7 @@ impl<'a> CaggState<'a> {
         let statement = ctx.statement();
         let snapshot = &statement.snapshot;
         if let Some(reads) = &statement.block_reads {
-            reads.note_use(cagg.query.source.id, snapshot.csn);
+            reads.note_read(&cagg.query.source, snapshot.csn);
         }
         let catalog = &snapshot.view.as_ref().unwrap_or(&snapshot.image).catalog;
         let has_columns = |catalog: &Catalog| {
@@ -249,10 +249,14 @@ impl<'a> CaggState<'a> {
 
     /// Returns the buckets whose results cannot be computed again.
     fn frozen(&self) -> RangeSet {
-        match self.query.partials {
-            Some(_) => RangeSet::default(),
-            None => self.query.grid.widen_all(&self.entry.cagg.dropped.iter().copied().collect()),
+        if self.query.partials.is_some() {
+            return RangeSet::default();
         }
+        let grid = &self.query.grid;
+        // The floor of a lower view also hides the chunks that the fold before its drop has created.
+        let hidden_end = self.lower_floor().map_or(i64::MIN, |floor| grid.edge_before(floor));
+        let dropped = grid.widen_all(&self.entry.cagg.dropped.iter().copied().collect());
+        dropped.union(&RangeSet::between(i64::MIN, hidden_end))
     }
 
     /// Returns the buckets in which a lower continuous aggregate may show other rows than its store has.

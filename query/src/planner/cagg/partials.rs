@@ -72,8 +72,8 @@ impl PartialSet {
 struct CallSplitter<'a> {
     call: &'a AggregateCall,
     columns: &'a mut Vec<PartialColumn>,
-    /// False for the sums of a mean or a variance, which must all count the same rows. The partials of a column that was added to
-    /// the view lack the chunks that were dropped before.
+    /// False for the partials of a mean, a variance, `first` or `last`, which must all come from the same rows. Those of a
+    /// column that was added to the view lack the chunks that were dropped before.
     shares: bool,
 }
 
@@ -92,6 +92,7 @@ impl CallSplitter<'_> {
                 self.add(call.clone(), call.procedure, None)
             }
             (name @ ("first" | "last"), [_, time]) => {
+                self.shares = false;
                 let time = self.extreme(if name == "first" { "min" } else { "max" }, time);
                 self.add(call.clone(), call.procedure, Some(time))
             }

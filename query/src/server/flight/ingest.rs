@@ -123,6 +123,9 @@ async fn append(
     if let (Some(reads), Ok(count)) = (reads_of_driver, &count)
         && let Some(table) = before.catalog.table_named(schema_of(&command), &command.table)
     {
+        if !definitions.is_empty() {
+            reads.pass_own_replacement(table);
+        }
         let after = session.engine.catalog.image();
         if let Some(commit) = after
             .catalog

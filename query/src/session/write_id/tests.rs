@@ -109,6 +109,7 @@ fn the_retry_of_a_truncate_keeps_later_rows() {
         &[FIRST_ID, "TRUNCATE t"][..],
         &["BEGIN", FIRST_ID, "TRUNCATE t", "COMMIT"],
         &["BEGIN", FIRST_ID, "DROP TABLE t", "CREATE TABLE t (i int)", "COMMIT"],
+        &["BEGIN", FIRST_ID, "DROP SCHEMA public CASCADE", "CREATE TABLE t (i int)", "COMMIT"],
     ] {
         let (cluster, mut session) = start("i int");
         for insert in [ONE, TWO] {

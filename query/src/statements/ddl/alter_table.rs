@@ -30,6 +30,7 @@ use crate::{
     Error, Session,
     session::{Frame, plan_query, resolve_table},
     statements::{row_rules, transaction::AtomicStatement},
+    system_catalog::indexes::constraint_name,
 };
 
 /// Runs ALTER TABLE: all of its changes, or none.
@@ -274,7 +275,8 @@ async fn changes_of(
             return Err(Error::unsupported("ALTER TABLE … OWNER TO with other actions"));
         }
         AlterTableOperation::DropConstraint { if_exists, name, .. } => {
-            vec![TableChange::DropConstraint { name: fold(name), if_exists: *if_exists }]
+            let name = constraint_name(table, &fold(name)).to_owned();
+            vec![TableChange::DropConstraint { name, if_exists: *if_exists }]
         }
         other => return Err(unsupported(&other.to_string())),
     })

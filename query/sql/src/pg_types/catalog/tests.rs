@@ -71,6 +71,14 @@ fn calls_resolve_as_in_postgres() {
                 let same = match answer.unwrap_or("42883") {
                     // The call has a function, which then returned no row or failed.
                     "norow" | "22004" => !found.starts_with("42"),
+                    // The accessor of the Toolkit, which takes a summary and a method.
+                    "42883"
+                        if name == "stddev"
+                            && ["?,?", "?,text", "?,varchar", "?,bpchar"]
+                                .contains(&arguments.as_str()) =>
+                    {
+                        found == "float8"
+                    }
                     answer => found == answer,
                 };
                 if !same {

@@ -149,6 +149,10 @@ pub(super) async fn add_column(
     }
     let query = extend_query(frame, cagg, added, sql).await.map_err(Error::without_position)?;
     let layout = caggs::define(frame, &query).await.map_err(Error::without_position)?;
+    // The continuous aggregates above have folded the rows as they were.
+    if layout.returns_sets {
+        return Err(cannot_add("would then have a set-returning function"));
+    }
     let new = layout.columns.columns.strip_prefix(store_of(frame, cagg).columns.columns.as_slice());
     let new = new.filter(|_| layout.incremental == cagg.cagg.incremental);
     let store_columns =
