@@ -29,8 +29,10 @@ impl ClusterVersion {
     pub const CONCURRENT_CLIENTS: Self = Self(2);
     /// Continuous aggregates, schemas, indexes, changed dimensions and the schedules of jobs.
     pub const TIMESCALE_API: Self = Self(3);
+    /// Cheaper small writes, such as appends whose keys the replicas check.
+    pub const SMALL_WRITES: Self = Self(4);
     /// The newest version that this program supports.
-    pub const CURRENT: Self = Self::TIMESCALE_API;
+    pub const CURRENT: Self = Self::SMALL_WRITES;
 
     /// Returns the version after this one.
     #[must_use]
