@@ -1,19 +1,51 @@
 #!/usr/bin/env bash
-# Compares Hypertide with PostgreSQL, DuckDB and ClickHouse on this machine, and writes docs/benchmarks.md.
+# Compares Hypertide with PostgreSQL, DuckDB and ClickHouse on this machine, and updates docs/benchmarks.md.
 #
-#   scripts/bench.sh [--rows N] [--runs N] [--only QUERY...]
-#
-# Needs Python 3 and the programs of a PostgreSQL server; it starts a server of its own. Python packages are installed into
-# the target directory. HYPERTIDE_BIN names a binary to measure instead of building one.
+# Needs Python 3.11, and the server and pgbench of PostgreSQL 15 or later; it starts servers of its own. Python packages are
+# installed into the target directory.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 target=${CARGO_TARGET_DIR:-$PWD/target}
 
+usage() {
+    cat <<'END'
+usage: scripts/bench.sh [PART] [OPTION...]
+
+  all      loads, ingest and queries; the default without options
+  loads    small writes, upserts and dashboards
+  ingest   COPY, Flight and bytes on disk
+  queries  queries on compressed rows; the default with options
+  soak     memory of each node during ten minutes of single rows
+
+`scripts/bench.sh PART --help` lists the options of a part; `all` takes --baseline, --alone and --page.
+HYPERTIDE_BIN names a binary to measure instead of building one, and HYPERTIDE_COMMIT its commit for the page.
+END
+}
+
+[ $# -gt 0 ] || set -- all
+case $1 in
+all) programs=(loads ingest compare) && shift ;;
+loads | ingest | soak) programs=("$1") && shift ;;
+queries) programs=(compare) && shift ;;
+--help | -h) usage && exit ;;
+-*) programs=(compare) ;;
+*) usage >&2 && exit 2 ;;
+esac
+
 if [ -z "${HYPERTIDE_BIN:-}" ]; then
     cargo build --release --workspace --bin hypertide
-    export HYPERTIDE_BIN=$target/release/hypertide
+    export HYPERTIDE_BIN=$target/release/hypertide HYPERTIDE_COMMIT
+    [ ! -e .git ] || HYPERTIDE_COMMIT=$(git describe --always --dirty)
 fi
+# These would direct `hypertide bench load` to another cluster.
+unset HYPERTIDE_DIR HYPERTIDE_PG HYPERTIDE_FLIGHT HYPERTIDE_ACCESS HYPERTIDE_CERTS HYPERTIDE_ROLE
 python=$target/bench-python/bin/python
-[ -x "$python" ] || python3 -m venv --system-site-packages "$target/bench-python"
-"$python" -m pip install --quiet --disable-pip-version-check 'psycopg[binary]' duckdb chdb pyarrow matplotlib
-exec "$python" -B scripts/bench/compare.py "$@"
+installed=$target/bench-python/installed
+if [ ! "$installed" -nt scripts/bench.sh ]; then
+    [ -x "$python" ] || python3 -m venv --system-site-packages "$target/bench-python"
+    "$python" -m pip install --quiet --disable-pip-version-check 'psycopg[binary]' duckdb chdb pyarrow matplotlib
+    touch "$installed"
+fi
+for program in "${programs[@]}"; do
+    "$python" -B "scripts/bench/$program.py" "$@"
+done

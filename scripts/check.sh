@@ -41,7 +41,7 @@ check_python() {
     done < <(find . -type d \( -name .git -o -name target -o -exec test -e '{}/pyvenv.cfg' \; \) -prune -o -name '*.py' -print0)
     [ ${#files[@]} -gt 0 ] || return 0
     "$tools/bin/python" -m pip --version >/dev/null 2>&1 || python3 -m venv --clear "$tools"
-    "$tools/bin/python" -m pip install --quiet --disable-pip-version-check ruff==0.17.8 mypy==2.5.0
+    "$tools/bin/python" -m pip install --quiet --disable-pip-version-check ruff==0.17.8 mypy==2.5.0 psycopg==3.3.11
     "$tools/bin/python" -m ruff check --no-cache "${files[@]}"
     [ ${#sources[@]} -eq 0 ] || "$tools/bin/python" -m mypy --strict --cache-dir "$tools/mypy" "${sources[@]}"
 }

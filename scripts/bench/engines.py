@@ -1,15 +1,11 @@
 """The compared databases. Each loads the CSV file when it is created, and has `run`, which is timed, and `rows`, which is not."""
 
-import glob
-import json
 import os
-import shutil
 import subprocess
-import sys
 from datetime import datetime
 
-import psycopg
-
+from servers import start_hypertide, start_postgres
+from tuning import POSTGRES_SESSION, POSTGRES_STATISTICS
 from workload import CPU_COLUMNS, CREATE_HOSTS, FILL_HOSTS
 
 CREATE_CPU = f"CREATE TABLE cpu (time timestamptz NOT NULL, {CPU_COLUMNS})"
@@ -22,18 +18,11 @@ def call(*words, **options):
     subprocess.run(words, check=True, stdout=subprocess.DEVNULL, **options)
 
 
-def find_pg_ctl():
-    pg_ctl = shutil.which("pg_ctl") or max(glob.glob("/usr/lib/postgresql/*/bin/pg_ctl"), default=None)
-    if not pg_ctl:
-        sys.exit("pg_ctl was not found: install a PostgreSQL server, or add its programs to PATH")
-    return pg_ctl
-
-
 class Server:
     """A database behind the PostgreSQL protocol. Statements are prepared, and results are received but not converted."""
 
-    def connect(self, **address):
-        self.connection = psycopg.connect(autocommit=True, **address)
+    def connect(self, server):
+        self.connection = server.connection
         self.execute("SET timezone = 'UTC'", CREATE_HOSTS, FILL_HOSTS, CREATE_CPU)
 
     def execute(self, *statements):
@@ -55,13 +44,8 @@ class Server:
 
 
 class Hypertide(Server):
-    def __init__(self, csv, directory, cleanup, nodes):
-        binary = os.environ["HYPERTIDE_BIN"]
-        call(binary, "cluster", "start", "--dir", directory, "--base-port", "0", "--access", str(nodes), "--data", str(nodes))
-        cleanup.callback(call, binary, "cluster", "stop", "--dir", directory)
-        endpoints = json.loads((directory / "endpoints.json").read_text())["nodes"]
-        host, port = next(node["pg"] for node in endpoints if node.get("pg")).rsplit(":", 1)
-        self.connect(host=host, port=port, user="hypertide", dbname="hypertide")
+    def __init__(self, csv, directory, cleanup, nodes, binary=None):
+        self.connect(start_hypertide(binary or os.environ["HYPERTIDE_BIN"], cleanup, nodes))
         self.execute("SELECT create_distributed_hypertable('cpu', 'time', 'hostname', chunk_time_interval => interval '12 hours')")
         self.copy(csv)
         self.execute("ALTER TABLE cpu SET (timescaledb.compress, timescaledb.compress_segmentby = 'hostname')",
@@ -70,18 +54,10 @@ class Hypertide(Server):
 
 class PostgreSQL(Server):
     def __init__(self, csv, directory, cleanup):
-        pg_ctl = find_pg_ctl()
-        # PostgreSQL refuses to run as root.
-        owner = {"user": "nobody" if os.geteuid() == 0 else None, "cwd": directory}
-        if owner["user"]:
-            shutil.chown(directory, owner["user"])
-        call(pg_ctl, "init", "-D", "data", "-o", "-A trust -U postgres -E UTF8 --locale C", **owner)
-        settings = f"-c listen_addresses= -k {directory} -c shared_buffers=2GB -c work_mem=128MB -c max_wal_size=8GB -c jit=off"
-        call(pg_ctl, "start", "-D", "data", "-l", "log", "-o", settings, **owner)
-        cleanup.callback(call, pg_ctl, "stop", "-D", "data", "-m", "immediate", **owner)
-        self.connect(host=str(directory), user="postgres")
+        self.connect(start_postgres(cleanup))
         self.copy(csv)
-        self.execute("CREATE INDEX ON cpu (time DESC)", "CREATE INDEX ON cpu (hostname, time DESC)", "VACUUM ANALYZE")
+        self.execute("CREATE INDEX ON cpu (time DESC)", "CREATE INDEX ON cpu (hostname, time DESC)", *POSTGRES_STATISTICS, "VACUUM ANALYZE")
+        self.execute("CHECKPOINT", "CREATE EXTENSION pg_prewarm", "SELECT pg_prewarm(oid) FROM pg_class WHERE relname LIKE 'cpu%'", POSTGRES_SESSION)
 
 
 class Embedded:
