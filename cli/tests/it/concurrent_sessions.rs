@@ -94,6 +94,30 @@ async fn a_migration_does_not_discard_a_table_that_has_replaced_the_one_it_copie
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_open_write_does_not_commit_to_what_a_migration_has_replaced() {
+    let cluster = Cluster::start(1, 1);
+    let block = cluster.connect("a1").await;
+    let writer = cluster.connect("a1").await;
+    let fill = "ALTER TABLE t ADD k int; UPDATE t SET k = c";
+    let cases = [
+        (&*format!("{fill}; ALTER TABLE t DROP c; ALTER TABLE t RENAME k TO c"), "40001"),
+        (&*format!("{fill}; ALTER TABLE t RENAME c TO b; ALTER TABLE t RENAME k TO c"), "40001"),
+        ("ALTER TABLE t RENAME TO old; CREATE TABLE t AS TABLE old", "40001"),
+        (fill, SUCCESS),
+        ("ALTER TABLE t RENAME id TO n", SUCCESS),
+    ];
+    let reset =
+        "DROP TABLE IF EXISTS t, old; CREATE TABLE t (id int, c int); INSERT INTO t VALUES (1, 10)";
+    for (migration, expected) in cases {
+        run(&block, reset).await;
+        run(&writer, "BEGIN; INSERT INTO t VALUES (2, 20)").await;
+        run(&block, &format!("BEGIN; {migration}; COMMIT")).await;
+        assert_eq!(sqlstate(&writer, "COMMIT").await, expected, "{migration}");
+        assert_eq!(count(&block, "t WHERE c = 20").await == 1, expected == SUCCESS, "{migration}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_key_stays_unique_across_generations_of_a_chunk_in_repeatable_read() {
     let cluster = Cluster::start(1, 2);
     let block = cluster.connect("a1").await;

@@ -73,7 +73,7 @@ pub(crate) struct Jobs {
     rewrites: BTreeMap<(ChunkId, NodeId), Option<Instant>>,
     /// Replicas that a move has replaced and that are to be removed.
     leaving: BTreeMap<ChunkId, NodeId>,
-    /// Wakes the control loop when a move has advanced. At two plans a second, many small chunks would take minutes.
+    /// Wakes the control loop when a copy or a move has ended. At two plans a second, many small chunks would take minutes.
     pub(super) advanced: Arc<Notify>,
     copies_done: u64,
     moves_done: u64,
@@ -156,9 +156,7 @@ impl Jobs {
             self.moves_done += 1;
             self.leaving.insert(key.0, job.source.node);
         }
-        if matches!(job.reason, Reason::Rebalance | Reason::Drain) {
-            self.advanced.notify_one();
-        }
+        self.advanced.notify_one();
         self.done.push_back(transfer(key.0, &job));
         if self.done.len() > DONE_SHOWN {
             self.done.pop_front();
@@ -245,5 +243,23 @@ fn transfer(chunk: ChunkId, job: &Job) -> Transfer {
         elapsed_ms: u64::try_from(job.begun.elapsed().as_millis()).unwrap_or(u64::MAX),
         failures: job.failures,
         error: job.failed.as_ref().map(|(_, why)| why.clone()).unwrap_or_default(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+    use hypertide_proto::ids::Incarnation;
+
+    use super::*;
+
+    #[test]
+    fn the_end_of_a_repair_wakes_the_control_loop() {
+        let rid = |node| Rid { node: NodeId(node), incarnation: Incarnation(1) };
+        let mut jobs = Jobs::default();
+        jobs.begin(ChunkId(1), rid(1), rid(2), Reason::Repair);
+        assert!(jobs.advanced.notified().now_or_never().is_none());
+        assert!(jobs.end((ChunkId(1), NodeId(1))).is_some());
+        assert!(jobs.advanced.notified().now_or_never().is_some());
     }
 }

@@ -40,7 +40,7 @@ use crate::{
 
 /// Interval between two rounds. Each round checks the heartbeats.
 const ROUND: Duration = Duration::from_millis(250);
-/// Minimum number of rounds between two plans, unless the health of a node has changed or a move has advanced.
+/// Minimum number of rounds between two plans, unless the health of a node has changed or a copy or move has ended.
 const ROUNDS_PER_PLAN: u32 = 2;
 /// Number of rounds between two measurements of the write rate of chunks.
 const ROUNDS_PER_RATE: u32 = 8;
@@ -84,7 +84,7 @@ pub(crate) async fn run(node: Weak<MetaNode>) {
     }
 }
 
-/// Plans whenever a move has advanced, until the next round is due.
+/// Plans whenever a copy or a move has ended, until the next round is due.
 async fn continue_moves(node: &Weak<MetaNode>, watch: &mut Watch, next_round: Instant) {
     let advanced = node.upgrade().map(|node| Arc::clone(&node.jobs().advanced));
     let Some((advanced, leads)) = advanced.zip(watch.leads) else { return };

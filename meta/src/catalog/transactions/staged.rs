@@ -15,7 +15,10 @@
 
 mod restage;
 
-use hypertide_proto::ids::{AccessId, Boot, ChunkId, Csn, DimensionId, JobId, Rid, TableId, TxnId};
+use hypertide_proto::{
+    ids::{AccessId, Boot, ChunkId, Csn, DimensionId, JobId, Rid, TableId, TxnId},
+    version::ClusterVersion,
+};
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::{
@@ -135,6 +138,14 @@ impl IdCounts {
 }
 
 impl Command {
+    /// Returns the sequence of an ALTER SEQUENCE.
+    #[must_use]
+    pub fn altered_sequence(&self) -> Option<TableId> {
+        let Self::ChangeRelation(change) = self else { return None };
+        let RelationChange::AlterSequence { sequence, .. } = **change else { return None };
+        Some(sequence)
+    }
+
     /// Returns the sequence of an ALTER SEQUENCE … RESTART.
     fn restarted_sequence(&self) -> Option<TableId> {
         let Self::ChangeRelation(change) = self else { return None };
@@ -179,9 +190,14 @@ impl StagedChange {
     /// Returns true if the change is an ALTER SEQUENCE of this sequence.
     #[must_use]
     pub fn alters_sequence(&self, id: TableId) -> bool {
-        let StagedAction::Run(command) = &self.action else { return false };
-        let Command::ChangeRelation(change) = command.as_ref() else { return false };
-        matches!(change.as_ref(), RelationChange::AlterSequence { sequence, .. } if *sequence == id)
+        self.altered_sequence() == Some(id)
+    }
+
+    /// Returns the sequence of an ALTER SEQUENCE.
+    #[must_use]
+    pub fn altered_sequence(&self) -> Option<TableId> {
+        let StagedAction::Run(command) = &self.action else { return None };
+        command.altered_sequence()
     }
 
     /// Appends the change to those of its block. Successive moves of a sequence become one, so that the commit does not
@@ -389,10 +405,28 @@ impl Catalog {
         if !matches!(outcome, Outcome::Committed { .. }) {
             return self.commit(record, step);
         }
+        if next.cluster_version() >= ClusterVersion::TIMESCALE_API {
+            changes.iter().for_each(|change| next.refuse_open_writes(change, &mut inner));
+        }
         next.release_ids(*owner);
         *self = next;
         step.changes.merge(inner.changes);
         Ok(outcome)
+    }
+
+    /// Refuses the uncommitted rows of others after a change that may have put a copy in the place of their table or column.
+    fn refuse_open_writes(&mut self, change: &StagedChange, step: &mut Step) {
+        let StagedAction::Run(command) = &change.action else { return };
+        if command.altered_tables().is_empty() || command.properties().values == ValueEffect::Keeps
+        {
+            return;
+        }
+        for copied in change.expected.iter().filter(|table| table.unwritten_since.is_some()) {
+            if let Some(mut table) = self.table(copied.table).cloned() {
+                table.oldest = table.version;
+                self.put_table(table, step);
+            }
+        }
     }
 
     /// Repeats one staged change.
