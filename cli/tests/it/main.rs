@@ -25,6 +25,7 @@ mod releases;
 mod replaced_disks;
 mod revocation;
 mod secure;
+mod sequences;
 mod slt;
 mod statements;
 mod terminal;

@@ -1,7 +1,7 @@
 //! The functions `nextval`, `setval`, `currval` and `lastval`, and the values that a session has taken from sequences.
 //!
-//! `nextval` takes the values for a whole batch of rows by one command in the log. Unless the sequence has a CACHE, it takes
-//! no more than it needs, so that values ascend across all sessions and access nodes.
+//! `nextval` takes the values for a whole batch of rows at once, usually from the [`SequenceReserves`] of the access node. For a
+//! sequence with CACHE or CYCLE, and one that the transaction block defines, the session asks the catalog itself.
 
 use std::{
     collections::BTreeMap,
@@ -14,8 +14,11 @@ use arrow::{
     datatypes::{Int64Type, Schema, UInt32Type},
 };
 use datafusion::datasource::MemTable;
-use hypertide_meta::catalog::{
-    Command, Outcome, Reject, Relation, Sequence, SequenceMove, SequencePosition,
+use hypertide_meta::{
+    Image,
+    catalog::{
+        Catalog, Command, Outcome, Reject, Relation, Sequence, SequenceMove, SequencePosition,
+    },
 };
 use hypertide_proto::ids::TableId;
 use hypertide_sql::pg_types::catalog::catalog;
@@ -23,9 +26,10 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 
 use super::Frame;
 use crate::{
-    Error,
+    Engine, Error, Session, Snapshot,
     access::{Object, Right},
     system_catalog::{columns::SEQUENCE_COLUMNS, pg_catalog},
+    write::sequence_reserves::{SequenceReserves, ValueRequest, ValueRun, outlast_leases},
 };
 
 /// The values that a session has taken. It forgets those of dropped sequences at its next `nextval` of a new one.
@@ -40,14 +44,6 @@ struct TakenState {
     last: Option<TableId>,
     /// Values that are not used yet, with the version of their sequence.
     cached: BTreeMap<TableId, (u32, ValueRun)>,
-}
-
-/// Successive values of a sequence.
-#[derive(Clone, Copy, Debug)]
-struct ValueRun {
-    first: i64,
-    increment: i64,
-    count: u64,
 }
 
 /// Numbers of a statement's calls for each sequence; `None` stands for that of `lastval`.
@@ -86,26 +82,25 @@ impl TakenValues {
         *self.lock() = TakenState::default();
     }
 
+    /// Notes values of `nextval` for `currval` and `lastval`.
+    fn note_taken(&self, catalog: &Catalog, sequence: TableId, values: &[i64]) {
+        let Some(last) = values.last() else { return };
+        let mut taken = self.lock();
+        taken.last = Some(sequence);
+        if taken.current.insert(sequence, *last).is_none() {
+            taken.current.retain(|id, _| catalog.sequence(*id).is_some());
+            taken.cached.retain(|id, _| catalog.sequence(*id).is_some());
+        }
+    }
+
     fn lock(&self) -> MutexGuard<'_, TakenState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl ValueRun {
-    /// Moves values to `values` until that has `wanted` of them.
-    fn move_into(&mut self, values: &mut Vec<i64>, wanted: usize) {
-        while self.count > 0 && values.len() < wanted {
-            values.push(self.first);
-            // Only the value after the last one can overflow.
-            self.first = self.first.wrapping_add(self.increment);
-            self.count -= 1;
-        }
-    }
-}
-
 /// Returns the row that `SELECT * FROM sequence` reads.
 pub(super) fn position_row(frame: &Frame, sequence: &Sequence) -> Result<MemTable, Error> {
-    let position = frame.snapshot.image.catalog.sequence_position(sequence.id);
+    let position = frame.engine.sequences.used_position(&frame.snapshot.image.catalog, sequence.id);
     let position = position.ok_or_else(|| Reject::SequenceLost(sequence.header.name.clone()))?;
     let fields =
         SEQUENCE_COLUMNS.map(|(name, pg_type)| pg_type.field(name, catalog().arrow_type(pg_type)));
@@ -128,13 +123,66 @@ pub(crate) async fn next_values(
     for counted in [Some(sequence.id), None] {
         frame.facts.sequence_calls.count(counted, CallCounts { taken: count, read: 0 })?;
     }
+    let catalog = &frame.snapshot.image.catalog;
+    let values = if is_shared(&frame.engine, catalog, sequence) {
+        let request = ValueRequest {
+            sequence: sequence.id,
+            count,
+            transaction_start: frame.transaction_start,
+            deadline: command_deadline(frame),
+        };
+        frame.engine.sequences.take_values(request).await?
+    } else {
+        Box::pin(take_for_session(frame, sequence, count)).await?
+    };
+    frame.facts.taken_values.note_taken(catalog, sequence.id, &values);
+    Ok(values)
+}
+
+impl Session {
+    /// Like [`next_values`], for a statement that may write and calls neither `currval` nor `lastval`. Usually needs no frame.
+    pub(crate) async fn next_values(
+        &self,
+        image: &Arc<Image>,
+        sequence: &Sequence,
+        count: usize,
+    ) -> Result<Vec<i64>, Error> {
+        if !is_shared(&self.engine, &image.catalog, sequence) {
+            let frame = self.frame_of(Snapshot::newest_of(Arc::clone(image)))?;
+            return Box::pin(next_values(&frame, sequence, count)).await;
+        }
+        self.rights(image)?.check(Right::Write, Object::Sequence(&sequence.header.name))?;
+        let request = ValueRequest {
+            sequence: sequence.id,
+            count,
+            transaction_start: self.transaction_start(),
+            deadline: self.commit_deadline(),
+        };
+        let values = self.engine.sequences.take_values(request).await?;
+        self.taken_values.note_taken(&image.catalog, sequence.id, &values);
+        Ok(values)
+    }
+}
+
+/// Returns true if the reserves of the access node serve a sequence.
+fn is_shared(engine: &Engine, catalog: &Catalog, sequence: &Sequence) -> bool {
+    SequenceReserves::can_serve(catalog, sequence)
+        && !engine.staged.as_ref().is_some_and(|block| block.defines_sequence(sequence.id))
+}
+
+/// Takes values from the session's cache, and the missing ones from the catalog.
+async fn take_for_session(
+    frame: &Frame,
+    sequence: &Sequence,
+    count: usize,
+) -> Result<Vec<i64>, Error> {
     let taken = &frame.facts.taken_values;
     let cached = taken
         .lock()
         .cached
         .remove(&sequence.id)
         .filter(|(version, _)| *version == sequence.version);
-    let mut run = cached.map_or(ValueRun { first: 0, increment: 0, count: 0 }, |(_, run)| run);
+    let mut run = cached.map_or_else(ValueRun::default, |(_, run)| run);
     // A rollback of DDL can set back the sequence, after which it would return cached values again.
     let least =
         if frame.engine.staged.is_some() { 1 } else { sequence.options.cache.unsigned_abs() };
@@ -142,25 +190,11 @@ pub(crate) async fn next_values(
     run.move_into(&mut values, count);
     while values.len() < count {
         let how = SequenceMove::Take(least.max((count - values.len()) as u64));
-        let Outcome::Values { first, increment, count: got } =
-            move_sequence(frame, sequence, how).await?
-        else {
-            return Err(Error::of("XX000", "the catalog returned no values of the sequence"));
-        };
-        run = ValueRun { first, increment, count: got };
+        run = ValueRun::of_outcome(&move_sequence(frame, sequence, how).await?)?;
         run.move_into(&mut values, count);
     }
-    let mut taken = taken.lock();
     if run.count > 0 {
-        taken.cached.insert(sequence.id, (sequence.version, run));
-    }
-    if let Some(last) = values.last() {
-        taken.last = Some(sequence.id);
-        if taken.current.insert(sequence.id, *last).is_none() {
-            let exists = |id: &TableId| frame.snapshot.image.catalog.sequence(*id).is_some();
-            taken.current.retain(|id, _| exists(id));
-            taken.cached.retain(|id, _| exists(id));
-        }
+        taken.lock().cached.insert(sequence.id, (sequence.version, run));
     }
     Ok(values)
 }
@@ -301,10 +335,19 @@ async fn move_sequence(
     sequence: &Sequence,
     how: SequenceMove,
 ) -> Result<Outcome, Error> {
-    let deadline = frame.deadline.min(Instant::now() + frame.engine.config.commit_deadline);
+    let deadline = command_deadline(frame);
     let command = Command::MoveSequence { sequence: sequence.id, how };
-    let (_, answer) = frame.engine.catalog.propose(command, deadline).await?;
-    Ok(answer?)
+    let (index, answer) = frame.engine.catalog.propose(command, deadline).await?;
+    let outcome = answer?;
+    if matches!(how, SequenceMove::Set(_)) {
+        let image = frame.engine.catalog.applied(index, deadline).await?;
+        outlast_leases(&image.catalog, &[sequence.id]).await;
+    }
+    Ok(outcome)
+}
+
+fn command_deadline(frame: &Frame) -> Instant {
+    frame.deadline.min(Instant::now() + frame.engine.config.commit_deadline)
 }
 
 /// Waits for other nodes within a function of a query, which cannot be asynchronous. Another thread takes over the other tasks of

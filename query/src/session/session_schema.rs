@@ -148,7 +148,14 @@ impl Schema for SessionSchema<'_> {
     fn function(&self, name: &str, arguments: &[PgType]) -> Option<SessionFunction> {
         let Frame { snapshot, path, rights, engine, .. } = self.frame;
         let found = session_functions::find(name, self.frame).or_else(|| {
-            pg_catalog::find_function(name, &snapshot.image, path, rights, engine.routines)
+            pg_catalog::find_function(
+                name,
+                &snapshot.image,
+                path,
+                rights,
+                engine.routines,
+                &engine.sequences,
+            )
         })?;
         let udf = Arc::new(found.udf);
         self.frame.note_catalog_use(CatalogUse::Content);
@@ -196,6 +203,7 @@ async fn find_table(frame: &Frame, schema: Option<&str>, name: &str) -> Found {
             backends: &engine.backends,
             catalog: engine.catalog.as_ref(),
             routines: engine.routines,
+            sequences: &engine.sequences,
         };
         system_tables::read_table(schema, name, &context).await?
     } else {

@@ -37,7 +37,10 @@ use std::sync::Arc;
 use hypertide_meta::{Image, catalog::Relation};
 
 use super::search_path::SearchPath;
-use crate::{access::Rights, planner::catalog_function::entry::FunctionInContext};
+use crate::{
+    access::Rights, planner::catalog_function::entry::FunctionInContext,
+    write::sequence_reserves::SequenceReserves,
+};
 use oid::Relations;
 use routines::ListedRoutine;
 
@@ -56,12 +59,14 @@ pub(crate) fn find_function(
     path: &SearchPath,
     rights: &Arc<Rights>,
     routines: &'static [ListedRoutine],
+    sequences: &Arc<SequenceReserves>,
 ) -> Option<FunctionInContext> {
     functions::find(name, || Relations {
         image: Arc::clone(image),
         path: path.clone(),
         rights: Arc::clone(rights),
         routines,
+        sequences: Arc::clone(sequences),
         chunk_oids: Default::default(),
     })
 }

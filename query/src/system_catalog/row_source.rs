@@ -8,7 +8,10 @@ use super::{
     pg_catalog::routines::ListedRoutine,
     typed_row::{TypedBatchBuilder, TypedColumn, TypedRow},
 };
-use crate::{Error, Settings, Snapshot, access::Rights, backends::Backends};
+use crate::{
+    Error, Settings, Snapshot, access::Rights, backends::Backends,
+    write::sequence_reserves::SequenceReserves,
+};
 
 /// The state of a statement, its session and its access node that system tables show.
 pub(crate) struct SystemTableContext<'a> {
@@ -21,6 +24,7 @@ pub(crate) struct SystemTableContext<'a> {
     pub(crate) catalog: &'a dyn CatalogWriter,
     /// The administrative functions.
     pub(crate) routines: &'static [ListedRoutine],
+    pub(crate) sequences: &'a SequenceReserves,
 }
 
 /// Columns and rows of a system table.

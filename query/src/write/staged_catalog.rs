@@ -30,7 +30,7 @@ use hypertide_proto::{
     wire::meta::StatusReply,
 };
 
-use super::abort::release_transaction;
+use super::{abort::release_transaction, sequence_reserves::outlast_leases};
 use crate::distributed::TableUses;
 
 /// Table changes of a block; a savepoint keeps a copy.
@@ -207,7 +207,11 @@ impl StagedCatalog {
 
     /// Runs a command on the catalog of the block only. New objects get reserved ids.
     async fn stage(&self, command: &Command, deadline: Instant) -> Result<(u64, Outcome), Failure> {
-        let mut newest = self.replicated.barrier(deadline).await?;
+        // A sequence moves for each row, and the commit verifies the position from which it moved.
+        let mut newest = match matches!(command, Command::MoveSequence { .. }) {
+            true => self.replicated.image(),
+            false => self.replicated.barrier(deadline).await?,
+        };
         let counts = self.see(Arc::clone(&newest))?.staged.catalog.count_ids(command)?;
         let mut ids = LastIds::default();
         if !counts.is_empty() {
@@ -288,7 +292,7 @@ impl StagedCatalog {
     }
 
     /// Returns true if the block has created or altered a sequence. Its values are then part of the block's changes.
-    fn defines_sequence(&self, sequence: TableId) -> bool {
+    pub(crate) fn defines_sequence(&self, sequence: TableId) -> bool {
         self.replicated.image().catalog.sequence(sequence).is_none()
             || self.lock().ddl.changes.iter().any(|change| change.alters_sequence(sequence))
     }
@@ -308,12 +312,14 @@ impl StagedCatalog {
             return self.replicated.propose(Command::Commit(record), deadline).await;
         }
         self.lock().has_owner_id = true;
+        let sequences: Vec<_> = changes.iter().filter_map(StagedChange::altered_sequence).collect();
         let commit = StagedCommit { owner: self.owner.id(), changes, record };
         let command = Command::CommitStaged(Box::new(commit));
         let answered = self.replicated.propose(command, deadline).await;
         if let Ok((_, Ok(Outcome::Committed { .. }))) = &answered {
             // The replicated catalog has the changes now.
             *self.lock() = State { has_owner_id: true, ..State::default() };
+            outlast_leases(&self.replicated.image().catalog, &sequences).await;
         }
         answered
     }

@@ -1,4 +1,4 @@
-//! Sequences. Each value is taken by a command in the log, so that no failover can return it a second time.
+//! Sequences. A command in the log takes each value before it is used, so that no failover can return it a second time.
 //!
 //! The command is no part of the transaction that uses the value. As in PostgreSQL, a rollback leaves a gap.
 
@@ -27,6 +27,10 @@ pub struct Sequence {
     pub owned_by: Option<OwningColumn>,
     /// Incremented at every ALTER SEQUENCE, after which sessions discard their cached values.
     pub version: u32,
+    /// Fencing number of the values that access nodes hold in reserve: they are void once it rises. `None` until the first
+    /// [`SequenceMove::Reserve`], which makes it zero.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reserve_epoch: Option<u64>,
 }
 
 /// The options of CREATE SEQUENCE.
@@ -75,8 +79,22 @@ pub struct SequencePosition {
 pub enum SequenceMove {
     /// Takes this many values, or fewer if the sequence reaches its bound, but at least one.
     Take(u64),
-    /// Sets the position.
+    /// Sets the position, and voids all reserves.
     Set(SequencePosition),
+    /// Like `Take`, for an access node that keeps some of the values for later calls.
+    Reserve(u64),
+    /// Frees the unused values of a reserve, unless it is void or later values were taken. Must be applied at most once:
+    /// others may take the freed values up to the same end.
+    GiveBack {
+        /// The [`Sequence::reserve_epoch`] of the reserve.
+        epoch: u64,
+        /// Its last value.
+        end: i64,
+        /// The last value that was used.
+        last: i64,
+    },
+    /// Voids all reserves.
+    Recall,
 }
 
 impl SequenceOptions {
@@ -171,6 +189,11 @@ impl fmt::Display for SequenceMove {
         match self {
             Self::Take(count) => write!(f, "take {count}"),
             Self::Set(to) => write!(f, "set {} called={}", to.last_value, to.is_called),
+            Self::Reserve(count) => write!(f, "reserve {count}"),
+            Self::GiveBack { epoch, end, last } => {
+                write!(f, "give back from {end} to {last} epoch={epoch}")
+            }
+            Self::Recall => write!(f, "recall"),
         }
     }
 }
@@ -215,7 +238,10 @@ impl Catalog {
         self.check_owning_column(owned_by)?;
         let id = self.next_relation_id();
         let (header, owned_by) = (header.clone(), owned_by.cloned());
-        self.put_sequence(Sequence { id, header, options, owned_by, version: 1 }, step);
+        self.put_sequence(
+            Sequence { id, header, options, owned_by, version: 1, reserve_epoch: None },
+            step,
+        );
         self.put_position(
             id,
             SequencePosition { last_value: options.start, is_called: false },
@@ -249,6 +275,7 @@ impl Catalog {
             Sequence { options, owned_by: owned_by.cloned(), version, ..old.clone() },
             step,
         );
+        self.void_reserves(id, step);
         if let Some(position) = restart {
             self.put_position(id, position, step);
         }
@@ -262,16 +289,51 @@ impl Catalog {
         how: SequenceMove,
         step: &mut Step,
     ) -> Result<Outcome, Reject> {
+        let sequence = self.sequence(id).ok_or(Reject::UnknownTable(id))?;
+        match how {
+            SequenceMove::Take(wanted) => return self.take_values(id, wanted, step),
+            SequenceMove::Reserve(wanted) => {
+                let unfenced = sequence.reserve_epoch.is_none().then(|| sequence.clone());
+                let values = self.take_values(id, wanted, step)?;
+                if let Some(sequence) = unfenced {
+                    self.put_sequence(Sequence { reserve_epoch: Some(0), ..sequence }, step);
+                }
+                return Ok(values);
+            }
+            SequenceMove::Set(position) => {
+                sequence.options.check_bounds("setval", position.last_value)?;
+                self.put_position(id, position, step);
+                self.void_reserves(id, step);
+            }
+            SequenceMove::GiveBack { epoch, end, last } => {
+                let after = |last_value| SequencePosition { last_value, is_called: true };
+                if sequence.reserve_epoch == Some(epoch)
+                    && self.sequence_position(id) == Some(after(end))
+                {
+                    sequence.options.check_bounds("last", last)?;
+                    self.put_position(id, after(last), step);
+                }
+            }
+            SequenceMove::Recall => self.void_reserves(id, step),
+        }
+        Ok(Outcome::Done)
+    }
+
+    fn void_reserves(&mut self, id: TableId, step: &mut Step) {
+        if let Some(old @ Sequence { reserve_epoch: Some(epoch), .. }) = self.sequence(id) {
+            let fenced = Sequence { reserve_epoch: Some(epoch + 1), ..old.clone() };
+            self.put_sequence(fenced, step);
+        }
+    }
+
+    fn take_values(
+        &mut self,
+        id: TableId,
+        wanted: u64,
+        step: &mut Step,
+    ) -> Result<Outcome, Reject> {
         let Sequence { header: RelationHeader { name, .. }, options, .. } =
             self.sequence(id).ok_or(Reject::UnknownTable(id))?;
-        let wanted = match how {
-            SequenceMove::Take(wanted) => wanted,
-            SequenceMove::Set(position) => {
-                options.check_bounds("setval", position.last_value)?;
-                self.put_position(id, position, step);
-                return Ok(Outcome::Done);
-            }
-        };
         let position =
             self.sequence_position(id).ok_or_else(|| Reject::SequenceLost(name.clone()))?;
         let first = options.next_value(position).ok_or_else(|| {

@@ -22,6 +22,7 @@ use crate::{
         search_path::SearchPath,
         system_tables::{SYSTEM_TABLES, SystemTable},
     },
+    write::sequence_reserves::SequenceReserves,
 };
 
 /// OID of the first superuser.
@@ -74,6 +75,7 @@ pub(super) struct Relations {
     pub(super) rights: Arc<Rights>,
     /// The administrative functions.
     pub(super) routines: &'static [ListedRoutine],
+    pub(super) sequences: Arc<SequenceReserves>,
     pub(super) chunk_oids: ChunkOidIndex,
 }
 

@@ -14,6 +14,7 @@ use crate::{
     Error,
     access::{Object, Right},
     system_catalog::{row_source::SystemTableContext, typed_row::typed_row, view_query::full_name},
+    write::sequence_reserves::SequenceReserves,
 };
 
 typed_row! {
@@ -75,7 +76,7 @@ pub(crate) fn sequences(context: &SystemTableContext<'_>) -> Vec<SequenceListRow
         increment_by: sequence.options.increment,
         cycle: sequence.options.cycle,
         cache_size: sequence.options.cache,
-        last_value: returned_last(image, sequence).filter(|_| may_read),
+        last_value: returned_last(image, context.sequences, sequence).filter(|_| may_read),
     });
     rows.collect()
 }
@@ -163,15 +164,15 @@ pub(super) fn last_value(
     match oid::relation_named(relations, &name) {
         Some(Relation::Sequence(sequence)) => {
             relations.rights.check(Right::Read, Object::Sequence(&sequence.header.name))?;
-            Ok(returned_last(relations, sequence))
+            Ok(returned_last(relations, &relations.sequences, sequence))
         }
         Some(other) => Err(Error::wrong_kind(other.name(), "sequence")),
         None => Err(Error::no_relation(&name)),
     }
 }
 
-fn returned_last(image: &Image, sequence: &Sequence) -> Option<i64> {
-    let position = image.catalog.sequence_position(sequence.id)?;
+fn returned_last(image: &Image, reserves: &SequenceReserves, sequence: &Sequence) -> Option<i64> {
+    let position = reserves.used_position(&image.catalog, sequence.id)?;
     position.is_called.then_some(position.last_value)
 }
 
