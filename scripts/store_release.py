@@ -87,6 +87,14 @@ def wait_until(what: str, condition: Callable[[], bool], pause: float = 0.3) -> 
         time.sleep(pause)
 
 
+def read_with_tail(database: Path) -> bytes:
+    """Returns a database, followed by its tail file without the headers of the sectors."""
+    path = database.with_suffix(".tail")
+    tail = path.read_bytes() if path.exists() else b""
+    bodies = (tail[at + 20 : at + 512] for at in range(0, len(tail), 512))
+    return database.read_bytes() + b"".join(bodies)
+
+
 @dataclass(frozen=True)
 class LocalCluster:
     """A cluster of the release. Statements go to a3, which never restarts."""
@@ -124,7 +132,7 @@ class LocalCluster:
     def has_logged(self, command: str) -> bool:
         # In MessagePack, a variant is a map of one entry, whose key is a short string.
         variant = bytes([0x81, 0xA0 + len(command)]) + command.encode()
-        return variant in (self.dir / "a1" / "raft.redb").read_bytes()
+        return variant in read_with_tail(self.dir / "a1" / "raft.redb")
 
     def kill_nodes(self) -> None:
         # Access nodes first, so that they do not record the others as dead.
@@ -320,7 +328,7 @@ def check_files(cluster: LocalCluster, secured: bool) -> None:
         folder / "a2"
     )
     require(not tags, f"the raft snapshot lacks the rows with the tags {tags}")
-    journals = [path.read_bytes() for path in folder.glob("d?/journal.redb")]
+    journals = [read_with_tail(path) for path in folder.glob("d?/journal.redb")]
     require(any(b"HTdl" in journal for journal in journals), "no journal has a delete")
 
 

@@ -58,6 +58,7 @@ const FILE_DOORS: [(&str, &str, &[&str]); 3] = [
         &[
             "storage/src/tables.rs",
             "storage/src/journal.rs",
+            "storage/src/journal/",
             "storage/src/store.rs",
             "storage/src/store/",
         ],

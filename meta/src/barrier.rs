@@ -154,7 +154,8 @@ async fn ask_leader(leader: &Leader, leading: Shared) -> Barred {
         return leading.ask().await;
     }
     let mut client = leader.leader_client()?;
-    let mut request = Request::new(ReadBarrierRequest { cluster: leader.cluster_bytes() });
+    let mut request =
+        Request::new(ReadBarrierRequest { cluster: leader.cluster_bytes(), from: leader.own().0 });
     request.set_timeout(ASK_TIMEOUT);
     let asked = tokio::time::timeout(ASK_TIMEOUT, client.read_barrier(request)).await;
     let late = |_| RpcError::new(Code::Unavailable, "the leader did not answer in time");

@@ -258,6 +258,7 @@ async fn forward(group: &[Unit], leader: &Leader) -> Result<Written, Failure> {
         commands.map(|command| encode(command).map(Bytes::from)).collect();
     let mut request = Request::new(ProposeRequest {
         cluster: leader.cluster_bytes(),
+        from: leader.own().0,
         commands: commands.map_err(|error| not_applied(&error))?,
         deadline_ms: u32::try_from(within.as_millis()).unwrap_or(u32::MAX),
         program_version: leader.group().program_version().0,

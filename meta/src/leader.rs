@@ -56,6 +56,11 @@ impl Leader {
         }
     }
 
+    /// Returns the id of this node.
+    pub(crate) fn own(&self) -> AccessId {
+        self.own
+    }
+
     pub(crate) fn group(&self) -> &Group {
         &self.group
     }

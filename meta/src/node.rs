@@ -445,8 +445,12 @@ async fn keep_registered(node: std::sync::Weak<MetaNode>) {
                 let fenced = |image: &Arc<Image>| {
                     image.catalog.access_node(own).is_some_and(|node| node.boot > boot)
                 };
-                if images.wait_for(fenced).await.is_err() {
-                    return;
+                while !fenced(&images.borrow_and_update()) {
+                    // Without the pause, every commit would wake this task.
+                    tokio::time::sleep(REGISTER_PAUSE).await;
+                    if images.changed().await.is_err() {
+                        return;
+                    }
                 }
             }
             Err(error) => {

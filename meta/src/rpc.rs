@@ -126,6 +126,7 @@ impl MetaService {
     async fn put(&self, request: ProposeRequest) -> Result<ProposeReply, RpcError> {
         let member = self.member(&request.cluster)?;
         self.admit_caller("this access node", request.program_version)?;
+        member.leader.group().note_waiting(AccessId(request.from));
         if request.commands.is_empty() || request.commands.len() > UNIT_COMMANDS_MAX {
             let message = format_args!("a proposal has 1 to {UNIT_COMMANDS_MAX} commands");
             return Err(RpcError::new(Code::TooLarge, message));
@@ -431,7 +432,8 @@ impl Meta for MetaService {
         &self,
         request: Request<ReadBarrierRequest>,
     ) -> Result<Response<ReadBarrierReply>, Status> {
-        let member = self.member(&request.into_inner().cluster)?;
+        let member = self.member(&request.get_ref().cluster)?;
+        member.leader.group().note_waiting(AccessId(request.get_ref().from));
         Ok(Response::new(ReadBarrierReply { index: member.barrier.leading().await? }))
     }
 

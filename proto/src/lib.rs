@@ -6,10 +6,11 @@
 //! - [`wire`] holds the messages generated from `proto/*.proto` and their conversion to the value types.
 //! - [`scram`] checks passwords without seeing them. It is pure, too.
 //! - [`running_clock`] measures time without the freezes of the process, for the watchdogs of disks.
+//! - [`tail_file`] frames the small writes of the Raft log and of the journal. It is pure.
 //! - [`tls`] holds the certificates of nodes, operators and roles, and encrypted connections.
 //! - [`client`] holds the gRPC channels and all retry loops.
 //!
-//! This crate does not depend on SQL, the catalog or the format of files on disk.
+//! This crate does not depend on SQL, the catalog or the format of chunks.
 
 pub mod client;
 pub mod decision;
@@ -22,6 +23,7 @@ pub mod predicate;
 pub mod running_clock;
 pub mod schema;
 pub mod scram;
+pub mod tail_file;
 pub mod time;
 pub mod tls;
 pub mod version;

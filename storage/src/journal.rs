@@ -1,7 +1,7 @@
 //! The journal: makes parts and decisions durable until their rows are in a segment. One writer thread with group
 //! commit.
 //!
-//! All changes that are queued while one group is being synced form the next group: one redb transaction and one fsync,
+//! All changes that are queued while one group is being synced form the next group: one write and one fsync,
 //! after which all waiting callers are answered. Changes that no caller waits for (decisions, removals) join the next
 //! group, or are written alone after a short delay.
 //!
@@ -12,26 +12,39 @@
 //! The queue itself is unbounded. Queued parts are charged to the store's memory budget, and every other change refers
 //! to a part that was charged.
 
+mod journal_files;
+mod journal_tail;
+
 use std::{
     collections::VecDeque,
     path::{Path, PathBuf},
-    sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError},
+    sync::{
+        Arc, Condvar, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
     thread::JoinHandle,
     time::{Duration, Instant},
 };
 
 use bytes::Bytes;
-use hypertide_proto::ids::{DiskId, TxnId};
+use hypertide_proto::{
+    ids::{DiskId, TxnId},
+    version::ClusterVersion,
+};
 use redb::{
-    Database, Durability, ReadableDatabase, ReadableTable, ReadableTableMetadata, StorageError,
-    TableError,
+    Database, ReadableDatabase, ReadableTable, ReadableTableMetadata, StorageError, TableError,
 };
 use tokio::sync::oneshot;
 
+use self::{
+    journal_files::JournalFiles,
+    journal_tail::{JournalTail, TAIL_NAME},
+};
 use crate::{
     Error,
     store::{
         contain::contain,
+        directory_format::format_of,
         disk::{
             Disk, Health, OpenError, OpenOptionsRedb, failed, open_database, open_watched, sync_dir,
         },
@@ -81,6 +94,8 @@ pub(crate) struct Recovered {
     pub(crate) decisions: Vec<(TxnId, DecisionRow)>,
     /// Corrupt parts, each with a description of the fault.
     pub(crate) damaged: Vec<(PartKey, String)>,
+    /// The generation of the tail file, if that is in use.
+    tail_generation: Option<u64>,
 }
 
 #[derive(Debug)]
@@ -95,6 +110,8 @@ struct Queue {
     /// Arrival time of the oldest entry without a waiting caller; `None` if there is no such entry.
     lazy_since: Option<Instant>,
     waited_for: usize,
+    /// True if the writer wakes by itself in time for a new entry without a waiting caller.
+    has_timer: bool,
     closed: bool,
 }
 
@@ -104,6 +121,8 @@ struct Shared {
     wake: Condvar,
     poison: Arc<Poison>,
     watch: WriteWatch,
+    /// True once the format of the directory includes the tail file.
+    allows_tail: AtomicBool,
 }
 
 impl Shared {
@@ -123,6 +142,7 @@ pub(crate) struct Journal {
 #[derive(Debug)]
 pub(crate) struct Opened {
     database: Held,
+    tail: Option<JournalTail>,
     pub(crate) recovered: Recovered,
 }
 
@@ -184,12 +204,28 @@ impl Opened {
             database.distrust();
             return Ok(Found::Lost(wrong));
         }
-        Ok(Found::Journal(Self { database, recovered }))
+        Self { database, tail: None, recovered }.read_tail(disk, dir)
+    }
+
+    /// Adds the changes of the tail file, if the journal was not closed in order.
+    fn read_tail(mut self, disk: &dyn Disk, dir: &Path) -> Result<Found, Error> {
+        if let Some(generation) = self.recovered.tail_generation {
+            let tail = JournalTail::recover(disk, dir, generation);
+            match tail.map_err(failed(format_args!("read {}", dir.join(TAIL_NAME).display())))? {
+                Ok(tail) => self.tail.insert(tail).replay(&mut self.recovered),
+                Err(what) => return Ok(Found::Lost(format!("{TAIL_NAME}: {what}"))),
+            }
+        }
+        Ok(Found::Journal(self))
     }
 
     /// Creates an empty journal for a disk.
     pub(crate) fn make(disk: &dyn Disk, dir: &Path, disk_id: DiskId) -> Result<Self, Error> {
-        Ok(Self { database: make(disk, dir, disk_id)?, recovered: Recovered::default() })
+        Ok(Self {
+            database: make(disk, dir, disk_id)?,
+            tail: None,
+            recovered: Recovered::default(),
+        })
     }
 
     /// Moves the remains of a disk's journal to another directory for later inspection, and returns the new path.
@@ -198,14 +234,15 @@ impl Opened {
         (dir, place): (&Path, &Path),
         disk_id: DiskId,
     ) -> Result<PathBuf, Error> {
-        let (path, kept) = (dir.join(NAME), place.join(format!("journal-{disk_id}.redb")));
-        let shown = path.display();
-        let size = disk.size(&path).map_err(failed(format_args!("look for {shown}")))?;
-        if size.is_some() {
-            let moved = disk.rename(&path, &kept);
-            moved.map_err(failed(format_args!("put {shown} aside")))?;
-            sync_dir(disk, place)?;
-            sync_dir(disk, dir)?;
+        let kept = place.join(format!("journal-{disk_id}.redb"));
+        for (name, target) in [(NAME, &kept), (TAIL_NAME, &place.join(format!("{disk_id}.tail")))] {
+            let path = dir.join(name);
+            let shown = path.display();
+            if disk.size(&path).map_err(failed(format_args!("look for {shown}")))?.is_some() {
+                disk.rename(&path, target).map_err(failed(format_args!("put {shown} aside")))?;
+                sync_dir(disk, place)?;
+                sync_dir(disk, dir)?;
+            }
         }
         Ok(kept)
     }
@@ -216,6 +253,8 @@ impl Opened {
     /// group or for the end, so that the contents of each group depend only on the order of calls.
     pub(crate) fn start(
         self,
+        disk: Arc<dyn Disk>,
+        dir: PathBuf,
         poison: Arc<Poison>,
         lazy_delay: Option<Duration>,
         durable: impl Fn(Vec<TxnId>) + Send + 'static,
@@ -225,8 +264,10 @@ impl Opened {
             wake: Condvar::new(),
             poison,
             watch: WriteWatch::default(),
+            allows_tail: AtomicBool::new(false),
         });
-        let writer = Writer { shared: Arc::clone(&shared), database: self.database, lazy_delay };
+        let files = JournalFiles { database: self.database, tail: self.tail, disk, dir };
+        let writer = Writer { shared: Arc::clone(&shared), files, lazy_delay };
         let thread = std::thread::Builder::new().name("journal".into());
         let thread = thread.spawn(move || writer.run(durable));
         let thread = thread.map_err(|error| Error::Disk {
@@ -238,6 +279,12 @@ impl Opened {
 }
 
 impl Journal {
+    /// Lets the journal use the files of a format that the directory durably has.
+    pub(crate) fn follow_format(&self, format: u32) {
+        let allows_tail = format >= format_of(ClusterVersion::SMALL_WRITES);
+        self.shared.allows_tail.store(allows_tail, Ordering::Release);
+    }
+
     /// Queues changes. The receiver resolves when they are durable, and fails if they never will be.
     pub(crate) fn submit(&self, changes: Vec<Change>) -> oneshot::Receiver<()> {
         let (done, heard) = oneshot::channel();
@@ -257,12 +304,16 @@ impl Journal {
         if queue.closed || self.shared.poison.reason().is_some() {
             return; // Dropping the sender makes the caller's receiver fail.
         }
+        let must_wake = entry.done.is_some() || !queue.has_timer;
         match &entry.done {
             Some(_) => queue.waited_for += 1,
             None => drop(queue.lazy_since.get_or_insert_with(Instant::now)),
         }
         queue.entries.push_back(entry);
-        self.shared.wake.notify_one();
+        drop(queue);
+        if must_wake {
+            self.shared.wake.notify_one();
+        }
     }
 
     /// Returns the measurements of the writes.
@@ -283,28 +334,23 @@ impl Journal {
 
 struct Writer {
     shared: Arc<Shared>,
-    database: Held,
+    files: JournalFiles,
     lazy_delay: Option<Duration>,
 }
 
 impl Writer {
-    fn run(self, durable: impl Fn(Vec<TxnId>)) {
-        while let Some(group) = self.next_group() {
-            let written = self.shared.watch.watch(|| contain(|| write(&self.database, &group)));
-            let failure = match written {
-                Ok(Ok(())) => None,
-                Ok(Err(error)) => Some(error.to_string()),
-                Err(panic) => Some(panic),
-            };
-            if let Some(failure) = failure {
-                self.shared.poison.set(format!("cannot write to the journal: {failure}"));
-                self.shared.lock().entries.clear();
-                return;
-            }
-            let decided = group.iter().flat_map(|entry| &entry.changes).filter_map(|change| {
+    fn run(mut self, durable: impl Fn(Vec<TxnId>)) {
+        while let Some(mut group) = self.next_group() {
+            let changes: Vec<_> =
+                group.iter_mut().flat_map(|entry| entry.changes.drain(..)).collect();
+            let decided = changes.iter().filter_map(|change| {
                 if let Change::PutDecision(txn, _) = change { Some(*txn) } else { None }
             });
             let decided: Vec<TxnId> = decided.collect();
+            let allows_tail = self.shared.allows_tail.load(Ordering::Acquire);
+            if !self.perform(|files| files.write(changes, allows_tail)) {
+                return;
+            }
             if !decided.is_empty() {
                 durable(decided);
             }
@@ -313,16 +359,37 @@ impl Writer {
                 let _ = done.send(());
             }
         }
+        if self.shared.poison.reason().is_none() {
+            self.perform(JournalFiles::detach_tail);
+        }
+    }
+
+    /// Runs a write. If it fails, poisons the store and returns false.
+    fn perform(
+        &mut self,
+        write: impl FnOnce(&mut JournalFiles) -> Result<(), redb::Error>,
+    ) -> bool {
+        let failure = match self.shared.watch.watch(|| contain(|| write(&mut self.files))) {
+            Ok(Ok(())) => return true,
+            Ok(Err(error)) => error.to_string(),
+            Err(panic) => panic,
+        };
+        self.shared.poison.set(format!("cannot write to the journal: {failure}"));
+        self.shared.lock().entries.clear();
+        false
     }
 
     /// Waits for the next group; `None` once the journal is closed and everything is written.
     fn next_group(&self) -> Option<Vec<Entry>> {
         let mut queue = self.shared.lock();
+        // Decisions follow most groups. The first wait has a timer in any case, so that they need not wake the writer.
+        let mut first_wait = Some(Duration::ZERO);
         loop {
             if queue.waited_for > 0 || queue.closed {
                 break;
             }
-            let lazy_for = queue.lazy_since.map(|since| since.elapsed());
+            let lazy_for = queue.lazy_since.map(|since| since.elapsed()).or(first_wait.take());
+            queue.has_timer = lazy_for.is_some();
             queue = match lazy_for.zip(self.lazy_delay) {
                 Some((age, delay)) if age >= delay => break,
                 Some((age, delay)) => {
@@ -346,38 +413,6 @@ impl Writer {
         }
         (!group.is_empty()).then_some(group)
     }
-}
-
-fn write(database: &Database, group: &[Entry]) -> Result<(), redb::Error> {
-    let mut txn = database.begin_write()?;
-    txn.set_durability(Durability::Immediate)?;
-    #[cfg(feature = "bug_skip_journal_fsync")]
-    if hypertide_proto::planted::shown("bug_skip_journal_fsync") {
-        txn.set_durability(Durability::None)?;
-    }
-    {
-        let mut parts = txn.open_table(tables::PARTS)?;
-        let mut decisions = txn.open_table(tables::DECISIONS)?;
-        for change in group.iter().flat_map(|entry| &entry.changes) {
-            match change {
-                Change::PutPart(key, header, payload) => {
-                    let header = tables::pack(header);
-                    let length = u32::try_from(header.len()).map_err(std::io::Error::other)?;
-                    let pieces = [&length.to_be_bytes(), header.as_slice(), payload];
-                    tables::put(&mut parts, &key.to_bytes(), &pieces)?;
-                }
-                Change::RemovePart(key) => drop(parts.remove(key.to_bytes().as_slice())?),
-                Change::PutDecision(txn, row) => {
-                    tables::put(&mut decisions, &tables::txn_bytes(*txn), &[&tables::pack(row)])?;
-                }
-                Change::RemoveDecision(txn) => {
-                    drop(decisions.remove(tables::txn_bytes(*txn).as_slice())?);
-                }
-            }
-        }
-    }
-    txn.commit()?;
-    Ok(())
 }
 
 /// Opens a journal and verifies all its checksums, since it will be read completely anyway. If some are wrong, it opens
@@ -460,6 +495,11 @@ fn read_all(database: &Database, disk: DiskId) -> Result<Read, redb::Error> {
         Some(_) => {}
     }
     let mut recovered = Recovered::default();
+    if let Some(row) = identity.get(tables::TAIL_KEY)? {
+        let corrupt = || StorageError::Corrupted("the generation of the tail is corrupt".into());
+        recovered.tail_generation =
+            Some(tables::unpack(tables::TAIL_KEY, row.value()).ok_or_else(corrupt)?);
+    }
     match txn.open_table(tables::PARTS) {
         Ok(parts) => {
             let mut rows = 0;

@@ -47,6 +47,7 @@ const FORMAT_OLDEST: u32 = 4;
 
 pub(crate) const IDENTITY: Definition = TableDefinition::new("identity");
 pub(crate) const IDENTITY_KEY: &[u8] = b"identity";
+pub(crate) const TAIL_KEY: &[u8] = b"tail";
 pub(crate) const HORIZON_KEY: &[u8] = b"horizon";
 pub(crate) const DEFINITIONS_KEY: &[u8] = b"definitions";
 pub(crate) const MANIFEST: Definition = TableDefinition::new("manifest");

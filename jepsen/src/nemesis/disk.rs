@@ -208,6 +208,7 @@ fn damage(event: &Event, dir: &Path) -> anyhow::Result<Effect> {
     let mut chosen: Vec<PathBuf> = files(&dir.join("chunks"));
     if chosen.is_empty() || rng.chance(25) {
         chosen = vec![dir.join("journal.redb")];
+        chosen.extend(Some(dir.join("journal.tail")).filter(|tail| tail.exists()));
     }
     let path = rng.pick(&chosen).cloned().unwrap_or_default();
     let size =

@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     failed_disk,
-    files::{open_private, read_optional, replace_file},
+    files::{open_private, read_optional, replace_file, sync_dir},
     log_file::LogFile,
 };
 use crate::Error;
@@ -32,6 +32,7 @@ const FORMAT_OLDEST: u32 = 3;
 const DIVERGED: &str = "diverged";
 const MARKER: &str = "NODE";
 const LOG_FILE: &str = "raft.redb";
+const TAIL_FILE: &str = "raft.tail";
 /// Size of redb's page cache for a file. It can be small, because the catalog itself is in memory.
 const CACHE_BYTES: usize = 16 << 20;
 
@@ -69,6 +70,16 @@ impl DirectoryMarks {
             return Ok(());
         }
         write_marker(&self.dir, format_of(version), self.id)
+    }
+
+    /// Like [`Self::raise_format`], and lets the open log use the files of that format.
+    pub(super) fn raise_log_format(
+        &self,
+        version: ClusterVersion,
+        log: &LogFile,
+    ) -> io::Result<()> {
+        self.raise_format(version)?;
+        if version >= ClusterVersion::SMALL_WRITES { attach_tail(&self.dir, log) } else { Ok(()) }
     }
 
     /// Makes every later start fail with this reason.
@@ -111,7 +122,18 @@ pub(super) fn open_log(
     if marked != Some((format, id)) {
         write_marker(dir, format, id).map_err(storage)?;
     }
+    if format >= format_of(ClusterVersion::SMALL_WRITES) || file.needs_tail().map_err(storage)? {
+        attach_tail(dir, &file).map_err(storage)?;
+    }
     Ok(file)
+}
+
+fn attach_tail(dir: &Path, log: &LogFile) -> io::Result<()> {
+    log.attach_tail(|| {
+        let file = open_private(&dir.join(TAIL_FILE))?;
+        sync_dir(dir)?;
+        Ok(Box::new(FileBackend::new(file).map_err(io::Error::other)?))
+    })
 }
 
 /// Returns the node that a directory belongs to; `None` if it is not the directory of a node.

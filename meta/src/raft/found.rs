@@ -10,7 +10,6 @@ use hypertide_proto::{
     version::ClusterVersion,
 };
 use openraft::{BasicNode, CommittedLeaderId};
-use redb::Durability;
 
 use super::{
     directory::{DirectoryMarks, Formed, open_log},
@@ -77,5 +76,5 @@ fn fill(dir: &Path, founder: &Founder, rebuilt: &Rebuilt) -> Result<(), Error> {
     // Written last: without it, the directory belongs to no group.
     let formed = Formed { cluster, members: vec![(id, rpc)], joins: true };
     let body = encode(&formed).map_err(storage)?;
-    log.set_meta(FORMED, &body, Durability::Immediate).map_err(storage)
+    log.set_meta(FORMED, &body).map_err(storage)
 }

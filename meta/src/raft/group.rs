@@ -4,7 +4,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     fmt, io,
     path::PathBuf,
-    sync::Arc,
+    sync::{Arc, Weak},
     time::Duration,
 };
 
@@ -25,6 +25,7 @@ use tokio::sync::watch;
 use super::{
     directory::{DirectoryMarks, Formed},
     disk_watchdog::DiskWatchdog,
+    log_file::LogFile,
     log_store::LogStore,
     network::Peers,
     quorum_read::{LogEnd, QuorumRead},
@@ -67,6 +68,7 @@ pub(crate) struct Group {
     raft: Raft,
     peers: Peers,
     log_end: LogEnd,
+    log_file: Weak<LogFile>,
     /// The last entry of the log when this process started. A leader that returns before an election leads on in its old term,
     /// with a stored commit index that may lack entries which it has acknowledged.
     last_at_start: Option<LogId>,
@@ -124,6 +126,7 @@ impl Group {
             program_version: tuning.program_version,
             channels,
             images: images.subscribe(),
+            waiting: Arc::default(),
             configured: Arc::new(peers.into_iter().map(|(id, rpc)| (id, rpc.into())).collect()),
         };
         let marks = Arc::new(DirectoryMarks::new(&dir, id));
@@ -140,6 +143,7 @@ impl Group {
         let comparison_points = machine.comparison_points();
         let config = raft_config(formed.cluster, &tuning).map_err(|error| storage(&error))?;
         let log_end = log.end();
+        let log_file = log.file();
         let last_at_start = log.get_log_state().await.map_err(|error| storage(&error))?.last_log_id;
         let raft = Raft::new(id.0, Arc::new(config), peers.clone(), log, machine).await;
         let raft = raft.map_err(|error| storage(&error))?;
@@ -149,6 +153,7 @@ impl Group {
             raft,
             peers,
             log_end,
+            log_file,
             last_at_start,
             disk,
             marks,
@@ -206,7 +211,9 @@ impl Group {
     pub(super) async fn prepare_directory(&self, version: ClusterVersion) -> Result<(), RpcError> {
         self.check_supports(version)?;
         let marks = Arc::clone(&self.marks);
-        let raised = tokio::task::spawn_blocking(move || marks.raise_format(version)).await;
+        let log = self.log_file.upgrade().ok_or_else(|| io::Error::other("it is shutting down"));
+        let raised =
+            tokio::task::spawn_blocking(move || marks.raise_log_format(version, &*log?)).await;
         raised.map_err(io::Error::other).flatten().map_err(|error| {
             let message = format_args!(
                 "access node {} cannot raise the format of its directory: {error}",
@@ -364,15 +371,18 @@ impl Group {
 
     /// Waits until Raft has stopped for good, and returns the reason.
     pub(crate) async fn failed(&self) -> String {
-        let mut metrics = self.raft.metrics();
-        loop {
-            if let Err(fatal) = &metrics.borrow_and_update().running_state {
-                return fatal.to_string();
-            }
-            if metrics.changed().await.is_err() {
-                return "Raft has stopped".to_owned();
-            }
+        // Unlike the full metrics, these do not change with every entry. Their sender ends with Raft.
+        let mut server = self.raft.server_metrics();
+        while server.changed().await.is_ok() {}
+        match &self.raft.metrics().borrow().running_state {
+            Err(fatal) => fatal.to_string(),
+            Ok(()) => "Raft has stopped".to_owned(),
         }
+    }
+
+    /// Notes that a follower waits for commits, which it then learns without a delay.
+    pub(crate) fn note_waiting(&self, follower: AccessId) {
+        self.peers.waiting.note(follower);
     }
 
     /// Returns the duration of the current write to the catalog's file, if there is one.

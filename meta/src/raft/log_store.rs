@@ -1,19 +1,26 @@
 //! openraft's log storage: reads access the file directly, writes go through a single writer thread.
 
-use std::{fmt::Debug, io, ops::RangeBounds, path::Path, sync::Arc, thread, time::Duration};
+use std::{
+    fmt::Debug,
+    io,
+    ops::RangeBounds,
+    path::Path,
+    sync::{Arc, Weak},
+    thread,
+    time::Duration,
+};
 
 use hypertide_proto::{ids::AccessId, version::ClusterVersion};
 use openraft::{
     EntryPayload, ErrorSubject, ErrorVerb, LogState, OptionalSend, RaftLogReader,
     storage::{LogFlushed, RaftLogStorage},
 };
-use redb::Durability;
 use tokio::sync::{mpsc, oneshot};
 
 use super::{
     directory::{Formed, open_log},
     disk_watchdog::DiskWatchdog,
-    log_file::{COMMITTED, FORMED, LogFile, VOTE, stored_entry},
+    log_file::{FORMED, LogFile, VOTE, stored_entry},
     quorum_read::LogEnd,
     types::{Entry, LogId, StorageError, TypeConfig, Vote},
 };
@@ -30,7 +37,7 @@ pub(super) enum Write {
     Append { first: u64, values: Vec<Vec<u8>> },
     Truncate { since: u64 },
     Purge { upto: LogId },
-    Meta { key: &'static str, body: Vec<u8>, durability: Durability },
+    Meta { key: &'static str, body: Vec<u8> },
 }
 
 /// A queued write, with the channel for its result.
@@ -77,12 +84,17 @@ impl LogStore {
     /// Stores the group that the node belongs to.
     pub(crate) async fn set_formed(&self, formed: &Formed) -> io::Result<()> {
         let body = encode(formed)?;
-        self.write(Write::Meta { key: FORMED, body, durability: Durability::Immediate }).await
+        self.write(Write::Meta { key: FORMED, body }).await
     }
 
     /// Returns the duration of the current write to the log, if there is one.
     pub(crate) fn disk_waiting(&self) -> Option<Duration> {
         self.watchdog.waiting()
+    }
+
+    /// Returns a reference to the file that does not keep it open.
+    pub(super) fn file(&self) -> Weak<LogFile> {
+        Arc::downgrade(&self.file)
     }
 
     pub(super) fn end(&self) -> LogEnd {
@@ -125,6 +137,11 @@ impl Writer {
             // A caller that was cancelled has dropped its receiver.
             let _ = done.send(result);
         }
+        if self.failed.is_none()
+            && let Err(error) = self.file.checkpoint()
+        {
+            tracing::warn!(%error, "could not store the commit position of the raft log");
+        }
     }
 
     /// Executes one write. After a failure all further writes are refused, because the content of the disk is unknown.
@@ -148,8 +165,14 @@ impl Writer {
                     let message = format!("entry {first} would leave a gap after entry {last}");
                     return Err(io::Error::other(message));
                 }
-                self.file.append(first, &values)?;
-                self.last = (first + values.len() as u64).checked_sub(1);
+                let last = (first + values.len() as u64).checked_sub(1);
+                if self.last < Some(first) {
+                    self.file.extend(first, values)?;
+                } else {
+                    self.file.checkpoint()?;
+                    self.file.append(first, &values)?;
+                }
+                self.last = last;
             }
             Write::Truncate { since } => {
                 self.file.truncate(since)?;
@@ -159,7 +182,7 @@ impl Writer {
                 self.file.purge(upto)?;
                 self.last = self.last.max(Some(upto.index));
             }
-            Write::Meta { key, body, durability } => self.file.set_meta(key, &body, durability)?,
+            Write::Meta { key, body } => self.file.set_meta(key, &body)?,
         }
         Ok(())
     }
@@ -209,7 +232,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             Ok(body) => body,
             Err(bad) => return Err(error(bad)),
         };
-        let write = Write::Meta { key: VOTE, body, durability: Durability::Immediate };
+        let write = Write::Meta { key: VOTE, body };
         self.write(write).await.map_err(error)
     }
 
@@ -217,22 +240,14 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         self.file.meta(VOTE).map_err(failed(ErrorSubject::Vote, ErrorVerb::Read))
     }
 
-    /// Written without an fsync; the next append makes it durable. After a crash an old value only means that fewer
+    /// Kept in memory; the next append makes it durable. After a crash an old value only means that fewer
     /// entries are applied at start; read barriers do not rely on it.
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), StorageError> {
-        let error = failed(ErrorSubject::Store, ErrorVerb::Write);
-        let body = match encode(&committed) {
-            Ok(body) => body,
-            Err(bad) => return Err(error(bad)),
-        };
-        let write = Write::Meta { key: COMMITTED, body, durability: Durability::None };
-        self.write(write).await.map_err(error)
+        self.file.note_committed(committed).map_err(failed(ErrorSubject::Store, ErrorVerb::Write))
     }
 
     async fn read_committed(&mut self) -> Result<Option<LogId>, StorageError> {
-        let committed: io::Result<Option<Option<LogId>>> = self.file.meta(COMMITTED);
-        let committed = committed.map_err(failed(ErrorSubject::Store, ErrorVerb::Read))?;
-        Ok(committed.flatten())
+        self.file.committed().map_err(failed(ErrorSubject::Store, ErrorVerb::Read))
     }
 
     async fn append<I>(

@@ -7,7 +7,7 @@
 //!
 //! Invariants:
 //!
-//! - An entry or vote is on disk before it is acknowledged. Log and vote share one file and one writer, so no vote can
+//! - An entry or vote is on disk before it is acknowledged. Log and vote share one writer, so no vote can
 //!   overtake an entry.
 //! - The log has no gaps.
 //! - The log is purged only up to a snapshot, and a snapshot is published only when its state is durable on this node.

@@ -1,5 +1,7 @@
 //! openraft's network layer: gRPC messages that contain openraft's serialised messages.
 
+mod commit_notice;
+
 use std::{
     collections::BTreeMap,
     future::Future,
@@ -8,7 +10,7 @@ use std::{
         Arc,
         atomic::{AtomicBool, Ordering},
     },
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use bytes::Bytes;
@@ -31,9 +33,13 @@ use openraft::{
     },
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
-use tokio::sync::{mpsc, watch};
+use tokio::{
+    sync::{mpsc, watch},
+    task::AbortHandle,
+};
 use tonic::{Request, Response, Status};
 
+use self::commit_notice::{AppendRun, NOTICE_DELAY, WaitingFollowers};
 use super::{
     snapshot::SnapshotFile,
     types::{SnapshotMeta, StorageError, TypeConfig, Vote},
@@ -69,6 +75,7 @@ pub(super) struct Peers {
     pub(super) program_version: ClusterVersion,
     pub(super) channels: Channels,
     pub(super) images: watch::Receiver<Arc<Image>>,
+    pub(super) waiting: Arc<WaitingFollowers>,
     pub(super) configured: Arc<BTreeMap<AccessId, ConfiguredAddress>>,
 }
 
@@ -97,6 +104,9 @@ pub(super) struct Peer {
     target: AccessId,
     /// Address of the node when the group was formed.
     formed_at: String,
+    run: AppendRun,
+    /// The task that sends a postponed commit notice.
+    notice: Option<AbortHandle>,
 }
 
 impl RaftNetworkFactory<TypeConfig> for Peers {
@@ -114,7 +124,13 @@ impl Peers {
 
     /// Returns the client of a node that had this address when the group was formed.
     pub(super) fn client(&self, target: u64, formed_at: String) -> Peer {
-        Peer { peers: self.clone(), target: AccessId(target), formed_at }
+        Peer {
+            peers: self.clone(),
+            target: AccessId(target),
+            formed_at,
+            run: AppendRun::default(),
+            notice: None,
+        }
     }
 }
 
@@ -205,9 +221,25 @@ impl RaftNetwork<TypeConfig> for Peer {
         rpc: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<u64>, RpcFailure> {
-        let request = self.request(&rpc, option.hard_ttl()).map_err(|error| broken(&error))?;
-        let mut client = self.peers.channels.raft(&self.address()).map_err(unreached)?;
-        self.reply(client.append(request).await)
+        // This message has the same commit position or a later one.
+        if let Some(notice) = self.notice.take() {
+            notice.abort();
+        }
+        // Older programs do not name themselves when they wait.
+        if self.run.may_postpone(&rpc, Instant::now())
+            && self.peers.cluster_version() >= ClusterVersion::SMALL_WRITES
+            && !self.peers.waiting.contains(self.target)
+        {
+            let sending = self.clone().send_notice(rpc, option.hard_ttl());
+            self.notice = Some(tokio::spawn(sending).abort_handle());
+            return Ok(AppendEntriesResponse::Success);
+        }
+        let run = std::mem::take(&mut self.run);
+        let answer = self.send_append(&rpc, option.hard_ttl()).await?;
+        if answer.is_success() {
+            self.run = run.after(&rpc, Instant::now());
+        }
+        Ok(answer)
     }
 
     async fn vote(
@@ -240,6 +272,23 @@ impl RaftNetwork<TypeConfig> for Peer {
 }
 
 impl Peer {
+    async fn send_append(
+        &self,
+        rpc: &AppendEntriesRequest<TypeConfig>,
+        within: Duration,
+    ) -> Result<AppendEntriesResponse<u64>, RpcFailure> {
+        let request = self.request(rpc, within).map_err(|error| broken(&error))?;
+        let mut client = self.peers.channels.raft(&self.address()).map_err(unreached)?;
+        self.reply(client.append(request).await)
+    }
+
+    async fn send_notice(self, rpc: AppendEntriesRequest<TypeConfig>, within: Duration) {
+        tokio::time::sleep(NOTICE_DELAY).await;
+        if let Err(error) = self.send_append(&rpc, within).await {
+            tracing::debug!(%error, "a commit notice failed; the next heartbeat repeats it");
+        }
+    }
+
     async fn send_snapshot(
         &self,
         vote: Vote,

@@ -2,6 +2,7 @@
 
 use std::{
     io,
+    panic::{AssertUnwindSafe, catch_unwind},
     path::{Path, PathBuf},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
@@ -19,7 +20,9 @@ use super::{
     disk_watchdog::DiskWatchdog,
     failed_disk,
     snapshot::{Incoming, SnapshotFile, Snapshots},
-    types::{Entry, LogId, Membership, Proposal, SnapshotMeta, StorageError, TypeConfig},
+    types::{
+        Entry, LogId, Membership, Proposal, SnapshotMeta, StorageError, TypeConfig, committed_parts,
+    },
 };
 use crate::{
     catalog::{Catalog, Changes, LeaderTime},
@@ -33,6 +36,8 @@ const CHECKPOINT_AGE: Duration = Duration::from_secs(1);
 const CHECKPOINT_ENTRIES: usize = 5_000;
 /// Maximum number of entries applied while a checkpoint is being written. Beyond it, applying waits for the disk.
 const BEHIND_ENTRIES_MAX: usize = 50_000;
+/// Number of committed parts up to which entries are applied without a change of the thread.
+const INLINE_PARTS_MAX: usize = 32;
 
 /// The catalog in memory, with the changes that are not yet in its file.
 #[derive(Debug)]
@@ -264,13 +269,19 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         I::IntoIter: OptionalSend,
     {
         let entries: Vec<Entry> = entries.into_iter().collect();
+        let is_small = committed_parts(&entries).is_some_and(|parts| parts <= INLINE_PARTS_MAX);
         let store = Arc::clone(&self.store);
         let work = move || {
             let mut machine = store.machine();
             let answers = machine.apply(entries, &store.comparison_points);
             (answers, machine.image())
         };
-        let applied = tokio::task::spawn_blocking(work).await.map_err(io::Error::other);
+        let applied = if is_small {
+            catch_unwind(AssertUnwindSafe(work))
+                .map_err(|_| io::Error::other("applying a commit panicked"))
+        } else {
+            tokio::task::spawn_blocking(work).await.map_err(io::Error::other)
+        };
         let failed = || failed(ErrorSubject::StateMachine, ErrorVerb::Write);
         let (answers, image) = applied.map_err(failed())?;
         self.checkpoint().await.map_err(failed())?;

@@ -1,6 +1,7 @@
 //! openraft's test suite on this storage, and power cuts.
 
 pub(super) mod power;
+mod tail;
 
 use std::sync::Arc;
 
@@ -9,12 +10,12 @@ use openraft::{
     CommittedLeaderId, EntryPayload,
     testing::{StoreBuilder, Suite},
 };
-use redb::Durability;
 use tempfile::TempDir;
 use tokio::sync::watch;
 
 use self::power::{Cut, Recorder};
 use super::{
+    directory::DirectoryMarks,
     log_file::LogFile,
     log_store::{LogStore, Write, Writer},
     state_machine::StateMachine,
@@ -22,13 +23,16 @@ use super::{
 };
 use crate::{catalog::Catalog, encoding::encode, node::Image};
 
-struct Builder;
+/// Builds stores in the format of a cluster version.
+struct Builder(ClusterVersion);
 
 impl StoreBuilder<TypeConfig, LogStore, StateMachine, TempDir> for Builder {
     async fn build(&self) -> Result<(TempDir, LogStore, StateMachine), StorageError> {
         let dir = TempDir::new().expect("a temporary directory");
         let log = LogStore::open(dir.path(), AccessId(1), ClusterVersion::CURRENT)
             .expect("an empty directory opens");
+        let marks = DirectoryMarks::new(dir.path(), AccessId(1));
+        marks.raise_log_format(self.0, &log.file().upgrade().expect("open")).expect("raised");
         let image = Image { applied: 0, catalog: Catalog::default() };
         let images = watch::Sender::new(Arc::new(image));
         let machine = StateMachine::open(dir.path(), images).expect("an empty directory opens");
@@ -38,7 +42,7 @@ impl StoreBuilder<TypeConfig, LogStore, StateMachine, TempDir> for Builder {
 
 #[test]
 fn openrafts_suite_passes() {
-    Suite::test_all(Builder).expect("the suite passes");
+    Suite::test_all(Builder(ClusterVersion::UNVERSIONED)).expect("the suite passes");
 }
 
 /// The expected content of the log.
@@ -73,7 +77,7 @@ impl Held {
                 let vote = Vote::new(term, number % 3);
                 self.vote = Some(vote);
                 let body = encode(&vote).expect("a vote");
-                Write::Meta { key: "vote", body, durability: Durability::Immediate }
+                Write::Meta { key: "vote", body }
             }
             3 if self.entries.len() > 4 => {
                 let since = self.entries.split_off(self.entries.len() - 2)[0].index;
@@ -87,7 +91,7 @@ impl Held {
             }
             6 => {
                 let body = encode(&self.entries.last()).expect("a log id");
-                Write::Meta { key: "committed", body, durability: Durability::None }
+                Write::Meta { key: "committed", body }
             }
             _ => {
                 let ids: Vec<LogId> = (next..next + 3).map(|index| id(term, index)).collect();

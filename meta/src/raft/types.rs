@@ -6,7 +6,7 @@ use std::sync::{
 };
 
 use hypertide_proto::version::ClusterVersion;
-use openraft::{BasicNode, declare_raft_types};
+use openraft::{BasicNode, EntryPayload, declare_raft_types};
 use serde::{Deserialize, Serialize};
 
 use super::snapshot::SnapshotFile;
@@ -54,6 +54,21 @@ impl Proposal {
         });
         raised.max()
     }
+}
+
+/// Returns the number of parts that the entries commit; `None` if they hold anything but commit records.
+pub(super) fn committed_parts(entries: &[Entry]) -> Option<usize> {
+    let of_command = |command: &Command| match command {
+        Command::Commit(record) if record.fold.is_none() => Some(record.parts.len().max(1)),
+        _ => None,
+    };
+    let of_entry = |entry: &Entry| match &entry.payload {
+        EntryPayload::Normal(proposal) => {
+            proposal.commands.iter().map(of_command).sum::<Option<usize>>()
+        }
+        EntryPayload::Blank | EntryPayload::Membership(_) => None,
+    };
+    entries.iter().map(of_entry).sum()
 }
 
 /// Flag that the log sets for the proposer, who holds another clone. All flags are equal, so that equal proposals are.

@@ -52,6 +52,7 @@ async fn a_proposal_that_comes_twice_is_carried_out_once() {
     let id = node.meta.cluster().expect("it is formed");
     let mut client = Channels::default().meta(&cluster.address(1)).expect("an address");
     let request = ProposeRequest {
+        from: 0,
         program_version: ClusterVersion::CURRENT.0,
         cluster: id.0.to_vec().into(),
         commands: vec![rmp_serde::to_vec_named(&table_command("late")).expect("encodes").into()],

@@ -230,6 +230,7 @@ async fn a_command_from_the_future_stays_out_of_the_log_and_spares_its_group() {
     let commands =
         [json!(table_command("one")), json!({"Teleport": {}}), json!(table_command("two"))];
     let request = ProposeRequest {
+        from: 0,
         cluster: meta.cluster().expect("a member").0.to_vec().into(),
         commands: commands.iter().map(encode).collect(),
         deadline_ms: 20_000,

@@ -212,7 +212,7 @@ fn of_sync(_: &io::Error) -> Ailment {
 }
 
 /// Returns true if an error is a temporary shortage of file handles or memory in the process or the system.
-fn is_scarcity(error: &io::Error) -> bool {
+pub(crate) fn is_scarcity(error: &io::Error) -> bool {
     use nix::errno::Errno;
     let scarce = [Errno::EMFILE, Errno::ENFILE, Errno::ENOMEM, Errno::EINTR, Errno::EAGAIN];
     let code = error.raw_os_error().map(Errno::from_raw);

@@ -15,6 +15,8 @@
 //! directory not synced after a file was created or replaced, and a dropped chunk whose file is deleted before its
 //! manifest.
 
+mod journal_tail;
+
 use std::{
     collections::BTreeSet,
     fmt,

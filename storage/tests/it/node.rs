@@ -532,3 +532,20 @@ async fn a_node_does_not_serve_an_access_node_without_a_version() {
     );
     node.shutdown().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_decisions_in_a_prepare_apply_even_if_its_parts_are_refused() {
+    let dir = tempfile::tempdir().unwrap();
+    let access = access_node().await;
+    let (node, rpc) = data_node(dir.path(), "d3", &[&access]).await;
+    node.ready().await.unwrap();
+    let mut client = hypertide_proto::client::Channels::default().storage(&rpc).unwrap();
+    client.prepare(prepare_request(1, vec![part(5, 0, &rows_of(1, 20))])).await.unwrap();
+    let mut next = prepare_request(2, vec![part(5, 0, &rows_of(2, 20))]);
+    next.decisions = vec![commit(1, 70, &[(5, 0)]).into()];
+    next.parts[0].rows += 1;
+    client.prepare(next).await.unwrap_err();
+    assert_eq!(node.store().pending(&[]), []);
+    node.store().flush(&[]).unwrap();
+    assert_eq!(node.store().report(&[])[0].rows, 20);
+}

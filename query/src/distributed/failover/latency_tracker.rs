@@ -29,6 +29,8 @@ struct State {
     answers: VecDeque<Duration>,
     /// Budget for hedged reads: each response adds one, each hedged fragment costs [`FRAGMENTS_PER_HEDGE`].
     earned: u32,
+    /// Number of all responses.
+    answer_count: u64,
 }
 
 impl LatencyTracker {
@@ -39,7 +41,13 @@ impl LatencyTracker {
             state.answers.pop_front();
         }
         state.answers.push_back(took);
+        state.answer_count += 1;
         state.earned = (state.earned + 1).min(FRAGMENTS_PER_HEDGE * HEDGES_MAX);
+    }
+
+    /// Returns the number of fragments that were answered so far.
+    pub(crate) fn answer_count(&self) -> u64 {
+        self.lock().answer_count
     }
 
     /// Returns the 95th percentile of the response times; `None` while there are too few.
