@@ -13,6 +13,9 @@ const SESSIONS: &str = "hypertide_sessions";
 const ROWS_WRITTEN: &str = "hypertide_rows_written_total";
 const COMMIT_GROUPS: &str = "hypertide_commit_groups_total";
 const GROUPED_STATEMENTS: &str = "hypertide_grouped_statements_total";
+const APPEND_GROUPS: &str = "hypertide_append_groups_total";
+const GROUPED_APPENDS: &str = "hypertide_grouped_appends_total";
+const KEY_CHECKS: &str = "hypertide_key_checks_total";
 const JOB_FAILURES: &str = "hypertide_job_failures_total";
 const FRAGMENTS: &str = "hypertide_fragments_total";
 const FRAGMENT_SECONDS: &str = "hypertide_fragment_seconds";
@@ -36,6 +39,9 @@ pub fn describe_metrics() {
     describe_counter!(ROWS_WRITTEN, "Rows committed by statements");
     describe_counter!(COMMIT_GROUPS, "Groups in which single-row changes were committed");
     describe_counter!(GROUPED_STATEMENTS, "Statements in these groups");
+    describe_counter!(APPEND_GROUPS, "Groups in which small appends were committed, also of one");
+    describe_counter!(GROUPED_APPENDS, "Transactions in these groups");
+    describe_counter!(KEY_CHECKS, "Batches of rows whose unique keys were checked, by method");
     describe_counter!(JOB_FAILURES, "Runs of jobs that failed on this access node");
     describe_counter!(FRAGMENTS, "Fragments completed on this data node, by outcome");
     describe_histogram!(FRAGMENT_SECONDS, "Run time of fragments");
@@ -80,6 +86,17 @@ pub(crate) fn rows_written(rows: u64) {
 pub(crate) fn group_committed(statements: usize) {
     counter!(COMMIT_GROUPS).increment(1);
     counter!(GROUPED_STATEMENTS).increment(statements as u64);
+}
+
+/// Records a committed group of small appends.
+pub(crate) fn appends_committed(transactions: usize) {
+    counter!(APPEND_GROUPS).increment(1);
+    counter!(GROUPED_APPENDS).increment(transactions as u64);
+}
+
+/// Records a check of unique keys: an `ordered` append, a `refused` one, a `lookup` at the replicas, or a `query`.
+pub(crate) fn keys_checked(method: &'static str) {
+    counter!(KEY_CHECKS, "method" => method).increment(1);
 }
 
 /// Records a failed run of a job.

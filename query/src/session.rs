@@ -9,8 +9,10 @@
 //!   pending rows through [`Snapshot::own`]. Each statement reads a new snapshot.
 //! - If a statement fails or its future is dropped, the block has failed and its rows are aborted.
 
+pub(crate) mod append_snapshot;
 pub(crate) mod bound_caggs;
 pub(crate) mod change_setting;
+pub(crate) mod compiled;
 mod engine;
 pub(crate) mod exported_snapshots;
 pub(crate) mod frame;
@@ -61,9 +63,11 @@ use crate::{
     write::{
         commit_guard::CommitGuard,
         lock_timeout::LockTimeout,
+        sequence_reserves::outlast_leases,
         writer::{Committed, Writer},
     },
 };
+use append_snapshot::BarrierCoverage;
 use frame::CurrentStatement;
 use sequences::TakenValues;
 use transaction_block::TransactionBlock;
@@ -81,8 +85,10 @@ pub struct Prepared {
     pub parameters: Vec<PgType>,
     /// Columns of the result; `None` if the statement returns no rows.
     pub columns: Option<SchemaRef>,
-    /// Parsed statement.
+    /// Parsed statement, or the template of `listed`.
     pub(crate) statement: Arc<Statement>,
+    /// The values and the template of an INSERT that may run without a plan.
+    pub(crate) listed: Option<Arc<compiled::ListedInsert>>,
     /// Accounts for the memory of the parsed statement.
     pub(crate) _memory: Arc<MemoryReservation>,
 }
@@ -90,6 +96,11 @@ pub struct Prepared {
 impl Prepared {
     /// Message by which drivers recognise that they must prepare a statement again.
     pub(crate) const RESULT_CHANGED: &str = "cached plan must not change result type";
+
+    /// Returns true if `statement` is only a template, so that a plan needs the syntax tree of the whole text.
+    pub(crate) fn has_template(&self) -> bool {
+        self.listed.as_ref().is_some_and(|listed| Arc::ptr_eq(listed.template(), &self.statement))
+    }
 
     /// Refuses a result whose names or types differ from the announced ones, because the client would misread it.
     pub(crate) fn check_result(&self, result: &SchemaRef) -> Result<(), Error> {
@@ -131,6 +142,7 @@ pub struct Session {
     pub(crate) copying: bool,
     /// Log index of the session's last change, for `hypertide.read_consistency = session`.
     pub(crate) last_index: u64,
+    pub(crate) barriers: BarrierCoverage,
     pub(crate) number: u32,
     /// Place of the session in `pg_stat_activity`; `None` for a session without a client.
     backend: Option<Arc<Backend>>,
@@ -143,10 +155,16 @@ impl Session {
     /// Creates a session of `user` with default settings.
     #[must_use]
     pub fn new(engine: Arc<Engine>, user: &str) -> Self {
-        let mut session = Self {
+        let mut session = Self::with_settings(engine, user, Settings::of_login(user));
+        session.note_superuser();
+        session
+    }
+
+    fn with_settings(engine: Arc<Engine>, user: &str, settings: Settings) -> Self {
+        Self {
             user_id: engine.catalog.image().catalog.role(user).map(|role| role.id),
             engine,
-            settings: Settings::of_login(user),
+            settings,
             user: user.to_owned(),
             certificate: None,
             is_fetched_in_parts: false,
@@ -160,12 +178,11 @@ impl Session {
             running: false,
             copying: false,
             last_index: 0,
+            barriers: BarrierCoverage::default(),
             number: NUMBERS.fetch_add(1, Ordering::Relaxed),
             backend: None,
             _counted: metrics::CountedSession::new(),
-        };
-        session.note_superuser();
-        session
+        }
     }
 
     /// Makes the session's statements those of a backend.
@@ -447,14 +464,13 @@ impl Session {
         let (last_index, number, block) = (self.last_index, self.number, self.block.reader());
         let (current, taken_values) = (self.current.clone(), Arc::clone(&self.taken_values));
         Self {
-            settings,
             last_index,
             number,
             block,
             current,
             taken_values,
             user_id: self.user_id,
-            ..Self::new(engine, &self.user)
+            ..Self::with_settings(engine, &self.user, settings)
         }
     }
 
@@ -480,9 +496,13 @@ impl Session {
         let rights = self.rights(&self.engine.catalog.image())?;
         rights.check(right_of_command(&command, &rights), Object::Catalog)?;
         let mut deadline = self.commit_deadline();
+        let sequence = command.altered_sequence();
+        if let Some(sequence) = sequence {
+            Box::pin(self.engine.sequences.recall(sequence, deadline)).await?;
+        }
         let staged = self.stages(&command).then(|| command.clone());
         match &staged {
-            Some(command) => self.begin_staging(command)?,
+            Some(command) => self.begin_staging(command).await?,
             // If the block rolls back, it reverts the compression itself.
             None if matches!(command, Command::AskCompression { .. }) => {}
             None => self.block.note_ddl(),
@@ -497,8 +517,9 @@ impl Session {
         let outcome = answer?;
         let image = self.engine.catalog.applied(index, deadline).await?;
         self.changed_at(index);
-        if let Some(command) = staged {
-            self.follow_ddl(&command, &image, deadline).await?;
+        match staged {
+            Some(command) => self.follow_ddl(&command, &image, deadline).await?,
+            None => outlast_leases(&image.catalog, sequence.as_slice()).await,
         }
         Ok(outcome)
     }
@@ -531,7 +552,7 @@ impl Session {
         identified: Option<IdentifiedWrites>,
     ) -> Result<u64, Error> {
         if self.block.status() != TransactionStatus::Open {
-            return Ok(match self.commit_writes(Some(writer), identified).await? {
+            return Ok(match Box::pin(self.commit_writes(Some(writer), identified)).await? {
                 Committed::Now(_) | Committed::Empty => rows,
                 Committed::Before(rows) => rows,
             });
@@ -539,9 +560,10 @@ impl Session {
         match identified.as_ref().filter(|writes| writes.is_repetition()) {
             // Dropping the writer discards the rows of earlier statements.
             Some(writes) => writes.check_repeatable()?,
+            None if writer.is_buffering() => self.block.keep_writer(writer),
             None => {
                 let deadline = Instant::now() + self.engine.config.commit_deadline;
-                writer.flush_statement(deadline).await?;
+                Box::pin(writer.flush_statement(deadline)).await?;
                 self.block.keep_writer(writer);
             }
         }

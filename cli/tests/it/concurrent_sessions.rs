@@ -261,8 +261,10 @@ async fn drop_chunks_beside_a_transaction_hides_and_loses_no_row() {
     run(&other, "CREATE TABLE t (time bigint NOT NULL); CREATE TABLE archive (time bigint)").await;
     run(&other, "SELECT create_hypertable('t', 'time', chunk_time_interval => 10)").await;
     let drop_old = "SELECT drop_chunks('t', older_than => 20)";
-    for removal in [drop_old, "TRUNCATE t"] {
-        run(&block, "BEGIN; INSERT INTO t VALUES (1), (11)").await;
+    // Without a read, the rows are still buffered.
+    let cases = [drop_old, "TRUNCATE t"].map(|removal| [(removal, ""), (removal, "TABLE t")]);
+    for (removal, read) in cases.concat() {
+        run(&block, &format!("BEGIN; INSERT INTO t VALUES (1), (11); {read}")).await;
         run(&other, removal).await;
         assert_eq!(count(&block, "t").await, 2, "{removal}");
         run(&block, "DELETE FROM t WHERE time = 1; COMMIT").await;

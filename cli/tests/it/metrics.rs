@@ -88,14 +88,14 @@ async fn statements_count_with_the_outcome_that_their_client_receives() {
     assert_eq!(count("XX001"), 0.0, "alerts need the series before its first error");
 }
 
-/// The rows of an open transaction block stay pending on the data nodes until they learn that its access node is gone.
+/// Rows that an open block has written and read stay pending on the data nodes until they learn that its access node is gone.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_killed_access_node_leaves_nothing_pending() {
     let cluster = Cluster::start(3, 2);
     let client = cluster.connect("a2").await;
     make_table(&client).await;
     let block = "BEGIN; INSERT INTO m SELECT '2026-03-01'::timestamptz, 'x' || i, i \
-                 FROM generate_series(1, 100) AS s (i)";
+                 FROM generate_series(1, 100) AS s (i); SELECT count(*) FROM m";
     client.batch_execute(block).await.expect("rows are taken");
     let pending = |node| format!("hypertide_pending_transactions{{node=\"{node}\"}}");
     for node in ["d1", "d2"] {

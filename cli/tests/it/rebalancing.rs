@@ -71,6 +71,8 @@ async fn read_scattered_bucket(fault: &str) {
         ("", format!("INSERT INTO sums {sum} RETURNING v"), "190"),
         ("", format!("UPDATE sums SET v = ({sum}) WHERE v < 0 RETURNING v"), "190"),
         ("BEGIN; INSERT INTO m VALUES (1, 1, 5), (11, 1, 5)", sum.to_owned(), "200"),
+        // The read sends the buffered rows before the fault.
+        ("BEGIN; INSERT INTO m VALUES (1, 1, 5), (11, 1, 5); TABLE m", sum.to_owned(), "200"),
         (
             "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT count(*) FROM m",
             "SELECT sum(v) FROM m WHERE device = 2".to_owned(),

@@ -515,14 +515,30 @@ pub struct CommitRecord {
     /// The buckets of a continuous aggregate that the parts bring up to date.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fold: Option<Box<Fold>>,
+    /// Write ids of the clients' transactions that this one commits as a group. If one of them is known or occurs twice, the
+    /// group is aborted.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub member_writes: Vec<MemberWrite>,
 }
 
 impl CommitRecord {
     /// Creates a record that says nothing about continuous aggregates.
     #[must_use]
     pub const fn new(txn: TxnId, write: Option<(WriteId, u128)>, parts: Vec<CommitPart>) -> Self {
-        Self { txn, write, parts, erases: None, fold: None }
+        Self { txn, write, parts, erases: None, fold: None, member_writes: Vec::new() }
     }
+}
+
+/// The write id of one member of a group commit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct MemberWrite {
+    /// Idempotency key of the member.
+    pub id: WriteId,
+    /// Hash of its statements.
+    pub hash: u128,
+    /// Number of its rows.
+    pub rows: u64,
 }
 
 /// The part of a transaction that concerns one chunk.

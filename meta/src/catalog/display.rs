@@ -153,6 +153,9 @@ impl fmt::Display for CommitRecord {
         if let Some((id, hash)) = &self.write {
             write!(f, " write={id}:{hash:x}")?;
         }
+        for write in &self.member_writes {
+            write!(f, " member={}:{:x}:{}", write.id, write.hash, write.rows)?;
+        }
         if let Some(fold) = &self.fold {
             write!(f, " fold={}{}@{}", fold.cagg, fold.buckets, fold.snapshot)?;
         }

@@ -46,7 +46,9 @@ pub use caggs::{
 pub use check::Broken;
 pub use clock::JUMP_MAX_MS;
 pub(crate) use clock::LeaderTime;
-pub use command::{Command, CommitPart, CommitRecord, HypertableSpec, Outcome, ValueEffect};
+pub use command::{
+    Command, CommitPart, CommitRecord, HypertableSpec, MemberWrite, Outcome, ValueEffect,
+};
 pub use kept::ChunkOrigin;
 pub use nodes::{
     access::AccessNode,

@@ -88,7 +88,9 @@ mod tests {
         cluster.run(&mut session, "INSERT INTO h VALUES ('2024-01-01'), ('2024-03-01')");
         assert_eq!(rows(&cluster, &frame), 1);
         let mut written = frame.clone();
-        let own = session.block.writer().unwrap().written();
+        let writer = session.block.writer_mut().unwrap();
+        cluster.block_on(writer.flush_for_reading(frame.deadline)).unwrap();
+        let own = writer.written();
         written.ctx = frame.ctx.with_written_rows(own, session.engine.catalog.image());
         assert_eq!(rows(&cluster, &written), 3, "a check of unique keys sees them all");
         cluster.run(&mut session, "DELETE FROM h WHERE time = '2024-01-01'");

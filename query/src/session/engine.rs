@@ -2,7 +2,7 @@
 
 use std::{
     path::PathBuf,
-    sync::{Arc, atomic::AtomicBool},
+    sync::{Arc, atomic::AtomicU8},
     time::Duration,
 };
 
@@ -17,7 +17,7 @@ use hypertide_meta::CatalogWriter;
 use hypertide_proto::client::Channels;
 
 use super::{
-    exported_snapshots::ExportedSnapshots, point_changes::PointQueues,
+    compiled::CompiledWrites, exported_snapshots::ExportedSnapshots, point_changes::PointQueues,
     statement_cache::StatementCache, write_queue::WriteQueues,
 };
 use crate::{
@@ -27,7 +27,11 @@ use crate::{
     planner::context::{PlannerSetup, runtime_env},
     system_catalog::pg_catalog::routines::ListedRoutine,
     worker_pool::{WorkerPool, cores},
-    write::{edge_cache::EdgeCache, staged_catalog::StagedCatalog, write_context::WriteContext},
+    write::{
+        deliver::DecisionOutbox, edge_cache::EdgeCache, refusal_backoff::RefusalBackoff,
+        sequence_reserves::SequenceReserves, staged_catalog::StagedCatalog,
+        write_context::WriteContext, writer::AppendQueues,
+    },
 };
 
 /// Memory up to which a statement is parsed even if none is left: it may be the end of a transaction.
@@ -69,18 +73,28 @@ pub struct Engine {
     pub(crate) planner: Arc<PlannerSetup>,
     /// Queries by their text.
     pub(crate) statements: Arc<StatementCache>,
-    /// True if the read barrier of the last cached query found the local catalog current.
-    pub(crate) is_log_calm: Arc<AtomicBool>,
+    /// A bit for each of the last eight read barriers of cached queries, set if it found the local catalog outdated.
+    pub(crate) outdated_barriers: Arc<AtomicU8>,
+    /// INSERT statements and rules of tables that need no plan.
+    pub(crate) compiled: Arc<CompiledWrites>,
     /// Data nodes that failed recently.
     pub(crate) suspects: Suspects,
     /// Response times of the data nodes.
     pub(crate) latencies: LatencyTracker,
     /// Per-table queue of statements that retry after a write conflict.
     pub(crate) write_queues: WriteQueues,
+    /// Tables whose optimistic writes were refused lately.
+    pub(crate) backoff: RefusalBackoff,
     /// Per-table queue of single-row changes that commit in groups.
     pub(crate) point_queues: PointQueues,
+    /// Small appends that wait to commit in groups.
+    pub(crate) append_queues: AppendQueues,
+    /// Decisions that wait for the next prepare.
+    pub(crate) outbox: Arc<DecisionOutbox>,
     /// Irregular chunk edges of the tables.
     pub(crate) edges: EdgeCache,
+    /// Values of busy sequences.
+    pub(crate) sequences: Arc<SequenceReserves>,
     /// Snapshots in use.
     pub(crate) leases: Arc<SnapshotLeases>,
     /// Snapshots exported to other sessions.
@@ -110,7 +124,11 @@ impl Engine {
         let queries = WorkerPool::shared("query").map_err(DataFusionError::IoError)?;
         let leases =
             SnapshotLeases::start(Arc::clone(&catalog), channels.clone(), sessions.handle());
+        // Groups of appends mostly wait for Raft and the connections, which run there.
+        let node_runtime =
+            tokio::runtime::Handle::try_current().unwrap_or_else(|_| sessions.handle().clone());
         Ok(Arc::new(Self {
+            sequences: SequenceReserves::new(Arc::clone(&catalog)),
             catalog,
             channels,
             runtime,
@@ -119,11 +137,15 @@ impl Engine {
             queries: Arc::new(queries),
             planner,
             statements: Arc::default(),
-            is_log_calm: Arc::default(),
+            outdated_barriers: Arc::default(),
+            compiled: Arc::default(),
             suspects,
+            outbox: Arc::new(DecisionOutbox::new(latencies.clone())),
             latencies,
             write_queues,
+            backoff: RefusalBackoff::default(),
             point_queues: PointQueues::default(),
+            append_queues: AppendQueues::new(node_runtime),
             edges: EdgeCache::default(),
             leases,
             exported_snapshots,
@@ -154,6 +176,8 @@ impl Engine {
             channels: self.channels.clone(),
             memory_pool: Arc::clone(&self.runtime.memory_pool),
             commit_deadline: self.config.commit_deadline,
+            append_queues: self.append_queues.clone(),
+            outbox: Arc::clone(&self.outbox),
             edges: self.edges.clone(),
             staged: self.staged.clone(),
         })

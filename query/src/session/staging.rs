@@ -37,17 +37,16 @@ impl Session {
     }
 
     /// Prepares the transaction block for a DDL command: from here on, the session sees the catalog of the block.
-    pub(crate) fn begin_staging(&mut self, command: &Command) -> Result<(), Error> {
+    pub(crate) async fn begin_staging(&mut self, command: &Command) -> Result<(), Error> {
         if self.engine.staged.is_none() {
             self.engine = self
                 .engine
                 .staging(self.block.reads().expect("only an open block stages commands"));
         }
-        if let Some(mut writer) = self.block.take_writer() {
+        if let Some(writer) = self.block.writer_mut() {
             writer.set_context(self.engine.write_context());
-            let checked = writer.check_ddl(command);
-            self.block.keep_writer(writer);
-            checked?;
+            writer.encode_buffered().await?;
+            writer.check_ddl(command)?;
         }
         Ok(())
     }

@@ -130,7 +130,7 @@ impl Session {
         let earlier = identified.as_ref().and_then(|writes| writes.earlier.as_ref());
         let committed = match (earlier.zip(tag), writer) {
             (Some((earlier, tag)), _) => Committed::Before(earlier.repeated_by(tag)?),
-            (None, Some(writer)) => writer.commit(tag, self.commit_deadline()).await?,
+            (None, Some(writer)) => writer.commit_in_group(tag, self.commit_deadline()).await?,
             (None, None) => Committed::Empty,
         };
         match (committed, identified) {

@@ -58,7 +58,7 @@ pub(crate) async fn run(
             }
         }
         Statement::Rollback { chain: false } => Box::pin(transaction::rollback(session)).await,
-        Statement::Savepoint(name) => transaction::savepoint(session, name)?,
+        Statement::Savepoint(name) => Box::pin(transaction::savepoint(session, name)).await?,
         Statement::Release(name) => transaction::release(session, name)?,
         Statement::RollbackTo(name) => Box::pin(transaction::rollback_to(session, name)).await?,
         Statement::Prepare(prepare) => Box::pin(prepared::prepare(session, prepare, sql)).await?,

@@ -184,8 +184,11 @@ pub(crate) async fn rollback(session: &mut Session) {
 }
 
 /// Runs SAVEPOINT.
-pub(crate) fn savepoint(session: &mut Session, name: &Ident) -> Result<(), Error> {
+pub(crate) async fn savepoint(session: &mut Session, name: &Ident) -> Result<(), Error> {
     in_block(session, "SAVEPOINT")?;
+    if let Some(writer) = session.block.writer_mut() {
+        writer.encode_buffered().await?;
+    }
     session.block.save(fold(name), &session.settings, &session.engine);
     Ok(())
 }

@@ -12,7 +12,10 @@ use hypertide_meta::{
 };
 use hypertide_proto::{client::Channels, ids::TableId};
 
-use super::{edge_cache::EdgeCache, staged_catalog::StagedCatalog};
+use super::{
+    deliver::DecisionOutbox, edge_cache::EdgeCache, staged_catalog::StagedCatalog,
+    writer::AppendQueues,
+};
 use crate::Error;
 
 /// Longest wait for the verdict on suspect data nodes, and the pause between two attempts.
@@ -30,6 +33,10 @@ pub(crate) struct WriteContext {
     pub(crate) memory_pool: Arc<dyn MemoryPool>,
     /// Longest time that a step of the write may take.
     pub(crate) commit_deadline: Duration,
+    /// Small appends that wait to commit in groups.
+    pub(crate) append_queues: AppendQueues,
+    /// Decisions that wait for the next prepare.
+    pub(crate) outbox: Arc<DecisionOutbox>,
     /// Irregular chunk edges of the tables.
     pub(crate) edges: EdgeCache,
     /// The same object as `catalog`, in a transaction block with DDL.

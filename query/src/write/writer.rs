@@ -5,6 +5,8 @@
 //! a chunk are combined into parts worth sending. Encoded parts are kept until the commit: if the replicas of a chunk
 //! change before that, the new ones need them. A writer that is dropped before its end aborts the transaction in the
 //! background.
+//!
+//! Small appends wait in a buffer ([`append_buffer`]), and may commit with those of other transactions ([`append_group`]).
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap, VecDeque},
@@ -15,8 +17,8 @@ use std::{
 use arrow::array::RecordBatch;
 use datafusion::execution::memory_pool::{MemoryConsumer, MemoryReservation};
 use hypertide_meta::{
-    OpenTxn,
-    catalog::{Chunk, ChunkState, Fold, Table},
+    Image, OpenTxn,
+    catalog::{Chunk, ChunkState, Fold, MemberWrite, Reject, Table},
 };
 use hypertide_proto::{
     client::MESSAGE_BYTES_MAX,
@@ -38,12 +40,17 @@ use super::{
 };
 use crate::{Error, OwnRows};
 use acks::Acked;
+use append_buffer::AppendBuffer;
+pub(crate) use append_group::AppendQueues;
 
 mod acks;
+mod append_buffer;
+mod append_group;
 mod commit;
 mod ddl;
 mod erases;
 mod find_chunks;
+mod one_round;
 mod read_back;
 mod replicate;
 mod reserve;
@@ -164,6 +171,7 @@ pub(crate) struct Writer {
     found: HashMap<Place, ChunkId>,
     /// Irregular edges of each table's chunks, read when its first rows arrived.
     edges: HashMap<TableId, Arc<Edges>>,
+    buffer: AppendBuffer,
     gathers: Gathers,
     /// Parts being encoded, in order of their numbers.
     encoding: VecDeque<(Place, Encoding)>,
@@ -172,7 +180,7 @@ pub(crate) struct Writer {
     /// The latest reason why each disk did not store parts.
     refusals: BTreeMap<Rid, Error>,
     kept_bytes: usize,
-    /// Accounts for the kept parts.
+    /// Accounts for the kept parts and the buffer.
     memory: MemoryReservation,
     /// A chunk that was sealed or dropped before the commit.
     closed: Option<ChunkId>,
@@ -188,6 +196,10 @@ pub(crate) struct Writer {
     pub(crate) lock_timeout: LockTimeout,
     /// The buckets of a continuous aggregate that the commit brings up to date.
     fold: Option<Fold>,
+    /// Write ids of the members, if this is the transaction of a group.
+    member_writes: Vec<MemberWrite>,
+    /// The catalog with which the rows were built, if [`Writer::commit_in_group`] has to confirm it by a read barrier.
+    pub(crate) unconfirmed: Option<Arc<Image>>,
     ended: bool,
 }
 
@@ -202,6 +214,7 @@ impl Writer {
             shares: BTreeMap::new(),
             found: HashMap::new(),
             edges: HashMap::new(),
+            buffer: AppendBuffer::default(),
             gathers: Gathers::new(),
             encoding: VecDeque::new(),
             under_way: JoinSet::new(),
@@ -215,6 +228,8 @@ impl Writer {
             reserved_patience: RESERVED_PATIENCE,
             lock_timeout: LockTimeout::default(),
             fold: None,
+            member_writes: Vec::new(),
+            unconfirmed: None,
             ended: false,
         }
     }
@@ -224,8 +239,9 @@ impl Writer {
         self.reserved_patience = patience;
     }
 
-    /// Returns everything written up to the last [`Writer::flush`], from which [`Writer::again`] can restart.
+    /// Returns the encoded rows, from which [`Writer::again`] can restart. The buffer must be empty.
     pub(crate) fn kept(&self) -> Kept {
+        assert!(self.buffer.is_empty(), "buffered rows would be lost");
         let share = |share: &Share| Share {
             chunk: share.chunk.clone(),
             table: Arc::clone(&share.table),
@@ -254,11 +270,11 @@ impl Writer {
         writer
     }
 
-    /// Returns the rows written so far, as a statement that begins now sees them. Without any, the transaction needs no
+    /// Returns the rows encoded so far, as a statement that begins now sees them. Without any, the transaction needs no
     /// number yet.
     pub(crate) fn written(&self) -> Option<OwnRows> {
         let parts = self.shares.iter().map(|(id, share)| (*id, share.count()));
-        (!self.shares.is_empty())
+        (!self.shares.is_empty() && !self.is_all_buffered())
             .then(|| OwnRows::new(self.txn.id(), parts).with_erased(self.erased_times()))
     }
 
@@ -271,8 +287,22 @@ impl Writer {
     ) -> Result<(), Error> {
         // Statements may run long, but each of their steps has a limit.
         let deadline = deadline.min(Instant::now() + self.context.commit_deadline);
-        let groups = self.group_rows(table, &rows, deadline).await?;
-        let table = Arc::clone(table);
+        let mut groups = self.group_rows(table, &rows, deadline).await?;
+        if self.buffer_rows(table, &rows, &mut groups)? {
+            return Ok(());
+        }
+        // Boxed, since each small append would otherwise copy the state of a large one.
+        Box::pin(self.collect_rows(Arc::clone(table), rows, groups, deadline)).await
+    }
+
+    /// Collects rows by chunk, and sends the parts that are full.
+    async fn collect_rows(
+        &mut self,
+        table: Arc<Table>,
+        rows: RecordBatch,
+        groups: Vec<Group>,
+        deadline: Instant,
+    ) -> Result<(), Error> {
         let mut gathers = std::mem::take(&mut self.gathers);
         let (gathers, parts) = compute(bytes_of(&rows), move || {
             let parts = gather(&mut gathers, &table, &stored_rows(&rows)?, &groups)?;
@@ -303,6 +333,7 @@ impl Writer {
 
     /// Keeps encoded parts until at most `most` parts are still being encoded, and returns their numbers.
     async fn keep_encoded(&mut self, most: usize) -> Result<BTreeMap<ChunkId, Vec<u32>>, Error> {
+        self.encode_buffered().await?;
         let mut fresh: BTreeMap<ChunkId, Vec<u32>> = BTreeMap::new();
         while let Some((_, work)) = self.encoding.front()
             && (self.encoding.len() > most || work.is_finished())
@@ -338,6 +369,12 @@ impl Writer {
         self.encode_gathered();
         self.send_encoded(0, deadline).await?;
         self.land().await;
+        // A chunk may have been dropped long ago, while its rows were buffered.
+        if let Some(share) = self.dropped_share().filter(|share| share.acks.is_empty()) {
+            let chunk = share.chunk.id;
+            self.closed = Some(chunk);
+            return Err(Reject::ChunkClosed(chunk).into());
+        }
         self.cover(Members::All, deadline).await
     }
 
@@ -402,30 +439,22 @@ impl Writer {
         }
     }
 
-    /// Sends the outcome of the transaction to the data nodes in the background.
-    fn tell(&self, decision: Decision) -> JoinHandle<()> {
-        let disks: BTreeSet<Rid> = self
-            .shares
-            .values()
-            .flat_map(|share| share.acks.keys().copied().chain(share.needed()))
-            .collect();
-        tokio::spawn(decide(Arc::clone(&self.context), disks, decision))
+    /// Returns the disks that may hold parts of the transaction.
+    fn disks(&self) -> BTreeSet<Rid> {
+        let shares = self.shares.values();
+        shares.flat_map(|share| share.acks.keys().copied().chain(share.needed())).collect()
     }
 }
 
 impl Drop for Writer {
     fn drop(&mut self) {
-        if self.ended || (self.shares.is_empty() && self.fold.is_none()) {
+        if self.ended || self.is_all_buffered() || (self.shares.is_empty() && self.fold.is_none()) {
             return;
         }
         self.under_way.abort_all();
         let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
         let (context, txn) = (Arc::clone(&self.context), self.txn.id());
-        let disks: BTreeSet<Rid> = self
-            .shares
-            .values()
-            .flat_map(|share| share.acks.keys().copied().chain(share.needed()))
-            .collect();
+        let disks = self.disks();
         runtime.spawn(async move {
             let deadline = Instant::now() + context.commit_deadline;
             // Data nodes keep the reservations of the transaction until they learn its outcome.

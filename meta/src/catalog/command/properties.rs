@@ -138,7 +138,8 @@ impl Command {
                 repeatable(UNVERSIONED).on_table(table, Uses).add_bytes(bytes)
             }
             Self::Commit(record) => {
-                repeatable(record.since()).add_bytes(ITEM_BYTES * record.parts.len())
+                let items = record.parts.len() + record.member_writes.len();
+                repeatable(record.since()).add_bytes(ITEM_BYTES * items)
             }
             // The version of each change was checked when it was staged.
             Self::CommitStaged(commit) => {
@@ -161,6 +162,12 @@ impl Command {
             // A repetition only leaves a gap in the ids or values.
             Self::ReserveIds { .. } | Self::MoveSequence { how: SequenceMove::Take(_), .. } => {
                 repeatable(UNVERSIONED)
+            }
+            Self::MoveSequence { how: SequenceMove::Reserve(_) | SequenceMove::Recall, .. } => {
+                repeatable(ClusterVersion::SMALL_WRITES)
+            }
+            Self::MoveSequence { how: SequenceMove::GiveBack { .. }, .. } => {
+                immediate(ClusterVersion::SMALL_WRITES)
             }
             Self::Abort { .. }
             | Self::BlockNewChunks(_)
@@ -269,6 +276,9 @@ impl TableEffect {
 
 impl CommitRecord {
     fn since(&self) -> ClusterVersion {
+        if !self.member_writes.is_empty() {
+            return ClusterVersion::SMALL_WRITES;
+        }
         let concerns_caggs = self.fold.is_some() || self.erases.is_some();
         if concerns_caggs { ClusterVersion::TIMESCALE_API } else { UNVERSIONED }
     }

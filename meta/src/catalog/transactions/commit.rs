@@ -11,14 +11,16 @@
 //!
 //! A sealed chunk accepts no new rows, but still accepts deletes: keyed parts without rows, under the same rule.
 
+use std::collections::BTreeSet;
+
 use hypertide_proto::{
     decision::{ChunkLink, Decision, Fate, chain_after},
     ids::{ChunkId, TxnId, WriteId},
 };
 
 use crate::catalog::{
-    Catalog, Chunk, ChunkState, CommitPart, CommitRecord, Decided, Outcome, Reject, RowKey, Write,
-    apply::Step,
+    Catalog, Chunk, ChunkState, CommitPart, CommitRecord, Decided, MemberWrite, Outcome, Reject,
+    RowKey, Write, apply::Step,
 };
 
 impl Catalog {
@@ -54,6 +56,11 @@ impl Catalog {
         if !open {
             return Err(Reject::Fenced(txn));
         }
+        // The rows of a member cannot be taken out of the parts, so each member has to commit by itself.
+        if self.repeats_member_write(record) {
+            self.decide(txn, Fate::Aborted, step);
+            return Ok(Outcome::Aborted);
+        }
         check_order(&record.parts)?;
         record.fold.iter().try_for_each(|fold| self.check_fold(fold))?;
         record.parts.iter().try_for_each(|part| self.check_part(part))?;
@@ -65,6 +72,9 @@ impl Catalog {
         self.decide(txn, fate.clone(), step);
         if let Some((id, hash)) = record.write {
             let rows = record.parts.iter().fold(0u64, |sum, part| sum.saturating_add(part.rows));
+            self.put_write(id, Write { csn: step.csn, rows, hash, at_ms: step.at_ms }, step);
+        }
+        for &MemberWrite { id, hash, rows } in &record.member_writes {
             self.put_write(id, Write { csn: step.csn, rows, hash, at_ms: step.at_ms }, step);
         }
         Ok(answer(txn, &fate))
@@ -101,6 +111,13 @@ impl Catalog {
         let Some(write) = record.write else { return Ok(None) };
         let earlier = self.write(write.0);
         earlier.map(|earlier| earlier.repeated_by(write).map(|_| earlier)).transpose()
+    }
+
+    /// Returns true if the write id of a member is known, or occurs twice in the record.
+    fn repeats_member_write(&self, record: &CommitRecord) -> bool {
+        let mut seen: BTreeSet<WriteId> = record.write.iter().map(|(id, _)| *id).collect();
+        let mut ids = record.member_writes.iter().map(|write| write.id);
+        ids.any(|id| self.write(id).is_some() || !seen.insert(id))
     }
 
     fn check_part(&self, part: &CommitPart) -> Result<(), Reject> {

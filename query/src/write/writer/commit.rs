@@ -1,6 +1,9 @@
 //! End of a transaction: proposes its commit record until the Raft log has decided the outcome.
 
-use std::time::{Duration, Instant};
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use hypertide_meta::{
     Error as MetaError,
@@ -9,10 +12,16 @@ use hypertide_meta::{
 use hypertide_proto::{decision::Decision, ids::ChunkId, time::TimeRange};
 
 use super::{Committed, RETRY_DELAY, Share, WriteTag, Writer, closed_concurrently, repartitioned};
-use crate::{Error, metrics, write::commit_guard::CommitGuard};
+use crate::{
+    Error, metrics,
+    write::{
+        commit_guard::CommitGuard,
+        deliver::{decide, decide_soon},
+    },
+};
 
 /// Time to learn the outcome of a transaction whose commit got no answer.
-const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Longest wait, after a commit with tombstones, until the data nodes know about it.
 const TELL_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -104,6 +113,7 @@ impl Writer {
             None => drop(next.shares.insert(chunk.id, Share { chunk, ..share })),
         }
         next.fold = self.fold;
+        next.member_writes = std::mem::take(&mut self.member_writes);
         *self = next;
         Ok(())
     }
@@ -122,7 +132,7 @@ impl Writer {
             CommitGuard::current().begin_commit()?;
             #[cfg(feature = "bug_reply_before_apply")]
             if hypertide_proto::planted::shown("bug_reply_before_apply") {
-                let context = std::sync::Arc::clone(&self.context);
+                let context = Arc::clone(&self.context);
                 let commit = Command::Commit(record);
                 tokio::spawn(async move { context.catalog.propose(commit, deadline).await });
                 self.ended = true;
@@ -160,10 +170,13 @@ impl Writer {
     async fn committed(&mut self, index: u64, decision: Decision, deadline: Instant) -> Committed {
         self.ended = true;
         metrics::rows_written(self.shares.values().map(|share| share.rows).sum());
-        let told = self.tell(decision);
+        let context = Arc::clone(&self.context);
         if self.reserves() {
             // The next statement is likely to reserve the same rows and would have to wait.
+            let told = tokio::spawn(decide(context, self.disks(), decision));
             tokio::time::timeout(TELL_TIMEOUT, told).await.ok();
+        } else {
+            decide_soon(context, self.disks(), decision);
         }
         // The commit is final even if the local catalog does not reach it in time.
         self.context.catalog.applied(index, deadline).await.ok();
@@ -208,6 +221,7 @@ impl Writer {
         CommitRecord {
             erases: self.erases_for_record(),
             fold: self.fold.map(Box::new),
+            member_writes: self.member_writes.clone(),
             ..CommitRecord::new(self.txn.id(), write, self.shares.values().map(part).collect())
         }
     }

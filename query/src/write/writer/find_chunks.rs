@@ -6,7 +6,7 @@ use arrow::array::RecordBatch;
 use hypertide_meta::catalog::Table;
 use hypertide_storage::batch::bytes_of;
 
-use super::{Writer, compute, repartitioned};
+use super::{INLINE_BYTES_MAX, Writer, compute, repartitioned};
 use crate::{
     Error,
     write::{
@@ -30,7 +30,10 @@ impl Writer {
             let edges = self.edges(table);
             let definition = Arc::clone(table);
             let batch = rows.clone();
-            let groups = compute(bytes_of(rows), move || {
+            // The allocated size is much quicker to find, but too great for a slice.
+            let allocated = rows.get_array_memory_size();
+            let bytes = if allocated <= INLINE_BYTES_MAX { allocated } else { bytes_of(rows) };
+            let groups = compute(bytes, move || {
                 check_rows(&definition, &batch)?;
                 split(&definition, &edges, &batch)
             })
@@ -46,7 +49,7 @@ impl Writer {
             }
             // The collected rows name their chunks by the keys of the earlier groups.
             self.encode_gathered();
-            self.send_encoded(0, deadline).await?;
+            Box::pin(self.send_encoded(0, deadline)).await?;
             self.found.retain(|(id, _), _| *id != table.id);
             self.edges.remove(&table.id);
             // Chunks that already have rows of the transaction may have got another dimension.
@@ -88,7 +91,7 @@ impl Writer {
             }
         }
         if !missing.is_empty() {
-            self.make_chunks(table, &missing, deadline).await?;
+            Box::pin(self.make_chunks(table, &missing, deadline)).await?;
         }
         Ok(())
     }

@@ -11,8 +11,15 @@ use crate::Error;
 const ROUNDS_MAX: usize = 4;
 
 impl Writer {
-    /// Returns true if `image` has all chunks of the transaction, and their in-sync replicas have all parts.
+    /// Returns true if `image` has all chunks of the transaction, and their in-sync replicas have all its rows.
     pub(crate) fn is_readable_in(&self, image: &Image) -> bool {
+        #[cfg(feature = "bug_read_skips_buffer")]
+        if self.is_all_buffered() && hypertide_proto::planted::shown("bug_read_skips_buffer") {
+            return true;
+        }
+        if !self.buffer.is_empty() {
+            return false;
+        }
         self.shares.values().all(|share| {
             let is_whole =
                 |rid| share.acks.get(rid).is_some_and(|acked| acked.whole(share.count()));
@@ -42,6 +49,7 @@ impl Writer {
 
     /// Like [`Writer::flush_for_reading`], but between two statements, where the rows of a dropped chunk can go to a new one.
     pub(crate) async fn follow_chunks(&mut self, deadline: Instant) -> Result<Arc<Image>, Error> {
+        self.encode_buffered().await?;
         while let Some(chunk) = self.dropped_share().map(|share| share.chunk.id) {
             if self.reserves() || Instant::now() >= deadline {
                 return Err(closed_concurrently(chunk));
@@ -52,7 +60,7 @@ impl Writer {
         self.flush_for_reading(deadline).await
     }
 
-    fn dropped_share(&self) -> Option<&Share> {
+    pub(super) fn dropped_share(&self) -> Option<&Share> {
         let image = self.context.catalog.image();
         self.shares.values().find(|share| image.catalog.chunk(share.chunk.id).is_none())
     }

@@ -1,0 +1,80 @@
+//! Snapshots for statements that only append rows.
+//!
+//! Such a statement must obey all definitions and rights that were acknowledged before its client sent it. A read barrier
+//! proves that for every statement that had arrived when the barrier began, so the statements of a pipeline share barriers.
+//! Concurrent statements outside a block share the barrier of their group commit, and run again if it finds other definitions.
+
+use hypertide_meta::{Image, catalog::Table};
+
+use crate::{Error, Session, Snapshot, TransactionStatus};
+
+/// Positions in the stream of bytes from a client.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct InputPosition {
+    /// End of the message that runs.
+    pub(crate) consumed: u64,
+    /// End of the bytes that have arrived.
+    pub(crate) received: u64,
+}
+
+/// The input that the read barriers of a session cover.
+#[derive(Debug, Default)]
+pub(crate) struct BarrierCoverage {
+    /// `None` for a session whose statements do not arrive in one stream.
+    pub(crate) input: Option<InputPosition>,
+    /// End of the bytes that had arrived before a successful barrier began.
+    covered: u64,
+}
+
+impl Session {
+    /// Like [`Session::fresh_snapshot`], but leaves the buffered rows of the transaction unsent. The statement must read no
+    /// table at this snapshot.
+    pub(crate) async fn snapshot_for_append(&mut self) -> Result<Snapshot, Error> {
+        let deadline = self.commit_deadline();
+        let BarrierCoverage { input, covered } = self.barriers;
+        let image = if input.is_some_and(|input| input.consumed <= covered) {
+            self.engine.catalog.applied(self.last_index, deadline).await?
+        } else {
+            let image = self.engine.catalog.barrier(deadline).await?;
+            self.barriers.covered = input.map_or(covered, |input| input.received);
+            image
+        };
+        Ok(self.snapshot_of(image))
+    }
+
+    /// Returns true if an append may build its rows with the local catalog. A lone writer may not: it would save no barrier, and
+    /// a second run would leave a gap in its sequences.
+    pub(crate) fn may_leave_barrier_to_group(&self, table: &Table) -> bool {
+        self.block.status() == TransactionStatus::Idle && self.engine.append_queues.is_busy(table)
+    }
+
+    /// Returns the error of an append that ran with the catalog `local`, unless it had no effect and that catalog may be the cause.
+    pub(crate) async fn confirm_error(&mut self, error: Error, local: &Image) -> Result<(), Error> {
+        let is_final = match error.state.0 {
+            "40001" => false,
+            state if ["08", "57", "XX"].iter().any(|class| state.starts_with(class)) => true,
+            _ => self.fresh_snapshot().await?.image.catalog.has_definitions_of(&local.catalog),
+        };
+        if is_final { Err(error) } else { Ok(()) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::cluster::Cluster;
+
+    #[test]
+    fn a_barrier_covers_only_the_statements_that_arrived_before_it() {
+        let cluster = Cluster::start(0);
+        let mut session = cluster.session();
+        // Only a barrier moves the covered end.
+        for (consumed, received, covered) in
+            [(10, 25, 25), (20, 40, 25), (30, 40, 40), (40, 50, 40)]
+        {
+            session.barriers.input = Some(InputPosition { consumed, received });
+            cluster.block_on(session.snapshot_for_append()).unwrap();
+            assert_eq!(session.barriers.covered, covered);
+        }
+    }
+}
