@@ -7,6 +7,7 @@
 mod open_blocks;
 pub(crate) mod paused_read;
 mod rollups;
+pub(crate) mod savepoints;
 mod sessions;
 pub(crate) mod updates;
 
@@ -212,6 +213,7 @@ impl Client {
                 let statements: Vec<String> = rows.chunks(BATCH_ROWS).map(insert_text).collect();
                 self.changed(&statements.join("; ")).await?
             }
+            Path::Savepoints => self.insert_with_savepoints(&rows, wid).await?,
             Path::Prepared => self.insert_prepared(&rows).await?,
             Path::Cancelled => self.insert_cancelled(&insert_text(&rows), wid).await?,
             Path::Bound => self.insert_bound(&rows).await?,

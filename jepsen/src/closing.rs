@@ -167,7 +167,7 @@ impl View<'_> {
 /// Returns a filter for each day with rows of the workload, and for the times before and after.
 fn days(times: Times) -> Vec<Filter> {
     let count = match times {
-        Times::Spread => DAYS,
+        Times::Spread | Times::Recent => DAYS,
         // The rows can have any time.
         Times::Edges => 0,
     };

@@ -80,6 +80,8 @@ pub(crate) enum Path {
     Cancelled,
     /// Several INSERT statements in one message, and so in one implicit transaction.
     Batch,
+    /// One INSERT for each row in a block, which also rolls rows back to savepoints and reads its own rows.
+    Savepoints,
 }
 
 /// A table whose rows have one key each, and keep their value for good.

@@ -181,6 +181,10 @@ impl Worker {
 
     async fn run(mut self) {
         while !self.load.stopped() {
+            if self.next.rejoins_crowd() && self.node != 0 {
+                self.client = None;
+                self.node = 0;
+            }
             let wid = self.load.statements.fetch_add(1, Ordering::SeqCst);
             let action = self.next.action(wid);
             match action {

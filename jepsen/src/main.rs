@@ -48,7 +48,6 @@ use config::Config;
 use nemesis::plan::{Event, Record, Target};
 use results::Results;
 use run::Run;
-use workload::ClientConduct;
 
 /// Run workloads and inject faults on real Hypertide processes, and check the results.
 #[derive(Debug, Parser)]
@@ -130,7 +129,7 @@ struct SharedArgs {
     /// Number of data nodes.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=64))]
     data: u8,
-    /// Number of concurrent clients; the workload `lone` always has one.
+    /// Number of concurrent clients; the workload `lone` always has one, and `small` four times as many.
     #[arg(long, default_value_t = 6)]
     clients: u64,
     /// Mean pause of a client between two statements, in milliseconds.
@@ -197,7 +196,7 @@ impl SharedArgs {
             seconds,
             access: self.access,
             data: self.data,
-            clients: if found.conduct == ClientConduct::Lone { 1 } else { self.clients },
+            clients: found.conduct.clients(self.clients),
             pause_ms: self.pause_ms,
             slack: self.slack,
             version: version(&binary)?,

@@ -9,7 +9,7 @@ use crate::{SharedArgs, results::Results, run::Run, tidy_up};
 /// Scenario that also makes backups.
 const BACKUP: &str = "backup";
 /// Name, workload and faults of each scenario.
-const SCENARIOS: [(&str, &str, &str); 32] = [
+const SCENARIOS: [(&str, &str, &str); 33] = [
     ("none", "mixed", "none"),
     ("kill", "mixed", "kill,kill-all,terminate,roll,power,power-all"),
     ("pause", "retry", "pause,freeze,throttle,memory,crowd"),
@@ -38,6 +38,7 @@ const SCENARIOS: [(&str, &str, &str); 32] = [
     ("migrate", "migrate", "kill,pause,move"),
     ("claims", "claims", "kill,pause"),
     ("batch", "batch", "kill,pause,reset"),
+    ("small", "small", "kill,pause,move"),
     ("lone", "lone", "membership"),
     ("all", "all", "everything"),
     (BACKUP, "mixed", "kill,pause,network"),

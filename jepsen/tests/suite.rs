@@ -103,6 +103,12 @@ fn continuous_aggregates_match_their_rows_while_nodes_die() {
     }
 }
 
+#[test]
+fn grouped_and_buffered_appends_survive_cancels_and_pauses() {
+    let results = scenario("small", "pause", FIXED_SEED, &["--each-fault"]);
+    assert!(results["checked"]["C27"].as_u64() > Some(0), "{results}");
+}
+
 /// Returns kind and planned target of each fault of a run.
 fn faults_of(dir: &Path) -> Vec<(Value, Value)> {
     let text = std::fs::read_to_string(dir.join("schedule.jsonl")).expect("it was written");

@@ -1,6 +1,6 @@
 //! Properties that the history of a run must have. Each is a pure function of the evidence, in a file of its own.
 //!
-//! The names C1 to C26 are explained in `docs/fault-testing.md`.
+//! The names C1 to C27 are explained in `docs/fault-testing.md`.
 
 mod acked;
 mod atomic;
@@ -20,6 +20,7 @@ mod keys;
 mod liveness;
 mod lone_client;
 mod once;
+mod own_rows;
 mod paused_reads;
 mod phantom;
 #[cfg(test)]
@@ -123,5 +124,6 @@ pub(crate) fn check(evidence: &Evidence) -> Vec<Verdict> {
         paused_reads::check(evidence),
         lone_client::check(evidence),
         rollups::check(evidence),
+        own_rows::check(evidence),
     ]
 }

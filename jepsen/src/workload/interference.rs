@@ -96,13 +96,14 @@ pub(super) const LONE: Workload = Workload {
 /// longer than a failover may.
 pub(super) const ALL: Workload = Workload {
     name: "all",
-    about: "all workloads at once, except edges, retire, hold, lone and caggs",
+    about: "all workloads at once, except edges, retire, hold and lone",
     times: Times::Spread,
     conduct: ClientConduct::Cancelling,
     mix: &[
         (Kind::Insert, 40),
         (Kind::Named, 12),
         (Kind::Batch, 12),
+        (Kind::Savepoints, 6),
         (Kind::Copy, 8),
         (Kind::CopyCut, 4),
         (Kind::Flight, 8),
@@ -133,6 +134,9 @@ pub(super) const ALL: Workload = Workload {
         (Kind::Claim, 20),
         (Kind::LateClaim, 2),
         (Kind::Claims, 4),
+        (Kind::Revise, 20),
+        (Kind::Refresh, 8),
+        (Kind::Rollup, 14),
         (Kind::Stall, 1),
     ],
 };

@@ -12,6 +12,7 @@
 //! | [`ddl`] | CREATE TABLE and DROP TABLE at several access nodes |
 //! | [`stream`] | COPY and Flight ingest; the client aborts some of the streams |
 //! | [`session`] | prepared statements, portals read in pages, cancelled statements |
+//! | [`small`] | single rows of many clients at one access node; blocks with savepoints |
 //! | [`squeeze`] | `compress_chunk` and `decompress_chunk` under load |
 //! | [`keys`] | unique keys: DO UPDATE, DO NOTHING, and duplicate key errors |
 //! | [`bank`] | UPDATE transfers money between accounts |
@@ -40,6 +41,7 @@ mod retire;
 mod retry;
 pub(crate) mod rows;
 mod session;
+mod small;
 mod squeeze;
 mod stream;
 pub(crate) mod tables;
@@ -109,6 +111,8 @@ pub(crate) enum Kind {
     Squeeze,
     /// Several INSERT statements with one write id.
     Batch,
+    /// Block of single-row appends, with savepoints and reads of its own rows.
+    Savepoints,
     /// Read of a large result with a pause.
     Stall,
     /// INSERT into the table that migrations rewrite.
@@ -140,8 +144,21 @@ pub(crate) enum ClientConduct {
     Patient,
     /// Several clients, which cancel some statements of every kind.
     Cancelling,
+    /// Many cancelling clients, which prefer one access node.
+    Crowding,
     /// One patient client.
     Lone,
+}
+
+impl ClientConduct {
+    /// Returns the number of clients for the value of `--clients`.
+    pub(crate) const fn clients(self, given: u64) -> u64 {
+        match self {
+            Self::Patient | Self::Cancelling => given,
+            Self::Crowding => 4 * given,
+            Self::Lone => 1,
+        }
+    }
 }
 
 impl Workload {
@@ -167,7 +184,7 @@ pub(crate) struct Workload {
 }
 
 /// All workloads.
-pub(crate) const WORKLOADS: [Workload; 24] = [
+pub(crate) const WORKLOADS: [Workload; 25] = [
     insert::WORKLOAD,
     retry::WORKLOAD,
     append::WORKLOAD,
@@ -177,6 +194,7 @@ pub(crate) const WORKLOADS: [Workload; 24] = [
     ddl::WORKLOAD,
     stream::WORKLOAD,
     session::WORKLOAD,
+    small::WORKLOAD,
     squeeze::WORKLOAD,
     keys::WORKLOAD,
     bank::WORKLOAD,

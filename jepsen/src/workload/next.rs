@@ -24,6 +24,8 @@ const HELD_MS: (u64, u64) = (12_000, 26_000);
 const WHOLE_READS_UNTIL: u64 = 2_000;
 /// Percentage of statements that a cancelling client cancels.
 const CANCEL_PERCENT: u64 = 20;
+/// Percentage of statements before which a crowding client goes back to the first access node, which may be down.
+const REJOIN_PERCENT: u64 = 15;
 /// Number of statements after which clients claim the next key.
 const CLAIM_AGE: u64 = 8;
 /// Maximum age of a snapshot at its INSERT, in milliseconds: enough for a failover to seal a chunk.
@@ -110,6 +112,7 @@ impl Next {
             Kind::Squeeze => Action::Squeeze { salt: self.rng.next(), undo: self.rng.chance(40) },
             Kind::Batch if self.rng.chance(50) => insert(Path::Batch, true),
             Kind::Batch => insert(Path::Prepared, true),
+            Kind::Savepoints => insert(Path::Savepoints, false),
             Kind::Stall => Action::Stall {
                 held_ms: self.rng.range(0, STALL_MS_MAX),
                 resumes: self.rng.chance(60),
@@ -133,10 +136,16 @@ impl Next {
     /// Returns the time after which the client cancels its next statement, if it does so. Every order of magnitude from
     /// 0.25 to 256 ms is equally likely, so that requests meet all phases of fast and of slow statements.
     pub(crate) fn cancel_delay(&mut self) -> Option<Duration> {
-        (self.conduct == ClientConduct::Cancelling && self.rng.chance(CANCEL_PERCENT)).then(|| {
+        let cancels = matches!(self.conduct, ClientConduct::Cancelling | ClientConduct::Crowding);
+        (cancels && self.rng.chance(CANCEL_PERCENT)).then(|| {
             let least_us = 250 << self.rng.range(0, 10);
             Duration::from_micros(self.rng.range(least_us, 2 * least_us))
         })
+    }
+
+    /// Returns true if the client now goes back to the first access node.
+    pub(crate) fn rejoins_crowd(&mut self) -> bool {
+        self.conduct == ClientConduct::Crowding && self.rng.chance(REJOIN_PERCENT)
     }
 
     /// Returns a claim of the key that the other clients reach soon after its snapshot.

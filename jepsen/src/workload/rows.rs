@@ -47,6 +47,8 @@ pub(crate) enum Times {
     Spread,
     /// At the boundaries of chunks, of daylight saving and of the calendar, and one microsecond before and after them.
     Edges,
+    /// Within the last two of those days, so that statements share chunks. Most statements have a single row.
+    Recent,
 }
 
 /// A measurement.
@@ -119,6 +121,7 @@ impl Source {
         let mut rng = Rng::new(self.seed, 1_000 + wid);
         let count = match rng.range(0, 10) {
             0 => 1,
+            1..=5 | 8.. if self.times == Times::Recent => 1,
             1..=7 => rng.range(2, 13),
             _ => rng.range(13, 51),
         };
@@ -132,6 +135,9 @@ impl Source {
             Times::Spread => {
                 let start = BASE_US + signed(first) * CHUNK_US;
                 start + signed(rng.range(0, days)) * CHUNK_US + signed(rng.range(0, 86_400_000_000))
+            }
+            Times::Recent => {
+                BASE_US + signed(DAYS - 2) * CHUNK_US + signed(rng.range(0, 2 * unsigned(CHUNK_US)))
             }
             Times::Edges => {
                 let edge = rng.pick(&EDGES_US).copied().unwrap_or(BASE_US);
@@ -233,7 +239,7 @@ mod tests {
 
     #[test]
     fn a_statement_has_the_same_rows_always() {
-        for times in [Times::Spread, Times::Edges] {
+        for times in [Times::Spread, Times::Edges, Times::Recent] {
             let source = Source { seed: 5, times };
             for wid in 0..300 {
                 let rows = source.rows(wid);
