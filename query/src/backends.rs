@@ -247,7 +247,9 @@ impl Backend {
         let now = Utc::now();
         let mut activity = self.lock();
         activity.active = true;
-        activity.statement = visible(sql);
+        if activity.statement != sql {
+            activity.statement = visible(sql);
+        }
         activity.statement_began = Some(now);
         activity.transaction_began = Some(transaction.unwrap_or(now));
         activity.changed = now;

@@ -3,6 +3,7 @@
 pub(crate) mod cagg;
 pub(crate) mod catalog_function;
 pub(crate) mod chosen_chunks;
+pub(crate) mod compiled_expression;
 pub(crate) mod context;
 mod filtered_scan;
 mod gap_fill;

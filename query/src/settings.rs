@@ -4,10 +4,14 @@
 //! with another prefix (`myapp.user`) accept any text, as in PostgreSQL.
 
 mod definitions;
+mod frequent;
 mod timescale;
 mod values;
 
-use std::collections::BTreeMap;
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, OnceLock},
+};
 
 use hypertide_sql::{
     parser::set::{AUTHORIZATION, ROLE, SettingScope},
@@ -18,7 +22,8 @@ use hypertide_sql::{
 
 use self::{
     definitions::{KNOWN, Known, folded, known},
-    values::{Kind, MILLIS_MAX, check, date_order_of, parse_millis},
+    frequent::FrequentValues,
+    values::{Kind, MILLIS_MAX, check, parse_millis},
 };
 pub(crate) use self::{timescale::is_without_effect, values::no_serializable};
 use crate::{Error, SqlState};
@@ -43,6 +48,8 @@ pub struct Settings {
     saved: Option<BTreeMap<String, String>>,
     /// True if the current user is not a superuser.
     ordinary: bool,
+    /// Derived from `changed` and `local`; each change of them empties it.
+    frequent: OnceLock<Arc<FrequentValues>>,
 }
 
 /// A setting as `pg_settings` shows it. Values are numbers of `unit`, if there is one.
@@ -77,7 +84,18 @@ impl Settings {
 
     /// Returns the current value, or `None` if there is no such setting. Names are case-insensitive.
     #[must_use]
+    #[inline]
     pub fn get(&self, name: &str) -> Option<&str> {
+        let value = self.frequent().get(name).or_else(|| self.look_up(name));
+        debug_assert_eq!(value, self.look_up(name));
+        value
+    }
+
+    fn frequent(&self) -> &FrequentValues {
+        self.frequent.get_or_init(|| Arc::new(FrequentValues::of(self)))
+    }
+
+    fn look_up(&self, name: &str) -> Option<&str> {
         let lower = &*folded(name);
         if self.ordinary && lower == "is_superuser" {
             return Some("off");
@@ -99,6 +117,7 @@ impl Settings {
             None if is_custom(&lower) => value.to_owned(),
             None => return Err(unknown(name)),
         };
+        self.frequent.take();
         match scope {
             SettingScope::Session => {
                 self.local.remove(&lower);
@@ -137,6 +156,7 @@ impl Settings {
             None if !is_custom(&lower) => Err(unknown(name)),
             Some(Known(name, _, Kind::Fixed | Kind::OfNode(_))) => Err(fixed(name)),
             _ => {
+                self.frequent.take();
                 match self.initial.get(&lower) {
                     Some(value) => self.changed.insert(lower.clone(), value.clone()),
                     None => self.changed.remove(&lower),
@@ -160,6 +180,7 @@ impl Settings {
         let is_role = |name: &str| [ROLE, AUTHORIZATION].contains(&name);
         let initial = self.initial.iter().filter(|(name, _)| !is_role(name));
         let initial: Vec<_> = initial.map(|(name, value)| (name.clone(), value.clone())).collect();
+        self.frequent.take();
         self.changed.retain(|name, _| is_role(name));
         self.changed.extend(initial);
         self.local.retain(|name, _| is_of_transaction(name) || is_role(name));
@@ -222,6 +243,7 @@ impl Settings {
     #[must_use]
     pub fn millis(&self, name: &str) -> u64 {
         self.get(name)
+            .filter(|value| *value != "0")
             .and_then(parse_millis)
             .and_then(|millis| u64::try_from(millis).ok())
             .unwrap_or(0)
@@ -229,26 +251,22 @@ impl Settings {
 
     /// Returns the time zone.
     pub(crate) fn zone(&self) -> Zone {
-        self.get("timezone").and_then(Zone::parse).unwrap_or(Zone::UTC)
+        self.text_style().zone
     }
 
     /// Returns the order of the fields of a date.
     pub(crate) fn date_order(&self) -> DateOrder {
-        date_order_of(self.get("datestyle"))
+        self.text_style().date_order
     }
 
     /// Returns the encoding of the texts that the client sends and receives.
     pub(crate) fn client_encoding(&self) -> TextEncoding {
-        self.get("client_encoding").and_then(TextEncoding::parse).expect("SET has checked the name")
+        self.frequent().encoding
     }
 
     /// Returns the settings that affect how values are read and printed as text.
     pub(crate) fn text_style(&self) -> TextStyle {
-        TextStyle {
-            zone: self.zone(),
-            date_order: self.date_order(),
-            bytea_escape: self.get("bytea_output") == Some("escape"),
-        }
+        self.frequent().style
     }
 
     /// Saves the values at the start of a transaction block.
@@ -258,6 +276,7 @@ impl Settings {
 
     /// Ends the block: drops its local values and, without `commit`, restores all values from before the block.
     pub(crate) fn end(&mut self, commit: bool) {
+        self.frequent.take();
         self.local.clear();
         if let Some(saved) = self.saved.take()
             && !commit

@@ -2,9 +2,11 @@
 
 pub(crate) mod cluster;
 mod compatibility;
+mod compiled_writes;
 mod functions;
 mod interrupt;
 mod memory;
 mod reference;
 mod scripts;
+mod series_queries;
 mod statement_cache;

@@ -8,6 +8,7 @@
 mod call_places;
 pub mod copy;
 pub mod definition;
+mod filter_literals;
 pub mod limits;
 mod names;
 mod parsed_size;
@@ -19,8 +20,10 @@ mod syntax;
 pub mod table_options;
 mod tokens;
 pub mod tree_walk;
+pub mod value_list;
 
 pub use call_places::HasEffects;
+pub use filter_literals::FilterLiterals;
 pub use names::{fold, regclass, table_name};
 pub use parsed_size::ParsedSize;
 pub use split::split;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use arrow::{
-    array::{RecordBatch, RecordBatchOptions},
+    array::{ArrayRef, RecordBatch, RecordBatchOptions},
     datatypes::{DataType, Field, FieldRef, Schema, SchemaRef},
 };
 use datafusion::{
@@ -149,16 +149,16 @@ pub(super) fn named(
     let rows = rows.map(move |batch| {
         let batch = batch?;
         let options = RecordBatchOptions::new().with_row_count(Some(batch.num_rows()));
-        let schema = with_nested_types(&columns, &batch);
+        let schema = with_nested_types(&columns, batch.columns());
         Ok(RecordBatch::try_new_with_options(schema, batch.columns().to_vec(), &options)?)
     });
     Box::pin(RecordBatchStreamAdapter::new(schema, rows))
 }
 
-/// Returns the schema with the data types of the batch where they differ: plans may declare parts of lists and records as
+/// Returns the schema with the data types of the arrays where they differ: plans may declare parts of lists and records as
 /// not nullable although batches do not.
-fn with_nested_types(schema: &SchemaRef, batch: &RecordBatch) -> SchemaRef {
-    let types = || batch.columns().iter().map(|array| array.data_type());
+pub(super) fn with_nested_types(schema: &SchemaRef, arrays: &[ArrayRef]) -> SchemaRef {
+    let types = || arrays.iter().map(|array| array.data_type());
     if schema.fields().iter().zip(types()).all(|(field, own)| field.data_type() == own) {
         return Arc::clone(schema);
     }

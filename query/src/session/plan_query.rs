@@ -105,9 +105,9 @@ async fn bind_query(
 pub(super) async fn bind_timeless(
     frame: &Frame,
     query: &Query,
+    parameters: Vec<Option<PgType>>,
 ) -> Result<Option<BoundQuery>, Error> {
     query_task::charge_plans(&frame.ctx, &Ast::Query(Box::new(query.clone())))?;
-    let parameters = frame.declared_parameters();
     let binding = bind(frame, query.clone(), parameters, |query, schema, environment| {
         let mut binder = Binder::new(schema, environment);
         let mut bound = binder.bind_query(query)?;
@@ -246,7 +246,7 @@ pub(crate) async fn bind_change(
 }
 
 /// Looks up the tables of a syntax tree, and binds it with them on the query threads.
-async fn bind<S: SyntaxTree + Send + 'static, T: Send + 'static>(
+pub(super) async fn bind<S: SyntaxTree + Send + 'static, T: Send + 'static>(
     frame: &Frame,
     mut syntax: S,
     parameters: Vec<Option<PgType>>,
@@ -308,7 +308,7 @@ pub(crate) fn nulls(types: &[PgType]) -> Result<Vec<ScalarValue>, DataFusionErro
 }
 
 /// Writes names in place of OIDs in result columns of types such as `regclass`: only the session knows these names.
-fn name_objects(query: &mut BoundQuery, schema: &SessionSchema<'_>) {
+pub(super) fn name_objects(query: &mut BoundQuery, schema: &SessionSchema<'_>) {
     let mut next = 0;
     query.relation.each_definition(&mut |id| next = next.max(id.0 + 1));
     let mut add = Vec::new();

@@ -4,7 +4,7 @@ use std::{ops::ControlFlow, sync::Arc};
 
 use hypertide_meta::{
     Image,
-    catalog::{Catalog, Relation, RelationHeader, Table},
+    catalog::{Catalog, Relation, RelationHeader, Sequence, Table},
 };
 use hypertide_proto::{ids::TableId, schema::Column};
 use hypertide_sql::parser::{
@@ -229,6 +229,15 @@ pub(crate) fn sequence_name(expr: &Expr) -> Option<&str> {
             Some(text)
         }
         _ => None,
+    }
+}
+
+/// Returns the sequence of a default that is nothing but a call of `nextval`. Its values need no plan.
+pub(crate) fn called_sequence<'a>(frame: &'a Frame, default: &Expr) -> Option<&'a Sequence> {
+    let (schema, name) = parser::regclass(sequence_name(default)?).ok()?;
+    match frame.snapshot.image.catalog.relation_named(&schema?, &name)? {
+        Relation::Sequence(sequence) => Some(sequence),
+        Relation::Table(_) | Relation::View(_) => None,
     }
 }
 

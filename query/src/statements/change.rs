@@ -12,8 +12,9 @@
 
 mod conflict_retries;
 mod in_group;
+mod unplanned;
 
-use std::{collections::BTreeSet, sync::Arc, time::Instant};
+use std::{collections::BTreeSet, ops::ControlFlow, sync::Arc, time::Instant};
 
 use arrow::{array::RecordBatch, datatypes::SchemaRef};
 use datafusion::{
@@ -28,7 +29,10 @@ use hypertide_sql::{
         statement::{Action, BoundChange, Part},
         tree::BoundQuery,
     },
-    parser::{StatementProperties, first_change, table_name},
+    parser::{
+        Statement, StatementProperties, first_change, table_name,
+        tree_walk::{WalkStep, walk},
+    },
     pg_types::pg_type::PgType,
 };
 use hypertide_storage::batch::bytes_of;
@@ -52,6 +56,7 @@ use crate::{
     write::writer::Writer,
 };
 pub(crate) use conflict_retries::Attempts;
+use unplanned::UnplannedInsert;
 
 /// Maximum number of rows that a changing statement returns, since they stay in memory until the commit.
 pub(crate) const RETURNED_ROWS_MAX: usize = 1_000_000;
@@ -113,21 +118,21 @@ pub(crate) async fn run(
         writes.returns_rows |= returns_rows;
         writes.with_statement(content_hash(&prepared.sql, &values))
     });
-    let path = session.search_path();
-    // The local catalog suffices to choose the write queue; each attempt takes a read barrier of its own.
-    let table = match changed_table(ast, &session.engine.catalog.image(), &path) {
-        Some(table) => Some(table),
-        None => changed_table(ast, &session.fresh_snapshot().await?.image, &path),
+    let unplanned = UnplannedInsert::of(session, prepared, &values).await;
+    let unplanned = unplanned.as_ref();
+    let table = match unplanned {
+        Some(insert) => Some(Arc::clone(&insert.compiled.table)),
+        None => Box::pin(find_first_table(session, ast)).await?,
     };
     let Some(table) = table else {
-        return Box::pin(once(session, ast, prepared, &values, identified)).await;
+        return Box::pin(once(session, unplanned, prepared, &values, identified)).await;
     };
     if adds_rows_only(ast, &table) {
         // No other transaction can be in the way, but the table may get a dimension meanwhile.
         let is_first = session.block.writer().is_none() && !session.repeats_reads();
-        match Box::pin(once(session, ast, prepared, &values, identified.clone())).await {
+        match Box::pin(once(session, unplanned, prepared, &values, identified.clone())).await {
             Err(error) if is_first && error.state.0 == "40001" => {
-                let image = session.fresh_snapshot().await?.image;
+                let image = Box::pin(session.fresh_snapshot()).await?.image;
                 if image.catalog.table(table.id).is_none_or(|now| now.arity() == table.arity()) {
                     return Err(error);
                 }
@@ -135,16 +140,16 @@ pub(crate) async fn run(
             result => return result,
         }
     }
-    let mut attempts = Attempts::begin(session, table.id).await?;
+    let mut attempts = Box::pin(Attempts::begin(session, table.id)).await?;
     let is_transaction = identified.is_none() && session.status() == TransactionStatus::Idle;
     if is_transaction
         && in_group::may_join(ast, &table)
-        && let Some(rows) = in_group::run(session, &prepared.statement, &values).await?
+        && let Some(rows) = Box::pin(in_group::run(session, &prepared.statement, &values)).await?
     {
         return Ok(Reply::Done(format!("{command} {rows}")));
     }
     loop {
-        match Box::pin(once(session, ast, prepared, &values, identified.clone())).await {
+        match Box::pin(once(session, unplanned, prepared, &values, identified.clone())).await {
             Err(error) => {
                 if !Box::pin(attempts.again(session, &error)).await? {
                     return Err(error);
@@ -155,9 +160,33 @@ pub(crate) async fn run(
     }
 }
 
+/// Finds the table whose write queue a statement joins. The local catalog usually suffices, since each attempt takes a read
+/// barrier of its own.
+async fn find_first_table(session: &mut Session, ast: &Ast) -> Result<Option<Arc<Table>>, Error> {
+    let path = session.search_path();
+    Ok(match changed_table(ast, &session.engine.catalog.image(), &path) {
+        Some(table) => Some(table),
+        None => changed_table(ast, &session.fresh_snapshot().await?.image, &path),
+    })
+}
+
 /// Returns true for an INSERT into a table without unique keys.
 fn adds_rows_only(ast: &Ast, table: &Table) -> bool {
     matches!(ast, Ast::Insert(insert) if insert.on.is_none()) && table.columns.keys.is_empty()
+}
+
+/// Returns true for an INSERT of a VALUES list without subqueries into a table without unique keys. If the local catalog lacks
+/// a key, the search for it still sends the rows of the transaction first.
+fn reads_no_rows(session: &Session, ast: &Ast) -> bool {
+    let mut queries = 0;
+    let find_subquery = |step: WalkStep<'_>| {
+        queries += usize::from(matches!(step, WalkStep::Query(_)));
+        if queries > 1 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+    };
+    literals_of(ast).is_some()
+        && changed_table(ast, &session.engine.catalog.image(), &session.search_path())
+            .is_some_and(|table| adds_rows_only(ast, &table))
+        && walk(ast, find_subquery).is_continue()
 }
 
 /// Finds the first table that a statement changes.
@@ -187,6 +216,26 @@ fn changed_table(ast: &Ast, image: &Image, path: &SearchPath) -> Option<Arc<Tabl
 /// Runs the statement at a new snapshot.
 async fn once(
     session: &mut Session,
+    unplanned: Option<&UnplannedInsert<'_>>,
+    prepared: &Prepared,
+    values: &[ScalarValue],
+    identified: Option<IdentifiedWrites>,
+) -> Result<Reply, Error> {
+    if let Some(insert) = unplanned
+        && let Some(reply) = insert.run(session, identified.clone()).await?
+    {
+        return Ok(reply);
+    }
+    let whole = prepared.has_template().then(|| session.parse_whole(&prepared.sql)).transpose()?;
+    let Statement::Change(change) = whole.as_ref().unwrap_or(prepared).statement.as_ref() else {
+        unreachable!("a statement is of the same kind as its template")
+    };
+    Box::pin(run_planned(session, &change.tree, prepared, values, identified)).await
+}
+
+/// Binds, plans and runs the statement.
+async fn run_planned(
+    session: &mut Session,
     ast: &Ast,
     prepared: &Prepared,
     values: &[ScalarValue],
@@ -194,7 +243,10 @@ async fn once(
 ) -> Result<Reply, Error> {
     let command = prepared.statement.properties().tag;
     let deadline = session.deadline();
-    let mut snapshot = session.fresh_snapshot().await?;
+    let mut snapshot = match reads_no_rows(session, ast) {
+        true => session.snapshot_for_append().await?,
+        false => session.fresh_snapshot().await?,
+    };
     let mut writer = session.take_writer()?;
     snapshot.own = writer.written();
     let frame = session.frame_of(snapshot)?;
@@ -227,7 +279,19 @@ async fn once(
             table.set_rows(&rows)?;
         }
     }
-    let PartResult { count, returned } = statement.run(&mut writer, &bound.body).await?;
+    let result = statement.run(&mut writer, &bound.body).await?;
+    finish(session, prepared, writer, result, identified).await
+}
+
+/// Commits the rows of a statement or leaves them to its transaction block, and returns its reply.
+async fn finish(
+    session: &mut Session,
+    prepared: &Prepared,
+    writer: Writer,
+    PartResult { count, returned }: PartResult,
+    identified: Option<IdentifiedWrites>,
+) -> Result<Reply, Error> {
+    let command = prepared.statement.properties().tag;
     // Before the commit, because drivers answer this error by running the statement again.
     if let Some((schema, _)) = returned.as_ref().filter(|_| prepared.columns.is_some()) {
         prepared.check_result(schema)?;

@@ -6,7 +6,7 @@ use datafusion::{common::ScalarValue, execution::SendableRecordBatchStream};
 use hypertide_sql::{
     parser::{
         ParsedSize, Statement, definition::object::ObjectStatement, parse, role::without_password,
-        split,
+        split, value_list::ValueList,
     },
     pg_types::pg_type::PgType,
 };
@@ -16,7 +16,7 @@ use super::{copy::from::CopyIn, describe, record_batches, run, transaction};
 use crate::{
     Error, Prepared, Reply, Session, TransactionStatus,
     admin::registry,
-    session::{plan_query, transaction_block::failed_block},
+    session::{compiled::ListedInsert, plan_query, transaction_block::failed_block},
 };
 
 impl Session {
@@ -31,10 +31,61 @@ impl Session {
         sql: &str,
         hints: &[Option<PgType>],
     ) -> Result<Prepared, Error> {
-        let mut prepared = self.parse(sql)?;
+        if let Some(prepared) = self.prepare_listed(sql, hints).await {
+            return self.accept_parsed(sql, Ok(prepared));
+        }
+        let parsed = self.parse_whole(sql);
+        let mut prepared = self.accept_parsed(sql, parsed)?;
         let result = describe::describe(self, &prepared.statement, sql, hints).await;
         (prepared.parameters, prepared.columns) = self.end_preparing(sql, result)?;
+        prepared.listed = self.list_described(&prepared, false);
         Ok(prepared)
+    }
+
+    /// Describes an INSERT by its compiled template; `None` if the binder has to see the whole statement.
+    async fn prepare_listed(&self, sql: &str, hints: &[Option<PgType>]) -> Option<Prepared> {
+        let mut prepared = self.parse_listed(sql, hints)?;
+        let listed = prepared.listed.as_ref()?;
+        let image = self.engine.catalog.image();
+        let compiled = self.compile_insert(listed, &image).await?;
+        self.rights(&image).and_then(|rights| compiled.check_rights(&rights)).ok()?;
+        let parameters = listed.parameter_types(&compiled, hints)?;
+        // The parameters keep these types, whatever happens to the table.
+        let declared: Vec<_> = parameters.iter().copied().map(Some).collect();
+        if declared != hints {
+            prepared = self.parse_listed(sql, &declared)?;
+        }
+        let columns = compiled.returning.as_ref().map(|query| Arc::clone(&query.columns));
+        Some(Prepared { parameters, columns, ..prepared })
+    }
+
+    /// Splits an INSERT that was parsed and described as a whole. `is_prepare` is true if its text is that of a PREPARE.
+    pub(super) fn list_described(
+        &self,
+        prepared: &Prepared,
+        is_prepare: bool,
+    ) -> Option<Arc<ListedInsert>> {
+        matches!(*prepared.statement, Statement::Change(_)).then_some(())?;
+        let declared: Vec<_> = prepared.parameters.iter().copied().map(Some).collect();
+        let list = ValueList::scan(&prepared.sql, &declared, is_prepare)?;
+        self.list_insert(&prepared.sql, list, registry::has_effects)
+    }
+
+    /// Parses only the template of an INSERT; `None` if the statement must be parsed as a whole.
+    fn parse_listed(&self, sql: &str, types: &[Option<PgType>]) -> Option<Prepared> {
+        let list = ValueList::scan(sql, types, false)?;
+        let sql = Arc::from(sql);
+        let listed = self.list_insert(&sql, list, registry::has_effects)?;
+        let memory = self.engine.reserve_for_parsing(0).ok()?;
+        memory.try_grow(listed.size()).ok()?;
+        Some(Prepared {
+            sql,
+            parameters: Vec::new(),
+            columns: None,
+            statement: Arc::clone(listed.template()),
+            listed: Some(listed),
+            _memory: Arc::new(memory),
+        })
     }
 
     /// Parses a statement without parameters that runs at once. Its columns stay unknown until then, which saves planning it
@@ -71,6 +122,11 @@ impl Session {
 
     /// Parses a statement without regard to the state of the session.
     pub(crate) fn parse_ahead(&self, sql: &str) -> Result<Prepared, Error> {
+        self.parse_listed(sql, &[]).map_or_else(|| self.parse_whole(sql), Ok)
+    }
+
+    /// Like [`Session::parse_ahead`], with all rows of an INSERT in the syntax tree.
+    pub(super) fn parse_whole(&self, sql: &str) -> Result<Prepared, Error> {
         let size = ParsedSize::of(sql);
         let memory = self.engine.reserve_for_parsing(size.tokens + size.tree)?;
         let statement = Arc::new(parse(sql, registry::has_effects)?);
@@ -86,7 +142,14 @@ impl Session {
             true => Arc::from(without_password(sql)),
             false => Arc::from(sql),
         };
-        Ok(Prepared { sql, parameters: Vec::new(), columns: None, statement, _memory: memory })
+        Ok(Prepared {
+            sql,
+            parameters: Vec::new(),
+            columns: None,
+            statement,
+            listed: None,
+            _memory: memory,
+        })
     }
 
     /// Runs a statement.

@@ -1,4 +1,4 @@
-//! INSERT.
+//! INSERT with a plan, and the parts that a [compiled](crate::session::compiled) one shares with it.
 //!
 //! The binder turns the source of the rows into a query for whole rows, with defaults and casts. Only lists of literals are
 //! read from the syntax tree, column by column, so that a statement with thousands of rows needs no plan.
@@ -17,11 +17,11 @@ use datafusion::{
     execution::memory_pool::{MemoryConsumer, MemoryReservation},
 };
 use futures::TryStreamExt as _;
-use hypertide_meta::catalog::{Relation, Sequence, Table};
+use hypertide_meta::catalog::Table;
 use hypertide_proto::schema::Column;
 use hypertide_sql::{
     binder::statement::{Arbiter, Conflict, Insertion},
-    parser::{parse_expression, regclass},
+    parser::parse_expression,
     pg_types::{datetime_parse::DateOrder, pg_type::PgType},
 };
 use hypertide_storage::batch::bytes_of;
@@ -37,8 +37,10 @@ use super::{
 use crate::{
     Error,
     session::{
-        Frame, plan_query,
-        resolve_table::{default_of, sequence_name, volatile_function},
+        Frame,
+        compiled::CompiledInsert,
+        plan_query,
+        resolve_table::{called_sequence, default_of, volatile_function},
         sequences,
     },
     system_catalog::indexes::constraint_name,
@@ -47,7 +49,7 @@ use crate::{
 };
 
 /// Writes the rows of one INSERT and counts them.
-struct Sink<'a> {
+pub(super) struct InsertSink<'a> {
     frame: &'a Frame,
     writer: &'a mut Writer,
     deadline: Instant,
@@ -60,8 +62,31 @@ struct Sink<'a> {
     rows: usize,
 }
 
-impl Sink<'_> {
-    async fn put(&mut self, rows: RecordBatch) -> Result<(), Error> {
+impl<'a> InsertSink<'a> {
+    /// Creates a sink that keeps its rows if `returning`.
+    pub(super) fn new(
+        change: &'a TableChange<'_>,
+        writer: &'a mut Writer,
+        policy: Option<&'a Policy>,
+        returning: bool,
+    ) -> Self {
+        let TableChange { frame, table, values, deadline, .. } = change;
+        let pool = frame.ctx.task().memory_pool();
+        let keyed = policy.map(|policy| {
+            let written = WrittenKeys::new(pool);
+            Keyed { frame, table, policy, values, written }
+        });
+        let kept = returning.then(Vec::new);
+        let memory = MemoryConsumer::new("the result of an INSERT").register(pool);
+        Self { frame, writer, deadline: *deadline, table, keyed, kept, memory, rows: 0 }
+    }
+
+    pub(super) fn finish(self) -> ChangedRows {
+        ChangedRows { count: self.rows as u64, rows: self.kept.unwrap_or_default() }
+    }
+
+    /// Applies the rules of the table to rows with all its columns, and writes them.
+    pub(super) async fn put(&mut self, rows: RecordBatch) -> Result<(), Error> {
         let rows = row_rules::enforce(self.frame, self.table, rows).await?;
         let rows = match &mut self.keyed {
             Some(keyed) => Box::pin(keyed.put(self.writer, rows, self.deadline)).await?,
@@ -90,16 +115,9 @@ pub(crate) async fn insert(
     insertion: &Insertion,
     (literals, returning): (Option<&Values>, bool),
 ) -> Result<ChangedRows, Error> {
-    let TableChange { frame, table, values, deadline, .. } = change;
+    let TableChange { frame, table, .. } = change;
     let policy = policy_of(table, insertion.conflict.as_ref())?;
-    let pool = frame.ctx.task().memory_pool();
-    let keyed = policy.as_ref().map(|policy| {
-        let written = WrittenKeys::new(pool);
-        Keyed { frame, table, policy, values, written }
-    });
-    let kept = returning.then(Vec::new);
-    let memory = MemoryConsumer::new("the result of an INSERT").register(pool);
-    let mut sink = Sink { frame, writer, deadline: *deadline, table, keyed, kept, memory, rows: 0 };
+    let mut sink = InsertSink::new(change, writer, policy.as_ref(), returning);
     match &insertion.rows {
         None => {
             let list = literals.ok_or_else(|| Error::unsupported("VALUES in this place"))?;
@@ -125,9 +143,7 @@ pub(crate) async fn insert(
             }
         }
     }
-    let Sink { kept, rows, .. } = sink;
-    let rows_kept = kept.unwrap_or_default();
-    Ok(ChangedRows { count: rows as u64, rows: rows_kept })
+    Ok(sink.finish())
 }
 
 fn rows_of(table: &Table, count: usize, columns: Vec<ArrayRef>) -> Result<RecordBatch, Error> {
@@ -165,8 +181,19 @@ fn policy_of(table: &Table, conflict: Option<&Conflict>) -> Result<Option<Policy
     };
     Ok(Some(match update {
         None => Policy::Skip(vec![key]),
-        Some(update) => Policy::Update(Box::new(Update { key, clause: update.clone() })),
+        Some(update) => {
+            Policy::Update(Box::new(Update { key, clause: update.clone(), compiled: None }))
+        }
     }))
+}
+
+/// Like [`policy_of`], for a compiled statement.
+pub(super) fn compiled_policy(insert: &CompiledInsert) -> Result<Option<Policy>, Error> {
+    let mut policy = policy_of(&insert.table, insert.conflict.as_ref())?;
+    if let Some(Policy::Update(update)) = &mut policy {
+        update.compiled.clone_from(&insert.update);
+    }
+    Ok(policy)
 }
 
 /// Returns the VALUES list of an INSERT.
@@ -291,15 +318,6 @@ pub(crate) async fn fill(frame: &Frame, column: &Column, rows: usize) -> Result<
     match count == rows {
         true => Ok(values),
         false => Ok(take(&values, &UInt32Array::from_value(0, rows), None)?),
-    }
-}
-
-/// Returns the sequence of a default that is nothing but a call of `nextval`. Its values need no plan.
-fn called_sequence<'a>(frame: &'a Frame, default: &Expr) -> Option<&'a Sequence> {
-    let (schema, name) = regclass(sequence_name(default)?).ok()?;
-    match frame.snapshot.image.catalog.relation_named(&schema?, &name)? {
-        Relation::Sequence(sequence) => Some(sequence),
-        Relation::Table(_) | Relation::View(_) => None,
     }
 }
 

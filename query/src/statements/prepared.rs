@@ -10,7 +10,10 @@ use hypertide_sql::{
 use sqlparser::ast::{DataType as SqlType, Expr, ObjectName};
 
 use super::{describe, run};
-use crate::{Error, Prepared, Reply, Session, session::plan_query};
+use crate::{
+    Error, Prepared, Reply, Session,
+    session::{plan_query, statement_cache::mentions_password},
+};
 
 /// Greatest length of a chain of prepared EXECUTE statements. By the protocol, a client can also prepare a cycle.
 const EXECUTE_DEPTH_MAX: usize = 8;
@@ -37,7 +40,11 @@ pub(crate) async fn prepare(
         return Err(Error::of("42P05", message));
     }
     let sql = Arc::clone(text);
-    let prepared = Prepared { sql, parameters, columns, statement, _memory: memory };
+    let mut prepared =
+        Prepared { sql, parameters, columns, statement, listed: None, _memory: memory };
+    if !mentions_password(text) {
+        prepared.listed = session.list_described(&prepared, true);
+    }
     session.named.insert(name, Arc::new(prepared));
     Ok(())
 }

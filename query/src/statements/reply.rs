@@ -7,7 +7,6 @@ use super::copy::from::CopyIn;
 use crate::Error;
 
 /// Result of a statement.
-#[expect(clippy::large_enum_variant, reason = "one lives at a time, and is moved once")]
 pub enum Reply {
     /// Rows. The row count is appended to the tag after the last one.
     Rows {
@@ -25,7 +24,7 @@ pub enum Reply {
     /// The text held no statement.
     Empty,
     /// COPY FROM STDIN: the client sends rows next.
-    CopyIn(CopyIn),
+    CopyIn(Box<CopyIn>),
     /// COPY TO STDOUT: rows in one of COPY's formats.
     CopyOut {
         /// Number of columns.

@@ -15,8 +15,13 @@ use hypertide_sql::{
 
 use crate::{
     Error,
-    access::{Object, Right},
-    session::{Frame, plan_query},
+    access::{Object, Right, Rights},
+    planner::compiled_expression::ExecutionValues,
+    session::{
+        Frame,
+        compiled::{CompiledInsert, RuleKind},
+        plan_query,
+    },
     system_catalog::row_expression,
     write::row_checks::check_rows,
 };
@@ -35,13 +40,34 @@ pub(crate) async fn enforce(
         return Ok(rows);
     }
     Box::pin(async {
-        let rows = generate(frame, table, rows).await?;
-        // As in PostgreSQL, a NULL that is not allowed counts first.
-        check_rows(table, &rows)?;
-        check(frame, table, &rows).await?;
-        Ok(rows)
+        let mut ruled = RuledRows { table, rows, style: frame.text_style(), rights: &frame.rights };
+        for kind in RuleKind::all_of(table) {
+            ruled.check_before(kind)?;
+            let results = match kind.compile(frame, table).await {
+                Some(query) => query.run(&ruled.rows, &frame.execution(&[])).await?,
+                None => Box::pin(run_plan(frame, table, kind.parse(table)?, &ruled.rows)).await?,
+            };
+            ruled.apply(kind, &results)?;
+        }
+        ruled.finish()
     })
     .await
+}
+
+/// Like [`enforce`], for the rows of a compiled statement.
+pub(crate) async fn enforce_compiled(
+    insert: &CompiledInsert,
+    rows: RecordBatch,
+    rights: &Rights,
+    execution: &ExecutionValues<'_>,
+) -> Result<RecordBatch, Error> {
+    let mut ruled = RuledRows { table: &insert.table, rows, style: insert.style, rights };
+    for (kind, query) in &insert.rules {
+        ruled.check_before(*kind)?;
+        let results = query.run(&ruled.rows, execution).await?;
+        ruled.apply(*kind, &results)?;
+    }
+    ruled.finish()
 }
 
 /// Completes the checks and generated columns of a table that a statement defines, and refuses those that cannot be evaluated.
@@ -49,7 +75,7 @@ pub(crate) async fn enforce(
 /// Their literals of dates and times get the values that they have in this session, as in PostgreSQL. Each writer would
 /// otherwise read them in its own time zone.
 pub(crate) async fn define(frame: &Frame, table: &mut Table) -> Result<(), Error> {
-    let rules = [generated_columns(table)?, conditions(table)?].concat();
+    let rules = [RuleKind::Generated.parse(table)?, RuleKind::Check.parse(table)?].concat();
     if rules.is_empty() {
         return Ok(());
     }
@@ -65,73 +91,89 @@ pub(crate) async fn define(frame: &Frame, table: &mut Table) -> Result<(), Error
     })
 }
 
-async fn generate(frame: &Frame, table: &Table, rows: RecordBatch) -> Result<RecordBatch, Error> {
-    let values = evaluate(frame, table, generated_columns(table)?, &rows).await?;
-    let mut columns = rows.columns().to_vec();
-    let places = table.columns.columns.iter().zip(&mut columns);
-    let places = places.filter(|(column, _)| column.generation_expression().is_some());
-    for ((column, place), values) in places.zip(&values) {
-        *place = plan_query::in_column_type(values, column, frame.zone)?;
+/// New rows of a table while its rules are applied.
+struct RuledRows<'a> {
+    table: &'a Table,
+    rows: RecordBatch,
+    style: TextStyle,
+    rights: &'a Rights,
+}
+
+impl RuledRows<'_> {
+    /// Refuses a NULL that is not allowed before the checks run, as PostgreSQL does.
+    fn check_before(&self, kind: RuleKind) -> Result<(), Error> {
+        match kind {
+            RuleKind::Generated => Ok(()),
+            RuleKind::Check => check_rows(self.table, &self.rows),
+        }
     }
-    Ok(RecordBatch::try_new(rows.schema(), columns)?)
-}
 
-/// Reports the first row that violates a check, and of its checks the first by name, as PostgreSQL does.
-async fn check(frame: &Frame, table: &Table, rows: &RecordBatch) -> Result<(), Error> {
-    let results = evaluate(frame, table, conditions(table)?, rows).await?;
-    let violations = table.columns.checks.iter().zip(&results).filter_map(|(check, results)| {
-        Some((results.as_boolean().iter().position(|result| result == Some(false))?, &check.name))
-    });
-    let Some((row, name)) = violations.min() else { return Ok(()) };
-    let style = frame.text_style();
-    let values: Vec<String> =
-        rows.columns().iter().map(|values| shown_value(values, row, style)).collect();
-    let message = format_args!(
-        "new row for relation \"{}\" violates check constraint \"{name}\"",
-        table.name
-    );
-    let error = Error::of("23514", message).on_constraint(table, name);
-    // The row of an UPDATE has values that the statement does not name.
-    Err(match frame.rights.allows(Right::Read, Object::Table(table)) {
-        true => error.with_detail(format_args!("Failing row contains ({}).", values.join(", "))),
-        false => error,
-    })
-}
+    /// Takes the values of each rule of a kind, in the order of the rows.
+    fn apply(&mut self, kind: RuleKind, results: &[RecordBatch]) -> Result<(), Error> {
+        let schema = results.first().expect("there is a result for each row").schema();
+        let results = concat_batches(&schema, results)?;
+        match kind {
+            RuleKind::Generated => self.set_generated(results.columns()),
+            RuleKind::Check => self.check(results.columns()),
+        }
+    }
 
-fn generated_columns(table: &Table) -> Result<Vec<RowRule>, Error> {
-    let columns = table.columns.columns.iter().enumerate();
-    let generated = columns.filter_map(|(at, column)| Some((at, column.generation_expression()?)));
-    generated
-        .map(|(at, value)| {
-            Ok(RowRule::Generated(at, row_expression::parse(&table.columns, value)?))
+    fn finish(self) -> Result<RecordBatch, Error> {
+        if self.table.columns.checks.is_empty() {
+            check_rows(self.table, &self.rows)?;
+        }
+        Ok(self.rows)
+    }
+
+    fn set_generated(&mut self, values: &[ArrayRef]) -> Result<(), Error> {
+        let mut columns = self.rows.columns().to_vec();
+        let places = self.table.columns.columns.iter().zip(&mut columns);
+        let places = places.filter(|(column, _)| column.generation_expression().is_some());
+        for ((column, place), values) in places.zip(values) {
+            *place = plan_query::in_column_type(values, column, self.style.zone)?;
+        }
+        self.rows = RecordBatch::try_new(self.rows.schema(), columns)?;
+        Ok(())
+    }
+
+    /// Reports the first row that violates a check, and of its checks the first by name, as PostgreSQL does.
+    fn check(&self, results: &[ArrayRef]) -> Result<(), Error> {
+        let Self { table, ref rows, style, rights } = *self;
+        let violations = table.columns.checks.iter().zip(results).filter_map(|(check, results)| {
+            Some((
+                results.as_boolean().iter().position(|result| result == Some(false))?,
+                &check.name,
+            ))
+        });
+        let Some((row, name)) = violations.min() else { return Ok(()) };
+        let values: Vec<String> =
+            rows.columns().iter().map(|values| shown_value(values, row, style)).collect();
+        let message = format_args!(
+            "new row for relation \"{}\" violates check constraint \"{name}\"",
+            table.name
+        );
+        let error = Error::of("23514", message).on_constraint(table, name);
+        // The row of an UPDATE has values that the statement does not name.
+        Err(match rights.allows(Right::Read, Object::Table(table)) {
+            true => {
+                error.with_detail(format_args!("Failing row contains ({}).", values.join(", ")))
+            }
+            false => error,
         })
-        .collect()
+    }
 }
 
-fn conditions(table: &Table) -> Result<Vec<RowRule>, Error> {
-    let checks = table.columns.checks.iter();
-    checks
-        .map(|check| row_expression::parse(&table.columns, &check.condition).map(RowRule::Check))
-        .collect()
-}
-
-/// Returns the values of each rule, in the order of the rows.
-async fn evaluate(
+async fn run_plan(
     frame: &Frame,
     table: &Table,
     rules: Vec<RowRule>,
     rows: &RecordBatch,
-) -> Result<Vec<ArrayRef>, Error> {
-    if rules.is_empty() {
-        return Ok(Vec::new());
-    }
+) -> Result<Vec<RecordBatch>, Error> {
     let Returning { rows: input, query } = plan_query::bind_row_rules(frame, table, rules).await?;
     input.set_rows(std::slice::from_ref(rows))?;
     let results =
         plan_query::plan_bound(frame, query, &[]).await?.execute_for_insert(&frame.ctx).await?;
-    let results: Vec<RecordBatch> = results.try_collect().await?;
-    let schema = results.first().expect("there is a result for each row").schema();
-    Ok(concat_batches(&schema, &results)?.columns().to_vec())
+    Ok(results.try_collect().await?)
 }
 
 fn shown_value(values: &ArrayRef, row: usize, style: TextStyle) -> String {

@@ -46,7 +46,9 @@ pub(crate) fn cell(expr: &Expr, column: ColumnType) -> Cell {
         Expr::UnaryOp { op: UnaryOperator::Minus, expr: inner } => match inner.as_ref() {
             Expr::Value(value) => match &value.value {
                 Value::Number(digits, _) if is_plain_number(digits, column) => {
-                    Cell::Text(format!("-{digits}"))
+                    // The number has the type numeric, whose zero has no sign.
+                    let is_zero = digits.bytes().all(|byte| matches!(byte, b'0' | b'.'));
+                    Cell::Text(if is_zero { digits.clone() } else { format!("-{digits}") })
                 }
                 _ => computed(),
             },

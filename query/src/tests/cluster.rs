@@ -205,11 +205,11 @@ async fn run(session: &mut Session, sql: &str, data: String) -> Result<String, E
         Reply::CopyIn(mut copy) => {
             for piece in data.as_bytes().chunks(7) {
                 if let Err(error) = copy.data(Bytes::copy_from_slice(piece)).await {
-                    session.abort_copy(copy).await;
+                    session.abort_copy(*copy).await;
                     return Err(error);
                 }
             }
-            session.finish_copy(copy).await.map(|tag| format!("{tag}\n"))
+            session.finish_copy(*copy).await.map(|tag| format!("{tag}\n"))
         }
         Reply::CopyOut { rows: CopyOut::Lines { header, rows }, .. } => {
             let pieces: Vec<CopyLines> = rows.try_collect().await?;

@@ -110,6 +110,25 @@ pub fn bind_statement(
     Ok(BoundStatement { steps, body, parameters: binder.parameter_types()? })
 }
 
+/// Binds an INSERT for many executions, with a query even for rows of literals. Also returns the types of its parameters.
+/// Returns `None` if the text may mean something else at another time.
+pub fn bind_timeless_insert(
+    statement: &Statement,
+    schema: &dyn Schema,
+    environment: &Environment<'_>,
+) -> Result<Option<(BoundChange, Vec<PgType>)>, Error> {
+    let mut binder = Binder::new(schema, environment);
+    let bound = binder.bind_change(statement, false).and_then(|change| {
+        let mut part = Part::Change(Box::new(change));
+        part.queries_mut().into_iter().try_for_each(|query| binder.finish_query(query))?;
+        Ok(part)
+    });
+    Ok(match bound.map_err(|error| error.into_error(environment.text))? {
+        Part::Change(change) if !binder.reads_clock() => Some((*change, binder.parameter_types()?)),
+        Part::Change(_) | Part::Query(_) => None,
+    })
+}
+
 /// State of the WITH clause of a statement that changes rows.
 #[derive(Debug, Default)]
 pub(super) struct StatementWith {

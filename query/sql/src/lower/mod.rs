@@ -29,6 +29,7 @@ mod grouping_sets;
 mod limit;
 mod materialized;
 mod nesting;
+mod open_expression;
 mod optimizer;
 mod per_row;
 mod quantified;
@@ -54,6 +55,7 @@ use datafusion::{
     prelude::lit,
 };
 pub use gap_fill::{GapColumn, GapFillLayout, GapFillNode};
+pub use open_expression::{ExpressionInput, OpenExpression};
 pub use optimizer::{only_projects, optimize};
 pub use per_row::{RowExpressions, lower_per_row};
 pub use template::{QueryTemplate, ScanConditions};

@@ -356,7 +356,7 @@ async fn count(session: &mut Session, reply: Reply) -> Result<i64, Error> {
         Reply::Done(tag) => Ok(tag.rsplit(' ').next().and_then(|n| n.parse().ok()).unwrap_or(0)),
         Reply::Empty => Ok(0),
         Reply::CopyIn(copy) => {
-            session.abort_copy(copy).await;
+            session.abort_copy(*copy).await;
             Err(no_copy())
         }
         Reply::CopyOut { .. } => Err(no_copy()),

@@ -1,4 +1,4 @@
-//! Output buffer of a connection. It is sent when it is large or when the server waits for the client.
+//! Output buffer of a connection. It is sent when it is large or when the client may wait for it.
 
 use std::time::Duration;
 
@@ -38,6 +38,8 @@ pub(super) struct Writer {
     buffer: Vec<u8>,
     /// Number of bytes of the buffer that are already sent.
     sent: usize,
+    /// True if the buffer holds ReadyForQuery or an error.
+    is_awaited: bool,
     /// Scratch buffer in which pgwire encodes messages.
     message: BytesMut,
     pub(super) encoding: TextEncoding,
@@ -50,6 +52,7 @@ impl Writer {
             half,
             buffer: Vec::with_capacity(FLUSH_BYTES),
             sent: 0,
+            is_awaited: false,
             message: BytesMut::new(),
             encoding: TextEncoding::Utf8,
         }
@@ -65,8 +68,14 @@ impl Writer {
         self.buffer.len() >= FLUSH_BYTES
     }
 
+    /// Returns true if the buffer holds a few answers that the client has not asked for yet.
+    pub(super) fn may_wait(&self) -> bool {
+        !self.buffer.is_empty() && !self.is_awaited && !self.large()
+    }
+
     /// Buffers a message.
     pub(super) fn put(&mut self, message: &Message) -> Result<(), Stop> {
+        self.is_awaited |= matches!(message, Message::ReadyForQuery(_) | Message::ErrorResponse(_));
         self.message.clear();
         message.encode(&mut self.message).map_err(|error| {
             let message = format!("could not encode a message: {error}");
@@ -177,6 +186,7 @@ impl Writer {
         }
         self.buffer.clear();
         self.sent = 0;
+        self.is_awaited = false;
         Ok(())
     }
 

@@ -34,6 +34,10 @@ const ADMIN_SHUTDOWN: SqlState = SqlState("57P01");
 /// an error for something that took effect.
 const RESULT_GRACE: Duration = Duration::from_secs(5);
 
+/// Longest wait for more of a pipeline, before its statements run and before answers are sent that the client has not asked for
+/// by Sync or Flush. A read barrier and a write for each statement would cost more than a small INSERT.
+const PIPELINE_DELAY: Duration = Duration::from_millis(5);
+
 /// Reason for the end of a connection.
 #[derive(Debug)]
 pub(super) enum Stop {
@@ -213,8 +217,14 @@ impl Connection {
         }
     }
 
-    /// Sends the buffer and waits for the next message.
+    /// Waits for the next message. Sends the buffer first, unless the client is in the middle of a pipeline.
     async fn wait(&mut self, shutdown: &mut watch::Receiver<bool>) -> Result<Frontend, Stop> {
+        if self.writer.may_wait() && !self.watch.end.is_cancelled() && !*shutdown.borrow() {
+            self.reader.gather_pipeline(PIPELINE_DELAY).await;
+            if let Some(message) = self.reader.buffered()? {
+                return Ok(message);
+            }
+        }
         self.writer.flush().await?;
         let idle = idle_timeout(&self.session);
         tokio::select! {
@@ -272,6 +282,7 @@ impl Connection {
 
     /// Starts a statement: its time limit begins, and cancel requests now apply to it.
     pub(super) fn begin_statement(&mut self) {
+        self.session.barriers.input = Some(self.reader.position());
         let limit = Duration::from_millis(self.session.settings().millis("statement_timeout"));
         let deadline =
             Some(limit).filter(|limit| !limit.is_zero()).map(|limit| Instant::now() + limit);

@@ -1,6 +1,6 @@
 //! Decodes client messages: limits their size, and trusts no count or length inside them.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use bytes::{Buf, Bytes, BytesMut};
 use datafusion::execution::memory_pool::{MemoryConsumer, MemoryPool, MemoryReservation};
@@ -9,7 +9,7 @@ use hypertide_sql::pg_types::encoding::TextEncoding;
 use tokio::io::{AsyncReadExt, ReadHalf};
 
 use super::connection::Stop;
-use crate::{Error, SqlState};
+use crate::{Error, SqlState, session::append_snapshot::InputPosition};
 
 /// Greatest length of a message with a statement, parameters or data.
 const LARGE_BYTES_MAX: usize = 64 << 20;
@@ -21,6 +21,8 @@ const READ_AHEAD_BYTES: usize = 256 << 10;
 const UNCHARGED_BYTES: usize = 1 << 20;
 /// Least free buffer space for each read.
 const READ_BYTES: usize = 64 << 10;
+/// Bytes of a pipeline whose statements run together.
+const PIPELINE_BYTES: usize = 8 << 10;
 /// Size of the type and length fields.
 const HEADER_BYTES: usize = 5;
 
@@ -111,6 +113,8 @@ pub(super) enum Frontend {
 pub(super) struct Reader {
     half: ReadHalf<ServerStream>,
     buffer: BytesMut,
+    /// Number of bytes that have entered the buffer.
+    received_bytes: u64,
     /// Accounts for the buffer while it is large: hundreds of clients may each send a message of 64 MiB.
     memory: MemoryReservation,
     pub(super) encoding: TextEncoding,
@@ -125,7 +129,8 @@ impl Reader {
         pool: &Arc<dyn MemoryPool>,
     ) -> Self {
         let memory = MemoryConsumer::new("message of a client").register(pool);
-        Self { half, buffer: received, memory, encoding: TextEncoding::Utf8 }
+        let received_bytes = received.len() as u64;
+        Self { half, buffer: received, received_bytes, memory, encoding: TextEncoding::Utf8 }
     }
 
     /// Waits for the next message.
@@ -179,6 +184,32 @@ impl Reader {
         self.buffer.first() == Some(&b'S')
     }
 
+    /// Returns the end of the last message that was taken, and of the bytes that have arrived.
+    pub(super) fn position(&self) -> InputPosition {
+        let received = self.received_bytes;
+        InputPosition { consumed: received - self.buffer.len() as u64, received }
+    }
+
+    /// Reads more of a pipeline, until a message arrives whose answer the client awaits, or for at most `limit`.
+    pub(super) async fn gather_pipeline(&mut self, limit: Duration) {
+        let gathering = async {
+            let mut next = 0;
+            while self.buffer.len() < PIPELINE_BYTES {
+                match self.buffer.get(next..).and_then(<[u8]>::first_chunk::<HEADER_BYTES>).copied()
+                {
+                    Some([b'P' | b'B' | b'D' | b'E' | b'C', length @ ..]) => {
+                        next += 1 + u32::from_be_bytes(length) as usize;
+                    }
+                    Some(_) => return,
+                    // The next read finds the end of the connection again.
+                    None if self.fill().await.is_err() => return,
+                    None => {}
+                }
+            }
+        };
+        tokio::time::timeout(limit, gathering).await.ok();
+    }
+
     /// Reads ahead within bounds; returns only when the client has disconnected.
     pub(super) async fn closed(&mut self) -> Stop {
         while self.buffer.len() < READ_AHEAD_BYTES {
@@ -194,7 +225,10 @@ impl Reader {
         self.charge()?;
         match self.half.read_buf(&mut self.buffer).await {
             Ok(0) | Err(_) => Err(Stop::Gone),
-            Ok(_) => Ok(()),
+            Ok(bytes) => {
+                self.received_bytes += bytes as u64;
+                Ok(())
+            }
         }
     }
 

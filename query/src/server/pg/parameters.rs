@@ -2,6 +2,7 @@
 
 use arrow::array::ArrayRef;
 use datafusion::common::ScalarValue;
+use hypertide_proto::schema::UTC;
 use hypertide_sql::{
     functions::io::read_constant,
     pg_types::{binary, catalog::catalog, pg_type::PgType, text_output::TextStyle},
@@ -90,6 +91,9 @@ fn read_text(
 
 /// Reads the binary value of the parameter with this number.
 fn read_binary(pg_type: PgType, value: &[u8], number: usize) -> Result<ScalarValue, Error> {
+    if let Some(value) = read_common_binary(pg_type, value) {
+        return Ok(value);
+    }
     let excess = |_| {
         let message = format!("incorrect binary data format in bind parameter {number}");
         hypertide_sql::Error::new(SqlState("22P03"), message)
@@ -99,10 +103,25 @@ fn read_binary(pg_type: PgType, value: &[u8], number: usize) -> Result<ScalarVal
     Ok(ScalarValue::try_from_array(&column, 0)?)
 }
 
+/// Reads a valid number or moment without building an array for it.
+fn read_common_binary(pg_type: PgType, value: &[u8]) -> Option<ScalarValue> {
+    Some(match pg_type {
+        PgType::INT2 => i16::from_be_bytes(value.try_into().ok()?).into(),
+        PgType::INT4 => i32::from_be_bytes(value.try_into().ok()?).into(),
+        PgType::INT8 => i64::from_be_bytes(value.try_into().ok()?).into(),
+        PgType::FLOAT4 => f32::from_be_bytes(value.try_into().ok()?).into(),
+        PgType::FLOAT8 => f64::from_be_bytes(value.try_into().ok()?).into(),
+        PgType::TIMESTAMPTZ => {
+            let micros = binary::read_whole(value, binary::take_timestamp).ok()?;
+            ScalarValue::TimestampMicrosecond(Some(micros), Some(UTC.into()))
+        }
+        _ => return None,
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use hypertide_proto::schema::UTC;
 
     use super::*;
 

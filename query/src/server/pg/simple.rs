@@ -102,10 +102,13 @@ impl Connection {
                     self.unnamed = None;
                     self.portals.clear();
                 }
-                self.report_settings()?;
+                // ReadyForQuery follows a pipeline of these, and reports the settings once.
+                if !tag.starts_with("INSERT") {
+                    self.report_settings()?;
+                }
                 self.writer.complete(tag)?;
             }
-            Reply::CopyIn(copy) => self.copy_in(copy).await?,
+            Reply::CopyIn(copy) => Box::pin(self.copy_in(*copy)).await?,
             Reply::CopyOut { columns, rows } => self.copy_out(columns, rows).await?,
             Reply::Rows { .. } | Reply::Empty => {
                 self.writer.put(&Message::EmptyQueryResponse(EmptyQueryResponse::new()))?;

@@ -374,3 +374,17 @@ async fn prepare_and_parse_share_their_names() {
         assert_eq!(states(&server.exchange(&all, false).await), [expected]);
     }
 }
+
+#[tokio::test]
+async fn a_client_that_sends_neither_sync_nor_flush_gets_its_answers() {
+    const PARSE_COMPLETE: &[u8] = b"1\0\0\0\x04";
+    let server = Server::start().await;
+    let sent = [startup().as_slice(), b"P\0\0\0\x0d\0BEGIN\0\0\0"].concat();
+    assert!(server.send(&sent).await.ends_with(PARSE_COMPLETE));
+    let mut stream = TcpStream::connect(server.address).await.unwrap();
+    stream.write_all(&sent).await.unwrap();
+    let mut answer = Vec::new();
+    while !answer.ends_with(PARSE_COMPLETE) {
+        assert_ne!(timeout(DEADLINE, stream.read_buf(&mut answer)).await.unwrap().unwrap(), 0);
+    }
+}

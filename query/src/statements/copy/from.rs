@@ -150,7 +150,7 @@ pub(crate) async fn begin(session: &mut Session, copy: &Copy, sql: &str) -> Resu
         }
     };
     session.copying = true;
-    Ok(Reply::CopyIn(CopyIn {
+    Ok(Reply::CopyIn(Box::new(CopyIn {
         columns: positions.len(),
         binary: copy.form == Form::Binary,
         table,
@@ -163,7 +163,7 @@ pub(crate) async fn begin(session: &mut Session, copy: &Copy, sql: &str) -> Resu
         count: 0,
         identified,
         content,
-    }))
+    })))
 }
 
 /// Returns the text of the value that stands for the DEFAULT marker in a column.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use arrow::array::{StringArray, TimestampMicrosecondArray};
+use arrow::array::{ArrayRef, StringArray, TimestampMicrosecondArray};
 use datafusion::common::ScalarValue;
 use hypertide_proto::schema::UTC;
 
@@ -23,8 +23,21 @@ pub fn read_constant(
     style: TextStyle,
     now: i64,
 ) -> Result<ScalarValue, Error> {
+    if matches!(pg_type, PgType::TEXT | PgType::VARCHAR) && !text.contains('\0') {
+        return Ok(text.into());
+    }
+    let value = read_constants(pg_type, StringArray::from(vec![text]), style, now)?;
+    Ok(ScalarValue::try_from_array(&value, 0)?)
+}
+
+/// Like [`read_constant`], for many literals of one type.
+pub fn read_constants(
+    pg_type: PgType,
+    texts: StringArray,
+    style: TextStyle,
+    now: i64,
+) -> Result<ArrayRef, Error> {
     let now = TimestampMicrosecondArray::from(vec![now]).with_timezone(UTC);
     let session = [Arc::new(StringArray::from(vec![style.to_string()])) as _, Arc::new(now) as _];
-    let value = read_column(Arc::new(StringArray::from(vec![text])), pg_type, session)?;
-    Ok(ScalarValue::try_from_array(&value, 0)?)
+    read_column(Arc::new(texts), pg_type, session)
 }

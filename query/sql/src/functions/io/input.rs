@@ -91,7 +91,9 @@ fn date_time<R: Output>(
 fn session_time(args: &Arguments) -> Result<SessionTime, Error> {
     let last = args.count().saturating_sub(1);
     let style = args.text_style(last.saturating_sub(1))?;
-    Ok(SessionTime { now: Some(args.reader::<i64>(last)?.value(0)), ..style.into() })
+    let now = args.reader::<i64>(last)?;
+    // In a compiled expression the time is a column, which has no value without rows.
+    Ok(SessionTime { now: (args.rows() > 0).then(|| now.value(0)), ..style.into() })
 }
 
 pub(super) fn read_timetz(text: &str, session: SessionTime) -> Result<String, Fault> {

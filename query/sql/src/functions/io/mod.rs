@@ -12,7 +12,7 @@ mod value_builder;
 
 pub(in crate::functions) use array_literal::read_array;
 pub use assignment::assign;
-pub use constant::read_constant;
+pub use constant::{read_constant, read_constants};
 pub(in crate::functions) use conversion::relabeled;
 pub use conversion::{fit, from_text, relabel, to_text};
 pub(in crate::functions) use input::read_column;

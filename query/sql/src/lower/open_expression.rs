@@ -1,0 +1,184 @@
+//! Expressions that are planned once for all executions: they read parameters and the clock as columns.
+
+use std::{
+    collections::{BTreeMap, HashMap},
+    sync::Arc,
+};
+
+use arrow::datatypes::{DataType, Field};
+use datafusion::{
+    common::{Column, DFSchema, config::ConfigOptions},
+    logical_expr::{EmptyRelation, Expr, LogicalPlan},
+    optimizer::{Optimizer, OptimizerContext, simplify_expressions::SimplifyExpressions},
+};
+
+use super::{
+    Environment, Lowering, Strictness,
+    domain::Domain,
+    rows::{Rows, project},
+};
+use crate::{
+    Error,
+    binder::tree::{ColumnId, Scalar, ScalarKind, SessionValue, TableScan},
+    pg_types::{catalog::catalog, pg_type::PgType, text_output::TextStyle},
+};
+
+/// Functions of values without a fixed size whose time is proportional to that size.
+const LINEAR_FUNCTIONS: [&str; 8] = [
+    "textcat",
+    "textanycat",
+    "anytextcat",
+    "length",
+    "lower",
+    "upper",
+    "numeric_uminus",
+    "gen_random_uuid",
+];
+
+/// An expression without subqueries and without functions of a session.
+#[derive(Debug)]
+pub struct OpenExpression {
+    /// The simplified expression.
+    pub expr: Expr,
+    /// The columns that it reads.
+    pub schema: DFSchema,
+    /// The meaning of each of these columns.
+    pub inputs: Vec<ExpressionInput>,
+    /// True if some values may keep it busy for long, as with a pattern or a power of numerics.
+    pub may_take_long: bool,
+}
+
+/// A value that an [`OpenExpression`] reads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ExpressionInput {
+    /// The column of the table at this position.
+    Column(usize),
+    /// Parameter, counted from 0.
+    Parameter(usize),
+    /// Start of the transaction or the statement.
+    Clock(SessionValue),
+}
+
+impl OpenExpression {
+    /// Plans an expression over the rows of `scan`; `None` if it needs a plan for each execution.
+    pub fn of(
+        scalar: &Scalar,
+        scan: Option<&TableScan>,
+        style: TextStyle,
+        options: Arc<ConfigOptions>,
+    ) -> Result<Option<Self>, Error> {
+        if scalar.any(&mut needs_plan) {
+            return Ok(None);
+        }
+        let environment =
+            Environment { parameters: Vec::new(), transaction_start: 0, statement_start: 0, style };
+        let mut lowering = Lowering::new(&environment, Strictness::Strict);
+        let mut inputs = InputColumns::default();
+        lowering.calls.now = inputs.add_clock(SessionValue::TransactionStart);
+        lowering.statement_start = inputs.add_clock(SessionValue::StatementStart);
+        let mut scalar = scalar.clone();
+        inputs.replace_in(&mut scalar, scan);
+        let rows = inputs.to_rows()?;
+        let expr = lowering.expression(&rows, &scalar, &Domain::none())?;
+        let expr = simplify(expr, rows.plan, options)?;
+        let used = expr.column_refs();
+        inputs.0.retain(|(_, field)| used.contains(&Column::new_unqualified(field.name())));
+        Ok(Some(Self {
+            schema: inputs.to_schema()?,
+            inputs: inputs.0.iter().map(|(input, _)| *input).collect(),
+            may_take_long: scalar.any(&mut may_take_long),
+            expr,
+        }))
+    }
+}
+
+/// Inputs with their fields. The position of an input is its [`ColumnId`].
+#[derive(Default)]
+struct InputColumns(Vec<(ExpressionInput, Field)>);
+
+impl InputColumns {
+    fn add(&mut self, input: ExpressionInput, data_type: DataType) -> ColumnId {
+        let known = self.0.iter().position(|(known, _)| *known == input);
+        let id = ColumnId(known.unwrap_or(self.0.len()) as u32);
+        if known.is_none() {
+            self.0.push((input, Field::new(column_of(id).name, data_type, true)));
+        }
+        id
+    }
+
+    fn add_clock(&mut self, value: SessionValue) -> Expr {
+        let data_type = catalog().arrow_type(PgType::TIMESTAMPTZ);
+        Expr::Column(column_of(self.add(ExpressionInput::Clock(value), data_type)))
+    }
+
+    /// Replaces the columns and parameters of an expression by inputs.
+    fn replace_in(&mut self, scalar: &mut Scalar, scan: Option<&TableScan>) {
+        let id = match scalar.kind {
+            ScalarKind::Parameter(at) => {
+                let data_type = catalog().arrow_type(PgType::of(scalar.pg_type.oid));
+                self.add(ExpressionInput::Parameter(at), data_type)
+            }
+            ScalarKind::Column(id) => {
+                let scan = scan.expect("only a table has columns");
+                let found = scan.columns.iter().find(|(known, _)| *known == id);
+                let (_, at) = *found.expect("the scan has all columns in use");
+                let data_type = scan.table.source.schema().field(at).data_type().clone();
+                self.add(ExpressionInput::Column(at), data_type)
+            }
+            _ => return scalar.each_operand_mut(&mut |operand| self.replace_in(operand, scan)),
+        };
+        scalar.kind = ScalarKind::Column(id);
+    }
+
+    fn to_schema(&self) -> Result<DFSchema, Error> {
+        let fields = self.0.iter().map(|(_, field)| field.clone()).collect();
+        Ok(DFSchema::from_unqualified_fields(fields, HashMap::<String, String>::new())?)
+    }
+
+    fn to_rows(&self) -> Result<Rows, Error> {
+        let source = EmptyRelation { produce_one_row: true, schema: Arc::new(self.to_schema()?) };
+        let ids = (0..self.0.len() as u32).map(ColumnId);
+        let columns: BTreeMap<_, _> = ids.map(|id| (id, column_of(id))).collect();
+        Ok(Rows::new(LogicalPlan::EmptyRelation(source), columns))
+    }
+}
+
+fn column_of(id: ColumnId) -> Column {
+    Column::new_unqualified(format!("i{}", id.0))
+}
+
+/// Computes the constant parts of an expression, and replaces functions that cannot run, such as COALESCE.
+fn simplify(expr: Expr, input: LogicalPlan, options: Arc<ConfigOptions>) -> Result<Expr, Error> {
+    if matches!(expr, Expr::Column(_) | Expr::Literal(..)) {
+        return Ok(expr);
+    }
+    let optimizer = Optimizer::with_rules(vec![Arc::new(SimplifyExpressions::new())]);
+    let context = OptimizerContext::new_with_config_options(options);
+    let plan = optimizer.optimize(project(input, vec![expr.alias("o0")])?, &context, |_, _| {})?;
+    Ok(plan.expressions().pop().expect("the rule keeps the projection").unalias())
+}
+
+fn needs_plan(part: &Scalar) -> bool {
+    match &part.kind {
+        ScalarKind::Subquery(_) | ScalarKind::External(..) | ScalarKind::RowSerial => true,
+        ScalarKind::Call(procedure, _) if procedure.returns_set => true,
+        // The fields of a record can depend on the values of constants.
+        _ => part.pg_type.oid == PgType::RECORD.oid,
+    }
+}
+
+fn may_take_long(part: &Scalar) -> bool {
+    let arrow_type = |scalar: &Scalar| catalog().arrow_type(scalar.pg_type);
+    let has_fixed_size =
+        |scalar: &Scalar| scalar.pg_type == PgType::BOOL || arrow_type(scalar).is_primitive();
+    match &part.kind {
+        ScalarKind::Call(procedure, arguments) => {
+            let is_arithmetic = has_fixed_size(part) && arguments.iter().all(has_fixed_size);
+            !is_arithmetic
+                && !arrow_type(part).is_temporal()
+                && !LINEAR_FUNCTIONS.contains(&procedure.name)
+        }
+        ScalarKind::AnyElement { .. } => true,
+        _ => false,
+    }
+}
