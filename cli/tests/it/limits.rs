@@ -123,6 +123,9 @@ async fn the_memory_for_queries_limits_the_values_of_a_statement() {
     let cluster = Cluster::start_with_memory(1, 1, 32);
     let client = connect_with_table(&cluster).await;
     let insert = "INSERT INTO m VALUES ('2026-01-01', 'd', 0){, ('2026-01-01', 'd', #)}";
+    assert_eq!(answer(&client, &expand(insert, 50_000)).await, "");
+    // Only a planned statement has a syntax tree for its rows.
+    assert_eq!(answer(&client, "SET hypertide.enable_plan_cache = off").await, "");
     assert_eq!(answer(&client, &expand(insert, 4500)).await, "");
     assert_eq!(answer(&client, &expand(insert, 5500)).await, "53200");
 }
