@@ -27,6 +27,7 @@ use crate::{
     tables::Point,
 };
 
+mod key_requests;
 pub(crate) mod pieces;
 
 /// Maximum duration of a prepare, also if the request has no deadline.
@@ -91,6 +92,12 @@ impl Service {
         }
     }
 
+    fn apply_decisions(&self, decisions: Vec<types::Decision>) -> Result<(), RpcError> {
+        let decisions: Result<Vec<Decision>, RpcError> =
+            decisions.into_iter().map(Decision::try_from).collect();
+        Ok(self.node.store().decide(&decisions?)?)
+    }
+
     /// Runs blocking work on a thread for it.
     async fn blocking<T: Send + 'static>(
         &self,
@@ -110,9 +117,19 @@ impl Storage for Service {
         &self,
         request: Request<messages::PrepareRequest>,
     ) -> Result<Response<messages::PrepareReply>, Status> {
-        let messages::PrepareRequest { cluster, txn, rid, parts, deadline_ms } =
-            request.into_inner();
+        let messages::PrepareRequest {
+            cluster,
+            decisions,
+            txn,
+            rid,
+            parts,
+            deadline_ms,
+            absent_keys,
+        } = request.into_inner();
         let member = self.member(&cluster)?;
+        if !decisions.is_empty() {
+            self.apply_decisions(decisions)?;
+        }
         let txn: TxnId = required(txn, "txn")?.into();
         let rid = self.addressed(&member, rid)?;
         let parts: Result<Vec<Part>, RpcError> = parts.into_iter().map(part).collect();
@@ -120,6 +137,7 @@ impl Storage for Service {
             0 => PREPARE_TIMEOUT,
             limit => Duration::from_millis(limit.into()).min(PREPARE_TIMEOUT),
         };
+        self.require_absent(absent_keys).await?;
         let prepared = tokio::time::timeout(limit, self.node.store().prepare(txn, parts?)).await;
         let prepared = prepared.map_err(|_| {
             let message =
@@ -136,10 +154,18 @@ impl Storage for Service {
     ) -> Result<Response<messages::DecideReply>, Status> {
         let messages::DecideRequest { cluster, decisions } = request.into_inner();
         self.member(&cluster)?;
-        let decisions: Result<Vec<Decision>, RpcError> =
-            decisions.into_iter().map(Decision::try_from).collect();
-        self.node.store().decide(&decisions?).map_err(RpcError::from)?;
+        self.apply_decisions(decisions)?;
         Ok(Response::new(messages::DecideReply {}))
+    }
+
+    async fn find_keys(
+        &self,
+        request: Request<messages::FindKeysRequest>,
+    ) -> Result<Response<messages::FindKeysReply>, Status> {
+        let messages::FindKeysRequest { cluster, rid, lookups, columns } = request.into_inner();
+        self.addressed(&self.member(&cluster)?, rid)?;
+        let rows = self.find_rows(lookups, required(columns, "columns")?).await?;
+        Ok(Response::new(messages::FindKeysReply { rows }))
     }
 
     async fn adopt(

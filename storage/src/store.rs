@@ -57,6 +57,7 @@ pub(crate) mod handle;
 pub(crate) mod held;
 pub(crate) mod history;
 pub(crate) mod identity;
+pub(crate) mod key_lookup;
 mod lease;
 mod load;
 pub(crate) mod memory;
@@ -193,6 +194,7 @@ pub(crate) struct Inner {
     opened: Instant,
     /// Snapshots whose old row versions are kept regardless of age.
     leases: lease::Leases,
+    key_filters: key_lookup::KeyFilters,
     stop: Stop,
     retries: Retries,
     pub(crate) counters: Arc<Counters>,
@@ -292,6 +294,12 @@ impl ChunkStore {
     #[must_use]
     pub fn pending(&self, chunks: &[ChunkId]) -> Vec<(TxnId, Duration)> {
         self.inner.replicas().pending(chunks, Instant::now())
+    }
+
+    /// Returns true if scans see every commit of a chunk up to `last` without another decision.
+    #[must_use]
+    pub fn has_commits(&self, chunk: ChunkId, last: Csn) -> bool {
+        self.inner.replicas().held_csn(chunk) >= last
     }
 
     /// Starts a scan. Call this and iterate on a thread that may block.
@@ -572,8 +580,11 @@ impl ChunkStore {
                 identity.format,
             )?;
         }
+        let format = identity.format;
         let saved = self.inner.node.save_identity(identity);
-        saved.inspect_err(|error| self.inner.note_failure(error))
+        saved.inspect_err(|error| self.inner.note_failure(error))?;
+        self.inner.journal.follow_format(format);
+        Ok(())
     }
 
     /// Stops the background threads and closes all files, without a flush. Everything durable stays durable.

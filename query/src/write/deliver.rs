@@ -1,5 +1,7 @@
 //! Sends a transaction's parts and its outcome to the data nodes.
 
+mod decision_outbox;
+
 use std::{
     collections::BTreeSet,
     sync::Arc,
@@ -7,14 +9,17 @@ use std::{
 };
 
 use bytes::Bytes;
+use futures::future::join_all;
 use hypertide_proto::{
     decision::Decision,
     error::{Code, RpcError},
     ids::{ChunkId, Rid, TxnId},
-    wire::storage::{DecideRequest, Part, PrepareRequest},
+    version::ClusterVersion,
+    wire::storage::{DecideRequest, KeyLookup, Part, PrepareRequest},
 };
-use tokio::task::JoinSet;
 
+pub(crate) use self::decision_outbox::DecisionOutbox;
+use self::decision_outbox::HOLD_TIME;
 use super::write_context::WriteContext;
 use crate::Error;
 
@@ -65,6 +70,8 @@ pub(crate) struct Shipment {
     pub(crate) rid: Rid,
     /// Parts to send.
     pub(crate) parts: Vec<Part>,
+    /// Keys that must have no row, for an ordered append.
+    pub(crate) absent_keys: Vec<KeyLookup>,
 }
 
 /// Makes parts durable on one disk.
@@ -120,7 +127,7 @@ pub(crate) fn contended(what: impl std::fmt::Display) -> Error {
 }
 
 fn request(context: &WriteContext, shipment: Shipment, deadline: Instant) -> PrepareRequest {
-    let Shipment { txn, rid, parts } = shipment;
+    let Shipment { txn, rid, parts, absent_keys } = shipment;
     PrepareRequest {
         cluster: context
             .catalog
@@ -129,6 +136,9 @@ fn request(context: &WriteContext, shipment: Shipment, deadline: Instant) -> Pre
         txn: Some(txn.into()),
         rid: Some(rid.into()),
         parts,
+        absent_keys,
+        // If the request is lost, the data node asks for them.
+        decisions: context.outbox.take(rid).into_iter().map(Into::into).collect(),
         deadline_ms: left(deadline).as_millis().try_into().unwrap_or(u32::MAX),
     }
 }
@@ -158,30 +168,51 @@ fn left(deadline: Instant) -> Duration {
 
 /// Sends a transaction's outcome to data nodes, with a few attempts each.
 pub(crate) async fn decide(context: Arc<WriteContext>, disks: BTreeSet<Rid>, decision: Decision) {
-    let image = context.catalog.image();
-    let mut telling = JoinSet::new();
-    for rid in disks {
-        let Some(node) = image.catalog.data_node(rid.node) else { continue };
-        let (context, address, decision) =
-            (Arc::clone(&context), node.rpc.clone(), decision.clone());
-        telling.spawn(async move {
-            for attempt in 1..=DECIDE_ATTEMPTS {
-                if tell(&context, &address, &decision).await {
-                    return;
-                }
-                tokio::time::sleep(DECIDE_TIMEOUT / 10 * attempt).await;
-            }
-            tracing::debug!(%address, txn = %decision.txn, "could not deliver a decision; the data node will ask for it");
-        });
-    }
-    telling.join_all().await;
+    let send = |rid| send_decisions(Arc::clone(&context), rid, vec![decision.clone()]);
+    join_all(disks.into_iter().map(send)).await;
 }
 
-async fn tell(context: &WriteContext, address: &str, decision: &Decision) -> bool {
+/// Sends the outcome of a transaction that reserves nothing in the background: at once, or with the next prepares.
+pub(crate) fn decide_soon(context: Arc<WriteContext>, disks: BTreeSet<Rid>, decision: Decision) {
+    let now = Instant::now();
+    let may_wait = context.outbox.count_commit(now)
+        && context.staged.is_none()
+        && context.catalog.image().catalog.cluster_version() >= ClusterVersion::SMALL_WRITES;
+    if !may_wait {
+        tokio::spawn(decide(context, disks, decision));
+    } else if context.outbox.hold(disks, &decision, now) {
+        tokio::spawn(send_overdue(context));
+    }
+}
+
+/// Sends the decisions that no prepare took along, until none is waiting.
+async fn send_overdue(context: Arc<WriteContext>) {
+    loop {
+        tokio::time::sleep(HOLD_TIME).await;
+        let Some(overdue) = context.outbox.take_overdue(Instant::now()) else { return };
+        for (rid, decisions) in overdue {
+            tokio::spawn(send_decisions(Arc::clone(&context), rid, decisions));
+        }
+    }
+}
+
+async fn send_decisions(context: Arc<WriteContext>, rid: Rid, decisions: Vec<Decision>) {
+    let address = context.catalog.image().catalog.data_node(rid.node).map(|node| node.rpc.clone());
+    let Some(address) = address else { return };
+    for attempt in 1..=DECIDE_ATTEMPTS {
+        if tell(&context, &address, &decisions).await {
+            return;
+        }
+        tokio::time::sleep(DECIDE_TIMEOUT / 10 * attempt).await;
+    }
+    tracing::debug!(%address, "could not deliver decisions; the data node will ask for them");
+}
+
+async fn tell(context: &WriteContext, address: &str, decisions: &[Decision]) -> bool {
     let Some(cluster) = context.catalog.cluster() else { return false };
     let request = DecideRequest {
         cluster: cluster.0.to_vec().into(),
-        decisions: vec![decision.clone().into()],
+        decisions: decisions.iter().cloned().map(Into::into).collect(),
     };
     let Ok(mut client) = context.channels.linked_storage(address) else { return false };
     matches!(tokio::time::timeout(DECIDE_TIMEOUT, client.decide(request)).await, Ok(Ok(_)))

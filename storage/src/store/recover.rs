@@ -103,10 +103,12 @@ pub(super) fn open(
     }
     let replicas = Arc::new(Mutex::new(replicas));
     let lazy_delay = config.background.then_some(LAZY_DELAY);
-    let journal = journal.start(Arc::clone(&poison), lazy_delay, {
-        let replicas = Arc::clone(&replicas);
-        move |txns| lock(&replicas).decisions_durable(&txns)
-    })?;
+    let journal =
+        journal.start(Arc::clone(&disk), config.dir.clone(), Arc::clone(&poison), lazy_delay, {
+            let replicas = Arc::clone(&replicas);
+            move |txns| lock(&replicas).decisions_durable(&txns)
+        })?;
+    journal.follow_format(node.identity().format);
     journal.submit_lazily(changes);
     let inner = Inner {
         config,
@@ -122,6 +124,7 @@ pub(super) fn open(
         rewriting: Rewriting::default(),
         opened: Instant::now(),
         leases: Default::default(),
+        key_filters: Default::default(),
         stop: Stop::default(),
         retries: Retries::default(),
         counters: Arc::default(),
@@ -185,7 +188,10 @@ fn make_dir(disk: &dyn Disk, dir: &Path) -> Result<(), Error> {
 /// Drops files from the system's page cache, which may hold data that never reached the disk.
 fn forget_cached(disk: &dyn Disk, dir: &Path) {
     let files = disk.list(dir).unwrap_or_default();
-    for path in files.iter().filter(|path| path.extension().is_some_and(|end| end == "redb")) {
+    for path in files
+        .iter()
+        .filter(|path| path.extension().is_some_and(|end| end == "redb" || end == "tail"))
+    {
         if let Err(error) = disk.forget_cached(path) {
             tracing::debug!("cannot drop {} from the page cache: {error}", path.display());
         }

@@ -295,10 +295,12 @@ pub fn wire_part(part: Part) -> wire::storage::Part {
 
 pub fn prepare_request(seq: u64, parts: Vec<Part>) -> PrepareRequest {
     PrepareRequest {
+        decisions: Vec::new(),
         cluster: CLUSTER.0.to_vec().into(),
         txn: Some(txn(seq).into()),
         rid: Some(RID.into()),
         parts: parts.into_iter().map(wire_part).collect(),
         deadline_ms: 10_000,
+        absent_keys: Vec::new(),
     }
 }
