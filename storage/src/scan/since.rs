@@ -5,9 +5,9 @@
 
 use arrow::{
     array::{Array, AsArray as _},
-    buffer::BooleanBuffer,
+    buffer::{BooleanBuffer, ScalarBuffer},
     compute::cast,
-    datatypes::DataType,
+    datatypes::{DataType, Int64Type},
 };
 use hypertide_proto::{
     ids::Csn,
@@ -16,7 +16,7 @@ use hypertide_proto::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::{Scan, numbers::NumberColumn};
+use super::Scan;
 use crate::{Error, segment::Segment};
 
 /// The rows of a time range that were committed after a commit.
@@ -83,18 +83,23 @@ impl SinceFilter {
         times: &dyn Array,
         commits: impl Iterator<Item = Csn>,
     ) -> Result<BooleanBuffer, Error> {
-        let values = NumberColumn::of(times);
-        let uuids = (!times.data_type().is_primitive()).then(|| cast(times, &DataType::Utf8));
-        let uuids = uuids.transpose().map_err(|_| self.no_time())?;
-        let passes = |(row, commit): (usize, Csn)| {
-            let point = match &uuids {
-                Some(uuids) => point_of_uuid(uuids.as_string::<i32>().value(row))?,
-                None => point_of(values.get(row)?, times.data_type())?,
-            };
-            let range = self.ranges_from(point).next();
-            Some(range.is_some_and(|range| range.time.contains(point) && commit > range.after))
-        };
-        commits.enumerate().map(passes).collect::<Option<_>>().ok_or_else(|| self.no_time())
+        let points = points_of(times).ok_or_else(|| self.no_time())?;
+        // The commit to exceed is the same for all points of `known`, where the next row usually lies too.
+        let mut known = 0..0;
+        let mut after = None;
+        let mut rows = points.iter().zip(commits);
+        Ok(BooleanBuffer::collect_bool(points.len(), |_| {
+            let (&point, commit) = rows.next().expect("each row has a commit");
+            if !known.contains(&point) {
+                (known, after) = match self.ranges_from(point).next() {
+                    Some(RowsSince { time, after }) if time.contains(point) => {
+                        (time.start()..time.end(), Some(*after))
+                    }
+                    later => (point..later.map_or(i64::MAX, |range| range.time.start()), None),
+                };
+            }
+            after.is_some_and(|after| commit > after)
+        }))
     }
 
     /// Returns the error for a row without a time.
@@ -122,6 +127,20 @@ impl SinceFilter {
             _ => None,
         };
         Some((point(min?)?, point(max?)?))
+    }
+}
+
+/// Converts a time column to the unit of slices; `None` if a row has no time.
+fn points_of(times: &dyn Array) -> Option<ScalarBuffer<i64>> {
+    if !times.data_type().is_primitive() {
+        let uuids = cast(times, &DataType::Utf8).ok()?;
+        return uuids.as_string::<i32>().iter().map(|uuid| point_of_uuid(uuid?)).collect();
+    }
+    let numbers = cast(times, &DataType::Int64).ok().filter(|numbers| numbers.null_count() == 0)?;
+    let numbers = numbers.as_primitive::<Int64Type>().values();
+    match times.data_type() {
+        DataType::Date32 => numbers.iter().map(|days| days.checked_mul(DAY_MICROS)).collect(),
+        _ => Some(numbers.clone()),
     }
 }
 

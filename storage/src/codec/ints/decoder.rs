@@ -220,6 +220,14 @@ impl<'a> Planes<'a> {
             if !sums.needs(run) {
                 continue;
             }
+            if size_of::<N>() == size_of::<u64>()
+                && let Some(number) = self.only_number(at)
+            {
+                let residual =
+                    self.base.map_or(number.unzigzag(), |base| base.wrapping_add_unsigned(number));
+                sums.add_run(repeat_n(residual, run.rows), run);
+                continue;
+            }
             let numbers: [N; RUN] = self.numbers_of_run(at);
             if let Some(base) = self.base {
                 let value = |number: &N| base.wrapping_add_unsigned((*number).into());
@@ -229,6 +237,22 @@ impl<'a> Planes<'a> {
                 sums.add_run(residuals.split_at(run.rows).0.iter().map(|&one| one.into()), run);
             }
         }
+    }
+
+    /// Returns the number that fills a whole run, as the step of regular times does between the starts of two series.
+    fn only_number(&self, run: usize) -> Option<u64> {
+        let length = RUN * self.bits / 8;
+        zip((0..).step_by(self.bits), &self.bytes).try_fold(
+            0,
+            |number, (shift, plane): (u32, _)| {
+                let bytes = plane.get(run * length..(run + 1) * length)?;
+                let (first, later) = bytes.split_first()?;
+                let digit = first >> (8 - self.bits);
+                let is_uniform =
+                    (self.bits == 8 || digit == first & 0xf) && bytes.starts_with(later);
+                is_uniform.then(|| number | (u64::from(digit) << shift))
+            },
+        )
     }
 
     fn numbers_of_run<N: PlaneNumber>(&self, run: usize) -> [N; RUN] {

@@ -130,6 +130,12 @@ fn for_each(values: &[ArrayRef], mut add: impl FnMut(usize, i128) -> Result<()>)
     }
 }
 
+/// Returns the values if they are integers without NULLs. The sum of a batch of them fits into 128 bits.
+fn plain_integers(values: &[ArrayRef]) -> Option<&[i64]> {
+    let integers = values.first()?.as_primitive_opt::<Int64Type>()?;
+    (integers.null_count() == 0).then(|| integers.values().as_ref())
+}
+
 fn numeric_overflow() -> DataFusionError {
     exec_datafusion_err!("numeric field overflow")
 }
@@ -169,6 +175,11 @@ impl ExactSum {
 
 impl Accumulator for ExactSum {
     fn update_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
+        if let Some(integers) = plain_integers(values) {
+            self.sum = added(self.sum, integers.iter().copied().map(i128::from).sum())?;
+            self.count += integers.len();
+            return Ok(());
+        }
         for_each(values, |_, value| {
             self.sum = added(self.sum, value)?;
             self.count += 1;
@@ -249,6 +260,25 @@ struct ExactSums {
     data_type: DataType,
 }
 
+impl ExactSums {
+    /// Changes the sum of a group once for each run of its rows.
+    #[expect(clippy::indexing_slicing, reason = "groups are numbered below their count")]
+    fn add_runs(&mut self, values: &[i64], groups: &[usize]) -> Result<()> {
+        let Some(mut current) = groups.first().copied() else { return Ok(()) };
+        let mut total = 0;
+        for (value, group) in values.iter().zip(groups) {
+            if *group != current {
+                self.sums[current] = Some(added(self.sums[current].unwrap_or(0), total)?);
+                current = *group;
+                total = 0;
+            }
+            total += i128::from(*value);
+        }
+        self.sums[current] = Some(added(self.sums[current].unwrap_or(0), total)?);
+        Ok(())
+    }
+}
+
 impl GroupsAccumulator for ExactSums {
     fn update_batch(
         &mut self,
@@ -258,6 +288,9 @@ impl GroupsAccumulator for ExactSums {
         count: usize,
     ) -> Result<()> {
         self.sums.resize(count, None);
+        if let Some(integers) = plain_integers(values).filter(|_| filter.is_none()) {
+            return self.add_runs(integers, groups);
+        }
         for_each(values, |row, value| {
             if filter.is_some_and(|filter| !(filter.is_valid(row) && filter.value(row))) {
                 return Ok(());

@@ -1,6 +1,10 @@
 //! Averages, variances and regressions from sums.
 
-use arrow::array::{Array, ArrayRef, AsArray};
+use arrow::{
+    array::{Array, ArrayRef, AsArray},
+    compute::{cast, kernels::numeric::div},
+    datatypes::DataType,
+};
 
 use super::super::float_moments::read_state;
 use crate::{
@@ -14,7 +18,8 @@ pub(super) const FUNCTIONS: &[Function] = &[
         args.binary(|sum: Numeric, count: i64| sum.div(&Numeric::from(count)))
     }),
     Function::new("average_float8", |args| {
-        args.binary(|sum: f64, count: i64| Ok(sum / count as f64))
+        let sums = cast(&args.array(0)?, &DataType::Float64)?;
+        Ok(div(&sums, &cast(&args.array(1)?, &DataType::Float64)?)?)
     }),
     Function::new("average_interval", |args| {
         args.binary(|sum: Interval, count: i64| sum.divided_by(count as f64))
