@@ -1,9 +1,6 @@
 //! One fold: removes outdated rows from a store, adds new ones, and commits both together with the new coverage.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::{collections::BTreeMap, sync::Arc};
 
 use arrow::{
     array::{AsArray as _, RecordBatch, UInt32Array},
@@ -24,10 +21,8 @@ use crate::{
     distributed::scalar::value_of,
     planner::{
         cagg::{
-            cagg_state::{CaggState, add_buckets},
-            cagg_table::BUCKET_COLUMN,
-            fold_plan::FoldTask,
-            range_set::RangeSet,
+            cagg_state::CaggState, cagg_table::BUCKET_COLUMN, fold_plan::FoldTask,
+            group_sample::GroupSample, range_set::RangeSet,
         },
         query_plan::QueryPlan,
     },
@@ -39,10 +34,6 @@ use crate::{
     },
     write::writer::{Committed, Writer},
 };
-
-/// A fold counts the stored rows of this many of its newest buckets, and of about as many others. Counting those of all would
-/// cost more than folding a few late rows for each.
-const INSPECTED_BUCKETS: usize = 8;
 
 /// The result of a fold.
 #[derive(Debug, Default)]
@@ -72,8 +63,12 @@ pub(super) async fn fold(
     let frame = &newest_frame(session).await?;
     let cagg = bind_cagg(frame, view).await?;
     let state = CaggState::new(&cagg, &frame.ctx)?;
-    let mut others = bind_usable_caggs(frame, cagg.query.source.id).await?;
-    others.retain(|other| other.view != view);
+    let mut others = Vec::new();
+    // Only the first fold of a bucket reads another view.
+    if !state.uncovered(&task.buckets.into()).is_empty() {
+        others = bind_usable_caggs(frame, cagg.query.source.id).await?;
+        others.retain(|other| other.view != view);
+    }
     let Some(plan) = state.plan_fold(task, &others).await? else {
         return Ok(FoldOutcome::default());
     };
@@ -86,48 +81,36 @@ pub(super) async fn fold(
         outcome.has_removed = !tombstones.is_empty();
         writer.replace(&cagg.store, tombstones, &[], frame.deadline).await?;
     }
-    let mut written = BTreeSet::new();
+    let snapshot = frame.snapshot.csn;
+    let mut sample = GroupSample::new(&cagg.query, snapshot);
     if let Some(added) = &plan.added {
         let mut batches = added.execute(&frame.ctx).await?;
         while let Some(batch) = batches.try_next().await? {
             if batch.num_rows() > 0 {
                 outcome.partials_written += batch.num_rows() as u64;
-                add_buckets(&batch, &mut written)?;
+                if cagg.query.is_incremental() && task.tidied.is_empty() {
+                    sample.add(&batch)?;
+                }
                 writer
                     .write(&cagg.store, store_rows(frame, &cagg.store, &batch)?, frame.deadline)
                     .await?;
             }
         }
     }
-    let snapshot = frame.snapshot.csn;
-    if cagg.query.is_incremental() && task.tidied.is_empty() {
-        let inspected = cagg.query.grid.buckets_at(sample_buckets(&written, snapshot));
-        outcome.crowded = state.find_crowded(&inspected).await?;
-    }
     let fold = Fold { cagg: view, buckets: task.buckets, snapshot };
-    if let Committed::Now(index) = writer.commit_fold(fold, session.commit_deadline()).await? {
+    let commit = writer.commit_fold(fold, session.commit_deadline());
+    let (committed, crowded) = tokio::join!(commit, Box::pin(state.find_crowded(&sample)));
+    if let Committed::Now(index) = committed? {
         frame.engine.catalog.applied(index, session.commit_deadline()).await?;
         session.changed_at(index);
     }
-    Ok(outcome)
+    Ok(FoldOutcome { crowded: crowded?, ..outcome })
 }
 
 fn store_rows(frame: &Frame, store: &Table, batch: &RecordBatch) -> Result<RecordBatch, Error> {
     let columns = batch.columns().iter().zip(&store.columns.columns);
     let columns = columns.map(|(values, column)| in_column_type(values, column, frame.zone));
     Ok(RecordBatch::try_new(store.columns.to_arrow(), columns.collect::<Result<_, _>>()?)?)
-}
-
-/// Returns the newest buckets, and others that differ from fold to fold.
-fn sample_buckets(starts: &BTreeSet<i64>, snapshot: Csn) -> impl Iterator<Item = i64> {
-    let step = starts.len() / INSPECTED_BUCKETS + 1;
-    let first = xxhash_rust::xxh3::xxh3_64(&snapshot.0.to_le_bytes()) as usize % step;
-    starts
-        .iter()
-        .rev()
-        .take(INSPECTED_BUCKETS)
-        .chain(starts.iter().skip(first).step_by(step))
-        .copied()
 }
 
 /// Runs the query for the rows to remove, and returns tombstones that list their values of `bucket` and `chunk`.

@@ -100,16 +100,18 @@ pub(crate) fn refresh<'a>(
     request: &'a RefreshRequest,
 ) -> BoxFuture<'a, Result<RefreshOutcome, Error>> {
     Box::pin(async move {
-        let cagg = bind_cagg(&newest_frame(session).await?, view).await?;
+        let mut frame = newest_frame(session).await?;
+        let cagg = bind_cagg(&frame, view).await?;
         let Some(window) = request.whole_buckets(&cagg.query.grid)? else {
             return Ok(RefreshOutcome::default());
         };
         // Folds read the store of the lower view, which must hold what that view shows.
         if let Some(lower) = cagg.query.lower.as_ref().filter(|lower| !lower.materialized_only) {
+            drop(frame);
             refresh(session, lower.view, &RefreshRequest::of(window, WindowRounding::Outward))
                 .await?;
+            frame = newest_frame(session).await?;
         }
-        let frame = newest_frame(session).await?;
         let state = CaggState::new(&cagg, &frame.ctx)?;
         let batches = split_window(&state, window, request).await?.into_iter();
         let tasks = batches

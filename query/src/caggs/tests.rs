@@ -1,5 +1,6 @@
 //! Tests of the cost of folds and reads, and of concurrent refreshes. `testscripts/cagg_queries` has the answers of views.
 
+mod large_stores;
 mod random_views;
 
 use hypertide_proto::time::TimeRange;

@@ -19,6 +19,7 @@ pub(crate) mod cagg_table;
 pub(crate) mod finer_cagg;
 pub(crate) mod fold_plan;
 mod group_rows;
+pub(crate) mod group_sample;
 pub(crate) mod partials;
 pub(super) mod plan_capture;
 pub(crate) mod range_set;

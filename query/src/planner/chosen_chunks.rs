@@ -27,6 +27,8 @@ use crate::distributed::{CHUNK_COLUMN, ChunkScanExec, ScanSpec, StatementContext
 pub(crate) struct ChosenChunks {
     table: StoredTable,
     chunks: BTreeMap<ChunkId, ChunkRows>,
+    /// See [`ScanSpec::has_single_groups`].
+    pub(super) has_single_groups: bool,
 }
 
 /// The rows to read of a chunk.
@@ -42,7 +44,7 @@ impl ChosenChunks {
     pub(crate) fn new(table: &Table, chunks: BTreeMap<ChunkId, ChunkRows>) -> Self {
         let mut table = table.clone();
         table.columns.columns.push(Column::new(CHUNK_COLUMN, ColumnType::BigInt));
-        Self { table: StoredTable::new(&table), chunks }
+        Self { table: StoredTable::new(&table), chunks, has_single_groups: false }
     }
 
     /// Defines one chunk for the binder, under its own name and without [`CHUNK_COLUMN`].
@@ -52,7 +54,8 @@ impl ChosenChunks {
         chunk: &Chunk,
     ) -> Arc<TableDefinition> {
         let chunks = BTreeMap::from([(chunk.id, ChunkRows::All)]);
-        let source = provider_as_source(Arc::new(Self { table: StoredTable::new(table), chunks }));
+        let chosen = Self { table: StoredTable::new(table), chunks, has_single_groups: false };
+        let source = provider_as_source(Arc::new(chosen));
         let renamed =
             Table { schema: schema.to_owned(), name: chunk.name.clone(), ..table.clone() };
         StoredTable::definition_with_source(&renamed, source)
@@ -63,9 +66,12 @@ impl ChosenChunks {
         table: &Table,
         chunks: BTreeMap<ChunkId, ChunkRows>,
     ) -> Arc<TableDefinition> {
-        let chosen = Arc::new(Self::new(table, chunks));
-        let table = Arc::clone(chosen.table.table());
-        StoredTable::definition_with_source(&table, provider_as_source(chosen))
+        Self::new(table, chunks).into_definition()
+    }
+
+    pub(super) fn into_definition(self) -> Arc<TableDefinition> {
+        let table = Arc::clone(self.table.table());
+        StoredTable::definition_with_source(&table, provider_as_source(Arc::new(self)))
     }
 }
 
@@ -98,6 +104,7 @@ impl TableProvider for ChosenChunks {
             self.table.rows_among(filters, &statement, &|id| self.chunks.contains_key(&id))?;
         let scan = ChunkScanExec::planned(ScanSpec::of(self.table.table(), projection), &rows);
         let mut spec = scan.spec().clone();
+        spec.has_single_groups = self.has_single_groups;
         for chunk in &mut spec.chunks {
             if let Some(ChunkRows::Since(ranges)) = self.chunks.get(&chunk.id) {
                 chunk.since = Some(ranges.clone());

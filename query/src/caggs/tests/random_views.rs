@@ -4,7 +4,7 @@
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::TestClient;
+use super::{REFRESH, TestClient};
 use crate::tests::cluster::Cluster;
 
 const DEFAULT_SEEDS: u64 = 3;
@@ -123,7 +123,19 @@ impl RandomHistory<'_> {
         calls.iter().enumerate().map(|(at, call)| format!(", {call} AS a{at}")).collect()
     }
 
+    /// Reads a view whose store has all rows, several of them for some groups. Data nodes then merge the partials.
+    fn check_folded(&mut self, lower: &str) {
+        self.run("RESET hypertide.enable_pushdown");
+        for _ in 0..2 {
+            self.insert(9);
+            self.run(REFRESH);
+        }
+        self.compare("SELECT * FROM c", &format!("SELECT * FROM {lower}"));
+        self.insert(3);
+    }
+
     fn check_coarser_and_drop(&mut self, coarser: &str, lower: &str) {
+        self.check_folded(lower);
         self.run(&format!(
             "CREATE MATERIALIZED VIEW w WITH (tsdb.continuous, tsdb.materialized_only) AS {}",
             coarser.replace('@', "m")

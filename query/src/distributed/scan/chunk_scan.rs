@@ -26,12 +26,12 @@ use datafusion::{
     },
 };
 use futures::{TryStreamExt as _, future::join_all, stream};
-use hypertide_proto::{ids::NodeId, predicate::Predicate};
+use hypertide_proto::{ids::NodeId, predicate::Predicate, schema};
 
 use super::{
     KeyFilter,
     scan_reader::{Bound, Reader},
-    scan_spec::ScanSpec,
+    scan_spec::{ScanSpec, ScannedChunk},
     scan_stream::scan_stream,
 };
 use crate::{
@@ -163,6 +163,19 @@ impl ChunkScanExec {
     /// Binds the scan to a store.
     pub(super) fn bind(&self, bound: Bound) -> Self {
         Self { bound: Some(Arc::new(bound)), ..self.with_similar(self.spec.clone()) }
+    }
+
+    /// Returns a scan of some chunks that runs by itself, and adds to the metrics of this one.
+    pub(crate) fn restricted_to(&self, chunks: Vec<ScannedChunk>) -> Self {
+        let bound = self.bound.as_ref().map(|bound| Arc::new(bound.restarted()));
+        let scan = self.with_similar(ScanSpec { chunks, ..self.spec.clone() });
+        Self { bound, metrics: self.metrics.clone(), ..scan }
+    }
+
+    /// Returns a scan of some columns of the same rows, which runs by itself and counts in no metrics.
+    pub(crate) fn preview(&self, columns: Vec<schema::Column>) -> Self {
+        let bound = self.bound.as_ref().map(|bound| Arc::new(bound.uncounted()));
+        Self { bound, ..self.with_leaf(ScanSpec { columns, ..self.spec.clone() }) }
     }
 
     /// Returns the part of the scan that is sent to data nodes.

@@ -96,7 +96,7 @@ impl<'a> CaggState<'a> {
     }
 
     /// Returns the part of a window that was never folded.
-    pub(super) fn uncovered(&self, window: &RangeSet) -> RangeSet {
+    pub(crate) fn uncovered(&self, window: &RangeSet) -> RangeSet {
         window.difference(&self.entry.coverage.ranges().iter().map(|(range, _)| *range).collect())
     }
 
@@ -161,10 +161,28 @@ impl<'a> CaggState<'a> {
 
     /// Scans the store. The rows have its columns and [`STORE_CHUNK`]; `None` if it has no chunk in the window.
     pub(super) fn scan_store(&self, window: &RangeSet) -> Option<Relation> {
-        let chosen = choose_rows(&self.whole_reads(self.cagg.store.id, window))?;
+        self.scan_groups(window, false)
+    }
+
+    /// Like [`Self::scan_store`]. `has_single_groups` tells data nodes that the aggregate above has all keys of the store.
+    pub(super) fn scan_groups(
+        &self,
+        window: &RangeSet,
+        has_single_groups: bool,
+    ) -> Option<Relation> {
+        let rows = choose_rows(&self.whole_reads(self.cagg.store.id, window))?;
+        let mut chosen = ChosenChunks::new(&self.cagg.store, rows);
+        chosen.has_single_groups = has_single_groups;
         let mut columns = self.query.store_columns();
         columns.push(STORE_CHUNK);
-        Some(scan(ChosenChunks::definition(&self.cagg.store, chosen), &columns))
+        Some(scan(chosen.into_definition(), &columns))
+    }
+
+    /// Returns the number of rows in the chunks of the store that a window touches.
+    pub(super) fn stored_rows(&self, window: &RangeSet) -> u64 {
+        let mut reads = self.whole_reads(self.cagg.store.id, window);
+        reads.dedup_by_key(|read| read.chunk.id);
+        reads.iter().map(|read| read.chunk.rows).sum()
     }
 
     /// Returns the rows to group of a source that is a hypertable, with [`ORIGIN`]; `None` without reads.
@@ -227,6 +245,14 @@ impl<'a> CaggState<'a> {
         Ok(starts)
     }
 
+    /// Finds the buckets in which reads replace partials or have new rows.
+    pub(super) async fn find_changed(&self, reads: &[ChunkRead<'_>]) -> Result<RangeSet, Error> {
+        let (erased, grown): (Vec<ChunkRead<'_>>, Vec<_>) =
+            reads.iter().partition(|read| read.since.is_none());
+        let grown = self.query.grid.buckets_at(self.find_buckets(&grown).await?);
+        Ok(grown.union(&times_of(&erased)))
+    }
+
     /// Finds the buckets of a window whose rows have changed since their folds, beside those of `assumed`.
     pub(super) async fn find_stale(
         &self,
@@ -237,10 +263,7 @@ impl<'a> CaggState<'a> {
         let frozen = self.frozen();
         let known = uncovered.union(&assumed.difference(&frozen));
         let reads = self.unfolded_reads(&window.difference(&known), false);
-        let (erased, grown): (Vec<_>, Vec<_>) =
-            reads.into_iter().partition(|read| read.since.is_none());
-        let grown = self.query.grid.buckets_at(self.find_buckets(&grown).await?);
-        let changed = grown.union(&times_of(&erased));
+        let changed = self.find_changed(&reads).await?;
         Ok(StaleBuckets {
             has_frozen_changes: !changed.intersection(&frozen).is_empty(),
             computed: changed.union(&known).intersection(window).difference(&frozen),
@@ -290,7 +313,7 @@ pub(crate) fn times_of(reads: &[ChunkRead<'_>]) -> RangeSet {
 }
 
 /// Adds the times in the first column of a batch.
-pub(crate) fn add_buckets(batch: &RecordBatch, starts: &mut BTreeSet<i64>) -> Result<(), Error> {
+fn add_buckets(batch: &RecordBatch, starts: &mut BTreeSet<i64>) -> Result<(), Error> {
     for row in 0..batch.num_rows() {
         starts.insert(
             point_of(&ScalarValue::try_from_array(batch.column(0), row)?)

@@ -161,8 +161,13 @@ impl CaggTable {
             return Ok(None);
         };
         let window: RangeSet = self.window.within(self.cagg.query.grid.widen(span)).collect();
+        let has_all_keys = filters.iter().flat_map(Expr::column_refs).all(|column| {
+            self.schema
+                .index_of(&column.name)
+                .is_ok_and(|at| !(1..=self.cagg.query.keys.len()).contains(&at))
+        });
         match self.reading {
-            CaggReading::Exact => state.exact_groups(&window).await,
+            CaggReading::Exact => state.exact_groups(&window, has_all_keys).await,
             CaggReading::Stored => Ok(state.stored_groups(&window)),
             CaggReading::LivePartials => Ok(state.live_partials(&window)),
         }

@@ -12,6 +12,7 @@ use super::{
     cagg_state::{CaggState, times_of},
     cagg_table::{BoundCagg, CaggReading},
     finer_cagg::derive_partials,
+    group_sample::GroupSample,
     partials::aggregate,
     range_set::RangeSet,
     tree_builder::{
@@ -23,6 +24,8 @@ use crate::{Error, planner::query_plan::QueryPlan};
 
 /// Number of rows for one group and chunk beyond which they are merged.
 const GROUP_ROWS_MAX: i64 = 8;
+/// Number of rows in chunks of the store up to which a fold counts all groups of the sampled buckets.
+const COUNTED_ROWS_MAX: u64 = 10_000;
 
 /// The work of one fold.
 #[derive(Clone, Debug)]
@@ -127,10 +130,13 @@ impl CaggState<'_> {
         [self.query.bucket_column(), ORIGIN, STORE_CHUNK]
     }
 
-    /// Returns those of some buckets in which one more row makes a group have too many.
-    pub(crate) async fn find_crowded(&self, buckets: &RangeSet) -> Result<RangeSet, Error> {
-        let buckets = buckets.difference(&self.uncovered(buckets));
+    /// Returns the buckets of a sample in which one more row makes a group have too many.
+    pub(crate) async fn find_crowded(&self, sample: &GroupSample) -> Result<RangeSet, Error> {
+        let buckets = self.query.grid.buckets_at(sample.groups().map(|(bucket, _)| bucket));
+        let buckets = buckets.difference(&self.uncovered(&buckets));
         let Some(rows) = self.scan_store(&buckets) else { return Ok(RangeSet::default()) };
+        let is_large = self.stored_rows(&buckets) > COUNTED_ROWS_MAX;
+        let rows = filter(rows, sample.key_condition().filter(|_| is_large));
         let count = (ROW_COUNT.id, aggregate("count", Vec::new(), PgType::INT8));
         let groups = group(rows, self.tidy_keys(&buckets), vec![count]);
         let crowded =

@@ -14,18 +14,28 @@ use crate::Error;
 /// Number of stored rows from which the folded buckets get a branch of their own. Data nodes can then finish their groups, which
 /// is worth the longer planning.
 const OWN_BRANCH_ROWS: u64 = 10_000;
+/// Number of rows, in the chunks of the store whose times have changed, from which a query first asks for the changed buckets. The
+/// catalog knows only the chunks of new rows, and the access node would merge all their buckets.
+const SEARCH_ROWS: u64 = if cfg!(test) { OWN_BRANCH_ROWS } else { 100_000 };
 
 impl CaggState<'_> {
     /// Returns the groups as of their last folds.
     pub(super) fn stored_groups(&self, window: &RangeSet) -> Option<Relation> {
-        Some(self.query.finish(self.scan_store(&self.above_floor(window))?))
+        let is_merged = self.query.partials.is_some() && self.query.joins.is_none();
+        Some(self.query.finish(self.scan_groups(&self.above_floor(window), is_merged)?))
     }
 
-    /// Returns the groups at the snapshot.
-    pub(super) async fn exact_groups(&self, window: &RangeSet) -> Result<Option<Relation>, Error> {
+    /// Returns the groups at the snapshot. `has_all_keys` is false if a filter will choose among the keys.
+    pub(super) async fn exact_groups(
+        &self,
+        window: &RangeSet,
+        has_all_keys: bool,
+    ) -> Result<Option<Relation>, Error> {
         let window = self.above_floor(window);
         if self.query.is_incremental() {
-            return Ok(self.merged_groups(&window));
+            let reads = self.unfolded_reads(&window, false);
+            let mixed = self.mixed_buckets(&window, &reads, has_all_keys).await?;
+            return Ok(self.merged_groups(&window, &reads, &mixed));
         }
         let stale = self.find_stale(&window, &self.unfolded_below(&window)?).await?.computed;
         let reading =
@@ -38,16 +48,34 @@ impl CaggState<'_> {
         Ok(union(sides, &self.query.value_columns()).map(|rows| self.query.finish(rows)))
     }
 
-    fn merged_groups(&self, window: &RangeSet) -> Option<Relation> {
-        let reads = self.unfolded_reads(window, false);
-        let stored_rows: u64 =
-            self.whole_reads(self.cagg.store.id, window).iter().map(|read| read.chunk.rows).sum();
-        let mixed = if stored_rows < OWN_BRANCH_ROWS { window.clone() } else { times_of(&reads) };
-        let unfolded = self.scan_source(&reads).map(|rows| self.group_source(rows, None));
+    /// Returns the buckets whose stored partials are merged with the rows of reads; at least those that the reads change.
+    async fn mixed_buckets(
+        &self,
+        window: &RangeSet,
+        reads: &[ChunkRead<'_>],
+        has_all_keys: bool,
+    ) -> Result<RangeSet, Error> {
+        let times = times_of(reads);
+        Ok(if !reads.is_empty() && self.stored_rows(window) < OWN_BRANCH_ROWS {
+            window.clone()
+        } else if has_all_keys && self.stored_rows(&times) >= SEARCH_ROWS {
+            self.find_changed(reads).await?.intersection(&times)
+        } else {
+            times
+        })
+    }
+
+    fn merged_groups(
+        &self,
+        window: &RangeSet,
+        reads: &[ChunkRead<'_>],
+        mixed: &RangeSet,
+    ) -> Option<Relation> {
+        let unfolded = self.scan_source(reads).map(|rows| self.group_source(rows, None));
         let partials =
-            union([self.valid_partials(&mixed, &reads), unfolded], &self.query.value_columns());
+            union([self.valid_partials(mixed, reads), unfolded], &self.query.value_columns());
         let sides = [
-            self.stored_groups(&window.difference(&mixed)),
+            self.stored_groups(&window.difference(mixed)),
             partials.map(|rows| self.query.finish(rows)),
         ];
         union(sides, &self.query.result_columns())

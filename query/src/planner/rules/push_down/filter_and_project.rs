@@ -35,7 +35,8 @@ pub(super) fn push(node: &Arc<dyn ExecutionPlan>) -> Result<Option<Arc<dyn Execu
     Ok(Some(Arc::new(fragment.with_inner(inner, Spread::Any))))
 }
 
-fn input_of(node: &Arc<dyn ExecutionPlan>) -> Option<&Arc<dyn ExecutionPlan>> {
+/// Returns the input of a filter or projection.
+pub(super) fn input_of(node: &Arc<dyn ExecutionPlan>) -> Option<&Arc<dyn ExecutionPlan>> {
     if let Some(filter) = node.downcast_ref::<FilterExec>() {
         // A filter with a limit would return that many rows from every node.
         return filter.fetch().is_none().then(|| filter.input());

@@ -20,7 +20,7 @@ use datafusion::{
 use super::{Plan, lock};
 
 /// Operator whose partitions return the streams that were put into it, each once.
-pub(super) struct StreamSourceExec {
+pub(crate) struct StreamSourceExec {
     properties: Arc<PlanProperties>,
     streams: Mutex<BTreeMap<usize, SendableRecordBatchStream>>,
 }
@@ -32,7 +32,7 @@ impl StreamSourceExec {
     }
 
     /// Creates an operator with one partition in no order.
-    pub(super) fn of(rows: SendableRecordBatchStream) -> Plan {
+    pub(crate) fn of(rows: SendableRecordBatchStream) -> Plan {
         let source = Self::like(&EmptyExec::new(rows.schema()));
         source.put(0, rows);
         source
