@@ -40,8 +40,8 @@ pub(crate) use remote_fragment::{RemoteFragmentExec, Spread};
 pub(crate) use run_aggregate::RunAggregateExec;
 pub(crate) use scan::{
     AnswerExec, Binding, CHUNK_COLUMN, ChunkScanExec, JoinKeysExec, KeyFilter, ScanOrder, ScanPlan,
-    ScanRows, ScanSpec, ScanTotals, State, TextsExec, bind, count_rows, fixes_value,
-    partition_scans, scanned_field,
+    ScanRows, ScanSpec, ScanTotals, ScannedChunk, State, TextCondition, TextsExec, TopBuckets,
+    bind, count_rows, fixes_value, partition_scans, scanned_field,
 };
 pub use snapshot::Snapshot;
 pub(crate) use snapshot_lease::{SnapshotLease, SnapshotLeases};

@@ -35,6 +35,9 @@ pub enum Error {
     /// The request is malformed.
     #[error("{0}")]
     Invalid(String),
+    /// The function of a [`TextFilter`](crate::TextFilter) failed, with an error of the scan's reader.
+    #[error("{0}")]
+    Filter(Box<dyn std::error::Error + Send + Sync>),
     /// A part was sent again under the same transaction, chunk and number, but with other bytes.
     #[error(
         "part {number} of {txn} for chunk {chunk} was already prepared with different contents"
@@ -124,7 +127,7 @@ impl From<Error> for RpcError {
             Error::Disk { .. } => Code::Unavailable,
             Error::Damaged { .. } | Error::Incomplete { .. } => Code::Damaged,
             Error::Unsupported { .. } => Code::Version,
-            Error::Invalid(_) | Error::Conflict { .. } => Code::Invalid,
+            Error::Invalid(_) | Error::Filter(_) | Error::Conflict { .. } => Code::Invalid,
             Error::Reserved { .. } => Code::Reserved,
             Error::Contended { .. } => Code::Contended,
             Error::Removed(_) => Code::Stale,

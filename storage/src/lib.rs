@@ -42,7 +42,7 @@ pub use node::{DataNode, Membership, NodeConfig, TransferStats};
 pub use remains::{RemainingReplica, Remains};
 pub use scan::{
     Answer, Asked, ColumnAnswer, Latest, LatestBy, OwnParts, RowsSince, Scan, ScanRequest,
-    ScanShortcuts, ScanStats, Seen, Top,
+    ScanShortcuts, ScanStats, Seen, TextFilter, Top,
 };
 pub use store::{
     ChunkReport, ChunkSpec, ChunkState, ChunkStore, Part, StoreConfig,
@@ -50,6 +50,7 @@ pub use store::{
     check::{CheckReport, Fault},
     contain::quiet_contained_panics,
     disk::{Disk, FileDisk},
+    key_lookup::{FoundRows, KEY_LOOKUP_TIMEOUT, KeyLookup},
     order::{CompressionSpec, OrderBy},
     retries::FailedTask,
     scrub::IntegrityStats,

@@ -17,6 +17,7 @@
 //!   blocks first, while its reader excludes useless rows with [`Scan::narrow`] (scan/listed.rs). [`Scan::latest`]
 //!   returns the last rows of each key (scan/latest.rs).
 //! - [`Scan::top`] also skips the rows that are worse than a given number of others (scan/top.rs).
+//! - Rows in memory are found by the indexes of their parts (scan/recent.rs).
 //! - [`Scan::since`] leaves out the rows of earlier commits (scan/since.rs).
 //! - A batch may be empty: a scan that finds nothing for a while returns one, so that its reader can cancel it.
 //!
@@ -26,6 +27,7 @@ mod blocks;
 mod latest;
 mod listed;
 mod numbers;
+mod recent;
 mod since;
 mod top;
 
@@ -41,11 +43,12 @@ pub(crate) use self::blocks::older;
 use self::{
     blocks::Blocks,
     latest::Finder,
+    recent::RecentCursor,
     since::PassingShare,
     top::{BestRows, Ranked},
 };
 pub use self::{
-    blocks::ScanShortcuts,
+    blocks::{ScanShortcuts, TextFilter},
     latest::{Latest, LatestBy, Seen},
     listed::{Answer, Asked, ColumnAnswer},
     since::RowsSince,
@@ -54,7 +57,7 @@ pub use self::{
 use crate::{
     Error,
     chunk::Rows,
-    segment::{BLOCK_ROWS, Segment},
+    segment::Segment,
     store::file::{ChunkFile, Segments},
     summary::{ChunkSummary, summarize},
     tombstone::Deletes,
@@ -121,7 +124,7 @@ pub struct ScanStats {
     /// Encoded bytes of requested columns that were never decoded, because their segment or block was excluded or had
     /// no matching row.
     pub bytes_skipped: u64,
-    /// Rows excluded individually, in blocks that were read and among recent rows.
+    /// Rows excluded individually, in blocks that were read and among the recent rows that no index excluded.
     pub rows_skipped: u64,
     /// Rows returned.
     pub rows: u64,
@@ -169,8 +172,7 @@ pub struct Scan {
     blocks: Blocks,
     progress: Progress,
     recent: std::vec::IntoIter<(Csn, Arc<Rows>)>,
-    /// The current part of recent rows, with the positions of its next batch and row.
-    current: Option<(Csn, Arc<Rows>, usize, usize)>,
+    cursor: RecentCursor,
     /// Number of rows that may still be returned.
     left: u64,
     /// Terms from the reader; rows that fail one of them are no longer useful.
@@ -206,7 +208,7 @@ impl Scan {
             segments,
             progress: Progress::Forward { next: 0, current: None },
             recent: recent.into_iter(),
-            current: None,
+            cursor: RecentCursor::default(),
             left: u64::MAX,
             narrowed: Vec::new(),
             finder: None,
@@ -228,6 +230,13 @@ impl Scan {
     #[must_use]
     pub fn with_shortcuts(mut self, shortcuts: ScanShortcuts) -> Self {
         self.blocks.shortcuts = shortcuts;
+        self
+    }
+
+    /// Excludes the rows that fail one of these filters, which are tested in order and after the predicate.
+    #[must_use]
+    pub fn with_text_filters(mut self, filters: Arc<[TextFilter]>) -> Self {
+        self.blocks.text_filters = filters;
         self
     }
 
@@ -272,11 +281,12 @@ impl Scan {
         let predicate = &self.request.predicate;
         let visible = segment.csn_range().0 <= self.request.snapshot
             && self.blocks.share_since(&segment, None) != PassingShare::None;
-        let series = segment.rows_of_series(predicate).map(Arc::new);
-        let any = series.as_ref().is_none_or(|series| !series.is_empty());
-        if visible && any && predicate.may_pass(|column| segment.zone(column)) {
-            self.stats.blocks += segment.block_count() as u64;
-            return Some(Candidate { segment, series });
+        if visible && predicate.may_pass(|column| segment.zone(column)) {
+            let series = segment.rows_of_series(predicate).map(Arc::new);
+            if series.as_ref().is_none_or(|series| !series.is_empty()) {
+                self.stats.blocks += segment.block_count() as u64;
+                return Some(Candidate { segment, series });
+            }
         }
         self.stats.segments_skipped += 1;
         for block in 0..segment.block_count() {
@@ -328,33 +338,14 @@ impl Scan {
 
     /// Returns the next recent rows that match.
     fn next_recent(&mut self) -> Result<Option<RecordBatch>, Error> {
-        while let Some(slice) = self.next_recent_slice() {
-            let rows = self.blocks.select(slice, &self.narrowed, &mut self.stats)?;
+        let narrowed = self.narrowed.clone();
+        while let Some(slice) = self.next_recent_slice(&narrowed)? {
+            let rows = self.blocks.select(&slice, &narrowed, &mut self.stats)?;
             if rows.is_some() {
                 return Ok(rows);
             }
         }
         Ok(None)
-    }
-
-    /// Returns the next recent rows, with their commit.
-    fn next_recent_slice(&mut self) -> Option<(Csn, RecordBatch)> {
-        loop {
-            let Some((csn, rows, batch, row)) = self.current.take() else {
-                let (csn, rows) = self.recent.next()?;
-                self.current = Some((csn, rows, 0, 0));
-                continue;
-            };
-            let Some(whole) = rows.batches.get(batch) else { continue };
-            let count = BLOCK_ROWS.min(whole.num_rows() - row);
-            let slice = whole.slice(row, count);
-            let end = row + count == whole.num_rows();
-            let (batch, row) = if end { (batch + 1, 0) } else { (batch, row + count) };
-            self.current = Some((csn, rows, batch, row));
-            if count > 0 {
-                return Some((csn, slice));
-            }
-        }
     }
 
     /// Truncates a batch to the number of rows that may still be returned; `None` if that is zero.

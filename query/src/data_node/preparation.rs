@@ -25,8 +25,9 @@ use crate::{
     },
     generation_cache::GenerationCache,
     planner::rules::{
-        JoinSpilling, filter_by_join_keys, group_by_ids, group_by_runs, prepare_expressions,
-        spill_joins, yield_in_joins,
+        JoinSpilling, aggregate_in_one_step, filter_by_join_keys, filter_texts_in_scans,
+        group_by_ids, group_by_runs, merge_stored_partials, prepare_expressions, spill_joins,
+        yield_in_joins,
     },
     worker_pool::cores,
 };
@@ -80,7 +81,7 @@ impl FragmentPreparer {
             physical_plan_from_bytes_with_extension_codec(bytes, &self.context, &FragmentCodec);
         let plan = plan.map_err(invalid)?;
         check_operators(plan.as_ref())?;
-        Ok(plan)
+        filter_texts_in_scans(plan).map_err(invalid)
     }
 
     fn template(&self, bytes: &Bytes) -> Result<Arc<DecodedTemplate>, RpcError> {
@@ -124,13 +125,15 @@ impl DecodedTemplate {
 
 /// Applies all rules of a data node.
 fn adapt_to_chunks(plan: &Plan, store: &ChunkStore) -> Result<Plan> {
-    let plan = group_by_ids(filter_by_join_keys(plan)?, &|spec, at| few_texts(store, spec, at))?;
+    let plan = merge_stored_partials(filter_by_join_keys(plan)?)?;
+    let plan = group_by_ids(plan, &|spec, at| few_texts(store, spec, at))?;
     adapt_to_partitions(plan, |spec| spec.useful_partitions(cores()))
 }
 
 /// Applies the rules that depend only on the number of partitions.
 fn adapt_to_partitions(plan: Plan, partitions: impl Fn(&ScanSpec) -> usize) -> Result<Plan> {
-    let plan = prepare_expressions(&yield_in_joins(&partition_scans(plan, partitions)?)?)?;
+    let plan = aggregate_in_one_step(partition_scans(plan, partitions)?)?;
+    let plan = prepare_expressions(&yield_in_joins(&plan)?)?;
     spill_joins(&group_by_runs(plan)?, JoinSpilling::WhenFull)
 }
 

@@ -7,7 +7,7 @@ use std::{fmt, iter, ops::Range, sync::Arc};
 
 use datafusion::{
     arrow::{
-        array::{Array, ArrayRef, Int64Array, RecordBatch, UInt64Array},
+        array::{Array, ArrayRef, AsArray, Int64Array, RecordBatch, UInt64Array},
         compute::{partition, take_arrays},
         datatypes::DataType,
     },
@@ -33,6 +33,7 @@ use datafusion::{
     },
 };
 use futures::{StreamExt, TryStreamExt, stream};
+use hypertide_sql::functions::long_runs;
 
 /// Least average length of the runs of a batch. With shorter ones, copying their keys costs more than it saves.
 const RUN_ROWS_MIN: usize = 4;
@@ -66,6 +67,11 @@ impl RunAggregateExec {
             && aggregate.aggr_expr().iter().all(is_plain)
             && aggregate.filter_expr().iter().all(Option::is_none);
         fits.then(|| Self { aggregate: aggregate.clone(), metrics: ExecutionPlanMetricsSet::new() })
+    }
+
+    /// Returns the aggregate that this operator replaces.
+    pub(super) const fn replaced(&self) -> &AggregateExec {
+        &self.aggregate
     }
 }
 
@@ -221,12 +227,11 @@ impl Groups {
 
     /// Returns the group of each row, and the runs unless they are too short. Adds the groups that are new.
     fn look_up(&mut self, keys: &[ArrayRef], rows: usize) -> Result<(Vec<usize>, Option<Runs>)> {
-        let (mut groups, runs) = (Vec::new(), partition(keys)?);
-        if runs.len() * RUN_ROWS_MIN > rows {
+        let mut groups = Vec::new();
+        let Some(runs) = find_runs(keys, rows / RUN_ROWS_MIN)? else {
             self.keys.intern(keys, &mut groups)?;
             return Ok((groups, None));
-        }
-        let runs = runs.ranges();
+        };
         let starts = UInt64Array::from_iter_values(runs.iter().map(|run| run.start as u64));
         self.keys.intern(&take_arrays(keys, &starts, None)?, &mut groups)?;
         let mut of_rows = Vec::with_capacity(rows);
@@ -264,7 +269,22 @@ struct Runs {
     lengths: [ArrayRef; 1],
 }
 
-fn evaluate(exprs: &[Arc<dyn PhysicalExpr>], batch: &RecordBatch) -> Result<Vec<ArrayRef>> {
+/// Returns the runs of rows with equal keys; `None` if there are more than `runs_max`.
+fn find_runs(keys: &[ArrayRef], runs_max: usize) -> Result<Option<Vec<Range<usize>>>> {
+    if let [key] = keys
+        && let Some(runs) = key.as_string_opt().and_then(long_runs)
+    {
+        return Ok(Some(runs));
+    }
+    let runs = partition(keys)?;
+    Ok((runs.len() <= runs_max).then(|| runs.ranges()))
+}
+
+/// Computes expressions for each row of a batch.
+pub(super) fn evaluate(
+    exprs: &[Arc<dyn PhysicalExpr>],
+    batch: &RecordBatch,
+) -> Result<Vec<ArrayRef>> {
     exprs.iter().map(|expr| expr.evaluate(batch)?.into_array_of_size(batch.num_rows())).collect()
 }
 
@@ -273,7 +293,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     use datafusion::{
-        arrow::{array::AsArray, datatypes::Int64Type},
+        arrow::datatypes::Int64Type,
         datasource::memory::MemorySourceConfig,
         execution::runtime_env::RuntimeEnvBuilder,
         functions_aggregate::{count::count_udaf, min_max::max_udaf},

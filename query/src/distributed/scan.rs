@@ -5,6 +5,7 @@
 //! dictionary entries.
 
 mod bind;
+mod bucket_threshold;
 mod chunk_scan;
 mod count;
 mod dictionary_groups;
@@ -12,10 +13,12 @@ mod key_filter;
 mod scan_reader;
 mod scan_spec;
 mod scan_stream;
+mod text_condition;
 mod topk_threshold;
 mod zone_map_aggregate;
 
 pub(crate) use bind::{bind, partition_scans};
+pub(crate) use bucket_threshold::TopBuckets;
 pub(crate) use chunk_scan::{ChunkScanExec, ScanPlan, ScanRows};
 pub(crate) use count::count_rows;
 pub(crate) use dictionary_groups::TextsExec;
@@ -24,4 +27,5 @@ pub(crate) use scan_reader::{Binding, ScanTotals};
 pub(crate) use scan_spec::{
     CHUNK_COLUMN, ScanOrder, ScanSpec, ScannedChunk, fixes_value, scanned_field,
 };
+pub(crate) use text_condition::TextCondition;
 pub(crate) use zone_map_aggregate::{AnswerExec, State};

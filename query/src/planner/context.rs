@@ -19,6 +19,7 @@ use datafusion::{
     common::{
         DFSchema,
         config::{SpillCompression, TableOptions},
+        tree_node::{TreeNode as _, TreeNodeRecursion},
     },
     error::Result,
     execution::{
@@ -34,7 +35,7 @@ use datafusion::{
         registry::{ExtensionTypeRegistryRef, MemoryExtensionTypeRegistry},
     },
     physical_expr::{PhysicalExpr, create_physical_expr},
-    physical_plan::ExecutionPlan,
+    physical_plan::{ExecutionPlan, execution_plan::InvariantLevel},
     physical_planner::{DefaultPhysicalPlanner, PhysicalPlanner as _},
     prelude::SessionConfig,
 };
@@ -47,7 +48,7 @@ use hypertide_sql::{
 use super::{
     cagg::{cagg_table::CaggTable, plan_capture::PlanCapture},
     gap_fill::GapFillPlanner,
-    plan_cache::PlanCache,
+    plan_cache::{JoinCache, PlanCache},
     rules::{JoinSpilling, PhysicalRule, all_rules, own_rules, prepare_expressions, spill_joins},
 };
 use crate::{
@@ -74,6 +75,7 @@ pub(crate) struct PlannerSetup {
     own_rules: Arc<[PhysicalRule]>,
     join_spilling: JoinSpilling,
     cache: Arc<PlanCache>,
+    join_cache: Arc<JoinCache>,
     properties: ExecutionProps,
     extension_types: ExtensionTypeRegistryRef,
     table_options: TableOptions,
@@ -93,6 +95,7 @@ impl PlannerSetup {
             own_rules: own_rules().into(),
             join_spilling: JoinSpilling::WhenFull,
             cache: Arc::default(),
+            join_cache: Arc::default(),
             properties,
             extension_types: Arc::new(MemoryExtensionTypeRegistry::default()),
             table_options: TableOptions::default(),
@@ -132,6 +135,38 @@ impl QueryContext {
     /// Returns the plans of earlier statements; `None` if the session has turned the cache off.
     pub(super) fn plan_cache(&self) -> Option<&PlanCache> {
         self.statement.caches_plans.then_some(&self.setup.cache)
+    }
+
+    /// Returns the plans of earlier joins; `None` unless the session plans them in the usual way.
+    pub(super) fn join_cache(&self) -> Option<&JoinCache> {
+        let hashes = self.config().options().optimizer.prefer_hash_join;
+        let is_usual = hashes && self.statement.caches_plans && self.statement.pushdown;
+        is_usual.then_some(&self.setup.join_cache)
+    }
+
+    /// Plans a query with DataFusion's rules only, so that all its operators are still on the access node.
+    pub(super) async fn create_local_plan(
+        &self,
+        plan: &LogicalPlan,
+    ) -> Result<Arc<dyn ExecutionPlan>> {
+        let count = self.setup.all_rules.len() - self.setup.own_rules.len();
+        let rules = self.setup.all_rules.iter().take(count).cloned().collect();
+        let context = Self { rules, ..self.clone() };
+        DefaultPhysicalPlanner::default().create_physical_plan(plan, &context).await
+    }
+
+    /// Finishes a plan from [`Self::create_local_plan`] by Hypertide's rules.
+    pub(super) fn distribute_plan(
+        &self,
+        mut plan: Arc<dyn ExecutionPlan>,
+    ) -> Result<Arc<dyn ExecutionPlan>> {
+        for rule in self.setup.own_rules.iter() {
+            plan = rule.optimize(plan, self.config().options())?;
+        }
+        plan.apply(|node| {
+            node.check_invariants(InvariantLevel::Executable).map(|()| TreeNodeRecursion::Continue)
+        })?;
+        spill_joins(&prepare_expressions(&plan)?, self.setup.join_spilling)
     }
 
     /// Returns the context in which plans run.

@@ -61,7 +61,8 @@ impl ScanShape {
 
     /// Returns the plan of the query over these rows.
     pub(super) fn over(&self, rows: &ScanRows) -> Result<LogicalPlan> {
-        let table = FilteredTable { table: self.table.clone(), rows: rows.clone() };
+        let tested_terms = rows.predicate.terms.len();
+        let table = FilteredTable { table: self.table.clone(), rows: rows.clone(), tested_terms };
         let source = provider_as_source(Arc::new(table));
         let plan = self.plan.clone().transform_up(|mut node| {
             if let LogicalPlan::TableScan(scan) = &mut node {
@@ -131,9 +132,11 @@ fn has_float_zero(term: &Term) -> bool {
 
 /// Table that consists of the chosen rows of another one.
 #[derive(Debug)]
-struct FilteredTable {
-    table: StoredTable,
-    rows: ScanRows,
+pub(super) struct FilteredTable {
+    pub(super) table: StoredTable,
+    pub(super) rows: ScanRows,
+    /// Number of terms at the start of the predicate that no filter above the scan repeats.
+    pub(super) tested_terms: usize,
 }
 
 #[async_trait]
@@ -154,9 +157,9 @@ impl TableProvider for FilteredTable {
         _limit: Option<usize>,
     ) -> Result<Arc<dyn ExecutionPlan>> {
         let table = self.table.table();
-        let terms = &self.rows.predicate.terms;
+        let terms = || self.rows.predicate.terms.iter().take(self.tested_terms);
         let mut tested = table.columns.columns.clone();
-        tested.retain(|column| terms.iter().any(|term| term.column == column.name));
+        tested.retain(|column| terms().any(|term| term.column == column.name));
         let spec = ScanSpec { tested, ..ScanSpec::of(table, projection) };
         Ok(Arc::new(ChunkScanExec::planned(spec, &self.rows)))
     }

@@ -8,6 +8,9 @@
 //! - A cached plan never runs. Each use gets operators with state and metrics of their own.
 //! - The cache is a [`GenerationCache`] of shapes, each with at most [`VARIANTS_MAX`] plans.
 
+mod join_plans;
+mod join_shape;
+
 use std::{
     collections::VecDeque,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -23,6 +26,7 @@ use datafusion::{
 use hypertide_proto::{ids::TableId, predicate::Term};
 use hypertide_sql::lower::only_projects;
 
+pub(super) use self::join_plans::JoinCache;
 use super::{
     catalog_function::calls_catalog_function,
     context::{BATCH_ROWS, QueryContext},
@@ -45,7 +49,10 @@ pub(super) async fn physical_plan(
     ctx: &QueryContext,
 ) -> Result<Arc<dyn ExecutionPlan>> {
     let Some((shape, rows)) = ScanShape::split(plan, ctx.statement())? else {
-        return ctx.create_physical_plan(&ctx.optimize(plan)?).await;
+        return match join_plans::plan_joins(plan, ctx).await? {
+            Some(planned) => Ok(planned),
+            None => ctx.create_physical_plan(&ctx.optimize(plan)?).await,
+        };
     };
     let Some(plans) = ctx.plan_cache().and_then(|cache| cache.plans_of(&shape)) else {
         return ctx.create_physical_plan(&ctx.optimize(&shape.over(&rows)?)?).await;

@@ -4,8 +4,9 @@
 //! partial and which final, and which sorts have a limit.
 //!
 //! After each rule the plan can run and returns the same rows. With push-down off, fragments stay as small as `scan_remotely`
-//! makes them. A data node applies [`filter_by_join_keys`], [`group_by_ids`], [`yield_in_joins()`], [`prepare_expressions()`] and
-//! [`group_by_runs()`] to the fragments that it receives. [`keep_source_order`] is for plans of INSERT only.
+//! makes them. A data node applies [`filter_texts_in_scans`], [`filter_by_join_keys`], [`merge_stored_partials`], [`group_by_ids`],
+//! [`yield_in_joins()`], [`aggregate_in_one_step`], [`prepare_expressions()`] and [`group_by_runs()`] to its fragments.
+//! [`keep_source_order`] is for plans of INSERT only.
 //! [`spill_joins`] is the last step on both kinds of nodes.
 
 mod column_source;
@@ -14,6 +15,7 @@ mod group_by_runs;
 mod join_keys;
 mod merge_by_time;
 mod nan_comparison;
+mod partial_merge;
 mod prepare_expressions;
 mod push_down;
 mod remote_scan;
@@ -29,7 +31,9 @@ use std::sync::Arc;
 pub(crate) use group_by_dictionary::group_by_ids;
 pub(crate) use group_by_runs::group_by_runs;
 pub(crate) use join_keys::filter_by_join_keys;
+pub(crate) use partial_merge::merge_stored_partials;
 pub(crate) use prepare_expressions::{prepare_expression, prepare_expressions};
+pub(crate) use push_down::{aggregate::aggregate_in_one_step, text_filters::filter_texts_in_scans};
 pub(crate) use source_order::keep_source_order;
 pub(crate) use spilling_join::{JoinSpilling, spill_joins};
 pub(crate) use yield_in_joins::yield_in_joins;
@@ -40,6 +44,7 @@ use datafusion::{
     physical_optimizer::{
         PhysicalOptimizerRule,
         optimizer::{PhysicalOptimizer, PhysicalOptimizerContext},
+        topk_aggregation::TopKAggregation,
     },
     physical_plan::{
         ExecutionPlan, ReplaceChildrenOptions, execution_plan::ChildrenPropertiesMode,
@@ -61,6 +66,8 @@ pub(crate) fn own_rules() -> Vec<PhysicalRule> {
     let rules = [
         // Before sorts move into fragments.
         PlanRewrite("keep_result_order", source_order::keep_result_order),
+        // While sort, aggregate and scan are still in one plan.
+        PlanRewrite("limit_buckets", push_down::top_buckets::limit_buckets),
         // Every later step enlarges a fragment.
         PlanRewrite("scan_remotely", remote_scan::scan_remotely),
         PlanRewrite("push_down", push_down::push_down),
@@ -99,10 +106,18 @@ impl PhysicalOptimizerRule for PlanRewrite {
 #[derive(Debug)]
 struct InterruptibleRule(PhysicalRule);
 
+impl InterruptibleRule {
+    /// Returns true if the rule might move the limit of a sort through a window into an aggregate. The window would then miss
+    /// groups.
+    fn is_wrong_for(&self, plan: &Plan) -> bool {
+        self.0.name() == TopKAggregation::new().name() && column_source::has_window(plan)
+    }
+}
+
 impl PhysicalOptimizerRule for InterruptibleRule {
     fn optimize(&self, plan: Plan, config: &ConfigOptions) -> Result<Plan> {
         check_interrupt()?;
-        self.0.optimize(plan, config)
+        if self.is_wrong_for(&plan) { Ok(plan) } else { self.0.optimize(plan, config) }
     }
 
     fn optimize_with_context(
@@ -111,7 +126,11 @@ impl PhysicalOptimizerRule for InterruptibleRule {
         context: &dyn PhysicalOptimizerContext,
     ) -> Result<Plan> {
         check_interrupt()?;
-        self.0.optimize_with_context(plan, context)
+        if self.is_wrong_for(&plan) {
+            Ok(plan)
+        } else {
+            self.0.optimize_with_context(plan, context)
+        }
     }
 
     fn name(&self) -> &str {

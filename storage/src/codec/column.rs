@@ -21,7 +21,7 @@ use arrow::{
     },
 };
 
-pub(crate) use self::decoder::{decode, decode_selected};
+pub(crate) use self::decoder::{StoredTexts, decode, decode_selected, decode_texts};
 use super::{
     CodecError,
     floats::{self, Real, Scaled},

@@ -28,7 +28,9 @@ mod squeeze;
 mod strings;
 
 pub(crate) use bytes::{Reader, put_sized, put_varint, put_varint_signed};
-pub(crate) use column::{Shape, VALUE_BYTES_MAX, decode, decode_selected, encode, supports};
+pub(crate) use column::{
+    Shape, StoredTexts, VALUE_BYTES_MAX, decode, decode_selected, decode_texts, encode, supports,
+};
 pub(crate) use error::CodecError;
 pub use squeeze::Effort;
 pub(crate) use squeeze::{compress, decompress, squeeze};

@@ -3,6 +3,7 @@
 mod columns;
 mod selection;
 mod shortcuts;
+mod text_filter;
 
 use std::{cell::OnceCell, collections::BTreeMap, ops::Range, sync::Arc};
 
@@ -20,13 +21,14 @@ use hypertide_proto::{
 
 pub(crate) use self::columns::older;
 pub(super) use self::columns::requested;
-pub use self::shortcuts::ScanShortcuts;
 use self::{
     columns::{as_dictionary, assemble, not_requested, wanted_type},
     selection::{RowSelection, mask_of},
 };
+pub use self::{shortcuts::ScanShortcuts, text_filter::TextFilter};
 use super::{
     ScanRequest, ScanStats, Source,
+    recent::RecentSlice,
     since::{PassingShare, SinceFilter},
 };
 use crate::{
@@ -92,6 +94,7 @@ pub(super) struct Blocks {
     /// The same as the filter cache holds them; encoded on first use.
     encoded_terms: OnceCell<Vec<Arc<[u8]>>>,
     pub(super) shortcuts: ScanShortcuts,
+    pub(super) text_filters: Arc<[TextFilter]>,
     /// Definitions of the predicate's columns, needed if a segment lacks one.
     known: Option<SchemaRef>,
     file: Option<Arc<ChunkFile>>,
@@ -113,6 +116,7 @@ impl Blocks {
             terms: request.predicate.terms.as_slice().into(),
             encoded_terms: OnceCell::new(),
             shortcuts: ScanShortcuts::default(),
+            text_filters: Arc::default(),
             known: None,
             file: source.map(|source| source.file),
             deletes: Some(deletes).filter(|deletes| !deletes.is_empty()),
@@ -220,6 +224,7 @@ impl Blocks {
         self.leave_out_failing(place, more, (&mut left, &mut decoded), stats)?;
         // Last, because comparing rows with deleted ones takes longest.
         self.leave_out_deleted(place, (&mut left, &decoded), stats)?;
+        self.filter_stored_texts(place, &mut left, &mut decoded, stats)?;
         let is_chosen = choice.is_some();
         if let Some(choice) = choice.filter(|_| left.count() > 0) {
             let values = self.deciding(place, choice.by(), &mut decoded, stats)?;
@@ -321,17 +326,32 @@ impl Blocks {
         Ok(copy)
     }
 
+    /// Returns true if [`Blocks::select`] reads this column of rows that pass some terms already.
+    pub(super) fn needs_column(&self, name: &str, passed: &[usize], more: &[Term]) -> bool {
+        self.has_deletes()
+            || self.columns.column_with_name(name).is_some()
+            || self.terms_except(passed).chain(more).any(|term| term.column == name)
+            || self.text_filters.iter().any(|filter| filter.column.name() == name)
+            || self.since.as_ref().is_some_and(|since| since.column == name)
+    }
+
+    fn terms_except(&self, passed: &[usize]) -> impl Iterator<Item = &Term> {
+        let terms = self.terms.iter().enumerate();
+        terms.filter(|(at, _)| !passed.contains(at)).map(|(_, term)| term)
+    }
+
     /// Returns the rows of an in-memory batch that are not deleted and pass the predicate and `more`; `None` if there
-    /// are none. All rows were committed at `csn`.
+    /// are none.
     pub(super) fn select(
         &self,
-        (csn, batch): (Csn, RecordBatch),
+        slice: &RecentSlice,
         more: &[Term],
         stats: &mut ScanStats,
     ) -> Result<Option<RecordBatch>, Error> {
+        let batch = &slice.rows;
         let rows = batch.num_rows();
         let mut left = RowSelection::all(rows);
-        for term in self.terms.iter().chain(more) {
+        for term in self.terms_except(&slice.passed_terms).chain(more) {
             match batch.column_by_name(&term.column) {
                 Some(array) => left.and(exact::passing(&term.test, array).values()),
                 None if !self.older_pass(term)? => left.and(&BooleanBuffer::new_unset(rows)),
@@ -340,15 +360,17 @@ impl Blocks {
         }
         if let Some(since) = self.since.as_ref().filter(|_| left.count() > 0) {
             let times = batch.column_by_name(&since.column).ok_or_else(|| since.no_time())?;
-            left.and(&since.passing(times, std::iter::repeat_n(csn, rows))?);
+            left.and(&since.passing(times, slice.commits().map(Csn))?);
         }
         if let Some(deletes) = self.deletes.as_ref().filter(|_| left.count() > 0) {
             let column = |name: &str| Ok(batch.column_by_name(name).map(Arc::clone));
-            let kept = deletes.kept(&vec![csn.0; rows], Some(&left.bits()), column)?;
+            let kept =
+                deletes.kept(&slice.commits().collect::<Vec<_>>(), Some(&left.bits()), column)?;
             if let Some(kept) = kept {
                 left.and(kept.values());
             }
         }
+        self.filter_recent_texts(batch, &mut left)?;
         stats.rows_skipped += (rows - left.count()) as u64;
         if left.count() == 0 {
             return Ok(None);

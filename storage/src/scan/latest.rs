@@ -26,8 +26,8 @@ use super::{
 };
 use crate::{Error, segment::Segment};
 
-/// Number of keys up to which rows without an index are compared.
-const COMPARED_KEYS_MAX: usize = 1 << 17;
+/// Number of keys up to which rows without an index are compared. With more, the aggregate above the scan is faster.
+const COMPARED_KEYS_MAX: usize = 1 << 14;
 
 /// Selects the useful rows of a scan.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -65,7 +65,7 @@ impl fmt::Display for Latest {
 
 /// The best value found so far for each key, shared by several scans.
 #[derive(Debug, Default)]
-pub struct Seen(Mutex<BTreeMap<Vec<u8>, i128>>);
+pub struct Seen(Mutex<HashMap<Vec<u8>, i128>>);
 
 impl Seen {
     /// Records a value for a key and returns the best one so far.
@@ -83,7 +83,7 @@ impl Seen {
         }
     }
 
-    /// Returns false if there are so many keys that comparing rows one by one would take too much memory.
+    /// Returns false if there are so many keys that comparing rows one by one would take too long.
     fn has_room(&self) -> bool {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).len() < COMPARED_KEYS_MAX
     }

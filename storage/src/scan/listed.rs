@@ -121,6 +121,7 @@ impl Scan {
         };
         visible
             && self.blocks.share_since(segment, Some(block)) == PassingShare::All
+            && self.blocks.text_filters.is_empty()
             && !self.blocks.may_delete(segment, block)
             && self.request.predicate.terms.iter().all(passes)
     }
@@ -151,9 +152,10 @@ impl Scan {
     /// Returns the next rows of a scan with a prepared list of blocks.
     pub(super) fn advance_listed(&mut self) -> Result<Option<RecordBatch>, Error> {
         for _ in 0..BLOCKS_A_CALL {
-            let read = match self.next_recent_slice() {
+            let terms = self.useful_terms();
+            let read = match self.next_recent_slice(&terms)? {
                 Some(slice) => {
-                    let rows = self.blocks.select(slice, &self.useful_terms(), &mut self.stats)?;
+                    let rows = self.blocks.select(&slice, &terms, &mut self.stats)?;
                     self.of_use(rows)?
                 }
                 None => {

@@ -149,7 +149,18 @@ impl Segment {
     /// Returns the rows whose series pass the predicate, as sorted ranges; `None` if no term concerns a key column.
     #[must_use]
     pub fn rows_of_series(&self, predicate: &Predicate) -> Option<Vec<Range<u64>>> {
-        self.header.keys.passing(predicate, &self.header.schema, self.rows)
+        let is_key = |column: &str| self.key_columns().any(|key| key == column);
+        if !predicate.terms.iter().any(|term| is_key(&term.column)) {
+            return None;
+        }
+        // Rows are sorted by series, so zone maps leave few blocks whose keys must be compared.
+        let mut blocks = (0..self.block_count()).filter(|block| {
+            predicate.may_pass(|column| is_key(column).then(|| self.block_zone(*block, column))?)
+        });
+        let Some(first) = blocks.next() else { return Some(Vec::new()) };
+        let last = blocks.next_back().unwrap_or(first);
+        let rows = self.block_rows(first).start..self.block_rows(last).end;
+        self.header.keys.passing(predicate, &self.header.schema, rows)
     }
 
     /// Returns the number of blocks.
@@ -277,6 +288,24 @@ impl Segment {
             .and_then(|(shape, stored)| {
                 Ok(codec::decode_selected(data_type, &shape, stored, selected)?)
             })
+            .map_err(|fault| fault.at(self.key, self.place_name(block, column, entry.place)))
+    }
+
+    /// Decodes a block of a text column without repeating any text.
+    pub(crate) fn decode_texts(
+        &self,
+        block: usize,
+        column: usize,
+        extent: &[u8],
+    ) -> Result<codec::StoredTexts, SegmentError> {
+        let missing = SegmentError::Missing { segment: self.key.segment, block, column };
+        let entry = self.entry(block, column).ok_or(missing)?;
+        if let Some(texts) = self.constant_rows((block, column), &DataType::Utf8, 1) {
+            let run_rows = Some(vec![entry.stats.zone().rows as usize]);
+            return Ok(codec::StoredTexts { texts, run_rows });
+        }
+        verified_body(entry, Address::block(self.key, column, block), extent)
+            .and_then(|(shape, stored)| Ok(codec::decode_texts(&shape, stored)?))
             .map_err(|fault| fault.at(self.key, self.place_name(block, column, entry.place)))
     }
 

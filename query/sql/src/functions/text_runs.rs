@@ -51,7 +51,8 @@ pub(super) fn call_by_runs(
 }
 
 /// Returns the runs of equal texts; `None` if they are short.
-fn long_runs(texts: &StringArray) -> Option<Vec<Range<usize>>> {
+#[must_use]
+pub fn long_runs(texts: &StringArray) -> Option<Vec<Range<usize>>> {
     if texts.len() < RUN_ROWS_MIN {
         return None;
     }

@@ -33,7 +33,7 @@ use super::{
 use crate::{
     Error,
     binder::tree::{Aggregate, AggregateCall, Relation, Scalar, SortKey},
-    functions::aggregate::{AggregateRequest, OrderKey, plan_aggregate},
+    functions::aggregate::{AggregateRequest, OrderKey, first_value_by, plan_aggregate},
     pg_types::pg_type::PgType,
 };
 
@@ -197,7 +197,7 @@ impl Lowering<'_> {
                 *id,
                 match grouping.keys.contains(&key) {
                     true => grouping.keys.add(key),
-                    false => grouping.aggregates.add(first_value(column, order.to_vec())),
+                    false => grouping.aggregates.add(first_value_by(column, order.to_vec())),
                 },
             ));
         }

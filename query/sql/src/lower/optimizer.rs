@@ -1,5 +1,7 @@
 //! Optimizer of logical plans: DataFusion's rules, without those that bound queries need no more.
 
+mod sort_keys;
+
 use std::sync::Arc;
 
 use datafusion::{
@@ -26,6 +28,7 @@ use datafusion::{
     },
 };
 
+use self::sort_keys::ShortenSortKeys;
 use super::connectives::BalanceConditions;
 use crate::{Error, interrupt::check_interrupt};
 
@@ -46,6 +49,7 @@ fn rules() -> Rules {
         Arc::new(ExtractJoinKeys(ExtractEquijoinPredicate::new())),
         Arc::new(ForgetDependencies),
         Arc::new(EliminateDuplicatedExpr::new()),
+        Arc::new(ShortenSortKeys),
         Arc::new(EliminateFilter::new()),
         Arc::new(GuardedRule { rule: EliminateCrossJoin::new(), skip: has_fragile_join }),
         Arc::new(EliminateLimit::new()),

@@ -1,6 +1,6 @@
 //! Prepares a received plan for execution: connects its scans to the chunk store and to the operators above them.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc};
 
 use datafusion::{
     common::tree_node::{Transformed, TreeNode as _},
@@ -10,10 +10,13 @@ use datafusion::{
         sorts::sort::SortExec,
     },
 };
-use hypertide_proto::ids::ChunkId;
+use hypertide_proto::ids::{ChunkId, Csn};
 
 use super::{
-    dictionary_groups::TextIds, scan_reader::Bound, topk_threshold::TopkThreshold,
+    bucket_threshold::{BucketThreshold, BucketWatchExec},
+    dictionary_groups::TextIds,
+    scan_reader::Bound,
+    topk_threshold::TopkThreshold,
     zone_map_aggregate::Answers,
 };
 use crate::distributed::{AnswerExec, Binding, ChunkScanExec, ScanSpec, TextsExec};
@@ -34,14 +37,14 @@ pub(crate) fn partition_scans(
     Ok(partitioned?.data)
 }
 
-/// Binds the scans of a plan to the store, and returns the chunks they read.
+/// Binds the scans of a plan to the store, and returns the chunks they read, each with its last commit.
 pub(crate) fn bind(
     plan: &Arc<dyn ExecutionPlan>,
     binding: &Binding,
-) -> Result<(Arc<dyn ExecutionPlan>, Vec<ChunkId>)> {
-    let mut binder = Binder { binding, chunks: BTreeSet::new() };
+) -> Result<(Arc<dyn ExecutionPlan>, BTreeMap<ChunkId, Csn>)> {
+    let mut binder = Binder { binding, chunks: BTreeMap::new() };
     let bound = binder.bind(plan, Above::default())?;
-    Ok((bound, binder.chunks.into_iter().collect()))
+    Ok((bound, binder.chunks))
 }
 
 /// State that operators above a scan share with it. The access node has decided whether the scan uses it.
@@ -49,6 +52,8 @@ pub(crate) fn bind(
 pub(super) struct Above {
     /// Threshold of a sort with a limit.
     pub(super) threshold: Option<TopkThreshold>,
+    /// Threshold of an aggregate of which only some time buckets are needed.
+    pub(super) buckets: Option<Arc<BucketThreshold>>,
     /// Destination for answers from zone maps.
     pub(super) answers: Option<Arc<Answers>>,
     /// Numbering of texts, for grouping by number.
@@ -57,7 +62,7 @@ pub(super) struct Above {
 
 struct Binder<'a> {
     binding: &'a Binding,
-    chunks: BTreeSet<ChunkId>,
+    chunks: BTreeMap<ChunkId, Csn>,
 }
 
 impl Binder<'_> {
@@ -67,7 +72,7 @@ impl Binder<'_> {
         mut above: Above,
     ) -> Result<Arc<dyn ExecutionPlan>> {
         if let Some(scan) = node.downcast_ref::<ChunkScanExec>() {
-            self.chunks.extend(scan.spec().chunks.iter().map(|chunk| chunk.id));
+            self.chunks.extend(scan.spec().chunks.iter().map(|chunk| (chunk.id, chunk.last)));
             let bound = Bound::new(self.binding.clone(), above);
             return Ok(Arc::new(scan.bind(bound)));
         }
@@ -81,9 +86,17 @@ impl Binder<'_> {
         if let Some(texts) = node.downcast_ref::<TextsExec>() {
             above.ids = Some(Arc::clone(texts.ids()));
         }
+        let buckets = BucketThreshold::of(node.as_ref()).map(Arc::new);
+        above.buckets = buckets.clone().or(above.buckets);
         let children = node.children();
         let above = if children.len() == 1 { above } else { Above::default() };
-        let children = children.into_iter().map(|child| self.bind(child, above.clone()));
+        let children = children.into_iter().map(|child| {
+            let input = self.bind(child, above.clone())?;
+            Ok(match buckets.clone() {
+                Some(threshold) => Arc::new(BucketWatchExec { input, threshold }) as _,
+                None => input,
+            })
+        });
         let children = children.collect::<Result<Vec<_>>>()?;
         if children.is_empty() {
             return Ok(Arc::clone(node));

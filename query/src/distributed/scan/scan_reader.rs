@@ -21,6 +21,7 @@ use hypertide_sql::pg_types::stored_form::from_stored;
 use hypertide_storage::{ChunkStore, Scan, ScanRequest, ScanShortcuts, ScanStats, Seen, Top};
 
 use super::{
+    TextCondition,
     bind::Above,
     dictionary_groups::Numbered,
     scan_spec::{ScanOrder, ScanSpec, ScannedChunk},
@@ -113,6 +114,16 @@ impl Bound {
         let (next, given) = (AtomicUsize::new(0), AtomicU64::new(0));
         Self { binding, next, given, above, seen: Arc::default() }
     }
+
+    /// Returns the state of another scan at the same snapshot, which works with no operator above.
+    pub(super) fn restarted(&self) -> Self {
+        Self::new(self.binding.clone(), Above::default())
+    }
+
+    /// Like [`Self::restarted`], for a scan that the totals of the fragment leave out.
+    pub(super) fn uncounted(&self) -> Self {
+        Self::new(Binding { totals: Arc::default(), ..self.binding.clone() }, Above::default())
+    }
 }
 
 /// One partition of a running scan. Each partition takes the next chunk when it has finished one, so that all of them
@@ -148,7 +159,7 @@ impl Reader {
     fn next_of_chunk(&mut self) -> Result<Option<RecordBatch>> {
         let wanted = self.wanted();
         let Some(mut scan) = self.scan.take().filter(|_| wanted > 0) else { return Ok(None) };
-        if self.bound.above.threshold.is_some() {
+        if self.bound.above.threshold.is_some() || self.bound.above.buckets.is_some() {
             scan.narrow(self.useful()?);
         }
         let before = scan.stats();
@@ -191,6 +202,8 @@ impl Reader {
         };
         let scan = binding.store.scan(request).map_err(store_error)?;
         let mut scan = scan.knowing(self.spec.tested_schema()).with_shortcuts(binding.shortcuts);
+        let texts = self.spec.text_conditions.iter().map(TextCondition::to_filter);
+        scan = scan.with_text_filters(texts.collect());
         if let Some(ranges) = chunk.since {
             let Some(time) = &self.spec.time else {
                 return internal_err!("a scan since a commit needs a time column");
@@ -204,6 +217,8 @@ impl Reader {
                 Some(rows) => scan.top(Top { column, descending, rows }),
                 None => scan.ordered(&column, descending),
             };
+        } else if let (Some(top), Some(time)) = (self.spec.buckets, &self.spec.time) {
+            scan = scan.ordered(time, top.descending);
         } else if let (Some(asked), Some(answers)) = (&self.spec.answer, &self.bound.above.answers)
         {
             answers.add(self.partition, scan.answer(asked));
@@ -251,6 +266,9 @@ impl Reader {
 
     /// Returns the current threshold of the sort above as conditions on rows.
     fn useful(&self) -> Result<Vec<Term>> {
+        if let (Some(buckets), Some(time)) = (&self.bound.above.buckets, &self.spec.time) {
+            return Ok(Vec::from_iter(buckets.term(time)));
+        }
         match (&self.bound.above.threshold, &self.spec.order) {
             (Some(threshold), Some(order)) => threshold.terms(order),
             _ => Ok(Vec::new()),
@@ -294,5 +312,10 @@ impl StepwiseScan for Reader {
 }
 
 fn store_error(error: hypertide_storage::Error) -> DataFusionError {
-    DataFusionError::External(Box::new(RpcError::from(error)))
+    match error {
+        hypertide_storage::Error::Filter(cause) => {
+            cause.downcast().map_or_else(DataFusionError::External, |own| *own)
+        }
+        error => DataFusionError::External(Box::new(RpcError::from(error))),
+    }
 }

@@ -17,7 +17,7 @@ use hypertide_proto::{
 use hypertide_storage::{Asked, Latest, LatestBy, RowsSince};
 use serde::{Deserialize, Serialize};
 
-use super::KeyFilter;
+use super::{KeyFilter, TextCondition, TopBuckets};
 use crate::distributed::route::ScanChunk;
 
 /// Up to this limit, a single partition reads all rows.
@@ -82,6 +82,11 @@ pub(crate) struct ScanSpec {
     /// Filters of joins above the scan, on the same node. They become part of the predicate when they are complete.
     #[serde(skip)]
     pub(crate) key_filters: Vec<KeyFilter>,
+    /// Conditions that the scan tests after the predicate. Set by the data node.
+    #[serde(skip)]
+    pub(crate) text_conditions: Vec<TextCondition>,
+    /// For an aggregate of which only the groups of the first or last time buckets are needed.
+    pub(crate) buckets: Option<TopBuckets>,
     /// Order in which rows are needed, so that the scan can stop before it has read all.
     pub(crate) order: Option<ScanOrder>,
     /// Number of rows needed; any rows will do.
@@ -90,6 +95,8 @@ pub(crate) struct ScanSpec {
     pub(crate) answer: Option<Vec<Asked>>,
     /// For queries that need only the latest row of each key.
     pub(crate) latest: Option<Latest>,
+    /// True if most groups of the aggregate above are expected to have one row.
+    pub(crate) has_single_groups: bool,
     /// Chunks to scan.
     pub(crate) chunks: Vec<ScannedChunk>,
 }
@@ -131,10 +138,13 @@ impl ScanSpec {
             predicate: Predicate::default(),
             tested: Vec::new(),
             key_filters: Vec::new(),
+            text_conditions: Vec::new(),
+            buckets: None,
             order: None,
             limit: None,
             answer: None,
             latest: None,
+            has_single_groups: false,
             chunks: Vec::new(),
         }
     }
@@ -155,7 +165,7 @@ impl ScanSpec {
             (None, Some(latest)) => latest.by.as_ref().map(|by| by.descending),
             (None, None) => None,
         };
-        if let Some(descending) = descending {
+        if let Some(descending) = descending.or(self.buckets.map(|top| top.descending)) {
             chunks.sort_by_key(|chunk| chunk.time.map_or(i64::MIN, |time| time.start()));
             if descending {
                 chunks.reverse();
@@ -203,6 +213,7 @@ impl ScanSpec {
     pub(crate) fn gives_all(&self) -> bool {
         self.limit.is_none()
             && self.order.is_none()
+            && self.buckets.is_none()
             && self.answer.is_none()
             && self.latest.is_none()
     }
@@ -270,6 +281,9 @@ impl ScanSpec {
     /// Returns the schema to request from the store: text columns that are output as numbers are read as
     /// dictionaries.
     pub(super) fn read_schema(&self) -> SchemaRef {
+        if self.rows_only && !self.text_conditions.is_empty() {
+            return Arc::new(Schema::empty());
+        }
         self.schema_of(Column::to_stored_field, |texts| {
             DataType::Dictionary(Box::new(DataType::Int32), Box::new(texts.clone()))
         })
@@ -356,6 +370,12 @@ impl fmt::Display for ScanSpec {
         if let Some(ScanOrder { column, descending, rows }) = &self.order {
             write!(f, ", order={column}{}", if *descending { " desc" } else { "" })?;
             rows.map_or(Ok(()), |rows| write!(f, ", first={rows}"))?;
+        }
+        for text in &self.text_conditions {
+            write!(f, ", for each text={}", text.condition)?;
+        }
+        if let Some(TopBuckets { descending, groups, .. }) = self.buckets {
+            write!(f, ", {} {groups} groups", if descending { "newest" } else { "oldest" })?;
         }
         if let Some(limit) = self.limit {
             write!(f, ", limit={limit}")?;

@@ -57,6 +57,11 @@ pub(super) fn window_functions(node: &dyn ExecutionPlan) -> Option<&[Arc<dyn Win
     bounded.or_else(|| node.downcast_ref::<WindowAggExec>().map(WindowAggExec::window_expr))
 }
 
+/// Returns true if a plan has a window operator.
+pub(super) fn has_window(plan: &Plan) -> bool {
+    window_functions(plan.as_ref()).is_some() || plan.children().into_iter().any(has_window)
+}
+
 fn source_at(at: usize, plan: &Plan) -> Option<ColumnSource<'_>> {
     if let Some(scan) = plan.downcast_ref::<ChunkScanExec>() {
         return Some(ColumnSource { scan, column: scan.spec().columns.get(at)? });

@@ -8,6 +8,8 @@ mod join;
 mod scan_filters;
 pub(super) mod scan_hints;
 mod sort_and_limit;
+pub(super) mod text_filters;
+pub(super) mod top_buckets;
 mod window;
 
 use std::sync::Arc;

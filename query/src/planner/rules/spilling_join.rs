@@ -18,7 +18,8 @@ mod join_input;
 mod join_run;
 mod partition;
 mod probe_order;
-mod stream_source;
+mod series_lookup;
+pub(super) mod stream_source;
 #[cfg(test)]
 mod tests;
 

@@ -100,6 +100,7 @@ async fn a_dead_node_is_replaced_by_other_replicas() {
         "SELECT location, count(*), max(temperature) FROM conditions GROUP BY location",
         "SELECT time, location FROM conditions WHERE location = 'Seattle' ORDER BY time LIMIT 7",
         "SELECT time, humidity FROM conditions ORDER BY time DESC, humidity LIMIT 9",
+        "SELECT date_trunc('day', time), sum(humidity) FROM conditions GROUP BY 1 ORDER BY 1 DESC LIMIT 2",
     ];
     let mut before = Vec::new();
     for query in queries {

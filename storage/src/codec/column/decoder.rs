@@ -72,6 +72,36 @@ pub(crate) fn decode_selected(
     read.map(Some)
 }
 
+/// The texts of a block in the form in which they are stored.
+#[derive(Debug)]
+pub(crate) struct StoredTexts {
+    /// Plain texts or a dictionary, with a value for each run.
+    pub(crate) texts: ArrayRef,
+    /// Number of rows of each run; `None` if each row is a run.
+    pub(crate) run_rows: Option<Vec<usize>>,
+}
+
+/// Decodes a block of texts without repeating any of them.
+pub(crate) fn decode_texts(shape: &Shape, stored: &[u8]) -> Result<StoredTexts, CodecError> {
+    if shape.encoding != DICTIONARY_STRINGS {
+        return Ok(StoredTexts { texts: decode(&DataType::Utf8, shape, stored)?, run_rows: None });
+    }
+    shape.check()?;
+    let mut run_rows = None;
+    let texts = read_body(shape, stored, |reader, nulls| {
+        let rows = shape.rows as usize;
+        let entries = DictionaryEntries::read(reader, rows)?;
+        let repeats = if nulls.is_none() { ints::decode_repeats(reader, rows)? } else { None };
+        let ids = match &repeats {
+            Some(repeats) => repeats.iter().map(|(id, _)| narrow_id(*id)).collect(),
+            None => ints::decode_as(reader, &RowMask::all(rows), narrow_id)?,
+        };
+        run_rows = repeats.map(|repeats| repeats.into_iter().map(|(_, rows)| rows).collect());
+        dictionary_array::<Utf8Type>(entries, ids, nulls)
+    })?;
+    Ok(StoredTexts { texts, run_rows })
+}
+
 /// Decompresses a body and reads its validity bitmap. `read` must read all the rest.
 fn read_body(
     shape: &Shape,
@@ -238,11 +268,21 @@ fn read_dictionary<T: ByteArrayType<Offset = i32>>(
         let wanted = DataType::Dictionary(Box::new(DataType::Int32), Box::new(T::DATA_TYPE));
         return compute::cast(&plain, &wanted).map_err(|_| OTHER_TYPE);
     }
-    let DictionaryEntries { offsets, bytes } =
-        DictionaryEntries::read(reader, shape.rows as usize)?;
-    let all = RowMask::all(shape.rows as usize);
-    // An id that does not fit becomes -1, which is never in the dictionary.
-    let ids = ints::decode_as(reader, &all, |id| i32::try_from(id).unwrap_or(-1))?;
+    let entries = DictionaryEntries::read(reader, shape.rows as usize)?;
+    let ids = ints::decode_as(reader, &RowMask::all(shape.rows as usize), narrow_id)?;
+    dictionary_array::<T>(entries, ids, nulls)
+}
+
+/// Converts the id of a dictionary entry. One that does not fit becomes -1, which is never in the dictionary.
+fn narrow_id(id: i64) -> i32 {
+    i32::try_from(id).unwrap_or(-1)
+}
+
+fn dictionary_array<T: ByteArrayType<Offset = i32>>(
+    DictionaryEntries { offsets, bytes }: DictionaryEntries<'_>,
+    ids: Vec<i32>,
+    nulls: Option<NullBuffer>,
+) -> Result<ArrayRef, CodecError> {
     let array = DictionaryArray::<Int32Type>::try_new(
         PrimitiveArray::try_new(ids.into(), nulls).map_err(|_| OTHER_TYPE)?,
         byte_array::<T>((offsets, bytes.to_vec()), None)?,

@@ -4,6 +4,9 @@
 //! the greatest, so that the result does not depend on the order of rows. With a key in place of the time, they are also the
 //! least and the greatest value of types whose order is not Arrow's.
 
+pub(super) mod first_value;
+mod leading_rows;
+
 use std::{cmp::Ordering, mem::size_of};
 
 use arrow::{
@@ -13,6 +16,7 @@ use arrow::{
 };
 use datafusion::common::ScalarValue;
 
+use self::leading_rows::LeadingRows;
 use super::{fold::wrong_arguments, group_states::GroupStates};
 use crate::Error;
 
@@ -135,6 +139,13 @@ impl GroupStates for BestRows {
         let (types, none) = (self.types.clone(), self.none.clone());
         let (groups, rows, touched) = (vec![], vec![], vec![]);
         Box::new(Self { end: self.end, types, none, groups, bytes: 0, rows, touched })
+    }
+
+    fn for_many_groups(&self) -> Option<Box<dyn GroupStates>> {
+        let (value, time) = self.types.clone();
+        let options = SortOptions { descending: self.end == End::Last, nulls_first: false };
+        let rows = LeadingRows::new(&[value, time], vec![(1, options), (0, options)])?;
+        Some(Box::new(rows))
     }
 
     fn count(&self) -> usize {

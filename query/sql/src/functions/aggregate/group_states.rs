@@ -22,6 +22,11 @@ pub(super) trait GroupStates: Send + Sync {
     /// Returns states of the same kind without any group.
     fn fresh(&self) -> Box<dyn GroupStates>;
 
+    /// Returns states without any group that have the same columns and results, if they are faster for GROUP BY.
+    fn for_many_groups(&self) -> Option<Box<dyn GroupStates>> {
+        None
+    }
+
     /// Returns the number of groups.
     fn count(&self) -> usize;
 

@@ -34,14 +34,12 @@ use std::sync::Arc;
 
 use datafusion::{
     common::DFSchema,
-    functions_aggregate::{
-        array_agg, count,
-        first_last::{first_value_udaf, last_value_udaf},
-        min_max,
-    },
+    functions_aggregate::{array_agg, count, first_last::last_value_udaf, min_max},
     functions_window::all_default_window_functions,
     logical_expr::{AggregateUDF, Expr, WindowUDF},
 };
+pub(crate) use first_last::first_value::first_value_by;
+use first_last::first_value::first_value_udaf;
 use over_frames::over_frames;
 use own_function::{OwnFunction, all_definitions};
 pub use plan::plan_aggregate;

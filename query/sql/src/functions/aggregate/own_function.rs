@@ -244,6 +244,7 @@ impl AggregateUDFImpl for OwnFunction {
         &self,
         args: AccumulatorArgs<'_>,
     ) -> Result<Box<dyn GroupsAccumulator>> {
-        Ok(Box::new(ManyGroups(Self::states(&args, self.definition)?)))
+        let states = Self::states(&args, self.definition)?;
+        Ok(Box::new(ManyGroups(states.for_many_groups().unwrap_or(states))))
     }
 }

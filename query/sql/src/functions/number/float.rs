@@ -2,7 +2,7 @@
 //! smaller number.
 
 use arrow::{
-    array::{Array, ArrayRef, AsArray, Datum, PrimitiveArray},
+    array::{Array, ArrayRef, AsArray, PrimitiveArray},
     compute::kernels::numeric,
     datatypes::{ArrowPrimitiveType, Float32Type, Float64Type},
 };
@@ -83,12 +83,14 @@ where
     if values.values().iter().fold(true, |all, value| all & plain(value)) {
         return Ok(result);
     }
-    let operand = |datum: &dyn Datum, row: usize| -> f64 {
-        let (array, constant) = datum.get();
-        array.as_primitive::<T>().value(if constant { 0 } else { row }).into()
-    };
-    for row in (0..values.len()).filter(|row| values.is_valid(*row)) {
-        check(operand(a.as_ref(), row), operand(b.as_ref(), row), values.value(row).into())?;
+    let operands =
+        [a.get(), b.get()].map(|(array, constant)| (array.as_primitive::<T>(), constant));
+    for (row, value) in values.values().iter().enumerate() {
+        if !plain(value) && values.is_valid(row) {
+            let [a, b] =
+                operands.map(|(array, constant)| array.value(if constant { 0 } else { row }));
+            check(a.into(), b.into(), (*value).into())?;
+        }
     }
     Ok(result)
 }

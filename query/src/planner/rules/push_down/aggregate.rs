@@ -7,6 +7,7 @@
 use std::sync::Arc;
 
 use datafusion::{
+    common::tree_node::{Transformed, TransformedResult as _, TreeNode as _},
     error::Result,
     physical_plan::{
         ExecutionPlan, ExecutionPlanProperties, Partitioning,
@@ -19,7 +20,7 @@ use datafusion::{
 
 use super::{
     below_exchange,
-    filter_and_project::{can_travel, with_input},
+    filter_and_project::{self, can_travel, with_input},
     fragment_below, gathered, on_one_node, scan_hints,
 };
 use crate::distributed::{AnswerExec, RemoteFragmentExec, Spread, route::buckets_apart};
@@ -52,25 +53,43 @@ fn push_partial(
 
 /// Computes a partial aggregate for each input of a UNION ALL, on the data nodes where possible.
 fn push_below_union(partial: &Plan, input: &Plan) -> Result<Option<Plan>> {
-    if let Some(repartition) = input.downcast_ref::<RepartitionExec>()
-        && matches!(repartition.partitioning(), Partitioning::RoundRobinBatch(_))
-    {
-        return push_below_union(partial, repartition.input());
-    }
-    let branches = input.children();
-    let is_union =
-        input.is::<UnionExec>() && branches.iter().all(|branch| branch.schema() == input.schema());
-    if !is_union
-        || input.output_ordering().is_some()
-        || !branches.iter().any(|branch| fragment_below(branch).is_some())
-    {
-        return Ok(None);
-    }
+    let Some(branches) = union_branches(input)? else { return Ok(None) };
     let aggregated = branches.into_iter().map(|branch| {
-        let aggregate = with_input(partial, Arc::clone(branch))?;
+        let aggregate = with_input(partial, branch)?;
         Ok(push(&aggregate)?.unwrap_or(aggregate))
     });
     UnionExec::try_new(aggregated.collect::<Result<_>>()?).map(Some)
+}
+
+/// Returns the inputs of a UNION ALL, each with the filters and projections above the union; `None` if none is a fragment.
+fn union_branches(node: &Plan) -> Result<Option<Vec<Plan>>> {
+    if let Some(repartition) = node.downcast_ref::<RepartitionExec>()
+        && matches!(repartition.partitioning(), Partitioning::RoundRobinBatch(_))
+    {
+        return union_branches(repartition.input());
+    }
+    let branches: Vec<Plan> = if node.is::<UnionExec>() {
+        // A partial aggregate needs no exchange.
+        let bare = |branch: &Plan| match below_exchange(branch) {
+            Some(fragment) => Arc::new(fragment.clone()),
+            None => Arc::clone(branch),
+        };
+        node.children().into_iter().map(bare).collect()
+    } else if let Some(input) = filter_and_project::input_of(node)
+        && let Some(branches) = union_branches(input)?
+    {
+        let extended = branches.into_iter().map(|branch| {
+            let extended = with_input(node, branch)?;
+            Ok(filter_and_project::push(&extended)?.unwrap_or(extended))
+        });
+        extended.collect::<Result<_>>()?
+    } else {
+        return Ok(None);
+    };
+    let fits = node.output_ordering().is_none()
+        && branches.iter().all(|branch| branch.schema() == node.schema())
+        && branches.iter().any(|branch| fragment_below(branch).is_some());
+    Ok(fits.then_some(branches))
 }
 
 /// Lets the scan below a partial aggregate use zone maps, if that is enabled.
@@ -123,6 +142,33 @@ fn push_single(aggregate: &AggregateExec) -> Result<Option<Arc<dyn ExecutionPlan
         Arc::new(with_limit_of(aggregate, last))
     };
     Ok(Some(Arc::new(fragment.with_inner(inner, spread))))
+}
+
+/// Combines the two steps of an aggregate over the last rows of one partition, on a data node. The scan returns few rows for
+/// each group, so the partial step would only look up all groups a second time.
+pub(crate) fn aggregate_in_one_step(plan: Plan) -> Result<Plan> {
+    plan.transform_up(|node| {
+        let Some(partial) = needless_partial(&node) else { return Ok(Transformed::no(node)) };
+        let single = remade(partial, AggregateMode::Single, Arc::clone(partial.input()))?;
+        Ok(if single.schema() == node.schema() {
+            Transformed::yes(single)
+        } else {
+            Transformed::no(node)
+        })
+    })
+    .data()
+}
+
+fn needless_partial(node: &Plan) -> Option<&AggregateExec> {
+    let last = node.downcast_ref::<AggregateExec>()?;
+    let gather = last.input().downcast_ref::<CoalescePartitionsExec>()?;
+    let partial = gather.input().downcast_ref::<AggregateExec>()?;
+    let latest = scan_hints::scan_below(partial.input(), false)?.spec().latest.as_ref()?;
+    let fits = (*last.mode(), *partial.mode()) == (AggregateMode::Final, AggregateMode::Partial)
+        && gather.fetch().is_none()
+        && gather.input().output_partitioning().partition_count() == 1
+        && latest.by.is_some();
+    fits.then_some(partial)
 }
 
 /// Returns the same aggregate in another mode over another input.

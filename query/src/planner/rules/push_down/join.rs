@@ -2,6 +2,7 @@
 //!
 //! - A hypertable is joined with a reference table, which lies on every node. Rows of the reference table must reach the result
 //!   only in pairs, since no node knows whether another one has found a partner for them.
+//!   A semi join by the hash column is the exception: all partners of a row lie on one node.
 //! - Two hypertables are joined by their hash columns, and equal buckets of both can be read from one node.
 
 use std::sync::Arc;
@@ -9,6 +10,7 @@ use std::sync::Arc;
 use datafusion::{
     common::JoinType,
     error::Result,
+    physical_expr::PhysicalExprRef,
     physical_plan::{
         ExecutionPlanProperties,
         coalesce_partitions::CoalescePartitionsExec,
@@ -18,12 +20,14 @@ use datafusion::{
 
 use super::{below_exchange, filter_and_project::can_travel, gathered, sort_and_limit};
 use crate::{
-    distributed::{RemoteFragmentExec, Spread},
+    distributed::{RemoteFragmentExec, Spread, route::buckets_apart},
     planner::rules::{Plan, column_source::is_hash_column},
 };
 
 /// Rows of a reference table up to which every data node reads it for a join.
 const REFERENCE_ROWS_MAX: u64 = 1 << 20;
+/// The same for a semi join that returns rows of the reference table. Moving it saves little more than a round trip.
+const SEMI_JOIN_ROWS_MAX: u64 = 8192;
 
 /// Moves a hash join into the fragments below it.
 pub(super) fn push(node: &Plan) -> Result<Option<Plan>> {
@@ -63,6 +67,12 @@ fn chunks_of_both(
         match (left.reference_chunk(), right.reference_chunk(), join.join_type()) {
             (None, Some(reference), Inner | Left | LeftSemi | LeftAnti) => (left, reference),
             (Some(reference), None, Inner | Right | RightSemi | RightAnti) => (right, reference),
+            (Some(_), None, LeftSemi) => {
+                return chunks_of_semi_join(left, right, join.on().iter().map(|(_, key)| key));
+            }
+            (None, Some(_), RightSemi) => {
+                return chunks_of_semi_join(right, left, join.on().iter().map(|(key, _)| key));
+            }
             (None, None, _) => {
                 let mut keys = join.on().iter();
                 let by_hash = keys.any(|(one, other)| {
@@ -73,4 +83,18 @@ fn chunks_of_both(
             _ => return None,
         };
     hypertable.with_reference(reference).filter(|_| reference.rows <= REFERENCE_ROWS_MAX)
+}
+
+/// Like [`chunks_of_both`], for a semi join that returns rows of the reference table. `keys` are those of the hypertable.
+fn chunks_of_semi_join<'a>(
+    reference: &RemoteFragmentExec,
+    hypertable: &RemoteFragmentExec,
+    mut keys: impl Iterator<Item = &'a PhysicalExprRef>,
+) -> Option<RemoteFragmentExec> {
+    let reference = reference.reference_chunk().filter(|chunk| chunk.rows <= SEMI_JOIN_ROWS_MAX)?;
+    let by_hash = keys.any(|key| is_hash_column(key, hypertable.inner()));
+    if !by_hash || !buckets_apart(hypertable.fragments()) {
+        return None;
+    }
+    hypertable.with_inner(Arc::clone(hypertable.inner()), Spread::Buckets).with_reference(reference)
 }

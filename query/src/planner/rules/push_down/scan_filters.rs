@@ -46,6 +46,7 @@ pub(super) fn absorb(
     }
     let tested: BTreeSet<&str> = terms.iter().map(|term| term.column.as_str()).collect();
     let tested = spec.columns.iter().filter(|column| tested.contains(column.name.as_str()));
+    let tested = tested.filter(|column| !spec.tested.contains(column)).chain(&spec.tested);
     let mut spec = ScanSpec { tested: tested.cloned().collect(), ..spec.clone() };
     let pruning = std::mem::take(&mut spec.predicate.terms);
     spec.predicate.terms = terms;
@@ -54,12 +55,22 @@ pub(super) fn absorb(
             spec.predicate.terms.push(term);
         }
     }
+    with_remaining(filter, rest, scan, spec).map(Some)
+}
+
+/// Replaces a filter and its scan by a scan with this specification, and by a filter with the remaining conditions, if any.
+pub(super) fn with_remaining(
+    filter: &FilterExec,
+    rest: Vec<Arc<dyn PhysicalExpr>>,
+    scan: &ChunkScanExec,
+    spec: ScanSpec,
+) -> Result<Arc<dyn ExecutionPlan>> {
     let projection = filter.projection().as_ref().map(|kept| kept.to_vec());
     if rest.is_empty() {
-        return Ok(Some(Arc::new(scan.with_leaf(projected(spec, projection.as_deref())))));
+        return Ok(Arc::new(scan.with_leaf(projected(spec, projection.as_deref()))));
     }
     let rest = FilterExecBuilder::new(conjunction(rest), Arc::new(scan.with_leaf(spec)));
-    Ok(Some(Arc::new(rest.apply_projection(projection)?.build()?)))
+    Ok(Arc::new(rest.apply_projection(projection)?.build()?))
 }
 
 /// Reduces the output of the scan to these columns.

@@ -66,7 +66,8 @@ pub(super) fn aggregated(partial: &Arc<dyn ExecutionPlan>) -> Result<Arc<dyn Exe
     };
     let plain = aggregate.filter_expr().iter().all(Option::is_none)
         && aggregate.aggr_expr().iter().all(|function| !function.is_distinct());
-    if !plain || scan_below(aggregate.input(), false).is_none() {
+    let scan = scan_below(aggregate.input(), false);
+    if !plain || scan.is_none_or(|scan| scan.spec().buckets.is_some()) {
         return Ok(Arc::clone(partial));
     }
     if let Some((asked, states)) = answer(aggregate) {

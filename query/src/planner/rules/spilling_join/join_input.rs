@@ -1,7 +1,7 @@
 //! Inputs that are lent to a hash join, and taken back if its table does not fit into memory.
 
 use std::{
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, OnceLock},
     task::{Context, Poll, ready},
 };
 
@@ -27,6 +27,8 @@ pub(super) struct BuildInput {
     schema: SchemaRef,
     pool: Arc<dyn MemoryPool>,
     progress: Mutex<BuildProgress>,
+    /// All rows once the hash table is complete, if they take at most [`MEMORY_BYTES_MIN`].
+    pub(super) few_rows: OnceLock<Vec<RecordBatch>>,
 }
 
 #[derive(Default)]
@@ -44,7 +46,7 @@ impl BuildInput {
     pub(super) fn new(rows: SendableRecordBatchStream, pool: &Arc<dyn MemoryPool>) -> Arc<Self> {
         let schema = rows.schema();
         let progress = Mutex::new(BuildProgress { rest: Some(rows), ..BuildProgress::default() });
-        Arc::new(Self { schema, pool: Arc::clone(pool), progress })
+        Arc::new(Self { schema, pool: Arc::clone(pool), progress, few_rows: OnceLock::new() })
     }
 
     /// Returns the rows for the hash join.
@@ -81,6 +83,14 @@ impl BuildInput {
             || self.pool.reserved() + new_bytes + table_bytes <= limit - limit / MEMORY_SHARE
     }
 
+    /// Drops the batches of a complete hash table, unless they are small.
+    fn finish(&self) {
+        let BuildProgress { read, memory, rows, .. } = std::mem::take(&mut *lock(&self.progress));
+        if rows > 0 && memory.memory_usage() + rows * TABLE_BYTES_PER_ROW <= MEMORY_BYTES_MIN {
+            self.few_rows.get_or_init(|| read.into_iter().map(|(batch, _)| batch).collect());
+        }
+    }
+
     /// Returns true if the input itself has failed, against which spilling does not help.
     pub(super) fn has_failed(&self) -> bool {
         lock(&self.progress).has_failed
@@ -114,7 +124,7 @@ impl ProbeInput {
         let unread = Arc::new(Mutex::new(Some(rows)));
         let input = Self(Arc::clone(&unread));
         let rows = stream::once(async move {
-            *lock(&build.progress) = BuildProgress::default();
+            build.finish();
             lock(&unread).take().expect("only a join that has ended loses its input")
         });
         (input, Box::pin(RecordBatchStreamAdapter::new(schema, rows.flatten())))

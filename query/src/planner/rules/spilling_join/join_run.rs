@@ -28,6 +28,7 @@ use super::{
     partition::{JoinPartitioner, SpilledPartition},
     partition_count,
     probe_order::{follows_probe_rows, has_order, number_rows, sort_by_number, with_row_numbers},
+    series_lookup::SeriesLookup,
     stream_source::StreamSourceExec,
 };
 use crate::{distributed::YieldExec, planner::retry_stream::retry_before_rows};
@@ -99,8 +100,14 @@ impl JoinRun {
             return Ok(Box::pin(RecordBatchStreamAdapter::new(schema, joined)));
         }
         let (probe, lent) = ProbeInput::lend(rows, Arc::clone(&self.build));
-        self.probes.put(partition, lent);
-        let joined = self.in_memory.execute(partition, Arc::clone(context))?;
+        let hash_join = |rows| {
+            self.probes.put(partition, rows);
+            self.in_memory.execute(partition, Arc::clone(context))
+        };
+        let joined = match SeriesLookup::new(&self.planned, &self.build, &self.metrics, partition) {
+            Some(lookup) => lookup.run_beside(lent, hash_join)?,
+            None => hash_join(lent)?,
+        };
         for metric in self.in_memory.metrics().iter().flat_map(MetricsSet::iter) {
             if metric.partition() == Some(partition) {
                 self.metrics.register(Arc::clone(metric));

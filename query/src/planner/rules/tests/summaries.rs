@@ -243,7 +243,8 @@ fn groups_of_texts_are_found_by_ids() {
         // Expressions over a text column need the texts themselves.
         ("SELECT host, max(note), count(*) FROM cpu GROUP BY host, note", "host"),
         ("SELECT host, count(host), sum(usage) FROM cpu GROUP BY host", ""),
-        ("SELECT host, sum(usage) FROM cpu WHERE host LIKE '%_1' GROUP BY host", ""),
+        ("SELECT host, sum(usage) FROM cpu WHERE host || note LIKE '%_1' GROUP BY host", ""),
+        ("SELECT host, sum(usage) FROM cpu WHERE host LIKE '%_2' GROUP BY host", "host"),
         ("SELECT host, host || note AS h, sum(usage) FROM cpu GROUP BY 1, 2", ""),
         ("SELECT host, sum(usage) FROM cpu WHERE host = 'host_2' GROUP BY host", ""),
         ("SELECT host, note, sum(usage) FROM cpu GROUP BY ROLLUP (host, note)", ""),
