@@ -47,11 +47,13 @@ use crate::{
 
 mod own_deletes;
 mod own_view;
+pub(crate) mod part_index;
 mod removed;
 mod replica_map;
 mod reports;
 mod reserved;
 mod settled;
+mod tail;
 
 pub(crate) use own_deletes::OwnDeletes;
 use own_view::OwnViews;
@@ -87,6 +89,7 @@ pub(crate) struct Rows {
     pub(crate) journal_bytes: u64,
     /// Accounts for the memory of the rows until they are dropped.
     pub(crate) charge: Arc<Charge>,
+    pub(crate) index: part_index::PartIndex,
 }
 
 impl Rows {
@@ -804,7 +807,16 @@ mod tests {
         let charge = Arc::default();
         let epoch = Epoch(0);
         let (batches, tombstone, journal_bytes) = (Vec::new(), None, 100);
-        let rows = Rows { key, epoch, hash, batches, tombstone, journal_bytes, charge };
+        let rows = Rows {
+            key,
+            epoch,
+            hash,
+            batches,
+            tombstone,
+            journal_bytes,
+            charge,
+            index: Default::default(),
+        };
         replicas.prepare(spec, Arc::new(rows), Instant::now());
         key
     }

@@ -89,7 +89,7 @@ fn compare(test: &Test, array: &dyn Array) -> Option<BooleanBuffer> {
 }
 
 /// Returns the operands of a comparison; none for tests of NULL.
-fn values_of(test: &Test) -> &[Value] {
+pub(crate) fn values_of(test: &Test) -> &[Value] {
     match test {
         Test::Lt(value) | Test::LtEq(value) | Test::Gt(value) | Test::GtEq(value) => {
             std::slice::from_ref(value)
@@ -113,7 +113,7 @@ fn holds<T>(test: &Test, values: &[T], order: impl Fn(&T) -> Ordering) -> bool {
 }
 
 /// Returns the inclusive range of integers that pass a comparison; `None` unless there is exactly one operand.
-fn bounds(test: &Test, values: &[i128]) -> Option<(i128, i128)> {
+pub(crate) fn bounds(test: &Test, values: &[i128]) -> Option<(i128, i128)> {
     let [value] = *values else { return None };
     Some(match test {
         // No integer is less than the minimum: an empty range.

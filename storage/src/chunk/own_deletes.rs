@@ -115,6 +115,12 @@ pub(super) fn without_own(mut parts: Vec<Arc<Rows>>) -> Result<Vec<Arc<Rows>>, E
 impl Rows {
     /// Returns the part with other rows, for which the memory of the original parts stays charged.
     pub(super) fn with_batches(&self, batches: Vec<RecordBatch>) -> Arc<Self> {
-        Arc::new(Self { batches, tombstone: None, charge: Arc::clone(&self.charge), ..*self })
+        Arc::new(Self {
+            batches,
+            tombstone: None,
+            charge: Arc::clone(&self.charge),
+            index: Default::default(),
+            ..*self
+        })
     }
 }

@@ -117,6 +117,7 @@ mod tests {
                 tombstone,
                 journal_bytes: 0,
                 charge,
+                index: Default::default(),
             }));
         }
     }

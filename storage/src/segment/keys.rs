@@ -94,25 +94,28 @@ impl Keys {
     }
 
     /// Returns the rows whose keys pass the predicate, as sorted ranges; `None` if no term concerns a key column.
-    /// `rows` is the total number of rows.
+    /// No row outside of `rows` may pass.
     pub(super) fn passing(
         &self,
         predicate: &Predicate,
         schema: &SchemaRef,
-        rows: u64,
+        rows: Range<u64>,
     ) -> Option<Vec<Range<u64>>> {
+        let runs_before = |row: u64| self.starts.partition_point(|start| u64::from(*start) < row);
+        let first = runs_before(rows.start);
+        let starts = self.starts.get(first..runs_before(rows.end)).expect("the rows ascend");
         let of_key = |term: &Term| {
             let position = schema.index_of(&term.column).ok()?;
             let at = self.positions.iter().position(|key| *key == position)?;
-            Some(exact::passing(&term.test, self.columns.get(at)?))
+            Some(exact::passing(&term.test, &self.columns.get(at)?.slice(first, starts.len())))
         };
         let masks: Vec<BooleanArray> = predicate.terms.iter().filter_map(of_key).collect();
         if masks.is_empty() {
             return None;
         }
-        let ends = self.starts.iter().skip(1).map(|start| u64::from(*start)).chain([rows]);
+        let ends = starts.iter().skip(1).map(|start| u64::from(*start)).chain([rows.end]);
         let mut ranges: Vec<Range<u64>> = Vec::new();
-        for (run, (start, end)) in self.starts.iter().zip(ends).enumerate() {
+        for (run, (start, end)) in starts.iter().zip(ends).enumerate() {
             if !masks.iter().all(|mask| run < mask.len() && mask.value(run)) {
                 continue;
             }

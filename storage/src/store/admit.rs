@@ -72,7 +72,16 @@ pub(super) fn decode_part(
     }
     let (epoch, hash, journal_bytes) = (header.epoch, header.hash, payload.len() as u64);
     let charge = Arc::new(charge);
-    Ok(Rows { key, epoch, hash, batches, tombstone, journal_bytes, charge })
+    Ok(Rows {
+        key,
+        epoch,
+        hash,
+        batches,
+        tombstone,
+        journal_bytes,
+        charge,
+        index: Default::default(),
+    })
 }
 
 impl Inner {

@@ -120,15 +120,25 @@ impl Memory {
         self.used.load(Ordering::Relaxed)
     }
 
+    /// Returns true if writers are waiting.
+    pub(crate) fn has_waiters(&self) -> bool {
+        self.waiting.load(Ordering::Relaxed) > 0
+    }
+
     /// Returns true if writers are waiting, or are about to.
     pub(crate) fn scarce(&self) -> bool {
-        self.waiting.load(Ordering::Relaxed) > 0 || self.used() > self.limit / 2
+        self.has_waiters() || self.used() > self.limit / 2
     }
 }
 
 impl Charge {
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
+    }
+
+    /// Takes bytes from the same budget as a charge of their own; `None` if memory is scarce.
+    pub(crate) fn take_spare(&self, bytes: usize) -> Option<Self> {
+        self.memory.as_ref().filter(|memory| !memory.scarce()).map(|memory| memory.take(bytes))
     }
 
     /// Takes more bytes, regardless of the limit.

@@ -1,0 +1,216 @@
+//! Finds the rows of a batch in memory that pass lists of values and ranges of numbers, by the indexes of its part.
+
+use std::ops::RangeInclusive;
+
+use hypertide_proto::predicate::{Term, Test, Value};
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::PartBatch;
+use crate::{
+    chunk::part_index::{SearchedColumn, ValueKind, hash_number},
+    exact,
+};
+
+/// Number of rows up to which a batch gets no index.
+const UNINDEXED_ROWS_MAX: usize = 8;
+/// Number of rows up to which testing and copying each one is faster than passing on a batch of their own.
+const FEW_ROWS: usize = 256;
+/// Beyond that, an index must exclude all but the rows of a batch divided by this number. Otherwise testing whole columns is faster.
+const FOUND_SHARE: usize = 12;
+
+/// The terms of a predicate that the search decides: ranges first, then lists by their length.
+#[derive(Debug)]
+pub(super) struct RowSearch(Vec<SearchTerm>);
+
+#[derive(Debug)]
+struct SearchTerm {
+    /// Position in the predicate.
+    position: usize,
+    column: String,
+    kind: ValueKind,
+    wanted: WantedValues,
+    /// Hashes of the listed values.
+    hashes: Vec<u64>,
+}
+
+/// The values that pass a term. Lists are sorted and not empty.
+#[derive(Debug)]
+enum WantedValues {
+    Range(RangeInclusive<i128>),
+    Numbers(Vec<i64>),
+    Strings(Vec<Vec<u8>>),
+}
+
+impl RowSearch {
+    pub(super) fn new(terms: &[Term]) -> Self {
+        let terms = terms.iter().enumerate().filter_map(|(at, term)| SearchTerm::new(at, term));
+        let mut terms: Vec<SearchTerm> = terms.collect();
+        terms.sort_by_key(|term| term.hashes.len());
+        Self(terms)
+    }
+
+    /// Returns the positions in the predicate of the terms that [`RowSearch::find_rows`] decides for a batch.
+    pub(super) fn decided_terms(&self, batch: &PartBatch) -> Vec<usize> {
+        let decided = self.0.iter().filter(|term| term.column_in(batch).is_some());
+        decided.map(|term| term.position).collect()
+    }
+
+    /// Returns the rows that pass these terms, in order; `None` if they may be many.
+    pub(super) fn find_rows(&self, batch: &PartBatch) -> Option<Vec<u32>> {
+        let count = batch.rows().num_rows();
+        let mut undecided = Vec::with_capacity(self.0.len());
+        let mut found = None;
+        for term in &self.0 {
+            let Some((position, column)) = term.column_in(batch) else { continue };
+            if count > UNINDEXED_ROWS_MAX {
+                let index = batch.part.column_index(batch.number, position);
+                match term.wanted.outcome_for_all(|| index.bounds(column).clone()) {
+                    Some(false) => return Some(Vec::new()),
+                    Some(true) if batch.rows().column(position).null_count() == 0 => continue,
+                    _ => {}
+                }
+                let most = FEW_ROWS.max(count / FOUND_SHARE).min(count);
+                if found.is_none() && (1..most).contains(&term.hashes.len()) {
+                    let hashed = index.hashed(column, &batch.part.charge);
+                    found = hashed.and_then(|hashed| {
+                        unite_rows(term.hashes.iter().map(|hash| hashed.candidates(*hash)), most)
+                    });
+                }
+            }
+            undecided.push((&term.wanted, column));
+        }
+        let mut rows =
+            found.or_else(|| (count <= FEW_ROWS).then(|| (0..count as u32).collect()))?;
+        for (wanted, column) in undecided {
+            wanted.retain_rows(&mut rows, column);
+        }
+        Some(rows)
+    }
+}
+
+impl SearchTerm {
+    /// Returns `None` for a term that the search cannot decide.
+    fn new(position: usize, Term { column, test }: &Term) -> Option<Self> {
+        let values = exact::values_of(test);
+        let kind = kind_of(values.first()?)?;
+        if values.iter().any(|value| kind_of(value) != Some(kind)) {
+            return None;
+        }
+        let (wanted, hashes) = match (test, values) {
+            (Test::In(_), [Value::Int(_), ..]) => {
+                let mut numbers: Vec<i64> = values.iter().map(number_of).collect::<Option<_>>()?;
+                numbers.sort_unstable();
+                let hashes = numbers.iter().copied().map(hash_number).collect();
+                (WantedValues::Numbers(numbers), hashes)
+            }
+            (Test::In(_), _) => {
+                let mut strings: Vec<Vec<u8>> =
+                    values.iter().map(bytes_of).collect::<Option<_>>()?;
+                strings.sort_unstable();
+                let hashes = strings.iter().map(|bytes| xxh3_64(bytes)).collect();
+                (WantedValues::Strings(strings), hashes)
+            }
+            (_, [Value::Int(bound)]) => {
+                let (min, max) = exact::bounds(test, &[*bound])?;
+                (WantedValues::Range(min..=max), Vec::new())
+            }
+            _ => return None,
+        };
+        Some(Self { position, column: column.clone(), kind, wanted, hashes })
+    }
+
+    /// Returns the term's column with its position; `None` if the batch lacks it, or has another type.
+    fn column_in<'a>(&self, batch: &'a PartBatch) -> Option<(usize, SearchedColumn<'a>)> {
+        let (position, _) = batch.rows().schema_ref().column_with_name(&self.column)?;
+        let column = SearchedColumn::of(batch.rows().column(position).as_ref())?;
+        (column.kind() == self.kind).then_some((position, column))
+    }
+}
+
+impl WantedValues {
+    /// Returns true if all numbers within the bounds of a column pass, false if none does, and `None` in doubt.
+    fn outcome_for_all(&self, bounds: impl FnOnce() -> RangeInclusive<i64>) -> Option<bool> {
+        match self {
+            Self::Range(range) => {
+                let (min, max) = bounds().into_inner();
+                if i128::from(max) < *range.start() || i128::from(min) > *range.end() {
+                    return Some(false);
+                }
+                (range.contains(&min.into()) && range.contains(&max.into())).then_some(true)
+            }
+            Self::Numbers(numbers) => {
+                let (min, max) = bounds().into_inner();
+                let least = numbers.get(numbers.partition_point(|number| *number < min));
+                least.is_none_or(|number| *number > max).then_some(false)
+            }
+            Self::Strings(_) => None,
+        }
+    }
+
+    /// Removes the rows whose value does not pass.
+    fn retain_rows(&self, rows: &mut Vec<u32>, column: SearchedColumn<'_>) {
+        let number = |row: &u32| column.number(*row as usize);
+        match self {
+            Self::Range(range) => {
+                rows.retain(|row| number(row).is_some_and(|own| range.contains(&own.into())));
+            }
+            Self::Numbers(numbers) => {
+                rows.retain(|row| {
+                    number(row).is_some_and(|own| numbers.binary_search(&own).is_ok())
+                });
+            }
+            Self::Strings(strings) => {
+                // The rows of a series point to the same entry of a dictionary, which is compared once.
+                let mut passed: Option<&[u8]> = None;
+                rows.retain(|row| {
+                    passed = column.bytes(*row as usize).filter(|own| {
+                        passed.is_some_and(|passed| std::ptr::eq(passed, *own))
+                            || strings.binary_search_by(|listed| listed.as_slice().cmp(own)).is_ok()
+                    });
+                    passed.is_some()
+                });
+            }
+        }
+    }
+}
+
+/// Unites sorted lists of rows; `None` if they have more than `most` entries.
+fn unite_rows<'a>(
+    lists: impl ExactSizeIterator<Item = &'a [u32]>,
+    most: usize,
+) -> Option<Vec<u32>> {
+    let are_several = lists.len() > 1;
+    let mut rows = Vec::new();
+    for list in lists {
+        if rows.len() + list.len() > most {
+            return None;
+        }
+        rows.extend_from_slice(list);
+    }
+    if are_several {
+        rows.sort();
+        rows.dedup();
+    }
+    Some(rows)
+}
+
+const fn kind_of(value: &Value) -> Option<ValueKind> {
+    match value {
+        Value::Int(_) => Some(ValueKind::Number),
+        Value::Text(_) => Some(ValueKind::Text),
+        Value::Bytes(_) => Some(ValueKind::Bytes),
+        Value::Float(_) | Value::Bool(_) => None,
+    }
+}
+
+fn number_of(value: &Value) -> Option<i64> {
+    if let Value::Int(number) = value { i64::try_from(*number).ok() } else { None }
+}
+
+fn bytes_of(value: &Value) -> Option<Vec<u8>> {
+    match value {
+        Value::Text(text) => Some(text.clone().into_bytes()),
+        Value::Bytes(bytes) => Some(bytes.clone()),
+        Value::Int(_) | Value::Float(_) | Value::Bool(_) => None,
+    }
+}
