@@ -3,12 +3,13 @@
 //! Plans are prepared and run on threads of their own, so that decoding and adding up never starve heartbeats and commits.
 //! Before a plan starts, transactions that are pending in its chunks are resolved at the requesting access node, whose
 //! catalog is at least as new as the snapshot: what is still open there can only be committed after the snapshot and is
-//! invisible.
+//! invisible. A replica that has the last commit of each chunk need not ask.
 
 mod preparation;
 mod replies;
 
 use std::{
+    collections::BTreeMap,
     fmt,
     sync::{
         Arc,
@@ -55,6 +56,9 @@ use crate::{
 
 /// Rows are split so that a message is about this large at most.
 const MESSAGE_BYTES: usize = 4 << 20;
+/// Age from which a scan asks about a pending transaction even if it lacks no commit. The decision may be lost, and the
+/// reservations of an aborted transaction hold up writers.
+const OVERDUE_AGE: Duration = Duration::from_millis(100);
 
 /// The service that runs fragments on a data node.
 #[derive(Clone)]
@@ -158,25 +162,31 @@ impl FragmentRunner {
     }
 
     /// Asks the access node for the outcome of transactions that are pending in these chunks.
-    async fn resolve(&self, chunks: &[ChunkId], request: &ExecuteRequest) -> Result<(), RpcError> {
+    async fn resolve(
+        &self,
+        chunks: &BTreeMap<ChunkId, Csn>,
+        request: &ExecuteRequest,
+    ) -> Result<(), RpcError> {
         if chunks.is_empty() {
             return Ok(());
         }
         let own = request.own_txn.map(TxnId::from);
-        let pending: Vec<PendingTxn> = self
-            .node
-            .store()
-            .pending(chunks)
+        let store = self.node.store();
+        let mut pending = store.pending(&chunks.keys().copied().collect::<Vec<_>>());
+        pending.retain(|(txn, _)| Some(*txn) != own);
+        let is_complete = || chunks.iter().all(|(chunk, last)| store.has_commits(*chunk, *last));
+        if pending.is_empty()
+            || (pending.iter().all(|(_, age)| *age < OVERDUE_AGE) && is_complete())
+        {
+            return Ok(());
+        }
+        let pending: Vec<PendingTxn> = pending
             .into_iter()
-            .filter(|(txn, _)| Some(*txn) != own)
             .map(|(txn, age)| PendingTxn {
                 txn: Some(txn.into()),
                 age_ms: u32::try_from(age.as_millis()).unwrap_or(u32::MAX),
             })
             .collect();
-        if pending.is_empty() {
-            return Ok(());
-        }
         let mut meta = self.channels.meta(&request.access_rpc)?;
         let question = ResolveRequest { cluster: request.cluster.clone(), pending };
         let answer = meta.resolve(question).await?.into_inner();
