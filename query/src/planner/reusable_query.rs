@@ -32,7 +32,7 @@ use super::{
 use crate::{Error, distributed::ScanRows};
 
 /// Greatest size of the parameters with which a query runs on the thread of its session, in bytes.
-const PARAMETER_BYTES_MAX: usize = 16 << 10;
+const PARAMETER_BYTES_MAX: usize = 32 << 10;
 
 /// A query that is ready for any values of its parameters.
 #[derive(Debug)]
@@ -77,23 +77,26 @@ impl ReusableQuery {
 pub(crate) struct ReusableScan {
     conditions: Option<ScanConditions>,
     plans: Arc<ShapePlans>,
-    columns: SchemaRef,
+    /// Columns of the result.
+    pub(crate) columns: SchemaRef,
 }
 
 impl ReusableScan {
+    /// Plans the conditions for one execution; `None` if that fails or may take long. Planning the query then reports the error.
+    pub(crate) fn lower_conditions(&self, environment: &Environment) -> Option<Vec<Expr>> {
+        if ScalarValue::size_of_vec(&environment.parameters) > PARAMETER_BYTES_MAX {
+            return None;
+        }
+        self.conditions.as_ref().map_or(Some(Vec::new()), |all| all.lower(environment).ok())
+    }
+
     /// Runs the query; `None` if these values need a plan of their own, as NULL does.
     pub(crate) async fn execute(
         &self,
         environment: &Environment,
         ctx: &QueryContext,
     ) -> Result<Option<SendableRecordBatchStream>, Error> {
-        if ScalarValue::size_of_vec(&environment.parameters) > PARAMETER_BYTES_MAX {
-            return Ok(None);
-        }
-        let conditions = match &self.conditions {
-            Some(conditions) => conditions.lower(environment)?,
-            None => Vec::new(),
-        };
+        let Some(conditions) = self.lower_conditions(environment) else { return Ok(None) };
         let Some(rows) = find_rows(&self.plans, &conditions, ctx)? else { return Ok(None) };
         let plans = Arc::clone(&self.plans);
         let mut first = Some(rows);

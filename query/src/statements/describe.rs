@@ -100,7 +100,14 @@ async fn describe_tree(
     // and planning is repeated with a current snapshot.
     let near = session.near_snapshot();
     let frame = session.frame_of(near)?;
+    if let Some(description) = query::describe_cached(session, &frame, sql, ast, hints) {
+        return Ok(description);
+    }
     match plan(&frame, ast, hints).await {
+        Ok((parameters, columns)) if matches!(ast, Ast::Query(_)) && !parameters.is_empty() => {
+            session.note_inferred_types(sql, hints, &parameters, &frame.snapshot.image.catalog);
+            Ok((parameters, columns))
+        }
         Err(error) if error.state.0.starts_with("42") => {
             let frame = session.frame().await?;
             plan(&frame, ast, hints).await.map_err(|error| error.at(sql))

@@ -22,6 +22,7 @@ use crate::{
         plan_query::plan_query,
     },
 };
+pub(crate) use cached_execution::describe_cached;
 use explain::Explain;
 pub(crate) use explain::explain_schema;
 

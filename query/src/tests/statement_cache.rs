@@ -1,5 +1,7 @@
 //! Tests that queries from the statement cache answer as planned ones do, whatever changes between their executions.
 
+mod literals;
+
 use hypertide_sql::parser::Statement;
 use sqlparser::ast::Statement as Ast;
 
@@ -16,7 +18,7 @@ pub(super) fn is_reusable(cluster: &Cluster, session: &mut Session, sql: &str) -
     let Statement::Query(ast) = &*prepared.statement else { return false };
     let Ast::Query(query) = &**ast else { return false };
     cluster.block_on(session.admit_statement(&prepared, query, &[])).expect("it is admitted");
-    session.cached_statement(&prepared).is_some_and(|cached| cached.query.is_some())
+    session.cached_statement(&prepared).is_some()
 }
 
 /// A session with the cache and one without, which get the same statements.
@@ -62,8 +64,7 @@ impl TwinSessions {
 
     /// Returns true if the prepared statement with this name runs from the cache.
     fn is_cached(&self, name: &str) -> bool {
-        let entry = self.cached.cached_statement(&self.cached.named[name]);
-        entry.is_some_and(|entry| entry.query.is_some())
+        self.cached.cached_statement(&self.cached.named[name]).is_some()
     }
 }
 

@@ -19,6 +19,9 @@ use crate::{
     pg_types::{catalog::catalog, pg_type::PgType, text_output::TextStyle},
 };
 
+/// Greatest number of `||` in one text of a condition. Each of them copies the text so far.
+const CONCATENATIONS_MAX: usize = 4;
+
 /// A query whose executions differ only in the rows that they take from a table.
 #[derive(Debug)]
 pub struct QueryTemplate {
@@ -88,8 +91,8 @@ fn take_conditions(relation: &mut Relation) -> Option<ScanConditions> {
     Some(ScanConditions { scan, conditions })
 }
 
-/// Returns false if a part of a condition is fast for all values: it compares, or computes dates and times, or numbers from
-/// numbers.
+/// Returns false if a part of a condition is fast for all values: it compares, joins a few texts, or computes dates and
+/// times, or numbers from numbers.
 fn may_take_long(part: &Scalar) -> bool {
     let arrow_type = |scalar: &Scalar| catalog().arrow_type(scalar.pg_type);
     let has_fixed_size =
@@ -103,8 +106,17 @@ fn may_take_long(part: &Scalar) -> bool {
         | ScalarKind::Switch { .. }
         | ScalarKind::NullIf(..)
         | ScalarKind::Cast(_, Cast::Relabel | Cast::Elements(None)) => false,
-        ScalarKind::Cast(value, Cast::Function(_)) if has_fixed_size(value) => false,
+        ScalarKind::Cast(value, Cast::Function(_) | Cast::ToText) if has_fixed_size(value) => false,
         ScalarKind::Subquery(_) | ScalarKind::External(..) => true,
+        ScalarKind::Call(_, arguments) if is_concatenation(part) => {
+            let is_simple = |value: &Scalar| value.pg_type == PgType::TEXT || has_fixed_size(value);
+            let mut count = 0;
+            let is_long = part.any(&mut |inner| {
+                count += usize::from(is_concatenation(inner));
+                count > CONCATENATIONS_MAX
+            });
+            is_long || !arguments.iter().all(is_simple)
+        }
         ScalarKind::Call(_, arguments) => {
             let is_arithmetic = has_fixed_size(part) && arguments.iter().all(has_fixed_size);
             !is_arithmetic && !arrow_type(part).is_temporal()
@@ -115,6 +127,11 @@ fn may_take_long(part: &Scalar) -> bool {
         }
         _ => !has_fixed_size(part),
     }
+}
+
+fn is_concatenation(scalar: &Scalar) -> bool {
+    let ScalarKind::Call(procedure, _) = &scalar.kind else { return false };
+    matches!(procedure.name, "textcat" | "textanycat" | "anytextcat")
 }
 
 fn has_placeholder(plan: &LogicalPlan) -> bool {

@@ -293,6 +293,9 @@ pub fn write_int(value: i64, out: &mut Vec<u8>) {
 
 /// Writes a number, padded with zeros to `width` digits.
 fn write_padded(value: i64, width: usize, out: &mut Vec<u8>) {
+    if let (2, Ok(small @ 0..100)) = (width, u8::try_from(value)) {
+        return out.extend_from_slice(&[b'0' + small / 10, b'0' + small % 10]);
+    }
     let mut power = 10i64.pow(width.saturating_sub(1) as u32);
     while power > 1 && value < power {
         out.push(b'0');

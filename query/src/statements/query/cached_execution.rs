@@ -13,12 +13,18 @@ use datafusion::{
     physical_plan::stream::RecordBatchStreamAdapter,
 };
 use futures::StreamExt as _;
+use hypertide_sql::pg_types::pg_type::PgType;
+use sqlparser::ast::Statement as Ast;
 
 use crate::{
     Error, Prepared, Session, Snapshot,
     planner::reusable_query::{ReusableQuery, ReusableScan, single_batch},
-    session::{Frame, plan_query::lowering_environment, statement_cache::CachedStatement},
-    statements::stale_snapshot_retry::StaleSnapshotRetry,
+    session::{
+        Frame,
+        plan_query::lowering_environment,
+        statement_cache::{CachedStatement, StatementHit},
+    },
+    statements::{describe::Description, stale_snapshot_retry::StaleSnapshotRetry},
 };
 
 /// The rows of a query; `None` if it must be planned.
@@ -30,11 +36,15 @@ pub(super) async fn run(
     prepared: &Prepared,
     values: &[ScalarValue],
 ) -> CachedRows {
-    let Some(cached) = session.cached_statement(prepared) else { return Ok(None) };
-    match &cached.query {
+    let Some(hit) = session.cached_statement(prepared) else { return Ok(None) };
+    match &hit.entry.query {
         Some(ReusableQuery::Constant(row)) => Ok(Some(single_batch(row.clone()))),
         Some(ReusableQuery::Scan(scan)) => {
-            let execution = CachedExecution { cached: &cached, scan, values };
+            let execution = CachedExecution {
+                cached: &hit.entry,
+                scan,
+                values: hit.literals.as_deref().unwrap_or(values),
+            };
             let (frame, rows) = Box::pin(execution.run(session)).await?;
             let query = Arc::clone(&prepared.statement);
             Ok(rows?.map(|rows| {
@@ -43,6 +53,25 @@ pub(super) async fn run(
         }
         None => Ok(None),
     }
+}
+
+/// Describes a query if the cache has it. `frame` has the local catalog.
+pub(crate) fn describe_cached(
+    session: &Session,
+    frame: &Frame,
+    sql: &str,
+    ast: &Ast,
+    hints: &[Option<PgType>],
+) -> Option<Description> {
+    let StatementHit { entry, literals } = session.cached_text(sql, ast, hints.to_vec())?;
+    let Some(ReusableQuery::Scan(scan)) = &entry.query else { return None };
+    let parameters = match literals {
+        Some(values) => {
+            scan.lower_conditions(&lowering_environment(frame, &values)).map(|_| Vec::new())?
+        }
+        None => entry.parameters.clone(),
+    };
+    Some((parameters, Some(Arc::clone(&scan.columns))))
 }
 
 /// A cached scan with the values of its parameters.
@@ -59,7 +88,9 @@ impl CachedExecution<'_> {
         let applied = local.image.applied;
         let has_own_rows =
             session.block.writer().is_none_or(|writer| writer.is_readable_in(&local.image));
-        let early = match has_own_rows && session.engine.is_log_calm.load(Ordering::Relaxed) {
+        // Beside writers, many barriers find nothing new by chance, and each wrong guess runs the query twice.
+        let was_calm = session.engine.outdated_barriers.load(Ordering::Relaxed) == 0;
+        let early = match has_own_rows && was_calm {
             true => session.frame_of(local).ok(),
             false => None,
         };
@@ -72,7 +103,9 @@ impl CachedExecution<'_> {
             None => (session.snapshot().await?, None),
         };
         let is_calm = snapshot.image.applied == applied;
-        session.engine.is_log_calm.store(is_calm, Ordering::Relaxed);
+        let outdated = &session.engine.outdated_barriers;
+        let earlier = outdated.load(Ordering::Relaxed) << 1;
+        outdated.store(earlier | u8::from(!is_calm), Ordering::Relaxed);
         if let Some(confirmed) = early.filter(|_| is_calm) {
             return Ok(confirmed);
         }

@@ -1,0 +1,126 @@
+//! Tests that texts which differ in their literals share an entry, and answer as planned ones do.
+
+use datafusion::common::ScalarValue;
+use hypertide_sql::parser::Statement;
+
+use super::TwinSessions;
+
+/// Conditions with the literals that replace `#`, separated by `|`. The cache must know the last text before it runs.
+const SHARED: [(&str, &str); 19] = [
+    ("host = #", "'h1'|'h2'|''|'it''s'|'ä'|E'h\\x31'|$$h2$$|'h'\n'3'|5|NULL|'h4'"),
+    ("host IN (#, 'h0')", "'h1'|'h0'|'none'|'h4'"),
+    ("host = ANY (#)", "'{h1}'|'{h1,h2}'|'{}'|'{NULL}'|'{'|'{h3,h5}'"),
+    ("host = 'h' || #", "1|2|3000000000|1.0|'3'|4"),
+    ("v < #", "5|70|3000000000|3000000001|1.5|2.5|1e2|1_0|'7'|'8'|'x'|'3000000000'|9"),
+    ("v > -# + 9", "5|6|2147483648|2147483649|0|7"),
+    ("v > -(#) - 1", "5|6|2147483648|2147483649|2147483650|2147483648|7"),
+    ("v > - - #", "5|6|2147483648|7"),
+    ("v < 100 / #", "5|6|0|7"),
+    ("price >= #", "1.5|5.00|5.001|4.999|1e30|1e999999|5.01"),
+    ("load > #", "1.5|0.25|0.0|1e400|'NaN'|'-inf'|'1e400'|1|2|0|0.75"),
+    ("code = #::varchar", "'ab'|'b'|'abc'"),
+    ("day <= #", "'1970-01-03'|'1970-01-02 23:00'|'1970-02-30'|'epoch'|'today'"),
+    (
+        "/* 'ü' */\n time BETWEEN # AND '1970-01-05T00:00:00Z'",
+        "'1970-01-02T00:00:00Z'|'1970-01-04 05:00+03'|'-infinity'|'now'|'noon'|'1970-01-03'",
+    ),
+    ("time < timestamptz(0) #", "'1970-01-02'|'1970-01-03'|''|'1970-01-04 00:00:00.4'"),
+    ("time < to_timestamp(#)", "7200|90000|1.5|2.5|1e300|400000"),
+    ("time > now() - interval #", "'1 hour'|'2 days'|'1 eon'|'100000 years'|'500 years'"),
+    ("time < timestamptz 'epoch' + # * interval '1' hour", "5|6|2147483647|7"),
+    ("time < timestamp '1970-01-03' AT TIME ZONE #", "'UTC'|'CET'|'Mars'|'Asia/Tokyo'"),
+];
+
+/// Conditions in which a parameter would mean something else than the literal.
+const UNSHARED: [(&str, &str); 7] = [
+    ("time < timestamptz 'epoch' + interval # hour", "'5'|'6'|'7'"),
+    ("time < timestamptz 'epoch' + #::interval hour", "'5'|'6'|'7'"),
+    ("time < timestamptz 'epoch' + interval(0) #", "'1 s'|'2 s'|'0.4 s'"),
+    ("# BETWEEN day AND time", "'1970-01-04'|'1970-01-05'|'1970-01-06 12:00'"),
+    ("v < (SELECT 5 ORDER BY #)", "1|1|2"),
+    ("v < #::regclass::oid::int", "'1'|'2'|'m'"),
+    ("v < # AND v > $1", "1|2|3"),
+];
+
+impl TwinSessions {
+    fn with_more_types() -> Self {
+        let twins = Self::start();
+        twins.change(
+            "ALTER TABLE m ADD price numeric(10, 2) DEFAULT 5, ADD load float8 DEFAULT 0.5, \
+             ADD code varchar(4) DEFAULT 'ab', ADD day date DEFAULT '1970-01-03'",
+        );
+        twins
+    }
+
+    /// Compares the descriptions and outputs of a query for each literal. Returns true if the last text was in the cache before.
+    fn shares_entry(&mut self, condition: &str, literals: &str) -> bool {
+        let mut is_cached = false;
+        for literal in literals.split('|') {
+            let sql = format!(
+                "SELECT time_bucket('5 days', time) AS t, count(*), max(price) FROM m WHERE {} GROUP BY 1 ORDER BY 1",
+                condition.replace('#', literal)
+            );
+            let parsed = self.cached.parse(&sql);
+            is_cached = parsed.is_ok_and(|parsed| self.cached.cached_statement(&parsed).is_some());
+            let [cached, planned] = [&mut self.cached, &mut self.planned].map(|session| {
+                let prepared = self.cluster.block_on(session.prepare(&sql, &[]));
+                prepared
+                    .map(|one| (one.parameters, one.columns))
+                    .map_err(|error| format!("{error:?}"))
+            });
+            assert_eq!(cached, planned, "{sql}");
+            self.both(&sql);
+        }
+        is_cached
+    }
+}
+
+#[test]
+fn other_literals_share_an_entry_and_keep_their_rows_and_errors() {
+    let mut twins = TwinSessions::with_more_types();
+    let missed =
+        SHARED.iter().filter(|(condition, literals)| !twins.shares_entry(condition, literals));
+    let missed: Vec<_> = missed.collect();
+    assert!(missed.is_empty(), "{missed:?}");
+    for (condition, literals) in UNSHARED {
+        assert!(!twins.shares_entry(condition, literals), "{condition}");
+    }
+}
+
+#[test]
+fn an_entry_outlasts_commits_but_not_definitions() {
+    let mut twins = TwinSessions::with_more_types();
+    let condition = "host = # AND time < 'now'";
+    assert!(twins.shares_entry(condition, "'h1'|'h2'|'h3'"));
+    twins.change("INSERT INTO m VALUES ('1970-01-02', 'h1', 1)");
+    assert!(twins.shares_entry(condition, "'h1'"));
+    // A new chunk changes the table's row in the catalog, so the query is bound once more.
+    twins.change("INSERT INTO m VALUES (now(), 'new', 1)");
+    assert!(twins.shares_entry(condition, "'new'|'h2'"));
+    twins.change(
+        "CREATE MATERIALIZED VIEW daily WITH (timescaledb.continuous) AS \
+         SELECT time_bucket('1 day', time), host, count(*), max(price) FROM m GROUP BY 1, 2",
+    );
+    assert!(!twins.shares_entry(condition, "'h1'|'h2'|'h3'"));
+}
+
+#[test]
+fn a_text_with_undeclared_parameters_is_described_from_the_cache() {
+    let TwinSessions { cluster, cached: session, .. } = &mut TwinSessions::start();
+    let sql = "SELECT max(v) FROM m WHERE v < $1";
+    let first = cluster.block_on(session.prepare(sql, &[])).unwrap();
+    for value in 0..4 {
+        let prepared = cluster.block_on(session.prepare(sql, &[])).unwrap();
+        assert_eq!((&prepared.parameters, &prepared.columns), (&first.parameters, &first.columns));
+        cluster
+            .block_on(session.execute(&prepared, vec![ScalarValue::Int32(Some(value))]))
+            .unwrap();
+    }
+    let Statement::Query(ast) = &*first.statement else { panic!("it is a query") };
+    assert!(session.cached_text(sql, ast, Vec::new()).is_some());
+    let simple = session.parse(sql).unwrap();
+    let error = cluster.block_on(session.execute(&simple, Vec::new())).err().unwrap();
+    assert_eq!(error.state.0, "42P02");
+    cluster.run(session, "ALTER TABLE m DROP v");
+    assert!(cluster.block_on(session.prepare(sql, &[])).is_err());
+}
