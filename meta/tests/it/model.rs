@@ -13,6 +13,7 @@
 //! - I5: no keyed commit follows one that changed its rows and that its snapshot missed.
 //! - I6: a write id commits at most once.
 //! - I8: the catalog's chain is the chain of the commits in order.
+//! - I9: an ordered append never gives a key a second row.
 //!
 //! I2 (a replica becomes in sync only by catching up from an in-sync one, or by proof) and I4 (a snapshot sees a row if
 //! and only if the row's CSN is not greater) follow from I1 in this model. I7 (an acknowledged commit is on a majority)
@@ -157,4 +158,28 @@ fn each_bug_of_keys_and_write_ids_is_found() {
     let mixed = Setting { classes: [Class::Upsert, Class::Keyed], ..appends(0, 0, 0) };
     assert_found(Bug::UpsertsIgnoreReservations, mixed, "I5");
     assert_found(Bug::WriteForgotten, Setting { one_write: true, ..appends(0, 0, 0) }, "I6");
+}
+
+#[test]
+fn ordered_appends_keep_keys_unique() {
+    let ordered = Setting { classes: [Class::Ordered; 2], ..appends(1, 1, 0) };
+    assert_sound("ordered", ordered, 1_000);
+    let mixed =
+        Setting { classes: [Class::Ordered, Class::Keyed], seals: true, ..appends(2, 0, 0) };
+    assert_sound("ordered beside keyed", mixed, 1_000);
+}
+
+#[test]
+fn each_bug_of_ordered_appends_is_found() {
+    let mixed = Setting { classes: [Class::Ordered, Class::Keyed], ..appends(0, 0, 0) };
+    assert_found(Bug::LookupIncomplete, mixed, "I9");
+    assert_found(Bug::LookupNotNeeded, mixed, "I9");
+    assert_found(Bug::FilterMissesOthers, mixed, "I9");
+    assert_found(
+        Bug::SealedNotSearched,
+        Setting { seals: true, limits: limits(1, 0, 0), ..mixed },
+        "I9",
+    );
+    assert_found(Bug::NoReservation, mixed, "I5");
+    assert_found(Bug::EpochsNotCompared, Setting { limits: limits(3, 0, 0), ..mixed }, "I5");
 }

@@ -24,7 +24,7 @@ enum Group {
 }
 
 /// Every method with its callers.
-const METHODS: [(&str, &[Group]); 34] = [
+const METHODS: [(&str, &[Group]); 35] = [
     ("/hypertide.meta.Raft/Append", &[Access]),
     ("/hypertide.meta.Raft/Vote", &[Access]),
     ("/hypertide.meta.Raft/Snapshot", &[Access]),
@@ -46,6 +46,7 @@ const METHODS: [(&str, &[Group]); 34] = [
     ("/hypertide.meta.Meta/Revoke", &[Access, Operator]),
     ("/hypertide.storage.Storage/Prepare", &[Access]),
     ("/hypertide.storage.Storage/Decide", &[Access]),
+    ("/hypertide.storage.Storage/FindKeys", &[Access]),
     ("/hypertide.storage.Storage/Adopt", &[Access]),
     ("/hypertide.storage.Storage/DropChunks", &[Access]),
     ("/hypertide.storage.Storage/HoldSnapshot", &[Access]),

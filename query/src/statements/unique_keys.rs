@@ -6,10 +6,16 @@
 //! since the snapshot or is about to. Only after that are the rows written. A key that was free when it was checked is
 //! therefore still free at the commit. NULL values differ from each other; a primary key has none.
 //!
+//! In an ordered append, the replicas do all three steps in one request (`unique_keys/ordered_append.rs`).
+//!
 //! A box may have several chunks, called generations. All of them are searched, but only the last one takes new rows.
 //! If a generation is missing in the snapshot, its rows may be missing, too: the statement then runs again.
 
 mod key_search;
+mod ordered_append;
+mod replica_lookup;
+#[cfg(test)]
+mod tests;
 
 use std::{
     collections::{HashMap, HashSet},
@@ -45,6 +51,7 @@ use super::{
 };
 use crate::{
     Error,
+    planner::compiled_expression::CompiledQuery,
     session::{
         Frame,
         plan_query::{self, in_column_type},
@@ -74,6 +81,8 @@ pub(crate) struct Update {
     pub(crate) key: usize,
     /// The new values and the condition.
     pub(crate) clause: ConflictUpdate,
+    /// The query of a compiled statement. Sessions then share the clause, so its table of rows must stay empty.
+    pub(crate) compiled: Option<Arc<CompiledQuery>>,
 }
 
 /// Writes the rows of one statement to a table with unique keys.
@@ -139,6 +148,9 @@ impl Keyed<'_> {
     ) -> Result<RecordBatch, Error> {
         let rows = plain(self.table, &rows)?;
         check_rows(self.table, &rows)?;
+        if self.try_ordered_append(writer, &rows, deadline).await? {
+            return Ok(rows);
+        }
         let old = existing(self.frame, self.table, writer, &rows).await?;
         let fates = self.fates(&rows, &old)?;
         let inserted = take_record_batch(&rows, &UInt32Array::from(fates.inserted.clone()))?;
@@ -166,6 +178,9 @@ impl Keyed<'_> {
             }
             _ => Vec::new(),
         };
+        if self.try_uncontended(writer, &tombstones, &written, deadline).await? {
+            return Ok(written);
+        }
         tombstones.extend(free_places(self.frame, self.table, writer, (&written, deadline)).await?);
         writer.replace(self.table, tombstones, std::slice::from_ref(&written), deadline).await?;
         Ok(written)
@@ -290,10 +305,15 @@ impl Keyed<'_> {
         let old = take_record_batch(old, &UInt32Array::from(olds.clone()))?;
         let excluded_rows = take_record_batch(new, &UInt32Array::from(news.clone()))?;
         let ConflictUpdate { rows, query, assigned } = &update.clause;
-        rows.set_rows(&[conflicts(&old, &excluded_rows)?])?;
-        let ctx = &self.frame.ctx;
-        let plan = plan_query::plan_bound(self.frame, query.clone(), self.values).await?;
-        let results = plan.collect(ctx).await?;
+        let conflicts = conflicts(&old, &excluded_rows)?;
+        let results = match &update.compiled {
+            Some(query) => query.run(&conflicts, &self.frame.execution(self.values)).await?,
+            None => {
+                rows.set_rows(&[conflicts])?;
+                let plan = plan_query::plan_bound(self.frame, query.clone(), self.values).await?;
+                plan.collect(&self.frame.ctx).await?
+            }
+        };
         let Some(schema) = results.first().map(RecordBatch::schema) else {
             return none();
         };
@@ -425,7 +445,7 @@ pub(crate) async fn free_places(
             )));
         }
     }
-    reserving(frame, table, rows, chunks)
+    reserving(frame, table, rows, chunks, writer.kept_bytes())
 }
 
 /// The error for a key that already exists.

@@ -25,7 +25,7 @@ use hypertide_sql::{
     functions::call::comparison_keys,
     pg_types::{pg_type::PgType, stored_form::to_stored, uuid_v7::UuidTime},
 };
-use xxhash_rust::xxh3::Xxh3;
+use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
 use super::row_checks::null_in;
 use crate::Error;
@@ -144,7 +144,7 @@ impl Places {
 /// ordinary table, each unique key of a row is a place.
 pub(crate) fn places(table: &Table, rows: &RecordBatch) -> Result<Option<Places>, Error> {
     let TableKind::Hypertable(hypertable) = &table.kind else { return key_places(table, rows) };
-    let mut places = vec![Xxh3::new(); rows.num_rows()];
+    let mut columns = Vec::with_capacity(hypertable.dimensions.len());
     for dimension in &hypertable.dimensions {
         let array = rows
             .column_by_name(&dimension.column)
@@ -153,11 +153,15 @@ pub(crate) fn places(table: &Table, rows: &RecordBatch) -> Result<Option<Places>
             Rule::Time { .. } => times(table, &dimension.column, array.as_ref())?,
             Rule::Hash { .. } => column_hashes(table, &dimension.column, array)?,
         };
-        for (place, at) in places.iter_mut().zip(coordinates) {
-            place.update(&at.to_be_bytes());
-        }
+        columns.push(coordinates.into_iter());
     }
-    Ok(Some(Places { all: places.iter().map(Xxh3::digest).collect(), of_row: 1 }))
+    let mut point = Vec::new();
+    let next_place = |_| {
+        point.clear();
+        point.extend(columns.iter_mut().filter_map(Iterator::next).flat_map(i64::to_be_bytes));
+        xxh3_64(&point)
+    };
+    Ok(Some(Places { all: (0..rows.num_rows()).map(next_place).collect(), of_row: 1 }))
 }
 
 /// Returns the hashes of the unique keys of rows; `None` if a row has no key without NULL.

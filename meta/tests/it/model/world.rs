@@ -1,5 +1,7 @@
 //! Model of the data nodes, as sets of batches on disks, and of the coordinators of two transactions.
 
+mod keys;
+
 use std::collections::BTreeSet;
 
 use hypertide_meta::catalog::{
@@ -32,11 +34,13 @@ pub(crate) enum Class {
     Keyed,
     /// Reserves the key and writes no row, so it is also allowed in a sealed chunk.
     Delete,
+    /// Reserves the key and writes a row without reading. One replica must confirm that the key has no row.
+    Ordered,
 }
 
 impl Class {
     fn reserves(self) -> bool {
-        matches!(self, Self::Keyed | Self::Delete)
+        matches!(self, Self::Keyed | Self::Delete | Self::Ordered)
     }
 }
 
@@ -75,6 +79,14 @@ pub(crate) enum Bug {
     GenerationUnseen,
     /// A commit record lacks its write id.
     WriteForgotten,
+    /// A replica that lacks a commit of the snapshot answers a lookup.
+    LookupIncomplete,
+    /// An ordered append commits with the acknowledgements of replicas that did not look up its key.
+    LookupNotNeeded,
+    /// A key filter has only the rows of ordered appends.
+    FilterMissesOthers,
+    /// An ordered append goes to a range with a sealed generation.
+    SealedNotSearched,
 }
 
 /// Maximum number of occurrences of each kind of event.
@@ -124,6 +136,8 @@ struct Txn {
     snapshot: u8,
     /// The members of the chunk when the coordinator last read the catalog.
     view: u8,
+    /// True if a replica has found no row for the key of an ordered append.
+    is_key_absent: bool,
 }
 
 /// The state of the model, except for the catalog.
@@ -248,7 +262,7 @@ impl World {
             if end == End::Open || setting.has(Bug::BootNotChecked) {
                 bytes.push(txn.chunk.map_or(0, |chunk| chunk.0 as u8));
                 if keyed {
-                    bytes.push(txn.epoch.0 as u8);
+                    bytes.extend([txn.epoch.0 as u8, txn.is_key_absent.into()]);
                 }
                 for node in *order {
                     bytes.push(txn.acks[node].map_or(0, |rid| rid.incarnation.0 as u8));
@@ -366,7 +380,11 @@ impl World {
                 next.push((format!("t{number} on {rid}"), catalog.clone(), world));
             }
         }
-        self.commit(catalog, setting, (number, chunk), next);
+        if self.needs_lookup(setting, number) {
+            self.look_up_key(catalog, setting, number, chunk, next);
+        } else {
+            self.commit(catalog, setting, (number, chunk), next);
+        }
         // Aborting an append is equivalent to never continuing it.
         if fate(catalog, number) == End::Open && setting.classes[number] != Class::Append {
             let abort = Command::Abort { txn: txn_id(number) };
@@ -392,6 +410,7 @@ impl World {
             world.txns[number].snapshot = world.committed();
         }
         world.txns[number].chunk = Some(chunk.id);
+        world.txns[number].is_key_absent = false;
         world.txns[number].acks = [None; NODES];
         world.look(number, chunk);
         next.push((format!("t{number} begins in {}", chunk.id), catalog, world));
@@ -443,10 +462,10 @@ impl World {
             let reserved =
                 end == End::Open || (end == End::Committed && txn.snapshot & bit(other) == 0);
             match (class, theirs) {
-                (Class::Keyed | Class::Delete, Class::Keyed | Class::Delete | Class::Upsert) => {
+                _ if class.reserves() && theirs != Class::Append => {
                     reserved && !setting.has(Bug::NoReservation)
                 }
-                (Class::Upsert, Class::Keyed | Class::Delete) => {
+                (Class::Upsert, _) if theirs.reserves() => {
                     end == End::Open && !setting.has(Bug::UpsertsIgnoreReservations)
                 }
                 _ => false,
@@ -483,6 +502,7 @@ impl World {
             write: (setting.one_write && !forgotten).then_some((WriteId([1; 16]), 5)),
             erases: None,
             fold: None,
+            member_writes: Vec::new(),
             parts: vec![CommitPart {
                 chunk: chunk.id,
                 epoch: txn.epoch,
@@ -748,26 +768,6 @@ impl World {
             return Ok(());
         }
         Err(format!("I3: {} lost commits although {living:?} live", chunk.id))
-    }
-
-    /// Checks that no keyed commit follows a commit that its snapshot missed.
-    fn check_keys(&self, setting: Setting) -> Result<(), String> {
-        for (index, (chunk, txn, _)) in self.log.iter().enumerate() {
-            if !setting.classes[*txn].reserves() {
-                continue;
-            }
-            // A key is unique across all generations of its box, but a delete reads the rows of only one.
-            let puts = |txn: usize| setting.classes[txn] == Class::Keyed;
-            let missed = self.log.iter().take(index).find(|before| {
-                (before.0 == *chunk || (puts(*txn) && puts(before.1)))
-                    && setting.classes[before.1] != Class::Append
-                    && self.txns[*txn].snapshot & bit(before.1) == 0
-            });
-            if let Some((_, before, _)) = missed {
-                return Err(format!("I5: t{txn} was committed over t{before}, which it never saw"));
-            }
-        }
-        Ok(())
     }
 }
 

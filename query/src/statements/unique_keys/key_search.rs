@@ -11,16 +11,16 @@ use datafusion::{
     logical_expr::{Expr as Logical, LogicalPlanBuilder, lit},
 };
 use futures::TryStreamExt as _;
-use hypertide_meta::catalog::Table;
+use hypertide_meta::catalog::{Rule, Table};
 use hypertide_proto::schema::Key;
 use hypertide_sql::{
     functions::call::{KernelCalls, TypedExpr, comparison_keys, key_kernel},
     pg_types::pg_type::PgType,
 };
 
-use super::{plain, values_of};
+use super::{plain, replica_lookup::ReplicaLookups, values_of};
 use crate::{
-    Error,
+    Error, metrics,
     planner::{query_task, stored_table::StoredTable},
     session::Frame,
     write::writer::Writer,
@@ -28,10 +28,13 @@ use crate::{
 
 /// Maximum number of distinct values of a key column that a search lists; beyond it the search uses a range.
 const VALUES_MAX: usize = 64;
+/// The same for a hash column, whose range would cover nearly all series.
+const SERIES_MAX: usize = 1024;
 /// Maximum number of existing rows that one batch may conflict with.
 const EXISTING_ROWS_MAX: usize = 2_000_000;
 
-/// Reads the existing rows that have a key in common with these rows, also those that the writer has written.
+/// Reads the existing rows that have a key in common with these rows, also those that the writer has written. The result
+/// may have further rows.
 pub(super) async fn existing(
     frame: &Frame,
     table: &Table,
@@ -42,6 +45,14 @@ pub(super) async fn existing(
     if rows.num_rows() == 0 {
         return Ok(RecordBatch::new_empty(schema));
     }
+    let image = writer.flush_for_reading(frame.deadline).await?;
+    if let Some(lookups) = ReplicaLookups::plan(frame, table, &image, writer.written(), rows)?
+        && let Some(found) = lookups.fetch_rows(frame, table, &image).await?
+    {
+        metrics::keys_checked("lookup");
+        return Ok(found);
+    }
+    metrics::keys_checked("query");
     let mut filter: Option<Logical> = None;
     let mut wanted = Vec::with_capacity(table.columns.keys.len());
     for key in &table.columns.keys {
@@ -56,7 +67,6 @@ pub(super) async fn existing(
     let source = Arc::clone(&StoredTable::definition(table).source);
     let scan = LogicalPlanBuilder::scan(TableReference::bare(table.name.as_str()), source, None)?;
     let plan = scan.filter(filter.unwrap_or_else(|| lit(true)))?.build()?;
-    let image = writer.flush_for_reading(frame.deadline).await?;
     let ctx = frame.ctx.with_written_rows(writer.written(), image);
     let mut stream = query_task::execute(&ctx, plan).await?;
     let (mut kept, mut count) = (Vec::new(), 0);
@@ -111,6 +121,10 @@ fn near(table: &Table, key: &Key, rows: &RecordBatch) -> Result<Logical, Error> 
         let (value, array) = comparable(named, PgType::of_column(column.column_type), array)?;
         let (mut values, mut least, mut greatest): (Vec<ScalarValue>, _, _) =
             (Vec::new(), None::<ScalarValue>, None::<ScalarValue>);
+        let mut hashed = table.hypertable().into_iter().flat_map(|table| &table.dimensions);
+        let is_series =
+            hashed.any(|one| one.column == column.name && matches!(one.rule, Rule::Hash { .. }));
+        let most = if is_series { SERIES_MAX } else { VALUES_MAX };
         let mut seen = HashSet::new();
         for row in 0..array.len() {
             let value = ScalarValue::try_from_array(&array, row)?;
@@ -123,14 +137,14 @@ fn near(table: &Table, key: &Key, rows: &RecordBatch) -> Result<Logical, Error> 
             if greatest.as_ref().is_none_or(|greatest| value > *greatest) {
                 greatest = Some(value.clone());
             }
-            if seen.len() <= VALUES_MAX && seen.insert(value.clone()) {
+            if seen.len() <= most && seen.insert(value.clone()) {
                 values.push(value);
             }
         }
         let float = array.data_type().is_floating();
         let term = match (least, greatest) {
             _ if float => continue,
-            (Some(_), Some(_)) if seen.len() <= VALUES_MAX => {
+            (Some(_), Some(_)) if seen.len() <= most => {
                 value.in_list(values.into_iter().map(lit).collect(), false)
             }
             (Some(least), Some(greatest)) => value.between(lit(least), lit(greatest)),

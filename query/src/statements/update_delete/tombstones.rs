@@ -33,6 +33,10 @@ use crate::{
 
 /// Maximum number of places that are reserved one by one in a chunk; beyond it the whole chunk is reserved.
 const PLACES_MAX: usize = 8192;
+/// The same for new rows while their transaction is smaller than [`SMALL_TRANSACTION_BYTES`]. Places do not compress, and
+/// would take most of the room of a large transaction.
+const NEW_PLACES_MAX: usize = 65_536;
+const SMALL_TRANSACTION_BYTES: usize = 2 << 20;
 /// Maximum number of rows that one tombstone identifies.
 const NAMED_MAX: usize = 16_384;
 /// Approximate maximum size of the values that identify them, in bytes.
@@ -90,14 +94,17 @@ pub(crate) fn reserving(
     table: &Table,
     rows: &RecordBatch,
     chunks: Vec<(Chunk, Vec<u32>)>,
+    transaction_bytes: usize,
 ) -> Result<Vec<(Chunk, Tombstone)>, Error> {
+    let most =
+        if transaction_bytes < SMALL_TRANSACTION_BYTES { NEW_PLACES_MAX } else { PLACES_MAX };
     let all = places(table, rows)?.filter(|_| has_common_places(frame, table));
     let csn = frame.snapshot.csn;
     let reserving = |(chunk, positions): (Chunk, Vec<u32>)| {
         let touched = all.as_ref().map(|all| {
             positions.iter().flat_map(|row| all.of(*row)).copied().collect::<BTreeSet<u64>>()
         });
-        (chunk, Tombstone::reserving(csn, bounded(touched)))
+        (chunk, Tombstone::reserving(csn, bounded(touched, most)))
     };
     Ok(chunks.into_iter().map(reserving).collect())
 }
@@ -112,9 +119,9 @@ fn has_common_places(frame: &Frame, table: &Table) -> bool {
         .all(|seen| seen.arity() == table.arity())
 }
 
-/// The distinct places in ascending order; `None` if there are more than [`PLACES_MAX`].
-fn bounded(touched: Option<BTreeSet<u64>>) -> Option<Vec<u64>> {
-    let touched = touched.filter(|touched| touched.len() <= PLACES_MAX)?;
+/// The distinct places in ascending order; `None` if there are more than `most`.
+fn bounded(touched: Option<BTreeSet<u64>>, most: usize) -> Option<Vec<u64>> {
+    let touched = touched.filter(|touched| touched.len() <= most)?;
     Some(touched.into_iter().collect())
 }
 
@@ -144,7 +151,7 @@ impl Taking {
     ) -> Result<Vec<Tombstone>, Error> {
         let known: Vec<&Column> =
             columns.iter().filter_map(|at| table.columns.columns.get(*at)).collect();
-        let mut touched = bounded(Some(self.touched).filter(|_| !self.whole));
+        let mut touched = bounded(Some(self.touched).filter(|_| !self.whole), PLACES_MAX);
         let mut tombstones = Vec::new();
         for rows in different(&self.parts)? {
             let predicate = bounds(table, &known, &rows)?;

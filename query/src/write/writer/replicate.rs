@@ -12,7 +12,7 @@ use std::{
 use hypertide_meta::catalog::{ChunkOrigin, ChunkState, Reject, Rule, TableKind};
 use hypertide_proto::{
     ids::{ChunkId, Epoch, Rid},
-    wire::storage::{ChunkSpec, Part},
+    wire::storage::{ChunkSpec, KeyLookup, Part},
 };
 use hypertide_storage::batch::Encoded;
 
@@ -88,6 +88,17 @@ impl Writer {
     }
 
     pub(super) fn send(&mut self, rid: Rid, numbers: Vec<(ChunkId, u32)>, deadline: Instant) {
+        self.send_unless_found(rid, numbers, Vec::new(), deadline);
+    }
+
+    /// Starts a delivery that the data node refuses if one of these keys has a row.
+    pub(super) fn send_unless_found(
+        &mut self,
+        rid: Rid,
+        numbers: Vec<(ChunkId, u32)>,
+        absent_keys: Vec<KeyLookup>,
+        deadline: Instant,
+    ) {
         let parts = numbers
             .iter()
             .filter_map(|(chunk, number)| {
@@ -102,7 +113,7 @@ impl Writer {
             chunks.map(|share| (share.chunk.id, (share.chunk.epoch, share.chunk.state))).collect();
         self.under_way.spawn(async move {
             let outcome = tokio::select! {
-                outcome = prepare(&context, Shipment { txn, rid, parts }, deadline) => outcome,
+                outcome = prepare(&context, Shipment { txn, rid, parts, absent_keys }, deadline) => outcome,
                 chunk = needless(&context, rid, &chunks) => Err(Refused::needless(chunk)),
             };
             Delivery { rid, numbers, outcome }

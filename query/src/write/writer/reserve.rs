@@ -50,7 +50,7 @@ impl Writer {
         Ok(())
     }
 
-    fn keep_tombstones(
+    pub(super) fn keep_tombstones(
         &mut self,
         table: &Arc<Table>,
         tombstones: Vec<(Chunk, Tombstone)>,
@@ -94,6 +94,11 @@ impl Writer {
             Some((self.shares.get(chunk)?.chunk.clone(), group.rows))
         });
         Ok(found.collect())
+    }
+
+    /// Returns the size of the encoded parts.
+    pub(crate) fn kept_bytes(&self) -> usize {
+        self.kept_bytes
     }
 
     /// Returns true if the transaction has tombstones.

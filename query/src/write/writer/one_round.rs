@@ -1,0 +1,85 @@
+//! The first keyed write of a transaction in one round: it goes to all replicas at once, and waits for nobody.
+//!
+//! After a refusal, some replicas may hold the parts, and two competitors may each hold one replica. So the writer aborts and
+//! continues as a new transaction. That is possible only because it had written nothing before.
+
+use std::{
+    collections::BTreeMap,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use arrow::array::RecordBatch;
+use hypertide_meta::catalog::{Chunk, Table};
+use hypertide_proto::{decision::Decision, ids::Rid, wire::storage::KeyLookup};
+use hypertide_storage::Tombstone;
+
+use super::{Members, Writer};
+use crate::{
+    Error,
+    write::{abort::abort, deliver::decide},
+};
+
+/// Longest wait until the data nodes have released the reservations of a refused write.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
+
+impl Writer {
+    /// Returns true if the transaction has neither rows nor chunks.
+    pub(crate) fn is_unused(&self) -> bool {
+        self.shares.is_empty()
+    }
+
+    /// Like [`Writer::replace`], for a writer without parts and for rows that fit one delivery. The disks of `absent_keys`
+    /// must also find no row with these keys. Returns false if any replica refused; the writer is then unused again.
+    pub(crate) async fn try_one_round(
+        &mut self,
+        table: &Arc<Table>,
+        tombstones: Vec<(Chunk, Tombstone)>,
+        rows: RecordBatch,
+        mut absent_keys: BTreeMap<Rid, Vec<KeyLookup>>,
+        deadline: Instant,
+    ) -> Result<bool, Error> {
+        assert_eq!(self.kept_bytes, 0, "a refusal would discard earlier parts");
+        let deadline = deadline.min(Instant::now() + self.context.commit_deadline);
+        self.keep_tombstones(table, tombstones)?;
+        self.write(table, rows, deadline).await?;
+        self.encode_gathered();
+        self.keep_encoded(0).await?;
+        let deliveries = self.missing(Members::All);
+        for (rid, parts) in &deliveries {
+            let keys = absent_keys.remove(rid).unwrap_or_default();
+            self.send_unless_found(*rid, parts.clone(), keys, deadline);
+        }
+        while !self.under_way.is_empty() {
+            self.join_one().await;
+        }
+        // A replica that has left meanwhile still counts: no other has looked up its keys.
+        let is_stored = deliveries.iter().all(|(rid, parts)| {
+            let mut shares = parts.iter().map(|(chunk, _)| self.shares.get(chunk));
+            shares.all(|share| share.is_some_and(|share| share.covered().contains(rid)))
+        });
+        if is_stored && absent_keys.is_empty() {
+            return Ok(true);
+        }
+        self.start_over(deadline).await;
+        Ok(false)
+    }
+
+    /// Aborts the transaction and begins an empty one.
+    async fn start_over(&mut self, deadline: Instant) {
+        let txn = self.txn.id();
+        let release = async {
+            if let Some(fate) = abort(self.context.catalog.as_ref(), txn, deadline).await {
+                self.ended = true;
+                let context = Arc::clone(&self.context);
+                tokio::spawn(decide(context, self.disks(), Decision { txn, fate })).await.ok();
+            }
+        };
+        // After a timeout the abort continues in the background, and the next write waits for it as for any reservation.
+        tokio::time::timeout(RELEASE_TIMEOUT, release).await.ok();
+        let mut next = Self::new(&self.context);
+        next.lock_timeout = self.lock_timeout.clone();
+        next.reserved_patience = self.reserved_patience;
+        *self = next;
+    }
+}
