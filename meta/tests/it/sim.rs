@@ -22,6 +22,7 @@ mod cluster;
 mod data;
 mod leader;
 mod loss;
+mod ordered;
 mod writes;
 
 use cluster::{Bug, Cluster, RUINED_EVERY};
@@ -125,4 +126,42 @@ fn a_replica_that_holds_a_lost_commit_has_to_be_made_anew() {
 fn a_removal_has_to_spare_chunks_that_were_copied_back() {
     let broken = broken_by(Bug::DropsUnchecked);
     assert!(broken.contains("lacks a commit"), "{broken}");
+}
+
+/// Runs a seed whose clients compete for unique keys.
+fn run_ordered(seed: u64, bug: Option<Bug>) -> Result<Cluster, String> {
+    let mut cluster = Cluster::new(seed, false);
+    cluster.ordered.is_enabled = true;
+    cluster.bug = bug;
+    cluster.run().map(|()| cluster)
+}
+
+#[test]
+fn ordered_appends_keep_keys_unique() {
+    let seeds = number("HYPERTIDE_SIM_SEEDS").unwrap_or(SEEDS);
+    let mut acknowledged = 0;
+    let mut found = 0;
+    for seed in 0..seeds {
+        let cluster =
+            run_ordered(seed, None).unwrap_or_else(|broken| panic!("seed {seed}: {broken}"));
+        acknowledged += cluster.totals.acknowledged;
+        found += cluster.ordered.found_keys;
+    }
+    assert!(
+        acknowledged > 20 * seeds && found > 10 * seeds,
+        "{acknowledged} written, {found} found"
+    );
+}
+
+#[test]
+fn each_rule_of_ordered_appends_is_needed() {
+    for bug in
+        [Bug::LookupIncomplete, Bug::FilterNotLoaded, Bug::SealedNotSearched, Bug::NoReservation]
+    {
+        let broken = (0..SEEDS).find_map(|seed| run_ordered(seed, Some(bug)).err());
+        assert!(
+            broken.as_ref().is_some_and(|what| what.contains("two rows")),
+            "{bug:?}: {broken:?}"
+        );
+    }
 }

@@ -74,6 +74,7 @@ impl Cluster {
             }
         }
         self.check_disks()?;
+        self.check_keys()?;
         self.check_writes()
     }
 

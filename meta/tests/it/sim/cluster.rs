@@ -9,7 +9,7 @@ use hypertide_proto::{
     version::ClusterVersion,
 };
 
-use super::{data::Data, leader::Leadership, loss::Taking, writes::Write};
+use super::{data::Data, leader::Leadership, loss::Taking, ordered::OrderedAppends, writes::Write};
 
 pub(crate) const ACCESS: usize = 3;
 pub(crate) const DATA: usize = 4;
@@ -134,6 +134,14 @@ pub(crate) enum Bug {
     KeepsLost,
     /// A data node removes a replica without checking whether it was copied back meanwhile.
     DropsUnchecked,
+    /// A replica answers a lookup before it has applied the commits of the snapshot.
+    LookupIncomplete,
+    /// A new key filter, as after a restart or a copy, lacks the earlier commits.
+    FilterNotLoaded,
+    /// Nobody searches the sealed generations for a key.
+    SealedNotSearched,
+    /// An ordered append reserves nothing.
+    NoReservation,
 }
 
 pub(crate) struct Cluster {
@@ -152,6 +160,7 @@ pub(crate) struct Cluster {
     pub(crate) leader: Option<usize>,
     pub(crate) leadership: Leadership,
     pub(crate) writes: Vec<Write>,
+    pub(crate) ordered: OrderedAppends,
     /// Disks that are gone, and for each chunk the disks that must hold all its commits.
     pub(crate) wiped: BTreeSet<Rid>,
     pub(crate) last_in_sync: BTreeMap<ChunkId, Vec<Rid>>,
@@ -177,6 +186,7 @@ impl Cluster {
             leader: Some(0),
             leadership: Leadership::default(),
             writes: Vec::new(),
+            ordered: OrderedAppends::default(),
             wiped: BTreeSet::new(),
             last_in_sync: BTreeMap::new(),
             totals: Totals::default(),

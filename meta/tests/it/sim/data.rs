@@ -8,7 +8,10 @@ use hypertide_proto::{
     ids::{ChunkId, Csn, Epoch, Rid, TxnId},
 };
 
-use super::cluster::{ACCESS, At, Bug, Cluster, Event};
+use super::{
+    cluster::{ACCESS, At, Bug, Cluster, Event},
+    ordered::KeyFilter,
+};
 
 const HEARTBEAT_MS: u64 = 500;
 const RESOLVE_MS: u64 = 1_000;
@@ -61,6 +64,8 @@ pub(crate) struct Data {
     pub(crate) waiting: BTreeMap<(ChunkId, Csn), Waiting>,
     pub(crate) replicas: BTreeMap<ChunkId, Vec<Committed>>,
     pub(crate) copied: BTreeMap<ChunkId, u64>,
+    /// Only in memory.
+    pub(crate) filters: BTreeMap<ChunkId, KeyFilter>,
     /// True while chunks wait for their removal.
     pub(crate) drops: bool,
 }
@@ -80,12 +85,14 @@ impl Data {
             waiting: BTreeMap::new(),
             replicas: BTreeMap::new(),
             copied: BTreeMap::new(),
+            filters: BTreeMap::new(),
             drops: false,
         }
     }
 
     pub(crate) fn stop(&mut self) {
         (self.up, self.serves, self.drops) = (false, false, false);
+        self.filters.clear();
     }
 
     pub(crate) fn wipe(&mut self) {
@@ -134,6 +141,14 @@ impl Data {
     fn waiting(&self, chunk: ChunkId) -> impl Iterator<Item = (Csn, Waiting)> {
         let all = self.waiting.range((chunk, Csn(0))..=(chunk, Csn(u64::MAX)));
         all.map(|((_, csn), one)| (*csn, *one))
+    }
+
+    /// Returns the transactions in a chunk that are pending, or committed after a snapshot.
+    pub(crate) fn unseen_txns(&self, chunk: ChunkId, snapshot: Csn) -> impl Iterator<Item = TxnId> {
+        let applied = self.replicas.get(&chunk).into_iter().flatten().map(|one| (one.csn, one.txn));
+        let committed = applied.chain(self.waiting(chunk).map(|(csn, one)| (csn, one.txn)));
+        let pending = self.pending.keys().filter(move |(_, of)| *of == chunk).map(|(txn, _)| *txn);
+        committed.filter(move |(csn, _)| *csn > snapshot).map(|(_, txn)| txn).chain(pending)
     }
 
     /// Returns true if it holds any commit of the chunk, applied or waiting.

@@ -14,21 +14,23 @@ const DEADLINE_MS: u64 = 8_000;
 const STEP_MS: u64 = 250;
 /// Number of time slices that receive writes.
 const SLICES: u64 = 3;
-const HASH_END: u64 = 1 << 31;
+pub(crate) const HASH_END: u64 = 1 << 31;
 
 /// A client's statement.
 #[derive(Clone, Debug)]
 pub(crate) struct Write {
     pub(crate) id: WriteId,
-    point: Vec<i64>,
+    pub(crate) point: Vec<i64>,
     /// The access node that coordinates it; `None` if no access node continues it.
     at: Option<usize>,
-    txn: TxnId,
-    chunk: Option<Chunk>,
+    pub(crate) txn: TxnId,
+    pub(crate) chunk: Option<Chunk>,
     acks: BTreeMap<(ChunkId, usize), Rid>,
-    deadline: u64,
+    pub(crate) deadline: u64,
     /// True once the client has received the acknowledgement.
     acknowledged: bool,
+    /// True once the client has learned that its key has a row.
+    pub(crate) is_refused: bool,
     retries: u8,
     /// All commits of the statement, by any of its transactions.
     pub(crate) commits: Vec<(ChunkId, TxnId, Csn)>,
@@ -44,15 +46,17 @@ impl Cluster {
         let slice = self.below(SLICES) as i64;
         let hash = self.below(HASH_END - 1) as i64;
         let id = WriteId(number.to_be_bytes());
+        let point = if self.ordered.is_enabled { self.draw_key() } else { vec![slice * 10, hash] };
         self.writes.push(Write {
             id,
-            point: vec![slice * 10, hash],
+            point,
             at: None,
             txn: TxnId::default(),
             chunk: None,
             acks: BTreeMap::new(),
             deadline: 0,
             acknowledged: false,
+            is_refused: false,
             retries: 0,
             commits: Vec::new(),
         });
@@ -96,6 +100,7 @@ impl Cluster {
         };
         if self.writes[write].chunk.is_none() {
             self.find_chunk(write, access);
+            self.take_snapshot(write);
         }
         self.ask_missing(write, access);
         self.try_commit(write);
@@ -114,7 +119,9 @@ impl Cluster {
                 let txn = self.writes[write].txn;
                 let _ = self.propose(access, &Command::Abort { txn });
             }
-            self.send(write);
+            if !self.writes[write].is_refused {
+                self.send(write);
+            }
         }
     }
 
@@ -165,8 +172,13 @@ impl Cluster {
         if !data.up || !data.serves || !fits {
             return;
         }
+        let epoch = chunk.epoch;
+        if !self.admit_ordered(write, node) {
+            return;
+        }
+        let data = &mut self.data[node];
         if !data.has_committed(id, txn) {
-            let batch = Pending { hash, at: now, epoch: chunk.epoch };
+            let batch = Pending { hash, at: now, epoch };
             data.pending.entry((txn, id)).or_insert(batch);
         }
         let slow = if data.slow_until > now { 3_000 } else { 0 };
@@ -205,7 +217,7 @@ impl Cluster {
             hash: hash_of(statement.id),
             rows: 1,
             table_version: 2,
-            keyed: false,
+            keyed: self.ordered.is_enabled,
         };
         let write_id = Some((statement.id, hash_of(statement.id)));
         let txn = statement.txn;
@@ -218,6 +230,10 @@ impl Cluster {
             }
             // The log has aborted the transaction, so the client has to send the statement again.
             Ok(Ok(Outcome::Aborted) | Err(Reject::Fenced(_))) => self.writes[write].at = None,
+            // The model covers reservations that follow their chunk. Here the statement starts again.
+            Ok(Err(Reject::Uncovered(_) | Reject::ChunkClosed(_))) if self.ordered.is_enabled => {
+                self.writes[write].deadline = 0;
+            }
             Ok(Err(Reject::Uncovered(now))) => {
                 self.writes[write].chunk = Some(*now);
                 self.ask_missing(write, access);
