@@ -65,7 +65,7 @@ pub(super) enum CompiledCell {
     Expression(CompiledExpression),
     /// A default that takes the next value of this sequence.
     Sequence(TableId),
-    /// A default that needs a plan. It may only fill up a row of the template.
+    /// A value that needs a plan, unless it only fills up a row of the template.
     Planned,
 }
 
@@ -181,6 +181,7 @@ fn compile_columns(
             cells.push(
                 match CompiledExpression::new(value, None, frame.text_style(), &frame.ctx)? {
                     _ if needs_literals(value, &list.template.parameters) => return Ok(None),
+                    _ if reads_running_clock(value) => CompiledCell::Planned,
                     Some(expression) => CompiledCell::Expression(expression),
                     None if is_default => sequence_cell(frame, column)?,
                     None => return Ok(None),
@@ -190,6 +191,13 @@ fn compile_columns(
         columns.push(CompiledColumn { listed, cells });
     }
     Ok(Some(columns))
+}
+
+/// Returns true for `clock_timestamp()`. Computed for a whole group at once, its rows would share a microsecond.
+fn reads_running_clock(value: &Scalar) -> bool {
+    value.any(&mut |part| {
+        matches!(&part.kind, ScalarKind::Call(procedure, _) if procedure.name == "clock_timestamp")
+    })
 }
 
 fn sequence_cell(frame: &Frame, column: &Column) -> Result<CompiledCell, Error> {
