@@ -7,7 +7,9 @@
 use std::cmp::Ordering;
 
 use arrow::{
-    array::{Array, ArrowNativeTypeOp, ArrowPrimitiveType, AsArray, BooleanArray},
+    array::{
+        Array, ArrowNativeTypeOp, ArrowPrimitiveType, AsArray, BooleanArray, BooleanBufferBuilder,
+    },
     buffer::BooleanBuffer,
     datatypes::{
         ArrowDictionaryKeyType, ArrowNativeType, BinaryType, ByteArrayType, DataType, Date32Type,
@@ -16,6 +18,9 @@ use arrow::{
     },
 };
 use hypertide_proto::predicate::{Test, Value, Zone};
+
+/// Least number of equal values in sequence for which one search of a list is faster than one for each.
+const RUN_ROWS_MIN: usize = 4;
 
 /// Returns the rows of an array that pass a test, as a mask without nulls.
 pub(crate) fn passing(test: &Test, array: &dyn Array) -> BooleanArray {
@@ -53,9 +58,16 @@ pub(crate) fn all_pass(test: &Test, zone: Zone<'_>) -> bool {
             let only = |value| {
                 edge(zone.min, value, Ordering::is_eq) && edge(zone.max, value, Ordering::is_eq)
             };
-            whole && values.iter().any(only)
+            whole && (values.iter().any(only) || lists_range(values, zone))
         }
     }
+}
+
+/// Returns true if a list has all integers of a zone, one after the other.
+fn lists_range(values: &[Value], zone: Zone<'_>) -> bool {
+    let (Some(Value::Int(min)), Some(Value::Int(max))) = (zone.min, zone.max) else { return false };
+    let mut listed = values.iter().skip_while(|value| **value != Value::Int(*min));
+    (*min..=*max).all(|value| listed.next() == Some(&Value::Int(value)))
 }
 
 /// Evaluates a comparison; the result for null rows is arbitrary. `None` if test and array differ in type.
@@ -137,7 +149,19 @@ where
     let values: &[T::Native] = array.as_primitive::<T>().values();
     let Some((min, max)) = bounds(test, &asked) else {
         asked.sort_unstable();
-        return Some(mask_of(values, |value| asked.binary_search(&value.into()).is_ok()));
+        // Such columns mostly name series, whose rows are adjacent.
+        let mut passed = BooleanBufferBuilder::new(values.len());
+        let mut rest = values;
+        while let Some(first) = rest.first() {
+            let run = rest.iter().take_while(|value| *value == first).count();
+            if run < RUN_ROWS_MIN && rest.len() < values.len() {
+                break;
+            }
+            passed.append_n(run, asked.binary_search(&(*first).into()).is_ok());
+            rest = rest.split_at(run).1;
+        }
+        passed.append_buffer(&mask_of(rest, |value| asked.binary_search(&value.into()).is_ok()));
+        return Some(passed.finish());
     };
     // Clamps the bounds to the range of the column's type; the result may be empty.
     let least: i128 = T::Native::MIN_TOTAL_ORDER.into();
@@ -313,6 +337,16 @@ mod tests {
     }
 
     #[test]
+    fn lists_are_exact_for_runs_of_any_length() {
+        let runs = [(1, 2), (2, 70), (3, 130), (4, 1), (1, 9), (2, 3)];
+        let values = runs.into_iter().flat_map(|(value, rows)| vec![value; rows]);
+        let array: ArrayRef = Arc::new(arrow::array::Int32Array::from_iter_values(values));
+        for rows in [0, 72, array.len()] {
+            check(&Test::In(vec![Value::Int(3), Value::Int(1)]), &array.slice(0, rows));
+        }
+    }
+
+    #[test]
     fn a_test_of_another_kind_loses_nothing() {
         let array: ArrayRef = Arc::new(arrow::array::Int16Array::from(vec![Some(1), None]));
         let passed = passing(&Test::Lt(Value::Text("a".into())), &array);
@@ -326,7 +360,8 @@ mod tests {
         let int = Value::Int;
         assert!(all_pass(&Test::Lt(int(6)), zone) && !all_pass(&Test::Lt(int(5)), zone));
         assert!(all_pass(&Test::GtEq(int(3)), zone) && !all_pass(&Test::Gt(int(3)), zone));
-        assert!(!all_pass(&Test::In(vec![int(3), int(4), int(5)]), zone));
+        let lists = |values: [i128; 4]| all_pass(&Test::In(values.map(int).into()), zone);
+        assert!(lists([2, 3, 4, 5]) && !lists([3, 3, 5, 6]) && !lists([1, 2, 3, 4]));
         let single = Zone { max: Some(&min), ..zone };
         assert!(all_pass(&Test::In(vec![int(9), int(3)]), single));
         let nulls = Zone { nulls: 1, ..zone };

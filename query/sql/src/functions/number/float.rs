@@ -14,6 +14,9 @@ use crate::{
     pg_types::numeric::division_by_zero,
 };
 
+/// Number of results that are tested together. One zero among them has each tested again.
+const CHECKED_ROWS: usize = 64;
+
 /// Checks the result of an operation against its operands.
 type ResultCheck = fn(a: f64, b: f64, result: f64) -> Result<(), Error>;
 
@@ -75,21 +78,23 @@ where
     let b = args.datum_as(1, &T::DATA_TYPE)?;
     let result = operation(a.as_ref(), b.as_ref())?;
     let values: &PrimitiveArray<T> = result.as_primitive();
-    let plain = |value: &T::Native| {
-        let size = (*value).into().abs();
-        size > 0.0 && size < f64::INFINITY
-    };
-    // Without an early end, the compiler tests several values at a time.
-    if values.values().iter().fold(true, |all, value| all & plain(value)) {
-        return Ok(result);
-    }
     let operands =
         [a.get(), b.get()].map(|(array, constant)| (array.as_primitive::<T>(), constant));
-    for (row, value) in values.values().iter().enumerate() {
-        if !plain(value) && values.is_valid(row) {
-            let [a, b] =
-                operands.map(|(array, constant)| array.value(if constant { 0 } else { row }));
-            check(a.into(), b.into(), (*value).into())?;
+    for (piece, first) in values.values().chunks(CHECKED_ROWS).zip((0..).step_by(CHECKED_ROWS)) {
+        // False for zero, infinity and NaN. In this form, the compiler tests several values at a time.
+        let is_plain = |value: &&T::Native| {
+            let size = (**value).into().abs();
+            size * 0.0 < size
+        };
+        if piece.iter().filter(is_plain).count() == piece.len() {
+            continue;
+        }
+        for (value, row) in piece.iter().zip(first..) {
+            if !is_plain(&value) && values.is_valid(row) {
+                let [a, b] =
+                    operands.map(|(array, constant)| array.value(if constant { 0 } else { row }));
+                check(a.into(), b.into(), (*value).into())?;
+            }
         }
     }
     Ok(result)
