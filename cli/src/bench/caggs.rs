@@ -23,6 +23,8 @@ const HOUR_SECONDS: u64 = 3600;
 const BATCH_ROWS: u64 = 500_000;
 /// Size of a message of COPY.
 const MESSAGE_BYTES: usize = 1 << 20;
+/// Number of COPYs into each table for one run: their times scatter more than the two tables differ.
+const COPY_RUNS: u64 = 20;
 /// Number of hours that get a late row.
 const LATE_ROWS: u64 = 1000;
 /// Time between two runs of a policy.
@@ -96,8 +98,10 @@ impl CaggBench {
             format!("{}\t{}\t{}\n", time.to_rfc3339(), row % series, row % 997)
         };
         let text = Bytes::from((0..rows).map(line).collect::<String>());
-        for _ in 0..*runs {
-            for (name, times) in &mut targets {
+        // Flushes follow a fixed number of loads, so that a fixed order would put them all on one table.
+        for _ in 0..runs * COPY_RUNS {
+            let [with, without] = &mut targets;
+            for (name, times) in if rand::random() { [with, without] } else { [without, with] } {
                 times.push(self.time_copy(name, &text).await.context("COPY")?);
             }
         }
@@ -152,15 +156,16 @@ impl CaggBench {
             "SELECT time_bucket('1 day', bucket), series, sum(n) AS n, sum(mean * n) / sum(n) AS mean, max(peak) AS peak \
              FROM {table}_hourly GROUP BY 1, 2"
         );
-        self.time_sql("SET hypertide.use_caggs = off").await?;
         for (width, query) in [("1 hour", hourly), ("1 day", daily)] {
+            self.time_sql("SET hypertide.use_caggs = off").await?;
+            let raw = self.time_query(&definition(table, width)).await?;
+            self.time_sql("RESET hypertide.use_caggs").await?;
             let view = self.time_query(&query).await?;
             say!("all buckets of {width} from the hourly aggregate: {} ms", millis(view));
-            say_ratio(
-                view,
-                "the query on raw rows",
-                self.time_query(&definition(table, width)).await?,
-            );
+            say_ratio(view, "the query on raw rows", raw);
+            let answered = self.time_query(&definition(table, width)).await?;
+            say!("that query, answered from the hourly aggregate: {} ms", millis(answered));
+            say_ratio(answered, "its time on raw rows", raw);
         }
         Ok(())
     }

@@ -143,5 +143,5 @@ fn the_benchmark_prints_all_figures() {
     let arguments = "bench caggs --hours 3 --series 2 --rows-per-second 1 --runs 1";
     let arguments: Vec<_> = arguments.split(' ').collect();
     let output = run_tool(&Cluster::start(1, 1), &arguments).expect("it runs");
-    assert!(output.matches(" x ").count() == 5 && output.contains("% of one core"), "{output}");
+    assert!(output.matches(" x ").count() == 7 && output.contains("% of one core"), "{output}");
 }

@@ -17,8 +17,9 @@ fn data_nodes_merge_and_aggregate_the_unchanged_buckets() {
     let cluster = Cluster::start(2);
     let mut client = TestClient::with_rows(&cluster, ROWS);
     cluster.flush();
-    client.run("SET hypertide.use_caggs = off");
     let late = "INSERT INTO m SELECT g * 997, nullif(g % 6, 5), g FROM generate_series(0, 26) g";
+    let definition = format!("({GROUPS}) c");
+    let both_forms = |query: &str| ["c", &definition].map(|groups| query.replace('@', groups));
     for changes in [
         &[late, REFRESH][..],
         &[late],
@@ -28,12 +29,16 @@ fn data_nodes_merge_and_aggregate_the_unchanged_buckets() {
             client.run(change);
         }
         for query in QUERIES {
-            let expected = client.run(&query.replace('@', &format!("({GROUPS}) c")));
-            assert_eq!(client.run(&query.replace('@', "c")), expected, "{changes:?}: {query}");
+            client.run("SET hypertide.use_caggs = off");
+            let expected = client.run(&query.replace('@', &definition));
+            client.run("RESET hypertide.use_caggs");
+            for query in both_forms(query) {
+                assert_eq!(client.run(&query), expected, "{changes:?}: {query}");
+            }
         }
     }
-    for query in &QUERIES[..2] {
-        let plan = client.run(&format!("EXPLAIN (ANALYZE, VERBOSE) {}", query.replace('@', "c")));
+    for query in QUERIES.into_iter().take(2).flat_map(both_forms) {
+        let plan = client.run(&format!("EXPLAIN (ANALYZE, VERBOSE) {query}"));
         let nodes = plan.lines().filter(|line| line.trim_start().starts_with("node="));
         let sent =
             nodes.flat_map(|line| line.split(' ')).filter_map(|word| word.strip_prefix("rows="));

@@ -39,6 +39,9 @@ use crate::{
 
 /// Name of the first column of a store and of a [`CaggTable`].
 pub(crate) const BUCKET_COLUMN: &str = "bucket";
+/// Position of the column `chunk` in a store, and of its first key.
+pub(super) const ORIGIN_AT: usize = 1;
+pub(super) const FIRST_KEY_AT: usize = 2;
 
 /// A continuous aggregate with its bound definition. It holds nothing that a commit changes.
 #[derive(Debug)]
@@ -59,6 +62,8 @@ pub(super) enum CaggReading {
     Stored,
     /// Partials, with the columns of the store, of the rows that the source has at the snapshot.
     LivePartials,
+    /// The same, merged into one row for each group.
+    LiveGroups,
 }
 
 /// Rows of a continuous aggregate.
@@ -66,7 +71,7 @@ pub(super) enum CaggReading {
 pub(crate) struct CaggTable {
     cagg: Arc<BoundCagg>,
     reading: CaggReading,
-    /// Times of the source's rows; whole buckets, except for [`CaggReading::LivePartials`].
+    /// Times of the source's rows; whole buckets, except for the two live readings.
     window: RangeSet,
     columns: Vec<TypedId>,
     schema: SchemaRef,
@@ -111,7 +116,7 @@ impl CaggTable {
     ) -> Arc<TableDefinition> {
         let columns = match reading {
             CaggReading::Exact | CaggReading::Stored => cagg.query.result_columns(),
-            CaggReading::LivePartials => cagg.query.store_columns(),
+            CaggReading::LivePartials | CaggReading::LiveGroups => cagg.query.store_columns(),
         };
         let defined = columns.iter().enumerate().map(|(at, column)| ColumnDefinition {
             name: if at == 0 { BUCKET_COLUMN.to_owned() } else { format!("g{at}") },
@@ -161,15 +166,17 @@ impl CaggTable {
             return Ok(None);
         };
         let window: RangeSet = self.window.within(self.cagg.query.grid.widen(span)).collect();
-        let has_all_keys = filters.iter().flat_map(Expr::column_refs).all(|column| {
-            self.schema
-                .index_of(&column.name)
-                .is_ok_and(|at| !(1..=self.cagg.query.keys.len()).contains(&at))
-        });
+        let first_key = if self.reading == CaggReading::LiveGroups { FIRST_KEY_AT } else { 1 };
+        let keys = first_key..first_key + self.cagg.query.keys.len();
+        let has_all_keys = filters
+            .iter()
+            .flat_map(Expr::column_refs)
+            .all(|column| self.schema.index_of(&column.name).is_ok_and(|at| !keys.contains(&at)));
         match self.reading {
             CaggReading::Exact => state.exact_groups(&window, has_all_keys).await,
             CaggReading::Stored => Ok(state.stored_groups(&window)),
             CaggReading::LivePartials => Ok(state.live_partials(&window)),
+            CaggReading::LiveGroups => state.live_groups(&window, has_all_keys).await,
         }
     }
 }

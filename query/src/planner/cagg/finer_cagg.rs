@@ -5,7 +5,7 @@
 
 use std::{
     cmp::Reverse,
-    collections::{BTreeSet, HashMap},
+    collections::{BTreeSet, HashMap, HashSet},
     sync::Arc,
 };
 
@@ -21,14 +21,11 @@ use hypertide_sql::{
 use super::{
     bucket_grid::point_of,
     bucketed_query::{BucketedQuery, source_of},
-    cagg_table::{BoundCagg, CaggReading, CaggTable},
+    cagg_table::{BoundCagg, CaggReading, CaggTable, FIRST_KEY_AT, ORIGIN_AT},
     range_set::RangeSet,
     tree_builder::{TypedId, filter, group, map},
 };
 
-/// Position of the column `chunk` in a store, and of its first key.
-const ORIGIN_AT: usize = 1;
-const FIRST_KEY_AT: usize = 2;
 /// Stands for the columns that a query does not read.
 const UNREAD: ColumnId = ColumnId(u32::MAX);
 
@@ -96,15 +93,28 @@ pub(super) fn derive_partials(
         (Reverse(cagg.query.grid.nominal_width()), cagg.query.keys.len())
     })?;
     columns.extend(origin.map(|origin| (origin.id, ORIGIN_AT)));
-    let table = CaggTable::definition(cagg, CaggReading::LivePartials, window.clone());
+    let read = |reading| {
+        let table = CaggTable::definition(cagg, reading, window.clone());
+        filter(Relation::Table(TableScan { table, columns }), conditions)
+    };
     let mut keys = query.source_keys();
     if cagg.query.grid.consists_of(&query.grid) {
         // Where clocks skip the start of a bucket, that start lies in another bucket.
-        *keys.first_mut()? = (query.bucket.0, query.time.value());
+        let bucket = (query.bucket.0, query.time.value());
+        if origin.is_none() && has_same_keys(query, &cagg.query) {
+            return Some(map(read(CaggReading::LiveGroups), vec![bucket]));
+        }
+        *keys.first_mut()? = bucket;
     }
     keys.extend(origin.map(TypedId::key));
-    let rows = filter(Relation::Table(TableScan { table, columns }), conditions);
-    Some(group(rows, keys, query.partials.as_ref()?.merges()))
+    Some(group(read(CaggReading::LivePartials), keys, query.partials.as_ref()?.merges()))
+}
+
+/// Returns true if a query that matches a continuous aggregate groups by exactly its keys.
+fn has_same_keys(query: &BucketedQuery, cagg: &BucketedQuery) -> bool {
+    let columns =
+        query.keys.iter().map(|(id, key)| (key.kind == ScalarKind::Column(*id)).then_some(id));
+    columns.collect::<Option<HashSet<_>>>().is_some_and(|columns| columns.len() == cagg.keys.len())
 }
 
 /// The way in which a query reads the store of a continuous aggregate.

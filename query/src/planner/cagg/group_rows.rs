@@ -7,7 +7,7 @@ use super::{
     cagg_state::{CaggState, ChunkRead, times_of},
     cagg_table::{CaggReading, CaggTable},
     range_set::RangeSet,
-    tree_builder::{ORIGIN, boolean, compare, filter, group, negate, union},
+    tree_builder::{ORIGIN, TypedId, bigint, boolean, compare, filter, group, map, negate, union},
 };
 use crate::Error;
 
@@ -83,9 +83,7 @@ impl CaggState<'_> {
 
     /// Returns partials of exactly the rows that the source has in a window. Cut and dropped buckets come from the source.
     pub(super) fn live_partials(&self, window: &RangeSet) -> Option<Relation> {
-        let whole = self.above_floor(
-            &window.ranges().filter_map(|range| self.query.grid.narrow(range)).collect(),
-        );
+        let whole = self.whole_buckets(window);
         let mut reads = self.unfolded_reads(&whole, false);
         let stored = self
             .valid_partials(&whole, &reads)
@@ -94,6 +92,34 @@ impl CaggState<'_> {
         let unfolded =
             self.scan_source(&reads).map(|rows| self.group_source(rows, Some(ORIGIN.value())));
         union([stored, unfolded], &self.query.store_columns())
+    }
+
+    /// Returns [`Self::live_partials`], merged into one row for each group. Data nodes merge those of the unchanged buckets.
+    pub(super) async fn live_groups(
+        &self,
+        window: &RangeSet,
+        has_all_keys: bool,
+    ) -> Result<Option<Relation>, Error> {
+        let whole = self.whole_buckets(window);
+        let reads = self.unfolded_reads(&whole, false);
+        let folded = whole.difference(&self.mixed_buckets(&whole, &reads, has_all_keys).await?);
+        let stored = self
+            .scan_groups(&folded, true)
+            .map(|rows| filter(rows, [self.has_live_origin(&folded)]));
+        let merge = |rows| {
+            let keys = self.query.source_keys().into_iter().map(|key| TypedId::of_key(&key).key());
+            let merges = self.query.partials.as_ref().expect("it is incremental").merges();
+            map(group(rows, keys.collect(), merges), vec![(ORIGIN.id, bigint(0))])
+        };
+        let sides = [stored, self.live_partials(&window.difference(&folded))];
+        Ok(union(sides.map(|rows| rows.map(merge)), &self.query.store_columns()))
+    }
+
+    /// Returns the buckets that lie within a window and were not dropped.
+    fn whole_buckets(&self, window: &RangeSet) -> RangeSet {
+        self.above_floor(
+            &window.ranges().filter_map(|range| self.query.grid.narrow(range)).collect(),
+        )
     }
 
     /// Returns the rows of the store that reads of the source do not replace.
