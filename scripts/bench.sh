@@ -32,7 +32,7 @@ queries) programs=(compare) && shift ;;
 *) usage >&2 && exit 2 ;;
 esac
 
-if [ -z "${HYPERTIDE_BIN:-}" ]; then
+if [[ -z ${HYPERTIDE_BIN:-} && " $* " != *' --help '* && " $* " != *' -h '* ]]; then
     cargo build --release --workspace --bin hypertide
     export HYPERTIDE_BIN=$target/release/hypertide HYPERTIDE_COMMIT
     [ ! -e .git ] || HYPERTIDE_COMMIT=$(git describe --always --dirty)
