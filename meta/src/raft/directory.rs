@@ -33,8 +33,9 @@ const DIVERGED: &str = "diverged";
 const MARKER: &str = "NODE";
 const LOG_FILE: &str = "raft.redb";
 const TAIL_FILE: &str = "raft.tail";
-/// Size of redb's page cache for a file. It can be small, because the catalog itself is in memory.
-const CACHE_BYTES: usize = 16 << 20;
+/// Size of redb's page cache for a file. It can be small, because the catalog itself is in memory. Commits fill a
+/// cache of any size with pages that nobody reads again.
+const CACHE_BYTES: usize = 1 << 20;
 
 /// The Raft group that a node belongs to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
