@@ -175,9 +175,7 @@ impl FragmentRunner {
         let mut pending = store.pending(&chunks.keys().copied().collect::<Vec<_>>());
         pending.retain(|(txn, _)| Some(*txn) != own);
         let is_complete = || chunks.iter().all(|(chunk, last)| store.has_commits(*chunk, *last));
-        if pending.is_empty()
-            || (pending.iter().all(|(_, age)| *age < OVERDUE_AGE) && is_complete())
-        {
+        if !needs_resolve(&pending, is_complete) {
             return Ok(());
         }
         let pending: Vec<PendingTxn> = pending
@@ -221,6 +219,12 @@ impl FragmentRunner {
     }
 }
 
+/// Returns true if a scan must ask about these pending transactions of others. If the replicas are complete up to the snapshot,
+/// none of them is visible.
+fn needs_resolve(pending: &[(TxnId, Duration)], is_complete: impl FnOnce() -> bool) -> bool {
+    !pending.is_empty() && (pending.iter().any(|(_, age)| *age >= OVERDUE_AGE) || !is_complete())
+}
+
 /// Returns the rows of its own transaction that the statement sees.
 fn own_rows(request: &ExecuteRequest) -> Option<OwnRows> {
     let parts = request.own_parts.iter().map(|own| (ChunkId(own.chunk), own.parts));
@@ -257,5 +261,39 @@ impl Fragments for FragmentService {
             output.finish(outcome.inspect_err(|_| metrics::fragment_failed())).await;
         };
         Ok(Response::new(ReplyStream::start(self.pool.handle(), fragment).await?))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::cluster::Cluster;
+
+    #[test]
+    fn a_scan_asks_only_about_a_missing_commit_or_an_overdue_transaction() {
+        let [young, overdue] = [Duration::ZERO, OVERDUE_AGE].map(|age| (TxnId::default(), age));
+        assert!(!needs_resolve(&[], || false));
+        assert!(!needs_resolve(&[young], || true));
+        assert!(needs_resolve(&[young], || false));
+        assert!(needs_resolve(&[young, overdue], || true));
+    }
+
+    #[test]
+    fn a_scan_sees_commits_whose_decisions_wait_and_no_pending_rows() {
+        let cluster = Cluster::start(1);
+        let mut reader = cluster.session();
+        let mut writer = cluster.session();
+        let count = "SELECT count(*) FROM t WHERE n > 0";
+        for sql in ["CREATE TABLE t (n int)", "BEGIN", "INSERT INTO t VALUES (1)"] {
+            cluster.run(&mut writer, sql);
+        }
+        // Reading its row sends it to the data node.
+        assert_eq!(cluster.run(&mut writer, count), "count\n1\nSELECT 1\n");
+        assert_eq!(cluster.run(&mut reader, count), "count\n0\nSELECT 1\n");
+        cluster.run(&mut writer, "COMMIT");
+        for _ in 0..8 {
+            cluster.run(&mut writer, "INSERT INTO t VALUES (2)");
+        }
+        assert_eq!(cluster.run(&mut reader, count), "count\n9\nSELECT 1\n");
     }
 }

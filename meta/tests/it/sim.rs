@@ -20,6 +20,7 @@
 mod checks;
 mod cluster;
 mod data;
+mod groups;
 mod leader;
 mod loss;
 mod ordered;
