@@ -15,12 +15,13 @@ use std::{
 use anyhow::{Context, bail};
 use hypertide_meta::{CatalogWriter as _, MetaNode, Tuning, catalog::Verifier};
 use hypertide_proto::{
+    call_stream::StreamHost,
     client::{
         AccessNodes, CONNECTION_WINDOW_BYTES, Channels, FRAME_BYTES_MAX, KEEP_ALIVE_INTERVAL,
         KEEP_ALIVE_TIMEOUT, STREAM_WINDOW_BYTES,
     },
     ids::AccessId,
-    tls::{Identity, Incoming},
+    tls::{Guard, Identity, Incoming},
 };
 use hypertide_query::{
     Engine, EngineConfig, FragmentService,
@@ -480,7 +481,10 @@ impl Servers {
         let (close, closing) = watch::channel(false);
         let mut tasks = JoinSet::new();
         let incoming = Incoming::new(rpc.0, identity.map(Identity::internal_server));
-        tasks.spawn(serve_rpc(incoming, guarded(rpc.1, identity), closing.clone()));
+        let host =
+            StreamHost { guard: identity.cloned().map(Guard::new), closing: closing.clone() };
+        let routes = Routes::from(rpc.1.into_axum_router().layer(axum::Extension(host)));
+        tasks.spawn(serve_rpc(incoming, guarded(routes, identity), closing.clone()));
         let tls = identity.map(|identity| identity.public_server(&[b"http/1.1"]));
         tasks.spawn(http::serve(Incoming::new(http.0, tls), http.1, closing));
         Self { tasks, close }

@@ -108,7 +108,8 @@ const PURE: [&str; 17] = [
 ];
 
 /// Exceptions below [`PURE`] that do input or output.
-const NOT_PURE: [&str; 6] = [
+const NOT_PURE: [&str; 7] = [
+    "proto/src/call_stream/",
     "proto/src/wire.rs",
     "proto/src/client.rs",
     "proto/src/client/",

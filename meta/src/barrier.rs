@@ -17,11 +17,11 @@ use std::{
 
 use futures::FutureExt as _;
 use hypertide_proto::{
+    call_stream::READ_BARRIER,
     error::{Code, RpcError},
     wire::meta::ReadBarrierRequest,
 };
 use tokio::sync::{mpsc, oneshot};
-use tonic::Request;
 
 use crate::{Error, leader::Leader, raft::NotRead};
 
@@ -153,13 +153,16 @@ async fn ask_leader(leader: &Leader, leading: Shared) -> Barred {
     if leader.here() {
         return leading.ask().await;
     }
-    let mut client = leader.leader_client()?;
-    let mut request =
-        Request::new(ReadBarrierRequest { cluster: leader.cluster_bytes(), from: leader.own().0 });
-    request.set_timeout(ASK_TIMEOUT);
-    let asked = tokio::time::timeout(ASK_TIMEOUT, client.read_barrier(request)).await;
+    let address = leader.leader_address()?;
+    let asking = async {
+        let vote = leader.group().current_vote().await;
+        let request =
+            ReadBarrierRequest { cluster: leader.cluster_bytes(), from: leader.own().0, vote };
+        READ_BARRIER.call(leader.channels(), &address, request).await
+    };
+    let asked = tokio::time::timeout(ASK_TIMEOUT, asking).await;
     let late = |_| RpcError::new(Code::Unavailable, "the leader did not answer in time");
-    Ok(asked.map_err(late)??.into_inner().index)
+    Ok(asked.map_err(late)??.index)
 }
 
 #[cfg(test)]

@@ -19,12 +19,13 @@ use std::{
 
 use bytes::Bytes;
 use hypertide_proto::{
+    call_stream::PROPOSE,
     error::{CODE_KEY, Code, RpcError},
     ids::Csn,
     wire::meta::{ProposeReply, ProposeRequest},
 };
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
-use tonic::{Request, Status};
+use tonic::Status;
 
 use crate::{
     Error,
@@ -250,33 +251,32 @@ async fn write(group: &[Unit], leader: &Leader) -> Result<Written, Failure> {
 /// Forwards a group to the leader. If none is known, another node receives it, which may know the leader.
 async fn forward(group: &[Unit], leader: &Leader) -> Result<Written, Failure> {
     let not_applied = |error: &dyn std::fmt::Display| Failure::NotApplied(error.to_string());
-    let (target, mut client) = leader.client().map_err(|error| not_applied(&error))?;
+    let (target, address) = leader.choose_target().map_err(|error| not_applied(&error))?;
     let latest = group.iter().map(|unit| unit.deadline).max().unwrap_or_else(Instant::now);
     let within = latest.saturating_duration_since(Instant::now()).min(FORWARD_TIMEOUT);
     let commands = group.iter().flat_map(|unit| &unit.commands);
     let commands: Result<Vec<Bytes>, _> =
         commands.map(|command| encode(command).map(Bytes::from)).collect();
-    let mut request = Request::new(ProposeRequest {
+    let request = ProposeRequest {
         cluster: leader.cluster_bytes(),
         from: leader.own().0,
         commands: commands.map_err(|error| not_applied(&error))?,
         deadline_ms: u32::try_from(within.as_millis()).unwrap_or(u32::MAX),
         program_version: leader.group().program_version().0,
-        forwarded: leader.view().leader == Some(target),
+        forwarded: leader.group().leader() == Some(target),
         name: Bytes::copy_from_slice(&rand::random::<u128>().to_le_bytes()),
-    });
-    request.set_timeout(within);
-    let sent = client.propose(request);
+    };
+    let sent = PROPOSE.call_within(leader.channels(), &address, request, within);
     tokio::pin!(sent);
     loop {
         tokio::select! {
             answer = &mut sent => return match answer {
-                Ok(reply) => read_reply(group, reply.into_inner()),
+                Ok(reply) => read_reply(group, reply),
                 Err(status) => Err(failure(status)),
             },
             // A leader that was stopped or cut off may never answer, but a new leader will be elected.
             () = leader.changed(FORWARD_TIMEOUT) => {
-                if leader.view().leader.is_some_and(|now| now != target) {
+                if leader.group().leader().is_some_and(|now| now != target) {
                     let reason = format!("the leader changed before {target} answered");
                     return Err(Failure::Unknown(reason));
                 }

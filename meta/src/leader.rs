@@ -65,6 +65,10 @@ impl Leader {
         &self.group
     }
 
+    pub(crate) fn channels(&self) -> &Channels {
+        &self.channels
+    }
+
     pub(crate) fn majority(&self) -> &Majority {
         &self.majority
     }
@@ -86,7 +90,7 @@ impl Leader {
 
     /// Returns true if a leader is known.
     pub(crate) fn known(&self) -> bool {
-        self.view().leader.is_some()
+        self.group.leader().is_some()
     }
 
     /// Waits until the leader changes or `within` has passed.
@@ -107,8 +111,8 @@ impl Leader {
         registered.map_or_else(|| voter.1.clone(), |node| node.rpc.clone())
     }
 
-    /// Returns a client of the leader, or, if none is known, of the other voters in turn.
-    pub(crate) fn client(&self) -> Result<(AccessId, MetaClient<Channel>), RpcError> {
+    /// Returns the id and address of the leader, or, if none is known, of the other voters in turn.
+    pub(crate) fn choose_target(&self) -> Result<(AccessId, String), RpcError> {
         let view = self.view();
         let others = || view.voters.iter().filter(|voter| voter.0 != self.own);
         let leading = others().find(|voter| Some(voter.0) == view.leader);
@@ -119,14 +123,19 @@ impl Leader {
         let Some(voter) = leading.or_else(in_turn) else {
             return Err(RpcError::new(Code::Unavailable, "no leader has been elected yet"));
         };
-        Ok((voter.0, self.channels.meta(&self.address(voter))?))
+        Ok((voter.0, self.address(voter)))
     }
 
     /// Returns a client of the leader if another node leads.
     pub(crate) fn leader_client(&self) -> Result<MetaClient<Channel>, RpcError> {
+        self.channels.meta(&self.leader_address()?)
+    }
+
+    /// Returns the address of the leader if another node leads.
+    pub(crate) fn leader_address(&self) -> Result<String, RpcError> {
         if !self.known() {
             return Err(RpcError::new(Code::Unavailable, "no leader has been elected yet"));
         }
-        self.client().map(|(_, client)| client)
+        self.choose_target().map(|(_, address)| address)
     }
 }

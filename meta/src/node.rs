@@ -9,11 +9,16 @@ use std::{
 use async_trait::async_trait;
 use futures::future::BoxFuture;
 use hypertide_proto::{
+    call_stream::{APPEND, LOG_END, PROPOSE, READ_BARRIER, StreamedService},
     client::MESSAGE_BYTES_MAX,
     ids::{AccessId, Boot, ClusterId, Csn, TxnId},
     running_clock::RunningClock,
     tls::{ClientCertificate, Holder},
-    wire::meta::{StatusReply, meta_server::MetaServer, raft_server::RaftServer},
+    wire::meta::{
+        StatusReply,
+        meta_server::{Meta as _, MetaServer},
+        raft_server::{Raft as _, RaftServer},
+    },
 };
 use tokio::{sync::watch, task::AbortHandle};
 
@@ -173,18 +178,25 @@ impl MetaNode {
 
     /// Returns the gRPC services, to be added to the tonic server on the rpc address.
     pub fn routes(self: &Arc<Self>) -> tonic::service::Routes {
-        let meta = MetaServer::new(MetaService::new(Arc::clone(self)))
+        let service = Arc::new(MetaService::new(Arc::clone(self)));
+        let meta = MetaServer::from_arc(Arc::clone(&service))
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
-        let raft = RaftService::new(
+        let meta = StreamedService::new(meta)
+            .with_method(PROPOSE, &service, |service, request| service.propose(request))
+            .with_method(READ_BARRIER, &service, |service, request| service.read_barrier(request));
+        let service = Arc::new(RaftService::new(
             self.id(),
             self.config.dir.clone(),
             self.group.subscribe(),
             self.failure.clone(),
-        );
-        let raft = RaftServer::new(raft)
+        ));
+        let raft = RaftServer::from_arc(Arc::clone(&service))
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
+        let raft = StreamedService::new(raft)
+            .with_method(APPEND, &service, |service, request| service.append(request))
+            .with_method(LOG_END, &service, |service, request| service.log_end(request));
         let mut routes = tonic::service::Routes::builder();
         routes.add_service(meta).add_service(raft);
         routes.routes()
@@ -527,6 +539,10 @@ impl CatalogWriter for MetaNode {
     }
 
     async fn applied(&self, index: u64, deadline: Instant) -> Result<Arc<Image>, Error> {
+        let image = self.image();
+        if image.applied >= index {
+            return Ok(image);
+        }
         wait_applied(&self.images.subscribe(), index, deadline).await
     }
 

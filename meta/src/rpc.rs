@@ -432,8 +432,15 @@ impl Meta for MetaService {
         &self,
         request: Request<ReadBarrierRequest>,
     ) -> Result<Response<ReadBarrierReply>, Status> {
-        let member = self.member(&request.get_ref().cluster)?;
-        member.leader.group().note_waiting(AccessId(request.get_ref().from));
+        let ReadBarrierRequest { cluster, from, vote } = request.into_inner();
+        let member = self.member(&cluster)?;
+        let group = member.leader.group();
+        group.note_waiting(AccessId(from));
+        if let Some(vote) = vote
+            && let Some(index) = group.read_index_with(AccessId(from), vote).await
+        {
+            return Ok(Response::new(ReadBarrierReply { index }));
+        }
         Ok(Response::new(ReadBarrierReply { index: member.barrier.leading().await? }))
     }
 

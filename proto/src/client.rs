@@ -12,6 +12,7 @@ use tokio::runtime::Handle;
 use tonic::transport::{Channel, Endpoint};
 
 use crate::{
+    call_stream::StreamPool,
     error::{Code, Retry, RpcError},
     tls::{Connector, ExpectedPeer, Identity, JoinToken, TlsClient, Trust},
     wire::{
@@ -77,6 +78,7 @@ pub struct Channels {
     trust: Option<Trust>,
     ways: Arc<Mutex<HashMap<String, Arc<Way>>>>,
     relays: Relays,
+    pub(crate) streams: Arc<StreamPool>,
     /// Runtime of the creator, which drives all connections: the callers may be on threads that compute for long.
     home: Option<Handle>,
 }
@@ -109,7 +111,14 @@ impl Channels {
 
     fn with(trust: Option<Trust>) -> Self {
         let (open, ways, relays) = (Arc::default(), Arc::default(), Relays::default());
-        Self { open, trust, ways, relays, home: Handle::try_current().ok() }
+        Self {
+            open,
+            trust,
+            ways,
+            relays,
+            streams: Arc::default(),
+            home: Handle::try_current().ok(),
+        }
     }
 
     /// Returns the channel to the node at `address` (`host:port`).
@@ -118,7 +127,11 @@ impl Channels {
     }
 
     /// Returns the channel to an address where only this kind of node is trusted.
-    fn channel_to(&self, address: &str, expected: ExpectedPeer) -> Result<Channel, RpcError> {
+    pub(crate) fn channel_to(
+        &self,
+        address: &str,
+        expected: ExpectedPeer,
+    ) -> Result<Channel, RpcError> {
         self.channel_for(TrafficClass::Prompt, address, expected)
     }
 
@@ -185,7 +198,8 @@ impl Channels {
     /// Returns true if calls to the data node at `address` currently go through another access node.
     #[must_use]
     pub fn goes_around(&self, address: &str) -> bool {
-        self.way(address).is_broken()
+        let ways = self.ways.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        ways.get(address).is_some_and(|way| way.is_broken())
     }
 
     /// Sets the other access nodes, which relay calls to data nodes that this process cannot reach directly.

@@ -9,9 +9,11 @@
 //! - [`tail_file`] frames the small writes of the Raft log and of the journal. It is pure.
 //! - [`tls`] holds the certificates of nodes, operators and roles, and encrypted connections.
 //! - [`client`] holds the gRPC channels and all retry loops.
+//! - [`call_stream`] carries the calls of a commit over long-lived streams.
 //!
 //! This crate does not depend on SQL, the catalog or the format of chunks.
 
+pub mod call_stream;
 pub mod client;
 pub mod decision;
 pub mod error;

@@ -29,6 +29,9 @@ use crate::{
     ids::{AccessId, Boot, ChunkId, ClusterId, Csn, Incarnation, NodeId, Rid, TxnId},
 };
 
+/// Follows the path of a method in the path of its [call streams](crate::call_stream).
+pub(crate) const STREAM_SUFFIX: &str = "/stream";
+
 /// Implements `Debug` for messages with secrets, such as keys and verifiers of passwords, without their content.
 macro_rules! hidden {
     ($($message:ident),*) => {$(

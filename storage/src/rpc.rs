@@ -3,6 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use hypertide_proto::{
+    call_stream::{DECIDE, PREPARE, StreamedService},
     client::MESSAGE_BYTES_MAX,
     decision::Decision,
     error::{Code, RpcError},
@@ -38,9 +39,13 @@ const DECISION_PAUSE: Duration = Duration::from_millis(10);
 
 /// Returns the services of a node.
 pub(crate) fn routes(node: Arc<DataNode>) -> Routes {
-    let server = StorageServer::new(Service { node })
+    let service = Arc::new(Service { node });
+    let server = StorageServer::from_arc(Arc::clone(&service))
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX);
+    let server = StreamedService::new(server)
+        .with_method(PREPARE, &service, |service, request| service.prepare(request))
+        .with_method(DECIDE, &service, |service, request| service.decide(request));
     Routes::new(server)
 }
 

@@ -13,6 +13,7 @@ use hypertide_proto::{
     error::{Code, RpcError},
     ids::{AccessId, ClusterId},
     version::ClusterVersion,
+    wire::meta::RaftVote,
 };
 use openraft::{
     BasicNode, Config, SnapshotPolicy,
@@ -28,7 +29,7 @@ use super::{
     log_file::LogFile,
     log_store::LogStore,
     network::Peers,
-    quorum_read::{LogEnd, QuorumRead},
+    quorum_read::{LogEnd, PairRead, QuorumRead},
     state_machine::StateMachine,
     types::{LogId, Proposal, TypeConfig},
 };
@@ -235,7 +236,12 @@ impl Group {
 
     /// Returns true if this node leads, as far as it knows.
     pub(crate) fn leads(&self) -> bool {
-        self.view().leader == Some(self.id)
+        self.leader() == Some(self.id)
+    }
+
+    /// Returns the leader, as far as this node knows.
+    pub(crate) fn leader(&self) -> Option<AccessId> {
+        self.raft.server_metrics().borrow().current_leader.map(AccessId)
     }
 
     pub(crate) fn view(&self) -> View {
@@ -311,13 +317,36 @@ impl Group {
     /// Returns the index that a linearizable read starting now must have applied. Only the leader knows it.
     pub(crate) async fn read_index(&self) -> Result<u64, NotRead> {
         match self.raft.get_read_log_id().await {
-            // Log ids are ordered by term first, so the start matters only in its own term.
-            Ok((Some(id), _)) => Ok(self.last_at_start.map_or(id, |last| last.max(id)).index),
+            Ok((Some(id), _)) => Ok(self.index_to_read(id)),
             Ok((None, _)) | Err(RaftError::APIError(CheckIsLeaderError::ForwardToLeader(_))) => {
                 Err(NotRead::NotLeader)
             }
             Err(error) => Err(NotRead::NoQuorum(error.to_string())),
         }
+    }
+
+    /// Returns this node's vote; `None` if Raft has stopped. The metrics might lack a vote that another node already counts.
+    pub(crate) async fn current_vote(&self) -> Option<RaftVote> {
+        let id = self.raft.with_raft_state(|state| *state.vote_ref().leader_id()).await.ok()?;
+        Some(RaftVote { term: id.term, node: id.node_id })
+    }
+
+    /// Like [`Group::read_index`] without a message, if the vote of the asking follower proves that this node leads.
+    pub(crate) async fn read_index_with(&self, follower: AccessId, vote: RaftVote) -> Option<u64> {
+        let read = PairRead { leader: self.id.0, follower: follower.0, vote };
+        let confirmed = self.raft.with_raft_state(move |state| {
+            let voters = state.membership_state.effective();
+            let is_settled = *voters.log_id() <= state.committed;
+            let committed = state.committed.filter(|_| is_settled)?;
+            read.confirms(state.vote_ref(), committed, voters.membership().get_joint_config())
+                .then_some(committed)
+        });
+        confirmed.await.ok()?.map(|id| self.index_to_read(id))
+    }
+
+    /// Log ids are ordered by term first, so the last entry at the start matters only in its own term.
+    fn index_to_read(&self, committed: LogId) -> u64 {
+        self.last_at_start.map_or(committed, |last| last.max(committed)).index
     }
 
     /// Returns the applied index if a majority confirms that no later entry is committed. `turn` chooses the voters to ask.

@@ -15,6 +15,7 @@ use std::{
 
 use bytes::Bytes;
 use hypertide_proto::{
+    call_stream::{APPEND, LOG_END},
     client::Channels,
     error::{Code, RpcError},
     ids::{AccessId, ClusterId},
@@ -137,9 +138,9 @@ impl Peers {
 impl Peer {
     /// Asks for the end of the node's log; `None` without an answer. The caller limits the time.
     pub(super) async fn log_end(&self) -> Option<u64> {
-        let mut client = self.peers.channels.raft(&self.address()).ok()?;
-        let reply = client.log_end(self.message(Bytes::new())).await.ok()?;
-        decode(&reply.into_inner().body).ok()
+        let request = self.message(Bytes::new());
+        let reply = LOG_END.call(&self.peers.channels, &self.address(), request).await.ok()?;
+        decode(&reply.body).ok()
     }
 
     /// Returns the node's current address: the one it registered last, or else the one from the formation of the group.
@@ -179,9 +180,9 @@ impl Peer {
     #[expect(clippy::result_large_err, reason = "the error is openraft's own")]
     fn reply<T: DeserializeOwned>(
         &self,
-        answer: Result<Response<RaftReply>, Status>,
+        answer: Result<RaftReply, Status>,
     ) -> Result<T, RpcFailure> {
-        let body = answer.map_err(|status| self.failed(status))?.into_inner().body;
+        let body = answer.map_err(|status| self.failed(status))?.body;
         let result: Result<T, RaftError<u64>> =
             decode(&body).map_err(|error| RPCError::Network(NetworkError::new(&error)))?;
         result.map_err(|error| RPCError::RemoteError(RemoteError::new(self.target.0, error)))
@@ -249,7 +250,7 @@ impl RaftNetwork<TypeConfig> for Peer {
     ) -> Result<VoteResponse<u64>, RpcFailure> {
         let request = self.request(&rpc, option.hard_ttl()).map_err(|error| broken(&error))?;
         let mut client = self.peers.channels.raft(&self.address()).map_err(unreached)?;
-        self.reply(client.vote(request).await)
+        self.reply(client.vote(request).await.map(Response::into_inner))
     }
 
     async fn full_snapshot(
@@ -277,9 +278,8 @@ impl Peer {
         rpc: &AppendEntriesRequest<TypeConfig>,
         within: Duration,
     ) -> Result<AppendEntriesResponse<u64>, RpcFailure> {
-        let request = self.request(rpc, within).map_err(|error| broken(&error))?;
-        let mut client = self.peers.channels.raft(&self.address()).map_err(unreached)?;
-        self.reply(client.append(request).await)
+        let request = self.message(encode(rpc).map_err(|error| broken(&error))?);
+        self.reply(APPEND.call_within(&self.peers.channels, &self.address(), request, within).await)
     }
 
     async fn send_notice(self, rpc: AppendEntriesRequest<TypeConfig>, within: Duration) {

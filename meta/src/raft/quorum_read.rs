@@ -5,17 +5,25 @@
 //! neither a leader nor a clock. The voters are those as of A: a change of the voters is itself a later entry, which a majority
 //! of the old ones must hold.
 //!
-//! A longer log proves nothing, because its entries may never be committed. The reader then asks the leader.
+//! A longer log proves nothing, because its entries may never be committed. The reader then asks the leader, which needs
+//! no round either if the two are a majority ([`PairRead`]).
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicU64, Ordering},
+use std::{
+    collections::BTreeSet,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
 };
 
 use futures::future::join_all;
+use hypertide_proto::wire::meta::RaftVote;
 use openraft::{BasicNode, RaftMetrics, ServerState};
 
-use super::network::Peers;
+use super::{
+    network::Peers,
+    types::{LogId, Vote},
+};
 
 /// The greatest index that a node's log has had since the node started. It rises before an entry is written.
 #[derive(Clone, Debug, Default)]
@@ -73,9 +81,33 @@ impl QuorumRead {
     }
 }
 
+/// A follower's request for a read barrier, with the vote that it had after its reads began.
+///
+/// Votes only rise. If a majority still has the leader's vote after a read began, no later leader was elected before it.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct PairRead {
+    pub(super) leader: u64,
+    pub(super) follower: u64,
+    pub(super) vote: RaftVote,
+}
+
+impl PairRead {
+    /// Returns true if `committed` is a read barrier, given the leader's own vote and its committed sets of voters.
+    pub(super) fn confirms(self, own: &Vote, committed: LogId, configs: &[BTreeSet<u64>]) -> bool {
+        let Self { leader, follower, vote } = self;
+        let [voters] = configs else { return false };
+        let agreeing = voters.iter().filter(|id| [leader, follower].contains(id)).count();
+        agreeing > voters.len() / 2
+            && vote.node == leader
+            && *own == Vote::new_committed(vote.term, leader)
+            // Only with a commit of its own does a leader know all commits of its predecessors.
+            && committed.leader_id == *own.leader_id()
+    }
+}
+
 #[cfg(test)]
 mod tests {
-    use std::collections::{BTreeMap, BTreeSet};
+    use std::collections::BTreeMap;
 
     use openraft::{CommittedLeaderId, LogId, Membership, StoredMembership};
 
@@ -102,6 +134,27 @@ mod tests {
         own_end.raise_to(end);
         let read = QuorumRead::new(metrics, &own_end, turn)?;
         Some(read.witnesses.into_iter().map(|(id, _)| id).collect())
+    }
+
+    #[test]
+    fn a_pair_reads_only_as_a_majority_with_the_vote_of_the_leader() {
+        let read = PairRead { leader: 1, follower: 2, vote: RaftVote { term: 4, node: 1 } };
+        let own = Vote::new_committed(4, 1);
+        let entry = |term| LogId::new(CommittedLeaderId::new(term, 1), 7);
+        let three = [BTreeSet::from([1, 2, 3])];
+        assert!(read.confirms(&own, entry(4), &three));
+        assert!(!read.confirms(&own, entry(3), &three), "no commit in this term");
+        assert!(!read.confirms(&Vote::new(5, 3), entry(4), &three), "deposed");
+        assert!(!read.confirms(&own, entry(4), &[BTreeSet::from([1, 2, 3, 4])]));
+        assert!(!read.confirms(&own, entry(4), &[three[0].clone(), BTreeSet::from([3, 4, 5])]));
+        for other in [
+            PairRead { follower: 1, ..read },
+            PairRead { follower: 9, ..read },
+            PairRead { vote: RaftVote { term: 5, node: 1 }, ..read },
+            PairRead { vote: RaftVote { term: 4, node: 3 }, ..read },
+        ] {
+            assert!(!other.confirms(&own, entry(4), &three), "{other:?}");
+        }
     }
 
     #[test]

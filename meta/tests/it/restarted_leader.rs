@@ -71,7 +71,7 @@ async fn its_barrier_covers_entries_beyond_its_stored_commit_index() {
     let mut index = None;
     until("it leads again", async || {
         let answer = client
-            .read_barrier(ReadBarrierRequest { from: 0, cluster: id.0.to_vec().into() })
+            .read_barrier(ReadBarrierRequest { from: 0, vote: None, cluster: id.0.to_vec().into() })
             .await;
         index = answer.ok().map(|answer| answer.into_inner().index);
         index.is_some()

@@ -131,14 +131,14 @@ impl Link {
         self,
         request: http::Request<Body>,
     ) -> Result<http::Response<Body>, Error> {
-        let answer = ask(self.direct, request).await;
-        if let Err(error) = &answer
-            && is_broken(error)
-            && self.relays.current().is_some()
-        {
+        ask(self.direct.clone(), request).await.inspect_err(|error| self.note_failure(error))
+    }
+
+    /// Relays later calls if this error of the direct connection means that the host is unreachable.
+    pub(crate) fn note_failure(&self, error: &(dyn StdError + 'static)) {
+        if is_broken(error) && self.relays.current().is_some() {
             self.way.give_up();
         }
-        answer
     }
 
     async fn call_through(
@@ -172,8 +172,8 @@ async fn ask(
 /// Returns true if the error means that the host is unreachable: a timeout, or no route. A refused connection and a
 /// reset
 /// are answers from the host, and do not count.
-fn is_broken(error: &Error) -> bool {
-    let mut cause: Option<&(dyn StdError + 'static)> = Some(error);
+fn is_broken(error: &(dyn StdError + 'static)) -> bool {
+    let mut cause = Some(error);
     while let Some(error) = cause {
         let silent = error.downcast_ref::<io::Error>().is_some_and(|error| {
             use io::ErrorKind::{HostUnreachable, NetworkUnreachable, TimedOut};

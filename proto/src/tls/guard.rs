@@ -1,13 +1,17 @@
 //! Guard of the internal port: decides which holders of certificates may call which method.
 //!
 //! Each method of each service has one row in [`METHODS`]. A method without a row cannot be called on a secured node.
+//! The row also applies to the call streams of its method.
 
 use std::sync::Arc;
 
 use tonic::Status;
 
 use super::{Caller, ClientCertificate, Holder, Identity};
-use crate::error::{Code, RpcError};
+use crate::{
+    error::{Code, RpcError},
+    wire::STREAM_SUFFIX,
+};
 use Group::{Access, Anybody, Data, Operator};
 
 /// A group of callers.
@@ -87,6 +91,7 @@ fn judge(
     caller: Option<&Caller>,
     is_revoked: impl Fn(&ClientCertificate) -> bool,
 ) -> Result<(), String> {
+    let path = path.strip_suffix(STREAM_SUFFIX).unwrap_or(path);
     let groups = METHODS.iter().find(|(method, _)| *method == path).map(|(_, groups)| *groups);
     let groups = groups.ok_or_else(|| format!("this version does not know the method {path}"))?;
     if groups.contains(&Anybody) {

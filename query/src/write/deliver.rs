@@ -11,6 +11,7 @@ use std::{
 use bytes::Bytes;
 use futures::future::join_all;
 use hypertide_proto::{
+    call_stream::{DECIDE, PREPARE},
     decision::Decision,
     error::{Code, RpcError},
     ids::{ChunkId, Rid, TxnId},
@@ -150,12 +151,11 @@ async fn send(
     deadline: Instant,
 ) -> Result<(), RpcError> {
     let rid = request.rid;
-    let mut client = context.channels.linked_storage(address)?;
-    let answer = tokio::time::timeout(left(deadline), client.prepare(request)).await;
+    let call = PREPARE.call(&context.channels, address, request);
+    let answer = tokio::time::timeout(left(deadline), call).await;
     let reply = answer
         .map_err(|_| RpcError::new(Code::DeadlineExceeded, "no response before the deadline"))?
-        .map_err(RpcError::from)?
-        .into_inner();
+        .map_err(RpcError::from)?;
     if reply.rid == rid {
         return Ok(());
     }
@@ -214,6 +214,5 @@ async fn tell(context: &WriteContext, address: &str, decisions: &[Decision]) -> 
         cluster: cluster.0.to_vec().into(),
         decisions: decisions.iter().cloned().map(Into::into).collect(),
     };
-    let Ok(mut client) = context.channels.linked_storage(address) else { return false };
-    matches!(tokio::time::timeout(DECIDE_TIMEOUT, client.decide(request)).await, Ok(Ok(_)))
+    DECIDE.call_within(&context.channels, address, request, DECIDE_TIMEOUT).await.is_ok()
 }
