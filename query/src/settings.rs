@@ -25,7 +25,9 @@ use self::{
     frequent::FrequentValues,
     values::{Kind, MILLIS_MAX, check, parse_millis},
 };
-pub(crate) use self::{timescale::is_without_effect, values::no_serializable};
+pub(crate) use self::{
+    frequent::SettingsRevision, timescale::is_without_effect, values::no_serializable,
+};
 use crate::{Error, SqlState};
 
 /// Server version reported to clients: the PostgreSQL version whose behaviour Hypertide follows.
@@ -91,7 +93,7 @@ impl Settings {
         value
     }
 
-    fn frequent(&self) -> &FrequentValues {
+    fn frequent(&self) -> &Arc<FrequentValues> {
         self.frequent.get_or_init(|| Arc::new(FrequentValues::of(self)))
     }
 

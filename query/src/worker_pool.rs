@@ -5,6 +5,8 @@
 //! pause. Each pool has more threads than there are cores: the system then divides the cores among statements that
 //! compute for long and all others.
 
+mod stall_monitor;
+
 use std::{fmt, future::Future, io, num::NonZero, panic, sync::LazyLock, thread};
 
 use hypertide_sql::parser::limits::STACK_BYTES;
@@ -26,15 +28,16 @@ pub(crate) struct WorkerPool {
 impl WorkerPool {
     /// Starts more threads than there are cores, for tasks that may compute for long without a pause.
     pub(crate) fn shared(name: &str) -> io::Result<Self> {
-        let (least, most) = SHARED_THREADS;
-        let threads = (4 * cores()).clamp(least, most.max(cores()));
-        let runtime = Builder::new_multi_thread()
-            .worker_threads(threads)
-            .thread_name(name)
-            .thread_stack_size(STACK_BYTES)
-            .enable_all()
-            .build()?;
-        Ok(Self { handle: runtime.handle().clone(), runtime: Some(runtime) })
+        Ok(Self::of(builder(name).build()?))
+    }
+
+    /// Like [`WorkerPool::shared`], and keeps serving its sockets while a task computes.
+    pub(crate) fn with_sockets(name: &str) -> io::Result<Self> {
+        Ok(Self::of(stall_monitor::build_monitored(builder(name))?))
+    }
+
+    fn of(runtime: Runtime) -> Self {
+        Self { handle: runtime.handle().clone(), runtime: Some(runtime) }
     }
 
     /// Returns the handle for spawning tasks.
@@ -75,6 +78,14 @@ impl fmt::Debug for WorkerPool {
     }
 }
 
+fn builder(name: &str) -> Builder {
+    let (least, most) = SHARED_THREADS;
+    let threads = (4 * cores()).clamp(least, most.max(cores()));
+    let mut builder = Builder::new_multi_thread();
+    builder.worker_threads(threads).thread_name(name).thread_stack_size(STACK_BYTES).enable_all();
+    builder
+}
+
 /// Returns the number of cores.
 pub(crate) fn cores() -> usize {
     // Asking the system reads several files of the control group.
@@ -88,6 +99,22 @@ mod tests {
     use std::{sync::mpsc, time::Duration};
 
     use super::*;
+
+    #[test]
+    fn a_task_that_never_pauses_does_not_hold_up_the_events_of_others() {
+        let pool = WorkerPool::with_sockets("test").unwrap();
+        let (end, ended) = mpsc::channel();
+        // Timers and sockets have the same poller, whose thread runs this task.
+        let stuck = pool.handle().spawn(async move {
+            tokio::time::sleep(Duration::from_millis(30)).await;
+            ended.recv_timeout(Duration::from_secs(60))
+        });
+        pool.handle().spawn(async move {
+            tokio::time::sleep(Duration::from_millis(60)).await;
+            end.send(())
+        });
+        assert_eq!(pool.handle().block_on(stuck).unwrap(), Ok(()));
+    }
 
     #[tokio::test]
     async fn a_task_that_never_pauses_does_not_hold_up_its_caller() {

@@ -120,7 +120,7 @@ impl Engine {
         let (suspects, latencies, write_queues) =
             (Suspects::default(), LatencyTracker::default(), WriteQueues::default());
         let exported_snapshots = ExportedSnapshots::default();
-        let sessions = WorkerPool::shared("session").map_err(DataFusionError::IoError)?;
+        let sessions = WorkerPool::with_sockets("session").map_err(DataFusionError::IoError)?;
         let queries = WorkerPool::shared("query").map_err(DataFusionError::IoError)?;
         let leases =
             SnapshotLeases::start(Arc::clone(&catalog), channels.clone(), sessions.handle());

@@ -1,5 +1,7 @@
 //! The settings that every statement reads, looked up once after each change.
 
+use std::sync::Arc;
+
 use hypertide_sql::pg_types::{encoding::TextEncoding, text_output::TextStyle, time_zone::Zone};
 
 use super::{Settings, values::date_order_of};
@@ -42,6 +44,7 @@ frequent_values! {
     authorization: "session_authorization",
     default_isolation: "default_transaction_isolation",
     default_read_only: "default_transaction_read_only",
+    idle_timeout: "idle_session_timeout",
     isolation: "transaction_isolation",
     lock_timeout: "lock_timeout",
     plan_cache: "hypertide.enable_plan_cache",
@@ -50,6 +53,26 @@ frequent_values! {
     search_path: "search_path",
     statement_timeout: "statement_timeout",
     write_id: "hypertide.write_id",
+}
+
+/// A state of a session's settings. Two equal ones have the same values.
+#[derive(Debug)]
+pub(crate) struct SettingsRevision {
+    values: Arc<FrequentValues>,
+    ordinary: bool,
+}
+
+impl PartialEq for SettingsRevision {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.values, &other.values) && self.ordinary == other.ordinary
+    }
+}
+
+impl Settings {
+    /// Returns the current revision.
+    pub(crate) fn revision(&self) -> SettingsRevision {
+        SettingsRevision { values: Arc::clone(self.frequent()), ordinary: self.ordinary }
+    }
 }
 
 fn style_of(settings: &Settings) -> TextStyle {

@@ -24,6 +24,8 @@ use crate::{Error, Notice, Prepared, SqlState, TransactionStatus, metrics};
 
 /// Buffer size at which the buffer is sent.
 const FLUSH_BYTES: usize = 64 << 10;
+/// Size at which the answers of a pipeline are sent, so that the client reads them while its later statements run.
+const PIPELINE_FLUSH_BYTES: usize = 2 << 10;
 /// A client that accepts no data for this long is disconnected.
 const STALL_MAX: Duration = Duration::from_secs(300);
 /// Time limit for the end of a connection.
@@ -66,6 +68,11 @@ impl Writer {
     /// Returns true if the buffer is large enough to be sent.
     pub(super) fn large(&self) -> bool {
         self.buffer.len() >= FLUSH_BYTES
+    }
+
+    /// Returns true if the buffer is worth sending between two statements of a pipeline.
+    pub(super) fn has_many_answers(&self) -> bool {
+        self.buffer.len() >= PIPELINE_FLUSH_BYTES
     }
 
     /// Returns true if the buffer holds a few answers that the client has not asked for yet.

@@ -213,6 +213,9 @@ impl Connection {
                 // The client may have sent it together with statements whose answers it still reads.
                 return self.writer.flush().await;
             }
+            if matches!(message, Frontend::Bind(_)) && self.writer.has_many_answers() {
+                self.writer.flush().await?;
+            }
             self.answer(message).await?;
         }
     }

@@ -112,6 +112,14 @@ async fn serve_one(
     startup: CancellationToken,
     mut shutdown: watch::Receiver<bool>,
 ) {
+    // Registers the socket with the threads of the sessions. Otherwise each packet would wake a thread of the node first.
+    let stream = match stream.into_std().and_then(TcpStream::from_std) {
+        Ok(stream) => stream,
+        Err(error) => {
+            tracing::warn!(%error, "could not register a connection");
+            return startup.cancel();
+        }
+    };
     hypertide_proto::tls::set_socket_options(&stream);
     let connection = tokio::select! {
         connection = startup::begin(stream, endpoint) => connection,

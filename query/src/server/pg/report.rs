@@ -1,6 +1,9 @@
 //! Settings reported to clients in ParameterStatus: at startup and after each change.
 
-use crate::{Settings, settings::SERVER_VERSION};
+use crate::{
+    Settings,
+    settings::{SERVER_VERSION, SettingsRevision},
+};
 
 /// Name in the protocol, name in the session, and value if the session has none.
 const REPORTED: [(&str, &str, &str); 12] = [
@@ -22,12 +25,16 @@ const REPORTED: [(&str, &str, &str); 12] = [
 #[derive(Debug, Default)]
 pub(super) struct Reported {
     values: [Option<String>; REPORTED.len()],
+    revision: Option<SettingsRevision>,
 }
 
 impl Reported {
     /// Returns the settings whose current value has not been reported.
     pub(super) fn changed(&mut self, settings: &Settings) -> Vec<(&'static str, String)> {
         let mut changed = Vec::new();
+        if self.revision.replace(settings.revision()) == self.revision {
+            return changed;
+        }
         for (known, (name, key, default)) in self.values.iter_mut().zip(REPORTED) {
             let value = settings.get(key).unwrap_or(default);
             if known.as_deref() != Some(value) {

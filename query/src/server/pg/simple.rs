@@ -44,7 +44,9 @@ impl Connection {
         // As in PostgreSQL, nothing runs if any statement has a syntax error. Other errors wait for their turn.
         for statement in &statements {
             let rest = sql.get(searched..).unwrap_or_default();
-            *offset = searched + rest.find(statement.as_str()).unwrap_or(0);
+            // A search first analyses the whole statement, which may have many rows.
+            let start = if rest.starts_with(statement) { Some(0) } else { rest.find(statement) };
+            *offset = searched + start.expect("a statement is a part of the text");
             searched = *offset + statement.len();
             let parsed = match self.session.parse_ahead(statement) {
                 Err(error) if error.state == SYNTAX_ERROR => {
