@@ -88,6 +88,18 @@ pub fn plain_schema(schema: &SchemaRef) -> SchemaRef {
 /// Encodes a batch. Fails if it exceeds [`ROWS_MAX`] or [`DECODED_BYTES_MAX`], in which case the sender must split it,
 /// or if a column has a type that no table can have.
 pub fn encode(batch: &RecordBatch) -> Result<Encoded, Error> {
+    encode_with(batch, codec::compress)
+}
+
+/// Like [`encode`], but spends less time on a few rows. Its hashes differ from those that write ids remember.
+pub fn encode_quickly(batch: &RecordBatch) -> Result<Encoded, Error> {
+    encode_with(batch, codec::compress_quickly)
+}
+
+fn encode_with(
+    batch: &RecordBatch,
+    compress: fn(&[u8]) -> std::io::Result<Vec<u8>>,
+) -> Result<Encoded, Error> {
     check(batch)?;
     // A generous estimate, so that the growing buffer is rarely reallocated.
     let guess = bytes_of(batch) + 4096 + batch.num_columns() * 512;
@@ -98,7 +110,7 @@ pub fn encode(batch: &RecordBatch) -> Result<Encoded, Error> {
         let what = format!("a batch of {bytes} bytes exceeds the limit of {DECODED_BYTES_MAX}");
         return Err(Error::Invalid(what));
     }
-    let mut payload = codec::compress(&stream).map_err(|error| Error::Disk {
+    let mut payload = compress(&stream).map_err(|error| Error::Disk {
         action: "compress rows".to_owned(),
         cause: Box::new(error),
     })?;

@@ -380,8 +380,10 @@ impl Replicas {
         for txn in txns {
             for chunk in self.journaled.get(txn).into_iter().flatten() {
                 let Some(replica) = self.chunks.get_mut(chunk) else { continue };
-                let commits = replica.commits.values_mut();
+                // Applied commits are durable.
+                let commits = replica.commits.range_mut(replica.applied.csn.next()..);
                 commits
+                    .map(|(_, commit)| commit)
                     .filter(|commit| commit.txn == *txn)
                     .for_each(|commit| commit.durable = true);
                 replica.advance();

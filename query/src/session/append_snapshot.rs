@@ -4,8 +4,9 @@
 //! proves that for every statement that had arrived when the barrier began, so the statements of a pipeline share barriers.
 //! Concurrent statements outside a block share the barrier of their group commit, and run again if it finds other definitions.
 
-use hypertide_meta::{Image, catalog::Table};
+use hypertide_meta::Image;
 
+use super::compiled::CompiledInsert;
 use crate::{Error, Session, Snapshot, TransactionStatus};
 
 /// Positions in the stream of bytes from a client.
@@ -42,10 +43,12 @@ impl Session {
         Ok(self.snapshot_of(image))
     }
 
-    /// Returns true if an append may build its rows with the local catalog. A lone writer may not: it would save no barrier, and
-    /// a second run would leave a gap in its sequences.
-    pub(crate) fn may_leave_barrier_to_group(&self, table: &Table) -> bool {
-        self.block.status() == TransactionStatus::Idle && self.engine.append_queues.is_busy(table)
+    /// Returns true if an append may build its rows with the local catalog, and take its barrier beside its prepare. A lone writer
+    /// may only during a run of commits, and not with a sequence, in which a second run would leave a gap.
+    pub(crate) fn may_leave_barrier_to_group(&self, insert: &CompiledInsert) -> bool {
+        self.block.status() == TransactionStatus::Idle
+            && (self.engine.append_queues.is_busy(&insert.table)
+                || (!insert.has_sequence() && self.engine.outbox.is_in_run()))
     }
 
     /// Returns the error of an append that ran with the catalog `local`, unless it had no effect and that catalog may be the cause.

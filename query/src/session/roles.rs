@@ -56,8 +56,8 @@ impl Session {
 
     /// Refuses a session whose login role was dropped, although a new role has its name.
     fn check_same_login_role(&self, image: &Image) -> Result<(), Error> {
-        match self.user_id.zip(image.catalog.role(&self.user)) {
-            Some((id, role)) if id != role.id => {
+        match self.user_id.zip(image.catalog.role_id(&self.user)) {
+            Some((id, current)) if id != current => {
                 let message = format_args!(
                     "permission denied: role \"{}\" of this session was dropped",
                     self.user

@@ -29,19 +29,19 @@ type Wrong = String;
 
 /// Reads all batches of a stream, which together may have at most `rows_max` rows.
 pub(super) fn read(stream: Buffer, rows_max: usize) -> Result<Vec<RecordBatch>, Wrong> {
-    let mut messages = Messages { rest: stream };
+    let mut messages = Messages { stream: &stream, rest: &stream };
     let first = messages.next()?.ok_or("there is no schema")?;
     let schema = read_schema(&first)?;
     let texts = Arc::new(Schema::new(vec![Field::new("", DataType::Utf8, true)]));
     let (mut batches, mut dictionaries) = (Vec::new(), Dictionaries::new());
     let mut rows_left = rows_max;
     while let Some(next) = messages.next()? {
-        if let Some(dictionary) = next.root()?.header_as_dictionary_batch() {
+        let root = next.root;
+        if let Some(dictionary) = root.header_as_dictionary_batch() {
             let values = read_dictionary(&next, dictionary, &texts)?;
             dictionaries.insert(dictionary.id(), values);
             continue;
         }
-        let root = next.root()?;
         let batch = root.header_as_record_batch().ok_or("a message is neither schema nor rows")?;
         let batch = read_batch(&next, batch, (&schema, &dictionaries), rows_left)?;
         rows_left -= batch.num_rows();
@@ -51,16 +51,10 @@ pub(super) fn read(stream: Buffer, rows_max: usize) -> Result<Vec<RecordBatch>, 
 }
 
 /// The metadata and the body of a message.
-struct Message {
-    metadata: Buffer,
+struct Message<'a> {
+    /// The metadata, whose structure flatbuffers has verified.
+    root: ipc::Message<'a>,
     body: Buffer,
-}
-
-impl Message {
-    /// Returns the metadata, whose structure flatbuffers verifies.
-    fn root(&self) -> Result<ipc::Message<'_>, Wrong> {
-        root(&self.metadata)
-    }
 }
 
 fn root(metadata: &[u8]) -> Result<ipc::Message<'_>, Wrong> {
@@ -68,12 +62,13 @@ fn root(metadata: &[u8]) -> Result<ipc::Message<'_>, Wrong> {
 }
 
 /// Splits a stream into its messages.
-struct Messages {
-    rest: Buffer,
+struct Messages<'a> {
+    stream: &'a Buffer,
+    rest: &'a [u8],
 }
 
-impl Messages {
-    fn next(&mut self) -> Result<Option<Message>, Wrong> {
+impl<'a> Messages<'a> {
+    fn next(&mut self) -> Result<Option<Message<'a>>, Wrong> {
         if self.number()? != CONTINUATION {
             return Err("a message has no valid start marker".to_owned());
         }
@@ -85,11 +80,13 @@ impl Messages {
                 .then_some(None)
                 .ok_or_else(|| format!("{rest} extra bytes follow the end of the stream"));
         }
-        let metadata = self.take(metadata_bytes)?;
-        let body_bytes = usize::try_from(root(&metadata)?.bodyLength())
+        let root = root(self.take(metadata_bytes)?)?;
+        let body_bytes = usize::try_from(root.bodyLength())
             .map_err(|_| "the body of a message has a negative length")?;
-        let body = self.take(body_bytes)?;
-        Ok(Some(Message { metadata, body }))
+        let start = self.stream.len() - self.rest.len();
+        self.take(body_bytes)?;
+        let body = self.stream.slice_with_length(start, body_bytes);
+        Ok(Some(Message { root, body }))
     }
 
     fn number(&mut self) -> Result<u32, Wrong> {
@@ -98,18 +95,13 @@ impl Messages {
         Ok(u32::from_le_bytes(*bytes))
     }
 
-    fn take(&mut self, len: usize) -> Result<Buffer, Wrong> {
-        if len > self.rest.len() {
-            return Err("the stream ends early".to_owned());
-        }
-        let taken = self.rest.slice_with_length(0, len);
-        self.rest.advance(len);
-        Ok(taken)
+    fn take(&mut self, len: usize) -> Result<&'a [u8], Wrong> {
+        Ok(self.rest.split_off(..len).ok_or("the stream ends early")?)
     }
 }
 
-fn read_schema(message: &Message) -> Result<SchemaRef, Wrong> {
-    let root = message.root()?;
+fn read_schema(message: &Message<'_>) -> Result<SchemaRef, Wrong> {
+    let root = message.root;
     let schema = root.header_as_schema().ok_or("the first message is not a schema")?;
     if root.version() != ipc::MetadataVersion::V5 || !message.body.is_empty() {
         return Err("the schema message has a version other than 5, or a body".to_owned());
@@ -169,7 +161,7 @@ fn known(field: &ipc::Field<'_>) -> bool {
 
 /// Reads the entries of a dictionary.
 fn read_dictionary(
-    message: &Message,
+    message: &Message<'_>,
     dictionary: ipc::DictionaryBatch<'_>,
     texts: &SchemaRef,
 ) -> Result<ArrayRef, Wrong> {
@@ -187,7 +179,7 @@ fn read_dictionary(
 }
 
 fn read_batch(
-    message: &Message,
+    message: &Message<'_>,
     batch: ipc::RecordBatch<'_>,
     (schema, dictionaries): (&SchemaRef, &Dictionaries),
     rows_max: usize,
@@ -200,7 +192,7 @@ fn read_batch(
     }
     check_rows(&batch, schema, rows_max)?;
     check_buffers(&batch, schema, message.body.len())?;
-    let (body, version) = (&message.body, message.root()?.version());
+    let (body, version) = (&message.body, message.root.version());
     // Arrow validates the rest: offsets, UTF-8, null counts, and that keys are within their dictionary.
     read_record_batch(body, batch, Arc::clone(schema), dictionaries, None, &version)
         .map_err(|error| error.to_string())

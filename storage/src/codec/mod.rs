@@ -33,4 +33,4 @@ pub(crate) use column::{
 };
 pub(crate) use error::CodecError;
 pub use squeeze::Effort;
-pub(crate) use squeeze::{compress, decompress, squeeze};
+pub(crate) use squeeze::{compress, compress_quickly, decompress, squeeze};

@@ -25,6 +25,10 @@ pub enum Effort {
 
 /// The zstd level at which compression takes about as long as storing the bytes uncompressed.
 const LEVEL_FAST: i32 = 1;
+/// A zstd level without entropy coding of literals, and the size of a payload up to which building those tables takes longer
+/// than sending and storing the bytes that they save.
+const LEVEL_SMALL: i32 = -3;
+const SMALL_BYTES_MAX: usize = 4 << 10;
 /// The zstd level above which blocks of some kilobytes hardly get smaller.
 const LEVEL_STRONG: i32 = 9;
 /// Minimum match length in planes. Shorter matches are random there, and cost more than the symbols that they replace.
@@ -42,6 +46,7 @@ type Kept<T> = RefCell<Option<T>>;
 
 thread_local! {
     static FAST: Kept<Compressor<'static>> = const { RefCell::new(None) };
+    static SMALL: Kept<Compressor<'static>> = const { RefCell::new(None) };
     static STRONG: Kept<Compressor<'static>> = const { RefCell::new(None) };
     static PLANES: Kept<Compressor<'static>> = const { RefCell::new(None) };
     static DECOMPRESSOR: Kept<Decompressor<'static>> = const { RefCell::new(None) };
@@ -50,6 +55,14 @@ thread_local! {
 /// Compresses at the fast level. Fails only if zstd runs out of memory.
 pub(crate) fn compress(bytes: &[u8]) -> std::io::Result<Vec<u8>> {
     FAST.with_borrow_mut(|slot| compress_in(slot, || Compressor::new(LEVEL_FAST), bytes))
+}
+
+/// Like [`compress`], with less effort for few bytes.
+pub(crate) fn compress_quickly(bytes: &[u8]) -> std::io::Result<Vec<u8>> {
+    if bytes.len() > SMALL_BYTES_MAX {
+        return compress(bytes);
+    }
+    SMALL.with_borrow_mut(|slot| compress_in(slot, || Compressor::new(LEVEL_SMALL), bytes))
 }
 
 fn compress_in(

@@ -231,6 +231,15 @@ impl Catalog {
         self.roles.get(self.index.role_names.get(name)?).cloned()
     }
 
+    /// Returns the id of the role with this name.
+    #[must_use]
+    pub fn role_id(&self, name: &str) -> Option<RoleId> {
+        if name == SUPERUSER {
+            return Some(RoleId::SUPERUSER);
+        }
+        self.index.role_names.get(name).copied()
+    }
+
     /// Returns all roles, ordered by id.
     pub fn roles(&self) -> impl Iterator<Item = Role> {
         let others = self.roles.values().filter(|role| role.id != RoleId::SUPERUSER).cloned();

@@ -1,6 +1,6 @@
 //! Computes the rows of a compiled INSERT: each group of cells at once.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use arrow::{
     array::{
@@ -18,7 +18,7 @@ use hypertide_proto::{
 use hypertide_sql::{
     functions::io::{ValueBuilder, read_constants},
     parser::value_list::{CellGroup, CellKind, ValueSlot},
-    pg_types::pg_type::PgType,
+    pg_types::{pg_type::PgType, text_output::TextStyle},
 };
 
 use super::{
@@ -47,6 +47,14 @@ enum GroupValues<'a> {
     Sequence { id: TableId, column: &'a Column, rows: usize },
 }
 
+/// The value of a literal, with all that it depends on. Later executions of a prepared statement share it.
+#[derive(Clone, Debug)]
+pub(super) struct ReadLiteral {
+    column_type: ColumnType,
+    style: TextStyle,
+    value: ArrayRef,
+}
+
 impl<'a> EvaluatedCells<'a> {
     /// Computes the cells; `None` if the statement must be planned, as after any error.
     pub(crate) async fn new(
@@ -57,6 +65,14 @@ impl<'a> EvaluatedCells<'a> {
         let mut cells = Self { insert, listed, groups: Vec::with_capacity(insert.columns.len()) };
         for (compiled, column) in insert.columns.iter().zip(&insert.table.columns.columns) {
             let groups = cells.groups_of(compiled);
+            if let [group] = groups
+                && group.kind() == CellKind::Literal
+                && let Some(place) = compiled.listed.and_then(|number| listed.literals.get(number))
+            {
+                let value = or_planned(cells.read_literal_once(column, group, place))?;
+                cells.groups.push(GroupValues::Known(value));
+                continue;
+            }
             for (number, cell) in compiled.cells.iter().enumerate().take(groups.len().max(1)) {
                 let values = cells.evaluate(column, cell, groups.get(number), execution).await;
                 cells.groups.push(or_planned(values)?);
@@ -190,6 +206,26 @@ impl<'a> EvaluatedCells<'a> {
             return Ok(take(&value, &UInt32Array::from_value(0, texts.len()), None)?);
         }
         Ok(read(texts.collect())?)
+    }
+
+    /// Like [`Self::read_literals`], but keeps the first result in `place`.
+    fn read_literal_once(
+        &self,
+        column: &Column,
+        group: &CellGroup,
+        place: &OnceLock<ReadLiteral>,
+    ) -> Result<Option<ArrayRef>, Error> {
+        let column_type = column.column_type;
+        let style = self.insert.style;
+        if let Some(read) = place.get()
+            && read.column_type == column_type
+            && read.style == style
+        {
+            return Ok(Some(Arc::clone(&read.value)));
+        }
+        Ok(self.read_literals(column, group)?.inspect(|value| {
+            place.get_or_init(|| ReadLiteral { column_type, style, value: Arc::clone(value) });
+        }))
     }
 
     /// Reads literals by the input function of their column; `None` if one needs a cast or the time of the transaction.

@@ -151,6 +151,12 @@ impl CompiledInsert {
         }
     }
 
+    /// Returns true if a default takes values of a sequence.
+    pub(crate) fn has_sequence(&self) -> bool {
+        let mut cells = self.columns.iter().flat_map(|column| &column.cells);
+        cells.any(|cell| matches!(cell, CompiledCell::Sequence(_)))
+    }
+
     /// Returns the type of a parameter of the template.
     pub(super) fn parameter_type(&self, at: usize) -> PgType {
         *self.parameters.get(at).expect("the binder has a type for each declared parameter")

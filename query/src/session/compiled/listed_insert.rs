@@ -1,6 +1,6 @@
 //! An `INSERT … VALUES` that is split into its values and a template, and the compiled forms of that template.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use hypertide_meta::{Image, catalog::Catalog};
 use hypertide_sql::{
@@ -11,11 +11,13 @@ use hypertide_sql::{
     pg_types::{pg_type::PgType, text_output::TextStyle},
 };
 
-use super::{CompiledInsert, or_planned};
+use super::{CompiledInsert, cell_values::ReadLiteral, or_planned};
 use crate::{Session, Snapshot, session::frame::PLAN_CACHE};
 
 /// Greatest number of compiled forms of a template. The oldest one yields to a new one.
 const FORMS_MAX: usize = 16;
+/// Length of a statement up to which it keeps the values of its literals.
+const KEEPING_BYTES_MAX: usize = 4 << 10;
 
 /// An INSERT with a list of rows.
 #[derive(Debug)]
@@ -23,6 +25,8 @@ pub(crate) struct ListedInsert {
     /// The text to which the slots of the list refer.
     pub(super) sql: Arc<str>,
     pub(super) list: ValueList,
+    /// A place for each column if the statement is short and has one row, else empty.
+    pub(super) literals: Vec<OnceLock<ReadLiteral>>,
     template: Arc<InsertTemplate>,
 }
 
@@ -59,7 +63,9 @@ impl Session {
             templates.insert(list.template.clone(), parsed.clone());
             parsed
         })?;
-        Some(Arc::new(ListedInsert { sql: Arc::clone(sql), list, template }))
+        let keeps_literals = list.rows == 1 && sql.len() <= KEEPING_BYTES_MAX;
+        let literals = vec![OnceLock::new(); if keeps_literals { list.columns.len() } else { 0 }];
+        Some(Arc::new(ListedInsert { sql: Arc::clone(sql), list, literals, template }))
     }
 
     /// Returns the compiled form of an INSERT for this session and this catalog; `None` if it must be planned.

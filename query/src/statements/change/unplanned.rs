@@ -52,7 +52,7 @@ impl<'a> UnplannedInsert<'a> {
     ) -> Result<Option<Reply>, Error> {
         let mut leaves_barrier = identified.is_none()
             && only_appends(&self.compiled)
-            && session.may_leave_barrier_to_group(&self.compiled.table);
+            && session.may_leave_barrier_to_group(&self.compiled);
         loop {
             match self.attempt(session, identified.clone(), leaves_barrier).await {
                 Err(error) if std::mem::take(&mut leaves_barrier) => {

@@ -32,7 +32,7 @@ use hypertide_sql::{
 };
 use hypertide_storage::{
     KEY_LOOKUP_TIMEOUT, KeyLookup,
-    batch::{bytes_of, decode, encode},
+    batch::{bytes_of, decode, encode_quickly},
 };
 
 use crate::{Error, OwnRows, session::Frame, write::split_by_chunk::split};
@@ -84,7 +84,7 @@ impl ReplicaLookups {
                     last_csn: at_snapshot.map_or(0, |chunk| chunk.last_csn.0),
                     txn: own.map(|own| own.txn.into()),
                     own_parts: own.map_or(0, |own| own.parts),
-                    keys: Some(encode(&keys)?.into()),
+                    keys: Some(encode_quickly(&keys)?.into()),
                 });
             }
         }
@@ -103,7 +103,7 @@ impl ReplicaLookups {
     ) -> Result<Option<RecordBatch>, Error> {
         let Some(cluster) = frame.engine.catalog.cluster() else { return Ok(None) };
         let columns: EncodedRows =
-            encode(&RecordBatch::new_empty(table.columns.to_stored()))?.into();
+            encode_quickly(&RecordBatch::new_empty(table.columns.to_stored()))?.into();
         let calls = self.by_disk.into_iter().map(|(rid, lookups)| {
             let request = FindKeysRequest {
                 cluster: cluster.0.to_vec().into(),

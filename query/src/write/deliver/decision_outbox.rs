@@ -52,6 +52,13 @@ impl DecisionOutbox {
         state.run_commits >= RUN_COMMITS
     }
 
+    /// Returns true during a run of commits.
+    pub(crate) fn is_in_run(&self) -> bool {
+        let state = self.lock();
+        state.run_commits >= RUN_COMMITS
+            && state.last_commit.is_some_and(|(at, _)| at.elapsed() < HOLD_TIME)
+    }
+
     /// Keeps a decision for these disks. Returns true if the caller must start the task that calls [`Self::take_overdue`].
     pub(super) fn hold(&self, disks: BTreeSet<Rid>, decision: &Decision, now: Instant) -> bool {
         let mut state = self.lock();

@@ -9,7 +9,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use arrow::{array::RecordBatch, compute::concat_batches, datatypes::DataType};
 use hypertide_meta::catalog::Table;
 use hypertide_proto::ids::ChunkId;
-use hypertide_storage::batch::{Encoded, encode};
+use hypertide_storage::batch::{Encoded, encode_quickly};
 
 use super::{Writer, blocking};
 use crate::{
@@ -84,13 +84,13 @@ impl AppendBuffer {
                     .entry((*chunk, table.version))
                     .or_insert_with(|| ChunkBuffer::new(table.columns.to_stored()));
                 for full in collected.add(rows, positions)? {
-                    parts.push((*chunk, encode(&full)?));
+                    parts.push((*chunk, encode_quickly(&full)?));
                 }
             }
         }
         for ((chunk, _), mut collected) in by_version {
             if let Some(rest) = collected.finish()? {
-                parts.push((chunk, encode(&rest)?));
+                parts.push((chunk, encode_quickly(&rest)?));
             }
         }
         Ok(parts)

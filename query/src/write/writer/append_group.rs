@@ -108,11 +108,16 @@ impl Writer {
     }
 
     async fn commit_alone(
-        self,
+        mut self,
         write: Option<WriteTag>,
         deadline: Instant,
     ) -> Result<Committed, Error> {
-        confirm_definitions(&self.context, self.unconfirmed.as_slice(), deadline).await?;
+        if let Some(image) = self.unconfirmed.take() {
+            let context = Arc::clone(&self.context);
+            let images = [image];
+            let confirmed = confirm_definitions(&context, &images, deadline);
+            try_join(confirmed, self.flush_statement(deadline)).await?;
+        }
         self.commit(write, deadline).await
     }
 

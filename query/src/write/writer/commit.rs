@@ -173,7 +173,8 @@ impl Writer {
         let context = Arc::clone(&self.context);
         if self.reserves() {
             // The next statement is likely to reserve the same rows and would have to wait.
-            let told = tokio::spawn(decide(context, self.disks(), decision));
+            let runtime = self.context.append_queues.runtime();
+            let told = runtime.spawn(decide(context, self.disks(), decision));
             tokio::time::timeout(TELL_TIMEOUT, told).await.ok();
         } else {
             decide_soon(context, self.disks(), decision);

@@ -12,9 +12,9 @@ use std::{
 use arrow::array::RecordBatch;
 use hypertide_meta::catalog::{Chunk, Table};
 use hypertide_proto::{decision::Decision, ids::Rid, wire::storage::KeyLookup};
-use hypertide_storage::Tombstone;
+use hypertide_storage::{Tombstone, batch::encode_quickly};
 
-use super::{Members, Writer};
+use super::{INLINE_BYTES_MAX, Members, Writer};
 use crate::{
     Error,
     write::{abort::abort, deliver::decide},
@@ -43,6 +43,7 @@ impl Writer {
         let deadline = deadline.min(Instant::now() + self.context.commit_deadline);
         self.keep_tombstones(table, tombstones)?;
         self.write(table, rows, deadline).await?;
+        self.keep_few_gathered()?;
         self.encode_gathered();
         self.keep_encoded(0).await?;
         let deliveries = self.missing(Members::All);
@@ -63,6 +64,20 @@ impl Writer {
         }
         self.start_over(deadline).await;
         Ok(false)
+    }
+
+    /// Encodes the collected rows at once, if that is quicker than waking a blocking thread for each chunk.
+    fn keep_few_gathered(&mut self) -> Result<(), Error> {
+        let bytes: usize = self.gathers.values().map(|gather| gather.bytes()).sum();
+        if bytes > INLINE_BYTES_MAX || !self.encoding.is_empty() || !self.buffer.is_empty() {
+            return Ok(());
+        }
+        for (place, mut gather) in std::mem::take(&mut self.gathers) {
+            if let Some(rows) = gather.finish()? {
+                self.keep(&place, encode_quickly(&rows)?)?;
+            }
+        }
+        Ok(())
     }
 
     /// Aborts the transaction and begins an empty one.

@@ -111,6 +111,7 @@ impl Writer {
         let chunks = numbers.iter().filter_map(|(chunk, _)| self.shares.get(chunk));
         let chunks: BTreeMap<ChunkId, (Epoch, ChunkState)> =
             chunks.map(|share| (share.chunk.id, (share.chunk.epoch, share.chunk.state))).collect();
+        let _connections = self.context.append_queues.runtime().enter();
         self.under_way.spawn(async move {
             let outcome = tokio::select! {
                 outcome = prepare(&context, Shipment { txn, rid, parts, absent_keys }, deadline) => outcome,

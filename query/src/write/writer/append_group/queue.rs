@@ -53,6 +53,11 @@ impl AppendQueues {
         Self { queues: Arc::default(), runtime }
     }
 
+    /// Returns the runtime of the node's connections. A task that only makes calls wakes fewer threads there.
+    pub(crate) const fn runtime(&self) -> &Handle {
+        &self.runtime
+    }
+
     /// Returns true if an append to the table would now wait for a group.
     pub(crate) fn is_busy(&self, table: &Table) -> bool {
         let tables = TableVersions::from([(table.id, table.version)]);

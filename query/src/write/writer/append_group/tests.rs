@@ -181,6 +181,23 @@ fn a_statement_without_a_barrier_obeys_the_definitions_that_its_group_finds() {
 }
 
 #[test]
+fn a_lone_append_without_a_barrier_commits_only_under_its_definitions() {
+    let cluster = cluster_with_table();
+    let mut session = cluster.session();
+    let outdated = cluster.engine.catalog.image();
+    run(&cluster, &mut session, "CREATE TABLE other (n bigint)");
+    for (image, state) in [(outdated, Some("40001")), (cluster.engine.catalog.image(), None)] {
+        run(&cluster, &mut session, "BEGIN; INSERT INTO h VALUES (1)");
+        let mut writer = session.block.take_writer().unwrap();
+        writer.unconfirmed = Some(image);
+        let result = cluster.block_on(writer.commit_in_group(None, session.commit_deadline()));
+        assert_eq!(result.err().map(|error| error.state.0), state);
+        run(&cluster, &mut session, "ROLLBACK");
+    }
+    assert_eq!(numbers(&cluster), "1");
+}
+
+#[test]
 fn merged_appends_keep_their_tables_and_chunks() {
     let cluster = cluster_with_table();
     let mut session = cluster.session();
