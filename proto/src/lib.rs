@@ -1,6 +1,6 @@
 //! Wire messages, and the value types that several Hypertide processes share.
 //!
-//! - [`ids`], [`time`], [`schema`], [`predicate`], [`partition`] and [`decision`] hold plain values without I/O.
+//! - [`ids`], [`time`], [`schema`], [`predicate`], [`partition`], [`row_lock`] and [`decision`] hold plain values without I/O.
 //! - [`error`] defines the errors that travel between processes, and maps them to and from gRPC statuses.
 //! - [`version`] decides which programs may share a cluster.
 //! - [`wire`] holds the messages generated from `proto/*.proto` and their conversion to the value types.
@@ -22,6 +22,7 @@ pub mod partition;
 #[cfg(feature = "planted_bugs")]
 pub mod planted;
 pub mod predicate;
+pub mod row_lock;
 pub mod running_clock;
 pub mod schema;
 pub mod scram;

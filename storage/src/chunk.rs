@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! part      absent --prepare--> pending --commit--> committed --flush--> in a segment
-//!                               pending --abort--> absent
+//!                               pending --abort or undo--> absent
 //! ```
 //!
 //! - A transaction's rows are visible as soon as its commit is known. The commit counts as applied only when its
@@ -38,13 +38,15 @@ use hypertide_proto::{
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::{
-    ChunkSpec, OwnParts, Tombstone,
+    ChunkSpec, Tombstone,
     compact::SEGMENTS_MAX,
-    store::memory::Charge,
+    store::{memory::Charge, spill::SpilledRows},
     tables::{CommitRow, Compressed, PartKey, Point, RecentReservations},
     tombstone::{Delete, DeleteLog},
 };
 
+pub(crate) mod claims;
+mod contention;
 mod own_deletes;
 mod own_view;
 pub(crate) mod part_index;
@@ -52,8 +54,11 @@ mod removed;
 mod replica_map;
 mod reports;
 mod reserved;
+mod scan_view;
 mod settled;
+mod spilled_parts;
 mod tail;
+mod undone;
 
 pub(crate) use own_deletes::OwnDeletes;
 use own_view::OwnViews;
@@ -61,7 +66,8 @@ pub(crate) use removed::Presence;
 use removed::Removed;
 use replica_map::ReplicaMap;
 pub(crate) use replica_map::StoreVersion;
-pub(crate) use reserved::{Contention, last_reserved};
+pub(crate) use reserved::last_reserved;
+pub(crate) use scan_view::View;
 
 /// Number of commits in memory after which a chunk is flushed. Each scan visits all of them.
 const COMMITS_MAX: usize = 256;
@@ -83,6 +89,8 @@ pub(crate) struct Rows {
     pub(crate) epoch: Epoch,
     pub(crate) hash: u128,
     pub(crate) batches: Vec<RecordBatch>,
+    /// The rows, if they are in a file instead of `batches`.
+    pub(crate) spilled: Option<SpilledRows>,
     /// The delete that this part carries instead of rows.
     pub(crate) tombstone: Option<Tombstone>,
     /// Size of the part in the journal.
@@ -90,12 +98,6 @@ pub(crate) struct Rows {
     /// Accounts for the memory of the rows until they are dropped.
     pub(crate) charge: Arc<Charge>,
     pub(crate) index: part_index::PartIndex,
-}
-
-impl Rows {
-    fn count(&self) -> u64 {
-        self.batches.iter().map(|batch| batch.num_rows() as u64).sum()
-    }
 }
 
 #[derive(Debug)]
@@ -118,6 +120,8 @@ pub(crate) struct Commit {
     hash: u128,
     rows: u64,
     bytes: usize,
+    /// Size of its spilled rows after decoding.
+    spilled_bytes: usize,
     /// Cost of its deletes; 0 if it has none.
     deletes_cost: u64,
     durable: bool,
@@ -153,9 +157,11 @@ struct Replica {
     /// run.
     deleted_at: BTreeMap<Csn, Option<Instant>>,
     /// Reservations of the commits after `known`. Those of `known` and earlier commits are no longer held in detail.
-    reserved: BTreeMap<Csn, Option<Vec<u64>>>,
+    reserved: BTreeMap<Csn, reserved::CommittedPlaces>,
     reserved_places: usize,
     known: Csn,
+    /// The latest epoch among the commits, and a commit before which it had begun.
+    epoch_start: Option<(Epoch, Csn)>,
     /// The reason why the whole replica is unusable.
     damaged: Option<String>,
     /// Corruption found by a scan; the rest of the replica may still be readable.
@@ -240,28 +246,12 @@ pub(crate) struct Arrival {
     pub(crate) at: Instant,
 }
 
-/// The in-memory rows and deletes that a scan sees.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct View {
-    /// Rows with the commit that wrote them; rows of the reader's own pending transaction have the greatest number.
-    pub(crate) recent: Vec<(Csn, Arc<Rows>)>,
-    /// Deletes of commits in memory, as far as earlier scans saw them.
-    pub(crate) deletes: Arc<DeleteLog>,
-    pub(crate) stored: Stored,
-    pub(crate) presence: Presence,
-    /// The last commit up to which the replica has every commit of the chunk.
-    pub(crate) held: Csn,
-    /// True if some of the requested pending rows are not here.
-    pub(crate) lacks_own: bool,
-    /// The pending rows as earlier scans of their transaction saw them.
-    pub(crate) own_views: Option<OwnViews>,
-}
-
 /// All replicas of a data node.
 #[derive(Debug, Default)]
 pub(crate) struct Replicas {
     chunks: ReplicaMap,
     pending: BTreeMap<TxnId, Pending>,
+    claims: claims::ClaimQueues,
     /// Corrupt parts in the journal whose transactions are undecided.
     lost: BTreeMap<TxnId, BTreeSet<PartKey>>,
     /// Parts of commits that lack a corrupt part. They are not applied, but stay in the journal to mark the chunk as
@@ -304,8 +294,14 @@ impl Replicas {
         parts.find(|rows| rows.key == key).map(|rows| rows.hash)
     }
 
-    /// Adds a part that [`Replicas::admit`] found new.
-    pub(crate) fn prepare(&mut self, spec: ChunkSpec, rows: Arc<Rows>, now: Instant) {
+    /// Adds a part that [`Replicas::admit`] found new and that is not void. Returns the parts that it undoes.
+    pub(crate) fn prepare(
+        &mut self,
+        spec: ChunkSpec,
+        rows: Arc<Rows>,
+        now: Instant,
+    ) -> Vec<PartKey> {
+        let undone = self.drop_undone(&rows);
         let key = rows.key;
         self.chunks.get_or_create(key.chunk).spec = Some(spec);
         let pending = self.pending.entry(key.txn);
@@ -316,6 +312,7 @@ impl Replicas {
             own_views: OwnViews::default(),
         });
         pending.parts.insert((key.chunk, key.number), rows);
+        undone
     }
 
     /// Notes that a part in the journal is corrupt.
@@ -610,30 +607,6 @@ impl Replicas {
         }
     }
 
-    /// Returns the rows that a scan sees: those committed up to `snapshot`, and the pending ones in `own`.
-    pub(crate) fn view(&self, chunk: ChunkId, snapshot: Csn, own: Option<OwnParts>) -> View {
-        let Some(replica) = self.chunks.get(&chunk) else {
-            let lacks_own = own.is_some_and(|own| own.known() > 0);
-            return View { lacks_own, ..View::default() };
-        };
-        let committed = replica.commits.range(..=snapshot);
-        let committed =
-            committed.flat_map(|(csn, commit)| commit.parts.iter().map(move |rows| (*csn, rows)));
-        let known = own.map_or(0, |own| own.known());
-        let own = own.and_then(|own| Some((own.parts, self.pending.get(&own.txn)?)));
-        let own_views = own.map(|(_, pending)| pending.own_views.clone());
-        let own = own
-            .into_iter()
-            .flat_map(|(parts, pending)| pending.parts.range((chunk, 0)..(chunk, parts)));
-        let own: Vec<_> = own.map(|(_, rows)| (Csn(u64::MAX), rows)).collect();
-        let lacks_own = own.len() < known;
-        let all = committed.chain(own);
-        let all: Vec<(Csn, Arc<Rows>)> = all.map(|(csn, rows)| (csn, Arc::clone(rows))).collect();
-        let deletes = Arc::clone(&replica.deletes);
-        let (stored, presence, held) = (replica.stored, replica.presence(), replica.held());
-        View { recent: all, deletes, stored, presence, held, lacks_own, own_views }
-    }
-
     /// Marks a chunk as damaged; the first reason is kept.
     pub(crate) fn mark_damaged(&mut self, chunk: ChunkId, what: &str) {
         let replica = self.chunks.get_or_create(chunk);
@@ -715,6 +688,11 @@ impl Commit {
             hash: part_hash(parts.iter().map(|rows| rows.hash)),
             rows: parts.iter().map(|rows| rows.count()).sum(),
             bytes: parts.iter().map(|rows| rows.charge.bytes()).sum(),
+            spilled_bytes: parts
+                .iter()
+                .flat_map(|rows| &rows.spilled)
+                .map(SpilledRows::decoded_bytes)
+                .sum(),
             deletes_cost: parts
                 .iter()
                 .filter_map(|rows| rows.tombstone.as_ref())
@@ -789,6 +767,7 @@ mod tests {
     use hypertide_proto::ids::{AccessId, Boot, TableId};
 
     use super::*;
+    use crate::OwnParts;
 
     const CHUNK: ChunkId = ChunkId(7);
 
@@ -817,6 +796,7 @@ mod tests {
             tombstone,
             journal_bytes,
             charge,
+            spilled: None,
             index: Default::default(),
         };
         replicas.prepare(spec, Arc::new(rows), Instant::now());

@@ -35,7 +35,10 @@ mod summary;
 mod tables;
 mod tombstone;
 
-pub use chunk::part_hash;
+pub use chunk::{
+    claims::{ClaimAnswer, ClaimOwner, WantedPlaces},
+    part_hash,
+};
 pub use error::Error;
 pub use hypertide_proto::schema::OLDER_ROWS_KEY;
 pub use node::{DataNode, Membership, NodeConfig, TransferStats};
@@ -56,4 +59,4 @@ pub use store::{
     scrub::IntegrityStats,
 };
 pub use summary::{ChunkSummary, ColumnSummary};
-pub use tombstone::{Listed, TOMBSTONE_BYTES_MAX, Tombstone};
+pub use tombstone::{Listed, TOMBSTONE_BYTES_MAX, Tombstone, TombstoneRole};

@@ -28,6 +28,7 @@ use crate::{
     tables::Point,
 };
 
+mod claim_requests;
 mod key_requests;
 pub(crate) mod pieces;
 
@@ -171,6 +172,30 @@ impl Storage for Service {
         self.addressed(&self.member(&cluster)?, rid)?;
         let rows = self.find_rows(lookups, required(columns, "columns")?).await?;
         Ok(Response::new(messages::FindKeysReply { rows }))
+    }
+
+    async fn claim(
+        &self,
+        request: Request<messages::ClaimRequest>,
+    ) -> Result<Response<messages::ClaimReply>, Status> {
+        Ok(Response::new(self.answer_claim(request.into_inner()).await?))
+    }
+
+    async fn claim_free(
+        &self,
+        request: Request<messages::ClaimFreeRequest>,
+    ) -> Result<Response<messages::ClaimFreeReply>, Status> {
+        Ok(Response::new(self.answer_claim_free(request.into_inner())?))
+    }
+
+    async fn release_claims(
+        &self,
+        request: Request<messages::ReleaseClaimsRequest>,
+    ) -> Result<Response<messages::ReleaseClaimsReply>, Status> {
+        let messages::ReleaseClaimsRequest { cluster, owner } = request.into_inner();
+        self.member(&cluster)?;
+        self.node.store().release_claims(claim_requests::decode_owner(owner)?);
+        Ok(Response::new(messages::ReleaseClaimsReply {}))
     }
 
     async fn adopt(
@@ -369,6 +394,7 @@ fn point_found(node: &DataNode, chunk: ChunkId, csn: Csn) -> Result<messages::Po
         held: standing.is_some(),
         applied_csn: standing.map_or(0, |standing| standing.applied.csn.0),
         point: point.map(pieces::wire_point),
+        holders: node.store().chunk_holders(chunk).into_iter().map(Into::into).collect(),
     })
 }
 

@@ -11,8 +11,9 @@
 //!
 //! ```text
 //! payload  0  "HTdl"     4    never the start of a payload of rows: those are zstd frames
-//!          4  version    1    2
-//!          5  tombstone       MessagePack; the values of listed rows are encoded as a payload of rows
+//!          4  version    1    2 for a change, 3 for other roles
+//!          5  tombstone       MessagePack; the values of listed rows are encoded as a payload of rows.
+//!                             In version 3, a pair of the role and the tombstone.
 //! ```
 //!
 //! - In its own transaction, a tombstone deletes rows of parts with smaller numbers. They disappear at the commit.
@@ -34,6 +35,7 @@ use arrow::{
 use hypertide_proto::{
     ids::Csn,
     predicate::{Predicate, Test, Value},
+    row_lock::LockStrength,
     schema::{OLDER_BYTES_KEY, OLDER_ROWS_KEY},
 };
 use serde::{Deserialize, Serialize};
@@ -54,6 +56,7 @@ pub(crate) use self::log::{DeleteLog, DeleteRun, Deletes};
 
 const MAGIC: [u8; 4] = *b"HTdl";
 const VERSION: u8 = 2;
+const VERSION_WITH_ROLE: u8 = 3;
 /// Maximum size of an encoded tombstone, in bytes.
 pub const TOMBSTONE_BYTES_MAX: usize = 4 << 20;
 
@@ -68,6 +71,24 @@ pub struct Tombstone {
     pub predicate: Predicate,
     /// The listed rows; `None` deletes all rows that pass the predicate.
     pub listed: Option<Listed>,
+    /// The purpose. Chunk files do not store it, since only changes delete rows.
+    #[serde(skip)]
+    pub role: TombstoneRole,
+}
+
+/// The purpose of a part without rows. All but a change need cluster version 5.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum TombstoneRole {
+    /// The transaction deletes or writes rows at the reserved places.
+    #[default]
+    Change,
+    /// The transaction locks the rows at the reserved places.
+    Lock(LockStrength),
+    /// The part reserves nothing, and makes the parts before it void (`chunk/undone.rs`).
+    Undo {
+        /// Number of the first void part.
+        from: u32,
+    },
 }
 
 /// A committed tombstone.
@@ -82,22 +103,48 @@ impl Tombstone {
     /// Creates a delete of all rows that pass a predicate. It reserves the whole chunk.
     #[must_use]
     pub fn passing(snapshot: Csn, predicate: Predicate) -> Self {
-        Self { snapshot, touched: None, predicate, listed: None }
+        Self { snapshot, touched: None, predicate, listed: None, role: TombstoneRole::Change }
     }
 
     /// Creates a reservation that deletes no row.
     #[must_use]
     pub fn reserving(snapshot: Csn, touched: Option<Vec<u64>>) -> Self {
         let listed = Some(Listed::default());
-        Self { snapshot, touched, predicate: Predicate::default(), listed }
+        Self { touched, listed, ..Self::passing(snapshot, Predicate::default()) }
+    }
+
+    /// Creates a lock of rows that stay unchanged.
+    #[must_use]
+    pub fn locking(snapshot: Csn, touched: Option<Vec<u64>>, strength: LockStrength) -> Self {
+        Self { role: TombstoneRole::Lock(strength), ..Self::reserving(snapshot, touched) }
+    }
+
+    /// Creates a part that undoes the earlier parts of its transaction and chunk, from number `from` on.
+    #[must_use]
+    pub fn undoing(from: u32) -> Self {
+        Self { role: TombstoneRole::Undo { from }, ..Self::reserving(Csn(0), Some(Vec::new())) }
+    }
+
+    /// Returns the strength with which it holds its places.
+    #[must_use]
+    pub const fn strength(&self) -> LockStrength {
+        match self.role {
+            TombstoneRole::Lock(strength) => strength,
+            TombstoneRole::Change | TombstoneRole::Undo { .. } => LockStrength::Update,
+        }
     }
 
     /// Encodes the tombstone as the payload of a part without rows.
     pub fn encode(&self) -> Result<Encoded, Error> {
         let mut payload = MAGIC.to_vec();
-        payload.push(VERSION);
-        rmp_serde::encode::write(&mut payload, self)
-            .map_err(|error| Error::Invalid(format!("cannot encode a delete: {error}")))?;
+        let written = if self.role == TombstoneRole::Change {
+            payload.push(VERSION);
+            rmp_serde::encode::write(&mut payload, self)
+        } else {
+            payload.push(VERSION_WITH_ROLE);
+            rmp_serde::encode::write(&mut payload, &(self.role, self))
+        };
+        written.map_err(|error| Error::Invalid(format!("cannot encode a delete: {error}")))?;
         if payload.len() > TOMBSTONE_BYTES_MAX {
             let bytes = payload.len();
             let what =
@@ -121,6 +168,13 @@ impl Tombstone {
             _ if payload.len() > TOMBSTONE_BYTES_MAX => Err(wrong("it is too large")),
             Some((&VERSION, body)) => match rmp_serde::from_slice::<Self>(body) {
                 Ok(tombstone) => tombstone.checked(),
+                Err(error) => Err(wrong(&error.to_string())),
+            },
+            Some((&VERSION_WITH_ROLE, body)) => match rmp_serde::from_slice::<(_, Self)>(body) {
+                Ok((_, tombstone)) if tombstone.takes_rows() => {
+                    Err(wrong("its role deletes no rows"))
+                }
+                Ok((role, tombstone)) => Self { role, ..tombstone }.checked(),
                 Err(error) => Err(wrong(&error.to_string())),
             },
             Some((version, _)) => Err(wrong(&format!("unknown version {version}"))),
@@ -153,18 +207,11 @@ impl Tombstone {
         self.listed.as_ref().map_or(log::PREDICATE_COST, |listed| listed.rows().into())
     }
 
-    /// Returns true if both reservations have a place in common.
-    pub(crate) fn meets(&self, other: Option<&[u64]>) -> bool {
-        let (Some(own), Some(other)) = (self.touched.as_deref(), other) else { return true };
-        let (few, many) = if own.len() < other.len() { (own, other) } else { (other, own) };
-        few.iter().any(|place| many.binary_search(place).is_ok())
-    }
-
     /// Returns a copy without the list of rows and without the reservation.
     fn without_rows(&self) -> Self {
         let Self { snapshot, predicate, .. } = self;
         let (touched, listed) = (Some(Vec::new()), None);
-        Self { snapshot: *snapshot, touched, predicate: predicate.clone(), listed }
+        Self { snapshot: *snapshot, touched, predicate: predicate.clone(), listed, role: self.role }
     }
 
     /// Returns a copy without the reservation, which is not needed after the commit.
@@ -175,6 +222,7 @@ impl Tombstone {
             touched: Some(Vec::new()),
             predicate: predicate.clone(),
             listed: listed.clone(),
+            role: self.role,
         }
     }
 

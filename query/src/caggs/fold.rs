@@ -75,6 +75,7 @@ pub(super) async fn fold(
     let mut outcome =
         FoldOutcome { has_frozen_changes: plan.has_frozen_changes, ..FoldOutcome::default() };
     let mut writer = Writer::new(&frame.engine.write_context());
+    writer.set_waiter(&session.waiter);
     // Tombstones come first, since they would also delete the earlier rows of their own transaction.
     if let Some(removed) = &plan.removed {
         let tombstones = find_tombstones(frame, &cagg.store, removed).await?;
@@ -149,9 +150,8 @@ fn tombstone_of(names: &RecordBatch, snapshot: Csn) -> Result<Tombstone, Error> 
         terms: tests.map(|test| Term { column: BUCKET_COLUMN.to_owned(), test }).into(),
     };
     Ok(Tombstone {
-        snapshot,
         touched: Some(Vec::new()),
-        predicate,
         listed: Some(Listed::of(names)?),
+        ..Tombstone::passing(snapshot, predicate)
     })
 }

@@ -26,6 +26,8 @@ pub(crate) struct OwnViews(Arc<Mutex<BTreeMap<ChunkId, OwnView>>>);
 #[derive(Clone, Debug, Default)]
 pub(crate) struct OwnView {
     parts: usize,
+    /// Number of the last of them.
+    last: Option<u32>,
     /// Their rows, without those that later ones among them delete.
     pub(crate) rows: Vec<Arc<Rows>>,
     /// Their deletes, for committed rows.
@@ -36,14 +38,22 @@ impl OwnViews {
     /// Returns the view of these parts of one chunk, which are in order of their numbers.
     pub(crate) fn view_of(&self, parts: &[Arc<Rows>]) -> Result<OwnView, Error> {
         let Some(last) = parts.last().map(|rows| rows.key) else { return Ok(OwnView::default()) };
-        let has_gap = last.number as usize + 1 != parts.len();
+        let has_gap = last.number as usize + 1
+            != parts.iter().map(|rows| rows.covered_numbers()).sum::<usize>();
         if has_gap {
             return OwnView::default().extended(parts);
         }
-        let earlier = self.lock().remove(&last.chunk).filter(|view| view.parts <= parts.len());
+        // An undo of any part of the view would have covered its last one, too.
+        let is_prefix = |view: &OwnView| parts.get(..view.parts).and_then(last_number) == view.last;
+        let earlier = self.lock().remove(&last.chunk).filter(is_prefix);
         let view = earlier.unwrap_or_default().extended(parts)?;
         self.lock().insert(last.chunk, view.clone());
         Ok(view)
+    }
+
+    /// Frees the view of a chunk if it has a part with this number or a later one.
+    pub(super) fn forget_from(&self, chunk: ChunkId, number: u32) {
+        self.lock().retain(|other, view| *other != chunk || view.last < Some(number));
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<ChunkId, OwnView>> {
@@ -71,8 +81,12 @@ impl OwnView {
             }
             rows.push(part);
         }
-        Ok(Self { parts: parts.len(), rows, deletes: self.deletes })
+        Ok(Self { parts: parts.len(), last: last_number(parts), rows, deletes: self.deletes })
     }
+}
+
+fn last_number(parts: &[Arc<Rows>]) -> Option<u32> {
+    parts.last().map(|rows| rows.key.number)
 }
 
 /// Returns the rows of two parts as one batch; `None` if they are too large for that, or have different columns.
@@ -117,6 +131,7 @@ mod tests {
                 tombstone,
                 journal_bytes: 0,
                 charge,
+                spilled: None,
                 index: Default::default(),
             }));
         }

@@ -13,7 +13,7 @@ use hypertide_proto::ids::{ChunkId, Csn};
 
 use super::{Commit, Replica, Replicas, Rows};
 use crate::{
-    Tombstone,
+    Tombstone, TombstoneRole,
     store::DELETES_COST_MAX,
     tables::{PartKey, RecentReservations},
 };
@@ -24,43 +24,21 @@ const RESERVED_PLACES_MAX: usize = 1 << 20;
 /// If a chunk has many deletes, a purge is worthwhile once it removes one of this many.
 const PURGED_SHARE: usize = 8;
 
-/// The reason why a reservation is refused.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Contention {
-    /// A later commit changed the same places: only a newer snapshot helps.
-    Committed(String),
-    /// A pending transaction reserved the same places; it may still be aborted.
-    Pending(String),
+/// The places that a commit reserved. `None` stands for the whole chunk.
+#[derive(Debug)]
+pub(super) struct CommittedPlaces {
+    pub(super) all: Option<Vec<u64>>,
+    pub(super) changed: ChangedPlaces,
+}
+
+/// The reserved places that a commit changed. It only locked the others.
+#[derive(Debug)]
+pub(super) enum ChangedPlaces {
+    All,
+    Listed(Vec<u64>),
 }
 
 impl Replicas {
-    /// Returns the conflict that prevents a tombstone's reservation: another transaction, invisible at its snapshot,
-    /// has reserved the same places. `None` if there is no conflict.
-    ///
-    /// Rows inserted after the snapshot do not conflict, since the tombstone does not touch them.
-    pub(crate) fn contention(&self, key: PartKey, tombstone: &Tombstone) -> Option<Contention> {
-        let replica = self.chunks.get(&key.chunk)?;
-        let snapshot = tombstone.snapshot;
-        let mut later = replica.reserved.range(snapshot.next()..);
-        let crossed = later.find(|(_, places)| tombstone.meets(places.as_deref()));
-        let crossed = crossed.map(|(csn, _)| *csn);
-        if let Some(last) = crossed.or(Some(replica.known).filter(|known| *known > snapshot)) {
-            let what = format!("commit {last} changed the same rows after snapshot {snapshot}");
-            return Some(Contention::Committed(what));
-        }
-        let others = self.pending.iter().filter(|(txn, _)| **txn != key.txn);
-        for (txn, pending) in others {
-            let parts = pending.parts.range((key.chunk, 0)..=(key.chunk, u32::MAX));
-            let mut held = parts.filter_map(|(_, rows)| rows.tombstone.as_ref());
-            if held.any(|other| tombstone.meets(other.touched.as_deref())) {
-                return Some(Contention::Pending(format!(
-                    "transaction {txn} is about to change the same rows"
-                )));
-            }
-        }
-        None
-    }
-
     /// Returns true if the part is pending since an earlier epoch than that in which it was sent now. This replica may have
     /// been outside the write set meanwhile, and have copied commits that it never compared with the part.
     pub(crate) fn is_renewal(&self, rows: &Rows) -> bool {
@@ -76,7 +54,7 @@ impl Replicas {
         to: Csn,
     ) -> Option<RecentReservations> {
         let replica = self.chunks.get(&chunk)?;
-        let commits = replica.reserved.range(..=to).map(|(csn, places)| (*csn, places.clone()));
+        let commits = replica.reserved.range(..=to).map(|(csn, places)| (*csn, places.all.clone()));
         Some(RecentReservations { after: replica.known.min(to), commits: commits.collect() })
     }
 
@@ -137,23 +115,28 @@ impl Replicas {
 
 /// Returns the last commit that reserved something; 0 if none did.
 pub(crate) fn last_reserved(commits: &[Commit]) -> Csn {
-    let reserving = |commit: &&Commit| commit.parts.iter().any(|rows| rows.tombstone.is_some());
+    let reserving = |commit: &&Commit| commit.parts.iter().any(|rows| rows.reservation().is_some());
     commits.iter().filter(reserving).map(|commit| commit.csn).max().unwrap_or_default()
 }
 
 impl Replica {
     /// Keeps the reservations of a commit, and drops the oldest ones beyond the limits.
     pub(super) fn reserve(&mut self, csn: Csn, parts: &[Arc<Rows>]) {
-        let tombstones = parts.iter().filter_map(|rows| rows.tombstone.as_ref());
+        let epoch = parts.iter().map(|rows| rows.epoch).max();
+        if epoch > self.epoch_start.map(|(epoch, _)| epoch) {
+            self.epoch_start = epoch.map(|epoch| (epoch, csn));
+        }
+        let tombstones = parts.iter().filter_map(|rows| rows.reservation());
         if tombstones.clone().next().is_none() {
             return;
         }
-        let lists: Option<Vec<&[u64]>> = tombstones.map(|one| one.touched.as_deref()).collect();
-        let mut places = lists.map(|lists| lists.concat());
-        if let Some(places) = &mut places {
-            places.sort_unstable();
-        }
-        self.keep_reserved(csn, places);
+        let is_change = |tombstone: &Tombstone| tombstone.role == TombstoneRole::Change;
+        let changed = match tombstones.clone().all(is_change) {
+            true => ChangedPlaces::All,
+            false => merge_places(tombstones.clone().filter(|one| is_change(one)))
+                .map_or(ChangedPlaces::All, ChangedPlaces::Listed),
+        };
+        self.keep_reserved(csn, CommittedPlaces { all: merge_places(tombstones), changed });
     }
 
     /// Replaces the reservations of the commits up to `to` by those of the replica from which they were copied.
@@ -163,12 +146,12 @@ impl Replica {
         }
         self.forget_reserved(to);
         self.known = inherited.after;
-        for (csn, places) in inherited.commits {
-            self.keep_reserved(csn, places);
+        for (csn, all) in inherited.commits {
+            self.keep_reserved(csn, CommittedPlaces { all, changed: ChangedPlaces::All });
         }
     }
 
-    fn keep_reserved(&mut self, csn: Csn, reserved: Option<Vec<u64>>) {
+    fn keep_reserved(&mut self, csn: Csn, reserved: CommittedPlaces) {
         if csn <= self.known {
             return;
         }
@@ -192,8 +175,20 @@ impl Replica {
 }
 
 /// Counts the places that a commit reserved individually.
-fn places(reserved: &Option<Vec<u64>>) -> usize {
-    reserved.as_ref().map_or(0, Vec::len)
+fn places(reserved: &CommittedPlaces) -> usize {
+    let changed = match &reserved.changed {
+        ChangedPlaces::All => 0,
+        ChangedPlaces::Listed(changed) => changed.len(),
+    };
+    reserved.all.as_ref().map_or(0, Vec::len) + changed
+}
+
+/// Returns the places of all these tombstones in ascending order; `None` if one reserves the whole chunk.
+fn merge_places<'a>(tombstones: impl Iterator<Item = &'a Tombstone>) -> Option<Vec<u64>> {
+    let lists: Option<Vec<&[u64]>> = tombstones.map(|one| one.touched.as_deref()).collect();
+    let mut places = lists?.concat();
+    places.sort_unstable();
+    Some(places)
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use hypertide_proto::ids::{ChunkId, Csn};
 
 use super::{Replica, Replicas, Rows};
-use crate::OwnParts;
+use crate::{OwnParts, tables::PartKey};
 
 /// The commits of a replica after a given one.
 #[derive(Debug)]
@@ -47,6 +47,8 @@ impl Replicas {
         first: u32,
     ) -> Option<Vec<Arc<Rows>>> {
         let part = |number| self.pending.get(&own.txn)?.parts.get(&(chunk, number)).cloned();
-        (first..own.parts).map(part).collect()
+        let is_live =
+            |number: &u32| !self.is_void(PartKey { txn: own.txn, chunk, number: *number });
+        (first..own.parts).filter(is_live).map(part).collect()
     }
 }

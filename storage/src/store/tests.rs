@@ -53,10 +53,9 @@ fn rows(numbers_of: std::ops::Range<i64>) -> Vec<Encoded> {
 /// Returns the delete of the row with this number.
 fn delete(snapshot: u64, number: i64) -> Tombstone {
     Tombstone {
-        snapshot: Csn(snapshot),
         touched: Some(Vec::new()),
-        predicate: Predicate::default(),
         listed: Some(Listed::of(&numbers([number])).expect("it is small")),
+        ..Tombstone::passing(Csn(snapshot), Predicate::default())
     }
 }
 

@@ -1,0 +1,131 @@
+//! Conflicts of a reservation: with commits that its snapshot lacks, with pending parts, and with claims.
+
+use std::time::Instant;
+
+use hypertide_proto::{
+    ids::{ChunkId, Csn, Epoch, TxnId},
+    row_lock::LockStrength,
+};
+
+use super::{
+    Replicas, Rows, of_chunk,
+    reserved::{ChangedPlaces, CommittedPlaces},
+};
+use crate::{Error, Tombstone};
+
+/// The places that a transaction asks for, by a part or by a claim.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct PlaceRequest<'a> {
+    pub(super) txn: TxnId,
+    pub(super) chunk: ChunkId,
+    pub(super) epoch: Epoch,
+    pub(super) snapshot: Csn,
+    /// In ascending order; `None` for the whole chunk.
+    pub(super) places: Option<&'a [u64]>,
+    pub(super) strength: LockStrength,
+}
+
+impl PlaceRequest<'_> {
+    /// Returns true if both cannot be granted. They must be of the same chunk.
+    pub(super) fn conflicts_with(&self, other: &PlaceRequest<'_>) -> bool {
+        self.txn != other.txn
+            && self.strength.conflicts_with(other.strength)
+            && self.overlaps(other.places)
+    }
+
+    fn overlaps(&self, other: Option<&[u64]>) -> bool {
+        let (Some(own), Some(other)) = (self.places, other) else { return true };
+        let (few, many) = if own.len() < other.len() { (own, other) } else { (other, own) };
+        few.iter().any(|place| many.binary_search(place).is_ok())
+    }
+}
+
+impl Rows {
+    /// Returns the tombstone, if the part has one that reserves places.
+    pub(super) fn reservation(&self) -> Option<&Tombstone> {
+        self.tombstone.as_ref().filter(|_| self.undone_from().is_none())
+    }
+
+    fn place_request(&self) -> Option<PlaceRequest<'_>> {
+        self.reservation().map(|tombstone| PlaceRequest {
+            txn: self.key.txn,
+            chunk: self.key.chunk,
+            epoch: self.epoch,
+            snapshot: tombstone.snapshot,
+            places: tombstone.touched.as_deref(),
+            strength: tombstone.strength(),
+        })
+    }
+}
+
+impl Replicas {
+    /// Refuses a part if another transaction, invisible at its snapshot, has reserved or claimed the same places.
+    ///
+    /// Rows inserted after the snapshot do not conflict, since the tombstone does not touch them.
+    pub(crate) fn check_reservation(&self, rows: &Rows, now: Instant) -> Result<(), Error> {
+        let Some(request) = rows.place_request() else { return Ok(()) };
+        let PlaceRequest { chunk, snapshot, .. } = request;
+        if let Some(csn) = self.possible_change(request) {
+            let what = format!("commit {csn} changed the same rows after snapshot {snapshot}");
+            return Err(Error::Contended { chunk, what });
+        }
+        let holder = self.holders(request, now).next();
+        match holder.or_else(|| self.preferred_waiter(request, now)) {
+            Some(txn) => {
+                let what = format!("transaction {txn} is about to change the same rows");
+                Err(Error::Reserved { chunk, what })
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Returns a commit after the snapshot that changed one of the places, or whose places are no longer known.
+    pub(super) fn possible_change(&self, request: PlaceRequest<'_>) -> Option<Csn> {
+        let known = self.chunks.get(&request.chunk)?.known;
+        self.known_change(request).or((known > request.snapshot).then_some(known))
+    }
+
+    /// Returns a commit after the snapshot that changed one of the places.
+    ///
+    /// A lock counts as a change if the epoch may have begun after the snapshot. The request may then renew a reservation that
+    /// only other replicas knew, and both transactions would have held the place at the same time.
+    pub(super) fn known_change(&self, request: PlaceRequest<'_>) -> Option<Csn> {
+        let replica = self.chunks.get(&request.chunk)?;
+        let ignores_locks = replica
+            .epoch_start
+            .is_some_and(|(epoch, csn)| epoch == request.epoch && csn <= request.snapshot);
+        let is_change = |commit: &CommittedPlaces| match &commit.changed {
+            ChangedPlaces::Listed(changed) if ignores_locks => {
+                !changed.is_empty() && request.overlaps(Some(changed))
+            }
+            ChangedPlaces::Listed(_) | ChangedPlaces::All => {
+                request.overlaps(commit.all.as_deref())
+            }
+        };
+        let mut later = replica.reserved.range(request.snapshot.next()..);
+        later.find(|(_, commit)| is_change(commit)).map(|(csn, _)| *csn)
+    }
+
+    /// Returns the pending transactions with reservations in a chunk.
+    pub(crate) fn chunk_holders(&self, chunk: ChunkId) -> Vec<TxnId> {
+        let holding = self.pending.iter().filter(|(_, pending)| {
+            pending.parts.range(of_chunk(chunk)).any(|(_, rows)| rows.reservation().is_some())
+        });
+        holding.map(|(txn, _)| *txn).collect()
+    }
+
+    /// Returns the other transactions whose parts or granted claims stand in the way. One may appear several times.
+    pub(super) fn holders(
+        &self,
+        request: PlaceRequest<'_>,
+        now: Instant,
+    ) -> impl Iterator<Item = TxnId> {
+        let others = self.pending.iter().filter(move |(txn, _)| **txn != request.txn);
+        others
+            .flat_map(move |(_, pending)| pending.parts.range(of_chunk(request.chunk)))
+            .filter_map(|(_, rows)| rows.place_request())
+            .chain(self.claims.granted(request.chunk, now))
+            .filter(move |held| request.conflicts_with(held))
+            .map(|held| held.txn)
+    }
+}
