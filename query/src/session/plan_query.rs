@@ -235,6 +235,7 @@ pub(crate) async fn bind_change(
         let mut bound = bind_statement(ast, schema, environment)?;
         let shown = match &mut bound.body {
             Part::Query(query) => Some(query),
+            Part::Lock(_) => unreachable!("only steps lock rows"),
             Part::Change(change) => change.returning.as_mut().map(|returning| &mut returning.query),
         };
         if let Some(query) = shown {
@@ -275,8 +276,12 @@ pub(crate) async fn plan_bound(
     values: &[ScalarValue],
 ) -> Result<Arc<QueryPlan>, Error> {
     let environment = lowering_environment(frame, values);
+    let plan = match frame.facts.advisory.is_bound() {
+        true => QueryPlan::with_lock_calls,
+        false => QueryPlan::new,
+    };
     let work: Work<QueryPlan> = Box::pin(async move {
-        QueryPlan::new(query, environment).map_err(|error| query_task::not_planned(error.into()))
+        plan(query, environment).map_err(|error| query_task::not_planned(error.into()))
     });
     query_task::on_query_threads(&frame.ctx, work).await.map(Arc::new)
 }

@@ -7,9 +7,12 @@ use hypertide_meta::{
     catalog::{Catalog, Relation, RelationHeader, Sequence, Table},
 };
 use hypertide_proto::{ids::TableId, schema::Column};
-use hypertide_sql::parser::{
-    self, parse_expression,
-    tree_walk::{walk_expressions, walk_expressions_mut},
+use hypertide_sql::{
+    binder::schema::TableDefinition,
+    parser::{
+        self, parse_expression,
+        tree_walk::{walk_expressions, walk_expressions_mut},
+    },
 };
 use sqlparser::{
     ast::{
@@ -23,6 +26,7 @@ use super::Frame;
 use crate::{
     Error,
     access::{Object, Right},
+    planner::catalog_function::lock_calls::is_lock_function,
     system_catalog::{
         chunk_relations::ChunkRelation,
         search_path::{SearchPath, is_system},
@@ -131,6 +135,22 @@ pub(crate) fn find_changed(
             _ => error,
         }
     })
+}
+
+/// Finds a table whose rows a query locks. As in PostgreSQL, that takes the right to change them.
+pub(crate) fn find_lockable(frame: &Frame, table: &TableDefinition) -> Result<Table, Error> {
+    let TableDefinition { schema, name, .. } = table;
+    let wrong_kind =
+        |kind| Error::of("42809", format_args!("cannot lock rows in {kind} \"{name}\""));
+    match frame.snapshot.image.catalog.relation_named(schema, name) {
+        Some(Relation::Table(table)) if table.materialized.is_none() => {
+            check_writable(frame, table)?;
+            Ok(table.clone().for_writers())
+        }
+        Some(Relation::Table(_) | Relation::View(_)) => Err(wrong_kind("materialized view")),
+        Some(Relation::Sequence(_)) => Err(wrong_kind("sequence")),
+        None => Err(Error::unsupported(format_args!("locking rows in relation \"{name}\""))),
+    }
 }
 
 /// Finds the table, view or sequence that a statement names.
@@ -248,7 +268,7 @@ pub(crate) fn volatile_function(expr: &Expr) -> Option<String> {
             return ControlFlow::Continue(());
         };
         let name = parser::table_name(name).map_or_else(|_| String::new(), |(_, name)| name);
-        match VOLATILE.contains(&name.as_str()) {
+        match VOLATILE.contains(&name.as_str()) || is_lock_function(&name) {
             true => ControlFlow::Break(name),
             false => ControlFlow::Continue(()),
         }

@@ -25,7 +25,7 @@ use sqlparser::ast::{Expr, ObjectName, SetExpr, TableFactor, TableFunctionArgs};
 
 use super::{
     frame::{CatalogUse, Frame},
-    resolve_table::{check_writable, default_of, find_changed},
+    resolve_table::{check_writable, default_of, find_changed, find_lockable},
     sequences, session_functions,
 };
 use crate::{
@@ -133,6 +133,19 @@ impl Schema for SessionSchema<'_> {
         Ok(Some(StoredTable::definition(&table)))
     }
 
+    fn lock_columns(&self, table: &TableDefinition) -> Result<Vec<usize>, hypertide_sql::Error> {
+        let table = find_lockable(self.frame, table).map_err(Error::into_inner)?;
+        let columns = &table.columns;
+        Ok(match table.hypertable() {
+            Some(hypertable) => hypertable
+                .dimensions
+                .iter()
+                .filter_map(|dimension| columns.position(&dimension.column))
+                .collect(),
+            None => columns.keys.iter().flat_map(|key| columns.key_positions(key)).collect(),
+        })
+    }
+
     fn default_value(
         &self,
         table: &TableDefinition,
@@ -200,7 +213,9 @@ async fn find_table(frame: &Frame, schema: Option<&str>, name: &str) -> Found {
             snapshot,
             rights,
             settings: &frame.facts.settings,
-            backends: &engine.backends,
+            waits: &engine.waits,
+            waiter: &frame.facts.waiter,
+            survey: &frame.facts.survey,
             catalog: engine.catalog.as_ref(),
             routines: engine.routines,
             sequences: &engine.sequences,

@@ -4,7 +4,10 @@ use std::ops::ControlFlow;
 
 use arrow::datatypes::SchemaRef;
 use hypertide_sql::{
-    parser::{Statement, first_change, table_name, tree_walk::walk_expressions},
+    parser::{
+        Statement, first_change, locking_clause::first_lock, table_name,
+        tree_walk::walk_expressions,
+    },
     pg_types::{pg_type::PgType, type_names::named_type},
 };
 use sqlparser::ast::{Expr, Function, Statement as Ast, Value};
@@ -74,6 +77,7 @@ pub(crate) async fn describe(
         | Statement::AlterTable(_)
         | Statement::TableOptions(_)
         | Statement::Truncate(_)
+        | Statement::LockTable(_)
         | Statement::CreateView(_)
         | Statement::RenameView(_)
         | Statement::CreateMaterialized(_)
@@ -117,7 +121,7 @@ async fn describe_tree(
 }
 
 async fn plan(frame: &Frame, ast: &Ast, hints: &[Option<PgType>]) -> Result<Description, Error> {
-    if first_change(ast).is_some() {
+    if first_change(ast).is_some() || first_lock(ast).is_some() {
         return change::describe(frame, ast, hints).await;
     }
     if let Ast::Explain { statement, .. } = ast {

@@ -160,7 +160,7 @@ fn reply(prepared: &Prepared, stream: SendableRecordBatchStream) -> Reply {
     Reply::Rows { schema: stream.schema(), stream, tag, counted: true }
 }
 
-/// Refuses queries that would write or lock rows.
+/// Refuses queries that would write rows.
 pub(crate) fn check(ast: &Ast) -> Result<(), Error> {
     let Ast::Query(query) = ast else {
         return Err(unsupported_statement(ast).into());
@@ -169,7 +169,6 @@ pub(crate) fn check(ast: &Ast) -> Result<(), Error> {
         SetExpr::Insert(_) | SetExpr::Update(_) | SetExpr::Delete(_) | SetExpr::Merge(_) => {
             Err(Error::unsupported("a data-modifying statement in WITH"))
         }
-        _ if !query.locks.is_empty() => Err(Error::unsupported("SELECT … FOR UPDATE or FOR SHARE")),
         _ => Ok(()),
     }
 }

@@ -6,7 +6,7 @@ use sqlparser::tokenizer::Location;
 use super::{
     operand::{BindError, Bound},
     scope::Scope,
-    tree::{AggregateCall, ColumnId, Frame, OutputColumn, Scalar, SortKey, WindowCall},
+    tree::{AggregateCall, ColumnId, Frame, OutputColumn, Relation, Scalar, SortKey, WindowCall},
 };
 use crate::Error;
 
@@ -208,4 +208,6 @@ pub(super) struct QueryLevel {
     pub(super) source_order: Vec<SortKey>,
     /// True if a function in FROM reads the rows to its left.
     pub(super) has_lateral_function: bool,
+    /// Names and rows of the items of FROM, if the query has a locking clause.
+    pub(super) lockable_items: Option<Vec<(String, Relation)>>,
 }

@@ -42,6 +42,11 @@ pub trait Schema {
         self.table(schema, name)
     }
 
+    /// Returns the positions of the columns by which the rows of a table are locked, if the session may lock them.
+    fn lock_columns(&self, table: &TableDefinition) -> Result<Vec<usize>, Error> {
+        Ok(table.primary_key.clone())
+    }
+
     /// Returns the default value of a table's column; `None` if it is NULL.
     fn default_value(
         &self,

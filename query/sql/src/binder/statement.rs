@@ -11,8 +11,10 @@
 //! - Rows that one query computes for another are in a [`RowsTable`].
 //! - A plain query in WITH belongs to the part that uses it. If several parts do, it is a step, so that all see the same
 //!   rows.
+//! - A query with FOR UPDATE is a step, wherever it stands.
 
 mod insert;
+mod locking_query;
 mod merge;
 mod returning;
 pub(super) mod row_rules;
@@ -24,6 +26,7 @@ use sqlparser::ast::{Cte, Query, SetExpr, Statement, With};
 
 pub use self::{
     insert::{Arbiter, Conflict, ConflictUpdate, Insertion, is_literal_insert},
+    locking_query::{LockedTable, LockingQuery},
     merge::{MergeKind, MergedRows},
     returning::Returning,
     row_rules::{RowRule, TemporalLiteral},
@@ -61,6 +64,8 @@ pub enum Part {
     Query(BoundQuery),
     /// A change of rows.
     Change(Box<BoundChange>),
+    /// A query that locks its rows. It is always a step.
+    Lock(Box<LockingQuery>),
 }
 
 /// Part of WITH that runs before the others.
@@ -125,7 +130,7 @@ pub fn bind_timeless_insert(
     });
     Ok(match bound.map_err(|error| error.into_error(environment.text))? {
         Part::Change(change) if !binder.reads_clock() => Some((*change, binder.parameter_types()?)),
-        Part::Change(_) | Part::Query(_) => None,
+        Part::Change(_) | Part::Query(_) | Part::Lock(_) => None,
     })
 }
 
@@ -133,7 +138,9 @@ pub fn bind_timeless_insert(
 #[derive(Debug, Default)]
 pub(super) struct StatementWith {
     /// Steps so far.
-    steps: Vec<Step>,
+    pub(super) steps: Vec<Step>,
+    /// True if the caller runs steps, so that queries may lock rows.
+    pub(super) allows_locks: bool,
     /// Names of plain queries that are steps. `None` outside of the WITH clause itself, where no change is allowed.
     pub(super) computed: Option<BTreeSet<String>>,
 }
@@ -149,6 +156,7 @@ pub(super) struct StepRows {
 
 impl Binder<'_> {
     fn bind_statement(&mut self, statement: &Statement) -> Bound<(Vec<Step>, Part)> {
+        self.with.allows_locks = true;
         let mut body = match statement {
             Statement::Query(query) => {
                 if let Some(with) = &query.with {
@@ -174,6 +182,7 @@ impl Binder<'_> {
                 self.finish_query(query)?;
             }
         }
+        locking_query::finish_locks(&mut steps)?;
         Ok((steps, body))
     }
 
@@ -257,7 +266,7 @@ impl Binder<'_> {
     }
 
     /// Gives the columns of a query the Arrow type of their PostgreSQL type. Only numerics may have another one.
-    fn in_declared_form(&mut self, mut query: BoundQuery) -> Bound<BoundQuery> {
+    pub(super) fn in_declared_form(&mut self, mut query: BoundQuery) -> Bound<BoundQuery> {
         let mut add = Vec::new();
         for column in &mut query.output {
             let pg_type = column.pg_type;
@@ -286,6 +295,7 @@ impl Part {
     fn queries_mut(&mut self) -> Vec<&mut BoundQuery> {
         let change = match self {
             Self::Query(query) => return vec![query],
+            Self::Lock(query) => return vec![&mut query.counts, &mut query.candidates],
             Self::Change(change) => change,
         };
         let mut queries = match &mut change.action {
@@ -299,7 +309,7 @@ impl Part {
 }
 
 /// Creates a table for the rows of a query in [declared form](Binder::in_declared_form).
-fn rows_of(columns: &[OutputColumn]) -> Arc<RowsTable> {
+pub(super) fn rows_of(columns: &[OutputColumn]) -> Arc<RowsTable> {
     RowsTable::new(columns.iter().map(|column| catalog().arrow_type(column.pg_type)))
 }
 

@@ -32,7 +32,7 @@ use crate::Error;
 const RECURSION_MAX: usize = DEPTH_MAX + 3;
 /// PostgreSQL's syntax that sqlparser does not have: a word that is somewhere before it, if there must be one; its first
 /// words; and its name.
-const UNSUPPORTED: [(&str, &[&str], &str); 26] = [
+const UNSUPPORTED: [(&str, &[&str], &str); 24] = [
     ("alter", &["attach"], "ATTACH PARTITION"),
     ("alter", &["detach"], "DETACH PARTITION"),
     ("alter", &["drop", "expression"], "DROP EXPRESSION"),
@@ -51,8 +51,6 @@ const UNSUPPORTED: [(&str, &[&str], &str); 26] = [
     ("", &["document"], "IS DOCUMENT"),
     ("", &["exclude"], "EXCLUDE in a window frame"),
     ("", &["including"], "LIKE … INCLUDING"),
-    ("", &["key", "share"], "FOR KEY SHARE"),
-    ("", &["no", "key", "update"], "FOR NO KEY UPDATE"),
     ("", &["not", "document"], "IS DOCUMENT"),
     ("", &["overriding"], "OVERRIDING USER VALUE, or OVERRIDING in MERGE,"),
     ("", &["passing"], "XML"),

@@ -330,6 +330,9 @@ impl Binder<'_> {
     /// Adds an item to the scope.
     pub(super) fn add_named_item(&mut self, item: Item, has_alias: bool) -> Source {
         let Item { name, definition, columns, relation, order } = item;
+        if let Some(items) = &mut self.level_mut().lockable_items {
+            items.push((name.clone(), relation.clone()));
+        }
         let level = self.levels.len() - 1;
         for column in &columns {
             let fields = std::mem::take(&mut self.facts_mut(column.id).fields);

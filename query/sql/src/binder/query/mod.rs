@@ -18,8 +18,8 @@ mod with;
 use std::collections::BTreeSet;
 
 use sqlparser::ast::{
-    Expr, Fetch, LimitClause, Offset, OrderBy, OrderByExpr, OrderByKind, Query, SetExpr, Table,
-    Value,
+    Expr, Fetch, LimitClause, LockClause, Offset, OrderBy, OrderByExpr, OrderByKind, Query,
+    SetExpr, Table, Value,
 };
 
 pub(super) use self::{
@@ -66,6 +66,7 @@ struct Tail<'a> {
     skip: Option<&'a Expr>,
     fetch: Option<RowCount<'a>>,
     with_ties: bool,
+    locks: &'a [LockClause],
     /// True if a query around the parentheses has WITH.
     has_with: bool,
 }
@@ -222,11 +223,8 @@ impl Binder<'_> {
         refuse(settings.is_some(), "settings")?;
         refuse(format_clause.is_some(), "format")?;
         refuse(!pipe_operators.is_empty(), "|>")?;
-        if let Some(lock) = locks.first() {
-            return Err(Error::unsupported(format_args!("FOR {}", lock.lock_type)).into());
-        }
         let own = tail_of(order_by.as_ref(), limit_clause.as_ref(), fetch.as_ref())?;
-        let mut tail = join_tails(own, outer)?;
+        let mut tail = join_tails(Tail { locks, ..own }, outer)?;
         if with.is_some() && tail.has_with {
             return Err(Error::of("42601", "multiple WITH clauses not allowed").into());
         }
@@ -241,6 +239,7 @@ impl Binder<'_> {
     }
 
     fn bind_body(&mut self, body: &SetExpr, tail: Tail<'_>) -> Bound<Rows> {
+        self.check_locked_body(body, tail.locks)?;
         match body {
             SetExpr::Select(select) => self.nested(|binder| binder.bind_select(select, tail)),
             SetExpr::Query(query) => self.nested(|binder| binder.bind_query_rows(query, tail)),
@@ -344,7 +343,13 @@ fn join_tails<'a>(own: Tail<'a>, outer: Tail<'a>) -> Bound<Tail<'a>> {
         let message = format_args!("multiple {clause} clauses not allowed");
         return Err(Error::of("42601", message).into());
     }
+    if !own.locks.is_empty() && !outer.locks.is_empty() {
+        return Err(
+            Error::unsupported("a locking clause both inside and outside of parentheses").into()
+        );
+    }
     Ok(Tail {
+        locks: if own.locks.is_empty() { outer.locks } else { own.locks },
         order: if own.order.is_empty() { outer.order } else { own.order },
         skip: own.skip.or(outer.skip),
         fetch: own.fetch.or(outer.fetch),

@@ -75,7 +75,7 @@ impl Binder<'_> {
 
     /// Binds LIMIT and OFFSET.
     pub(super) fn bind_limits(&mut self, tail: Tail<'_>) -> Bound<Limits> {
-        let Tail { order, skip, fetch, with_ties, has_with: _ } = tail;
+        let Tail { order, skip, fetch, with_ties, has_with: _, locks: _ } = tail;
         if with_ties && order.is_empty() {
             let message = "WITH TIES cannot be specified without ORDER BY clause";
             return Err(Error::of("42601", message).into());

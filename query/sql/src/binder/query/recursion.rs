@@ -178,7 +178,7 @@ fn check_tail(query: &Query) -> Bound<()> {
     refuse(settings.is_some(), "settings")?;
     refuse(format_clause.is_some(), "format")?;
     refuse(!pipe_operators.is_empty(), "|>")?;
-    let Tail { order, skip, fetch, with_ties: _, has_with: _ } =
+    let Tail { order, skip, fetch, with_ties: _, has_with: _, locks: _ } =
         tail_of(order_by.as_ref(), limit_clause.as_ref(), fetch.as_ref())?;
     let clause = match (order.is_empty(), skip, fetch, locks.is_empty()) {
         (true, None, None, true) => return Ok(()),

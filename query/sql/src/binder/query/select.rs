@@ -2,8 +2,11 @@
 //!
 //! ```text
 //! FROM, WHERE ─ functions that return rows, if keys use them ─ GROUP BY ─ HAVING ─ gap filling ─ window functions
-//!   ─ functions that return rows ─ select list ─ DISTINCT ─ ORDER BY, LIMIT
+//!   ─ functions that return rows ─ select list ─ DISTINCT ─ ORDER BY ─ FOR UPDATE ─ LIMIT
 //! ```
+
+mod locked_tables;
+mod locking_step;
 
 use std::collections::BTreeSet;
 
@@ -67,7 +70,8 @@ impl Binder<'_> {
     /// Binds a SELECT with the clauses that follow it.
     pub(super) fn bind_select(&mut self, select: &Select, tail: Tail<'_>) -> Bound<Rows> {
         check_clauses(select)?;
-        self.levels.push(QueryLevel::default());
+        let lockable_items = (!tail.locks.is_empty()).then(Vec::new);
+        self.levels.push(QueryLevel { lockable_items, ..QueryLevel::default() });
         let level = self.levels.len() - 1;
         let first_use = self.uses.len();
         let relation = self.bind_from(&select.from)?;
@@ -89,6 +93,7 @@ impl Binder<'_> {
         let distinct = self.bind_distinct(select.distinct.as_ref(), &mut targets, &sort)?;
         let limits = self.bind_limits(tail)?;
         let has_group_by = grouping.is_given;
+        let locked = self.find_locked_tables(select, has_group_by, &relation, tail)?;
         let relation = match self.group(relation, grouping, &mut targets, &mut having)? {
             Relation::Aggregate(groups) if has_group_by => {
                 self.fill_gaps(groups, having, &mut targets)?
@@ -96,7 +101,11 @@ impl Binder<'_> {
             other => filter(other, having),
         };
         let relation = self.add_windows(relation);
-        let rows = self.arrange(relation, targets, Arrangement { distinct, sort, limits })?;
+        let arrangement = Arrangement { distinct, sort, limits };
+        let rows = match locked.is_empty() {
+            true => self.arrange(relation, targets, arrangement)?,
+            false => self.arrange_locked(relation, targets, arrangement, locked, tail)?,
+        };
         self.levels.pop();
         self.forget_uses(first_use, level);
         Ok(rows)

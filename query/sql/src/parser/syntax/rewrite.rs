@@ -11,9 +11,11 @@
 //! | `SELECT (r).*` | [`OPERAND_END`] before the last two |
 //! | `INSERT INTO t OVERRIDING SYSTEM VALUE` | `INSERT OVERWRITE INTO t` |
 //! | `AS IDENTITY (START 5)` | `AS IDENTITY COMMENT 'START 5'`, since sqlparser demands the options in one order |
+//! | `REFERENCES t ON DELETE SET NULL (a, b)` | `REFERENCES a.b."".t ON DELETE SET NULL`; no other name is empty |
 //! | `INSERT INTO t (VALUES …)` | without the parentheses |
 //! | `BEGIN … DEFERRABLE`, `VACUUM ANALYZE t` | without the options, which have no effect |
 
+mod locking_words;
 mod optional_words;
 
 use std::ops::Range;
@@ -135,6 +137,7 @@ impl Rewrite<'_> {
             {
                 return self.insert(at);
             }
+            Keyword::FOR => self.locking_words(at),
             Keyword::ONLY => self.only(at),
             Keyword::SELECT => self.empty_select_list(at),
             Keyword::TABLE if self.begins_query(at) && self.begins_name(at + 1) => {

@@ -1,0 +1,234 @@
+//! FOR UPDATE and its weaker forms.
+//!
+//! ```text
+//! read the first rows ── claim the free ones, unless the clause waits ── reserve their places ── OFFSET
+//! ```
+//!
+//! A lock is a reservation that deletes nothing. It waits and loses like that of an UPDATE, so the statement runs again if one
+//! of its rows has changed.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use arrow::{
+    array::{AsArray as _, BooleanArray, RecordBatch, RecordBatchOptions},
+    compute::{cast, concat_batches, filter_record_batch},
+    datatypes::{Int64Type, Schema},
+};
+use hypertide_meta::catalog::{Chunk, Table};
+use hypertide_proto::{
+    ids::{ChunkId, Csn},
+    row_lock::LockStrength,
+    version::ClusterVersion,
+};
+use hypertide_sql::{
+    binder::statement::{LockedTable, LockingQuery},
+    parser::locking_clause::WaitPolicy,
+};
+use hypertide_storage::{Tombstone, batch::bytes_of};
+
+use super::{PartResult, RunningStatement, skip_locked::FreeRowSearch};
+use crate::{
+    Error,
+    locks::SessionLocks,
+    session::{Frame, resolve_table::find_lockable},
+    statements::update_delete::tombstones::has_common_places,
+    write::{
+        split_by_chunk::{Places, places, split},
+        writer::{Writer, compute},
+    },
+};
+
+/// Rows beyond its LIMIT that SKIP LOCKED reads at first, and the factor by which it reads more if too many are held.
+const SPARE_ROWS: i64 = 128;
+const GROWTH_FACTOR: i64 = 8;
+/// Maximum number of places in one part.
+const PART_PLACES_MAX: usize = 65_536;
+
+/// The places that the rows of a query have in one of its tables.
+pub(super) struct RowPlaces {
+    pub(super) table: Arc<Table>,
+    pub(super) strength: LockStrength,
+    pub(super) policy: WaitPolicy,
+    /// `None` if each row locks its whole chunk.
+    places: Option<Places>,
+    /// For each row, all generations of its chunk.
+    chunks: Vec<Arc<[Chunk]>>,
+}
+
+/// Takes the table locks of a query. Returns true if it had to wait, so that the tables may have changed.
+pub(super) async fn lock_tables(
+    locks: &SessionLocks,
+    frame: &Frame,
+    query: &LockingQuery,
+) -> Result<bool, Error> {
+    let mut has_waited = false;
+    for LockedTable { table, strength, .. } in &query.tables {
+        if frame.snapshot.image.catalog.cluster_version() < ClusterVersion::LOCKS {
+            let version = ClusterVersion::LOCKS.0;
+            return Err(Error::unsupported(format_args!(
+                "{strength} below cluster version {version}"
+            )));
+        }
+        let table = find_lockable(frame, table)?.id;
+        has_waited |= locks.lock_for_write(table).await?;
+    }
+    Ok(has_waited)
+}
+
+impl RunningStatement<'_> {
+    /// Locks the rows of a query and returns them. As in PostgreSQL, the rows that OFFSET leaves out are locked, too.
+    pub(super) async fn lock_rows(
+        &self,
+        writer: &mut Writer,
+        query: &LockingQuery,
+    ) -> Result<PartResult, Error> {
+        let [skip, fetch] = self.compute_counts(query).await?;
+        let skip = skip.unwrap_or(0);
+        let wanted = fetch.map(|fetch| if fetch == 0 { 0 } else { fetch.saturating_add(skip) });
+        let skips = query.tables.iter().any(|table| table.policy == WaitPolicy::Skip);
+        let needed = wanted.filter(|_| skips).map_or(usize::MAX, |wanted| wanted as usize);
+        let mut read =
+            wanted.map(|wanted| wanted.saturating_add(if skips { SPARE_ROWS } else { 0 }));
+        let (rows, tables, chosen) = loop {
+            let (schema, rows) = self.collect(query.first_candidates(read)).await?;
+            let rows = concat_batches(&schema, &rows)?;
+            let tables = find_places(self.frame, query, &rows).await?;
+            let search = FreeRowSearch { frame: self.frame, tables: &tables };
+            let chosen = search.claim_rows(writer, rows.num_rows(), needed).await?;
+            match read
+                .filter(|read| skips && chosen.len() < needed && rows.num_rows() as i64 == *read)
+            {
+                Some(too_few) => read = Some(too_few * GROWTH_FACTOR),
+                None => break (rows, tables, chosen),
+            }
+        };
+        for table in &tables {
+            let locks = table.build_locks(&chosen, self.frame.snapshot.csn);
+            writer.replace(&table.table, locks, &[], self.deadline).await?;
+        }
+        let mut returned = chosen.into_iter().skip(skip as usize).peekable();
+        let is_returned =
+            (0..rows.num_rows() as u32).map(|row| Some(returned.next_if_eq(&row).is_some()));
+        let rows = filter_record_batch(&rows, &is_returned.collect::<BooleanArray>())?;
+        Ok(PartResult {
+            count: rows.num_rows() as u64,
+            returned: Some((rows.schema(), vec![rows])),
+        })
+    }
+
+    /// Returns the values of OFFSET and LIMIT.
+    async fn compute_counts(&self, query: &LockingQuery) -> Result<[Option<i64>; 2], Error> {
+        let counts = match query.plain_counts(self.values) {
+            Some(counts) => counts,
+            None => {
+                let (schema, rows) = self.collect(query.counts.clone()).await?;
+                let row = concat_batches(&schema, &rows)?;
+                [0, 1].map(|at| {
+                    row.column(at)
+                        .as_primitive::<Int64Type>()
+                        .iter()
+                        .next()
+                        .expect("the query has one row")
+                })
+            }
+        };
+        match counts {
+            [Some(..0), _] => Err(Error::of("2201X", "OFFSET must not be negative")),
+            [_, Some(..0)] => Err(Error::of("2201W", "LIMIT must not be negative")),
+            _ => Ok(counts),
+        }
+    }
+}
+
+/// Computes the places of rows in each locked table.
+async fn find_places(
+    frame: &Frame,
+    query: &LockingQuery,
+    rows: &RecordBatch,
+) -> Result<Vec<RowPlaces>, Error> {
+    let mut start =
+        rows.num_columns() - query.tables.iter().map(|table| table.columns.len()).sum::<usize>();
+    let mut tables = Vec::with_capacity(query.tables.len());
+    for locked in &query.tables {
+        let LockedTable { strength, policy, .. } = *locked;
+        let table = Arc::new(find_lockable(frame, &locked.table)?);
+        let keys = take_keys(&table, locked, rows, start)?;
+        start += keys.num_columns();
+        let image = Arc::clone(&frame.snapshot.image);
+        let edges = frame.engine.edges.get(&table, &image.catalog);
+        let has_places = has_common_places(frame, &table);
+        let found = compute(bytes_of(&keys), move || {
+            let mut chunks = Vec::with_capacity(keys.num_rows());
+            for group in split(&table, &edges, &keys)? {
+                let all: Arc<[Chunk]> =
+                    image.catalog.chunks_at(table.id, &group.point).cloned().collect();
+                chunks.extend(group.rows.iter().map(|row| (*row, Arc::clone(&all))));
+            }
+            chunks.sort_by_key(|(row, _)| *row);
+            let chunks = chunks.into_iter().map(|(_, chunks)| chunks).collect();
+            let places = places(&table, &keys)?.filter(|_| has_places);
+            Ok(RowPlaces { table, strength, policy, places, chunks })
+        });
+        tables.push(found.await?);
+    }
+    Ok(tables)
+}
+
+/// Returns the columns of a locked table, which begin at `start`, with the names and types of the table.
+fn take_keys(
+    table: &Table,
+    locked: &LockedTable,
+    rows: &RecordBatch,
+    start: usize,
+) -> Result<RecordBatch, Error> {
+    let mut fields = Vec::new();
+    let mut arrays = Vec::new();
+    for (column, array) in locked.columns.iter().zip(rows.columns().iter().skip(start)) {
+        let column = table.columns.columns.iter().find(|own| own.name == column.name);
+        let field =
+            column.expect("the query was bound with this table").to_field().with_nullable(true);
+        arrays.push(cast(array, field.data_type())?);
+        fields.push(field);
+    }
+    let options = RecordBatchOptions::new().with_row_count(Some(rows.num_rows()));
+    Ok(RecordBatch::try_new_with_options(Arc::new(Schema::new(fields)), arrays, &options)?)
+}
+
+impl RowPlaces {
+    /// Returns the places of a row; `None` for its whole chunk.
+    pub(super) fn places_of(&self, row: u32) -> Option<&[u64]> {
+        self.places.as_ref().map(|places| places.of(row))
+    }
+
+    /// Returns the chunks that may have a row.
+    pub(super) fn chunks_of(&self, row: u32) -> &[Chunk] {
+        self.chunks.get(row as usize).expect("each row has its chunks")
+    }
+
+    fn build_locks(&self, rows: &[u32], snapshot: Csn) -> Vec<(Chunk, Tombstone)> {
+        let mut chunks: BTreeMap<ChunkId, (&Chunk, BTreeSet<u64>)> = BTreeMap::new();
+        for row in rows {
+            for chunk in self.chunks_of(*row) {
+                let (_, places) = chunks.entry(chunk.id).or_insert((chunk, BTreeSet::new()));
+                places.extend(self.places_of(*row).into_iter().flatten());
+            }
+        }
+        let mut locks = Vec::new();
+        for (chunk, places) in chunks.into_values() {
+            let lock =
+                |places| (chunk.clone(), Tombstone::locking(snapshot, places, self.strength));
+            match self.places {
+                Some(_) => locks.extend(
+                    Vec::from_iter(places)
+                        .chunks(PART_PLACES_MAX)
+                        .map(|part| lock(Some(part.to_vec()))),
+                ),
+                None => locks.push(lock(None)),
+            }
+        }
+        locks
+    }
+}
