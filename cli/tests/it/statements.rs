@@ -7,4 +7,5 @@ mod grammar;
 mod progress;
 mod random_queries;
 mod recorded;
+mod recorded_sessions;
 mod time_zone_data;

@@ -21,7 +21,7 @@ use super::answer::{ANSWER, answer, is_for_hypertide_only, new_database, stateme
 use crate::cluster::{Cluster, connect};
 
 /// Connection string of the server whose answers are recorded.
-const RECORD_FROM: &str = "HYPERTIDE_RECORD_FROM";
+pub(super) const RECORD_FROM: &str = "HYPERTIDE_RECORD_FROM";
 
 /// Returns the scripts, sorted by name.
 pub(crate) fn scripts() -> Vec<PathBuf> {
