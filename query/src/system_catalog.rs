@@ -3,6 +3,7 @@
 
 pub(crate) mod chunk_relations;
 pub(crate) mod columns;
+mod foreign_key_ddl;
 pub(crate) mod indexes;
 pub(crate) mod job_config;
 mod job_ddl;

@@ -9,7 +9,7 @@ use super::{
     draft::Draft,
     manifest::{Manifest, Schema, Table as Listed, hex},
     read::{self, Files, read},
-    snapshot::{Snapshot, Table},
+    snapshot::{Snapshot, Table, qualified},
 };
 
 /// Options of the verb.
@@ -32,8 +32,10 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
     let draft = Draft::begin(&args.to)?;
     let snapshot = Arc::new(Snapshot::open(&args.cluster).await?);
     let tables = snapshot.tables(&args.table).await?;
-    let others =
-        if args.table.is_empty() { snapshot.other_definitions().await? } else { Vec::new() };
+    let mut others = snapshot.other_definitions().await?;
+    if !args.table.is_empty() {
+        others = foreign_keys_among(&tables, others);
+    }
     let (text, statements_before_rows) = schema_text(&snapshot, &tables, &others);
     let file = draft.write_schema(&text)?;
     let schema = Schema { file, statements_before_rows };
@@ -70,6 +72,22 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Returns those of the server's statements that add a foreign key between two of the tables, and reports keys to other tables.
+fn foreign_keys_among(tables: &[Table], mut statements: Vec<String>) -> Vec<String> {
+    let names: Vec<String> =
+        tables.iter().map(|table| qualified(&table.schema, &table.name)).collect();
+    statements.retain(|text| {
+        names.iter().any(|name| text.starts_with(&format!("ALTER TABLE {name} ADD CONSTRAINT ")))
+    });
+    let (kept, lost): (Vec<String>, Vec<String>) = statements
+        .into_iter()
+        .partition(|text| names.iter().any(|name| text.contains(&format!(") REFERENCES {name}("))));
+    for statement in lost {
+        say!("left out, since the backup lacks the referenced table: {statement}");
+    }
+    kept
+}
+
 /// Returns the text of `schema.sql`, and the number of its statements that run before the rows are loaded.
 fn schema_text(snapshot: &Snapshot, tables: &[Table], others: &[String]) -> (String, usize) {
     let mut text = format!(
@@ -86,7 +104,7 @@ fn schema_text(snapshot: &Snapshot, tables: &[Table], others: &[String]) -> (Str
     }
     // Continuous aggregates must exist before a retention policy drops their rows.
     if !others.is_empty() {
-        text.push_str("\n-- To run after the rows are loaded: views, and sequences that belong to no table.\n");
+        text.push_str("\n-- To run after the rows are loaded: foreign keys, views, and sequences that belong to no table.\n");
         text.extend(others.iter().map(|statement| format!("{statement};\n")));
     }
     text.push_str("\n-- To run after the rows are loaded: compression and policies.\n");

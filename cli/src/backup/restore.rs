@@ -22,7 +22,12 @@ use super::{
     taken_names::check_names_free,
     verify::{difference, verify},
 };
-use crate::{load, sql::Client};
+use crate::{
+    load,
+    sql::{Client, sqlstate},
+};
+
+const FOREIGN_KEY_VIOLATION: &str = "23503";
 
 /// Options of the verb.
 #[derive(Debug, clap::Args)]
@@ -142,7 +147,17 @@ async fn execute(
     done: &mut Vec<String>,
 ) -> anyhow::Result<()> {
     for statement in statements {
-        client.run(statement).await.with_context(|| statement.clone())?;
+        if let Err(error) = client.run(statement).await {
+            if sqlstate(&error).as_deref() != Some(FOREIGN_KEY_VIOLATION) {
+                return Err(error.context(statement.clone()));
+            }
+            // Referenced rows may have been rejected, or lost with a disk before the backup.
+            client
+                .run(&format!("{statement} NOT VALID"))
+                .await
+                .with_context(|| statement.clone())?;
+            say!("a foreign key is NOT VALID now: {error:#}");
+        }
         done.push(statement.clone());
     }
     Ok(())

@@ -7,7 +7,8 @@ use hypertide_proto::{
 use imbl::{OrdMap, OrdSet};
 
 use super::{
-    Catalog, Chunk, Decided, Relation, Role, RoleId, RowKey, Sequence, Table, View, apply::Step,
+    Catalog, Chunk, Decided, KeyClasses, Relation, Role, RoleId, RowKey, Sequence, Table, View,
+    apply::Step,
 };
 
 /// Lower corner of a chunk's box: table, start of the time slice, start of the first hash slice, and chunk id.
@@ -155,9 +156,12 @@ impl Catalog {
         self.index.names.remove(&name);
         self.remove_cagg(id, step);
         self.keep_schema(&name.0, step);
+        let table = self.tables.remove(&id);
+        table.iter().for_each(|table| self.unlink_parents(table, step));
         let removed = [
+            self.key_removals.remove(&id).map(|_| RowKey::KeyRemovals(id)),
             self.indexes.remove(&id).map(|_| RowKey::Indexes(id)),
-            self.tables.remove(&id).map(|_| RowKey::Table(id)),
+            table.map(|_| RowKey::Table(id)),
             self.views.remove(&id).map(|_| RowKey::View(id)),
             self.sequences.remove(&id).map(|_| RowKey::Sequence(id)),
             self.positions.remove(&id).map(|_| RowKey::Position(id)),
@@ -196,6 +200,7 @@ impl Catalog {
         step.changes.touch(RowKey::Chunk(id));
         self.index.remove_chunk(&chunk);
         self.release(id, chunk.last_csn);
+        self.mark_key_removal(chunk.table, KeyClasses::ALL, step);
         if self.tails.remove(&id).is_some() {
             step.changes.touch(RowKey::Tail(id));
         }

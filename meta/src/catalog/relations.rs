@@ -11,6 +11,7 @@ pub(super) mod compression;
 pub(super) mod constraint_trial;
 mod dependency;
 pub(super) mod dimension;
+pub(super) mod foreign_key;
 pub(super) mod hypertable;
 pub(super) mod job;
 mod materialized_view;

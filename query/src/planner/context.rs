@@ -35,6 +35,7 @@ use datafusion::{
         registry::{ExtensionTypeRegistryRef, MemoryExtensionTypeRegistry},
     },
     physical_expr::{PhysicalExpr, create_physical_expr},
+    physical_optimizer::{PhysicalOptimizerRule as _, projection_pushdown::ProjectionPushdown},
     physical_plan::{ExecutionPlan, execution_plan::InvariantLevel},
     physical_planner::{DefaultPhysicalPlanner, PhysicalPlanner as _},
     prelude::SessionConfig,
@@ -188,10 +189,31 @@ impl QueryContext {
         Self::new(&self.setup, StatementContext { snapshot, deadline, ..self.statement().clone() })
     }
 
+    /// Returns the context of queries whose rows the transaction block does not see, and so cannot have copied.
+    pub(crate) fn without_block_reads(&self) -> Self {
+        Self::new(&self.setup, StatementContext { block_reads: None, ..self.statement().clone() })
+    }
+
     /// Returns the context of one run of a query's plan.
     pub(crate) fn with_attempt(&self, attempt: PlanAttempt) -> Self {
         let attempt = Arc::new(attempt);
         Self::new(&self.setup, StatementContext { attempt, ..self.statement().clone() })
+    }
+
+    /// Returns the context for a plan whose functions have effects: a single stream of rows stays one, and no column is
+    /// computed below a filter or a limit.
+    pub(super) fn with_rows_in_order(&self) -> Self {
+        let mut setup = PlannerSetup::clone(&self.setup);
+        let options = &mut setup.config.options_mut().optimizer;
+        options.enable_round_robin_repartition = false;
+        options.enable_topk_aggregation = false;
+        let moves_columns = ProjectionPushdown::new();
+        let rules = setup.all_rules.iter().filter(|rule| rule.name() != moves_columns.name());
+        setup.all_rules = rules.cloned().collect();
+        Self::new(
+            &Arc::new(setup),
+            StatementContext { caches_plans: false, ..self.statement().clone() },
+        )
     }
 
     /// Returns the context in which joins sort both sides and merge them.

@@ -9,7 +9,7 @@ use std::{
 
 use chrono::{DateTime, Utc};
 use datafusion::{datasource::MemTable, execution::memory_pool::MemoryConsumer};
-use hypertide_meta::Image;
+use hypertide_meta::{Image, catalog::Role};
 use hypertide_sql::pg_types::{
     datetime_parse::DateOrder, pg_type::PgType, text_output::TextStyle, time_zone::Zone,
 };
@@ -160,6 +160,23 @@ impl Frame {
     /// Returns the context for an expression from the catalog. Its dates are either unambiguous or have the month first.
     pub(crate) fn for_stored_text(&self) -> Self {
         Self { literal_order: DateOrder::Mdy, ..self.clone() }
+    }
+
+    /// Returns the context of a statement that a constraint runs. As in PostgreSQL, the session needs no rights for it.
+    pub(crate) fn for_constraint(&self, text: &str, parameters: &[PgType]) -> Self {
+        let role = Role { superuser: true, ..Rights::clone(&self.rights).into_role() };
+        let statement = CurrentStatement {
+            text: text.into(),
+            parameters: parameters.into(),
+            began: self.statement.began,
+        };
+        Self {
+            rights: Arc::new(Rights::of_role(role)),
+            ctx: self.ctx.without_block_reads(),
+            statement,
+            computed: Arc::default(),
+            ..self.for_stored_text()
+        }
     }
 
     /// Returns the session's settings for the texts of values.

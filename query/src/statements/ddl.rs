@@ -6,6 +6,7 @@ mod constraints;
 pub(crate) mod create_table;
 pub(crate) mod create_table_as;
 pub(crate) mod drop;
+mod foreign_keys;
 pub(crate) mod materialized;
 mod new_constraints;
 pub(crate) mod objects;

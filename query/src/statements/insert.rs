@@ -91,6 +91,7 @@ impl<'a> InsertSink<'a> {
         let rows = match &mut self.keyed {
             Some(keyed) => Box::pin(keyed.put(self.writer, rows, self.deadline)).await?,
             None => {
+                self.writer.note_inserted(self.table, &rows)?;
                 self.writer.write(self.table, rows.clone(), self.deadline).await?;
                 rows
             }

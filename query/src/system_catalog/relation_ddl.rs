@@ -9,15 +9,19 @@ use hypertide_proto::schema::Column;
 use hypertide_sql::functions::quote_literal;
 
 use super::{
+    foreign_key_ddl,
     indexes::index_statements,
     table_ddl::{qualified, quoted},
     view_query,
 };
 
-/// Returns the statements for all that belongs to no table: views, and sequences that no column owns or calls. They run after
+/// Returns the statements for all that belongs to no single table: foreign keys, views, and sequences that no column owns or calls. They run after
 /// those of the tables, in this order.
 pub(super) fn other_definitions(catalog: &Catalog) -> Vec<String> {
     let mut statements = schema_definitions(catalog);
+    let mut links: Vec<_> = catalog.foreign_keys().collect();
+    links.sort_by_key(|link| (&link.child.schema, &link.child.name));
+    statements.extend(links.into_iter().map(foreign_key_ddl::add_statement));
     let is_free = |sequence: &&Sequence| {
         sequence.owned_by.is_none() && catalog.dependent_defaults(sequence).next().is_none()
     };

@@ -15,7 +15,7 @@ use hypertide_proto::{
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::{
-    Catalog, ConstraintTrial, Dimension, Outcome, Reject, Rule, Table,
+    Catalog, ConstraintTrial, Dimension, ForeignKey, Outcome, Reject, Rule, Table,
     apply::Step,
     relations::table::{check_name, invalid_schema},
 };
@@ -67,7 +67,7 @@ pub enum TableChange {
         /// The check. Its columns are found by their current names.
         check: CheckConstraint,
     },
-    /// Drops a key or a check.
+    /// Drops a constraint.
     #[serde(rename = "DropKey")]
     DropConstraint {
         /// Its name.
@@ -75,7 +75,7 @@ pub enum TableChange {
         /// True to accept that the constraint does not exist instead of refusing the change.
         if_exists: bool,
     },
-    /// Renames a key or a check.
+    /// Renames a constraint.
     RenameConstraint {
         /// Its name.
         name: String,
@@ -93,6 +93,12 @@ pub enum TableChange {
     BeginTrial(Box<ConstraintTrial>),
     /// Refuses the changes unless the trial of this owner has lasted until now.
     EndTrial(TxnId),
+    /// Announces a foreign key of another table, or of the same one, that references this table.
+    AddReferrer(TableId),
+    /// Adds a foreign key that was announced to its parent; at most one in a command.
+    AddForeignKey(Box<ForeignKey>),
+    /// Records that all rows satisfy the foreign key which this version of the table added.
+    ValidateForeignKey(u32),
 }
 
 impl fmt::Display for TableChange {
@@ -115,6 +121,9 @@ impl fmt::Display for TableChange {
             Self::SetNullable { column, nullable } => write!(f, "nullable {column} {nullable}"),
             Self::BeginTrial(trial) => write!(f, "begin trial {}", trial.owner),
             Self::EndTrial(owner) => write!(f, "end trial {owner}"),
+            Self::AddReferrer(child) => write!(f, "add referrer {child}"),
+            Self::AddForeignKey(key) => write!(f, "add foreign key {}", key.name),
+            Self::ValidateForeignKey(version) => write!(f, "validate foreign key of v{version}"),
         }
     }
 }
@@ -127,10 +136,11 @@ impl Catalog {
         changes: &[TableChange],
         step: &mut Step,
     ) -> Result<Outcome, Reject> {
-        let before = self.existing(id)?;
+        let before = &self.existing(id)?.clone();
         let mut table = self.altered_table(id, changes)?;
         let sequences = self.check_dropped_columns(before, &table)?;
         table.columns.check().map_err(invalid_schema)?;
+        self.check_altered_links(&table)?;
         let same = Table { version: before.version, ..table.clone() } == *before;
         if same {
             return Ok(Outcome::Table(Box::new(before.clone()), false));
@@ -140,6 +150,7 @@ impl Catalog {
             table.oldest = table.version;
         }
         self.put_table(table.clone(), step);
+        self.unlink_parents(before, step);
         self.adapt_indexes(id, changes, step);
         sequences.into_iter().for_each(|id| self.remove_relation(id, step));
         Ok(Outcome::Table(Box::new(table), true))
@@ -158,8 +169,9 @@ impl Catalog {
         if key.is_some() && self.is_name_taken(&table.schema, to) {
             return Err(Reject::TableExists(to.to_owned()));
         }
-        let mut checks = table.columns.checks.iter_mut().map(|check| &mut check.name);
-        let Some(renamed) = key.or_else(|| checks.find(|check| *check == name)) else {
+        let checks = table.columns.checks.iter_mut().map(|check| &mut check.name);
+        let mut others = checks.chain(table.foreign_keys.iter_mut().map(|key| &mut key.name));
+        let Some(renamed) = key.or_else(|| others.find(|other| *other == name)) else {
             let what = format!("constraint \"{name}\" for table \"{}\" does not exist", table.name);
             return Err(Reject::UnknownKey(what));
         };
@@ -202,7 +214,8 @@ impl Catalog {
             TableChange::AddKey { key } => table.add_key(key, self.cluster_version()),
             TableChange::AddCheck { check } => table.add_check(check),
             TableChange::DropConstraint { name, if_exists } => {
-                if *if_exists || table.columns.constraint_names().any(|known| known == name) {
+                if *if_exists || table.constraint_names().any(|known| known == name) {
+                    table.foreign_keys.retain(|key| key.name != *name);
                     table.columns.checks.retain(|check| check.name != *name);
                     table.columns.keys.retain(|key| key.name != *name);
                     return Ok(());
@@ -213,6 +226,12 @@ impl Catalog {
             }
             TableChange::RenameConstraint { name, to } => self.rename_constraint(table, name, to),
             TableChange::SetNullable { column, nullable } => table.set_nullable(column, *nullable),
+            TableChange::AddReferrer(child) => {
+                table.referenced_by.push(*child);
+                Ok(())
+            }
+            TableChange::AddForeignKey(key) => self.add_foreign_key(table, key),
+            TableChange::ValidateForeignKey(version) => table.validate_foreign_key(*version),
             TableChange::BeginTrial(trial) => {
                 if trial.version != self.existing(table.id)?.version || !self.live(trial.owner) {
                     return Err(Reject::ChangedConcurrently(table.name.clone()));
@@ -292,6 +311,7 @@ impl Table {
         self.columns.columns.retain(|column| column.name != name);
         self.columns.keys.retain(|key| !key.columns.contains(&stored));
         self.columns.checks.retain(|check| !check.condition.reads(&stored));
+        self.foreign_keys.retain(|key| key.columns.iter().all(|pair| pair.child != stored));
         self.dropped.push(stored);
         Ok(())
     }
@@ -319,7 +339,7 @@ impl Table {
     }
 
     /// Returns true if rows that satisfied the rules of `before` may violate those of this table: a column forbids NULL
-    /// that allowed it or did not exist, or there is a new key or check.
+    /// that allowed it or did not exist, or a new constraint concerns the table.
     fn is_stricter_than(&self, before: &Self) -> bool {
         let had_nulls = |column: &Column| {
             let mut columns = before.columns.columns.iter();
@@ -331,6 +351,8 @@ impl Table {
         let is_new = |key: &Key| before.columns.keys.iter().all(|old| old.columns != key.columns);
         self.columns.columns.iter().any(|column| !column.nullable && had_nulls(column))
             || self.columns.keys.iter().any(is_new)
+            || self.foreign_key_added_in(self.version).is_some()
+            || self.referenced_by.len() > before.referenced_by.len()
             || self.columns.checks.iter().any(|check| !before.columns.checks.contains(check))
     }
 

@@ -75,6 +75,9 @@ impl Catalog {
                     .filter(|(table, _)| !dropped.contains(&table.id));
                 dependents.extend(defaults.map(default_name));
             }
+            let links = self.foreign_keys_to(relation.id());
+            let links = links.iter().filter(|link| !dropped.contains(&link.child.id));
+            dependents.extend(links.map(ToString::to_string));
             refuse_dependents(relation.to_string(), dependents)?;
         }
         Ok(())
@@ -118,7 +121,7 @@ impl Catalog {
     }
 }
 
-fn refuse_dependents(object: String, dependents: Vec<String>) -> Result<(), Reject> {
+pub(super) fn refuse_dependents(object: String, dependents: Vec<String>) -> Result<(), Reject> {
     if dependents.is_empty() { Ok(()) } else { Err(Reject::HasDependents { object, dependents }) }
 }
 

@@ -102,6 +102,7 @@ impl Catalog {
             return Err(Reject::AlreadyHypertable(table.name.clone()));
         }
         self.check_not_joined(table)?;
+        self.check_unreferenced(table)?;
         if self.chunks_of(id).any(|chunk| chunk.rows > 0) {
             return Err(Reject::NotEmpty(table.name.clone()));
         }

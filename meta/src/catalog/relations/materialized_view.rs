@@ -78,6 +78,8 @@ impl Catalog {
         }
         let fits = table.hypertable().is_none()
             && table.materialized.is_none()
+            && table.foreign_keys.is_empty()
+            && !table.is_referenced()
             && table.columns.columns.len() == query.columns.len()
             && self.owned_sequences(table.id).next().is_none();
         if !fits {

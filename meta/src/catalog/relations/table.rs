@@ -9,7 +9,8 @@ use hypertide_proto::{
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::{
-    Catalog, ConstraintTrial, Hypertable, MaterializedQuery, Outcome, Reject, apply::Step,
+    Catalog, ConstraintTrial, ForeignKey, Hypertable, MaterializedQuery, Outcome, Reject,
+    apply::Step,
 };
 
 /// Schema of tables that are created without one.
@@ -45,6 +46,12 @@ pub struct Table {
     /// The query of a plain materialized view; `None` for other tables.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub materialized: Option<Box<MaterializedQuery>>,
+    /// Foreign keys, oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub foreign_keys: Vec<ForeignKey>,
+    /// The table of each foreign key that references this one.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub referenced_by: Vec<TableId>,
 }
 
 /// The two kinds of tables.
@@ -125,6 +132,8 @@ impl Catalog {
             oldest: 1,
             trial: None,
             materialized: None,
+            foreign_keys: Vec::new(),
+            referenced_by: Vec::new(),
             dropped: Vec::new(),
             kind: TableKind::Reference,
             created_ms: step.at_ms,
@@ -154,6 +163,7 @@ impl Catalog {
         tables: &[TableId],
         step: &mut Step,
     ) -> Result<Outcome, Reject> {
+        self.check_truncated_links(tables)?;
         let tables = self.with_derived_stores(tables);
         let dropped = self.chunks_of_all(&tables)?;
         self.remove_chunks(&dropped, step);

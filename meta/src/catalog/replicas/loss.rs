@@ -21,8 +21,8 @@ use hypertide_proto::{
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::{
-    Asked, Catalog, Chunk, ChunkState, DataNode, Decided, Held, Outcome, Reject, RowKey, Tail,
-    apply::Step,
+    Asked, Catalog, Chunk, ChunkState, DataNode, Decided, Held, KeyClasses, Outcome, Reject,
+    RowKey, Tail, apply::Step,
 };
 
 /// A range of lost commits of a chunk: after the first CSN, up to and including the second.
@@ -130,6 +130,7 @@ impl Catalog {
         let id = chunk.id;
         self.release(id, loss.up_to);
         self.unlink(id, loss.after, step);
+        self.mark_key_removal(chunk.table, KeyClasses::ALL, step);
         self.put_chunk(chunk, step);
         self.note_lost_rows(id, step);
         let applied = [(rid, held.csn)].into_iter().collect();

@@ -1,9 +1,10 @@
 //! Parses SET, RESET, SHOW and DISCARD.
 
-use sqlparser::{parser::Parser, tokenizer::Token};
+use sqlparser::{ast::ObjectName, parser::Parser, tokenizer::Token};
 
 use super::{
     statement::Statement,
+    syntax::syntax_error,
     tokens::{expect, is_word, unexpected, word},
 };
 use crate::Error;
@@ -31,6 +32,13 @@ pub enum Set {
     Values(Vec<(&'static str, String)>, SettingScope),
     /// Imports the snapshot with this name, which another transaction exported.
     Snapshot(String),
+    /// Sets the time at which constraints are checked.
+    Constraints {
+        /// The constraints; empty for ALL.
+        names: Vec<ObjectName>,
+        /// True for DEFERRED, false for IMMEDIATE.
+        is_deferred: bool,
+    },
     /// Accepted, but without effect.
     Nothing,
 }
@@ -65,12 +73,9 @@ pub(super) fn parse_set(parser: &mut Parser<'_>, sql: &str) -> Result<Statement,
         }
         return role(parser, sql, ROLE, scope);
     }
-    // No constraint is deferrable.
-    if is_word(&parser.peek_token().token, "constraints")
-        && is_word(&parser.peek_nth_token(1).token, "all")
-    {
-        (0..3).for_each(|_| parser.advance_token());
-        return Ok(Statement::Set(Set::Nothing));
+    // The name of a custom setting has a period.
+    if parser.peek_nth_token_ref(1).token != Token::Period && word(parser, "constraints") {
+        return constraints(parser, sql);
     }
     let name = if word(parser, "time") {
         expect(parser, "zone", sql)?;
@@ -90,6 +95,20 @@ pub(super) fn parse_set(parser: &mut Parser<'_>, sql: &str) -> Result<Statement,
     };
     let value = value(parser, sql, &name)?;
     Ok(Statement::Set(Set::Value(name, value, scope)))
+}
+
+/// Parses the rest of SET CONSTRAINTS.
+fn constraints(parser: &mut Parser<'_>, sql: &str) -> Result<Statement, Error> {
+    let names = match word(parser, "all") {
+        true => Ok(Vec::new()),
+        false => parser.parse_comma_separated(|parser| parser.parse_object_name(false)),
+    };
+    let names = names.map_err(|error| syntax_error(&error, sql))?;
+    let is_deferred = word(parser, "deferred");
+    if !is_deferred {
+        expect(parser, "immediate", sql)?;
+    }
+    Ok(Statement::Set(Set::Constraints { names, is_deferred }))
 }
 
 /// Parses the name of a role; DEFAULT stands for the role of the login.
@@ -352,7 +371,10 @@ mod tests {
             ("SET ROLE Ann", value("role", "ann", SettingScope::Session)),
             ("SET LOCAL ROLE 'Ann'", value("role", "Ann", SettingScope::Local)),
             ("SET role TO \"Ann\"", value("role", "Ann", SettingScope::Session)),
-            ("SET CONSTRAINTS ALL IMMEDIATE", Set::Nothing),
+            (
+                "SET CONSTRAINTS ALL IMMEDIATE",
+                Set::Constraints { names: Vec::new(), is_deferred: false },
+            ),
             ("SET ROLE NONE", value("role", "none", SettingScope::Session)),
             (
                 "SET SESSION AUTHORIZATION ann",

@@ -7,7 +7,7 @@ use std::{
 };
 
 use arrow::{
-    array::{ArrayRef, Int32Array, RecordBatch, StringArray},
+    array::{ArrayRef, Int32Array, RecordBatch, StringArray, UInt8Array},
     datatypes::{DataType, Field, Schema, SchemaRef},
 };
 use arrow_flight::sql::{
@@ -16,7 +16,10 @@ use arrow_flight::sql::{
     SqlSupportedTransaction,
     metadata::{SqlInfoData, SqlInfoDataBuilder},
 };
-use hypertide_meta::Image;
+use hypertide_meta::{
+    Image,
+    catalog::{ReferentialAction, Table, TableLink},
+};
 use hypertide_sql::{
     DATABASE,
     pg_types::{catalog::catalog, pg_type::PgType},
@@ -128,11 +131,10 @@ pub(super) fn primary_keys(
     query: &CommandGetPrimaryKeys,
     image: &Image,
 ) -> Result<RecordBatch, Error> {
-    let tables = image.catalog.tables().filter(|table| {
-        table.name == query.table
-            && query.db_schema.as_ref().is_none_or(|schema| *schema == table.schema)
-            && query.catalog.as_ref().is_none_or(|catalog| catalog == DATABASE)
-    });
+    let tables = image
+        .catalog
+        .tables()
+        .filter(|table| is_named(table, &query.catalog, &query.db_schema, &query.table));
     let mut rows = Vec::new();
     for table in tables {
         for key in table.columns.keys.iter().filter(|key| key.primary) {
@@ -168,8 +170,58 @@ pub(super) fn primary_keys_schema() -> SchemaRef {
     SchemaRef::new(Schema::new(fields))
 }
 
-/// Returns an empty list of foreign keys.
-pub(super) fn foreign_keys() -> RecordBatch {
+/// Returns true if a request names this table.
+pub(super) fn is_named(
+    table: &Table,
+    catalog: &Option<String>,
+    schema: &Option<String>,
+    name: &str,
+) -> bool {
+    table.name == name
+        && schema.as_ref().is_none_or(|schema| *schema == table.schema)
+        && catalog.as_ref().is_none_or(|catalog| catalog == DATABASE)
+}
+
+/// Returns the columns of the wanted foreign keys.
+pub(super) fn foreign_keys(
+    image: &Image,
+    is_wanted: &dyn Fn(&TableLink<'_>) -> bool,
+) -> Result<RecordBatch, Error> {
+    let mut links: Vec<_> = image.catalog.foreign_keys().filter(is_wanted).collect();
+    links.sort_by_key(|&TableLink { child, key, parent }| {
+        [&parent.schema, &parent.name, &child.schema, &child.name, &key.name]
+    });
+    let rule = |action| match action {
+        ReferentialAction::Cascade => 0,
+        ReferentialAction::Restrict => 1,
+        ReferentialAction::SetNull => 2,
+        ReferentialAction::NoAction => 3,
+        ReferentialAction::SetDefault => 4,
+    };
+    let text = |text: &str| -> ArrayRef { Arc::new(StringArray::from(vec![text])) };
+    let schema = foreign_keys_schema();
+    let mut rows = Vec::new();
+    for link in links {
+        for (number, (referenced, own)) in
+            (1..).zip(link.parent_columns().into_iter().zip(link.child_columns()))
+        {
+            let mut row: Vec<ArrayRef> = Vec::new();
+            for (table, column) in [(link.parent, referenced), (link.child, own)] {
+                row.extend([DATABASE, &table.schema, &table.name, &column.name].map(text));
+            }
+            row.push(Arc::new(Int32Array::from_value(number, 1)));
+            row.extend([text(&link.key.name), text(&link.unique_key().name)]);
+            for action in [link.key.on_update, link.key.on_delete] {
+                row.push(Arc::new(UInt8Array::from_value(rule(action), 1)));
+            }
+            rows.push(RecordBatch::try_new(Arc::clone(&schema), row).map_err(metadata)?);
+        }
+    }
+    arrow::compute::concat_batches(&schema, &rows).map_err(metadata)
+}
+
+/// Returns the schema of a list of foreign keys.
+pub(super) fn foreign_keys_schema() -> SchemaRef {
     let text = |name: &str, nullable| Field::new(name, DataType::Utf8, nullable);
     let mut fields = Vec::new();
     for side in ["pk", "fk"] {
@@ -183,7 +235,7 @@ pub(super) fn foreign_keys() -> RecordBatch {
     fields.push(text("pk_key_name", true));
     fields.push(Field::new("update_rule", DataType::UInt8, false));
     fields.push(Field::new("delete_rule", DataType::UInt8, false));
-    RecordBatch::new_empty(SchemaRef::new(Schema::new(fields)))
+    SchemaRef::new(Schema::new(fields))
 }
 
 #[cfg(test)]
@@ -203,6 +255,6 @@ mod tests {
         assert_eq!(catalogs(CommandGetCatalogs {}).unwrap().num_rows(), 1);
         assert_eq!(table_types(CommandGetTableTypes {}).unwrap().num_rows(), 2);
         assert_eq!(primary_keys_schema().fields().len(), 6);
-        assert_eq!(foreign_keys().num_columns(), 13);
+        assert_eq!(foreign_keys_schema().fields().len(), 13);
     }
 }

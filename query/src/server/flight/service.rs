@@ -448,7 +448,7 @@ impl FlightSqlService for FlightService {
         query: CommandGetExportedKeys,
         request: Request<FlightDescriptor>,
     ) -> Result<Response<FlightInfo>, Status> {
-        command_info(&metadata::foreign_keys().schema(), &query, request)
+        command_info(&metadata::foreign_keys_schema(), &query, request)
     }
 
     async fn get_flight_info_imported_keys(
@@ -456,7 +456,7 @@ impl FlightSqlService for FlightService {
         query: CommandGetImportedKeys,
         request: Request<FlightDescriptor>,
     ) -> Result<Response<FlightInfo>, Status> {
-        command_info(&metadata::foreign_keys().schema(), &query, request)
+        command_info(&metadata::foreign_keys_schema(), &query, request)
     }
 
     async fn get_flight_info_cross_reference(
@@ -464,7 +464,7 @@ impl FlightSqlService for FlightService {
         query: CommandGetCrossReference,
         request: Request<FlightDescriptor>,
     ) -> Result<Response<FlightInfo>, Status> {
-        command_info(&metadata::foreign_keys().schema(), &query, request)
+        command_info(&metadata::foreign_keys_schema(), &query, request)
     }
 
     async fn do_get_catalogs(
@@ -517,26 +517,41 @@ impl FlightSqlService for FlightService {
 
     async fn do_get_exported_keys(
         &self,
-        _query: CommandGetExportedKeys,
+        query: CommandGetExportedKeys,
         _request: Request<Ticket>,
     ) -> Result<Response<RowStream>, Status> {
-        one(Ok(metadata::foreign_keys()))
+        let image = self.image().await?;
+        one(metadata::foreign_keys(&image, &|link| {
+            metadata::is_named(link.parent, &query.catalog, &query.db_schema, &query.table)
+        }))
     }
 
     async fn do_get_imported_keys(
         &self,
-        _query: CommandGetImportedKeys,
+        query: CommandGetImportedKeys,
         _request: Request<Ticket>,
     ) -> Result<Response<RowStream>, Status> {
-        one(Ok(metadata::foreign_keys()))
+        let image = self.image().await?;
+        one(metadata::foreign_keys(&image, &|link| {
+            metadata::is_named(link.child, &query.catalog, &query.db_schema, &query.table)
+        }))
     }
 
     async fn do_get_cross_reference(
         &self,
-        _query: CommandGetCrossReference,
+        query: CommandGetCrossReference,
         _request: Request<Ticket>,
     ) -> Result<Response<RowStream>, Status> {
-        one(Ok(metadata::foreign_keys()))
+        let image = self.image().await?;
+        one(metadata::foreign_keys(&image, &|link| {
+            metadata::is_named(link.parent, &query.pk_catalog, &query.pk_db_schema, &query.pk_table)
+                && metadata::is_named(
+                    link.child,
+                    &query.fk_catalog,
+                    &query.fk_db_schema,
+                    &query.fk_table,
+                )
+        }))
     }
 
     async fn register_sql_info(&self, _id: i32, _result: &SqlInfo) {}

@@ -7,7 +7,7 @@ use arrow::{
     compute::cast,
     datatypes::DataType,
 };
-use hypertide_meta::catalog::{AnyView, Command, Relation, Table, TableChange};
+use hypertide_meta::catalog::{AnyView, Command, LockMode, Relation, Table, TableChange};
 use hypertide_proto::schema::{CheckConstraint, Column, Generated};
 use hypertide_sql::{
     parser::{fold, table_name},
@@ -22,7 +22,9 @@ use super::{
     column_definition::{NewColumn, default_text, define_default},
     constraints::{add_check, add_column_checks, check_key_types, key_of, warn_of_deferrable_keys},
     drop::{drop_readers, note_cascade},
-    find_or_skip, materialized,
+    find_or_skip,
+    foreign_keys::{self, ForeignKeyClauses},
+    materialized,
     new_constraints::NewConstraints,
     view,
 };
@@ -91,20 +93,31 @@ async fn alter_table(
     }
     forbid_null_in_new_columns(&mut changes);
     let after = frame.snapshot.image.catalog.altered_table(table.id, &changes)?;
+    let clauses = ForeignKeyClauses::of_alter(table, &after, operations);
+    let mut broken = frame.snapshot.image.catalog.foreign_keys_broken_by(&after);
+    broken.retain(|link| foreign_keys::cascades_to(operations, *link));
+    let mut drops = foreign_keys::drop_dependent(session, &broken);
     let grouping =
         key_dependents::find_cascading(session, frame, table, &after, operations).await?;
     let checks = new_checks(frame, table, operations, after).await?;
-    let drop_views =
-        drop_reading_views(session, frame, table, &[cascading, generated].concat(), grouping);
+    drops.extend(drop_reading_views(
+        session,
+        frame,
+        table,
+        &[cascading, generated].concat(),
+        grouping,
+    ));
     // A check that fails after the change is dropped again, but the other changes would stay.
-    let has_parts = drop_views.is_some() || !(checks.is_empty() || changes.is_empty());
+    let has_parts = !drops.is_empty()
+        || clauses.command_count() + checks.len().min(1) + changes.len().min(1) > 1;
     changes.extend(checks.into_iter().map(|check| TableChange::AddCheck { check }));
     let statement = AtomicStatement::begin(session, has_parts);
     let result = async {
-        if let Some(command) = drop_views {
+        for command in drops {
             session.propose(command).await?;
         }
-        change(session, table, changes).await
+        change(session, table, changes).await?;
+        clauses.run(session, table.id).await
     };
     let result = result.await;
     statement.end(session, result).await
@@ -201,6 +214,7 @@ pub(super) async fn change(
     changes: Vec<TableChange>,
 ) -> Result<(), Error> {
     resolve_table::refuse_store(&session.engine.catalog.image().catalog, table.id)?;
+    session.lock_table(table.id, LockMode::AccessExclusive).await?;
     let added = NewConstraints::of(table, &changes);
     check_key_types(&added.keys, &table.columns.columns)?;
     added.check_rows(session, table).await?;
@@ -252,6 +266,11 @@ async fn changes_of(
         AlterTableOperation::AlterColumn { column_name, op } => {
             vec![column_change((frame, table), column_name, op).await?]
         }
+        // [`ForeignKeyClauses`] runs these.
+        AlterTableOperation::AddConstraint {
+            constraint: TableConstraint::ForeignKey(_), ..
+        }
+        | AlterTableOperation::ValidateConstraint { .. } => Vec::new(),
         AlterTableOperation::AddConstraint { not_valid: true, .. } => {
             return Err(Error::unsupported("NOT VALID"));
         }
@@ -260,13 +279,7 @@ async fn changes_of(
             Vec::new()
         }
         AlterTableOperation::AddConstraint { constraint, .. } => {
-            let key = key_of(&table.name, &table.columns.keys, constraint)?;
-            if table.columns.keys.iter().any(|known| known.name == key.name) {
-                let message = format!("relation \"{}\" already exists", key.name);
-                return Err(Error::of("42P07", message));
-            }
-            warn_of_deferrable_keys(session, &[], std::slice::from_ref(constraint));
-            vec![TableChange::AddKey { key }]
+            vec![key_change(session, table, constraint)?]
         }
         AlterTableOperation::RenameConstraint { old_name, new_name } => {
             vec![TableChange::RenameConstraint { name: fold(old_name), to: fold(new_name) }]
@@ -280,6 +293,19 @@ async fn changes_of(
         }
         other => return Err(unsupported(&other.to_string())),
     })
+}
+
+fn key_change(
+    session: &mut Session,
+    table: &Table,
+    constraint: &TableConstraint,
+) -> Result<TableChange, Error> {
+    let key = key_of(&table.name, &table.columns.keys, constraint)?;
+    if table.columns.keys.iter().any(|known| known.name == key.name) {
+        return Err(Error::of("42P07", format_args!("relation \"{}\" already exists", key.name)));
+    }
+    warn_of_deferrable_keys(session, &[], std::slice::from_ref(constraint));
+    Ok(TableChange::AddKey { key })
 }
 
 async fn column_change(

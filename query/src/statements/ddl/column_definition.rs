@@ -57,6 +57,7 @@ impl<'a> NewColumn<'a> {
                 ColumnOption::Null
                 | ColumnOption::PrimaryKey(_)
                 | ColumnOption::Unique(_)
+                | ColumnOption::ForeignKey(_)
                 | ColumnOption::Check(_) => {}
                 ColumnOption::NotNull => new.column.nullable = false,
                 ColumnOption::Default(expr) => {

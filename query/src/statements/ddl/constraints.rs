@@ -24,11 +24,9 @@ pub(super) fn keys_of(create: &CreateTable, table: &str) -> Result<Vec<Key>, Err
             keys.push(named_key(table, &keys, (name.as_ref(), primary), columns));
         }
     }
-    for constraint in create
-        .constraints
-        .iter()
-        .filter(|constraint| !matches!(constraint, TableConstraint::Check(_)))
-    {
+    for constraint in create.constraints.iter().filter(|constraint| {
+        !matches!(constraint, TableConstraint::Check(_) | TableConstraint::ForeignKey(_))
+    }) {
         keys.push(key_of(table, &keys, constraint)?);
     }
     Ok(keys)
@@ -140,7 +138,7 @@ fn named_key(
 /// Returns the error for a constraint that is not supported, given its text.
 pub(super) fn constraint_error(text: &str) -> Error {
     let text = text.to_ascii_uppercase();
-    let known = ["PRIMARY KEY", "UNIQUE", "FOREIGN KEY", "REFERENCES", "EXCLUDE"];
+    let known = ["PRIMARY KEY", "UNIQUE", "EXCLUDE"];
     let what =
         known.iter().find(|word| text.contains(*word)).copied().unwrap_or("a table constraint");
     Error::of("0A000", format_args!("{what} is not supported yet"))

@@ -18,6 +18,7 @@ use super::{
         add_check, add_column_checks, check_key_columns, check_key_types, keys_of,
         warn_of_deferrable_keys,
     },
+    foreign_keys::ForeignKeyClauses,
     new_or_skip, note_existing,
     table_options::CreationOptions,
 };
@@ -39,6 +40,7 @@ struct ColumnSequence {
 pub(crate) async fn run(session: &mut Session, create: &CreateTable) -> Result<(), Error> {
     check(create)?;
     let options = CreationOptions::read(create)?;
+    let foreign_keys = ForeignKeyClauses::of_create(create);
     let mut attempts = 0;
     // After a conflict, another session may have created the table.
     loop {
@@ -48,10 +50,19 @@ pub(crate) async fn run(session: &mut Session, create: &CreateTable) -> Result<(
         };
         warn_of_deferrable_keys(session, &create.columns, &create.constraints);
         let (table, sequences) = define(&frame, create, &header).await?;
-        let statement =
-            AtomicStatement::begin(session, !sequences.is_empty() || options.makes_hypertable);
-        let result =
-            Box::pin(propose(session, table, sequences, &options, create.if_not_exists)).await;
+        let statement = AtomicStatement::begin(
+            session,
+            !sequences.is_empty() || options.makes_hypertable || foreign_keys.command_count() > 0,
+        );
+        let result = Box::pin(propose(
+            session,
+            table,
+            sequences,
+            &options,
+            &foreign_keys,
+            create.if_not_exists,
+        ))
+        .await;
         if statement.end_attempt(session, result, &mut attempts).await?.is_some() {
             return Ok(());
         }
@@ -101,6 +112,8 @@ async fn define(
         oldest: 1,
         trial: None,
         materialized: None,
+        foreign_keys: Vec::new(),
+        referenced_by: Vec::new(),
         dropped: Vec::new(),
         kind,
         created_ms: 0,
@@ -198,6 +211,7 @@ async fn propose(
     table: Table,
     sequences: Vec<ColumnSequence>,
     options: &CreationOptions,
+    foreign_keys: &ForeignKeyClauses,
     if_not_exists: bool,
 ) -> Result<(), Error> {
     let Table { schema, name, owner, columns, .. } = table;
@@ -212,7 +226,8 @@ async fn propose(
         let change = RelationChange::CreateSequence { header, options, owned_by };
         session.propose(Command::ChangeRelation(Box::new(change))).await?;
     }
-    options.apply(session, &table).await
+    options.apply(session, &table).await?;
+    foreign_keys.run(session, table.id).await
 }
 
 /// Refuses clauses that are not supported.

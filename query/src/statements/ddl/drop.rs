@@ -5,9 +5,9 @@ use hypertide_meta::catalog::{
 };
 use hypertide_proto::ids::TableId;
 use hypertide_sql::parser::{DropRelations, DroppedKind, table_name};
-use sqlparser::ast::{ObjectName, Truncate, TruncateIdentityOption};
+use sqlparser::ast::{CascadeOption, ObjectName, Truncate, TruncateIdentityOption};
 
-use super::materialized;
+use super::{foreign_keys, materialized};
 use crate::{
     Error, Session,
     admin::chunks::tell_dropped,
@@ -70,10 +70,20 @@ pub(crate) async fn truncate(session: &mut Session, truncate: &Truncate) -> Resu
         })?;
     }
     let found = find_all(session, &frame, &names, truncate.if_exists, "table")?;
-    let tables = found
+    let mut tables = found
         .into_iter()
         .map(|relation| truncated_id(&frame.snapshot.image.catalog, relation))
         .collect::<Result<Vec<_>, _>>()?;
+    while truncate.cascade == Some(CascadeOption::Cascade)
+        && let Some(link) = frame.snapshot.image.catalog.foreign_keys_into(&tables).first()
+    {
+        session.notice(
+            "NOTICE",
+            "00000",
+            format_args!("truncate cascades to table \"{}\"", link.child.name),
+        );
+        tables.push(link.child.id);
+    }
     let mut commands = Vec::new();
     if truncate.identity == Some(TruncateIdentityOption::Restart) {
         let owned =
@@ -97,7 +107,7 @@ pub(super) fn drop_readers(
     (!ids.is_empty()).then(|| relation_command(RelationChange::DropViews(ids)))
 }
 
-/// Returns the commands that drop the views and defaults which depend on relations.
+/// Returns the commands that drop the views, foreign keys and defaults which depend on relations.
 fn cascade(
     session: &mut Session,
     catalog: &Catalog,
@@ -106,6 +116,7 @@ fn cascade(
     let dropped = catalog.with_owned_sequences(ids);
     let mut commands: Vec<Command> =
         drop_readers(session, catalog, &catalog.dependent_views(&dropped)).into_iter().collect();
+    commands.extend(foreign_keys::drop_dependent(session, &catalog.foreign_keys_into(ids)));
     for sequence in dropped.iter().filter_map(|id| catalog.sequence(*id)) {
         for (table, column) in
             catalog.dependent_defaults(sequence).filter(|(table, _)| !ids.contains(&table.id))

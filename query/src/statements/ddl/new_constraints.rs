@@ -246,7 +246,7 @@ async fn find_row(
 }
 
 /// Creates the context of a check of all rows. Even a REPEATABLE READ transaction has to check the newest ones.
-async fn newest_frame(session: &mut Session) -> Result<Frame, Error> {
+pub(super) async fn newest_frame(session: &mut Session) -> Result<Frame, Error> {
     let snapshot = session.fresh_snapshot().await?;
     let csn = snapshot.image.snapshot();
     session.frame_of(Snapshot { csn, view: None, dropped_too: false, ..snapshot })

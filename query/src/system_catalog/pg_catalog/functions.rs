@@ -17,7 +17,7 @@ use crate::{
         },
         find_entry, function, input, output,
     },
-    system_catalog::{row_expression, view_query},
+    system_catalog::{foreign_key_ddl, row_expression, view_query},
 };
 
 type Values<'a> = &'a [ScalarValue];
@@ -50,9 +50,6 @@ const FUNCTIONS: &[FunctionEntry<Relations>] = &[
     // Expressions are stored as text.
     function("pg_get_expr", Text(|_, values| text(values, 0))),
     function("pg_encoding_to_char", CheckedText(encoding_name)),
-    // There are no advisory locks. Connection pools call this function when a connection is
-    // returned.
-    function("pg_advisory_unlock_all", Text(|_, _| Some(String::new()))),
     function("obj_description", Text(descriptions::of_object)),
     function("col_description", Text(descriptions::of_column)),
     function("shobj_description", Text(|_, _| None)),
@@ -95,6 +92,12 @@ fn constraint_definition(image: &Relations, values: Values<'_>) -> Option<String
         return Some(format!(
             "CHECK ({})",
             row_expression::current_text(&table.columns, &check.condition)
+        ));
+    }
+    if let Some((_, link)) = oid::foreign_keys(image).find(|(oid, _)| *oid == wanted) {
+        return Some(foreign_key_ddl::definition(
+            link,
+            &oid::name(image, oid::of_table(link.parent))?,
         ));
     }
     let index = oid::index(image, wanted).filter(|index| index.definition.unique)?;

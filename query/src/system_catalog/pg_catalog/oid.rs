@@ -4,7 +4,7 @@ use std::{ops::Deref, sync::Arc};
 
 use hypertide_meta::{
     Image,
-    catalog::{INDEXES_MAX, Relation, Table},
+    catalog::{FOREIGN_KEYS_MAX, INDEXES_MAX, Relation, Table, TableLink},
 };
 use hypertide_proto::{ids::TableId, schema::CheckConstraint};
 use hypertide_sql::pg_types::{
@@ -51,6 +51,8 @@ const KEYS_OF_TABLE: u64 = 64;
 /// First OID of checks, and the number of OIDs reserved for each table.
 const CHECKS: i64 = 1_250_000_000;
 const CHECKS_OF_TABLE: u64 = 256;
+/// First OID of foreign keys.
+const FOREIGN_KEYS: i64 = 1_375_000_000;
 /// OIDs of the system tables that rows of others refer to.
 pub(crate) const PG_CLASS: i64 = 1259;
 pub(crate) const PG_EXTENSION: i64 = 3079;
@@ -101,7 +103,7 @@ impl Deref for Relations {
 }
 
 /// Returns the OID of a table, a view or a sequence.
-pub(super) fn of_relation(id: TableId) -> i64 {
+pub(crate) fn of_relation(id: TableId) -> i64 {
     TABLES.saturating_add_unsigned(id.0)
 }
 
@@ -118,6 +120,14 @@ pub(super) fn checks(image: &Image) -> impl Iterator<Item = (i64, &Table, &Check
         checks.map(move |(at, check)| {
             (CHECKS.saturating_add_unsigned(first + at % CHECKS_OF_TABLE), table, check)
         })
+    })
+}
+
+/// Returns every foreign key with its OID.
+pub(super) fn foreign_keys(image: &Image) -> impl Iterator<Item = (i64, TableLink<'_>)> {
+    image.catalog.tables().flat_map(|table| {
+        let first = FOREIGN_KEYS.saturating_add_unsigned(table.id.0 * FOREIGN_KEYS_MAX as u64);
+        (first..).zip(image.catalog.foreign_keys_of(table))
     })
 }
 

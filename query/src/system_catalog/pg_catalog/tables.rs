@@ -2,9 +2,9 @@
 
 use hypertide_meta::{
     Image,
-    catalog::{Relation, Table},
+    catalog::{CheckTiming, ReferentialAction, Relation, Table, TableLink},
 };
-use hypertide_proto::schema::Key;
+use hypertide_proto::schema::{Column, Key};
 use hypertide_sql::pg_types::{catalog::catalog, pg_type::PgType};
 
 use super::{oid, roles};
@@ -42,7 +42,7 @@ typed_row! {
         relnatts: Int2,
         relchecks: Int2,
         relhasrules: Bool = false,
-        relhastriggers: Bool = false,
+        relhastriggers: Bool,
         relhassubclass: Bool = false,
         relrowsecurity: Bool = false,
         relforcerowsecurity: Bool = false,
@@ -71,6 +71,7 @@ pub(crate) fn classes(image: &Image) -> Vec<ClassRow> {
         relkind: 'i',
         relnatts: signed(index.column_positions().len()),
         relchecks: 0,
+        relhastriggers: false,
         relispopulated: true,
     });
     let views = oid::views().map(|(oid, view)| ClassRow {
@@ -84,6 +85,7 @@ pub(crate) fn classes(image: &Image) -> Vec<ClassRow> {
         relkind: 'v',
         relnatts: signed(view.columns().len()),
         relchecks: 0,
+        relhastriggers: false,
         relispopulated: true,
     });
     relations.chain(indexes).chain(views).collect()
@@ -106,10 +108,16 @@ fn relation_class(image: &Image, relation: Relation<'_>) -> ClassRow {
         relfilenode: table.map_or(0, |_| oid),
         relhasindex: has_indexes(image, relation),
         relkind,
+        relhastriggers: image.catalog.table(relation.id()).is_some_and(has_triggers),
         relispopulated: !image.catalog.table(relation.id()).is_some_and(Table::is_unpopulated),
         relnatts: signed(ColumnDescription::all(relation).len()),
         relchecks: table.map_or(0, |table| signed(table.checks.len())),
     }
+}
+
+/// Returns true if the table would have the triggers of a foreign key in PostgreSQL. Only then does psql look for such keys.
+fn has_triggers(table: &Table) -> bool {
+    table.is_referenced() || !table.foreign_keys.is_empty()
 }
 
 fn has_indexes(image: &Image, relation: Relation<'_>) -> bool {
@@ -137,58 +145,112 @@ typed_row! {
         conname: Name,
         connamespace: Oid,
         contype: Char,
-        condeferrable: Bool = false,
-        condeferred: Bool = false,
-        convalidated: Bool = true,
+        condeferrable: Bool,
+        condeferred: Bool,
+        convalidated: Bool,
         conrelid: Oid,
         contypid: Oid = 0,
         conindid: Oid,
         conparentid: Oid = 0,
-        confrelid: Oid = 0,
-        confupdtype: Char = ' ',
-        confdeltype: Char = ' ',
-        confmatchtype: Char = ' ',
+        confrelid: Oid,
+        confupdtype: Char,
+        confdeltype: Char,
+        confmatchtype: Char,
         conislocal: Bool = true,
         conkey: Int2Array,
-        confkey: Option<Int2Array> = None,
+        confkey: Option<Int2Array>,
         conbin: Option<NodeTree>,
         coninhcount: Option<Int4> = None,
         connoinherit: Option<Bool> = None,
         conpfeqop: Option<OidArray> = None,
         conppeqop: Option<OidArray> = None,
         conffeqop: Option<OidArray> = None,
-        confdelsetcols: Option<Int2Array> = None,
+        confdelsetcols: Option<Int2Array>,
         conexclop: Option<OidArray> = None,
     }
 }
 
 pub(crate) fn constraints(image: &Image) -> Vec<ConstraintRow> {
     let keys = keys(image).map(|(table, at, key)| ConstraintRow {
-        oid: oid::of_key(table, at),
-        conname: key.name.clone(),
-        connamespace: oid::of_schema(&table.schema),
-        contype: if key.primary { 'p' } else { 'u' },
-        conrelid: oid::of_table(table),
         conindid: oid::of_key(table, at),
         conkey: numbers_of_columns(table, key),
-        conbin: None,
+        ..bare_constraint(
+            oid::of_key(table, at),
+            table,
+            &key.name,
+            if key.primary { 'p' } else { 'u' },
+        )
     });
     let checks = oid::checks(image).map(|(oid, table, check)| {
         let columns = (1_i64..)
             .zip(&table.columns.columns)
             .filter(|(_, column)| check.condition.reads(column.stored_name()));
         ConstraintRow {
-            oid,
-            conname: check.name.clone(),
-            connamespace: oid::of_schema(&table.schema),
-            contype: 'c',
-            conrelid: oid::of_table(table),
-            conindid: 0,
             conkey: columns.map(|(number, _)| number).collect(),
             conbin: Some(row_expression::current_text(&table.columns, &check.condition)),
+            ..bare_constraint(oid, table, &check.name, 'c')
         }
     });
-    keys.chain(checks).collect()
+    let foreign_keys =
+        oid::foreign_keys(image).map(|(oid, link)| foreign_constraint(image, oid, link));
+    keys.chain(checks).chain(foreign_keys).collect()
+}
+
+fn bare_constraint(oid: i64, table: &Table, name: &str, contype: char) -> ConstraintRow {
+    ConstraintRow {
+        oid,
+        conname: name.into(),
+        connamespace: oid::of_schema(&table.schema),
+        contype,
+        condeferrable: false,
+        condeferred: false,
+        convalidated: true,
+        conrelid: oid::of_table(table),
+        conindid: 0,
+        confrelid: 0,
+        confupdtype: ' ',
+        confdeltype: ' ',
+        confmatchtype: ' ',
+        conkey: Vec::new(),
+        confkey: None,
+        conbin: None,
+        confdelsetcols: None,
+    }
+}
+
+fn referenced_index(image: &Image, link: TableLink<'_>) -> i64 {
+    let mut indexes = RelationIndex::all_of(&image.catalog, Relation::Table(link.parent));
+    let index = indexes.find(|index| index.name() == link.unique_key().name);
+    oid::of_index(&index.expect("each unique key has an index"))
+}
+
+fn foreign_constraint(image: &Image, oid: i64, link: TableLink<'_>) -> ConstraintRow {
+    let TableLink { child, key, parent } = link;
+    let numbers = |table: &Table, columns: Vec<&Column>| -> Vec<i64> {
+        let positions = columns.iter().map(|column| table.columns.position(&column.name));
+        positions.map(|at| signed(at.expect("it is a column of the table") + 1)).collect()
+    };
+    let letter = |action| match action {
+        ReferentialAction::NoAction => 'a',
+        ReferentialAction::Restrict => 'r',
+        ReferentialAction::Cascade => 'c',
+        ReferentialAction::SetNull => 'n',
+        ReferentialAction::SetDefault => 'd',
+    };
+    ConstraintRow {
+        condeferrable: key.timing != CheckTiming::NotDeferrable,
+        condeferred: key.timing == CheckTiming::InitiallyDeferred,
+        convalidated: key.is_validated,
+        conindid: referenced_index(image, link),
+        confrelid: oid::of_table(parent),
+        confupdtype: letter(key.on_update),
+        confdeltype: letter(key.on_delete),
+        confmatchtype: if key.matches_full { 'f' } else { 's' },
+        conkey: numbers(child, link.child_columns()),
+        confkey: Some(numbers(parent, link.parent_columns())),
+        confdelsetcols: Some(numbers(child, link.set_on_delete())).filter(|set| !set.is_empty()),
+        ..bare_constraint(oid, child, &key.name, 'f')
+    }
 }
 
 typed_row! {
@@ -303,7 +365,7 @@ typed_row! {
         tablespace: Option<Name> = None,
         hasindexes: Bool,
         hasrules: Bool = false,
-        hastriggers: Bool = false,
+        hastriggers: Bool,
         rowsecurity: Bool = false,
     }
 }
@@ -315,6 +377,7 @@ pub(crate) fn table_list(image: &Image) -> Vec<TableListRow> {
             tablename: table.name.clone(),
             tableowner: table.owner.clone(),
             hasindexes: has_indexes(image, Relation::Table(table)),
+            hastriggers: has_triggers(table),
         }
     });
     rows.collect()

@@ -2,9 +2,9 @@
 
 use hypertide_meta::{
     Image,
-    catalog::{Relation, Table},
+    catalog::{CheckTiming, Relation, Table},
 };
-use hypertide_proto::schema::{CheckConstraint, Key};
+use hypertide_proto::schema::{CheckConstraint, Column, Key};
 use hypertide_sql::{
     DATABASE,
     pg_types::{
@@ -204,8 +204,8 @@ typed_row! {
         table_schema: Text,
         table_name: Text,
         constraint_type: Text,
-        is_deferrable: Text = "NO".into(),
-        initially_deferred: Text = "NO".into(),
+        is_deferrable: Text,
+        initially_deferred: Text,
         enforced: Text = "YES".into(),
         nulls_distinct: Option<Text>,
     }
@@ -216,13 +216,20 @@ pub(crate) fn table_constraints(image: &Image) -> Vec<TableConstraintRow> {
     let keys = keys(image)
         .map(|(table, key)| (table, &key.name, if key.primary { "PRIMARY KEY" } else { "UNIQUE" }));
     let checks = checks(image).map(|(table, check)| (table, &check.name, "CHECK"));
-    for (table, name, kind) in keys.chain(checks) {
+    let immediate = keys.chain(checks).map(|constraint| (constraint, CheckTiming::NotDeferrable));
+    let foreign = image
+        .catalog
+        .foreign_keys()
+        .map(|link| ((link.child, &link.key.name, "FOREIGN KEY"), link.key.timing));
+    for ((table, name, kind), timing) in immediate.chain(foreign) {
         rows.push(TableConstraintRow {
             constraint_schema: table.schema.clone(),
             constraint_name: name.clone(),
             table_schema: table.schema.clone(),
             table_name: table.name.clone(),
             constraint_type: kind.into(),
+            is_deferrable: yes_or_no(timing != CheckTiming::NotDeferrable),
+            initially_deferred: yes_or_no(timing == CheckTiming::InitiallyDeferred),
             nulls_distinct: (kind == "UNIQUE").then(|| "YES".into()),
         });
     }
@@ -240,25 +247,103 @@ typed_row! {
         table_name: Text,
         column_name: Text,
         ordinal_position: Int4,
-        position_in_unique_constraint: Option<Int4> = None,
+        position_in_unique_constraint: Option<Int4>,
     }
 }
 
 pub(crate) fn key_column_usage(image: &Image) -> Vec<KeyColumnRow> {
+    let row = |table: &Table, name: &str, at: usize, column: &Column| KeyColumnRow {
+        constraint_schema: table.schema.clone(),
+        constraint_name: name.into(),
+        table_schema: table.schema.clone(),
+        table_name: table.name.clone(),
+        column_name: column.name.clone(),
+        ordinal_position: signed(at + 1),
+        position_in_unique_constraint: None,
+    };
     let mut rows = Vec::new();
     for (table, key) in keys(image) {
         let positions = table.columns.key_positions(key);
         let columns = positions.iter().filter_map(|at| table.columns.columns.get(*at));
-        for (at, column) in columns.enumerate() {
+        rows.extend(columns.enumerate().map(|(at, column)| row(table, &key.name, at, column)));
+    }
+    for link in image.catalog.foreign_keys() {
+        for (at, (column, pair)) in
+            link.child_columns().into_iter().zip(&link.key.columns).enumerate()
+        {
+            let position = link.unique_key().columns.iter().position(|name| *name == pair.parent);
             rows.push(KeyColumnRow {
-                constraint_schema: table.schema.clone(),
-                constraint_name: key.name.clone(),
-                table_schema: table.schema.clone(),
-                table_name: table.name.clone(),
-                column_name: column.name.clone(),
-                ordinal_position: signed(at + 1),
+                position_in_unique_constraint: position.map(|at| signed(at + 1)),
+                ..row(link.child, &link.key.name, at, column)
             });
         }
+    }
+    rows
+}
+
+typed_row! {
+    /// Row of `information_schema.referential_constraints`.
+    pub(crate) struct ReferentialConstraintRow {
+        constraint_catalog: Text = DATABASE.into(),
+        constraint_schema: Text,
+        constraint_name: Text,
+        unique_constraint_catalog: Text = DATABASE.into(),
+        unique_constraint_schema: Text,
+        unique_constraint_name: Text,
+        match_option: Text,
+        update_rule: Text,
+        delete_rule: Text,
+    }
+}
+
+pub(crate) fn referential_constraints(image: &Image) -> Vec<ReferentialConstraintRow> {
+    let rows = image.catalog.foreign_keys().map(|link| ReferentialConstraintRow {
+        constraint_schema: link.child.schema.clone(),
+        constraint_name: link.key.name.clone(),
+        unique_constraint_schema: link.parent.schema.clone(),
+        unique_constraint_name: link.unique_key().name.clone(),
+        match_option: if link.key.matches_full { "FULL" } else { "NONE" }.into(),
+        update_rule: link.key.on_update.to_string(),
+        delete_rule: link.key.on_delete.to_string(),
+    });
+    rows.collect()
+}
+
+typed_row! {
+    /// Row of `information_schema.constraint_column_usage`. A foreign key uses the columns that it references.
+    pub(crate) struct ConstraintColumnRow {
+        table_catalog: Text = DATABASE.into(),
+        table_schema: Text,
+        table_name: Text,
+        column_name: Text,
+        constraint_catalog: Text = DATABASE.into(),
+        constraint_schema: Text,
+        constraint_name: Text,
+    }
+}
+
+pub(crate) fn constraint_column_usage(image: &Image) -> Vec<ConstraintColumnRow> {
+    let mut rows = Vec::new();
+    let mut add = |owner: &Table, name: &str, table: &Table, is_used: &dyn Fn(&str) -> bool| {
+        let columns = table.columns.columns.iter().filter(|column| is_used(column.stored_name()));
+        rows.extend(columns.map(|column| ConstraintColumnRow {
+            table_schema: table.schema.clone(),
+            table_name: table.name.clone(),
+            column_name: column.name.clone(),
+            constraint_schema: owner.schema.clone(),
+            constraint_name: name.into(),
+        }));
+    };
+    for (table, check) in checks(image) {
+        add(table, &check.name, table, &|stored| check.condition.reads(stored));
+    }
+    for (table, key) in keys(image) {
+        add(table, &key.name, table, &|stored| key.columns.iter().any(|name| name == stored));
+    }
+    for link in image.catalog.foreign_keys() {
+        add(link.child, &link.key.name, link.parent, &|stored| {
+            link.key.columns.iter().any(|pair| pair.parent == stored)
+        });
     }
     rows
 }

@@ -47,6 +47,8 @@ fn table(buckets: usize) -> Table {
         oldest: 1,
         trial: None,
         materialized: None,
+        foreign_keys: Vec::new(),
+        referenced_by: Vec::new(),
         dropped: Vec::new(),
         kind: TableKind::Hypertable(Hypertable {
             attached_unasked: Vec::new(),

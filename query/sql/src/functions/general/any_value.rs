@@ -1,6 +1,6 @@
 //! Functions for values of any type, booleans and UUIDs.
 
-use arrow::array::Array as _;
+use arrow::array::{Array as _, new_null_array};
 use uuid::Uuid;
 
 use super::super::{Arguments, Function};
@@ -24,6 +24,10 @@ pub(super) const FUNCTIONS: &[Function] = &[
     })
     .takes_null()
     .typed(),
+    // No table is a partition, so the set is empty. psql calls this to list foreign keys.
+    Function::new("pg_partition_ancestors", |args| {
+        Ok(new_null_array(args.result_type(), args.rows()))
+    }),
     Function::new("booltext", |args| {
         args.unary(|value: bool| Ok(if value { "true" } else { "false" }))
     }),

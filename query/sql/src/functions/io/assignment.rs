@@ -127,7 +127,7 @@ fn read_texts(texts: &ArrayRef, mut builder: ValueBuilder) -> Result<ArrayRef, E
 }
 
 /// Converts values to a type without a modifier; returns `None` if there is no cast.
-fn convert(
+pub fn convert(
     values: &ArrayRef,
     source: PgType,
     target: PgType,

@@ -11,7 +11,7 @@ mod tests;
 mod value_builder;
 
 pub(in crate::functions) use array_literal::read_array;
-pub use assignment::assign;
+pub use assignment::{assign, convert};
 pub use constant::{read_constant, read_constants};
 pub(in crate::functions) use conversion::relabeled;
 pub use conversion::{fit, from_text, relabel, to_text};

@@ -16,6 +16,7 @@ use crate::{
     Error, Session,
     distributed::snapshot::Snapshot,
     session::{Frame, plan_query},
+    statements::ddl::foreign_keys::drop_command,
     system_catalog::view_query,
 };
 
@@ -71,7 +72,10 @@ fn frame_without(
     let mut image = Image::clone(&frame.snapshot.image);
     let changes = vec![TableChange::DropConstraint { name: key.name.clone(), if_exists: false }];
     let command = Command::AlterTable { table: table.id, changes };
-    image.catalog.stage(&command, LastIds::default(), IdCounts::default())?;
+    let links = frame.snapshot.image.catalog.foreign_keys_to(table.id);
+    for command in links.iter().map(drop_command).chain([command]) {
+        image.catalog.stage(&command, LastIds::default(), IdCounts::default())?;
+    }
     session.frame_of(Snapshot::newest_of(Arc::new(image)))
 }
 

@@ -8,7 +8,7 @@ use super::{object_command, propose, skip_missing};
 use crate::{
     Error, Session,
     session::{Frame, resolve_table::find_relation},
-    statements::ddl::drop::propose_together,
+    statements::ddl::{drop::propose_together, foreign_keys},
     system_catalog::indexes::{RelationIndex, find_index},
 };
 
@@ -43,7 +43,13 @@ pub(super) async fn drop_all(
     let mut commands = Vec::new();
     for name in &dropped.names {
         match find(frame, name) {
-            Ok(index) => commands.push(drop_command(&index)?),
+            Ok(index) => {
+                let command = drop_command(&index)?;
+                let mut links = frame.snapshot.image.catalog.foreign_keys_to(index.relation.id());
+                links.retain(|link| dropped.cascade && link.unique_key().name == index.name());
+                commands.extend(foreign_keys::drop_dependent(session, &links));
+                commands.push(command);
+            }
             Err(error) => skip_missing(session, error, dropped.if_exists)?,
         }
     }

@@ -17,6 +17,11 @@ impl Rewrite<'_> {
             (Some(ADD | DROP), INDEX | PARTITION | PROJECTION, _) if first == Some(ALTER) => {
                 self.replace(at..at, vec![word("COLUMN")])
             }
+            (Some(Keyword::DELETE), Keyword::SET, Some(Keyword::NULL | Keyword::DEFAULT))
+                if self.is(at, 2, &Token::LParen) =>
+            {
+                self.columns_of_action(at + 2)
+            }
             (Some(UNIQUE), NULLS, Some(DISTINCT)) => self.remove(at..at + 2),
             (Some(GROUP), BY, Some(ALL)) if self.word(at, 2).is_some_and(begins_operand) => {
                 self.remove(at + 1..at + 2)
@@ -30,6 +35,25 @@ impl Rewrite<'_> {
                 (at..self.tokens.len()).for_each(|at| self.class_parameter(at))
             }
             _ => {}
+        }
+    }
+
+    /// Moves the columns of ON DELETE SET NULL or SET DEFAULT before the name of the referenced table.
+    fn columns_of_action(&mut self, open: usize) {
+        let references = (0..open).rfind(|at| self.word(*at, 0) == Some(Keyword::REFERENCES));
+        let Some(references) = references else { return };
+        let mut name = Vec::new();
+        for at in (open + 1..).step_by(2) {
+            let Some(column @ Token::Word(_)) = self.token(at, 0) else { return };
+            name.extend([column.clone(), Token::Period]);
+            if self.is(at, 1, &Token::RParen) {
+                name.extend([Token::make_word("", Some('"')), Token::Period]);
+                self.replace(references + 1..references + 1, name);
+                return self.remove(open..at + 2);
+            }
+            if !self.is(at, 1, &Token::Comma) {
+                return;
+            }
         }
     }
 

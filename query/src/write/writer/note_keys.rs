@@ -1,0 +1,47 @@
+//! Notes changed rows for their [foreign keys](crate::write::references). Costs nothing for a table without any.
+
+use arrow::array::RecordBatch;
+use hypertide_meta::catalog::Table;
+
+use super::Writer;
+use crate::{Error, write::write_context::WriteContext};
+
+impl Writer {
+    /// Returns the handles of the transaction. Its catalog has the changes of the block even during COMMIT.
+    pub(crate) fn context(&self) -> &WriteContext {
+        &self.context
+    }
+
+    pub(crate) fn note_inserted(&mut self, table: &Table, rows: &RecordBatch) -> Result<(), Error> {
+        self.references.note_references(table, None, rows, &self.context.disk)
+    }
+
+    /// Notes rows that have at least the columns of the unique keys.
+    pub(crate) fn note_deleted(&mut self, table: &Table, rows: &RecordBatch) -> Result<(), Error> {
+        self.note_removals(table, rows, None)
+    }
+
+    /// Notes two versions of the same rows, in the same order.
+    pub(crate) fn note_updated(
+        &mut self,
+        table: &Table,
+        old: &RecordBatch,
+        new: &RecordBatch,
+    ) -> Result<(), Error> {
+        self.references.note_references(table, Some(old), new, &self.context.disk)?;
+        self.note_removals(table, old, Some(new))
+    }
+
+    fn note_removals(
+        &mut self,
+        table: &Table,
+        old: &RecordBatch,
+        new: Option<&RecordBatch>,
+    ) -> Result<(), Error> {
+        if !table.is_referenced() || old.num_rows() == 0 {
+            return Ok(());
+        }
+        let image = self.context.catalog.image();
+        self.references.note_removals(&image.catalog, table, old, new, &self.context.disk)
+    }
+}
