@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 /// Strength of a row lock, from the weakest to the strongest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub enum LockStrength {
     /// `FOR KEY SHARE`.
     KeyShare = 0,
