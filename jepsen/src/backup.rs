@@ -223,7 +223,7 @@ impl Fresh {
         }
         for row in &tables {
             let (schema, name) = (row.get(0).unwrap_or_default(), row.get(1).unwrap_or_default());
-            sql.run(&format!("DROP TABLE \"{schema}\".\"{name}\"")).await?;
+            sql.run(&format!("DROP TABLE \"{schema}\".\"{name}\" CASCADE")).await?;
         }
         Ok(restored)
     }

@@ -4,6 +4,8 @@
 //! of class 08, if the node was shutting down (57P01, 57P02), after an internal error, after a timeout, and after a
 //! lost connection.
 
+mod bulk_load;
+mod locking;
 mod open_blocks;
 pub(crate) mod paused_read;
 mod rollups;
@@ -107,7 +109,12 @@ impl Client {
         let pg = admin::connect_abortable(node, CONNECT_LIMIT).await;
         let (pg, socket_task) =
             pg.map_err(|error| Failure::never("connect", format_args!("{error:#}")))?;
-        let set = format!("SET statement_timeout = {}", limit.as_millis() * 3 / 4);
+        // A dead node keeps its locks for 30 s. If all clients waited for one, the whole cluster would seem to pause.
+        let set = format!(
+            "SET statement_timeout = {}; SET lock_timeout = {}",
+            limit.as_millis() * 3 / 4,
+            limit.as_millis() / 2
+        );
         match tokio::time::timeout(CONNECT_LIMIT, pg.batch_execute(&set)).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => return Err(Failure::never("connect", error)),
@@ -185,6 +192,8 @@ impl Client {
                 self.enter(EntryTable::Claims, *key, *wid).await
             }
             Action::Claim { wid, key, .. } => self.claim_late(*key, *wid, action.held()).await,
+            Action::Locking(action) => self.run_locking(action).await,
+            Action::Entries(EntryTable::Jobs) => self.read_jobs().await,
             Action::Entries(table) => {
                 self.pairs(table.name(), "coalesce(value, -1)", "key >= 0").await
             }

@@ -5,14 +5,18 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::Signal;
 
 use crate::{
-    checker::evidence::{Closing, Complaint, Replica},
+    checker::{
+        evidence::{Closing, Complaint, Replica},
+        locking::LOCK_EXPIRY_SECONDS,
+    },
     cluster::{Cluster, Node, Role, STOP_LIMIT},
     config::Config,
-    history::{Action, EntryTable, Filter, RollupView},
+    history::{Action, EntryTable, Filter, LockAction, RollupView},
     load::Load,
     run::data_names,
     workload::{
         Kind, Workload,
+        locking::{LockKind, plan_lock_search},
         rows::{BASE_US, CHUNK_US, DAYS, Times},
     },
 };
@@ -61,6 +65,7 @@ pub(crate) async fn observe(
         Ok(()) => closing.restored_us = u64::try_from(clock.elapsed().as_micros()).ok(),
         Err(why) => closing.not_restored = why,
     }
+    view.await_unlocked(workload).await;
     view.read_all(workload).await;
     // Replicas can only be compared while they stay in place.
     let stopped = async { cluster.sql().await?.run("SELECT set_rebalancing(false)").await }.await;
@@ -73,6 +78,16 @@ pub(crate) async fn observe(
 }
 
 impl View<'_> {
+    /// Searches for locks at every access node, until there is none or all should have expired.
+    async fn await_unlocked(&self, workload: &Workload) {
+        let Some(search) = plan_lock_search(workload) else { return };
+        let deadline =
+            Instant::now() + Duration::from_micros(self.config.limit_us(LOCK_EXPIRY_SECONDS));
+        for node in self.cluster.of(Role::Access) {
+            self.load.closing_read(node, search.clone(), deadline).await;
+        }
+    }
+
     /// Reads everything at every access node.
     async fn read_all(&self, workload: &Workload) {
         for node in self.cluster.of(Role::Access) {
@@ -97,6 +112,10 @@ impl View<'_> {
             (Kind::Rollup, Action::Rollup(RollupView::Fine)),
             (Kind::Rollup, Action::Rollup(RollupView::Stacked)),
             (Kind::Rollup, Action::Rollup(RollupView::Recomputed)),
+            (Kind::Locking(LockKind::Turns), Action::Locking(LockAction::Turns)),
+            (Kind::Locking(LockKind::Family), Action::Locking(LockAction::Family)),
+            (Kind::Locking(LockKind::Loads), Action::Locking(LockAction::Loads)),
+            (Kind::Locking(LockKind::Jobs), Action::Entries(EntryTable::Jobs)),
             (Kind::Put, Action::Keys(self.load.all_keys())),
         ] {
             if workload.does(doing) {

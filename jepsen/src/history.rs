@@ -6,10 +6,13 @@
 //! the harness. Rows that were read as they were written are recorded by number, to keep histories small; other rows
 //! are recorded in full.
 
+mod lock_action;
+
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::lock_action::{BulkLoad, LockAction, TurnLock};
 use crate::workload::rows::Row;
 
 /// One statement with its result.
@@ -92,6 +95,8 @@ pub(crate) enum EntryTable {
     Ledger,
     /// The table with a primary key for which clients compete.
     Claims,
+    /// The queue together with the log of the jobs that have run.
+    Jobs,
 }
 
 impl EntryTable {
@@ -100,6 +105,7 @@ impl EntryTable {
         match self {
             Self::Ledger => "ledger",
             Self::Claims => "claims",
+            Self::Jobs => "jobs",
         }
     }
 }
@@ -142,12 +148,22 @@ pub(crate) enum MigrationForm {
     CopyColumn,
     /// Saves the rows, truncates the table, and inserts them again.
     Refill,
+    /// [`Self::SwapTable`] after LOCK TABLE.
+    LockedSwap,
+    /// [`Self::Refill`] after LOCK TABLE.
+    LockedRefill,
 }
 
 impl MigrationForm {
     /// All forms.
-    pub(crate) const ALL: [Self; 4] =
-        [Self::CopyTable, Self::SwapTable, Self::CopyColumn, Self::Refill];
+    pub(crate) const ALL: [Self; 6] = [
+        Self::CopyTable,
+        Self::SwapTable,
+        Self::CopyColumn,
+        Self::Refill,
+        Self::LockedSwap,
+        Self::LockedRefill,
+    ];
 }
 
 /// Handling of keys that already exist. Each key is only written under one rule.
@@ -329,6 +345,8 @@ pub(crate) enum Action {
         /// Pause before the read and before the COMMIT, in milliseconds.
         held_ms: u64,
     },
+    /// Works with locks, foreign keys or a large transaction.
+    Locking(LockAction),
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde gives a reference")]
@@ -339,6 +357,9 @@ const fn is_zero(number: &u64) -> bool {
 impl Action {
     /// Returns true if the statement changes data.
     pub(crate) const fn writes(&self) -> bool {
+        if let Self::Locking(action) = self {
+            return action.writes();
+        }
         !matches!(
             self,
             Self::Read(_)
@@ -365,6 +386,7 @@ impl Action {
             | Self::Migrate { held_ms, .. }
             | Self::Claim { held_ms: Some(held_ms), .. } => Duration::from_millis(*held_ms),
             Self::Sweep { held_ms } => Duration::from_millis(2 * *held_ms),
+            Self::Locking(action) => action.held(),
             _ => Duration::ZERO,
         }
     }
@@ -401,6 +423,7 @@ impl Action {
             Self::Refresh { .. } => "refresh",
             Self::Rollup(_) => "rollup",
             Self::Entries(table) => table.name(),
+            Self::Locking(action) => action.name(),
         }
     }
 }

@@ -30,7 +30,7 @@ const fn bug(
     Bug { name, workload, faults, checkers, data: None }
 }
 
-const BUGS: [Bug; 12] = [
+const BUGS: [Bug; 15] = [
     bug("bug_no_dedupe", ("retry", "none"), &["C4"]),
     bug("bug_reply_before_apply", ("insert", "none"), &["C1", "C6"]),
     bug("bug_visible_per_chunk", ("insert", "none"), &["C3", "C5"]),
@@ -42,6 +42,9 @@ const BUGS: [Bug; 12] = [
     bug("bug_group_keeps_cancelled", ("small", "none"), &["C2"]),
     bug("bug_read_skips_buffer", ("small", "none"), &["C27"]),
     bug("bug_ordered_unchecked", ("keys", "none"), &["C11"]),
+    bug("bug_wait_skips_rerun", ("bank", "none"), &["C12"]),
+    bug("bug_locks_local", ("locks", "none"), &["C29"]),
+    bug("bug_stale_parent_keys", ("family", "none"), &["C31"]),
     // With only two data nodes, no third one can take over the chunks.
     Bug { data: Some(2), ..bug("bug_epoch_rule_off", ("hold", "swing"), &["C12"]) },
 ];

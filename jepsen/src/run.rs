@@ -74,7 +74,7 @@ impl Run {
         leftover::sweep().await.context("remove what killed runs left")?;
         let note = leftover::Note::write(&dir)?;
         write_json(&dir.join("config.json"), &self.config)?;
-        let cluster = Arc::new(Cluster::start(&self.wish(), &dir).await?);
+        let cluster = Arc::new(Cluster::start(&self.wish(&workload), &dir).await?);
         let worked = tokio::select! {
             worked = self.work(&cluster, workload, &dir) => worked,
             () = interrupted() => Err(anyhow::anyhow!("interrupted")),
@@ -85,7 +85,7 @@ impl Run {
         judge(&dir)
     }
 
-    fn wish(&self) -> Wish {
+    fn wish(&self, workload: &Workload) -> Wish {
         let planted = self.config.planted.iter();
         let planted = planted.map(|bug| (PLANTED_VARIABLE.to_owned(), bug.clone()));
         Wish {
@@ -94,6 +94,7 @@ impl Run {
             data: self.config.data,
             spare: u8::from(self.config.faults.contains(&Kind::Add)),
             disk_mib: nemesis::needs_own_disks(&self.config.faults).then_some(DISK_MIB),
+            memory_mib: workload.memory_mib(),
             environment: planted.collect(),
             loopback: self.config.loopback,
             links: nemesis::needs_links(&self.config.faults),

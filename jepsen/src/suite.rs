@@ -9,7 +9,7 @@ use crate::{SharedArgs, results::Results, run::Run, tidy_up};
 /// Scenario that also makes backups.
 const BACKUP: &str = "backup";
 /// Name, workload and faults of each scenario.
-const SCENARIOS: [(&str, &str, &str); 33] = [
+const SCENARIOS: [(&str, &str, &str); 37] = [
     ("none", "mixed", "none"),
     ("kill", "mixed", "kill,kill-all,terminate,roll,power,power-all"),
     ("pause", "retry", "pause,freeze,throttle,memory,crowd"),
@@ -39,6 +39,10 @@ const SCENARIOS: [(&str, &str, &str); 33] = [
     ("claims", "claims", "kill,pause"),
     ("batch", "batch", "kill,pause,reset"),
     ("small", "small", "kill,pause,move"),
+    ("locks", "locks", "kill,pause,network,move"),
+    ("queue", "queue", "kill,pause,move"),
+    ("family", "family", "kill,pause,network"),
+    ("large", "large", "kill,power,move"),
     ("lone", "lone", "membership"),
     ("all", "all", "everything"),
     (BACKUP, "mixed", "kill,pause,network"),

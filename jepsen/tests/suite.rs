@@ -82,7 +82,9 @@ fn faults_of_a_random_seed_do_no_harm() {
 #[test]
 fn clients_that_cancel_pause_and_migrate_do_no_harm() {
     let results = scenario("all", "unread,pause", FIXED_SEED, &["--each-fault"]);
-    for count in ["/checked/C22", "/checked/C23", "/faults/unread/effective"] {
+    for count in
+        ["/checked/C22", "/checked/C23", "/checked/C31", "/checked/C33", "/faults/unread/effective"]
+    {
         assert!(results.pointer(count).and_then(Value::as_u64) > Some(0), "{count}: {results}");
     }
 }

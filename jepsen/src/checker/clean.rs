@@ -3,7 +3,7 @@
 //! ([`usage`]).
 
 use super::{Verdict, evidence::Evidence, usage, violation};
-use crate::history::{Action, Op, Outcome, Path};
+use crate::history::{Action, LockAction, Op, Outcome, Path};
 
 /// Seconds after a fault in which statements may still fail.
 pub(super) const GRACE_SECONDS: u64 = 10;
@@ -68,11 +68,19 @@ fn quiet_times(evidence: &Evidence, verdict: &mut Verdict) {
     });
 }
 
-/// Returns true if the workload expects this failure.
+/// Returns true if the workload expects this failure. C28 judges the errors of conflicts more strictly.
 pub(super) fn expected(op: &Op) -> bool {
+    let is_conflict = matches!(op.state.as_str(), "40001" | "40P01" | "55P03");
     match op.action {
         _ if op.cancelled && op.state == "57014" => true,
-        Action::Migrate { .. } | Action::Enter { .. } => op.state == "40001",
+        Action::Migrate { .. }
+        | Action::Enter { .. }
+        | Action::Locking(
+            LockAction::TakeTurn { .. } | LockAction::Enqueue { .. } | LockAction::RunJob { .. },
+        ) => is_conflict,
+        Action::Locking(LockAction::AddChild { .. } | LockAction::ReplaceParent { .. }) => {
+            is_conflict || op.state == "23503"
+        }
         Action::Refresh { .. } => op.state == "55P03",
         Action::Create(_) => op.state == "42P07",
         Action::Drop(_) => op.state == "42P01",
@@ -82,9 +90,7 @@ pub(super) fn expected(op: &Op) -> bool {
         | Action::Revise { .. }
         | Action::Transfer { .. }
         | Action::Count { .. }
-        | Action::Swap { .. } => {
-            matches!(op.state.as_str(), "40001" | "40P01" | "23505")
-        }
+        | Action::Swap { .. } => is_conflict || op.state == "23505",
         Action::Insert { path: Path::Cancelled, .. } => op.state == "57014",
         _ => op.state == "cut",
     }

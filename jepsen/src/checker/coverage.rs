@@ -44,7 +44,8 @@ pub(super) fn check(evidence: &Evidence) -> Verdict {
     verdict.fact(ok * 100 >= all * OK_PERCENT, || {
         violation(format_args!("only {ok} of {all} statements were acknowledged"), &[])
     });
-    let closing = evidence.ops.iter().any(|op| op.closing && op.outcome == Outcome::Ok);
+    let mut reads = evidence.ops.iter().filter(|op| !matches!(op.action, Action::Locking(_)));
+    let closing = reads.any(|op| op.closing && op.outcome == Outcome::Ok);
     let rows = evidence.ops.iter().any(|op| matches!(op.action, Action::Insert { .. }));
     verdict.fact(closing || !rows, || violation("no final read was answered", &[]));
     verdict

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use super::{Verdict, evidence::Evidence, violation};
 use crate::{
     client::signed,
-    history::{Action, Answer, EntryTable, Op, Outcome},
+    history::{Action, Answer, EntryTable, LockAction, Op, Outcome},
 };
 
 /// Operations by the key and the value of a row.
@@ -22,7 +22,7 @@ pub(super) fn check_claims(evidence: &Evidence) -> Verdict {
     check(evidence, EntryTable::Claims, Verdict::new("C23", "keys stay unique in REPEATABLE READ"))
 }
 
-fn check(evidence: &Evidence, table: EntryTable, mut verdict: Verdict) -> Verdict {
+pub(super) fn check(evidence: &Evidence, table: EntryTable, mut verdict: Verdict) -> Verdict {
     let possible = evidence.ops.iter().filter(|op| op.outcome != Outcome::Fail);
     let writers: OpsByRow<'_> =
         possible.filter_map(|op| Some((written_row(op, table)?, op))).collect();
@@ -51,7 +51,8 @@ fn check(evidence: &Evidence, table: EntryTable, mut verdict: Verdict) -> Verdic
 /// Returns the key and the value that an operation inserts into a table.
 fn written_row(op: &Op, table: EntryTable) -> Option<(u64, i64)> {
     match (&op.action, table) {
-        (Action::Enter { wid } | Action::Migrate { wid, .. }, EntryTable::Ledger) => {
+        (Action::Enter { wid } | Action::Migrate { wid, .. }, EntryTable::Ledger)
+        | (Action::Locking(LockAction::Enqueue { wid }), EntryTable::Jobs) => {
             Some((*wid, signed(*wid)))
         }
         (Action::Claim { wid, key, .. }, EntryTable::Claims) => Some((*key, signed(*wid))),

@@ -32,7 +32,7 @@ pub(super) fn check(evidence: &Evidence) -> Verdict {
             continue;
         }
         // For example, the client itself has inserted the key before.
-        let provoked = expected(op) && !op.state.starts_with(CONFLICT_CLASS);
+        let provoked = expected(op) && !op.state.starts_with(CONFLICT_CLASS) && op.state != "55P03";
         verdict.fact(op.outcome == Outcome::Ok || provoked, || {
             let Op { id, action, state, message, .. } = op;
             violation(format_args!("{} {id} failed with {state}: {message}", action.name()), &[*id])

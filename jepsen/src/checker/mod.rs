@@ -1,6 +1,6 @@
 //! Properties that the history of a run must have. Each is a pure function of the evidence, in a file of its own.
 //!
-//! The names C1 to C27 are explained in `docs/fault-testing.md`.
+//! The names C1 to C33 are explained in `docs/fault-testing.md`.
 
 mod acked;
 mod atomic;
@@ -18,6 +18,7 @@ mod facts;
 mod isolation;
 mod keys;
 mod liveness;
+pub(crate) mod locking;
 mod lone_client;
 mod once;
 mod own_rows;
@@ -125,5 +126,11 @@ pub(crate) fn check(evidence: &Evidence) -> Vec<Verdict> {
         lone_client::check(evidence),
         rollups::check(evidence),
         own_rows::check(evidence),
+        locking::conflicts::check(evidence),
+        locking::turns::check(evidence),
+        locking::job_queue::check(evidence),
+        locking::orphans::check(evidence),
+        locking::bulk_loads::check(evidence),
+        locking::leftover_locks::check(evidence),
     ]
 }

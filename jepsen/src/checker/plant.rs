@@ -78,6 +78,21 @@ impl Plant {
         id
     }
 
+    /// Adds an operation after all others, with its pairs or with how it failed.
+    pub(super) fn append(
+        &mut self,
+        action: Action,
+        result: Result<&[(u64, i64)], Outcome>,
+    ) -> &mut Op {
+        let start_us = self.evidence.ops.last().map_or(0, |op| op.end_us + 1);
+        let (outcome, answer) = match result {
+            Ok(pairs) => (Outcome::Ok, Answer::Pairs { at: None, pairs: pairs.to_vec() }),
+            Err(outcome) => (outcome, Answer::Nothing),
+        };
+        self.op((start_us, start_us + 10), action, outcome, answer);
+        self.evidence.ops.last_mut().expect("it was added")
+    }
+
     /// Adds an acknowledged INSERT.
     pub(super) fn insert(&mut self, wid: u64, start: u64, end: u64) -> u64 {
         self.insert_at(wid, (start, end), None)

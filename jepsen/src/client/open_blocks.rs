@@ -51,7 +51,7 @@ impl Client {
                 "INSERT INTO ledger SELECT * FROM scratch",
                 "DROP TABLE scratch",
             ],
-            MigrationForm::SwapTable => [
+            MigrationForm::SwapTable | MigrationForm::LockedSwap => [
                 &define("scratch"),
                 "INSERT INTO scratch SELECT * FROM ledger",
                 "DROP TABLE ledger",
@@ -63,7 +63,7 @@ impl Client {
                 "ALTER TABLE ledger DROP COLUMN value",
                 "ALTER TABLE ledger RENAME COLUMN scratch TO value",
             ],
-            MigrationForm::Refill => [
+            MigrationForm::Refill | MigrationForm::LockedRefill => [
                 "CREATE TABLE scratch AS SELECT * FROM ledger",
                 "TRUNCATE ledger",
                 "INSERT INTO ledger SELECT * FROM scratch",
@@ -71,7 +71,9 @@ impl Client {
             ],
         };
         let mark = insert_entry(EntryTable::Ledger, wid, wid);
-        self.block(&[&script[..], &[&mark]].concat(), held).await
+        let locks = matches!(form, MigrationForm::LockedSwap | MigrationForm::LockedRefill);
+        let lock = locks.then_some("LOCK TABLE ledger");
+        self.block(&[lock.as_slice(), &script[..], &[&mark]].concat(), held).await
     }
 
     /// Increments one row in each chunk, and returns these rows as the block itself sees them.

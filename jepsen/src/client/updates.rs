@@ -9,7 +9,7 @@ use crate::{
 };
 
 /// Marks a failure before COMMIT was sent: the transaction certainly did not take effect.
-fn before_commit(failure: Failure) -> Failure {
+pub(super) fn before_commit(failure: Failure) -> Failure {
     Failure { outcome: Outcome::Fail, ..failure }
 }
 

@@ -26,8 +26,6 @@ use net::{Net, Rules};
 pub(crate) use node::{Node, Role};
 use shim::Board;
 
-use crate::config::MEMORY_MIB;
-
 /// PostgreSQL port; all ports are the same on every node.
 pub(crate) const PG: u16 = 5440;
 /// Flight SQL port.
@@ -69,6 +67,8 @@ pub(crate) struct Wish {
     pub(crate) snapshot_entries: Option<u64>,
     /// True for a secured cluster.
     pub(crate) secure: bool,
+    /// Memory limit of each node.
+    pub(crate) memory_mib: u64,
 }
 
 /// A running cluster.
@@ -194,7 +194,7 @@ impl Cluster {
         let known: Vec<Ipv4Addr> = self.nodes.iter().map(|node| self.known_ip(node)).collect();
         for (node, known) in self.nodes.iter_mut().zip(known) {
             std::fs::create_dir_all(&node.dir).context("create the directory of a node")?;
-            node.line = line(&binary, node, (&access, known));
+            node.line = line(&binary, wish.memory_mib, node, (&access, known));
             if let Some(entries) = wish.snapshot_entries
                 && node.role == Role::Access
             {
@@ -313,7 +313,12 @@ const fn shadow(last: u8) -> u8 {
     if last < 100 { last + 20 } else { last + 70 }
 }
 
-fn line(binary: &str, node: &Node, (access, known): (&str, Ipv4Addr)) -> Vec<String> {
+fn line(
+    binary: &str,
+    memory_mib: u64,
+    node: &Node,
+    (access, known): (&str, Ipv4Addr),
+) -> Vec<String> {
     let dir = node.dir.to_string_lossy().into_owned();
     let (rpc, http) = (node.address(RPC), node.address(HTTP));
     let mut line: Vec<String> = Vec::new();
@@ -326,7 +331,7 @@ fn line(binary: &str, node: &Node, (access, known): (&str, Ipv4Addr)) -> Vec<Str
         }
         Role::Data => say(&[binary, "data", "--name", &node.name, "--access", access]),
     }
-    say(&["--dir", &dir, "--rpc", &rpc, "--http", &http, "--memory-mib", &MEMORY_MIB.to_string()]);
+    say(&["--dir", &dir, "--rpc", &rpc, "--http", &http, "--memory-mib", &memory_mib.to_string()]);
     if known != node.ip {
         say(&["--advertise", &known.to_string()]);
     }

@@ -1,6 +1,6 @@
 //! Workloads in which clients interfere with each other, or meet the background work of the cluster.
 
-use super::{ClientConduct, Kind, Workload, rows::Times};
+use super::{ClientConduct, Kind, Workload, locking::LockKind, rows::Times};
 
 /// Readers that stop in the middle of a large result.
 pub(super) const STALL: Workload = Workload {
@@ -35,7 +35,7 @@ pub(super) const CANCEL: Workload = Workload {
     ],
 };
 
-/// Migrations. Writers are rare enough that some migrations meet none and commit.
+/// Migrations. Writers are rare enough that some migrations commit although they read before they lock.
 pub(super) const MIGRATE: Workload = Workload {
     name: "migrate",
     about: "migrations in transaction blocks beside writers and readers",
@@ -137,6 +137,16 @@ pub(super) const ALL: Workload = Workload {
         (Kind::Revise, 20),
         (Kind::Refresh, 8),
         (Kind::Rollup, 14),
+        (Kind::Locking(LockKind::TakeTurn), 16),
+        (Kind::Locking(LockKind::Turns), 3),
+        (Kind::Locking(LockKind::Enqueue), 9),
+        (Kind::Locking(LockKind::RunJob), 9),
+        (Kind::Locking(LockKind::Jobs), 3),
+        (Kind::Locking(LockKind::AddChild), 14),
+        (Kind::Locking(LockKind::ReplaceParent), 6),
+        (Kind::Locking(LockKind::Family), 3),
+        (Kind::Locking(LockKind::Load), 3),
+        (Kind::Locking(LockKind::Loads), 1),
         (Kind::Stall, 1),
     ],
 };

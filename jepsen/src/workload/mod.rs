@@ -21,6 +21,7 @@
 //! | [`registers`] | transaction blocks that read two registers and write one |
 //! | [`mixed`] | all of the above that need neither unique keys nor UPDATE |
 //! | [`caggs`] | continuous aggregates beside refreshes, late rows, updates and deletes |
+//! | [`locking`] | locks, a queue, foreign keys, large transactions |
 //! | [`interference`] | paused readers, cancels, migrations, old snapshots, batches, a lone client, and all at once |
 
 mod aggregate;
@@ -34,6 +35,7 @@ mod hold;
 mod insert;
 mod interference;
 mod keys;
+pub(crate) mod locking;
 mod mixed;
 mod next;
 mod registers;
@@ -135,6 +137,8 @@ pub(crate) enum Kind {
     Refresh,
     /// Read of a continuous aggregate and its rows.
     Rollup,
+    /// Work with locks, foreign keys or a large transaction.
+    Locking(locking::LockKind),
 }
 
 /// Behaviour of the clients, apart from their statements.
@@ -162,6 +166,14 @@ impl ClientConduct {
 }
 
 impl Workload {
+    /// Returns the memory limit of each node.
+    pub(crate) fn memory_mib(&self) -> u64 {
+        match self.does(Kind::Locking(locking::LockKind::RandomLoad)) {
+            true => locking::SCARCE_MEMORY_MIB,
+            false => crate::config::MEMORY_MIB,
+        }
+    }
+
     /// Returns true if the workload contains this kind of statement.
     pub(crate) fn does(&self, kind: Kind) -> bool {
         self.mix.iter().any(|(other, _)| *other == kind)
@@ -184,7 +196,7 @@ pub(crate) struct Workload {
 }
 
 /// All workloads.
-pub(crate) const WORKLOADS: [Workload; 25] = [
+pub(crate) const WORKLOADS: [Workload; 29] = [
     insert::WORKLOAD,
     retry::WORKLOAD,
     append::WORKLOAD,
@@ -203,6 +215,10 @@ pub(crate) const WORKLOADS: [Workload; 25] = [
     registers::WORKLOAD,
     mixed::WORKLOAD,
     caggs::WORKLOAD,
+    locking::LOCKS,
+    locking::QUEUE,
+    locking::FAMILY,
+    locking::LARGE,
     interference::STALL,
     interference::CANCEL,
     interference::MIGRATE,

@@ -43,6 +43,8 @@ pub(crate) struct Next {
     conduct: ClientConduct,
     /// True for every other client. The others never wait for long, so that writes go on.
     holds_snapshots: bool,
+    /// True for the client that runs large transactions.
+    is_loader: bool,
     rng: Rng,
 }
 
@@ -54,6 +56,7 @@ impl Next {
             mix: workload.mix,
             conduct: workload.conduct,
             holds_snapshots: client % 2 == 1,
+            is_loader: client == 1,
             rng: Rng::new(source.seed, 10 + client),
         }
     }
@@ -129,6 +132,7 @@ impl Next {
             Kind::Revise => Action::Revise { salt: self.rng.next() },
             Kind::Refresh => Action::Refresh { view: self.view(), salt: self.rng.next() },
             Kind::Rollup => Action::Rollup(self.view()),
+            Kind::Locking(kind) => kind.draw_action(wid, self.is_loader, &mut self.rng),
             Kind::Sweep => Action::Sweep { held_ms: self.rng.range(0, OPEN_MS_MAX) },
         }
     }

@@ -39,7 +39,8 @@ pub(crate) fn define_hypertable(
 
 /// Returns the statements that create the tables of a run.
 pub(crate) fn define_tables(config: &Config, workload: &Workload) -> Vec<String> {
-    [small_tables(config, workload), large_tables(config, workload)].concat()
+    let locking = super::locking::define_tables(workload, config.replication());
+    [small_tables(config, workload), locking, large_tables(config, workload)].concat()
 }
 
 fn small_tables(config: &Config, workload: &Workload) -> Vec<String> {
