@@ -15,7 +15,9 @@ usage: scripts/bench.sh [PART] [OPTION...]
   loads    small writes, upserts and dashboards
   ingest   COPY, Flight and bytes on disk
   queries  queries on compressed rows; the default with options
+  tpcb     pgbench's built-in transactions, with 16 clients over three access nodes
   soak     memory of each node during ten minutes of single rows
+  large    peak memory of each node for a COPY of 5 GB and UPDATEs of 10 million rows
 
 `scripts/bench.sh PART --help` lists the options of a part; `all` takes --baseline, --alone and --page.
 HYPERTIDE_BIN names a binary to measure instead of building one, and HYPERTIDE_COMMIT its commit for the page.
@@ -25,7 +27,7 @@ END
 [ $# -gt 0 ] || set -- all
 case $1 in
 all) programs=(loads ingest compare) && shift ;;
-loads | ingest | soak) programs=("$1") && shift ;;
+loads | ingest | large | soak | tpcb) programs=("$1") && shift ;;
 queries) programs=(compare) && shift ;;
 --help | -h) usage && exit ;;
 -*) programs=(compare) ;;

@@ -38,7 +38,12 @@ class PgbenchScript:
             file.flush()
             report = output(find_program("pgbench"), "-n", "-f", file.name, "-M", self.protocol, "-c", self.clients,
                             "-D", "round=0", "-D", "c=:", *limit, url_of(server.address), seconds=seconds + COMMAND_SECONDS_MAX)
-        found = re.search(r"actually processed: (\d+).*failed transactions: 0 .*tps = ([\d.]+)", report, re.DOTALL)
-        if not found:
-            sys.exit(f"statements failed, or pgbench is older than version 15:\n{report}")
-        return PgbenchResult(int(found[1]), float(found[2]))
+        return parse_report(report)
+
+
+def parse_report(report: str) -> PgbenchResult:
+    """Reads the output of pgbench. A failed transaction ends the program."""
+    found = re.search(r"actually processed: (\d+).*failed transactions: 0 .*tps = ([\d.]+)", report, re.DOTALL)
+    if not found:
+        sys.exit(f"statements failed, or pgbench is older than version 15:\n{report}")
+    return PgbenchResult(int(found[1]), float(found[2]))
