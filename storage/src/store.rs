@@ -45,6 +45,7 @@ mod aside;
 pub(crate) mod block_reader;
 pub(crate) mod cache;
 pub(crate) mod check;
+mod claims;
 mod config;
 pub(crate) mod contain;
 pub(crate) mod directory_format;
@@ -70,6 +71,7 @@ mod rewrites;
 pub(crate) mod scrub;
 mod settle;
 pub(crate) mod sort;
+pub(crate) mod spill;
 mod stop;
 #[cfg(test)]
 mod tests;
@@ -77,7 +79,6 @@ mod texts;
 pub(crate) mod transfer;
 pub(crate) mod write_watch;
 
-use admit::decode_parts;
 use cache::CacheStats;
 use check::{CheckReport, Pace};
 pub use config::StoreConfig;
@@ -97,8 +98,6 @@ pub(crate) const DELETES_COST_MAX: u64 = 4 << 20;
 /// Longest time that a scan waits while a chunk's file is being replaced, and the pause between two attempts.
 const SCAN_PATIENCE: Duration = Duration::from_secs(10);
 const SCAN_PAUSE: Duration = Duration::from_micros(100);
-/// Payloads up to this size are decoded on the calling thread, larger ones on a blocking thread.
-const DECODE_INLINE_BYTES: u32 = 64 << 10;
 
 /// Description of a chunk, as far as a data node needs it to store rows.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -187,6 +186,9 @@ pub(crate) struct Inner {
     journal: Journal,
     replicas: Arc<Mutex<Replicas>>,
     memory: Arc<Memory>,
+    spills: spill::SpillFiles,
+    /// Held while deletes are applied to the spilled rows of their own transaction.
+    deleting_spilled: Mutex<()>,
     pub(crate) poison: Arc<Poison>,
     /// Held while a thread writes to chunk files: one writer at a time.
     pub(crate) writing: Mutex<()>,
@@ -232,6 +234,7 @@ impl ChunkStore {
         let store = Self { inner: Arc::new(inner), background: Mutex::default() };
         if store.inner.config.background {
             store.start("flush", flush::run_background)?;
+            store.start("spill", spill::run_background)?;
             store.start("rewrite", rewrites::run_background)?;
             store.start("scrub", scrub::run_background)?;
         }
@@ -254,16 +257,10 @@ impl ChunkStore {
         inner.check_open()?;
         // Deletes free space later, so they may use half of the reserve.
         let share = if parts.iter().all(|part| part.rows == 0) { 2 } else { 1 };
-        inner.check_free(inner.config.space_reserve_bytes / share)?;
-        let charge = inner.charge_parts(txn, &parts).await?;
-        let large = parts.iter().any(|part| part.decoded_bytes > DECODE_INLINE_BYTES);
-        let decoded = if large {
-            let work = tokio::task::spawn_blocking(move || decode_parts(txn, parts, charge));
-            work.await.map_err(|error| Error::Invalid(format!("cannot decode rows: {error}")))?
-        } else {
-            decode_parts(txn, parts, charge)
-        };
-        let durable = inner.admit(decoded?)?;
+        if !admit::only_undoes(&parts) {
+            inner.check_free(inner.config.space_reserve_bytes / share)?;
+        }
+        let durable = inner.admit(inner.receive_parts(txn, parts).await?)?;
         durable.await.map_err(|_| inner.ended())
     }
 
@@ -277,6 +274,7 @@ impl ChunkStore {
         for decision in decisions {
             journal_changes(decision, replicas.decide(decision, false, now), &mut changes);
         }
+        replicas.end_claims(decisions.iter().map(|decision| decision.txn), now);
         debug_assert_eq!(replicas.check(), Ok(()));
         // Submitted under the lock, so that the journal receives the changes of a part in the order in which they
         // happened.
@@ -401,8 +399,9 @@ impl ChunkStore {
         let due = self.inner.replicas().due(0, Duration::ZERO, Instant::now());
         for chunk in due.into_iter().filter(|c| chunks.is_empty() || chunks.contains(c)) {
             flush::flush_chunk(&self.inner, chunk)?;
+            flush::flush_spilled(&self.inner, chunk)?;
         }
-        Ok(())
+        self.inner.delete_unused_spills()
     }
 
     /// Merges small segments of a chunk and shrinks its file, if either is worthwhile. Blocking.
@@ -626,6 +625,10 @@ impl Inner {
                 return replicas;
             }
             drop(replicas);
+            if own.iter().any(OwnDeletes::has_spilled) {
+                self.delete_own_spilled(decisions);
+                continue;
+            }
             let applied = own.into_iter().map(OwnDeletes::apply).collect();
             self.replicas().keep_remaining(applied);
         }

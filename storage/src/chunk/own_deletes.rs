@@ -32,6 +32,11 @@ pub(crate) struct OwnDeletes {
 }
 
 impl OwnDeletes {
+    /// Returns true if [`OwnDeletes::apply`] may have to read files.
+    pub(crate) fn has_spilled(&self) -> bool {
+        self.parts.iter().any(|rows| rows.spilled.is_some())
+    }
+
     /// Removes the deleted rows.
     pub(crate) fn apply(self) -> Self {
         match without_own(self.parts.clone()) {
@@ -90,17 +95,21 @@ fn deletes(rows: &Arc<Rows>) -> bool {
 
 /// Returns true if a delete follows rows.
 fn deletes_own(parts: &[Arc<Rows>]) -> bool {
-    parts.iter().skip_while(|rows| rows.batches.is_empty()).any(deletes)
+    parts.iter().skip_while(|rows| !rows.has_rows()).any(deletes)
 }
 
 /// Returns the parts of one transaction in order, without the rows that its own later deletes remove.
 pub(super) fn without_own(mut parts: Vec<Arc<Rows>>) -> Result<Vec<Arc<Rows>>, Error> {
     let log = Arc::new(DeleteLog::default());
     let later = Deletes::at(Csn(0), [Arc::clone(&log)]);
-    let before_rows = parts.iter().take_while(|rows| rows.batches.is_empty()).count();
+    let before_rows = parts.iter().take_while(|rows| !rows.has_rows()).count();
     for rows in parts.iter_mut().skip(before_rows).rev() {
         if let Some(tombstone) = &rows.tombstone {
             log.add_pending(tombstone)?;
+        } else if let Some(spilled) = &rows.spilled {
+            if let Some(left) = spilled.without(&later)? {
+                *rows = rows.with_spilled(left);
+            }
         } else if !later.is_empty() {
             // Every snapshot has commit 0, as a transaction always sees its own rows.
             let batches = later.leave(rows.batches.clone(), Csn(0))?;
@@ -110,17 +119,4 @@ pub(super) fn without_own(mut parts: Vec<Arc<Rows>>) -> Result<Vec<Arc<Rows>>, E
         }
     }
     Ok(parts)
-}
-
-impl Rows {
-    /// Returns the part with other rows, for which the memory of the original parts stays charged.
-    pub(super) fn with_batches(&self, batches: Vec<RecordBatch>) -> Arc<Self> {
-        Arc::new(Self {
-            batches,
-            tombstone: None,
-            charge: Arc::clone(&self.charge),
-            index: Default::default(),
-            ..*self
-        })
-    }
 }

@@ -15,4 +15,6 @@ mod rewrite;
 
 pub(crate) use merge::merge;
 pub(crate) use plan::SEGMENTS_MAX;
-pub(crate) use rewrite::{Goal, REWRITE_PATIENCE, Rewriting, rewrite, shrink_wasteful};
+pub(crate) use rewrite::{
+    Goal, REWRITE_PATIENCE, Rewriting, check_in_use, rewrite, shrink_wasteful,
+};

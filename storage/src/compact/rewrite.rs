@@ -368,7 +368,7 @@ impl<'a> Work<'a> {
 }
 
 /// Returns an error if another file has taken the place of this one. The caller holds the write lock.
-pub(super) fn check_in_use(
+pub(crate) fn check_in_use(
     inner: &Inner,
     chunk: ChunkId,
     file: &Arc<ChunkFile>,

@@ -1,7 +1,7 @@
 //! Reads the rows that are still in memory, in the order of their parts.
 //!
 //! The few rows that an index finds in each part, and the rows of small parts, are gathered into one batch. Other parts are read
-//! in slices, without a copy.
+//! in slices, without a copy. So are spilled parts, one at a time.
 
 mod gather;
 mod search;
@@ -50,6 +50,8 @@ struct PartBatch {
     commit: Csn,
     part: Arc<Rows>,
     number: usize,
+    /// True if the rows were read from a file for this scan. Gathering some would keep all of them in memory.
+    is_spilled: bool,
 }
 
 impl PartBatch {
@@ -66,10 +68,12 @@ impl Scan {
     ) -> Result<Option<RecentSlice>, Error> {
         let RecentCursor { search, batch, sliced_rows } = &mut self.cursor;
         let mut gathered: Option<(GatheredRows, Vec<usize>)> = None;
-        while let Some(batch) = current_batch(batch, &mut self.recent) {
+        let terms = [self.request.predicate.terms.as_slice(), more];
+        while let Some(batch) = current_batch(batch, &mut self.recent, &terms)? {
             let search =
                 search.get_or_insert_with(|| RowSearch::new(&self.request.predicate.terms));
-            let found = if *sliced_rows == 0 { search.find_rows(batch) } else { None };
+            let found =
+                if *sliced_rows == 0 && !batch.is_spilled { search.find_rows(batch) } else { None };
             let is_first = gathered.is_none();
             let is_done = found.is_some_and(|found| {
                 let start = || {
@@ -97,12 +101,20 @@ impl Scan {
 fn current_batch<'a>(
     batch: &'a mut Option<PartBatch>,
     parts: &mut impl Iterator<Item = (Csn, Arc<Rows>)>,
-) -> Option<&'a mut PartBatch> {
-    if batch.as_ref().is_none_or(|batch| batch.number == batch.part.batches.len()) {
-        let next = parts.find(|(_, part)| !part.batches.is_empty());
-        *batch = next.map(|(commit, part)| PartBatch { commit, part, number: 0 });
+    terms: &[&[Term]],
+) -> Result<Option<&'a mut PartBatch>, Error> {
+    batch.take_if(|batch| batch.number == batch.part.batches.len());
+    while batch.is_none()
+        && let Some((commit, part)) = parts.find(|(_, part)| part.has_rows())
+    {
+        let is_spilled = part.spilled.is_some();
+        let part = match &part.spilled {
+            Some(spilled) => spilled.read_for(terms)?.map(|rows| part.with_batches(vec![rows])),
+            None => Some(part),
+        };
+        *batch = part.map(|part| PartBatch { commit, part, number: 0, is_spilled });
     }
-    batch.as_mut()
+    Ok(batch.as_mut())
 }
 
 /// Returns the rows of a batch from `start` on, at most as many as a block has, and moves past them.

@@ -11,28 +11,40 @@ use hypertide_proto::ids::TxnId;
 
 use super::{DELETES_COST_MAX, Inner, Part, memory::Charge};
 use crate::{
-    Error, Tombstone, batch,
-    chunk::{Admission, Contention, Replicas, Rows},
+    Error, Tombstone, TombstoneRole, batch,
+    chunk::{Admission, Replicas, Rows},
     journal::Change,
     tables::{PartHeader, PartKey},
 };
 
 /// Longest time that a writer waits for free memory.
 const MEMORY_PATIENCE: Duration = Duration::from_secs(5);
+/// Payloads up to this size are decoded on the calling thread, larger ones on a blocking thread.
+const DECODE_INLINE_BYTES: u32 = 64 << 10;
+/// No undo is larger.
+const UNDO_BYTES_MAX: u32 = 64;
 
 /// A part whose payload has been checked and decoded.
 pub(super) struct Decoded {
-    rows: Rows,
-    header: PartHeader,
-    payload: Bytes,
+    pub(super) rows: Rows,
+    pub(super) header: PartHeader,
+    /// The payload, or a reference to it if the part has spilled.
+    pub(super) payload: Bytes,
+}
+
+/// Returns true if all parts are undos. They free memory and disk space, and so must not fail for lack of either.
+pub(super) fn only_undoes(parts: &[Part]) -> bool {
+    parts.iter().all(|part| {
+        part.decoded_bytes <= UNDO_BYTES_MAX
+            && matches!(
+                Tombstone::decode(&part.payload),
+                Some(Ok(Tombstone { role: TombstoneRole::Undo { .. }, .. }))
+            )
+    })
 }
 
 /// Checks and decodes the parts of one request.
-pub(super) fn decode_parts(
-    txn: TxnId,
-    parts: Vec<Part>,
-    mut charge: Charge,
-) -> Result<Vec<Decoded>, Error> {
+fn decode_parts(txn: TxnId, parts: Vec<Part>, mut charge: Charge) -> Result<Vec<Decoded>, Error> {
     let decode = |part: Part| {
         let Part { spec, epoch, number, rows, hash, payload, decoded_bytes } = part;
         let key = PartKey { txn, chunk: spec.chunk, number };
@@ -61,6 +73,10 @@ pub(super) fn decode_part(
     charge: Charge,
 ) -> Result<Rows, Error> {
     let tombstone = Tombstone::decode(payload).transpose()?;
+    if matches!(tombstone, Some(Tombstone { role: TombstoneRole::Undo { from }, .. }) if from > key.number)
+    {
+        return Err(Error::Invalid(format!("{key} undoes parts that follow it")));
+    }
     let batches = match tombstone {
         Some(_) => Vec::new(),
         None => batch::decode(payload, header.decoded_bytes)?,
@@ -80,16 +96,48 @@ pub(super) fn decode_part(
         tombstone,
         journal_bytes,
         charge,
+        spilled: None,
         index: Default::default(),
     })
 }
 
 impl Inner {
+    /// Checks the parts of a request, and gives their rows a place in memory or in a file.
+    pub(super) async fn receive_parts(
+        self: &Arc<Self>,
+        txn: TxnId,
+        parts: Vec<Part>,
+    ) -> Result<Vec<Decoded>, Error> {
+        let spill = self.choose_spill(txn, &parts);
+        let charge = self.charge_parts(txn, &parts, spill.is_some()).await?;
+        if spill.is_none() && parts.iter().all(|part| part.decoded_bytes <= DECODE_INLINE_BYTES) {
+            return decode_parts(txn, parts, charge);
+        }
+        let inner = Arc::clone(self);
+        let work = tokio::task::spawn_blocking(move || {
+            let mut decoded = decode_parts(txn, parts, charge)?;
+            if let Some(owner) = spill {
+                inner.spill(owner, &mut decoded)?;
+            }
+            Ok(decoded)
+        });
+        work.await.map_err(|error| Error::Invalid(format!("cannot decode rows: {error}")))?
+    }
+
     /// Waits for the memory that the rows of these parts take.
     ///
     /// A part that is sent again may exceed the limit: its rows are pending already, and [`Self::admit`] frees the copy.
-    pub(super) async fn charge_parts(&self, txn: TxnId, parts: &[Part]) -> Result<Charge, Error> {
+    /// So may rows that are about to spill, once a quarter of the memory is free.
+    async fn charge_parts(
+        &self,
+        txn: TxnId,
+        parts: &[Part],
+        spills: bool,
+    ) -> Result<Charge, Error> {
         let bytes = parts.iter().map(|part| part.decoded_bytes as usize).sum();
+        if only_undoes(parts) {
+            return Ok(self.memory.take(bytes));
+        }
         let limit = self.memory.limit();
         let mut new_bytes = bytes;
         if self.memory.used().saturating_add(bytes) > limit {
@@ -100,8 +148,13 @@ impl Inner {
             if new_bytes == 0 && bytes > 0 {
                 return Ok(self.memory.take(bytes));
             }
+            if spills {
+                new_bytes = new_bytes.min(limit / 4);
+            }
             // Pending rows cannot be flushed, so the transaction would wait for itself and hold up all other writers.
             let held = replicas.pending_bytes(txn);
+            // Two large transactions would wait for each other.
+            let held = if held > limit / 4 { replicas.all_pending_bytes() } else { held };
             if held > 0 && held.saturating_add(new_bytes) > limit {
                 return Err(Error::TransactionTooLarge { limit });
             }
@@ -118,71 +171,69 @@ impl Inner {
     /// Adds decoded parts and queues them for the journal. The receiver resolves when they are durable.
     pub(super) fn admit(
         &self,
-        parts: Vec<Decoded>,
+        mut parts: Vec<Decoded>,
     ) -> Result<tokio::sync::oneshot::Receiver<()>, Error> {
         let mut replicas = self.replicas();
-        let mut fresh = Vec::new();
-        for part in parts {
-            let key = part.rows.key;
-            if let Some(what) = replicas.damage(key.chunk) {
-                return Err(Error::Damaged { chunk: key.chunk, what: what.to_owned() });
-            }
-            match replicas.admit(key, part.rows.hash) {
-                Admission::New => {
-                    if let Some(tombstone) = &part.rows.tombstone {
-                        check_delete(&replicas, key, tombstone)?;
-                    }
-                    fresh.push(part);
-                }
-                Admission::Known => {
-                    if let Some(tombstone) = &part.rows.tombstone
-                        && replicas.is_renewal(&part.rows)
-                    {
-                        check_reservation(&replicas, key, tombstone)?;
-                    }
-                }
-                Admission::Conflict => {
-                    let PartKey { txn, chunk, number } = key;
-                    return Err(Error::Conflict { txn, chunk, number });
-                }
-            }
-        }
         let now = Instant::now();
-        let mut changes = Vec::with_capacity(fresh.len());
-        for Decoded { rows, header, payload } in fresh {
-            let key = rows.key;
-            replicas.prepare(header.spec.clone(), Arc::new(rows), now);
-            changes.push(Change::PutPart(key, Box::new(header), payload));
+        // Undos come first: the parts that they make void must not be compared with other transactions.
+        let undos: Vec<Decoded> =
+            parts.extract_if(.., |part| part.rows.undone_from().is_some()).collect();
+        if !undos.is_empty() {
+            self.journal.submit_lazily(add_parts(&mut replicas, undos, now)?);
+            replicas.advance_claims(now);
         }
+        let changes = add_parts(&mut replicas, parts, now)?;
         // Submitted even without changes: an earlier copy of a part may still be in the queue ahead of this entry.
         Ok(self.journal.submit(changes))
     }
 }
 
-/// Refuses a tombstone that conflicts with another transaction, or that exceeds the limit of unpurged deletes.
-fn check_delete(replicas: &Replicas, key: PartKey, tombstone: &Tombstone) -> Result<(), Error> {
-    let chunk = key.chunk;
-    check_reservation(replicas, key, tombstone)?;
-    if !tombstone.takes_rows() {
-        return Ok(());
+/// Adds all new parts, or none if one is refused. Returns the changes of the journal.
+fn add_parts(
+    replicas: &mut Replicas,
+    parts: Vec<Decoded>,
+    now: Instant,
+) -> Result<Vec<Change>, Error> {
+    let mut fresh = Vec::new();
+    for part in parts {
+        if check_part(replicas, &part.rows, now)? == Admission::New {
+            fresh.push(part);
+        }
     }
-    if replicas.deletes_cost(chunk) >= DELETES_COST_MAX {
-        let what = format!("chunk {chunk} has too many deletes whose rows are not purged yet");
-        return Err(Error::Overloaded(what));
+    // An undo may cover an earlier one of the same request.
+    fresh.sort_unstable_by_key(|part| part.rows.key);
+    let mut changes = Vec::with_capacity(fresh.len());
+    for Decoded { rows, header, payload } in fresh {
+        let key = rows.key;
+        let undone = replicas.prepare(header.spec.clone(), Arc::new(rows), now);
+        changes.push(Change::PutPart(key, Box::new(header), payload));
+        changes.extend(undone.into_iter().map(Change::RemovePart));
     }
-    Ok(())
+    Ok(changes)
 }
 
-/// Refuses a tombstone that conflicts with another transaction.
-fn check_reservation(
-    replicas: &Replicas,
-    key: PartKey,
-    tombstone: &Tombstone,
-) -> Result<(), Error> {
-    let chunk = key.chunk;
-    match replicas.contention(key, tombstone) {
-        Some(Contention::Committed(what)) => Err(Error::Contended { chunk, what }),
-        Some(Contention::Pending(what)) => Err(Error::Reserved { chunk, what }),
-        None => Ok(()),
+/// Refuses a part that conflicts with another one, or that exceeds the limit of unpurged deletes. A void part counts as known.
+fn check_part(replicas: &Replicas, rows: &Rows, now: Instant) -> Result<Admission, Error> {
+    let PartKey { txn, chunk, number } = rows.key;
+    if let Some(what) = replicas.damage(chunk) {
+        return Err(Error::Damaged { chunk, what: what.to_owned() });
     }
+    let admission = replicas.admit(rows.key, rows.hash);
+    match admission {
+        Admission::New if replicas.is_void(rows.key) => return Ok(Admission::Known),
+        Admission::New => {
+            replicas.check_reservation(rows, now)?;
+            if rows.tombstone.as_ref().is_some_and(Tombstone::takes_rows)
+                && replicas.deletes_cost(chunk) >= DELETES_COST_MAX
+            {
+                let what =
+                    format!("chunk {chunk} has too many deletes whose rows are not purged yet");
+                return Err(Error::Overloaded(what));
+            }
+        }
+        Admission::Known if replicas.is_renewal(rows) => replicas.check_reservation(rows, now)?,
+        Admission::Known => {}
+        Admission::Conflict => return Err(Error::Conflict { txn, chunk, number }),
+    }
+    Ok(admission)
 }

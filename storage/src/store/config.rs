@@ -13,6 +13,8 @@ pub struct StoreConfig {
     pub flush_age: Duration,
     /// Memory for rows that are not flushed yet, in bytes. Writers wait when it is full.
     pub memory_bytes: usize,
+    /// The rows of a transaction spill to a file beyond this size in bytes, or beyond an eighth of the memory.
+    pub spill_bytes: usize,
     /// Free disk space in bytes below which no more rows are accepted. Reads and flushes continue, and deletes until
     /// half of it is left.
     pub space_reserve_bytes: u64,
@@ -46,6 +48,7 @@ impl StoreConfig {
             flush_bytes: 16 << 20,
             flush_age: Duration::from_secs(60),
             memory_bytes: 256 << 20,
+            spill_bytes: 256 << 20,
             space_reserve_bytes: 512 << 20,
             cache_bytes: 64 << 20,
             directory_bytes: 64 << 20,

@@ -7,6 +7,8 @@
 //! - A file that is rebuilt (`draft.rs`) keeps the identity and takes the next generation. Whichever of the two files
 //!   has the name after a crash, it holds the same rows.
 
+mod staged_segment;
+
 use std::{
     path::Path,
     sync::{
@@ -19,6 +21,7 @@ use bytes::Bytes;
 use hypertide_proto::ids::{ChunkId, Csn};
 use redb::{Durability, ReadableTable, TableHandle, WriteTransaction};
 
+pub(crate) use self::staged_segment::StagedSegment;
 use super::{
     cache::StoreCaches,
     disk::Disk,
@@ -80,6 +83,8 @@ pub(crate) struct Write {
     pub(crate) added: Vec<EncodedSegment>,
     /// The number that [`ChunkFile::reserve`] returned; `None` for that of [`ChunkFile::next_key`].
     pub(crate) first: Option<u64>,
+    /// Further new segments, whose extents are in the file already.
+    pub(crate) adopted: Vec<StagedSegment>,
     /// Numbers of the segments that the new ones replace.
     pub(crate) replaced: Vec<u64>,
     /// Deletes among `commits`.
@@ -98,6 +103,7 @@ impl Write {
             flushed,
             added,
             first: None,
+            adopted: Vec::new(),
             replaced,
             deletes: DeleteRun::default(),
             reserved: Csn(0),
@@ -348,7 +354,7 @@ impl ChunkFile {
 
     /// Writes segments durably. Scans see them after [`ChunkFile::publish`]. One writer at a time.
     pub(crate) fn write(&self, spec: ChunkSpec, write: Write) -> Result<Written, Error> {
-        let (mut header, segments, held) = {
+        let (mut header, segments, mut held) = {
             let state = self.lock();
             let held: Vec<Arc<Segment>> = state.garbage.iter().map(Arc::clone).collect();
             (state.header.clone(), Arc::clone(&state.segments), held)
@@ -356,7 +362,14 @@ impl ChunkFile {
         // Also decodes the lists, so that adding them cannot fail after the commit.
         let deletes_cost = write.deletes.cost()?;
         let first = write.first.unwrap_or(header.segment_next);
-        let added = self.open_added(first, &write)?;
+        let mut added = self.open_added(first, &write.added)?;
+        let mut added_bytes: u64 = write.added.iter().map(encoded_bytes).sum();
+        for StagedSegment { segment, .. } in &write.adopted {
+            header.garbage.retain(|(id, _)| *id != segment.key().segment);
+            held.retain(|other| !Arc::ptr_eq(other, segment));
+            added_bytes += segment.encoded_bytes();
+            added.push(Arc::clone(segment));
+        }
         let gone = |segment: &&Arc<Segment>| write.replaced.contains(&segment.key().segment);
         let replaced: Vec<_> = segments.iter().filter(gone).map(Arc::clone).collect();
         let kept = segments.iter().filter(|segment| !gone(segment)).map(Arc::clone);
@@ -374,7 +387,6 @@ impl ChunkFile {
             header.garbage.iter().filter(|(id, _)| !busy.contains(id)).copied().collect();
         header.garbage.retain(|(id, _)| busy.contains(id));
         header.garbage.extend(replaced.iter().map(|segment| garbage_of(segment)));
-        let added_bytes: u64 = write.added.iter().map(encoded_bytes).sum();
         let mut commits = History::at(header.manifest.flushed);
         commits.extend(write.commits.iter().copied());
         header.format = FORMAT;
@@ -404,12 +416,12 @@ impl ChunkFile {
         *self.lock() = state;
     }
 
-    fn open_added(&self, first: u64, write: &Write) -> Result<Vec<Arc<Segment>>, Error> {
+    fn open_added(&self, first: u64, added: &[EncodedSegment]) -> Result<Vec<Arc<Segment>>, Error> {
         let file = self.manifest().file;
         let open = |(segment, encoded): (u64, &EncodedSegment)| {
             Segment::open(SegmentKey { file, segment }, &encoded.header).map(Arc::new)
         };
-        let opened: Result<Vec<_>, _> = (first..).zip(&write.added).map(open).collect();
+        let opened: Result<Vec<_>, _> = (first..).zip(added).map(open).collect();
         opened.map_err(|error| segment_error(self.chunk, error))
     }
 
@@ -429,6 +441,9 @@ impl ChunkFile {
                 }
                 let mut segments = txn.open_table(tables::SEGMENTS)?;
                 let mut extents = txn.open_table(tables::EXTENTS)?;
+                for StagedSegment { segment, header } in &write.adopted {
+                    tables::put(&mut segments, &segment.key().segment.to_be_bytes(), &[header])?;
+                }
                 for segment in &write.replaced {
                     segments.remove(segment.to_be_bytes().as_slice())?;
                 }
@@ -587,6 +602,14 @@ pub(super) fn put_segment(
 ) -> Result<(), redb::Error> {
     let mut segments = txn.open_table(tables::SEGMENTS)?;
     tables::put(&mut segments, &segment.to_be_bytes(), &[&encoded.header])?;
+    put_extents(txn, segment, encoded)
+}
+
+fn put_extents(
+    txn: &WriteTransaction,
+    segment: u64,
+    encoded: &EncodedSegment,
+) -> Result<(), redb::Error> {
     let mut extents = txn.open_table(tables::EXTENTS)?;
     for (number, extent) in (0..).zip(&encoded.extents) {
         tables::put(&mut extents, &tables::extent_key(segment, number), &[extent])?;

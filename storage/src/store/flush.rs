@@ -6,7 +6,7 @@
 //! and removed from the journal.
 
 use std::{
-    sync::PoisonError,
+    sync::{Arc, PoisonError},
     time::{Duration, Instant},
 };
 
@@ -15,13 +15,15 @@ use hypertide_proto::ids::ChunkId;
 use super::{
     Inner,
     contain::contain,
-    file::{ChunkFile, Write, segment_error},
+    file::{ChunkFile, StagedSegment, Write, segment_error},
     retries::Task,
     sort::{Sorted, runs},
+    spill::flush_in_slices,
 };
 use crate::{
-    Error, StoreConfig,
+    ChunkSpec, Error, StoreConfig,
     chunk::{Commit, FlushPlan, Released, last_reserved},
+    compact::REWRITE_PATIENCE,
     journal::Change,
     segment::{Effort, EncodeOptions, EncodedSegment, SEGMENT_ROWS_MAX, SegmentKey, encode_with},
     tables::Manifest,
@@ -49,7 +51,7 @@ pub(super) fn run_background(inner: &Inner) {
         let unflushed = || inner.replicas().due(0, flush_age, now).into_iter().collect();
         inner.retries.retain_due(Task::Flush, unflushed);
         let flush = |chunk| {
-            if !inner.stop.stopped() {
+            if !inner.stop.stopped() && !inner.replicas().flushes_spilled(chunk) {
                 let flush = || flush_chunk(inner, chunk);
                 inner.retries.run((Task::Flush, chunk), Instant::now(), flush);
             }
@@ -59,17 +61,27 @@ pub(super) fn run_background(inner: &Inner) {
         let early =
             if inner.memory.scarce() { inner.replicas().due(0, flush_age, now) } else { vec![] };
         early.into_iter().take_while(|_| inner.memory.scarce()).for_each(flush);
+        if let Err(error) = inner.delete_unused_spills() {
+            tracing::warn!("cannot delete spilled parts: {error}");
+        }
         if let Err(error) = inner.unlink_due() {
             tracing::warn!("cannot delete the files of removed chunks: {error}");
         }
     }
 }
 
-/// Writes the applied commits of a chunk to segments.
+/// Writes the applied commits of a chunk to segments, if one of them has spilled parts.
+pub(super) fn flush_spilled(inner: &Inner, chunk: ChunkId) -> Result<(), Error> {
+    let has_spilled = inner.replicas().flushes_spilled(chunk);
+    if has_spilled { flush_in_slices(inner, chunk, REWRITE_PATIENCE) } else { Ok(()) }
+}
+
+/// Writes the applied commits of a chunk to segments, unless one of them has spilled parts.
 pub(super) fn flush_chunk(inner: &Inner, chunk: ChunkId) -> Result<(), Error> {
     let _writing = inner.writing.lock().unwrap_or_else(PoisonError::into_inner);
     inner.poison.check()?;
-    let Some(plan) = inner.replicas().plan_flush(chunk) else { return Ok(()) };
+    let plan = inner.replicas().plan_flush(chunk);
+    let Some(plan) = plan.filter(|plan| !plan.has_spilled()) else { return Ok(()) };
     inner.check_free(FLUSH_RESERVE_BYTES)?;
     let flushed = contain(|| write_plan(inner, chunk, plan));
     let flushed = flushed.unwrap_or_else(|what| Err(Error::Damaged { chunk, what }));
@@ -78,20 +90,51 @@ pub(super) fn flush_chunk(inner: &Inner, chunk: ChunkId) -> Result<(), Error> {
 
 /// Does the work of [`flush_chunk`]. The caller holds the write lock.
 pub(super) fn write_plan(inner: &Inner, chunk: ChunkId, plan: FlushPlan) -> Result<(), Error> {
-    let FlushPlan { spec, commits, to, deletes: index } = plan;
+    assert!(!plan.has_spilled(), "spilled rows need a sliced flush");
+    let batches = plan.commits.iter().flat_map(|commit| {
+        let batches = commit.parts.iter().flat_map(|part| &part.batches);
+        batches.map(|batch| (commit.csn, batch.clone()))
+    });
+    let sorted = runs(&plan.spec, batches)?;
+    let file = file_for(inner, &plan.spec)?;
+    let added = encode_runs(&file, chunk, sorted)?;
+    finish_plan(inner, &file, plan, added, Vec::new())
+}
+
+/// Returns the file of a chunk, and creates it if necessary. The caller holds the write lock.
+pub(super) fn file_for(inner: &Inner, spec: &ChunkSpec) -> Result<Arc<ChunkFile>, Error> {
+    match inner.file(spec.chunk)? {
+        Some(file) => Ok(file),
+        None => inner.files.get_or_create(&inner.node, spec),
+    }
+}
+
+/// Replaces the commits of a plan by the segments with their rows. The caller holds the write lock.
+pub(super) fn finish_plan(
+    inner: &Inner,
+    file: &ChunkFile,
+    plan: FlushPlan,
+    added: Vec<EncodedSegment>,
+    adopted: Vec<StagedSegment>,
+) -> Result<(), Error> {
+    // These are the last references. Dropping them takes time for each row, so it happens outside of the lock on the replicas.
+    let FlushPlan { spec, commits, to, deletes: _index } = plan;
     let deletes: Vec<Delete> = commits.iter().flat_map(Commit::deletes).collect();
     let deletes = DeleteRun::of(&deletes)?;
     let reserved = last_reserved(&commits);
     let rows = commits.iter().map(Commit::row).collect();
-    let sorted = runs(&spec, &commits).map_err(|error| {
-        Error::Invalid(format!("cannot sort the rows of chunk {chunk}: {error}"))
-    })?;
-    let file = match inner.file(chunk)? {
-        Some(file) => file,
-        None => inner.files.get_or_create(&inner.node, &spec)?,
-    };
-    let added = encode_runs(&file, chunk, sorted)?;
-    let write = Write { added, deletes, reserved, commits: rows, ..Write::to(to) };
+    let write = Write { added, adopted, deletes, reserved, commits: rows, ..Write::to(to) };
+    publish_write(inner, file, spec, write)
+}
+
+/// Performs a write, and drops the commits up to its flushed position. The caller holds the write lock.
+pub(super) fn publish_write(
+    inner: &Inner,
+    file: &ChunkFile,
+    spec: ChunkSpec,
+    write: Write,
+) -> Result<(), Error> {
+    let chunk = spec.chunk;
     let written = file.write(spec, write)?;
     let (manifest, stored) = (written.manifest(), written.stored());
     let released = {
@@ -100,9 +143,6 @@ pub(super) fn write_plan(inner: &Inner, chunk: ChunkId, plan: FlushPlan) -> Resu
         file.publish(written);
         replicas.flushed(chunk, stored)
     };
-    // These are the last references. Dropping them takes time for each row, so it happens outside of the lock.
-    drop(commits);
-    drop(index);
     save_manifest(inner, chunk, manifest)?;
     inner.journal.submit_lazily(self::released(released).collect());
     Ok(())

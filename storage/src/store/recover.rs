@@ -11,7 +11,7 @@
 //!
 //! Nobody can read the node's chunks meanwhile. The time grows with the journal, which the memory for rows limits, but
 //! hardly with the chunk files: of each, this reads a few pages and writes none. Their segments are loaded when they are
-//! first used.
+//! first used. Spilled parts are read only if their committed transaction has deleted rows after them.
 
 use std::{
     collections::BTreeSet,
@@ -43,6 +43,7 @@ use super::{
     memory::Memory,
     poison::Poison,
     retries::Retries,
+    spill::{SpillFiles, SpilledRows},
     stop::Stop,
 };
 use crate::{
@@ -87,7 +88,8 @@ pub(super) fn open(
     // learn of everything that is here.
     let busy = (!renewed).then(|| recovered.parts.iter().map(|(key, ..)| key.chunk).collect());
     restore_files(&mut replicas, &files, &node, busy)?;
-    let changes = replay(&mut replicas, (recovered, &decisions), &memory)?;
+    let spills = SpillFiles::open(&disk, &config.dir)?;
+    let changes = replay(&mut replicas, (recovered, &decisions), &memory, &spills)?;
     for (chunk, csn) in node.removals().chunks {
         // The time of the removal is unknown, so the chunk is kept as if it had been removed now.
         replicas.set_removed(chunk, csn, Instant::now());
@@ -98,9 +100,8 @@ pub(super) fn open(
             poison.clear_mark()?;
         }
     }
-    if let Err(what) = replicas.check() {
-        return Err(Error::Disk { action: "recover the chunks".into(), cause: what.into() });
-    }
+    let broken = |what| Error::Disk { action: "recover the chunks".into(), cause: Box::from(what) };
+    replicas.check().map_err(broken)?;
     let replicas = Arc::new(Mutex::new(replicas));
     let lazy_delay = config.background.then_some(LAZY_DELAY);
     let journal =
@@ -119,6 +120,8 @@ pub(super) fn open(
         journal,
         replicas,
         memory,
+        spills,
+        deleting_spilled: Mutex::default(),
         poison,
         writing: Mutex::default(),
         rewriting: Rewriting::default(),
@@ -188,10 +191,9 @@ fn make_dir(disk: &dyn Disk, dir: &Path) -> Result<(), Error> {
 /// Drops files from the system's page cache, which may hold data that never reached the disk.
 fn forget_cached(disk: &dyn Disk, dir: &Path) {
     let files = disk.list(dir).unwrap_or_default();
-    for path in files
-        .iter()
-        .filter(|path| path.extension().is_some_and(|end| end == "redb" || end == "tail"))
-    {
+    for path in files.iter().filter(|path| {
+        path.extension().is_some_and(|end| end == "redb" || end == "tail" || end == "parts")
+    }) {
         if let Err(error) = disk.forget_cached(path) {
             tracing::debug!("cannot drop {} from the page cache: {error}", path.display());
         }
@@ -255,16 +257,22 @@ fn replay(
     replicas: &mut Replicas,
     (recovered, decisions): (Recovered, &[Decision]),
     memory: &Arc<Memory>,
+    spills: &SpillFiles,
 ) -> Result<Vec<Change>, Error> {
     for (key, what) in recovered.damaged {
         tracing::error!("chunk {} is damaged: {what}", key.chunk);
         replicas.lose(key, &what);
     }
     let now = Instant::now();
-    let decoded = decode(&recovered.parts, memory)?;
+    let decoded = decode(&recovered.parts, memory, spills)?;
+    let mut changes = Vec::new();
     for ((key, header, _), rows) in recovered.parts.into_iter().zip(decoded) {
         match rows {
-            Ok(rows) => replicas.prepare(header.spec, Arc::new(rows), now),
+            Ok(rows) => {
+                // A void part is in the journal if it arrived after the commit. Its undo has a greater key, and so follows it.
+                let undone = replicas.prepare(header.spec, Arc::new(rows), now);
+                changes.extend(undone.into_iter().map(Change::RemovePart));
+            }
             Err(error) => {
                 tracing::error!("journal: {error}");
                 replicas.lose(key, &format!("journal: {error}"));
@@ -273,7 +281,6 @@ fn replay(
     }
     let own = replicas.own_deletes(decisions);
     replicas.keep_remaining(own.into_iter().map(OwnDeletes::apply).collect());
-    let mut changes = Vec::new();
     for decision in decisions {
         let kept = match replicas.decide(decision, true, now) {
             Decided::Committed { removed, kept } => {
@@ -292,9 +299,14 @@ fn replay(
 type Part = (PartKey, PartHeader, Bytes);
 
 /// Decodes parts in their order, on all processors if there is much to decode.
-fn decode(parts: &[Part], memory: &Arc<Memory>) -> Result<Vec<Result<Rows, Error>>, Error> {
-    let decode = |(key, header, payload): &Part| {
-        decode_part(*key, header, payload, memory.take(header.decoded_bytes as usize))
+fn decode(
+    parts: &[Part],
+    memory: &Arc<Memory>,
+    spills: &SpillFiles,
+) -> Result<Vec<Result<Rows, Error>>, Error> {
+    let decode = |(key, header, payload): &Part| match spills.resolve(payload) {
+        Some(spilled) => Ok(SpilledRows::part(*key, header, spilled?)),
+        None => decode_part(*key, header, payload, memory.take(header.decoded_bytes as usize)),
     };
     let bytes: u64 = parts.iter().map(|(_, header, _)| u64::from(header.decoded_bytes)).sum();
     let threads = std::thread::available_parallelism().map_or(1, NonZero::get);

@@ -23,12 +23,13 @@ use arrow::{
     error::ArrowError,
     row::{RowConverter, SortField},
 };
+use hypertide_proto::ids::Csn;
 
 use super::{
     order::{OrderBy, natural},
     texts::join_texts,
 };
-use crate::{ChunkSpec, batch::plain_schema, chunk::Commit, segment::batch_bytes};
+use crate::{ChunkSpec, Error, batch::plain_schema, segment::batch_bytes};
 
 /// Maximum number of distinct texts in a key column. With more of them, computing ranks costs more than it saves.
 const RANKS_MAX: usize = 1 << 16;
@@ -74,33 +75,33 @@ const fn options(by: &OrderBy) -> SortOptions {
     SortOptions { descending: by.descending, nulls_first: by.nulls_first }
 }
 
-/// Returns the rows of these commits as one sorted run per schema, or several if they are too large to be sorted at once.
+/// Returns batches, each of one commit, as one sorted run per schema, or several if they are too large to be sorted at once.
 /// Dictionaries do not count as a difference in schema.
-pub(crate) fn runs(spec: &ChunkSpec, commits: &[Commit]) -> Result<Vec<Sorted>, ArrowError> {
+pub(crate) fn runs(
+    spec: &ChunkSpec,
+    batches: impl IntoIterator<Item = (Csn, RecordBatch)>,
+) -> Result<Vec<Sorted>, Error> {
     // Each with the size of its rows.
     let mut by_schema: Vec<(Unsorted, u64)> = Vec::new();
-    for commit in commits {
-        for batch in commit.parts.iter().flat_map(|rows| &rows.batches) {
-            if batch.num_rows() == 0 {
-                continue;
-            }
-            let (schema, more) = (plain_schema(batch.schema_ref()), batch_bytes(batch));
-            let fits = |(run, bytes): &(Unsorted, u64)| {
-                run.schema == schema && bytes + more <= RUN_BYTES_MAX
-            };
-            let at = by_schema.iter().position(fits).unwrap_or_else(|| {
-                let run = Unsorted { schema, batches: Vec::new(), csns: Vec::new() };
-                by_schema.push((run, 0));
-                by_schema.len() - 1
-            });
-            let (run, bytes) = by_schema.get_mut(at).expect("the run was found or just added");
-            *bytes += more;
-            run.batches.push(batch.clone());
-            run.csns.extend(std::iter::repeat_n(commit.csn.0, batch.num_rows()));
-        }
+    for (csn, batch) in batches.into_iter().filter(|(_, batch)| batch.num_rows() > 0) {
+        let (schema, more) = (plain_schema(batch.schema_ref()), batch_bytes(&batch));
+        let fits =
+            |(run, bytes): &(Unsorted, u64)| run.schema == schema && bytes + more <= RUN_BYTES_MAX;
+        let at = by_schema.iter().position(fits).unwrap_or_else(|| {
+            let run = Unsorted { schema, batches: Vec::new(), csns: Vec::new() };
+            by_schema.push((run, 0));
+            by_schema.len() - 1
+        });
+        let (run, bytes) = by_schema.get_mut(at).expect("the run was found or just added");
+        *bytes += more;
+        run.csns.extend(std::iter::repeat_n(csn.0, batch.num_rows()));
+        run.batches.push(batch);
     }
     let order = natural(spec);
-    by_schema.into_iter().map(|(run, _)| sort(&order, run)).collect()
+    let sorted: Result<_, _> = by_schema.into_iter().map(|(run, _)| sort(&order, run)).collect();
+    sorted.map_err(|error| {
+        Error::Invalid(format!("cannot sort the rows of chunk {}: {error}", spec.chunk))
+    })
 }
 
 /// Sorts rows by an order, and equal rows by arrival. Key columns that the rows lack are ignored.

@@ -24,7 +24,7 @@ use arrow::{
     datatypes::{FieldRef, Schema},
     row::Rows,
 };
-use hypertide_proto::ids::Csn;
+use hypertide_proto::{ids::Csn, predicate::Term};
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -442,6 +442,11 @@ impl Deletes {
     pub(crate) fn concern_block(&self, segment: &Segment, block: usize) -> bool {
         let first = segment.block_csn_range(block).map_or(Csn(0), |(first, _)| first);
         self.any(first, |tombstone| tombstone.concerns_block(segment, block))
+    }
+
+    /// Returns true if they may delete rows of their own transaction, for which `may_pass` judges a predicate.
+    pub(crate) fn concern_own(&self, may_pass: impl Fn(&[Term]) -> bool) -> bool {
+        self.any(Csn(0), |tombstone| may_pass(&tombstone.predicate.terms))
     }
 
     /// Returns true if all rows of a block are known to be deleted.

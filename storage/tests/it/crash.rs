@@ -16,6 +16,7 @@
 //! manifest.
 
 mod journal_tail;
+mod spilled_parts;
 
 use std::{
     collections::BTreeSet,

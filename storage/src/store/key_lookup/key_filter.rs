@@ -125,7 +125,8 @@ impl KeyFilter {
         let Some(tail) = tail.filter(|tail| tail.held >= lookup.last) else {
             return Ok(FilterState::Incomplete);
         };
-        let fits = match tail.parts {
+        let fits = match tail.parts.filter(|parts| parts.iter().all(|part| part.spilled.is_none()))
+        {
             Some(parts) => self.add_parts(store, &parts)?,
             None => self.add_scanned(store, lookup, tail.held, scan_rows_max)?,
         };
@@ -191,9 +192,11 @@ impl KeyFilter {
     }
 
     fn add_parts(&mut self, store: &ChunkStore, parts: &[Arc<Rows>]) -> Result<bool, Error> {
-        for batch in parts.iter().flat_map(|part| &part.batches) {
-            if !self.add_rows(store, batch)? {
-                return Ok(false);
+        for part in parts {
+            for batch in part.read_batches()? {
+                if !self.add_rows(store, &batch)? {
+                    return Ok(false);
+                }
             }
         }
         Ok(true)

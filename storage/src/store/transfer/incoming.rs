@@ -15,7 +15,7 @@ use super::{
 };
 use crate::{
     ChunkSpec, Error,
-    chunk::Arrival,
+    chunk::{Arrival, FlushPlan},
     segment::{EncodedSegment, Reframe, SegmentKey},
     store::{file::Write, flush, memory::Charge},
     tables::{Manifest, Point},
@@ -303,10 +303,14 @@ impl Arriving<'_> {
     ) -> Result<bool, Error> {
         let Self { inner, spec, start, txns } = self;
         let chunk = spec.chunk;
+        flush::flush_spilled(inner, chunk)?;
         let _writing = inner.writing.lock().unwrap_or_else(PoisonError::into_inner);
         inner.poison.check()?;
         // All applied commits must be in the file before the ones that follow them.
         let plan = inner.replicas().plan_flush(chunk);
+        if plan.as_ref().is_some_and(FlushPlan::has_spilled) {
+            return Ok(false);
+        }
         if let Some(plan) = plan.filter(|plan| plan.to == start.from) {
             flush::write_plan(inner, chunk, plan)?;
         }

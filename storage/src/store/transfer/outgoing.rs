@@ -21,7 +21,8 @@ use crate::{
         block_reader::BlockReader,
         directory_format::format_of,
         file::{ChunkFile, segment_error},
-        sort::{Sorted, runs},
+        sort::Sorted,
+        spill::sort_in_slices,
     },
     tables::{self, Compression, FileHeader, Heritage, Point},
     tombstone::{DeleteLog, DeleteRun},
@@ -70,8 +71,9 @@ pub(super) fn prepare(
     let history = history.unwrap_or_else(|| History::at(applied));
     check_chain(wanted, &history)?;
     let delta = wanted.from.filter(|(csn, _)| *csn > Csn(0)).and_then(|from| history.after(from));
-    let delta =
-        delta.filter(|delta| delta_bytes(source.as_ref(), delta.start().csn) <= DELTA_BYTES_MAX);
+    let delta = delta.filter(|delta| {
+        delta_bytes(source.as_ref(), &standing.recent, delta.start().csn) <= DELTA_BYTES_MAX
+    });
     // This replica may have purged deleted rows that the receiver still has.
     let horizon = header.as_ref().map_or(Csn(0), |header| header.manifest.horizon);
     let delta = delta.filter(|delta| horizon <= delta.start().csn);
@@ -91,7 +93,7 @@ pub(super) fn prepare(
         chunk: wanted.chunk,
         from: history.start(),
         to: applied,
-        bytes: delta_bytes(source.as_ref(), start_at),
+        bytes: delta_bytes(source.as_ref(), &recent, start_at),
         heritage,
     };
     Ok(Some(Outgoing {
@@ -189,8 +191,8 @@ fn check_chain(wanted: Wanted, history: &History) -> Result<(), Error> {
     }
 }
 
-/// Estimates the encoded size of the blocks with rows after `from`, in bytes.
-fn delta_bytes(source: Option<&Source>, from: Csn) -> u64 {
+/// Estimates the encoded size of the blocks and spilled parts with rows after `from`, in bytes.
+fn delta_bytes(source: Option<&Source>, recent: &[Commit], from: Csn) -> u64 {
     let segments = source.iter().flat_map(|source| source.segments.iter());
     segments
         .map(|segment| {
@@ -198,6 +200,7 @@ fn delta_bytes(source: Option<&Source>, from: Csn) -> u64 {
             let newer = newer_blocks(segment, from).count() as u64;
             (segment.encoded_bytes() * newer).checked_div(blocks).unwrap_or(0)
         })
+        .chain(recent.iter().filter(|commit| commit.csn > from).map(Commit::spill_file_bytes))
         .sum()
 }
 
@@ -250,11 +253,9 @@ impl Outgoing {
             }
         }
         let Some(spec) = self.spec.take() else { return Ok(()) };
-        let sorted = runs(&spec, &std::mem::take(&mut self.recent));
-        let sorted = sorted.map_err(|error| {
-            Error::Invalid(format!("cannot sort the rows of chunk {}: {error}", self.chunk))
-        })?;
-        sorted.into_iter().try_for_each(|run| self.send_rows(Some(run), put))
+        let inner = Arc::clone(&self.inner);
+        let recent = std::mem::take(&mut self.recent);
+        sort_in_slices(&inner, &spec, &recent, |run| self.send_rows(Some(run), put))
     }
 
     fn send_as_is(

@@ -12,12 +12,15 @@ use hypertide_proto::{
     decision::{ChunkLink, Decision, Fate},
     ids::{AccessId, Boot, Epoch, TableId, TxnId},
     predicate::Predicate,
+    version::ClusterVersion,
 };
 use redb::{BackendError, StorageBackend};
 use tempfile::TempDir;
 
 use super::*;
-use crate::{Disk, FileDisk, Part, ScanRequest, StoreConfig, batch};
+use crate::{
+    Disk, FileDisk, Part, ScanRequest, StoreConfig, batch, store::directory_format::format_of,
+};
 
 mod life;
 
@@ -498,4 +501,32 @@ fn a_file_that_is_named_but_has_no_name_yet_gets_it_at_the_next_start() {
     let store = on_files(kept.path());
     assert_eq!(state(&store), expected);
     assert_eq!(unfinished(kept.path()), 0);
+}
+
+#[test]
+fn spilled_commits_are_copied_and_continued_by_a_copy() {
+    let dirs = [(); 3].map(|()| TempDir::new().unwrap());
+    let [source, behind, replaced] = dirs.each_ref().map(|dir| {
+        let config =
+            StoreConfig { spill_bytes: 1, background: false, ..StoreConfig::new(dir.path()) };
+        let store = ChunkStore::open(config).unwrap();
+        let mut identity = store.identity();
+        identity.format = format_of(ClusterVersion::LOCKS);
+        store.save_identity(identity).unwrap();
+        write(&store, 1, 0, &rows(1, 500));
+        store.decide_durably(&[]).unwrap();
+        assert!(store.inner.replicas().flushes_spilled(CHUNK));
+        store
+    });
+    write(&source, 2, 10, &rows(2, 500));
+    source.decide_durably(&[]).unwrap();
+    let applied = behind.inner.replicas().standing(CHUNK).map(|standing| standing.applied);
+    for (target, from) in [(behind, applied), (replaced, None)] {
+        let wanted = Wanted { to: Csn(20), ..wanted(from) };
+        let installed = take(&target, wanted, &pieces(&source, wanted)).unwrap().unwrap();
+        assert_eq!(installed.whole, from.is_none());
+        assert_eq!(seen(&target, 20), seen(&source, 20));
+        target.flush(&[]).unwrap();
+        assert_eq!(target.inner.spills.count(), 0);
+    }
 }

@@ -6,7 +6,7 @@ use redb::{Database, ReadableTable, TableDefinition};
 use super::*;
 
 /// Returns the disk of an empty store in a cluster of this version.
-fn image_of(version: ClusterVersion) -> Image {
+pub(super) fn image_of(version: ClusterVersion) -> Image {
     let machine = Machine::default();
     open(&machine).unwrap().close();
     let path = quiet().dir.join("node.redb");
@@ -33,7 +33,7 @@ fn tail_path() -> PathBuf {
 }
 
 /// Returns true for the writes that fill a new tail file, except for a few: all of them leave the same kind of image.
-fn is_routine(op: &disk::Op) -> bool {
+pub(super) fn is_routine(op: &disk::Op) -> bool {
     matches!(op, disk::Op::Write { offset, data, .. }
         if data.len() == 4096 && data[8..16] == [0; 8] && data[16..18] == ((offset / 4096) as u16).to_le_bytes()
             && offset / 4096 % 128 != 0)

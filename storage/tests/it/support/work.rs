@@ -103,10 +103,11 @@ pub fn sorted(mut rows: Vec<Row>) -> Vec<Row> {
     rows
 }
 
-/// Configuration without background work, so that a seed determines the whole run.
+/// Configuration without background work, so that a seed determines the whole run. Where the format allows it, most
+/// transactions spill.
 pub fn quiet() -> StoreConfig {
     let version_age = Duration::ZERO;
-    StoreConfig { background: false, version_age, ..config(Path::new("/data")) }
+    StoreConfig { background: false, spill_bytes: 1024, version_age, ..config(Path::new("/data")) }
 }
 
 pub fn open(machine: &Machine) -> Result<Arc<ChunkStore>, Error> {
