@@ -33,7 +33,8 @@ pub(crate) use allowed_operators::check_operators;
 pub(crate) use codec::{FragmentCodec, PLAN_VERSION};
 pub(crate) use explain::{explain_lines, plan_lines};
 pub(crate) use failover::{
-    LatencyTracker, PlanAttempt, Suspects, fresh_snapshot_may_do, rpc_error,
+    LatencyTracker, PlanAttempt, Suspects, fresh_snapshot_may_do, resume::TOO_LONG_TO_RESUME,
+    rpc_error,
 };
 pub use own_rows::OwnRows;
 pub(crate) use remote_fragment::{RemoteFragmentExec, Spread};

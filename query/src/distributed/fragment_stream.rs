@@ -43,7 +43,7 @@ use super::{
         answer_buffer::{AnswerBuffer, BufferedAnswer, Keep, Rows},
         error_class::{other_node_may_do, sql_error},
         hedge::{Slow, silent, slow},
-        resume::{Known, PassedOn},
+        resume::{Known, PassedOn, TOO_LONG_TO_RESUME},
     },
     request::{NodeReport, send},
     route::{Fragment, ScanChunk},
@@ -406,11 +406,14 @@ impl Passing {
     }
 
     /// Continues on other replicas after the node failed.
-    async fn resume(&mut self, error: RpcError) -> Result<Option<RecordBatch>> {
+    async fn resume(&mut self, mut error: RpcError) -> Result<Option<RecordBatch>> {
         let Source::Node { passed, .. } = &mut self.from else { return Ok(None) };
         let Some(passed) = passed.take() else {
             if other_node_may_do(&error) {
                 self.fragment.request_new_plan(&self.piece.fragment, &self.statement);
+                if self.piece.gives != Gives::Made && self.piece.replicated() {
+                    error.message.push_str(TOO_LONG_TO_RESUME);
+                }
             }
             let name = self.fragment.node_name(self.piece.fragment.node);
             return Err(sql_error(name, error));

@@ -2,22 +2,28 @@
 //!
 //! A query reads the matching rows at the statement's snapshot, with only the columns that the statement needs. Tombstones
 //! then identify these rows in their chunks, by the values that the query read. New versions of rows are written like the rows
-//! of an INSERT, to the chunks in which they now belong. One commit record makes both visible.
+//! of an INSERT, to the chunks in which they now belong. One commit record makes both visible. A [`bulk_change`] does the same
+//! for more rows than the memory holds.
 
+mod bulk_change;
 pub(crate) mod group_commit;
 pub(crate) mod matched_rows;
 mod predicate_delete;
+mod replacement;
+mod row_hashes;
+mod row_ids;
 #[cfg(test)]
 mod tests;
 pub(crate) mod tombstones;
 
-use std::{collections::HashSet, sync::Arc};
+use std::sync::Arc;
 
 use arrow::{
     array::{Array, ArrayRef, AsArray, BooleanArray, RecordBatch},
-    compute::{concat_batches, filter_record_batch},
+    compute::{filter, filter_record_batch},
     datatypes::{Field, Int32Type, Schema},
 };
+use futures::TryStreamExt as _;
 use hypertide_meta::catalog::Table;
 use hypertide_sql::{
     binder::statement::{MatchingRows, MergeKind, MergedRows},
@@ -28,36 +34,34 @@ use super::{
     change::{ChangedRows, TableChange},
     row_rules, unique_keys,
 };
-use crate::{
-    Error,
-    session::plan_query::in_column_type,
-    write::{row_checks::check_rows, writer::Writer},
-};
-use matched_rows::{Matched, Reading, identifying_columns, read_rows, too_many};
+use crate::{Error, session::plan_query::in_column_type, write::writer::Writer};
+use matched_rows::{Reading, identifying_columns, read_rows};
+use replacement::RowReplacement;
 
-/// Replaces rows by their new versions.
+/// Replaces rows by their new versions. Returns these only for RETURNING.
 pub(crate) async fn update(
     change: &TableChange<'_>,
     writer: &mut Writer,
     rows: &MatchingRows,
+    returning: bool,
 ) -> Result<ChangedRows, Error> {
     let all = change.table.columns.columns.len();
     let reading = Reading::new(change, rows, true)?;
-    let old = reading.rows().await?;
-    if !old.complete {
-        return Err(too_many("UPDATE"));
+    let mut matched = reading.rows().await?;
+    let mut replacement = RowReplacement::new(change, &reading.columns, &reading.by);
+    if matched.is_bulk {
+        replacement.use_spool(Box::pin(predicate_delete::find(&reading)).await?).await?;
     }
-    let (mut new, mut returned) = (Vec::new(), Vec::new());
-    for batch in &old.batches {
-        let others = batch.columns().split_at(all + rows.assigned.len()).1;
-        let batch = new_versions(&change.table, batch, &rows.assigned, change.frame.zone)?;
-        let batch = row_rules::enforce(change.frame, &change.table, batch).await?;
-        returned.push(beside(&batch, others)?);
-        new.push(batch);
+    while let Some(old) = matched.rows.try_next().await? {
+        let new = new_versions(&change.table, &old, &rows.assigned, change.frame.zone)?;
+        let new = row_rules::enforce(change.frame, &change.table, new).await?;
+        writer.note_updated(&change.table, &old, &new)?;
+        let others = old.columns().split_at(all + rows.assigned.len()).1;
+        replacement.count_rows(&beside(&new, others)?, returning)?;
+        replacement.add_old(old).await?;
+        replacement.add_new(new).await?;
     }
-    let sets_key = unique_keys::sets_key(&change.table, &rows.assigned);
-    replace(change, writer, &old, (&new, sets_key)).await?;
-    Ok(ChangedRows { count: old.count(), rows: returned })
+    replacement.write(writer, unique_keys::sets_key(&change.table, &rows.assigned)).await
 }
 
 /// Returns rows after an update. `rows` has the columns of the table, then new values for those at the positions `assigned`.
@@ -85,23 +89,39 @@ pub(crate) async fn delete(
     returning: bool,
 ) -> Result<ChangedRows, Error> {
     let reading = Reading::new(change, rows, returning)?;
-    if rows.is_selective || returning {
-        let old = reading.rows().await?;
-        if old.complete {
-            let count = old.count();
-            change.check_order(count)?;
-            let tombstones = tombstones::taking(change.frame, &change.table, &old).await?;
-            writer.replace(&change.table, tombstones, &[], change.deadline).await?;
-            return Ok(ChangedRows { count, rows: old.batches });
-        }
-        if returning || rows.has_row_ids {
-            return Err(too_many("DELETE"));
+    let needs_rows = returning || change.table.is_referenced();
+    if !rows.is_selective
+        && !needs_rows
+        && let Some(all) = predicate_delete::find(&reading).await?
+    {
+        return delete_by_condition(&reading, writer, all).await;
+    }
+    let mut matched = reading.rows().await?;
+    let mut replacement = RowReplacement::new(change, &reading.columns, &reading.by);
+    if matched.is_bulk {
+        match predicate_delete::find(&reading).await? {
+            Some(exact) if !needs_rows => {
+                drop(matched);
+                return delete_by_condition(&reading, writer, exact).await;
+            }
+            condition => replacement.use_spool(condition).await?,
         }
     }
-    // Too many rows to identify one by one: the tombstones carry the condition instead.
-    let Some(exact) = predicate_delete::find(&reading).await? else {
-        return Err(too_many("DELETE"));
-    };
+    while let Some(old) = matched.rows.try_next().await? {
+        writer.note_deleted(&change.table, &old)?;
+        replacement.count_rows(&old, returning)?;
+        replacement.add_old(old).await?;
+    }
+    replacement.write(writer, false).await
+}
+
+/// Deletes rows without reading them: the tombstones carry the condition.
+async fn delete_by_condition(
+    reading: &Reading<'_>,
+    writer: &mut Writer,
+    exact: predicate_delete::Exact,
+) -> Result<ChangedRows, Error> {
+    let change = reading.change;
     let count = reading.count().await?;
     change.check_order(count)?;
     writer.replace(&change.table, exact.tombstones(change.frame), &[], change.deadline).await?;
@@ -118,13 +138,14 @@ pub(crate) async fn merge(
     let all = table.columns.columns.len();
     let by = identifying_columns(table, &merged.deciding, merged.is_volatile)?;
     let columns: Vec<usize> = (0..all).collect();
-    let read = read_rows(change, merged.query.clone(), (&columns, &by)).await?;
-    if !read.complete {
-        return Err(too_many("MERGE"));
+    let matched = read_rows(change, merged.query.clone(), &columns).await?;
+    let mut matched = row_ids::refuse_repeats(change.frame, matched).await?;
+    let mut replacement = RowReplacement::new(change, &columns, &by);
+    if matched.is_bulk {
+        replacement.use_spool(None).await?;
     }
-    check_merged_once(&read.batches)?;
-    let (mut old, mut new) = (Vec::new(), Vec::new());
-    for batch in &read.batches {
+    while let Some(batch) = &matched.rows.try_next().await? {
+        replacement.count_rows(batch, false)?;
         let clauses = batch.column(2 * all).as_primitive::<Int32Type>();
         let is = |wanted: &[MergeKind]| -> BooleanArray {
             let kind = |clause: i32| merged.actions.get(usize::try_from(clause).ok()?);
@@ -134,57 +155,25 @@ pub(crate) async fn merge(
             clauses.iter().map(|clause| Some(one(clause))).collect()
         };
         let gone = filter_record_batch(batch, &is(&[MergeKind::Update, MergeKind::Delete]))?;
-        old.push(gone.project(&columns)?);
         let added = filter_record_batch(batch, &is(&[MergeKind::Update, MergeKind::Insert]))?;
         let values = table.columns.columns.iter().zip(added.columns().iter().skip(all));
         let values = values.map(|(column, value)| in_column_type(value, column, change.frame.zone));
         let values = values.collect::<Result<Vec<_>, _>>()?;
         let added = RecordBatch::try_new(table.columns.to_arrow(), values)?;
-        new.push(row_rules::enforce(change.frame, table, added).await?);
+        let added = row_rules::enforce(change.frame, table, added).await?;
+        if table.is_referenced() || !table.foreign_keys.is_empty() {
+            let old = |kind| filter_record_batch(batch, &is(&[kind]));
+            let are_added = is(&[MergeKind::Update, MergeKind::Insert]);
+            let new =
+                |kind| filter_record_batch(&added, filter(&is(&[kind]), &are_added)?.as_boolean());
+            writer.note_deleted(table, &old(MergeKind::Delete)?)?;
+            writer.note_updated(table, &old(MergeKind::Update)?, &new(MergeKind::Update)?)?;
+            writer.note_inserted(table, &new(MergeKind::Insert)?)?;
+        }
+        replacement.add_old(gone.project(&columns)?).await?;
+        replacement.add_new(added).await?;
     }
-    let old = Matched { batches: old, columns, by, complete: true };
-    replace(change, writer, &old, (&new, true)).await?;
-    Ok(ChangedRows { count: read.count(), rows: Vec::new() })
-}
-
-/// Refuses a row that several source rows change. The last column holds the ids of old rows.
-fn check_merged_once(rows: &[RecordBatch]) -> Result<(), Error> {
-    let ids = rows.iter().filter_map(|batch| batch.columns().last());
-    let mut ids = ids.flat_map(|ids| ids.as_string::<i32>().iter().flatten());
-    let mut seen = HashSet::new();
-    match ids.all(|id| seen.insert(id)) {
-        true => Ok(()),
-        false => Err(Error::of("21000", "MERGE command cannot affect row a second time")
-            .with_hint("Ensure that not more than one source row matches any one target row.")),
-    }
-}
-
-/// Deletes old rows and writes new ones. `sets_key` is true if the new rows may have other unique keys than the old ones.
-async fn replace(
-    change: &TableChange<'_>,
-    writer: &mut Writer,
-    old: &Matched,
-    (new, sets_key): (&[RecordBatch], bool),
-) -> Result<(), Error> {
-    let TableChange { frame, table, deadline, .. } = change;
-    change.check_order(old.count())?;
-    let mut tombstones = tombstones::taking(frame, table, old).await?;
-    if sets_key && !table.columns.keys.is_empty() {
-        let new = concat_batches(&table.columns.to_arrow(), new)?;
-        check_rows(table, &new)?;
-        let none = RecordBatch::new_empty(new.schema());
-        let gone = whole_rows(table.columns.columns.len(), &old.batches)?;
-        unique_keys::check_free(frame, table, writer, (&gone, &none), &new).await?;
-        let rows = (&new, *deadline);
-        tombstones.extend(unique_keys::free_places(frame, table, writer, rows).await?);
-    }
-    writer.replace(table, tombstones, new, *deadline).await
-}
-
-/// Removes the computed columns that follow the columns of the table.
-fn whole_rows(columns: usize, rows: &[RecordBatch]) -> Result<Vec<RecordBatch>, Error> {
-    let columns: Vec<usize> = (0..columns).collect();
-    Ok(rows.iter().map(|batch| batch.project(&columns)).collect::<Result<_, _>>()?)
+    replacement.write(writer, true).await
 }
 
 /// Adds columns to rows.

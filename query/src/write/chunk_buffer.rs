@@ -17,6 +17,9 @@ use super::dictionary::Texts;
 
 /// Greatest size of a part in bytes, before encoding.
 const PART_BYTES: usize = 8 << 20;
+/// With little memory, a part takes one of this many bytes of it, down to a minimum. A load has about 20 parts on their way.
+const MEMORY_SHARE: usize = 64;
+const PART_BYTES_MIN: usize = 1 << 20;
 /// Greatest number of rows in a part, since its dictionary keys for texts have 16 bits.
 const PART_ROWS: usize = 64 << 10;
 
@@ -30,6 +33,7 @@ pub(super) struct ChunkBuffer {
     columns: Vec<Column>,
     rows: usize,
     bytes: usize,
+    part_bytes: usize,
 }
 
 #[derive(Debug)]
@@ -41,8 +45,13 @@ enum Column {
 impl ChunkBuffer {
     /// Creates an empty collection for a table with this schema.
     pub(super) fn new(schema: SchemaRef) -> Self {
+        Self::with_part_bytes(schema, PART_BYTES)
+    }
+
+    /// Like [`ChunkBuffer::new`], for parts of this size.
+    pub(super) fn with_part_bytes(schema: SchemaRef, part_bytes: usize) -> Self {
         let columns = columns(&schema);
-        Self { schema, columns, rows: 0, bytes: 0 }
+        Self { schema, columns, rows: 0, bytes: 0, part_bytes }
     }
 
     /// Adds the rows at these ascending positions and returns the parts that are full.
@@ -54,7 +63,7 @@ impl ChunkBuffer {
         let mut parts = Vec::new();
         let row_bytes = row_bytes(batch);
         while !rows.is_empty() {
-            let left = PART_BYTES.saturating_sub(self.bytes) / row_bytes;
+            let left = self.part_bytes.saturating_sub(self.bytes) / row_bytes;
             let left = left.min(PART_ROWS - self.rows).min(rows.len());
             // A row larger than a part becomes a part of its own.
             let left = if self.rows == 0 { left.max(1) } else { left };
@@ -102,6 +111,11 @@ impl ChunkBuffer {
         }
         RecordBatch::try_new(Arc::new(Schema::new(fields)), arrays).map(Some)
     }
+}
+
+/// Returns the size of a full part on a node with this much memory.
+pub(super) fn part_bytes_for(memory_bytes: usize) -> usize {
+    (memory_bytes / MEMORY_SHARE).clamp(PART_BYTES_MIN, PART_BYTES)
 }
 
 fn columns(schema: &SchemaRef) -> Vec<Column> {

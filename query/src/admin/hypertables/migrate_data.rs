@@ -6,25 +6,21 @@
 use std::sync::Arc;
 
 use arrow::array::RecordBatch;
-use datafusion::{
-    execution::{SendableRecordBatchStream, memory_pool::MemoryConsumer},
-    physical_plan::memory::MemoryStream,
-};
-use futures::TryStreamExt as _;
+use futures::{StreamExt as _, TryStreamExt as _};
 use hypertide_meta::catalog::{Command, Outcome, Reject, Table};
 use hypertide_proto::ids::TableId;
 use hypertide_sql::parser::one_statement;
-use hypertide_storage::batch::bytes_of;
 
 use super::create_hypertable::changed_table;
 use crate::{
     Error, Session, Snapshot,
     session::{Frame, plan_query},
     system_catalog::table_ddl::qualified,
-    write::{batches::Batches, row_checks::null_in},
+    write::{
+        row_checks::null_in,
+        spool::{RowSpool, RowStream, SpoolFile, join_small_batches},
+    },
 };
-
-const OUT_OF_MEMORY: &str = "53200";
 
 /// Runs the command that converts a table, and keeps its rows. The session must have an open block.
 pub(super) async fn convert_with_rows(
@@ -32,6 +28,7 @@ pub(super) async fn convert_with_rows(
     id: TableId,
     conversion: Command,
 ) -> Result<Outcome, Error> {
+    session.lock_for_command(&conversion).await?;
     // Even a REPEATABLE READ transaction has to move the newest rows.
     let snapshot = session.fresh_snapshot().await?;
     let csn = snapshot.image.snapshot();
@@ -40,17 +37,19 @@ pub(super) async fn convert_with_rows(
     let table = catalog.table(id).ok_or(Reject::UnknownTable(id))?;
     let has_own_changes = session.block.writer().is_some_and(|writer| writer.has_changed(id));
     let has_rows = has_own_changes || catalog.chunks_of(id).any(|chunk| chunk.rows > 0);
-    if table.hypertable().is_some() || !has_rows {
+    if table.hypertable().is_some() || table.is_referenced() || !has_rows {
         return session.propose(conversion).await;
     }
     let reads = session.block.reads().expect("a call with migrate_data runs in a block");
     reads.note_use(id, csn);
     let query = one_statement(&format!("SELECT * FROM {}", qualified(&table.schema, &table.name)))?;
     let plan = plan_query::plan_query(&frame, &query, &[]).await?;
-    let mut rows = plan.execute_for_insert(&frame.ctx).await?;
+    let rows = plan.execute_for_insert(&frame.ctx).await?;
+    let mut rows = join_small_batches(rows.err_into().boxed());
     if has_own_changes {
         // Data nodes forget these changes when the table is emptied.
-        rows = read_ahead(&frame, rows).await.map_err(explain_limit)?;
+        let file = SpoolFile::create(frame.engine.config.dir.as_deref()).await?;
+        rows = RowSpool::collect(&file, rows).await?.into_stream();
     }
     let chunks = catalog.chunks_of(id).map(|chunk| chunk.id).collect();
     session.propose(Command::RequireChunks { table: id, chunks }).await?;
@@ -60,22 +59,8 @@ pub(super) async fn convert_with_rows(
         return Err(Reject::ChangedConcurrently(made.name).into());
     }
     session.notice("NOTICE", "00000", "migrating data to chunks");
-    write_rows(session, &frame, &Arc::new(made.clone()), rows).await.map_err(explain_limit)?;
+    write_rows(session, &frame, &Arc::new(made.clone()), rows).await?;
     Ok(Outcome::Table(Box::new(made), true))
-}
-
-/// Reads all rows into memory.
-async fn read_ahead(
-    frame: &Frame,
-    mut rows: SendableRecordBatchStream,
-) -> Result<SendableRecordBatchStream, Error> {
-    let memory = MemoryConsumer::new("rows to migrate").register(frame.ctx.task().memory_pool());
-    let mut batches = Vec::new();
-    while let Some(batch) = rows.try_next().await? {
-        memory.try_grow(bytes_of(&batch))?;
-        batches.push(batch);
-    }
-    Ok(Box::pin(MemoryStream::try_new(batches, rows.schema(), None)?.with_reservation(memory)))
 }
 
 /// Writes the rows to the new chunks. They satisfy all keys and checks, and no other transaction knows these chunks.
@@ -83,7 +68,7 @@ async fn write_rows(
     session: &mut Session,
     frame: &Frame,
     table: &Arc<Table>,
-    mut rows: SendableRecordBatchStream,
+    mut rows: RowStream,
 ) -> Result<(), Error> {
     let in_table_types = |rows: RecordBatch| -> Result<RecordBatch, Error> {
         let arrays = rows.columns().iter().zip(&table.columns.columns);
@@ -94,22 +79,8 @@ async fn write_rows(
         Ok(RecordBatch::try_new(table.columns.to_arrow(), arrays.collect::<Result<_, _>>()?)?)
     };
     let mut writer = session.take_writer()?;
-    let mut batches = Batches::new(rows.schema());
     while let Some(batch) = rows.try_next().await? {
-        if let Some(full) = batches.add(batch)? {
-            writer.write(table, in_table_types(full)?, frame.deadline).await?;
-        }
-    }
-    if let Some(last) = batches.finish()? {
-        writer.write(table, in_table_types(last)?, frame.deadline).await?;
+        writer.write(table, in_table_types(batch)?, frame.deadline).await?;
     }
     session.end_write(writer, 0, None).await.map(drop)
-}
-
-fn explain_limit(error: Error) -> Error {
-    match error.state.0 {
-        OUT_OF_MEMORY => error
-            .with_hint("Create a new hypertable, and copy the rows to it in several transactions."),
-        _ => error,
-    }
 }

@@ -14,11 +14,21 @@ use arrow::{
     row::{RowConverter, SortField},
 };
 use datafusion::{
-    common::hash_utils::{QualityRandomState, create_hashes},
+    common::{
+        hash_utils::{QualityRandomState, create_hashes},
+        resources_err,
+    },
     error::Result,
-    execution::memory_pool::{MemoryConsumer, MemoryPool, MemoryReservation},
+    execution::memory_pool::{MemoryConsumer, MemoryLimit, MemoryPool, MemoryReservation},
 };
 
+/// End of the message of a scan that failed only because its hashes did not fit. It succeeds if it starts again.
+pub(crate) const TOO_LONG_TO_RESUME: &str =
+    "; the scan was too long for another replica to continue it";
+/// The hashes leave one of this many bytes of the memory to statements that cannot do without.
+const SPARED_SHARE: usize = 4;
+/// Share of the memory below which dropping the hashes of one scan would not help.
+const LARGE_SHARE: usize = 64;
 /// Memory per returned row, in bytes.
 const ROW_BYTES: usize = size_of::<u128>();
 /// Odd, so that multiplication loses no bit of the preceding columns.
@@ -31,16 +41,23 @@ const SEEDS: [u64; 2] = [0x6879_7065_7274_6964, 0x7061_7373_6564_6f6e];
 pub(crate) struct PassedOn {
     hashes: Vec<u128>,
     memory: MemoryReservation,
+    pool: Arc<dyn MemoryPool>,
 }
 
 impl PassedOn {
     pub(crate) fn new(pool: &Arc<dyn MemoryPool>) -> Self {
         let memory = MemoryConsumer::new("hashes of returned rows").register(pool);
-        Self { hashes: Vec::new(), memory }
+        Self { hashes: Vec::new(), memory, pool: Arc::clone(pool) }
     }
 
-    /// Adds the rows of a batch. Fails if the memory pool is exhausted.
+    /// Adds the rows of a batch. Fails if the memory pool is nearly exhausted.
     pub(crate) fn add(&mut self, batch: &RecordBatch) -> Result<()> {
+        if let MemoryLimit::Finite(limit) = self.pool.memory_limit()
+            && self.memory.size() > limit / LARGE_SHARE
+            && self.pool.reserved() > limit - limit / SPARED_SHARE
+        {
+            return resources_err!("little memory is left for hashes of returned rows");
+        }
         self.memory.try_grow(batch.num_rows() * ROW_BYTES)?;
         self.hashes.extend(hashes(batch)?);
         Ok(())
@@ -48,7 +65,7 @@ impl PassedOn {
 
     /// Converts the hashes into a filter for the rows of another replica.
     pub(crate) fn into_known(self) -> Known {
-        let Self { mut hashes, memory } = self;
+        let Self { mut hashes, memory, .. } = self;
         let left = hashes.len();
         hashes.sort_unstable();
         let times = hashes.chunk_by(u128::eq).map(<[u128]>::len).collect();

@@ -7,7 +7,8 @@
 //! ```
 //!
 //! - A statement takes part if it is a transaction of its own, names the whole primary key of an ordinary table, and has
-//!   neither RETURNING, subqueries, nor a write id. The table must have no checks and no generated columns.
+//!   neither RETURNING, subqueries, nor a write id. The table must have no checks and no generated columns, and the
+//!   statement must concern no foreign key.
 //! - The group's snapshot follows a read barrier that began after all its statements, and none is answered before the commit.
 //!   So the result is that of running them one after the other. Several may change the same row without a conflict.
 //! - A statement that was bound with older definitions than those of the snapshot is bound again.
@@ -18,11 +19,7 @@
 #[cfg(test)]
 mod tests;
 
-use std::{
-    collections::HashMap,
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::{collections::HashMap, sync::Arc, time::Instant};
 
 use arrow::{array::RecordBatch, compute::concat_batches};
 use datafusion::{
@@ -53,8 +50,6 @@ use crate::{
 
 /// Attempts of a group before its statements run alone.
 const ATTEMPTS: u32 = 3;
-/// Time for which a group waits for rows that another transaction has reserved. All queued statements wait with it.
-const PATIENCE: Duration = Duration::from_millis(30);
 /// SQLSTATEs of conflicts with other transactions, and of a cancelled statement in the group.
 const REPEATED_STATES: [&str; 3] = ["40001", "72000", "57014"];
 /// SQLSTATEs with which each statement would fail by itself, too, or after which it may be committed.
@@ -67,10 +62,13 @@ pub(crate) fn plan(
 ) -> Result<Option<PointPlan>, Error> {
     let TableChange { frame, table, values, .. } = target;
     let (matching, assigned) = match &change.action {
-        Action::Update(rows) if !unique_keys::sets_key(table, &rows.assigned) => {
+        Action::Update(rows)
+            if !unique_keys::sets_key(table, &rows.assigned)
+                && !sets_foreign_key(table, &rows.assigned) =>
+        {
             (rows, Some(rows.assigned.clone()))
         }
-        Action::Delete(rows) => (rows, None),
+        Action::Delete(rows) if !table.is_referenced() => (rows, None),
         _ => return Ok(None),
     };
     let positions = key_positions(table);
@@ -92,6 +90,12 @@ pub(crate) fn plan(
     });
     let Some(key) = key.collect() else { return Ok(None) };
     Ok(Some(PointPlan { table: Arc::clone(table), key, program, assigned }))
+}
+
+fn sets_foreign_key(table: &Table, assigned: &[usize]) -> bool {
+    let mut pairs = table.foreign_keys.iter().flat_map(|key| &key.columns);
+    let columns = || assigned.iter().filter_map(|at| table.columns.columns.get(*at));
+    pairs.any(|pair| columns().any(|column| column.stored_name() == pair.child))
 }
 
 /// Adds a change that is a transaction of its own to the next group, and waits for its outcome.
@@ -157,7 +161,8 @@ async fn attempt(group: &mut Vec<PointChange>) -> Result<(), Error> {
     failed.for_each(|change| change.end(PointOutcome::Alone));
 
     let mut writer = Writer::new(&engine.write_context());
-    writer.set_patience(PATIENCE);
+    // All queued statements would wait with the group.
+    writer.waits = false;
     rows.write(&frame, &table, &mut writer).await?;
     group.iter().try_for_each(|change| change.guard.begin_commit())?;
     let index = match writer.commit(None, deadline).await? {

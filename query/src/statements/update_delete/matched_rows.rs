@@ -1,26 +1,31 @@
 //! Reads the rows that an UPDATE, DELETE or MERGE changes.
 
-use std::{
-    collections::{BTreeSet, HashSet},
-    sync::Arc,
-};
+use std::{collections::BTreeSet, sync::Arc};
 
 use arrow::{
-    array::{Array, AsArray, BooleanArray, RecordBatch},
-    compute::{cast, filter_record_batch},
+    array::{Array, AsArray, RecordBatch},
+    compute::cast,
     datatypes::{Int64Type, Schema},
 };
-use futures::TryStreamExt as _;
+use datafusion::execution::SendableRecordBatchStream;
+use futures::{StreamExt as _, TryStreamExt as _, stream};
 use hypertide_meta::catalog::Table;
+use hypertide_proto::version::ClusterVersion;
 use hypertide_sql::binder::{statement::MatchingRows, tree::BoundQuery};
 use hypertide_storage::batch::bytes_of;
 
-use crate::{Error, statements::change::TableChange};
+use super::row_ids;
+use crate::{
+    Error,
+    statements::change::TableChange,
+    write::spool::{RowStream, join_small_batches},
+};
 
-/// Maximum number of rows that one statement may identify one by one.
-const ROWS_MAX: usize = 500_000;
-/// Maximum size of these rows, in bytes.
+/// Maximum number of rows that a statement changes in memory.
+pub(super) const ROWS_MAX: usize = 500_000;
+/// Maximum size of these rows, in bytes and as a share of the node's memory.
 const BYTES_MAX: usize = 128 << 20;
+const MEMORY_SHARE: usize = 8;
 
 /// The query part of an UPDATE or DELETE.
 pub(super) struct Reading<'a> {
@@ -29,7 +34,7 @@ pub(super) struct Reading<'a> {
     /// Positions of the columns that the query reads.
     pub(super) columns: Vec<usize>,
     /// Positions of the columns that identify a row; a subset of `columns`.
-    by: Vec<usize>,
+    pub(super) by: Vec<usize>,
 }
 
 /// The rows that a statement changes, and the columns that identify them.
@@ -40,8 +45,14 @@ pub(crate) struct Matched {
     pub(super) columns: Vec<usize>,
     /// Positions of the columns that identify a row; a subset of `columns`.
     pub(super) by: Vec<usize>,
-    /// True if these are all matching rows, false if there were too many.
-    pub(super) complete: bool,
+}
+
+/// The rows of a query for a change.
+pub(super) struct MatchedStream {
+    /// No batch is empty.
+    pub(super) rows: RowStream,
+    /// True if the rows exceed their share of the memory.
+    pub(super) is_bulk: bool,
 }
 
 impl<'a> Reading<'a> {
@@ -60,11 +71,13 @@ impl<'a> Reading<'a> {
         Ok(Self { change, matching, columns, by })
     }
 
-    /// Reads the matching rows; stops if there are too many to identify one by one.
-    pub(super) async fn rows(&self) -> Result<Matched, Error> {
-        let query = self.matching.rows(&self.columns);
-        let rows = read_rows(self.change, query, (&self.columns, &self.by)).await?;
-        if self.matching.has_row_ids { distinct(rows) } else { Ok(rows) }
+    /// Reads each matching row once.
+    pub(super) async fn rows(&self) -> Result<MatchedStream, Error> {
+        let rows = read_rows(self.change, self.matching.rows(&self.columns), &self.columns).await?;
+        match self.matching.has_row_ids {
+            true => Box::pin(row_ids::keep_first(self.change.frame, rows)).await,
+            false => Ok(rows),
+        }
     }
 
     /// Counts the matching rows.
@@ -77,64 +90,51 @@ impl<'a> Reading<'a> {
     }
 }
 
-/// Reads rows by a query whose first columns are those of the table at the positions `columns`. Those at the positions `by`
-/// identify a row.
+/// Runs a query whose first columns are those of the table at the positions `columns`, until it ends or exceeds the memory.
 pub(super) async fn read_rows(
     change: &TableChange<'_>,
     query: BoundQuery,
-    (columns, by): (&[usize], &[usize]),
-) -> Result<Matched, Error> {
-    let mut stream = change.plan(query).await?.execute(&change.frame.ctx).await?;
-    let (columns, by) = (columns.to_vec(), by.to_vec());
-    let mut matched = Matched { batches: Vec::new(), columns, by, complete: true };
-    let (mut rows, mut bytes) = (0, 0);
-    while let Some(batch) = stream.try_next().await? {
-        (rows, bytes) = (rows + batch.num_rows(), bytes + bytes_of(&batch));
-        if rows > ROWS_MAX || bytes > BYTES_MAX {
-            matched.complete = false;
-            return Ok(matched);
-        }
-        if batch.num_rows() > 0 {
-            matched.batches.push(in_types_of(&change.table, &matched.columns, &batch)?);
+    columns: &[usize],
+) -> Result<MatchedStream, Error> {
+    let frame = change.frame;
+    let rows = change.plan(query).await?.execute(&frame.ctx).await?;
+    let mut rest = stream_in_types_of(&change.table, columns.to_vec(), rows);
+    // A bulk change may write more rows than it changes, which older data nodes would have to keep in memory.
+    let bytes_max = match frame.snapshot.image.catalog.cluster_version() >= ClusterVersion::LOCKS {
+        true => BYTES_MAX.min(frame.engine.config.memory_bytes / MEMORY_SHARE),
+        false => BYTES_MAX,
+    };
+    let mut first = Vec::new();
+    let mut count = 0;
+    let mut bytes = 0;
+    while let Some(batch) = rest.try_next().await? {
+        count += batch.num_rows();
+        bytes += bytes_of(&batch);
+        first.extend((batch.num_rows() > 0).then_some(Ok(batch)));
+        if count > ROWS_MAX || bytes > bytes_max {
+            let rows = join_small_batches(stream::iter(first).chain(rest).boxed());
+            return Ok(MatchedStream { rows, is_bulk: true });
         }
     }
-    Ok(matched)
+    Ok(MatchedStream { rows: stream::iter(first).boxed(), is_bulk: false })
 }
 
-/// Keeps each row once. Its id is in the last column, which is removed.
-fn distinct(mut rows: Matched) -> Result<Matched, Error> {
-    let mut seen: HashSet<String> = HashSet::new();
-    for batch in &mut rows.batches {
-        let last = batch.num_columns() - 1;
-        let ids = batch.column(last).as_string::<i32>().iter();
-        let is_new = ids.map(|id| Some(id.is_some_and(|id| seen.insert(id.to_owned()))));
-        let kept = filter_record_batch(batch, &is_new.collect::<BooleanArray>())?;
-        *batch = kept.project(&(0..last).collect::<Vec<usize>>())?;
-    }
-    rows.batches.retain(|batch| batch.num_rows() > 0);
-    Ok(rows)
+/// Applies [`in_types_of`] to each batch.
+pub(super) fn stream_in_types_of(
+    table: &Arc<Table>,
+    columns: Vec<usize>,
+    rows: SendableRecordBatchStream,
+) -> RowStream {
+    let table = Arc::clone(table);
+    rows.map(move |batch| in_types_of(&table, &columns, &batch?)).boxed()
 }
 
 impl Matched {
     /// Takes rows that have exactly the table's columns; those at the positions `by` identify a row.
     pub(crate) fn by(rows: &RecordBatch, by: Vec<usize>) -> Self {
         let columns = (0..rows.num_columns()).collect();
-        Self { batches: vec![rows.clone()], columns, by, complete: true }
+        Self { batches: vec![rows.clone()], columns, by }
     }
-
-    pub(super) fn count(&self) -> u64 {
-        self.batches.iter().map(|batch| batch.num_rows() as u64).sum()
-    }
-}
-
-/// The error for a statement that changes more rows than it can identify.
-pub(super) fn too_many(what: &str) -> Error {
-    let megabytes = BYTES_MAX >> 20;
-    let message = format_args!(
-        "{what} cannot change more than {ROWS_MAX} rows or {megabytes} MiB in one statement"
-    );
-    Error::of("54000", message)
-        .with_hint("Change the rows in several statements, such as one for each day.")
 }
 
 /// Casts the first columns to the names and types of the table. Computed columns follow as they are.
@@ -164,7 +164,7 @@ fn in_types_of(
 }
 
 /// Adds the columns from which the places of rows are computed; see [`places`](crate::write::split_by_chunk::places).
-fn with_keys(table: &Table, by: &[usize]) -> Vec<usize> {
+pub(super) fn with_keys(table: &Table, by: &[usize]) -> Vec<usize> {
     let mut columns: BTreeSet<usize> = by.iter().copied().collect();
     if table.hypertable().is_none() {
         let keys = table.columns.keys.iter();

@@ -38,6 +38,9 @@ impl Exact {
 /// filter.
 pub(super) async fn find(reading: &Reading<'_>) -> Result<Option<Exact>, Error> {
     let (frame, table) = (reading.change.frame, &reading.change.table);
+    if reading.matching.has_row_ids {
+        return Ok(None);
+    }
     if !reading.matching.is_selective {
         let chunks = frame.snapshot.image.catalog.chunks_of(table.id);
         let chunks = chunks.map(|chunk| chunk.id).collect();

@@ -208,6 +208,50 @@ fn random_changes_agree_with_a_list_of_rows() {
 }
 
 #[test]
+fn random_savepoints_agree_with_a_list_of_rows() {
+    let cluster = Cluster::start(3);
+    let session = &mut cluster.session();
+    let random = &mut Random(7);
+    cluster.run(session, "CREATE TABLE t (time bigint NOT NULL, device int, v bigint, note text)");
+    cluster.run(session, "SELECT create_distributed_hypertable('t', 'time', chunk_time_interval => 200, replication_factor => 2)");
+    let mut model = Model { rows: Vec::new(), value: "v".to_owned() };
+    for _ in 0..5 {
+        must(&cluster, session, "BEGIN", "BEGIN");
+        let mut saved = Vec::new();
+        for _ in 0..24 {
+            let (sql, tag) = match random.below(16) {
+                0..3 => {
+                    saved.push(model.rows.clone());
+                    (format!("SAVEPOINT s{}", saved.len()), "SAVEPOINT".to_owned())
+                }
+                kind @ 3..6 if !saved.is_empty() => {
+                    if kind == 3 {
+                        let failing = "WITH gone AS (DELETE FROM t RETURNING v) SELECT 1 / (count(*) - count(v)) FROM gone";
+                        assert!(cluster.run(session, failing).contains("22012"));
+                    }
+                    saved.truncate(1 + random.below(saved.len() as u64) as usize);
+                    model.rows.clone_from(saved.last().unwrap());
+                    (format!("ROLLBACK TO s{}", saved.len()), "ROLLBACK".to_owned())
+                }
+                6 => {
+                    model.rows.clear();
+                    ("TRUNCATE t".to_owned(), "TRUNCATE TABLE".to_owned())
+                }
+                _ => model.step(random),
+            };
+            must(&cluster, session, &sql, &tag);
+            if random.below(2) == 0 {
+                assert_eq!(shown(&cluster, session, "v"), model.shown(), "{sql}");
+            }
+        }
+        must(&cluster, session, "COMMIT", "COMMIT");
+        assert_eq!(shown(&cluster, session, "v"), model.shown());
+    }
+    let checked = cluster.run(session, "SELECT * FROM hypertide_check(checksums => true)");
+    assert!(!checked.contains("ERROR") && !checked.contains("damaged"), "{checked}");
+}
+
+#[test]
 fn no_update_of_a_counter_is_lost() {
     const SESSIONS: usize = 8;
     const UPDATES: usize = 12;
@@ -218,42 +262,40 @@ fn no_update_of_a_counter_is_lost() {
     let sql = "SELECT created FROM create_distributed_hypertable('t', 'time', 'device', 2, \
                chunk_time_interval => 100, replication_factor => 2)";
     assert!(cluster.run(&mut session, sql).contains("created\nt\n"));
-    must(&cluster, &mut session, "INSERT INTO t VALUES (1, 1, 0), (2, 2, 0)", "INSERT 0 2");
+    must(
+        &cluster,
+        &mut session,
+        "INSERT INTO t VALUES (1, 1, 0), (2, 2, 0), (101, 2, 0)",
+        "INSERT 0 3",
+    );
     let counting = (0..SESSIONS).map(|number| {
         let (cluster, mut session) = (Arc::clone(&cluster), cluster.session());
         std::thread::spawn(move || {
-            let mut lost = 0;
             for turn in 0..UPDATES {
-                // Half of the updates run in a transaction block, which only the client can retry.
-                let block = (number + turn) % 2 == 0;
-                loop {
-                    let sql = "UPDATE t SET v = v + 1 WHERE time = 1";
-                    let mut said = Vec::new();
-                    if block {
-                        said.push(cluster.run(&mut session, "BEGIN"));
-                    }
-                    said.push(cluster.run(&mut session, sql));
-                    if block {
-                        said.push(cluster.run(&mut session, "COMMIT"));
-                    }
-                    let said = said.concat();
-                    if !said.contains("ERROR") {
-                        assert!(said.contains("UPDATE 1"), "{said}");
-                        break;
-                    }
-                    assert!(said.contains("ERROR 40001"), "{said}");
-                    lost += 1;
+                let is_block = (number + turn) % 2 == 0;
+                if is_block {
+                    must(&cluster, &mut session, "BEGIN", "BEGIN");
+                    must(&cluster, &mut session, "INSERT INTO t VALUES (3, 1, 0)", "INSERT 0 1");
+                }
+                // The rows lie in two chunks, of which two sessions may win one each.
+                must(
+                    &cluster,
+                    &mut session,
+                    "UPDATE t SET v = v + 1 WHERE time IN (1, 101)",
+                    "UPDATE 2",
+                );
+                if is_block {
+                    must(&cluster, &mut session, "COMMIT", "COMMIT");
                 }
             }
-            lost
         })
     });
-    let counting: Vec<_> = counting.collect();
-    let lost: usize =
-        counting.into_iter().map(|thread| thread.join().expect("no update fails")).sum();
-    println!("{lost} of {} attempts failed with a conflict", lost + SESSIONS * UPDATES);
+    for thread in counting.collect::<Vec<_>>() {
+        thread.join().expect("no update fails");
+    }
+    must(&cluster, &mut session, "DELETE FROM t WHERE time = 3", "DELETE 48");
     let seen = cluster.run(&mut session, "SELECT time, v FROM t ORDER BY time");
-    assert!(seen.contains(&format!("1|{}\n2|0", SESSIONS * UPDATES)), "{seen}");
+    assert!(seen.contains(&format!("1|{0}\n2|0\n101|{0}", SESSIONS * UPDATES)), "{seen}");
 }
 
 #[test]
@@ -284,17 +326,14 @@ fn sessions_that_insert_the_same_keys_agree() {
                 let said = cluster.run(&mut session, &format!("INSERT INTO p VALUES {values}"));
                 match said.trim_end() {
                     "INSERT 0 1" => inserted += 1,
-                    said => assert!(said.contains("23505") || said.contains("40001"), "{said}"),
+                    said => assert!(said.contains("23505"), "{said}"),
                 }
                 let sql = format!(
                     "INSERT INTO u VALUES {values} ON CONFLICT (time, device) \
                      DO UPDATE SET n = u.n + excluded.n"
                 );
-                let said = cluster.run(&mut session, &sql);
-                match said.trim_end() {
-                    "INSERT 0 1" => upserted += 1,
-                    said => assert!(said.contains("40001"), "{said}"),
-                }
+                must(&cluster, &mut session, &sql, "INSERT 0 1");
+                upserted += 1;
             }
             (inserted, upserted)
         })

@@ -27,7 +27,7 @@ use crate::{
     write::{
         split_by_chunk::{places, split},
         stored_rows::stored_rows,
-        writer::compute,
+        writer::{Writer, compute},
     },
 };
 
@@ -37,6 +37,8 @@ const PLACES_MAX: usize = 8192;
 /// would take most of the room of a large transaction.
 const NEW_PLACES_MAX: usize = 65_536;
 const SMALL_TRANSACTION_BYTES: usize = 2 << 20;
+/// The same once the places of the transaction fill their share of the memory.
+const FEW_PLACES_MAX: usize = 16;
 /// Maximum number of rows that one tombstone identifies.
 const NAMED_MAX: usize = 16_384;
 /// Approximate maximum size of the values that identify them, in bytes.
@@ -94,10 +96,13 @@ pub(crate) fn reserving(
     table: &Table,
     rows: &RecordBatch,
     chunks: Vec<(Chunk, Vec<u32>)>,
-    transaction_bytes: usize,
+    writer: &Writer,
 ) -> Result<Vec<(Chunk, Tombstone)>, Error> {
-    let most =
-        if transaction_bytes < SMALL_TRANSACTION_BYTES { NEW_PLACES_MAX } else { PLACES_MAX };
+    let most = match writer.kept_bytes() {
+        _ if writer.has_many_tombstones() => FEW_PLACES_MAX,
+        ..SMALL_TRANSACTION_BYTES => NEW_PLACES_MAX,
+        _ => PLACES_MAX,
+    };
     let all = places(table, rows)?.filter(|_| has_common_places(frame, table));
     let csn = frame.snapshot.csn;
     let reserving = |(chunk, positions): (Chunk, Vec<u32>)| {
@@ -111,7 +116,7 @@ pub(crate) fn reserving(
 
 /// Returns false if a transaction that the snapshot does not see may have computed its places from fewer dimensions. Only a
 /// reservation of the whole chunk conflicts with those.
-fn has_common_places(frame: &Frame, table: &Table) -> bool {
+pub(crate) fn has_common_places(frame: &Frame, table: &Table) -> bool {
     let committed = frame.engine.staged.as_ref().map(|staged| staged.replicated().image());
     let images = frame.snapshot.view.iter().chain(&committed);
     images
@@ -159,7 +164,8 @@ impl Taking {
             let stored =
                 RecordBatch::try_new(Arc::new(Schema::new(stored)), rows.columns().to_vec())?;
             let listed = Some(Listed::of(&stored)?);
-            tombstones.push(Tombstone { snapshot, touched: touched.clone(), predicate, listed });
+            let passing = Tombstone::passing(snapshot, predicate);
+            tombstones.push(Tombstone { touched: touched.clone(), listed, ..passing });
             // The first tombstone reserves the places for all of them.
             touched = touched.map(|_| Vec::new());
         }

@@ -3,6 +3,8 @@
 //! The replicas change while a statement runs: the leader removes dead ones and seals chunks that cannot be written. So
 //! every wait ends as soon as the catalog no longer requires what it waits for.
 
+mod part_spool;
+
 use std::{
     collections::BTreeMap,
     sync::Arc,
@@ -16,28 +18,26 @@ use hypertide_proto::{
 };
 use hypertide_storage::batch::Encoded;
 
-use super::{Acked, Members, RETRY_DELAY, Share, Writer};
+pub(super) use self::part_spool::PartSpool;
+use self::part_spool::read_payloads;
+use super::{Members, RETRY_DELAY, RowConflict, Share, Writer};
 use crate::{
     Error,
     write::{
-        deliver::{Delivery, Refused, Shipment, prepare},
+        deliver::{Delivery, Refused, Shipment, contended, prepare},
+        spool::DISK_FULL,
         write_context::WriteContext,
     },
 };
 
 /// Deliveries of one transaction in flight at a time; of parts that are sent again, this many to each disk.
 const DELIVERIES_MAX: usize = 8;
-/// Greatest size of the parts in one delivery, unless it has only one. A gRPC message may have four times as much.
-const DELIVERY_BYTES: usize = 16 << 20;
+/// Greatest size of a delivery of several parts, before and after decoding, in full parts. A gRPC message holds at least eight.
+const DELIVERY_PARTS: usize = 2;
 /// Pause between two looks at the catalog while a delivery is in flight.
 const LOOK_DELAY: Duration = Duration::from_millis(100);
-/// Pause between two attempts to reserve rows that another transaction holds.
-const RESERVED_DELAY: Duration = Duration::from_millis(4);
 /// Time for the leader to replace a data node without disk space, or to seal the chunk.
 const FULL_PATIENCE: Duration = Duration::from_secs(5);
-
-/// SQLSTATE of a data node without disk space.
-const DISK_FULL: &str = "53100";
 
 impl Writer {
     /// Sends new parts to every replica, in few requests per disk. Waits while too many requests are in flight.
@@ -65,18 +65,35 @@ impl Writer {
             }
         }
         // An error that no retry can solve ends the statement at once.
-        self.failed.take().map_or(Ok(()), Err)
+        self.failed.take().map_or_else(|| self.check_space(), Err)
     }
 
-    /// Divides parts into deliveries of at most [`DELIVERY_BYTES`].
+    /// Fails if the commit needs a disk that stays full, so that a load ends before the client has sent all of it.
+    fn check_space(&mut self) -> Result<(), Error> {
+        let is_needed = |rid: Rid| {
+            let mut open = self.shares.values().filter(|share| share.is_open());
+            open.any(|share| {
+                share.needed().any(|one| one == rid) && share.lacking(rid).next().is_some()
+            })
+        };
+        let full =
+            self.refusals.iter().find(|(rid, why)| why.state.0 == DISK_FULL && is_needed(**rid));
+        self.full_since = full.map(|_| self.full_since.unwrap_or_else(Instant::now));
+        match full.zip(self.full_since.take_if(|since| since.elapsed() > FULL_PATIENCE)) {
+            Some(((_, why), _)) => Err(why.clone()),
+            None => Ok(()),
+        }
+    }
+
+    /// Divides parts into deliveries of at most [`DELIVERY_PARTS`] full ones.
     pub(super) fn deliveries(&self, numbers: Vec<(ChunkId, u32)>) -> Vec<Vec<(ChunkId, u32)>> {
         let (mut deliveries, mut total): (Vec<Vec<_>>, _) = (Vec::new(), 0);
         for (chunk, number) in numbers {
-            let part = self.shares.get(&chunk).and_then(|share| share.parts.get(number as usize));
+            let part = self.shares.get(&chunk).and_then(|share| share.part(number));
             // `send` leaves out the parts that the transaction no longer has.
-            let bytes = part.map_or(0, |part| part.payload.len());
+            let bytes = part.map_or(0, |part| part.payload.len().max(part.decoded_bytes as usize));
             total += bytes;
-            match deliveries.last_mut().filter(|_| total <= DELIVERY_BYTES) {
+            match deliveries.last_mut().filter(|_| total <= DELIVERY_PARTS * self.part_bytes()) {
                 Some(delivery) => delivery.push((chunk, number)),
                 None => {
                     deliveries.push(vec![(chunk, number)]);
@@ -103,8 +120,8 @@ impl Writer {
             .iter()
             .filter_map(|(chunk, number)| {
                 let share = self.shares.get(chunk)?;
-                let part = share.parts.get(*number as usize)?;
-                Some(wire_part(share, *number, part))
+                let part = share.part(*number)?;
+                Some((wire_part(share, *number, part), share.spooled(*number)))
             })
             .collect();
         let (context, txn) = (Arc::clone(&self.context), self.txn.id());
@@ -113,6 +130,13 @@ impl Writer {
             chunks.map(|share| (share.chunk.id, (share.chunk.epoch, share.chunk.state))).collect();
         let _connections = self.context.append_queues.runtime().enter();
         self.under_way.spawn(async move {
+            let parts = match read_payloads(parts).await {
+                Ok(parts) => parts,
+                Err(error) => {
+                    let outcome = Err(Refused { transient: false, reserved: false, error });
+                    return Delivery { rid, numbers, outcome };
+                }
+            };
             let outcome = tokio::select! {
                 outcome = prepare(&context, Shipment { txn, rid, parts, absent_keys }, deadline) => outcome,
                 chunk = needless(&context, rid, &chunks) => Err(Refused::needless(chunk)),
@@ -138,15 +162,13 @@ impl Writer {
                 // The replicas may have changed. Later parts must not wait for a node that was removed.
                 self.refresh();
             }
-            Some(Ok(Delivery { outcome: Err(error), .. })) if error.reserved => {
-                let since = *self.held_up.get_or_insert_with(Instant::now);
-                if let Err(timeout) = self.lock_timeout.check() {
-                    self.failed.get_or_insert(timeout);
-                } else if since.elapsed() > self.reserved_patience {
-                    self.failed.get_or_insert(error.error);
-                }
+            Some(Ok(Delivery { rid, outcome: Err(error), .. })) if error.reserved => {
+                self.conflict.get_or_insert(RowConflict::Held(rid));
             }
             Some(Ok(Delivery { outcome: Err(error), .. })) => {
+                if error.error.state.0 == "40001" {
+                    self.conflict = Some(RowConflict::Changed);
+                }
                 self.failed.get_or_insert(error.error);
             }
             Some(Err(error)) => {
@@ -164,13 +186,22 @@ impl Writer {
     }
 
     /// Sends missing parts until no replica lacks any. Fails if a chunk was closed meanwhile, and notes it.
-    pub(super) async fn cover(&mut self, members: Members, deadline: Instant) -> Result<(), Error> {
-        self.held_up = None;
+    /// Fails with 40001 if another transaction holds their places for longer than `patience`.
+    pub(super) async fn cover(
+        &mut self,
+        members: Members,
+        patience: Duration,
+        deadline: Instant,
+    ) -> Result<(), Error> {
+        let mut held_up: Option<Instant> = None;
         let mut full: Option<Instant> = None;
+        let deadline = self.allow_resending(deadline);
+        let mut progressed = Instant::now();
         loop {
             if let Some(error) = self.failed.take() {
                 return Err(error);
             }
+            self.conflict = None;
             self.refresh();
             self.follow_epochs()?;
             if let Some(share) = self.shares.values().find(|share| !share.is_open()) {
@@ -180,8 +211,8 @@ impl Writer {
             }
             let missing = self.missing(members);
             if missing.is_empty() {
-                if self.held_up.is_some() {
-                    self.lock_timeout.end_wait();
+                if held_up.is_some() {
+                    self.places.polling = None;
                 }
                 return Ok(());
             }
@@ -193,18 +224,28 @@ impl Writer {
                 }
             }
             self.land().await;
-            if self.missing(members) != before {
+            if let Some(RowConflict::Held(rid)) = self.conflict
+                && self.failed.is_none()
+            {
+                if held_up.get_or_insert_with(Instant::now).elapsed() >= patience {
+                    return Err(contended("Another transaction is about to change the same rows."));
+                }
+                let held = self.shares.values().find(|share| share.lacking(rid).next().is_some());
+                if let Some(table) = held.map(|share| share.table.id) {
+                    Box::pin(self.pause_for_holder(table)).await?;
+                }
                 continue;
             }
-            if self.held_up.is_some() && Instant::now() + RETRY_DELAY < deadline {
-                tokio::time::sleep(RESERVED_DELAY).await;
+            if self.failed.is_some() || self.missing(members) != before {
+                progressed = Instant::now();
                 continue;
             }
             let refused =
                 |rid: &Rid| self.refusals.get(rid).is_some_and(|why| why.state.0 == DISK_FULL);
             full = full.or_else(|| Some(Instant::now())).filter(|_| before.keys().any(refused));
             let out_of_space = full.is_some_and(|since| since.elapsed() > FULL_PATIENCE);
-            if out_of_space || Instant::now() + RETRY_DELAY >= deadline {
+            let is_stalled = progressed.elapsed() > self.context.commit_deadline;
+            if out_of_space || is_stalled || Instant::now() + RETRY_DELAY >= deadline {
                 return Err(self.not_stored(before.keys().copied().collect()));
             }
             tokio::time::sleep(RETRY_DELAY).await;
@@ -237,11 +278,9 @@ impl Writer {
     /// Returns the parts that the current replicas lack.
     pub(super) fn missing(&self, members: Members) -> BTreeMap<Rid, Vec<(ChunkId, u32)>> {
         let mut missing: BTreeMap<Rid, Vec<(ChunkId, u32)>> = BTreeMap::new();
-        let none = Acked::default();
         for (id, share) in &self.shares {
             for rid in members.of(share) {
-                let acked = share.acks.get(&rid).unwrap_or(&none);
-                let mut lacks = acked.lacking(share.count()).map(|number| (*id, number)).peekable();
+                let mut lacks = share.lacking(rid).map(|number| (*id, number)).peekable();
                 if lacks.peek().is_some() {
                     missing.entry(rid).or_default().extend(lacks);
                 }
@@ -273,7 +312,7 @@ async fn needless(
 }
 
 /// Converts a part to its wire format.
-fn wire_part(share: &Share, number: u32, part: &Encoded) -> Part {
+pub(super) fn wire_part(share: &Share, number: u32, part: &Encoded) -> Part {
     let mut spec = ChunkSpec {
         chunk: share.chunk.id.0,
         table: share.table.id.0,

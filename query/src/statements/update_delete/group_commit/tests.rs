@@ -116,15 +116,21 @@ fn a_cancelled_statement_changes_nothing() {
 }
 
 #[test]
-fn a_row_that_a_transaction_block_holds_fails_only_the_statement_that_changes_it() {
+fn a_row_that_a_transaction_block_holds_delays_only_the_statement_that_changes_it() {
     let cluster = cluster_with_counters();
     let mut holder = cluster.session();
     cluster.run(&mut holder, "BEGIN");
     assert_eq!(cluster.run(&mut holder, "UPDATE c SET n = 9 WHERE id = 2"), "UPDATE 1\n");
     let statements = ["UPDATE c SET n = 1 WHERE id = 1", "UPDATE c SET n = 2 WHERE id = 2"];
-    assert_eq!(run_as_group(&cluster, &statements, |_| {}), ["UPDATE 1", "40001"]);
-    assert_eq!(cluster.run(&mut holder, "COMMIT"), "COMMIT\n");
-    assert_eq!(counters(&cluster), "1|1 2|9 3|0 4|0");
+    std::thread::scope(|scope| {
+        let group = scope.spawn(|| run_as_group(&cluster, &statements, |_| {}));
+        while counters(&cluster) != "1|1 2|0 3|0 4|0" {
+            assert!(!group.is_finished());
+        }
+        assert_eq!(cluster.run(&mut holder, "COMMIT"), "COMMIT\n");
+        assert_eq!(group.join().unwrap(), ["UPDATE 1", "UPDATE 1"]);
+    });
+    assert_eq!(counters(&cluster), "1|1 2|2 3|0 4|0");
 }
 
 #[test]
@@ -154,13 +160,12 @@ fn no_increment_is_lost_beside_statements_that_run_alone() {
                 let name = if number == 0 { "" } else { "AND name = 'a'" };
                 let sql = format!("UPDATE c SET n = n + 1 WHERE id = 1 {name}");
                 let answer = answer(cluster.session(), sql).await;
-                assert!(["UPDATE 1", "40001"].contains(&answer.as_str()), "{answer}");
                 done += u32::from(answer == "UPDATE 1");
             }
             done
         }
     };
     let done: u32 = cluster.block_on(join_all((0..6).map(client))).into_iter().sum();
-    assert!(done >= 50, "only {done} of 60 statements succeeded");
+    assert_eq!(done, 60);
     assert_eq!(counters(&cluster), format!("1|{done} 2|0 3|0 4|0"));
 }
