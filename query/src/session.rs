@@ -7,7 +7,7 @@
 //! - Statements that a client sends together also form one transaction, an implicit block ([`transaction_block`]).
 //! - In a block, all writes go to one writer, and one record commits them. Until then the transaction reads its own
 //!   pending rows through [`Snapshot::own`]. Each statement reads a new snapshot.
-//! - If a statement fails or its future is dropped, the block has failed and its rows are aborted.
+//! - If a statement fails or its future is dropped, the block has failed and its rows since the last savepoint are undone.
 
 pub(crate) mod append_snapshot;
 pub(crate) mod bound_caggs;
@@ -15,10 +15,12 @@ pub(crate) mod change_setting;
 pub(crate) mod compiled;
 mod engine;
 pub(crate) mod exported_snapshots;
+pub(crate) mod foreign_keys;
 pub(crate) mod frame;
 mod notice;
 pub(crate) mod plan_query;
 pub(crate) mod point_changes;
+mod refresh_queue;
 pub(crate) mod resolve_table;
 pub(crate) mod roles;
 pub(crate) mod sequences;
@@ -27,9 +29,9 @@ mod session_schema;
 pub(crate) mod sizes;
 mod staging;
 pub(crate) mod statement_cache;
+pub(crate) mod table_locks;
 pub(crate) mod transaction_block;
 pub(crate) mod write_id;
-pub(crate) mod write_queue;
 
 pub use engine::{Engine, EngineConfig};
 pub(crate) use frame::Frame;
@@ -37,10 +39,7 @@ pub use notice::Notice;
 
 use std::{
     collections::BTreeMap,
-    sync::{
-        Arc,
-        atomic::{AtomicU32, Ordering},
-    },
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -57,12 +56,13 @@ use crate::{
     Error, OwnRows, Snapshot, SqlState, TransactionStatus,
     access::{Object, right_of_command},
     backends::Backend,
+    locks::SessionLocks,
     metrics,
     settings::{REPEATABLE_READ, Settings},
     system_catalog::search_path::SearchPath,
+    waits::{LockWaiter, WaitLimits},
     write::{
         commit_guard::CommitGuard,
-        lock_timeout::LockTimeout,
         sequence_reserves::outlast_leases,
         writer::{Committed, Writer},
     },
@@ -70,7 +70,9 @@ use crate::{
 use append_snapshot::BarrierCoverage;
 use frame::CurrentStatement;
 use sequences::TakenValues;
-use transaction_block::TransactionBlock;
+use session_functions::advisory_locks::CountedCalls;
+use table_locks::DdlFences;
+use transaction_block::{LentWriter, TransactionBlock};
 use write_id::IdentifiedWrites;
 
 /// Limit for a statement when `statement_timeout` is off.
@@ -134,8 +136,6 @@ pub struct Session {
     notices: Vec<Notice>,
     /// The statement that is prepared or runs.
     current: CurrentStatement,
-    /// Its limit for waits on other transactions.
-    pub(crate) lock_timeout: LockTimeout,
     /// True while a statement runs. If it is still set between statements, the statement's future was dropped.
     running: bool,
     /// True while a COPY holds the block's writer; the block cannot continue without it.
@@ -143,26 +143,33 @@ pub struct Session {
     /// Log index of the session's last change, for `hypertide.read_consistency = session`.
     pub(crate) last_index: u64,
     pub(crate) barriers: BarrierCoverage,
-    pub(crate) number: u32,
+    /// Handle through which the session waits for locks.
+    pub(crate) waiter: LockWaiter,
+    counted_calls: Arc<CountedCalls>,
+    /// True if the session ends with its call of Flight SQL.
+    pub(crate) ends_with_call: bool,
+    pub(crate) locks: SessionLocks,
+    pub(crate) ddl_fences: DdlFences,
     /// Place of the session in `pg_stat_activity`; `None` for a session without a client.
     backend: Option<Arc<Backend>>,
     _counted: metrics::CountedSession,
 }
 
-static NUMBERS: AtomicU32 = AtomicU32::new(1);
-
 impl Session {
     /// Creates a session of `user` with default settings.
     #[must_use]
     pub fn new(engine: Arc<Engine>, user: &str) -> Self {
-        let mut session = Self::with_settings(engine, user, Settings::of_login(user));
+        let waiter = LockWaiter::new(&engine.waits);
+        let mut session = Self::with_settings(engine, user, Settings::of_login(user), waiter);
         session.note_superuser();
         session
     }
 
-    fn with_settings(engine: Arc<Engine>, user: &str, settings: Settings) -> Self {
+    fn with_settings(engine: Arc<Engine>, user: &str, settings: Settings, waiter: LockWaiter) -> Self {
         Self {
             user_id: engine.catalog.image().catalog.role(user).map(|role| role.id),
+            locks: SessionLocks::new(Arc::clone(&engine.locks), waiter.clone()),
+            ddl_fences: DdlFences::default(),
             engine,
             settings,
             user: user.to_owned(),
@@ -174,12 +181,13 @@ impl Session {
             taken_values: Arc::default(),
             notices: Vec::new(),
             current: CurrentStatement::default(),
-            lock_timeout: LockTimeout::default(),
             running: false,
             copying: false,
             last_index: 0,
             barriers: BarrierCoverage::default(),
-            number: NUMBERS.fetch_add(1, Ordering::Relaxed),
+            waiter,
+            counted_calls: Arc::default(),
+            ends_with_call: false,
             backend: None,
             _counted: metrics::CountedSession::new(),
         }
@@ -187,7 +195,7 @@ impl Session {
 
     /// Makes the session's statements those of a backend.
     pub(crate) fn set_backend(&mut self, backend: Arc<Backend>) {
-        self.number = backend.pid.unsigned_abs();
+        self.waiter.set_backend(&backend);
         self.backend = Some(backend);
     }
 
@@ -218,6 +226,7 @@ impl Session {
 
     /// Shows in `pg_stat_activity` that the session waits for its client.
     pub(crate) fn note_rest(&self) {
+        self.end_unused_locks();
         if let Some(backend) = &self.backend {
             backend.rest(self.status(), self.block.began());
         }
@@ -237,13 +246,18 @@ impl Session {
     /// Notes that a statement begins.
     pub(crate) fn begin_statement(&mut self) -> Instant {
         self.running = true;
-        self.lock_timeout = LockTimeout::from_millis(self.settings.millis("lock_timeout"));
+        self.ddl_fences.is_in_block = self.block.status() != TransactionStatus::Idle;
+        self.waiter.set_limits(WaitLimits {
+            deadline: self.deadline(),
+            lock_timeout: Duration::from_millis(self.settings.millis("lock_timeout")),
+            deadlock_timeout: Duration::from_millis(self.settings.millis("deadlock_timeout")),
+        });
         self.current = CurrentStatement::default();
         Instant::now()
     }
 
     /// Records the statement's duration. An error fails the transaction block.
-    pub(crate) fn end_statement<T>(
+    pub(crate) async fn end_statement<T>(
         &mut self,
         began: Instant,
         result: Result<T, Error>,
@@ -254,6 +268,7 @@ impl Session {
             self.fail();
         }
         self.note_superuser();
+        self.release_unused_locks().await;
         result
     }
 
@@ -271,6 +286,7 @@ impl Session {
     pub fn fail(&mut self) {
         (self.running, self.copying) = (false, false);
         self.block.fail();
+        self.end_unused_locks();
     }
 
     /// Returns the start of the transaction in microseconds since the Unix epoch: the value of `now()`.
@@ -280,6 +296,9 @@ impl Session {
 
     /// Returns the notices since the last call.
     pub fn take_notices(&mut self) -> Vec<Notice> {
+        for message in self.waiter.take_warnings() {
+            self.notice("WARNING", "01000", message);
+        }
         std::mem::take(&mut self.notices)
     }
 
@@ -289,6 +308,7 @@ impl Session {
         self.block = TransactionBlock::default();
         self.end_staging();
         self.settings.end(false);
+        self.locks.close().await;
     }
 }
 
@@ -326,7 +346,7 @@ impl Session {
     /// set one: drivers begin a transaction with the first SELECT, and leave it open.
     pub(crate) fn idle_limit(&self) -> Option<Duration> {
         const IN_TRANSACTION: &str = "idle_in_transaction_session_timeout";
-        let holds_data = self.block.holds_data() || self.engine.has_staged_ddl();
+        let holds_data = self.block.holds_data() || self.locks.holds_tables() || self.engine.has_staged_ddl();
         let millis = match self.status() {
             TransactionStatus::Idle => self.settings.millis("idle_session_timeout"),
             _ if holds_data || self.settings.is_set(IN_TRANSACTION) => {
@@ -413,7 +433,7 @@ impl Session {
 
     /// Creates the snapshot of a statement: the newest, or in a REPEATABLE READ transaction that of the first
     /// statement.
-    fn snapshot_of(&mut self, image: Arc<Image>) -> Snapshot {
+    pub(crate) fn snapshot_of(&mut self, image: Arc<Image>) -> Snapshot {
         let own = self.block.writer().and_then(Writer::written);
         let staged = self.engine.staged.as_ref();
         let view = self.repeats_reads().then(|| self.block.view(&image, &self.engine.leases));
@@ -461,16 +481,16 @@ impl Session {
     /// Creates a copy of this session, without its transaction, that can read while this session continues.
     pub(crate) fn reader(&self) -> Self {
         let (engine, settings) = (Arc::clone(&self.engine), self.settings.clone());
-        let (last_index, number, block) = (self.last_index, self.number, self.block.reader());
+        let (last_index, block) = (self.last_index, self.block.reader());
         let (current, taken_values) = (self.current.clone(), Arc::clone(&self.taken_values));
         Self {
             last_index,
-            number,
             block,
             current,
             taken_values,
             user_id: self.user_id,
-            ..Self::with_settings(engine, &self.user, settings)
+            locks: self.locks.clone(),
+            ..Self::with_settings(engine, &self.user, settings, self.waiter.clone())
         }
     }
 
@@ -495,6 +515,7 @@ impl Session {
     pub(crate) async fn propose(&mut self, command: Command) -> Result<Outcome, Error> {
         let rights = self.rights(&self.engine.catalog.image())?;
         rights.check(right_of_command(&command, &rights), Object::Catalog)?;
+        Box::pin(self.lock_for_command(&command)).await?;
         let mut deadline = self.commit_deadline();
         let sequence = command.altered_sequence();
         if let Some(sequence) = sequence {
@@ -535,11 +556,12 @@ impl Session {
     }
 
     /// Returns the writer for a statement that begins now: the block's writer, or a new one.
-    pub(crate) fn take_writer(&mut self) -> Result<Writer, Error> {
+    pub(crate) fn take_writer(&mut self) -> Result<LentWriter, Error> {
         self.check_writable("a write")?;
-        let mut writer =
-            self.block.take_writer().unwrap_or_else(|| Writer::new(&self.engine.write_context()));
-        writer.lock_timeout = self.lock_timeout.clone();
+        let mut writer = self.block.lend_writer(&self.engine);
+        writer.set_waiter(&self.waiter);
+        writer.references.clear_statement();
+        writer.repeats_reads = self.repeats_reads();
         Ok(writer)
     }
 
@@ -547,12 +569,15 @@ impl Session {
     /// report.
     pub(crate) async fn end_write(
         &mut self,
-        mut writer: Writer,
+        mut writer: LentWriter,
         rows: u64,
         identified: Option<IdentifiedWrites>,
     ) -> Result<u64, Error> {
+        if writer.references.awaits_check() && !identified.as_ref().is_some_and(IdentifiedWrites::is_repetition) {
+            Box::pin(self.check_statement_keys(&mut writer)).await?;
+        }
         if self.block.status() != TransactionStatus::Open {
-            return Ok(match Box::pin(self.commit_writes(Some(writer), identified)).await? {
+            return Ok(match Box::pin(self.commit_writes(Some(writer.into_inner()), identified)).await? {
                 Committed::Now(_) | Committed::Empty => rows,
                 Committed::Before(rows) => rows,
             });
@@ -560,11 +585,13 @@ impl Session {
         match identified.as_ref().filter(|writes| writes.is_repetition()) {
             // Dropping the writer discards the rows of earlier statements.
             Some(writes) => writes.check_repeatable()?,
-            None if writer.is_buffering() => self.block.keep_writer(writer),
             None => {
-                let deadline = Instant::now() + self.engine.config.commit_deadline;
-                Box::pin(writer.flush_statement(deadline)).await?;
-                self.block.keep_writer(writer);
+                if !writer.is_buffering() {
+                    let deadline = Instant::now() + self.engine.config.commit_deadline;
+                    Box::pin(writer.flush_statement(deadline)).await?;
+                }
+                writer.end_statement().await;
+                self.block.keep_writer(writer.into_inner());
             }
         }
         if let Some(mut writes) = identified {

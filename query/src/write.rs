@@ -22,11 +22,13 @@ pub(crate) mod commit_guard;
 pub(crate) mod deliver;
 mod dictionary;
 pub(crate) mod edge_cache;
-pub(crate) mod lock_timeout;
+pub(crate) mod place_claims;
+pub(crate) mod references;
 pub(crate) mod refusal_backoff;
 pub(crate) mod row_checks;
 pub(crate) mod sequence_reserves;
 pub(crate) mod split_by_chunk;
+pub(crate) mod spool;
 pub(crate) mod staged_catalog;
 pub(crate) mod stored_rows;
 #[cfg(test)]

@@ -58,10 +58,9 @@ impl Session {
         image: &Image,
         deadline: Instant,
     ) -> Result<(), Error> {
-        if let Some(writer) = self.block.take_writer() {
-            let mut writer = writer.after_ddl(command, image);
+        if let Some(writer) = self.block.writer_mut() {
+            writer.follow_ddl(command, image);
             writer.flush_statement(deadline).await?;
-            self.block.keep_writer(writer);
         }
         Ok(())
     }

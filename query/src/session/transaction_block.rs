@@ -6,28 +6,31 @@
 //!   ([`crate::write::staged_catalog`]).
 //! - In a REPEATABLE READ block all statements read one snapshot. They still use the newest catalog, so that the
 //!   block finds the chunks of its own rows. Scans check that no chunk of the snapshot has been removed since.
-//! - A savepoint keeps the rows that the writer held at that point. ROLLBACK TO starts a new transaction with exactly
-//!   those rows and aborts the old one, so data nodes need not know about savepoints. The kept rows are shared, not
-//!   copied.
+//! - A savepoint is a mark of the writer. ROLLBACK TO undoes the parts after it, and those before it keep their reservations.
 //! - Compressing or decompressing a chunk takes effect at once. The block records it, so that ROLLBACK can revert it.
 //!   After DDL in the block it waits for COMMIT, because data nodes may not know the chunk or its settings before.
-//! - A failed block has no writer: its transaction is aborted. It accepts only its end or ROLLBACK TO a savepoint.
+//! - An error undoes the writes since the last savepoint; without one it aborts the transaction. The block then accepts only
+//!   its end or ROLLBACK TO a savepoint.
 
-use std::sync::Arc;
+mod lent_writer;
+
+use std::sync::{Arc, Weak};
 
 use chrono::{DateTime, Utc};
 use hypertide_meta::Image;
 use hypertide_proto::ids::{ChunkId, TableId};
 
-use super::write_id::IdentifiedWrites;
+use super::{foreign_keys::ConstraintModes, write_id::IdentifiedWrites};
 use crate::{
     Engine, Error, Settings, TransactionStatus,
     distributed::{SnapshotLease, SnapshotLeases, TableUses},
     write::{
         staged_catalog::StagedDdl,
-        writer::{Kept, Writer},
+        writer::{WriteMark, Writer},
     },
 };
+use lent_writer::ReturnedWriter;
+pub(crate) use lent_writer::{LentWriter, WriterSlot};
 
 /// The transaction block of a session; by default none is open.
 #[derive(Debug, Default)]
@@ -35,8 +38,10 @@ pub(crate) struct TransactionBlock {
     state: State,
     /// Time when the block began, which `now()` returns in all of its statements.
     began: Option<DateTime<Utc>>,
-    /// Writer of the block's rows. `None` until the first write and in a failed block.
+    /// Writer of the block's rows. `None` until the first write and while a statement has it.
     writer: Option<Writer>,
+    /// The place to which a failed statement returns the writer, as long as anybody can undo that statement.
+    slot: Weak<WriterSlot>,
     /// Writing statements of the block, if it has a write id.
     pub(crate) identified: Option<IdentifiedWrites>,
     /// Hash of its TRUNCATE and DROP statements under a write id. It identifies the block if that writes no rows.
@@ -49,6 +54,8 @@ pub(crate) struct TransactionBlock {
     rewritten: Vec<Rewritten>,
     /// Continuous aggregates whose first refresh waits for the commit.
     pub(crate) new_caggs: Vec<TableId>,
+    /// The effect of SET CONSTRAINTS.
+    pub(super) constraint_modes: ConstraintModes,
     savepoints: Vec<Savepoint>,
     /// Tables that the block has read; `None` while no block is open.
     reads: Option<Arc<TableUses>>,
@@ -85,9 +92,11 @@ pub(crate) struct Rewritten {
 #[derive(Debug)]
 struct Savepoint {
     name: String,
-    rows: Option<Kept>,
+    /// `None` if the block had no writer yet.
+    rows: Option<(WriteMark, Arc<WriterSlot>)>,
     identified: Option<IdentifiedWrites>,
     settings: Settings,
+    constraint_modes: ConstraintModes,
     /// Table changes at the savepoint.
     staged: StagedDdl,
     ddl: bool,
@@ -98,6 +107,8 @@ struct Savepoint {
 /// Changes outside the block that the caller must revert after ROLLBACK TO SAVEPOINT.
 #[derive(Debug)]
 pub(crate) struct Back {
+    /// The writer, if all its rows came after the savepoint.
+    pub(crate) discarded: Option<Writer>,
     /// Settings at the savepoint.
     pub(crate) settings: Settings,
     /// True if the block executed a command since the savepoint that cannot be reverted.
@@ -109,7 +120,7 @@ pub(crate) struct Back {
 /// Final state of a block, for COMMIT or ROLLBACK.
 #[derive(Debug)]
 pub(crate) struct Ended {
-    /// Writer with the block's rows; `None` if there are none or the block failed.
+    /// Writer with the block's rows; `None` if there are none.
     pub(crate) writer: Option<Writer>,
     /// Writing statements of the block, if it has a write id.
     pub(crate) identified: Option<IdentifiedWrites>,
@@ -181,11 +192,11 @@ impl TransactionBlock {
         Ended { writer, identified, failed: matches!(state, State::Failed(_)), ddl, rewritten }
     }
 
-    /// Marks the block as failed after an error. Dropping the writer aborts its transaction.
+    /// Marks the block as failed after an error, and releases the rows that no savepoint keeps.
     pub(crate) fn fail(&mut self) {
         if let State::Open(kind) = self.state {
             self.state = State::Failed(kind);
-            self.writer = None;
+            self.undo_to_last_savepoint();
         }
     }
 
@@ -246,8 +257,48 @@ impl TransactionBlock {
         self.writer.as_mut()
     }
 
-    pub(crate) fn take_writer(&mut self) -> Option<Writer> {
-        self.writer.take()
+    /// Hands the transaction's writer, or a new one, to a statement.
+    pub(crate) fn lend_writer(&mut self, engine: &Engine) -> LentWriter {
+        let undone = || self.slot.upgrade()?.take_if(|returned| returned.is_undone);
+        let writer = self.writer.take().or_else(undone);
+        let writer = writer.unwrap_or_else(|| Writer::new(&engine.write_context()));
+        LentWriter::new(writer, Weak::clone(&self.slot))
+    }
+
+    /// Makes the writer outlast a failed statement, as long as the result is kept.
+    pub(crate) fn writer_slot(&mut self) -> Arc<WriterSlot> {
+        let slot = self.slot.upgrade().unwrap_or_default();
+        self.slot = Arc::downgrade(&slot);
+        slot
+    }
+
+    /// Returns the writer after a statement has failed, with what that statement wrote.
+    pub(crate) fn recover_writer(&mut self) -> Option<LentWriter> {
+        let writer = self.writer.take().or_else(|| self.slot.upgrade()?.take_if(|_| true))?;
+        Some(LentWriter::new(writer, Weak::clone(&self.slot)))
+    }
+
+    /// Keeps the writer for the next attempt of a statement. Outside a block it ends with that statement's slot.
+    pub(crate) fn keep_undone_writer(&mut self, writer: Writer, slot: &WriterSlot) {
+        match self.state {
+            State::Idle => slot.put(ReturnedWriter { writer, is_undone: true }),
+            State::Open(_) | State::Failed(_) => self.keep_writer(writer),
+        }
+    }
+
+    /// Undoes the writes since the last savepoint. If that leaves none, returns the writer, whose transaction is to be aborted.
+    fn undo_to_last_savepoint(&mut self) -> Option<Writer> {
+        let mut writer = self.recover_writer()?.into_inner();
+        let Some(mark) = self.saved_mark() else { return Some(writer) };
+        writer.undo(mark);
+        writer.abandon_statement();
+        self.keep_writer(writer);
+        None
+    }
+
+    /// Returns the end of the writes that savepoints keep; `None` if an error aborts the transaction.
+    pub(crate) fn saved_mark(&self) -> Option<WriteMark> {
+        self.savepoints.last()?.rows.as_ref().map(|(mark, _)| *mark)
     }
 
     pub(crate) fn keep_writer(&mut self, writer: Writer) {
@@ -255,8 +306,14 @@ impl TransactionBlock {
     }
 
     /// SAVEPOINT. A name may be used again; it then refers to the latest savepoint.
-    pub(crate) fn save(&mut self, name: String, settings: &Settings, engine: &Engine) {
-        let rows = self.writer.as_ref().map(Writer::kept);
+    pub(crate) fn save(
+        &mut self,
+        name: String,
+        mark: Option<WriteMark>,
+        settings: &Settings,
+        engine: &Engine,
+    ) {
+        let rows = mark.map(|mark| (mark, self.writer_slot()));
         let (settings, ddl, rewritten) = (settings.clone(), self.ddl, self.rewritten.len());
         let staged = engine.staged.as_ref().map(|staged| staged.ddl()).unwrap_or_default();
         let identified = self.identified.clone();
@@ -265,10 +322,15 @@ impl TransactionBlock {
             rows,
             identified,
             settings,
+            constraint_modes: self.constraint_modes.clone(),
             staged,
             ddl,
             rewritten,
         });
+    }
+
+    pub(crate) fn savepoint_count(&self) -> usize {
+        self.savepoints.len()
     }
 
     /// RELEASE SAVEPOINT: forgets the savepoint and all later ones.
@@ -282,17 +344,20 @@ impl TransactionBlock {
     pub(crate) fn go_back(&mut self, name: &str, engine: &Arc<Engine>) -> Result<Back, Error> {
         let at = self.find(name)?;
         self.savepoints.truncate(at + 1);
+        let discarded = self.undo_to_last_savepoint();
         let savepoint = self.savepoints.last().ok_or_else(|| no_savepoint(name))?;
+        if savepoint.rows.is_some() && self.writer.is_none() {
+            return Err(Error::of("55000", "cannot roll back to a savepoint during a COPY"));
+        }
         if let Some(staged) = &engine.staged {
             staged.restore(savepoint.staged.clone());
         }
-        self.writer =
-            savepoint.rows.as_ref().map(|rows| Writer::again(&engine.write_context(), rows));
         self.state = State::Open(Kind::Explicit);
+        self.constraint_modes.clone_from(&savepoint.constraint_modes);
         self.identified.clone_from(&savepoint.identified);
         let rewritten = self.rewritten.drain(savepoint.rewritten..).rev().collect();
         let (settings, ddl) = (savepoint.settings.clone(), self.ddl && !savepoint.ddl);
-        Ok(Back { settings, ddl, rewritten })
+        Ok(Back { settings, ddl, rewritten, discarded })
     }
 
     fn find(&self, name: &str) -> Result<usize, Error> {

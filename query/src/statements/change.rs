@@ -7,11 +7,14 @@
 //! All parts read one snapshot and write to one transaction. Rows for the client are computed before the commit, since an
 //! error in them undoes the changes.
 //!
-//! If two transactions change the same rows, the first to commit wins. The other statement runs again at a new snapshot, up to
-//! seven times, if its transaction has not written anything before. Otherwise it fails with SQLSTATE 40001.
+//! A statement waits for rows that another transaction holds. If that one commits, the statement is undone and runs again at a
+//! new snapshot; in REPEATABLE READ it fails with SQLSTATE 40001.
 
 mod conflict_retries;
 mod in_group;
+mod referential_actions;
+mod row_locks;
+mod skip_locked;
 mod unplanned;
 
 use std::{collections::BTreeSet, ops::ControlFlow, sync::Arc, time::Instant};
@@ -36,7 +39,7 @@ use hypertide_sql::{
     pg_types::pg_type::PgType,
 };
 use hypertide_storage::batch::bytes_of;
-use sqlparser::ast::{Statement as Ast, TableFactor, TableObject, Values};
+use sqlparser::ast::{Statement as Ast, Values};
 
 use super::{
     describe::Description,
@@ -50,6 +53,7 @@ use crate::{
     session::{
         Frame, plan_query,
         resolve_table::{find_named, for_writers},
+        transaction_block::LentWriter,
         write_id::IdentifiedWrites,
     },
     system_catalog::search_path::SearchPath,
@@ -120,17 +124,20 @@ pub(crate) async fn run(
     });
     let unplanned = UnplannedInsert::of(session, prepared, &values).await;
     let unplanned = unplanned.as_ref();
+    // The local catalog suffices to choose a shortcut, since each attempt takes a read barrier.
     let table = match unplanned {
         Some(insert) => Some(Arc::clone(&insert.compiled.table)),
-        None => Box::pin(find_first_table(session, ast)).await?,
+        None => changed_table(ast, &session.engine.catalog.image(), &session.search_path()),
     };
-    let Some(table) = table else {
-        return Box::pin(once(session, unplanned, prepared, &values, identified)).await;
-    };
-    if adds_rows_only(ast, &table) {
+    if let Some(table) = table.as_ref().filter(|table| adds_rows_only(ast, table))
+        && (unplanned.is_some() || reads_no_rows(session, ast))
+    {
         // No other transaction can be in the way, but the table may get a dimension meanwhile.
         let is_first = session.block.writer().is_none() && !session.repeats_reads();
         match Box::pin(once(session, unplanned, prepared, &values, identified.clone())).await {
+            // A migration has not waited for this node, or a constraint was added.
+            Err(error)
+                if error.state.0 == "40001" && session.status() == TransactionStatus::Idle => {}
             Err(error) if is_first && error.state.0 == "40001" => {
                 let image = Box::pin(session.fresh_snapshot()).await?.image;
                 if image.catalog.table(table.id).is_none_or(|now| now.arity() == table.arity()) {
@@ -140,34 +147,24 @@ pub(crate) async fn run(
             result => return result,
         }
     }
-    let mut attempts = Box::pin(Attempts::begin(session, table.id)).await?;
     let is_transaction = identified.is_none() && session.status() == TransactionStatus::Idle;
     if is_transaction
-        && in_group::may_join(ast, &table)
+        && !session.locks.has_claim()
+        && table.is_some_and(|table| in_group::may_join(ast, &table))
         && let Some(rows) = Box::pin(in_group::run(session, &prepared.statement, &values)).await?
     {
         return Ok(Reply::Done(format!("{command} {rows}")));
     }
+    let mut attempts = Box::pin(Attempts::begin(session)).await?;
     loop {
         match Box::pin(once(session, unplanned, prepared, &values, identified.clone())).await {
             Err(error) => {
-                if !Box::pin(attempts.again(session, &error)).await? {
-                    return Err(error);
-                }
+                Box::pin(attempts.retry_after(session, error)).await?;
+                Box::pin(session.locks.await_overtaking_fences()).await?;
             }
             result => return result,
         }
     }
-}
-
-/// Finds the table whose write queue a statement joins. The local catalog usually suffices, since each attempt takes a read
-/// barrier of its own.
-async fn find_first_table(session: &mut Session, ast: &Ast) -> Result<Option<Arc<Table>>, Error> {
-    let path = session.search_path();
-    Ok(match changed_table(ast, &session.engine.catalog.image(), &path) {
-        Some(table) => Some(table),
-        None => changed_table(ast, &session.fresh_snapshot().await?.image, &path),
-    })
 }
 
 /// Returns true for an INSERT into a table without unique keys.
@@ -191,25 +188,8 @@ fn reads_no_rows(session: &Session, ast: &Ast) -> bool {
 
 /// Finds the first table that a statement changes.
 fn changed_table(ast: &Ast, image: &Image, path: &SearchPath) -> Option<Arc<Table>> {
-    let of_factor = |factor: &TableFactor| match factor {
-        TableFactor::Table { name, .. } => Some(name.clone()),
-        _ => None,
-    };
-    let name = match first_change(ast)? {
-        Ast::Insert(insert) => match &insert.table {
-            TableObject::TableName(name) => Some(name.clone()),
-            _ => None,
-        },
-        Ast::Update(update) => of_factor(&update.table.relation),
-        Ast::Delete(delete) => {
-            use sqlparser::ast::FromTable::{WithFromKeyword, WithoutKeyword};
-            let (WithFromKeyword(from) | WithoutKeyword(from)) = &delete.from;
-            from.first().and_then(|from| of_factor(&from.relation))
-        }
-        Ast::Merge(merge) => of_factor(&merge.table),
-        _ => None,
-    }?;
-    let (schema, name) = table_name(&name).ok()?;
+    let name = hypertide_sql::parser::changed_table(first_change(ast)?)?;
+    let (schema, name) = table_name(name).ok()?;
     find_named(image, schema.as_deref(), &name, path).map(for_writers).ok()
 }
 
@@ -257,6 +237,11 @@ async fn run_planned(
         if let Part::Change(change) = part {
             check_rights(&frame, change)?;
             check_migration(session, &frame, change)?;
+        } else if let Part::Lock(query) = part
+            && row_locks::lock_tables(&session.locks, &frame, query).await?
+            && !session.repeats_reads()
+        {
+            return Err(writer.run_again());
         }
     }
     if let Some(writes) = &mut identified
@@ -287,7 +272,7 @@ async fn run_planned(
 async fn finish(
     session: &mut Session,
     prepared: &Prepared,
-    writer: Writer,
+    mut writer: LentWriter,
     PartResult { count, returned }: PartResult,
     identified: Option<IdentifiedWrites>,
 ) -> Result<Reply, Error> {
@@ -295,6 +280,9 @@ async fn finish(
     // Before the commit, because drivers answer this error by running the statement again.
     if let Some((schema, _)) = returned.as_ref().filter(|_| prepared.columns.is_some()) {
         prepared.check_result(schema)?;
+    }
+    if !writer.references.removed.is_empty() {
+        Box::pin(referential_actions::run(session, &mut writer)).await?;
     }
     let count = session.end_write(writer, count, identified).await?;
     Ok(match returned {
@@ -374,12 +362,15 @@ impl<'a> RunningStatement<'a> {
                 let count = returned.1.iter().map(|batch| batch.num_rows() as u64).sum();
                 return Ok(PartResult { count, returned: Some(returned) });
             }
+            Part::Lock(query) => return Box::pin(self.lock_rows(writer, query)).await,
             Part::Change(change) => change,
         };
         let target = self.target_of(change)?;
         let returns_rows = change.returning.is_some();
         let changed = match &change.action {
-            Action::Update(rows) => update_delete::update(&target, writer, rows).await?,
+            Action::Update(rows) => {
+                update_delete::update(&target, writer, rows, returns_rows).await?
+            }
             Action::Delete(rows) => {
                 update_delete::delete(&target, writer, rows, returns_rows).await?
             }
@@ -431,6 +422,7 @@ pub(crate) async fn describe(
     let bound = plan_query::bind_change(frame, ast, hints.to_vec()).await?;
     let query = match bound.body {
         Part::Query(query) => Some(query),
+        Part::Lock(_) => unreachable!("only steps lock rows"),
         Part::Change(change) => change.returning.map(|returning| returning.query),
     };
     let columns = match query {

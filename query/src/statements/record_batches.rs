@@ -10,7 +10,7 @@ use arrow::{
 };
 use datafusion::execution::SendableRecordBatchStream;
 use futures::TryStreamExt as _;
-use hypertide_meta::catalog::Table;
+use hypertide_meta::catalog::{LockMode, Table};
 use hypertide_proto::schema::{Column, ColumnType};
 use hypertide_sql::functions::io::assign;
 use hypertide_storage::batch::{DICTIONARY_ENTRIES_MAX, bytes_of, encode, texts_type};
@@ -27,6 +27,7 @@ use crate::{
     session::{
         Frame,
         resolve_table::{check_writable, default_of, find_named, for_writers},
+        write_id::IdentifiedWrites,
     },
     write::{stored_rows::stored_rows, writer::Writer},
 };
@@ -43,18 +44,22 @@ pub(crate) async fn ingest(
     table: &str,
     mut rows: SendableRecordBatchStream,
 ) -> Result<u64, Error> {
+    let schema = Some(schema).filter(|schema| !schema.is_empty());
+    session.check_locks()?;
+    session.lock_named(schema, table, LockMode::RowExclusive).await?;
     let mut identified = session.take_write_id()?;
     let mut writer = session.take_writer()?;
     let mut snapshot = session.fresh_snapshot().await?;
     snapshot.own = writer.written();
     let frame = session.frame_of(snapshot)?;
     let path = &session.search_path();
-    let schema = Some(schema).filter(|schema| !schema.is_empty());
     let table = for_writers(find_named(&frame.snapshot.image, schema, table, path)?);
     check_writable(&frame, &table)?;
     let (mut count, mut content) = (0, Xxh3::new());
     let catalog = &frame.snapshot.image.catalog;
-    let is_repetition = identified.as_mut().is_some_and(|writes| writes.detect_repetition(catalog));
+    if let Some(writes) = &mut identified {
+        writes.detect_repetition(catalog);
+    }
     let deadline = session.deadline();
     let hashed =
         identified.is_some().then(|| repeatable_columns(&table, &rows.schema())).transpose()?;
@@ -64,8 +69,9 @@ pub(crate) async fn ingest(
             content.update(&encode(&stored_rows(&batch.project(hashed)?)?)?.hash.to_be_bytes());
         }
         count += batch.num_rows() as u64;
-        if !is_repetition {
-            put(&frame, &table, &mut writer, (batch, deadline)).await?;
+        if !identified.as_ref().is_some_and(IdentifiedWrites::is_repetition) {
+            let written = put(&frame, &table, &mut writer, (batch, deadline)).await;
+            written.or_else(|error| excuse_repetition(&frame, identified.as_mut(), error))?;
         }
     }
     let identified = identified.map(|writes| writes.with_statement(content.digest128()));
@@ -96,12 +102,43 @@ pub(crate) async fn put(
     let rows = row_rules::enforce(frame, table, rows).await?;
     check_generated(table, &given, &rows)?;
     if table.columns.keys.is_empty() {
+        writer.note_inserted(table, &rows)?;
         return writer.write(table, rows, deadline).await;
     }
-    let written = WrittenKeys::new(frame.ctx.task().memory_pool());
-    let (policy, values) = (&Policy::Refuse, &[]);
-    let mut keyed = Keyed { frame, table, policy, values, written };
-    Box::pin(keyed.put(writer, rows, deadline)).await.map(|_| ())
+    Box::pin(put_keyed(frame, table, writer, rows, deadline)).await
+}
+
+/// Writes rows with unique keys. The client cannot send its data again, so a conflict repeats only this batch at a new snapshot.
+async fn put_keyed(
+    frame: &Frame,
+    table: &Arc<Table>,
+    writer: &mut Writer,
+    rows: RecordBatch,
+    deadline: Instant,
+) -> Result<(), Error> {
+    let mut attempts = writer.begin_attempts().await?;
+    let mut frame = frame.clone();
+    loop {
+        let written = WrittenKeys::new(frame.ctx.task().memory_pool());
+        let mut keyed =
+            Keyed { frame: &frame, table, policy: &Policy::Refuse, values: &[], written };
+        let Err(error) = keyed.put(writer, rows.clone(), deadline).await else { return Ok(()) };
+        attempts.retry_after(Some(writer), error).await?;
+        let limit = deadline.min(Instant::now() + frame.engine.config.commit_deadline);
+        frame = frame.at(frame.engine.catalog.barrier(limit).await?, deadline);
+    }
+}
+
+/// Returns the error of a batch, unless its keys exist because a transaction with the same write id has committed meanwhile.
+pub(super) fn excuse_repetition(
+    frame: &Frame,
+    identified: Option<&mut IdentifiedWrites>,
+    error: Error,
+) -> Result<(), Error> {
+    let image = frame.engine.catalog.image();
+    let is_repetition = error.state.0 == "23505"
+        && identified.is_some_and(|writes| writes.detect_repetition(&image.catalog));
+    if is_repetition { Ok(()) } else { Err(error) }
 }
 
 /// Refuses values for a generated column, unless they are the ones that its expression gives, as in a backup.

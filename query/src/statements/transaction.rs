@@ -76,7 +76,7 @@ pub(crate) async fn end(session: &mut Session) -> Result<bool, Error> {
     let new_caggs = std::mem::take(&mut session.block.new_caggs);
     let Ended { writer, identified, failed, ddl, rewritten } = session.block.end();
     if failed {
-        rolled_back(session, ddl, rewritten).await;
+        Box::pin(rolled_back(session, writer, ddl, rewritten)).await;
         return Ok(false);
     }
     let writer = match writer {
@@ -89,8 +89,10 @@ pub(crate) async fn end(session: &mut Session) -> Result<bool, Error> {
     };
     // The writer has the table changes. If this future is dropped while it waits, the session must not keep them.
     session.end_staging();
-    let result = session.commit_writes(writer, identified).await;
-    session.settings.end(result.is_ok());
+    let mut ending = EndingSettings { session, is_committed: false };
+    let result = ending.session.commit_writes(writer, identified).await;
+    ending.is_committed = result.is_ok();
+    drop(ending);
     if let Err(error) = result {
         bring_back(session, rewritten).await;
         return Err(error);
@@ -103,6 +105,18 @@ pub(crate) async fn end(session: &mut Session) -> Result<bool, Error> {
         Box::pin(create_cagg::finish_block(session, new_caggs)).await;
     }
     Ok(true)
+}
+
+/// Ends the settings of a block, also if its COMMIT is cancelled.
+struct EndingSettings<'a> {
+    session: &'a mut Session,
+    is_committed: bool,
+}
+
+impl Drop for EndingSettings<'_> {
+    fn drop(&mut self) {
+        self.session.settings.end(self.is_committed);
+    }
 }
 
 /// Commits the writes of an implicit block under their write id once the client has set the next one, and opens another block
@@ -177,19 +191,19 @@ pub(crate) async fn rollback(session: &mut Session) {
         session.notice("WARNING", "25P01", "there is no transaction in progress");
     }
     if session.block.status() != TransactionStatus::Idle {
-        // Dropping the writer aborts its transaction.
-        let Ended { ddl, rewritten, .. } = session.block.end();
-        rolled_back(session, ddl, rewritten).await;
+        let Ended { writer, ddl, rewritten, .. } = session.block.end();
+        Box::pin(rolled_back(session, writer, ddl, rewritten)).await;
     }
 }
 
 /// Runs SAVEPOINT.
 pub(crate) async fn savepoint(session: &mut Session, name: &Ident) -> Result<(), Error> {
     in_block(session, "SAVEPOINT")?;
-    if let Some(writer) = session.block.writer_mut() {
-        writer.encode_buffered().await?;
-    }
-    session.block.save(fold(name), &session.settings, &session.engine);
+    let mark = match session.block.writer_mut() {
+        Some(writer) => Some(writer.mark().await?),
+        None => None,
+    };
+    session.block.save(fold(name), mark, &session.settings, &session.engine);
     Ok(())
 }
 
@@ -200,19 +214,24 @@ pub(crate) fn release(session: &mut Session, name: &Ident) -> Result<(), Error> 
     Ok(())
 }
 
-/// Runs ROLLBACK TO SAVEPOINT. Rows written before the savepoint are sent again under a new transaction, so that later
-/// statements can read them.
+/// Runs ROLLBACK TO SAVEPOINT.
 pub(crate) async fn rollback_to(session: &mut Session, name: &Ident) -> Result<(), Error> {
     in_block(session, "ROLLBACK TO SAVEPOINT")?;
-    let Back { settings, ddl, rewritten } = session.block.go_back(&fold(name), &session.engine)?;
+    let Back { settings, ddl, rewritten, discarded } =
+        session.block.go_back(&fold(name), &session.engine)?;
     session.settings = settings;
+    session.locks.roll_back_to(session.block.savepoint_count());
     if ddl {
         warn_of_ddl(session);
     }
     bring_back(session, rewritten).await;
-    if let Some(mut writer) = session.block.take_writer() {
-        writer.flush_statement(session.commit_deadline()).await?;
-        session.block.keep_writer(writer);
+    if let Some(writer) = discarded {
+        writer.roll_back().await;
+    }
+    let deadline = session.commit_deadline();
+    if let Some(writer) = session.block.writer_mut() {
+        writer.flush_statement(deadline).await?;
+        writer.await_releases().await;
     }
     Ok(())
 }
@@ -224,11 +243,19 @@ fn in_block(session: &Session, what: &str) -> Result<(), Error> {
     Err(Error::of("25P01", format_args!("{what} can only be used in transaction blocks")))
 }
 
-async fn rolled_back(session: &mut Session, ddl: bool, rewritten: Vec<Rewritten>) {
+async fn rolled_back(
+    session: &mut Session,
+    writer: Option<Writer>,
+    ddl: bool,
+    rewritten: Vec<Rewritten>,
+) {
     session.end_staging();
     session.settings.end(false);
     if ddl {
         warn_of_ddl(session);
+    }
+    if let Some(writer) = writer {
+        writer.roll_back().await;
     }
     bring_back(session, rewritten).await;
 }

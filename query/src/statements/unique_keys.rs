@@ -149,10 +149,17 @@ impl Keyed<'_> {
         let rows = plain(self.table, &rows)?;
         check_rows(self.table, &rows)?;
         if self.try_ordered_append(writer, &rows, deadline).await? {
+            writer.note_inserted(self.table, &rows)?;
             return Ok(rows);
         }
         let old = existing(self.frame, self.table, writer, &rows).await?;
-        let fates = self.fates(&rows, &old)?;
+        let fates = match self.fates(&rows, &old) {
+            Err(error) if error.state.0 == "23505" => {
+                Box::pin(await_key_holders(self.frame, self.table, writer, &old)).await?;
+                return Err(error);
+            }
+            fates => fates?,
+        };
         let inserted = take_record_batch(&rows, &UInt32Array::from(fates.inserted.clone()))?;
         let UpdatedRows { gone, changed, excluded } =
             self.changed(&old, &rows, &fates.updated).await?;
@@ -164,6 +171,8 @@ impl Keyed<'_> {
             let beside = (std::slice::from_ref(&gone), &inserted);
             check_free(self.frame, self.table, writer, beside, &changed).await?;
         }
+        writer.note_inserted(self.table, &inserted)?;
+        writer.note_updated(self.table, &gone, &changed)?;
         let written = concat_batches(&rows.schema(), [&inserted, &changed])?;
         let written = match changed.num_rows() {
             0 => written,
@@ -400,7 +409,7 @@ pub(crate) fn sets_key(table: &Table, assigned: &[usize]) -> bool {
 /// other rows that are written with them.
 pub(crate) async fn check_free(
     frame: &Frame,
-    table: &Table,
+    table: &Arc<Table>,
     writer: &mut Writer,
     (gone, beside): (&[RecordBatch], &RecordBatch),
     rows: &RecordBatch,
@@ -417,11 +426,26 @@ pub(crate) async fn check_free(
         taken.extend(values_of(table, key, beside)?.into_iter().flatten());
         for (row, value) in values_of(table, key, rows)?.into_iter().enumerate() {
             if value.is_some_and(|value| !taken.insert(value)) {
+                Box::pin(await_key_holders(frame, table, writer, &there)).await?;
                 return Err(duplicate(frame, table, key, (rows, row)));
             }
         }
     }
     Ok(())
+}
+
+/// Waits for transactions that are changing these rows, since their commits may free the keys.
+async fn await_key_holders(
+    frame: &Frame,
+    table: &Arc<Table>,
+    writer: &mut Writer,
+    rows: &RecordBatch,
+) -> Result<(), Error> {
+    let Some(key) = table.columns.keys.first().filter(|_| rows.num_rows() > 0) else {
+        return Ok(());
+    };
+    let rows = Matched::by(rows, table.columns.key_positions(key));
+    writer.await_holders(table, &taking(frame, table, &rows).await?).await
 }
 
 /// Builds tombstones that reserve the places of rows that are about to be written.
@@ -445,7 +469,7 @@ pub(crate) async fn free_places(
             )));
         }
     }
-    reserving(frame, table, rows, chunks, writer.kept_bytes())
+    reserving(frame, table, rows, chunks, writer)
 }
 
 /// The error for a key that already exists.

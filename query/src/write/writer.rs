@@ -6,6 +6,7 @@
 //! change before that, the new ones need them. A writer that is dropped before its end aborts the transaction in the
 //! background.
 //!
+//! A statement that loses a conflict waits for the holder ([`reserve`]) and is undone alone ([`undo`]).
 //! Small appends wait in a buffer ([`append_buffer`]), and may commit with those of other transactions ([`append_group`]).
 
 use std::{
@@ -18,57 +19,60 @@ use arrow::array::RecordBatch;
 use datafusion::execution::memory_pool::{MemoryConsumer, MemoryReservation};
 use hypertide_meta::{
     Image, OpenTxn,
-    catalog::{Chunk, ChunkState, Fold, MemberWrite, Reject, Table},
+    catalog::{Chunk, Fold, LockClaim, MemberWrite, Reject, Table},
 };
 use hypertide_proto::{
     client::MESSAGE_BYTES_MAX,
     decision::Decision,
-    ids::{ChunkId, Epoch, Rid, TableId, WriteId},
-    time::TimeRange,
+    ids::{ChunkId, Rid, TableId, WriteId},
 };
 use hypertide_storage::batch::{Encoded, bytes_of, encode};
 use tokio::task::{JoinHandle, JoinSet};
 
 use super::{
     abort::abort,
-    chunk_buffer::ChunkBuffer,
+    chunk_buffer::{ChunkBuffer, part_bytes_for},
     deliver::{Delivery, contended, decide},
-    lock_timeout::LockTimeout,
+    references::NotedKeys,
     split_by_chunk::{Edges, Group},
     stored_rows::stored_rows,
     write_context::WriteContext,
 };
-use crate::{Error, OwnRows};
-use acks::Acked;
+use crate::{Error, OwnRows, waits::LockWaiter};
 use append_buffer::AppendBuffer;
 pub(crate) use append_group::AppendQueues;
+pub(crate) use reserve::WriteAttempts;
+use reserve::{RowConflict, StatementPlaces};
+use share::{LoggedPart, PartKind, Share};
+use undo::ParkedShare;
+pub(crate) use undo::WriteMark;
 
-mod acks;
 mod append_buffer;
 mod append_group;
 mod commit;
 mod ddl;
 mod erases;
 mod find_chunks;
+mod note_keys;
 mod one_round;
 mod read_back;
 mod replicate;
 mod reserve;
+mod share;
+mod undo;
 
-/// Greatest total size of the encoded parts that a transaction keeps for sending again.
-const KEPT_BYTES_MAX: usize = 256 << 20;
 /// Greatest size of an encoded part, which must fit into one message. Only huge rows make a part that large.
 const PART_BYTES_MAX: usize = MESSAGE_BYTES_MAX - (1 << 20);
 /// Parts of one transaction being encoded at a time.
 const ENCODINGS_MAX: usize = 4;
 /// Size of rows up to which the task of the session checks and splits them itself.
 const INLINE_BYTES_MAX: usize = 16 << 10;
-/// Approximate limit, in bytes, for collected rows that have not been encoded.
-const GATHERED_BYTES_MAX: usize = 32 << 20;
+/// Approximate limit for collected rows that have not been encoded, in full parts.
+const GATHERED_PARTS_MAX: usize = 4;
 /// Pause before a delivery or proposal is retried.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
-/// Time to wait for another transaction to release its reservations.
-const RESERVED_PATIENCE: Duration = Duration::from_secs(1);
+/// Time for another transaction to give up places at a new replica, if this one has held them at the old ones.
+const RENEWAL_PATIENCE: Duration = Duration::from_secs(10);
 
 /// Write id and the hash of the written rows, for recognising a repeated write.
 pub(crate) type WriteTag = (WriteId, u128);
@@ -82,49 +86,6 @@ pub(crate) enum Committed {
     Before(u64),
     /// The transaction had no rows.
     Empty,
-}
-
-/// One chunk's share of the transaction.
-#[derive(Clone, Debug)]
-struct Share {
-    chunk: Chunk,
-    table: Arc<Table>,
-    parts: Vec<Arc<Encoded>>,
-    rows: u64,
-    /// Set if the parts include a tombstone: the epoch in which every replica must acknowledge the parts.
-    keyed: Option<Epoch>,
-    /// Bounds of the times of the rows that the tombstones delete.
-    erased: Option<TimeRange>,
-    /// Parts that are durable on each disk.
-    acks: BTreeMap<Rid, Acked>,
-}
-
-impl Share {
-    /// Returns the disks that hold every part.
-    fn covered(&self) -> Vec<Rid> {
-        let count = self.count();
-        let whole = self.acks.iter().filter(|(_, acked)| acked.whole(count));
-        whole.map(|(rid, _)| *rid).collect()
-    }
-
-    /// Returns the number of parts; [`Writer::keep`] ensures that it fits.
-    fn count(&self) -> u32 {
-        u32::try_from(self.parts.len()).unwrap_or(u32::MAX)
-    }
-
-    /// Returns true if the chunk still takes the parts. A sealed chunk takes only deletes.
-    fn is_open(&self) -> bool {
-        match self.chunk.state {
-            ChunkState::Open => true,
-            ChunkState::Sealed => self.keyed.is_some() && self.rows == 0,
-            ChunkState::Damaged => false,
-        }
-    }
-
-    /// Returns the disks whose acknowledgement the commit needs.
-    fn needed(&self) -> impl Iterator<Item = Rid> {
-        self.chunk.write_set()
-    }
 }
 
 /// Replicas to send to.
@@ -150,15 +111,6 @@ type Place = (TableId, Vec<i64>);
 /// Collected rows of each chunk that have not been encoded.
 type Gathers = BTreeMap<Place, ChunkBuffer>;
 
-/// Saved state of a writer for a savepoint; shares the encoded parts with the writer.
-#[derive(Clone, Debug)]
-pub(crate) struct Kept {
-    shares: BTreeMap<ChunkId, Share>,
-    found: HashMap<Place, ChunkId>,
-    edges: HashMap<TableId, Arc<Edges>>,
-    kept_bytes: usize,
-}
-
 /// Encoding task of a part; `None` if there were no rows.
 type Encoding = JoinHandle<Result<Option<Encoded>, Error>>;
 
@@ -167,7 +119,14 @@ type Encoding = JoinHandle<Result<Option<Encoded>, Error>>;
 pub(crate) struct Writer {
     context: Arc<WriteContext>,
     txn: OpenTxn,
+    /// True if data nodes may know the transaction by other things than its shares, so that the log must decide it.
+    is_known_elsewhere: bool,
+    /// The last mark, which precedes all new parts.
+    pub(crate) step: WriteMark,
     shares: BTreeMap<ChunkId, Share>,
+    parked: BTreeMap<ChunkId, ParkedShare>,
+    /// Tasks that send undo parts.
+    releases: Vec<JoinHandle<()>>,
     found: HashMap<Place, ChunkId>,
     /// Irregular edges of each table's chunks, read when its first rows arrived.
     edges: HashMap<TableId, Arc<Edges>>,
@@ -179,7 +138,11 @@ pub(crate) struct Writer {
     failed: Option<Error>,
     /// The latest reason why each disk did not store parts.
     refusals: BTreeMap<Rid, Error>,
+    /// Time since which a replica has had no disk space for new parts.
+    full_since: Option<Instant>,
+    /// Size of the parts in memory.
     kept_bytes: usize,
+    spool: replicate::PartSpool,
     /// Accounts for the kept parts and the buffer.
     memory: MemoryReservation,
     /// A chunk that was sealed or dropped before the commit.
@@ -188,18 +151,25 @@ pub(crate) struct Writer {
     unsure: bool,
     /// True if no majority of the access nodes responds, so that nobody can tell the outcome.
     hopeless: bool,
-    /// Start of the wait for another transaction's reservations.
-    held_up: Option<Instant>,
-    /// Longest time of that wait.
-    reserved_patience: Duration,
-    /// Limit that the running statement has for such waits.
-    pub(crate) lock_timeout: LockTimeout,
+    /// The latest refusal of a reservation.
+    conflict: Option<RowConflict>,
+    places: StatementPlaces,
+    /// The session on whose behalf the writer waits.
+    pub(crate) waiter: LockWaiter,
+    /// False if rows that another transaction holds give 40001 at once.
+    pub(crate) waits: bool,
+    /// True if the transaction has one snapshot, so that no statement can run again.
+    pub(crate) repeats_reads: bool,
     /// The buckets of a continuous aggregate that the commit brings up to date.
     fold: Option<Fold>,
     /// Write ids of the members, if this is the transaction of a group.
     member_writes: Vec<MemberWrite>,
+    /// The locks of the session, without which the transaction must not commit.
+    pub(crate) locks: Option<Box<LockClaim>>,
     /// The catalog with which the rows were built, if [`Writer::commit_in_group`] has to confirm it by a read barrier.
     pub(crate) unconfirmed: Option<Arc<Image>>,
+    /// The keys that foreign keys have to check.
+    pub(crate) references: NotedKeys,
     ended: bool,
 }
 
@@ -211,7 +181,11 @@ impl Writer {
             memory: memory.register(&context.memory_pool),
             context: Arc::clone(context),
             txn: context.catalog.begin(),
+            is_known_elsewhere: false,
+            step: WriteMark::START,
             shares: BTreeMap::new(),
+            parked: BTreeMap::new(),
+            releases: Vec::new(),
             found: HashMap::new(),
             edges: HashMap::new(),
             buffer: AppendBuffer::default(),
@@ -220,60 +194,36 @@ impl Writer {
             under_way: JoinSet::new(),
             failed: None,
             refusals: BTreeMap::new(),
+            full_since: None,
             kept_bytes: 0,
+            spool: Default::default(),
             closed: None,
             unsure: false,
             hopeless: false,
-            held_up: None,
-            reserved_patience: RESERVED_PATIENCE,
-            lock_timeout: LockTimeout::default(),
+            conflict: None,
+            places: StatementPlaces::default(),
+            waiter: LockWaiter::default(),
+            waits: true,
+            repeats_reads: false,
             fold: None,
             member_writes: Vec::new(),
+            locks: None,
             unconfirmed: None,
+            references: NotedKeys::default(),
             ended: false,
         }
     }
 
-    /// Sets the time to wait for rows that another transaction has reserved, after which the writer fails with 40001.
-    pub(crate) fn set_patience(&mut self, patience: Duration) {
-        self.reserved_patience = patience;
-    }
-
-    /// Returns the encoded rows, from which [`Writer::again`] can restart. The buffer must be empty.
-    pub(crate) fn kept(&self) -> Kept {
-        assert!(self.buffer.is_empty(), "buffered rows would be lost");
-        let share = |share: &Share| Share {
-            chunk: share.chunk.clone(),
-            table: Arc::clone(&share.table),
-            parts: share.parts.clone(),
-            rows: share.rows,
-            keyed: share.keyed,
-            erased: share.erased,
-            acks: BTreeMap::new(),
-        };
-        Kept {
-            shares: self.shares.iter().map(|(id, one)| (*id, share(one))).collect(),
-            found: self.found.clone(),
-            edges: self.edges.clone(),
-            kept_bytes: self.kept_bytes,
-        }
-    }
-
-    /// Creates a writer for a new transaction with the kept parts of another one. None of them has been sent.
-    pub(crate) fn again(context: &Arc<WriteContext>, kept: &Kept) -> Self {
-        let mut writer = Self::new(context);
-        let Kept { shares, found, edges, kept_bytes } = kept.clone();
-        (writer.shares, writer.found, writer.kept_bytes) = (shares, found, kept_bytes);
-        writer.edges = edges;
-        writer.memory.grow(kept_bytes);
-        writer.renew_epochs();
-        writer
+    /// Makes the transaction one of a session, with its limits for waits.
+    pub(crate) fn set_waiter(&mut self, waiter: &LockWaiter) {
+        waiter.adopt(&self.txn);
+        self.waiter = waiter.clone();
     }
 
     /// Returns the rows encoded so far, as a statement that begins now sees them. Without any, the transaction needs no
     /// number yet.
     pub(crate) fn written(&self) -> Option<OwnRows> {
-        let parts = self.shares.iter().map(|(id, share)| (*id, share.count()));
+        let parts = self.shares.iter().map(|(id, share)| (*id, share.readable_count()));
         (!self.shares.is_empty() && !self.is_all_buffered())
             .then(|| OwnRows::new(self.txn.id(), parts).with_erased(self.erased_times()))
     }
@@ -303,9 +253,10 @@ impl Writer {
         groups: Vec<Group>,
         deadline: Instant,
     ) -> Result<(), Error> {
+        let part_bytes = self.part_bytes();
         let mut gathers = std::mem::take(&mut self.gathers);
         let (gathers, parts) = compute(bytes_of(&rows), move || {
-            let parts = gather(&mut gathers, &table, &stored_rows(&rows)?, &groups)?;
+            let parts = gather(&mut gathers, &table, &stored_rows(&rows)?, &groups, part_bytes)?;
             Ok((gathers, parts))
         })
         .await?;
@@ -314,6 +265,11 @@ impl Writer {
             self.encode(place, move || Ok(Some(encode(&rows)?)));
         }
         self.send_encoded(ENCODINGS_MAX, deadline).await
+    }
+
+    /// Returns the size of a full part before encoding.
+    pub(crate) fn part_bytes(&self) -> usize {
+        part_bytes_for(self.context.memory_bytes)
     }
 
     /// Starts encoding a part.
@@ -333,6 +289,7 @@ impl Writer {
 
     /// Keeps encoded parts until at most `most` parts are still being encoded, and returns their numbers.
     async fn keep_encoded(&mut self, most: usize) -> Result<BTreeMap<ChunkId, Vec<u32>>, Error> {
+        self.spool_if_due().await?;
         self.encode_buffered().await?;
         let mut fresh: BTreeMap<ChunkId, Vec<u32>> = BTreeMap::new();
         while let Some((_, work)) = self.encoding.front()
@@ -368,6 +325,7 @@ impl Writer {
     async fn flush_parts(&mut self, deadline: Instant) -> Result<(), Error> {
         self.encode_gathered();
         self.send_encoded(0, deadline).await?;
+        self.spool_if_due().await?;
         self.land().await;
         // A chunk may have been dropped long ago, while its rows were buffered.
         if let Some(share) = self.dropped_share().filter(|share| share.acks.is_empty()) {
@@ -375,23 +333,26 @@ impl Writer {
             self.closed = Some(chunk);
             return Err(Reject::ChunkClosed(chunk).into());
         }
-        self.cover(Members::All, deadline).await
+        self.cover(Members::All, RENEWAL_PATIENCE, deadline).await
     }
 
     fn take(&mut self, table: &Arc<Table>, key: Place, chunk: Chunk) {
         self.found.insert(key, chunk.id);
-        self.shares.entry(chunk.id).or_insert_with(|| Share {
-            chunk,
-            table: Arc::clone(table),
-            parts: Vec::new(),
-            rows: 0,
-            keyed: None,
-            erased: None,
-            acks: BTreeMap::new(),
-        });
+        self.share_for(table, chunk);
     }
 
-    /// Adds a part to the kept bytes and checks the limit.
+    /// Returns the share of a chunk, which may be new.
+    fn share_for(&mut self, table: &Arc<Table>, chunk: Chunk) -> &mut Share {
+        if let Some(mut share) = self.unpark_share(chunk.id) {
+            share.chunk = chunk.clone();
+            share.table = Arc::clone(table);
+            share.earlier_tables.clear();
+            self.shares.insert(chunk.id, share);
+        }
+        self.shares.entry(chunk.id).or_insert_with(|| Share::new(chunk, Arc::clone(table)))
+    }
+
+    /// Adds a part to the kept bytes.
     fn keep_bytes(&mut self, part: &Encoded) -> Result<(), Error> {
         if part.payload.len() > PART_BYTES_MAX {
             let limit = PART_BYTES_MAX >> 20;
@@ -399,14 +360,8 @@ impl Writer {
             return Err(Error::of("54000", message));
         }
         self.kept_bytes += part.payload.len();
-        self.memory.try_grow(part.payload.len())?;
-        if self.kept_bytes <= KEPT_BYTES_MAX {
-            return Ok(());
-        }
-        let limit = KEPT_BYTES_MAX >> 20;
-        let message =
-            format_args!("transaction too large: its rows take more than {limit} MiB compressed");
-        Err(Error::of("53200", message).with_hint("Write the rows in several transactions."))
+        self.charge_parts();
+        Ok(())
     }
 
     /// Keeps an encoded part and returns its chunk and number.
@@ -414,10 +369,7 @@ impl Writer {
         self.keep_bytes(&part)?;
         let share = self.found.get(key).and_then(|chunk| self.shares.get_mut(chunk));
         let share = share.ok_or_else(|| Error::of("XX000", "rows without a chunk"))?;
-        share.rows += u64::from(part.rows);
-        share.parts.push(Arc::new(part));
-        let number = u32::try_from(share.parts.len() - 1)
-            .map_err(|_| Error::of("54000", "transaction has too many parts"))?;
+        let number = share.push(LoggedPart::new(self.step, PartKind::Rows, part));
         Ok((share.chunk.id, number))
     }
 
@@ -439,29 +391,40 @@ impl Writer {
         }
     }
 
+    fn all_shares(&self) -> impl Iterator<Item = &Share> {
+        self.shares.values().chain(self.parked.values().map(|parked| &parked.share))
+    }
+
     /// Returns the disks that may hold parts of the transaction.
     fn disks(&self) -> BTreeSet<Rid> {
-        let shares = self.shares.values();
-        shares.flat_map(|share| share.acks.keys().copied().chain(share.needed())).collect()
+        self.all_shares()
+            .flat_map(|share| share.acks.keys().copied().chain(share.needed()))
+            .collect()
     }
-}
 
-impl Drop for Writer {
-    fn drop(&mut self) {
-        if self.ended || self.is_all_buffered() || (self.shares.is_empty() && self.fold.is_none()) {
-            return;
-        }
-        self.under_way.abort_all();
-        let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
-        let (context, txn) = (Arc::clone(&self.context), self.txn.id());
+    /// Starts a task that aborts the transaction and tells the data nodes; `None` if the node is stopping.
+    fn abort_in_background(&mut self) -> Option<JoinHandle<()>> {
+        self.under_way = JoinSet::new();
+        let runtime = tokio::runtime::Handle::try_current().ok()?;
+        let context = Arc::clone(&self.context);
+        let txn = self.txn.id();
         let disks = self.disks();
-        runtime.spawn(async move {
+        Some(runtime.spawn(async move {
             let deadline = Instant::now() + context.commit_deadline;
             // Data nodes keep the reservations of the transaction until they learn its outcome.
             if let Some(fate) = abort(context.catalog.as_ref(), txn, deadline).await {
                 decide(context, disks, Decision { txn, fate }).await;
             }
-        });
+        }))
+    }
+}
+
+impl Drop for Writer {
+    fn drop(&mut self) {
+        let is_unknown = self.is_all_buffered() || (self.is_unused() && self.fold.is_none());
+        if !self.ended && !is_unknown {
+            self.abort_in_background();
+        }
     }
 }
 
@@ -482,16 +445,18 @@ fn gather(
     table: &Table,
     rows: &RecordBatch,
     groups: &[Group],
+    part_bytes: usize,
 ) -> Result<Vec<(Place, RecordBatch)>, Error> {
     let mut parts = Vec::new();
     for Group { key, rows: positions, .. } in groups {
         let place = (table.id, key.clone());
         let gather = gathers.entry(place.clone());
-        let gather = gather.or_insert_with(|| ChunkBuffer::new(table.columns.to_stored()));
+        let gather = gather
+            .or_insert_with(|| ChunkBuffer::with_part_bytes(table.columns.to_stored(), part_bytes));
         let complete = gather.add(rows, positions)?;
         parts.extend(complete.into_iter().map(|rows| (place.clone(), rows)));
     }
-    if gathers.values().map(ChunkBuffer::bytes).sum::<usize>() > GATHERED_BYTES_MAX {
+    if gathers.values().map(ChunkBuffer::bytes).sum::<usize>() > GATHERED_PARTS_MAX * part_bytes {
         for (place, mut gather) in std::mem::take(gathers) {
             parts.extend(gather.finish()?.map(|rows| (place, rows)));
         }

@@ -23,19 +23,20 @@ use crate::{
     session::{
         Frame,
         resolve_table::{default_of, find_writable, volatile_function},
+        transaction_block::LentWriter,
         write_id::IdentifiedWrites,
     },
     statements::{
         insert::{fill, with_defaults},
-        record_batches::put,
+        record_batches::{excuse_repetition, put},
     },
-    write::writer::{Writer, blocking},
+    write::writer::blocking,
 };
 
 /// Number of rows to collect before they are written.
 const BATCH_ROWS: usize = 1 << 16;
-/// Size of the data at which fewer rows are written, so that wide rows take no more memory than narrow ones.
-const BATCH_BYTES: usize = 16 << 20;
+/// Size of the data, in full parts, at which fewer rows are written, so that wide rows take no more memory than narrow ones.
+const BATCH_PARTS: usize = 2;
 
 /// A COPY FROM STDIN that waits for data from the client. Dropping it aborts the copy: none of its rows become visible.
 pub struct CopyIn {
@@ -51,7 +52,7 @@ pub struct CopyIn {
     input: Option<Input>,
     /// Size of the data since rows were written last.
     unwritten_bytes: usize,
-    writer: Writer,
+    writer: LentWriter,
     count: u64,
     identified: Option<IdentifiedWrites>,
     content: Xxh3,
@@ -197,7 +198,7 @@ impl CopyIn {
     /// Parses the data received so far, and writes the rows if there are enough.
     async fn read(&mut self, end: bool) -> Result<(), Error> {
         let mut input = self.input.take().ok_or_else(over)?;
-        let is_due = end || self.unwritten_bytes >= BATCH_BYTES;
+        let is_due = end || self.unwritten_bytes >= BATCH_PARTS * self.writer.part_bytes();
         let (input, ready) = blocking(move || {
             input.read(end)?;
             let enough = input.rows() >= BATCH_ROWS || (is_due && input.rows() > 0);
@@ -221,7 +222,8 @@ impl CopyIn {
         if self.identified.as_mut().is_some_and(|writes| writes.detect_repetition(catalog)) {
             return Ok(());
         }
-        put(&self.frame, &self.table, &mut self.writer, (rows, self.deadline)).await
+        let written = put(&self.frame, &self.table, &mut self.writer, (rows, self.deadline)).await;
+        written.or_else(|error| excuse_repetition(&self.frame, self.identified.as_mut(), error))
     }
 
     /// Arranges the columns in the table's order and fills the others with their defaults.

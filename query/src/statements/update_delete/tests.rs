@@ -248,7 +248,7 @@ fn random_savepoints_agree_with_a_list_of_rows() {
         assert_eq!(shown(&cluster, session, "v"), model.shown());
     }
     let checked = cluster.run(session, "SELECT * FROM hypertide_check(checksums => true)");
-    assert!(!checked.contains("ERROR") && !checked.contains("damaged"), "{checked}");
+    assert!(checked.contains("|ok|") && !checked.contains("wrong"), "{checked}");
 }
 
 #[test]

@@ -11,7 +11,7 @@ use hypertide_meta::catalog::Table;
 use hypertide_proto::ids::ChunkId;
 use hypertide_storage::batch::{Encoded, encode_quickly};
 
-use super::{Writer, blocking};
+use super::{LoggedPart, PartKind, Writer, blocking};
 use crate::{
     Error,
     write::{chunk_buffer::ChunkBuffer, split_by_chunk::Group, stored_rows::stored_rows},
@@ -154,8 +154,7 @@ impl Writer {
         self.buffer = AppendBuffer::default();
         for (chunk, part) in parts {
             let share = self.shares.get_mut(&chunk).expect("buffered rows have their shares");
-            share.rows += u64::from(part.rows);
-            share.parts.push(Arc::new(part));
+            share.push(LoggedPart::new(self.step, PartKind::Rows, part));
         }
         Ok(())
     }
@@ -167,7 +166,9 @@ impl Writer {
 
     /// Returns true if all rows are in the buffer. No other node knows of such a transaction, and it has no number.
     pub(super) fn is_all_buffered(&self) -> bool {
-        self.is_buffering() && self.shares.values().all(|share| share.parts.is_empty())
+        self.is_buffering()
+            && !self.is_known_elsewhere
+            && self.shares.values().all(|share| share.count() == 0)
     }
 
     /// Returns the number of rows in the buffer.

@@ -8,7 +8,7 @@
 //! ```
 //!
 //! - A transaction takes part if all its rows are still [buffered](super::append_buffer) and it changes no definition. Its
-//!   commit then depends on nothing that it has read.
+//!   commit then depends only on the keys that it references, which the record names for all members.
 //! - Nobody waits for a group to fill: a transaction that finds no commit under way commits at once, by itself.
 //! - A member may have built its rows without a read barrier. The group takes one beside its prepare, and commits only if the
 //!   definitions are still the same.
@@ -27,8 +27,14 @@ use std::{
 };
 
 use futures::future::try_join;
-use hypertide_meta::{Image, catalog::MemberWrite};
-use hypertide_proto::{ids::ChunkId, version::ClusterVersion};
+use hypertide_meta::{
+    Image,
+    catalog::{CheckedKeys, MemberWrite},
+};
+use hypertide_proto::{
+    ids::{ChunkId, TableId},
+    version::ClusterVersion,
+};
 use tokio::sync::oneshot;
 
 use super::{
@@ -57,6 +63,7 @@ struct GroupMember {
     shares: BTreeMap<ChunkId, Share>,
     write: Option<MemberWrite>,
     unconfirmed: Option<Arc<Image>>,
+    checked_keys: BTreeMap<TableId, CheckedKeys>,
     guard: CommitGuard,
     deadline: Instant,
     reply: oneshot::Sender<GroupOutcome>,
@@ -75,7 +82,7 @@ enum GroupOutcome {
 impl Writer {
     /// Like [`Writer::commit`], but shares the work with concurrent transactions if this one only has small appends.
     pub(crate) async fn commit_in_group(
-        self,
+        &mut self,
         write: Option<WriteTag>,
         deadline: Instant,
     ) -> Result<Committed, Error> {
@@ -89,6 +96,7 @@ impl Writer {
             shares: self.shares.clone(),
             write: write.map(|(id, hash)| MemberWrite { id, hash, rows: self.buffered_rows() }),
             unconfirmed: self.unconfirmed.clone(),
+            checked_keys: self.references.checked.clone(),
             guard: CommitGuard::current(),
             deadline,
             reply,
@@ -108,7 +116,7 @@ impl Writer {
     }
 
     async fn commit_alone(
-        mut self,
+        &mut self,
         write: Option<WriteTag>,
         deadline: Instant,
     ) -> Result<Committed, Error> {
@@ -118,7 +126,7 @@ impl Writer {
             let confirmed = confirm_definitions(&context, &images, deadline);
             try_join(confirmed, self.flush_statement(deadline)).await?;
         }
-        self.commit(write, deadline).await
+        self.try_commit(write, deadline).await
     }
 
     /// Returns the tables of a transaction that may commit in a group.
@@ -127,6 +135,7 @@ impl Writer {
         if !self.is_all_buffered()
             || self.buffer.bytes() > MEMBER_BYTES_MAX
             || self.context.staged.is_some()
+            || self.locks.is_some()
             || (write.is_some() && version() < ClusterVersion::SMALL_WRITES)
         {
             return None;
@@ -147,6 +156,9 @@ impl Writer {
             }
             writer.buffer.extend(&member.buffer);
             writer.member_writes.extend(member.write);
+            for (parent, keys) in &member.checked_keys {
+                writer.references.rely_on(*parent, *keys);
+            }
         }
         // Encoding copies the rows.
         writer.memory.grow(writer.buffer.bytes());

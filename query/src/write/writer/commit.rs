@@ -11,7 +11,9 @@ use hypertide_meta::{
 };
 use hypertide_proto::{decision::Decision, ids::ChunkId, time::TimeRange};
 
-use super::{Committed, RETRY_DELAY, Share, WriteTag, Writer, closed_concurrently, repartitioned};
+use super::{
+    Committed, RETRY_DELAY, Share, WriteMark, WriteTag, Writer, closed_concurrently, repartitioned,
+};
 use crate::{
     Error, metrics,
     write::{
@@ -32,14 +34,23 @@ impl Writer {
         write: Option<WriteTag>,
         deadline: Instant,
     ) -> Result<Committed, Error> {
+        self.try_commit(write, deadline).await
+    }
+
+    /// Like [`Writer::commit`], but the transaction can try again if its checks of foreign keys were refused.
+    pub(super) async fn try_commit(
+        &mut self,
+        write: Option<WriteTag>,
+        deadline: Instant,
+    ) -> Result<Committed, Error> {
         if self.shares.is_empty()
             && write.is_none()
             && self.fold.is_none()
             && !self.context.has_staged_ddl()
         {
-            self.ended = true;
             return Ok(Committed::Empty);
         }
+        let deadline = self.allow_resending(deadline);
         loop {
             let result = self.propose(write, deadline).await;
             let Err(error) = result else { return result };
@@ -48,9 +59,7 @@ impl Writer {
                     return Err(self.unknown(&MetaError::NoMajority));
                 }
                 _ if self.unsure => return self.settle(error).await,
-                // Reservations in the closed chunk cannot be moved to another one: the statement
-                // must read its rows again.
-                Some(chunk) if self.reserves() => return Err(closed_concurrently(chunk)),
+                Some(chunk) if !self.may_leave(chunk) => return Err(closed_concurrently(chunk)),
                 Some(chunk) if Instant::now() < deadline => self.leave(chunk, deadline).await?,
                 _ => return Err(error),
             }
@@ -70,12 +79,13 @@ impl Writer {
     }
 
     /// Waits until the rows of a complete statement are durable on every replica. The rows of a chunk that was closed
-    /// go to its successor. That changes the transaction's id, so no caller may have read rows under the old one.
+    /// go to its successor. So no caller may still be reading them.
     pub(crate) async fn flush_statement(&mut self, deadline: Instant) -> Result<(), Error> {
+        let deadline = self.allow_resending(deadline);
         loop {
             let Err(error) = self.flush_parts(deadline).await else { return Ok(()) };
             match self.closed.take() {
-                Some(chunk) if self.reserves() => return Err(closed_concurrently(chunk)),
+                Some(chunk) if !self.may_leave(chunk) => return Err(closed_concurrently(chunk)),
                 Some(chunk) if !self.unsure && Instant::now() < deadline => {
                     self.leave(chunk, deadline).await?;
                 }
@@ -84,17 +94,17 @@ impl Writer {
         }
     }
 
+    /// Returns true if the parts of a closed chunk can move. Reservations cannot: their statement must read its rows again.
+    pub(super) fn may_leave(&self, closed: ChunkId) -> bool {
+        let only_appends = self.shares.get(&closed).is_some_and(|share| share.keyed.is_none());
+        !self.reserves() || (only_appends && self.has_undo_parts())
+    }
+
     /// Moves the rows of a closed chunk to its successor.
-    ///
-    /// The rows continue in a new transaction, and the old one is aborted, because the data nodes hold parts of the old
-    /// one for the closed chunk.
     pub(super) async fn leave(&mut self, closed: ChunkId, deadline: Instant) -> Result<(), Error> {
-        let mut next = Self::again(&self.context, &self.kept());
-        let Some(share) = next.shares.remove(&closed) else {
-            return Err(Reject::ChunkClosed(closed).into());
-        };
+        let share = self.shares.get_mut(&closed).ok_or(Reject::ChunkClosed(closed))?;
         let point = share.chunk.slices.iter().map(|slice| slice.start()).collect();
-        let chunk = next.context.ensure_chunks(share.table.id, vec![point], deadline).await?.pop();
+        let chunk = self.context.ensure_chunks(share.table.id, vec![point], deadline).await?.pop();
         let chunk = chunk.ok_or_else(|| Error::of("XX000", "the catalog returned no chunk"))?;
         let within = |(new, old): (&TimeRange, &TimeRange)| {
             new.start() <= old.start() && old.end() <= new.end()
@@ -102,19 +112,24 @@ impl Writer {
         if !chunk.slices.iter().zip(&share.chunk.slices).all(within) {
             return Err(repartitioned(&share.table));
         }
-        for place in next.found.values_mut().filter(|place| **place == closed) {
+        for place in self.found.values_mut().filter(|place| **place == closed) {
             *place = chunk.id;
         }
-        match next.shares.get_mut(&chunk.id) {
-            Some(other) => {
-                other.rows += share.rows;
-                other.parts.extend(share.parts);
-            }
-            None => drop(next.shares.insert(chunk.id, Share { chunk, ..share })),
+        let parts = share.void_since(WriteMark::START, false);
+        share.needs_release = false;
+        let table = Arc::clone(&share.table);
+        let earlier_tables = share.earlier_tables.clone();
+        let successor = self.share_for(&table, chunk);
+        // The commit must be refused if the oldest rows no longer fit the table.
+        if table.version <= successor.table.version {
+            successor.table = table;
+            successor.earlier_tables = earlier_tables;
         }
-        next.fold = self.fold;
-        next.member_writes = std::mem::take(&mut self.member_writes);
-        *self = next;
+        successor.merge(parts);
+        self.park_shares(|share| share.chunk.id == closed);
+        if !self.has_undo_parts() {
+            self.restart();
+        }
         Ok(())
     }
 
@@ -152,6 +167,12 @@ impl Writer {
                 Ok((_, Err(Reject::ChunkClosed(chunk)))) => {
                     self.closed = Some(chunk);
                     return Err(Reject::ChunkClosed(chunk).into());
+                }
+                Ok((_, Err(reject @ Reject::KeysRemoved(_)))) => {
+                    // An earlier proposal that is still on its way has the same checks, so it cannot commit either.
+                    self.unsure = false;
+                    self.references.is_refused = true;
+                    return Err(reject.into());
                 }
                 Ok((_, Err(reject))) => return Err(reject.into()),
                 Err(error) => {
@@ -214,7 +235,7 @@ impl Writer {
             chunk: share.chunk.id,
             epoch: share.keyed.unwrap_or(share.chunk.epoch),
             acks: share.covered(),
-            hash: hypertide_storage::part_hash(share.parts.iter().map(|part| part.hash)),
+            hash: hypertide_storage::part_hash(share.live_parts().map(|part| part.hash)),
             rows: share.rows,
             table_version: share.table.version,
             keyed: share.keyed.is_some(),
@@ -223,6 +244,8 @@ impl Writer {
             erases: self.erases_for_record(),
             fold: self.fold.map(Box::new),
             member_writes: self.member_writes.clone(),
+            locks: self.locks.clone(),
+            checked_keys: self.references.checked.clone(),
             ..CommitRecord::new(self.txn.id(), write, self.shares.values().map(part).collect())
         }
     }

@@ -65,8 +65,8 @@ impl Writer {
     }
 
     /// Adapts the writer to DDL of its transaction, after which the catalog is `image`. Rows of dropped chunks are
-    /// discarded; as data nodes cannot forget a part of a transaction, the other rows are sent again under a new one.
-    pub(crate) fn after_ddl(self, command: &Command, image: &Image) -> Self {
+    /// left out of the commit.
+    pub(crate) fn follow_ddl(&mut self, command: &Command, image: &Image) {
         let dropped = |share: &Share| match command {
             Command::DropTables { tables } | Command::TruncateTables { tables } => {
                 tables.contains(&share.table.id)
@@ -79,29 +79,19 @@ impl Writer {
             Command::CreateHypertable { table, .. } => share.table.id == *table,
             _ => false,
         };
-        let mut writer = match self.shares.values().any(dropped) {
-            false => self,
-            true => {
-                let mut kept = self.kept();
-                kept.shares.retain(|_, share| !dropped(share));
-                kept.found.retain(|_, chunk| kept.shares.contains_key(chunk));
-                let parts = kept.shares.values().flat_map(|share| &share.parts);
-                kept.kept_bytes = parts.map(|part| part.payload.len()).sum();
-                Self::again(&self.context, &kept)
-            }
-        };
-        writer.edges.clear();
+        self.park_shares(dropped);
+        self.edges.clear();
         // The statement has checked the rows against its own new constraints, so they count as rows for the new columns.
         // If others changed the table before, nobody has checked the rows against that: they keep their version, and
         // the commit decides.
-        for share in writer.shares.values_mut() {
+        for share in self.shares.values_mut() {
             let table = image.catalog.table(share.table.id);
             if let Some(table) = table.filter(|table| table.version == share.table.version + 1)
                 && command.altered_tables().contains(&table.id)
             {
-                share.table = Arc::new(table.clone());
+                let earlier = std::mem::replace(&mut share.table, Arc::new(table.clone()));
+                share.earlier_tables.push((self.step, earlier));
             }
         }
-        writer
     }
 }

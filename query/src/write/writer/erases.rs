@@ -31,14 +31,13 @@ impl Writer {
 }
 
 impl Share {
-    /// Widens the erased times by those of a new tombstone.
-    pub(super) fn note_erased(&mut self, tombstone: &Tombstone) {
+    /// Returns the bounds of the times that a tombstone deletes.
+    pub(super) fn erased_by(&self, tombstone: &Tombstone) -> Option<TimeRange> {
         let dimension = self.table.hypertable().and_then(|made| made.dimensions.first());
-        let Some(dimension) = dimension.filter(|_| tombstone.takes_rows()) else { return };
+        let dimension = dimension.filter(|_| tombstone.takes_rows())?;
         let column =
             self.table.columns.column(&dimension.column).expect("a dimension has a column");
-        let times = passing_times(&tombstone.predicate, column, self.chunk.time());
-        self.erased = self.erased.into_iter().chain(times).reduce(|one, other| one.hull(&other));
+        passing_times(&tombstone.predicate, column, self.chunk.time())
     }
 }
 

@@ -3,30 +3,20 @@
 //! After a refusal, some replicas may hold the parts, and two competitors may each hold one replica. So the writer aborts and
 //! continues as a new transaction. That is possible only because it had written nothing before.
 
-use std::{
-    collections::BTreeMap,
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::{collections::BTreeMap, sync::Arc, time::Instant};
 
 use arrow::array::RecordBatch;
 use hypertide_meta::catalog::{Chunk, Table};
-use hypertide_proto::{decision::Decision, ids::Rid, wire::storage::KeyLookup};
+use hypertide_proto::{ids::Rid, wire::storage::KeyLookup};
 use hypertide_storage::{Tombstone, batch::encode_quickly};
 
-use super::{INLINE_BYTES_MAX, Members, Writer};
-use crate::{
-    Error,
-    write::{abort::abort, deliver::decide},
-};
-
-/// Longest wait until the data nodes have released the reservations of a refused write.
-const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
+use super::{INLINE_BYTES_MAX, Members, WriteMark, Writer, undo::RELEASE_TIMEOUT};
+use crate::Error;
 
 impl Writer {
-    /// Returns true if the transaction has neither rows nor chunks.
+    /// Returns true if the transaction has neither rows, chunks nor claims.
     pub(crate) fn is_unused(&self) -> bool {
-        self.shares.is_empty()
+        self.shares.is_empty() && self.parked.is_empty() && !self.is_known_elsewhere
     }
 
     /// Like [`Writer::replace`], for a writer without parts and for rows that fit one delivery. The disks of `absent_keys`
@@ -39,9 +29,12 @@ impl Writer {
         mut absent_keys: BTreeMap<Rid, Vec<KeyLookup>>,
         deadline: Instant,
     ) -> Result<bool, Error> {
-        assert_eq!(self.kept_bytes, 0, "a refusal would discard earlier parts");
+        assert!(
+            self.all_shares().all(|share| share.count() == 0),
+            "a refusal would discard earlier parts"
+        );
         let deadline = deadline.min(Instant::now() + self.context.commit_deadline);
-        self.keep_tombstones(table, tombstones)?;
+        self.keep_tombstones(table, &tombstones)?;
         self.write(table, rows, deadline).await?;
         self.keep_few_gathered()?;
         self.encode_gathered();
@@ -60,9 +53,10 @@ impl Writer {
             shares.all(|share| share.is_some_and(|share| share.covered().contains(rid)))
         });
         if is_stored && absent_keys.is_empty() {
+            self.note_won(&tombstones);
             return Ok(true);
         }
-        self.start_over(deadline).await;
+        self.start_over().await;
         Ok(false)
     }
 
@@ -81,20 +75,14 @@ impl Writer {
     }
 
     /// Aborts the transaction and begins an empty one.
-    async fn start_over(&mut self, deadline: Instant) {
-        let txn = self.txn.id();
-        let release = async {
-            if let Some(fate) = abort(self.context.catalog.as_ref(), txn, deadline).await {
-                self.ended = true;
-                let context = Arc::clone(&self.context);
-                tokio::spawn(decide(context, self.disks(), Decision { txn, fate })).await.ok();
-            }
-        };
-        // After a timeout the abort continues in the background, and the next write waits for it as for any reservation.
-        tokio::time::timeout(RELEASE_TIMEOUT, release).await.ok();
-        let mut next = Self::new(&self.context);
-        next.lock_timeout = self.lock_timeout.clone();
-        next.reserved_patience = self.reserved_patience;
-        *self = next;
+    async fn start_over(&mut self) {
+        self.void_parts(WriteMark::START);
+        self.park_shares(|_| true);
+        self.edges.clear();
+        self.refusals.clear();
+        if let Some(aborting) = self.restart() {
+            // After a timeout the next write waits for the abort as for any reservation.
+            tokio::time::timeout(RELEASE_TIMEOUT, aborting).await.ok();
+        }
     }
 }

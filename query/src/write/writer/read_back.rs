@@ -21,10 +21,10 @@ impl Writer {
             return false;
         }
         self.shares.values().all(|share| {
-            let is_whole =
-                |rid| share.acks.get(rid).is_some_and(|acked| acked.whole(share.count()));
+            let is_whole = |rid: &_| share.is_readable_at(*rid);
             let chunk = image.catalog.chunk(share.chunk.id);
-            share.parts.is_empty() || chunk.is_some_and(|chunk| chunk.in_sync.iter().all(is_whole))
+            share.readable_count() == 0
+                || chunk.is_some_and(|chunk| chunk.in_sync.iter().all(is_whole))
         })
     }
 
@@ -51,7 +51,7 @@ impl Writer {
     pub(crate) async fn follow_chunks(&mut self, deadline: Instant) -> Result<Arc<Image>, Error> {
         self.encode_buffered().await?;
         while let Some(chunk) = self.dropped_share().map(|share| share.chunk.id) {
-            if self.reserves() || Instant::now() >= deadline {
+            if !self.may_leave(chunk) || Instant::now() >= deadline {
                 return Err(closed_concurrently(chunk));
             }
             self.leave(chunk, deadline).await?;

@@ -4,7 +4,13 @@
 //! any two transactions that reserve the same rows. If the epoch changes, the writer sends its tombstones again, and
 //! each replica compares them with what has been committed since their snapshots.
 
-use std::{sync::Arc, time::Instant};
+mod attempts;
+mod row_wait;
+
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use arrow::array::RecordBatch;
 use hypertide_meta::catalog::{Chunk, Table};
@@ -12,12 +18,22 @@ use hypertide_proto::version::ClusterVersion;
 use hypertide_storage::Tombstone;
 use tokio::task::JoinSet;
 
-use super::{BTreeMap, Members, Share, Writer, closed_concurrently, contended};
+use super::{
+    LoggedPart, Members, PartKind, Share, WriteMark, Writer, closed_concurrently, contended,
+};
 use crate::Error;
+pub(crate) use attempts::WriteAttempts;
+use row_wait::{ChunkPlaces, add_places};
+pub(super) use row_wait::{RowConflict, StatementPlaces};
+
+/// Time for the other replicas to release places that the first one has released: decisions do not arrive at once.
+const DECISION_PATIENCE: Duration = Duration::from_millis(30);
+/// Time for which an attempt waits for a holder if the data nodes know no claims.
+const POLLING_PATIENCE: Duration = Duration::from_secs(1);
 
 impl Writer {
-    /// Adds tombstones and the rows that follow them, and waits until the tombstones are durable on every replica. A few rows
-    /// travel with the tombstones, which saves a round of fsyncs.
+    /// Adds tombstones and the rows that follow them, and waits until the tombstones are durable on every replica. Waits for
+    /// transactions that hold their places, and fails with 40001 if one has changed them since the tombstones' snapshot.
     pub(crate) async fn replace(
         &mut self,
         table: &Arc<Table>,
@@ -25,27 +41,90 @@ impl Writer {
         rows: &[RecordBatch],
         deadline: Instant,
     ) -> Result<(), Error> {
-        let reserves = !tombstones.is_empty();
-        if reserves {
-            // A tombstone may delete rows of its own transaction, but only those in parts with smaller numbers.
+        if tombstones.is_empty() {
+            return self.write_batches(table, rows, deadline).await;
+        }
+        loop {
+            let mark = self.store_earlier_parts(deadline).await?;
+            self.conflict = None;
+            let Err(error) = self.reserve_and_write(table, &tombstones, rows, deadline).await
+            else {
+                self.note_won(&tombstones);
+                return Ok(());
+            };
+            let may_wait = self.waits && error.state.0 == "40001" && Instant::now() < deadline;
+            let holding_disk = match self.conflict.filter(|_| may_wait) {
+                Some(RowConflict::Held(rid)) if self.has_undo_parts() => Some(rid),
+                Some(RowConflict::Changed) if self.has_undo_parts() && !self.repeats_reads => None,
+                Some(RowConflict::Changed) => return Err(self.run_again()),
+                Some(RowConflict::Held(_)) | None => return Err(error),
+            };
+            self.places.polling = None;
+            self.void_parts(mark);
+            let mut wanted = ChunkPlaces::new();
+            add_places(&mut wanted, &tombstones);
+            let has_changed = Box::pin(self.claim_in_order(table.id, wanted, holding_disk)).await?;
+            if has_changed || holding_disk.is_none() {
+                #[cfg(feature = "bug_wait_skips_rerun")]
+                if hypertide_proto::planted::shown("bug_wait_skips_rerun") {
+                    let snapshot = self.context.catalog.barrier(deadline).await?.snapshot();
+                    let mut tombstones = tombstones;
+                    tombstones.iter_mut().for_each(|(_, one)| one.snapshot = snapshot);
+                    return self.reserve_and_write(table, &tombstones, rows, deadline).await;
+                }
+                return Err(self.run_again());
+            }
+        }
+    }
+
+    /// Stores all rows and tombstones so far, so that the next refusal concerns only later ones. Returns a mark behind them.
+    async fn store_earlier_parts(&mut self, deadline: Instant) -> Result<WriteMark, Error> {
+        // A tombstone may delete rows of its own transaction, but only those in parts with smaller numbers.
+        let mark = self.mark().await?;
+        self.refresh();
+        self.follow_epochs()?;
+        let is_stored = |share: &Share| share.needed().all(|rid| share.is_readable_at(rid));
+        if !self.shares.values().all(is_stored) {
             self.flush(deadline.min(Instant::now() + self.context.commit_deadline)).await?;
-            self.keep_tombstones(table, tombstones)?;
         }
-        for rows in rows.iter().filter(|rows| rows.num_rows() > 0) {
-            self.write(table, rows.clone(), deadline).await?;
-        }
-        if !reserves {
-            return Ok(());
-        }
+        Ok(mark)
+    }
+
+    /// Sends tombstones to the first replicas, then to all. A few rows travel with them, which saves a round of fsyncs.
+    async fn reserve_and_write(
+        &mut self,
+        table: &Arc<Table>,
+        tombstones: &[(Chunk, Tombstone)],
+        rows: &[RecordBatch],
+        deadline: Instant,
+    ) -> Result<(), Error> {
+        self.keep_tombstones(table, tombstones)?;
+        self.write_batches(table, rows, deadline).await?;
         self.encode_gathered();
         self.keep_encoded(0).await?;
         while !self.under_way.is_empty() {
             self.join_one().await;
         }
         let deadline = deadline.min(Instant::now() + self.context.commit_deadline);
-        for members in [Members::First, Members::All] {
-            let covered = self.cover(members, deadline).await;
+        let polls = self.waits && !self.has_undo_parts();
+        for (members, patience) in
+            [(Members::First, Duration::ZERO), (Members::All, DECISION_PATIENCE)]
+        {
+            let patience = if polls { POLLING_PATIENCE } else { patience };
+            let covered = self.cover(members, patience, deadline).await;
             covered.map_err(|error| self.closed.take().map_or(error, closed_concurrently))?;
+        }
+        Ok(())
+    }
+
+    async fn write_batches(
+        &mut self,
+        table: &Arc<Table>,
+        rows: &[RecordBatch],
+        deadline: Instant,
+    ) -> Result<(), Error> {
+        for rows in rows.iter().filter(|rows| rows.num_rows() > 0) {
+            self.write(table, rows.clone(), deadline).await?;
         }
         Ok(())
     }
@@ -53,31 +132,29 @@ impl Writer {
     pub(super) fn keep_tombstones(
         &mut self,
         table: &Arc<Table>,
-        tombstones: Vec<(Chunk, Tombstone)>,
+        tombstones: &[(Chunk, Tombstone)],
     ) -> Result<(), Error> {
+        let image = self.context.catalog.image();
+        let step = self.step;
         for (chunk, tombstone) in tombstones {
             let part = tombstone.encode()?;
             self.keep_bytes(&part)?;
-            let id = chunk.id;
-            let share = self.shares.entry(id).or_insert_with(|| Share {
-                chunk,
-                table: Arc::clone(table),
-                parts: Vec::new(),
-                rows: 0,
-                keyed: None,
-                erased: None,
-                acks: BTreeMap::new(),
-            });
-            share.parts.push(Arc::new(part));
-            share.note_erased(&tombstone);
+            let share = self.share_for(table, chunk.clone());
             if share.keyed.is_none() {
-                let image = self.context.catalog.image();
-                let newer = image.catalog.chunk(id).filter(|at| at.epoch >= share.chunk.epoch);
+                let newer =
+                    image.catalog.chunk(chunk.id).filter(|at| at.epoch >= share.chunk.epoch);
                 share.chunk = newer.unwrap_or(&share.chunk).clone();
-                share.keyed = Some(share.chunk.epoch);
             }
+            let kind = PartKind::Tombstone(share.erased_by(tombstone));
+            share.push(LoggedPart::new(step, kind, part));
         }
         Ok(())
+    }
+
+    /// Records that the current attempt holds the places of these tombstones.
+    pub(super) fn note_won(&mut self, tombstones: &[(Chunk, Tombstone)]) {
+        self.places.polling = None;
+        add_places(&mut self.places.won, tombstones);
     }
 
     /// Finds or creates the chunks for these rows, and returns each with the positions of its rows.
@@ -94,11 +171,6 @@ impl Writer {
             Some((self.shares.get(chunk)?.chunk.clone(), group.rows))
         });
         Ok(found.collect())
-    }
-
-    /// Returns the size of the encoded parts.
-    pub(crate) fn kept_bytes(&self) -> usize {
-        self.kept_bytes
     }
 
     /// Returns true if the transaction has tombstones.
@@ -126,21 +198,8 @@ impl Writer {
             }
             // Deliveries in flight would bring acknowledgements of the old epoch.
             self.under_way = JoinSet::new();
-            share.keyed = Some(share.chunk.epoch);
-            for acked in share.acks.values_mut() {
-                acked.retain(|number| {
-                    share.parts.get(number as usize).is_some_and(|part| part.rows > 0)
-                });
-            }
+            share.renew_epoch();
         }
         Ok(())
-    }
-
-    /// Adopts the current epochs for tombstones that were kept from another transaction.
-    pub(super) fn renew_epochs(&mut self) {
-        self.refresh();
-        for share in self.shares.values_mut().filter(|share| share.keyed.is_some()) {
-            share.keyed = Some(share.chunk.epoch);
-        }
     }
 }

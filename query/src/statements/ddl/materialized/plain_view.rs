@@ -26,6 +26,7 @@ use crate::{
         transaction::AtomicStatement,
     },
     system_catalog::view_query,
+    waits::LockTarget,
 };
 
 /// Creates the view, of the table with its name if there is one. Returns the number of rows if it ran the query.
@@ -69,8 +70,14 @@ pub(super) async fn refresh(
     if refresh.concurrently {
         check_concurrent(view, refresh.with_data)?;
     }
-    let _turn = session.lock_timeout.limit(session.engine.write_queues.wait(view.id)).await?;
-    session.lock_timeout.end_wait();
+    // A block with DDL may hold the lock for which the owner of the turn waits.
+    let mut _turn = None;
+    if !session.block.is_explicit() && !session.engine.has_staged_ddl() {
+        let target = LockTarget::Row(view.id);
+        _turn = Some(
+            session.waiter.wait_for(target, session.engine.refresh_queues.wait(view.id)).await?,
+        );
+    }
     let mut attempts = 0;
     loop {
         let statement = AtomicStatement::begin(session, true);

@@ -89,7 +89,7 @@ fn statements_and_blocks_share_parts_and_a_record_but_no_error() {
     cluster.block_on(async {
         let mut writer = Writer::of_members(&group.members).unwrap();
         writer.encode_buffered().await.unwrap();
-        let parts = writer.shares.values().map(|share| (share.parts.len(), share.rows));
+        let parts = writer.shares.values().map(|share| (share.count(), share.rows));
         assert_eq!(parts.collect::<Vec<_>>(), [(1, 3), (1, 2)]);
     });
     assert_eq!(numbers(&cluster), "NULL");

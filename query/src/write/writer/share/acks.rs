@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 /// Set of part numbers, compact because they arrive roughly in order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Acked {
+pub(crate) struct Acked {
     /// All numbers below this one are in the set.
     below: u32,
     /// Numbers greater than `below` that are in the set.
@@ -12,7 +12,13 @@ pub(super) struct Acked {
 }
 
 impl Acked {
-    pub(super) fn insert(&mut self, number: u32) {
+    pub(crate) const EMPTY: Self = Self { below: 0, beyond: BTreeSet::new() };
+
+    pub(crate) fn contains(&self, number: u32) -> bool {
+        number < self.below || self.beyond.contains(&number)
+    }
+
+    pub(crate) fn insert(&mut self, number: u32) {
         if number > self.below {
             self.beyond.insert(number);
         } else if number == self.below {
@@ -24,7 +30,7 @@ impl Acked {
     }
 
     /// Removes the numbers that do not pass `keep`.
-    pub(super) fn retain(&mut self, keep: impl Fn(u32) -> bool) {
+    pub(crate) fn retain(&mut self, keep: impl Fn(u32) -> bool) {
         let Self { below, beyond } = std::mem::take(self);
         (0..below)
             .chain(beyond)
@@ -33,13 +39,8 @@ impl Acked {
     }
 
     /// Returns the numbers below `count` that are not in the set. The cost does not depend on `below`.
-    pub(super) fn lacking(&self, count: u32) -> impl Iterator<Item = u32> {
+    pub(crate) fn lacking(&self, count: u32) -> impl Iterator<Item = u32> {
         (self.below..count).filter(|number| !self.beyond.contains(number))
-    }
-
-    /// Returns true if all numbers below `count` are in the set.
-    pub(super) const fn whole(&self, count: u32) -> bool {
-        self.below >= count
     }
 }
 
@@ -56,7 +57,7 @@ mod tests {
             numbers.iter().for_each(|number| acked.insert(*number));
             let set: BTreeSet<u32> = numbers.into_iter().collect();
             let lacking: Vec<u32> = (0..count).filter(|number| !set.contains(number)).collect();
-            prop_assert_eq!(acked.whole(count), lacking.is_empty());
+            prop_assert_eq!(acked.contains(count), set.contains(&count));
             prop_assert_eq!(acked.lacking(count).collect::<Vec<_>>(), lacking);
         }
     }

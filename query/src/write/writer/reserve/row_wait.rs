@@ -1,0 +1,234 @@
+//! Waits for rows that other transactions hold.
+//!
+//! After a refusal, a statement *claims* its places at the first replica of each chunk. A claim queues behind the holder, and
+//! once granted keeps others out until the statement ends. Claims only order the writers; reservations alone decide who commits.
+//!
+//! Two statements must not deadlock merely because each has won some of the rows that both want. So:
+//! - chunks are claimed in the order of their ids;
+//! - before it waits, a statement releases the reservations of the refused write;
+//! - after one look, it also releases the claims of its earlier attempts.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::{Duration, Instant},
+};
+
+use hypertide_meta::catalog::{Chunk, Table};
+use hypertide_proto::{
+    ids::{ChunkId, Rid, TableId, TxnId},
+    row_lock::LockStrength,
+};
+use hypertide_storage::{ClaimAnswer, Tombstone, WantedPlaces};
+
+use crate::{
+    Error,
+    waits::{Blocker, LOOK_INTERVAL, LockTarget, LockWait},
+    write::{
+        place_claims::PlaceClaims,
+        writer::{RETRY_DELAY, Writer},
+    },
+};
+
+/// Maximum number of places of a claim; beyond it the whole chunk is claimed.
+const CLAIMED_PLACES_MAX: usize = 65_536;
+/// Pause between two attempts to reserve rows at a replica where the statement has no claim.
+const RESERVED_DELAY: Duration = Duration::from_millis(4);
+
+/// Places in each chunk, not yet sorted.
+pub(super) type ChunkPlaces = BTreeMap<ChunkId, WantedPlaces>;
+
+/// The places that the running statement has won or waits for.
+#[derive(Debug, Default)]
+pub(crate) struct StatementPlaces {
+    claims: Option<PlaceClaims>,
+    /// Replicas that have granted a claim.
+    granted: BTreeSet<(ChunkId, Rid)>,
+    /// Places that the current attempt has reserved.
+    pub(super) won: ChunkPlaces,
+    /// True if the current attempt has read rows that have changed since.
+    pub(super) has_lost_rows: bool,
+    /// The wait of [`Writer::pause_for_holder`], which lasts through several attempts.
+    pub(crate) polling: Option<LockWait>,
+}
+
+/// A replica's refusal of a reservation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum RowConflict {
+    /// A pending transaction holds the places at this disk.
+    Held(Rid),
+    /// A commit after the snapshot has changed them.
+    Changed,
+}
+
+impl Writer {
+    /// Returns the transaction and the claims of its running statement.
+    pub(crate) fn claims(&mut self) -> (TxnId, &mut PlaceClaims) {
+        self.is_known_elsewhere = true;
+        (self.txn.id(), self.places.claims.get_or_insert_with(|| PlaceClaims::new(&self.context)))
+    }
+
+    /// Releases the places that a statement has claimed, but not reserved.
+    pub(crate) async fn end_statement(&mut self) {
+        if let Some(mut claims) = std::mem::take(&mut self.places).claims {
+            Box::pin(claims.release()).await;
+            self.await_releases().await;
+        }
+    }
+
+    /// Like [`Writer::end_statement`], in the background.
+    pub(crate) fn abandon_statement(&mut self) {
+        self.places = StatementPlaces::default();
+    }
+
+    /// Waits for pending changes of the rows of these tombstones. Fails with 40001 if one has committed since their snapshot.
+    pub(crate) async fn await_holders(
+        &mut self,
+        table: &Table,
+        tombstones: &[(Chunk, Tombstone)],
+    ) -> Result<(), Error> {
+        if self.repeats_reads || !self.has_undo_parts() {
+            return Ok(());
+        }
+        let mut wanted = ChunkPlaces::new();
+        add_places(&mut wanted, tombstones);
+        wanted.values_mut().for_each(|places| places.strength = LockStrength::KeyShare);
+        match self.claim_in_order(table.id, wanted, None).await? {
+            true => Err(self.run_again()),
+            false => Ok(()),
+        }
+    }
+
+    /// Waits until the places belong to the statement, and until they are free at the disk that has `refused` them. Returns true
+    /// if a commit after their snapshot has changed them.
+    pub(super) async fn claim_in_order(
+        &mut self,
+        table: TableId,
+        wanted: ChunkPlaces,
+        refused: Option<Rid>,
+    ) -> Result<bool, Error> {
+        let mut earlier = self.places.granted.clone();
+        let mut has_changed = false;
+        for places in wanted.into_values().map(sorted) {
+            let Some(first) = self.replica_of(places.chunk, None) else { continue };
+            has_changed |= self.claim_at(table, &places, first, &mut earlier).await?;
+            if let Some(other) = refused.filter(|rid| *rid != first) {
+                // The holder is older than the first replica, and needs the places there to commit.
+                earlier.insert((places.chunk, first));
+                has_changed |= self.claim_at(table, &places, other, &mut earlier).await?;
+                self.release_claims([(places.chunk, other)].into()).await;
+            }
+            earlier.remove(&(places.chunk, first));
+        }
+        Ok(has_changed)
+    }
+
+    /// Waits for the places at one replica, or until it has left the chunk. Returns true if they have changed.
+    async fn claim_at(
+        &mut self,
+        table: TableId,
+        places: &WantedPlaces,
+        rid: Rid,
+        earlier: &mut BTreeSet<(ChunkId, Rid)>,
+    ) -> Result<bool, Error> {
+        let mut wait: Option<LockWait> = None;
+        let mut blockers = Vec::new();
+        let mut answered = Instant::now();
+        while self.replica_of(places.chunk, Some(rid)).is_some() {
+            let (txn, claims) = self.claims();
+            let answer = match &mut wait {
+                None => claims.claim(txn, rid, places, Duration::ZERO).await,
+                Some(wait) => {
+                    let look = claims.claim(txn, rid, places, LOOK_INTERVAL);
+                    wait.blocked_by(std::mem::take(&mut blockers), look).await?
+                }
+            };
+            match answer {
+                Ok(ClaimAnswer::Granted { changed }) => {
+                    self.places.granted.insert((places.chunk, rid));
+                    return Ok(changed);
+                }
+                Ok(ClaimAnswer::Blocked(holders)) => {
+                    answered = Instant::now();
+                    blockers = holders.into_iter().map(Blocker::Transaction).collect();
+                    self.release_void_parts();
+                    match wait {
+                        None => wait = Some(self.waiter.begin(LockTarget::Row(table))),
+                        Some(_) => self.release_claims(std::mem::take(earlier)).await,
+                    }
+                }
+                Err(error) if answered.elapsed() > self.context.commit_deadline => {
+                    return Err(error.into());
+                }
+                Err(_) => tokio::time::sleep(RETRY_DELAY).await,
+            }
+        }
+        Ok(false)
+    }
+
+    /// Claims the places that an attempt has reserved, before it is undone.
+    pub(super) async fn claim_won_places(&mut self) {
+        let won = std::mem::take(&mut self.places.won);
+        if !self.has_undo_parts() {
+            return;
+        }
+        for places in won.into_values().map(sorted) {
+            let Some(first) = self.replica_of(places.chunk, None) else { continue };
+            let (txn, claims) = self.claims();
+            match claims.claim(txn, first, &places, Duration::ZERO).await {
+                Ok(ClaimAnswer::Granted { .. }) => {
+                    self.places.granted.insert((places.chunk, first));
+                }
+                // The next attempt competes for these places again.
+                Ok(ClaimAnswer::Blocked(_)) | Err(_) => {}
+            }
+        }
+    }
+
+    async fn release_claims(&mut self, replicas: BTreeSet<(ChunkId, Rid)>) {
+        if !replicas.is_empty() {
+            self.places.granted.retain(|replica| !replicas.contains(replica));
+            self.claims().1.release_where(|chunk, rid| replicas.contains(&(chunk, rid))).await;
+        }
+    }
+
+    /// Returns the replica of a chunk on a disk, or its first one; `None` if the catalog has no such replica any more.
+    fn replica_of(&self, chunk: ChunkId, disk: Option<Rid>) -> Option<Rid> {
+        let image = self.context.catalog.image();
+        image.catalog.chunk(chunk)?.write_set().find(|rid| disk.is_none_or(|disk| disk == *rid))
+    }
+
+    /// Pauses before refused tombstones are sent again.
+    pub(crate) async fn pause_for_holder(&mut self, table: TableId) -> Result<(), Error> {
+        let begin = || self.waiter.begin(LockTarget::Row(table));
+        let wait = self.places.polling.get_or_insert_with(begin);
+        wait.blocked_by(Vec::new(), tokio::time::sleep(RESERVED_DELAY)).await
+    }
+}
+
+/// Adds the places that tombstones reserve.
+pub(super) fn add_places(all: &mut ChunkPlaces, tombstones: &[(Chunk, Tombstone)]) {
+    for (chunk, tombstone) in tombstones {
+        let wanted = all.entry(chunk.id).or_insert_with(|| WantedPlaces {
+            chunk: chunk.id,
+            epoch: chunk.epoch,
+            snapshot: tombstone.snapshot,
+            places: Some(Vec::new()),
+            strength: tombstone.strength(),
+        });
+        wanted.strength = wanted.strength.max(tombstone.strength());
+        match (&mut wanted.places, &tombstone.touched) {
+            (Some(places), Some(more)) if places.len() + more.len() <= CLAIMED_PLACES_MAX => {
+                places.extend(more);
+            }
+            (places, _) => *places = None,
+        }
+    }
+}
+
+fn sorted(mut wanted: WantedPlaces) -> WantedPlaces {
+    if let Some(places) = &mut wanted.places {
+        places.sort_unstable();
+        places.dedup();
+    }
+    wanted
+}
