@@ -453,7 +453,9 @@ impl Planner<'_> {
             if self.serves(target.node) && wishes.iter().all(|other| !other.same(&wish)) {
                 wishes.push(wish);
             }
-        } else if let Some(source) = source.filter(|_| self.serves(target.id())) {
+        } else if let Some(source) = source.filter(|_| self.serves(target.id()))
+            && !self.scene.running.contains_key(&(chunk.id, target.id()))
+        {
             let there = chunk.in_sync.contains(&source);
             actions.push(if there {
                 Action::Remove { chunk: chunk.id, rid: source, damaged: false }

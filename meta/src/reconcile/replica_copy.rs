@@ -9,7 +9,10 @@ use bytes::Bytes;
 use hypertide_proto::{
     error::{Code, RpcError},
     ids::{ChunkId, Csn, Rid},
-    wire::storage::{CatchUpReply, CatchUpRequest, ChunkSpec, LostCommits},
+    wire::storage::{
+        CatchUpReply, CatchUpRequest, ChunkSpec, LostCommits, PointWanted, PointsRequest,
+    },
+    wire::types::TxnId,
 };
 use tonic::Request;
 
@@ -28,6 +31,9 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
 const BULKS: usize = 3;
 /// After a bulk copy smaller than this, little is left for the join.
 const BULK_SMALL_BYTES: u64 = 4 << 20;
+/// Longest time that a move waits for reservations to reach the new replica, and the pause between two looks.
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(5);
+const HANDOVER_PAUSE: Duration = Duration::from_millis(50);
 
 /// Copies a replica to a node, and makes it a member of the in-sync set.
 pub(super) async fn copy_replica(
@@ -37,8 +43,19 @@ pub(super) async fn copy_replica(
     reason: Reason,
 ) {
     let key = (chunk.id, target.node);
-    match (Copy { node: &node, target, source }).run(chunk).await {
+    let is_move = matches!(reason, Reason::Order | Reason::Drain | Reason::Rebalance);
+    let copy = Copy { node: &node, target, source };
+    match copy.run(chunk).await {
         Ok(()) => {
+            if is_move {
+                let ended = tokio::time::timeout(HANDOVER_TIMEOUT, copy.await_holders(key.0)).await;
+                if !matches!(ended, Ok(Ok(()))) {
+                    tracing::info!(
+                        "chunk {} moves to {target} before open transactions have reserved their rows there",
+                        key.0
+                    );
+                }
+            }
             let (bytes, took) = node.jobs().end(key).unwrap_or_default();
             let (id, ms) = (key.0, took.as_millis());
             tracing::info!(
@@ -122,6 +139,34 @@ impl Copy<'_> {
         Ok(())
     }
 
+    /// Waits until the transactions that hold rows at the source have ended, or hold them at the target too. Otherwise others could
+    /// take these rows once the source is removed.
+    async fn await_holders(&self, chunk: ChunkId) -> Result<(), RpcError> {
+        let mut behind = self.holders_at(self.source, chunk).await?;
+        while !behind.is_empty() {
+            tokio::time::sleep(HANDOVER_PAUSE).await;
+            let at_source = self.holders_at(self.source, chunk).await?;
+            let at_target = self.holders_at(self.target, chunk).await?;
+            behind.retain(|txn| at_source.contains(txn) && !at_target.contains(txn));
+        }
+        Ok(())
+    }
+
+    async fn holders_at(&self, rid: Rid, chunk: ChunkId) -> Result<Vec<TxnId>, RpcError> {
+        let request = PointsRequest {
+            cluster: self
+                .node
+                .cluster()
+                .map_or_else(Bytes::new, |cluster| cluster.0.to_vec().into()),
+            rid: Some(rid.into()),
+            wanted: vec![PointWanted { chunk: chunk.0, csn: 0 }],
+        };
+        let mut client =
+            self.node.config().channels.storage(&address_of(&self.node.image(), rid)?)?;
+        let found = client.points(request).await?.into_inner().found;
+        Ok(found.into_iter().flat_map(|found| found.holders).collect())
+    }
+
     fn note(&self, chunk: &Chunk, phase: Phase, reply: &CatchUpReply) {
         let key = (chunk.id, self.target.node);
         self.node.jobs().advance(key, phase, reply.bytes, reply.whole);
@@ -135,12 +180,6 @@ impl Copy<'_> {
         within: Duration,
     ) -> Result<CatchUpReply, RpcError> {
         let image = self.node.image();
-        let address = |rid: Rid| {
-            let known = image.catalog.data_node(rid.node).filter(|node| node.rid == rid);
-            known.map(|node| node.rpc.clone()).ok_or_else(|| {
-                RpcError::new(Code::Stale, format_args!("{rid} is no longer registered"))
-            })
-        };
         let now = image.catalog.chunk(chunk.id);
         let gone =
             || RpcError::new(Code::NotFound, format_args!("chunk {} no longer exists", chunk.id));
@@ -152,7 +191,7 @@ impl Copy<'_> {
             rid: Some(self.target.into()),
             spec: Some(spec(&image, now)),
             epoch: now.epoch.0,
-            source: address(self.source)?,
+            source: address_of(&image, self.source)?,
             source_rid: Some(self.source.into()),
             to_csn: place.map_or(0, |(csn, _)| csn.0),
             chain: chain.unwrap_or_default(),
@@ -165,7 +204,7 @@ impl Copy<'_> {
             lost: now.lost.iter().map(lost_commits).collect(),
         });
         request.set_timeout(within);
-        let mut client = self.node.config().channels.storage(&address(self.target)?)?;
+        let mut client = self.node.config().channels.storage(&address_of(&image, self.target)?)?;
         let asked = tokio::time::timeout(within, client.catch_up(request)).await;
         let late = |_| RpcError::new(Code::DeadlineExceeded, "the copy took too long");
         Ok(asked.map_err(late)??.into_inner())
@@ -179,6 +218,13 @@ impl Copy<'_> {
         self.node.applied(index, Instant::now() + PROPOSE_TIMEOUT).await?;
         answer.map_err(|reject| RpcError::new(Code::Stale, reject))
     }
+}
+
+fn address_of(image: &Image, rid: Rid) -> Result<String, RpcError> {
+    let known = image.catalog.data_node(rid.node).filter(|node| node.rid == rid);
+    known
+        .map(|node| node.rpc.clone())
+        .ok_or_else(|| RpcError::new(Code::Stale, format_args!("{rid} is no longer registered")))
 }
 
 fn lost_commits(loss: &Loss) -> LostCommits {

@@ -3,7 +3,10 @@
 use futures::SinkExt as _;
 use tokio_postgres::Client;
 
-use super::{count, run, sqlstate};
+use super::{
+    count, run, sqlstate,
+    waiting_writers::{await_row, while_blocked},
+};
 use crate::cluster::Cluster;
 
 /// Starts two data nodes with one replica of one chunk, and returns two sessions.
@@ -45,6 +48,24 @@ async fn a_transaction_follows_its_chunk() {
     }
     assert_eq!(count(&other, "k WHERE v IN (1, 30)").await, 3);
     assert_eq!(count(&other, "k").await, 4);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_writer_keeps_waiting_for_a_holder_whose_chunk_moves() {
+    let (cluster, holder, waiter) = one_chunk().await;
+    let mover = cluster.connect("a1").await;
+    let update = "UPDATE k SET v = v + 1 WHERE t = 1";
+    run(&holder, &format!("BEGIN; {update}")).await;
+    let follow = async {
+        await_row(&holder, "(SELECT FROM hypertide.replicas OFFSET 1) AS second").await;
+        run(&holder, "SELECT * FROM k").await;
+    };
+    let meanwhile = async {
+        tokio::join!(move_chunk(&mover), follow);
+        run(&holder, "COMMIT").await;
+    };
+    while_blocked(&mover, run(&waiter, update), meanwhile).await;
+    assert_eq!(count(&mover, "k WHERE v = 2").await, 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]
