@@ -304,9 +304,10 @@ fn compare(chunk: &Chunk, found: &PointFound, seen: &mut Seen) {
         let known = if csn == 0 { point.rows == 0 } else { point.chain == chain.as_slice() };
         if !known {
             seen.wrong = Some(format!("history up to commit {csn} differs from the catalog"));
-        } else if point.rows != chunk.rows {
+        } else if point.rows > chunk.rows {
+            // Only the catalog counts the rows that their own transaction deleted again.
             let (rows, wanted) = (point.rows, chunk.rows);
-            seen.wrong = Some(format!("commits added {rows} rows, expected {wanted}"));
+            seen.wrong = Some(format!("commits added {rows} rows, expected at most {wanted}"));
         }
     } else {
         seen.unknown = Some(format!("history at commit {csn} is no longer available"));
