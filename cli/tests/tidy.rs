@@ -72,6 +72,7 @@ const FOLDER_ORDERS: [(&str, &[&str]); 2] = [
         "query/src/",
         &[
             "distributed",
+            "locks",
             "write",
             "planner",
             "system_catalog",

@@ -13,7 +13,7 @@
 //! - `majority` notices that too few access nodes respond. `log_clock` is the leader's clock for log time.
 //! - `fleet` keeps the latest reports of the data nodes; `enter` checks the disk of a data node that registers.
 //! - `upgrade` raises the cluster version. `divergence` compares the catalogs of the access nodes.
-//! - `enroll` issues the certificates of nodes.
+//! - `enroll` issues the certificates of nodes. `session_peers` carries questions about SQL sessions.
 //! - [`reconcile`] runs on the leader, and repairs, moves and balances replicas.
 //! - `rpc` serves all of this over gRPC. [`init_cluster`] forms a Raft group out of empty nodes; `members` adds and
 //!   removes access nodes.
@@ -55,6 +55,7 @@ mod raft;
 pub mod reconcile;
 mod relays;
 mod rpc;
+mod session_peers;
 mod status;
 mod upgrade;
 
@@ -64,6 +65,7 @@ pub use init::{cluster_of, init_cluster};
 pub use members::MemberChange;
 pub use memory::MemoryCatalog;
 pub use node::{Answer, CatalogWriter, Image, MetaNode};
-pub use open::OpenTxn;
+pub use open::{OpenTxn, WatchedTxn};
 pub use raft::{Founder, found, survivor};
+pub use session_peers::SessionPeers;
 pub use status::Place;

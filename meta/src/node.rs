@@ -35,6 +35,7 @@ use crate::{
     raft::{Formed, Group, LogStore, RaftService, Setup, mark_failed_disk},
     reconcile::Jobs,
     rpc::MetaService,
+    session_peers::{SessionHandler, SessionPeers},
 };
 
 /// Duration of a disk operation after which a warning is logged.
@@ -91,6 +92,10 @@ pub trait CatalogWriter: fmt::Debug + Send + Sync {
     fn rpc(&self) -> String;
     /// Returns the cluster status as the leader sees it, or else as this node does.
     async fn status(&self) -> StatusReply;
+    /// Returns the way to the sessions of the other access nodes; `None` if the catalog is not replicated.
+    fn session_peers(self: Arc<Self>) -> Option<SessionPeers> {
+        None
+    }
 }
 
 /// The parts of a node that exist only while it belongs to a Raft group.
@@ -111,6 +116,7 @@ pub struct MetaNode {
     member: OnceLock<Member>,
     boot: watch::Sender<Option<Boot>>,
     open: OpenTxns,
+    pub(crate) session_handler: OnceLock<SessionHandler>,
     failure: watch::Sender<Option<String>>,
     fleet: Fleet,
     definitions: DefinitionsCache,
@@ -161,6 +167,7 @@ impl MetaNode {
             member: OnceLock::new(),
             boot: watch::Sender::new(None),
             open: OpenTxns::default(),
+            session_handler: OnceLock::new(),
             failure: watch::Sender::new(None),
             fleet: Fleet::default(),
             definitions: DefinitionsCache::default(),
@@ -397,6 +404,7 @@ impl MetaNode {
         self.spawn(keep_registered(Arc::downgrade(self)));
         self.spawn(crate::fleet::report_progress(Arc::downgrade(self)));
         self.spawn(crate::reconcile::run::run(Arc::downgrade(self)));
+        self.spawn(crate::reconcile::lock_expiry::run(Arc::downgrade(self)));
         self.spawn(crate::members::keep(Arc::downgrade(self)));
         self.spawn(crate::majority::watch(Arc::downgrade(self)));
         self.spawn(crate::upgrade::keep_raising(Arc::downgrade(self)));
@@ -566,5 +574,9 @@ impl CatalogWriter for MetaNode {
 
     async fn status(&self) -> StatusReply {
         crate::status::ask(self).await
+    }
+
+    fn session_peers(self: Arc<Self>) -> Option<SessionPeers> {
+        Some(SessionPeers(self))
     }
 }

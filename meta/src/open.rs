@@ -6,7 +6,7 @@
 
 use std::{
     collections::BTreeSet,
-    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak},
 };
 
 use hypertide_proto::ids::{AccessId, Boot, TxnId};
@@ -24,7 +24,7 @@ struct DrawnIds {
 impl OpenTxns {
     /// Opens a transaction.
     pub(crate) fn open(&self, access: AccessId, boot: Boot) -> OpenTxn {
-        OpenTxn { access, boot, id: OnceLock::new(), among: self.clone() }
+        OpenTxn { access, boot, id: Arc::default(), among: self.clone() }
     }
 
     /// Returns those of the given transactions that are open.
@@ -43,11 +43,23 @@ impl OpenTxns {
 pub struct OpenTxn {
     access: AccessId,
     boot: Boot,
-    id: OnceLock<TxnId>,
+    id: Arc<OnceLock<TxnId>>,
     among: OpenTxns,
 }
 
 impl OpenTxn {
+    /// Returns a view of the transaction that neither draws its id nor keeps it open.
+    #[must_use]
+    pub fn watch(&self) -> WatchedTxn {
+        WatchedTxn(Arc::downgrade(&self.id))
+    }
+
+    /// Returns the access node and its boot, without drawing a number.
+    #[must_use]
+    pub fn coordinator(&self) -> (AccessId, Boot) {
+        (self.access, self.boot)
+    }
+
     /// Returns the transaction id. After the first call, the transaction should end with a commit or an abort in the log.
     #[must_use]
     pub fn id(&self) -> TxnId {
@@ -66,5 +78,23 @@ impl Drop for OpenTxn {
         if let Some(id) = self.id.get() {
             self.among.lock().open.remove(id);
         }
+    }
+}
+
+/// A view of an [`OpenTxn`].
+#[derive(Debug)]
+pub struct WatchedTxn(Weak<OnceLock<TxnId>>);
+
+impl WatchedTxn {
+    /// Returns the id; `None` before it is drawn and after the end of the transaction.
+    #[must_use]
+    pub fn id(&self) -> Option<TxnId> {
+        self.0.upgrade()?.get().copied()
+    }
+
+    /// Returns true if the transaction is open, and is not `other`.
+    #[must_use]
+    pub fn is_open_beside(&self, other: &Self) -> bool {
+        self.0.strong_count() > 0 && !self.0.ptr_eq(&other.0)
     }
 }

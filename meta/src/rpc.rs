@@ -20,8 +20,8 @@ use hypertide_proto::{
             IdentityReply, IdentityRequest, InitReply, InitRequest, JoinReply, JoinRequest,
             ProposeReply, ProposeRequest, ReadBarrierReply, ReadBarrierRequest, RegisterReply,
             RegisterRequest, RenewReply, RenewRequest, ResolveReply, ResolveRequest, Revocations,
-            RevokeReply, RevokeRequest, StatusReply, StatusRequest, StillOpenReply,
-            StillOpenRequest, meta_server::Meta,
+            RevokeReply, RevokeRequest, SessionsReply, SessionsRequest, StatusReply, StatusRequest,
+            StillOpenReply, StillOpenRequest, meta_server::Meta,
         },
         required, types,
     },
@@ -257,7 +257,8 @@ impl MetaService {
             leader: leader.unwrap_or(AccessId(0)).0,
             dropped: dropped.into_iter().map(|chunk| chunk.0).collect(),
             dropped_csn: dropped_csn.0,
-            definitions: self.definitions(member, &image, held),
+            // They are at least as new as the drops.
+            definitions: self.definitions(member, &self.node.image(), held),
             revoked: (!is_informed).then(|| revocations(&image.catalog)),
             program_version: self.node.tuning().program_version.0,
             cluster_version: image.catalog.cluster_version().0,
@@ -476,6 +477,16 @@ impl Meta for MetaService {
         let txns = request.txns.into_iter().map(TxnId::from).collect();
         let open = self.node.still_open(txns).into_iter().map(types::TxnId::from).collect();
         Ok(Response::new(StillOpenReply { open }))
+    }
+
+    async fn sessions(
+        &self,
+        request: Request<SessionsRequest>,
+    ) -> Result<Response<SessionsReply>, Status> {
+        let request = request.into_inner();
+        self.member(&request.cluster)?;
+        let body = crate::session_peers::answer(&self.node, request).await?;
+        Ok(Response::new(SessionsReply { body }))
     }
 
     async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinReply>, Status> {

@@ -3,6 +3,7 @@
 //! In PostgreSQL each of them is a process with a process id. Here the number only names the backend in
 //! `pg_stat_activity`, `pg_cancel_backend`, `pg_terminate_backend` and cancel requests.
 //!
+//! - The millions of its number are the id of the access node, so that the number means the same on all nodes.
 //! - A backend is listed until its [`Seat`] is dropped.
 //! - The number of backends is limited, in all and for each role. Some places are kept for superusers, so that they can
 //!   always log in and end the sessions of others.
@@ -16,8 +17,9 @@ use std::{
 
 use chrono::{DateTime, Utc};
 use hypertide_meta::catalog::{Role, RoleId};
-use hypertide_proto::tls::random_bytes;
+use hypertide_proto::{ids::AccessId, tls::random_bytes};
 use hypertide_sql::parser::role::without_password;
+use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 
 use crate::{Error, SqlState};
@@ -26,6 +28,8 @@ use crate::{Error, SqlState};
 const CONNECTIONS_MAX: usize = 500;
 /// Number of them that only superusers get.
 const RESERVED_CONNECTIONS: usize = 3;
+/// Size of the range of pids of one access node.
+const PIDS_OF_NODE: i32 = 1_000_000;
 /// Length of a cancellation key in protocol 3.2; protocol 3.0 has 4 bytes.
 const KEY_BYTES: usize = 32;
 const SHORT_KEY_BYTES: usize = 4;
@@ -35,7 +39,7 @@ const TEXT_BYTES_MAX: usize = 1024;
 const TOO_MANY_CONNECTIONS: SqlState = SqlState("53300");
 
 /// State of the transaction block, as reported in ReadyForQuery.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TransactionStatus {
     /// Not in a transaction block.
     Idle,
@@ -46,7 +50,7 @@ pub enum TransactionStatus {
 }
 
 /// Protocol of a backend.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Protocol {
     /// PostgreSQL, with a cancellation key of 4 bytes if `short_key`.
     Postgres { short_key: bool },
@@ -60,6 +64,8 @@ pub(crate) struct Backends(Mutex<Running>);
 
 #[derive(Debug, Default)]
 struct Running {
+    /// Start of the range of pids.
+    base: i32,
     last: i32,
     by_pid: BTreeMap<i32, Arc<Backend>>,
 }
@@ -80,8 +86,29 @@ pub(crate) struct Backend {
     activity: Mutex<Activity>,
 }
 
+/// A backend as `pg_stat_activity` shows it on any access node.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct BackendReport {
+    pub(crate) pid: i32,
+    pub(crate) role: String,
+    pub(crate) role_id: RoleId,
+    pub(crate) protocol: Protocol,
+    pub(crate) client: Option<SocketAddr>,
+    pub(crate) began: DateTime<Utc>,
+    pub(crate) activity: Activity,
+}
+
+/// Effect on another backend.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum BackendSignal {
+    /// Cancels its running statement.
+    Cancel,
+    /// Closes its connection, or aborts its call.
+    Terminate,
+}
+
 /// Work of a backend.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Activity {
     /// True while a statement runs.
     pub(crate) active: bool,
@@ -94,6 +121,7 @@ pub(crate) struct Activity {
     pub(crate) transaction_began: Option<DateTime<Utc>>,
     pub(crate) changed: DateTime<Utc>,
     pub(crate) application: String,
+    #[serde(skip)]
     cancel: CancellationToken,
 }
 
@@ -111,6 +139,21 @@ impl Drop for Seat {
 }
 
 impl Backends {
+    /// Creates the empty list of an access node.
+    pub(crate) fn of_node(node: AccessId) -> Self {
+        Self(Mutex::new(Running { base: first_pid(node), ..Running::default() }))
+    }
+
+    /// Returns true if a pid is in the range of an access node.
+    pub(crate) fn has_pid(node: AccessId, pid: i32) -> bool {
+        (first_pid(node)..first_pid(node) + PIDS_OF_NODE).contains(&pid)
+    }
+
+    /// Returns a pid for a session without a backend, such as that of a job.
+    pub(crate) fn draw_pid(&self) -> i32 {
+        self.lock().next_pid()
+    }
+
     fn lock(&self) -> MutexGuard<'_, Running> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -200,12 +243,19 @@ impl Running {
     /// Returns a positive number that no backend has.
     fn next_pid(&mut self) -> i32 {
         loop {
-            self.last = self.last.checked_add(1).unwrap_or(1);
-            if !self.by_pid.contains_key(&self.last) {
-                return self.last;
+            self.last = self.last % (PIDS_OF_NODE - 1) + 1;
+            let pid = self.base + self.last;
+            if !self.by_pid.contains_key(&pid) {
+                return pid;
             }
         }
     }
+}
+
+/// Returns the start of a node's range of pids. There are 2,147 ranges, which repeat for greater ids.
+fn first_pid(node: AccessId) -> i32 {
+    let ranges = u64::from((i32::MAX / PIDS_OF_NODE).unsigned_abs());
+    i32::try_from(node.0 % ranges).expect("the remainder is small") * PIDS_OF_NODE
 }
 
 /// Compares keys in constant time, so that the duration reveals nothing about the key.
@@ -225,9 +275,19 @@ impl Backend {
         self.activity.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns the present activity.
-    pub(crate) fn activity(&self) -> Activity {
-        self.lock().clone()
+    /// Returns the backend with its present activity.
+    pub(crate) fn report(&self) -> BackendReport {
+        let Self { pid, role_id, protocol, client, began, .. } = *self;
+        let activity = self.lock().clone();
+        BackendReport { pid, role: self.role.clone(), role_id, protocol, client, began, activity }
+    }
+
+    /// Cancels the running statement or ends the backend.
+    pub(crate) fn signal(&self, signal: BackendSignal) {
+        match signal {
+            BackendSignal::Cancel => self.cancel(),
+            BackendSignal::Terminate => self.terminate(),
+        }
     }
 
     /// Returns the token that cancels the next statement. Earlier requests to cancel no longer apply.

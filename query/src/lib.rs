@@ -12,6 +12,8 @@
 //! | Folder | Content |
 //! |---|---|
 //! | `distributed` | scans on many data nodes: snapshots, plan nodes, their wire form, failover |
+//! | `waits` | waits for locks, and deadlocks |
+//! | `locks` | locks of tables and advisory keys |
 //! | `write` | rows to chunks, chunks to data nodes, and their commit |
 //! | `planner` | DataFusion sessions, table provider, chunk pruning, optimizer rules |
 //! | `system_catalog` | `pg_catalog`, `information_schema` and other views, and the search path |
@@ -33,6 +35,7 @@ mod data_node;
 mod distributed;
 mod error;
 mod generation_cache;
+mod locks;
 mod metrics;
 mod planner;
 pub mod server;
@@ -43,6 +46,7 @@ mod string_interner;
 mod system_catalog;
 #[cfg(test)]
 mod tests;
+mod waits;
 mod worker_pool;
 mod write;
 

@@ -16,6 +16,10 @@ const GROUPED_STATEMENTS: &str = "hypertide_grouped_statements_total";
 const APPEND_GROUPS: &str = "hypertide_append_groups_total";
 const GROUPED_APPENDS: &str = "hypertide_grouped_appends_total";
 const KEY_CHECKS: &str = "hypertide_key_checks_total";
+const LOCK_WAITERS: &str = "hypertide_lock_waiters";
+const LOCK_WAITS: &str = "hypertide_lock_waits_total";
+const LOCK_WAIT_SECONDS: &str = "hypertide_lock_wait_seconds";
+const DEADLOCKS: &str = "hypertide_deadlocks_total";
 const JOB_FAILURES: &str = "hypertide_job_failures_total";
 const FRAGMENTS: &str = "hypertide_fragments_total";
 const FRAGMENT_SECONDS: &str = "hypertide_fragment_seconds";
@@ -42,6 +46,10 @@ pub fn describe_metrics() {
     describe_counter!(APPEND_GROUPS, "Groups in which small appends were committed, also of one");
     describe_counter!(GROUPED_APPENDS, "Transactions in these groups");
     describe_counter!(KEY_CHECKS, "Batches of rows whose unique keys were checked, by method");
+    describe_gauge!(LOCK_WAITERS, "Statements that wait for a lock");
+    describe_counter!(LOCK_WAITS, "Waits for locks that have ended, by type of lock");
+    describe_histogram!(LOCK_WAIT_SECONDS, "Duration of these waits");
+    describe_counter!(DEADLOCKS, "Deadlocks whose victim was a session of this access node");
     describe_counter!(JOB_FAILURES, "Runs of jobs that failed on this access node");
     describe_counter!(FRAGMENTS, "Fragments completed on this data node, by outcome");
     describe_histogram!(FRAGMENT_SECONDS, "Run time of fragments");
@@ -52,6 +60,12 @@ pub fn describe_metrics() {
 /// Creates the series of statements and jobs that alerts watch. Prometheus sees no increase in the first value of a series.
 pub fn register_statement_outcomes() {
     counter!(JOB_FAILURES).increment(0);
+    counter!(DEADLOCKS).increment(0);
+    gauge!(LOCK_WAITERS).increment(0);
+    drop(histogram!(LOCK_WAIT_SECONDS));
+    for lock_type in ["advisory", "relation", "transactionid", "tuple"] {
+        counter!(LOCK_WAITS, "locktype" => lock_type).increment(0);
+    }
     for state in WATCHED_STATES {
         counter!(STATEMENTS, "sqlstate" => state).increment(0);
     }
@@ -97,6 +111,23 @@ pub(crate) fn appends_committed(transactions: usize) {
 /// Records a check of unique keys: an `ordered` append, a `refused` one, a `lookup` at the replicas, or a `query`.
 pub(crate) fn keys_checked(method: &'static str) {
     counter!(KEY_CHECKS, "method" => method).increment(1);
+}
+
+/// Records the start of a wait for a lock.
+pub(crate) fn lock_wait_began() {
+    gauge!(LOCK_WAITERS).increment(1);
+}
+
+/// Records the end of a wait, with or without its lock.
+pub(crate) fn lock_wait_ended(lock_type: &'static str, took: Duration) {
+    gauge!(LOCK_WAITERS).decrement(1);
+    counter!(LOCK_WAITS, "locktype" => lock_type).increment(1);
+    histogram!(LOCK_WAIT_SECONDS).record(took);
+}
+
+/// Records the victim of a deadlock.
+pub(crate) fn deadlock_ended() {
+    counter!(DEADLOCKS).increment(1);
 }
 
 /// Records a failed run of a job.

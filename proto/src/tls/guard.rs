@@ -28,7 +28,7 @@ enum Group {
 }
 
 /// Every method with its callers.
-const METHODS: [(&str, &[Group]); 35] = [
+const METHODS: [(&str, &[Group]); 39] = [
     ("/hypertide.meta.Raft/Append", &[Access]),
     ("/hypertide.meta.Raft/Vote", &[Access]),
     ("/hypertide.meta.Raft/Snapshot", &[Access]),
@@ -41,6 +41,7 @@ const METHODS: [(&str, &[Group]); 35] = [
     ("/hypertide.meta.Meta/Heartbeat", &[Data]),
     ("/hypertide.meta.Meta/Resolve", &[Data]),
     ("/hypertide.meta.Meta/StillOpen", &[Access]),
+    ("/hypertide.meta.Meta/Sessions", &[Access]),
     ("/hypertide.meta.Meta/Status", &[Access, Operator]),
     ("/hypertide.meta.Meta/Join", &[Access]),
     ("/hypertide.meta.Meta/ChangeMember", &[Access, Operator]),
@@ -51,6 +52,9 @@ const METHODS: [(&str, &[Group]); 35] = [
     ("/hypertide.storage.Storage/Prepare", &[Access]),
     ("/hypertide.storage.Storage/Decide", &[Access]),
     ("/hypertide.storage.Storage/FindKeys", &[Access]),
+    ("/hypertide.storage.Storage/Claim", &[Access]),
+    ("/hypertide.storage.Storage/ClaimFree", &[Access]),
+    ("/hypertide.storage.Storage/ReleaseClaims", &[Access]),
     ("/hypertide.storage.Storage/Adopt", &[Access]),
     ("/hypertide.storage.Storage/DropChunks", &[Access]),
     ("/hypertide.storage.Storage/HoldSnapshot", &[Access]),

@@ -7,69 +7,54 @@ use super::descriptor::{
     returning,
 };
 use crate::{
-    Error, Session, access::Right, backends::Backend, session::Frame,
+    Error, Session, access::Right, backends::BackendSignal, session::Frame,
     system_catalog::typed_row::cell_types::Bool,
 };
 
 pub(super) const PG_CANCEL_BACKEND: AdminFunction = AdminFunction {
     name: "pg_cancel_backend",
-    summary: "Cancels the running statement of a backend of this access node.",
+    summary: "Cancels the running statement of a backend of any access node.",
     parameters: &[required("pid", Type::Integer)],
     // The role of the backend decides.
     right: Right::Any,
     effect: FunctionEffect::Session,
-    body: returning!(OneValue<Option<Bool>>, send, Signal::Cancel),
+    body: returning!(OneValue<Option<Bool>>, send, BackendSignal::Cancel),
 };
 
 pub(super) const PG_TERMINATE_BACKEND: AdminFunction = AdminFunction {
     name: "pg_terminate_backend",
-    summary: "Closes the connection of a backend of this access node.",
+    summary: "Closes the connection of a backend of any access node.",
     parameters: &[required("pid", Type::Integer)],
     // The role of the backend decides.
     right: Right::Any,
     effect: FunctionEffect::Session,
-    body: returning!(OneValue<Option<Bool>>, send, Signal::Terminate),
+    body: returning!(OneValue<Option<Bool>>, send, BackendSignal::Terminate),
 };
 
-/// Effect on another backend.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Signal {
-    /// Cancels its running statement.
-    Cancel,
-    /// Closes its connection.
-    Terminate,
-}
-
-/// Sends a signal to a backend of this access node. Returns false if there is none with this number.
+/// Sends a signal to a backend of any access node. Returns false if there is none with this number.
 async fn send(
     session: &mut Session,
     frame: &Frame,
     arguments: &Arguments,
-    signal: Signal,
+    signal: BackendSignal,
 ) -> Result<Option<bool>, Error> {
     let Some(pid) = arguments.int("pid")? else { return Ok(None) };
-    let backends = &session.engine.backends;
-    let Some(backend) = i32::try_from(pid).ok().and_then(|pid| backends.get(pid)) else {
+    let only_role = (!frame.rights.is_superuser()).then(|| frame.rights.name().to_owned());
+    let role = match i32::try_from(pid) {
+        Ok(pid) => session.engine.waits.signal_backend(pid, signal, only_role.clone()).await?,
+        Err(_) => None,
+    };
+    let Some(role) = role else {
         let message = format_args!("PID {pid} is not a PostgreSQL server process");
         session.notice("WARNING", "01000", message);
         return Ok(Some(false));
     };
-    check(frame, &backend, signal)?;
-    match signal {
-        Signal::Cancel => backend.cancel(),
-        Signal::Terminate => backend.terminate(),
-    }
-    Ok(Some(true))
-}
-
-/// Refuses signals to the backends of other roles, unless a superuser sends them.
-fn check(frame: &Frame, backend: &Backend, signal: Signal) -> Result<(), Error> {
-    if frame.rights.is_superuser() || backend.role == frame.rights.name() {
-        return Ok(());
+    if only_role.is_none_or(|own| own == role) {
+        return Ok(Some(true));
     }
     let (verb, what) = match signal {
-        Signal::Cancel => ("cancel", "query"),
-        Signal::Terminate => ("terminate", "process"),
+        BackendSignal::Cancel => ("cancel", "query"),
+        BackendSignal::Terminate => ("terminate", "process"),
     };
     let message = format_args!("permission denied to {verb} {what}");
     Err(Error::of("42501", message)

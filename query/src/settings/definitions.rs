@@ -35,6 +35,7 @@ const SETTINGS: &[Known] = &[
     Known("client_encoding", "UTF8", Kind::Encoding),
     Known("client_min_messages", "notice", Kind::Enum(LEVELS)),
     Known("DateStyle", "ISO, MDY", Kind::DateStyle),
+    Known("deadlock_timeout", "1s", Kind::Millis),
     Known("default_table_access_method", "heap", Kind::Text),
     Known("default_tablespace", "", Kind::Text),
     Known("default_transaction_deferrable", "off", Kind::Bool),

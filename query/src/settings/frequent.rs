@@ -42,6 +42,7 @@ macro_rules! frequent_values {
 frequent_values! {
     application: "application_name",
     authorization: "session_authorization",
+    deadlock_timeout: "deadlock_timeout",
     default_isolation: "default_transaction_isolation",
     default_read_only: "default_transaction_read_only",
     idle_timeout: "idle_session_timeout",

@@ -3,13 +3,16 @@
 use arrow::array::RecordBatch;
 use hypertide_meta::{CatalogWriter, Image};
 use hypertide_proto::wire::meta::StatusReply;
+use tokio::sync::OnceCell;
 
 use super::{
     pg_catalog::routines::ListedRoutine,
     typed_row::{TypedBatchBuilder, TypedColumn, TypedRow},
 };
 use crate::{
-    Error, Settings, Snapshot, access::Rights, backends::Backends,
+    Error, Settings, Snapshot,
+    access::Rights,
+    waits::{LockWaiter, WaitRegistry, survey::SessionSurvey},
     write::sequence_reserves::SequenceReserves,
 };
 
@@ -19,7 +22,10 @@ pub(crate) struct SystemTableContext<'a> {
     /// Rights of the current user.
     pub(crate) rights: &'a Rights,
     pub(crate) settings: &'a Settings,
-    pub(crate) backends: &'a Backends,
+    pub(crate) waits: &'a WaitRegistry,
+    pub(crate) waiter: &'a LockWaiter,
+    /// The sessions of all access nodes, once a table of the statement has needed them.
+    pub(crate) survey: &'a OnceCell<SessionSurvey>,
     /// Asks the leader for the status of the cluster.
     pub(crate) catalog: &'a dyn CatalogWriter,
     /// The administrative functions.
@@ -33,6 +39,11 @@ pub(super) trait RowSource: Sync {
 
     /// Returns true if [`Self::compute_batch`] needs the status of the cluster, which costs a request to the leader.
     fn needs_status(&self) -> bool {
+        false
+    }
+
+    /// Returns true if [`Self::compute_batch`] needs the survey of the context, which costs a request to each access node.
+    fn needs_survey(&self) -> bool {
         false
     }
 
@@ -113,6 +124,27 @@ impl<R: TypedRow> RowSource for FromSession<R> {
         _: Option<&StatusReply>,
     ) -> Result<RecordBatch, Error> {
         R::batch(&self.0(context))
+    }
+}
+
+/// Rows about the sessions of all access nodes.
+pub(super) struct FromSurvey<R>(pub(super) fn(&SystemTableContext<'_>, &SessionSurvey) -> Vec<R>);
+
+impl<R: TypedRow> RowSource for FromSurvey<R> {
+    fn columns(&self) -> &'static [TypedColumn] {
+        R::COLUMNS
+    }
+
+    fn needs_survey(&self) -> bool {
+        true
+    }
+
+    fn compute_batch(
+        &self,
+        context: &SystemTableContext<'_>,
+        _: Option<&StatusReply>,
+    ) -> Result<RecordBatch, Error> {
+        R::batch(&self.0(context, context.survey.get().expect("`needs_survey` asks for it")))
     }
 }
 

@@ -14,11 +14,12 @@ use super::{
         roles, routines, sequences, settings, tables,
     },
     row_source::{
-        FromCluster, FromImage, FromSession, FromSnapshot, RowSource, SystemTableContext,
+        FromCluster, FromImage, FromSession, FromSnapshot, FromSurvey, RowSource,
+        SystemTableContext,
     },
     typed_row::TypedColumn,
     views::{
-        activity, caggs, cluster, columnstore, definitions, information, jobs, timescale,
+        activity, caggs, cluster, columnstore, definitions, information, jobs, locks, timescale,
         timescale_catalog,
     },
 };
@@ -28,6 +29,7 @@ use crate::{
         Object,
         Right::{self, Any, Define, Measure, Monitor, Read},
     },
+    waits::survey::SessionQuestion,
 };
 
 const TIMESCALE: &str = "timescaledb_information";
@@ -57,6 +59,7 @@ pub(super) static SYSTEM_TABLES: &[SystemTable] = &[
     table(PG_CATALOG, "pg_index", Some(2610), Any, &FromImage(indexes::indexes)),
     table(PG_CATALOG, "pg_indexes", None, Any, &FromImage(indexes::index_list)),
     table(PG_CATALOG, "pg_language", None, Any, &FromImage(routines::languages)),
+    table(PG_CATALOG, "pg_locks", None, Any, &FromSurvey(locks::locks)),
     table(PG_CATALOG, "pg_matviews", None, Any, &FromImage(tables::materialized_list)),
     table(PG_CATALOG, "pg_namespace", Some(PG_NAMESPACE), Any, &FromImage(database::namespaces)),
     table(PG_CATALOG, "pg_operator", Some(2617), Any, &FromImage(routines::operators)),
@@ -66,7 +69,7 @@ pub(super) static SYSTEM_TABLES: &[SystemTable] = &[
     table(PG_CATALOG, "pg_sequence", None, Any, &FromImage(sequences::options)),
     table(PG_CATALOG, "pg_sequences", None, Any, &FromSession(sequences::sequences)),
     table(PG_CATALOG, "pg_settings", None, Any, &FromSession(settings::settings)),
-    table(PG_CATALOG, "pg_stat_activity", None, Any, &FromSession(activity::activity)),
+    table(PG_CATALOG, "pg_stat_activity", None, Any, &FromSurvey(activity::activity)),
     table(PG_CATALOG, "pg_tables", None, Any, &FromImage(tables::table_list)),
     table(PG_CATALOG, "pg_tablespace", Some(1213), Any, &FromImage(database::tablespaces)),
     table(PG_CATALOG, "pg_type", Some(1247), Any, &FromImage(database::types)),
@@ -126,7 +129,9 @@ pub(super) static SYSTEM_TABLES: &[SystemTable] = &[
 
     table(INFORMATION, "check_constraints", Some(14_008), Any, &FromImage(information::check_constraints)),
     table(INFORMATION, "columns", Some(14_009), Any, &FromImage(information::columns)),
+    table(INFORMATION, "constraint_column_usage", Some(14_080), Any, &FromImage(information::constraint_column_usage)),
     table(INFORMATION, "key_column_usage", Some(14_010), Any, &FromImage(information::key_column_usage)),
+    table(INFORMATION, "referential_constraints", Some(14_081), Any, &FromImage(information::referential_constraints)),
     table(INFORMATION, "schemata", Some(14_011), Any, &FromImage(information::schemata)),
     table(INFORMATION, "sequences", Some(14_012), Any, &FromImage(information::sequences)),
     table(INFORMATION, "table_constraints", Some(14_013), Any, &FromImage(information::table_constraints)),
@@ -202,6 +207,10 @@ pub(crate) async fn read_table(
         true => Some(context.catalog.status().await),
         false => None,
     };
+    if table.rows.needs_survey() {
+        let ask = || context.waits.survey_for(context.waiter, SessionQuestion::Activity);
+        context.survey.get_or_init(ask).await;
+    }
     let batch = table.rows.compute_batch(context, status.as_ref())?;
     Ok(Some(Arc::new(MemTable::try_new(batch.schema(), vec![vec![batch]])?)))
 }

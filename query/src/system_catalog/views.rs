@@ -1,7 +1,7 @@
 //! Information views: `timescaledb_information.*`, `information_schema.*` and the commonly used parts of
 //! `_timescaledb_catalog` read a catalog image; `hypertide.*` also reads the Raft leader's status.
 //!
-//! `pg_stat_activity` is built here as well. The rows of a view are computed when a statement uses it. Columns are those
+//! `pg_stat_activity` and `pg_locks` are built here as well. The rows of a view are computed when a statement uses it. Columns are those
 //! of TimescaleDB 2.13 and PostgreSQL; the schema `hypertide` has its own.
 
 pub(super) mod activity;
@@ -11,6 +11,7 @@ pub(super) mod columnstore;
 pub(super) mod definitions;
 pub(super) mod information;
 pub(crate) mod jobs;
+pub(crate) mod locks;
 pub(crate) mod timescale;
 pub(super) mod timescale_catalog;
 

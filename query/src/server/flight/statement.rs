@@ -20,10 +20,11 @@ use futures::{
 use hypertide_meta::Image;
 use hypertide_sql::parser::{Statement, StatementEffect};
 use tokio::{task::AbortHandle, time::timeout_at};
+use tokio_util::sync::CancellationToken;
 use tonic::metadata::MetadataMap;
 
 use super::{
-    login::interrupted,
+    login::{Login, interrupted},
     parameters::ParameterReader,
     prepared::Handle,
     sent_columns::SentColumns,
@@ -285,7 +286,8 @@ pub(super) async fn while_wanted<T: Send + 'static>(
 ) -> Result<T, Error> {
     let shield = CommitGuard::default();
     let mut running = tokio::spawn(shield.over(work));
-    let wanted = Wanted { shield, task: running.abort_handle() };
+    let cancel = Login::of_call().ok().map(|login| login.backend.cancelled());
+    let wanted = Wanted { shield, task: running.abort_handle(), cancel };
     let done = match until_cancelled(deadline.into(), &mut running).await {
         Ok(done) => done,
         Err(_) if !wanted.shield.cancel() => running.await,
@@ -332,12 +334,16 @@ fn until(
 struct Wanted {
     shield: CommitGuard,
     task: AbortHandle,
+    /// Ends the wait of a commit for a lock.
+    cancel: Option<CancellationToken>,
 }
 
 impl Drop for Wanted {
     fn drop(&mut self) {
         if self.shield.cancel() {
             self.task.abort();
+        } else if let Some(cancel) = self.cancel.as_ref().filter(|_| !self.task.is_finished()) {
+            cancel.cancel();
         }
     }
 }

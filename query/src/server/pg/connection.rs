@@ -108,6 +108,10 @@ impl Watch {
         if shield.cancel() {
             return Err(interrupted);
         }
+        if matches!(interrupted, Fault::Stop(_)) {
+            // The commit may still wait for a lock, which nobody needs now.
+            self.cancel.cancel();
+        }
         let done = work.await.map_err(panicked)?;
         match interrupted {
             Fault::Statement(_) => Ok(done),

@@ -1,4 +1,6 @@
-//! `pg_stat_activity`: the backends of this access node.
+//! `pg_stat_activity`: the backends of all access nodes.
+
+use std::collections::BTreeMap;
 
 use chrono::{DateTime, Utc};
 use hypertide_sql::DATABASE;
@@ -6,8 +8,9 @@ use hypertide_sql::DATABASE;
 use crate::{
     TransactionStatus,
     access::{Object, Right},
-    backends::{Activity, Backend, Protocol},
+    backends::{Activity, BackendReport, Protocol},
     system_catalog::{pg_catalog::oid, row_source::SystemTableContext, typed_row::typed_row},
+    waits::{LockTarget, survey::SessionSurvey},
 };
 
 /// Text in place of a statement of another role.
@@ -41,22 +44,33 @@ typed_row! {
     }
 }
 
-pub(crate) fn activity(context: &SystemTableContext<'_>) -> Vec<ActivityRow> {
-    let SystemTableContext { rights, backends, .. } = context;
+pub(crate) fn activity(
+    context: &SystemTableContext<'_>,
+    survey: &SessionSurvey,
+) -> Vec<ActivityRow> {
+    let rights = context.rights;
     let sees_all = rights.allows(Right::Monitor, Object::View("pg_stat_activity"));
+    let awaited: BTreeMap<i32, LockTarget> = survey
+        .waits()
+        .filter_map(|(session, wait)| Some((survey.pid(session)?, wait.target)))
+        .collect();
     let mut rows = Vec::new();
-    for backend in backends.all() {
+    for backend in survey.reports.values().flat_map(|report| &report.backends) {
         let visible = sees_all || backend.role == rights.name();
-        rows.push(row(&backend, &backend.activity(), visible));
+        rows.push(row(backend, awaited.get(&backend.pid), visible));
     }
     rows
 }
 
-fn row(backend: &Backend, activity: &Activity, visible: bool) -> ActivityRow {
+fn row(backend: &BackendReport, awaited: Option<&LockTarget>, visible: bool) -> ActivityRow {
+    let activity = &backend.activity;
     let shown = |time: DateTime<Utc>| visible.then(|| time.timestamp_micros());
     let client = backend.client.filter(|_| visible);
-    // An idle backend waits for its client.
-    let shows_wait = visible && !activity.active;
+    let wait = match awaited {
+        _ if !visible => None,
+        Some(lock) => Some(("Lock", lock.lock_type())),
+        None => (!activity.active).then_some(("Client", "ClientRead")),
+    };
     ActivityRow {
         pid: backend.pid.into(),
         usesysid: backend.role_id.0.into(),
@@ -68,8 +82,8 @@ fn row(backend: &Backend, activity: &Activity, visible: bool) -> ActivityRow {
         xact_start: activity.transaction_began.and_then(shown),
         query_start: activity.statement_began.and_then(shown),
         state_change: shown(activity.changed),
-        wait_event_type: shows_wait.then(|| "Client".into()),
-        wait_event: shows_wait.then(|| "ClientRead".into()),
+        wait_event_type: wait.map(|(kind, _)| kind.into()),
+        wait_event: wait.map(|(_, event)| event.into()),
         state: visible.then(|| state(activity).into()),
         query: if visible { activity.statement.as_str() } else { HIDDEN }.into(),
         backend_type: match backend.protocol {

@@ -217,6 +217,13 @@ impl Meta for Access {
         unexpected()
     }
 
+    async fn sessions(
+        &self,
+        _: Request<SessionsRequest>,
+    ) -> Result<Response<SessionsReply>, Status> {
+        unexpected()
+    }
+
     async fn status(&self, _: Request<StatusRequest>) -> Result<Response<StatusReply>, Status> {
         unexpected()
     }
