@@ -1,14 +1,14 @@
 //! Per-table queue of statements that change one row and wait for the next group commit.
 
 use std::{
-    collections::{BTreeMap, VecDeque, btree_map::Entry},
+    collections::{BTreeMap, HashMap, VecDeque, btree_map::Entry},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
 use datafusion::common::ScalarValue;
 use hypertide_meta::catalog::Table;
 use hypertide_proto::ids::TableId;
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 
 use super::Frame;
 use crate::{Error, planner::row_program::RowProgram, write::commit_guard::CommitGuard};
@@ -57,7 +57,14 @@ pub(crate) enum PointOutcome {
 /// Queues of all tables. A table has an entry exactly while a [`GroupTurn`] exists for it. A session has at most one waiting
 /// statement.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct PointQueues(Arc<Mutex<Queues>>);
+pub(crate) struct PointQueues {
+    queues: Arc<Mutex<Queues>>,
+    /// Rows whose statements have left their groups. Each such statement holds a receiver until it ends.
+    lone_rows: Arc<Mutex<HashMap<PointRow, watch::Sender<()>>>>,
+}
+
+/// A table and the values of its primary key.
+pub(crate) type PointRow = (TableId, Vec<ScalarValue>);
 
 type Queues = BTreeMap<TableId, VecDeque<PointChange>>;
 
@@ -71,7 +78,20 @@ pub(crate) struct GroupTurn {
 
 impl PointQueues {
     fn lock(&self) -> MutexGuard<'_, Queues> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.queues.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Notes that a statement changes a row by itself, until the result is dropped.
+    pub(crate) fn begin_alone(&self, row: PointRow) -> watch::Receiver<()> {
+        let mut rows = self.lone_rows.lock().unwrap_or_else(PoisonError::into_inner);
+        rows.retain(|_, statements| !statements.is_closed());
+        rows.entry(row).or_insert_with(|| watch::Sender::new(())).subscribe()
+    }
+
+    /// Returns a channel that closes when no statement changes a row by itself any more; `None` if none does.
+    pub(crate) fn lone_statements(&self, row: &PointRow) -> Option<watch::Sender<()>> {
+        let rows = self.lone_rows.lock().unwrap_or_else(PoisonError::into_inner);
+        rows.get(row).filter(|statements| !statements.is_closed()).cloned()
     }
 
     /// Adds a statement. Returns the turn if nobody works on the table's queue yet.

@@ -148,10 +148,12 @@ pub(crate) async fn run(
         }
     }
     let is_transaction = identified.is_none() && session.status() == TransactionStatus::Idle;
+    let mut alone = None;
     if is_transaction
         && !session.locks.has_claim()
         && table.is_some_and(|table| in_group::may_join(ast, &table))
-        && let Some(rows) = Box::pin(in_group::run(session, &prepared.statement, &values)).await?
+        && let Some(rows) =
+            Box::pin(in_group::run(session, &prepared.statement, &values, &mut alone)).await?
     {
         return Ok(Reply::Done(format!("{command} {rows}")));
     }

@@ -3,12 +3,13 @@
 //! The statement is bound with the local catalog and takes no read barrier: its group takes one for all, and returns the
 //! statement if that catalog was too old.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use datafusion::common::ScalarValue;
 use hypertide_meta::catalog::Table;
 use hypertide_sql::{binder::statement::Part, parser::Statement};
 use sqlparser::ast::Statement as Ast;
+use tokio::sync::watch;
 
 use super::{TableChange, check_rights, table_of};
 use crate::{
@@ -21,10 +22,14 @@ use crate::{
         point_changes::{PointOutcome, PointPlan},
     },
     statements::update_delete::group_commit,
+    waits::LockTarget,
 };
 
 /// Number of times that a statement is bound before it runs alone.
 const BINDINGS_MAX: usize = 3;
+/// Longest wait for the statements of the same row that run alone. Without it they would refuse each new group, whose statements
+/// would take their place, and a busy row would never return to groups.
+const REGROUP_PATIENCE: Duration = Duration::from_millis(500);
 
 /// Returns false for a statement that certainly cannot commit in a group. Costs much less than binding it.
 pub(super) fn may_join(ast: &Ast, table: &Table) -> bool {
@@ -34,11 +39,13 @@ pub(super) fn may_join(ast: &Ast, table: &Table) -> bool {
         && table.columns.keys.iter().any(|key| key.primary)
 }
 
-/// Returns the number of changed rows; `None` if the statement had no effect and must run by itself.
+/// Returns the number of changed rows; `None` if the statement had no effect and must run by itself. The caller keeps
+/// `alone` until then.
 pub(super) async fn run(
     session: &mut Session,
     statement: &Arc<Statement>,
     values: &[ScalarValue],
+    alone: &mut Option<watch::Receiver<()>>,
 ) -> Result<Option<u64>, Error> {
     for _ in 0..BINDINGS_MAX {
         let snapshot = session.near_snapshot();
@@ -47,6 +54,14 @@ pub(super) async fn run(
         let work = Box::pin(async move { Ok(planning.await?) });
         // An error may come from an old catalog. If not, the statement meets it again when it runs by itself.
         let Ok(Some(plan)) = query_task::on_query_threads(&frame.ctx, work).await else { break };
+        let row = (plan.table.id, plan.key.clone());
+        if let Some(statements) = session.engine.point_queues.lone_statements(&row) {
+            let ended = tokio::time::timeout(REGROUP_PATIENCE, statements.closed());
+            if session.waiter.wait_for(LockTarget::Row(row.0), ended).await?.is_err() {
+                *alone = Some(session.engine.point_queues.begin_alone(row));
+                break;
+            }
+        }
         match group_commit::commit(frame, plan).await {
             PointOutcome::Committed { rows, index } => {
                 session.changed_at(index);
@@ -54,7 +69,10 @@ pub(super) async fn run(
             }
             PointOutcome::Failed(error) => return Err(error),
             PointOutcome::Outdated => {}
-            PointOutcome::Alone => break,
+            PointOutcome::Alone => {
+                *alone = Some(session.engine.point_queues.begin_alone(row));
+                break;
+            }
         }
     }
     Ok(None)

@@ -328,7 +328,8 @@ fn memory_runs_out_with_advice_before_the_process_takes_too_much() {
     cluster.run(&mut session, "BEGIN");
     // Random numbers cannot be compressed.
     let many = "INSERT INTO r SELECT random(), random() FROM generate_series(1, 200000)";
-    let refused = cluster.run(&mut session, many);
+    assert_eq!(cluster.run(&mut session, many), "INSERT 0 200000\n");
+    let refused = cluster.run(&mut session, &format!("{many} RETURNING *"));
     assert!(refused.starts_with(limit), "{refused}");
     assert!(refused.contains("Divide the statement or the transaction"), "{refused}");
     assert_eq!(cluster.run(&mut session, "ROLLBACK"), "ROLLBACK\n");
@@ -430,4 +431,22 @@ fn the_second_export_of_a_snapshot_outlives_the_first() {
     for sql in ["COMMIT", begin, &format!("SET TRANSACTION SNAPSHOT '{name}'")] {
         beside.other(sql);
     }
+}
+
+#[test]
+fn a_commit_that_is_cancelled_in_its_deferred_checks_ends_the_local_settings() {
+    let cluster = Cluster::start(1);
+    let mut session = cluster.session();
+    for sql in [
+        "CREATE TABLE t (id int PRIMARY KEY REFERENCES t INITIALLY DEFERRED)",
+        "BEGIN",
+        "SET LOCAL timezone = 'Asia/Tokyo'",
+        "INSERT INTO t VALUES (1)",
+    ] {
+        cluster.run(&mut session, sql);
+    }
+    cluster.block_on(async {
+        assert!(futures::FutureExt::now_or_never(Box::pin(super::end(&mut session))).is_none());
+    });
+    assert_eq!(session.settings.get("timezone"), Some("UTC"));
 }

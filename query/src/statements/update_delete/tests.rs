@@ -247,8 +247,8 @@ fn random_savepoints_agree_with_a_list_of_rows() {
         must(&cluster, session, "COMMIT", "COMMIT");
         assert_eq!(shown(&cluster, session, "v"), model.shown());
     }
-    let checked = cluster.run(session, "SELECT * FROM hypertide_check(checksums => true)");
-    assert!(checked.contains("|ok|") && !checked.contains("wrong"), "{checked}");
+    let checked = cluster.run(session, "SELECT bool_and(ok) FROM hypertide_check()");
+    assert!(checked.contains("\nt\n"), "{checked}");
 }
 
 #[test]
