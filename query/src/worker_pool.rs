@@ -17,6 +17,8 @@ use tokio::{
 
 /// Least and greatest number of threads of a pool with more threads than cores.
 const SHARED_THREADS: (usize, usize) = (8, 64);
+/// Greatest number of further threads. Each session of both protocols may block one, while it waits for an advisory lock.
+const BLOCKING_THREADS_MAX: usize = 2048;
 
 /// Threads that run tasks; they end when the pool is dropped.
 pub(crate) struct WorkerPool {
@@ -83,6 +85,7 @@ fn builder(name: &str) -> Builder {
     let threads = (4 * cores()).clamp(least, most.max(cores()));
     let mut builder = Builder::new_multi_thread();
     builder.worker_threads(threads).thread_name(name).thread_stack_size(STACK_BYTES).enable_all();
+    builder.max_blocking_threads(BLOCKING_THREADS_MAX);
     builder
 }
 

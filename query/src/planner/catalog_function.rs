@@ -2,6 +2,7 @@
 //! the statement was planned.
 
 pub(crate) mod entry;
+pub(crate) mod lock_calls;
 
 use std::{
     fmt,
@@ -69,7 +70,11 @@ impl CatalogFunction {
     }
 
     /// Creates a function with effects, such as `nextval`.
-    fn volatile_udf(name: &str, return_type: DataType, apply: ApplyToBatch) -> ScalarUDF {
+    pub(crate) fn volatile_udf(
+        name: &str,
+        return_type: DataType,
+        apply: ApplyToBatch,
+    ) -> ScalarUDF {
         Self::with_body(name, return_type, FunctionBody::Volatile(apply), Volatility::Volatile)
     }
 

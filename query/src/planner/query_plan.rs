@@ -8,7 +8,7 @@ use arrow::{
 };
 use datafusion::{
     error::DataFusionError,
-    execution::SendableRecordBatchStream,
+    execution::{SendableRecordBatchStream, memory_pool::MemoryConsumer},
     logical_expr::LogicalPlan,
     physical_plan::{ExecutionPlan, stream::RecordBatchStreamAdapter},
 };
@@ -19,8 +19,12 @@ use hypertide_sql::{
     parser::limits::check_columns,
     pg_types::pg_type::PgType,
 };
+use hypertide_storage::batch::bytes_of;
 
-use super::{context::QueryContext, query_task, retry_stream::retry_before_rows};
+use super::{
+    catalog_function::lock_calls, context::QueryContext, query_task,
+    retry_stream::retry_before_rows,
+};
 use crate::Error;
 
 /// Class of the SQLSTATEs for values that a function or cast does not accept.
@@ -35,6 +39,8 @@ pub(crate) struct QueryPlan {
     query: BoundQuery,
     environment: Environment,
     lowered: LoweredQuery,
+    /// True if the query calls functions of advisory locks.
+    takes_locks: bool,
 }
 
 impl QueryPlan {
@@ -42,7 +48,21 @@ impl QueryPlan {
     pub(crate) fn new(query: BoundQuery, environment: Environment) -> Result<Self, Error> {
         check_columns(query.output.len())?;
         let lowered = lower_query(&query, &environment, Strictness::Eager)?;
-        Ok(Self { query, environment, lowered })
+        Ok(Self { query, environment, lowered, takes_locks: false })
+    }
+
+    /// Plans a bound query of a statement that calls functions of advisory locks.
+    pub(crate) fn with_lock_calls(
+        mut query: BoundQuery,
+        environment: Environment,
+    ) -> Result<Self, Error> {
+        if !lock_calls::calls_locks(&query.relation) {
+            return Self::new(query, environment);
+        }
+        check_columns(query.output.len())?;
+        lock_calls::arrange_calls(&mut query.relation)?;
+        let lowered = lower_query(&query, &environment, Strictness::Strict)?;
+        Ok(Self { query, environment, lowered, takes_locks: true })
     }
 
     /// Returns the types of the parameters.
@@ -60,7 +80,8 @@ impl QueryPlan {
         &self,
         ctx: &QueryContext,
     ) -> Result<Arc<dyn ExecutionPlan>, Error> {
-        query_task::physical_plan(ctx, self.lowered.plan.clone()).await
+        let in_order = self.takes_locks.then(|| ctx.with_rows_in_order());
+        query_task::physical_plan(in_order.as_ref().unwrap_or(ctx), self.lowered.plan.clone()).await
     }
 
     /// Runs the query and returns its rows as they are computed.
@@ -68,6 +89,9 @@ impl QueryPlan {
         self: &Arc<Self>,
         ctx: &QueryContext,
     ) -> Result<SendableRecordBatchStream, Error> {
+        if self.takes_locks {
+            return Ok(named(Box::pin(self.execute_at_once(ctx)).await?, self.columns()));
+        }
         let rows = match query_task::execute(ctx, self.lowered.plan.clone()).await {
             Ok(rows) if self.lowered.strict_differs => {
                 let plan = Arc::clone(self);
@@ -88,6 +112,9 @@ impl QueryPlan {
         self: &Arc<Self>,
         ctx: &QueryContext,
     ) -> Result<SendableRecordBatchStream, Error> {
+        if self.takes_locks {
+            return query_task::execute_physical(ctx, self.physical(ctx).await?).await;
+        }
         query_task::execute_in_source_order(ctx, self.strict_plan(ctx).await?).await
     }
 
@@ -97,6 +124,26 @@ impl QueryPlan {
         ctx: &QueryContext,
     ) -> Result<Vec<RecordBatch>, Error> {
         Ok(self.execute(ctx).await?.try_collect().await?)
+    }
+
+    /// Runs the query once and to its end, so that its effects lie within the statement, and returns the kept rows.
+    async fn execute_at_once(
+        &self,
+        ctx: &QueryContext,
+    ) -> Result<SendableRecordBatchStream, Error> {
+        let mut rows = query_task::execute_physical(ctx, self.physical(ctx).await?).await?;
+        let memory = MemoryConsumer::new("rows of a query with advisory locks");
+        let memory = memory.register(ctx.task().memory_pool());
+        let mut kept = Vec::new();
+        while let Some(batch) = rows.try_next().await? {
+            memory.try_grow(bytes_of(&batch))?;
+            kept.push(batch);
+        }
+        let kept = futures::stream::iter(kept).map(move |batch| {
+            memory.shrink(bytes_of(&batch));
+            Ok(batch)
+        });
+        Ok(Box::pin(RecordBatchStreamAdapter::new(rows.schema(), kept)))
     }
 
     async fn strict_plan(self: &Arc<Self>, ctx: &QueryContext) -> Result<LogicalPlan, Error> {

@@ -1,11 +1,16 @@
 //! Functions about the session: `version()`, `current_user`, `current_setting(…)` and similar ones.
 
+pub(super) mod advisory_locks;
+mod blocking_pids;
+
 use std::sync::Arc;
 
 use datafusion::common::ScalarValue;
 use hypertide_meta::Image;
 use hypertide_sql::DATABASE;
+use tokio::sync::OnceCell;
 
+use self::advisory_locks::AdvisoryCalls;
 use super::{
     Frame, exported_snapshots,
     sequences::{self, SequenceCalls, TakenValues},
@@ -19,6 +24,7 @@ use crate::{
         find_entry, function,
     },
     settings::SERVER_VERSION,
+    waits::{LockWaiter, survey::SessionSurvey},
 };
 
 /// Functions by name.
@@ -33,7 +39,7 @@ const FUNCTIONS: &[FunctionEntry<Frame>] = &[
     function("current_schema", Text(current_schema)),
     function("current_schemas", Texts(current_schemas)),
     function("current_setting", CheckedText(current_setting)),
-    function("pg_backend_pid", Integer(|frame, _| frame.facts.number.try_into().ok())),
+    function("pg_backend_pid", Integer(|frame, _| Some(frame.facts.waiter.pid()))),
     function(
         "pg_client_encoding",
         Text(|frame, _| Some(frame.facts.settings.client_encoding().name().to_owned())),
@@ -71,7 +77,10 @@ pub(super) struct SessionFacts {
     pub(super) sequence_calls: SequenceCalls,
     current_user: String,
     session_user: String,
-    number: u32,
+    pub(super) waiter: LockWaiter,
+    pub(super) advisory: AdvisoryCalls,
+    /// The sessions of all access nodes, once the statement has needed them.
+    pub(super) survey: OnceCell<SessionSurvey>,
     last_index: u64,
 }
 
@@ -85,7 +94,9 @@ impl SessionFacts {
             sequence_calls: SequenceCalls::default(),
             current_user: session.current_user().to_owned(),
             session_user: session.session_user().to_owned(),
-            number: session.number,
+            waiter: session.waiter.clone(),
+            advisory: AdvisoryCalls::of(session),
+            survey: OnceCell::new(),
             last_index: session.last_index,
         }
     }
@@ -93,7 +104,10 @@ impl SessionFacts {
 
 /// Finds a function about the session.
 pub(super) fn find(name: &str, frame: &Frame) -> Option<FunctionInContext> {
-    find_entry(FUNCTIONS, name, || frame.clone())
+    find_entry(FUNCTIONS, name, || frame.clone()).or_else(|| {
+        let udf = advisory_locks::find(name, frame).or_else(|| blocking_pids::find(name, frame))?;
+        Some(FunctionInContext { udf, conversion: None })
+    })
 }
 
 fn version(_: &Frame, _: &[ScalarValue]) -> Option<String> {

@@ -9,7 +9,10 @@ use hypertide_sql::parser::{
 };
 use sqlparser::ast::{Expr, Function, ObjectName, TableFactor};
 
-use crate::{Error, Prepared, Session, admin::registry, system_catalog::view_query};
+use crate::{
+    Error, Prepared, Session, admin::registry,
+    planner::catalog_function::lock_calls::is_lock_function, system_catalog::view_query,
+};
 
 /// Functions that move a sequence.
 const SEQUENCE_CHANGES: [&str; 2] = ["nextval", "setval"];
@@ -75,5 +78,7 @@ fn calls_with_effects(
 
 fn function_has_effects(name: &ObjectName) -> bool {
     registry::has_effects(name)
-        || table_name(name).is_ok_and(|(_, name)| SEQUENCE_CHANGES.contains(&name.as_str()))
+        || table_name(name).is_ok_and(|(_, name)| {
+            SEQUENCE_CHANGES.contains(&name.as_str()) || is_lock_function(&name)
+        })
 }

@@ -25,7 +25,8 @@ use uuid::Uuid;
 
 use super::{login::Login, opaque_arc::OpaqueArc, session_options::SessionOptions};
 use crate::{
-    Engine, Error, Session, SqlState, distributed::TableUses, write::staged_catalog::StagedCatalog,
+    Engine, Error, Session, SqlState, distributed::TableUses, locks::SessionLocks,
+    write::staged_catalog::StagedCatalog,
 };
 
 /// Header that names an open session.
@@ -64,6 +65,8 @@ struct Open {
     staged: StagedTables,
     /// Tables that the transaction has read; `None` for other sessions.
     reads: Option<Arc<TableUses>>,
+    /// Locks of the transaction; `None` for other sessions.
+    locks: Option<SessionLocks>,
     /// Options of the last call.
     options: SessionOptions,
 }
@@ -128,6 +131,7 @@ impl Sessions {
         };
         let mut session = CallSession { session, name: name.flatten(), _place: place };
         session.set_backend(login.backend);
+        session.ends_with_call = name.is_none();
         Ok(session)
     }
 
@@ -150,6 +154,7 @@ impl Sessions {
         let known = open.get_mut(&name).ok_or_else(|| no_session(name.as_bytes()))?;
         known.connection = connection;
         known.reads = session.block.reads();
+        known.locks = Some(session.locks.clone());
         Ok(())
     }
 
@@ -195,16 +200,21 @@ impl Sessions {
     }
 
     /// Returns the transaction that an ingest into this table joins, although it names none: one that has created, altered,
-    /// truncated or dropped the table. Any other ingest commits at once, since its client may never commit.
+    /// truncated, dropped or fenced the table. Any other ingest commits at once, since its client may never commit.
     pub(super) fn transaction_of_ingest(
         &self,
         schema: &str,
         table: &str,
     ) -> Result<Option<Uuid>, Error> {
-        let Some((name, Open { staged, .. })) = self.only_transaction()? else { return Ok(None) };
+        let Some((name, Open { staged, locks, .. })) = self.only_transaction()? else {
+            return Ok(None);
+        };
         let staged = staged.lock().unwrap_or_else(PoisonError::into_inner).upgrade();
         let changes_table = staged.is_some_and(|staged| staged.changes_table(schema, table));
-        Ok(changes_table.then_some(name))
+        let image = self.engine.catalog.image();
+        let table = image.catalog.table_named(schema, table);
+        let has_fence = locks.zip(table).is_some_and(|(locks, table)| locks.holds_fence(table.id));
+        Ok((changes_table || has_fence).then_some(name))
     }
 
     /// Returns the tables that the transaction of the caller's connection has read, if the caller is ADBC's driver.
@@ -237,6 +247,7 @@ impl Sessions {
                 connection: None,
                 staged: Arc::default(),
                 reads: None,
+                locks: None,
                 options: SessionOptions::default(),
             },
         );
@@ -339,6 +350,8 @@ impl CallSession {
 impl Drop for CallSession {
     fn drop(&mut self) {
         if let HeldSession::Named(session, staged) = &self.session {
+            // A cancelled statement has not ended its locks.
+            session.end_unused_locks();
             *staged.lock().unwrap_or_else(PoisonError::into_inner) =
                 session.engine().staged.as_ref().map_or_else(Weak::new, Arc::downgrade);
         }

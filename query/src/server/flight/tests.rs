@@ -138,6 +138,37 @@ fn statements_without_effect_on_their_call_need_a_session() {
 }
 
 #[test]
+fn an_advisory_lock_lasts_as_long_as_its_session_or_transaction() {
+    with_server(async |address| {
+        let mut client = connect(address);
+        let mut other = connect(address);
+        let is_free = "SELECT 1 WHERE pg_try_advisory_xact_lock(1)";
+        let refused = update(&mut client, "SELECT pg_advisory_lock(1)").await.unwrap_err();
+        assert!(refused.contains("0A000"), "{refused}");
+
+        let id = client.begin_transaction().await.unwrap();
+        client
+            .execute("SELECT pg_advisory_xact_lock(1)".to_owned(), Some(id.clone()))
+            .await
+            .unwrap();
+        assert_eq!(rows(&mut other, is_free).await, 0, "although nobody fetched the result");
+        client.end_transaction(id, EndTransaction::Commit).await.unwrap();
+        assert_eq!(rows(&mut other, "SELECT pg_advisory_xact_lock(1)").await, 1);
+
+        let open = Action { r#type: "OpenSession".to_owned(), body: Default::default() };
+        let answer = client.inner_mut().do_action(open).await.unwrap().into_inner().message().await;
+        let name = String::from_utf8(answer.unwrap().unwrap().body.to_vec()).unwrap();
+        client.set_header("x-session", &name);
+        assert_eq!(rows(&mut client, "SELECT pg_advisory_lock(1)").await, 1);
+        assert_eq!(rows(&mut client, is_free).await, 1);
+        assert_eq!(rows(&mut other, is_free).await, 0);
+        let close = Action { r#type: "CloseSession".to_owned(), body: name.into() };
+        client.inner_mut().do_action(close).await.unwrap();
+        assert_eq!(rows(&mut other, "SELECT pg_advisory_xact_lock(1)").await, 1);
+    });
+}
+
+#[test]
 fn transactions_end_as_their_client_says() {
     with_server(async |address| {
         let (mut client, mut other) = (connect(address), connect(address));

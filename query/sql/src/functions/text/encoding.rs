@@ -1,5 +1,7 @@
 //! Byte strings as text and back, and hashes.
 
+mod text_hash;
+
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use md5::{Digest as _, Md5};
 use sha2::{Sha224, Sha256, Sha384, Sha512};
@@ -33,6 +35,12 @@ pub(super) const FUNCTIONS: &[Function] = &[
     Function::new("getdatabaseencoding", |args| args.each_row(&mut |_| Ok("UTF8"))),
     Function::new("to_hex32", |args| args.unary(|value: i32| Ok(format!("{value:x}")))),
     Function::new("to_hex64", |args| args.unary(|value: i64| Ok(format!("{value:x}")))),
+    Function::new("hashtext", |args| {
+        args.unary(|text: &str| Ok(text_hash::hash_text(text, 0) as i32))
+    }),
+    Function::new("hashtextextended", |args| {
+        args.binary(|text: &str, seed: i64| Ok(text_hash::hash_text(text, seed)))
+    }),
     Function::new("md5_text", |args| {
         args.unary(|text: &str| Ok(hex::encode(Md5::digest(text.as_bytes()))))
     }),

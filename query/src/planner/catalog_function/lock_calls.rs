@@ -1,0 +1,357 @@
+//! Arranges a bound query so that it calls the functions of advisory locks for exactly the rows that need it, in their order.
+//!
+//! Operators work on batches, and the optimizer moves conditions and drops unused columns. Either would take other locks than the
+//! client expects. So the calls move above all other conditions, the sort, and a limit that nothing passes:
+//!
+//! ```text
+//! SELECT id FROM jobs WHERE pg_try_advisory_lock(id) AND due ORDER BY id LIMIT 2
+//!
+//! Limit 2
+//!   Filter  pg_try_advisory_lock(id)    row by row, and false after 2 successes
+//!     Limit of all rows, ordered by id
+//!       Filter  due
+//! ```
+
+use std::{
+    collections::{BTreeSet, HashMap},
+    mem::replace,
+    sync::{
+        Arc,
+        atomic::{AtomicI64, Ordering},
+    },
+};
+
+use arrow::{
+    array::{ArrayRef, AsArray as _, BooleanArray},
+    datatypes::{DataType, Int64Type},
+};
+use datafusion::common::ScalarValue;
+use hypertide_sql::{
+    binder::tree::{
+        ColumnId, Comparison, Limit, Relation, Scalar, ScalarKind, SharedRelation, SubqueryKind,
+    },
+    pg_types::pg_type::PgType,
+};
+
+use super::{ApplyToBatch, CatalogFunction, FunctionBody};
+use crate::Error;
+
+/// Returns true for the name of a function that takes or releases advisory locks.
+pub(crate) fn is_lock_function(name: &str) -> bool {
+    name.starts_with("pg_advisory_") || name.starts_with("pg_try_advisory_")
+}
+
+/// Returns true if a relation calls such a function anywhere.
+pub(crate) fn calls_locks(relation: &Relation) -> bool {
+    let mut found = matches!(relation, Relation::Shared { definition, .. } if calls_locks(&definition.relation));
+    relation.each_scalar(&mut |scalar| {
+        found = found || locks_for_each_row(scalar);
+        scalar.each_subquery(&mut |subquery| found = found || calls_locks(&subquery.relation));
+    });
+    relation.each_input(&mut |input| found = found || calls_locks(input));
+    found
+}
+
+/// Arranges the calls of a query, whose plan may then run once. Refuses calls that would run twice, or lock rows beyond a LIMIT.
+pub(crate) fn arrange_calls(relation: &mut Relation) -> Result<(), Error> {
+    let mut arranger = CallArranger::default();
+    arranger.arrange(relation, false);
+    match arranger.locks_too_much {
+        false => Ok(()),
+        true => Err(Error::unsupported("an advisory lock function in this place").with_hint(
+            "It would be called too often. Make the call a whole column or condition of the query that has the LIMIT, if any.",
+        )),
+    }
+}
+
+#[derive(Default)]
+struct CallArranger {
+    /// Common table expressions by their address: the original, which keeps the address taken, and the arranged one.
+    shared: HashMap<*const SharedRelation, [Arc<SharedRelation>; 2]>,
+    locks_too_much: bool,
+}
+
+/// Expressions that call lock functions or need their results.
+enum LateStep {
+    Columns(Vec<(ColumnId, Scalar)>),
+    Condition(Scalar),
+}
+
+impl CallArranger {
+    /// `is_cut` is true if a LIMIT further up may drop rows of the relation.
+    fn arrange(&mut self, relation: &mut Relation, mut is_cut: bool) {
+        if !calls_locks(relation) || self.lift_calls(relation, is_cut) {
+            return;
+        }
+        match relation {
+            Relation::Shared { definition, .. } => self.arrange_shared(definition, is_cut),
+            Relation::Limit(limit) => is_cut |= limit.fetch.is_some(),
+            Relation::Aggregate(_) => is_cut = false,
+            _ => {}
+        }
+        let has_surplus_rows = is_cut && !is_single_row(relation);
+        relation.each_scalar_mut(&mut |scalar| {
+            self.locks_too_much |= has_surplus_rows && locks_for_each_row(scalar);
+            self.arrange_scalar(scalar);
+        });
+        relation.each_input_mut(&mut |input| self.arrange(input, is_cut));
+        if let Relation::Map { input, add } = relation {
+            let step = LateStep::Columns(std::mem::take(add));
+            *relation = add_step(replace(input, Relation::OneRow), step);
+        }
+    }
+
+    fn arrange_shared(&mut self, definition: &mut Arc<SharedRelation>, is_cut: bool) {
+        let address = Arc::as_ptr(definition);
+        if let Some([_, arranged]) = self.shared.get(&address) {
+            *definition = Arc::clone(arranged);
+            return;
+        }
+        let mut relation = definition.relation.clone();
+        self.arrange(&mut relation, is_cut);
+        let arranged = Arc::new(SharedRelation {
+            name: definition.name.clone(),
+            relation,
+            is_materialized: true,
+        });
+        self.shared.insert(address, [replace(definition, Arc::clone(&arranged)), arranged]);
+    }
+
+    fn arrange_scalar(&mut self, scalar: &mut Scalar) {
+        if matches!(scalar.kind, ScalarKind::Case(..) | ScalarKind::Coalesce(_))
+            && locks_for_each_row(scalar)
+        {
+            match as_switch(scalar) {
+                Some(switch) => scalar.kind = switch,
+                None => self.locks_too_much = true,
+            }
+        }
+        if let ScalarKind::Subquery(subquery) = &mut scalar.kind {
+            let is_exists = matches!(subquery.kind, SubqueryKind::Exists);
+            if is_exists && calls_locks(&subquery.relation) && !is_single_row(&subquery.relation) {
+                let all = unlimited(replace(&mut subquery.relation, Relation::OneRow));
+                subquery.relation = barrier(Limit { fetch: Some(bigint(1)), ..all });
+            }
+            self.arrange(&mut subquery.relation, false);
+        }
+        scalar.each_operand_mut(&mut |operand| self.arrange_scalar(operand));
+    }
+
+    /// Moves the calls in the topmost filters and columns of a relation above its sort. Returns false if it changed nothing.
+    fn lift_calls(&mut self, relation: &mut Relation, is_cut: bool) -> bool {
+        if is_single_row(relation) || !relation.outer_columns().is_empty() {
+            return false;
+        }
+        let mut limit = match relation.clone() {
+            Relation::Limit(limit) => *limit,
+            other => unlimited(other),
+        };
+        let mut late = BTreeSet::new();
+        let mut steps = take_steps(&mut limit.input, &mut late);
+        if steps.is_empty() || limit.order.iter().any(|key| is_late(&key.expression, &late)) {
+            return false;
+        }
+        let is_limited = limit.fetch.is_some();
+        self.locks_too_much |= is_cut && !is_limited;
+        self.arrange(&mut limit.input, is_limited);
+        for step in &mut steps {
+            match step {
+                LateStep::Columns(add) => {
+                    add.iter_mut().for_each(|(_, value)| self.arrange_scalar(value))
+                }
+                LateStep::Condition(condition) => self.arrange_scalar(condition),
+            }
+        }
+        if let Some(last) = steps.iter().rposition(|step| matches!(step, LateStep::Condition(_))) {
+            let mut deciding: Vec<_> = steps.drain(..=last).collect();
+            self.locks_too_much |= is_limited && stop_at_limit(&mut deciding, &limit).is_none();
+            let sorted =
+                Limit { order: std::mem::take(&mut limit.order), ..unlimited(limit.input) };
+            limit.input = deciding.into_iter().fold(barrier(sorted), add_step);
+        }
+        *relation = steps.into_iter().fold(barrier(limit), add_step);
+        true
+    }
+}
+
+/// Takes the late expressions out of the topmost filters and columns, innermost first. Adds their columns to `late`.
+fn take_steps(relation: &mut Relation, late: &mut BTreeSet<ColumnId>) -> Vec<LateStep> {
+    let (input, steps, is_empty) = match relation {
+        Relation::Map { input, add } if !is_single_row(input) => {
+            let mut steps = take_steps(input, late);
+            let taken: Vec<_> = add.extract_if(.., |(_, value)| is_late(value, late)).collect();
+            late.extend(taken.iter().map(|(id, _)| *id));
+            steps.extend((!taken.is_empty()).then_some(LateStep::Columns(taken)));
+            (input, steps, add.is_empty())
+        }
+        Relation::Filter { input, conditions } if !is_single_row(input) => {
+            let mut steps = take_steps(input, late);
+            *conditions = conditions.drain(..).flat_map(conjuncts).collect();
+            steps.extend(
+                conditions.extract_if(.., |part| is_late(part, late)).map(LateStep::Condition),
+            );
+            (input, steps, conditions.is_empty())
+        }
+        _ => return Vec::new(),
+    };
+    if is_empty {
+        *relation = replace(input, Relation::OneRow);
+    }
+    steps
+}
+
+fn add_step(input: Relation, step: LateStep) -> Relation {
+    let filter =
+        |input, condition| Relation::Filter { input: Box::new(input), conditions: vec![condition] };
+    let add = match step {
+        LateStep::Condition(condition) => return filter(input, condition),
+        LateStep::Columns(add) => add,
+    };
+    let calls = add.iter().filter(|(_, value)| locks_for_each_row(value));
+    let results: Vec<_> = calls
+        .map(|(id, value)| Scalar { kind: ScalarKind::Column(*id), pg_type: value.pg_type })
+        .collect();
+    let extended = Relation::Map { input: Box::new(input), add };
+    if results.is_empty() {
+        return extended;
+    }
+    // A condition that reads the results keeps the optimizer from dropping the calls.
+    let always: ApplyToBatch =
+        Arc::new(|_, rows| Ok(Arc::new(BooleanArray::from(vec![true; rows]))));
+    filter(extended, volatile_condition("was_called", always, results))
+}
+
+/// Makes the call that alone decides on the rows stop once the limit has enough. Returns `None` if there is no such call.
+fn stop_at_limit(deciding: &mut [LateStep], limit: &Limit) -> Option<()> {
+    let call = match deciding {
+        _ if limit.with_ties => return None,
+        [LateStep::Condition(condition)] => {
+            *condition = tested_value(condition).clone();
+            condition
+        }
+        [LateStep::Columns(add), LateStep::Condition(condition)] => {
+            let [(id, call)] = add.as_mut_slice() else { return None };
+            (tested_value(condition).kind == ScalarKind::Column(*id)).then_some(call)?
+        }
+        _ => return None,
+    };
+    let ScalarKind::External(function, keys) = &call.kind else { return None };
+    let function = function.inner().downcast_ref::<CatalogFunction>()?;
+    let FunctionBody::Volatile(apply) = function.body.as_ref() else { return None };
+    let bounds = [limit.skip.clone().unwrap_or_else(|| bigint(0)), limit.fetch.clone()?];
+    let arguments = bounds.into_iter().chain(keys.iter().cloned()).collect();
+    *call = volatile_condition(
+        &format!("limited_{}", function.name),
+        until_enough(Arc::clone(apply)),
+        arguments,
+    );
+    Some(())
+}
+
+/// Wraps a boolean function. The wrapper takes OFFSET and LIMIT first, and calls it row by row until it was true that often.
+fn until_enough(apply: ApplyToBatch) -> ApplyToBatch {
+    let successes = AtomicI64::new(0);
+    Arc::new(move |arguments, rows| {
+        let [skip, fetch, keys @ ..] = arguments else { unreachable!("the bounds come first") };
+        let bound = |values: &ArrayRef| values.as_primitive::<Int64Type>().iter().next().flatten();
+        let enough = bound(fetch).unwrap_or(i64::MAX).saturating_add(bound(skip).unwrap_or(0));
+        let mut results = Vec::with_capacity(rows);
+        while results.len() < rows && successes.load(Ordering::Relaxed) < enough {
+            let row: Vec<_> = keys.iter().map(|key| key.slice(results.len(), 1)).collect();
+            let is_true = apply(&row, 1)?.as_boolean().true_count() == 1;
+            successes.fetch_add(is_true.into(), Ordering::Relaxed);
+            results.push(is_true);
+        }
+        results.resize(rows, false);
+        Ok(Arc::new(BooleanArray::from(results)))
+    })
+}
+
+/// Writes CASE and a boolean COALESCE as `CASE value WHEN …`. The optimizer repeats the operands of the other forms.
+fn as_switch(choice: &Scalar) -> Option<ScalarKind> {
+    let boolean = |kind| Scalar { kind, pg_type: PgType::BOOL };
+    let constant = |value: bool| boolean(ScalarKind::Constant(value.into()));
+    match &choice.kind {
+        ScalarKind::Case(branches, otherwise) => Some(ScalarKind::Switch {
+            value: Box::new(constant(true)),
+            branches: branches.clone(),
+            otherwise: otherwise.clone(),
+        }),
+        ScalarKind::Coalesce(values) if choice.pg_type == PgType::BOOL => {
+            let (first, rest) = values.split_first()?;
+            Some(ScalarKind::Switch {
+                value: Box::new(first.clone()),
+                branches: [true, false].map(|value| (constant(value), constant(value))).into(),
+                otherwise: (!rest.is_empty())
+                    .then(|| Box::new(boolean(ScalarKind::Coalesce(rest.to_vec())))),
+            })
+        }
+        _ => None,
+    }
+}
+
+/// Returns the `x` of `x = true` and `x IS TRUE`, or else the condition itself.
+fn tested_value(condition: &Scalar) -> &Scalar {
+    match &condition.kind {
+        ScalarKind::Compare(Comparison::Equal | Comparison::NotDistinct, value, other)
+            if other.kind == ScalarKind::Constant(true.into()) =>
+        {
+            value
+        }
+        _ => condition,
+    }
+}
+
+fn is_late(scalar: &Scalar, late: &BTreeSet<ColumnId>) -> bool {
+    locks_for_each_row(scalar) || !scalar.outer_columns().is_disjoint(late)
+}
+
+/// Returns true if an expression calls a lock function itself or in a correlated subquery.
+fn locks_for_each_row(scalar: &Scalar) -> bool {
+    let is_call = |part: &Scalar| matches!(&part.kind, ScalarKind::External(function, _) if is_lock_function(function.name()));
+    let mut found = is_call(scalar);
+    if let ScalarKind::Subquery(subquery) = &scalar.kind {
+        found = !subquery.relation.outer_columns().is_empty()
+            && subquery.relation.any(&mut |part| is_call(part));
+    }
+    scalar.each_operand(&mut |operand| found = found || locks_for_each_row(operand));
+    found
+}
+
+fn is_single_row(relation: &Relation) -> bool {
+    match relation {
+        Relation::OneRow => true,
+        Relation::Map { input, .. } | Relation::Filter { input, .. } => is_single_row(input),
+        Relation::Limit(limit) => is_single_row(&limit.input),
+        Relation::Aggregate(aggregate) => {
+            aggregate.keys.is_empty() && aggregate.grouping_sets.is_none()
+        }
+        _ => false,
+    }
+}
+
+fn conjuncts(condition: Scalar) -> Vec<Scalar> {
+    match condition.kind {
+        ScalarKind::And(parts) => parts.into_iter().flat_map(conjuncts).collect(),
+        _ => vec![condition],
+    }
+}
+
+fn unlimited(input: Relation) -> Limit {
+    Limit { input, order: Vec::new(), skip: None, fetch: None, with_ties: false }
+}
+
+/// Gives a limit a bound if it has none. It then keeps its sort, merges its input into one stream, and lets no filter pass.
+fn barrier(mut limit: Limit) -> Relation {
+    limit.fetch.get_or_insert_with(|| bigint(i64::MAX));
+    Relation::Limit(Box::new(limit))
+}
+
+fn bigint(value: i64) -> Scalar {
+    Scalar { kind: ScalarKind::Constant(ScalarValue::from(value)), pg_type: PgType::INT8 }
+}
+
+fn volatile_condition(name: &str, apply: ApplyToBatch, arguments: Vec<Scalar>) -> Scalar {
+    let function = CatalogFunction::volatile_udf(name, DataType::Boolean, apply);
+    Scalar { kind: ScalarKind::External(Arc::new(function), arguments), pg_type: PgType::BOOL }
+}
