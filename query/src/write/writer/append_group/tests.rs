@@ -188,7 +188,7 @@ fn a_lone_append_without_a_barrier_commits_only_under_its_definitions() {
     run(&cluster, &mut session, "CREATE TABLE other (n bigint)");
     for (image, state) in [(outdated, Some("40001")), (cluster.engine.catalog.image(), None)] {
         run(&cluster, &mut session, "BEGIN; INSERT INTO h VALUES (1)");
-        let mut writer = session.block.take_writer().unwrap();
+        let mut writer = session.take_writer().unwrap().into_inner();
         writer.unconfirmed = Some(image);
         let result = cluster.block_on(writer.commit_in_group(None, session.commit_deadline()));
         assert_eq!(result.err().map(|error| error.state.0), state);
