@@ -15,6 +15,7 @@ mod node;
 mod reads;
 mod recent;
 mod remove;
+mod row_locks;
 mod scan;
 mod shortcuts;
 mod support;
