@@ -19,7 +19,7 @@ const TABLES: &str = "
                     PRIMARY KEY (time, device));
     SELECT create_distributed_hypertable('m', 'time', 'device', number_partitions => 3,
         chunk_time_interval => interval '1 day', replication_factor => 2);
-    CREATE TABLE sites (id int PRIMARY KEY, name text);
+    CREATE TABLE sites (id int PRIMARY KEY, name text, part_of int DEFAULT 1 REFERENCES sites);
     INSERT INTO sites VALUES (1, 'north'), (2, 'south');
     INSERT INTO m SELECT '2026-01-01'::timestamptz + i * interval '1 minute', i % 7, i
         FROM generate_series(1, 5000) AS g(i)";
@@ -41,6 +41,7 @@ async fn content(client: &Client) -> Vec<String> {
     let questions = [
         "SELECT concat(count(*), ' ', sum(value), ' ', min(time), ' ', max(time)) FROM m",
         "SELECT string_agg(concat(id, name), ',' ORDER BY id) FROM sites",
+        "SELECT concat(max(pg_get_constraintdef(oid))) FROM pg_constraint WHERE contype = 'f'",
         "SELECT concat(count(*), ' ', count(*) FILTER (WHERE is_compressed)) FROM timescaledb_information.chunks",
         "SELECT concat(job_id, ' ', proc_name, ' ', config) FROM timescaledb_information.jobs",
         "SELECT concat(hypertable_name, ' ', replication_factor) FROM timescaledb_information.hypertables",

@@ -60,6 +60,7 @@ pub struct ColumnPair {
 
 /// The effect of a removed key on the rows that reference it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub enum ReferentialAction {
     /// An error, unless the key exists again at the time of the check.
     NoAction,
@@ -75,6 +76,7 @@ pub enum ReferentialAction {
 
 /// The time at which a foreign key is checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub enum CheckTiming {
     /// At the end of each statement.
     NotDeferrable,

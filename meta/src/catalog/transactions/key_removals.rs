@@ -19,6 +19,7 @@ use crate::catalog::{Catalog, CommitRecord, Reject, RowKey, Table, apply::Step};
 
 /// A set of classes of keys, one bit for each.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct KeyClasses(u64);
 
 /// The keys of one parent that a transaction relies on.
@@ -33,6 +34,7 @@ pub struct CheckedKeys {
 
 /// For each class of a parent's keys, the last command after which it could lose a key.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct KeyRemovals(BTreeMap<u8, Csn>);
 
 impl KeyClasses {
