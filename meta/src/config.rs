@@ -42,6 +42,8 @@ pub struct Tuning {
     pub kept_entries: u64,
     /// Time after which the replicas of a dead data node are copied elsewhere.
     pub dead_after_ms: u64,
+    /// Silence of an access node after which its locks end, in milliseconds.
+    pub lock_expiry_ms: u64,
     /// The newest cluster version that the node supports. With a greater one, it stands in for a later release.
     pub program_version: ClusterVersion,
 }
@@ -53,6 +55,7 @@ impl Default for Tuning {
             snapshot_entries: 20_000,
             kept_entries: 2_000,
             dead_after_ms: DEAD_AFTER_MS,
+            lock_expiry_ms: 30_000,
             program_version: ClusterVersion::CURRENT,
         }
     }

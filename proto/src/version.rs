@@ -31,8 +31,10 @@ impl ClusterVersion {
     pub const TIMESCALE_API: Self = Self(3);
     /// Cheaper small writes, such as appends whose keys the replicas check.
     pub const SMALL_WRITES: Self = Self(4);
+    /// Locks of rows, tables and advisory keys, foreign keys, and transactions of any size.
+    pub const LOCKS: Self = Self(5);
     /// The newest version that this program supports.
-    pub const CURRENT: Self = Self::SMALL_WRITES;
+    pub const CURRENT: Self = Self::LOCKS;
 
     /// Returns the version after this one.
     #[must_use]

@@ -191,6 +191,8 @@ impl From<Reject> for Error {
             Reject::NoDataNodes(_) => "TS160",
             Reject::ReplicationFactor { .. } => "22023",
             Reject::Fenced(_) => "25P02",
+            Reject::TableLocked(_) => "40001",
+            Reject::LockLost => "57P01",
             Reject::Uncovered(_) | Reject::StaleSchema(_) | Reject::ChangedConcurrently(_) => {
                 "40001"
             }
@@ -219,6 +221,9 @@ impl From<Reject> for Error {
             Reject::InvalidRole(_) => "22023",
             Reject::RoleInUse { .. } => "2BP01",
             Reject::RequiredRole(_) => "0A000",
+            Reject::ConstraintExists { .. } => "42710",
+            Reject::TruncatesParent { .. } => "0A000",
+            Reject::KeysRemoved(_) => "40001",
             Reject::Token(_) => "28000",
         };
         explained(Self::of(state, &reject), &reject)
@@ -244,6 +249,9 @@ fn explained(error: Error, reject: &Reject) -> Error {
             column: Some(column.clone()),
             ..ErrorObject::default()
         }),
+        Reject::TruncatesParent { child, parent } => error
+            .with_detail(format_args!("Table \"{child}\" references \"{parent}\"."))
+            .with_hint(format_args!("Truncate table \"{child}\" at the same time, or use TRUNCATE ... CASCADE.")),
         Reject::SequenceLost(_) => error.with_hint("Call setval with the greatest value that is in use."),
         _ => error,
     }

@@ -10,6 +10,7 @@ mod describe;
 mod effects;
 mod execute;
 mod insert;
+mod lock_table;
 mod prepared;
 mod query;
 mod record_batches;

@@ -1,6 +1,10 @@
 //! Sessions that meet another session, a cancel, a paused reader or a paused node.
 
+mod migrations;
+mod lock_waits;
 mod moving_chunks;
+mod row_locks;
+mod waiting_writers;
 
 use futures::{SinkExt as _, StreamExt as _};
 use tokio_postgres::Client;
@@ -28,23 +32,10 @@ async fn a_migration_does_not_commit_over_rows_that_it_missed() {
     let cluster = Cluster::start(1, 1);
     let block = cluster.connect("a1").await;
     let other = cluster.connect("a1").await;
-    let copy = "ALTER TABLE t RENAME TO old; CREATE TABLE t (id int, c int); INSERT INTO t SELECT * FROM old";
-    let fill = "ALTER TABLE t ADD COLUMN k int; UPDATE t SET k = c";
-    // Statements of the block before and after the other session's row, and their outcome.
+    // Statements of the block before and after the other session's row, and their outcome. A read takes no lock.
     let cases = [
-        (&*format!("{copy}; DROP TABLE old"), "", "40001"),
-        (copy, "DROP TABLE old", "40001"),
-        (copy, "", "40001"),
-        (fill, "ALTER TABLE t DROP COLUMN c", "40001"),
-        (fill, "ALTER TABLE t RENAME c TO unused; ALTER TABLE t RENAME k TO c", "40001"),
         ("CREATE TABLE old AS SELECT * FROM t", "TRUNCATE t", "40001"),
         ("SAVEPOINT s; SELECT * FROM t; ROLLBACK TO s", "DROP TABLE t", "40001"),
-        ("ALTER TABLE t RENAME TO old", "DROP TABLE old", "40001"),
-        ("ALTER TABLE t ADD k int; CREATE TABLE old AS TABLE t", "DELETE FROM t", "40001"),
-        ("ALTER TABLE t ADD k int", "DELETE FROM t WHERE id = 1", SUCCESS),
-        (fill, "", SUCCESS),
-        ("ALTER TABLE t RENAME TO old", "", SUCCESS),
-        ("TRUNCATE t; SELECT * FROM t", "", SUCCESS),
         ("SELECT * FROM t; SAVEPOINT s; DROP TABLE t; ROLLBACK TO s", "", SUCCESS),
     ];
     let reset =
@@ -91,30 +82,6 @@ async fn a_migration_does_not_discard_a_table_that_has_replaced_the_one_it_copie
     let trial = "SAVEPOINT s; DROP TABLE t; CREATE TABLE t (i int); TABLE t; ROLLBACK TO s";
     run(&block, &format!("BEGIN; {trial}; {swap}; {swap}; COMMIT")).await;
     assert_eq!(count(&other, "t WHERE c = 10").await, 5);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn an_open_write_does_not_commit_to_what_a_migration_has_replaced() {
-    let cluster = Cluster::start(1, 1);
-    let block = cluster.connect("a1").await;
-    let writer = cluster.connect("a1").await;
-    let fill = "ALTER TABLE t ADD k int; UPDATE t SET k = c";
-    let cases = [
-        (&*format!("{fill}; ALTER TABLE t DROP c; ALTER TABLE t RENAME k TO c"), "40001"),
-        (&*format!("{fill}; ALTER TABLE t RENAME c TO b; ALTER TABLE t RENAME k TO c"), "40001"),
-        ("ALTER TABLE t RENAME TO old; CREATE TABLE t AS TABLE old", "40001"),
-        (fill, SUCCESS),
-        ("ALTER TABLE t RENAME id TO n", SUCCESS),
-    ];
-    let reset =
-        "DROP TABLE IF EXISTS t, old; CREATE TABLE t (id int, c int); INSERT INTO t VALUES (1, 10)";
-    for (migration, expected) in cases {
-        run(&block, reset).await;
-        run(&writer, "BEGIN; INSERT INTO t VALUES (2, 20)").await;
-        run(&block, &format!("BEGIN; {migration}; COMMIT")).await;
-        assert_eq!(sqlstate(&writer, "COMMIT").await, expected, "{migration}");
-        assert_eq!(count(&block, "t WHERE c = 20").await == 1, expected == SUCCESS, "{migration}");
-    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -290,7 +257,7 @@ async fn lock_timeout_ends_the_wait_for_a_reserved_row() {
     for (limit, sql) in [
         (50, "UPDATE k SET v = 2 WHERE id = 1"),
         (50, "INSERT INTO k VALUES (3, 0); DELETE FROM k"),
-        // Longer than one attempt waits.
+        // Longer than one request to the data node waits.
         (1500, "INSERT INTO k VALUES (2, 2)"),
     ] {
         run(&other, &format!("SET lock_timeout = {limit}")).await;

@@ -166,6 +166,7 @@ impl Catalog {
             Command::AddToken { hash, expires_ms } => self.add_token(*hash, *expires_ms, step),
             Command::UseToken { hash, request } => self.use_token(*hash, *request, step),
             Command::RevokeCertificates(target) => self.revoke_clients(target, step),
+            Command::ChangeLocks(change) => self.change_locks(change, step),
             Command::RaiseVersion { to } => Ok(self.raise_version(*to, step)),
         }
     }

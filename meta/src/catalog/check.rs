@@ -36,6 +36,7 @@ impl Catalog {
         self.check_names()?;
         self.check_other_relations()?;
         self.check_caggs()?;
+        self.check_foreign_keys()?;
         self.check_index_definitions()?;
         self.check_nodes()?;
         self.check_boxes()?;
@@ -46,6 +47,7 @@ impl Catalog {
         self.check_jobs()?;
         self.check_roles()?;
         self.check_certificates()?;
+        self.check_locks()?;
         self.check_index()
     }
 
@@ -130,6 +132,18 @@ impl Catalog {
         }
         let current = |rid: Rid| self.data_nodes.get(&rid.node).is_some_and(|node| node.rid == rid);
         hold(RULE, chunk.members().all(current), || says("an outdated disk"))
+    }
+
+    /// Holders of a lock do not conflict, nobody waits without a reason, and owners belong to current boots.
+    fn check_locks(&self) -> Check {
+        const RULE: &str = "locks are granted in order, to live owners that do not conflict";
+        self.locks.iter().try_for_each(|(key, queue)| {
+            let are_live = queue
+                .entries()
+                .iter()
+                .all(|entry| self.is_current_boot(entry.owner.access, entry.owner.boot));
+            hold(RULE, queue.is_valid() && are_live, || format!("{key}: {queue:?}"))
+        })
     }
 
     /// A job belongs to an existing hypertable.

@@ -1,28 +1,29 @@
 //! Commands that the Raft log carries, and their outcomes.
 
+mod commit_record;
+mod outcome;
 mod properties;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use hypertide_proto::{
-    decision::Decision,
-    ids::{
-        AccessId, Boot, CertificateId, ChunkId, Csn, DiskId, Epoch, JobId, Rid, TableId, TxnId,
-        WriteId,
-    },
+    ids::{AccessId, CertificateId, ChunkId, Csn, DiskId, Epoch, JobId, Rid, TableId, TxnId},
     schema::TableSchema,
-    time::TimeRange,
     version::ClusterVersion,
 };
 use serde::{Deserialize, Serialize};
 
 pub(super) use self::properties::TableEffect;
-pub use self::properties::ValueEffect;
+pub use self::{
+    commit_record::{CommitPart, CommitRecord, MemberWrite},
+    outcome::Outcome,
+    properties::ValueEffect,
+};
 use super::{
-    Block, BucketMove, Chunk, Compression, DataNode, Detach, Digest, DimensionChange, DiskState,
-    Fold, Health, Held, IdCounts, Job, JobChange, LastIds, Loss, Notice, ObjectChange, Order,
-    Policy, Privilege, Rebalancing, RelationChange, RevocationTarget, RoleChange, RunReport,
-    Schedule, SequenceMove, StagedCommit, Table, TableChange, Verifier,
+    Block, BucketMove, Compression, Detach, Digest, DimensionChange, DiskState, Health, Held,
+    IdCounts, JobChange, LockChange, ObjectChange, Order, Policy, Privilege, Rebalancing,
+    RelationChange, RevocationTarget, RoleChange, RunReport, Schedule, SequenceMove, StagedCommit,
+    TableChange, Verifier,
 };
 
 /// A change of the catalog. It contains everything that applying it needs, so that applying is deterministic.
@@ -471,6 +472,8 @@ pub enum Command {
         /// Its chunks.
         chunks: Vec<ChunkId>,
     },
+    /// Changes the lock table.
+    ChangeLocks(LockChange),
 }
 
 /// Partitioning options of a new hypertable.
@@ -496,138 +499,4 @@ pub struct HypertableSpec {
     /// True to add no indexes on the partitioning columns.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub skips_default_indexes: bool,
-}
-
-/// The record that commits a transaction: the chunks that it changes, and the replicas that acknowledged its batches.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct CommitRecord {
-    /// The transaction.
-    pub txn: TxnId,
-    /// Idempotency key of the write, with a hash of its rows.
-    pub write: Option<(WriteId, u128)>,
-    /// One part per chunk, ordered by chunk id.
-    pub parts: Vec<CommitPart>,
-    /// Bounds of the times of the deleted rows, by chunk. `None` if the writer knew of no continuous aggregate: any keyed
-    /// part may then have deleted any row.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub erases: Option<BTreeMap<ChunkId, TimeRange>>,
-    /// The buckets of a continuous aggregate that the parts bring up to date.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub fold: Option<Box<Fold>>,
-    /// Write ids of the clients' transactions that this one commits as a group. If one of them is known or occurs twice, the
-    /// group is aborted.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub member_writes: Vec<MemberWrite>,
-}
-
-impl CommitRecord {
-    /// Creates a record that says nothing about continuous aggregates.
-    #[must_use]
-    pub const fn new(txn: TxnId, write: Option<(WriteId, u128)>, parts: Vec<CommitPart>) -> Self {
-        Self { txn, write, parts, erases: None, fold: None, member_writes: Vec::new() }
-    }
-}
-
-/// The write id of one member of a group commit.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct MemberWrite {
-    /// Idempotency key of the member.
-    pub id: WriteId,
-    /// Hash of its statements.
-    pub hash: u128,
-    /// Number of its rows.
-    pub rows: u64,
-}
-
-/// The part of a transaction that concerns one chunk.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct CommitPart {
-    /// The chunk.
-    pub chunk: ChunkId,
-    /// The chunk's epoch when the acknowledgements were collected.
-    pub epoch: Epoch,
-    /// Replicas on which every batch of the part is durable.
-    pub acks: Vec<Rid>,
-    /// xxh3-128 over the hashes of the batches, in order.
-    pub hash: u128,
-    /// Number of rows.
-    pub rows: u64,
-    /// Version of the table's columns for which the rows were built.
-    pub table_version: u32,
-    /// True if the part reserved rows or keys (UPDATE, DELETE, and all writes to tables with keys). All
-    /// acknowledgements must then be from the chunk's current epoch.
-    pub keyed: bool,
-}
-
-/// The catalog's answer to a command that it applied.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub enum Outcome {
-    /// The command was applied, or there was nothing to do.
-    Done,
-    /// The boot number of an access node.
-    Boot(Boot),
-    /// The data node after the command.
-    Data(DataNode),
-    /// The table after the command; `false` if it existed or was the same before.
-    Table(Box<Table>, bool),
-    /// The requested chunks, in the order of the points.
-    Chunks(Vec<Chunk>),
-    /// Ids of the dropped chunks.
-    Dropped(Vec<ChunkId>),
-    /// The transaction has committed, with this command or before.
-    Committed {
-        /// CSN of the commit.
-        csn: Csn,
-        /// The decision to send to the data nodes.
-        decision: Decision,
-    },
-    /// The write id was already used: the first commit stands, and this transaction is aborted.
-    Duplicate {
-        /// CSN of the first commit.
-        csn: Csn,
-        /// Rows of the first commit.
-        rows: u64,
-    },
-    /// The transaction is aborted, by this command or before.
-    Aborted,
-    /// The chunks whose replicas or state changed.
-    Changed(Vec<ChunkId>),
-    /// An operator's decision about a damaged chunk took effect.
-    LossAccepted {
-        /// The chunk.
-        chunk: ChunkId,
-        /// The lost commits.
-        loss: Loss,
-    },
-    /// The job after the command; `true` if it was created or ran.
-    Job(Box<Job>, bool),
-    /// Data nodes were attached, detached or deleted.
-    Nodes {
-        /// Number of hypertables, or nodes, that changed.
-        changed: u64,
-        /// Notices for the operator.
-        notices: Vec<Notice>,
-    },
-    /// Values that were taken from a sequence.
-    Values {
-        /// The first one.
-        first: i64,
-        /// Difference between a value and the one before it.
-        increment: i64,
-        /// Their number; at least 1.
-        count: u64,
-    },
-    /// Ids were reserved: those after these.
-    Reserved(LastIds),
-    /// Roles were dropped, or their privileges changed.
-    Roles {
-        /// Number of roles that changed.
-        changed: u64,
-        /// Notices for the operator.
-        notices: Vec<Notice>,
-    },
 }

@@ -26,6 +26,7 @@ impl fmt::Display for Command {
             }
             Self::DropTables { tables } => write!(f, "drop tables {}", list(tables)),
             Self::TruncateTables { tables } => write!(f, "truncate tables {}", list(tables)),
+            Self::ChangeLocks(change) => change.fmt(f),
             Self::ChangeObject(change) => change.fmt(f),
             Self::ChangeRelation(change) => change.fmt(f),
             Self::MoveSequence { sequence, how } => write!(f, "sequence {sequence} {how}"),
@@ -155,6 +156,9 @@ impl fmt::Display for CommitRecord {
         }
         for write in &self.member_writes {
             write!(f, " member={}:{:x}:{}", write.id, write.hash, write.rows)?;
+        }
+        if let Some(claim) = &self.locks {
+            write!(f, " owner={} ends={}", claim.owner, list(&claim.ending))?;
         }
         if let Some(fold) = &self.fold {
             write!(f, " fold={}{}@{}", fold.cagg, fold.buckets, fold.snapshot)?;

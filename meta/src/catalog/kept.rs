@@ -173,6 +173,7 @@ impl Counters {
             chunk: ChunkId(0),
             clocks: Default::default(),
             reserved: Default::default(),
+            silent: Default::default(),
             first_password: false,
             ..self.clone()
         }

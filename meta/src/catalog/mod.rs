@@ -21,6 +21,7 @@ mod command;
 mod display;
 mod index;
 mod kept;
+mod locks;
 mod nodes;
 mod objects;
 pub mod rebuild;
@@ -50,6 +51,10 @@ pub use command::{
     Command, CommitPart, CommitRecord, HypertableSpec, MemberWrite, Outcome, ValueEffect,
 };
 pub use kept::ChunkOrigin;
+pub use locks::{
+    LockChange, LockClaim, LockEntry, LockId, LockKey, LockMode, LockOwner, LockQueue, LockReport,
+    LockRequest,
+};
 pub use nodes::{
     access::AccessNode,
     attach::{Detach, Notice},
@@ -69,6 +74,7 @@ pub use relations::{
     compression::{Asked, Compressed, Compression, OrderBy},
     constraint_trial::ConstraintTrial,
     dimension::{Dimension, Rule, change::DimensionChange},
+    foreign_key::{CheckTiming, ColumnPair, FOREIGN_KEYS_MAX, ForeignKey, ForeignKeyId, ReferentialAction, TableLink},
     hypertable::{DEFAULT_CHUNK_SCHEMA, Hypertable, default_min_in_sync},
     job::{
         Job, JobChange, JobHistory, JobOptions, JobRun, Policy, PolicyKind, RunError, RunReport,
@@ -87,11 +93,12 @@ pub use replicas::{
 pub use row::Changes;
 pub use row_kinds::{Catalog, RowKey};
 pub use transactions::{
+    key_removals::{CheckedKeys, KeyClasses, KeyRemovals},
     staged::{IdCounts, LastIds, StagedChange, StagedCommit},
     txn::{Decided, Tail, Write},
 };
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use hypertide_proto::{
     ids::{AccessId, ChunkId, Csn, DimensionId, JobId, NodeId, Rid, TableId, TxnId, WriteId},
@@ -124,6 +131,9 @@ pub(crate) struct Counters {
     pub(crate) first_password: bool,
     #[serde(default, skip_serializing_if = "ClusterVersion::is_unversioned")]
     pub(crate) cluster_version: ClusterVersion,
+    /// Access nodes for whose reports fences do not wait, because they have missed one.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) silent: BTreeSet<AccessId>,
 }
 
 impl Catalog {

@@ -188,6 +188,12 @@ pub enum Reject {
     /// A transaction changed a table in a way that no longer fits what others have committed since.
     #[error("relation \"{0}\" was changed by a concurrent transaction")]
     ChangedConcurrently(String),
+    /// Another session holds a fence of a table that the transaction has written to.
+    #[error("relation \"{0}\" was locked by a concurrent transaction")]
+    TableLocked(String),
+    /// A lock on which the session relies has ended without it.
+    #[error("the locks of this session have expired, because its access node did not respond")]
+    LockLost,
     /// The partials of the buckets have changed since the snapshot of a fold.
     #[error("could not refresh continuous aggregate \"{0}\" due to a concurrent refresh")]
     StaleFold(String),
@@ -230,6 +236,25 @@ pub enum Reject {
     /// The cluster needs this superuser as it is.
     #[error("role \"{0}\" must remain a superuser that can log in at any time")]
     RequiredRole(String),
+    /// The table has another constraint of this name.
+    #[error("constraint \"{name}\" for relation \"{table}\" already exists")]
+    ConstraintExists {
+        /// Name of the table.
+        table: String,
+        /// Name of the constraint.
+        name: String,
+    },
+    /// TRUNCATE names a table, but not one that references it.
+    #[error("cannot truncate a table referenced in a foreign key constraint")]
+    TruncatesParent {
+        /// Name of the referencing table.
+        child: String,
+        /// Name of the referenced table.
+        parent: String,
+    },
+    /// This parent may have lost a key since the rows of the commit were checked. The coordinator checks them again.
+    #[error("referenced keys of table {0} were changed concurrently")]
+    KeysRemoved(TableId),
     /// The token cannot be added, or is not valid.
     #[error("{0}")]
     Token(String),

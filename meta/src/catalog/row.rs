@@ -16,7 +16,7 @@ use hypertide_proto::ids::{
 use serde::Serialize;
 use xxhash_rust::xxh3::Xxh3;
 
-use super::{Catalog, Digest, Job, RoleId, RowKey, index::Index};
+use super::{Catalog, Digest, Job, LockKey, RoleId, RowKey, index::Index};
 use crate::encoding::{self, from_newer_program, is_from_newer_program};
 
 /// The keys of the rows that applied commands changed.
@@ -130,6 +130,36 @@ impl KeyPart for u32 {
     }
 }
 
+impl KeyPart for LockKey {
+    fn write_to(&self, bytes: &mut Vec<u8>) {
+        let (kind, number, flag) = match *self {
+            Self::Table(id) => (0, id.0, false),
+            Self::Advisory { key, is_pair } => (1, (key ^ i64::MIN).cast_unsigned(), is_pair),
+            Self::ParentKey(table, hash) => (2, table.0, hash.is_some()),
+        };
+        bytes.push(kind);
+        number.write_to(bytes);
+        bytes.push(u8::from(flag));
+        if let Self::ParentKey(_, Some(hash)) = self {
+            hash.write_to(bytes);
+        }
+    }
+
+    fn read_from(bytes: &mut &[u8]) -> Option<Self> {
+        let [kind] = <[u8; 1]>::read_from(bytes)?;
+        let number = u64::read_from(bytes)?;
+        match (kind, <[u8; 1]>::read_from(bytes)?) {
+            (0, [0]) => Some(Self::Table(TableId(number))),
+            (2, [0]) => Some(Self::ParentKey(TableId(number), None)),
+            (2, [1]) => Some(Self::ParentKey(TableId(number), Some(u64::read_from(bytes)?))),
+            (1, [pair @ (0 | 1)]) => {
+                Some(Self::Advisory { key: number.cast_signed() ^ i64::MIN, is_pair: pair == 1 })
+            }
+            _ => None,
+        }
+    }
+}
+
 /// Implements [`KeyPart`] for structs by their fields, in order.
 macro_rules! key_parts {
     ($($name:ident { $($field:tt),+ })*) => {$(
@@ -162,7 +192,7 @@ mod tests {
 
     fn any_key() -> impl Strategy<Value = RowKey> {
         let id = 0u64..300;
-        (0u8..18, id.clone(), id.clone(), id).prop_map(|(kind, a, b, c)| match kind {
+        (0u8..22, id.clone(), id.clone(), id).prop_map(|(kind, a, b, c)| match kind {
             0 => RowKey::Counters,
             1 => RowKey::Table(TableId(a)),
             2 => RowKey::Chunk(ChunkId(a)),
@@ -180,6 +210,10 @@ mod tests {
             14 => RowKey::Sequence(TableId(a)),
             15 => RowKey::Position(TableId(a)),
             16 => RowKey::Comments(TableId(a)),
+            17 => RowKey::Lock(LockKey::Table(TableId(a))),
+            18 => RowKey::Lock(LockKey::Advisory { key: a as i64 - 150, is_pair: b < 150 }),
+            19 => RowKey::Lock(LockKey::ParentKey(TableId(a), (b < 150).then_some(c))),
+            20 => RowKey::KeyRemovals(TableId(a)),
             _ => RowKey::Write(WriteId([a as u8; 16])),
         })
     }

@@ -9,8 +9,8 @@ use hypertide_proto::ids::{
 use imbl::OrdMap;
 
 use super::{
-    AccessNode, Chunk, Counters, Coverage, DataNode, Decided, Digest, Job, Order, Role, RoleId,
-    Sequence, SequencePosition, Table, Tail, Token, View, Write,
+    AccessNode, Chunk, Counters, Coverage, DataNode, Decided, Digest, Job, KeyRemovals, LockKey, LockQueue,
+    Order, Role, RoleId, Sequence, SequencePosition, Table, Tail, Token, View, Write,
     index::Index,
     kept::DataNodeCopy::{Omitted, Reduced, Whole},
     objects::{InstalledExtension, RecordedSchema, RelationIndexes},
@@ -193,4 +193,8 @@ catalog_rows! {
     22 => Schema(name: Digest), schemas: RecordedSchema, Whole;
     /// Extensions, by the hash of their name.
     23 => Extension(name: Digest), extensions: InstalledExtension, Whole;
+    /// Holders and waiters of each locked table or advisory key.
+    24 => Lock(key: LockKey), locks: LockQueue, Omitted;
+    /// Last removals of the keys that foreign keys reference.
+    25 => KeyRemovals(id: TableId), key_removals: KeyRemovals, Omitted;
 }

@@ -10,6 +10,7 @@ pub mod chunk_index;
 mod compression;
 pub mod detect;
 mod job_queue;
+pub(crate) mod lock_expiry;
 pub mod plan;
 mod progress;
 mod rebalance;

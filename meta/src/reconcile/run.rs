@@ -306,7 +306,7 @@ async fn next_actions(
 }
 
 /// Proposes a command. Returns `None` if it was refused or could not be proposed.
-async fn propose(node: &MetaNode, command: Command) -> Option<Outcome> {
+pub(super) async fn propose(node: &MetaNode, command: Command) -> Option<Outcome> {
     let line = command.to_string();
     match node.propose(command, Instant::now() + PROPOSE_TIMEOUT).await {
         Ok((index, Ok(outcome))) => {

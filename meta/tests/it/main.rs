@@ -2,7 +2,10 @@
 
 mod cluster;
 mod enroll;
+mod foreign_key_model;
 mod harness;
+mod lock_expiry;
+mod lock_model;
 mod membership;
 mod model;
 mod restarted_leader;

@@ -10,6 +10,7 @@ pub mod copy;
 pub mod definition;
 mod filter_literals;
 pub mod limits;
+pub mod locking_clause;
 mod names;
 mod parsed_size;
 pub mod role;
@@ -32,7 +33,7 @@ pub use statement::{
     DropRelations, DroppedKind, PrepareStatement, Statement,
     parse::{one_statement, parse, parse_expression, select_of, unsupported_statement},
     properties::{CheckedAt, StatementEffect, StatementProperties},
-    row_change::{RowChange, first_change},
+    row_change::{RowChange, changed_table, first_change},
 };
 pub use syntax::parser;
 pub use tokens::byte_position;

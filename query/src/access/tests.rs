@@ -77,6 +77,7 @@ examples! {
     Statement::RollbackTo(_) => "ROLLBACK TO a";
     Statement::CreateTableAs(_) => "CREATE TABLE other AS SELECT 1";
     Statement::TableOptions(_) => "ALTER TABLE t SET (timescaledb.compress)";
+    Statement::LockTable(_) => "LOCK t", "LOCK t IN ACCESS SHARE MODE";
     Statement::Unsupported(_) => "LISTEN x";
 }
 

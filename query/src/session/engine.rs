@@ -17,15 +17,17 @@ use hypertide_meta::CatalogWriter;
 use hypertide_proto::client::Channels;
 
 use super::{
-    compiled::CompiledWrites, exported_snapshots::ExportedSnapshots, point_changes::PointQueues,
-    statement_cache::StatementCache, write_queue::WriteQueues,
+    compiled::CompiledWrites, exported_snapshots::ExportedSnapshots, foreign_keys::ParentKeyCache,
+    point_changes::PointQueues, refresh_queue::RefreshQueues, statement_cache::StatementCache,
 };
 use crate::{
     Error,
     backends::Backends,
     distributed::{LatencyTracker, SnapshotLeases, Suspects},
+    locks::{LockKeeper, NodeLocks},
     planner::context::{PlannerSetup, runtime_env},
     system_catalog::pg_catalog::routines::ListedRoutine,
+    waits::WaitRegistry,
     worker_pool::{WorkerPool, cores},
     write::{
         deliver::DecisionOutbox, edge_cache::EdgeCache, refusal_backoff::RefusalBackoff,
@@ -81,8 +83,8 @@ pub struct Engine {
     pub(crate) suspects: Suspects,
     /// Response times of the data nodes.
     pub(crate) latencies: LatencyTracker,
-    /// Per-table queue of statements that retry after a write conflict.
-    pub(crate) write_queues: WriteQueues,
+    /// Per-view queue of REFRESH MATERIALIZED VIEW.
+    pub(crate) refresh_queues: RefreshQueues,
     /// Tables whose optimistic writes were refused lately.
     pub(crate) backoff: RefusalBackoff,
     /// Per-table queue of single-row changes that commit in groups.
@@ -93,14 +95,21 @@ pub struct Engine {
     pub(crate) outbox: Arc<DecisionOutbox>,
     /// Irregular chunk edges of the tables.
     pub(crate) edges: EdgeCache,
+    /// Keys that the parents of foreign keys are known to have.
+    pub(crate) parent_keys: Arc<ParentKeyCache>,
     /// Values of busy sequences.
     pub(crate) sequences: Arc<SequenceReserves>,
+    /// Open writers and lock requests of the sessions.
+    pub(crate) locks: Arc<NodeLocks>,
+    pub(crate) _lock_keeper: Arc<LockKeeper>,
     /// Snapshots in use.
     pub(crate) leases: Arc<SnapshotLeases>,
     /// Snapshots exported to other sessions.
     pub(crate) exported_snapshots: ExportedSnapshots,
     /// Connections and calls of clients.
     pub(crate) backends: Arc<Backends>,
+    /// Sessions and their waits for locks.
+    pub(crate) waits: Arc<WaitRegistry>,
     /// Entries of the administrative functions for `pg_proc`.
     pub(crate) routines: &'static [ListedRoutine],
     /// The same object as `catalog`, if this is the engine of a transaction block with DDL.
@@ -117,8 +126,8 @@ impl Engine {
     ) -> Result<Arc<Self>, Error> {
         let runtime = runtime_env(config.memory_bytes, config.dir.as_deref())?;
         let planner = PlannerSetup::new(Arc::clone(&runtime), cores());
-        let (suspects, latencies, write_queues) =
-            (Suspects::default(), LatencyTracker::default(), WriteQueues::default());
+        let (suspects, latencies, refresh_queues) =
+            (Suspects::default(), LatencyTracker::default(), RefreshQueues::default());
         let exported_snapshots = ExportedSnapshots::default();
         let sessions = WorkerPool::with_sockets("session").map_err(DataFusionError::IoError)?;
         let queries = WorkerPool::shared("query").map_err(DataFusionError::IoError)?;
@@ -127,7 +136,12 @@ impl Engine {
         // Groups of appends mostly wait for Raft and the connections, which run there.
         let node_runtime =
             tokio::runtime::Handle::try_current().unwrap_or_else(|_| sessions.handle().clone());
+        let locks = NodeLocks::new(Arc::clone(&catalog), config.commit_deadline);
+        let listed = Arc::clone(&locks);
+        let waits = WaitRegistry::start(&catalog, Box::new(move || listed.writers()), sessions.handle());
         Ok(Arc::new(Self {
+            _lock_keeper: Arc::new(LockKeeper::start(Arc::clone(&locks), &node_runtime)),
+            locks,
             sequences: SequenceReserves::new(Arc::clone(&catalog)),
             catalog,
             channels,
@@ -142,14 +156,16 @@ impl Engine {
             suspects,
             outbox: Arc::new(DecisionOutbox::new(latencies.clone())),
             latencies,
-            write_queues,
+            refresh_queues,
             backoff: RefusalBackoff::default(),
             point_queues: PointQueues::default(),
             append_queues: AppendQueues::new(node_runtime),
             edges: EdgeCache::default(),
+            parent_keys: Arc::default(),
             leases,
             exported_snapshots,
-            backends: Arc::default(),
+            backends: Arc::clone(&waits.backends),
+            waits,
             routines,
             staged: None,
         }))
@@ -175,6 +191,9 @@ impl Engine {
             catalog: Arc::clone(&self.catalog),
             channels: self.channels.clone(),
             memory_pool: Arc::clone(&self.runtime.memory_pool),
+            disk: Arc::clone(&self.runtime.disk_manager),
+            memory_bytes: self.config.memory_bytes,
+            spool_dir: self.config.dir.clone(),
             commit_deadline: self.config.commit_deadline,
             append_queues: self.append_queues.clone(),
             outbox: Arc::clone(&self.outbox),

@@ -130,9 +130,13 @@ impl Session {
         let earlier = identified.as_ref().and_then(|writes| writes.earlier.as_ref());
         let committed = match (earlier.zip(tag), writer) {
             (Some((earlier, tag)), _) => Committed::Before(earlier.repeated_by(tag)?),
-            (None, Some(writer)) => writer.commit_in_group(tag, self.commit_deadline()).await?,
+            (None, Some(mut writer)) => {
+                let committed = self.commit_checked(&mut writer, tag).await;
+                committed.inspect_err(|error| self.end_if_expired(error))?
+            }
             (None, None) => Committed::Empty,
         };
+        self.locks.end_transaction();
         match (committed, identified) {
             (Committed::Now(index), _) => self.changed_at(index),
             (Committed::Before(_), Some(writes)) => writes.check_repeatable()?,

@@ -167,6 +167,7 @@ impl Session {
         self.note_statement(&statement.sql);
         let began = self.begin_statement();
         let running = async {
+            let _end = self.waiter.guard_statement();
             let removes = match &*statement.statement {
                 Statement::Object(object) => matches!(**object, ObjectStatement::DropSchema(_)),
                 other => matches!(other, Statement::Truncate(_) | Statement::Drop(..)),
@@ -179,7 +180,7 @@ impl Session {
             transaction::split_at_write_id(self).await.map(|()| reply)
         };
         let result = Box::pin(running).await;
-        let result = self.end_statement(began, result);
+        let result = self.end_statement(began, result).await;
         result.map_err(|error| error.at(&statement.sql))
     }
 
@@ -202,7 +203,7 @@ impl Session {
         }
         let began = self.begin_statement();
         let result = Box::pin(copy.finish(self)).await;
-        let result = self.end_statement(began, result);
+        let result = self.end_statement(began, result).await;
         result.map(|rows| format!("COPY {rows}"))
     }
 
@@ -226,7 +227,7 @@ impl Session {
         self.note_statement(&format!("bulk ingest into {table}"));
         let began = self.begin_statement();
         let result = Box::pin(record_batches::ingest(self, schema, table, rows)).await;
-        self.end_statement(began, result)
+        self.end_statement(began, result).await
     }
 
     /// Makes the statements up to [`Session::end_together`] one transaction, unless a transaction block is open.
@@ -247,7 +248,9 @@ impl Session {
             self.fail();
         }
         // Boxed, since every message of a client would otherwise copy the large state of a commit several times.
-        Box::pin(transaction::end(self)).await.map(|_| ())
+        let ended = Box::pin(transaction::end(self)).await;
+        self.release_unused_locks().await;
+        ended.map(|_| ())
     }
 
     /// Rolls back the statements since [`Session::begin_together`] if their caller was cancelled before it ended them.

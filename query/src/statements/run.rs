@@ -15,7 +15,7 @@ use hypertide_sql::parser::{
 use super::{
     change, copy,
     ddl::{self, alter_table, create_table, create_table_as, drop, materialized, table_options},
-    prepared, query, role, transaction,
+    lock_table, prepared, query, role, transaction,
 };
 use crate::{
     Error, Prepared, Reply, Session, Settings, TransactionStatus,
@@ -37,14 +37,15 @@ pub(crate) async fn run(
     let Prepared { statement, sql, .. } = prepared;
     check_access(session, statement)?;
     session.note_running(prepared);
+    lock_table::lock_changed_tables(session, statement).await?;
     let mut tag = statement.properties().tag;
     match statement.as_ref() {
         Statement::Empty => return Ok(Reply::Empty),
-        Statement::Set(set) => run_set(session, set)?,
+        Statement::Set(set) => run_set(session, set).await?,
         Statement::Reset(Some(name)) => reset(session, name)?,
         Statement::Reset(None) => session.settings.reset_all(),
         Statement::Show(name) => return show(session, prepared, name.as_deref()),
-        Statement::Discard => discard_all(session)?,
+        Statement::Discard => Box::pin(discard_all(session)).await?,
         Statement::DiscardSequences => session.taken_values.clear(),
         Statement::Begin(modes) | Statement::StartTransaction(modes) => {
             transaction::begin(session, modes)?;
@@ -88,6 +89,7 @@ pub(crate) async fn run(
         Statement::AlterTable(alter) => Box::pin(alter_table::run(session, alter)).await?,
         Statement::TableOptions(options) => Box::pin(table_options::run(session, options)).await?,
         Statement::Truncate(truncate) => Box::pin(drop::truncate(session, truncate)).await?,
+        Statement::LockTable(lock) => Box::pin(lock_table::run(session, lock)).await?,
         Statement::CreateView(view) => Box::pin(ddl::create_view(session, view, sql)).await?,
         Statement::RenameView(rename) => Box::pin(ddl::rename_view(session, rename)).await?,
         Statement::CreateMaterialized(new) => {
@@ -134,17 +136,18 @@ fn reset(session: &mut Session, name: &str) -> Result<(), Error> {
     follow_authorization(&mut session.settings, name, SettingScope::Session)
 }
 
-fn discard_all(session: &mut Session) -> Result<(), Error> {
+async fn discard_all(session: &mut Session) -> Result<(), Error> {
     session.settings.reset_all();
     session.reset_roles()?;
     session.named.clear();
     session.taken_values.clear();
-    Ok(())
+    session.locks.release_session_locks().await
 }
 
-fn run_set(session: &mut Session, set: &Set) -> Result<(), Error> {
+async fn run_set(session: &mut Session, set: &Set) -> Result<(), Error> {
     match set {
         Set::Nothing => {}
+        Set::Constraints { names, is_deferred } => Box::pin(session.set_constraints(names, *is_deferred)).await?,
         Set::Snapshot(name) => exported_snapshots::import(session, name)?,
         Set::Values(values, scope) => {
             for (name, value) in values {

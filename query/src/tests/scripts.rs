@@ -12,13 +12,17 @@ use crate::Session;
 
 test_each_path! { in "./query/src/testscripts/cagg_queries" as cagg_queries => run_script }
 test_each_path! { in "./query/src/testscripts/ddl" as ddl => run_script }
+test_each_path! { in "./query/src/testscripts/foreign_keys" as foreign_keys => run_script }
 test_each_path! { in "./query/src/testscripts/queries" as queries => run_script }
 test_each_path! { in "./query/src/testscripts/queries" as new_york => run_in_new_york }
+test_each_path! { in "./query/src/testscripts/row_locks" as row_locks => run_script }
 
 /// The zone of New York, under a name by which no script calls it.
 const NEW_YORK: &str = "US/Eastern";
 /// Tag of a command whose times are moments, because the script gives them with their offsets from UTC.
 const MOMENTS: &str = "moments";
+/// Tag of DDL that takes no fence, as in a cluster without locks, so that the checks of its commit decide.
+const UNFENCED: &str = "unfenced";
 
 /// A cluster with three data nodes, and its sessions by the line prefix that selects them.
 struct Script {
@@ -48,6 +52,7 @@ impl goldenscript::Runner for Script {
         let prefix = context.prefix.clone().unwrap_or_default();
         let known = self.sessions.remove(&prefix);
         let mut session = known.unwrap_or_else(|| self.session());
+        session.ddl_fences.are_forbidden = context.tags.contains(UNFENCED);
         let output = self.cluster.run(&mut session, &command.name);
         if is_reusable(&self.cluster, &mut session, &command.name) {
             let cached = self.cluster.run(&mut session, &command.name);

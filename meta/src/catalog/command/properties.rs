@@ -6,8 +6,8 @@ use hypertide_proto::{ids::TableId, version::ClusterVersion};
 
 use super::Command;
 use crate::catalog::{
-    CaggChange, CommitRecord, DimensionChange, ObjectChange, RelationChange, SequenceMove,
-    StagedChange, TableChange, row::encode,
+    CaggChange, CommitRecord, DimensionChange, LockMode, ObjectChange, RelationChange,
+    SequenceMove, StagedChange, TableChange, row::encode,
 };
 
 const UNVERSIONED: ClusterVersion = ClusterVersion::UNVERSIONED;
@@ -139,13 +139,14 @@ impl Command {
             }
             Self::Commit(record) => {
                 let items = record.parts.len() + record.member_writes.len();
-                repeatable(record.since()).add_bytes(ITEM_BYTES * items)
+                repeatable(record.since()).add_bytes(ITEM_BYTES * items + record.lock_bytes())
             }
             // The version of each change was checked when it was staged.
             Self::CommitStaged(commit) => {
                 let changes: usize = commit.changes.iter().map(StagedChange::bytes).sum();
                 repeatable(commit.record.since())
                     .add_bytes(ITEM_BYTES * commit.record.parts.len() + changes)
+                    .add_bytes(commit.record.lock_bytes())
             }
             Self::Progress { applied, .. } => {
                 repeatable(UNVERSIONED).add_bytes(2 * NUMBER_BYTES * applied.len())
@@ -155,6 +156,9 @@ impl Command {
             }
             Self::MoveBuckets(moves) => {
                 immediate(ClusterVersion::CONCURRENT_CLIENTS).add_bytes(ITEM_BYTES * moves.len())
+            }
+            Self::ChangeLocks(change) => {
+                repeatable(ClusterVersion::LOCKS).add_bytes(encode(change).len())
             }
             Self::RevokeCertificates(_) => immediate(ClusterVersion::CONCURRENT_CLIENTS),
             // Versions rise one at a time, so that every conversion runs.
@@ -213,6 +217,17 @@ impl Command {
     #[must_use]
     pub fn used_tables(&self) -> &[TableId] {
         self.properties().tables
+    }
+
+    /// Returns the mode in which a session locks the [used tables](Self::used_tables); `None` if it needs no lock.
+    #[must_use]
+    pub fn lock_mode(&self) -> Option<LockMode> {
+        let CommandProperties { effect, values, .. } = self.properties();
+        match values {
+            ValueEffect::Keeps => effect.changes_version().then_some(LockMode::AccessExclusive),
+            ValueEffect::DiscardsChunks => Some(LockMode::RowExclusive),
+            ValueEffect::Renames | ValueEffect::Discards => Some(LockMode::AccessExclusive),
+        }
     }
 
     /// Returns the tables whose columns or kind the command changes, which gives them a new version.
@@ -275,7 +290,14 @@ impl TableEffect {
 }
 
 impl CommitRecord {
+    fn lock_bytes(&self) -> usize {
+        self.locks.as_ref().map_or(0, |claim| encode(claim).len())
+    }
+
     fn since(&self) -> ClusterVersion {
+        if self.locks.is_some() || !self.checked_keys.is_empty() {
+            return ClusterVersion::LOCKS;
+        }
         if !self.member_writes.is_empty() {
             return ClusterVersion::SMALL_WRITES;
         }
@@ -299,6 +321,10 @@ impl TableChange {
             | Self::SetDefault { .. }
             | Self::DropConstraint { .. } => (UNVERSIONED, Alters, Keeps),
             Self::RenameConstraint { .. } => (ClusterVersion::TIMESCALE_API, Alters, Keeps),
+            Self::AddReferrer(_) | Self::AddForeignKey(_) => {
+                (ClusterVersion::LOCKS, Constrains, Keeps)
+            }
+            Self::ValidateForeignKey(_) => (ClusterVersion::LOCKS, Alters, Keeps),
             Self::BeginTrial(_) | Self::EndTrial(_) => {
                 (ClusterVersion::CONCURRENT_CLIENTS, Alters, Keeps)
             }

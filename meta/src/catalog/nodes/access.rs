@@ -73,6 +73,7 @@ impl Catalog {
         // The new boot closes every transaction of earlier boots, so their sequence numbers are no longer needed.
         self.forget_ended_before(id, boot, step);
         self.end_trials_of(id, step);
+        self.end_locks_of(id, step);
         self.access_nodes.insert(id, node);
         step.changes.touch(RowKey::Access(id));
         Ok(Outcome::Boot(boot))
@@ -93,6 +94,7 @@ impl Catalog {
         let (rpc, pg, flight, http) = (none(), none(), none(), none());
         self.forget_ended_before(id, boot, step);
         self.end_trials_of(id, step);
+        self.end_locks_of(id, step);
         let retired = AccessNode { id, boot, rpc, pg, flight, http, retired: true };
         self.access_nodes.insert(id, retired);
         step.changes.touch(RowKey::Access(id));

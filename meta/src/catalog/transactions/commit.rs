@@ -62,11 +62,14 @@ impl Catalog {
             return Ok(Outcome::Aborted);
         }
         check_order(&record.parts)?;
+        self.check_locks_of(record)?;
         record.fold.iter().try_for_each(|fold| self.check_fold(fold))?;
         record.parts.iter().try_for_each(|part| self.check_part(part))?;
+        self.check_parent_keys(record, step)?;
 
         let links = record.parts.iter().map(|part| self.append(part, step)).collect();
         self.record_erases(record, step);
+        record.locks.iter().for_each(|claim| self.release_locks(&claim.ending, step));
         record.fold.iter().for_each(|fold| self.apply_fold(fold, step));
         let fate = Fate::Committed { csn: step.csn, links };
         self.decide(txn, fate.clone(), step);

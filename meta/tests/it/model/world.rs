@@ -503,6 +503,8 @@ impl World {
             erases: None,
             fold: None,
             member_writes: Vec::new(),
+            locks: None,
+            checked_keys: Default::default(),
             parts: vec![CommitPart {
                 chunk: chunk.id,
                 epoch: txn.epoch,

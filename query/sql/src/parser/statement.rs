@@ -101,6 +101,8 @@ pub enum Statement {
     TableOptions(Box<TableOptions>),
     /// TRUNCATE.
     Truncate(Box<ast::Truncate>),
+    /// LOCK TABLE.
+    LockTable(ast::Lock),
     /// CREATE VIEW.
     CreateView(CreateView),
     /// ALTER VIEW … RENAME TO.

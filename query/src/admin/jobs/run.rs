@@ -59,6 +59,7 @@ async fn prepare_run(session: &mut Session, job: &Job) -> Result<(), Error> {
     match job.policy.kind() {
         PolicyKind::Refresh => caggs::run_refresh_policy(session, job).await,
         PolicyKind::Retention => {
+            session.locks.lock_for_write(job.table).await?;
             let expired = session.engine.catalog.image().catalog.expired_chunks(job, clock_ms());
             caggs::fold_before_drop(session, &expired).await
         }

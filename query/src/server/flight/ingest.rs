@@ -109,6 +109,7 @@ async fn append(
 ) -> Result<u64, Error> {
     let definitions = plan_table(&session, &command, &rows.schema()).await?;
     let before = session.engine.catalog.image();
+    session.ddl_fences.are_forbidden = reads_of_driver.is_some();
     if !definitions.is_empty() {
         session.begin_together();
     }

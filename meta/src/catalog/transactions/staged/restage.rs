@@ -105,6 +105,10 @@ impl Catalog {
             )?,
             coverage: merge([&base.coverage, &staged.coverage, &self.coverage], OrdMap::ptr_eq)?,
             tails: merge([&base.tails, &staged.tails, &self.tails], OrdMap::ptr_eq)?,
+            key_removals: merge(
+                [&base.key_removals, &staged.key_removals, &self.key_removals],
+                OrdMap::ptr_eq,
+            )?,
             chunks,
             index,
             // The block has not changed these.
@@ -117,6 +121,7 @@ impl Catalog {
             roles: self.roles.clone(),
             tokens: self.tokens.clone(),
             revoked: self.revoked.clone(),
+            locks: self.locks.clone(),
             cutoffs: self.cutoffs.clone(),
         })
     }

@@ -34,7 +34,7 @@ const COMMANDS: &str = "\
     REFRESH REINDEX RELEASE RESET REVOKE ROLLBACK SAVEPOINT SECURITY SELECT SET SHOW START TABLE TRUNCATE UNLISTEN \
     UPDATE VACUUM VALUES WITH";
 /// Statements of which sqlparser knows the syntax. It knows others in part, or not at all.
-const PARSED: [&str; 23] = [
+const PARSED: [&str; 24] = [
     "ALTER TABLE",
     "ANALYZE",
     "BEGIN",
@@ -49,6 +49,7 @@ const PARSED: [&str; 23] = [
     "DROP VIEW",
     "EXPLAIN",
     "INSERT",
+    "LOCK",
     "MERGE",
     "PREPARE",
     "SAVEPOINT",
@@ -189,6 +190,7 @@ fn convert_tree(tree: Box<ast::Statement>) -> Statement {
         Ast::Call(function) => Statement::Call(Box::new(function)),
         Ast::CreateTable(create) => Statement::CreateTable(Box::new(create)),
         Ast::AlterTable(alter) => Statement::AlterTable(Box::new(alter)),
+        Ast::Lock(lock) => Statement::LockTable(lock),
         Ast::Truncate(truncate) => Statement::Truncate(Box::new(truncate)),
         Ast::Drop { object_type: ObjectType::Table, names, if_exists, cascade, .. } => {
             Statement::Drop(DroppedKind::Table, DropRelations { names, if_exists, cascade })

@@ -1,5 +1,8 @@
 //! Properties of each kind of statement, in one match without a default.
 
+use crate::parser::set::Set;
+use hypertide_proto::row_lock::LockStrength;
+
 use super::{DroppedKind, Statement, row_change::ChangeKind};
 use crate::parser::role::RoleStatement;
 
@@ -58,6 +61,7 @@ impl Statement {
         let role = |tag| writes(tag, Command).with_password();
         match self {
             Self::Empty => new("", Reads, Nowhere).in_failed_block(),
+            Self::Set(Set::Constraints { .. }) => session("SET CONSTRAINTS"),
             Self::Set(_) => session("SET"),
             Self::Reset(_) => session("RESET"),
             Self::Show(_) => new("SHOW", Reads, Nowhere).with_rows(),
@@ -99,6 +103,7 @@ impl Statement {
             Self::CreateTableAs(_) => writes("CREATE TABLE AS", Start("CREATE TABLE")),
             Self::AlterTable(_) | Self::TableOptions(_) => definition("ALTER TABLE"),
             Self::Truncate(_) => definition("TRUNCATE TABLE"),
+            Self::LockTable(_) => new("LOCK TABLE", Session("LOCK TABLE"), Names),
             Self::CreateView(_) => definition("CREATE VIEW"),
             Self::RenameView(_) => definition("ALTER VIEW"),
             Self::CreateMaterialized(_) => definition("CREATE MATERIALIZED VIEW"),
@@ -148,6 +153,10 @@ impl ChangeKind {
             Self::Update => "UPDATE",
             Self::Delete => "DELETE",
             Self::Merge => "MERGE",
+            Self::Lock(LockStrength::KeyShare) => "SELECT FOR KEY SHARE",
+            Self::Lock(LockStrength::Share) => "SELECT FOR SHARE",
+            Self::Lock(LockStrength::NoKeyUpdate) => "SELECT FOR NO KEY UPDATE",
+            Self::Lock(LockStrength::Update) => "SELECT FOR UPDATE",
         }
     }
 

@@ -91,6 +91,7 @@ fn an_ingest_joins_the_transaction_of_its_connection_only_after_ddl_on_its_table
             ("CREATE TABLE t (i bigint)", EndTransaction::Commit, 1),
             ("CREATE TABLE other (i bigint)", EndTransaction::Rollback, 2),
             ("TRUNCATE t", EndTransaction::Rollback, 2),
+            ("LOCK t IN SHARE MODE", EndTransaction::Rollback, 2),
             ("TRUNCATE t", EndTransaction::Commit, 1),
         ] {
             let id = client.begin_transaction().await.unwrap();
@@ -100,8 +101,13 @@ fn an_ingest_joins_the_transaction_of_its_connection_only_after_ddl_on_its_table
             assert_eq!(rows(&mut client, "SELECT i FROM t").await, total, "{sql}");
         }
         let id = client.begin_transaction().await.unwrap();
-        client.execute_update("TRUNCATE t".to_owned(), Some(id)).await.unwrap();
-        assert_eq!(ingest(&mut connect(address)).await, Ok(1));
+        client.execute_update("TRUNCATE t".to_owned(), Some(id.clone())).await.unwrap();
+        let mut other = connect(address);
+        let rollback = async {
+            while rows(&mut client, "SELECT 1 FROM pg_locks WHERE NOT granted").await == 0 {}
+            client.end_transaction(id, EndTransaction::Rollback).await.unwrap();
+        };
+        assert_eq!(tokio::join!(ingest(&mut other), rollback).0, Ok(1));
         assert_eq!(rows(&mut client, "SELECT i FROM t").await, 2);
     });
 }

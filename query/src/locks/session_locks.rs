@@ -1,0 +1,320 @@
+//! The locks that one session holds, and their ends.
+
+use std::{
+    collections::{BTreeMap, btree_map::Entry},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
+
+use hypertide_meta::catalog::{LockClaim, LockId, LockKey, LockMode, LockRequest, Reject};
+use hypertide_proto::ids::TableId;
+
+use super::{
+    NodeLocks,
+    lock_request::{EndedRequests, WantedLock},
+};
+use crate::{Error, waits::LockWaiter};
+
+/// Greatest number of entries that a session has in the lock table.
+const LOCKS_MAX: usize = 10_000;
+
+/// The lifetime of a lock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum LockScope {
+    /// Until it was released as often as acquired, or the session ends.
+    Session,
+    /// Until the transaction ends, or rolls back to an earlier savepoint.
+    Transaction,
+}
+
+/// The locks of a session. Clones share them, and they end with the last clone.
+#[derive(Clone, Debug)]
+pub(crate) struct SessionLocks(Arc<LockHolder>);
+
+#[derive(Debug)]
+struct LockHolder {
+    node: Arc<NodeLocks>,
+    waiter: LockWaiter,
+    /// Held during a request: the partitions of a query may ask for one lock at the same time.
+    turn: tokio::sync::Mutex<()>,
+    ended: Arc<EndedRequests>,
+    held: Mutex<HeldLocks>,
+}
+
+/// The catalog has all entries of a session or none: they expire together, and none is added to expired ones.
+#[derive(Debug, Default)]
+struct HeldLocks {
+    /// Tables that [`NodeLocks`] lists the session as a writer of, each with the number of savepoints before that.
+    written: BTreeMap<TableId, usize>,
+    of_transaction: HeldEntries,
+    of_session: HeldEntries,
+    savepoints: usize,
+    has_expired: bool,
+}
+
+type HeldEntries = BTreeMap<(LockKey, LockMode), HeldEntry>;
+
+#[derive(Debug)]
+struct HeldEntry {
+    id: LockId,
+    wanted: WantedLock,
+    /// Number of times that it was acquired and not released.
+    count: u64,
+    /// Number of savepoints before the first time.
+    savepoints: usize,
+}
+
+impl SessionLocks {
+    pub(crate) fn new(node: Arc<NodeLocks>, waiter: LockWaiter) -> Self {
+        Self(Arc::new(LockHolder {
+            node,
+            waiter,
+            turn: tokio::sync::Mutex::default(),
+            ended: Arc::default(),
+            held: Mutex::default(),
+        }))
+    }
+
+    /// Takes a lock, and returns true. Unless it `waits`, returns false if another session is in the way. The local catalog then
+    /// has all commits of the earlier holders.
+    pub(crate) async fn acquire(
+        &self,
+        key: LockKey,
+        mode: LockMode,
+        scope: LockScope,
+        waits: bool,
+    ) -> Result<bool, Error> {
+        let _turn = self.0.turn.lock().await;
+        if let Some(held) = self.held().entries(scope).get_mut(&(key, mode)) {
+            held.count += 1;
+            return Ok(true);
+        }
+        let wanted = self.new_request(key, mode, waits)?;
+        let Some(id) = Box::pin(wanted.obtain(&self.0.waiter)).await? else { return Ok(false) };
+        self.check_held()?;
+        let mut held = self.held();
+        let entry = HeldEntry { id, wanted, count: 1, savepoints: held.savepoints };
+        held.entries(scope).insert((key, mode), entry);
+        Ok(true)
+    }
+
+    /// Locks a table in ROW EXCLUSIVE mode for the transaction, without a message unless it has a fence. Returns true after a
+    /// fence, whose changes an earlier snapshot lacks.
+    pub(crate) async fn lock_for_write(&self, table: TableId) -> Result<bool, Error> {
+        if self.try_lock_for_write(table) {
+            return Ok(false);
+        }
+        Box::pin(self.acquire(
+            LockKey::Table(table),
+            LockMode::RowExclusive,
+            LockScope::Transaction,
+            true,
+        ))
+        .await
+    }
+
+    /// Like [`Self::lock_for_write`], but returns false instead of sending a message.
+    pub(crate) fn try_lock_for_write(&self, table: TableId) -> bool {
+        let LockHolder { node, waiter, .. } = &*self.0;
+        let held = &mut *self.held();
+        let Entry::Vacant(place) = held.written.entry(table) else { return true };
+        if held.of_transaction.contains_key(&(LockKey::Table(table), LockMode::RowExclusive)) {
+            return true;
+        }
+        let is_admitted = node.admit_writer(table, waiter.session_number(), waiter.pid());
+        if is_admitted {
+            place.insert(held.savepoints);
+        }
+        is_admitted
+    }
+
+    /// Waits for the fences that were granted beside the session's writes, because its node was silent.
+    pub(crate) async fn await_overtaking_fences(&self) -> Result<(), Error> {
+        let LockHolder { node, waiter, .. } = &*self.0;
+        let own = Some(node.owner(waiter.session_number()));
+        let written: Vec<TableId> = self.held().written.keys().copied().collect();
+        for table in written {
+            let is_fenced = node
+                .catalog
+                .image()
+                .catalog
+                .foreign_fences(table, own)
+                .any(|fence| fence.is_granted);
+            if is_fenced {
+                self.acquire(
+                    LockKey::Table(table),
+                    LockMode::RowExclusive,
+                    LockScope::Transaction,
+                    true,
+                )
+                .await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Releases a lock of [`LockScope::Session`] once. Returns false if the session does not hold it.
+    pub(crate) async fn release(&self, key: LockKey, mode: LockMode) -> Result<bool, Error> {
+        self.check_held()?;
+        match self.held().of_session.entry((key, mode)) {
+            Entry::Vacant(_) => return Ok(false),
+            Entry::Occupied(mut held) if held.get().count > 1 => held.get_mut().count -= 1,
+            Entry::Occupied(held) => drop(held.remove()),
+        }
+        self.await_releases().await;
+        Ok(true)
+    }
+
+    /// Releases all locks of [`LockScope::Session`].
+    pub(crate) async fn release_session_locks(&self) -> Result<(), Error> {
+        self.check_held()?;
+        self.held().of_session.clear();
+        self.await_releases().await;
+        Ok(())
+    }
+
+    /// Ends all locks with the session.
+    pub(crate) async fn close(&self) {
+        self.end_transaction();
+        self.held().of_session.clear();
+        self.await_releases().await;
+    }
+
+    /// Notes the number of savepoints. The locks of released ones pass to the last that remains.
+    pub(crate) fn follow_savepoints(&self, count: usize) {
+        let held = &mut *self.held();
+        if count < std::mem::replace(&mut held.savepoints, count) {
+            let entries = held.of_transaction.values_mut().map(|entry| &mut entry.savepoints);
+            entries
+                .chain(held.written.values_mut())
+                .for_each(|before| *before = count.min(*before));
+        }
+    }
+
+    /// Ends the locks that the transaction took after it had this many savepoints.
+    pub(crate) fn roll_back_to(&self, savepoints: usize) {
+        self.0.roll_back_to(savepoints);
+    }
+
+    /// Ends all locks of the transaction.
+    pub(crate) fn end_transaction(&self) {
+        self.roll_back_to(0);
+    }
+
+    /// Waits until other sessions can get the locks that have ended.
+    pub(crate) async fn await_releases(&self) {
+        if self.0.ended.take_news() {
+            Box::pin(self.0.ended.await_release(&self.0.node)).await;
+        }
+    }
+
+    /// Fails, now and from then on, if the local catalog shows that the locks of the session have expired.
+    pub(crate) fn check_held(&self) -> Result<(), Error> {
+        let held = &mut *self.held();
+        let one = held.of_session.values().chain(held.of_transaction.values()).next();
+        held.has_expired |=
+            one.is_some_and(|entry| !self.0.node.catalog.image().catalog.is_lock_held(entry.id));
+        if held.has_expired { Err(Reject::LockLost.into()) } else { Ok(()) }
+    }
+
+    /// Returns the locks that the commit record has to name; `None` for a mere writer, which may commit in a group.
+    pub(crate) fn claim(&self) -> Option<Box<LockClaim>> {
+        let held = self.held();
+        let mut entries = held.of_session.values().chain(held.of_transaction.values());
+        let relied_on = entries.find(|entry| {
+            !matches!(
+                (entry.id.key, entry.wanted.request.mode),
+                (LockKey::Table(_), LockMode::RowExclusive)
+            )
+        });
+        let holder = relied_on.map(|entry| entry.wanted.request.owner);
+        Some(Box::new(LockClaim {
+            // A fence that the session has dropped would refuse a record without its owner.
+            owner: holder.or_else(|| self.0.ended.remaining_owner(&self.0.node))?,
+            ending: held.of_transaction.values().map(|entry| entry.id).collect(),
+            lasting: held.of_session.values().next().map(|entry| entry.id),
+        }))
+    }
+
+    /// Returns true if the session must commit by itself.
+    pub(crate) fn has_claim(&self) -> bool {
+        self.claim().is_some()
+    }
+
+    /// Returns true if the transaction has locked a table.
+    pub(crate) fn holds_tables(&self) -> bool {
+        let held = self.held();
+        !held.written.is_empty()
+            || held.of_transaction.keys().any(|(key, _)| matches!(key, LockKey::Table(_)))
+    }
+
+    /// Returns true if the transaction keeps the writers of others out of a table.
+    pub(crate) fn holds_fence(&self, table: TableId) -> bool {
+        self.held()
+            .of_transaction
+            .keys()
+            .any(|(key, mode)| *key == LockKey::Table(table) && mode.excludes_writers())
+    }
+
+    /// Returns true if the transaction holds a table in ROW EXCLUSIVE mode at its node.
+    pub(crate) fn is_writer_of(&self, table: TableId) -> bool {
+        self.held().written.contains_key(&table)
+    }
+
+    fn new_request(&self, key: LockKey, mode: LockMode, waits: bool) -> Result<WantedLock, Error> {
+        let LockHolder { node, waiter, ended, .. } = &*self.0;
+        let held = self.held();
+        if held.of_session.len() + held.of_transaction.len() >= LOCKS_MAX {
+            return Err(Error::of(
+                "53200",
+                format_args!("a session cannot hold more than {LOCKS_MAX} locks"),
+            ));
+        }
+        let request = LockRequest {
+            key,
+            mode,
+            owner: node.owner(waiter.session_number()),
+            pid: waiter.pid(),
+            serial: node.begin_request(),
+            waits,
+            is_writer: matches!(key, LockKey::Table(table) if held.written.contains_key(&table)),
+        };
+        Ok(WantedLock { node: Arc::clone(node), request, ended: Arc::clone(ended) })
+    }
+
+    fn held(&self) -> MutexGuard<'_, HeldLocks> {
+        self.0.held()
+    }
+}
+
+impl LockHolder {
+    fn roll_back_to(&self, savepoints: usize) {
+        let mut held = self.held();
+        held.savepoints = savepoints;
+        held.of_transaction.retain(|_, entry| entry.savepoints < savepoints);
+        held.written.retain(|table, before| {
+            if *before >= savepoints {
+                self.node.end_writer(*table, self.waiter.session_number());
+            }
+            *before < savepoints
+        });
+    }
+
+    fn held(&self) -> MutexGuard<'_, HeldLocks> {
+        self.held.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for LockHolder {
+    fn drop(&mut self) {
+        self.roll_back_to(0);
+    }
+}
+
+impl HeldLocks {
+    fn entries(&mut self, scope: LockScope) -> &mut HeldEntries {
+        match scope {
+            LockScope::Session => &mut self.of_session,
+            LockScope::Transaction => &mut self.of_transaction,
+        }
+    }
+}

@@ -1,0 +1,134 @@
+//! The table locks that the statements of a session take by themselves, and the ends of a transaction's locks.
+
+use hypertide_meta::{
+    Image,
+    catalog::{Command, LockKey, LockMode, Reject, Relation},
+};
+use hypertide_proto::{ids::TableId, version::ClusterVersion};
+
+use super::resolve_table::relation_named;
+use crate::{Error, Session, TransactionStatus, locks::LockScope};
+
+/// Number of times that a statement follows a name to another table. Each time, a migration has committed while it waited.
+pub(crate) const REPLACEMENTS_MAX: usize = 1000;
+
+/// The conditions under which DDL waits for open writers, and makes new ones wait.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct DdlFences {
+    /// True if the client's transaction has further statements. Otherwise DDL takes effect at once, and nobody need wait.
+    pub(crate) is_in_block: bool,
+    /// True if the writers may belong to the session's own client, which waits for this session.
+    pub(crate) are_forbidden: bool,
+}
+
+impl Session {
+    /// Locks the table of this name, or the one that has the name after the wait. Leaves all errors of the name to the statement.
+    pub(crate) async fn lock_named(
+        &self,
+        schema: Option<&str>,
+        name: &str,
+        mode: LockMode,
+    ) -> Result<(), Error> {
+        let path = self.search_path();
+        let find =
+            |image: &Image| relation_named(image, schema, name, &path).ok().map(Relation::id);
+        let mut image = self.engine.catalog.image();
+        let mut found = find(&image);
+        if found.is_none() || mode != LockMode::RowExclusive {
+            image = self.engine.catalog.barrier(self.commit_deadline()).await?;
+            found = find(&image);
+        }
+        for _ in 0..REPLACEMENTS_MAX {
+            let Some(table) = found else { return Ok(()) };
+            if !(mode == LockMode::RowExclusive && self.locks.try_lock_for_write(table)) {
+                Box::pin(self.lock_table(table, mode)).await?;
+            }
+            let before = std::mem::replace(&mut image, self.engine.catalog.image());
+            if !image.catalog.shares_definitions(&before.catalog) {
+                found = find(&image);
+            }
+            if found == Some(table) {
+                return Ok(());
+            }
+        }
+        Err(replaced_too_often(name))
+    }
+
+    /// Locks the tables that a command changes.
+    pub(crate) async fn lock_for_command(&self, command: &Command) -> Result<(), Error> {
+        self.check_locks()?;
+        let Some(mode) = command.lock_mode() else { return Ok(()) };
+        let image = self.engine.catalog.image();
+        for id in command.used_tables() {
+            let is_converted = matches!(command, Command::CreateHypertable { .. })
+                && image.catalog.table(*id).is_some_and(|table| table.hypertable().is_some());
+            if !is_converted {
+                self.lock_table(*id, mode).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Locks a table for a change of its rows or its definition. DDL that needs no fence counts as a writer, unless the table
+    /// has locks to wait for.
+    pub(crate) async fn lock_table(&self, id: TableId, mode: LockMode) -> Result<(), Error> {
+        let key = LockKey::Table(id);
+        let image = self.engine.locks.image();
+        let catalog = &image.catalog;
+        // Others see no table that the block has created, and only refreshes write to materialized views and stores.
+        let has_writers = catalog.table(id).is_some_and(|table| table.materialized.is_none())
+            && catalog.cagg_stored_in(id).is_none();
+        let DdlFences { is_in_block, are_forbidden } = self.ddl_fences;
+        let needs_fence = is_in_block
+            && !are_forbidden
+            && has_writers
+            && catalog.cluster_version() >= ClusterVersion::LOCKS;
+        let has_rivals =
+            !catalog.lock_queue(key).entries().is_empty() && !self.locks.is_writer_of(id);
+        match mode != LockMode::RowExclusive && (needs_fence || has_rivals) {
+            true => self.locks.acquire(key, mode, LockScope::Transaction, true).await?,
+            false => self.locks.lock_for_write(id).await?,
+        };
+        Ok(())
+    }
+
+    /// Ends the session if its locks have expired: its client would go on as if it had them.
+    pub(crate) fn check_locks(&self) -> Result<(), Error> {
+        self.locks.check_held().inspect_err(|error| self.end_if_expired(error))
+    }
+
+    /// Ends the session if the error says that its locks have expired.
+    pub(super) fn end_if_expired(&self, error: &Error) {
+        if let Some(backend) = &self.backend
+            && error.state == Error::from(Reject::LockLost).state
+        {
+            backend.terminate();
+        }
+    }
+
+    /// Ends the locks of a transaction that is over. As in PostgreSQL, an error ends those since the last savepoint.
+    pub(crate) fn end_unused_locks(&self) {
+        match self.status() {
+            TransactionStatus::Idle if self.copying => {}
+            TransactionStatus::Idle => self.locks.end_transaction(),
+            TransactionStatus::Open => self.locks.follow_savepoints(self.block.savepoint_count()),
+            TransactionStatus::Failed => self.locks.roll_back_to(self.block.savepoint_count()),
+        }
+    }
+
+    /// Like [`Self::end_unused_locks`], and waits until others can get them.
+    pub(crate) async fn release_unused_locks(&self) {
+        self.end_unused_locks();
+        self.locks.await_releases().await;
+    }
+}
+
+/// Returns the error after [`REPLACEMENTS_MAX`].
+pub(crate) fn replaced_too_often(name: impl std::fmt::Display) -> Error {
+    Error::of(
+        "40001",
+        format_args!(
+            "relation \"{name}\" was replaced {REPLACEMENTS_MAX} times while the statement waited for it"
+        ),
+    )
+}

@@ -1,0 +1,136 @@
+//! LOCK TABLE, and the table locks that other statements take before they bind their names.
+
+use std::collections::BTreeSet;
+
+use hypertide_meta::catalog::{Catalog, LockKey, LockMode, Relation};
+use hypertide_sql::parser::{DroppedKind, Statement, copy::Source, table_name};
+use sqlparser::ast::{Lock, LockTableMode, ObjectName};
+
+use crate::{
+    Error, Session, TransactionStatus,
+    access::Right,
+    locks::LockScope,
+    session::{
+        resolve_table::{find_relation, refuse_store},
+        table_locks::{REPLACEMENTS_MAX, replaced_too_often},
+    },
+};
+
+/// Locks the tables that a statement changes. Other DDL takes its locks when it proposes a command.
+pub(super) async fn lock_changed_tables(
+    session: &Session,
+    statement: &Statement,
+) -> Result<(), Error> {
+    use LockMode::{AccessExclusive, RowExclusive};
+    session.check_locks()?;
+    let (names, mode): (Vec<&ObjectName>, _) = match statement {
+        Statement::Change(change) => (change.changed_tables(), RowExclusive),
+        Statement::CopyFrom(copy) => match &copy.source {
+            Source::Table(name, _) => (vec![name], RowExclusive),
+            Source::Query(_) => return Ok(()),
+        },
+        Statement::AlterTable(alter) => (vec![&alter.name], AccessExclusive),
+        Statement::Drop(DroppedKind::Table | DroppedKind::View, dropped) => {
+            (dropped.names.iter().collect(), AccessExclusive)
+        }
+        Statement::Truncate(truncate) => {
+            (truncate.table_names.iter().map(|target| &target.name).collect(), AccessExclusive)
+        }
+        _ => return Ok(()),
+    };
+    for name in names {
+        // The statement reports an invalid name, with its position.
+        if let Ok((schema, name)) = table_name(name) {
+            session.lock_named(schema.as_deref(), &name, mode).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Runs LOCK TABLE. It takes no snapshot, so that a REPEATABLE READ transaction can take its own behind the lock.
+pub(super) async fn run(session: &Session, lock: &Lock) -> Result<(), Error> {
+    let mode = match lock.lock_mode {
+        Some(LockTableMode::AccessShare) => LockMode::AccessShare,
+        Some(LockTableMode::RowShare) => LockMode::RowShare,
+        Some(LockTableMode::RowExclusive) => LockMode::RowExclusive,
+        Some(LockTableMode::ShareUpdateExclusive) => LockMode::ShareUpdateExclusive,
+        Some(LockTableMode::Share) => LockMode::Share,
+        Some(LockTableMode::ShareRowExclusive) => LockMode::ShareRowExclusive,
+        Some(LockTableMode::Exclusive) => LockMode::Exclusive,
+        Some(LockTableMode::AccessExclusive) | None => LockMode::AccessExclusive,
+    };
+    session.engine.catalog.barrier(session.commit_deadline()).await?;
+    for target in &lock.tables {
+        lock_relation(session, &target.name, mode, !lock.nowait).await?;
+    }
+    Ok(())
+}
+
+/// Locks the relation of this name, or the one that has the name after the wait.
+async fn lock_relation(
+    session: &Session,
+    name: &ObjectName,
+    mode: LockMode,
+    waits: bool,
+) -> Result<(), Error> {
+    let path = session.search_path();
+    let mut locked = BTreeSet::new();
+    for _ in 0..REPLACEMENTS_MAX {
+        let image = session.engine.catalog.image();
+        let named = find_relation(&image, name, &path)?;
+        check_lockable(&image.catalog, named)?;
+        let right = if mode == LockMode::AccessShare { Right::Read } else { Right::Write };
+        session.rights(&image)?.check(right, named.into())?;
+        if session.block.status() == TransactionStatus::Idle {
+            return Err(Error::of("25P01", "LOCK TABLE can only be used in transaction blocks"));
+        }
+        let mut missing = with_sources(&image.catalog, named);
+        missing.retain(|relation| locked.insert(relation.id()));
+        if missing.is_empty() {
+            return Ok(());
+        }
+        for relation in missing {
+            if !session
+                .locks
+                .acquire(LockKey::Table(relation.id()), mode, LockScope::Transaction, waits)
+                .await?
+            {
+                return Err(Error::of(
+                    "55P03",
+                    format_args!("could not obtain lock on relation \"{}\"", relation.name()),
+                ));
+            }
+        }
+    }
+    Err(replaced_too_often(name))
+}
+
+fn check_lockable(catalog: &Catalog, relation: Relation<'_>) -> Result<(), Error> {
+    if matches!(relation.kind(), "table" | "view") {
+        return refuse_store(catalog, relation.id());
+    }
+    Err(Error::of("42809", format_args!("cannot lock relation \"{}\"", relation.name()))
+        .with_detail(format_args!("This operation is not supported for {}s.", relation.kind())))
+}
+
+/// Returns a relation and, of a view, all lockable relations that it reads.
+fn with_sources<'a>(catalog: &'a Catalog, named: Relation<'a>) -> Vec<Relation<'a>> {
+    let mut seen = BTreeSet::new();
+    let mut found = Vec::new();
+    let mut open = vec![named];
+    while let Some(relation) = open.pop() {
+        if seen.insert(relation.id()) && check_lockable(catalog, relation).is_ok() {
+            found.push(relation);
+            if let Relation::View(view) = relation {
+                open.extend(
+                    view.query
+                        .sources
+                        .iter()
+                        .rev()
+                        .filter_map(|source| catalog.relation(source.relation)),
+                );
+            }
+        }
+    }
+    found
+}
