@@ -99,8 +99,7 @@ impl State {
 /// Catalog of one transaction block with DDL.
 pub(crate) struct StagedCatalog {
     replicated: Arc<dyn CatalogWriter>,
-    /// The transaction that reserves ids. The writer of the block has other ones, a new one after each rollback to a
-    /// savepoint.
+    /// The transaction that reserves ids. The writer of the block has another one.
     owner: OpenTxn,
     reads: Arc<TableUses>,
     alterations: TableUses,

@@ -1,11 +1,12 @@
 //! Handles that a transaction needs to write rows.
 
 use std::{
+    path::PathBuf,
     sync::Arc,
     time::{Duration, Instant},
 };
 
-use datafusion::execution::memory_pool::MemoryPool;
+use datafusion::execution::{DiskManager, memory_pool::MemoryPool};
 use hypertide_meta::{
     CatalogWriter,
     catalog::{Chunk, Command, Health, Outcome, Reject},
@@ -31,6 +32,12 @@ pub(crate) struct WriteContext {
     pub(crate) channels: Channels,
     /// Memory pool that the kept rows count for.
     pub(crate) memory_pool: Arc<dyn MemoryPool>,
+    /// Size of that pool.
+    pub(crate) memory_bytes: usize,
+    /// Directory for the kept rows that exceed their share of it.
+    pub(crate) spool_dir: Option<PathBuf>,
+    /// Temporary files for the keys that wait for their check.
+    pub(crate) disk: Arc<DiskManager>,
     /// Longest time that a step of the write may take.
     pub(crate) commit_deadline: Duration,
     /// Small appends that wait to commit in groups.
