@@ -165,7 +165,12 @@ impl Session {
         session
     }
 
-    fn with_settings(engine: Arc<Engine>, user: &str, settings: Settings, waiter: LockWaiter) -> Self {
+    fn with_settings(
+        engine: Arc<Engine>,
+        user: &str,
+        settings: Settings,
+        waiter: LockWaiter,
+    ) -> Self {
         Self {
             user_id: engine.catalog.image().catalog.role(user).map(|role| role.id),
             locks: SessionLocks::new(Arc::clone(&engine.locks), waiter.clone()),
@@ -346,7 +351,8 @@ impl Session {
     /// set one: drivers begin a transaction with the first SELECT, and leave it open.
     pub(crate) fn idle_limit(&self) -> Option<Duration> {
         const IN_TRANSACTION: &str = "idle_in_transaction_session_timeout";
-        let holds_data = self.block.holds_data() || self.locks.holds_tables() || self.engine.has_staged_ddl();
+        let holds_data =
+            self.block.holds_data() || self.locks.holds_tables() || self.engine.has_staged_ddl();
         let millis = match self.status() {
             TransactionStatus::Idle => self.settings.millis("idle_session_timeout"),
             _ if holds_data || self.settings.is_set(IN_TRANSACTION) => {
@@ -573,14 +579,18 @@ impl Session {
         rows: u64,
         identified: Option<IdentifiedWrites>,
     ) -> Result<u64, Error> {
-        if writer.references.awaits_check() && !identified.as_ref().is_some_and(IdentifiedWrites::is_repetition) {
+        if writer.references.awaits_check()
+            && !identified.as_ref().is_some_and(IdentifiedWrites::is_repetition)
+        {
             Box::pin(self.check_statement_keys(&mut writer)).await?;
         }
         if self.block.status() != TransactionStatus::Open {
-            return Ok(match Box::pin(self.commit_writes(Some(writer.into_inner()), identified)).await? {
-                Committed::Now(_) | Committed::Empty => rows,
-                Committed::Before(rows) => rows,
-            });
+            return Ok(
+                match Box::pin(self.commit_writes(Some(writer.into_inner()), identified)).await? {
+                    Committed::Now(_) | Committed::Empty => rows,
+                    Committed::Before(rows) => rows,
+                },
+            );
         }
         match identified.as_ref().filter(|writes| writes.is_repetition()) {
             // Dropping the writer discards the rows of earlier statements.

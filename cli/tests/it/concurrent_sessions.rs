@@ -1,7 +1,7 @@
 //! Sessions that meet another session, a cancel, a paused reader or a paused node.
 
-mod migrations;
 mod lock_waits;
+mod migrations;
 mod moving_chunks;
 mod row_locks;
 mod waiting_writers;

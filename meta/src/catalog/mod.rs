@@ -74,7 +74,10 @@ pub use relations::{
     compression::{Asked, Compressed, Compression, OrderBy},
     constraint_trial::ConstraintTrial,
     dimension::{Dimension, Rule, change::DimensionChange},
-    foreign_key::{CheckTiming, ColumnPair, FOREIGN_KEYS_MAX, ForeignKey, ForeignKeyId, ReferentialAction, TableLink},
+    foreign_key::{
+        CheckTiming, ColumnPair, FOREIGN_KEYS_MAX, ForeignKey, ForeignKeyId, ReferentialAction,
+        TableLink,
+    },
     hypertable::{DEFAULT_CHUNK_SCHEMA, Hypertable, default_min_in_sync},
     job::{
         Job, JobChange, JobHistory, JobOptions, JobRun, Policy, PolicyKind, RunError, RunReport,

@@ -7,6 +7,8 @@
 //! The directory of a remaining access node adds more: newer definitions, decisions, the dropped chunks, and the write
 //! ids.
 
+mod dropped_chunks;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
@@ -212,6 +214,10 @@ pub fn rebuild(
     let (mut replicas, unknown) = by_chunk(&catalog, nodes);
     if let Some(known) = known {
         findings.extend(forget_dropped(&mut replicas, known));
+    }
+    for id in dropped_chunks::find_dropped(&catalog, &replicas) {
+        replicas.remove(&id);
+        findings.push(Finding::Dropped(id));
     }
     if !unknown.is_empty() && !terms.forget_unknown {
         return Err(Refusal::Unknown(unknown));

@@ -9,8 +9,8 @@ use hypertide_proto::ids::{
 use imbl::OrdMap;
 
 use super::{
-    AccessNode, Chunk, Counters, Coverage, DataNode, Decided, Digest, Job, KeyRemovals, LockKey, LockQueue,
-    Order, Role, RoleId, Sequence, SequencePosition, Table, Tail, Token, View, Write,
+    AccessNode, Chunk, Counters, Coverage, DataNode, Decided, Digest, Job, KeyRemovals, LockKey,
+    LockQueue, Order, Role, RoleId, Sequence, SequencePosition, Table, Tail, Token, View, Write,
     index::Index,
     kept::DataNodeCopy::{Omitted, Reduced, Whole},
     objects::{InstalledExtension, RecordedSchema, RelationIndexes},

@@ -108,7 +108,10 @@ async fn drop(
             && arguments.get("newer_than").is_none(),
     };
     let outcome = call.run(session, frame).await?;
-    if let Outcome::Dropped(dropped) = outcome {
+    // A rebuilt catalog must know which history its continuous aggregates hold. Heartbeats bring that before the removal.
+    if let Outcome::Dropped(dropped) = outcome
+        && frame.snapshot.image.catalog.caggs_of(table.id).next().is_none()
+    {
         tell_dropped(session, dropped);
     }
     Ok(names(&table, &chunks))

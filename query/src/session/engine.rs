@@ -138,7 +138,8 @@ impl Engine {
             tokio::runtime::Handle::try_current().unwrap_or_else(|_| sessions.handle().clone());
         let locks = NodeLocks::new(Arc::clone(&catalog), config.commit_deadline);
         let listed = Arc::clone(&locks);
-        let waits = WaitRegistry::start(&catalog, Box::new(move || listed.writers()), sessions.handle());
+        let waits =
+            WaitRegistry::start(&catalog, Box::new(move || listed.writers()), sessions.handle());
         Ok(Arc::new(Self {
             _lock_keeper: Arc::new(LockKeeper::start(Arc::clone(&locks), &node_runtime)),
             locks,

@@ -356,7 +356,8 @@ pub(super) fn wait_for<T>(answer: impl Future<Output = Result<T, Error>>) -> Res
     let runtime = Handle::try_current()
         .ok()
         .filter(|runtime| runtime.runtime_flavor() == RuntimeFlavor::MultiThread);
-    let runtime = runtime
-        .ok_or_else(|| Error::unsupported("a function of sequences, sizes or locks in this place"))?;
+    let runtime = runtime.ok_or_else(|| {
+        Error::unsupported("a function of sequences, sizes or locks in this place")
+    })?;
     tokio::task::block_in_place(|| runtime.block_on(answer))
 }

@@ -147,7 +147,9 @@ async fn discard_all(session: &mut Session) -> Result<(), Error> {
 async fn run_set(session: &mut Session, set: &Set) -> Result<(), Error> {
     match set {
         Set::Nothing => {}
-        Set::Constraints { names, is_deferred } => Box::pin(session.set_constraints(names, *is_deferred)).await?,
+        Set::Constraints { names, is_deferred } => {
+            Box::pin(session.set_constraints(names, *is_deferred)).await?
+        }
         Set::Snapshot(name) => exported_snapshots::import(session, name)?,
         Set::Values(values, scope) => {
             for (name, value) in values {

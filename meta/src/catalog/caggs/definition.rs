@@ -40,6 +40,10 @@ pub struct Cagg {
     pub dropped: Vec<TimeRange>,
     /// The greatest id of these chunks. Partials name their chunk, so a rebuilt catalog must not assign it again.
     pub last_dropped: ChunkId,
+    /// Inclusive ranges with the ids of these chunks, and of no live chunk of the source. A data node that missed a drop may
+    /// lack rows of the chunk, which a rebuilt catalog must not fold again.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub dropped_ids: Vec<(ChunkId, ChunkId)>,
 }
 
 /// A continuous aggregate with its view and its coverage, all of one catalog.
@@ -239,6 +243,7 @@ impl Catalog {
             floor,
             dropped,
             last_dropped: ChunkId(0),
+            dropped_ids: Vec::new(),
         };
         // Nobody has recorded the deletes before this command, so no fold may have an older snapshot.
         self.uncover(view.id, TimeRange::ALL, step);

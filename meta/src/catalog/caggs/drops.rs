@@ -11,6 +11,7 @@ use std::collections::BTreeSet;
 use hypertide_proto::{
     ids::{ChunkId, TableId},
     time::TimeRange,
+    version::ClusterVersion,
 };
 
 use super::{Cagg, CaggView};
@@ -85,6 +86,12 @@ impl Catalog {
         }
         ids.iter().for_each(|id| self.uncover_stored(*id, step));
         self.remove_chunks(ids, step);
+        if self.cluster_version() >= ClusterVersion::LOCKS && !slices.is_empty() {
+            for cagg in self.caggs_of(table).map(|cagg| cagg.view.id).collect::<Vec<_>>() {
+                let live = self.chunks_of(table).map(|chunk| chunk.id).collect();
+                self.update_cagg(cagg, step, |cagg| cagg.add_dropped_ids(&slices, &live));
+            }
+        }
     }
 
     /// Returns the continuous aggregate whose store has this chunk, unless the chunk lies below its floor.
@@ -146,6 +153,7 @@ impl Catalog {
             self.update_cagg(cagg, step, |cagg| {
                 cagg.floor = None;
                 cagg.dropped.clear();
+                cagg.dropped_ids.clear();
             });
             self.uncover(cagg, TimeRange::ALL, step);
         }
@@ -153,6 +161,24 @@ impl Catalog {
 }
 
 impl Cagg {
+    /// Returns true if the store holds the history of this dropped chunk of the source.
+    pub(crate) fn has_dropped(&self, chunk: ChunkId, slice: TimeRange) -> bool {
+        self.dropped_ids.iter().any(|(first, last)| (*first..=*last).contains(&chunk))
+            && self.dropped.iter().any(|range| range.overlaps(&slice))
+    }
+
+    fn add_dropped_ids(&mut self, chunks: &[(ChunkId, TimeRange)], live: &BTreeSet<ChunkId>) {
+        self.dropped_ids.extend(chunks.iter().map(|(id, _)| (*id, *id)));
+        self.dropped_ids.sort_unstable();
+        self.dropped_ids.dedup_by(|next, range| {
+            let joins = live.range(range.1..).next().is_none_or(|id| *id > next.0);
+            if joins {
+                range.1 = range.1.max(next.1);
+            }
+            joins
+        });
+    }
+
     fn add_dropped(&mut self, chunks: &[(ChunkId, TimeRange)]) {
         self.last_dropped = chunks.iter().map(|(id, _)| *id).fold(self.last_dropped, Ord::max);
         let slices = chunks.iter().map(|(_, slice)| slice);

@@ -13,10 +13,10 @@ use hypertide_proto::{
 
 use super::*;
 use crate::catalog::{
-    Catalog, Changes, Chunk, ChunkState, Command, CommitPart, CommitRecord, Held, HypertableSpec,
-    IdCounts, LastIds, Outcome, Reject, RelationChange, RelationHeader, StagedCommit, ViewQuery,
-    ViewSource,
-    rebuild::{NodeRemains, Terms, rebuild},
+    Catalog, Changes, Chunk, ChunkOrigin, ChunkState, Command, CommitPart, CommitRecord, Held,
+    HypertableSpec, IdCounts, LastIds, Outcome, Reject, RelationChange, RelationHeader,
+    StagedCommit, ViewQuery, ViewSource,
+    rebuild::{NodeRemains, ReplicaRemains, Terms, rebuild},
 };
 
 const SOURCE: TableId = TableId(1);
@@ -363,6 +363,48 @@ fn lost_commits_are_folded_again() {
     assert_eq!(log.covered(view), []);
 }
 
+/// Rebuilds a catalog from its only data node, which has these chunks.
+fn rebuild_with<'a>(catalog: &Catalog, chunks: impl IntoIterator<Item = &'a Chunk>) -> Catalog {
+    let node = catalog.data_nodes().next().unwrap().clone();
+    let chunks = chunks.into_iter().map(|chunk| ReplicaRemains {
+        chunk: chunk.id,
+        origin: ChunkOrigin::of(chunk).to_bytes(),
+        csn: chunk.last_csn,
+        chain: chunk.chain,
+        rows: chunk.rows,
+        damaged: false,
+        compressed: None,
+    });
+    let remains = NodeRemains {
+        rid: node.rid,
+        name: node.name,
+        disk: node.disk,
+        definitions: Some((1, catalog.definitions())),
+        chunks: chunks.collect(),
+    };
+    rebuild(&[remains], &[], &Terms::default()).unwrap().catalog
+}
+
+#[test]
+fn a_rebuild_discards_the_chunks_whose_drop_a_data_node_has_missed() {
+    let mut log = TestLog { rows: None, ..TestLog::new() };
+    log.catalog.counters.cluster_version = ClusterVersion::LOCKS;
+    let view = log.create_cagg("a", SOURCE);
+    let plain = log.create_hypertable("plain");
+    let [first, replaced, second, kept, third] =
+        [(SOURCE, 0), (plain, 0), (SOURCE, 3), (SOURCE, 6), (SOURCE, 9)]
+            .map(|(table, time)| log.insert(table, time));
+    log.fold(view, TimeRange::ALL);
+    let before = log.catalog.clone();
+    for (table, chunks) in [(SOURCE, vec![first, second, third]), (plain, vec![replaced])] {
+        log.apply(Command::DropChunks { table, chunks, force: false }).unwrap();
+    }
+    assert_eq!(log.cagg(view).dropped_ids, [(first, second), (third, third)]);
+    let new = log.insert(plain, 0);
+    let rebuilt = rebuild_with(&log.catalog, before.chunks().chain(log.catalog.chunk(new)));
+    assert_eq!(rebuilt.chunks().map(|chunk| chunk.id).collect::<Vec<_>>(), [kept, new]);
+}
+
 #[test]
 fn a_rebuilt_catalog_keeps_the_history_and_no_coverage() {
     let mut log = TestLog::new();
@@ -373,16 +415,7 @@ fn a_rebuilt_catalog_keeps_the_history_and_no_coverage() {
     log.fold(view, TimeRange::ALL);
     assert!(log.catalog.shares_definitions(&before));
     log.drop_chunk(chunk).unwrap();
-    let node = log.catalog.data_nodes().next().unwrap().clone();
-    let definitions = Some((1, log.catalog.definitions()));
-    let remains = NodeRemains {
-        rid: node.rid,
-        name: node.name,
-        disk: node.disk,
-        definitions,
-        chunks: Vec::new(),
-    };
-    let rebuilt = rebuild(&[remains], &[], &Terms::default()).unwrap().catalog;
+    let rebuilt = rebuild_with(&log.catalog, []);
     let found = rebuilt.cagg(view).unwrap();
     assert_eq!(found.cagg, log.cagg(view));
     assert!(found.coverage.ranges().is_empty() && rebuilt.counters.chunk > chunk);
