@@ -2,6 +2,7 @@
 //!
 //! Such a statement must obey all definitions and rights that were acknowledged before its client sent it. A read barrier
 //! proves that for every statement that had arrived when the barrier began, so the statements of a pipeline share barriers.
+//! Executions of one statement with no other message between them count as one INSERT with many rows, and share the first.
 //! Concurrent statements outside a block share the barrier of their group commit, and run again if it finds other definitions.
 
 use hypertide_meta::Image;
@@ -16,6 +17,8 @@ pub(crate) struct InputPosition {
     pub(crate) consumed: u64,
     /// End of the bytes that have arrived.
     pub(crate) received: u64,
+    /// Number that consecutive executions of one prepared statement share.
+    pub(crate) batch: u64,
 }
 
 /// The input that the read barriers of a session cover.
@@ -25,6 +28,8 @@ pub(crate) struct BarrierCoverage {
     pub(crate) input: Option<InputPosition>,
     /// End of the bytes that had arrived before a successful barrier began.
     covered: u64,
+    /// The batch whose first statement such a barrier covers.
+    batch: Option<u64>,
 }
 
 impl Session {
@@ -32,14 +37,16 @@ impl Session {
     /// table at this snapshot.
     pub(crate) async fn snapshot_for_append(&mut self) -> Result<Snapshot, Error> {
         let deadline = self.commit_deadline();
-        let BarrierCoverage { input, covered } = self.barriers;
-        let image = if input.is_some_and(|input| input.consumed <= covered) {
-            self.engine.catalog.applied(self.last_index, deadline).await?
-        } else {
-            let image = self.engine.catalog.barrier(deadline).await?;
-            self.barriers.covered = input.map_or(covered, |input| input.received);
-            image
-        };
+        let BarrierCoverage { input, covered, batch } = self.barriers;
+        let image =
+            if input.is_some_and(|input| input.consumed <= covered || Some(input.batch) == batch) {
+                self.engine.catalog.applied(self.last_index, deadline).await?
+            } else {
+                let image = self.engine.catalog.barrier(deadline).await?;
+                self.barriers.covered = input.map_or(covered, |input| input.received);
+                image
+            };
+        self.barriers.batch = input.map(|input| input.batch);
         Ok(self.snapshot_of(image))
     }
 
@@ -68,14 +75,19 @@ mod tests {
     use crate::tests::cluster::Cluster;
 
     #[test]
-    fn a_barrier_covers_only_the_statements_that_arrived_before_it() {
+    fn a_barrier_covers_only_the_batches_that_began_before_it() {
         let cluster = Cluster::start(0);
         let mut session = cluster.session();
         // Only a barrier moves the covered end.
-        for (consumed, received, covered) in
-            [(10, 25, 25), (20, 40, 25), (30, 40, 40), (40, 50, 40)]
-        {
-            session.barriers.input = Some(InputPosition { consumed, received });
+        for (consumed, received, batch, covered) in [
+            (10, 25, 1, 25),
+            (20, 40, 2, 25),
+            (30, 40, 3, 40),
+            (40, 50, 4, 40),
+            (50, 60, 4, 40),
+            (60, 70, 5, 70),
+        ] {
+            session.barriers.input = Some(InputPosition { consumed, received, batch });
             cluster.block_on(session.snapshot_for_append()).unwrap();
             assert_eq!(session.barriers.covered, covered);
         }

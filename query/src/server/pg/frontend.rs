@@ -1,5 +1,7 @@
 //! Decodes client messages: limits their size, and trusts no count or length inside them.
 
+mod batch_counter;
+
 use std::{sync::Arc, time::Duration};
 
 use bytes::{Buf, Bytes, BytesMut};
@@ -8,6 +10,7 @@ use hypertide_proto::tls::ServerStream;
 use hypertide_sql::pg_types::encoding::TextEncoding;
 use tokio::io::{AsyncReadExt, ReadHalf};
 
+use self::batch_counter::BatchCounter;
 use super::connection::Stop;
 use crate::{Error, SqlState, session::append_snapshot::InputPosition};
 
@@ -115,6 +118,7 @@ pub(super) struct Reader {
     buffer: BytesMut,
     /// Number of bytes that have entered the buffer.
     received_bytes: u64,
+    batches: BatchCounter,
     /// Accounts for the buffer while it is large: hundreds of clients may each send a message of 64 MiB.
     memory: MemoryReservation,
     pub(super) encoding: TextEncoding,
@@ -130,7 +134,14 @@ impl Reader {
     ) -> Self {
         let memory = MemoryConsumer::new("message of a client").register(pool);
         let received_bytes = received.len() as u64;
-        Self { half, buffer: received, received_bytes, memory, encoding: TextEncoding::Utf8 }
+        Self {
+            half,
+            buffer: received,
+            received_bytes,
+            batches: BatchCounter::default(),
+            memory,
+            encoding: TextEncoding::Utf8,
+        }
     }
 
     /// Waits for the next message.
@@ -145,7 +156,8 @@ impl Reader {
 
     /// Returns the next message if it has been received completely.
     pub(super) fn buffered(&mut self) -> Result<Option<Frontend>, Stop> {
-        take_message(&mut self.buffer, self.encoding).map_err(Stop::Fatal)
+        let message = take_message(&mut self.buffer, self.encoding).map_err(Stop::Fatal)?;
+        Ok(message.inspect(|message| self.batches.note(message)))
     }
 
     /// Returns the next message if it is a complete CopyData; leaves other messages in the buffer.
@@ -187,7 +199,11 @@ impl Reader {
     /// Returns the end of the last message that was taken, and of the bytes that have arrived.
     pub(super) fn position(&self) -> InputPosition {
         let received = self.received_bytes;
-        InputPosition { consumed: received - self.buffer.len() as u64, received }
+        InputPosition {
+            consumed: received - self.buffer.len() as u64,
+            received,
+            batch: self.batches.number,
+        }
     }
 
     /// Reads more of a pipeline, until a message arrives whose answer the client awaits, or for at most `limit`.
