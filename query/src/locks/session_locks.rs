@@ -235,6 +235,11 @@ impl SessionLocks {
         }))
     }
 
+    /// Returns the number of the session at its node.
+    pub(crate) fn session_number(&self) -> u64 {
+        self.0.waiter.session_number()
+    }
+
     /// Returns true if the session must commit by itself.
     pub(crate) fn has_claim(&self) -> bool {
         self.claim().is_some()

@@ -34,6 +34,7 @@ struct WaiterState {
     backend: Option<Arc<Backend>>,
     limits: Option<WaitLimits>,
     transactions: Vec<WatchedTxn>,
+    awaited_by: Option<u64>,
     /// Number of statements that have ended.
     statements: u64,
     warnings: Vec<String>,
@@ -83,6 +84,11 @@ impl LockWaiter {
         let mut state = self.lock();
         state.transactions.retain(|known| known.is_open_beside(&new));
         state.transactions.push(new);
+    }
+
+    /// Notes that the client of another session of this node cannot continue there until this session ends.
+    pub(crate) fn set_awaited_by(&self, session: u64) {
+        self.lock().awaited_by = Some(session);
     }
 
     /// Returns the number that no other session of this node has had since its start.
@@ -170,7 +176,12 @@ impl LockWaiter {
     pub(super) fn report(&self) -> SessionReport {
         let state = self.lock();
         let transactions = state.transactions.iter().filter_map(WatchedTxn::id).collect();
-        SessionReport { number: self.0.number, pid: state.pid, transactions }
+        SessionReport {
+            number: self.0.number,
+            pid: state.pid,
+            transactions,
+            awaited_by: state.awaited_by,
+        }
     }
 
     fn lock(&self) -> MutexGuard<'_, WaiterState> {

@@ -58,6 +58,8 @@ pub(crate) struct SessionReport {
     pub(crate) number: u64,
     pub(crate) pid: i32,
     pub(crate) transactions: Vec<TxnId>,
+    /// A session of the same node whose client waits for the end of this one.
+    pub(super) awaited_by: Option<u64>,
 }
 
 /// A wait, as of its newest look at the lock.
@@ -83,6 +85,7 @@ pub(crate) struct SessionSurvey {
     pub(crate) silent: BTreeMap<AccessId, RpcError>,
     pids: BTreeMap<SessionKey, i32>,
     coordinators: BTreeMap<TxnId, SessionKey>,
+    awaited: BTreeMap<SessionKey, SessionKey>,
 }
 
 impl SessionSurvey {
@@ -90,6 +93,7 @@ impl SessionSurvey {
         for session in &report.sessions {
             let key = (node, session.number);
             self.pids.insert(key, session.pid);
+            self.awaited.extend(session.awaited_by.map(|idle| ((node, idle), key)));
             self.coordinators.extend(session.transactions.iter().map(|txn| (*txn, key)));
         }
         self.reports.insert(node, report);
@@ -105,6 +109,11 @@ impl SessionSurvey {
     /// Returns the pid of a session; `None` if it has ended or its node is silent.
     pub(crate) fn pid(&self, session: SessionKey) -> Option<i32> {
         self.pids.get(&session).copied()
+    }
+
+    /// Returns the other session in which the client of this one runs a call.
+    pub(super) fn awaited_session(&self, session: SessionKey) -> Option<SessionKey> {
+        self.awaited.get(&session).copied()
     }
 
     /// Returns the sessions other than `waiter` that are behind some blockers. A transaction that has ended has none.

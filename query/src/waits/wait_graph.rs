@@ -30,7 +30,9 @@ impl<'a> WaitGraph<'a> {
     pub(super) fn of(survey: &'a SessionSurvey) -> Self {
         let mut vertices = BTreeMap::new();
         for (session, wait) in survey.waits() {
-            let blockers = survey.blocking_sessions(session, &wait.blockers);
+            let holders = survey.blocking_sessions(session, &wait.blockers);
+            let awaited = holders.iter().filter_map(|holder| survey.awaited_session(*holder));
+            let blockers: SessionSet = awaited.chain(holders.iter().copied()).collect();
             vertices.entry(session).or_insert(GraphVertex { wait, blockers });
         }
         Self(vertices)

@@ -58,6 +58,9 @@ pub(super) async fn run(
     let transaction = joined.as_ref().map_or(transaction, |id| id.as_bytes());
     let session = statement::session(sessions, headers, transaction).await?;
     let reads = sessions.reads_of_driver(headers)?.filter(|_| !session.is_named());
+    if reads.is_some() {
+        sessions.suspend_transaction_for(&session)?;
+    }
     let count =
         statement::while_wanted(session.deadline(), append(session, command, rows, reads)).await?;
     metrics::statement_succeeded();

@@ -228,6 +228,14 @@ impl Sessions {
             .filter(|_| is_direct_adbc(headers)))
     }
 
+    /// Tells the search for deadlocks that the transaction of the caller's connection cannot end before this session does.
+    pub(super) fn suspend_transaction_for(&self, session: &Session) -> Result<(), Error> {
+        if let Some(locks) = self.only_transaction()?.and_then(|(_, known)| known.locks) {
+            session.waiter.set_awaited_by(locks.session_number());
+        }
+        Ok(())
+    }
+
     /// Opens a session and returns its name.
     pub(super) fn open(self: &Arc<Self>) -> Result<Uuid, Error> {
         let Login { role, .. } = Login::of_call()?;

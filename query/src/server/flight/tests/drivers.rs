@@ -134,6 +134,21 @@ fn a_transaction_of_adbc_drops_a_table_after_its_own_ingest_but_not_after_that_o
     });
 }
 
+#[test]
+fn an_ingest_of_adbc_that_waits_for_its_own_transaction_is_a_deadlock() {
+    with_server(async |address| {
+        let mut client = connect_as_adbc(address);
+        update(&mut client, "CREATE TABLE t (i bigint PRIMARY KEY)").await.unwrap();
+        assert_eq!(ingest(&mut client).await, Ok(1));
+        let id = client.begin_transaction().await.unwrap();
+        client.execute_update("DELETE FROM t".to_owned(), Some(id.clone())).await.unwrap();
+        let refused = ingest(&mut client).await.unwrap_err();
+        assert!(refused.contains("40P01"), "{refused}");
+        client.end_transaction(id, EndTransaction::Commit).await.unwrap();
+        assert_eq!(ingest(&mut client).await, Ok(1));
+    });
+}
+
 fn connect_as_adbc(address: &str) -> Client {
     let endpoint = Channel::from_shared(format!("http://{address}")).unwrap();
     Client::new(endpoint.user_agent("ADBC Flight SQL Driver v1").unwrap().connect_lazy())
