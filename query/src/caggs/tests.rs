@@ -5,8 +5,13 @@ mod random_views;
 
 use hypertide_proto::time::TimeRange;
 
-use super::{RefreshRequest, WindowRounding, refresh};
-use crate::{Session, tests::cluster::Cluster};
+use super::{RefreshRequest, WindowRounding, fold::newest_frame, fold_batches::halve, refresh};
+use crate::{
+    Session,
+    planner::cagg::{cagg_state::CaggState, fold_plan::FoldTask, range_set::RangeSet},
+    session::bound_caggs::bind_cagg,
+    tests::cluster::Cluster,
+};
 
 const GROUPS: &str = "SELECT time_bucket(10, t) b, dev, count(*), sum(v) FROM m GROUP BY 1, 2";
 const REFRESH: &str = "CALL refresh_continuous_aggregate('c', NULL, NULL)";
@@ -159,7 +164,7 @@ fn concurrent_refreshes_count_each_row_once() {
 }
 
 #[test]
-fn a_fold_that_exceeds_the_memory_is_split() {
+fn a_fold_that_exceeds_the_memory_commits_and_can_be_halved() {
     let cluster = Cluster::with_memory(1, 2 << 20);
     let mut client = TestClient::new(&cluster);
     client.run("CREATE TABLE m (t int NOT NULL, v float8)");
@@ -172,7 +177,17 @@ fn a_fold_that_exceeds_the_memory_is_split() {
     ));
     assert_eq!(client.run("SELECT sum(count) FROM c"), "sum\n20000\nSELECT 1\n");
     let image = cluster.engine.catalog.image();
-    assert!(image.catalog.caggs().next().unwrap().coverage.ranges().len() > 1);
+    let view = image.catalog.caggs().next().unwrap().view.id;
+    let frame = cluster.block_on(newest_frame(&mut cluster.session())).unwrap();
+    let cagg = cluster.block_on(bind_cagg(&frame, view)).unwrap();
+    let state = CaggState::new(&cagg, &frame.ctx).unwrap();
+    let range = |start, end| TimeRange::new(start, end).unwrap();
+    let halves = |buckets| {
+        let task = FoldTask { buckets, force: true, tidied: RangeSet::default() };
+        cluster.block_on(halve(&state, &task)).unwrap()
+    };
+    assert_eq!(halves(range(0, 101)), Some(vec![range(0, 51), range(51, 101)]));
+    assert_eq!(halves(range(0, 2)), None);
 }
 
 /// Existing stores hold these columns and values.
