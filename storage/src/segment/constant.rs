@@ -1,6 +1,9 @@
 //! Constant blocks: if all rows are equal or all are null, the zone map holds the value and the block has no bytes.
 
-use std::sync::Arc;
+use std::{
+    ops::RangeInclusive,
+    sync::{Arc, LazyLock},
+};
 
 use arrow::{
     array::{
@@ -16,6 +19,9 @@ use arrow::{
 use hypertide_proto::predicate::Value;
 
 use super::stats::Stats;
+
+/// Lengths of dictionaries that share their keys. Each is charged with the memory of the longest.
+const SHARED_KEY_ROWS: RangeInclusive<usize> = 1024..=8192;
 
 /// Returns true if the array can be restored from its zone map alone, bit for bit.
 pub(super) fn is_constant(array: &dyn Array, stats: &Stats) -> bool {
@@ -65,8 +71,7 @@ pub(super) fn expand(data_type: &DataType, stats: &Stats, rows: usize) -> Option
         return None;
     }
     if let DataType::Dictionary(key, value) = data_type {
-        let keys = Int32Array::from_value(0, rows);
-        let array = DictionaryArray::try_new(keys, expand(value, stats, 1)?).ok()?;
+        let array = repeat_entry(expand(value, stats, 1)?, rows);
         return (**key == DataType::Int32).then(|| Arc::new(array) as ArrayRef);
     }
     match zone.min? {
@@ -86,6 +91,18 @@ pub(super) fn expand(data_type: &DataType, stats: &Stats, rows: usize) -> Option
             (*data_type == DataType::Boolean)
                 .then(|| Arc::new(BooleanArray::new(bits, None)) as ArrayRef)
         }
+    }
+}
+
+/// Returns a dictionary with one entry. Arrow checks each new key, which takes longer than grouping by it.
+fn repeat_entry(entry: ArrayRef, rows: usize) -> DictionaryArray<Int32Type> {
+    static LONGEST: LazyLock<DictionaryArray<Int32Type>> = LazyLock::new(|| {
+        let keys = Int32Array::from_value(0, *SHARED_KEY_ROWS.end());
+        DictionaryArray::new(keys, new_null_array(&DataType::Utf8, 1))
+    });
+    match SHARED_KEY_ROWS.contains(&rows) {
+        true => LONGEST.slice(0, rows).with_values(entry),
+        false => DictionaryArray::new(Int32Array::from_value(0, rows), entry),
     }
 }
 
