@@ -213,7 +213,7 @@ pub enum Command {
     /// Repairs a damaged chunk with data loss: one remaining replica becomes the whole chunk, and the commits that it
     /// lacks are lost.
     AcceptLoss {
-        /// The disk of that replica, one of those in [`Chunk::left`].
+        /// The disk of that replica, one of those in [`Chunk::left`](super::Chunk::left).
         rid: Rid,
         /// The replica's last commit. The data node has already discarded everything after it.
         held: Held,
