@@ -33,8 +33,10 @@ impl ClusterVersion {
     pub const SMALL_WRITES: Self = Self(4);
     /// Locks of rows, tables and advisory keys, foreign keys, and transactions of any size.
     pub const LOCKS: Self = Self(5);
+    /// Databases, temporary relations, privileges on objects, enums, and further changes of tables.
+    pub const DATABASES: Self = Self(6);
     /// The newest version that this program supports.
-    pub const CURRENT: Self = Self::LOCKS;
+    pub const CURRENT: Self = Self::DATABASES;
 
     /// Returns the version after this one.
     #[must_use]
