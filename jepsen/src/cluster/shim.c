@@ -146,7 +146,8 @@ static void cut(void) {
 /* Saves the data that a write or truncation is about to replace. The caller holds the lock. */
 static void note(int fd, off_t at, size_t length, int truncation) {
     struct stat stat;
-    if (fstat(fd, &stat)) return;
+    /* A file without a name is gone after a power cut. It is never synced, so its undo data would stay for ever. */
+    if (fstat(fd, &stat) || stat.st_nlink == 0) return;
     struct undo *undo = calloc(1, sizeof *undo);
     if (!undo) abort();
     if (truncation) {

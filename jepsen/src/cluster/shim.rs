@@ -194,6 +194,23 @@ mod tests {
         assert!(of(b'a') > 0 && of(b'b') > 0, "{} lost, {} kept", of(b'a'), of(b'b'));
     }
 
+    #[tokio::test]
+    async fn writes_to_a_file_without_a_name_leave_no_descriptors() {
+        let dir = tempfile::tempdir().unwrap();
+        let library = compile(dir.path()).await.unwrap();
+        let shell = std::fs::canonicalize("/bin/sh").unwrap();
+        let board = dir.path().join("board");
+        let _board = Board::make(&board, true).unwrap();
+        let descriptors = |file: std::fs::File| {
+            let mut writer = std::process::Command::new(&shell);
+            writer.args(["-c", "echo a; echo b; set -- /proc/$$/fd/*; exit $#"]).stdout(file);
+            writer.envs(environment((&library, &shell), (dir.path(), &board)));
+            writer.status().unwrap().code().unwrap()
+        };
+        let named = descriptors(std::fs::File::create(dir.path().join("named")).unwrap());
+        assert_eq!(descriptors(tempfile::tempfile_in(dir.path()).unwrap()), named - 2);
+    }
+
     #[test]
     fn what_is_written_is_read_and_taken_back() {
         let dir = tempfile::tempdir().expect("a temporary directory");
