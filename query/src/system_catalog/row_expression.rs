@@ -1,9 +1,10 @@
-//! Converts the expressions of checks and generated columns to their stored form, and back.
+//! Converts the expressions of checks, generated columns and keys to their stored form, and back.
 
 use std::ops::ControlFlow;
 
-use hypertide_proto::schema::{RowExpression, TableSchema};
+use hypertide_proto::schema::{Key, RowExpression, TableSchema};
 use hypertide_sql::{
+    binder::schema::KeyDefinition,
     functions::quote_identifier,
     parser::{fold, parse_expression, tree_walk::walk_expressions_mut},
 };
@@ -13,6 +14,63 @@ use sqlparser::{
 };
 
 use crate::Error;
+
+/// A unique key in SQL syntax, with the current names of its columns.
+#[derive(Debug)]
+pub(crate) struct KeyTexts {
+    pub(crate) elements: Vec<String>,
+    pub(crate) predicate: Option<String>,
+}
+
+impl KeyTexts {
+    pub(crate) fn of(columns: &TableSchema, key: &Key) -> Self {
+        let Some(computed) = &key.computed else {
+            let own = key.columns.iter().filter_map(|stored| columns.column_stored_as(stored));
+            return Self::of_names(own.map(|column| &column.name));
+        };
+        let text = |stored| current_text(columns, stored);
+        Self {
+            elements: computed.elements.iter().map(text).collect(),
+            predicate: computed.predicate.as_ref().map(text),
+        }
+    }
+
+    pub(crate) fn of_names<'a>(names: impl Iterator<Item = &'a String>) -> Self {
+        Self {
+            elements: names.map(|name| quote_identifier(name).into_owned()).collect(),
+            predicate: None,
+        }
+    }
+
+    pub(crate) fn parse(&self, name: &str) -> Result<KeyDefinition, hypertide_sql::Error> {
+        Ok(KeyDefinition {
+            name: name.to_owned(),
+            elements: self
+                .elements
+                .iter()
+                .map(|text| parse_expression(text))
+                .collect::<Result<_, _>>()?,
+            predicate: self.predicate.as_deref().map(parse_expression).transpose()?,
+        })
+    }
+
+    /// Returns the condition that the key concerns a row. It is never NULL.
+    pub(crate) fn condition(&self) -> String {
+        self.predicate
+            .as_ref()
+            .map_or_else(|| "true".to_owned(), |text| format!("({text}) IS TRUE"))
+    }
+
+    /// Returns the elements in a form that cannot fail for the rows which the predicate excludes.
+    pub(crate) fn guarded_elements(&self) -> impl Iterator<Item = String> {
+        self.elements.iter().map(|text| match &self.predicate {
+            Some(predicate) if !matches!(parse_expression(text), Ok(Expr::Identifier(_))) => {
+                format!("CASE WHEN {predicate} THEN {text} END")
+            }
+            _ => format!("({text})"),
+        })
+    }
+}
 
 /// Returns the stored form of an expression over the columns of the table with this name.
 pub(crate) fn to_stored(

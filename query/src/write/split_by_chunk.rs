@@ -164,13 +164,13 @@ pub(crate) fn places(table: &Table, rows: &RecordBatch) -> Result<Option<Places>
     Ok(Some(Places { all: (0..rows.num_rows()).map(next_place).collect(), of_row: 1 }))
 }
 
-/// Returns the hashes of the unique keys of rows; `None` if a row has no key without NULL.
+/// Returns the hashes of the total keys of rows; `None` if no such key identifies a row.
 ///
 /// All keys count, also for rows that are deleted: if a key is dropped meanwhile, another one still tells that two
 /// transactions change the same row.
 fn key_places(table: &Table, rows: &RecordBatch) -> Result<Option<Places>, Error> {
     let mut keys = Vec::with_capacity(table.columns.keys.len());
-    for key in &table.columns.keys {
+    for key in table.columns.keys.iter().filter(|key| key.is_total()) {
         let mut places = vec![Some(Xxh3::new()); rows.num_rows()];
         for position in table.columns.key_positions(key) {
             let column = table.columns.columns.get(position).expect("it is a column's position");
@@ -178,7 +178,7 @@ fn key_places(table: &Table, rows: &RecordBatch) -> Result<Option<Places>, Error
             let array = array.ok_or_else(|| Error::no_column(&column.name, &table.name))?;
             let hashes = column_hashes(table, &column.name, array)?;
             for (row, (place, at)) in places.iter_mut().zip(hashes).enumerate() {
-                if array.is_null(row) {
+                if array.is_null(row) && !key.nulls_not_distinct {
                     *place = None;
                 } else if let Some(place) = place {
                     place.update(column.stored_name().as_bytes());
@@ -268,11 +268,15 @@ pub(crate) fn column_hashes(
 ) -> Result<Vec<i64>, Error> {
     match table.columns.column(name).map(|column| column.column_type) {
         Some(column_type) if !column_type.is_stored_as_is() => {
-            let keys = comparison_keys(array, PgType::of_column(column_type))?;
-            hashes(to_stored(&keys)?.as_ref())
+            value_hashes(array, PgType::of_column(column_type))
         }
         _ => hashes(array.as_ref()),
     }
+}
+
+/// Like [`column_hashes`], for values of any type.
+pub(crate) fn value_hashes(array: &ArrayRef, pg_type: PgType) -> Result<Vec<i64>, Error> {
+    hashes(to_stored(&comparison_keys(array, pg_type)?)?.as_ref())
 }
 
 /// Returns the hash of each value.

@@ -4,21 +4,25 @@ use std::{collections::HashSet, sync::Arc};
 
 use arrow::{
     array::{Array, ArrayRef, RecordBatch, UInt32Array},
-    compute::{concat_batches, take_record_batch},
+    compute::{concat_batches, filter, take_record_batch},
 };
 use datafusion::{
-    common::{Column as Named, ScalarValue, TableReference},
+    common::{ScalarValue, TableReference},
     logical_expr::{Expr as Logical, LogicalPlanBuilder, lit},
 };
 use futures::TryStreamExt as _;
-use hypertide_meta::catalog::{Rule, Table};
+use hypertide_meta::catalog::Rule;
 use hypertide_proto::schema::Key;
 use hypertide_sql::{
     functions::call::{KernelCalls, TypedExpr, comparison_keys, key_kernel},
     pg_types::pg_type::PgType,
 };
 
-use super::{plain, replica_lookup::ReplicaLookups, values_of};
+use super::{
+    plain,
+    replica_lookup::ReplicaLookups,
+    table_keys::{KeyElements, TableKeys},
+};
 use crate::{
     Error, metrics,
     planner::{query_task, stored_table::StoredTable},
@@ -37,10 +41,11 @@ const EXISTING_ROWS_MAX: usize = 2_000_000;
 /// may have further rows.
 pub(super) async fn existing(
     frame: &Frame,
-    table: &Table,
+    keys: &TableKeys<'_>,
     writer: &mut Writer,
     rows: &RecordBatch,
 ) -> Result<RecordBatch, Error> {
+    let table = keys.table;
     let schema = table.columns.to_arrow();
     if rows.num_rows() == 0 {
         return Ok(RecordBatch::new_empty(schema));
@@ -56,9 +61,9 @@ pub(super) async fn existing(
     let mut filter: Option<Logical> = None;
     let mut wanted = Vec::with_capacity(table.columns.keys.len());
     for key in &table.columns.keys {
-        let found = values_of(table, key, rows)?.into_iter().flatten();
+        let found = keys.values_of(key, rows)?.into_iter().flatten();
         wanted.push(found.collect::<HashSet<Box<[u8]>>>());
-        let near = near(table, key, rows)?;
+        let near = near(keys, key, rows)?;
         filter = Some(match filter {
             Some(filter) => filter.or(near),
             None => near,
@@ -74,7 +79,7 @@ pub(super) async fn existing(
         let batch = plain(table, &batch)?;
         let mut alike = vec![false; batch.num_rows()];
         for (key, wanted) in table.columns.keys.iter().zip(&wanted) {
-            let values = values_of(table, key, &batch)?;
+            let values = keys.values_of(key, &batch)?;
             for (alike, value) in alike.iter_mut().zip(values) {
                 *alike |= value.is_some_and(|value| wanted.contains(&value));
             }
@@ -109,21 +114,23 @@ fn comparable(
 }
 
 /// Returns a filter that all rows with one of these keys pass. Scans use it to skip chunks and segments.
-fn near(table: &Table, key: &Key, rows: &RecordBatch) -> Result<Logical, Error> {
-    let mut all = lit(true);
-    for position in table.columns.key_positions(key) {
-        let (Some(column), Some(array)) =
-            (table.columns.columns.get(position), rows.columns().get(position))
-        else {
-            continue;
-        };
-        let named = Logical::Column(Named::from_name(column.name.clone()));
-        let (value, array) = comparable(named, PgType::of_column(column.column_type), array)?;
+fn near(keys: &TableKeys<'_>, key: &Key, rows: &RecordBatch) -> Result<Logical, Error> {
+    let (condition, expressions) = keys.expressions_of(key);
+    let KeyElements { values: elements, indexed, .. } = keys.elements_of(key, rows)?;
+    let mut all = condition.unwrap_or_else(|| lit(true));
+    for (element, (mut array, pg_type)) in expressions.into_iter().zip(elements) {
+        if let Some(indexed) = &indexed {
+            array = filter(&array, indexed)?;
+        }
+        let mut hashed = keys.table.hypertable().into_iter().flat_map(|table| &table.dimensions);
+        let is_series = element.try_as_col().is_some_and(|column| {
+            hashed.any(|one| one.column == column.name && matches!(one.rule, Rule::Hash { .. }))
+        });
+        let null =
+            (key.nulls_not_distinct && array.null_count() > 0).then(|| element.clone().is_null());
+        let (value, array) = comparable(element, pg_type, &array)?;
         let (mut values, mut least, mut greatest): (Vec<ScalarValue>, _, _) =
             (Vec::new(), None::<ScalarValue>, None::<ScalarValue>);
-        let mut hashed = table.hypertable().into_iter().flat_map(|table| &table.dimensions);
-        let is_series =
-            hashed.any(|one| one.column == column.name && matches!(one.rule, Rule::Hash { .. }));
         let most = if is_series { SERIES_MAX } else { VALUES_MAX };
         let mut seen = HashSet::new();
         for row in 0..array.len() {
@@ -148,10 +155,10 @@ fn near(table: &Table, key: &Key, rows: &RecordBatch) -> Result<Logical, Error> 
                 value.in_list(values.into_iter().map(lit).collect(), false)
             }
             (Some(least), Some(greatest)) => value.between(lit(least), lit(greatest)),
-            // All values are NULL, so that no row can conflict.
+            // All values are NULL.
             _ => lit(false),
         };
-        all = all.and(term);
+        all = all.and(null.into_iter().fold(term, Logical::or));
     }
     Ok(all)
 }
