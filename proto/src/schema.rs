@@ -19,6 +19,7 @@
 //! | json, jsonb | Utf8 | the same | jsonb in canonical form |
 //! | uuid, inet, cidr | Utf8 | the same | in canonical form |
 //! | uddsketch and other summaries | Utf8 | the same | Base64 |
+//! | enums | Utf8 | the same | the sort key of the label; see [`EnumLabel`] |
 //! | bytea | Binary | the same | |
 //! | oid | UInt32 | Int64 | |
 //! | T[] | List(T) | Binary | one dimension |
@@ -28,16 +29,21 @@
 //! see `stored_form` in the crate `hypertide-sql`.
 
 mod catalog_type;
+mod enum_type;
 mod row_rules;
 mod summary_type;
+mod unique_key;
+mod widening;
 
 use std::{collections::HashMap, fmt, sync::Arc};
 
 use arrow::datatypes::{DataType, Field, Schema, SchemaRef, TimeUnit};
 pub use catalog_type::{CatalogType, UnknownType};
+pub use enum_type::{EnumLabel, EnumOid, LABELS_MAX};
 pub use row_rules::{CheckConstraint, ColumnReference, Generated, RowExpression};
 use serde::{Deserialize, Serialize};
 pub use summary_type::SummaryType;
+pub use unique_key::{ComputedKey, Key};
 
 /// Field metadata key of the SQL type, as [`ColumnType`] displays it.
 pub const SQL_TYPE_KEY: &str = "hypertide.type";
@@ -114,6 +120,7 @@ impl fmt::Display for ColumnType {
             Self::Numeric { .. } => "numeric",
             Self::Boolean => "boolean",
             Self::Text => "text",
+            Self::Varchar(u32::MAX) => "character varying",
             Self::Varchar(length) => return write!(f, "character varying({length})"),
             Self::Timestamp => "timestamp without time zone",
             Self::TimestampTz => "timestamp with time zone",
@@ -222,6 +229,7 @@ impl ColumnType {
         let named = metadata.get(SQL_TYPE_KEY).and_then(|name| match name.as_str() {
             "jsonb" => Some(Self::Jsonb),
             "uuid" => Some(Self::Uuid),
+            "character varying" => Some(Self::UNLIMITED_VARCHAR),
             name => match name.strip_prefix("character varying(") {
                 Some(length) if !length.ends_with("[]") => {
                     length.strip_suffix(')')?.parse().ok().map(Self::Varchar)
@@ -292,6 +300,9 @@ pub struct Column {
     /// Source of the values, for an identity column or a generated one.
     #[serde(default)]
     pub generated: Option<Generated>,
+    /// Precision by which chunk stores know a numeric column that was widened. It only labels their 128-bit values.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stored_precision: Option<u8>,
 }
 
 impl Column {
@@ -307,6 +318,7 @@ impl Column {
             stored: None,
             older: None,
             generated: None,
+            stored_precision: None,
         }
     }
 
@@ -319,8 +331,13 @@ impl Column {
     /// Returns the Arrow field of the column in chunk stores, with the name and the type that it has there.
     #[must_use]
     pub fn to_stored_field(&self) -> Field {
-        let (field, stored) =
-            (self.to_field().with_name(self.stored_name()), self.column_type.to_stored());
+        let field = self.to_field().with_name(self.stored_name());
+        let mut stored = self.column_type.to_stored();
+        if let (DataType::Decimal128(precision, _), Some(kept)) =
+            (&mut stored, self.stored_precision)
+        {
+            *precision = kept;
+        }
         if stored == *field.data_type() {
             return field;
         }
@@ -346,18 +363,6 @@ impl Column {
         }
         Field::new(&self.name, self.column_type.to_arrow(), true).with_metadata(metadata)
     }
-}
-
-/// A unique constraint or primary key.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Key {
-    /// Name of the constraint.
-    pub name: String,
-    /// The names of its columns in chunk stores.
-    pub columns: Vec<String>,
-    /// True for the primary key, whose columns do not allow NULL.
-    pub primary: bool,
 }
 
 /// Errors that [`TableSchema::check`] returns.
@@ -440,10 +445,10 @@ impl TableSchema {
     }
 
     fn check_keys(&self) -> Result<(), SchemaError> {
-        for Key { name, columns, .. } in &self.keys {
+        for key @ Key { name, columns, .. } in &self.keys {
             let stored = |wanted: &String| self.column_stored_as(wanted).is_some();
             let different: std::collections::BTreeSet<&String> = columns.iter().collect();
-            let whole = !columns.is_empty() && columns.iter().all(stored);
+            let whole = !(columns.is_empty() && key.is_total()) && key.columns_read().all(stored);
             if !whole || different.len() != columns.len() {
                 return Err(SchemaError::BadKey(name.clone()));
             }

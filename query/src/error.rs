@@ -18,6 +18,14 @@ pub use hypertide_sql::SqlState;
 pub struct Error(hypertide_sql::Error);
 
 impl Error {
+    /// Returns the error of `statement_timeout`, if this one only says that a node had not responded by that `deadline`.
+    pub(crate) fn as_statement_timeout(&self, deadline: std::time::Instant) -> Option<Self> {
+        (self.state.0 == "57P03" && std::time::Instant::now() >= deadline).then(|| {
+            Self::of("57014", "canceling statement due to statement timeout")
+                .with_detail(&self.message)
+        })
+    }
+
     /// Creates an error with this SQLSTATE.
     pub fn new(state: SqlState, message: impl fmt::Display) -> Self {
         Self(hypertide_sql::Error::new(state, message))
@@ -213,13 +221,22 @@ impl From<Reject> for Error {
             Reject::PolicyExists(_) => "42710",
             Reject::Compression(_) | Reject::NotSupported(_) => "0A000",
             Reject::Identity(_) | Reject::Overlap(_) => "XX000",
+            Reject::UnknownDatabase(_) => "3D000",
+            Reject::DatabaseExists(_) => "42P04",
+            Reject::DatabaseDropped | Reject::TempSchemaLost => "57P01",
             Reject::UnknownSchema(_) => "3F000",
+            Reject::TypeExists(_) => "42710",
+            Reject::TypeChanged(_) => "40001",
             Reject::SchemaExists(_) => "42P06",
             Reject::UnknownRole(_) => "42704",
             Reject::RoleExists(_) => "42710",
             Reject::ReservedRole(_) => "42939",
             Reject::InvalidRole(_) => "22023",
-            Reject::RoleInUse { .. } => "2BP01",
+            Reject::RoleInUse { .. } | Reject::RoleInGrants { .. } => "2BP01",
+            Reject::DependentPrivileges => "2BP01",
+            Reject::PermissionDenied(_) => "42501",
+            Reject::InvalidGrant(_) => "0LP01",
+            Reject::DroppedConcurrently(_) => "40001",
             Reject::RequiredRole(_) => "0A000",
             Reject::ConstraintExists { .. } => "42710",
             Reject::TruncatesParent { .. } => "0A000",

@@ -15,5 +15,6 @@ pub(crate) mod search_path;
 pub(crate) mod system_tables;
 pub(crate) mod table_ddl;
 pub(crate) mod typed_row;
+pub(crate) mod user_types;
 pub(crate) mod view_query;
 pub(crate) mod views;

@@ -39,7 +39,7 @@ pub(super) fn columns(schema: &Schema) -> anyhow::Result<Vec<Column>> {
         let (name, data_type) = (field.name().clone(), field.data_type());
         let column_type = ColumnType::of_field(field)
             .with_context(|| format!("column \"{name}\" has no SQL type: {data_type}"))?;
-        Ok(Column { name, column_type: column_type.to_string() })
+        Ok(Column { name, column_type: column_type.without_enum().to_string() })
     };
     schema.fields().iter().map(column).collect()
 }

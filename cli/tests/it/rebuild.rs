@@ -21,6 +21,8 @@ const TABLES: &str = "
         chunk_time_interval => interval '1 day', replication_factor => 2);
     CREATE TABLE sites (id int PRIMARY KEY, name text, part_of int DEFAULT 1 REFERENCES sites);
     INSERT INTO sites VALUES (1, 'north'), (2, 'south');
+    CREATE TYPE size AS ENUM ('small', 'large');
+    ALTER TABLE sites ADD size size DEFAULT 'large';
     INSERT INTO m SELECT '2026-01-01'::timestamptz + i * interval '1 minute', i % 7, i
         FROM generate_series(1, 5000) AS g(i)";
 const CHANGES: &str = "
@@ -40,7 +42,7 @@ async fn make_tables(client: &Client) {
 async fn content(client: &Client) -> Vec<String> {
     let questions = [
         "SELECT concat(count(*), ' ', sum(value), ' ', min(time), ' ', max(time)) FROM m",
-        "SELECT string_agg(concat(id, name), ',' ORDER BY id) FROM sites",
+        "SELECT string_agg(concat(id, name, size), ',' ORDER BY id) FROM sites",
         "SELECT concat(max(pg_get_constraintdef(oid))) FROM pg_constraint WHERE contype = 'f'",
         "SELECT concat(count(*), ' ', count(*) FILTER (WHERE is_compressed)) FROM timescaledb_information.chunks",
         "SELECT concat(job_id, ' ', proc_name, ' ', config) FROM timescaledb_information.jobs",
@@ -59,7 +61,7 @@ fn rebuild(cluster: &Cluster, more: &[&str]) -> Output {
 }
 
 /// Waits until the data nodes have a copy of the latest definitions, which they get with heartbeats.
-async fn copies_made(cluster: &Cluster, client: &Client) {
+pub(crate) async fn copies_made(cluster: &Cluster, client: &Client) {
     let marker = "CREATE TABLE marker (n int)";
     client.batch_execute(marker).await.expect("the table can be made");
     let deadline = Instant::now() + LIMIT;
@@ -105,7 +107,7 @@ async fn all_access_nodes_are_lost_and_the_catalog_is_made_anew() {
     let refused = client.batch_execute(twice).await.expect_err("the key is taken");
     assert_eq!(refused.code().map(|code| code.code()), Some("23505"));
     let more = "INSERT INTO m VALUES ('2026-01-01', 3, 1), ('2027-01-01', 3, 1); DROP TABLE sites;
-                CREATE TABLE sites (id int PRIMARY KEY, name text); INSERT INTO sites VALUES (3, 'east')";
+                CREATE TABLE sites (id int PRIMARY KEY, name text, size size); INSERT INTO sites VALUES (3, 'east')";
     client.batch_execute(more).await.expect("rows are taken");
     tokio::task::block_in_place(|| {
         cluster.verb("add-access", &[]);

@@ -6,6 +6,8 @@
 //! completely before anything is written, so a [`Reject`] leaves the catalog unchanged. [`Catalog::check`] tests every
 //! invariant.
 //!
+//! Names and lists are those of one database; see [`CatalogScope`] and `objects/scope.rs`.
+//!
 //! The catalog uses no clock, no randomness and no hash order: all access nodes that apply the same log have the same
 //! catalog and the same rows, byte for byte.
 
@@ -36,8 +38,13 @@ mod transactions;
 mod version;
 
 pub use accounts::{
+    access_change::AccessChange,
+    access_list::{AccessList, AclChange},
+    grants::{AclObject, FutureObjects},
+    login_settings::{LoginSettings, SettingsTarget},
+    membership::{DATABASE_OWNER, MembershipChange, RoleMembership},
     revocation::RevocationTarget,
-    role::{Privilege, Role, RoleChange, RoleId, SUPERUSER, Verifier},
+    role::{Privilege, Role, RoleChange, RoleFlag, RoleId, SUPERUSER, Verifier},
     token::{Digest, Token},
 };
 pub use caggs::{
@@ -62,8 +69,11 @@ pub use nodes::{
     data::{DataNode, DiskState, Health, NodeState},
 };
 pub use objects::{
-    INDEXES_MAX, IndexChange, IndexDefinition, IndexElement, IndexValue, InstalledExtension,
-    ObjectChange, RecordedSchema, choose_name,
+    CatalogScope, ColumnHints, DEFAULT_DATABASE, Database, DatabaseChange, DatabaseId,
+    DatabaseOption, INDEXES_MAX, IndexChange, IndexDefinition, IndexElement, IndexValue,
+    InstalledExtension, ObjectChange, RecordedSchema, ReplicaIdentity, StorageHints,
+    StorageParameters, StoredText, TEMP_SCHEMA, TempSchemaId, TextPlace, TextReplacement,
+    TypeAlteration, TypeChange, TypeKind, UserType, choose_name,
 };
 pub use reject::Reject;
 pub use relations::{
@@ -129,6 +139,8 @@ pub(crate) struct Counters {
     pub(crate) reserved: BTreeMap<ChunkId, TxnId>,
     #[serde(default)]
     pub(crate) role: RoleId,
+    #[serde(default, skip_serializing_if = "DatabaseId::is_default")]
+    pub(crate) database: DatabaseId,
     /// True once the first superuser had a password.
     #[serde(default)]
     pub(crate) first_password: bool,
@@ -149,7 +161,7 @@ impl Catalog {
     /// Returns the table with this schema and name.
     #[must_use]
     pub fn table_named(&self, schema: &str, name: &str) -> Option<&Table> {
-        let id = self.index.names.get(&(schema.to_owned(), name.to_owned()))?;
+        let id = self.index.names.get(&self.name_key(schema, name))?;
         self.tables.get(id)
     }
 
@@ -159,9 +171,9 @@ impl Catalog {
         self.tables.get(&id)
     }
 
-    /// Returns all tables, ordered by id.
+    /// Returns the tables of the scope, ordered by id.
     pub fn tables(&self) -> impl Iterator<Item = &Table> {
-        self.tables.values()
+        self.all_tables().filter(|table| self.is_visible(table.id))
     }
 
     /// Returns the chunk with this id.

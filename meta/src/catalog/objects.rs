@@ -1,8 +1,15 @@
-//! Objects beside relations that hold no rows: indexes, schemas and extensions. Also the owners of relations.
+//! Objects beside relations that hold no rows: databases, indexes, schemas and extensions. Also the owners of relations.
 
+mod constraint_comments;
+mod database;
 mod index_definition;
 mod relation_indexes;
 mod schema;
+mod scope;
+mod storage_hints;
+mod stored_text;
+mod temp_schema;
+mod user_type;
 
 use std::fmt;
 
@@ -11,11 +18,17 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use self::relation_indexes::RelationIndexes;
 pub use self::{
+    database::{DEFAULT_DATABASE, Database, DatabaseChange, DatabaseId, DatabaseOption},
     index_definition::{IndexDefinition, IndexElement, IndexValue, choose_name},
     relation_indexes::{INDEXES_MAX, IndexChange},
     schema::{InstalledExtension, RecordedSchema},
+    scope::CatalogScope,
+    storage_hints::{ColumnHints, ReplicaIdentity, StorageHints, StorageParameters},
+    stored_text::{StoredText, TextPlace, TextReplacement},
+    temp_schema::{TEMP_SCHEMA, TempSchemaId},
+    user_type::{TypeAlteration, TypeChange, TypeKind, UserType},
 };
-use super::{Catalog, Job, Outcome, Reject, apply::Step};
+use super::{AclObject, Catalog, Job, Outcome, Reject, apply::Step};
 
 /// A change of an index, a schema, an extension or an owner.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -52,6 +65,13 @@ pub enum ObjectChange {
     PutExtension(InstalledExtension),
     /// Drops an extension, if it exists.
     DropExtension(String),
+    /// Moves a relation to an existing schema, with its sequences.
+    SetSchema {
+        /// The relation.
+        relation: TableId,
+        /// The schema.
+        schema: String,
+    },
     /// Gives a relation to a role, with its sequences and jobs.
     SetOwner {
         /// The relation.
@@ -59,6 +79,8 @@ pub enum ObjectChange {
         /// The role.
         owner: String,
     },
+    /// Creates, alters or drops a type.
+    Type(TypeChange),
 }
 
 impl fmt::Display for ObjectChange {
@@ -68,9 +90,11 @@ impl fmt::Display for ObjectChange {
             Self::CreateSchema { name, .. } => write!(f, "create schema {name}"),
             Self::SetSchemaOwner { name, owner } => write!(f, "give schema {name} to {owner}"),
             Self::SetSchemaComment { name, .. } => write!(f, "comment on schema {name}"),
+            Self::Type(change) => change.fmt(f),
             Self::DropSchema(name) => write!(f, "drop schema {name}"),
             Self::PutExtension(extension) => write!(f, "put extension {}", extension.name),
             Self::DropExtension(name) => write!(f, "drop extension {name}"),
+            Self::SetSchema { relation, schema } => write!(f, "move {relation} to {schema}"),
             Self::SetOwner { relation, owner } => write!(f, "give {relation} to {owner}"),
         }
     }
@@ -88,8 +112,7 @@ impl Catalog {
                 self.create_schema(name, owner, *if_not_exists, step)?;
             }
             ObjectChange::SetSchemaOwner { name, owner } => {
-                let owner = self.existing_role(owner)?.name;
-                self.put_schema(RecordedSchema { owner, ..self.existing_schema(name)? }, step);
+                self.set_schema_owner(name, owner, step)?
             }
             ObjectChange::SetSchemaComment { name, text } => {
                 self.put_schema(
@@ -97,9 +120,13 @@ impl Catalog {
                     step,
                 );
             }
+            ObjectChange::Type(change) => self.change_user_type(change, step)?,
             ObjectChange::DropSchema(name) => self.drop_schema(name, step)?,
             ObjectChange::PutExtension(extension) => self.put_extension(extension, step)?,
             ObjectChange::DropExtension(name) => self.drop_extension(name, step),
+            ObjectChange::SetSchema { relation, schema } => {
+                self.set_schema(*relation, schema, step)?
+            }
             ObjectChange::SetOwner { relation, owner } => self.set_owner(*relation, owner, step)?,
         }
         Ok(Outcome::Done)
@@ -111,6 +138,7 @@ impl Catalog {
         let mut ids = self.with_owned_sequences(&[relation]);
         ids.extend(self.cagg(relation).map(|found| found.cagg.store));
         for id in &ids {
+            self.pass_grants(&AclObject::Relation(*id), owner, step);
             if let Some(mut table) = self.tables.get(id).cloned() {
                 owner.clone_into(&mut table.owner);
                 self.put_table(table, step);

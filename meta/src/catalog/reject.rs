@@ -207,12 +207,32 @@ pub enum Reject {
         /// Name of the chunk.
         chunk: String,
     },
+    /// The database does not exist.
+    #[error("database \"{0}\" does not exist")]
+    UnknownDatabase(String),
+    /// A database of that name exists.
+    #[error("database \"{0}\" already exists")]
+    DatabaseExists(String),
+    /// The database of the scope no longer exists.
+    #[error("the database of this session was dropped")]
+    DatabaseDropped,
+    /// The temporary schema of the scope no longer exists.
+    #[error(
+        "the temporary tables of this session were dropped, because its access node did not respond"
+    )]
+    TempSchemaLost,
     /// The schema does not exist.
     #[error("schema \"{0}\" does not exist")]
     UnknownSchema(String),
     /// A schema of that name exists.
     #[error("schema \"{0}\" already exists")]
     SchemaExists(String),
+    /// A type or a relation of that name exists.
+    #[error("type \"{0}\" already exists")]
+    TypeExists(String),
+    /// Another transaction has altered the type since the statement read it.
+    #[error("type \"{0}\" was changed by a concurrent transaction")]
+    TypeChanged(String),
     /// The role does not exist.
     #[error("role \"{0}\" does not exist")]
     UnknownRole(String),
@@ -233,6 +253,26 @@ pub enum Reject {
         /// One of its objects.
         what: String,
     },
+    /// An access control list names the role.
+    #[error("role \"{role}\" cannot be dropped because the privileges on {what} name it")]
+    RoleInGrants {
+        /// Name of the role.
+        role: String,
+        /// One of the objects.
+        what: String,
+    },
+    /// The role that grants or revokes has no privilege on this object.
+    #[error("permission denied for {0}")]
+    PermissionDenied(String),
+    /// The grantee cannot get the privilege or the membership.
+    #[error("{0}")]
+    InvalidGrant(String),
+    /// A role has passed on a privilege that it is to lose.
+    #[error("dependent privileges exist")]
+    DependentPrivileges,
+    /// This object of a grant or a setting no longer exists.
+    #[error("{0} was dropped by a concurrent transaction")]
+    DroppedConcurrently(String),
     /// The cluster needs this superuser as it is.
     #[error("role \"{0}\" must remain a superuser that can log in at any time")]
     RequiredRole(String),

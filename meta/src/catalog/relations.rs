@@ -16,6 +16,7 @@ pub(super) mod hypertable;
 pub(super) mod job;
 mod materialized_view;
 mod sequence;
+mod set_schema;
 pub(super) mod table;
 mod view;
 
@@ -103,6 +104,13 @@ pub enum RelationChange {
         owned_by: Option<OwningColumn>,
         /// The next value to return; `None` to go on after the last one.
         restart: Option<i64>,
+    },
+    /// Renames a sequence, also in the defaults that call it.
+    RenameSequence {
+        /// The sequence.
+        sequence: TableId,
+        /// Its new name.
+        to: String,
     },
     /// Drops sequences. If a default calls one of them, none is dropped.
     DropSequences(Vec<TableId>),
@@ -222,6 +230,9 @@ impl fmt::Display for RelationChange {
                 write!(f, "create sequence {}.{}", header.schema, header.name)
             }
             Self::AlterSequence { sequence, .. } => write!(f, "alter sequence {sequence}"),
+            Self::RenameSequence { sequence, to } => {
+                write!(f, "rename sequence {sequence} to {to}")
+            }
             Self::DropSequences(sequences) => write!(f, "drop sequences {}", list(sequences)),
             Self::SetComment { relation, .. } => write!(f, "comment on {relation}"),
         }
@@ -240,10 +251,10 @@ impl Catalog {
     /// Returns the relation with this schema and name.
     #[must_use]
     pub fn relation_named(&self, schema: &str, name: &str) -> Option<Relation<'_>> {
-        self.relation(*self.index.names.get(&(schema.to_owned(), name.to_owned()))?)
+        self.relation(*self.index.names.get(&self.name_key(schema, name))?)
     }
 
-    /// Returns all tables, then all views, then all sequences.
+    /// Returns the tables, then the views, then the sequences of the scope.
     pub fn relations(&self) -> impl Iterator<Item = Relation<'_>> {
         let tables = self.tables().map(Relation::Table);
         tables
@@ -287,6 +298,13 @@ impl Catalog {
             RelationChange::AlterSequence { sequence, options, owned_by, restart } => {
                 self.alter_sequence(*sequence, *options, owned_by.as_ref(), *restart, step)
             }
+            RelationChange::RenameSequence { sequence, to } => {
+                let schema = self.existing_relation(*sequence)?.schema().to_owned();
+                if self.is_name_taken(&schema, to) {
+                    return Err(Reject::TableExists(to.clone()));
+                }
+                self.move_sequence_name(*sequence, &schema, to, step)
+            }
             RelationChange::SetComment { relation, column, text } => {
                 self.set_comment(*relation, column.as_deref(), text.as_deref(), step)
             }
@@ -298,8 +316,12 @@ impl Catalog {
     pub(crate) fn check_new_name(&self, schema: &str, name: &str) -> Result<(), Reject> {
         check_name(schema)?;
         check_name(name)?;
+        self.check_temp_name(schema)?;
         match self.relation_named(schema, name) {
             Some(_) => Err(Reject::TableExists(name.to_owned())),
+            None if self.user_type_named(schema, name).is_some() => {
+                Err(Reject::TypeExists(name.to_owned()))
+            }
             None => Ok(()),
         }
     }
@@ -311,12 +333,12 @@ impl Catalog {
             from.contains(&header.owner)
                 .then(|| RelationHeader { owner: to.to_owned(), ..header.clone() })
         };
-        for view in before.views.values() {
+        for view in before.views() {
             if let Some(header) = given(&view.header) {
                 self.put_view(View { header, ..view.clone() }, step);
             }
         }
-        for sequence in before.sequences.values() {
+        for sequence in before.sequences() {
             if let Some(header) = given(&sequence.header) {
                 self.put_sequence(Sequence { header, ..sequence.clone() }, step);
             }

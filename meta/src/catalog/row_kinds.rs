@@ -11,9 +11,13 @@ use imbl::OrdMap;
 use super::{
     AccessNode, Chunk, Counters, Coverage, DataNode, Decided, Digest, Job, KeyRemovals, LockKey,
     LockQueue, Order, Role, RoleId, Sequence, SequencePosition, Table, Tail, Token, View, Write,
+    accounts::{grants::ObjectGrants, login_settings::LoginSettings},
     index::Index,
     kept::DataNodeCopy::{Omitted, Reduced, Whole},
-    objects::{InstalledExtension, RecordedSchema, RelationIndexes},
+    objects::{
+        CatalogScope, Database, DatabaseId, InstalledExtension, RecordedSchema, RelationIndexes,
+        TempSchemaId, UserType,
+    },
     row::{KeyPart, encode},
 };
 use crate::encoding::decode;
@@ -35,6 +39,7 @@ macro_rules! catalog_rows {
             pub(crate) counters: Counters,
             $($(#[$doc])* pub(crate) $map: OrdMap<map_key!($($part_type),+), $value>,)*
             pub(crate) index: Index,
+            pub(crate) scope: CatalogScope,
         }
 
         /// Key of a row. The order of the variants and of their fields is the order of the key bytes.
@@ -107,7 +112,7 @@ macro_rules! catalog_rows {
             /// Returns the rows that data nodes store, without an index.
             pub(super) fn copy_for_data_nodes(&self) -> Self {
                 let counters = self.counters.of_definitions();
-                Self { counters, $($map: $copy.copy_rows(&self.$map),)* index: Index::default() }
+                Self { counters, $($map: $copy.copy_rows(&self.$map),)* index: Index::default(), scope: self.scope }
             }
 
             /// Returns a catalog without chunks and transactions that [shares the definitions](Self::shares_definitions)
@@ -115,7 +120,7 @@ macro_rules! catalog_rows {
             #[must_use]
             pub fn only_definitions(&self) -> Self {
                 let counters = self.counters.of_definitions();
-                Self { counters, $($map: $copy.share_rows(&self.$map),)* index: Index::default() }
+                Self { counters, $($map: $copy.share_rows(&self.$map),)* index: Index::default(), scope: self.scope }
             }
 
             /// Returns true if the definitions of two catalogs are certainly equal. Compares pointers, in constant time.
@@ -197,4 +202,16 @@ catalog_rows! {
     24 => Lock(key: LockKey), locks: LockQueue, Omitted;
     /// Last removals of the keys that foreign keys reference.
     25 => KeyRemovals(id: TableId), key_removals: KeyRemovals, Omitted;
+    /// Databases that statements have created or altered.
+    26 => Database(id: DatabaseId), databases: Database, Whole;
+    /// Temporary schemas, each with its database.
+    27 => TempSchema(id: TempSchemaId), temp_schemas: DatabaseId, Omitted;
+    /// Scopes of the relations that are temporary, or outside the default database.
+    28 => Scope(id: TableId), scopes: CatalogScope, Whole;
+    /// Types that users have defined.
+    30 => Type(id: TableId), types: UserType, Whole;
+    /// Access control lists, by the hash of their object.
+    31 => Grants(object: Digest), grants: ObjectGrants, Whole;
+    /// Settings of roles, by the hash of their target.
+    32 => LoginSettings(target: Digest), login_settings: LoginSettings, Whole;
 }

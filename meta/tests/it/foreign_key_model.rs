@@ -2,15 +2,13 @@
 //! parent, and one other event. No orphan may commit; without any one rule, one must.
 
 use hypertide_meta::catalog::{
-    Catalog, Changes, CheckTiming, CheckedKeys, ColumnPair, Command, CommitPart, CommitRecord,
-    ForeignKey, KeyClasses, LockChange, LockClaim, LockId, LockKey, LockMode, LockOwner,
-    LockRequest, Outcome, ReferentialAction, Reject, TableChange,
+    CheckTiming, CheckedKeys, ColumnPair, Command, CommitPart, CommitRecord, ForeignKey,
+    KeyClasses, LockChange, LockClaim, LockId, LockKey, LockMode, LockOwner, LockRequest,
+    ReferentialAction, Reject, TableChange,
 };
-use hypertide_proto::{
-    ids::{AccessId, Boot, Csn, DiskId, TableId, TxnId},
-    schema::{Column, ColumnType, Key, TableSchema},
-    version::ClusterVersion,
-};
+use hypertide_proto::ids::{AccessId, Boot, Csn, TableId, TxnId};
+
+use crate::model_catalog::ModelCatalog;
 
 const PARENT: TableId = TableId(1);
 const CHILD: TableId = TableId(2);
@@ -47,8 +45,7 @@ enum WriterStep {
 
 #[derive(Clone, Debug)]
 struct ModelState {
-    catalog: Catalog,
-    csn: Csn,
+    catalog: ModelCatalog,
     omitted: Option<OmittedRule>,
     event: Option<OtherEvent>,
     has_parent_row: bool,
@@ -67,8 +64,7 @@ struct ModelState {
 impl ModelState {
     fn new(omitted: Option<OmittedRule>, event: OtherEvent, locked: Option<u64>) -> Self {
         let mut state = Self {
-            catalog: Catalog::default(),
-            csn: Csn(0),
+            catalog: ModelCatalog::with_tables(&["parent", "child"]),
             omitted,
             event: Some(event),
             has_parent_row: true,
@@ -82,55 +78,12 @@ impl ModelState {
             lock_key: LockKey::ParentKey(PARENT, locked),
             lock: None,
         };
-        let at = || "host:1".to_owned();
-        state.run(&Command::RegisterAccess {
-            id: REMOVER.access,
-            rpc: at(),
-            pg: at(),
-            flight: at(),
-            http: at(),
-        });
-        state.run(&Command::RegisterData {
-            rid: None,
-            name: String::new(),
-            disk: DiskId([1; 16]),
-            rpc: at(),
-            http: at(),
-            certificate: None,
-        });
-        for to in 1..=ClusterVersion::LOCKS.0 {
-            state.run(&Command::RaiseVersion { to: ClusterVersion(to) });
-        }
-        for name in ["parent", "child"] {
-            let mut columns = TableSchema::of(vec![Column::new("id", ColumnType::Integer)]);
-            columns.keys.push(Key {
-                name: format!("{name}_key"),
-                columns: vec!["id".into()],
-                primary: false,
-            });
-            state.run(&Command::CreateTable {
-                schema: "public".into(),
-                name: name.into(),
-                owner: "hypertide".into(),
-                columns,
-                if_not_exists: false,
-            });
-        }
-        state.run(&Command::EnsureChunks { table: PARENT, points: vec![Vec::new()] });
+        state.catalog.run(&Command::EnsureChunks { table: PARENT, points: vec![Vec::new()] });
         if event != OtherEvent::AddForeignKey {
             state.add_foreign_key();
-            state.cached = Some(state.csn);
+            state.cached = Some(state.catalog.csn);
         }
         state
-    }
-
-    fn apply(&mut self, command: &Command) -> Result<Outcome, Reject> {
-        self.csn = self.csn.next();
-        self.catalog.apply(command, self.csn, 0, &mut Changes::default())
-    }
-
-    fn run(&mut self, command: &Command) {
-        self.apply(command).expect("the command is valid");
     }
 
     fn obeys(&self, rule: OmittedRule) -> bool {
@@ -158,33 +111,25 @@ impl ModelState {
             timing: CheckTiming::NotDeferrable,
             is_validated: true,
         };
-        self.run(&Command::AlterTable {
+        self.catalog.run(&Command::AlterTable {
             table: PARENT,
             changes: vec![TableChange::AddReferrer(CHILD)],
         });
-        self.run(&Command::AlterTable {
+        self.catalog.run(&Command::AlterTable {
             table: CHILD,
             changes: vec![TableChange::AddForeignKey(Box::new(key))],
         });
     }
 
     fn record_for(&mut self, table: TableId, version: u32) -> CommitRecord {
-        self.run(&Command::EnsureChunks { table, points: vec![Vec::new()] });
+        self.catalog.run(&Command::EnsureChunks { table, points: vec![Vec::new()] });
         let chunk = self.catalog.chunks_of(table).next().expect("it was created");
         let table_version = if self.obeys(OmittedRule::VersionRises(table)) {
             version
         } else {
             self.version_of(table)
         };
-        let part = CommitPart {
-            chunk: chunk.id,
-            epoch: chunk.epoch,
-            acks: chunk.in_sync.clone(),
-            hash: 1,
-            rows: 1,
-            table_version,
-            keyed: false,
-        };
+        let part = CommitPart { table_version, ..self.catalog.part_for(chunk) };
         CommitRecord::new(
             TxnId { access: REMOVER.access, boot: REMOVER.boot, seq: table.0 },
             None,
@@ -211,7 +156,8 @@ impl ModelState {
                 {
                     return false;
                 }
-                self.checked = Some(self.csn).filter(|_| self.obeys(OmittedRule::RecordNamesCheck));
+                self.checked =
+                    Some(self.catalog.csn).filter(|_| self.obeys(OmittedRule::RecordNamesCheck));
                 if is_cached || self.has_parent_row { WriterStep::Commit } else { WriterStep::Done }
             }
             WriterStep::Commit => {
@@ -219,7 +165,7 @@ impl ModelState {
                 record.checked_keys.extend(self.checked.map(|snapshot| {
                     (PARENT, CheckedKeys { snapshot, classes: KeyClasses::of([HASH]) })
                 }));
-                let answer = self.apply(&Command::Commit(record));
+                let answer = self.catalog.apply(&Command::Commit(record));
                 self.has_child_row = answer.is_ok();
                 if answer == Err(Reject::KeysRemoved(PARENT)) {
                     WriterStep::Search
@@ -250,7 +196,7 @@ impl ModelState {
                 record.locks = lock.map(|id| {
                     Box::new(LockClaim { owner: REMOVER, ending: vec![id], lasting: None })
                 });
-                self.has_parent_row &= self.apply(&Command::Commit(record)).is_err();
+                self.has_parent_row &= self.catalog.apply(&Command::Commit(record)).is_err();
                 WriterStep::Done
             }
             (WriterStep::Done, _) => return false,
@@ -269,18 +215,18 @@ impl ModelState {
             waits: true,
             is_writer: false,
         };
-        self.run(&Command::ChangeLocks(LockChange::Request(request)));
-        self.lock = Some(LockId { key, ticket: self.csn });
+        self.catalog.run(&Command::ChangeLocks(LockChange::Request(request)));
+        self.lock = Some(LockId { key, ticket: self.catalog.csn });
         next
     }
 
     fn step_event(&mut self) -> bool {
         match self.event.take() {
-            Some(OtherEvent::ExpireLock) => {
-                self.run(&Command::ChangeLocks(LockChange::Expire(REMOVER.access, REMOVER.boot)))
-            }
+            Some(OtherEvent::ExpireLock) => self
+                .catalog
+                .run(&Command::ChangeLocks(LockChange::Expire(REMOVER.access, REMOVER.boot))),
             Some(OtherEvent::TruncateBoth) => {
-                self.run(&Command::TruncateTables { tables: vec![PARENT, CHILD] });
+                self.catalog.run(&Command::TruncateTables { tables: vec![PARENT, CHILD] });
                 self.has_parent_row = false;
                 self.has_child_row = false;
             }

@@ -8,7 +8,7 @@ use std::{fmt, str::FromStr};
 use arrow::datatypes::{DataType, Field, IntervalUnit, TimeUnit};
 use serde::{Deserialize, Serialize};
 
-use super::{ColumnType, NUMERIC_DEFAULT, SummaryType, UTC};
+use super::{ColumnType, EnumOid, NUMERIC_DEFAULT, SummaryType, UTC};
 use crate::version::ClusterVersion;
 
 const BOOL: u32 = 16;
@@ -75,6 +75,9 @@ const TYPES: [(u32, u32, &str); 32] = [
 /// Name of `character` without a length. The word `character` alone declares `character(1)`.
 const BLANK_PADDED: &str = "bpchar";
 
+/// Start of the name of an enum type, before its OID. Only the catalog knows its name in SQL.
+const ENUM: &str = "enum#";
+
 /// Number that PostgreSQL adds to the modifiers of texts and numerics.
 const MODIFIER_HEADER: i32 = 4;
 /// Greatest number of digits after the decimal point of a second.
@@ -84,7 +87,7 @@ const DECIMAL_DIGITS_MAX: i32 = 38;
 
 /// A type by its entry in `pg_type`, with the modifier of its declaration.
 ///
-/// - It is one of `TYPES` or an array of one, and [`ColumnType`] has no variant for it.
+/// - It is one of `TYPES`, an enum or an array of one, and [`ColumnType`] has no variant for it.
 /// - The modifier is as in `pg_attribute.atttypmod`, or -1 without one. That of an array belongs to its elements.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
@@ -116,6 +119,9 @@ impl CatalogType {
 
     /// Returns OID and name of the type itself or of the elements, and true for an array.
     fn element(self) -> Option<(u32, bool, &'static str)> {
+        if let Some(EnumOid { is_array, .. }) = EnumOid::of_oid(self.oid) {
+            return Some((self.oid - u32::from(is_array), is_array, ENUM));
+        }
         let found = TYPES.iter().find(|(oid, array, _)| [*oid, *array].contains(&self.oid));
         found.map(|(oid, array, name)| (*oid, *array == self.oid, *name))
     }
@@ -176,13 +182,38 @@ impl CatalogType {
 }
 
 impl ColumnType {
+    /// Returns `text` for an enum, and `text[]` for an array of one: their OIDs mean nothing in another database.
+    #[must_use]
+    pub fn without_enum(self) -> Self {
+        match self.enum_oid() {
+            Some(EnumOid { is_array: true, .. }) => {
+                Self::Catalog(parse("text[]").expect("it exists"))
+            }
+            Some(_) => Self::Text,
+            None => self,
+        }
+    }
+
+    /// Returns the parts of the OID of an enum or of an array of one.
+    #[must_use]
+    pub fn enum_oid(self) -> Option<EnumOid> {
+        if let Self::Catalog(own) = self { EnumOid::of_oid(own.oid) } else { None }
+    }
+
+    /// `character varying` without a length. Only a declaration gives a column this type; otherwise it gets `text`.
+    pub const UNLIMITED_VARCHAR: Self = Self::Varchar(u32::MAX);
+
     /// Returns the first cluster version in which columns can have this type.
     #[must_use]
     pub fn since(self) -> ClusterVersion {
+        if self == Self::UNLIMITED_VARCHAR {
+            return ClusterVersion::DATABASES;
+        }
         let Self::Catalog(catalog_type) = self else { return ClusterVersion::UNVERSIONED };
         let (element, ..) = catalog_type.element().expect("only known types are created");
         match SummaryType::of_oid(element) {
             Some(_) => ClusterVersion::TIMESCALE_API,
+            None if self.enum_oid().is_some() => ClusterVersion::DATABASES,
             None => ClusterVersion::UNVERSIONED,
         }
     }
@@ -192,6 +223,7 @@ impl fmt::Display for CatalogType {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (element, is_array, name) = self.element().expect("only known types are created");
         let modifier = match element {
+            _ if name == ENUM => element.to_string(),
             _ if self.modifier < 0 => String::new(),
             BPCHAR | VARCHAR => format!("({})", self.modifier - MODIFIER_HEADER),
             NUMERIC => match self.precision_and_scale() {
@@ -252,6 +284,7 @@ pub(super) fn oid_and_modifier(column_type: ColumnType) -> (u32, i32) {
         ColumnType::Numeric { .. } => NUMERIC,
         ColumnType::Boolean => BOOL,
         ColumnType::Text => TEXT,
+        ColumnType::UNLIMITED_VARCHAR => VARCHAR,
         ColumnType::Varchar(length) => {
             return (VARCHAR, length.cast_signed().saturating_add(MODIFIER_HEADER));
         }
@@ -289,6 +322,10 @@ fn parse(text: &str) -> Option<CatalogType> {
         Some(name) => (name, true),
         None => (text, false),
     };
+    if let Some(oid) = name.strip_prefix(ENUM) {
+        let parts = EnumOid { is_array, ..EnumOid::of_oid(oid.parse().ok()?)? };
+        return CatalogType::new(parts.to_oid()?, -1);
+    }
     let (name, arguments) = match name.split_once('(') {
         Some((name, rest)) => {
             let (arguments, zone) = rest.split_once(')')?;
@@ -349,6 +386,7 @@ mod tests {
             (1083, -1, "time without time zone"),
             (1186, -1, "interval"),
             (1009, -1, "text[]"),
+            (2_010_000_003, -1, "enum#2010000002[]"),
             (18, -1, "\"char\""),
         ] {
             let made = CatalogType::new(oid, modifier).expect(name);

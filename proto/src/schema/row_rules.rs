@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Column, NAME_BYTES_MAX, SchemaError, TableSchema};
+use super::{Column, Key, NAME_BYTES_MAX, SchemaError, TableSchema};
 
 /// Source of the values of a column that clients do not set.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,6 +27,9 @@ pub struct CheckConstraint {
     pub name: String,
     /// Condition that must not be false for any row.
     pub condition: RowExpression,
+    /// True while rows from before the check may violate it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_unvalidated: bool,
 }
 
 /// An expression over the columns of one row.
@@ -93,19 +96,27 @@ impl TableSchema {
         self.columns.iter().find(|column| column.stored_name() == stored)
     }
 
+    /// Returns the names that users see for existing columns with these names in chunk stores.
+    #[must_use]
+    pub fn current_names(&self, stored: &[String]) -> Vec<String> {
+        let columns = stored.iter().map(|name| self.column_stored_as(name));
+        columns.map(|column| column.expect("the table has the column").name.clone()).collect()
+    }
+
     /// Returns the names of all keys and checks.
     pub fn constraint_names(&self) -> impl Iterator<Item = &str> + Clone {
         let keys = self.keys.iter().map(|key| key.name.as_str());
         keys.chain(self.checks.iter().map(|check| check.name.as_str()))
     }
 
-    /// Returns the expressions of the generated columns, then those of the checks.
+    /// Returns the expressions of the generated columns, then those of the checks and of the keys.
     pub fn row_expressions_mut(&mut self) -> impl Iterator<Item = &mut RowExpression> {
         let generated = self.columns.iter_mut().filter_map(|column| match &mut column.generated {
             Some(Generated::Stored(expression)) => Some(expression),
             Some(Generated::Identity { .. }) | None => None,
         });
-        generated.chain(self.checks.iter_mut().map(|check| &mut check.condition))
+        let keys = self.keys.iter_mut().flat_map(Key::expressions_mut);
+        generated.chain(self.checks.iter_mut().map(|check| &mut check.condition)).chain(keys)
     }
 
     fn row_expressions(&self) -> impl Iterator<Item = &RowExpression> {

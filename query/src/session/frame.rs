@@ -9,7 +9,7 @@ use std::{
 
 use chrono::{DateTime, Utc};
 use datafusion::{datasource::MemTable, execution::memory_pool::MemoryConsumer};
-use hypertide_meta::{Image, catalog::Role};
+use hypertide_meta::{Image, catalog::Relation};
 use hypertide_sql::pg_types::{
     datetime_parse::DateOrder, pg_type::PgType, text_output::TextStyle, time_zone::Zone,
 };
@@ -18,8 +18,11 @@ use uuid::Uuid;
 
 use super::session_functions::SessionFacts;
 use crate::{
-    Engine, Error, Session, Snapshot, access::Rights, distributed::StatementContext,
-    planner::context::QueryContext, system_catalog::search_path::SearchPath,
+    Engine, Error, Session, Snapshot,
+    access::Rights,
+    distributed::StatementContext,
+    planner::context::QueryContext,
+    system_catalog::{search_path::SearchPath, user_types::UserTypes},
 };
 
 /// Setting that turns off push-down to data nodes.
@@ -56,6 +59,8 @@ pub(crate) struct Frame {
     pub(crate) zone: Zone,
     /// Order in which the binder reads literals of dates.
     pub(super) literal_order: DateOrder,
+    /// True if results hold the sort keys of enums instead of their labels.
+    pub(super) keeps_sort_keys: bool,
     /// Schemas of names without a schema.
     pub(crate) path: SearchPath,
     /// Rights of the role that runs the statement.
@@ -77,6 +82,7 @@ impl Frame {
         snapshot: Snapshot,
         deadline: Instant,
     ) -> Result<Self, Error> {
+        session.check_scope(&snapshot.image)?;
         let Session { engine, settings, .. } = session;
         let plans = MemoryConsumer::new("the plans of a statement");
         let statement = StatementContext {
@@ -84,6 +90,7 @@ impl Frame {
             channels: engine.channels.clone(),
             suspects: engine.suspects.clone(),
             attempt: Arc::default(),
+            statistics: Arc::clone(&engine.waits.statistics),
             latencies: engine.latencies.clone(),
             queries: Arc::clone(&engine.queries),
             plans: Arc::new(plans.register(&engine.runtime.memory_pool)),
@@ -115,6 +122,7 @@ impl Frame {
             ctx,
             deadline,
             zone: settings.zone(),
+            keeps_sort_keys: false,
             literal_order: settings.date_order(),
             path: session.search_path(),
             engine: Arc::clone(engine),
@@ -157,21 +165,40 @@ impl Frame {
         *known = new.max(*known);
     }
 
+    /// Returns the types that users have defined.
+    pub(crate) fn user_types(&self) -> UserTypes<'_> {
+        UserTypes { image: self.snapshot.defining(), path: &self.path }
+    }
+
+    /// Returns the context for a query whose rows the server writes or compares, and no client sees.
+    pub(crate) fn with_sort_keys(&self) -> Self {
+        Self { keeps_sort_keys: true, ..self.clone() }
+    }
+
     /// Returns the context for an expression from the catalog. Its dates are either unambiguous or have the month first.
     pub(crate) fn for_stored_text(&self) -> Self {
         Self { literal_order: DateOrder::Mdy, ..self.clone() }
     }
 
+    /// Returns the context in which the stored texts of a relation run: with the rights of its owner.
+    pub(crate) fn as_owner_of(&self, relation: Relation<'_>) -> Self {
+        Self { rights: Arc::new(self.rights.of_owner(relation)), ..self.clone() }
+    }
+
+    /// Returns the context of a query that the server has written. It may use the rows of all tables and views.
+    pub(crate) fn for_server(&self) -> Self {
+        Self { rights: Arc::new(self.rights.for_server()), ..self.clone() }
+    }
+
     /// Returns the context of a statement that a constraint runs. As in PostgreSQL, the session needs no rights for it.
     pub(crate) fn for_constraint(&self, text: &str, parameters: &[PgType]) -> Self {
-        let role = Role { superuser: true, ..Rights::clone(&self.rights).into_role() };
         let statement = CurrentStatement {
             text: text.into(),
             parameters: parameters.into(),
             began: self.statement.began,
         };
         Self {
-            rights: Arc::new(Rights::of_role(role)),
+            rights: Arc::new(self.rights.for_server()),
             ctx: self.ctx.without_block_reads(),
             statement,
             computed: Arc::default(),

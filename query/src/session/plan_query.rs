@@ -1,5 +1,7 @@
 //! Plans queries of a session, and evaluates expressions.
 
+pub(crate) mod stored_literals;
+
 use std::sync::Arc;
 
 use arrow::{
@@ -11,7 +13,7 @@ use hypertide_meta::catalog::Table;
 use hypertide_proto::schema::Column;
 use hypertide_sql::{
     binder::{
-        self, Assignment, Binder, ValuePlace,
+        self, Assignment, Binder, ValuePlace, label_results,
         schema::Schema as _,
         statement::{
             BoundStatement, Part, Returning, RowRule, TemporalLiteral, bind_statement,
@@ -21,7 +23,9 @@ use hypertide_sql::{
     },
     functions::io::assign,
     lower,
-    parser::{limits::check_columns, select_of, tree_walk::SyntaxTree, unsupported_statement},
+    parser::{
+        limits::check_columns, select_in, select_of, tree_walk::SyntaxTree, unsupported_statement,
+    },
     pg_types::{
         catalog::catalog,
         numeric::Numeric,
@@ -69,6 +73,18 @@ pub(crate) async fn plan_query(
     query_task::on_query_threads(&frame.ctx, Box::pin(work)).await
 }
 
+/// Plans a query that computes the values of table columns from the rows of `source`, which is the text after FROM.
+pub(crate) async fn plan_assigned(
+    frame: &Frame,
+    values: Vec<(&Column, Expr)>,
+    source: &str,
+) -> Result<Arc<QueryPlan>, Error> {
+    let frame = &frame.with_sort_keys();
+    let (targets, expressions): (Vec<_>, Vec<_>) = values.into_iter().unzip();
+    let query = select_in(&format!("SELECT 1 FROM {source}"), &expressions)?;
+    plan_bound(frame, bind_query(frame, query, &targets, Vec::new()).await?, &[]).await
+}
+
 /// Plans a query to learn its parameter types and result columns. `hints` are the declared types.
 pub(crate) async fn describe_query(
     frame: &Frame,
@@ -90,10 +106,14 @@ async fn bind_query(
     query_task::charge_plans(&frame.ctx, &ast)?;
     let Ast::Query(query) = ast else { return Err(unsupported_statement(&ast).into()) };
     let targets: Vec<Assignment> = targets.iter().copied().map(assignment_to).collect();
+    let is_for_client = targets.is_empty() && !frame.keeps_sort_keys;
     bind(frame, query, parameters, move |query, schema, environment| {
         let mut binder = Binder::new(schema, environment);
         let mut bound = binder.bind_insert_query(query, &targets)?;
         bound.parameters = binder.parameter_types()?;
+        if is_for_client {
+            label_results(&mut bound, schema)?;
+        }
         name_objects(&mut bound, schema);
         Ok(bound)
     })
@@ -113,6 +133,7 @@ pub(super) async fn bind_timeless(
         let mut bound = binder.bind_query(query)?;
         check_columns(bound.output.len())?;
         bound.parameters = binder.parameter_types()?;
+        label_results(&mut bound, schema)?;
         name_objects(&mut bound, schema);
         Ok((!binder.reads_clock()).then_some(bound))
     });
@@ -142,8 +163,7 @@ pub(crate) async fn bind_row_rules(
     rules: Vec<RowRule>,
 ) -> Result<Returning, Error> {
     let table = StoredTable::definition(table);
-    let expressions =
-        rules.iter().map(|(RowRule::Check(expr) | RowRule::Generated(_, expr))| expr.clone());
+    let expressions = rules.iter().map(|rule| rule.expression().clone());
     let expressions: Vec<Expr> = expressions.collect();
     bind(frame, expressions, Vec::new(), move |_, schema, environment| {
         Ok(Binder::new(schema, environment).bind_row_rules(&table, &rules)?)
@@ -158,10 +178,10 @@ pub(crate) async fn temporal_literals(
     rule: RowRule,
 ) -> Result<Vec<(Location, String)>, Error> {
     let table = StoredTable::definition(table);
-    let (RowRule::Check(expr) | RowRule::Generated(_, expr)) = &rule;
-    let literals = bind(frame, expr.clone(), Vec::new(), move |_, schema, environment| {
-        Ok(Binder::new(schema, environment).temporal_literals(&table, &rule)?)
-    });
+    let literals =
+        bind(frame, rule.expression().clone(), Vec::new(), move |_, schema, environment| {
+            Ok(Binder::new(schema, environment).temporal_literals(&table, &rule)?)
+        });
     literal_texts(literals.await?, frame.zone)
 }
 
@@ -196,6 +216,7 @@ fn literal_texts(
     mut literals: Vec<TemporalLiteral>,
     zone: Zone,
 ) -> Result<Vec<(Location, String)>, Error> {
+    literals.retain(|literal| literal.pg_type.enum_id().is_none());
     literals.sort_by_key(|literal| literal.start);
     literals.dedup_by(|one, other| one.start == other.start && one.value == other.value);
     let mut texts = Vec::new();
@@ -239,6 +260,7 @@ pub(crate) async fn bind_change(
             Part::Change(change) => change.returning.as_mut().map(|returning| &mut returning.query),
         };
         if let Some(query) = shown {
+            label_results(query, schema)?;
             name_objects(query, schema);
         }
         Ok(bound)
@@ -264,7 +286,8 @@ pub(super) async fn bind<S: SyntaxTree + Send + 'static, T: Send + 'static>(
             transaction_start: owned.transaction_start,
             parameters: Some(parameters),
         };
-        Ok(binding(&syntax, &schema, &environment)?)
+        let bound = binding(&syntax, &schema, &environment);
+        Ok(bound.map_err(|error| owned.user_types().name_types_in(error))?)
     });
     query_task::on_query_threads(&frame.ctx, work).await
 }
@@ -407,7 +430,10 @@ pub(crate) async fn evaluate_arguments(
         arguments.to_vec(),
         frame.declared_parameters(),
         move |row, schema, environment| {
-            Ok(Binder::new(schema, environment).bind_row(row, &targets, ValuePlace::Execute)?)
+            let mut bound =
+                Binder::new(schema, environment).bind_row(row, &targets, ValuePlace::Execute)?;
+            label_results(&mut bound, schema)?;
+            Ok(bound)
         },
     );
     let batches = plan_bound(frame, bound.await?, values).await?.collect(&frame.ctx).await?;

@@ -3,12 +3,18 @@
 //! Some views ask other nodes, and the binder cannot wait. So all tables that a query may name are looked up before it is
 //! bound; an error, such as a missing right, counts only if the binder really asks for the table.
 
-use std::{collections::HashMap, ops::ControlFlow, sync::Arc};
+use std::{
+    collections::{BTreeSet, HashMap},
+    ops::ControlFlow,
+    sync::{Arc, Mutex, PoisonError},
+};
 
 use datafusion::{catalog::TableProvider, datasource::provider_as_source};
 use hypertide_meta::catalog::Relation;
 use hypertide_sql::{
-    binder::schema::{ColumnDefinition, Schema, SessionFunction, TableDefinition, ViewDefinition},
+    binder::schema::{
+        ColumnDefinition, KeyDefinition, Schema, SessionFunction, TableDefinition, ViewDefinition,
+    },
     binder::tree::{Relation as BoundRelation, SortKey},
     functions::find_function,
     nearest_name,
@@ -17,7 +23,7 @@ use hypertide_sql::{
         tree_walk::{SyntaxTree, WalkStepMut, walk_mut},
     },
     pg_types::{
-        catalog::{ResolvedFunction, catalog, resolve_function},
+        catalog::{ResolvedFunction, catalog, enums::EnumDefinition, resolve_function},
         pg_type::PgType,
     },
 };
@@ -27,6 +33,7 @@ use super::{
     frame::{CatalogUse, Frame},
     resolve_table::{check_writable, default_of, find_changed, find_lockable},
     sequences, session_functions,
+    statistics::count_rows,
 };
 use crate::{
     Error,
@@ -36,8 +43,8 @@ use crate::{
         chosen_chunks::ChosenChunks, stored_table::StoredTable,
     },
     system_catalog::{
-        chunk_relations::ChunkRelation, pg_catalog, row_source::SystemTableContext, system_tables,
-        view_query,
+        chunk_relations::ChunkRelation, pg_catalog, row_expression::KeyTexts,
+        row_source::SystemTableContext, system_tables, view_query,
     },
 };
 
@@ -59,6 +66,8 @@ enum FoundRelation {
 pub(crate) struct SessionSchema<'a> {
     frame: &'a Frame,
     tables: HashMap<Name, Found>,
+    /// The enums that the binder has met so far.
+    enums: Mutex<BTreeSet<PgType>>,
 }
 
 impl<'a> SessionSchema<'a> {
@@ -77,21 +86,67 @@ impl<'a> SessionSchema<'a> {
             }
             tables.insert(name, found);
         }
-        Self { frame, tables }
+        Self { frame, tables, enums: Mutex::default() }
+    }
+
+    fn note_type(&self, pg_type: PgType) {
+        if pg_type.enum_id().is_some() {
+            self.enums.lock().unwrap_or_else(PoisonError::into_inner).insert(pg_type);
+        }
+    }
+
+    fn note_columns(&self, table: Arc<TableDefinition>) -> Arc<TableDefinition> {
+        table.columns.iter().for_each(|column| self.note_type(column.pg_type));
+        table
     }
 }
 
 impl Schema for SessionSchema<'_> {
+    fn database_name(&self) -> &str {
+        self.frame.snapshot.image.catalog.database_name()
+    }
+
     fn table(
         &self,
         schema: Option<&str>,
         name: &str,
     ) -> Result<Option<Arc<TableDefinition>>, hypertide_sql::Error> {
         match self.tables.get(&(schema.map(str::to_owned), name.to_owned())) {
-            Some(Ok(Some(FoundRelation::Rows(table)))) => Ok(Some(Arc::clone(table))),
+            Some(Ok(Some(FoundRelation::Rows(table)))) => {
+                Ok(Some(self.note_columns(Arc::clone(table))))
+            }
             Some(Err(error)) => Err(error.clone().into_inner()),
             Some(Ok(_)) | None => Ok(None),
         }
+    }
+
+    fn check_read(
+        &self,
+        schema: Option<&str>,
+        name: &str,
+        view: Option<&(String, String)>,
+    ) -> Result<(), hypertide_sql::Error> {
+        let Frame { snapshot, rights, .. } = self.frame;
+        if view.is_none() && rights.is_superuser() {
+            return Ok(());
+        }
+        let catalog = &snapshot.defining().catalog;
+        let found = match self.tables.get(&(schema.map(str::to_owned), name.to_owned())) {
+            Some(Ok(Some(FoundRelation::Rows(table)))) => {
+                catalog.relation_named(&table.schema, name)
+            }
+            Some(Ok(Some(FoundRelation::View(view)))) => catalog.relation_named(&view.schema, name),
+            Some(Ok(None) | Err(_)) | None => None,
+        };
+        let Some(relation) = found else { return Ok(()) };
+        // The views that only dumps see have no owner.
+        let view = view.and_then(|(schema, name)| catalog.relation_named(schema, name));
+        let owner = view.map(|view| rights.of_owner(view));
+        owner
+            .as_ref()
+            .unwrap_or(rights)
+            .check(Right::Read, relation.into())
+            .map_err(Error::into_inner)
     }
 
     fn view(&self, schema: Option<&str>, name: &str) -> Option<Arc<ViewDefinition>> {
@@ -99,6 +154,11 @@ impl Schema for SessionSchema<'_> {
             Some(Ok(Some(FoundRelation::View(view)))) => Some(Arc::clone(view)),
             _ => None,
         }
+    }
+
+    fn relation_oid(&self, schema: &str, name: &str) -> Option<u32> {
+        let relation = self.frame.snapshot.defining().catalog.relation_named(schema, name)?;
+        pg_catalog::oid::of_relation(relation.id()).try_into().ok()
     }
 
     /// Lets a continuous aggregate read its store.
@@ -118,7 +178,7 @@ impl Schema for SessionSchema<'_> {
         }
     }
 
-    /// Finds a table by the search path. As in PostgreSQL, a missing right to change it counts before one to read others.
+    /// Finds a table by the search path. The rights to change it are known only when the statement is bound.
     fn target(
         &self,
         schema: Option<&str>,
@@ -129,8 +189,8 @@ impl Schema for SessionSchema<'_> {
             Err(error) if error.state.0 == UNDEFINED_TABLE => return Ok(None),
             Err(error) => return Err(error.into_inner()),
         };
-        check_writable(self.frame, &table).map_err(Error::into_inner)?;
-        Ok(Some(StoredTable::definition(&table)))
+        check_writable(self.frame, Right::Any, &table).map_err(Error::into_inner)?;
+        Ok(Some(self.note_columns(StoredTable::definition(&table))))
     }
 
     fn lock_columns(&self, table: &TableDefinition) -> Result<Vec<usize>, hypertide_sql::Error> {
@@ -146,6 +206,31 @@ impl Schema for SessionSchema<'_> {
         })
     }
 
+    fn user_type(&self, schema: Option<&str>, name: &str) -> Option<PgType> {
+        self.frame.note_catalog_use(CatalogUse::Definitions);
+        self.frame.user_types().find_oid(schema, name).inspect(|own| self.note_type(*own))
+    }
+
+    fn enum_definition(&self, pg_type: PgType) -> Option<EnumDefinition> {
+        self.frame.note_catalog_use(CatalogUse::Definitions);
+        self.note_type(pg_type);
+        self.frame.user_types().enum_definition(pg_type)
+    }
+
+    fn enums_in_use(&self) -> Vec<EnumDefinition> {
+        let enums = self.enums.lock().unwrap_or_else(PoisonError::into_inner);
+        enums.iter().filter_map(|own| self.frame.user_types().enum_definition(*own)).collect()
+    }
+
+    fn unique_keys(
+        &self,
+        table: &TableDefinition,
+    ) -> Result<Vec<KeyDefinition>, hypertide_sql::Error> {
+        let table = self.frame.snapshot.image.catalog.table_named(&table.schema, &table.name);
+        let columns = &table.expect("the binder has found the table in this catalog").columns;
+        columns.keys.iter().map(|key| KeyTexts::of(columns, key).parse(&key.name)).collect()
+    }
+
     fn default_value(
         &self,
         table: &TableDefinition,
@@ -153,6 +238,7 @@ impl Schema for SessionSchema<'_> {
     ) -> Result<Option<Expr>, hypertide_sql::Error> {
         let table = self.frame.snapshot.image.catalog.table_named(&table.schema, &table.name);
         let column = table.and_then(|table| table.columns.columns.get(column));
+        column.iter().for_each(|column| sequences::note_bound_default(self.frame, column));
         column.map_or(Ok(None), default_of).map_err(Error::into_inner)
     }
 
@@ -160,10 +246,15 @@ impl Schema for SessionSchema<'_> {
     /// a kernel, that one computes them.
     fn function(&self, name: &str, arguments: &[PgType]) -> Option<SessionFunction> {
         let Frame { snapshot, path, rights, engine, .. } = self.frame;
+        let names_types = pg_catalog::user_types::TYPE_NAME_FUNCTIONS.contains(&name);
+        if names_types {
+            self.frame.note_catalog_use(CatalogUse::Definitions);
+            snapshot.image.catalog.user_types().next()?;
+        }
         let found = session_functions::find(name, self.frame).or_else(|| {
             pg_catalog::find_function(
                 name,
-                &snapshot.image,
+                snapshot.defining(),
                 path,
                 rights,
                 engine.routines,
@@ -183,11 +274,30 @@ impl Schema for SessionSchema<'_> {
             return Some(SessionFunction { udf, arguments: arguments.to_vec(), result });
         }
         match resolve_function(name, arguments, &[], false) {
-            Ok(ResolvedFunction::Call(call)) if find_function(call.procedure.kernel).is_none() => {
+            Ok(ResolvedFunction::Call(call))
+                if names_types || find_function(call.procedure.kernel).is_none() =>
+            {
                 Some(SessionFunction { udf, arguments: call.arguments, result: call.result })
             }
             _ => None,
         }
+    }
+
+    /// A hypertable has no `tableoid`, which would differ from chunk to chunk.
+    fn system_column(&self, schema: &str, table: &str, column: &str) -> Option<(u32, PgType)> {
+        let (value, pg_type) = match (column, system_tables::table_oid(schema, table)) {
+            ("tableoid", Some(oid)) => (oid, PgType::OID),
+            ("xmin", Some(_)) => (pg_catalog::oid::FROZEN_XID, PgType::XID),
+            ("tableoid", None) => {
+                let table = self.frame.snapshot.defining().catalog.table_named(schema, table);
+                (
+                    pg_catalog::oid::of_table(table.filter(|table| table.hypertable().is_none())?),
+                    PgType::OID,
+                )
+            }
+            _ => return None,
+        };
+        Some((value.try_into().ok()?, pg_type))
     }
 
     fn similar_table(&self, name: &str) -> Option<String> {
@@ -198,7 +308,8 @@ impl Schema for SessionSchema<'_> {
     }
 }
 
-/// Finds computed rows, a relation of the system or one of the catalog, and checks the right to read it.
+/// Finds computed rows, a relation of the system or one of the catalog. Relations of the system always need the right of the
+/// session, also within a view; [`Schema::check_read`] decides on the others.
 async fn find_table(frame: &Frame, schema: Option<&str>, name: &str) -> Found {
     let Frame { snapshot, rights, engine, .. } = frame;
     if let (None, Some(rows)) = (schema, frame.computed_table(name)) {
@@ -209,13 +320,19 @@ async fn find_table(frame: &Frame, schema: Option<&str>, name: &str) -> Found {
         return Ok(None);
     };
     let rows = if system_tables::is_system_schema(schema) {
+        if count_rows::reads_estimates(frame, name) {
+            count_rows::count_outdated(frame).await;
+        }
         let context = SystemTableContext {
             snapshot,
             rights,
             settings: &frame.facts.settings,
+            cursors: &frame.facts.cursors,
             waits: &engine.waits,
             waiter: &frame.facts.waiter,
             survey: &frame.facts.survey,
+            statistics: &frame.facts.statistics,
+            prepared: &frame.facts.prepared,
             catalog: engine.catalog.as_ref(),
             routines: engine.routines,
             sequences: &engine.sequences,
@@ -226,7 +343,6 @@ async fn find_table(frame: &Frame, schema: Option<&str>, name: &str) -> Found {
         let Some(relation) = catalog.relation_named(schema, name) else {
             return find_chunk(frame, schema, name);
         };
-        rights.check(Right::Read, relation.into())?;
         match relation {
             Relation::Table(table) => {
                 return Ok(Some(FoundRelation::Rows(StoredTable::definition(table))));
@@ -245,9 +361,18 @@ async fn find_table(frame: &Frame, schema: Option<&str>, name: &str) -> Found {
     Ok(rows.map(|rows| definition_of(schema, name, rows)))
 }
 
-/// Finds a chunk by its name, and checks the right to read its hypertable.
+/// Finds a chunk or a dump's table of partials by its name, and checks the right to read its hypertable.
 fn find_chunk(frame: &Frame, schema: &str, name: &str) -> Found {
     let catalog = &frame.snapshot.defining().catalog;
+    if let Some((store, query)) =
+        pg_catalog::dump::find_partials(&frame.facts.settings, catalog, schema, name)
+    {
+        frame.rights.check(Right::Read, Object::Table(store))?;
+        let columns = store.columns.columns.iter().map(|column| column.name.clone()).collect();
+        return Ok(Some(FoundRelation::View(Arc::new(view_query::definition_of_text(
+            schema, columns, &query,
+        )?))));
+    }
     let Some(ChunkRelation { table, chunk, .. }) = ChunkRelation::named(catalog, schema, name)
     else {
         return Ok(None);
@@ -331,7 +456,11 @@ impl NamedTables<'_> {
         {
             *args = None;
         }
-        if args.is_none() {
+        if args.is_some() {
+            let function = name.0.last().and_then(|part| part.as_ident()).map(fold);
+            let table = function.and_then(|function| system_tables::function_table(&function));
+            self.names.extend(table.map(|table| (Some(pg_catalog::PG_CATALOG.to_owned()), table)));
+        } else {
             self.add(name);
             // The parser takes the table of `ONLY table` for an alias.
             self.names.extend(alias.as_ref().map(|alias| (None, fold(&alias.name))));

@@ -12,8 +12,9 @@ use hypertide_sql::{
 };
 use sqlparser::ast::{Expr, Value};
 
-use super::{copy::from::CopyIn, describe, record_batches, run, transaction};
+use super::{copy::from::CopyIn, ddl::objects::temporary::finish_last_commit, describe, record_batches, run, transaction};
 use crate::{
+    system_catalog::user_types::UserTypes,
     Error, Prepared, Reply, Session, TransactionStatus,
     admin::registry,
     session::{compiled::ListedInsert, plan_query, transaction_block::failed_block},
@@ -31,6 +32,8 @@ impl Session {
         sql: &str,
         hints: &[Option<PgType>],
     ) -> Result<Prepared, Error> {
+        let finished = finish_last_commit(self).await;
+        self.end_preparing(sql, finished)?;
         if let Some(prepared) = self.prepare_listed(sql, hints).await {
             return self.accept_parsed(sql, Ok(prepared));
         }
@@ -115,6 +118,7 @@ impl Session {
 
     fn end_preparing<T>(&mut self, sql: &str, result: Result<T, Error>) -> Result<T, Error> {
         if result.is_err() {
+            self.count_refusal();
             self.fail();
         }
         result.map_err(|error| error.at(sql))
@@ -176,12 +180,17 @@ impl Session {
             let atomic = transaction::AtomicStatement::begin(self, removal.is_some());
             self.block.removal = removal.or(self.block.removal);
             let result = run::run(self, statement, values).await;
+            let result = result.map_err(|error| self.name_types_in(error));
             let reply = atomic.end(self, result).await?;
             transaction::split_at_write_id(self).await.map(|()| reply)
         };
         let result = Box::pin(running).await;
         let result = self.end_statement(began, result).await;
         result.map_err(|error| error.at(&statement.sql))
+    }
+
+    fn name_types_in(&self, error: Error) -> Error {
+        UserTypes { image: &self.engine.catalog.image(), path: &self.search_path() }.name_types_in(error)
     }
 
     /// Returns the OID of the object with this name: of a table for `regclass`, of a role for `regrole`.
@@ -226,7 +235,11 @@ impl Session {
         }
         self.note_statement(&format!("bulk ingest into {table}"));
         let began = self.begin_statement();
-        let result = Box::pin(record_batches::ingest(self, schema, table, rows)).await;
+        let result = Box::pin(async {
+ finish_last_commit(self).await?;
+ record_batches::ingest(self, schema, table, rows).await
+ }).await;
+        let result = result.map_err(|error| self.name_types_in(error));
         self.end_statement(began, result).await
     }
 

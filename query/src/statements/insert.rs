@@ -159,33 +159,37 @@ fn policy_of(table: &Table, conflict: Option<&Conflict>) -> Result<Option<Policy
         return Ok((!keys.is_empty()).then_some(Policy::Refuse));
     };
     // DO UPDATE replaces all rows with the key, so it must be unique already.
-    let mut checked = keys.iter().take_while(|key| !table.is_on_trial(key));
-    let key = match arbiter {
-        Arbiter::Any => return Ok(Some(Policy::Skip((0..keys.len()).collect()))),
+    let checked = keys.iter().enumerate().take_while(|(_, key)| !table.is_on_trial(key));
+    if *arbiter == Arbiter::Any {
+        return Ok(Some(Policy::Skip((0..keys.len()).collect())));
+    }
+    let named = checked.filter(|(_, key)| match arbiter {
+        Arbiter::Any => true,
         Arbiter::Columns(positions) => {
-            let mut all = checked.map(|key| table.columns.key_positions(key));
-            let found = all.position(|key| key.into_iter().collect::<BTreeSet<_>>() == *positions);
-            found.ok_or_else(|| {
-                let message = "there is no unique or exclusion constraint matching the ON CONFLICT specification";
-                Error::of("42P10", message)
-            })?
+            key.is_total() && BTreeSet::from_iter(table.columns.key_positions(key)) == *positions
         }
-        Arbiter::Constraint(name) => {
-            let found = checked.position(|key| key.name == constraint_name(table, name));
-            found.ok_or_else(|| {
-                let table = &table.name;
-                let message =
-                    format_args!("constraint \"{name}\" for table \"{table}\" does not exist");
-                Error::of("42704", message)
-            })?
-        }
-    };
+        Arbiter::Constraint(name) => key.is_total() && key.name == constraint_name(table, name),
+        Arbiter::Inferred(names) => names.contains(&key.name),
+    });
+    // Of several keys with the same elements, this one has the most conflicts.
+    let widest = named.clone().min_by_key(|(_, key)| {
+        (key.computed.as_ref().is_some_and(|key| key.predicate.is_some()), !key.nulls_not_distinct)
+    });
+    let (key, _) = widest.ok_or_else(|| no_arbiter(table, arbiter))?;
     Ok(Some(match update {
-        None => Policy::Skip(vec![key]),
+        None => Policy::Skip(named.map(|(at, _)| at).collect()),
         Some(update) => {
             Policy::Update(Box::new(Update { key, clause: update.clone(), compiled: None }))
         }
     }))
+}
+
+fn no_arbiter(table: &Table, arbiter: &Arbiter) -> Error {
+    let Arbiter::Constraint(name) = arbiter else {
+        let message = "there is no unique or exclusion constraint matching the ON CONFLICT specification";
+        return Error::of("42P10", message);
+    };
+    Error::of("42704", format_args!("constraint \"{name}\" for table \"{}\" does not exist", table.name))
 }
 
 /// Like [`policy_of`], for a compiled statement.
@@ -260,7 +264,9 @@ async fn literal_column(
         true => None,
         false => Some(plan_query::evaluate_for(frame, column, &computed, change.values).await?),
     };
+    let labels = frame.user_types().enum_of(column)?;
     let inputs = Inputs {
+        labels: labels.as_ref(),
         parameters: change.values,
         computed: computed.as_ref(),
         style: frame.text_style(),

@@ -25,8 +25,13 @@ pub(crate) async fn prepare(
     text: &Arc<str>,
 ) -> Result<(), Error> {
     let PrepareStatement { name, types, statement } = prepare;
+    let needs_catalog = types.iter().any(|sql_type| named_type(sql_type).is_err());
+    let frame = if needs_catalog { Some(session.frame().await?) } else { None };
     let declared = |sql_type: &SqlType| {
-        let pg_type = PgType::of(named_type(sql_type)?.oid);
+        let pg_type = PgType::of(match &frame {
+            Some(frame) => frame.user_types().named_type(sql_type)?.oid,
+            None => named_type(sql_type)?.oid,
+        });
         Ok(Some(pg_type).filter(|pg_type| *pg_type != PgType::UNKNOWN))
     };
     let hints = types.iter().map(declared).collect::<Result<Vec<_>, Error>>()?;
@@ -45,7 +50,7 @@ pub(crate) async fn prepare(
     if !mentions_password(text) {
         prepared.listed = session.list_described(&prepared, true);
     }
-    session.named.insert(name, Arc::new(prepared));
+    session.named.insert(name, prepared, true);
     Ok(())
 }
 

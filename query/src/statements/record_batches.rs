@@ -22,13 +22,14 @@ use super::{
     row_rules,
     unique_keys::{Keyed, Policy, WrittenKeys},
 };
-use crate::{
+use crate::{access::Right,
     Error, Session,
     session::{
         Frame,
         resolve_table::{check_writable, default_of, find_named, for_writers},
         write_id::IdentifiedWrites,
     },
+    system_catalog::user_types::read_labels,
     write::{stored_rows::stored_rows, writer::Writer},
 };
 
@@ -54,7 +55,7 @@ pub(crate) async fn ingest(
     let frame = session.frame_of(snapshot)?;
     let path = &session.search_path();
     let table = for_writers(find_named(&frame.snapshot.image, schema, table, path)?);
-    check_writable(&frame, &table)?;
+    check_writable(&frame, Right::Insert, &table)?;
     let (mut count, mut content) = (0, Xxh3::new());
     let catalog = &frame.snapshot.image.catalog;
     if let Some(writes) = &mut identified {
@@ -201,8 +202,9 @@ async fn fitted(
     let mut columns = Vec::with_capacity(table.columns.columns.len());
     for column in &table.columns.columns {
         columns.push(match batch.column_by_name(&column.name) {
-            Some(array) if table.columns.has_row_expressions() => {
-                assign(array, column, frame.text_style())?
+            Some(array) if table.columns.has_row_expressions() || column.column_type.enum_oid().is_some() => {
+                let values = assign(array, column, frame.text_style())?;
+                read_labels(values, frame.user_types().enum_of(column)?.as_ref())?
             }
             Some(array) => match texts(array, column)? {
                 Some(texts) => texts,
@@ -222,7 +224,7 @@ async fn fitted(
 fn texts(array: &ArrayRef, column: &Column) -> Result<Option<ArrayRef>, Error> {
     let Some(dictionary) = array.as_any_dictionary_opt() else { return Ok(None) };
     let entries = dictionary.values();
-    let fits = column.column_type == ColumnType::Text
+    let fits = matches!(column.column_type, ColumnType::Text | ColumnType::UNLIMITED_VARCHAR)
         && *entries.data_type() == DataType::Utf8
         && entries.null_count() == 0
         && entries.len() <= DICTIONARY_ENTRIES_MAX;

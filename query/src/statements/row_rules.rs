@@ -10,7 +10,7 @@ use futures::TryStreamExt as _;
 use hypertide_meta::catalog::Table;
 use hypertide_sql::{
     binder::statement::{Returning, RowRule},
-    pg_types::text_output::{TextStyle, write_text},
+    pg_types::{catalog::enums::EnumDefinition, pg_type::PgType, text_output::TextStyle},
 };
 
 use crate::{
@@ -22,7 +22,7 @@ use crate::{
         compiled::{CompiledInsert, RuleKind},
         plan_query,
     },
-    system_catalog::row_expression,
+    system_catalog::{row_expression, user_types::value_text},
     write::row_checks::check_rows,
 };
 
@@ -40,7 +40,8 @@ pub(crate) async fn enforce(
         return Ok(rows);
     }
     Box::pin(async {
-        let mut ruled = RuledRows { table, rows, style: frame.text_style(), rights: &frame.rights };
+        let labels = &|at: usize| frame.user_types().enum_definition(PgType::of_column(table.columns.columns.get(at)?.column_type));
+        let mut ruled = RuledRows { table, rows, labels, style: frame.text_style(), rights: &frame.rights };
         for kind in RuleKind::all_of(table) {
             ruled.check_before(kind)?;
             let results = match kind.compile(frame, table).await {
@@ -61,7 +62,8 @@ pub(crate) async fn enforce_compiled(
     rights: &Rights,
     execution: &ExecutionValues<'_>,
 ) -> Result<RecordBatch, Error> {
-    let mut ruled = RuledRows { table: &insert.table, rows, style: insert.style, rights };
+    let labels = &|at| insert.labels_at(at).cloned();
+    let mut ruled = RuledRows { table: &insert.table, rows, labels, style: insert.style, rights };
     for (kind, query) in &insert.rules {
         ruled.check_before(*kind)?;
         let results = query.run(&ruled.rows, execution).await?;
@@ -87,7 +89,8 @@ pub(crate) async fn define(frame: &Frame, table: &mut Table) -> Result<(), Error
     }
     let mut stored = table.columns.row_expressions_mut().zip(&literals);
     stored.try_for_each(|(stored, literals)| {
-        row_expression::replace_literals(&mut stored.text, literals)
+        row_expression::replace_literals(&mut stored.text, literals)?;
+        frame.user_types().qualify_expression(&mut stored.text)
     })
 }
 
@@ -95,6 +98,8 @@ pub(crate) async fn define(frame: &Frame, table: &mut Table) -> Result<(), Error
 struct RuledRows<'a> {
     table: &'a Table,
     rows: RecordBatch,
+    /// Returns the labels of the column at a position, if it holds enums.
+    labels: &'a (dyn Fn(usize) -> Option<EnumDefinition> + Sync),
     style: TextStyle,
     rights: &'a Rights,
 }
@@ -138,7 +143,7 @@ impl RuledRows<'_> {
 
     /// Reports the first row that violates a check, and of its checks the first by name, as PostgreSQL does.
     fn check(&self, results: &[ArrayRef]) -> Result<(), Error> {
-        let Self { table, ref rows, style, rights } = *self;
+        let Self { table, ref rows, labels, style, rights } = *self;
         let violations = table.columns.checks.iter().zip(results).filter_map(|(check, results)| {
             Some((
                 results.as_boolean().iter().position(|result| result == Some(false))?,
@@ -147,7 +152,7 @@ impl RuledRows<'_> {
         });
         let Some((row, name)) = violations.min() else { return Ok(()) };
         let values: Vec<String> =
-            rows.columns().iter().map(|values| shown_value(values, row, style)).collect();
+            rows.columns().iter().enumerate().map(|(at, values)| shown_value(&values.slice(row, 1), labels(at).as_ref(), style)).collect();
         let message = format_args!(
             "new row for relation \"{}\" violates check constraint \"{name}\"",
             table.name
@@ -176,14 +181,10 @@ async fn run_plan(
     Ok(results.try_collect().await?)
 }
 
-fn shown_value(values: &ArrayRef, row: usize, style: TextStyle) -> String {
-    let mut text = Vec::new();
-    if !write_text(values, row, style, &mut text) {
-        return "null".to_owned();
-    }
-    let text = String::from_utf8_lossy(&text);
+fn shown_value(value: &ArrayRef, labels: Option<&EnumDefinition>, style: TextStyle) -> String {
+    let Some(text) = value_text(value, labels, style) else { return "null".to_owned() };
     match text.char_indices().nth(SHOWN_CHARACTERS_MAX).and_then(|(end, _)| text.get(..end)) {
         Some(start) => format!("{start}..."),
-        None => text.into_owned(),
+        None => text,
     }
 }

@@ -4,16 +4,19 @@
 //! slices. New rows are compared with the rows that the snapshot sees and with those that the transaction has written
 //! itself. Then the places of the new rows are reserved, which fails if another transaction has changed one of them
 //! since the snapshot or is about to. Only after that are the rows written. A key that was free when it was checked is
-//! therefore still free at the commit. NULL values differ from each other; a primary key has none.
+//! therefore still free at the commit. NULL values differ from each other, unless the key has NULLS NOT DISTINCT.
 //!
 //! In an ordered append, the replicas do all three steps in one request (`unique_keys/ordered_append.rs`).
 //!
 //! A box may have several chunks, called generations. All of them are searched, but only the last one takes new rows.
-//! If a generation is missing in the snapshot, its rows may be missing, too: the statement then runs again.
+//! If a generation is missing in the snapshot, its rows may be missing, too: the statement then runs again. Open
+//! transactions can still add keys to a generation that is sealing, so new keys are reserved there as well.
 
 mod key_search;
 mod ordered_append;
 mod replica_lookup;
+mod skipped_rows;
+mod table_keys;
 #[cfg(test)]
 mod tests;
 
@@ -27,26 +30,21 @@ use arrow::{
     array::{Array, ArrayRef, RecordBatch, RecordBatchOptions, UInt32Array, UInt64Array},
     compute::{cast, concat_batches, take_record_batch},
     datatypes::{DataType, Field, Schema},
-    row::{RowConverter, SortField},
 };
 use datafusion::{
     common::ScalarValue,
     execution::memory_pool::{MemoryConsumer, MemoryPool, MemoryReservation},
 };
 use hypertide_meta::catalog::{Chunk, Table};
-use hypertide_proto::{ids::Generation, schema::Key};
-use hypertide_sql::{
-    binder::statement::ConflictUpdate,
-    functions::call::comparison_keys,
-    pg_types::{pg_type::PgType, text_output::write_text},
-};
+use hypertide_proto::ids::Generation;
+use hypertide_sql::binder::statement::ConflictUpdate;
 use hypertide_storage::Tombstone;
 
 use super::{
     row_rules,
     update_delete::{
         matched_rows::Matched,
-        tombstones::{reserving, taking},
+        tombstones::{reserving, share_keys, taking},
     },
 };
 use crate::{
@@ -59,6 +57,7 @@ use crate::{
     write::{deliver::contended, row_checks::check_rows, writer::Writer},
 };
 use key_search::existing;
+use table_keys::{TableKeys, Values, identifying_positions};
 
 /// Memory of a key in a set, apart from its length.
 const KEY_BYTES: usize = 64;
@@ -126,9 +125,6 @@ impl WrittenKeys {
     }
 }
 
-/// Encoded values of a key, one for each row; `None` if the key contains NULL.
-type Values = Vec<Option<Box<[u8]>>>;
-
 /// Actions for the rows of a batch.
 #[derive(Debug, Default)]
 struct Fates {
@@ -148,12 +144,13 @@ impl Keyed<'_> {
     ) -> Result<RecordBatch, Error> {
         let rows = plain(self.table, &rows)?;
         check_rows(self.table, &rows)?;
-        if self.try_ordered_append(writer, &rows, deadline).await? {
+        let keys = &TableKeys::new(self.frame, self.table).await?;
+        if self.try_ordered_append(keys, writer, &rows, deadline).await? {
             writer.note_inserted(self.table, &rows)?;
             return Ok(rows);
         }
-        let old = existing(self.frame, self.table, writer, &rows).await?;
-        let fates = match self.fates(&rows, &old) {
+        let old = existing(self.frame, keys, writer, &rows).await?;
+        let fates = match self.fates(keys, &rows, &old) {
             Err(error) if error.state.0 == "23505" => {
                 Box::pin(await_key_holders(self.frame, self.table, writer, &old)).await?;
                 return Err(error);
@@ -162,7 +159,7 @@ impl Keyed<'_> {
         };
         let inserted = take_record_batch(&rows, &UInt32Array::from(fates.inserted.clone()))?;
         let UpdatedRows { gone, changed, excluded } =
-            self.changed(&old, &rows, &fates.updated).await?;
+            self.changed(keys, &old, &rows, &fates.updated).await?;
         self.written.charge()?;
         if let Policy::Update(update) = self.policy
             && sets_key(self.table, &update.clause.assigned)
@@ -182,27 +179,40 @@ impl Keyed<'_> {
         let mut tombstones = match self.policy {
             Policy::Update(update) if gone.num_rows() > 0 => {
                 let key = self.table.columns.keys.get(update.key);
-                let by = key.map(|key| self.table.columns.key_positions(key)).unwrap_or_default();
+                let by = key.map(|key| identifying_positions(self.table, key)).unwrap_or_default();
                 taking(self.frame, self.table, &Matched::by(&gone, by)).await?
             }
             _ => Vec::new(),
         };
-        if self.try_uncontended(writer, &tombstones, &written, deadline).await? {
+        let keeps_keys = matches!(self.policy, Policy::Update(update) if !sets_key(self.table, &update.clause.assigned));
+        if keeps_keys {
+            share_keys(self.frame, &mut tombstones);
+        }
+        if excluded.len() < fates.updated.len() {
+            tombstones.extend(self.lock_skipped_rows(writer, &old, &fates.updated, &excluded)?);
+        }
+        let new_keys = if keeps_keys { &inserted } else { &written };
+        if self.try_uncontended(writer, &tombstones, &written, new_keys, deadline).await? {
             return Ok(written);
         }
-        tombstones.extend(free_places(self.frame, self.table, writer, (&written, deadline)).await?);
+        tombstones.extend(free_places(self.frame, self.table, writer, (new_keys, deadline)).await?);
         writer.replace(self.table, tombstones, std::slice::from_ref(&written), deadline).await?;
         Ok(written)
     }
 
     /// Decides for each row of the batch.
-    fn fates(&mut self, rows: &RecordBatch, old: &RecordBatch) -> Result<Fates, Error> {
+    fn fates(
+        &mut self,
+        all: &TableKeys<'_>,
+        rows: &RecordBatch,
+        old: &RecordBatch,
+    ) -> Result<Fates, Error> {
         let keys = &self.table.columns.keys;
         let mut new: Vec<Values> = Vec::with_capacity(keys.len());
         let mut taken: Vec<HashMap<Box<[u8]>, Option<u32>>> = Vec::with_capacity(keys.len());
         for key in keys {
-            new.push(values_of(self.table, key, rows)?);
-            let values = values_of(self.table, key, old)?.into_iter().zip(0..);
+            new.push(all.values_of(key, rows)?);
+            let values = all.values_of(key, old)?.into_iter().zip(0..);
             taken.push(values.filter_map(|(value, at)| Some((value?, Some(at)))).collect());
         }
         let mut fates = Fates::default();
@@ -216,12 +226,8 @@ impl Keyed<'_> {
                 Some(Fate::Skip) => {}
                 Some(Fate::Update(old)) => fates.updated.push((old, number)),
                 Some(Fate::Refuse(key)) => {
-                    let key = keys.get(key);
-                    let error = |key| duplicate(self.frame, self.table, key, (rows, row));
-                    return Err(key.map_or_else(
-                        || Error::of("XX000", "conflicting key not found in the table"),
-                        error,
-                    ));
+                    let key = keys.get(key).expect("it is a key's position");
+                    return Err(all.duplicate(self.frame, key, &rows.slice(row, 1))?);
                 }
                 None => {
                     fates.inserted.push(number);
@@ -274,6 +280,7 @@ impl Keyed<'_> {
     /// pass may conflict again, but none may follow one that did.
     fn note_updated(
         &mut self,
+        keys: &TableKeys<'_>,
         key: usize,
         pairs: (&[u32], &RecordBatch),
         updated: &[u32],
@@ -281,7 +288,7 @@ impl Keyed<'_> {
         let (olds, new) = pairs;
         let updated: HashSet<u32> = updated.iter().copied().collect();
         let Some(key) = self.table.columns.keys.get(key) else { return Ok(()) };
-        let values = values_of(self.table, key, new)?;
+        let values = keys.values_of(key, new)?;
         let mut done = HashSet::new();
         for ((old, value), number) in olds.iter().zip(values).zip(0..) {
             if done.contains(old) {
@@ -298,6 +305,7 @@ impl Keyed<'_> {
     /// Applies DO UPDATE to pairs of existing and new rows.
     async fn changed(
         &mut self,
+        keys: &TableKeys<'_>,
         old: &RecordBatch,
         new: &RecordBatch,
         pairs: &[(u32, u32)],
@@ -329,7 +337,7 @@ impl Keyed<'_> {
         let results = concat_batches(&schema, &results)?;
         let numbers = cast(results.column(0), &DataType::UInt32)?;
         let numbers = arrow::array::AsArray::as_primitive::<arrow::datatypes::UInt32Type>(&numbers);
-        self.note_updated(update.key, (&olds, &excluded_rows), numbers.values())?;
+        self.note_updated(keys, update.key, (&olds, &excluded_rows), numbers.values())?;
         let excluded = numbers.values().iter().filter_map(|number| news.get(*number as usize));
         let excluded = excluded.copied().collect();
         let gone = take_record_batch(&old, numbers)?;
@@ -393,7 +401,7 @@ pub(crate) fn sets_key(table: &Table, assigned: &[usize]) -> bool {
     let stored = |position: &usize| Some(table.columns.columns.get(*position)?.stored_name());
     let of_key = |name: &str| {
         let mut keys = table.columns.keys.iter();
-        keys.any(|key| key.columns.iter().any(|column| column == name))
+        keys.any(|key| key.reads(name))
     };
     let generates_key = |name: &str| {
         let mut columns = table.columns.columns.iter();
@@ -414,20 +422,21 @@ pub(crate) async fn check_free(
     (gone, beside): (&[RecordBatch], &RecordBatch),
     rows: &RecordBatch,
 ) -> Result<(), Error> {
-    let there = existing(frame, table, writer, rows).await?;
+    let keys = &TableKeys::new(frame, table).await?;
+    let there = existing(frame, keys, writer, rows).await?;
     for key in &table.columns.keys {
         let mut taken: HashSet<Box<[u8]>> =
-            values_of(table, key, &there)?.into_iter().flatten().collect();
+            keys.values_of(key, &there)?.into_iter().flatten().collect();
         for gone in gone {
-            for value in values_of(table, key, gone)?.into_iter().flatten() {
+            for value in keys.values_of(key, gone)?.into_iter().flatten() {
                 taken.remove(&value);
             }
         }
-        taken.extend(values_of(table, key, beside)?.into_iter().flatten());
-        for (row, value) in values_of(table, key, rows)?.into_iter().enumerate() {
+        taken.extend(keys.values_of(key, beside)?.into_iter().flatten());
+        for (row, value) in keys.values_of(key, rows)?.into_iter().enumerate() {
             if value.is_some_and(|value| !taken.insert(value)) {
                 Box::pin(await_key_holders(frame, table, writer, &there)).await?;
-                return Err(duplicate(frame, table, key, (rows, row)));
+                return Err(keys.duplicate(frame, key, &rows.slice(row, 1))?);
             }
         }
     }
@@ -444,7 +453,7 @@ async fn await_key_holders(
     let Some(key) = table.columns.keys.first().filter(|_| rows.num_rows() > 0) else {
         return Ok(());
     };
-    let rows = Matched::by(rows, table.columns.key_positions(key));
+    let rows = Matched::by(rows, identifying_positions(table, key));
     writer.await_holders(table, &taking(frame, table, &rows).await?).await
 }
 
@@ -458,41 +467,25 @@ pub(crate) async fn free_places(
     if rows.num_rows() == 0 {
         return Ok(Vec::new());
     }
-    let chunks = writer.chunks_for(table, rows, deadline).await?;
-    for (chunk, _) in &chunks {
+    let mut chunks = writer.chunks_for(table, rows, deadline).await?;
+    let mut sealing = Vec::new();
+    for (chunk, positions) in chunks.iter().filter(|(chunk, _)| chunk.generation > Generation(1)) {
         let seen = frame.snapshot.view.as_ref().unwrap_or(&frame.snapshot.image);
-        let known = seen.catalog.chunk(chunk.id).is_some();
-        if !known && chunk.generation > Generation(1) {
+        let Some(known) = seen.catalog.chunk(chunk.id) else {
             return Err(contended(format_args!(
                 "chunk {} was created after the snapshot",
                 chunk.id
             )));
-        }
+        };
+        let earlier = seen.catalog.sealing_before(known).into_iter();
+        sealing.extend(earlier.map(|earlier| (earlier.clone(), positions.clone())));
     }
-    reserving(frame, table, rows, chunks, writer)
-}
-
-/// The error for a key that already exists.
-fn duplicate(frame: &Frame, table: &Table, key: &Key, (rows, row): (&RecordBatch, usize)) -> Error {
-    let style = frame.text_style();
-    let text = |position: &usize| {
-        let mut out = Vec::new();
-        let there = rows.columns().get(*position);
-        match there.is_some_and(|array| write_text(array, row, style, &mut out)) {
-            true => String::from_utf8_lossy(&out).into_owned(),
-            false => "null".to_owned(),
-        }
+    chunks.extend(sealing);
+    let computed = match table.hypertable() {
+        Some(_) => Vec::new(),
+        None => TableKeys::new(frame, table).await?.computed_places(rows)?,
     };
-    let positions = table.columns.key_positions(key);
-    let names = positions.iter().filter_map(|at| table.columns.columns.get(*at));
-    let names: Vec<&str> = names.map(|column| column.name.as_str()).collect();
-    let values: Vec<String> = positions.iter().map(text).collect();
-    let name = &key.name;
-    let message = format_args!("duplicate key value violates unique constraint \"{name}\"");
-    let (names, values) = (names.join(", "), values.join(", "));
-    Error::of("23505", message)
-        .on_constraint(table, name)
-        .with_detail(format_args!("Key ({names})=({values}) already exists."))
+    reserving(frame, table, rows, &computed, chunks, writer)
 }
 
 /// Casts rows to the types of the table, which also removes dictionaries.
@@ -507,22 +500,4 @@ fn plain(table: &Table, rows: &RecordBatch) -> Result<RecordBatch, Error> {
         .collect::<Result<Vec<_>, _>>()?;
     let options = RecordBatchOptions::new().with_row_count(Some(rows.num_rows()));
     Ok(RecordBatch::try_new_with_options(schema, columns, &options)?)
-}
-
-/// Encodes the values of a key, from rows that have exactly the table's columns.
-fn values_of(table: &Table, key: &Key, rows: &RecordBatch) -> Result<Values, Error> {
-    let positions = table.columns.key_positions(key);
-    let columns = positions.iter().filter_map(|at| {
-        Some((rows.columns().get(*at)?, table.columns.columns.get(*at)?.column_type))
-    });
-    // Values such as 1.0 and 1.00 are equal, but their bytes differ.
-    let keys = columns.map(|(array, own)| comparison_keys(array, PgType::of_column(own)));
-    let arrays: Vec<ArrayRef> = keys.collect::<Result<_, _>>()?;
-    let fields = arrays.iter().map(|array| SortField::new(array.data_type().clone())).collect();
-    let converted = RowConverter::new(fields)?.convert_columns(&arrays)?;
-    let value = |(at, row): (usize, arrow::row::Row<'_>)| {
-        let null = arrays.iter().any(|array| array.is_null(at));
-        (!null).then(|| Box::from(row.as_ref()))
-    };
-    Ok(converted.iter().enumerate().map(value).collect())
 }

@@ -9,11 +9,11 @@ use datafusion::common::ScalarValue;
 use hypertide_proto::schema::{Column, ColumnType};
 use hypertide_sql::{
     functions::io::{ValueBuilder, assign},
-    pg_types::{pg_type::PgType, text_output::TextStyle, type_names::column_type},
+    pg_types::{catalog::enums::EnumDefinition, pg_type::PgType, text_output::TextStyle, type_names::column_type},
 };
 use sqlparser::ast::{DataType as SqlType, Expr, UnaryOperator, Value};
 
-use crate::Error;
+use crate::{Error, system_catalog::user_types::read_labels};
 
 /// Digits up to which a number fits a double precision without rounding.
 const FLOAT_DIGITS_MAX: usize = 15;
@@ -109,6 +109,7 @@ fn is_plain_number(digits: &str, column: ColumnType) -> bool {
 
 /// Returns true if a type without a modifier is that of the column.
 fn same_type(data_type: &SqlType, column: ColumnType) -> bool {
+    let column = if column == ColumnType::UNLIMITED_VARCHAR { ColumnType::Text } else { column };
     PgType::of_column(column).modifier < 0 && column_type(data_type) == Ok(column)
 }
 
@@ -121,6 +122,8 @@ pub(crate) struct Inputs<'a> {
     pub(crate) computed: Option<&'a ArrayRef>,
     /// The session's settings for texts.
     pub(crate) style: TextStyle,
+    /// The labels of a column of enums.
+    pub(crate) labels: Option<&'a EnumDefinition>,
 }
 
 /// Builds a column from its cells.
@@ -159,7 +162,7 @@ pub(crate) fn build(
         places.push((source, *count));
         *count += 1;
     }
-    let literals = literals.finish();
+    let literals = read_labels(literals.finish(), inputs.labels)?;
     if literals.len() == cells.len() {
         return Ok(literals);
     }
@@ -167,6 +170,7 @@ pub(crate) fn build(
         true => literals.slice(0, 0),
         false => assign(&ScalarValue::iter_to_array(parameters)?, column, inputs.style)?,
     };
+    let parameters = read_labels(parameters, inputs.labels)?;
     let computed = inputs.computed.cloned().unwrap_or_else(|| literals.slice(0, 0));
     let sources: [&dyn Array; 3] = [&literals, &parameters, &computed];
     Ok(interleave(&sources, &places)?)

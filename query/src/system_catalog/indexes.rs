@@ -4,7 +4,9 @@ use std::borrow::Cow;
 
 use hypertide_meta::{
     Image,
-    catalog::{Catalog, IndexDefinition, IndexElement, IndexValue, Relation, Table},
+    catalog::{
+        Catalog, IndexDefinition, IndexElement, IndexValue, Relation, StorageParameters, Table,
+    },
 };
 use hypertide_proto::schema::{Column, ColumnType, Key, RowExpression, TableSchema};
 use hypertide_sql::{
@@ -13,7 +15,12 @@ use hypertide_sql::{
 };
 use sqlparser::ast::Expr;
 
-use super::{row_expression, search_path::SearchPath, view_query::full_name};
+use super::{
+    row_expression,
+    search_path::SearchPath,
+    table_ddl::storage_clauses::{parameter_texts, split_parameter},
+    view_query::full_name,
+};
 
 /// An index with its relation.
 #[derive(Debug)]
@@ -52,6 +59,14 @@ impl<'a> RelationIndex<'a> {
             definition: Cow::Borrowed(index),
             origin: IndexOrigin::Statement(number),
         }))
+        .map(move |mut index| {
+            if let Some(changed) =
+                catalog.storage_hints(relation.id()).index_parameters.get(index.name())
+            {
+                index.definition.to_mut().parameters = parameter_texts(changed);
+            }
+            index
+        })
     }
 
     /// Returns the indexes of all relations.
@@ -61,6 +76,21 @@ impl<'a> RelationIndex<'a> {
 
     pub(crate) fn name(&self) -> &str {
         &self.definition.name
+    }
+
+    /// Returns the key that enforces a unique index.
+    pub(super) fn key(&self) -> Option<&'a Key> {
+        let Relation::Table(table) = self.relation else { return None };
+        table.columns.keys.iter().find(|key| key.name == self.name())
+    }
+
+    /// Returns [`Key::nulls_clause`].
+    pub(super) fn nulls_clause(&self) -> &'static str {
+        self.key().map_or("", Key::nulls_clause)
+    }
+
+    pub(crate) fn parameters(&self) -> StorageParameters {
+        self.definition.parameters.iter().map(|text| split_parameter(text)).collect()
     }
 
     pub(crate) const fn is_primary(&self) -> bool {
@@ -103,7 +133,7 @@ impl<'a> RelationIndex<'a> {
     }
 
     /// Returns the CREATE INDEX statement.
-    pub(super) fn create_statement(&self) -> String {
+    pub(crate) fn create_statement(&self) -> String {
         let IndexDefinition { name, unique, method, elements, parameters, predicate, included: _ } =
             &*self.definition;
         let mut values = self.value_texts();
@@ -116,10 +146,13 @@ impl<'a> RelationIndex<'a> {
             full_name(self.relation.schema(), self.relation.name()),
             values.join(", ")
         );
-        for (word, items) in [("INCLUDE", &included), ("WITH", parameters)] {
+        for (word, items, next) in
+            [("INCLUDE", &included, self.nulls_clause()), ("WITH", parameters, "")]
+        {
             if !items.is_empty() {
                 text += &format!(" {word} ({})", items.join(", "));
             }
+            text += next;
         }
         text.extend(
             predicate
@@ -137,7 +170,7 @@ pub(crate) fn find_index<'a>(
     schema: Option<&str>,
     name: &str,
 ) -> Option<RelationIndex<'a>> {
-    let schemas = schema.map_or_else(|| path.existing(image, false), |schema| vec![schema]);
+    let schemas = schema.map_or_else(|| path.existing(image, true), |schema| vec![schema]);
     let relation =
         schemas.into_iter().find_map(|schema| image.catalog.relation_with_index(schema, name))?;
     RelationIndex::all_of(&image.catalog, relation).find(|index| index.name() == name)
@@ -164,6 +197,16 @@ pub(crate) fn constraint_name<'a>(table: &'a Table, written: &'a str) -> &'a str
     }
     keys.find(|name| name.trim_end_matches(|c: char| c.is_ascii_digit()) == written)
         .unwrap_or(written)
+}
+
+/// Returns the names of a table's keys, checks and foreign keys, without those of unique indexes.
+pub(crate) fn constraint_names<'a>(
+    catalog: &'a Catalog,
+    table: &'a Table,
+) -> impl Iterator<Item = &'a String> {
+    let keys = constraint_keys(catalog, table).map(|(_, key)| &key.name);
+    let checks = table.columns.checks.iter().map(|check| &check.name);
+    keys.chain(checks).chain(table.foreign_keys.iter().map(|key| &key.name))
 }
 
 /// Returns the statements that create the indexes of a relation again, with their comments.

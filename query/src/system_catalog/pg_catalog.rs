@@ -3,27 +3,28 @@
 //! ```text
 //! tables      relations, columns and constraints; `indexes`
 //! database    schemas, types and access methods; `extensions`
-//! roles       accounts; `privileges`: functions that tell what they may do
+//! roles       accounts and their privileges
 //! routines    functions, operators and casts
-//! sequences   sequences, and the dependencies among relations; `descriptions`: comments
+//! sequences   sequences and rules; `descriptions`: comments
+//! dump        dependencies, and the rows that only pg_dump sees
 //! settings    `pg_settings`
+//! data        facts about built-in objects, generated from PostgreSQL
 //! functions   `format_type`, `pg_table_is_visible` ...
 //! ```
 //!
 //! The OID of a relation is 16384 plus its id. The OID of a schema is derived from its name, so all access nodes agree
 //! on it. Unique keys appear as indexes and constraints. Tables for features that do not exist here, such as policies
-//! and inheritance, are defined but always empty. The tables have the columns that tools use, not all of PostgreSQL's;
-//! lists of access rights are of texts.
+//! and inheritance, are defined but always empty.
 
+pub(super) mod data;
 pub(super) mod database;
 pub(super) mod descriptions;
-pub(super) mod empty_tables;
+pub(crate) mod dump;
 pub(crate) mod extensions;
 mod functions;
 pub(super) mod indexes;
 mod object_names;
 pub(crate) mod oid;
-mod privileges;
 pub(super) mod roles;
 pub(crate) mod routines;
 pub(super) mod sequences;
@@ -31,6 +32,7 @@ pub(super) mod settings;
 pub(super) mod tables;
 #[cfg(test)]
 mod tests;
+pub(crate) mod user_types;
 
 use std::sync::Arc;
 

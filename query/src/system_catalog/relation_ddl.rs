@@ -1,6 +1,7 @@
 //! Generates the statements that create views, sequences and comments again.
 
 pub(super) mod materialized;
+mod privileges;
 
 use std::collections::BTreeSet;
 
@@ -10,7 +11,7 @@ use hypertide_sql::functions::quote_literal;
 
 use super::{
     foreign_key_ddl,
-    indexes::index_statements,
+    indexes::{constraint_names, index_statements},
     table_ddl::{qualified, quoted},
     view_query,
 };
@@ -19,11 +20,14 @@ use super::{
 /// those of the tables, in this order.
 pub(super) fn other_definitions(catalog: &Catalog) -> Vec<String> {
     let mut statements = schema_definitions(catalog);
+    statements.extend(catalog.user_types().flat_map(super::user_types::type_statements));
     let mut links: Vec<_> = catalog.foreign_keys().collect();
     links.sort_by_key(|link| (&link.child.schema, &link.child.name));
     statements.extend(links.into_iter().map(foreign_key_ddl::add_statement));
+    statements.extend(constraint_comments(catalog));
     let is_free = |sequence: &&Sequence| {
-        sequence.owned_by.is_none() && catalog.dependent_defaults(sequence).next().is_none()
+        sequence.owned_by.is_none()
+            && !catalog.dependent_defaults(sequence).any(|(table, _)| catalog.is_visible(table.id))
     };
     for sequence in catalog.sequences().filter(is_free) {
         statements.push(create_sequence(sequence));
@@ -41,6 +45,7 @@ pub(super) fn other_definitions(catalog: &Catalog) -> Vec<String> {
             }
         }
     }
+    statements.extend(privileges::statements(catalog));
     statements
 }
 
@@ -159,6 +164,18 @@ pub(super) fn comments(catalog: &Catalog, relation: Relation<'_>) -> Vec<String>
         .map(|(object, text)| format!("COMMENT ON {object} IS {}", quote_literal(text)))
         .chain(index_statements(catalog, relation))
         .collect()
+}
+
+/// Returns the comments on all constraints, in an order that does not depend on the ids of tables.
+fn constraint_comments(catalog: &Catalog) -> BTreeSet<String> {
+    let comments = catalog.tables().flat_map(|table| {
+        constraint_names(catalog, table).filter_map(|name| {
+            let text = quote_literal(catalog.constraint_comment(table.id, name)?);
+            let table = qualified(&table.schema, &table.name);
+            Some(format!("COMMENT ON CONSTRAINT {} ON {table} IS {text}", quoted(name)))
+        })
+    });
+    comments.collect()
 }
 
 /// Several tables may call the sequence, and each has this statement.

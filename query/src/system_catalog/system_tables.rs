@@ -1,33 +1,42 @@
 //! The list of all system tables: those of `pg_catalog`, and the views of the other system schemas.
 //!
 //! Name resolution, rights, `regclass` and the entries of the views in `pg_class` and `pg_attribute` derive from it. The rows
-//! of a table are computed when a statement names it.
+//! of a table are computed when a statement names it. Every table and view of PostgreSQL exists, with its columns in its
+//! order. One that is not declared here describes a feature that Hypertide lacks, and is empty.
 
-use std::sync::Arc;
+pub(super) mod layout;
+mod system_table;
+
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, LazyLock},
+};
 
 use datafusion::catalog::{MemTable, TableProvider};
+use hypertide_sql::pg_types::catalog::catalog;
 
+use self::system_table::DeclaredTable;
+pub(super) use self::system_table::SystemTable;
 use super::{
     pg_catalog::{
-        PG_CATALOG, database, descriptions, empty_tables, extensions, indexes,
+        PG_CATALOG, data, database, descriptions, dump, extensions, indexes,
         oid::{PG_CLASS, PG_EXTENSION, PG_NAMESPACE, PG_PROC, PG_REWRITE},
         roles, routines, sequences, settings, tables,
     },
     row_source::{
-        FromCluster, FromImage, FromSession, FromSnapshot, FromSurvey, RowSource,
+        FromCluster, FromImage, FromSession, FromSnapshot, FromStatistics, FromSurvey, RowSource,
         SystemTableContext,
     },
-    typed_row::TypedColumn,
     views::{
-        activity, caggs, cluster, columnstore, definitions, information, jobs, locks, timescale,
-        timescale_catalog,
+        activity, caggs, cluster, columnstore, cursors, definitions, grants, information, jobs,
+        locks, statistics, timescale, timescale_catalog,
     },
 };
 use crate::{
     Error,
     access::{
         Object,
-        Right::{self, Any, Define, Measure, Monitor, Read},
+        Right::{self, Any, Define, Monitor, Read},
     },
     waits::survey::SessionQuestion,
 };
@@ -38,9 +47,21 @@ const INFORMATION: &str = "information_schema";
 const TIMESCALE_CATALOG: &str = "_timescaledb_catalog";
 const HYPERTIDE: &str = "hypertide";
 
-/// All system tables.
+/// All system tables, sorted by name and schema.
+pub(super) static SYSTEM_TABLES: LazyLock<Vec<SystemTable>> =
+    LazyLock::new(|| SystemTable::list_all(DECLARED_TABLES));
+
+/// Functions of `pg_catalog` without arguments that return rows.
+static FUNCTION_TABLES: &[(&str, &dyn RowSource)] = &[
+    ("pg_available_extension_versions", &FromImage(extensions::versions)),
+    ("pg_available_extensions", &FromImage(extensions::available)),
+    ("pg_get_keywords", &FromImage(data::keywords)),
+    ("pg_show_all_settings", &FromSession(settings::settings)),
+    ("pg_timezone_names", &FromImage(settings::time_zones)),
+];
+
 #[rustfmt::skip]
-pub(super) static SYSTEM_TABLES: &[SystemTable] = &[
+static DECLARED_TABLES: &[DeclaredTable] = &[
     table(PG_CATALOG, "pg_aggregate", None, Any, &FromImage(routines::aggregates)),
     table(PG_CATALOG, "pg_am", None, Any, &FromImage(database::access_methods)),
     table(PG_CATALOG, "pg_attrdef", None, Any, &FromImage(tables::defaults)),
@@ -50,10 +71,11 @@ pub(super) static SYSTEM_TABLES: &[SystemTable] = &[
     table(PG_CATALOG, "pg_available_extension_versions", None, Any, &FromImage(extensions::versions)),
     table(PG_CATALOG, "pg_available_extensions", None, Any, &FromImage(extensions::available)),
     table(PG_CATALOG, "pg_cast", Some(2605), Any, &FromImage(routines::casts)),
-    table(PG_CATALOG, "pg_class", Some(PG_CLASS), Any, &FromImage(tables::classes)),
+    table(PG_CATALOG, "pg_class", Some(PG_CLASS), Any, &FromSession(tables::classes)),
     table(PG_CATALOG, "pg_constraint", Some(2606), Any, &FromImage(tables::constraints)),
+    table(PG_CATALOG, "pg_cursors", None, Any, &FromSession(cursors::cursors)),
     table(PG_CATALOG, "pg_database", Some(1262), Any, &FromImage(database::databases)),
-    table(PG_CATALOG, "pg_depend", None, Any, &FromImage(sequences::dependencies)),
+    table(PG_CATALOG, "pg_depend", None, Any, &FromSession(dump::dependencies::dependencies)),
     table(PG_CATALOG, "pg_description", None, Any, &FromImage(descriptions::descriptions)),
     table(PG_CATALOG, "pg_extension", Some(PG_EXTENSION), Any, &FromImage(extensions::installed)),
     table(PG_CATALOG, "pg_index", Some(2610), Any, &FromImage(indexes::indexes)),
@@ -72,42 +94,43 @@ pub(super) static SYSTEM_TABLES: &[SystemTable] = &[
     table(PG_CATALOG, "pg_stat_activity", None, Any, &FromSurvey(activity::activity)),
     table(PG_CATALOG, "pg_tables", None, Any, &FromImage(tables::table_list)),
     table(PG_CATALOG, "pg_tablespace", Some(1213), Any, &FromImage(database::tablespaces)),
+    table(PG_CATALOG, "pg_trigger", None, Any, &FromSession(dump::restore_steps::triggers)),
     table(PG_CATALOG, "pg_type", Some(1247), Any, &FromImage(database::types)),
+    table(PG_CATALOG, "pg_db_role_setting", None, Any, &FromImage(roles::settings)),
+    table(PG_CATALOG, "pg_default_acl", None, Any, &FromImage(roles::access_lists::defaults)),
+    table(PG_CATALOG, "pg_group", None, Any, &FromImage(roles::groups)),
+    table(PG_CATALOG, "pg_shadow", None, Define, &FromImage(roles::shadow)),
+    table(PG_CATALOG, "pg_shdepend", None, Any, &FromImage(roles::access_lists::dependencies)),
     table(PG_CATALOG, "pg_user", None, Any, &FromImage(roles::users)),
     table(PG_CATALOG, "pg_views", None, Any, &FromImage(tables::view_list)),
 
-    table(PG_CATALOG, "pg_collation", None, Any, &empty_tables::COLLATION),
-    table(PG_CATALOG, "pg_conversion", None, Any, &empty_tables::CONVERSION),
-    table(PG_CATALOG, "pg_db_role_setting", None, Any, &empty_tables::DB_ROLE_SETTING),
-    table(PG_CATALOG, "pg_default_acl", None, Any, &empty_tables::DEFAULT_ACL),
-    table(PG_CATALOG, "pg_enum", None, Any, &empty_tables::ENUM),
-    table(PG_CATALOG, "pg_event_trigger", None, Any, &empty_tables::EVENT_TRIGGER),
-    table(PG_CATALOG, "pg_foreign_data_wrapper", None, Any, &empty_tables::FOREIGN_DATA_WRAPPER),
-    table(PG_CATALOG, "pg_foreign_server", None, Any, &empty_tables::FOREIGN_SERVER),
-    table(PG_CATALOG, "pg_foreign_table", None, Any, &empty_tables::FOREIGN_TABLE),
-    table(PG_CATALOG, "pg_inherits", None, Any, &empty_tables::INHERITS),
-    table(PG_CATALOG, "pg_largeobject_metadata", None, Any, &empty_tables::LARGEOBJECT_METADATA),
-    table(PG_CATALOG, "pg_opclass", Some(2616), Any, &empty_tables::OPCLASS),
-    table(PG_CATALOG, "pg_opfamily", Some(2753), Any, &empty_tables::OPFAMILY),
-    table(PG_CATALOG, "pg_parameter_acl", None, Any, &empty_tables::PARAMETER_ACL),
-    table(PG_CATALOG, "pg_partitioned_table", None, Any, &empty_tables::PARTITIONED_TABLE),
-    table(PG_CATALOG, "pg_policy", None, Any, &empty_tables::POLICY),
-    table(PG_CATALOG, "pg_publication", None, Any, &empty_tables::PUBLICATION),
-    table(PG_CATALOG, "pg_publication_namespace", None, Any, &empty_tables::PUBLICATION_NAMESPACE),
-    table(PG_CATALOG, "pg_publication_rel", None, Any, &empty_tables::PUBLICATION_REL),
-    table(PG_CATALOG, "pg_range", None, Any, &empty_tables::RANGE),
-    table(PG_CATALOG, "pg_seclabel", None, Any, &empty_tables::SECLABEL),
-    table(PG_CATALOG, "pg_shdescription", None, Any, &empty_tables::SHDESCRIPTION),
-    table(PG_CATALOG, "pg_statistic_ext", None, Any, &empty_tables::STATISTIC_EXT),
-    table(PG_CATALOG, "pg_subscription", None, Any, &empty_tables::SUBSCRIPTION),
-    table(PG_CATALOG, "pg_transform", None, Any, &empty_tables::TRANSFORM),
-    table(PG_CATALOG, "pg_trigger", Some(2620), Any, &empty_tables::TRIGGER),
-    table(PG_CATALOG, "pg_ts_config", None, Any, &empty_tables::TS_CONFIG),
-    table(PG_CATALOG, "pg_ts_dict", None, Any, &empty_tables::TS_DICT),
-    table(PG_CATALOG, "pg_ts_parser", None, Any, &empty_tables::TS_PARSER),
-    table(PG_CATALOG, "pg_ts_template", None, Any, &empty_tables::TS_TEMPLATE),
-    table(PG_CATALOG, "pg_user_mappings", None, Any, &empty_tables::USER_MAPPINGS),
-    table(PG_CATALOG, "pg_user_mapping", None, Any, &empty_tables::USER_MAPPING),
+    table(PG_CATALOG, "pg_enum", None, Any, &FromImage(super::pg_catalog::user_types::labels)),
+    table(PG_CATALOG, "pg_shdescription", None, Any, &FromImage(descriptions::shared_descriptions)),
+
+    table(PG_CATALOG, "pg_collation", None, Any, &data::COLLATIONS),
+    table(PG_CATALOG, "pg_opclass", None, Any, &data::OPERATOR_CLASSES),
+    table(PG_CATALOG, "pg_opfamily", None, Any, &data::OPERATOR_FAMILIES),
+    table(PG_CATALOG, "pg_prepared_statements", None, Any, &FromSession(activity::prepared::statements)),
+    table(PG_CATALOG, "pg_range", None, Any, &data::RANGES),
+    table(PG_CATALOG, "pg_timezone_names", None, Any, &FromImage(settings::time_zones)),
+
+    table(PG_CATALOG, "pg_stat_all_indexes", None, Any, &FromImage(statistics::relations::indexes)),
+    table(PG_CATALOG, "pg_stat_all_tables", None, Any, &FromStatistics(statistics::relations::tables)),
+    table(PG_CATALOG, "pg_stat_archiver", None, Any, &FromSession(statistics::server::archiver)),
+    table(PG_CATALOG, "pg_stat_bgwriter", None, Any, &FromSession(statistics::server::background_writer)),
+    table(PG_CATALOG, "pg_stat_database", None, Any, &FromStatistics(statistics::server::databases)),
+    table(PG_CATALOG, "pg_stat_database_conflicts", None, Any, &FromImage(statistics::server::conflicts)),
+    table(PG_CATALOG, "pg_stat_gssapi", None, Any, &FromSurvey(activity::encryption::gssapi)),
+    table(PG_CATALOG, "pg_stat_ssl", None, Any, &FromSurvey(activity::encryption::tls)),
+    table(PG_CATALOG, "pg_stat_user_indexes", None, Any, &FromImage(statistics::relations::indexes)),
+    table(PG_CATALOG, "pg_stat_user_tables", None, Any, &FromStatistics(statistics::relations::tables)),
+    table(PG_CATALOG, "pg_stat_wal", None, Any, &FromSession(statistics::server::log_writes)),
+    table(PG_CATALOG, "pg_statio_all_indexes", None, Any, &FromImage(statistics::relations::index_blocks)),
+    table(PG_CATALOG, "pg_statio_all_sequences", None, Any, &FromImage(statistics::relations::sequence_blocks)),
+    table(PG_CATALOG, "pg_statio_all_tables", None, Any, &FromStatistics(statistics::relations::table_blocks)),
+    table(PG_CATALOG, "pg_statio_user_indexes", None, Any, &FromImage(statistics::relations::index_blocks)),
+    table(PG_CATALOG, "pg_statio_user_sequences", None, Any, &FromImage(statistics::relations::sequence_blocks)),
+    table(PG_CATALOG, "pg_statio_user_tables", None, Any, &FromStatistics(statistics::relations::table_blocks)),
 
     table(TIMESCALE, "chunks", Some(14_000), Any, &FromImage(timescale::chunks)),
     table(TIMESCALE, "compression_settings", Some(14_001), Any, &FromImage(timescale::compression_settings)),
@@ -117,8 +140,8 @@ pub(super) static SYSTEM_TABLES: &[SystemTable] = &[
     table(TIMESCALE, "hypertables", Some(14_004), Any, &FromImage(timescale::hypertables)),
     table(TIMESCALE, "job_stats", Some(14_005), Any, &FromImage(jobs::job_stats)),
     table(TIMESCALE, "jobs", Some(14_006), Any, &FromImage(jobs::jobs)),
-    table(TIMESCALE, "job_errors", Some(14_060), Measure, &FromImage(jobs::job_errors)),
-    table(TIMESCALE, "job_history", Some(14_061), Measure, &FromImage(jobs::job_history)),
+    table(TIMESCALE, "job_errors", Some(14_060), Any, &FromSession(jobs::job_errors)),
+    table(TIMESCALE, "job_history", Some(14_061), Any, &FromSession(jobs::job_history)),
     table(TIMESCALE, "hypertable_compression_settings", Some(14_062), Any, &FromImage(columnstore::hypertable_settings)),
     table(TIMESCALE, "hypertable_columnstore_settings", Some(14_063), Any, &FromImage(columnstore::hypertable_settings)),
     table(TIMESCALE, "chunk_compression_settings", Some(14_064), Any, &FromImage(columnstore::chunk_settings)),
@@ -127,16 +150,38 @@ pub(super) static SYSTEM_TABLES: &[SystemTable] = &[
     table(EXPERIMENTAL, "chunk_replication_status", Some(14_007), Any, &FromImage(cluster::chunk_replication_status)),
     table(EXPERIMENTAL, "policies", Some(14_068), Any, &FromImage(jobs::cagg_policies)),
 
+    table(INFORMATION, "administrable_role_authorizations", None, Any, &FromSession(grants::memberships::<true>)),
+    table(INFORMATION, "applicable_roles", None, Any, &FromSession(grants::memberships::<false>)),
+    table(INFORMATION, "column_privileges", None, Any, &FromSession(grants::columns::<true>)),
+    table(INFORMATION, "enabled_roles", None, Any, &FromSession(grants::enabled_roles)),
+    table(INFORMATION, "role_column_grants", None, Any, &FromSession(grants::columns::<false>)),
+    table(INFORMATION, "role_table_grants", None, Any, &FromSession(grants::tables::<false>)),
+    table(INFORMATION, "role_usage_grants", None, Any, &FromSession(grants::usage::<false>)),
+    table(INFORMATION, "table_privileges", None, Any, &FromSession(grants::tables::<true>)),
+    table(INFORMATION, "usage_privileges", None, Any, &FromSession(grants::usage::<true>)),
+
     table(INFORMATION, "check_constraints", Some(14_008), Any, &FromImage(information::check_constraints)),
-    table(INFORMATION, "columns", Some(14_009), Any, &FromImage(information::columns)),
+    table(INFORMATION, "columns", Some(14_009), Any, &FromSession(information::columns::columns)),
     table(INFORMATION, "constraint_column_usage", Some(14_080), Any, &FromImage(information::constraint_column_usage)),
     table(INFORMATION, "key_column_usage", Some(14_010), Any, &FromImage(information::key_column_usage)),
     table(INFORMATION, "referential_constraints", Some(14_081), Any, &FromImage(information::referential_constraints)),
     table(INFORMATION, "schemata", Some(14_011), Any, &FromImage(information::schemata)),
     table(INFORMATION, "sequences", Some(14_012), Any, &FromImage(information::sequences)),
     table(INFORMATION, "table_constraints", Some(14_013), Any, &FromImage(information::table_constraints)),
-    table(INFORMATION, "tables", Some(14_014), Any, &FromImage(information::tables)),
+    table(INFORMATION, "tables", Some(14_014), Any, &FromSession(information::tables)),
     table(INFORMATION, "views", Some(14_015), Any, &FromImage(information::views)),
+    table(INFORMATION, "character_sets", None, Any, &FromImage(information::types::character_sets)),
+    table(INFORMATION, "collation_character_set_applicability", None, Any, &FromImage(information::types::collation_sets)),
+    table(INFORMATION, "collations", None, Any, &FromImage(information::types::collations)),
+    table(INFORMATION, "column_column_usage", None, Any, &FromSession(information::usage::column_column_usage)),
+    table(INFORMATION, "column_udt_usage", None, Any, &FromSession(information::usage::column_udt_usage)),
+    table(INFORMATION, "constraint_table_usage", None, Any, &FromSession(information::usage::constraint_table_usage)),
+    table(INFORMATION, "element_types", None, Any, &FromSession(information::types::element_types)),
+    table(INFORMATION, "information_schema_catalog_name", None, Any, &FromImage(information::types::catalog_name)),
+    table(INFORMATION, "parameters", None, Any, &FromSession(information::routines::parameters)),
+    table(INFORMATION, "routines", None, Any, &FromSession(information::routines::routines)),
+    table(INFORMATION, "view_column_usage", None, Any, &FromSession(information::usage::view_column_usage)),
+    table(INFORMATION, "view_table_usage", None, Any, &FromSession(information::usage::view_table_usage)),
 
     table(TIMESCALE_CATALOG, "chunk", Some(14_016), Any, &FromImage(timescale::chunk_catalog)),
     table(TIMESCALE_CATALOG, "hypertable", Some(14_066), Any, &FromImage(timescale_catalog::hypertables)),
@@ -144,6 +189,7 @@ pub(super) static SYSTEM_TABLES: &[SystemTable] = &[
 
     table(HYPERTIDE, "cagg_chunks", Some(14_041), Any, &FromSnapshot(caggs::source_chunks)),
     table(HYPERTIDE, "caggs", Some(14_042), Any, &FromSnapshot(caggs::states)),
+    table(HYPERTIDE, "database_definitions", Some(14_095), Read, &FromSnapshot(definitions::database_definitions)),
     table(HYPERTIDE, "definitions", Some(14_017), Read, &FromSnapshot(definitions::definitions)),
     table(HYPERTIDE, "joins", Some(14_018), Monitor, &FromCluster(cluster::joins)),
     table(HYPERTIDE, "moves", Some(14_019), Monitor, &FromCluster(cluster::moves)),
@@ -154,42 +200,55 @@ pub(super) static SYSTEM_TABLES: &[SystemTable] = &[
     table(HYPERTIDE, "replicas", Some(14_024), Monitor, &FromCluster(cluster::replicas)),
 ];
 
-/// A table or view of the system.
-pub(super) struct SystemTable {
-    pub(super) schema: &'static str,
-    pub(super) name: &'static str,
-    /// Value as a `regclass`, which never changes. A table of `pg_catalog` has PostgreSQL's, if tools refer to it. Every
-    /// other table has one from 14000 up.
-    pub(super) oid: Option<i64>,
-    /// Right that reading needs.
-    pub(super) right: Right,
-    rows: &'static dyn RowSource,
-}
-
-impl SystemTable {
-    pub(super) fn columns(&self) -> &'static [TypedColumn] {
-        self.rows.columns()
-    }
-}
-
 const fn table(
     schema: &'static str,
     name: &'static str,
     oid: Option<i64>,
     right: Right,
     rows: &'static dyn RowSource,
-) -> SystemTable {
-    SystemTable { schema, name, oid, right, rows }
+) -> DeclaredTable {
+    DeclaredTable { schema, name, oid, right, rows }
 }
 
 /// Returns true for a schema that consists of system tables.
 pub(crate) fn is_system_schema(schema: &str) -> bool {
-    SYSTEM_TABLES.iter().any(|table| table.schema == schema)
+    static SCHEMAS: LazyLock<BTreeSet<&str>> =
+        LazyLock::new(|| DECLARED_TABLES.iter().map(|table| table.schema).collect());
+    SCHEMAS.contains(schema)
 }
 
 /// Finds a system table by its name.
 pub(super) fn find_table(schema: &str, name: &str) -> Option<&'static SystemTable> {
-    SYSTEM_TABLES.iter().find(|table| table.name == name && table.schema == schema)
+    SYSTEM_TABLES.get(
+        SYSTEM_TABLES
+            .binary_search_by(|table| (table.name, table.schema).cmp(&(name, schema)))
+            .ok()?,
+    )
+}
+
+/// Returns the OID of a system table that is no view.
+pub(crate) fn table_oid(schema: &str, name: &str) -> Option<i64> {
+    find_table(schema, name).filter(|table| !table.is_view()).map(|table| table.oid)
+}
+
+/// Returns the name under which [`read_table`] has the rows of a function, if it has them.
+pub(crate) fn function_table(function: &str) -> Option<String> {
+    FUNCTION_TABLES.iter().any(|(name, _)| *name == function).then(|| format!("{function}()"))
+}
+
+fn read_function(
+    name: &str,
+    context: &SystemTableContext<'_>,
+) -> Result<Option<Arc<dyn TableProvider>>, Error> {
+    let Some((_, rows)) = FUNCTION_TABLES.iter().find(|(known, _)| *known == name) else {
+        return Ok(None);
+    };
+    let batch = rows.compute_batch(context, None)?;
+    let columns = catalog().procedures(name).iter().flat_map(|procedure| &procedure.columns);
+    let positions: Result<Vec<usize>, _> =
+        columns.map(|(name, _)| batch.schema_ref().index_of(name)).collect();
+    let batch = batch.project(&positions?)?;
+    Ok(Some(Arc::new(MemTable::try_new(batch.schema(), vec![vec![batch]])?)))
 }
 
 /// Computes the rows of a system table, if the role may read it; `None` if there is no such table.
@@ -201,6 +260,9 @@ pub(crate) async fn read_table(
     if (schema, name) == (TIMESCALE, "stat_chunk_activity") {
         return Err(Error::unsupported(format_args!("the view {name}")));
     }
+    if let (PG_CATALOG, Some(function)) = (schema, name.strip_suffix("()")) {
+        return read_function(function, context);
+    }
     let Some(table) = find_table(schema, name) else { return Ok(None) };
     context.rights.check(table.right, Object::View(name))?;
     let status = match table.rows.needs_status() {
@@ -211,25 +273,46 @@ pub(crate) async fn read_table(
         let ask = || context.waits.survey_for(context.waiter, SessionQuestion::Activity);
         context.survey.get_or_init(ask).await;
     }
+    if table.rows.needs_statistics() {
+        context.statistics.get_or_init(|| context.waits.survey_statistics(context.waiter)).await;
+    }
     let batch = table.rows.compute_batch(context, status.as_ref())?;
+    let batch = dump::adjust_rows(name, batch, context)?;
+    let batch = table.arrange_columns(&batch, context.snapshot.image.catalog.database_name())?;
     Ok(Some(Arc::new(MemTable::try_new(batch.schema(), vec![vec![batch]])?)))
 }
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
-
     use super::*;
 
     #[test]
     fn names_and_oids_are_unique_and_every_view_has_an_oid() {
         let mut names = BTreeSet::new();
         let mut oids = BTreeSet::new();
-        for SystemTable { schema, name, oid, .. } in SYSTEM_TABLES {
+        for SystemTable { schema, name, oid, layout, .. } in SYSTEM_TABLES.iter() {
             assert!(names.insert((schema, name)), "{schema}.{name} occurs twice");
-            assert!(oid.is_none_or(|oid| oids.insert(oid)), "the OID of {name} is taken");
-            let is_view = matches!(oid, Some(14_000..16_384));
-            assert_eq!(is_view, *schema != PG_CATALOG, "{schema}.{name} has the OID {oid:?}");
+            assert!(oids.insert(oid), "the OID of {name} is taken");
+            let is_own = (14_000..16_384).contains(oid) && *schema != PG_CATALOG;
+            assert!(
+                is_own || layout.is_some_and(|layout| layout.oid == *oid),
+                "{schema}.{name} has the OID {oid}"
+            );
         }
+    }
+
+    #[test]
+    fn rows_declare_the_columns_of_postgresql() {
+        let mut faults = Vec::new();
+        for table in SYSTEM_TABLES.iter() {
+            let declared: BTreeSet<&str> =
+                table.rows.columns().iter().map(|column| column.name).collect();
+            let shown: BTreeSet<&str> = table.columns().iter().map(|column| column.name).collect();
+            let missing = shown.difference(&declared).filter(|_| table.schema != INFORMATION);
+            faults.extend(
+                declared.difference(&shown).chain(missing).map(|column| (table.name, *column)),
+            );
+        }
+        assert_eq!(faults, []);
     }
 }

@@ -4,6 +4,8 @@
 //! They omit what applies only to this cluster: ids, names of nodes, and the placement of chunks. If a table does not
 //! use all data nodes, a comment says so.
 
+pub(crate) mod storage_clauses;
+
 use std::collections::BTreeMap;
 
 use hypertide_meta::{
@@ -20,7 +22,9 @@ use hypertide_proto::{
 };
 use hypertide_sql::pg_types::{text_output, time_zone::Zone, uuid_v7::uuid_at};
 
-use super::{indexes::constraint_keys, job_ddl::job_statements, relation_ddl, row_expression};
+use super::{
+    indexes::constraint_keys, job_ddl::job_statements, relation_ddl, row_expression, user_types,
+};
 
 const SECOND_MICROS: i64 = 1_000_000;
 /// Number of dimensions that `create_hypertable` takes.
@@ -43,26 +47,33 @@ pub(crate) fn definitions(image: &Image, table: &Table) -> Vec<Definition> {
     let late = |statement| Definition { statement, after_data: true };
     let (before, after) = relation_ddl::sequences_of(&image.catalog, table);
     let comments = relation_ddl::comments(&image.catalog, Relation::Table(table));
-    let all = before
-        .into_iter()
+    let all = user_types::types_of_table(&image.catalog, table)
+        .flat_map(user_types::type_statements)
+        .chain(before)
         .chain([create_table(&image.catalog, table)])
         .chain(after)
-        .chain(comments);
+        .chain(comments)
+        .chain(storage_clauses::alter_statement(table, image.catalog.storage_hints(table.id)));
     let mut all: Vec<Definition> = all.map(early).collect();
-    if let Some(made) = table.hypertable() {
-        all.push(early(create_hypertable(image, table, made)));
-        all.extend(added_dimensions(table, made).map(early));
-        if made.min_in_sync != default_min_in_sync(made.replication_factor) {
-            let (name, replicas) = (relation(table), made.min_in_sync);
-            all.push(early(format!("SELECT set_min_in_sync({name}, {replicas})")));
-        }
-        all.extend(made.compression.iter().map(|how| early(compression(table, made, how))));
-        all.extend(compressed(image, table).into_iter().map(late));
-    }
+    all.extend(hypertable_statements(image, table).into_iter().map(early));
+    all.extend(compressed(image, table).into_iter().map(late));
+    all.extend(unvalidated_checks(table).map(late));
     all.extend(late_defaults(&image.catalog, table).into_iter().map(late));
     all.extend(
         job_statements(&image.catalog, table.id, &table.schema, &table.name).into_iter().map(late),
     );
+    all
+}
+
+/// Returns the statements that make an empty table the hypertable that it was; none for another table.
+pub(super) fn hypertable_statements(image: &Image, table: &Table) -> Vec<String> {
+    let Some(made) = table.hypertable() else { return Vec::new() };
+    let mut all = vec![create_hypertable(image, table, made)];
+    all.extend(added_dimensions(table, made));
+    if made.min_in_sync != default_min_in_sync(made.replication_factor) {
+        all.push(format!("SELECT set_min_in_sync({}, {})", relation(table), made.min_in_sync));
+    }
+    all.extend(made.compression.iter().map(|how| compression(table, made, how)));
     all
 }
 
@@ -89,12 +100,17 @@ fn list<'a>(names: impl Iterator<Item = &'a str>) -> String {
     names.map(quoted).collect::<Vec<_>>().join(", ")
 }
 
-fn create_table(catalog: &Catalog, table: &Table) -> String {
+pub(super) fn create_table(catalog: &Catalog, table: &Table) -> String {
     let columns = table.columns.columns.iter().map(|column| {
         let Column { name, column_type, nullable, .. } = column;
+        let column_type = user_types::declared_name(catalog, *column_type);
         let default = value_clause(catalog, table, column);
         let null = if *nullable { "" } else { " NOT NULL" };
-        format!("    {} {column_type}{default}{null}", quoted(name))
+        let hints = catalog.storage_hints(table.id).columns.get(column.stored_name());
+        let collation = hints.and_then(|hints| hints.collation.as_deref());
+        let collation =
+            collation.map_or_else(String::new, |own| format!(" COLLATE {}", quoted(own)));
+        format!("    {} {column_type}{collation}{default}{null}", quoted(name))
     });
     let keys = constraint_keys(catalog, table).map(|(_, key)| {
         let Key { name, primary, .. } = key;
@@ -102,9 +118,10 @@ fn create_table(catalog: &Catalog, table: &Table) -> String {
         let columns = positions.filter_map(|at| table.columns.columns.get(at));
         let kind = if *primary { "PRIMARY KEY" } else { "UNIQUE" };
         let columns = list(columns.map(|column| column.name.as_str()));
-        format!("    CONSTRAINT {} {kind} ({columns})", quoted(name))
+        format!("    CONSTRAINT {} {kind}{} ({columns})", quoted(name), key.nulls_clause())
+            + &storage_clauses::key_clause(catalog.storage_hints(table.id), name)
     });
-    let checks = table.columns.checks.iter().map(|check| {
+    let checks = table.columns.checks.iter().filter(|check| !check.is_unvalidated).map(|check| {
         let condition = row_expression::current_text(&table.columns, &check.condition);
         format!("    CONSTRAINT {} CHECK ({condition})", quoted(&check.name))
     });
@@ -134,6 +151,18 @@ fn value_clause(catalog: &Catalog, table: &Table, column: &Column) -> String {
             format!(" GENERATED {when} AS IDENTITY (SEQUENCE NAME {name} {options})")
         }
     }
+}
+
+/// Returns the statements that add the checks which rows may violate.
+fn unvalidated_checks(table: &Table) -> impl Iterator<Item = String> {
+    table.columns.checks.iter().filter(|check| check.is_unvalidated).map(|check| {
+        format!(
+            "ALTER TABLE {} ADD CONSTRAINT {} CHECK ({}) NOT VALID",
+            qualified(&table.schema, &table.name),
+            quoted(&check.name),
+            row_expression::current_text(&table.columns, &check.condition)
+        )
+    })
 }
 
 /// Returns the statements that set the defaults which CREATE TABLE leaves out.
@@ -338,7 +367,7 @@ pub(crate) fn parts(image: &Image, table: &Table) -> Vec<String> {
 }
 
 /// Generates statements that compress the chunks again, for all spans of time in which every chunk is compressed.
-fn compressed(image: &Image, table: &Table) -> Vec<String> {
+pub(super) fn compressed(image: &Image, table: &Table) -> Vec<String> {
     let Some(column_type) = table.hypertable().and_then(|made| time_type(table, made)) else {
         return Vec::new();
     };

@@ -6,8 +6,8 @@ use hypertide_proto::{ids::TableId, version::ClusterVersion};
 
 use super::Command;
 use crate::catalog::{
-    CaggChange, CommitRecord, DimensionChange, LockMode, ObjectChange, RelationChange,
-    SequenceMove, StagedChange, TableChange, row::encode,
+    CaggChange, CommitRecord, DatabaseChange, DimensionChange, IndexChange, LockMode, ObjectChange,
+    RelationChange, SequenceMove, StagedChange, TableChange, row::encode,
 };
 
 const UNVERSIONED: ClusterVersion = ClusterVersion::UNVERSIONED;
@@ -48,7 +48,7 @@ pub(crate) enum TableEffect {
     Constrains,
     /// It replaces all their chunks.
     Empties,
-    /// It changes their kind, and replaces all their chunks.
+    /// It changes their kind or their columns, and replaces all their chunks.
     Converts,
 }
 
@@ -74,6 +74,7 @@ impl Command {
         match self {
             Self::CreateTable { columns, .. } => {
                 let versions = columns.columns.iter().map(|column| column.column_type.since());
+                let versions = versions.chain(columns.keys.iter().map(|key| key.since()));
                 staged(versions.fold(UNVERSIONED, Ord::max))
                     .add_bytes(ITEM_BYTES * columns.columns.len())
             }
@@ -114,6 +115,9 @@ impl Command {
                 };
                 staged(ClusterVersion::TIMESCALE_API).on_table(table, effect)
             }
+            Self::ReplaceChunks { table, .. } => {
+                staged(ClusterVersion::DATABASES).on_table(table, Converts)
+            }
             Self::RequireChunks { table, chunks } => staged(ClusterVersion::TIMESCALE_API)
                 .on_table(table, UsesColumns)
                 .add_bytes(NUMBER_BYTES * chunks.len()),
@@ -127,9 +131,13 @@ impl Command {
             }
             Self::AlterJob { .. } => staged(ClusterVersion::TIMESCALE_API),
             Self::FinishJob { .. } => immediate(ClusterVersion::TIMESCALE_API),
+            Self::ChangeAccess(change) => {
+                staged(ClusterVersion::DATABASES).add_bytes(encode(change).len())
+            }
+            Self::CreateRole { changes, .. } | Self::AlterRole { changes, .. } => {
+                staged(changes.iter().map(|change| change.since()).fold(UNVERSIONED, Ord::max))
+            }
             Self::RemoveJob { .. }
-            | Self::CreateRole { .. }
-            | Self::AlterRole { .. }
             | Self::DropRole { .. }
             | Self::ReassignOwned { .. }
             | Self::GrantPrivileges { .. } => staged(UNVERSIONED),
@@ -157,6 +165,15 @@ impl Command {
             Self::MoveBuckets(moves) => {
                 immediate(ClusterVersion::CONCURRENT_CLIENTS).add_bytes(ITEM_BYTES * moves.len())
             }
+            Self::ChangeDatabase(change) => change.properties(),
+            Self::InScope { command, .. } => {
+                let inner = command.properties();
+                CommandProperties {
+                    since: inner.since.max(ClusterVersion::DATABASES),
+                    is_staged: false,
+                    ..inner
+                }
+            }
             Self::ChangeLocks(change) => {
                 repeatable(ClusterVersion::LOCKS).add_bytes(encode(change).len())
             }
@@ -173,6 +190,7 @@ impl Command {
             Self::MoveSequence { how: SequenceMove::GiveBack { .. }, .. } => {
                 immediate(ClusterVersion::SMALL_WRITES)
             }
+            Self::BeginSeal { .. } => immediate(ClusterVersion::DATABASES),
             Self::Abort { .. }
             | Self::BlockNewChunks(_)
             | Self::SetFirstPassword { .. }
@@ -222,6 +240,10 @@ impl Command {
     /// Returns the mode in which a session locks the [used tables](Self::used_tables); `None` if it needs no lock.
     #[must_use]
     pub fn lock_mode(&self) -> Option<LockMode> {
+        if matches!(self, Self::AlterTable { changes, .. } if matches!(changes[..], [TableChange::ValidateCheck(_) | TableChange::ValidateForeignKey(_)]))
+        {
+            return Some(LockMode::ShareUpdateExclusive);
+        }
         let CommandProperties { effect, values, .. } = self.properties();
         match values {
             ValueEffect::Keeps => effect.changes_version().then_some(LockMode::AccessExclusive),
@@ -311,9 +333,17 @@ impl TableChange {
         use TableEffect::{Alters, Constrains};
         use ValueEffect::{Discards, Keeps, Renames};
         let (since, effect, values) = match self {
-            Self::AddKey { .. }
-            | Self::AddCheck { .. }
-            | Self::SetNullable { nullable: false, .. } => (UNVERSIONED, Constrains, Keeps),
+            Self::AddCheck { check } if check.is_unvalidated => {
+                (ClusterVersion::DATABASES, Constrains, Keeps)
+            }
+            Self::SetType { .. }
+            | Self::SetGeneration { .. }
+            | Self::SetTiming { .. }
+            | Self::ValidateCheck(_) => (ClusterVersion::DATABASES, Alters, Keeps),
+            Self::AddKey { key } => (key.since(), Constrains, Keeps),
+            Self::AddCheck { .. } | Self::SetNullable { nullable: false, .. } => {
+                (UNVERSIONED, Constrains, Keeps)
+            }
             Self::DropColumn { .. } => (UNVERSIONED, Alters, Discards),
             Self::RenameColumn { .. } | Self::Rename { .. } => (UNVERSIONED, Alters, Renames),
             Self::AddColumn { column, .. } => (column.column_type.since(), Alters, Keeps),
@@ -337,8 +367,11 @@ impl RelationChange {
     fn properties(&self) -> CommandProperties<'_> {
         match self {
             Self::CreateView { query, .. } => staged(UNVERSIONED).add_bytes(query.text.len()),
-            Self::Cagg(CaggChange::Create(new)) => staged(ClusterVersion::TIMESCALE_API)
-                .add_bytes(new.query.text.len() + ITEM_BYTES * new.store_columns.columns.len()),
+            Self::Cagg(CaggChange::Create(new)) => match new.partials() {
+                Some(id) => staged(ClusterVersion::DATABASES).on_table(id, TableEffect::Alters),
+                None => staged(ClusterVersion::TIMESCALE_API),
+            }
+            .add_bytes(new.query.text.len() + ITEM_BYTES * new.store_columns.columns.len()),
             Self::Cagg(_) => staged(ClusterVersion::TIMESCALE_API),
             Self::Materialized(view, change) => staged(ClusterVersion::TIMESCALE_API)
                 .on_table(view, TableEffect::Alters)
@@ -346,6 +379,7 @@ impl RelationChange {
             Self::SetComment { text, .. } => {
                 staged(UNVERSIONED).add_bytes(text.as_ref().map_or(0, String::len))
             }
+            Self::RenameSequence { .. } => staged(ClusterVersion::DATABASES),
             Self::RenameView { .. }
             | Self::DropViews(_)
             | Self::CreateSequence { .. }
@@ -359,9 +393,23 @@ impl ObjectChange {
     fn properties(&self) -> CommandProperties<'_> {
         let properties = staged(ClusterVersion::TIMESCALE_API).add_bytes(encode(self).len());
         match self {
+            Self::Index(relation, IndexChange::SetHints(_)) => {
+                CommandProperties { since: ClusterVersion::DATABASES, ..properties }
+                    .on_table(relation, TableEffect::Uses)
+            }
+            Self::SetSchema { relation, .. } => CommandProperties {
+                values: ValueEffect::Renames,
+                ..staged(ClusterVersion::DATABASES).on_table(relation, TableEffect::Alters)
+            },
+            Self::Index(table, crate::catalog::IndexChange::SetConstraintComment { .. }) => {
+                staged(ClusterVersion::DATABASES)
+                    .add_bytes(encode(self).len())
+                    .on_table(table, TableEffect::Uses)
+            }
             Self::Index(relation, _) | Self::SetOwner { relation, .. } => {
                 properties.on_table(relation, TableEffect::Uses)
             }
+            Self::Type(_) => CommandProperties { since: ClusterVersion::DATABASES, ..properties },
             Self::CreateSchema { .. }
             | Self::SetSchemaOwner { .. }
             | Self::SetSchemaComment { .. }
@@ -369,5 +417,17 @@ impl ObjectChange {
             | Self::PutExtension(_)
             | Self::DropExtension(_) => properties,
         }
+    }
+}
+
+impl DatabaseChange {
+    fn properties(&self) -> CommandProperties<'static> {
+        let since = ClusterVersion::DATABASES;
+        let properties = match self {
+            Self::Create { .. } | Self::Drop(_) => immediate(since),
+            Self::Alter(..) => staged(since),
+            Self::OpenTempSchema(..) | Self::CloseTempSchemas(_) => repeatable(since),
+        };
+        properties.add_bytes(encode(self).len())
     }
 }

@@ -87,6 +87,15 @@ impl IndexDefinition {
         names.into_iter().filter(|name| *name == from).for_each(|name| to.clone_into(name));
     }
 
+    /// Returns the expressions among the elements, and the predicate.
+    pub fn expressions_mut(&mut self) -> impl Iterator<Item = &mut RowExpression> {
+        let elements = self.elements.iter_mut().filter_map(|element| match &mut element.value {
+            IndexValue::Column(_) => None,
+            IndexValue::Expression(expression) => Some(expression),
+        });
+        elements.chain(&mut self.predicate)
+    }
+
     /// Returns every column that a part of the index names.
     pub(super) fn columns_read(&self) -> impl Iterator<Item = &String> {
         let expressions =

@@ -1,4 +1,4 @@
-//! The indexes of a relation. They are a row of their own, so that they change no table version and conflict with no writer.
+//! The indexes and storage hints of a relation. They are a row of their own, so that they change no table version and conflict with no writer.
 //!
 //! Their names have no lookup table: only DDL asks for them, and visits the relations of one schema.
 
@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, fmt};
 use hypertide_proto::{ids::TableId, schema::Key, version::ClusterVersion};
 use serde::{Deserialize, Serialize};
 
-use super::{IndexDefinition, IndexElement, choose_name};
+use super::{IndexDefinition, IndexElement, StorageHints, choose_name, storage_hints::NO_HINTS};
 use crate::catalog::{
     Catalog, Reject, Relation, RowKey, TableChange, apply::Step, relations::table::check_name,
 };
@@ -20,13 +20,19 @@ pub const INDEXES_MAX: usize = u8::MAX as usize + 1;
 /// - Definitions name only existing columns.
 /// - A unique definition has the name and the columns of a key; no other has the name of one.
 /// - Each comment belongs to a definition or to a key.
+/// - The hints name only existing columns and indexes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct RelationIndexes {
     /// Definitions by numbers that they keep.
-    definitions: BTreeMap<u8, IndexDefinition>,
+    pub(super) definitions: BTreeMap<u8, IndexDefinition>,
     /// Comments by the names of indexes.
     comments: BTreeMap<String, String>,
+    /// Comments by the names of constraints. A key has one as a constraint, and another as an index.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) constraint_comments: BTreeMap<String, String>,
+    #[serde(default, skip_serializing_if = "StorageHints::is_empty")]
+    hints: StorageHints,
 }
 
 /// A change of a relation's indexes. A unique index is renamed and dropped with its key, by a [`TableChange`].
@@ -37,6 +43,8 @@ pub enum IndexChange {
     Create(Box<IndexDefinition>),
     /// Drops the definition with this name, if it exists.
     Drop(String),
+    /// Replaces the storage hints of the relation.
+    SetHints(Box<StorageHints>),
     /// Renames an index.
     Rename {
         /// Its name.
@@ -51,14 +59,23 @@ pub enum IndexChange {
         /// The comment; `None` to remove it.
         text: Option<String>,
     },
+    /// Sets or removes the comment on a constraint.
+    SetConstraintComment {
+        /// Its name.
+        name: String,
+        /// The comment; `None` to remove it.
+        text: Option<String>,
+    },
 }
 
 impl fmt::Display for IndexChange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Create(index) => write!(f, "create index {}", index.name),
+            Self::SetHints(_) => f.write_str("set hints"),
             Self::Drop(name) => write!(f, "drop index {name}"),
             Self::Rename { name, to } => write!(f, "rename index {name} to {to}"),
+            Self::SetConstraintComment { name, .. } => write!(f, "comment on constraint {name}"),
             Self::SetComment { name, .. } => write!(f, "comment on index {name}"),
         }
     }
@@ -76,12 +93,14 @@ impl RelationIndexes {
     fn remove(&mut self, name: &str) {
         self.definitions.retain(|_, index| index.name != name);
         self.comments.remove(name);
+        self.hints.retain_indexes(|other| other != name);
     }
 
     fn rename(&mut self, name: &str, to: &str) {
         for index in self.definitions.values_mut().filter(|index| index.name == name) {
             to.clone_into(&mut index.name);
         }
+        self.hints.rename_index(name, to);
         if let Some(text) = self.comments.remove(name) {
             self.comments.insert(to.to_owned(), text);
         }
@@ -94,13 +113,17 @@ impl RelationIndexes {
         let mut fitted = self.clone();
         fitted.definitions.retain(|_, index| {
             index.columns_read().all(|stored| columns.iter().any(|column| column.stored == *stored))
-                && key_named(&index.name)
-                    .map_or(!index.unique, |key| index.unique && index.is_on(&key.columns))
+                && key_named(&index.name).map_or(!index.unique, |key| {
+                    index.unique && (!key.is_total() || index.is_on(&key.columns))
+                })
         });
-        let Self { definitions, comments } = &mut fitted;
-        comments.retain(|name, _| {
-            key_named(name).is_some() || definitions.values().any(|index| index.name == *name)
-        });
+        let Self { definitions, comments, hints, .. } = &mut fitted;
+        let exists = |name: &str| {
+            key_named(name).is_some() || definitions.values().any(|index| index.name == name)
+        };
+        comments.retain(|name, _| exists(name));
+        hints.retain_indexes(exists);
+        hints.columns.retain(|stored, _| columns.iter().any(|column| column.stored == *stored));
         fitted
     }
 }
@@ -113,6 +136,12 @@ impl Catalog {
     ) -> impl Iterator<Item = (u8, &IndexDefinition)> {
         let definitions = self.indexes.get(&relation).into_iter().flat_map(|row| &row.definitions);
         definitions.map(|(number, index)| (*number, index))
+    }
+
+    /// Returns the storage hints of a relation.
+    #[must_use]
+    pub fn storage_hints(&self, relation: TableId) -> &StorageHints {
+        self.indexes.get(&relation).map_or(&NO_HINTS, |row| &row.hints)
     }
 
     /// Returns the comment on an index of a relation.
@@ -225,6 +254,10 @@ impl Catalog {
                 let number = row.free_number().ok_or_else(changed)?;
                 row.definitions.insert(number, IndexDefinition::clone(index));
             }
+            IndexChange::SetHints(hints) => row.hints.clone_from(hints),
+            IndexChange::SetConstraintComment { name, text } => {
+                return self.set_constraint_comment(id, name, text.as_deref(), step);
+            }
             IndexChange::Drop(name) => row.remove(name),
             IndexChange::Rename { name, to } => {
                 check_name(to)?;
@@ -246,7 +279,7 @@ impl Catalog {
         Ok(())
     }
 
-    fn put_indexes(&mut self, id: TableId, row: RelationIndexes, step: &mut Step) {
+    pub(super) fn put_indexes(&mut self, id: TableId, row: RelationIndexes, step: &mut Step) {
         step.changes.touch(RowKey::Indexes(id));
         self.indexes.insert(id, row);
     }

@@ -1,14 +1,14 @@
-//! Schemas and extensions. Their rows are stored under the hashes of their names.
+//! Schemas and extensions. Their rows are stored under hashes of their databases and names.
 //!
 //! A schema exists if it has a row or a relation, since a relation may name a schema that nobody created. Such a schema gets
 //! its row when one of its relations is dropped, so that it lasts until DROP SCHEMA.
 
-use hypertide_proto::version::ClusterVersion;
+use hypertide_proto::{acl::AclKind, version::ClusterVersion};
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::{
-    Catalog, DEFAULT_CHUNK_SCHEMA, DEFAULT_SCHEMA, Digest, Reject, RowKey, SUPERUSER, apply::Step,
-    relations::table::check_name,
+    AclObject, Catalog, DATABASE_OWNER, DEFAULT_CHUNK_SCHEMA, DEFAULT_SCHEMA, Reject, RowKey,
+    SUPERUSER, apply::Step, relations::table::check_name,
 };
 
 /// The only schema of the system that can have extensions.
@@ -36,49 +36,55 @@ pub struct InstalledExtension {
     pub schema: String,
 }
 
-impl RecordedSchema {
-    fn implied(name: &str) -> Self {
-        Self { name: name.to_owned(), owner: SUPERUSER.to_owned(), comment: None }
-    }
-}
-
 impl Catalog {
     /// Returns the schema with this name. Those of the system's views are not part of the catalog.
     #[must_use]
     pub fn schema_named(&self, name: &str) -> Option<RecordedSchema> {
-        let mut following = self.index.names.range((name.to_owned(), String::new())..);
+        let first = self.name_key(name, "");
+        let scope = first.0;
+        let following = self.index.names.range(first..).next();
         let is_implied = name == DEFAULT_SCHEMA
-            || following.next().is_some_and(|((schema, _), _)| schema == name);
+            || scope.temporary.is_some()
+            || following.is_some_and(|((of, schema, _), _)| *of == scope && schema == name);
         self.schemas
-            .get(&key_of(name))
+            .get(&self.scoped_key(name))
             .cloned()
-            .or_else(|| is_implied.then(|| RecordedSchema::implied(name)))
+            .or_else(|| is_implied.then(|| self.implied_schema(name)))
+    }
+
+    fn implied_schema(&self, name: &str) -> RecordedSchema {
+        let follows_database =
+            name == DEFAULT_SCHEMA && self.cluster_version() >= ClusterVersion::DATABASES;
+        let owner = if follows_database { DATABASE_OWNER } else { SUPERUSER };
+        RecordedSchema { name: name.to_owned(), owner: owner.to_owned(), comment: None }
     }
 
     /// Returns the schemas that have rows.
     pub fn recorded_schemas(&self) -> impl Iterator<Item = &RecordedSchema> {
-        self.schemas.values()
+        let rows = self.schemas.iter();
+        rows.filter(|(key, row)| **key == self.scoped_key(&row.name)).map(|(_, row)| row)
     }
 
     /// Returns the extensions that statements have created.
     pub fn extensions(&self) -> impl Iterator<Item = &InstalledExtension> {
-        self.extensions.values()
+        let rows = self.extensions.iter();
+        rows.filter(|(key, row)| **key == self.scoped_key(&row.name)).map(|(_, row)| row)
     }
 
     /// Makes a schema outlast its relations.
     pub(crate) fn keep_schema(&mut self, name: &str, step: &mut Step) {
         if self.cluster_version() >= ClusterVersion::TIMESCALE_API
             && ![DEFAULT_SCHEMA, DEFAULT_CHUNK_SCHEMA].contains(&name)
-            && !self.schemas.contains_key(&key_of(name))
+            && !self.schemas.contains_key(&self.scoped_key(name))
         {
-            self.put_schema(RecordedSchema::implied(name), step);
+            self.put_schema(self.implied_schema(name), step);
         }
     }
 
     /// Gives the schemas of some roles to another one.
     pub(crate) fn reassign_schemas(&mut self, from: &[String], to: &str, step: &mut Step) {
-        let schemas = self.schemas.clone();
-        for schema in schemas.values().filter(|schema| from.contains(&schema.owner)) {
+        let before = self.clone();
+        for schema in before.recorded_schemas().filter(|schema| from.contains(&schema.owner)) {
             self.put_schema(RecordedSchema { owner: to.to_owned(), ..schema.clone() }, step);
         }
     }
@@ -97,16 +103,37 @@ impl Catalog {
         check_name(name)?;
         let owner = self.existing_role(owner)?.name;
         match self.schema_named(name) {
-            None => self
-                .put_schema(RecordedSchema { name: name.to_owned(), owner, comment: None }, step),
+            None => {
+                let object = AclObject::Schema(self.database_id(), name.to_owned());
+                self.put_schema(
+                    RecordedSchema { name: name.to_owned(), owner: owner.clone(), comment: None },
+                    step,
+                );
+                self.grant_defaults(&object, AclKind::Schema, &owner, None, step);
+            }
             Some(_) if if_not_exists => {}
             Some(_) => return Err(Reject::SchemaExists(name.to_owned())),
         }
         Ok(())
     }
 
+    pub(super) fn set_schema_owner(
+        &mut self,
+        name: &str,
+        owner: &str,
+        step: &mut Step,
+    ) -> Result<(), Reject> {
+        if owner != DATABASE_OWNER || self.cluster_version() < ClusterVersion::DATABASES {
+            self.existing_role(owner)?;
+        }
+        let schema = RecordedSchema { owner: owner.to_owned(), ..self.existing_schema(name)? };
+        self.pass_grants(&AclObject::Schema(self.database_id(), name.to_owned()), owner, step);
+        self.put_schema(schema, step);
+        Ok(())
+    }
+
     pub(super) fn put_schema(&mut self, schema: RecordedSchema, step: &mut Step) {
-        let key = key_of(&schema.name);
+        let key = self.scoped_key(&schema.name);
         step.changes.touch(RowKey::Schema(key));
         self.schemas.insert(key, schema);
     }
@@ -116,11 +143,14 @@ impl Catalog {
         let extensions = self.extensions().filter(|extension| extension.schema == name);
         let mut dependents: Vec<String> = relations.map(|relation| relation.to_string()).collect();
         dependents.extend(extensions.map(|extension| format!("extension {}", extension.name)));
+        let types = self.user_types().filter(|own| own.header.schema == name);
+        dependents.extend(types.map(|own| format!("type {}", own.header.name)));
         if !dependents.is_empty() {
             return Err(Reject::HasDependents { object: format!("schema {name}"), dependents });
         }
-        step.changes.touch(RowKey::Schema(key_of(name)));
-        self.schemas.remove(&key_of(name));
+        step.changes.touch(RowKey::Schema(self.scoped_key(name)));
+        self.schemas.remove(&self.scoped_key(name));
+        self.remove_schema_grants(name, step);
         Ok(())
     }
 
@@ -132,18 +162,14 @@ impl Catalog {
         if extension.schema != SYSTEM_SCHEMA {
             self.existing_schema(&extension.schema)?;
         }
-        let key = key_of(&extension.name);
+        let key = self.scoped_key(&extension.name);
         step.changes.touch(RowKey::Extension(key));
         self.extensions.insert(key, extension.clone());
         Ok(())
     }
 
     pub(super) fn drop_extension(&mut self, name: &str, step: &mut Step) {
-        step.changes.touch(RowKey::Extension(key_of(name)));
-        self.extensions.remove(&key_of(name));
+        step.changes.touch(RowKey::Extension(self.scoped_key(name)));
+        self.extensions.remove(&self.scoped_key(name));
     }
-}
-
-fn key_of(name: &str) -> Digest {
-    Digest::of(name.as_bytes())
 }

@@ -5,17 +5,19 @@
 //! reappear. So rows that were built for older columns may still be committed after a change, unless the change forbids
 //! what was allowed before.
 
+mod column_type;
+
 use std::fmt;
 
 use hypertide_proto::{
     ids::{TableId, TxnId},
-    schema::{CheckConstraint, Column, Key},
+    schema::{CheckConstraint, Column, ColumnType, Generated, Key},
     version::ClusterVersion,
 };
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::{
-    Catalog, ConstraintTrial, Dimension, ForeignKey, Outcome, Reject, Rule, Table,
+    Catalog, CheckTiming, ConstraintTrial, Dimension, ForeignKey, Outcome, Reject, Rule, Table,
     apply::Step,
     relations::table::{check_name, invalid_schema},
 };
@@ -62,7 +64,7 @@ pub enum TableChange {
         /// The key, with its columns by their current names.
         key: Key,
     },
-    /// Adds a check. The caller must have checked that existing rows satisfy it.
+    /// Adds a check. Unless it is unvalidated, the caller must have checked that existing rows satisfy it.
     AddCheck {
         /// The check. Its columns are found by their current names.
         check: CheckConstraint,
@@ -99,6 +101,33 @@ pub enum TableChange {
     AddForeignKey(Box<ForeignKey>),
     /// Records that all rows satisfy the foreign key which this version of the table added.
     ValidateForeignKey(u32),
+    /// Records that all rows satisfy this check.
+    ValidateCheck(CheckConstraint),
+    /// Changes the type of a column. Unless that only widens, the table must have no chunks.
+    SetType {
+        /// The column.
+        column: String,
+        /// Its new type.
+        column_type: ColumnType,
+        /// The views that mention the name of the column. The caller has found that none reads it.
+        views: Vec<TableId>,
+    },
+    /// Changes the source of a column's values in new rows.
+    SetGeneration {
+        /// The column.
+        column: String,
+        /// Its identity or expression.
+        generated: Option<Generated>,
+        /// The call of an identity's sequence.
+        default: Option<String>,
+    },
+    /// Changes the time at which a foreign key is checked.
+    SetTiming {
+        /// See [`ForeignKey::added_in`].
+        added_in: u32,
+        /// The new time.
+        timing: CheckTiming,
+    },
 }
 
 impl fmt::Display for TableChange {
@@ -123,6 +152,10 @@ impl fmt::Display for TableChange {
             Self::EndTrial(owner) => write!(f, "end trial {owner}"),
             Self::AddReferrer(child) => write!(f, "add referrer {child}"),
             Self::AddForeignKey(key) => write!(f, "add foreign key {}", key.name),
+            Self::ValidateCheck(check) => write!(f, "validate check {}", check.name),
+            Self::SetType { column, column_type, .. } => write!(f, "type {column} {column_type}"),
+            Self::SetGeneration { column, .. } => write!(f, "generation {column}"),
+            Self::SetTiming { added_in, .. } => write!(f, "timing of foreign key of v{added_in}"),
             Self::ValidateForeignKey(version) => write!(f, "validate foreign key of v{version}"),
         }
     }
@@ -140,6 +173,7 @@ impl Catalog {
         let mut table = self.altered_table(id, changes)?;
         let sequences = self.check_dropped_columns(before, &table)?;
         table.columns.check().map_err(invalid_schema)?;
+        self.check_column_types(&table.columns)?;
         self.check_altered_links(&table)?;
         let same = Table { version: before.version, ..table.clone() } == *before;
         if same {
@@ -152,6 +186,7 @@ impl Catalog {
         self.put_table(table.clone(), step);
         self.unlink_parents(before, step);
         self.adapt_indexes(id, changes, step);
+        self.adapt_constraint_comments(id, changes, step);
         sequences.into_iter().for_each(|id| self.remove_relation(id, step));
         Ok(Outcome::Table(Box::new(table), true))
     }
@@ -202,27 +237,23 @@ impl Catalog {
                 Ok(())
             }
             TableChange::SetDefault { column, default } => {
+                table.set_default(column, default.clone())
+            }
+            TableChange::SetType { column, column_type, views } => {
+                self.set_type(table, column, *column_type, views)
+            }
+            TableChange::SetGeneration { column, generated, default } => {
                 let changed = table.column_mut(column)?;
-                if changed.generated.is_some() {
-                    return Err(invalid(format!(
-                        "column \"{column}\" is generated and cannot have a default"
-                    )));
-                }
+                changed.generated.clone_from(generated);
                 changed.default.clone_from(default);
                 Ok(())
             }
+            TableChange::SetTiming { added_in, timing } => table.set_timing(*added_in, *timing),
+            TableChange::ValidateCheck(check) => table.validate_check(check),
             TableChange::AddKey { key } => table.add_key(key, self.cluster_version()),
             TableChange::AddCheck { check } => table.add_check(check),
             TableChange::DropConstraint { name, if_exists } => {
-                if *if_exists || table.constraint_names().any(|known| known == name) {
-                    table.foreign_keys.retain(|key| key.name != *name);
-                    table.columns.checks.retain(|check| check.name != *name);
-                    table.columns.keys.retain(|key| key.name != *name);
-                    return Ok(());
-                }
-                let table = &table.name;
-                let what = format!("constraint \"{name}\" of relation \"{table}\" does not exist");
-                Err(Reject::UnknownKey(what))
+                table.drop_constraint(name, *if_exists)
             }
             TableChange::RenameConstraint { name, to } => self.rename_constraint(table, name, to),
             TableChange::SetNullable { column, nullable } => table.set_nullable(column, *nullable),
@@ -252,6 +283,35 @@ impl Table {
         let missing = no_column(name, &self.name);
         let found = self.columns.columns.iter_mut().find(|column| column.name == name);
         found.ok_or(missing)
+    }
+
+    fn set_default(&mut self, name: &str, default: Option<String>) -> Result<(), Reject> {
+        let column = self.column_mut(name)?;
+        if column.generated.is_some() {
+            return Err(invalid(format!(
+                "column \"{name}\" is generated and cannot have a default"
+            )));
+        }
+        column.default = default;
+        Ok(())
+    }
+
+    fn drop_constraint(&mut self, name: &str, if_exists: bool) -> Result<(), Reject> {
+        if !if_exists && self.constraint_names().all(|known| known != name) {
+            let table = &self.name;
+            let what = format!("constraint \"{name}\" of relation \"{table}\" does not exist");
+            return Err(Reject::UnknownKey(what));
+        }
+        self.foreign_keys.retain(|key| key.name != name);
+        self.columns.checks.retain(|check| check.name != name);
+        self.columns.keys.retain(|key| key.name != name);
+        Ok(())
+    }
+
+    fn validate_check(&mut self, tested: &CheckConstraint) -> Result<(), Reject> {
+        let check = self.columns.checks.iter_mut().find(|check| *check == tested);
+        check.ok_or_else(|| Reject::ChangedConcurrently(self.name.clone()))?.is_unvalidated = false;
+        Ok(())
     }
 
     fn add_column(&mut self, column: &Column, empty: bool) -> Result<(), Reject> {
@@ -309,7 +369,7 @@ impl Table {
             return Err(Reject::NotSupported(what));
         }
         self.columns.columns.retain(|column| column.name != name);
-        self.columns.keys.retain(|key| !key.columns.contains(&stored));
+        self.columns.keys.retain(|key| !key.needs_column(&stored));
         self.columns.checks.retain(|check| !check.condition.reads(&stored));
         self.foreign_keys.retain(|key| key.columns.iter().all(|pair| pair.child != stored));
         self.dropped.push(stored);
@@ -348,12 +408,15 @@ impl Table {
                 None => column.older.is_none(),
             }
         };
-        let is_new = |key: &Key| before.columns.keys.iter().all(|old| old.columns != key.columns);
+        let is_new = |key: &Key| before.columns.keys.iter().all(|old| !old.has_rule_of(key));
         self.columns.columns.iter().any(|column| !column.nullable && had_nulls(column))
             || self.columns.keys.iter().any(is_new)
             || self.foreign_key_added_in(self.version).is_some()
             || self.referenced_by.len() > before.referenced_by.len()
-            || self.columns.checks.iter().any(|check| !before.columns.checks.contains(check))
+            || self.columns.checks.iter().any(|check| {
+                let mut known = before.columns.checks.iter();
+                !known.any(|old| old.name == check.name && old.condition == check.condition)
+            })
     }
 
     /// Refuses a key that lacks a partitioning column: rows with equal keys could lie in different chunks.

@@ -35,7 +35,7 @@ impl ConstraintTrial {
     pub fn between(owner: TxnId, before: &Table, after: &Table) -> Option<Self> {
         let old = &before.columns;
         let keys = after.columns.keys.iter();
-        let keys = keys.filter(|key| old.keys.iter().all(|known| known.columns != key.columns));
+        let keys = keys.filter(|key| old.keys.iter().all(|known| !known.has_rule_of(key)));
         let checks = after.columns.checks.iter().filter(|check| !old.checks.contains(check));
         let not_null = after.columns.columns.iter().filter(|column| !column.nullable);
         let trial = Self {
@@ -46,7 +46,7 @@ impl ConstraintTrial {
             not_null: not_null.map(|column| column.stored_name().to_owned()).collect(),
         };
         let exists = |stored: &String| old.column_stored_as(stored).is_some();
-        let fits = trial.keys.iter().flat_map(|key| &key.columns).all(exists)
+        let fits = trial.keys.iter().flat_map(Key::columns_read).all(exists)
             && trial
                 .checks
                 .iter()

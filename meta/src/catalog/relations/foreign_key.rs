@@ -159,7 +159,7 @@ impl fmt::Display for ReferentialAction {
 impl ForeignKey {
     fn find_unique_key<'a>(&self, parent: &'a Table) -> Option<&'a Key> {
         let referenced: BTreeSet<&String> = self.columns.iter().map(|pair| &pair.parent).collect();
-        let mut keys = parent.columns.keys.iter();
+        let mut keys = parent.columns.keys.iter().filter(|key| key.is_total());
         keys.find(|key| key.columns.iter().collect::<BTreeSet<_>>() == referenced)
     }
 
@@ -188,6 +188,12 @@ impl Table {
 
     pub(super) fn foreign_key_added_in(&self, version: u32) -> Option<&ForeignKey> {
         self.foreign_keys.iter().find(|key| key.added_in == version)
+    }
+
+    pub(super) fn set_timing(&mut self, added_in: u32, timing: CheckTiming) -> Result<(), Reject> {
+        let key = self.foreign_keys.iter_mut().find(|key| key.added_in == added_in);
+        key.ok_or_else(|| Reject::ChangedConcurrently(self.name.clone()))?.timing = timing;
+        Ok(())
     }
 
     pub(super) fn validate_foreign_key(&mut self, added_in: u32) -> Result<(), Reject> {
@@ -333,7 +339,7 @@ impl Catalog {
 
     /// Checks the invariants of [`ForeignKey`].
     pub(crate) fn check_foreign_keys(&self) -> Result<(), Broken> {
-        for child in self.tables() {
+        for child in self.all_tables() {
             let fits = |key: &ForeignKey| {
                 self.table(key.parent).is_some_and(|parent| key.fits(child, parent))
             };

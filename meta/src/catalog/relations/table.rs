@@ -52,6 +52,9 @@ pub struct Table {
     /// The table of each foreign key that references this one.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub referenced_by: Vec<TableId>,
+    /// The last chunk whose rows ALTER TABLE has copied. A rebuilt catalog must revive neither it nor earlier ones.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replaced_up_to: Option<ChunkId>,
 }
 
 /// The two kinds of tables.
@@ -121,6 +124,7 @@ impl Catalog {
             return Ok(Outcome::Table(Box::new(table.clone()), false));
         }
         self.check_new_name(new.schema, new.name)?;
+        self.check_column_types(new.columns)?;
         new.columns.check().map_err(invalid_schema)?;
         let table = Table {
             id: self.next_relation_id(),
@@ -134,6 +138,7 @@ impl Catalog {
             materialized: None,
             foreign_keys: Vec::new(),
             referenced_by: Vec::new(),
+            replaced_up_to: None,
             dropped: Vec::new(),
             kind: TableKind::Reference,
             created_ms: step.at_ms,

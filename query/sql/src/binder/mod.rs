@@ -41,6 +41,7 @@ use std::{
 pub use change::{Assignment, ChangeScope, ValuePlace};
 use datafusion::logical_expr::Volatility;
 pub use refused_functions::{REFUSED_FUNCTIONS, refuse_timescale_function};
+pub use expression::enums::label_results;
 pub use rows_table::RowsTable;
 use sqlparser::{ast::Query, tokenizer::Location};
 
@@ -52,7 +53,7 @@ use self::{
     schema::Schema,
     scope::Scope,
     statement::{StatementWith, TemporalLiteral},
-    tree::{BoundQuery, ColumnId, Relation, Scalar, ScalarKind},
+    tree::{BoundQuery, ColumnId, ColumnSource, Relation, Scalar, ScalarKind},
 };
 use crate::{
     Error,
@@ -113,6 +114,8 @@ struct ColumnFacts {
     fields: Vec<(String, PgType)>,
     /// True for the number of a function's row that only keeps the rows in order: the statement cannot name it.
     is_hidden_ordinality: bool,
+    /// Column of a table or view whose values it has.
+    source: Option<ColumnSource>,
 }
 
 /// Binds the parts of one statement. After an error, it must not be used any more.
@@ -143,6 +146,8 @@ pub struct Binder<'a> {
     hidden_levels: usize,
     /// True while the stored text of a view or default is bound.
     is_in_stored_text: bool,
+    /// Schema and name of the innermost view whose query is being bound.
+    enclosing_view: Option<(String, String)>,
     /// Literals of dates and times, by their places; `None` unless a caller asks for them.
     temporal_literals: Option<RefCell<Vec<TemporalLiteral>>>,
     /// True if a literal was read whose value may depend on the clock.
@@ -176,6 +181,7 @@ impl<'a> Binder<'a> {
             view_expressions: 0,
             hidden_levels: 0,
             is_in_stored_text: false,
+            enclosing_view: None,
             temporal_literals: None,
             reads_clock: Cell::new(false),
             depth: 0,
@@ -244,6 +250,20 @@ impl<'a> Binder<'a> {
     #[expect(clippy::indexing_slicing, reason = "ids are made by `add_column_at`")]
     fn facts_mut(&mut self, id: ColumnId) -> &mut ColumnFacts {
         &mut self.columns[id.0 as usize]
+    }
+
+    /// Records that these columns are those of a table or view, in its order.
+    fn note_sources(&mut self, schema: &str, name: &str, columns: impl Iterator<Item = ColumnId>) {
+        let relation = self.schema.relation_oid(schema, name);
+        for (id, number) in columns.zip(1..=i16::MAX) {
+            self.facts_mut(id).source = relation.map(|relation| ColumnSource { relation, number });
+        }
+    }
+
+    /// Returns the source of an expression that only names a column.
+    fn source_of(&self, scalar: &Scalar) -> Option<ColumnSource> {
+        let ScalarKind::Column(id) = scalar.kind else { return None };
+        self.facts(id).source
     }
 
     /// Returns the state of the innermost query.

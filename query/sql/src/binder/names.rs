@@ -11,7 +11,7 @@ use super::operand::{BindError, Bound};
 use crate::{
     Error,
     parser::fold,
-    pg_types::{catalog::catalog, pg_type::PgType, type_names::named_type},
+    pg_types::{catalog::catalog, type_names::{named_type, written_name}},
 };
 
 /// Name of an output column whose expression suggests none.
@@ -99,9 +99,9 @@ fn suggested_name(expr: &Expr, subqueries: &SubqueryNames) -> Option<SuggestedNa
             name => strong(name),
         },
         Expr::Cast { expr, data_type, .. } => {
-            inner_or(suggested_name(expr, subqueries), || type_name(named_type(data_type)))
+            inner_or(suggested_name(expr, subqueries), || type_name(data_type))
         }
-        Expr::TypedString(literal) => inner_or(None, || type_name(named_type(&literal.data_type))),
+        Expr::TypedString(literal) => inner_or(None, || type_name(&literal.data_type)),
         Expr::Interval(_) => inner_or(None, || "interval".to_owned()),
         Expr::Value(literal) => match literal.value {
             Value::NationalStringLiteral(_) => inner_or(None, || "bpchar".to_owned()),
@@ -147,8 +147,9 @@ pub(super) fn function_name(function: &Function) -> String {
 }
 
 /// Returns the name of a type in `pg_type`, for arrays that of the elements.
-fn type_name(pg_type: Result<PgType, Error>) -> String {
-    let pg_type = pg_type.map(|pg_type| catalog().element_of(pg_type).unwrap_or(pg_type));
+fn type_name(sql_type: &sqlparser::ast::DataType) -> String {
+    let pg_type = named_type(sql_type).map(|pg_type| catalog().element_of(pg_type).unwrap_or(pg_type));
     let entry = pg_type.ok().and_then(|pg_type| catalog().type_entry(pg_type.oid));
-    entry.map_or_else(|| NO_NAME.to_owned(), |entry| entry.name.to_owned())
+    let name = entry.map(|entry| entry.name.to_owned()).or_else(|| written_name(sql_type).pop());
+    name.unwrap_or_else(|| NO_NAME.to_owned())
 }

@@ -6,16 +6,31 @@ use datafusion::logical_expr::{ScalarUDF, TableSource};
 use sqlparser::ast::{Expr, Query};
 
 use super::tree::{Relation, SortKey};
-use crate::{Error, pg_types::pg_type::PgType};
+use crate::{Error, pg_types::{catalog::enums::EnumDefinition, pg_type::PgType}};
+
+/// Function of the session that replaces the names in an `aclitem[]` by OIDs. The blanks keep other functions from having its name.
+pub const ACL_ROLE_OIDS: &str = "acl role oids";
 
 /// Names that a session can use.
 pub trait Schema {
+    /// Returns the name of the database, with which the name of a table may begin.
+    fn database_name(&self) -> &str {
+        crate::DATABASE
+    }
+
     /// Finds a table, a sequence or a relation of the system; without `schema`, in the search path. `None` if there is none.
+    ///
+    /// The rows of a function such as `pg_get_keywords()` are a table of `pg_catalog` whose name ends with the parentheses.
     fn table(
         &self,
         schema: Option<&str>,
         name: &str,
     ) -> Result<Option<Arc<TableDefinition>>, Error>;
+
+    /// Refuses to read the relation of this name. `view` is the schema and the name of the view whose query names it.
+    fn check_read(&self, _schema: Option<&str>, _name: &str, _view: Option<&(String, String)>) -> Result<(), Error> {
+        Ok(())
+    }
 
     /// Finds a view that a user has defined. The binder asks for it before it asks for a table.
     fn view(&self, _schema: Option<&str>, _name: &str) -> Option<Arc<ViewDefinition>> {
@@ -33,6 +48,11 @@ pub trait Schema {
         Ok(())
     }
 
+    /// Returns the OID of a table or view that was found; `None` for computed rows.
+    fn relation_oid(&self, _schema: &str, _name: &str) -> Option<u32> {
+        None
+    }
+
     /// Finds the table whose rows a statement changes.
     fn target(
         &self,
@@ -45,6 +65,26 @@ pub trait Schema {
     /// Returns the positions of the columns by which the rows of a table are locked, if the session may lock them.
     fn lock_columns(&self, table: &TableDefinition) -> Result<Vec<usize>, Error> {
         Ok(table.primary_key.clone())
+    }
+
+    /// Finds a type that a user has defined; without `schema`, in the search path.
+    fn user_type(&self, _schema: Option<&str>, _name: &str) -> Option<PgType> {
+        None
+    }
+
+    /// Returns the definition of an enum, also for arrays of it.
+    fn enum_definition(&self, _pg_type: PgType) -> Option<EnumDefinition> {
+        None
+    }
+
+    /// Returns the enums that a record may hold: those of the statement's tables, and those that the binder has asked for.
+    fn enums_in_use(&self) -> Vec<EnumDefinition> {
+        Vec::new()
+    }
+
+    /// Returns the unique keys of a table.
+    fn unique_keys(&self, _table: &TableDefinition) -> Result<Vec<KeyDefinition>, Error> {
+        Ok(Vec::new())
     }
 
     /// Returns the default value of a table's column; `None` if it is NULL.
@@ -65,10 +105,26 @@ pub trait Schema {
         None
     }
 
+    /// Returns the value of a system column such as `tableoid`, if all rows of the table have the same one.
+    fn system_column(&self, _schema: &str, _table: &str, _column: &str) -> Option<(u32, PgType)> {
+        None
+    }
+
     /// Returns a table with a name similar to an unknown one, for a hint.
     fn similar_table(&self, _name: &str) -> Option<String> {
         None
     }
+}
+
+/// A unique key, over the current names of its table's columns.
+#[derive(Clone, Debug)]
+pub struct KeyDefinition {
+    /// Name.
+    pub name: String,
+    /// Columns and expressions.
+    pub elements: Vec<Expr>,
+    /// Condition of a partial index.
+    pub predicate: Option<Expr>,
 }
 
 /// A function of the session.

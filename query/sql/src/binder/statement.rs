@@ -13,6 +13,7 @@
 //!   rows.
 //! - A query with FOR UPDATE is a step, wherever it stands.
 
+mod conflict_target;
 mod insert;
 mod locking_query;
 mod merge;
@@ -314,7 +315,7 @@ pub(super) fn rows_of(columns: &[OutputColumn]) -> Arc<RowsTable> {
 }
 
 const fn no_rows() -> BoundQuery {
-    BoundQuery { relation: Relation::OneRow, output: Vec::new(), parameters: Vec::new() }
+    BoundQuery::new(Relation::OneRow, Vec::new())
 }
 
 /// Returns the names of plain queries in WITH that several parts of the statement use, directly or through others.

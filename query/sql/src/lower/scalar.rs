@@ -244,6 +244,9 @@ impl Scope<'_> {
         if let Some(plain) = self.call_without_gaps(procedure.name, arguments)? {
             return Ok(plain);
         }
+        if let ("enum_in" | "enum_out", [value, _]) = (procedure.name, arguments) {
+            return self.convert_labels(procedure, value, arguments);
+        }
         let arguments = self.typed_all(arguments)?;
         if let Some(comparison) = comparison_of(&procedure)
             && let Ok(sides) = <[TypedExpr; 2]>::try_from(arguments.clone())
@@ -267,6 +270,17 @@ impl Scope<'_> {
         };
         let result = if procedure.returns_set { DataType::new_list(result, true) } else { result };
         Ok(self.lowering.calls.call_function(function, arguments, result))
+    }
+
+    /// Plans a conversion between the labels and the sort keys of enums, which keeps the Arrow type of `value`.
+    fn convert_labels(&self, procedure: ProcedureRef, value: &Scalar, arguments: &[Scalar]) -> Result<Expr, Error> {
+        let arguments = self.typed_all(arguments)?;
+        let result = self.rows.data_type(&arguments.first().expect("the value comes first").expr)?;
+        let result = if result.is_nested() { result } else { DataType::Utf8 };
+        let call = self.kernel(procedure.kernel, arguments, result)?;
+        // An invalid parameter is an error even if no row needs it.
+        let is_parameter = matches!(value.kind, ScalarKind::Parameter(_)) && value.pg_type.enum_id().is_some();
+        Ok(if is_parameter { constant_value(&call)?.map_or(call, lit) } else { call })
     }
 
     /// Plans a cast.

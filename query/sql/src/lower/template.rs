@@ -108,6 +108,7 @@ fn may_take_long(part: &Scalar) -> bool {
         | ScalarKind::Cast(_, Cast::Relabel | Cast::Elements(None)) => false,
         ScalarKind::Cast(value, Cast::Function(_) | Cast::ToText) if has_fixed_size(value) => false,
         ScalarKind::Subquery(_) | ScalarKind::External(..) => true,
+        ScalarKind::Call(procedure, _) if procedure.name == "enum_in" => false,
         ScalarKind::Call(_, arguments) if is_concatenation(part) => {
             let is_simple = |value: &Scalar| value.pg_type == PgType::TEXT || has_fixed_size(value);
             let mut count = 0;

@@ -1,14 +1,18 @@
 //! Parses the statements that define views, sequences and comments, and those that create a table from a query.
 
+pub mod alter_table;
 pub mod materialized_view;
 pub mod object;
+pub mod portable_text;
 mod sequence;
+pub(super) mod temporary;
+pub mod user_type;
 pub mod view_text;
 
 use std::ops::Range;
 
 use sqlparser::{
-    ast::{Expr, Ident, ObjectName, Query, SelectInto, SetExpr},
+    ast::{Expr, Ident, ObjectName, OnCommit, Query, SelectInto, SetExpr},
     keywords::Keyword,
     parser::{Parser, ParserError},
     tokenizer::Token,
@@ -18,6 +22,7 @@ pub use self::sequence::SequenceClauses;
 use super::{
     Statement, byte_position, fold,
     syntax::{is_name, syntax_error},
+    table_options::NamedOption,
     tokens::{expect, is_word, unexpected, word},
 };
 use crate::Error;
@@ -50,6 +55,12 @@ pub struct CreateTableAs {
     pub query: Box<Query>,
     /// False for WITH NO DATA.
     pub with_data: bool,
+    /// The action of ON COMMIT.
+    pub on_commit: Option<OnCommit>,
+    /// The options after WITH.
+    pub options: Vec<NamedOption>,
+    /// True for UNLOGGED.
+    pub is_unlogged: bool,
 }
 
 /// `ALTER VIEW … RENAME TO`.
@@ -70,6 +81,8 @@ pub struct CreateSequence {
     pub name: ObjectName,
     /// True if an existing relation of that name is no error.
     pub if_not_exists: bool,
+    /// True for UNLOGGED.
+    pub is_unlogged: bool,
     /// Its options.
     pub clauses: SequenceClauses,
 }
@@ -81,8 +94,19 @@ pub struct AlterSequence {
     pub name: ObjectName,
     /// True if a missing sequence is no error.
     pub if_exists: bool,
+    /// The change.
+    pub action: SequenceAction,
+}
+
+/// The action of ALTER SEQUENCE.
+#[derive(Clone, Debug)]
+pub enum SequenceAction {
     /// The options that change.
-    pub clauses: SequenceClauses,
+    Options(Box<SequenceClauses>),
+    /// RENAME TO.
+    Rename(String),
+    /// SET LOGGED or SET UNLOGGED.
+    SetPersistence,
 }
 
 /// COMMENT ON.
@@ -103,6 +127,8 @@ pub enum CommentTarget {
     Relation(&'static str),
     /// Its column with this name.
     Column(String),
+    /// Its constraint with this name.
+    Constraint(String),
 }
 
 /// Parses the statement. Returns `None` and consumes nothing if it is of another kind.
@@ -120,10 +146,14 @@ pub(super) fn parse(parser: &mut Parser<'_>, sql: &str) -> Result<Option<Stateme
         reader.alter_materialized()?
     } else if reader.words(&["refresh", "materialized", "view"]) {
         reader.refresh_materialized()?
-    } else if reader.words(&["create", "sequence"]) {
+    } else if reader.words(&["create", "sequence"])
+        || reader.words(&["create", "unlogged", "sequence"])
+    {
+        let is_unlogged = is_word(&reader.parser.get_previous_token().token, "unlogged");
         let if_not_exists = reader.words(&["if", "not", "exists"]);
         Statement::CreateSequence(Box::new(CreateSequence {
             if_not_exists,
+            is_unlogged,
             name: reader.new_name()?,
             clauses: reader.sequence_clauses()?,
         }))
@@ -142,17 +172,25 @@ pub(super) fn select_into(query: &mut Query) -> Result<Option<CreateTableAs>, Er
     else {
         return Ok(None);
     };
-    if temporary || unlogged {
-        return Err(Error::unsupported("SELECT INTO a temporary or unlogged table"));
-    }
-    let name = match targets.as_slice() {
+    let mut name = match targets.as_slice() {
         [Expr::Identifier(name)] => ObjectName::from(vec![name.clone()]),
         [Expr::CompoundIdentifier(parts)] => ObjectName::from(parts.clone()),
         _ => return Err(Error::of("42601", "SELECT INTO requires the name of one table")),
     };
+    if temporary {
+        temporary::make_temporary(&mut name)?;
+    }
     let query = Box::new(query.clone());
-    let create =
-        CreateTableAs { name, if_not_exists: false, columns: Vec::new(), query, with_data: true };
+    let create = CreateTableAs {
+        name,
+        if_not_exists: false,
+        columns: Vec::new(),
+        query,
+        with_data: true,
+        on_commit: None,
+        options: Vec::new(),
+        is_unlogged: unlogged,
+    };
     Ok(Some(create))
 }
 
@@ -205,21 +243,33 @@ impl<'a> DefinitionReader<'_, 'a> {
 
     fn alter_sequence(&mut self) -> Result<Statement, Error> {
         let (if_exists, name) = (self.words(&["if", "exists"]), self.name()?);
-        if let Some(action) = ["rename", "set"].into_iter().find(|action| word(self.parser, action))
-        {
-            return Err(Error::unsupported(format_args!(
-                "ALTER SEQUENCE … {}",
-                action.to_ascii_uppercase()
-            )));
-        }
         let clauses = self.sequence_clauses()?;
-        if clauses == SequenceClauses::default() {
+        let action = if clauses != SequenceClauses::default() {
+            SequenceAction::Options(Box::new(clauses))
+        } else if self.words(&["rename", "to"]) {
+            SequenceAction::Rename(fold(&self.new_identifier()?))
+        } else if self.words(&["set", "logged"]) || self.words(&["set", "unlogged"]) {
+            SequenceAction::SetPersistence
+        } else {
             return Err(unexpected(self.parser, self.sql));
-        }
-        Ok(Statement::AlterSequence(Box::new(AlterSequence { name, if_exists, clauses })))
+        };
+        Ok(Statement::AlterSequence(Box::new(AlterSequence { name, if_exists, action })))
     }
 
     fn comment(&mut self) -> Result<Statement, Error> {
+        if self.words(&["constraint"]) {
+            let target =
+                CommentTarget::Constraint(fold(&self.by_sqlparser(Parser::parse_identifier)?));
+            if !self.words(&["on"]) {
+                return Err(unexpected(self.parser, self.sql));
+            }
+            let relation = self.name()?;
+            return Ok(Statement::Comment(CommentOn {
+                relation,
+                target,
+                text: self.comment_text()?,
+            }));
+        }
         let kind = ["table", "view", "sequence"].into_iter().find(|kind| word(self.parser, kind));
         let kind =
             kind.or_else(|| self.words(&["materialized", "view"]).then_some("materialized view"));
@@ -261,6 +311,7 @@ impl<'a> DefinitionReader<'_, 'a> {
 
     fn create_table_as(&mut self) -> Result<Option<CreateTableAs>, Error> {
         let sql = self.sql;
+        let is_unlogged = is_word(&self.parser.peek_nth_token_ref(1).token, "unlogged");
         let head = self.by_sqlparser(|parser| {
             let other = || ParserError::ParserError("another statement".to_owned());
             parser.maybe_parse(|parser| {
@@ -270,12 +321,22 @@ impl<'a> DefinitionReader<'_, 'a> {
         let Some((if_not_exists, name, columns)) = head else { return Ok(None) };
         let query = self.by_sqlparser(Parser::parse_query)?;
         let with_data = self.data_clause();
-        Ok(Some(CreateTableAs { name, if_not_exists, columns, query, with_data }))
+        Ok(Some(CreateTableAs {
+            name,
+            if_not_exists,
+            columns,
+            query,
+            with_data,
+            on_commit: None,
+            options: Vec::new(),
+            is_unlogged,
+        }))
     }
 
     /// Parses `CREATE TABLE [IF NOT EXISTS] name [(column, …)] AS`.
     fn table_head(&mut self) -> Option<(bool, ObjectName, Vec<String>)> {
-        self.words(&["create", "table"]).then_some(())?;
+        (self.words(&["create", "table"]) || self.words(&["create", "unlogged", "table"]))
+            .then_some(())?;
         let head = (
             self.words(&["if", "not", "exists"]),
             self.new_name().ok()?,

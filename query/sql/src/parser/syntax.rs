@@ -32,25 +32,23 @@ use crate::Error;
 const RECURSION_MAX: usize = DEPTH_MAX + 3;
 /// PostgreSQL's syntax that sqlparser does not have: a word that is somewhere before it, if there must be one; its first
 /// words; and its name.
-const UNSUPPORTED: [(&str, &[&str], &str); 24] = [
+const UNSUPPORTED: [(&str, &[&str], &str); 22] = [
     ("alter", &["attach"], "ATTACH PARTITION"),
     ("alter", &["detach"], "DETACH PARTITION"),
     ("alter", &["drop", "expression"], "DROP EXPRESSION"),
     ("alter", &["drop", "identity"], "DROP IDENTITY"),
     ("alter", &["inherit"], "INHERIT"),
     ("alter", &["set", "generated"], "SET GENERATED"),
-    ("conflict", &["("], "an expression in ON CONFLICT"),
-    ("conflict", &["where"], "WHERE in ON CONFLICT"),
     ("create", &["like"], "CREATE TABLE … LIKE"),
     ("current", &["of"], "WHERE CURRENT OF"),
-    ("fetch", &["("], "an expression in FETCH"),
+    ("create", &["of"], "a table of a composite type"),
+    ("fetch", &["("], "an expression in FETCH WITH TIES"),
     ("using", &["as"], "an alias after USING"),
     ("", &["["], "a subscript in this place"),
     ("", &["cycle"], "CYCLE"),
     ("", &["distinct"], "DISTINCT in this place"),
     ("", &["document"], "IS DOCUMENT"),
     ("", &["exclude"], "EXCLUDE in a window frame"),
-    ("", &["including"], "LIKE … INCLUDING"),
     ("", &["not", "document"], "IS DOCUMENT"),
     ("", &["overriding"], "OVERRIDING USER VALUE, or OVERRIDING in MERGE,"),
     ("", &["passing"], "XML"),

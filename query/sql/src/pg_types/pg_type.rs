@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use arrow::datatypes::{DataType, Field, Fields, IntervalUnit, TimeUnit};
-use hypertide_proto::schema::{ColumnType, NUMERIC_DEFAULT, PG_TYPE_KEY, UTC};
+use hypertide_proto::{ids::TableId, schema::{ColumnType, EnumOid, NUMERIC_DEFAULT, PG_TYPE_KEY, UTC}};
 
 use super::catalog::catalog;
 
@@ -44,6 +44,8 @@ types! {
     INT8 = 20;
     /// `smallint`.
     INT2 = 21;
+    /// `int2vector`.
+    INT2_VECTOR = 22;
     /// `integer`.
     INT4 = 23;
     /// `regproc`.
@@ -52,6 +54,10 @@ types! {
     TEXT = 25;
     /// `oid`.
     OID = 26;
+    /// `xid`.
+    XID = 28;
+    /// `oidvector`.
+    OID_VECTOR = 30;
     /// `json`.
     JSON = 114;
     /// `real`.
@@ -78,6 +84,10 @@ types! {
     TIMETZ = 1266;
     /// `numeric`.
     NUMERIC = 1700;
+    /// `regoper`.
+    REGOPER = 2203;
+    /// `regoperator`.
+    REGOPERATOR = 2204;
     /// `regclass`.
     REGCLASS = 2205;
     /// `regtype`.
@@ -88,6 +98,8 @@ types! {
     VOID = 2278;
     /// `uuid`.
     UUID = 2950;
+    /// `pg_lsn`.
+    LSN = 3220;
     /// `jsonb`.
     JSONB = 3802;
     /// `boolean[]`.
@@ -102,6 +114,8 @@ types! {
     INT8_ARRAY = 1016;
     /// `double precision[]`.
     FLOAT8_ARRAY = 1022;
+    /// `regclass[]`.
+    REGCLASS_ARRAY = 2210;
 }
 
 impl PgType {
@@ -117,6 +131,12 @@ impl PgType {
         Self { modifier, ..self }
     }
 
+    /// Returns true for `int2vector` and `oidvector`: arrays whose first subscript is 0, and whose text has no braces.
+    #[must_use]
+    pub const fn is_vector(self) -> bool {
+        matches!(self, Self::INT2_VECTOR | Self::OID_VECTOR)
+    }
+
     /// Returns the type of a table's column. `numeric` columns of older tables have no modifier, although their scale is fixed.
     #[must_use]
     pub fn of_column(column: ColumnType) -> Self {
@@ -128,6 +148,12 @@ impl PgType {
     #[must_use]
     pub fn to_column(self) -> Option<ColumnType> {
         ColumnType::of_catalog(self.oid, self.modifier)
+    }
+
+    /// Returns the id of an enum type, also for arrays of it.
+    #[must_use]
+    pub fn enum_id(self) -> Option<TableId> {
+        EnumOid::of_oid(self.oid).map(|parts| parts.id)
     }
 
     /// Returns `numeric(precision, scale)`.
@@ -210,6 +236,8 @@ impl PgType {
             Self::OID | Self::REGPROC | Self::REGCLASS | Self::REGTYPE => DataType::UInt32,
             // `regprocedure`, `regnamespace` and `regrole`.
             Self { oid: 2202 | 4089 | 4096, .. } => DataType::UInt32,
+            Self::XID | Self::REGOPER | Self::REGOPERATOR => DataType::UInt32,
+            Self::LSN => DataType::UInt64,
             Self::FLOAT4 => DataType::Float32,
             Self::FLOAT8 => DataType::Float64,
             Self::DATE => DataType::Date32,

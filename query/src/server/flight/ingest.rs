@@ -2,7 +2,8 @@
 //!
 //! An ingest that names no transaction commits by itself, as Flight SQL demands. It joins the transaction of its connection if
 //! that has changed the table's definition or truncated it: outside, it would not find the table, or COMMIT would discard its
-//! rows. ADBC's driver never names its transaction, which must not take the ingest for a write of others.
+//! rows. ADBC's driver never names its transaction, which must not take the ingest for a write of others. Its ingest also
+//! joins a transaction that has written to a parent of the table, or may have freed some of its keys.
 
 use std::sync::Arc;
 
@@ -13,12 +14,13 @@ use datafusion::{
     physical_plan::stream::RecordBatchStreamAdapter,
 };
 use futures::{TryStreamExt, stream};
+use hypertide_meta::catalog::{Reject, TEMP_SCHEMA};
 use hypertide_proto::schema::ColumnType;
 use tonic::metadata::MetadataMap;
 
 use super::{
     input::plain_type,
-    session_options::SessionOptions,
+    session_options::{DATABASE_HEADER, SessionOptions},
     sessions::{CallSession, SESSION_HEADER, Sessions},
     statement,
 };
@@ -42,7 +44,10 @@ pub(super) async fn run(
     mut command: CommandStatementIngest,
     rows: SendableRecordBatchStream,
 ) -> Result<i64, Error> {
-    check(&command)?;
+    let headers = &with_database(headers, &command)?;
+    if command.temporary {
+        command.schema = Some(TEMP_SCHEMA.to_owned());
+    }
     let rows = match command.options.get(ROWS_OPTION) {
         Some(announced) => require_rows(rows, announced)?,
         None => rows,
@@ -52,14 +57,14 @@ pub(super) async fn run(
     }
     let transaction = command.transaction_id.as_deref().unwrap_or_default();
     let joined = match transaction.is_empty() && !headers.contains_key(SESSION_HEADER) {
-        true => sessions.transaction_of_ingest(schema_of(&command), &command.table)?,
+        true => sessions.transaction_of_ingest(headers, schema_of(&command), &command.table)?,
         false => None,
     };
     let transaction = joined.as_ref().map_or(transaction, |id| id.as_bytes());
     let session = statement::session(sessions, headers, transaction).await?;
     let reads = sessions.reads_of_driver(headers)?.filter(|_| !session.is_named());
     if reads.is_some() {
-        sessions.suspend_transaction_for(&session)?;
+        sessions.suspend_transaction_for(&session, schema_of(&command), &command.table)?;
     }
     let count =
         statement::while_wanted(session.deadline(), append(session, command, rows, reads)).await?;
@@ -67,16 +72,17 @@ pub(super) async fn run(
     Ok(i64::try_from(count).unwrap_or(i64::MAX))
 }
 
-fn check(command: &CommandStatementIngest) -> Result<(), Error> {
-    if command.temporary {
-        return Err(Error::new(SqlState("0A000"), "temporary tables are not supported"));
+/// Returns the headers of a call with the database that its command names.
+fn with_database(
+    headers: &MetadataMap,
+    command: &CommandStatementIngest,
+) -> Result<MetadataMap, Error> {
+    let mut headers = headers.clone();
+    if let Some(name) = command.catalog.as_ref().filter(|name| !name.is_empty()) {
+        let value = name.parse().map_err(|_| Reject::UnknownDatabase(name.clone()))?;
+        headers.insert(DATABASE_HEADER, value);
     }
-    match command.catalog.as_deref() {
-        None | Some("" | hypertide_sql::DATABASE) => Ok(()),
-        Some(other) => {
-            Err(Error::new(SqlState("3D000"), format!("database \"{other}\" does not exist")))
-        }
-    }
+    Ok(headers)
 }
 
 /// Makes a stream end with an error unless it has the announced number of rows.
@@ -192,7 +198,7 @@ async fn run_statement(session: &mut Session, sql: &str) -> Result<(), Error> {
 fn create_table(schema: &str, table: &str, columns: &Schema) -> Result<String, Error> {
     let columns = columns.fields().iter().map(|field| {
         let plain = field.as_ref().clone().with_data_type(plain_type(field.data_type()).clone());
-        let column = ColumnType::of_field(&plain).ok_or_else(|| {
+        let column = ColumnType::of_field(&plain).map(ColumnType::without_enum).ok_or_else(|| {
             let (name, data_type) = (field.name(), field.data_type());
             let message = format!(
                 "column \"{name}\" has the Arrow type {data_type}, which has no matching SQL type"

@@ -29,9 +29,9 @@ pub(super) fn declared_type(oid: u32) -> Result<Option<PgType>, Error> {
     }
 }
 
-/// Types whose texts are names of objects that only the session knows: `regprocedure`, `regclass`, `regnamespace` and
+/// Types whose texts are names of objects that only the session knows: `regprocedure`, `regclass`, `regtype`, `regnamespace` and
 /// `regrole`.
-const NAMES_OF_OBJECTS: [u32; 4] = [2202, 2205, 4089, 4096];
+const NAMES_OF_OBJECTS: [u32; 5] = [2202, 2205, 2206, 4089, 4096];
 
 /// Returns true if texts of this type are names that the session must look up.
 pub(super) fn names_object(pg_type: PgType) -> bool {
@@ -53,7 +53,7 @@ pub(super) fn decode(
     let values = bind.values.iter().zip(types).enumerate();
     values
         .map(|(at, (value, pg_type))| {
-            let Some(value) = value else {
+            let Some(value) = value.as_ref().filter(|_| *pg_type != PgType::VOID) else {
                 return Ok(ScalarValue::try_new_null(&catalog().arrow_type(*pg_type))?);
             };
             let (decoded, shown) = match bind.format(at) {

@@ -28,7 +28,7 @@ use super::{
 };
 use crate::{
     Error, Session, planner::compiled_expression::ExecutionValues,
-    session::plan_query::in_column_type,
+    session::plan_query::in_column_type, system_catalog::user_types::read_labels,
 };
 
 /// Words by which the text of a date or time refers to the start of the transaction.
@@ -70,11 +70,13 @@ impl<'a> EvaluatedCells<'a> {
                 && let Some(place) = compiled.listed.and_then(|number| listed.literals.get(number))
             {
                 let value = or_planned(cells.read_literal_once(column, group, place))?;
+                let value = or_planned(read_labels(value, compiled.labels.as_ref()).map(Some))?;
                 cells.groups.push(GroupValues::Known(value));
                 continue;
             }
             for (number, cell) in compiled.cells.iter().enumerate().take(groups.len().max(1)) {
-                let values = cells.evaluate(column, cell, groups.get(number), execution).await;
+                let values =
+                    cells.evaluate(column, compiled, cell, groups.get(number), execution).await;
                 cells.groups.push(or_planned(values)?);
             }
         }
@@ -135,12 +137,15 @@ impl<'a> EvaluatedCells<'a> {
     async fn evaluate(
         &self,
         column: &'a Column,
+        compiled: &CompiledColumn,
         cell: &CompiledCell,
         group: Option<&CellGroup>,
         execution: &ExecutionValues<'_>,
     ) -> Result<Option<GroupValues<'a>>, Error> {
         if let Some(group) = group.filter(|group| group.kind() == CellKind::Literal) {
-            return Ok(self.read_literals(column, group)?.map(GroupValues::Known));
+            let known =
+                |values| read_labels(values, compiled.labels.as_ref()).map(GroupValues::Known);
+            return self.read_literals(column, group)?.map(known).transpose();
         }
         let rows = group.map_or(self.listed.list.rows, |group| group.rows.len());
         let expression = match cell {

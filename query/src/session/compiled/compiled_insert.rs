@@ -6,6 +6,7 @@ use arrow::datatypes::SchemaRef;
 use hypertide_meta::catalog::Table;
 use hypertide_proto::{ids::TableId, schema::Column};
 use hypertide_sql::{
+    binder::label_results,
     binder::{
         statement::{Action, BoundChange, Conflict, Insertion, bind_timeless_insert},
         tree::{BoundQuery, Relation, Scalar, ScalarKind},
@@ -15,13 +16,14 @@ use hypertide_sql::{
         limits::check_expressions,
         value_list::{CellKind, ValueList},
     },
+    pg_types::catalog::enums::EnumDefinition,
     pg_types::{pg_type::PgType, text_output::TextStyle},
 };
 
 use super::{ListedInsert, RuleKind};
 use crate::{
     Error,
-    access::{Object, Right, Rights},
+    access::{ChangeRights, Rights},
     planner::compiled_expression::{CompiledExpression, CompiledQuery},
     session::{
         Frame,
@@ -47,7 +49,7 @@ pub(crate) struct CompiledInsert {
     pub(crate) style: TextStyle,
     /// Types of the template's parameters.
     parameters: Vec<PgType>,
-    reads_rows: bool,
+    needed: ChangeRights,
 }
 
 /// The sources of a column's values.
@@ -57,6 +59,8 @@ pub(super) struct CompiledColumn {
     pub(super) listed: Option<usize>,
     /// One for each row of the template, or the default of an omitted column.
     pub(super) cells: Vec<CompiledCell>,
+    /// The labels of a column of enums.
+    pub(super) labels: Option<EnumDefinition>,
 }
 
 /// A cell of a template.
@@ -90,6 +94,7 @@ impl CompiledInsert {
                 return Ok(None);
             };
             if let Some(returning) = &mut bound.returning {
+                label_results(&mut returning.query, schema)?;
                 name_objects(&mut returning.query, schema);
             }
             Self::of_bound(&owned, &listed.list, bound, parameters)
@@ -108,7 +113,8 @@ impl CompiledInsert {
         bound: BoundChange,
         parameters: Vec<PgType>,
     ) -> Result<Option<Self>, Error> {
-        let BoundChange { table, action, returning, reads_rows } = bound;
+        let needed = ChangeRights::of(&bound);
+        let BoundChange { table, action, returning, .. } = bound;
         let Action::Insert(Insertion { rows: Some(rows), conflict, .. }) = action else {
             unreachable!("the binder returns a query for the rows of a template")
         };
@@ -138,23 +144,24 @@ impl CompiledInsert {
             columns,
             style,
             parameters,
-            reads_rows,
+            needed,
         }))
     }
 
     /// Checks the rights to change the table, and to read it if the statement uses its values.
     pub(crate) fn check_rights(&self, rights: &Rights) -> Result<(), Error> {
-        rights.check(Right::Write, Object::Table(&self.table))?;
-        match self.reads_rows {
-            true => rights.check(Right::Read, Object::Table(&self.table)),
-            false => Ok(()),
-        }
+        rights.check_change(&self.needed, &self.table)
     }
 
     /// Returns true if a default takes values of a sequence.
     pub(crate) fn has_sequence(&self) -> bool {
         let mut cells = self.columns.iter().flat_map(|column| &column.cells);
         cells.any(|cell| matches!(cell, CompiledCell::Sequence(_)))
+    }
+
+    /// Returns the labels of the column at a position, if it holds enums.
+    pub(crate) fn labels_at(&self, position: usize) -> Option<&EnumDefinition> {
+        self.columns.get(position)?.labels.as_ref()
     }
 
     /// Returns the type of a parameter of the template.
@@ -194,7 +201,7 @@ fn compile_columns(
                 },
             );
         }
-        columns.push(CompiledColumn { listed, cells });
+        columns.push(CompiledColumn { listed, cells, labels: frame.user_types().enum_of(column)? });
     }
     Ok(Some(columns))
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use hypertide_meta::catalog::Table;
+use hypertide_meta::catalog::{Table, UserType};
 use hypertide_proto::schema::TableSchema;
 use hypertide_sql::binder::{Binder, statement::RowRule};
 use sqlparser::ast::Expr;
@@ -12,7 +12,7 @@ use crate::{
     Error,
     planner::{compiled_expression::CompiledQuery, stored_table::StoredTable},
     session::{Frame, plan_query::bind},
-    system_catalog::row_expression,
+    system_catalog::{row_expression, user_types::types_of_table},
 };
 
 /// The rules of a table that are evaluated together.
@@ -28,6 +28,8 @@ pub(crate) enum RuleKind {
 #[derive(Debug)]
 pub(super) struct CompiledRules {
     columns: TableSchema,
+    /// The enums whose labels they may hold.
+    types: Vec<UserType>,
     /// `None` if they need a plan.
     query: Option<Arc<CompiledQuery>>,
 }
@@ -59,11 +61,18 @@ impl RuleKind {
     pub(crate) async fn compile(self, frame: &Frame, table: &Table) -> Option<Arc<CompiledQuery>> {
         let cache = frame.ctx.statement().caches_plans.then_some(&frame.engine.compiled.rules)?;
         let key = (table.id, self, frame.text_style().to_string());
-        if let Some(known) = cache.get(&key).filter(|known| known.columns == table.columns) {
+        let catalog = &frame.snapshot.image.catalog;
+        if let Some(known) = cache.get(&key).filter(|known| known.columns == table.columns)
+            && known.types.iter().all(|own| catalog.user_type(own.id) == Some(own))
+        {
             return known.query.clone();
         }
         let query = or_planned(Box::pin(self.bind_query(frame, table)).await).map(Arc::new);
-        let rules = CompiledRules { columns: table.columns.clone(), query: query.clone() };
+        let rules = CompiledRules {
+            columns: table.columns.clone(),
+            types: types_of_table(catalog, table).cloned().collect(),
+            query: query.clone(),
+        };
         cache.insert(key, Arc::new(rules));
         query
     }

@@ -27,7 +27,7 @@ const LISTED_KEYS_MAX: usize = 256;
 pub(crate) struct KeyStatement<'a> {
     link: TableLink<'a>,
     side: ChangedSide,
-    table: &'a Table,
+    pub(crate) table: &'a Table,
     columns: Vec<&'a Column>,
     types: Vec<PgType>,
     /// Values of the parameters.
@@ -70,7 +70,7 @@ impl<'a> KeyStatement<'a> {
 
     /// Parses a statement of these parts, and returns it with its context.
     pub(crate) fn parse(&self, frame: &Frame, sql: &str) -> Result<(Ast, Frame), Error> {
-        let frame = frame.for_constraint(sql, &self.types);
+        let frame = frame.for_constraint(sql, &self.types).with_sort_keys();
         if let Some(first) = self.keys.first() {
             let keys = MemTable::try_new(first.schema(), vec![self.keys.clone()])?;
             frame.add_computed(vec![("keys".to_owned(), Arc::new(keys))]);
@@ -81,7 +81,9 @@ impl<'a> KeyStatement<'a> {
     /// Returns a condition with the values of each column; none for many keys.
     fn list_values(&mut self, keys: &RecordBatch) -> Result<Vec<String>, Error> {
         let mut terms = Vec::new();
-        if keys.num_rows() > LISTED_KEYS_MAX {
+        // A parameter would have to be a label.
+        let has_enums = self.columns.iter().any(|column| column.column_type.enum_oid().is_some());
+        if has_enums || keys.num_rows() > LISTED_KEYS_MAX {
             return Ok(terms);
         }
         for ((column, values), pair) in
@@ -115,7 +117,7 @@ impl<'a> KeyStatement<'a> {
                 catalog().type_entry(pair.common_type).expect("it is the type of a column");
             // Integers of all widths compare as they are, which lets scans use the condition.
             match [PgType::of_column(column.column_type).oid, PgType::INT8.oid]
-                .contains(&common.oid)
+                .contains(&pair.common_type)
             {
                 true => name,
                 false => format!("{name}::{}", common.name),

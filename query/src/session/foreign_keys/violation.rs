@@ -2,7 +2,7 @@
 
 use arrow::array::Array as _;
 use hypertide_meta::catalog::TableLink;
-use hypertide_sql::pg_types::text_output::write_text;
+use hypertide_sql::pg_types::pg_type::PgType;
 
 use crate::{
     Error,
@@ -61,10 +61,12 @@ fn shown_key(
         return "Key".to_owned();
     }
     let names: Vec<&str> = columns.iter().map(|column| column.name.as_str()).collect();
-    let values = keys.columns().iter().map(|values| {
-        let mut text = Vec::new();
-        write_text(values, 0, frame.text_style(), &mut text);
-        String::from_utf8_lossy(&text).into_owned()
+    let values = keys.columns().iter().zip(&columns).filter_map(|(values, column)| {
+        frame.user_types().value_text(
+            values,
+            PgType::of_column(column.column_type),
+            frame.text_style(),
+        )
     });
     format!("Key ({})=({})", names.join(", "), values.collect::<Vec<_>>().join(", "))
 }

@@ -9,7 +9,7 @@ use hypertide_meta::catalog::Table;
 use hypertide_proto::schema::Column;
 use hypertide_sql::{
     parser::copy::{Copy, Form, Source},
-    pg_types::text_output::{TextStyle, write_text},
+    pg_types::{pg_type::PgType, text_output::TextStyle},
 };
 use xxhash_rust::xxh3::Xxh3;
 
@@ -30,6 +30,7 @@ use crate::{
         insert::{fill, with_defaults},
         record_batches::{excuse_repetition, put},
     },
+    system_catalog::user_types::read_labels,
     write::writer::blocking,
 };
 
@@ -175,13 +176,8 @@ async fn default_text(frame: &Frame, column: &Column) -> Result<Option<String>, 
             "the option DEFAULT for a column whose default calls {name}()"
         )));
     }
-    Ok(text_of(&fill(frame, column, 1).await?))
-}
-
-fn text_of(array: &ArrayRef) -> Option<String> {
-    let mut out = Vec::new();
-    let style = TextStyle::default();
-    write_text(array, 0, style, &mut out).then(|| String::from_utf8_lossy(&out).into_owned())
+    let value = fill(frame, column, 1).await?;
+    Ok(frame.user_types().value_text(&value, PgType::of_column(column.column_type), TextStyle::default()))
 }
 
 impl CopyIn {
@@ -230,8 +226,12 @@ impl CopyIn {
     async fn complete(&self, rows: usize, columns: Vec<ArrayRef>) -> Result<RecordBatch, Error> {
         let mut placed: Vec<Option<ArrayRef>> = vec![None; self.table.columns.columns.len()];
         for (position, array) in self.positions.iter().zip(columns) {
-            if let Some(place) = placed.get_mut(*position) {
-                *place = Some(array);
+            if let Some((place, column)) = placed.get_mut(*position).zip(self.table.columns.columns.get(*position)) {
+                let labels = self.frame.user_types().enum_of(column)?;
+                *place = Some(read_labels(array, labels.as_ref()).map_err(|mut error| {
+                    error.context = Some(format!("COPY {}, column {}", self.table.name, column.name));
+                    error
+                })?);
             }
         }
         let complete = with_defaults(&self.frame, &self.table, placed, rows).await?;

@@ -3,13 +3,14 @@
 use std::ops::ControlFlow;
 
 use hypertide_meta::catalog::{Relation, SequenceOptions};
-use hypertide_proto::schema::{Column, Generated};
+use hypertide_proto::schema::{Column, ColumnType, Generated};
 use hypertide_sql::{
     parser::{
-        definition::SequenceClauses, fold, parse_expression, regclass,
-        tree_walk::walk_expressions_mut,
+        definition::{SequenceClauses, alter_table::read_collation},
+        fold, parse_expression, regclass,
+        tree_walk::{WalkStep, walk, walk_expressions_mut},
     },
-    pg_types::type_names::{column_type, serial_type},
+    pg_types::type_names::serial_type,
 };
 use sqlparser::ast::{ColumnDef, ColumnOption, Expr, GeneratedAs, ObjectName};
 
@@ -36,10 +37,15 @@ pub(super) struct NewColumn<'a> {
 }
 
 impl<'a> NewColumn<'a> {
+    pub(super) const fn plain(column: Column) -> Self {
+        Self { column, sequence: None, sequence_name: None, expression: None }
+    }
+
     /// Reads a definition without its keys and checks.
     pub(super) fn of(frame: &Frame, definition: &'a ColumnDef) -> Result<Self, Error> {
         let serial = serial_type(&definition.data_type);
-        let own_type = serial.map_or_else(|| column_type(&definition.data_type), Ok)?;
+        let own_type =
+            serial.map_or_else(|| frame.user_types().column_type(&definition.data_type), Ok)?;
         let sequence =
             serial.map(|serial| new_options(serial, &SequenceClauses::default())).transpose()?;
         let mut new = Self {
@@ -76,14 +82,7 @@ impl<'a> NewColumn<'a> {
                     };
                     new.set_identity(*generated_as == GeneratedAs::Always, &clauses)?;
                 }
-                ColumnOption::Collation(name) => {
-                    let name = name.to_string();
-                    if !["\"C\"", "\"POSIX\"", "\"default\""]
-                        .contains(&name.trim_start_matches("pg_catalog."))
-                    {
-                        return Err(Error::unsupported(format_args!("collation {name}")));
-                    }
-                }
+                ColumnOption::Collation(name) => drop(read_collation(name)?),
                 other => return Err(constraint_error(&other.to_string())),
             }
         }
@@ -112,13 +111,12 @@ impl<'a> NewColumn<'a> {
         Err(Error::of("42601", message))
     }
 
-    fn set_identity(&mut self, always: bool, clauses: &SequenceClauses) -> Result<(), Error> {
-        if !self.column.column_type.integer() {
-            return Err(Error::of(
-                "22023",
-                "identity column type must be smallint, integer, or bigint",
-            ));
-        }
+    pub(super) fn set_identity(
+        &mut self,
+        always: bool,
+        clauses: &SequenceClauses,
+    ) -> Result<(), Error> {
+        check_identity_type(self.column.column_type)?;
         if clauses.data_type.is_some() || clauses.owned_by.is_some() {
             return Err(Error::of("42601", "conflicting or redundant options"));
         }
@@ -127,6 +125,23 @@ impl<'a> NewColumn<'a> {
         self.column.generated = Some(Generated::Identity { always });
         Ok(())
     }
+}
+
+pub(super) fn check_identity_type(column_type: ColumnType) -> Result<(), Error> {
+    match column_type.integer() {
+        true => Ok(()),
+        false => {
+            Err(Error::of("22023", "identity column type must be smallint, integer, or bigint"))
+        }
+    }
+}
+
+/// Returns the error for a generation expression that reads this generated column.
+pub(super) fn reads_generated(Column { name, .. }: &Column) -> Error {
+    Error::of(
+        "42P17",
+        format_args!("cannot use generated column \"{name}\" in column generation expression"),
+    )
 }
 
 /// Returns the stored text of a default. Its calls of `nextval` get the form that does not depend on the search path, and by
@@ -148,7 +163,9 @@ pub(super) fn default_text(frame: &Frame, default: &Expr) -> Result<String, Erro
         }
         ControlFlow::Continue(())
     });
-    failed.break_value().map_or_else(|| Ok(default.to_string()), Err)
+    let mut text = failed.break_value().map_or_else(|| Ok(default.to_string()), Err)?;
+    frame.user_types().qualify_expression(&mut text)?;
+    Ok(text)
 }
 
 /// Checks the default of a column, and gives its literals of dates and times the values that they have in this session, as
@@ -167,6 +184,14 @@ pub(super) async fn define_default(frame: &Frame, column: &mut Column) -> Result
 /// Refuses a default that cannot be evaluated, or not assigned to the column.
 async fn check_default(frame: &Frame, column: &Column) -> Result<(), Error> {
     let Some(default) = default_of(column)? else { return Ok(()) };
+    // A subquery would read with the rights of each writer.
+    let find_query = |step: WalkStep<'_>| match step {
+        WalkStep::Query(_) => ControlFlow::Break(()),
+        _ => ControlFlow::Continue(()),
+    };
+    if !frame.rights.is_superuser() && walk(&default, find_query).is_break() {
+        return Err(Error::of("0A000", "cannot use subquery in DEFAULT expression"));
+    }
     let checked = match volatile_function(&default) {
         // Evaluating it could take a value of a sequence.
         Some(_) => plan_query::check_for(frame, column, &default).await,

@@ -21,7 +21,8 @@ pub(super) fn keys_of(create: &CreateTable, table: &str) -> Result<Vec<Key>, Err
                 _ => continue,
             };
             let columns = vec![fold(&definition.name)];
-            keys.push(named_key(table, &keys, (name.as_ref(), primary), columns));
+            let key = named_key(table, &keys, (name.as_ref(), primary), columns);
+            keys.push(Key { nulls_not_distinct: has_nulls_not_distinct(option), ..key });
         }
     }
     for constraint in create.constraints.iter().filter(|constraint| {
@@ -30,6 +31,11 @@ pub(super) fn keys_of(create: &CreateTable, table: &str) -> Result<Vec<Key>, Err
         keys.push(key_of(table, &keys, constraint)?);
     }
     Ok(keys)
+}
+
+/// Returns true for UNIQUE NULLS NOT DISTINCT, which the parser passes as ENFORCED.
+pub(super) fn has_nulls_not_distinct(option: &ColumnOption) -> bool {
+    matches!(option, ColumnOption::Unique(key) if key.characteristics.is_some_and(|key| key.enforced == Some(true)))
 }
 
 /// Warns if a key of these columns or constraints is DEFERRABLE. It is enforced like any other.
@@ -48,6 +54,7 @@ pub(super) fn warn_of_deferrable_keys(
     let of_table = constraints.iter().filter_map(|constraint| match constraint {
         TableConstraint::PrimaryKey(key) => key.characteristics,
         TableConstraint::Unique(key) => key.characteristics,
+        TableConstraint::UniqueUsingIndex(key) => key.characteristics,
         _ => None,
     });
     if of_columns.chain(of_table).any(|key| {
@@ -99,15 +106,14 @@ pub(super) fn key_of(
 ) -> Result<Key, Error> {
     let (name, columns, primary) = match constraint {
         TableConstraint::PrimaryKey(key) => (key.name.as_ref(), &key.columns, true),
-        TableConstraint::Unique(key) => {
-            if matches!(key.nulls_distinct, NullsDistinctOption::NotDistinct) {
-                return Err(Error::unsupported("UNIQUE NULLS NOT DISTINCT"));
-            }
-            (key.name.as_ref(), &key.columns, false)
-        }
+        TableConstraint::Unique(key) => (key.name.as_ref(), &key.columns, false),
         other => return Err(constraint_error(&other.to_string())),
     };
-    Ok(named_key(table, known, (name, primary), plain_columns(columns)?))
+    let nulls_not_distinct = matches!(constraint, TableConstraint::Unique(key) if key.nulls_distinct == NullsDistinctOption::NotDistinct);
+    Ok(Key {
+        nulls_not_distinct,
+        ..named_key(table, known, (name, primary), plain_columns(columns)?)
+    })
 }
 
 /// Returns the columns of a key; refuses expressions.
@@ -132,7 +138,7 @@ fn named_key(
         false => choose_name(table, &columns.join("_"), "key", is_taken),
     };
     let name = name.map_or_else(made, fold);
-    Key { name, columns, primary }
+    Key { name, columns, primary, ..Key::default() }
 }
 
 /// Returns the error for a constraint that is not supported, given its text.
@@ -173,6 +179,10 @@ pub(super) fn add_check(
     if enforced.is_some() {
         return Err(Error::unsupported("ENFORCED"));
     }
+    let mut expr: &ast::Expr = expr;
+    while let ast::Expr::Nested(inner) = expr {
+        expr = inner;
+    }
     let condition = row_expression::to_stored(table, columns, expr)?;
     let is_taken = |name: &str| columns.constraint_names().any(|known| known == name);
     let name = match (name.as_ref().map(fold), condition.columns.as_slice()) {
@@ -185,6 +195,6 @@ pub(super) fn add_check(
         (None, [only]) => choose_name(table, &only.name, "check", is_taken),
         (None, _) => choose_name(table, "", "check", is_taken),
     };
-    columns.checks.push(CheckConstraint { name, condition });
+    columns.checks.push(CheckConstraint { name, condition, is_unvalidated: false });
     Ok(())
 }

@@ -16,7 +16,7 @@ use crate::{
     distributed::snapshot::Snapshot,
     session::{Frame, plan_query},
     system_catalog::{
-        row_expression,
+        row_expression::{self, KeyTexts},
         table_ddl::{qualified, quoted},
     },
     write::abort::release_transaction,
@@ -41,7 +41,9 @@ impl NewConstraints {
         for change in changes {
             match change {
                 TableChange::AddKey { key } => added.keys.push(key.clone()),
-                TableChange::AddCheck { check } => added.checks.push(check.clone()),
+                TableChange::AddCheck { check } if !check.is_unvalidated => {
+                    added.checks.push(check.clone())
+                }
                 _ => {}
             }
         }
@@ -112,6 +114,7 @@ impl NewConstraints {
         let catalog = &session.engine.catalog.image().catalog;
         if (self.not_null.is_empty() && self.keys.is_empty() && self.checks.is_empty())
             || session.block.status() != TransactionStatus::Idle
+            || self.keys.iter().any(|key| catalog.cluster_version() < key.since())
             || catalog.cluster_version() < ClusterVersion::CONCURRENT_CLIENTS
         {
             return Ok(None);
@@ -152,8 +155,6 @@ fn newly_forbidden(table: &Table, changes: &[TableChange]) -> Vec<String> {
 
 /// Refuses a key if two rows have the same values in it.
 async fn check_unique(session: &mut Session, table: &Table, key: &Key) -> Result<(), Error> {
-    let columns: Vec<String> = key.columns.iter().map(|column| quoted(column)).collect();
-    let there: Vec<String> = columns.iter().map(|column| format!("{column} IS NOT NULL")).collect();
     let frame = newest_frame(session).await?;
     let Some(now) = frame.snapshot.image.catalog.table(table.id) else {
         return Err(Error::no_relation(&table.name));
@@ -164,16 +165,28 @@ async fn check_unique(session: &mut Session, table: &Table, key: &Key) -> Result
             return Err(Error::of("42703", message));
         }
     }
-    let (columns, there) = (columns.join(", "), there.join(" AND "));
-    let clauses = format!("{there} GROUP BY {columns} HAVING count(*) > 1");
+    let texts = match key.is_total() {
+        true => KeyTexts::of_names(key.columns.iter()),
+        false => KeyTexts::of(&now.columns, key),
+    };
+    let elements: Vec<String> = texts.guarded_elements().collect();
+    let mut clauses = texts.condition();
+    if !key.nulls_not_distinct {
+        clauses.extend(elements.iter().map(|element| format!(" AND {element} IS NOT NULL")));
+    }
+    let numbers: Vec<String> = (1..=elements.len()).map(|number| number.to_string()).collect();
+    let clauses = format!("{clauses} GROUP BY {} HAVING count(*) > 1", numbers.join(", "));
+    let columns = elements.join(", ");
     let Some(row) = find_row(&frame, now, &columns, &clauses).await? else { return Ok(()) };
     let style = session.settings.text_style();
     let values = row.columns().iter().map(|array| {
         let mut out = Vec::new();
-        write_text(array, 0, style, &mut out);
+        if !write_text(array, 0, style, &mut out) {
+            return "null".to_owned();
+        }
         String::from_utf8_lossy(&out).into_owned()
     });
-    let (names, values) = (key.columns.join(", "), values.collect::<Vec<_>>().join(", "));
+    let (names, values) = (texts.elements.join(", "), values.collect::<Vec<_>>().join(", "));
     let message = format_args!("could not create unique index \"{}\"", key.name);
     Err(Error::of("23505", message)
         .on_constraint(now, &key.name)
@@ -196,7 +209,7 @@ async fn check_nulls(session: &mut Session, table: &Table, column: &str) -> Resu
 }
 
 /// Refuses a check that a row violates. Does nothing while the table lacks a column of it, which the statement adds.
-async fn check_condition(
+pub(super) async fn check_condition(
     session: &mut Session,
     table: &Table,
     check: &CheckConstraint,
@@ -262,7 +275,12 @@ mod tests {
         cluster.run(session, "CREATE TABLE t (id int, v int)");
         cluster.run(session, "INSERT INTO t VALUES (1, 0), (1, 7)");
         let image = session.engine.catalog.image();
-        let key = Key { name: "t_pkey".to_owned(), columns: vec!["id".to_owned()], primary: true };
+        let key = Key {
+            name: "t_pkey".to_owned(),
+            columns: vec!["id".to_owned()],
+            primary: true,
+            ..Key::default()
+        };
         let drop = TableChange::DropColumn { column: "v".to_owned(), if_exists: false };
         (
             image.catalog.table_named("public", "t").unwrap().clone(),

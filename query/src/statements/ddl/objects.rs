@@ -1,11 +1,17 @@
 //! Statements about indexes, schemas, extensions and owners.
 
-mod create_index;
+pub(super) mod computed_index;
+pub(super) mod create_index;
+pub(crate) mod database;
+pub(crate) mod drop_owned;
 mod extension;
 mod index;
 mod schema;
+pub(crate) mod temporary;
+mod user_type;
 
-use hypertide_meta::catalog::{Catalog, Command, ObjectChange, Relation};
+use hypertide_meta::catalog::{Command, ObjectChange, Relation};
+use hypertide_proto::version::ClusterVersion;
 use hypertide_sql::parser::{
     definition::object::{AlteredName, ObjectStatement},
     role::RoleName,
@@ -24,14 +30,20 @@ pub(crate) async fn run(session: &mut Session, statement: &ObjectStatement) -> R
             Box::pin(create_index::run(session, frame, create, tablespace.as_deref())).await
         }
         ObjectStatement::RenameIndex(name, to) => index::rename(session, frame, name, to).await,
+        ObjectStatement::SetIndexOptions(name, change) => {
+            index::set_options(session, frame, name, change).await
+        }
         ObjectStatement::DropIndex(names) => index::drop_all(session, frame, names).await,
         ObjectStatement::CommentOnIndex(name, text) => {
             index::set_comment(session, frame, name, text.clone()).await
         }
+        ObjectStatement::Type(statement) => {
+            Box::pin(user_type::run(session, frame, statement)).await
+        }
         ObjectStatement::CreateSchema(create) => schema::create(session, frame, create).await,
         ObjectStatement::SetSchemaOwner(name, owner) => {
             schema::check_changeable(name)?;
-            let owner = resolve_owner(session, &frame.snapshot.image.catalog, owner);
+            let owner = role::resolve(owner, session);
             propose(session, ObjectChange::SetSchemaOwner { name: name.clone(), owner }).await
         }
         ObjectStatement::DropSchema(names) => Box::pin(schema::drop_all(session, names)).await,
@@ -59,6 +71,17 @@ pub(crate) async fn run(session: &mut Session, statement: &ObjectStatement) -> R
         ObjectStatement::SetOwner(tag, name, owner) => {
             set_owner(session, frame, &kind_of(tag), name, owner).await
         }
+        ObjectStatement::SetSchema(tag, name, to) => {
+            let Some(relation) = find_altered(session, frame, &kind_of(tag), name)? else {
+                return Ok(());
+            };
+            schema::check_changeable(to)?;
+            propose(
+                session,
+                ObjectChange::SetSchema { relation: relation.id(), schema: to.clone() },
+            )
+            .await
+        }
         ObjectStatement::DropAbsent(tag, names) => names.iter().try_for_each(|name| {
             let (_, name) = table_name(name)?;
             note(
@@ -77,37 +100,42 @@ async fn set_owner(
     name: &AlteredName,
     owner: &RoleName,
 ) -> Result<(), Error> {
-    let Some(relation) = find_or_skip(session, frame, &name.name, name.if_exists)? else {
+    let Some(relation) = find_altered(session, frame, kind, name)? else { return Ok(()) };
+    let catalog = &frame.snapshot.image.catalog;
+    let owner = role::resolve(owner, session);
+    let is_part = matches!(relation, Relation::Sequence(sequence) if sequence.owned_by.is_some())
+        || catalog.cagg_stored_in(relation.id()).is_some();
+    // Naming an owner from before the upgrade gives it its rights.
+    let gains_rights = catalog.cluster_version() >= ClusterVersion::DATABASES
+        && catalog.relation_access(relation).owner != owner;
+    if owner == relation.owner() && (is_part || !gains_rights) {
         return Ok(());
+    }
+    if is_part {
+        let message =
+            format_args!("cannot change owner of {} \"{}\"", relation.kind(), relation.name());
+        return Err(Error::of("0A000", message)
+            .with_hint("Change the owner of the relation that it belongs to."));
+    }
+    propose(session, ObjectChange::SetOwner { relation: relation.id(), owner }).await
+}
+
+/// Finds the relation of an ALTER for this kind of relation; `None` if IF EXISTS skips it.
+fn find_altered<'a>(
+    session: &mut Session,
+    frame: &'a Frame,
+    kind: &str,
+    name: &AlteredName,
+) -> Result<Option<Relation<'a>>, Error> {
+    let Some(relation) = find_or_skip(session, frame, &name.name, name.if_exists)? else {
+        return Ok(None);
     };
     // ALTER TABLE accepts every relation, and ALTER VIEW a continuous aggregate.
     let is_view = kind == "view" && matches!(relation, Relation::View(_));
     if kind != "table" && kind != relation.kind() && !is_view {
         return Err(Error::wrong_kind(relation.name(), kind));
     }
-    if role::resolve(owner, session) == relation.owner() {
-        return Ok(());
-    }
-    let catalog = &frame.snapshot.image.catalog;
-    if matches!(relation, Relation::Sequence(sequence) if sequence.owned_by.is_some())
-        || catalog.cagg_stored_in(relation.id()).is_some()
-    {
-        let message =
-            format_args!("cannot change owner of {} \"{}\"", relation.kind(), relation.name());
-        return Err(Error::of("0A000", message)
-            .with_hint("Change the owner of the relation that it belongs to."));
-    }
-    let owner = resolve_owner(session, catalog, owner);
-    propose(session, ObjectChange::SetOwner { relation: relation.id(), owner }).await
-}
-
-/// Returns the name of a new owner, with a notice if PostgreSQL would give it rights that it lacks here.
-fn resolve_owner(session: &mut Session, catalog: &Catalog, owner: &RoleName) -> String {
-    let name = role::resolve(owner, session);
-    if catalog.role(&name).is_some_and(|role| !role.superuser) {
-        note(session, format_args!("ownership gives role \"{name}\" no privileges"));
-    }
-    name
+    Ok(Some(relation))
 }
 
 /// Returns the kind of object that a command tag names, in lower case.
@@ -115,7 +143,7 @@ fn kind_of(tag: &str) -> String {
     tag.split_once(' ').expect("the tag has a verb and a kind").1.to_ascii_lowercase()
 }
 
-async fn propose(session: &mut Session, change: ObjectChange) -> Result<(), Error> {
+pub(super) async fn propose(session: &mut Session, change: ObjectChange) -> Result<(), Error> {
     session.propose(object_command(change)).await.map(drop)
 }
 

@@ -65,6 +65,7 @@ pub(super) async fn define_query(
             named.schema.as_deref().or_else(|| frame.path.schema_of(image, &named.name))?;
         relation_starts.contains(&named.start).then(|| view_query::full_name(schema, &named.name))
     });
+    let text = frame.user_types().qualify(&text, &view_query::parse_query(&text)?)?;
     Ok(ViewQuery { sources: view_query::sources(&image.catalog, &text)?, text, columns })
 }
 

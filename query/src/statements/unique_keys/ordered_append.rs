@@ -15,7 +15,7 @@ use hypertide_storage::{Tombstone, batch::bytes_of};
 use super::{
     Keyed, Policy, free_places,
     replica_lookup::{ReplicaLookups, may_ask_replicas},
-    values_of,
+    table_keys::TableKeys,
 };
 use crate::{
     Error, metrics,
@@ -29,6 +29,7 @@ impl Keyed<'_> {
     /// Inserts all rows as an ordered append; returns false if it has written nothing.
     pub(super) async fn try_ordered_append(
         &mut self,
+        keys: &TableKeys<'_>,
         writer: &mut Writer,
         rows: &RecordBatch,
         deadline: Instant,
@@ -37,7 +38,7 @@ impl Keyed<'_> {
         if !self.may_assume(WriteAssumption::NewKeys, writer, rows) {
             return Ok(false);
         }
-        let keys = table.columns.keys.iter().map(|key| values_of(table, key, rows));
+        let keys = table.columns.keys.iter().map(|key| keys.values_of(key, rows));
         let mut keys = keys.collect::<Result<Vec<_>, _>>()?;
         let are_distinct = keys.iter().all(|values| {
             let mut seen = HashSet::with_capacity(values.len());
@@ -68,12 +69,13 @@ impl Keyed<'_> {
     }
 
     /// Writes checked rows, and the deletes of those that they replace, to all replicas at once; returns false if it has
-    /// written nothing.
+    /// written nothing. `new_keys` are the rows whose places the deletes may not reserve.
     pub(super) async fn try_uncontended(
         &self,
         writer: &mut Writer,
         deletes: &[(Chunk, Tombstone)],
         rows: &RecordBatch,
+        new_keys: &RecordBatch,
         deadline: Instant,
     ) -> Result<bool, Error> {
         let Self { frame, table, .. } = *self;
@@ -81,7 +83,7 @@ impl Keyed<'_> {
             return Ok(false);
         }
         let mut tombstones = deletes.to_vec();
-        tombstones.extend(free_places(frame, table, writer, (rows, deadline)).await?);
+        tombstones.extend(free_places(frame, table, writer, (new_keys, deadline)).await?);
         let is_written = writer
             .try_one_round(table, tombstones, rows.clone(), BTreeMap::new(), deadline)
             .await?;

@@ -152,8 +152,12 @@ pub(super) fn may_ask_replicas(frame: &Frame, table: &Table) -> bool {
 fn key_columns(table: &Table, rows: &RecordBatch) -> Result<Option<RecordBatch>, Error> {
     let is_usable = |column: &Column| {
         let mut keys = table.columns.keys.iter();
-        keys.all(|key| key.columns.iter().any(|name| name == column.stored_name()))
-            && column.older.is_none()
+        // Replicas find no row for a NULL.
+        keys.all(|key| {
+            key.columns.iter().any(|name| name == column.stored_name())
+                && !(key.nulls_not_distinct && column.nullable)
+        }) && column.older.is_none()
+            && column.stored_precision.is_none()
             && column.column_type.is_stored_as_is()
             && key_kernel(PgType::of_column(column.column_type)).is_none()
             && KeyLookup::supports_series(&column.column_type.to_arrow())

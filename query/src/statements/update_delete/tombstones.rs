@@ -15,9 +15,11 @@ use hypertide_meta::catalog::{Chunk, Table};
 use hypertide_proto::{
     ids::ChunkId,
     predicate::{Predicate, Term, Test, Value},
-    schema::Column,
+    schema::{Column, Key},
+    version::ClusterVersion,
 };
-use hypertide_storage::{Listed, TOMBSTONE_BYTES_MAX, Tombstone, batch::bytes_of};
+use hypertide_sql::pg_types::stored_form::with_precision_of;
+use hypertide_storage::{Listed, TOMBSTONE_BYTES_MAX, Tombstone, TombstoneRole, batch::bytes_of};
 
 use super::matched_rows::Matched;
 use crate::{
@@ -91,10 +93,12 @@ pub(crate) async fn taking(
 }
 
 /// Builds tombstones that delete nothing but reserve the places of rows that are about to be written to these chunks.
+/// `computed` are their places in the computed keys of an ordinary table.
 pub(crate) fn reserving(
     frame: &Frame,
     table: &Table,
     rows: &RecordBatch,
+    computed: &[u64],
     chunks: Vec<(Chunk, Vec<u32>)>,
     writer: &Writer,
 ) -> Result<Vec<(Chunk, Tombstone)>, Error> {
@@ -105,13 +109,25 @@ pub(crate) fn reserving(
     };
     let all = places(table, rows)?.filter(|_| has_common_places(frame, table));
     let csn = frame.snapshot.csn;
+    let has_only_computed =
+        table.hypertable().is_none() && !table.columns.keys.iter().any(Key::is_total);
     let reserving = |(chunk, positions): (Chunk, Vec<u32>)| {
-        let touched = all.as_ref().map(|all| {
-            positions.iter().flat_map(|row| all.of(*row)).copied().collect::<BTreeSet<u64>>()
-        });
+        let touched = match &all {
+            Some(all) => Some(
+                positions.iter().flat_map(|row| all.of(*row)).chain(computed).copied().collect(),
+            ),
+            None => has_only_computed.then(|| computed.iter().copied().collect()),
+        };
         (chunk, Tombstone::reserving(csn, bounded(touched, most)))
     };
     Ok(chunks.into_iter().map(reserving).collect())
+}
+
+/// Lets others lock the rows of these tombstones FOR KEY SHARE. Each row must be replaced by one with the same keys.
+pub(crate) fn share_keys(frame: &Frame, tombstones: &mut [(Chunk, Tombstone)]) {
+    if frame.snapshot.image.catalog.cluster_version() >= ClusterVersion::DATABASES {
+        tombstones.iter_mut().for_each(|(_, one)| one.role = TombstoneRole::NoKeyChange);
+    }
 }
 
 /// Returns false if a transaction that the snapshot does not see may have computed its places from fewer dimensions. Only a
@@ -161,8 +177,11 @@ impl Taking {
         for rows in different(&self.parts)? {
             let predicate = bounds(table, &known, &rows)?;
             let stored = known.iter().map(|column| column.to_stored_field()).collect::<Vec<_>>();
-            let stored =
-                RecordBatch::try_new(Arc::new(Schema::new(stored)), rows.columns().to_vec())?;
+            let values = rows.columns().iter().cloned().zip(&stored);
+            let values = values
+                .map(|(values, field)| with_precision_of(values, field.data_type()))
+                .collect();
+            let stored = RecordBatch::try_new(Arc::new(Schema::new(stored)), values)?;
             let listed = Some(Listed::of(&stored)?);
             let passing = Tombstone::passing(snapshot, predicate);
             tombstones.push(Tombstone { touched: touched.clone(), listed, ..passing });

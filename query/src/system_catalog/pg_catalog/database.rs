@@ -2,11 +2,14 @@
 
 use hypertide_meta::{
     Image,
-    catalog::{DEFAULT_SCHEMA, Relation, SUPERUSER},
+    catalog::{DEFAULT_SCHEMA, Relation, SUPERUSER, TEMP_SCHEMA},
 };
-use hypertide_sql::{DATABASE, pg_types::catalog::catalog};
+use hypertide_sql::pg_types::{
+    catalog::{TypeEntry, catalog},
+    pg_type::PgType,
+};
 
-use super::{oid, roles};
+use super::{data::TypeDetails, oid, roles};
 use crate::system_catalog::{system_tables::SYSTEM_TABLES, typed_row::typed_row};
 
 /// OID of the only tablespace.
@@ -18,6 +21,7 @@ pub(crate) fn schema_names(image: &Image) -> Vec<&str> {
     names.push(DEFAULT_SCHEMA);
     names.extend(image.catalog.relations().map(Relation::schema));
     names.extend(image.catalog.recorded_schemas().map(|schema| schema.name.as_str()));
+    names.extend(image.catalog.scope().temporary.and(Some(TEMP_SCHEMA)));
     names.sort_unstable();
     names.dedup();
     names
@@ -34,7 +38,7 @@ typed_row! {
         oid: Oid,
         nspname: Name,
         nspowner: Oid,
-        nspacl: Option<TextArray> = None,
+        nspacl: Option<AclArray>,
     }
 }
 
@@ -44,6 +48,7 @@ pub(crate) fn namespaces(image: &Image) -> Vec<NamespaceRow> {
         .map(|name| NamespaceRow {
             oid: oid::of_schema(name),
             nspname: name.into(),
+            nspacl: roles::access_lists::of_schema(image, name),
             nspowner: roles::of_owner(image, &schema_owner(image, name)),
         })
         .collect()
@@ -55,14 +60,14 @@ typed_row! {
         oid: Oid,
         typname: Name,
         typnamespace: Oid,
-        typowner: Oid = oid::ROLE,
+        typowner: Oid,
         typlen: Int2,
         typbyval: Bool,
         typtype: Char,
         typcategory: Char,
         typispreferred: Bool,
         typisdefined: Bool = true,
-        typdelim: Char = ',',
+        typdelim: Char,
         typrelid: Oid = 0,
         typelem: Oid,
         typarray: Oid,
@@ -70,37 +75,57 @@ typed_row! {
         typbasetype: Oid = 0,
         typtypmod: Int4 = -1,
         typndims: Int4 = 0,
-        typcollation: Oid = 0,
+        typcollation: Oid,
         typdefault: Option<Text> = None,
-        typsubscript: Option<RegProc> = None,
-        typinput: Option<RegProc> = None,
-        typoutput: Option<RegProc> = None,
-        typreceive: Option<RegProc> = None,
-        typsend: Option<RegProc> = None,
-        typmodin: Option<RegProc> = None,
-        typmodout: Option<RegProc> = None,
-        typanalyze: Option<RegProc> = None,
-        typalign: Option<Char> = None,
-        typstorage: Option<Char> = None,
+        typsubscript: RegProc,
+        typinput: RegProc,
+        typoutput: RegProc,
+        typreceive: RegProc,
+        typsend: RegProc,
+        typmodin: RegProc,
+        typmodout: RegProc,
+        typanalyze: RegProc,
+        typalign: Char,
+        typstorage: Char,
         typdefaultbin: Option<NodeTree> = None,
-        typacl: Option<TextArray> = None,
+        typacl: Option<AclArray> = None,
     }
 }
 
-pub(crate) fn types(_image: &Image) -> Vec<TypeRow> {
-    let rows = catalog().types().iter().map(|entry| TypeRow {
+pub(crate) fn types(image: &Image) -> Vec<TypeRow> {
+    let own = image.catalog.user_types().flat_map(|own| super::user_types::type_rows(image, own));
+    catalog().types().iter().map(type_row).chain(own).collect()
+}
+
+pub(super) fn type_row(entry: &TypeEntry) -> TypeRow {
+    let details = TypeDetails::of(PgType::of(entry.oid));
+    let [typsubscript, typinput, typoutput, typreceive, typsend, typmodin, typmodout, typanalyze] =
+        details.functions;
+    TypeRow {
         oid: entry.oid.into(),
         typname: entry.name.into(),
         typnamespace: oid::of_schema(entry.schema()),
+        typowner: oid::ROLE,
         typlen: entry.length.into(),
-        typbyval: matches!(entry.length, 1 | 2 | 4 | 8),
+        typbyval: matches!(entry.length, 1 | 2 | 4 | 8) && entry.name != "macaddr8",
         typtype: entry.kind,
         typcategory: entry.category,
         typispreferred: entry.preferred,
-        typelem: entry.element.into(),
+        typelem: details.element,
         typarray: entry.array.into(),
-    });
-    rows.collect()
+        typdelim: details.delimiter,
+        typcollation: details.collation,
+        typalign: details.alignment,
+        typstorage: details.storage,
+        typsubscript,
+        typinput,
+        typoutput,
+        typreceive,
+        typsend,
+        typmodin,
+        typmodout,
+        typanalyze,
+    }
 }
 
 typed_row! {
@@ -108,25 +133,34 @@ typed_row! {
     pub(crate) struct DatabaseRow {
         oid: Oid,
         datname: Name,
-        datdba: Oid = oid::ROLE,
+        datdba: Oid,
         encoding: Int4 = oid::UTF8,
         datlocprovider: Char = 'c',
-        datistemplate: Bool = false,
-        datallowconn: Bool = true,
-        datconnlimit: Int4 = -1,
+        datistemplate: Bool,
+        datallowconn: Bool,
+        datconnlimit: Int4,
         dattablespace: Oid = TABLESPACE,
         datcollate: Text = "C".into(),
         datctype: Text = "C".into(),
         daticulocale: Option<Text> = None,
-        datacl: Option<TextArray> = None,
-        datfrozenxid: Option<Oid> = None,
-        datminmxid: Option<Oid> = None,
+        datacl: Option<AclArray>,
+        datfrozenxid: Xid = oid::FROZEN_XID,
+        datminmxid: Xid = 1,
         datcollversion: Option<Text> = None,
     }
 }
 
-pub(crate) fn databases(_image: &Image) -> Vec<DatabaseRow> {
-    vec![DatabaseRow { oid: oid::DATABASE, datname: DATABASE.into() }]
+pub(crate) fn databases(image: &Image) -> Vec<DatabaseRow> {
+    let rows = image.catalog.databases().map(|database| DatabaseRow {
+        oid: database.id.oid().into(),
+        datname: database.name.clone(),
+        datdba: roles::of_owner(image, &database.owner),
+        datacl: roles::access_lists::of_database(image, database.id),
+        datistemplate: database.is_template,
+        datallowconn: database.allows_connections,
+        datconnlimit: database.connection_limit.map_or(-1, i64::from),
+    });
+    rows.collect()
 }
 
 typed_row! {
@@ -156,7 +190,7 @@ typed_row! {
         oid: Oid,
         spcname: Name,
         spcowner: Oid = oid::ROLE,
-        spcacl: Option<TextArray> = None,
+        spcacl: Option<AclArray> = None,
         spcoptions: Option<TextArray> = None,
     }
 }

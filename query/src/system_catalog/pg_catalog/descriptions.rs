@@ -11,6 +11,9 @@ use super::{
 };
 use crate::system_catalog::{indexes::RelationIndex, typed_row::typed_row};
 
+/// OID of the table of constraints.
+const PG_CONSTRAINT: i64 = 2606;
+
 typed_row! {
     /// Row of `pg_description`.
     pub(crate) struct DescriptionRow {
@@ -49,6 +52,14 @@ pub(crate) fn descriptions(image: &Image) -> Vec<DescriptionRow> {
         let comment = image.catalog.index_comment(index.relation.id(), index.name());
         rows.extend(comment.map(|text| row(oid::of_index(&index), oid::PG_CLASS, text)));
     }
+    rows.extend(constraint_comments(image).map(|(oid, text)| row(oid, PG_CONSTRAINT, text)));
+    for own in image.catalog.user_types() {
+        rows.extend(
+            own.comment
+                .iter()
+                .map(|text| row(own.oid(false).into(), super::user_types::PG_TYPE, text)),
+        );
+    }
     for schema in image.catalog.recorded_schemas() {
         rows.extend(
             schema
@@ -64,15 +75,38 @@ pub(crate) fn descriptions(image: &Image) -> Vec<DescriptionRow> {
     rows
 }
 
+/// Returns the comments on constraints, with the OIDs of these.
+fn constraint_comments(image: &Image) -> impl Iterator<Item = (i64, &str)> {
+    let keys = image.catalog.tables().flat_map(|table| {
+        let keys = table.columns.keys.iter().enumerate();
+        keys.map(move |(at, key)| (oid::of_key(table, at), table.id, &key.name))
+    });
+    let checks = oid::checks(image).map(|(oid, table, check)| (oid, table.id, &check.name));
+    let links = oid::foreign_keys(image).map(|(oid, link)| (oid, link.child.id, &link.key.name));
+    let all = keys.chain(checks).chain(links);
+    all.filter_map(|(oid, table, name)| Some((oid, image.catalog.constraint_comment(table, name)?)))
+}
+
 /// `obj_description(object [, catalog])`.
 pub(super) fn of_object(relations: &Relations, values: &[ScalarValue]) -> Option<String> {
     let object = number(values, 0)?;
+    // A key has the OID of its index.
+    if values.len() > 1 && text(values, 1)? == "pg_constraint" {
+        let found = constraint_comments(relations).find(|(oid, _)| *oid == object);
+        return found.map(|(_, text)| text.to_owned());
+    }
     let (catalog, comment) = if let Some(routine) = routines::find_listed(relations, object) {
         ("pg_proc", routine.summary)
     } else if let Some(relation) = oid::relation(relations, object) {
         ("pg_class", relations.catalog.comment(relation.id())?)
+    } else if let Some(own) =
+        relations.catalog.user_types().find(|own| i64::from(own.oid(false)) == object)
+    {
+        ("pg_type", own.comment.as_deref()?)
     } else if let Some(index) = oid::index(relations, object) {
         ("pg_class", relations.catalog.index_comment(index.relation.id(), index.name())?)
+    } else if let Some((_, text)) = constraint_comments(relations).find(|(oid, _)| *oid == object) {
+        ("pg_constraint", text)
     } else if let Some((_, extension, _)) =
         extensions::numbered(relations).find(|(oid, ..)| *oid == object)
     {
@@ -97,4 +131,29 @@ pub(super) fn of_column(relations: &Relations, values: &[ScalarValue]) -> Option
         None => relations.catalog.comment(relation.id()),
     };
     comment.map(str::to_owned)
+}
+
+typed_row! {
+    /// Row of `pg_shdescription`.
+    pub(crate) struct SharedDescriptionRow {
+        objoid: Oid,
+        classoid: Oid = oid::PG_DATABASE,
+        description: Text,
+    }
+}
+
+pub(crate) fn shared_descriptions(image: &Image) -> Vec<SharedDescriptionRow> {
+    let rows = image.catalog.databases().filter_map(|database| {
+        let description = database.comment.clone()?;
+        Some(SharedDescriptionRow { objoid: database.id.oid().into(), description })
+    });
+    rows.collect()
+}
+
+/// `shobj_description(object, catalog)`.
+pub(super) fn of_shared_object(relations: &Relations, values: &[ScalarValue]) -> Option<String> {
+    let object = number(values, 0)?;
+    let database =
+        relations.catalog.databases().find(|known| i64::from(known.id.oid()) == object)?;
+    (text(values, 1)? == "pg_database").then(|| database.comment.clone())?
 }

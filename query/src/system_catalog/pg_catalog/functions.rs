@@ -2,19 +2,20 @@
 
 use arrow::datatypes::DataType;
 use datafusion::common::ScalarValue;
+use hypertide_meta::catalog::TEMP_SCHEMA;
 use hypertide_sql::pg_types::pg_type::PgType;
 
 use super::{
-    descriptions, object_names,
+    descriptions,
+    dump::{portable_text, restore_steps},
+    object_names,
     oid::{self, Relations},
-    privileges, roles, routines, sequences,
+    roles, routines, sequences, user_types,
 };
 use crate::{
     planner::catalog_function::entry::{
         FunctionEntry, FunctionInContext,
-        ScalarBody::{
-            Bigint, CheckedBigint, CheckedFlag, CheckedOid, CheckedText, Flag, Oid, Text,
-        },
+        ScalarBody::{TextsWithNulls, CheckedBigint, CheckedOid, CheckedText, Flag, Integer, Oid, Text},
         find_entry, function, input, output,
     },
     system_catalog::{foreign_key_ddl, row_expression, view_query},
@@ -22,13 +23,17 @@ use crate::{
 
 type Values<'a> = &'a [ScalarValue];
 
+const REGPROCEDURE: PgType = PgType::of(2202);
 const REGROLE: PgType = PgType::of(4096);
 const REGNAMESPACE: PgType = PgType::of(4089);
+/// The encodings of clients with their numbers.
+const ENCODINGS: [(&str, i32); 5] =
+    [("SQL_ASCII", 0), ("UTF8", 6), ("LATIN1", 8), ("LATIN9", 16), ("WIN1252", 24)];
 
 /// Functions by name.
 const FUNCTIONS: &[FunctionEntry<Relations>] = &[
     function("pg_table_is_visible", Flag(table_is_visible)),
-    function("pg_type_is_visible", Flag(|_, _| Some(true))),
+    function("pg_type_is_visible", Flag(user_types::is_visible)),
     function("pg_collation_is_visible", Flag(|_, _| Some(true))),
     function("pg_function_is_visible", Flag(|_, _| Some(true))),
     function("pg_operator_is_visible", Flag(|_, _| Some(true))),
@@ -37,25 +42,42 @@ const FUNCTIONS: &[FunctionEntry<Relations>] = &[
     function("pg_conversion_is_visible", Flag(|_, _| Some(true))),
     function("pg_statistics_obj_is_visible", Flag(|_, _| Some(true))),
     function("pg_ts_config_is_visible", Flag(|_, _| Some(true))),
+    function("pg_ts_dict_is_visible", Flag(|_, _| Some(true))),
+    function("pg_ts_parser_is_visible", Flag(|_, _| Some(true))),
+    function("pg_ts_template_is_visible", Flag(|_, _| Some(true))),
     function("pg_relation_is_publishable", Flag(|_, _| Some(false))),
-    function("has_table_privilege", CheckedFlag(privileges::table)),
-    function("has_any_column_privilege", CheckedFlag(privileges::table)),
-    function("has_column_privilege", CheckedFlag(privileges::column)),
-    function("has_schema_privilege", CheckedFlag(privileges::schema)),
-    function("has_database_privilege", CheckedFlag(privileges::database)),
-    function("has_function_privilege", CheckedFlag(privileges::function)),
-    function("pg_has_role", CheckedFlag(privileges::membership)),
     function("pg_get_userbyid", Text(userbyid)),
-    function("format_type", Text(format_type)),
+    function("format_type", Text(user_types::format_type)),
     // Expressions are stored as text.
-    function("pg_get_expr", Text(|_, values| text(values, 0))),
-    function("pg_encoding_to_char", CheckedText(encoding_name)),
+    function(
+        "pg_get_expr",
+        CheckedText(|image, values| portable_text::of_expression(image, text(values, 0))),
+    ),
+    function("pg_encoding_to_char", Text(encoding_name)),
     function("obj_description", Text(descriptions::of_object)),
     function("col_description", Text(descriptions::of_column)),
-    function("shobj_description", Text(|_, _| None)),
-    function("pg_get_constraintdef", Text(constraint_definition)),
-    function("pg_get_indexdef", Text(index_definition)),
-    function("pg_get_viewdef", Text(view_definition)),
+    function("shobj_description", Text(descriptions::of_shared_object)),
+    function(
+        "pg_my_temp_schema",
+        Oid(|image, _| {
+            Some(image.catalog.scope().temporary.map_or(0, |_| oid::of_schema(TEMP_SCHEMA)))
+        }),
+    ),
+    // No session sees the temporary schema of another one.
+    function("pg_is_other_temp_schema", Flag(|_, values| number(values, 0).and(Some(false)))),
+    function(
+        "pg_get_constraintdef",
+        CheckedText(|image, values| {
+            portable_text::of_expression(image, constraint_definition(image, values))
+        }),
+    ),
+    function(
+        "pg_get_indexdef",
+        CheckedText(|image, values| {
+            portable_text::of_expression(image, index_definition(image, values))
+        }),
+    ),
+    function("pg_get_viewdef", CheckedText(view_definition)),
     function("pg_get_statisticsobjdef_columns", Text(|_, _| None)),
     function(
         "pg_get_function_arguments",
@@ -68,10 +90,26 @@ const FUNCTIONS: &[FunctionEntry<Relations>] = &[
     function("pg_get_function_result", Text(function_result)),
     // No function is written in SQL.
     function("pg_get_function_sqlbody", Text(|_, _| None)),
-    // There are no rules and triggers.
-    function("pg_get_ruledef", Text(|_, _| None)),
-    function("pg_get_triggerdef", Text(|_, _| None)),
-    function("pg_get_functiondef", Text(|_, _| None)),
+    function("pg_get_ruledef", Text(rule_definition)),
+    function("pg_get_triggerdef", Text(restore_steps::trigger_definition)),
+    function(
+        "pg_get_functiondef",
+        Text(|image, values| {
+            routines::procedure(image, number(values, 0)?).map(routines::definition)
+        }),
+    ),
+    function("pg_get_partition_constraintdef", Text(|_, _| None)),
+    function("pg_get_statisticsobjdef", Text(|_, _| None)),
+    function("pg_char_to_encoding", Integer(encoding_number)),
+    function("pg_describe_object", CheckedText(object_names::describe_object)),
+    function("to_regnamespace", Oid(|image, values| object_names::schema_in(image, values).ok()?)),
+    function("to_regrole", Oid(|image, values| object_names::role_in(image, values).ok()?)),
+    function(
+        "to_regprocedure",
+        Oid(|image, values| object_names::procedure_in(image, values).ok()?),
+    ),
+    input("regprocedurein", REGPROCEDURE, CheckedOid(object_names::procedure_in)),
+    output("regprocedureout", REGPROCEDURE, Text(object_names::procedure_out)),
     function("pg_get_serial_sequence", CheckedText(sequences::of_column)),
     function("pg_sequence_last_value", CheckedBigint(sequences::last_value)),
     function("pg_get_partkeydef", Text(|_, _| None)),
@@ -79,19 +117,23 @@ const FUNCTIONS: &[FunctionEntry<Relations>] = &[
     function("to_regclass", Oid(regclass)),
     input("regclassin", PgType::REGCLASS, CheckedOid(object_names::relation_in)),
     output("regclassout", PgType::REGCLASS, Text(object_names::relation_out)),
+    output("_regclassout", PgType::REGCLASS_ARRAY, TextsWithNulls(object_names::relations_out)),
     input("regnamespacein", REGNAMESPACE, CheckedOid(object_names::schema_in)),
     output("regnamespaceout", REGNAMESPACE, Text(object_names::schema_out)),
     input("regrolein", REGROLE, CheckedOid(object_names::role_in)),
     output("regroleout", REGROLE, Text(object_names::role_out)),
-    function("to_regtype", Bigint(|_, values| oid::of_type_name(text(values, 0)?.trim()))),
+    function("to_regtype", CheckedOid(user_types::to_regtype)),
+    input("regtypein", PgType::REGTYPE, CheckedOid(user_types::type_in)),
+    output("regtypeout", PgType::REGTYPE, Text(user_types::type_out)),
 ];
 
 fn constraint_definition(image: &Relations, values: Values<'_>) -> Option<String> {
     let wanted = number(values, 0)?;
     if let Some((_, table, check)) = oid::checks(image).find(|(oid, ..)| *oid == wanted) {
         return Some(format!(
-            "CHECK ({})",
-            row_expression::current_text(&table.columns, &check.condition)
+            "CHECK ({}){}",
+            row_expression::current_text(&table.columns, &check.condition),
+            if check.is_unvalidated { " NOT VALID" } else { "" }
         ));
     }
     if let Some((_, link)) = oid::foreign_keys(image).find(|(oid, _)| *oid == wanted) {
@@ -102,12 +144,20 @@ fn constraint_definition(image: &Relations, values: Values<'_>) -> Option<String
     }
     let index = oid::index(image, wanted).filter(|index| index.definition.unique)?;
     let kind = if index.is_primary() { "PRIMARY KEY" } else { "UNIQUE" };
-    Some(format!("{kind} ({})", index.value_texts().join(", ")))
+    Some(format!("{kind}{} ({})", index.nulls_clause(), index.value_texts().join(", ")))
 }
 
-fn view_definition(image: &Relations, values: Values<'_>) -> Option<String> {
-    let view = oid::relation_named(image, &text(values, 0)?)?.as_view()?;
-    Some(format!("{};", view_query::current_text(&image.catalog, view)))
+fn view_definition(image: &Relations, values: Values<'_>) -> Result<Option<String>, crate::Error> {
+    let view = text(values, 0).and_then(|name| oid::relation_named(image, &name)?.as_view());
+    let of_system = || oid::view(oid::of_name(image, &text(values, 0)?)?)?.definition();
+    Ok(view.map(|view| portable_text::of_view(image, view)).transpose()?.or_else(of_system))
+}
+
+fn rule_definition(image: &Relations, values: Values<'_>) -> Option<String> {
+    let relation = oid::relation(image, number(values, 0)?)?;
+    let name = view_query::full_name(relation.schema(), relation.name());
+    let query = view_query::current_text(&image.catalog, relation.as_view()?);
+    Some(format!("CREATE RULE \"_RETURN\" AS\n    ON SELECT TO {name} DO INSTEAD {query};"))
 }
 
 /// Returns the definition of an index, or of its column with the number in the second argument.
@@ -135,8 +185,9 @@ fn function_result(image: &Relations, values: Values<'_>) -> Option<String> {
 }
 
 /// Finds a function by its name.
-pub(super) fn find(name: &str, relations: impl FnOnce() -> Relations) -> Option<FunctionInContext> {
-    find_entry(FUNCTIONS, name, relations)
+pub(super) fn find(name: &str, relations: impl Fn() -> Relations) -> Option<FunctionInContext> {
+    find_entry(FUNCTIONS, name, &relations)
+        .or_else(|| find_entry(roles::privileges::FUNCTIONS, name, &relations))
 }
 
 pub(super) fn number(values: Values<'_>, at: usize) -> Option<i64> {
@@ -153,12 +204,21 @@ pub(super) fn text(values: Values<'_>, at: usize) -> Option<String> {
     }
 }
 
-fn encoding_name(_: &Relations, values: Values<'_>) -> Result<Option<String>, crate::Error> {
-    match number(values, 0) {
-        None => Ok(None),
-        Some(oid::UTF8) => Ok(Some("UTF8".to_owned())),
-        Some(other) => Err(crate::Error::unsupported(format_args!("encoding number {other}"))),
-    }
+/// Returns an empty text for an encoding that does not exist here.
+fn encoding_name(_: &Relations, values: Values<'_>) -> Option<String> {
+    let wanted = number(values, 0)?;
+    Some(
+        ENCODINGS
+            .iter()
+            .find(|(_, number)| i64::from(*number) == wanted)
+            .map_or("", |(name, _)| name)
+            .to_owned(),
+    )
+}
+
+fn encoding_number(_: &Relations, values: Values<'_>) -> Option<i32> {
+    let wanted = text(values, 0)?.to_ascii_uppercase().replace('-', "");
+    Some(ENCODINGS.iter().find(|(name, _)| *name == wanted).map_or(-1, |(_, number)| *number))
 }
 
 fn table_is_visible(image: &Relations, values: Values<'_>) -> Option<bool> {
@@ -168,10 +228,6 @@ fn table_is_visible(image: &Relations, values: Values<'_>) -> Option<bool> {
 fn userbyid(image: &Relations, values: Values<'_>) -> Option<String> {
     let oid = number(values, 0)?;
     Some(roles::name(image, oid).unwrap_or_else(|| format!("unknown (OID={oid})")))
-}
-
-fn format_type(_: &Relations, values: Values<'_>) -> Option<String> {
-    Some(oid::format_type(number(values, 0)?, number(values, 1)))
 }
 
 fn regclass(image: &Relations, values: Values<'_>) -> Option<i64> {

@@ -7,10 +7,7 @@ use hypertide_meta::{
     catalog::{FOREIGN_KEYS_MAX, INDEXES_MAX, Relation, Table, TableLink},
 };
 use hypertide_proto::{ids::TableId, schema::CheckConstraint};
-use hypertide_sql::pg_types::{
-    catalog::{self, TypeEntry, catalog},
-    pg_type::PgType,
-};
+use hypertide_sql::functions::quote_identifier;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{PG_CATALOG, routines::ListedRoutine};
@@ -21,14 +18,13 @@ use crate::{
         indexes::{IndexOrigin, RelationIndex, find_index},
         search_path::SearchPath,
         system_tables::{SYSTEM_TABLES, SystemTable},
+        view_query::full_name,
     },
     write::sequence_reserves::SequenceReserves,
 };
 
 /// OID of the first superuser.
 pub(super) const ROLE: i64 = 10;
-/// OID of the only database.
-pub(crate) const DATABASE: i64 = 5;
 /// Number of the only encoding.
 pub(super) const UTF8: i64 = 6;
 /// OID of the table access method.
@@ -55,12 +51,16 @@ const CHECKS_OF_TABLE: u64 = 256;
 const FOREIGN_KEYS: i64 = 1_375_000_000;
 /// OIDs of the system tables that rows of others refer to.
 pub(crate) const PG_CLASS: i64 = 1259;
+pub(crate) const PG_DATABASE: i64 = 1262;
 pub(crate) const PG_EXTENSION: i64 = 3079;
 pub(crate) const PG_NAMESPACE: i64 = 2615;
 pub(crate) const PG_PROC: i64 = 1255;
 pub(crate) const PG_REWRITE: i64 = 2618;
-/// OID of `pg_largeobject`. Tools use the name as a `regclass`, but there is no such table.
-const PG_LARGEOBJECT: i64 = 2613;
+/// First OID of the defaults of columns, and the number of OIDs reserved for each table.
+const DEFAULTS: i64 = 100_000_000;
+const DEFAULTS_OF_TABLE: i64 = 2048;
+/// The id of a transaction that every snapshot sees.
+pub(crate) const FROZEN_XID: i64 = 2;
 /// First OID of relations. As in PostgreSQL, lower ones belong to the system.
 const TABLES: i64 = 16_384;
 /// First OID of schemas without a fixed one, and the size of the range.
@@ -131,27 +131,24 @@ pub(super) fn foreign_keys(image: &Image) -> impl Iterator<Item = (i64, TableLin
     })
 }
 
-/// Returns the system's views with their OIDs.
-pub(super) fn views() -> impl Iterator<Item = (i64, &'static SystemTable)> {
-    let views = SYSTEM_TABLES.iter().filter(|table| table.schema != PG_CATALOG);
-    views.map(|view| (view.oid.expect("every table outside pg_catalog has an OID"), view))
+/// Returns the OID of a column's default. It is unique within `pg_attrdef`, like that of a row in PostgreSQL.
+pub(crate) fn of_default(relation: i64, column: i64) -> i64 {
+    DEFAULTS + ((relation - TABLES) * DEFAULTS_OF_TABLE + column) % (i64::from(i32::MAX) - DEFAULTS)
+}
+
+/// Returns the system's tables and views with their OIDs.
+pub(super) fn system_tables() -> impl Iterator<Item = (i64, &'static SystemTable)> {
+    SYSTEM_TABLES.iter().map(|table| (table.oid, table))
 }
 
 /// Returns true for the OID of an index, or of a table or view of the system.
 pub(crate) fn is_computed_relation(image: &Image, oid: i64) -> bool {
-    SYSTEM_TABLES.iter().any(|table| table.oid == Some(oid)) || index(image, oid).is_some()
+    SYSTEM_TABLES.iter().any(|table| table.oid == oid) || index(image, oid).is_some()
 }
 
-/// Returns the names in `pg_catalog` that are values of `regclass`, with their OIDs.
-fn catalog_classes() -> impl Iterator<Item = (&'static str, i64)> {
-    let tables = SYSTEM_TABLES.iter().filter(|table| table.schema == PG_CATALOG);
-    let numbered = tables.filter_map(|table| Some((table.name, table.oid?)));
-    numbered.chain([("pg_largeobject", PG_LARGEOBJECT)])
-}
-
-/// Returns the system's view with this OID.
-fn view(oid: i64) -> Option<&'static SystemTable> {
-    views().find(|(known, _)| *known == oid).map(|(_, view)| view)
+/// Returns the system's table or view with this OID.
+pub(super) fn view(oid: i64) -> Option<&'static SystemTable> {
+    system_tables().find(|(known, _)| *known == oid).map(|(_, view)| view)
 }
 
 /// Returns the OID of a table's key, given its position.
@@ -164,7 +161,7 @@ fn of_constraint(table: TableId, at: usize) -> i64 {
 }
 
 /// Returns the OID of an index. A constraint and its index have the same.
-pub(super) fn of_index(index: &RelationIndex<'_>) -> i64 {
+pub(crate) fn of_index(index: &RelationIndex<'_>) -> i64 {
     let id = index.relation.id();
     match index.origin {
         IndexOrigin::Statement(number) => {
@@ -178,7 +175,7 @@ pub(super) fn of_index(index: &RelationIndex<'_>) -> i64 {
 pub(crate) fn index(image: &Image, oid: i64) -> Option<RelationIndex<'_>> {
     [(KEYS, KEYS_OF_TABLE), (INDEXES, INDEXES_MAX as u64)].into_iter().find_map(|(first, count)| {
         let id = TableId(u64::try_from(oid.checked_sub(first)?).ok()? / count);
-        RelationIndex::all_of(&image.catalog, image.catalog.relation(id)?)
+        RelationIndex::all_of(&image.catalog, relation(image, of_relation(id))?)
             .find(|index| of_index(index) == oid)
     })
 }
@@ -201,7 +198,8 @@ pub(super) fn of_schema(name: &str) -> i64 {
 
 /// Returns the table, view or sequence with this OID.
 pub(super) fn relation(image: &Image, oid: i64) -> Option<Relation<'_>> {
-    image.catalog.relation(TableId(u64::try_from(oid.checked_sub(TABLES)?).ok()?))
+    let id = TableId(u64::try_from(oid.checked_sub(TABLES)?).ok()?);
+    image.catalog.relation(id).filter(|_| image.catalog.is_visible(id))
 }
 
 /// Returns the table, view or sequence with this name in SQL syntax, or with this OID as a text.
@@ -214,6 +212,11 @@ pub(super) fn of_name(relations: &Relations, text: &str) -> Option<i64> {
     if let Ok(oid) = text.parse() {
         return Some(oid);
     }
+    if let [database, _, _] = split_parts(text).as_slice()
+        && relations.catalog.is_other_database(database)
+    {
+        return None;
+    }
     let (schema, name) = split(text);
     let index = || find_index(relations, &relations.path, schema.as_deref(), &name);
     of_relation_name(relations, schema.as_deref(), &name).or_else(|| Some(of_index(&index()?)))
@@ -222,18 +225,21 @@ pub(super) fn of_name(relations: &Relations, text: &str) -> Option<i64> {
 fn of_relation_name(relations: &Relations, schema: Option<&str>, name: &str) -> Option<i64> {
     let found = relations.path.schema_of(relations, name).unwrap_or(PG_CATALOG);
     let schema = schema.unwrap_or(found);
-    if schema == PG_CATALOG {
-        return catalog_classes().find(|(known, _)| *known == name).map(|(_, oid)| oid);
-    }
     let relation = relations.catalog.relation_named(schema, name);
     let chunk = || relations.chunk_oids.find_oid(&relations.catalog, schema, name);
     relation.map(|relation| of_relation(relation.id())).or_else(chunk).or_else(|| {
-        views().find(|(_, view)| view.schema == schema && view.name == name).map(|(oid, _)| oid)
+        system_tables().find(|(_, view)| view.schema == schema && view.name == name).map(|(oid, _)| oid)
     })
 }
 
 /// Splits a name such as `public.conditions` or `"Odd name"` into schema and name.
 pub(super) fn split(text: &str) -> (Option<String>, String) {
+    let mut parts = split_parts(text);
+    let name = parts.pop().unwrap_or_default();
+    (parts.pop(), name)
+}
+
+fn split_parts(text: &str) -> Vec<String> {
     let mut parts = vec![String::new()];
     let mut quoted = false;
     let mut characters = text.trim().chars().peekable();
@@ -245,13 +251,22 @@ pub(super) fn split(text: &str) -> (Option<String>, String) {
                 push(&mut parts, '"');
             }
             '"' => quoted = !quoted,
-            '.' if !quoted => parts.push(String::new()),
+            '.' if !quoted => {
+                parts.push(String::new());
+                while characters.next_if(char::is_ascii_whitespace).is_some() {}
+            }
+            blank if !quoted && blank.is_ascii_whitespace() => {
+                let more = std::iter::from_fn(|| characters.next_if(char::is_ascii_whitespace));
+                let blanks: Vec<char> = std::iter::once(blank).chain(more).collect();
+                for blank in blanks.into_iter().filter(|_| characters.peek() != Some(&'.')) {
+                    push(&mut parts, blank);
+                }
+            }
             other if quoted => push(&mut parts, other),
             other => push(&mut parts, other.to_ascii_lowercase()),
         }
     }
-    let name = parts.pop().unwrap_or_default();
-    (parts.pop(), name)
+    parts
 }
 
 fn push(parts: &mut [String], character: char) {
@@ -265,9 +280,6 @@ pub(super) fn name(relations: &Relations, oid: i64) -> Option<String> {
     if let Some(found) = ChunkRelation::with_oid(&relations.catalog, oid) {
         return Some(format!("{}.{}", quoted(found.schema), quoted(&found.chunk.name)));
     }
-    if let Some((name, _)) = catalog_classes().find(|(_, known)| *known == oid) {
-        return Some(name.to_owned());
-    }
     let index = index(relations, oid);
     let (schema, name) = match (&index, relation(relations, oid)) {
         (Some(index), _) => (index.relation.schema(), index.name()),
@@ -275,35 +287,12 @@ pub(super) fn name(relations: &Relations, oid: i64) -> Option<String> {
         (None, None) => view(oid).map(|view| (view.schema, view.name))?,
     };
     match relations.sees(oid)? {
-        true => Some(quoted(name)),
-        false => Some(format!("{}.{}", quoted(schema), quoted(name))),
+        true => Some(quote_identifier(name).into_owned()),
+        false => Some(full_name(schema, name)),
     }
 }
 
 /// Quotes a name if necessary.
 pub(crate) fn quoted(name: &str) -> String {
-    let first = name.bytes().next().is_some_and(|byte| byte.is_ascii_lowercase() || byte == b'_');
-    let plain = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'_';
-    if first && name.bytes().all(plain) {
-        name.to_owned()
-    } else {
-        format!("\"{}\"", name.replace('"', "\"\""))
-    }
-}
-
-/// Returns the OID of a type, given its internal or SQL name.
-pub(super) fn of_type_name(name: &str) -> Option<i64> {
-    let name = name.to_ascii_lowercase();
-    let name = name.strip_prefix("pg_catalog.").unwrap_or(&name);
-    let own = |known: &&TypeEntry| known.name == name || known.title == name;
-    catalog().types().iter().find(own).map(|known| known.oid.into())
-}
-
-/// Returns a type in SQL syntax.
-pub(super) fn format_type(oid: i64, modifier: Option<i64>) -> String {
-    let modifier = modifier.and_then(|modifier| i32::try_from(modifier).ok()).unwrap_or(-1);
-    u32::try_from(oid).map_or_else(
-        |_| "???".to_owned(),
-        |oid| catalog::format_type(PgType::of(oid).with_modifier(modifier)),
-    )
+    quote_identifier(name).into_owned()
 }

@@ -248,7 +248,12 @@ pub(crate) fn dimensions(image: &Image) -> Vec<DimensionRow> {
                 hypertable_name: table.name.clone(),
                 dimension_number: signed(at + 1),
                 column_name: dimension.column.clone(),
-                column_type: column.map(|column| column.column_type.to_string()),
+                column_type: column.map(|column| {
+                    crate::system_catalog::user_types::declared_name(
+                        &image.catalog,
+                        column.column_type,
+                    )
+                }),
                 dimension_type: kind.into(),
                 time_interval: interval.filter(|_| !integer),
                 integer_interval: interval.filter(|_| integer),

@@ -95,7 +95,12 @@ impl Catalog {
             comments: staged.comments.clone(),
             indexes: staged.indexes.clone(),
             schemas: staged.schemas.clone(),
+            types: staged.types.clone(),
             extensions: staged.extensions.clone(),
+            grants: staged.grants.clone(),
+            login_settings: staged.login_settings.clone(),
+            databases: staged.databases.clone(),
+            scopes: staged.scopes.clone(),
             orders: staged.orders.clone(),
             jobs: staged.jobs.clone(),
             // Either side may have changed these.
@@ -121,6 +126,8 @@ impl Catalog {
             roles: self.roles.clone(),
             tokens: self.tokens.clone(),
             revoked: self.revoked.clone(),
+            temp_schemas: self.temp_schemas.clone(),
+            scope: self.scope,
             locks: self.locks.clone(),
             cutoffs: self.cutoffs.clone(),
         })
@@ -134,7 +141,12 @@ impl Catalog {
             && self.views.ptr_eq(&other.views) && self.sequences.ptr_eq(&other.sequences) && self.comments.ptr_eq(&other.comments)
             && self.indexes.ptr_eq(&other.indexes)
             && self.schemas.ptr_eq(&other.schemas)
+            && self.types.ptr_eq(&other.types)
             && self.extensions.ptr_eq(&other.extensions)
+            && self.grants.ptr_eq(&other.grants)
+            && self.login_settings.ptr_eq(&other.login_settings)
+            && self.databases.ptr_eq(&other.databases)
+            && self.scopes.ptr_eq(&other.scopes)
             && self.jobs.ptr_eq(&other.jobs)
             && self.orders.ptr_eq(&other.orders)
             && self.data_nodes.ptr_eq(&other.data_nodes)

@@ -231,7 +231,10 @@ fn order_by_arguments(
                 "in an aggregate with DISTINCT, ORDER BY expressions must appear in argument list";
             return Err(BindError::new(syntax.expr.span().start, Error::of("42P10", message)));
         };
-        key.expression = argument.clone();
+        // Labels do not have the order of their enum.
+        if !matches!(&argument.kind, crate::binder::tree::ScalarKind::Call(procedure, _) if procedure.name == "enum_out") {
+            key.expression = argument.clone();
+        }
     }
     Ok(())
 }

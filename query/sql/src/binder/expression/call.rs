@@ -9,7 +9,7 @@ use sqlparser::{
     tokenizer::Location,
 };
 
-use super::toolkit::{counter_bounds, is_counter_bounds};
+use super::{array::vector::procedure_for, toolkit::{counter_bounds, is_counter_bounds}};
 use crate::{
     Error,
     binder::{
@@ -127,6 +127,12 @@ impl Binder<'_> {
         for argument in &syntax.arguments {
             operands.push(self.bind_argument(*argument)?);
         }
+        // For `{? = call f(?)}`, JDBC sends the result as an argument of type void.
+        if syntax.argument_names.is_empty() {
+            operands.retain(|own| {
+                !matches!((&own.scalar.kind, own.pg_type()), (ScalarKind::Parameter(_), PgType::VOID))
+            });
+        }
         if let Some(value) = self.session_call(syntax, &mut operands)? {
             return Ok(CallValue::One(value));
         }
@@ -157,7 +163,8 @@ impl Binder<'_> {
         match call.procedure.kind {
             ProcedureKind::Function => {
                 check_plain(syntax)?;
-                self.finish_call(&call, operands, syntax.start)
+                let value = self.finish_call(&call, operands, syntax.start)?;
+                Ok(self.with_role_oids(value))
             }
             ProcedureKind::Aggregate if syntax.over.is_none() => {
                 let (value, level) = self.bind_aggregate(syntax, &call, operands, keys)?;
@@ -170,13 +177,27 @@ impl Binder<'_> {
         }
     }
 
+    /// Lets the session look up the roles in the argument of `aclexplode`.
+    fn with_role_oids(&self, mut value: CallValue) -> CallValue {
+        if let CallValue::Set(SetValue { procedure, call, .. }) = &mut value
+            && procedure.name == "aclexplode"
+            && let ScalarKind::Call(_, arguments) = &mut call.kind
+            && let [list] = arguments.as_mut_slice()
+            && let Some(function) = self.schema.function(crate::binder::schema::ACL_ROLE_OIDS, &[list.pg_type])
+        {
+            list.kind = ScalarKind::External(function.udf, vec![list.clone()]);
+        }
+        value
+    }
+
     /// Binds [`EXPAND_ARRAY`] as two functions whose rows advance together.
     fn expand_array(&mut self, array: &Operand, start: Location) -> Bound<Operand> {
         let arguments = vec![self.copy(array)];
         let element = self.call_named("unnest", arguments, start)?;
         let arguments = vec![self.copy(array), Operand::text("1", start)];
-        let position = self.call_named("generate_subscripts", arguments, start)?;
-        let fields = vec![("x".to_owned(), element.scalar), ("n".to_owned(), position.scalar)];
+        let subscript = self.call_named("generate_subscripts", arguments, start)?;
+        let position = self.position_in(&array.scalar, subscript.scalar)?;
+        let fields = vec![("x".to_owned(), element.scalar), ("n".to_owned(), position)];
         Ok(Operand::new(ScalarKind::Row(fields), PgType::RECORD, start))
     }
 
@@ -257,7 +278,7 @@ impl Binder<'_> {
             };
             arguments.push(argument);
         }
-        Ok(arguments)
+        self.label_arguments(call.procedure, arguments)
     }
 
     /// Calls a function that computes a value or returns rows.
@@ -267,8 +288,8 @@ impl Binder<'_> {
         operands: Vec<Operand>,
         start: Location,
     ) -> Bound<CallValue> {
-        let procedure = call.procedure;
         let arguments = self.bind_arguments(call, operands)?;
+        let procedure = procedure_for(call.procedure, &arguments);
         let kind = match (procedure.name, arguments.is_empty()) {
             ("now" | "transaction_timestamp", true) => {
                 ScalarKind::Session(SessionValue::TransactionStart)

@@ -7,6 +7,7 @@ use sqlparser::{
     tokenizer::Location,
 };
 
+use super::array::vector::plain_array_type;
 use crate::{
     Error,
     binder::{
@@ -24,13 +25,12 @@ use crate::{
         },
         numeric::Numeric,
         pg_type::PgType,
-        type_names::named_type,
     },
 };
 
-/// Types whose values name objects of the database: `regprocedure`, `regclass`, `regrole` and `regnamespace`.
+/// Types whose values name objects of the database: `regprocedure`, `regclass`, `regtype`, `regrole` and `regnamespace`.
 /// Only the session knows these names.
-const NAMES_OF_OBJECTS: [u32; 4] = [2202, 2205, 4096, 4089];
+pub(super) const NAMES_OF_OBJECTS: [u32; 5] = [2202, 2205, 2206, 4096, 4089];
 /// Names of the collation by bytes, which is the only one.
 const COLLATIONS: [&str; 4] = ["C", "POSIX", "default", "ucs_basic"];
 
@@ -42,7 +42,7 @@ impl Binder<'_> {
         expr: &Expr,
         data_type: &SqlType,
     ) -> Bound<Operand> {
-        let target = named_type(data_type).at(type_start(data_type))?;
+        let target = self.find_type(data_type).at(type_start(data_type))?;
         // The elements of ARRAY[...] take the type of the cast, so that they need not agree with each other.
         let operand = match without_brackets(expr) {
             Expr::Array(array) => self.bind_array(array, catalog().element_of(target))?,
@@ -94,11 +94,15 @@ impl Binder<'_> {
         }
         let converted = if source.oid == target.oid {
             operand
+        } else if source.enum_id().or(target.enum_id()).is_some() {
+            return self.convert_enum(operand, target, context);
+        } else if source == PgType::REGCLASS_ARRAY && matches!(target, PgType::TEXT | PgType::TEXT_ARRAY) && context != CastContext::Implicit {
+            apply(Operand { scalar: self.with_object_names(operand.scalar), ..operand }, target, CastMethod::Text, context)
         } else if let Some(function) = self.names_function(source, target) {
             external(function, operand)
         } else {
             let Some(method) = cast_method(source, target, context) else { return Ok(None) };
-            apply(operand, target, method, context)
+            apply(self.write_labels(operand)?, target, method, context)
         };
         Ok(Some(Operand { start, ..fit(converted, target, context) }))
     }
@@ -137,7 +141,7 @@ impl Binder<'_> {
             ScalarKind::Parameter(at) => {
                 let at = *at;
                 self.determine_parameter(at, plain).at(start)?;
-                Ok(fit(Operand::new(ScalarKind::Parameter(at), plain, start), target, context))
+                Ok(fit(self.parameter_value(at, plain, start)?, target, context))
             }
             // A value of another kind that has no type is a text.
             _ => {
@@ -374,6 +378,7 @@ fn apply(operand: Operand, target: PgType, method: CastMethod, context: CastCont
                     let function = Cast::Elements(Some(ProcedureRef(procedure)));
                     cast(operand.scalar, function, plain)
                 }
+                _ if source.is_vector() => by_text(relabel(operand.scalar, plain_array_type(source))),
                 _ => by_text(operand.scalar),
             }
         }

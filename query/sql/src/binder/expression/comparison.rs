@@ -20,6 +20,8 @@ use crate::{
     },
 };
 
+/// The type `aclitem[]`.
+const ACL_ARRAY: PgType = PgType::of(1034);
 /// Types with values of one order: each can be converted to those after it without changing comparisons.
 const WIDENING: [&[Oid]; 4] = [
     &[PgType::INT2.oid, PgType::INT4.oid, PgType::INT8.oid],
@@ -28,7 +30,7 @@ const WIDENING: [&[Oid]; 4] = [
     &[PgType::NAME.oid, PgType::TEXT.oid],
 ];
 /// Other types that are compared by their Arrow values or by keys.
-const ORDERED: [Oid; 21] = [
+const ORDERED: &[Oid] = &[
     PgType::BOOL.oid,
     PgType::BYTEA.oid,
     PgType::CHAR.oid,
@@ -49,7 +51,12 @@ const ORDERED: [Oid; 21] = [
     // `cidr` and `inet`.
     650,
     869,
-    // `regnamespace` and `regrole`.
+    PgType::LSN.oid,
+    PgType::REGOPER.oid,
+    PgType::REGOPERATOR.oid,
+    // `pg_node_tree`, `regprocedure`, `regnamespace` and `regrole`.
+    194,
+    2202,
     4089,
     4096,
 ];
@@ -57,6 +64,7 @@ const ORDERED: [Oid; 21] = [
 /// Returns true if DataFusion can compare values of a type, directly or by keys.
 pub(in crate::binder) fn is_ordered(pg_type: PgType) -> bool {
     ORDERED.contains(&pg_type.oid)
+        || pg_type.enum_id().is_some()
         || WIDENING.iter().any(|types| types.contains(&pg_type.oid))
         || catalog().element_of(pg_type).is_some_and(is_ordered)
 }
@@ -215,6 +223,12 @@ impl Binder<'_> {
             let pairs = left.into_iter().zip(right);
             let tests = pairs.map(|(left, right)| self.test_distinct(left, right));
             return Ok(logic(tests.collect::<Bound<_>>()?, false));
+        }
+        // Privileges have no order, but equal ones have the same text.
+        if left.pg_type() == ACL_ARRAY && right.pg_type() == ACL_ARRAY {
+            let left = self.cast(left, PgType::TEXT_ARRAY, CastContext::Explicit)?;
+            let right = self.cast(right, PgType::TEXT_ARRAY, CastContext::Explicit)?;
+            return self.test_distinct(left, right);
         }
         let resolved = resolve_operator("=", Some(left.pg_type()), right.pg_type());
         let (_, call) = resolved.at_operator("is", start)?;

@@ -23,7 +23,6 @@ use crate::{
         },
         datetime_parse::DateOrder,
         pg_type::PgType,
-        type_names::named_type,
     },
 };
 
@@ -87,7 +86,7 @@ impl Binder<'_> {
         }
         let at = number - 1;
         let pg_type = self.parameters.get(at).copied().flatten().unwrap_or(PgType::UNKNOWN);
-        Ok(Operand::new(ScalarKind::Parameter(at), pg_type, start))
+        self.parameter_value(at, pg_type, start)
     }
 
     /// Binds `date '2024-01-01'`.
@@ -96,7 +95,7 @@ impl Binder<'_> {
         refuse(*uses_odbc_syntax, "{")?;
         let start = value.span.start;
         let Some(text) = text_of(&value.value) else { return Err(syntax_error(value)).at(start) };
-        let target = named_type(data_type).at(start)?;
+        let target = self.find_type(data_type).at(start)?;
         self.cast(Operand::text(text, start), target, CastContext::Explicit)
     }
 
@@ -133,6 +132,7 @@ impl Binder<'_> {
         }
         let value =
             read_constant(pg_type, text, style, self.environment.transaction_start).at(start)?;
+        let value = self.literal_keys(value, pg_type).at(start)?;
         self.note_literal(pg_type, &value, start);
         let element = catalog().type_entry(catalog().element_of(pg_type).unwrap_or(pg_type).oid);
         // Dates and times, and the ranges, rows and pseudo-types that may hold them.

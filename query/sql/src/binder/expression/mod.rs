@@ -6,6 +6,7 @@ mod call;
 mod cast;
 mod comparison;
 mod condition;
+pub(super) mod enums;
 mod literal;
 mod operator;
 mod reference;

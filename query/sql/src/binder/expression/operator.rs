@@ -81,10 +81,17 @@ impl Binder<'_> {
 
     /// Binds an operator before its only operand.
     pub(super) fn bind_prefix(&mut self, op: UnaryOperator, expr: &Expr) -> Bound<Operand> {
-        if let (UnaryOperator::Minus, Expr::Value(literal)) = (op, without_brackets(expr))
+        // The signs belong to a literal, whose value decides its type.
+        let mut negated = without_brackets(expr);
+        let mut sign = "-";
+        while let Expr::UnaryOp { op: UnaryOperator::Minus, expr } = negated {
+            negated = without_brackets(expr);
+            sign = if sign.is_empty() { "-" } else { "" };
+        }
+        if let (UnaryOperator::Minus, Expr::Value(literal)) = (op, negated)
             && let Value::Number(digits, false) = &literal.value
         {
-            return self.bind_number(&format!("-{digits}"), literal.span.start);
+            return self.bind_number(&format!("{sign}{digits}"), literal.span.start);
         }
         let name = match op {
             UnaryOperator::BangNot | UnaryOperator::PGPostfixFactorial => {
@@ -155,6 +162,7 @@ impl Binder<'_> {
             Ok(self.cast(operand, *argument, CastContext::Implicit)?.scalar)
         });
         let operands = operands.collect::<Bound<_>>()?;
+        let operands = self.label_arguments(call.procedure, operands)?;
         let kind = ScalarKind::Call(ProcedureRef(call.procedure), operands);
         Ok(Operand::new(kind, call.result, start))
     }

@@ -54,6 +54,9 @@ impl Binder<'_> {
         item: &FunctionItem<'_>,
         alias: Option<&TableAlias>,
     ) -> Bound<Source> {
+        if let Some(rows) = self.find_system_rows(item)? {
+            return self.add_item(rows, alias);
+        }
         let functions = functions_of(item)?;
         let name = functions.first().map(function_name).unwrap_or_default();
         let name = alias.map_or(name, |alias| fold(&alias.name));
@@ -66,6 +69,11 @@ impl Binder<'_> {
             let call =
                 self.within(Clause::FromFunction, |binder| binder.bind_table_function(function))?;
             let named = if functions.len() == 1 { name.clone() } else { function_name(function) };
+            let mut types = alias.iter().flat_map(|alias| &alias.columns).flat_map(|column| &column.data_type);
+            if types.any(|own| self.find_type(own).is_ok_and(|own| own.enum_id().is_some())) {
+                let error = Error::unsupported("an enum in a column definition list");
+                return Err(error.with_hint("Declare the column as text, and cast it.").into());
+            }
             calls.push(function_columns(call, named, alias)?);
         }
         self.level_mut().scope.is_lateral = outer;
@@ -87,6 +95,26 @@ impl Binder<'_> {
             self.level_mut().scope.table_mut(entry.table).is_value = true;
         }
         Ok(source)
+    }
+
+    /// Finds the rows of a function that the session provides as a table.
+    fn find_system_rows(&mut self, item: &FunctionItem<'_>) -> Bound<Option<Item>> {
+        if !item.arguments.is_empty() || item.with_ordinality {
+            return Ok(None);
+        }
+        let name = match name_parts(item.name)?.as_slice() {
+            [name] => fold(name),
+            [schema, name] if fold(schema) == "pg_catalog" => fold(name),
+            _ => return Ok(None),
+        };
+        let table = format!("{name}()");
+        if self.schema.table(Some("pg_catalog"), &table)?.is_none() {
+            return Ok(None);
+        }
+        let rows = self.find_item(Some("pg_catalog"), &table, Location::empty())?;
+        // The statement names no relation here.
+        self.relation_starts.pop();
+        Ok(Some(Item { name, definition: None, ..rows }))
     }
 
     /// Makes a relation of functions, whose rows stand beside each other.

@@ -11,6 +11,7 @@ use sqlparser::ast::{
 
 use super::{
     Action, BoundChange,
+    conflict_target::infer_keys,
     returning::types_of,
     row_rules::check_insertable,
     update_delete::{columns_of, outputs_of},
@@ -20,7 +21,7 @@ use crate::{
     binder::{
         Binder, ChangeScope, Origin, RowsTable,
         change::{Assignment, find_target, is_default, target_of},
-        names::{refuse, syntax_error},
+        names::{name_parts, refuse, syntax_error},
         operand::{BindError, Bound, NOWHERE, PointTo as _},
         query::filter,
         query_level::{Clause, QueryLevel},
@@ -61,6 +62,8 @@ pub enum Arbiter {
     Columns(BTreeSet<usize>),
     /// That of this name.
     Constraint(String),
+    /// Those of these names, which have the expressions and the predicate of the clause.
+    Inferred(Vec<String>),
 }
 
 /// DO UPDATE.
@@ -141,7 +144,7 @@ impl Binder<'_> {
         is_alone: bool,
     ) -> Bound<Option<BoundQuery>> {
         let nothing =
-            BoundQuery { relation: Relation::OneRow, output: Vec::new(), parameters: Vec::new() };
+            BoundQuery::new(Relation::OneRow, Vec::new());
         let Some(source) = source else {
             return self.complete_rows(nothing, target.table, &[]).map(Some);
         };
@@ -208,7 +211,7 @@ impl Binder<'_> {
         let output: Vec<OutputColumn> = output.collect();
         let columns = output.iter().map(|column| (column.id, column.pg_type)).collect();
         let relation = Relation::Values { rows, columns };
-        Ok(BoundQuery { relation, output, parameters: Vec::new() })
+        Ok(BoundQuery::new(relation, output))
     }
 
     /// Arranges given columns as those of the table, and adds the default values of the others.
@@ -238,7 +241,7 @@ impl Binder<'_> {
             true => rows.relation,
             false => Relation::Map { input: Box::new(rows.relation), add },
         };
-        Ok(BoundQuery { relation, output, parameters: Vec::new() })
+        Ok(BoundQuery::new(relation, output))
     }
 }
 
@@ -378,7 +381,13 @@ fn bind_conflict(
             };
             Arbiter::Columns(names.iter().map(position).collect::<Bound<_>>()?)
         }
-        Some(ConflictTarget::OnConstraint(name)) => Arbiter::Constraint(table_name(name)?.1),
+        Some(ConflictTarget::OnConstraint(name)) => match name_parts(name)?.as_slice() {
+            // The parser passes expressions in this form.
+            [mark, list, predicate] if mark.value.is_empty() => Arbiter::Inferred(
+                infer_keys(scope, &list.value, &predicate.value).map_err(BindError::without_place)?,
+            ),
+            _ => Arbiter::Constraint(table_name(name)?.1),
+        },
     };
     let update = match action {
         OnConflictAction::DoNothing => return Ok(Conflict { arbiter, update: None }),
@@ -414,7 +423,7 @@ fn bind_conflict(
         add.push((id, value));
     }
     let relation = Relation::Map { input: Box::new(filter(scan, condition)), add };
-    let query = BoundQuery { relation, output, parameters: Vec::new() };
+    let query = BoundQuery::new(relation, output);
     Ok(Conflict { arbiter, update: Some(ConflictUpdate { rows, query, assigned }) })
 }
 

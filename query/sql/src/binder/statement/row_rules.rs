@@ -29,15 +29,29 @@ pub enum RowRule {
     Check(Expr),
     /// Value of the generated column at this position.
     Generated(usize, Expr),
+    /// Element or predicate of a unique index.
+    Indexed(Expr),
 }
 
-/// A literal of a date or a time, whose value may depend on the time zone and on the moment at which it is read.
+impl RowRule {
+    /// Returns the expression.
+    #[must_use]
+    pub const fn expression(&self) -> &Expr {
+        let (Self::Check(expr) | Self::Generated(_, expr) | Self::Indexed(expr)) = self;
+        expr
+    }
+}
+
+/// A literal of a date or a time, whose value may depend on the time zone and on the moment at which it is read. Also one of an
+/// enum, whose label may be renamed.
 #[derive(Clone, Debug)]
 pub struct TemporalLiteral {
     /// Its place in the text.
     pub start: Location,
     /// Its value in this session.
     pub value: ScalarValue,
+    /// Its type.
+    pub pg_type: PgType,
 }
 
 impl Binder<'_> {
@@ -76,8 +90,8 @@ impl Binder<'_> {
             return;
         };
         let element = catalog().element_of(pg_type).unwrap_or(pg_type);
-        if catalog().type_entry(element.oid).is_some_and(|entry| entry.category == 'D') {
-            literals.borrow_mut().push(TemporalLiteral { start, value: value.clone() });
+        if catalog().type_entry(element.oid).is_some_and(|entry| matches!(entry.category, 'D' | 'E')) {
+            literals.borrow_mut().push(TemporalLiteral { start, value: value.clone(), pg_type });
         }
     }
 
@@ -107,6 +121,15 @@ fn bind_rule(scope: &mut ChangeScope<'_, '_>, rule: &RowRule) -> Bound<Scalar> {
                 .binder
                 .within(Clause::Check, |binder| binder.bind_boolean(condition, "CHECK"))?;
             (value, "check constraint")
+        }
+        RowRule::Indexed(value) => {
+            let value = scope.binder.within(Clause::Check, |binder| binder.bind(value))?;
+            let value = scope.binder.known(value)?.scalar;
+            if value.any(&mut is_mutable) {
+                let message = "functions in index expression must be marked IMMUTABLE";
+                return Err(Error::of("42P17", message).into());
+            }
+            (value, "index expression")
         }
         RowRule::Generated(at, value) => {
             let value = scope.binder.within(Clause::Generation, |binder| binder.bind(value))?;

@@ -47,7 +47,12 @@ fn existing(found: Result<Oid, Error>) -> Result<Option<Oid>, Error> {
 }
 
 /// Finds a type by any of its names, such as `int4` or `character varying(20)`.
-fn find_type(text: &str) -> Result<Oid, Error> {
+pub fn find_type(text: &str) -> Result<Oid, Error> {
+    Ok(named_type(&parse_type_name(text)?)?.oid)
+}
+
+/// Parses the text of a `regtype`.
+pub fn parse_type_name(text: &str) -> Result<sqlparser::ast::DataType, Error> {
     let invalid = format!("invalid type name \"{text}\"");
     let syntax = |message: &dyn Display| {
         let context = Some(invalid.clone());
@@ -62,7 +67,7 @@ fn find_type(text: &str) -> Result<Oid, Error> {
     let sql_type =
         parser.parse_data_type().map_err(|error| syntax(&Error::syntax(&error, text)))?;
     match parser.peek_token().token {
-        Token::EOF => Ok(named_type(&sql_type)?.oid),
+        Token::EOF => Ok(sql_type),
         other => Err(syntax(&format_args!("syntax error at or near \"{other}\""))),
     }
 }
@@ -78,7 +83,8 @@ fn find_procedure(text: &str) -> Result<Oid, Error> {
 }
 
 /// Returns the name of a type. Without a modifier it is that of the type alone.
-fn type_title(oid: Oid, modifier: Option<i32>) -> String {
+#[must_use]
+pub fn type_title(oid: Oid, modifier: Option<i32>) -> String {
     let pg_type = PgType::of(oid);
     let element = catalog().element_of(pg_type);
     match (modifier, element.unwrap_or(pg_type)) {

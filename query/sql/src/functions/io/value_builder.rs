@@ -247,6 +247,7 @@ fn append_text(
             let value = read_timetz(text, style.into());
             builder.append_value(value.map_err(|fault| fault.error(text, &DataType::Utf8))?);
         }
+        own if own.enum_id().is_some() => builder.append_value(text),
         plain => {
             // Rare types have only the kernel of their input function, which needs no session.
             let unused = new_null_array(&DataType::Null, 1);

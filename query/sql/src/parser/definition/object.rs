@@ -1,5 +1,7 @@
 //! Parses the statements about indexes, schemas, extensions and owners.
 
+pub mod database;
+
 use sqlparser::{
     ast::{self, ObjectName},
     parser::Parser,
@@ -12,17 +14,18 @@ use crate::{
     parser::{
         DropRelations, fold,
         role::RoleName,
+        table_options::{OptionChange, read_option_change},
         tokens::{expect, is_word, unexpected},
     },
 };
 
 /// The extensions that always exist.
 pub const BUILT_IN_EXTENSIONS: [&str; 2] = ["plpgsql", "timescaledb"];
-/// Statements that can change the owner of a relation.
+/// Statements that can change the owner or the schema of a relation.
 const OWNER_TAGS: [&str; 4] =
     ["ALTER TABLE", "ALTER VIEW", "ALTER MATERIALIZED VIEW", "ALTER SEQUENCE"];
 /// Statements that drop objects which users cannot create.
-const ABSENT_TAGS: [&str; 9] = [
+const ABSENT_TAGS: [&str; 8] = [
     "DROP AGGREGATE",
     "DROP DOMAIN",
     "DROP FUNCTION",
@@ -31,8 +34,12 @@ const ABSENT_TAGS: [&str; 9] = [
     "DROP ROUTINE",
     "DROP RULE",
     "DROP TRIGGER",
-    "DROP TYPE",
 ];
+
+/// The entry of a dump that turns a view into a continuous aggregate. pg_dump takes it for a trigger, and may drop it.
+pub const AGGREGATE_TRIGGER: &str = "hypertide_aggregate";
+/// Like [`AGGREGATE_TRIGGER`], for the entry that compresses chunks and adds policies.
+pub const POLICIES_TRIGGER: &str = "hypertide_policies";
 
 /// A statement about an index, a schema, an extension or an owner.
 #[derive(Clone, Debug)]
@@ -41,10 +48,14 @@ pub enum ObjectStatement {
     CreateIndex(Box<ast::CreateIndex>, Option<String>),
     /// ALTER INDEX … RENAME TO, with the new name.
     RenameIndex(AlteredName, String),
+    /// `ALTER INDEX … SET (…)`, `RESET (…)` or SET TABLESPACE.
+    SetIndexOptions(AlteredName, OptionChange),
     /// DROP INDEX.
     DropIndex(DropRelations),
     /// COMMENT ON INDEX.
     CommentOnIndex(ObjectName, Option<String>),
+    /// A statement about a type.
+    Type(super::user_type::TypeStatement),
     /// CREATE SCHEMA.
     CreateSchema(CreateSchema),
     /// ALTER SCHEMA … OWNER TO.
@@ -68,6 +79,8 @@ pub enum ObjectStatement {
     CommentOnExtension(String),
     /// ALTER TABLE … OWNER TO, and the same for other relations, with the command tag.
     SetOwner(&'static str, AlteredName, RoleName),
+    /// ALTER TABLE … SET SCHEMA, and the same for views and sequences, with the command tag.
+    SetSchema(&'static str, AlteredName, String),
     /// DROP … IF EXISTS of objects that users cannot create, with the command tag.
     DropAbsent(&'static str, Vec<ObjectName>),
 }
@@ -119,8 +132,9 @@ impl ObjectStatement {
     pub(in crate::parser) const fn tag(&self) -> &'static str {
         match self {
             Self::CreateIndex(..) => "CREATE INDEX",
-            Self::RenameIndex(..) => "ALTER INDEX",
+            Self::RenameIndex(..) | Self::SetIndexOptions(..) => "ALTER INDEX",
             Self::DropIndex(_) => "DROP INDEX",
+            Self::Type(statement) => statement.tag(),
             Self::CreateSchema(_) => "CREATE SCHEMA",
             Self::SetSchemaOwner(..) => "ALTER SCHEMA",
             Self::DropSchema(_) => "DROP SCHEMA",
@@ -130,7 +144,7 @@ impl ObjectStatement {
             Self::CommentOnIndex(..) | Self::CommentOnSchema(..) | Self::CommentOnExtension(_) => {
                 "COMMENT"
             }
-            Self::SetOwner(tag, ..) | Self::DropAbsent(tag, _) => tag,
+            Self::SetOwner(tag, ..) | Self::SetSchema(tag, ..) | Self::DropAbsent(tag, _) => tag,
         }
     }
 
@@ -152,6 +166,9 @@ pub(in crate::parser) fn parse(
         reader.create_index(true)?
     } else if reader.words(&["alter", "index"]) {
         let index = reader.altered_name()?;
+        if let Some(change) = read_option_change(reader.parser, sql)? {
+            return Ok(Some(ObjectStatement::SetIndexOptions(index, change)));
+        }
         reader.expect_action("ALTER INDEX", &["rename", "to"])?;
         ObjectStatement::RenameIndex(index, reader.simple_name()?)
     } else if reader.words(&["drop", "index"]) {
@@ -162,6 +179,8 @@ pub(in crate::parser) fn parse(
         ObjectStatement::DropIndex(DropRelations { names, if_exists, cascade: reader.is_cascade() })
     } else if reader.words(&["comment", "on", "index"]) {
         ObjectStatement::CommentOnIndex(reader.name()?, reader.comment_text()?)
+    } else if let Some(statement) = reader.type_statement()? {
+        ObjectStatement::Type(statement)
     } else if reader.words(&["create", "schema"]) {
         reader.create_schema()?
     } else if reader.words(&["alter", "schema"]) {
@@ -185,7 +204,7 @@ pub(in crate::parser) fn parse(
     } else if is_word(&reader.parser.peek_token_ref().token, "drop") {
         return reader.drop_absent();
     } else if is_word(&reader.parser.peek_token_ref().token, "alter") {
-        return reader.set_owner();
+        return reader.set_owner_or_schema();
     } else {
         return Ok(None);
     }))
@@ -252,16 +271,20 @@ impl DefinitionReader<'_, '_> {
         Ok(ObjectStatement::AlterExtension(clauses))
     }
 
-    fn set_owner(&mut self) -> Result<Option<ObjectStatement>, Error> {
+    fn set_owner_or_schema(&mut self) -> Result<Option<ObjectStatement>, Error> {
         let start = self.parser.index();
         let tag = OWNER_TAGS.into_iter().find(|tag| self.phrase(tag));
         if let Some(tag) = tag
             && let Ok(relation) = self.altered_name()
-            && self.words(&["owner", "to"])
         {
-            let owner = self.role_name()?;
-            if self.parser.peek_token_ref().token != Token::Comma {
-                return Ok(Some(ObjectStatement::SetOwner(tag, relation, owner)));
+            if tag != "ALTER MATERIALIZED VIEW" && self.words(&["set", "schema"]) {
+                return Ok(Some(ObjectStatement::SetSchema(tag, relation, self.simple_name()?)));
+            }
+            if self.words(&["owner", "to"]) {
+                let owner = self.role_name()?;
+                if self.parser.peek_token_ref().token != Token::Comma {
+                    return Ok(Some(ObjectStatement::SetOwner(tag, relation, owner)));
+                }
             }
         }
         while self.parser.index() > start {
@@ -271,6 +294,12 @@ impl DefinitionReader<'_, '_> {
     }
 
     fn drop_absent(&mut self) -> Result<Option<ObjectStatement>, Error> {
+        for name in [AGGREGATE_TRIGGER, POLICIES_TRIGGER] {
+            if self.words(&["drop", "trigger", name, "on"]) {
+                self.name()?;
+                return Ok(Some(ObjectStatement::DropAbsent("DROP TRIGGER", Vec::new())));
+            }
+        }
         let tag = ABSENT_TAGS.into_iter().find(|tag| self.phrase(&format!("{tag} IF EXISTS")));
         let Some(tag) = tag else { return Ok(None) };
         let names = if matches!(tag, "DROP POLICY" | "DROP RULE" | "DROP TRIGGER") {
@@ -325,7 +354,9 @@ impl DefinitionReader<'_, '_> {
     }
 
     fn altered_name(&mut self) -> Result<AlteredName, Error> {
-        Ok(AlteredName { if_exists: self.words(&["if", "exists"]), name: self.name()? })
+        let if_exists = self.words(&["if", "exists"]);
+        self.words(&["only"]);
+        Ok(AlteredName { if_exists, name: self.name()? })
     }
 
     fn drop_names(&mut self) -> Result<DropNames, Error> {
@@ -338,11 +369,11 @@ impl DefinitionReader<'_, '_> {
     }
 
     /// Consumes CASCADE or RESTRICT, if one comes next.
-    fn is_cascade(&mut self) -> bool {
+    pub(super) fn is_cascade(&mut self) -> bool {
         !self.words(&["restrict"]) && self.words(&["cascade"])
     }
 
-    fn role_name(&mut self) -> Result<RoleName, Error> {
+    pub(super) fn role_name(&mut self) -> Result<RoleName, Error> {
         if self.words(&["current_user"]) || self.words(&["current_role"]) {
             Ok(RoleName::CurrentUser)
         } else if self.words(&["session_user"]) {
@@ -352,7 +383,10 @@ impl DefinitionReader<'_, '_> {
         }
     }
 
-    fn comma_list<T>(&mut self, item: fn(&mut Self) -> Result<T, Error>) -> Result<Vec<T>, Error> {
+    pub(super) fn comma_list<T>(
+        &mut self,
+        item: fn(&mut Self) -> Result<T, Error>,
+    ) -> Result<Vec<T>, Error> {
         let mut items = vec![item(self)?];
         while self.parser.consume_token(&Token::Comma) {
             items.push(item(self)?);
@@ -360,7 +394,7 @@ impl DefinitionReader<'_, '_> {
         Ok(items)
     }
 
-    fn simple_name(&mut self) -> Result<String, Error> {
+    pub(super) fn simple_name(&mut self) -> Result<String, Error> {
         Ok(fold(&self.new_identifier()?))
     }
 
@@ -369,7 +403,7 @@ impl DefinitionReader<'_, '_> {
     }
 
     /// Like [`Self::words`], for words with blanks between them.
-    fn phrase(&mut self, phrase: &str) -> bool {
+    pub(super) fn phrase(&mut self, phrase: &str) -> bool {
         self.words(&phrase.split(' ').collect::<Vec<_>>())
     }
 }

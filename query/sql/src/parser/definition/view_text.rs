@@ -186,7 +186,7 @@ const fn is_quoted_literal(token: &Token) -> bool {
     )
 }
 
-fn offset(text: &str, location: Location) -> usize {
+pub(super) fn offset(text: &str, location: Location) -> usize {
     byte_position(text, location).expect("the lexer gave the location") - 1
 }
 

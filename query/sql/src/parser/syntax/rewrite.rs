@@ -12,11 +12,17 @@
 //! | `INSERT INTO t OVERRIDING SYSTEM VALUE` | `INSERT OVERWRITE INTO t` |
 //! | `AS IDENTITY (START 5)` | `AS IDENTITY COMMENT 'START 5'`, since sqlparser demands the options in one order |
 //! | `REFERENCES t ON DELETE SET NULL (a, b)` | `REFERENCES a.b."".t ON DELETE SET NULL`; no other name is empty |
+//! | `CREATE TABLE n (LIKE t INCLUDING ALL)` | `CREATE TABLE n ("" INT COLLATE t COMMENT 'INCLUDING ALL')` |
+//! | `ON CONFLICT (f(a)) WHERE b` | `ON CONFLICT ON CONSTRAINT ""."f(a)"."b"` |
+//! | `a int UNIQUE NULLS NOT DISTINCT` | `a int UNIQUE ENFORCED`, which PostgreSQL does not have |
 //! | `INSERT INTO t (VALUES …)` | without the parentheses |
-//! | `BEGIN … DEFERRABLE`, `VACUUM ANALYZE t` | without the options, which have no effect |
+//! | `FETCH FIRST (a + b) ROWS ONLY` | `LIMIT (a + b)` |
+//! | `VACUUM ANALYZE t` | without the options, which have no effect |
 
 mod locking_words;
 mod optional_words;
+mod table_sample;
+mod unique_keys;
 
 use std::ops::Range;
 
@@ -139,6 +145,9 @@ impl Rewrite<'_> {
             }
             Keyword::FOR => self.locking_words(at),
             Keyword::ONLY => self.only(at),
+            Keyword::CONFLICT => self.conflict_target(at),
+            Keyword::UNIQUE => return self.unique_column(at),
+            Keyword::TABLESAMPLE => self.table_sample(at),
             Keyword::SELECT => self.empty_select_list(at),
             Keyword::TABLE if self.begins_query(at) && self.begins_name(at + 1) => {
                 self.replace(at..at + 1, vec![word("SELECT"), Token::Mul, word("FROM")]);
@@ -161,10 +170,8 @@ impl Rewrite<'_> {
             {
                 return self.overriding(at - 2);
             }
-            Keyword::DEFERRABLE
-                if matches!(self.word(0, 0), Some(Keyword::BEGIN | Keyword::START)) =>
-            {
-                self.deferrable(at);
+            Keyword::FETCH if matches!(next, Some(Keyword::FIRST | Keyword::NEXT)) => {
+                self.fetch(at)
             }
             Keyword::VACUUM | Keyword::ANALYZE if at == 0 => self.options(),
             _ => self.optional_words(at, keyword),
@@ -282,7 +289,7 @@ impl Rewrite<'_> {
     /// Adds FROM after an empty select list, which sqlparser accepts only there.
     fn empty_select_list(&mut self, at: usize) {
         use Keyword::{GROUP, HAVING, LIMIT, OFFSET, ORDER, WHERE};
-        if self.is(at, 1, &Token::RParen)
+        if matches!(self.token(at, 1), None | Some(Token::RParen | Token::SemiColon))
             || matches!(self.word(at, 1), Some(WHERE | GROUP | HAVING | ORDER | LIMIT | OFFSET))
         {
             let one = Token::Number("1".to_owned(), false);
@@ -346,12 +353,17 @@ impl Rewrite<'_> {
         }
     }
 
-    /// Removes `[NOT] DEFERRABLE` and a comma beside it.
-    fn deferrable(&mut self, at: usize) {
-        let start = if self.word(at, -1) == Some(Keyword::NOT) { at - 1 } else { at };
-        match self.is(start, -1, &Token::Comma) {
-            true => self.remove(start - 1..at + 1),
-            false => self.remove(start..at + 1 + usize::from(self.is(at, 1, &Token::Comma))),
+    /// Turns FETCH with an expression into LIMIT.
+    fn fetch(&mut self, at: usize) {
+        if !self.is(at, 2, &Token::LParen) {
+            return;
+        }
+        let close = self.closing(at + 2);
+        if matches!(self.word(close, 1), Some(Keyword::ROW | Keyword::ROWS))
+            && self.word(close, 2) == Some(Keyword::ONLY)
+        {
+            self.replace(at..at + 2, vec![word("LIMIT")]);
+            self.remove(close + 1..close + 3);
         }
     }
 

@@ -6,7 +6,7 @@ use arrow::{
     array::{
         ArrayRef, BinaryArray, BooleanArray, Date32Array, Float32Array, Float64Array, Int16Array,
         Int32Array, Int64Array, IntervalMonthDayNanoArray, LargeBinaryArray, StringArray,
-        Time64MicrosecondArray, TimestampMicrosecondArray, UInt32Array,
+        Time64MicrosecondArray, TimestampMicrosecondArray, UInt32Array, UInt64Array,
     },
     datatypes::DataType,
 };
@@ -44,7 +44,7 @@ pub fn read_column<'a>(
 ) -> Result<ArrayRef, Error> {
     let pg_type = PgType::of(pg_type.oid);
     if let Some(element) = catalog().element_of(pg_type) {
-        return read_arrays(element, values, excess);
+        return read_arrays(element, (!pg_type.is_vector()).into(), values, excess);
     }
     let reader = Reader { values, excess };
     Ok(match pg_type {
@@ -52,6 +52,7 @@ pub fn read_column<'a>(
         PgType::INT2 => Arc::new(reader.read::<_, Int16Array>(number(i16::from_be_bytes))?),
         PgType::INT4 => Arc::new(reader.read::<_, Int32Array>(number(i32::from_be_bytes))?),
         PgType::INT8 => Arc::new(reader.read::<_, Int64Array>(number(i64::from_be_bytes))?),
+        PgType::LSN => Arc::new(reader.read::<_, UInt64Array>(number(u64::from_be_bytes))?),
         PgType::FLOAT4 => Arc::new(reader.read::<_, Float32Array>(number(f32::from_be_bytes))?),
         PgType::FLOAT8 => Arc::new(reader.read::<_, Float64Array>(number(f64::from_be_bytes))?),
         PgType::NUMERIC => {
@@ -113,6 +114,7 @@ impl<'a> Reader<'a, '_> {
         }
         match pg_type {
             PgType::TEXT | PgType::VARCHAR | PgType::BPCHAR => self.read(take_text),
+            own if own.enum_id().is_some() => self.read(take_text),
             PgType::NAME => self.read(take_name),
             PgType::CHAR => self.read(take_char),
             PgType::JSON => self.read(take_json),

@@ -1,6 +1,6 @@
 //! Casts between types, and the type that several expressions have in common.
 
-use super::{CastContext, CastMethod, Procedure, Resolution, TypeEntry, catalog, polymorphic};
+use super::{CastContext, CastMethod, Procedure, Resolution, catalog, polymorphic};
 use crate::{
     Error,
     pg_types::pg_type::{Oid, PgType},
@@ -8,8 +8,6 @@ use crate::{
 
 /// `"any"`, the type of parameters that take all values.
 pub(super) const ANY: Oid = 2276;
-const INT2_VECTOR: Oid = 22;
-const OID_VECTOR: Oid = 30;
 /// Category of text types.
 pub(super) const STRINGS: char = 'S';
 
@@ -43,10 +41,10 @@ pub(super) fn method(from: Oid, to: Oid, context: CastContext) -> Option<CastMet
     }
     let (source, target) = (catalog().type_entry(from)?, catalog().type_entry(to)?);
     // These two would take casts away from real array types.
-    let arrays = source.element != 0 && target.element != 0;
-    if arrays
-        && !matches!(to, INT2_VECTOR | OID_VECTOR)
-        && method(source.element, target.element, context).is_some()
+    let element_of = |oid| catalog().element_of(PgType::of(oid));
+    if let Some((own, other)) = element_of(from).zip(element_of(to))
+        && !PgType::of(to).is_vector()
+        && method(own.oid, other.oid, context).is_some()
     {
         return Some(CastMethod::Elements);
     }
@@ -135,6 +133,6 @@ pub(super) fn choose(types: &[Oid]) -> Result<Oid, (Oid, Oid)> {
 }
 
 /// Returns the name of a type in messages.
-pub(super) fn title(oid: Oid) -> &'static str {
-    catalog().type_entry(oid).map_or("???", |entry: &TypeEntry| entry.title)
+pub(super) fn title(oid: Oid) -> String {
+    super::format_type(PgType::of(oid))
 }

@@ -34,9 +34,12 @@ pub fn interval_range(fields: &str) -> i32 {
     until_last.map(|(_, bit)| bit).sum()
 }
 
-/// Returns the name of a type with its modifier.
+/// Returns the name of a type with its modifier. For an enum, it is a placeholder that the session replaces in errors.
 #[must_use]
 pub fn format_type(pg_type: PgType) -> String {
+    if let Some(column) = pg_type.enum_id().and_then(|_| PgType::of(pg_type.oid).to_column()) {
+        return column.to_string();
+    }
     if let Some(element) = catalog().element_of(pg_type).filter(|_| is_named_by_element(pg_type)) {
         return format!("{}[]", format_type(element));
     }

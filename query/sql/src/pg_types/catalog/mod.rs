@@ -4,7 +4,9 @@
 //! `data/COPYRIGHT`. TimescaleDB's functions are added with OIDs of their own.
 
 mod cast;
+pub mod enums;
 mod format;
+mod object_names;
 mod polymorphic;
 mod resolve;
 mod selection;
@@ -15,11 +17,13 @@ mod tests;
 use std::{collections::HashMap, sync::LazyLock};
 
 use arrow::datatypes::DataType;
+use hypertide_proto::schema::EnumOid;
 pub use cast::{cast_method, common_type, length_cast};
 pub use format::{
     INTERVAL_FULL_PRECISION, INTERVAL_FULL_RANGE, INTERVAL_PRECISION_BITS, format_type,
     interval_range,
 };
+pub(super) use object_names::object_namer;
 pub use resolve::{resolve_function, resolve_operator};
 
 use super::pg_type::{Oid, PgType};
@@ -75,14 +79,15 @@ pub enum ProcedureKind {
 }
 
 /// Entry of `pg_proc`.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Procedure {
     /// OID.
     pub oid: Oid,
     /// SQL name.
     pub name: &'static str,
     /// Name of the kernel in [`crate::functions`]: `prosrc`, or for functions whose `prosrc` is SQL text, the name and
-    /// the argument types joined by `_` (`round_numeric`). PostgreSQL's aggregates have their SQL name.
+    /// the argument types joined by `_` (`round_numeric`). PostgreSQL's aggregates have their SQL name. Empty if only the
+    /// server itself can call the function.
     pub kernel: &'static str,
     /// Kind.
     pub kind: ProcedureKind,
@@ -232,9 +237,12 @@ impl Catalog {
         self.types
     }
 
-    /// Finds a type by its OID.
+    /// Finds a type by its OID. All enums share one entry, and so do their arrays.
     #[must_use]
     pub fn type_entry(&self, oid: Oid) -> Option<&'static TypeEntry> {
+        if let Some(parts) = EnumOid::of_oid(oid) {
+            return Some(if parts.is_array { &enums::ENUM_ARRAY } else { &enums::ENUM });
+        }
         let at = self.types.binary_search_by_key(&oid, |entry| entry.oid).ok()?;
         self.types.get(at)
     }
@@ -248,6 +256,9 @@ impl Catalog {
     /// Returns the element type of an array type, with the same modifier.
     #[must_use]
     pub fn element_of(&self, pg_type: PgType) -> Option<PgType> {
+        if let Some(parts) = EnumOid::of_oid(pg_type.oid) {
+            return parts.is_array.then(|| PgType::of(pg_type.oid - 1));
+        }
         let element = self.type_entry(pg_type.oid)?.element;
         (element != 0).then_some(PgType { oid: element, ..pg_type })
     }
@@ -255,6 +266,9 @@ impl Catalog {
     /// Returns the type of arrays with elements of this type, with the same modifier.
     #[must_use]
     pub fn array_of(&self, pg_type: PgType) -> Option<PgType> {
+        if let Some(parts) = EnumOid::of_oid(pg_type.oid) {
+            return (!parts.is_array).then(|| PgType::of(pg_type.oid + 1));
+        }
         let array = self.type_entry(pg_type.oid)?.array;
         (array != 0).then_some(PgType { oid: array, ..pg_type })
     }

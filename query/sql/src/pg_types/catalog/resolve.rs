@@ -131,7 +131,7 @@ fn no_function(reason: NoMatch, name: &str, arguments: &[PgType], names: &[&str]
         let title = cast::title(argument.oid);
         match at.checked_sub(positional).and_then(|at| names.get(at)) {
             Some(name) => format!("{name} => {title}"),
-            None => title.to_owned(),
+            None => title,
         }
     };
     let arguments: Vec<String> = arguments.iter().enumerate().map(argument).collect();

@@ -115,7 +115,7 @@ fn find_columns<'a>(table: &'a Table, names: &[Ident]) -> Result<Vec<&'a Column>
 
 /// Finds the referenced columns: without names, those of the primary key.
 fn find_referenced<'a>(parent: &'a Table, names: &[Ident]) -> Result<Vec<&'a Column>, Error> {
-    let mut keys = parent.columns.keys.iter();
+    let mut keys = parent.columns.keys.iter().filter(|key| key.is_total());
     let lacks = |state, what| {
         Error::of(
             state,
@@ -149,7 +149,11 @@ fn default_name(child: &Table, columns: &[&Column]) -> String {
     })
 }
 
-fn pair_columns(key: &str, child: &Column, parent: &Column) -> Result<ColumnPair, Error> {
+pub(super) fn pair_columns(
+    key: &str,
+    child: &Column,
+    parent: &Column,
+) -> Result<ColumnPair, Error> {
     let types = [child, parent].map(|column| PgType::of(PgType::of_column(column.column_type).oid));
     let [own, referenced] = types;
     let names = types.map(format_type).join(" and ");
@@ -194,7 +198,7 @@ const fn read_action(action: Option<ast::ReferentialAction>) -> ReferentialActio
     }
 }
 
-fn read_timing(given: ConstraintCharacteristics) -> Result<CheckTiming, Error> {
+pub(super) fn read_timing(given: ConstraintCharacteristics) -> Result<CheckTiming, Error> {
     match (given.deferrable, given.initially) {
         _ if given.enforced.is_some() => Err(Error::unsupported("ENFORCED")),
         (Some(false), Some(DeferrableInitial::Deferred)) => {

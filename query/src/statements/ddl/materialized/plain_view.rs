@@ -21,6 +21,7 @@ use crate::{
         ddl::{
             create_table_as::{columns_of, fill_table, refuse_write_id},
             propose_change,
+            table_options::storage_hints::set_table_options,
             view::define_query,
         },
         transaction::AtomicStatement,
@@ -54,6 +55,7 @@ pub(super) async fn create(
         let command = Command::CreateTable { schema, name, owner, columns, if_not_exists: false };
         let (table, _) = changed_table(session.propose(command).await?)?;
         propose_change(session, RelationChange::Materialized(table.id, define)).await?;
+        set_table_options(session, table.id, &create.options, false).await?;
         if create.with_data { fill_view(session, table.id).await.map(Some) } else { Ok(None) }
     };
     let result = Box::pin(result).await;
@@ -102,7 +104,7 @@ fn check_concurrent(view: &Table, with_data: bool) -> Result<(), Error> {
             "CONCURRENTLY and WITH NO DATA options cannot be used together",
         ));
     }
-    if view.columns.keys.is_empty() {
+    if !view.columns.keys.iter().any(|key| key.is_total()) {
         let name = view_query::full_name(&view.schema, &view.name);
         return Err(Error::of(
             "55000",
@@ -140,6 +142,7 @@ async fn fill_view(session: &mut Session, id: TableId) -> Result<u64, Error> {
     let table = catalog.table(id).ok_or(Reject::UnknownTable(id))?;
     let view = Relation::Table(table).as_view().expect("a materialized view keeps its query");
     let query = view_query::definition(catalog, view)?.query;
+    let frame = frame.as_owner_of(view.relation);
     let (bound, _) = bind_defining_query(&frame, &query, Vec::new()).await?;
     fill_table(session, &frame, table.clone(), bound, &[]).await
 }

@@ -20,19 +20,19 @@ use sqlparser::ast::{
     CreateIndex, Expr, Ident, IndexColumn, IndexType, OrderBySort, Statement as Ast,
 };
 
-use super::{note, propose, skip_existing};
+use super::{computed_index, note, propose, skip_existing};
 use crate::{
     Error, Session,
     session::{
         Frame, plan_query,
         resolve_table::{find_relation, volatile_function},
     },
-    statements::ddl::{alter_table, constraints::plain_columns},
+    statements::ddl::{alter_table, constraints::plain_columns, table_options::storage_hints},
     system_catalog::{indexes::named_columns, row_expression, table_ddl::qualified},
 };
 
 /// Runs CREATE INDEX.
-pub(super) async fn run(
+pub(crate) async fn run(
     session: &mut Session,
     frame: &Frame,
     create: &CreateIndex,
@@ -48,6 +48,22 @@ pub(super) async fn run(
         let Relation::Table(table) = relation else {
             return Err(Error::of("0A000", "continuous aggregates do not support UNIQUE indexes"));
         };
+        if create.predicate.is_some() || plain_columns(&create.columns).is_err() {
+            if is_taken {
+                return skip_existing(session, exists, create.if_not_exists);
+            }
+            let index = define(session, frame, relation, create, name).await?;
+            note_options(session, create, tablespace);
+            let nulls_not_distinct = create.nulls_distinct == Some(false);
+            return Box::pin(computed_index::create(
+                session,
+                frame,
+                table,
+                index,
+                nulls_not_distinct,
+            ))
+            .await;
+        }
         let key = unique_key(create, &name)?;
         if table.columns.keys.iter().any(|key| key.name == name) {
             return skip_existing(session, exists, create.if_not_exists);
@@ -75,6 +91,11 @@ pub(super) async fn run(
         }
         Err(error) => return Err(error),
     }
+    note_options(session, create, tablespace);
+    Ok(())
+}
+
+fn note_options(session: &mut Session, create: &CreateIndex, tablespace: Option<&str>) {
     if !create.unique {
         note(
             session,
@@ -83,7 +104,6 @@ pub(super) async fn run(
     } else if tablespace.is_some() || !create.with.is_empty() {
         note(session, "the storage parameters and the tablespace of an index have no effect");
     }
-    Ok(())
 }
 
 fn check_statement(
@@ -109,7 +129,7 @@ fn check_statement(
 }
 
 /// Returns the given name, or the one that PostgreSQL would choose.
-fn index_name(
+pub(crate) fn index_name(
     catalog: &Catalog,
     relation: Relation<'_>,
     create: &CreateIndex,
@@ -146,13 +166,12 @@ fn label_of(expr: &Expr) -> String {
 }
 
 fn unique_key(create: &CreateIndex, name: &str) -> Result<Key, Error> {
-    if create.predicate.is_some() {
-        return Err(Error::unsupported("a partial unique index"));
-    }
-    if create.nulls_distinct == Some(false) {
-        return Err(Error::unsupported("UNIQUE NULLS NOT DISTINCT"));
-    }
-    Ok(Key { name: name.to_owned(), columns: plain_columns(&create.columns)?, primary: false })
+    Ok(Key {
+        name: name.to_owned(),
+        columns: plain_columns(&create.columns)?,
+        nulls_not_distinct: create.nulls_distinct == Some(false),
+        ..Key::default()
+    })
 }
 
 async fn define(
@@ -172,9 +191,8 @@ async fn define(
         None | Some(IndexType::Custom(_)) => "btree".to_owned(),
         Some(known) => known.to_string().to_ascii_lowercase(),
     };
-    // TimescaleDB's options concern only the building of the index.
-    let is_kept = |text: &String| !text.starts_with("timescaledb.") && !text.starts_with("tsdb.");
-    let index = IndexDefinition {
+    let parameters = storage_hints::read_index_parameters(session, &method, &create.with);
+    let mut index = IndexDefinition {
         name,
         unique: create.unique,
         method,
@@ -188,14 +206,18 @@ async fn define(
             .iter()
             .map(|name| stored_name(relation, name))
             .collect::<Result<_, _>>()?,
-        parameters: create.with.iter().map(Expr::to_string).filter(is_kept).collect(),
+        parameters,
         predicate: create
             .predicate
             .as_ref()
             .map(|expr| stored_expression(relation, expr))
             .transpose()?,
     };
+    for expression in index.expressions_mut() {
+        frame.user_types().qualify_expression(&mut expression.text)?;
+    }
     match bind_expressions(frame, relation, &index).await {
+        Err(error) if create.unique => return Err(error.without_position()),
         // PostgreSQL may have the function or the type, and a later migration may drop the index.
         Err(error)
             if matches!(error.state.0, "0A000" | "42704" | "42883")
@@ -244,18 +266,20 @@ fn stored_expression(relation: Relation<'_>, expr: &Expr) -> Result<RowExpressio
 }
 
 /// Checks the names and types in the expressions, as conditions of a query.
-async fn bind_expressions(
+pub(crate) async fn bind_expressions(
     frame: &Frame,
     relation: Relation<'_>,
     index: &IndexDefinition,
 ) -> Result<(), Error> {
+    let columns = named_columns(relation);
+    let text_of = |stored: &RowExpression| row_expression::current_text(&columns, stored);
     let mut conditions: Vec<String> = index
         .elements
         .iter()
         .filter_map(IndexElement::expression)
-        .map(|value| format!("({}) IS NULL", value.text))
+        .map(|value| format!("({}) IS NULL", text_of(value)))
         .collect();
-    conditions.extend(index.predicate.iter().map(|condition| condition.text.clone()));
+    conditions.extend(index.predicate.iter().map(text_of));
     let name = qualified(relation.schema(), relation.name());
     for condition in conditions {
         let tree = one_statement(&format!("SELECT 1 FROM {name} WHERE {condition}"))?;

@@ -11,9 +11,10 @@ use hypertide_sql::parser::{
 };
 use sqlparser::ast::{Ident, ObjectName};
 
-use super::{note, propose, resolve_owner, skip_existing, skip_missing};
+use super::{note, propose, skip_existing, skip_missing};
 use crate::{
     Error, Session,
+    access::{Object, Right},
     session::Frame,
     statements::{
         ddl::drop::{self, note_cascade},
@@ -53,7 +54,7 @@ pub(super) async fn create(
         return Err(Error::of("42939", format_args!("unacceptable schema name \"{name}\""))
             .with_detail("The prefix \"pg_\" is reserved for system schemas."));
     }
-    let owner = resolve_owner(session, &image.catalog, &create.owner);
+    let owner = role::resolve(&create.owner, session);
     propose(session, ObjectChange::CreateSchema { name, owner, if_not_exists }).await
 }
 
@@ -64,7 +65,10 @@ pub(super) async fn drop_all(session: &mut Session, dropped: &DropNames) -> Resu
     for name in &dropped.names {
         check_changeable(name)?;
         match schema_exists(&image, name) {
-            true => names.push(name),
+            true => {
+                session.rights(&image)?.check(Right::Own, Object::Schema(name))?;
+                names.push(name);
+            }
             false => skip_missing(
                 session,
                 Reject::UnknownSchema(name.clone()).into(),
@@ -116,7 +120,7 @@ pub(in crate::statements::ddl) fn note_new_relation(
     }
 }
 
-async fn drop_contents(session: &mut Session, schema: &str) -> Result<(), Error> {
+pub(super) async fn drop_contents(session: &mut Session, schema: &str) -> Result<(), Error> {
     for (word, kind) in DROP_ORDER {
         let image = session.snapshot().await?.image;
         let mut names = Vec::new();
@@ -135,11 +139,21 @@ async fn drop_contents(session: &mut Session, schema: &str) -> Result<(), Error>
         }
     }
     let image = session.snapshot().await?.image;
+    let types: Vec<_> =
+        image.catalog.user_types().filter(|own| own.header.schema == schema).collect();
+    for own in types {
+        note_cascade(session, format_args!("type {}", own.header.name));
+        Box::pin(super::user_type::drop_type(session, own, true)).await?;
+    }
     let extensions: Vec<_> =
         image.catalog.extensions().filter(|extension| extension.schema == schema).collect();
     for extension in extensions {
         note_cascade(session, format_args!("extension {}", extension.name));
-        propose(session, ObjectChange::DropExtension(extension.name.clone())).await?;
+        session
+            .propose_implied(super::object_command(ObjectChange::DropExtension(
+                extension.name.clone(),
+            )))
+            .await?;
     }
     Ok(())
 }

@@ -1,0 +1,161 @@
+-- Enum types. Their labels are not in alphabetical order.
+CREATE TYPE mood AS ENUM ('sad', 'ok', 'happy');
+CREATE TYPE nothing AS ENUM ();
+CREATE TYPE "Odd one" AS ENUM ('', 'it''s', 'a,b', 'NULL', 'ä "q"', '50000');
+CREATE TYPE mood AS ENUM ('x');
+CREATE TYPE twice AS ENUM ('x', 'x');
+CREATE TYPE long AS ENUM ('0123456789012345678901234567890123456789012345678901234567890123');
+CREATE TYPE missing.mood AS ENUM ('x');
+CREATE TABLE mood (i int);
+
+-- Casts, operators and functions.
+SELECT 'ok'::mood, CAST('sad' AS public.mood), NULL::mood, '{happy,NULL,sad}'::mood[], ARRAY['ok', 'sad']::_mood;
+SELECT mood 'ok';
+SELECT 'OK'::mood;
+SELECT '50000'::mood;
+SELECT '{ok,x}'::mood[];
+SELECT 'x'::text::mood;
+SELECT 'ok'::mood(3);
+SELECT 1::mood;
+SELECT 'ok'::mood::int;
+SELECT 'ok'::mood::"Odd one";
+SELECT 'ok'::mood = 'ok'::text;
+SELECT length('ok'::mood);
+SELECT 'happy'::mood::text, 'happy'::mood::varchar(2), 'ok'::varchar::mood, '{ok}'::mood[]::text, '{ok}'::mood[]::varchar[], '{ok}'::text[]::mood[], '{ok}'::text::mood[];
+SELECT 'sad'::mood < 'ok', 'happy'::mood BETWEEN 'sad' AND 'ok', greatest('happy'::mood, 'sad'), nullif('ok'::mood, 'sad'), coalesce(NULL::mood, 'ok');
+SELECT enum_first(NULL::mood), enum_last('ok'::mood), enum_range(NULL::mood), enum_range('ok'::mood, NULL), enum_range(NULL, 'ok'::mood), enum_range('happy'::mood, 'sad');
+SELECT enum_range(NULL::nothing), enum_range(NULL::"Odd one");
+SELECT enum_first(NULL::nothing);
+SELECT unnest(enum_range(NULL::"Odd one"));
+SELECT pg_typeof('ok'::mood), pg_typeof(ARRAY[''::"Odd one"])::text, 'mood[]'::regtype, to_regtype('mood'), to_regtype('no'), format('%s', pg_typeof('ok'::mood)), 'int'::regtype;
+
+-- Tables.
+CREATE TABLE people (id int PRIMARY KEY, m mood NOT NULL DEFAULT 'ok', past mood[] DEFAULT '{sad,ok}', note text DEFAULT 'ok', CHECK (m <> 'sad'::mood OR id < 100));
+INSERT INTO people VALUES (1, 'happy', '{ok,NULL}', 'a'), (2, 'sad', NULL, 'b'), (3, 'ok'::mood, ARRAY['happy']::mood[], 'c') RETURNING *;
+INSERT INTO people (id) VALUES (4) RETURNING m, m::text, coalesce(m, 'sad'), people::text;
+INSERT INTO people SELECT 5, 'happy', '{}', max(m) FROM people;
+INSERT INTO people VALUES (6, 'x');
+INSERT INTO people VALUES (6, E'ok', '{x}');
+INSERT INTO people VALUES (6, 'ok'::text);
+INSERT INTO people VALUES (6, 1);
+INSERT INTO people VALUES (100, 'sad');
+UPDATE people SET m = 'x';
+UPDATE people SET m = 'happy' WHERE id = 3;
+UPDATE people SET past = past || m WHERE m > 'ok' AND id < 2 RETURNING past;
+INSERT INTO people VALUES (4, 'sad') ON CONFLICT (id) DO UPDATE SET m = greatest(people.m, excluded.m), note = excluded.m RETURNING *;
+MERGE INTO people USING (VALUES (6, 'sad')) AS s (id, m) ON people.id = s.id WHEN NOT MATCHED THEN INSERT VALUES (s.id, s.m::mood);
+SELECT * FROM people ORDER BY m DESC, id;
+SELECT m, m FROM people ORDER BY 1 LIMIT 3 FOR UPDATE;
+SELECT past FROM people ORDER BY past;
+SELECT id FROM people WHERE m = 'x' AND false;
+SELECT id, m = ANY (past), m > ALL (past), past @> '{ok}', past[1], array_position(past, 'ok'), m IN ('ok', 'sad'), CASE m WHEN 'ok' THEN 1 END FROM people ORDER BY id;
+SELECT min(m), max(m), count(DISTINCT m), array_agg(DISTINCT m), json_agg(m ORDER BY m), string_agg(m::text, ',' ORDER BY m), mode() WITHIN GROUP (ORDER BY m), percentile_disc(0.5) WITHIN GROUP (ORDER BY m) FROM people;
+SELECT json_agg(DISTINCT m ORDER BY m) FROM people;
+SELECT m, rank() OVER (ORDER BY m), max(m) OVER (ORDER BY id DESC), lag(m, 1, 'ok') OVER (ORDER BY id) FROM people ORDER BY id;
+SELECT m::text, count(*) FROM people GROUP BY ROLLUP (m) ORDER BY people.m;
+SELECT m FROM people UNION SELECT 'ok' ORDER BY 1;
+SELECT 'is ' || m, concat(m, past), format('%s %L', m, m), quote_literal(m), array_to_string(past, '/'), to_jsonb(p), json_build_object(m, past), ROW(m, ROW(past)), p::text FROM people p ORDER BY id;
+SELECT jsonb_agg(p ORDER BY id), jsonb_object_agg(m, m), array_agg(ROW(m) ORDER BY id) FROM (SELECT id, m FROM people) p;
+SELECT row_to_json(r) FROM (SELECT 'ok'::mood AS m) r;
+SELECT to_jsonb(b) FROM people a LEFT JOIN people b ON b.id = a.id + 5 ORDER BY a.id;
+PREPARE above (mood, mood[]) AS SELECT id, $1 FROM people WHERE m > $1 AND m = ANY ($2) ORDER BY id;
+EXECUTE above ('sad', '{ok,sad}');
+EXECUTE above ('x', '{}');
+PREPARE add AS INSERT INTO people VALUES ($1, $2, $3) RETURNING m, past;
+EXECUTE add (7, 'ok', '{happy}');
+CREATE TABLE copied AS SELECT id, m, past FROM people;
+ALTER TABLE copied ADD later mood DEFAULT 'happy', ADD more mood[] DEFAULT '{ok}';
+SELECT * FROM copied WHERE later > 'ok' ORDER BY id;
+
+-- Keys and foreign keys.
+CREATE TABLE moods (m mood PRIMARY KEY, n int);
+INSERT INTO moods VALUES ('sad'), ('ok');
+INSERT INTO moods VALUES ('ok');
+CREATE TABLE days (id int, m mood REFERENCES moods ON UPDATE CASCADE);
+INSERT INTO days VALUES (1, 'sad'), (2, 'ok');
+INSERT INTO days VALUES (3, 'happy');
+DELETE FROM moods WHERE m = 'ok';
+UPDATE moods SET m = 'happy' WHERE m = 'sad';
+SELECT * FROM days ORDER BY id;
+
+-- A label between others leaves zone maps and the order of segments valid.
+CREATE TABLE log (time int NOT NULL, m mood NOT NULL, other mood, UNIQUE (time, m));
+INSERT INTO log SELECT i, (enum_range(NULL::mood))[i % 3 + 1], (enum_range(NULL::mood))[i / 100 + 1] FROM generate_series(0, 299) i;
+SELECT create_hypertable('log', 'time', 'm', 2, chunk_time_interval => 100, migrate_data => true);
+ALTER TABLE log SET (timescaledb.compress, timescaledb.compress_segmentby = 'm', timescaledb.compress_orderby = 'other, time');
+SELECT compress_chunk(c) FROM show_chunks('log') c;
+ALTER TYPE mood ADD VALUE 'zen' AFTER 'sad';
+ALTER TYPE mood ADD VALUE 'woe' BEFORE 'sad';
+ALTER TYPE mood ADD VALUE IF NOT EXISTS 'bliss';
+ALTER TYPE mood ADD VALUE IF NOT EXISTS 'ok';
+ALTER TYPE mood ADD VALUE 'ok';
+ALTER TYPE mood ADD VALUE 'y' BEFORE 'x';
+EXECUTE add (8, 'zen', '{woe}');
+INSERT INTO log VALUES (1, 'zen', 'bliss'), (201, 'woe', 'woe');
+INSERT INTO log VALUES (1, 'ok');
+SELECT m, count(*), min(other), max(other) FROM log WHERE m <= 'ok' AND other <> 'ok' GROUP BY m ORDER BY m;
+SELECT count(*), min(m), max(other) FROM log WHERE other > 'zen';
+SELECT count(*) FROM log WHERE m::text LIKE 'h%';
+SELECT DISTINCT ON (m) * FROM log ORDER BY m, time DESC;
+SELECT * FROM log ORDER BY other DESC, time LIMIT 2;
+DELETE FROM log WHERE m < 'zen';
+
+-- Stored texts follow renamed labels and types, in every search path.
+CREATE VIEW fine AS SELECT id, m, 'ok'::mood AS own, 'ok' AS plain FROM people WHERE m = ANY ('{ok,zen}');
+CREATE MATERIALIZED VIEW kept AS SELECT m FROM fine WHERE m = 'ok';
+CREATE TABLE rules (id int, t text CHECK (t::mood > 'sad'), g mood GENERATED ALWAYS AS (CASE WHEN id > 0 THEN 'ok'::mood END) STORED);
+CREATE UNIQUE INDEX one_ok ON days (id) WHERE m = 'ok';
+CREATE UNIQUE INDEX ON days ((m::text));
+INSERT INTO rules VALUES (1, 'happy');
+ALTER TABLE people RENAME m TO feeling;
+ALTER TYPE mood RENAME VALUE 'ok' TO 'so so';
+ALTER TYPE mood RENAME VALUE 'ok' TO 'x';
+ALTER TYPE mood RENAME VALUE 'sad' TO 'zen';
+ALTER TYPE mood RENAME VALUE 'sad' TO 'ok';
+ALTER TYPE mood RENAME TO people;
+ALTER TYPE mood RENAME TO "State";
+CREATE SCHEMA app;
+ALTER TYPE "State" SET SCHEMA app;
+CREATE TYPE mood AS ENUM ('happy', 'so so');
+INSERT INTO people (id) VALUES (9) RETURNING feeling::text, past::text, note, pg_typeof(past);
+INSERT INTO people VALUES (100, 'ok');
+INSERT INTO days VALUES (2, 'so so');
+INSERT INTO rules VALUES (2, 'so so') RETURNING g::text;
+ALTER TYPE app."State" ADD VALUE 'new';
+INSERT INTO rules VALUES (3, 'new');
+SELECT f::text FROM fine f ORDER BY id;
+REFRESH MATERIALIZED VIEW kept;
+SELECT m::text FROM kept;
+SELECT count(*) FROM log WHERE m = 'so so';
+ALTER TABLE copied ALTER later DROP DEFAULT, ALTER later TYPE mood USING later::text::mood, ALTER m TYPE text;
+SELECT m, later, past::text FROM copied ORDER BY id;
+
+-- The catalog.
+COMMENT ON TYPE app."State" IS 'How it goes';
+SELECT typname, typnamespace::regnamespace, typtype, typcategory, typlen, typelem::regtype, typarray::regtype, typinput, pg_type_is_visible(oid), obj_description(oid, 'pg_type') FROM pg_type WHERE typname ~ '^_?(mood|State)$' ORDER BY 1;
+SELECT enumlabel FROM pg_enum WHERE enumtypid = 'app."State"'::regtype ORDER BY enumsortorder;
+SELECT attname, format_type(atttypid, atttypmod), attlen FROM pg_attribute WHERE attrelid = 'copied'::regclass AND attnum > 0 ORDER BY attnum;
+SELECT data_type::text, udt_schema::text, udt_name::text FROM information_schema.columns WHERE table_name = 'people' ORDER BY ordinal_position;
+
+-- Transactions and dependencies.
+DROP TABLE log;
+BEGIN;
+CREATE TYPE brief AS ENUM ('b', 'a');
+CREATE TABLE briefs (b brief);
+INSERT INTO briefs VALUES ('a'), ('b');
+SELECT b::text AS label FROM briefs ORDER BY b;
+ALTER TYPE mood ADD VALUE 'gone';
+ALTER TYPE mood RENAME VALUE 'happy' TO 'glad';
+DROP TYPE app."State" CASCADE;
+ROLLBACK;
+SELECT to_regtype('brief'), enum_range(NULL::mood), count(feeling) FROM people;
+CREATE VIEW named AS SELECT ''::"Odd one" IS NULL AS absent;
+DROP TYPE nothing, "Odd one";
+DROP TYPE IF EXISTS nothing, brief, "Odd one" CASCADE;
+SELECT * FROM named;
+DROP TYPE brief;
+DROP TYPE app."State";
+DROP SCHEMA app;
+DROP SCHEMA app CASCADE;
+SELECT * FROM people NATURAL JOIN days NATURAL JOIN rules ORDER BY id;
+SELECT to_regclass('fine'), to_regclass('kept'), to_regclass('one_ok');

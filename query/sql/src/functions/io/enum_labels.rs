@@ -1,0 +1,147 @@
+//! Functions of enums. Those that need labels take the encoded [`EnumDefinition`]s as a further argument.
+
+use std::sync::Arc;
+
+use arrow::array::{
+    Array, ArrayRef, AsArray, ListBuilder, StringBuilder, StructArray, new_empty_array,
+};
+use hypertide_proto::schema::EnumLabel;
+
+use crate::{
+    Error,
+    functions::{Arguments, Function},
+    pg_types::{
+        catalog::{
+            Procedure, ProcedureKind,
+            enums::{EnumDefinition, map_elements},
+        },
+        pg_type::{Oid, PgType},
+    },
+};
+
+/// Converts labels, or arrays of them, to sort keys.
+pub(crate) static ENUM_IN: Procedure = conversion(3506, "enum_in");
+/// Converts sort keys to labels, also within arrays and records.
+pub(crate) static ENUM_OUT: Procedure = conversion(3507, "enum_out");
+
+pub(super) const FUNCTIONS: &[Function] = &[
+    Function::new("enum_in", |args| with_type(args, |own| own.to_keys(&args.array(0)?))),
+    Function::new("enum_out", write_labels).typed(),
+    Function::new("enum_first", |args| end_value(args, <[EnumLabel]>::first)).takes_null(),
+    Function::new("enum_last", |args| end_value(args, <[EnumLabel]>::last)).takes_null(),
+    Function::new("enum_range_all", |args| ranges(args, |_| [None, None])).takes_null(),
+    Function::new("enum_range_bounds", |args| {
+        let (first, last) = (args.reader::<Option<&str>>(0)?, args.reader::<Option<&str>>(1)?);
+        ranges(args, |row| [first.value(row), last.value(row)])
+    })
+    .takes_null(),
+    Function::new("enum_eq", |args| args.binary(|a: &str, b: &str| Ok(a == b))),
+    Function::new("enum_ne", |args| args.binary(|a: &str, b: &str| Ok(a != b))),
+    Function::new("enum_lt", |args| args.binary(|a: &str, b: &str| Ok(a < b))),
+    Function::new("enum_le", |args| args.binary(|a: &str, b: &str| Ok(a <= b))),
+    Function::new("enum_gt", |args| args.binary(|a: &str, b: &str| Ok(a > b))),
+    Function::new("enum_ge", |args| args.binary(|a: &str, b: &str| Ok(a >= b))),
+    Function::new("enum_cmp", |args| args.binary(|a: &str, b: &str| Ok(a.cmp(b) as i32))),
+    Function::new("enum_larger", |args| args.binary(|a: &str, b: &str| Ok(a.max(b)))),
+    Function::new("enum_smaller", |args| args.binary(|a: &str, b: &str| Ok(a.min(b)))),
+];
+
+/// Returns true for a function that takes definitions, so that ALTER TYPE can change its results.
+#[must_use]
+pub fn reads_labels(procedure: &Procedure) -> bool {
+    matches!(procedure.name, "enum_in" | "enum_out" | "enum_first" | "enum_last" | "enum_range")
+}
+
+fn write_labels(args: &Arguments) -> Result<ArrayRef, Error> {
+    if args.rows() == 0 {
+        return Ok(new_empty_array(args.result_type()));
+    }
+    let pg_type = args.pg_types()?.first().copied().ok_or_else(no_definition)?;
+    with_labels(&args.array(0)?, pg_type, &definitions(args, 1)?)
+}
+
+fn with_labels(
+    values: &ArrayRef,
+    pg_type: PgType,
+    types: &[EnumDefinition],
+) -> Result<ArrayRef, Error> {
+    if let Some(id) = pg_type.enum_id() {
+        return types.iter().find(|own| own.id == id).ok_or_else(no_definition)?.to_labels(values);
+    }
+    if let Some(lists) = values.as_list_opt::<i32>().filter(|lists| lists.value_type().is_nested())
+    {
+        return map_elements(lists, |records| with_labels(records, PgType::RECORD, types));
+    }
+    let Some(records) = values.as_struct_opt().filter(|records| records.num_columns() > 0) else {
+        return Ok(Arc::clone(values));
+    };
+    let columns = records.columns().iter().zip(records.fields());
+    let columns =
+        columns.map(|(column, field)| with_labels(column, PgType::of_field(field), types));
+    let columns = columns.collect::<Result<_, _>>()?;
+    Ok(Arc::new(StructArray::try_new(records.fields().clone(), columns, records.nulls().cloned())?))
+}
+
+fn end_value(
+    args: &Arguments,
+    choose: fn(&[EnumLabel]) -> Option<&EnumLabel>,
+) -> Result<ArrayRef, Error> {
+    with_type(args, |own| {
+        let empty = || Error::of("55000", format_args!("enum {} contains no values", own.name));
+        let label = choose(&own.labels).ok_or_else(empty)?;
+        args.each_row(&mut |_| Ok(label.key.as_str()))
+    })
+}
+
+fn ranges<'a>(
+    args: &Arguments,
+    bounds: impl Fn(usize) -> [Option<&'a str>; 2],
+) -> Result<ArrayRef, Error> {
+    with_type(args, |own| {
+        let mut lists = ListBuilder::new(StringBuilder::new());
+        for [first, last] in (0..args.rows()).map(bounds) {
+            let keys = own.labels.iter().map(|label| Some(label.key.as_str()));
+            lists
+                .append_value(keys.filter(|key| first <= *key && (last.is_none() || *key <= last)));
+        }
+        Ok(Arc::new(lists.finish()))
+    })
+}
+
+/// Computes a function of the type that the last argument defines.
+fn with_type(
+    args: &Arguments,
+    compute: impl FnOnce(&EnumDefinition) -> Result<ArrayRef, Error>,
+) -> Result<ArrayRef, Error> {
+    match args.rows() {
+        0 => Ok(new_empty_array(args.result_type())),
+        _ => compute(definitions(args, args.count() - 1)?.first().ok_or_else(no_definition)?),
+    }
+}
+
+fn definitions(args: &Arguments, at: usize) -> Result<Vec<EnumDefinition>, Error> {
+    EnumDefinition::decode_all(args.reader::<&[u8]>(at)?.value(0)).ok_or_else(no_definition)
+}
+
+fn no_definition() -> Error {
+    Error::of("XX000", "a plan lacks the labels of an enum")
+}
+
+const fn conversion(oid: Oid, name: &'static str) -> Procedure {
+    Procedure {
+        oid,
+        name,
+        kernel: name,
+        kind: ProcedureKind::Function,
+        arguments: Vec::new(),
+        argument_names: Vec::new(),
+        defaults: Vec::new(),
+        variadic: 0,
+        result: 0,
+        returns_set: false,
+        columns: Vec::new(),
+        strict: true,
+        volatility: 's',
+        direct_arguments: None,
+    }
+}
