@@ -68,3 +68,30 @@ async fn a_new_chunk_without_a_live_data_node_fails_as_unavailable() {
     let error = client.batch_execute("INSERT INTO t VALUES (now())").await.expect_err("no node");
     assert_eq!(error.code().expect("the server sent it").code(), "57P03");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cursors_outlast_a_moved_chunk_and_a_killed_data_node() {
+    const ROWS: i64 = 200_000;
+    let cluster = Cluster::start(1, 3);
+    let (client, other) = (cluster.connect("a1").await, cluster.connect("a1").await);
+    let setup = format!(
+        "CREATE TABLE t (n bigint NOT NULL, filler text); \
+         SELECT create_distributed_hypertable('t', 'n', chunk_time_interval => 1000000, replication_factor => 2); \
+         INSERT INTO t SELECT n, repeat(n::text, 20) FROM generate_series(1, {ROWS}) AS n"
+    );
+    client.batch_execute(&setup).await.expect(&setup);
+    let declare = "BEGIN; DECLARE started CURSOR FOR TABLE t; DECLARE waiting CURSOR FOR TABLE t";
+    client.batch_execute(declare).await.expect(declare);
+    let mut rows = client.query("FETCH 10 FROM started", &[]).await.expect("the first rows");
+    let moving = "CALL timescaledb_experimental.move_chunk('_timescaledb_internal._dist_hyper_1_1_chunk', 'd1', 'd3')";
+    for change in ["DELETE FROM t WHERE n > 199000", moving] {
+        other.batch_execute(change).await.expect(change);
+    }
+    cluster.verb("kill", &["d2"]);
+    for fetch in ["FETCH ALL FROM started", "FETCH ALL FROM waiting"] {
+        rows.extend(client.query(fetch, &[]).await.expect(fetch));
+        let mut numbers: Vec<i64> = rows.drain(..).map(|row| row.get(0)).collect();
+        numbers.sort_unstable();
+        assert!(numbers.into_iter().eq(1..=ROWS), "{fetch}");
+    }
+}

@@ -25,13 +25,14 @@ pub mod value_list;
 
 pub use call_places::HasEffects;
 pub use filter_literals::FilterLiterals;
-pub use names::{fold, regclass, table_name};
+pub use names::{fold, parse_name, regclass, table_name};
 pub use parsed_size::ParsedSize;
 pub use split::split;
 pub(crate) use statement::row_change::change_in;
 pub use statement::{
     DropRelations, DroppedKind, PrepareStatement, Statement,
-    parse::{one_statement, parse, parse_expression, select_of, unsupported_statement},
+    cursor::{CursorOptions, CursorStatement, FetchDirection},
+    parse::{one_statement, parse, parse_expression, select_in, select_of, unsupported_statement},
     properties::{CheckedAt, StatementEffect, StatementProperties},
     row_change::{RowChange, changed_table, first_change},
 };

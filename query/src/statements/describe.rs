@@ -39,6 +39,7 @@ pub(crate) async fn describe(
             describe_tree(session, tree, sql, hints).await?
         }
         Statement::Change(change) => describe_tree(session, &change.tree, sql, hints).await?,
+        Statement::Cursor(cursor) => query::cursor::describe(session, cursor, sql, hints).await?,
         Statement::Show(name) => (Vec::new(), Some(run::show_schema(name.as_deref()))),
         Statement::Execute(name, _) => {
             let name = table_name(name)?.1;
@@ -68,10 +69,11 @@ pub(crate) async fn describe(
         | Statement::Analyze
         | Statement::Vacuum
         | Statement::Unlisten
-        | Statement::Close
         | Statement::CopyFrom(_)
         | Statement::CopyTo(_)
         | Statement::Role(_)
+        | Statement::Database(_)
+        | Statement::DiscardTemp
         | Statement::Object(_)
         | Statement::CreateTable(_)
         | Statement::AlterTable(_)
@@ -126,7 +128,7 @@ async fn plan(frame: &Frame, ast: &Ast, hints: &[Option<PgType>]) -> Result<Desc
     }
     if let Ast::Explain { statement, .. } = ast {
         let (parameters, _) = Box::pin(plan(frame, statement, hints)).await?;
-        return Ok((parameters, Some(query::explain_schema())));
+        return Ok((parameters, query::explain_schema(ast)?));
     }
     query::check(ast)?;
     let mut query = ast.clone();

@@ -1,7 +1,9 @@
 //! Queries, EXPLAIN and CALL.
 
 mod cached_execution;
+pub(super) mod cursor;
 mod explain;
+mod plan_document;
 
 use std::{ops::ControlFlow, sync::Arc};
 
@@ -36,14 +38,16 @@ pub(crate) async fn run(
     if let Some(rows) = cached_execution::run(session, prepared, &values).await? {
         return Ok(reply(prepared, rows));
     }
-    Box::pin(run_planned(session, ast, prepared, values)).await
+    Box::pin(run_planned(session, ast, prepared, values, true)).await
 }
 
+/// Plans and starts a query. Only one that `may_repeat` enters the statement cache, or starts again at a later snapshot.
 async fn run_planned(
     session: &mut Session,
     ast: &Ast,
     prepared: &Prepared,
     values: Vec<ScalarValue>,
+    may_repeat: bool,
 ) -> Result<Reply, Error> {
     let explain = Explain::of(ast)?;
     let written = match ast {
@@ -53,7 +57,7 @@ async fn run_planned(
     check(written)?;
     let mut query = written.clone();
     let calls = call::take(&mut query)?;
-    if calls.is_empty() && explain.is_none() {
+    if may_repeat && calls.is_empty() && explain.is_none() {
         return run_plain(session, ast, prepared, values).await;
     }
     let mut frame = session.frame().await?;

@@ -1,14 +1,14 @@
 //! BEGIN, COMMIT, ROLLBACK and savepoints, and the end of the implicit block that statements of one message share.
 
 use hypertide_sql::parser::{fold, set::SettingScope};
-use sqlparser::ast::{Ident, TransactionAccessMode, TransactionIsolationLevel, TransactionMode};
+use sqlparser::ast::Ident;
 
 use super::ddl::materialized::create_cagg;
 use crate::{
     Error, Session, TransactionStatus,
     admin::compression,
     session::transaction_block::{Back, Ended, Rewritten},
-    settings::{READ_COMMITTED, REPEATABLE_READ, no_serializable},
+    settings::no_serializable,
     write::writer::Writer,
 };
 
@@ -16,47 +16,32 @@ use crate::{
 const ATTEMPTS_MAX: u32 = 3;
 
 /// Runs BEGIN or START TRANSACTION.
-pub(crate) fn begin(session: &mut Session, modes: &[TransactionMode]) -> Result<(), Error> {
+pub(crate) fn begin(session: &mut Session, modes: &[(&str, String)]) -> Result<(), Error> {
     if session.block.is_explicit() {
         session.notice("WARNING", "25001", "there is already a transaction in progress");
         return Ok(());
     }
-    let modes: Vec<_> = modes.iter().map(mode).collect::<Result<_, _>>()?;
+    if modes.iter().any(|(_, value)| value == "serializable") {
+        return Err(no_serializable());
+    }
     if session.block.status() == TransactionStatus::Idle {
         session.settings.begin();
     }
     session.block.begin();
+    let is_deferrable = session.settings.on("default_transaction_deferrable");
     let read_only =
         session.settings.get("default_transaction_read_only").unwrap_or("off").to_owned();
     session.settings.set("transaction_read_only", &read_only, SettingScope::Local)?;
     let isolation =
         session.settings.get("default_transaction_isolation").unwrap_or_default().to_owned();
     session.settings.set("transaction_isolation", &isolation, SettingScope::Local)?;
+    if is_deferrable {
+        session.settings.set("transaction_deferrable", "on", SettingScope::Local)?;
+    }
     for (name, value) in modes {
         session.settings.set(name, value, SettingScope::Local)?;
     }
     Ok(())
-}
-
-/// Returns the setting and the value that a transaction mode stands for.
-fn mode(mode: &TransactionMode) -> Result<(&'static str, &'static str), Error> {
-    Ok(match mode {
-        TransactionMode::AccessMode(TransactionAccessMode::ReadOnly) => {
-            ("transaction_read_only", "on")
-        }
-        TransactionMode::AccessMode(TransactionAccessMode::ReadWrite) => {
-            ("transaction_read_only", "off")
-        }
-        TransactionMode::IsolationLevel(level) => {
-            let level = match level {
-                TransactionIsolationLevel::ReadUncommitted => "read uncommitted",
-                TransactionIsolationLevel::ReadCommitted => READ_COMMITTED,
-                TransactionIsolationLevel::RepeatableRead => REPEATABLE_READ,
-                _ => return Err(no_serializable()),
-            };
-            ("transaction_isolation", level)
-        }
-    })
 }
 
 /// Runs COMMIT: one commit record for all writes and table changes of the block. Returns false after rolling back a
@@ -90,9 +75,16 @@ pub(crate) async fn end(session: &mut Session) -> Result<bool, Error> {
     // The writer has the table changes. If this future is dropped while it waits, the session must not keep them.
     session.end_staging();
     let mut ending = EndingSettings { session, is_committed: false };
-    let result = ending.session.commit_writes(writer, identified).await;
+    let result = match ending.session.cursors.prepare_commit().await {
+        Ok(()) => ending.session.commit_writes(writer, identified).await,
+        Err(error) => {
+            drop(writer);
+            Err(error)
+        }
+    };
     ending.is_committed = result.is_ok();
     drop(ending);
+    session.count_block(result.is_ok());
     if let Err(error) = result {
         bring_back(session, rewritten).await;
         return Err(error);
@@ -107,7 +99,7 @@ pub(crate) async fn end(session: &mut Session) -> Result<bool, Error> {
     Ok(true)
 }
 
-/// Ends the settings of a block, also if its COMMIT is cancelled.
+/// Ends the settings and cursors of a block, also if its COMMIT is cancelled.
 struct EndingSettings<'a> {
     session: &'a mut Session,
     is_committed: bool,
@@ -116,6 +108,7 @@ struct EndingSettings<'a> {
 impl Drop for EndingSettings<'_> {
     fn drop(&mut self) {
         self.session.settings.end(self.is_committed);
+        self.session.cursors.end_transaction(self.is_committed);
     }
 }
 
@@ -211,6 +204,7 @@ pub(crate) async fn savepoint(session: &mut Session, name: &Ident) -> Result<(),
 pub(crate) fn release(session: &mut Session, name: &Ident) -> Result<(), Error> {
     in_block(session, "RELEASE SAVEPOINT")?;
     session.block.release(&fold(name))?;
+    session.cursors.release_to(session.block.savepoint_count());
     Ok(())
 }
 
@@ -220,6 +214,7 @@ pub(crate) async fn rollback_to(session: &mut Session, name: &Ident) -> Result<(
     let Back { settings, ddl, rewritten, discarded } =
         session.block.go_back(&fold(name), &session.engine)?;
     session.settings = settings;
+    session.cursors.roll_back_to(session.block.savepoint_count());
     session.locks.roll_back_to(session.block.savepoint_count());
     if ddl {
         warn_of_ddl(session);
@@ -251,6 +246,8 @@ async fn rolled_back(
 ) {
     session.end_staging();
     session.settings.end(false);
+    session.count_block(false);
+    session.cursors.end_transaction(false);
     if ddl {
         warn_of_ddl(session);
     }

@@ -31,7 +31,7 @@ use super::{batches::Batches, writer::blocking};
 use crate::Error;
 
 /// SQLSTATE of a node without disk space.
-pub(super) const DISK_FULL: &str = "53100";
+pub(crate) const DISK_FULL: &str = "53100";
 const IO_ERROR: &str = "58030";
 /// Disk space that spools leave to the Raft log, and to a data node on the same disk.
 const RESERVE_BYTES: u64 = 768 << 20;
@@ -49,7 +49,7 @@ pub(crate) struct SpoolFile {
 
 /// Bytes in a [`SpoolFile`].
 #[derive(Clone, Debug)]
-pub(super) struct SpoolPiece {
+pub(crate) struct SpoolPiece {
     file: Arc<SpoolFile>,
     offset: u64,
     bytes: usize,
@@ -71,8 +71,17 @@ impl SpoolFile {
         Ok(Arc::new(Self { file, end: AtomicU64::new(0), reserve_bytes: RESERVE_BYTES }))
     }
 
-    pub(super) fn bytes(&self) -> u64 {
+    pub(crate) fn bytes(&self) -> u64 {
         self.end.load(Ordering::Relaxed)
+    }
+
+    /// Adds a piece with one batch.
+    pub(crate) async fn append_batch(
+        self: &Arc<Self>,
+        rows: RecordBatch,
+    ) -> Result<SpoolPiece, Error> {
+        let file = Arc::clone(self);
+        blocking(move || file.append(&encode_batch(&rows)?)).await
     }
 
     /// Adds a piece. Blocking.
@@ -91,6 +100,15 @@ impl SpoolFile {
 }
 
 impl SpoolPiece {
+    /// Reads a piece of [`SpoolFile::append_batch`].
+    pub(crate) async fn read_batch(self) -> Result<RecordBatch, Error> {
+        blocking(move || {
+            let mut batches = StreamReader::try_new(Cursor::new(self.read()?), None)?;
+            Ok(batches.next().expect("a piece has one batch")?)
+        })
+        .await
+    }
+
     /// Reads and verifies the bytes. Blocking.
     pub(super) fn read(&self) -> Result<Vec<u8>, Error> {
         let mut data = vec![0; self.bytes];
@@ -124,8 +142,7 @@ impl RowSpool {
     ) -> Result<(), Error> {
         let count = rows.num_rows();
         if count > 0 {
-            let file = Arc::clone(file);
-            self.pieces.push(blocking(move || file.append(&encode_batch(&rows)?)).await?);
+            self.pieces.push(file.append_batch(rows).await?);
             self.rows += count;
         }
         Ok(())
@@ -133,13 +150,7 @@ impl RowSpool {
 
     /// Reads the rows in their order.
     pub(crate) fn into_stream(self) -> RowStream {
-        let read = |piece: SpoolPiece| {
-            blocking(move || {
-                let mut batches = StreamReader::try_new(Cursor::new(piece.read()?), None)?;
-                Ok(batches.next().expect("a piece has one batch")?)
-            })
-        };
-        join_small_batches(stream::iter(self.pieces).then(read).boxed())
+        join_small_batches(stream::iter(self.pieces).then(SpoolPiece::read_batch).boxed())
     }
 }
 

@@ -127,6 +127,13 @@ fn statements_without_effect_on_their_call_need_a_session() {
         assert_eq!(update(&mut client, "INSERT INTO t VALUES (1)").await, Ok(1));
         assert_eq!(rows(&mut client, "SELECT i FROM t").await, 1);
         assert_eq!(rows(&mut connect(address), "SELECT i FROM t").await, 0);
+        update(&mut client, "DECLARE c CURSOR FOR SELECT generate_series(i, 6) FROM t")
+            .await
+            .unwrap();
+        assert_eq!(update(&mut client, "MOVE 1 IN c").await, Ok(1));
+        for count in [3, 2, 0] {
+            assert_eq!(rows(&mut client, "FETCH 3 FROM c").await, count);
+        }
         update(&mut client, "ROLLBACK").await.unwrap();
         assert_eq!(rows(&mut client, "SELECT i FROM t").await, 0);
 
@@ -279,7 +286,8 @@ fn a_cancelled_batch_leaves_no_transaction_block_open() {
     assert_eq!(cluster.run(&mut cluster.session(), "CREATE TABLE t (i int)"), "CREATE TABLE\n");
     let sessions = Sessions::new(Arc::clone(&cluster.engine));
     let headers = MetadataMap::new();
-    let opened = cluster.block_on(as_superuser(&cluster.engine, async { sessions.open() }));
+    let opened = cluster
+        .block_on(as_superuser(&cluster.engine, async { sessions.open(&MetadataMap::new()) }));
     let name = opened.unwrap();
     let call = || {
         let call = sessions.of_call(&headers, name.as_bytes());

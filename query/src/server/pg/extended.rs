@@ -1,7 +1,10 @@
 //! Extended query protocol: prepared statements with parameters, and portals that return rows in portions.
 
+mod cursor_portals;
+
 use std::{mem, sync::Arc};
 
+use datafusion::common::ScalarValue;
 use hypertide_sql::{parser::Statement, pg_types::binary};
 use pgwire::messages::{
     PgWireBackendMessage as Message,
@@ -17,7 +20,8 @@ use super::{
     portal::{Cursor, Portal, PortalState, describe, result_types},
 };
 use crate::{
-    Error, Prepared, Reply, SqlState, TransactionStatus, session::transaction_block::failed_block,
+    Error, Prepared, Reply, SqlState, TransactionStatus,
+    session::{cursors::duplicate_cursor, transaction_block::failed_block},
 };
 
 /// Greatest number of prepared statements, and of portals, per connection.
@@ -65,18 +69,19 @@ impl Connection {
         self.notices()?;
         match name.is_empty() {
             true => self.unnamed = Some(Arc::new(prepared)),
-            false => drop(self.session.named.insert(name, Arc::new(prepared))),
+            false => self.session.named.insert(name, prepared, false),
         }
         Ok(self.writer.put(&Message::ParseComplete(ParseComplete::new()))?)
     }
 
     async fn bind(&mut self, mut bind: Bind) -> Result<(), Fault> {
-        let statement = Arc::clone(self.statement(&bind.statement)?);
+        let statement = self.with_cursor_columns(self.statement(&bind.statement)?);
         if bind.portal.is_empty() {
             self.portals.remove("");
-        } else if self.portals.contains_key(&bind.portal) {
-            let message = format!("cursor \"{}\" already exists", bind.portal);
-            return Err(Error::new(SqlState("42P03"), message).into());
+        } else if self.portals.contains_key(&bind.portal)
+            || self.session.cursors.get(&bind.portal).is_some()
+        {
+            return Err(duplicate_cursor(&bind.portal).into());
         }
         within(self.portals.len(), "portals")?;
         let (given, wanted) = (bind.values.len(), statement.parameters.len());
@@ -110,14 +115,16 @@ impl Connection {
     fn describe(&mut self, target: &Target) -> Result<(), Fault> {
         let (statement, formats) = match target {
             Target::Statement(name) => {
-                let statement = Arc::clone(self.statement(name)?);
+                let statement = self.with_cursor_columns(self.statement(name)?);
                 let types = statement.parameters.iter().map(|pg_type| pg_type.oid);
                 let types = ParameterDescription::new(types.collect());
                 self.writer.put(&Message::ParameterDescription(types))?;
                 (statement, Vec::new())
             }
             Target::Portal(name) => {
-                let portal = self.portals.get(name).ok_or_else(|| no_portal(name))?;
+                let Some(portal) = self.portals.get(name) else {
+                    return self.describe_cursor(name);
+                };
                 (Arc::clone(&portal.statement), portal.results.clone())
             }
         };
@@ -130,7 +137,9 @@ impl Connection {
 
     /// Runs a portal or continues it. The portal is removed from the map meanwhile, so after an error it is closed.
     async fn execute(&mut self, name: &str, rows: usize) -> Result<(), Fault> {
-        let mut portal = self.portals.remove(name).ok_or_else(|| no_portal(name))?;
+        let Some(mut portal) = self.portals.remove(name) else {
+            return Box::pin(self.execute_cursor(name, rows)).await;
+        };
         self.begin_statement();
         let mut cursor = match mem::replace(&mut portal.state, PortalState::Done(None)) {
             PortalState::Running(_) if self.session.status() == TransactionStatus::Failed => {
@@ -143,13 +152,10 @@ impl Connection {
                 if !self.reader.sync_follows() {
                     self.session.begin_together();
                 }
-                let executed = self.session.executed_statement(&portal.statement);
-                self.session.is_fetched_in_parts =
-                    rows > 0 && matches!(executed, Statement::Query(_));
-                let executing = self.session.execute(&portal.statement, values);
-                let reply = self.watch.over(&mut self.reader, executing).await;
-                self.session.is_fetched_in_parts = false;
-                let reply = reply??;
+                if let Statement::Cursor(statement) = &*portal.statement.statement {
+                    Box::pin(self.share_portal(statement)).await?;
+                }
+                let reply = self.start_portal(&portal.statement, values, rows > 0).await?;
                 self.notices()?;
                 match self.cursor(&portal, reply)? {
                     Ok(cursor) => Box::new(cursor),
@@ -180,6 +186,20 @@ impl Connection {
         Ok(())
     }
 
+    async fn start_portal(
+        &mut self,
+        statement: &Prepared,
+        values: Vec<ScalarValue>,
+        in_parts: bool,
+    ) -> Result<Reply, Fault> {
+        let executed = self.session.executed_statement(statement);
+        self.session.is_fetched_in_parts = in_parts && matches!(executed, Statement::Query(_));
+        let executing = self.session.execute(statement, values);
+        let reply = self.watch.over(&mut self.reader, executing).await;
+        self.session.is_fetched_in_parts = false;
+        Ok(reply??)
+    }
+
     /// Creates a cursor for a reply with rows; returns other replies unchanged.
     fn cursor(&self, portal: &Portal, reply: Reply) -> Result<Result<Cursor, Reply>, Error> {
         let Reply::Rows { schema, stream, tag, counted } = reply else { return Ok(Err(reply)) };
@@ -192,7 +212,10 @@ impl Connection {
         match target {
             Target::Statement(name) if name.is_empty() => self.unnamed = None,
             Target::Statement(name) => drop(self.session.named.remove(name)),
-            Target::Portal(name) => drop(self.portals.remove(name)),
+            Target::Portal(name) => {
+                self.portals.remove(name);
+                self.session.cursors.close(name);
+            }
         }
         self.writer.put(&Message::CloseComplete(CloseComplete::new()))
     }

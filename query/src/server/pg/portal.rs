@@ -2,9 +2,13 @@
 
 use std::{fmt, panic::AssertUnwindSafe, sync::Arc};
 
-use arrow::datatypes::Schema;
-use datafusion::{common::ScalarValue, execution::SendableRecordBatchStream};
-use futures::{FutureExt, TryStreamExt};
+use arrow::{array::RecordBatch, datatypes::Schema};
+use datafusion::{
+    common::ScalarValue, execution::SendableRecordBatchStream,
+    physical_plan::stream::RecordBatchStreamAdapter,
+};
+use futures::{FutureExt, StreamExt, TryStreamExt, stream};
+use hypertide_sql::binder::tree::ColumnSource;
 use hypertide_sql::pg_types::{catalog::catalog, pg_type::PgType, text_output::TextStyle};
 use pgwire::messages::{
     PgWireBackendMessage as Message,
@@ -48,6 +52,10 @@ pub(super) struct Cursor {
     types: Vec<(PgType, Format)>,
     style: TextStyle,
     rows: Option<Rows>,
+    /// The batch of `rows`, and the number of rows before it.
+    batch: Option<(RecordBatch, u64)>,
+    /// Number of rows in earlier portions.
+    sent_before: u64,
     sent: u64,
     tag: &'static str,
     counted: bool,
@@ -67,7 +75,17 @@ impl Cursor {
         style: TextStyle,
         (tag, counted): (&'static str, bool),
     ) -> Self {
-        Self { batches, types, style, rows: None, sent: 0, tag, counted }
+        Self {
+            batches,
+            types,
+            style,
+            rows: None,
+            batch: None,
+            sent_before: 0,
+            sent: 0,
+            tag,
+            counted,
+        }
     }
 
     /// Sends up to `most` rows; returns true if they were the last.
@@ -77,7 +95,7 @@ impl Cursor {
         (reader, writer): (&mut Reader, &mut Writer),
         watch: &Watch,
     ) -> Result<bool, Fault> {
-        self.sent = 0;
+        self.sent_before += std::mem::take(&mut self.sent);
         loop {
             while let Some(rows) = &mut self.rows {
                 if self.sent == most {
@@ -86,6 +104,7 @@ impl Cursor {
                 let start = writer.buffer().len();
                 if !rows.write_next(writer.buffer()) {
                     self.rows = None;
+                    self.batch = None;
                     break;
                 }
                 encode_row(writer.buffer(), start, &self.types, reader.encoding)?;
@@ -99,7 +118,20 @@ impl Cursor {
             let next = watch.over(reader, next).await?.map_err(|_| unexpected_end())?;
             let Some(batch) = next.map_err(Error::from)? else { return Ok(true) };
             self.rows = Some(Rows::new(&batch, &self.types, self.style)?);
+            self.batch = Some((batch, self.sent_before + self.sent));
         }
+    }
+
+    /// Returns the rows that were not sent, and the number of the others.
+    pub(super) fn into_rest(self) -> (SendableRecordBatchStream, u64) {
+        let position = self.sent_before + self.sent;
+        let first = self.batch.map(|(batch, before)| {
+            let sent = (position - before) as usize;
+            Ok(batch.slice(sent, batch.num_rows() - sent))
+        });
+        let schema = self.batches.schema();
+        let rest = stream::iter(first).chain(self.batches);
+        (Box::pin(RecordBatchStreamAdapter::new(schema, rest)), position)
     }
 
     /// Returns the portal's state after the last row.
@@ -141,11 +173,14 @@ pub(super) fn result_types(
 
 /// Returns the RowDescription of a result.
 pub(super) fn describe(schema: &Schema, types: &[(PgType, Format)]) -> Message {
-    let fields = schema.fields().iter().zip(types).map(|(field, (pg_type, format))| {
+    let columns = schema.fields().iter().zip(ColumnSource::of_result(schema));
+    let fields = columns.zip(types).map(|((field, source), (pg_type, format))| {
+        let table = source.map_or(0, |source| source.relation.cast_signed());
+        let column = source.map_or(0, |source| source.number);
         let name = field.name().replace('\0', "\u{fffd}");
         let size = catalog().type_entry(pg_type.oid).map_or(-1, |entry| entry.length);
         let format = i16::from(*format == Format::Binary);
-        FieldDescription::new(name, 0, 0, pg_type.oid, size, pg_type.modifier, format)
+        FieldDescription::new(name, table, column, pg_type.oid, size, pg_type.modifier, format)
     });
     Message::RowDescription(RowDescription::new(fields.collect()))
 }

@@ -1,5 +1,6 @@
 //! Simple query protocol: a text with any number of statements; results are in text format.
 
+use hypertide_sql::parser::Statement;
 use pgwire::messages::{PgWireBackendMessage as Message, response::EmptyQueryResponse};
 
 use super::{
@@ -74,12 +75,15 @@ impl Connection {
             Some(parsed) => self.session.accept_parsed(sql, Ok(parsed))?,
             None => self.session.parse(sql)?,
         };
+        if let Statement::Cursor(statement) = &*prepared.statement {
+            Box::pin(self.share_portal(statement)).await?;
+        }
         let executing = self.session.execute(&prepared, Vec::new());
         let reply = self.watch.over(&mut self.reader, executing).await??;
         self.notices()?;
         match reply {
             Reply::Rows { schema, stream, tag, counted } => {
-                let types = result_types(&schema, &[])?;
+                let types = result_types(&schema, &[self.simple_format(&prepared.statement)])?;
                 self.writer.put(&describe(&schema, &types))?;
                 let mut cursor = Cursor::new(
                     stream,

@@ -2,6 +2,7 @@
 //! sessions.
 
 mod client_encoding;
+mod cursors;
 mod secured;
 mod values;
 

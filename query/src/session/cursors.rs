@@ -1,0 +1,232 @@
+//! The cursors of a session: their names, lifetimes and positions.
+//!
+//! - A cursor ends with its transaction, and with a rollback to a savepoint before its DECLARE.
+//! - A cursor WITH HOLD reads all its rows before its transaction commits, and then needs no snapshot.
+//! - No rollback moves a cursor back.
+
+mod cursor_rows;
+mod row_store;
+
+use std::{collections::BTreeMap, fmt, ops::Range, sync::Arc};
+
+use arrow::datatypes::SchemaRef;
+use datafusion::{
+    error::DataFusionError, execution::SendableRecordBatchStream,
+    physical_plan::stream::RecordBatchStreamAdapter,
+};
+use futures::TryStreamExt as _;
+use hypertide_sql::parser::FetchDirection;
+use tokio::task::JoinSet;
+
+use self::cursor_rows::CursorRows;
+use crate::{Engine, Error, system_catalog::views::cursors::CursorDeclaration};
+
+/// Greatest number of cursors of a session. Each may have a running query and a file.
+const CURSORS_MAX: usize = 1000;
+pub(crate) const INVALID_CURSOR_NAME: &str = "34000";
+const WRONG_STATE: &str = "55000";
+
+/// The cursors of a session.
+#[derive(Debug, Default)]
+pub(crate) struct SessionCursors {
+    by_name: BTreeMap<String, OpenCursor>,
+    /// True once the session has had a cursor.
+    pub(crate) is_used: bool,
+}
+
+/// A cursor.
+pub(crate) struct OpenCursor {
+    pub(crate) declaration: Arc<CursorDeclaration>,
+    pub(crate) columns: SchemaRef,
+    /// For each column, true if the Execute message returns it in binary format.
+    pub(crate) binary_columns: Vec<bool>,
+    rows: Arc<CursorRows>,
+    /// The task that reads during pauses, which ends with the cursor.
+    task: JoinSet<()>,
+    /// Number of the current row, from 1. It is 0 before the first row, and one more than their count after the last.
+    position: u64,
+    /// Number of savepoints before DECLARE that still exist; `None` once its transaction has committed.
+    savepoints: Option<usize>,
+    /// True during a move, and so after one that failed or was cancelled: it may have discarded rows.
+    is_moving: bool,
+}
+
+impl SessionCursors {
+    /// Refuses a new cursor if its name is taken, or if the session has too many.
+    pub(crate) fn check_new(&self, name: &str) -> Result<(), Error> {
+        if self.by_name.contains_key(name) {
+            return Err(duplicate_cursor(name));
+        }
+        if self.by_name.len() >= CURSORS_MAX {
+            return Err(Error::of(
+                "54000",
+                format_args!("a session can have at most {CURSORS_MAX} cursors"),
+            ));
+        }
+        Ok(())
+    }
+
+    /// Adds a cursor. `savepoints` is their number in its transaction block, or `None` outside of one.
+    pub(crate) fn insert(&mut self, cursor: OpenCursor, savepoints: Option<usize>) {
+        self.is_used = true;
+        self.by_name.insert(cursor.declaration.name.clone(), OpenCursor { savepoints, ..cursor });
+    }
+
+    pub(crate) fn get(&self, name: &str) -> Option<&OpenCursor> {
+        self.by_name.get(name)
+    }
+
+    pub(crate) fn find_mut(&mut self, name: &str) -> Result<&mut OpenCursor, Error> {
+        self.by_name.get_mut(name).ok_or_else(|| no_cursor(name))
+    }
+
+    /// Closes a cursor; returns false if there is none of this name.
+    pub(crate) fn close(&mut self, name: &str) -> bool {
+        self.by_name.remove(name).is_some()
+    }
+
+    pub(crate) fn close_all(&mut self) {
+        self.by_name.clear();
+    }
+
+    pub(super) fn declarations(&self) -> Vec<Arc<CursorDeclaration>> {
+        self.by_name.values().map(|cursor| Arc::clone(&cursor.declaration)).collect()
+    }
+
+    /// Closes the cursors that end with the transaction, and reads the rest of the others.
+    pub(crate) async fn prepare_commit(&mut self) -> Result<(), Error> {
+        self.by_name.retain(|_, cursor| {
+            cursor.savepoints.is_none()
+                || (cursor.declaration.options.is_holdable && !cursor.is_moving)
+        });
+        for cursor in self.by_name.values() {
+            if cursor.savepoints.is_some() {
+                Box::pin(cursor.read_all()).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Ends the transaction. [`Self::prepare_commit`] must precede a commit.
+    pub(crate) fn end_transaction(&mut self, is_committed: bool) {
+        self.by_name.retain(|_, cursor| cursor.savepoints.take().is_none() || is_committed);
+    }
+
+    /// Notes a RELEASE that left this many savepoints.
+    pub(crate) fn release_to(&mut self, count: usize) {
+        for cursor in self.by_name.values_mut() {
+            cursor.savepoints = cursor.savepoints.min(Some(count));
+        }
+    }
+
+    /// Closes the cursors that were declared after the last of this many savepoints.
+    pub(crate) fn roll_back_to(&mut self, count: usize) {
+        self.by_name.retain(|_, cursor| cursor.savepoints < Some(count));
+    }
+}
+
+impl OpenCursor {
+    /// Creates a cursor over the rest of a result, of which the client has received `position` rows.
+    pub(crate) fn new(
+        declaration: CursorDeclaration,
+        rows: SendableRecordBatchStream,
+        position: u64,
+        engine: &Engine,
+    ) -> Self {
+        let columns = rows.schema();
+        Self {
+            binary_columns: vec![declaration.options.is_binary; columns.fields().len()],
+            columns,
+            rows: CursorRows::new(rows, position, declaration.options.scrolls, engine),
+            declaration: Arc::new(declaration),
+            task: JoinSet::new(),
+            position,
+            savepoints: None,
+            is_moving: false,
+        }
+    }
+
+    /// Lets the query go on whenever the client pauses.
+    pub(crate) fn read_in_pauses(&mut self, engine: &Engine) {
+        self.task.spawn_on(Arc::clone(&self.rows).read_ahead(), engine.sessions.handle());
+    }
+
+    /// Runs the query to its end.
+    pub(crate) async fn read_all(&self) -> Result<(), Error> {
+        self.rows.read_to(u64::MAX, self.position).await.map(drop)
+    }
+
+    /// Runs MOVE, and returns the number of rows that FETCH would return.
+    pub(crate) async fn skip(&mut self, direction: FetchDirection) -> Result<u64, Error> {
+        let visited = self.visit(direction, false).await?;
+        Ok(visited.end - visited.start)
+    }
+
+    /// Runs FETCH, and returns the rows with their number. Later moves do not affect them.
+    pub(crate) async fn fetch(
+        &mut self,
+        direction: FetchDirection,
+    ) -> Result<(SendableRecordBatchStream, u64), Error> {
+        let visited = self.visit(direction, true).await?;
+        let count = visited.end - visited.start;
+        let rows = self.rows.select(visited, matches!(direction, FetchDirection::Count(..0)));
+        let rows = rows.map_err(DataFusionError::from);
+        Ok((Box::pin(RecordBatchStreamAdapter::new(Arc::clone(&self.columns), rows)), count))
+    }
+
+    /// Moves the cursor, and returns the offsets of the visited rows, from 0.
+    async fn visit(
+        &mut self,
+        direction: FetchDirection,
+        needs_rows: bool,
+    ) -> Result<Range<u64>, Error> {
+        use FetchDirection::{Absolute, Count, Relative};
+        if std::mem::replace(&mut self.is_moving, true) {
+            return Err(Error::of(
+                WRONG_STATE,
+                format_args!("portal \"{}\" cannot be run", self.declaration.name),
+            ));
+        }
+        let from = self.position;
+        let target = match direction {
+            Count(distance) | Relative(distance) => from.saturating_add_signed(distance),
+            Absolute(number @ 0..) => number.unsigned_abs(),
+            Absolute(number) => {
+                (self.rows.read_to(u64::MAX, u64::MAX).await? + 1).saturating_add_signed(number)
+            }
+        };
+        let wanted = match direction {
+            Count(1..) => from..target,
+            Count(..0) => target.saturating_sub(1)..from.saturating_sub(1),
+            Count(0) | Relative(_) | Absolute(_) => target.saturating_sub(1)..target,
+        };
+        let kept_from = if needs_rows { wanted.start } else { target };
+        let count = self.rows.read_to(target, kept_from).await?;
+        let visited = wanted.start.min(count)..wanted.end.min(count);
+        let reads_again = target == from && needs_rows && !visited.is_empty();
+        let goes_back =
+            target < from || matches!(direction, Count(..0) | Relative(..0) | Absolute(..0));
+        if (reads_again || goes_back) && !self.rows.can_scroll() {
+            return Err(Error::of(WRONG_STATE, "cursor can only scan forward")
+                .with_hint("Declare it with SCROLL option to enable backward scan."));
+        }
+        self.position = target.min(count + 1);
+        self.is_moving = false;
+        Ok(visited)
+    }
+}
+
+impl fmt::Debug for OpenCursor {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "cursor {} at row {}", self.declaration.name, self.position)
+    }
+}
+
+/// Returns the error for a name that a cursor or portal has already.
+pub(crate) fn duplicate_cursor(name: &str) -> Error {
+    Error::of("42P03", format_args!("cursor \"{name}\" already exists"))
+}
+
+pub(crate) fn no_cursor(name: &str) -> Error {
+    Error::of(INVALID_CURSOR_NAME, format_args!("cursor \"{name}\" does not exist"))
+}
