@@ -10,7 +10,7 @@
 //! ```
 
 use hypertide_meta::catalog::{AnyView, Catalog, Relation, ViewSource};
-use hypertide_proto::schema::ColumnReference;
+use hypertide_proto::{ids::TableId, schema::ColumnReference};
 use hypertide_sql::{
     binder::schema::ViewDefinition,
     functions::quote_identifier,
@@ -32,9 +32,18 @@ pub(crate) fn definition<'a>(
 ) -> Result<ViewDefinition, Error> {
     let view: AnyView<'_> = view.into();
     let columns = view.query.columns.iter().map(|column| column.name.clone()).collect();
-    let query = parse_query(&current_text(catalog, view))?;
+    definition_of_text(view.relation.schema(), columns, &current_text(catalog, view))
+}
+
+/// Defines a view by the text of its query.
+pub(crate) fn definition_of_text(
+    schema: &str,
+    columns: Vec<String>,
+    text: &str,
+) -> Result<ViewDefinition, Error> {
+    let query = parse_query(text)?;
     let expressions = check_expressions(&Ast::Query(Box::new(query.clone())))?;
-    Ok(ViewDefinition { schema: view.relation.schema().to_owned(), columns, query, expressions })
+    Ok(ViewDefinition { schema: schema.to_owned(), columns, query, expressions })
 }
 
 /// Returns a text that has the meaning of the view's query in this catalog.
@@ -51,6 +60,27 @@ pub(crate) fn current_text<'a>(catalog: &Catalog, view: impl Into<AnyView<'a>>) 
             catalog.relation(source.relation).expect("the catalog keeps the sources of views");
         changed_item(&text, named, source, relation)
     })
+}
+
+/// Returns the query of a view as if a table had one of its columns twice, so that each reference to that is ambiguous.
+/// Returns `None` if the view reads columns of the table without naming them.
+pub(crate) fn with_ambiguous_column(
+    catalog: &Catalog,
+    view: AnyView<'_>,
+    table: TableId,
+    stored: &str,
+) -> Result<Option<Query>, Error> {
+    let text = analyse(&view.query.text)?;
+    let mut query = view.query.clone();
+    for source in query.sources.iter_mut().filter(|source| source.relation == table) {
+        // No word of a text is empty.
+        if text.may_read(&source.name, "") {
+            return Ok(None);
+        }
+        let twin = source.columns.iter().find(|column| column.stored == stored).cloned();
+        source.columns.extend(twin);
+    }
+    parse_query(&current_text(catalog, AnyView { query: &query, ..view })).map(Some)
 }
 
 /// Returns the relations that the text of a new view names. All its relations must have schemas.

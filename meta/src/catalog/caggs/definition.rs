@@ -81,7 +81,14 @@ pub struct NewCagg {
     pub history: Option<StoreHistory>,
 }
 
-/// The past of a store that was restored from a backup.
+impl NewCagg {
+    /// Returns [`StoreHistory::partials`].
+    pub(crate) fn partials(&self) -> Option<&TableId> {
+        self.history.as_ref()?.partials.as_ref()
+    }
+}
+
+/// The past of a store that was restored from a backup or a dump.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct StoreHistory {
@@ -89,6 +96,10 @@ pub struct StoreHistory {
     pub floor: Option<i64>,
     /// See [`Cagg::dropped`].
     pub dropped: Vec<TimeRange>,
+    /// The table that becomes the store, if it has not the name of the view. A plain view with
+    /// that name then becomes the continuous aggregate, and keeps its readers, owner and grants.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub partials: Option<TableId>,
 }
 
 /// A change of a continuous aggregate. It is renamed and dropped as a view, and truncated through its store.
@@ -156,9 +167,9 @@ impl Catalog {
         Some(CaggView { view, cagg: view.cagg.as_ref()?, coverage })
     }
 
-    /// Returns all continuous aggregates, ordered by id.
+    /// Returns the continuous aggregates of the scope, ordered by id.
     pub fn caggs(&self) -> impl Iterator<Item = CaggView<'_>> {
-        self.views.keys().filter_map(|id| self.cagg(*id))
+        self.views().filter_map(|view| self.cagg(view.id))
     }
 
     /// Returns the continuous aggregates with this source, ordered by id.
@@ -229,10 +240,12 @@ impl Catalog {
             return Err(Reject::NotHypertable(source.name.clone()));
         }
         let restored = new.history.as_ref().map(|_| self.adopt_store(new, step)).transpose()?;
-        self.create_view(&new.header, &new.query, false, step)?;
-        let view = self.views.get(&self.counters.table).expect("it has the newest id").clone();
+        let StoreHistory { floor, dropped, partials } = new.history.clone().unwrap_or_default();
+        self.create_view(&new.header, &new.query, partials.is_some(), step)?;
+        let view = self.relation_named(&new.header.schema, &new.header.name);
+        let view =
+            view.and_then(|view| self.views.get(&view.id())).expect("it was just written").clone();
         let store = restored.map_or_else(|| self.create_store(new, step), Ok)?;
-        let StoreHistory { floor, dropped } = new.history.clone().unwrap_or_default();
         let NewCagg { source, bucket_width, incremental, materialized_only, .. } = *new;
         let cagg = Cagg {
             source,
@@ -269,11 +282,12 @@ impl Catalog {
         Ok(store)
     }
 
-    /// Gives the hypertable with the name of the view the name of a store.
+    /// Gives the restored hypertable the name of a store.
     fn adopt_store(&mut self, new: &NewCagg, step: &mut Step) -> Result<TableId, Reject> {
         let RelationHeader { schema, name, .. } = &new.header;
-        let table = self
-            .table_named(schema, name)
+        let table = new
+            .partials()
+            .map_or_else(|| self.table_named(schema, name), |id| self.table(*id))
             .ok_or_else(|| Reject::ChangedConcurrently(name.clone()))?;
         let id = table.id;
         let time = table.hypertable().and_then(|made| made.dimensions.first());
@@ -282,7 +296,8 @@ impl Catalog {
             || new.query.sources.iter().any(|source| source.relation == id)
         {
             return Err(Reject::InvalidSchema(format!(
-                "table \"{name}\" cannot be the store of the continuous aggregate"
+                "table \"{}\" cannot be the store of the continuous aggregate",
+                table.name
             )));
         }
         self.check_unused(&[id])?;

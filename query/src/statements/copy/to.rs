@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use arrow::{array::RecordBatch, datatypes::SchemaRef};
 use futures::{StreamExt as _, TryStreamExt as _};
+use hypertide_meta::catalog::Table;
 use hypertide_sql::{
     parser::{
         self, Statement,
@@ -23,6 +24,7 @@ use crate::{
     admin::call,
     session::{Frame, plan_query, resolve_table::find},
     statements::{query, stale_snapshot_retry::StaleSnapshotRetry},
+    system_catalog::pg_catalog::dump,
 };
 
 /// Runs COPY … TO STDOUT.
@@ -35,7 +37,10 @@ pub(crate) async fn run(session: &mut Session, copy: &Copy) -> Result<Reply, Err
     query::check(&ast)?;
     let rows = plan_query::plan_query(&frame, &ast, &[]).await?.execute(&frame.ctx).await?;
     let query = Arc::new(Statement::Query(Box::new(ast)));
-    let rows = StaleSnapshotRetry::new(session, &frame, query, Vec::new()).guard(rows);
+    let rows = match session.repeats_reads() {
+        true => rows,
+        false => StaleSnapshotRetry::new(session, &frame, query, Vec::new()).guard(rows),
+    };
     let schema = rows.schema();
     let columns = schema.fields().len();
     let Form::Lines(format) = &copy.form else {
@@ -79,7 +84,15 @@ fn of_table(
     columns: &[String],
 ) -> Result<Ast, Error> {
     let path = &session.search_path();
-    let table = find(&frame.snapshot.image, name, path)?;
+    let image = frame.snapshot.defining();
+    let table = if let (Some(schema), name) = parser::table_name(name)?
+        && let Some((store, _)) =
+            dump::find_partials(&session.settings, &image.catalog, &schema, &name)
+    {
+        Arc::new(Table { schema, name, ..store.clone() })
+    } else {
+        find(image, name, path)?
+    };
     let columns = copied_columns(&table, columns)?.into_iter();
     let columns = columns.filter_map(|at| table.columns.columns.get(at)).map(|column| &column.name);
     let mut ast = parser::select_of(&[])?;

@@ -1,6 +1,7 @@
 //! CREATE, ALTER and REFRESH MATERIALIZED VIEW, for continuous aggregates and for plain materialized views.
 //!
-//! With the option `hypertide.prebuilt`, CREATE takes over the table of the same name with its rows. A restore uses it.
+//! With the option `hypertide.prebuilt`, CREATE takes over the table of the same name with its rows. A restore uses it. With
+//! `hypertide.partials`, it takes the table that this option names, and replaces a plain view.
 
 mod alter_cagg;
 pub(crate) mod create_cagg;
@@ -20,10 +21,12 @@ use hypertide_sql::parser::{
 
 use self::view_options::ViewOptions;
 use super::{
-    find_or_skip, new_or_skip, propose_change, table_options::given_options::GivenOptions, view,
+    find_or_skip, new_or_skip, propose_change,
+    table_options::{given_options::GivenOptions, storage_hints::set_table_options},
+    view,
 };
 use crate::{
-    Error, Reply, Session, session::resolve_table::find_relation,
+    Error, Reply, Session, access::Right, session::resolve_table::find_relation,
     system_catalog::system_tables::is_system_schema,
 };
 
@@ -43,8 +46,12 @@ pub(crate) async fn create(
     else {
         return Ok(Reply::Done(tag.to_owned()));
     };
+    let has_partials = options.cagg.as_ref().is_some_and(|cagg| cagg.partials.is_some());
+    let replaced = if has_partials { "view" } else { "table" };
     match frame.snapshot.image.catalog.relation_named(&header.schema, &header.name) {
-        Some(relation) if options.is_prebuilt && relation.kind() == "table" => {}
+        Some(relation) if options.is_prebuilt && relation.kind() == replaced => {
+            frame.rights.check(Right::Own, relation.into())?;
+        }
         Some(_) if options.cagg.is_some() => {
             return Err(Error::of(
                 "42P07",
@@ -112,9 +119,10 @@ pub(crate) async fn alter(
         (MaterializedAction::Options { options, reset }, Some(cagg)) => {
             Box::pin(alter_cagg::set_options(session, &frame, cagg, options, *reset)).await
         }
-        (MaterializedAction::Options { options, .. }, None) => {
-            view_options::storage_options(options)?.note_ignored(session);
-            Ok(())
+        (MaterializedAction::Options { options, reset }, None) => {
+            let given = view_options::storage_options(options)?;
+            given.note_ignored(session);
+            set_table_options(session, relation.id(), &given.storage, *reset).await
         }
         (MaterializedAction::AddColumn(added), Some(cagg)) => {
             Box::pin(alter_cagg::add_column(session, &frame, cagg, added, sql)).await

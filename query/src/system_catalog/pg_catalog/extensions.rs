@@ -12,6 +12,8 @@ use crate::system_catalog::typed_row::typed_row;
 
 /// OID of the first extension; the others follow.
 const FIRST_OID: i64 = 13_200;
+/// Added to the OIDs of the extensions that PostgreSQL ships. pg_dump leaves out those below 16384.
+const DUMPED_OFFSET: i64 = 499_000_000;
 const ONLY_FOR_INDEXES: &str =
     "CREATE INDEX accepts its operator classes; its functions and operators are missing";
 
@@ -73,6 +75,8 @@ const fn extension(
 /// Returns the installed extensions, each with its OID and its schema.
 pub(super) fn numbered(image: &Image) -> impl Iterator<Item = (i64, &AvailableExtension, &str)> {
     (FIRST_OID..).zip(&EXTENSIONS).filter_map(|(oid, extension)| {
+        let is_dumped = !extension.is_built_in() && extension.name != "timescaledb_toolkit";
+        let oid = if is_dumped { oid + DUMPED_OFFSET } else { oid };
         Some((oid, extension, extension.installed_schema(&image.catalog)?))
     })
 }

@@ -1,4 +1,4 @@
-//! Sequences, and the dependencies by which tools find the sequence of a column and the views over a table.
+//! Sequences, and the rules of views.
 
 use datafusion::common::ScalarValue;
 use hypertide_meta::{
@@ -8,12 +8,16 @@ use hypertide_meta::{
 
 use super::{
     functions::text,
-    oid::{self, PG_CLASS, PG_REWRITE, Relations},
+    oid::{self, Relations},
 };
 use crate::{
     Error,
-    access::{Object, Right},
-    system_catalog::{row_source::SystemTableContext, typed_row::typed_row, view_query::full_name},
+    access::{Right, Rights},
+    system_catalog::{
+        row_source::SystemTableContext,
+        typed_row::typed_row,
+        view_query::{current_text, full_name},
+    },
     write::sequence_reserves::SequenceReserves,
 };
 
@@ -64,7 +68,6 @@ typed_row! {
 
 pub(crate) fn sequences(context: &SystemTableContext<'_>) -> Vec<SequenceListRow> {
     let image = &context.snapshot.image;
-    let may_read = context.rights.allows(Right::Read, Object::View("pg_sequences"));
     let rows = image.catalog.sequences().map(|sequence| SequenceListRow {
         schemaname: sequence.header.schema.clone(),
         sequencename: sequence.header.name.clone(),
@@ -76,7 +79,8 @@ pub(crate) fn sequences(context: &SystemTableContext<'_>) -> Vec<SequenceListRow
         increment_by: sequence.options.increment,
         cycle: sequence.options.cycle,
         cache_size: sequence.options.cache,
-        last_value: returned_last(image, context.sequences, sequence).filter(|_| may_read),
+        last_value: returned_last(image, context.sequences, sequence)
+            .filter(|_| shows_value(context.rights, sequence)),
     });
     rows.collect()
 }
@@ -90,52 +94,18 @@ typed_row! {
         ev_type: Char = '1',
         ev_enabled: Char = 'O',
         is_instead: Bool = true,
-        ev_qual: Option<NodeTree> = None,
-        ev_action: Option<NodeTree> = None,
+        ev_qual: NodeTree = "<>".into(),
+        ev_action: NodeTree,
     }
 }
 
 pub(crate) fn rules(image: &Image) -> Vec<RewriteRuleRow> {
-    let oids = image.catalog.views_of_any_kind().map(|view| oid::of_relation(view.id));
-    oids.map(|oid| RewriteRuleRow { oid, ev_class: oid }).collect()
-}
-
-typed_row! {
-    /// Row of `pg_depend`: sequences depend on their columns, and the rules of views on the relations that they read.
-    pub(crate) struct DependencyRow {
-        classid: Oid,
-        objid: Oid,
-        objsubid: Int4 = 0,
-        refclassid: Oid = PG_CLASS,
-        refobjid: Oid,
-        refobjsubid: Int4,
-        deptype: Char,
-    }
-}
-
-pub(crate) fn dependencies(image: &Image) -> Vec<DependencyRow> {
-    let sequences = image.catalog.sequences().filter_map(|sequence| {
-        let owner = sequence.owned_by.as_ref()?;
-        let mut columns = (1_i64..).zip(&image.catalog.table(owner.table)?.columns.columns);
-        let (number, _) = columns.find(|(_, column)| column.stored_name() == owner.stored)?;
-        Some(DependencyRow {
-            classid: PG_CLASS,
-            objid: oid::of_relation(sequence.id),
-            refobjid: oid::of_relation(owner.table),
-            refobjsubid: number,
-            deptype: if image.catalog.is_identity_sequence(sequence) { 'i' } else { 'a' },
-        })
+    let rows = image.catalog.views_of_any_kind().map(|view| {
+        let oid = oid::of_relation(view.id);
+        RewriteRuleRow { oid, ev_class: oid, ev_action: current_text(&image.catalog, view) }
     });
-    let views = image.catalog.views_of_any_kind().flat_map(|view| {
-        view.query.sources.iter().map(move |source| DependencyRow {
-            classid: PG_REWRITE,
-            objid: oid::of_relation(view.id),
-            refobjid: oid::of_relation(source.relation),
-            refobjsubid: 0,
-            deptype: 'n',
-        })
-    });
-    sequences.chain(views).collect()
+    let system = oid::system_tables().filter_map(|(oid, view)| Some(RewriteRuleRow { oid, ev_class: oid, ev_action: view.definition()? }));
+    rows.chain(system).collect()
 }
 
 /// `pg_get_serial_sequence(table, column)`.
@@ -163,7 +133,9 @@ pub(super) fn last_value(
     let Some(name) = text(values, 0) else { return Ok(None) };
     match oid::relation_named(relations, &name) {
         Some(Relation::Sequence(sequence)) => {
-            relations.rights.check(Right::Read, Object::Sequence(&sequence.header.name))?;
+            if !shows_value(&relations.rights, sequence) {
+                relations.rights.check(Right::Read, Relation::Sequence(sequence).into())?;
+            }
             Ok(returned_last(relations, &relations.sequences, sequence))
         }
         Some(other) => Err(Error::wrong_kind(other.name(), "sequence")),
@@ -178,4 +150,10 @@ fn returned_last(image: &Image, reserves: &SequenceReserves, sequence: &Sequence
 
 fn type_oid(sequence: &Sequence) -> i64 {
     sequence.options.data_type.oid_and_modifier().0.into()
+}
+
+fn shows_value(rights: &Rights, sequence: &Sequence) -> bool {
+    [Right::Read, Right::Usage]
+        .into_iter()
+        .any(|right| rights.allows(right, Relation::Sequence(sequence).into()))
 }

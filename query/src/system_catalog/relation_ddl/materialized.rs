@@ -4,7 +4,7 @@
 //! restored. Of a continuous aggregate, that table is the store. Restored chunks have new ids, so it keeps only the partials of
 //! dropped chunks, under chunk 0, and a refresh computes the others again.
 
-use hypertide_meta::catalog::{AnyView, Catalog, Table};
+use hypertide_meta::catalog::{AnyView, Cagg, Catalog, Table};
 use hypertide_proto::schema::Column;
 use hypertide_sql::functions::quote_literal;
 
@@ -63,6 +63,13 @@ pub(super) fn create_statements(
         let is_unpopulated = catalog.table(view.id).is_some_and(Table::is_unpopulated);
         return vec![create("", if is_unpopulated { "NO DATA" } else { "DATA" })];
     };
+    let refresh =
+        format!("CALL refresh_continuous_aggregate({}, NULL, NULL)", quote_literal(&name));
+    vec![create(&cagg_options(cagg), "NO DATA"), refresh]
+}
+
+/// Returns the options that restore a continuous aggregate, each after a comma.
+pub(crate) fn cagg_options(cagg: &Cagg) -> String {
     let dropped: Vec<_> =
         cagg.dropped.iter().map(|range| format!("[{}, {}]", range.start(), range.end())).collect();
     let mut options = format!(
@@ -71,7 +78,5 @@ pub(super) fn create_statements(
         dropped.join(", ")
     );
     options.extend(cagg.floor.map(|floor| format!(", hypertide.floor = '{floor}'")));
-    let refresh =
-        format!("CALL refresh_continuous_aggregate({}, NULL, NULL)", quote_literal(&name));
-    vec![create(&options, "NO DATA"), refresh]
+    options
 }

@@ -2,6 +2,7 @@
 
 use hypertide_meta::catalog::{
     CaggChange, Catalog, HypertableSpec, NewCagg, RelationChange, RelationHeader, Rule,
+    StoreHistory,
 };
 use hypertide_proto::{
     ids::{NodeId, TableId},
@@ -12,6 +13,7 @@ use hypertide_sql::parser::definition::materialized_view::CreateMaterialized;
 use super::{check_prebuilt, view_options::CaggOptions};
 use crate::{
     Error, Session, TransactionStatus,
+    access::{Object, Right},
     admin::hypertables::chunk_interval::slice_width,
     caggs::{self, CaggLayout, RefreshRequest, WindowRounding},
     session::Frame,
@@ -28,9 +30,9 @@ pub(super) async fn run(
     header: RelationHeader,
     create: &CreateMaterialized,
     sql: &str,
-    options: CaggOptions,
+    mut options: CaggOptions,
 ) -> Result<(), Error> {
-    if create.with_data && session.block.is_explicit() {
+    if create.with_data && session.block.is_explicit() && options.partials.is_none() {
         return Err(Error::of("25001", "CREATE MATERIALIZED VIEW ... WITH DATA cannot run inside a transaction block")
             .with_hint("Add WITH NO DATA. Unless it is materialized_only, the view shows all rows nevertheless."));
     }
@@ -41,8 +43,8 @@ pub(super) async fn run(
     let query = define_query(&frame, &create.view, sql).await?;
     let layout = caggs::define(&frame, &query).await?;
     let catalog = &frame.snapshot.image.catalog;
-    if let Some(table) = catalog.table_named(&header.schema, &header.name) {
-        check_prebuilt(table, &layout.columns)?;
+    if let Some(history) = &mut options.history {
+        check_history(&frame, &header, &layout, options.partials.as_ref(), history)?;
     }
     let new = NewCagg {
         header: header.clone(),
@@ -81,6 +83,32 @@ pub(super) async fn run(
     })
 }
 
+/// Checks the table that becomes the store. A dump that was restored without rows leaves no history.
+fn check_history(
+    frame: &Frame,
+    header: &RelationHeader,
+    layout: &CaggLayout,
+    partials: Option<&String>,
+    history: &mut StoreHistory,
+) -> Result<(), Error> {
+    let catalog = &frame.snapshot.image.catalog;
+    let name = partials.unwrap_or(&header.name);
+    let table =
+        catalog.table_named(&header.schema, name).ok_or_else(|| Error::no_relation(name))?;
+    frame.rights.check(Right::Own, Object::Table(table))?;
+    history.partials = partials.map(|_| table.id);
+    let sources = std::iter::successors(Some(layout.source), |id| {
+        Some(catalog.cagg_stored_in(*id)?.cagg.source)
+    });
+    if history.partials.is_some()
+        && sources.chain([table.id]).all(|id| catalog.chunks_of(id).next().is_none())
+    {
+        history.floor = None;
+        history.dropped.clear();
+    }
+    check_prebuilt(table, &layout.columns)
+}
+
 /// Runs the first refreshes of the continuous aggregates that a committed block has created and not dropped.
 pub(crate) async fn finish_block(session: &mut Session, views: Vec<TableId>) {
     for view in views {
@@ -90,7 +118,7 @@ pub(crate) async fn finish_block(session: &mut Session, views: Vec<TableId>) {
         {
             let name = &cagg.view.header.name;
             let message = format!(
-                "continuous aggregate \"{name}\" was created, but not refreshed: {}",
+                "continuous aggregate \"{name}\" was not refreshed after the commit: {}",
                 error.message
             );
             session.notice("WARNING", error.state.0, message);

@@ -36,6 +36,8 @@ pub(super) struct CaggOptions {
     pub(super) chunk_interval: Option<String>,
     /// The history of a prebuilt store; `None` for a new store.
     pub(super) history: Option<StoreHistory>,
+    /// Name of the prebuilt store in the schema of the view, if it is not that of the view.
+    pub(super) partials: Option<String>,
 }
 
 /// The options of a statement that have not been read yet.
@@ -62,6 +64,8 @@ impl ViewOptions {
             unread.take_flag("timescaledb.create_group_indexes")? == Some(true);
         let materialized_only = unread.take_flag("timescaledb.materialized_only")? == Some(true);
         let history = is_prebuilt.then(|| unread.take_history()).transpose()?;
+        let partials = if is_prebuilt { unread.take("hypertide.partials")? } else { None };
+        let partials = partials.map(|(_, name)| name.unwrap_or_default());
         let shared = GivenOptions::of_create(&unread.0)?;
         for option in shared.own.keys() {
             let is_allowed = (*option == OwnOption::ChunkInterval && !is_prebuilt)
@@ -75,7 +79,7 @@ impl ViewOptions {
             }
         }
         let chunk_interval = shared.text(OwnOption::ChunkInterval).map(str::to_owned);
-        let cagg = Some(CaggOptions { materialized_only, chunk_interval, history });
+        let cagg = Some(CaggOptions { materialized_only, chunk_interval, history, partials });
         Ok(Self { cagg, is_prebuilt, wants_group_indexes, shared })
     }
 
@@ -121,7 +125,7 @@ impl UnreadOptions {
         let dropped = dropped.ok_or_else(|| {
             Error::of(INVALID_PARAMETER_VALUE, "the bounds in hypertide.dropped must ascend")
         })?;
-        Ok(StoreHistory { floor: self.take_json("hypertide.floor")?, dropped })
+        Ok(StoreHistory { floor: self.take_json("hypertide.floor")?, dropped, partials: None })
     }
 
     fn take_json<T: DeserializeOwned>(&mut self, name: &str) -> Result<Option<T>, Error> {

@@ -1,0 +1,32 @@
+//! Dumps a database with pg_dump and restores it. `scripts/clients.sh` tries the other formats, and PostgreSQL as the other side.
+
+use std::process::Command;
+
+use crate::cluster::{Cluster, succeed};
+
+const SCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/clients/dumps");
+
+#[test]
+fn a_dump_restores_hypertables_and_continuous_aggregates() {
+    if Command::new("pg_dump").arg("--version").output().is_err() {
+        eprintln!("pg_dump is not installed");
+        return;
+    }
+    let cluster = Cluster::start(1, 1);
+    let run = |program: &str, database: &str, arguments: &[&str]| {
+        let url = format!("postgresql://hypertide@{}/{database}", cluster.endpoint("a1", "pg"));
+        succeed(Command::new(program).current_dir(SCRIPTS).args(["--dbname", &url]).args(arguments))
+    };
+    let psql = |database, file: &str| {
+        run("psql", database, &["-XqAt", "-v", "ON_ERROR_STOP=1", "-f", file])
+    };
+    psql("hypertide", "objects.sql");
+    psql("hypertide", "hypertables.sql");
+    psql("hypertide", "aggregates.sql");
+    let file = cluster.dir().join("dump").display().to_string();
+    run("pg_dump", "hypertide", &["--format=custom", "--file", &file]);
+    run("pg_restore", "postgres", &["--single-transaction", &file]);
+    for report in ["contents.sql", "hypertable_settings.sql"] {
+        assert_eq!(psql("postgres", report), psql("hypertide", report));
+    }
+}

@@ -1,0 +1,180 @@
+//! The statements of a dump that only Hypertide runs, and the rows of `pg_trigger` that stand for them.
+
+use datafusion::common::ScalarValue;
+use hypertide_meta::{
+    Image,
+    catalog::{CaggView, Catalog, Relation, Table},
+};
+use hypertide_proto::ids::TableId;
+use hypertide_sql::parser::definition::object::{AGGREGATE_TRIGGER, POLICIES_TRIGGER};
+
+use super::{RESTORE_SETTING, has_history, partials_name};
+use crate::system_catalog::{
+    indexes::index_statements,
+    job_ddl::job_statements,
+    pg_catalog::{
+        functions::number,
+        oid::{self, Relations},
+    },
+    relation_ddl::materialized::{cagg_options, saved_table},
+    row_source::SystemTableContext,
+    table_ddl::{self, literal, qualified, quoted},
+    typed_row::{signed, typed_row},
+    view_query,
+};
+
+/// First OID of steps. Each hypertable has two.
+const FIRST_OID: i64 = 400_000_000;
+
+/// Statements that run after the rows are restored.
+#[derive(Clone, Copy)]
+pub(super) enum LateStep<'a> {
+    /// Turns a plain view into a continuous aggregate.
+    Aggregate(CaggView<'a>),
+    /// Compresses the chunks of a hypertable, and adds its policies. Users know it as the relation with this id.
+    Policies(&'a Table, TableId),
+}
+
+impl<'a> LateStep<'a> {
+    /// Returns the steps that have statements.
+    pub(super) fn all(image: &'a Image) -> impl Iterator<Item = Self> {
+        let steps = image.catalog.tables().flat_map(|table| Self::of_table(&image.catalog, table));
+        steps
+            .filter(|step| matches!(step, Self::Aggregate(_)) || !step.statements(image).is_empty())
+    }
+
+    fn of_table(catalog: &'a Catalog, table: &'a Table) -> impl Iterator<Item = Self> {
+        let cagg = catalog.cagg_stored_in(table.id);
+        let policies = Self::Policies(table, cagg.map_or(table.id, |cagg| cagg.view.id));
+        cagg.map(Self::Aggregate).into_iter().chain(table.hypertable().map(|_| policies))
+    }
+
+    pub(super) fn oid(self) -> i64 {
+        match self {
+            Self::Aggregate(cagg) => FIRST_OID + 2 * signed(cagg.cagg.store.0),
+            Self::Policies(table, _) => FIRST_OID + 2 * signed(table.id.0) + 1,
+        }
+    }
+
+    /// Returns the relation with which pg_dump selects the step.
+    pub(super) const fn relation(self) -> TableId {
+        match self {
+            Self::Aggregate(cagg) => cagg.view.id,
+            Self::Policies(_, relation) => relation,
+        }
+    }
+
+    fn statements(self, image: &Image) -> Vec<String> {
+        match self {
+            Self::Aggregate(cagg) => aggregate_statements(image, cagg),
+            Self::Policies(table, _) => {
+                let table = saved_table(&image.catalog, table);
+                let jobs = job_statements(&image.catalog, table.id, &table.schema, &table.name);
+                [table_ddl::compressed(image, &table), jobs].concat()
+            }
+        }
+    }
+}
+
+typed_row! {
+    /// Row of `pg_trigger`.
+    pub(crate) struct TriggerRow {
+        oid: Oid,
+        tgrelid: Oid,
+        tgparentid: Oid = 0,
+        tgname: Name,
+        tgfoid: Oid = 0,
+        tgtype: Int2 = 0,
+        tgenabled: Char = 'O',
+        tgisinternal: Bool = false,
+        tgconstrrelid: Oid = 0,
+        tgconstrindid: Oid = 0,
+        tgconstraint: Oid = 0,
+        tgdeferrable: Bool = false,
+        tginitdeferred: Bool = false,
+        tgnargs: Int2 = 0,
+        tgattr: Int2Vector = Vec::new(),
+        tgargs: Bytea = Vec::new(),
+        tgqual: Option<NodeTree> = None,
+        tgoldtable: Option<Name> = None,
+        tgnewtable: Option<Name> = None,
+    }
+}
+
+pub(crate) fn triggers(context: &SystemTableContext<'_>) -> Vec<TriggerRow> {
+    if !context.settings.is_dumping() {
+        return Vec::new();
+    }
+    let rows = LateStep::all(context.snapshot.defining()).map(|step| TriggerRow {
+        oid: step.oid(),
+        tgrelid: oid::of_relation(step.relation()),
+        tgname: match step {
+            LateStep::Aggregate(_) => AGGREGATE_TRIGGER.into(),
+            LateStep::Policies(..) => POLICIES_TRIGGER.into(),
+        },
+    });
+    rows.collect()
+}
+
+/// `pg_get_triggerdef(trigger)`.
+pub(in crate::system_catalog::pg_catalog) fn trigger_definition(
+    image: &Relations,
+    values: &[ScalarValue],
+) -> Option<String> {
+    let oid = number(values, 0)?;
+    let id = TableId(u64::try_from(oid - FIRST_OID).ok()? / 2);
+    let table = image.catalog.table(id).filter(|_| image.catalog.is_visible(id))?;
+    let step = LateStep::of_table(&image.catalog, table).find(|step| step.oid() == oid)?;
+    Some(as_settings(&step.statements(image)))
+}
+
+/// Returns the text that pg_dump puts between `ALTER TABLE … ALTER COLUMN … SET (` and `);` for the first column of a
+/// hypertable, which has the options `own`; `None` for other tables.
+pub(super) fn column_options(image: &Image, table: &Table, own: &[&str]) -> Option<String> {
+    table.hypertable()?;
+    let table = dumped_table(&image.catalog, table);
+    let (name, column) =
+        (qualified(&table.schema, &table.name), quoted(&table.columns.columns.first()?.name));
+    let alter = format!("ALTER TABLE ONLY {name} ALTER COLUMN {column}");
+    let statements = as_settings(&table_ddl::hypertable_statements(image, &table));
+    let text = format!("n_distinct=0);\n{statements};\n{alter} RESET (n_distinct");
+    Some(if own.is_empty() { text } else { format!("{text});\n{alter} SET ({}", own.join(", ")) })
+}
+
+/// Returns a table under the name that it has in a dump.
+fn dumped_table(catalog: &Catalog, table: &Table) -> Table {
+    let name = catalog.cagg_stored_in(table.id).map_or_else(|| table.name.clone(), partials_name);
+    Table { name, ..saved_table(catalog, table) }
+}
+
+fn aggregate_statements(image: &Image, cagg: CaggView<'_>) -> Vec<String> {
+    let catalog = &image.catalog;
+    let store =
+        dumped_table(catalog, catalog.table(cagg.cagg.store).expect("the catalog keeps the store"));
+    let mut statements = Vec::new();
+    if !has_history(cagg) {
+        statements.push(table_ddl::create_table(catalog, &store));
+        statements.extend(table_ddl::hypertable_statements(image, &store));
+    }
+    let columns: Vec<_> =
+        cagg.view.query.columns.iter().map(|column| quoted(&column.name)).collect();
+    statements.push(format!(
+        "CREATE MATERIALIZED VIEW {} ({}) WITH (hypertide.prebuilt, hypertide.partials = {}{}) AS {}",
+        qualified(&cagg.view.header.schema, &cagg.view.header.name),
+        columns.join(", "),
+        literal(&store.name),
+        cagg_options(cagg.cagg),
+        view_query::current_text(catalog, cagg.view),
+    ));
+    statements.extend(index_statements(catalog, Relation::View(cagg.view)));
+    statements
+}
+
+/// Wraps each statement in a SET. The last one has no semicolon.
+fn as_settings(statements: &[String]) -> String {
+    let set = |statement: &String| match statement.contains('$') {
+        true => format!("SET {RESTORE_SETTING} = {}", literal(statement)),
+        false => format!("SET {RESTORE_SETTING} = $${statement}$$"),
+    };
+    statements.iter().map(set).collect::<Vec<_>>().join(";\n")
+}
