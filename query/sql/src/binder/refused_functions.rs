@@ -1,4 +1,4 @@
-//! Functions of TimescaleDB that are not supported. Their error must not look like that of a typo.
+//! Functions of TimescaleDB or PostGIS that are not supported. Their error must not look like that of a typo.
 
 use crate::Error;
 
@@ -32,8 +32,11 @@ pub const REFUSED_FUNCTIONS: &[(&[&str], &str)] = &[
     (&["cagg_migrate"], "Continuous aggregates have only one format."),
 ];
 
-/// Returns the error for a function of TimescaleDB that is not supported; `None` for other names.
+/// Returns the error for a function of TimescaleDB or PostGIS that is not supported; `None` for other names.
 pub fn refuse_timescale_function(name: &str) -> Option<Error> {
+    if name.starts_with("st_") || name.starts_with("postgis_") {
+        return Some(Error::unsupported(format_args!("PostGIS function {name}")));
+    }
     let (_, hint) = REFUSED_FUNCTIONS.iter().find(|(names, _)| names.contains(&name))?;
     Some(Error::unsupported(format_args!("the function {name}")).with_hint(hint))
 }

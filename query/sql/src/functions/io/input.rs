@@ -105,8 +105,14 @@ pub(super) fn read_timetz(text: &str, session: SessionTime) -> Result<String, Fa
 
 /// Reads arrays. Their elements are read by the input function of their type.
 fn array_in(args: &Arguments) -> Result<ArrayRef, Error> {
+    if args.rows() == 0 {
+        return Ok(arrow::array::new_empty_array(args.result_type()));
+    }
     let element =
         PgType::of(args.reader::<u32>(1)?.value(0)).with_modifier(args.reader::<i32>(2)?.value(0));
+    if element.is_vector() {
+        return Err(Error::unsupported("an array of several dimensions"));
+    }
     let texts = args.reader::<Option<&str>>(0)?;
     let mut elements = StringBuilder::new();
     let mut lengths = Vec::with_capacity(args.rows());
@@ -155,7 +161,10 @@ pub(super) fn input_function(pg_type: PgType) -> Result<&'static Function, Error
     let function = entry.and_then(|entry| find_function(entry.input));
     function.ok_or_else(|| {
         let title = entry.map_or("???", |entry| entry.title);
-        Error::unsupported(format_args!("type {title}"))
+        match title {
+            "regconfig" | "regdictionary" => Error::unsupported("text search"),
+            _ => Error::unsupported(format_args!("type {title}")),
+        }
     })
 }
 
