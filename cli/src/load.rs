@@ -220,7 +220,8 @@ fn progress(bytes: Option<u64>) -> ProgressBar {
 pub(crate) async fn connect(at: &SqlAddress) -> anyhow::Result<tokio_postgres::Client> {
     let (host, port) = crate::listen::split(&at.address)?;
     let mut config = tokio_postgres::Config::new();
-    config.host(host.trim_matches(['[', ']'])).port(port).user(at.login.role()).dbname("hypertide");
+    config.host(host.trim_matches(['[', ']'])).port(port).user(at.login.role());
+    config.dbname(at.login.database.as_deref().unwrap_or(hypertide_sql::DATABASE));
     config.application_name("hypertide load").connect_timeout(Duration::from_secs(10));
     if let Some(password) = at.login.password()? {
         config.password(password);

@@ -101,6 +101,13 @@ impl Target {
         Self { dir: Some(dir.to_owned()), access, ..Self::default() }
     }
 
+    /// Returns the same cluster and login with another database.
+    pub(crate) fn in_database(&self, name: &str) -> anyhow::Result<Self> {
+        let mut login = Arc::unwrap_or_clone(self.login()?);
+        login.database = Some(name.to_owned());
+        Ok(Self { login: Arc::new(Arc::new(login).into()), ..self.clone() })
+    }
+
     /// Returns certificates and password for the cluster.
     pub(crate) fn login(&self) -> anyhow::Result<Arc<Login>> {
         if let Some(login) = self.login.get() {

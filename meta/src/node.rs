@@ -61,6 +61,12 @@ pub struct Image {
 }
 
 impl Image {
+    /// Returns a copy whose catalog has another scope.
+    #[must_use]
+    pub fn with_scope(&self, scope: crate::catalog::CatalogScope) -> Arc<Self> {
+        Arc::new(Self { applied: self.applied, catalog: self.catalog.with_scope(scope) })
+    }
+
     /// Returns the snapshot that sees every commit in this image.
     #[must_use]
     pub fn snapshot(&self) -> Csn {

@@ -1,136 +1,120 @@
 //! Access control: the one place that decides what a role may do.
 //!
 //! ```text
-//! kind of statement ────────────┐
-//! function that is called ──────┤
+//! function that is called ──────┐
 //! command for the catalog ──────┼──> Rights::check ──> runs, or SQLSTATE 42501
 //! table or view that is read ───┤
 //! table that is written ────────┘
 //! ```
 //!
-//! - Each statement looks up its role again, so that ALTER ROLE, GRANT and DROP ROLE take effect at the next one.
-//! - A table is checked where its name is resolved. Queries resolve names in the catalog of their snapshot
-//!   (`session/session_schema.rs`), so that no path to the rows of a table avoids the check.
-//! - Each kind of statement declares the place of its check in its properties, and each administrative function its right in
-//!   its descriptor; neither compiles without. A command without a decision in this file is left to superusers.
-//! - Privileges apply to all tables. [`Rights::allows`] gets the table, so that it can decide on single ones later.
+//! - Each statement looks up its role again, so that ALTER ROLE, GRANT and DROP ROLE take effect at the next one. Cached plans
+//!   last only as long as the definitions of the catalog, which include roles and grants.
+//! - The binder asks for the right to each relation that it resolves (`session/session_schema.rs`), within a view for that of the
+//!   view's owner.
+//! - Each command has its rule in `commands.rs`, and each administrative function its right in its descriptor; neither compiles
+//!   without.
 
+mod commands;
+mod object;
+mod role_commands;
 #[cfg(test)]
 mod tests;
 
-use std::fmt;
+use std::sync::Arc;
 
-use hypertide_meta::catalog::{Catalog, Command, Privilege, Relation, Role, RoleChange, Table};
-use hypertide_proto::tls::ClientCertificate;
+use hypertide_meta::{
+    Image,
+    catalog::{
+        AccessList, AclObject, Catalog, DEFAULT_CHUNK_SCHEMA, Privilege, Relation, Role, RoleFlag,
+        RoleId, TEMP_SCHEMA, Table,
+    },
+};
+use hypertide_proto::{acl::AclMode, tls::ClientCertificate};
 
+pub(crate) use self::object::{ChangeRights, Object, Right};
 use crate::Error;
 
 /// Name of the first superuser, which is also the default role of Flight SQL clients on an open cluster.
 pub(crate) const SUPERUSER: &str = "hypertide";
-
-/// Kind of access to an object.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Right {
-    /// Access that every role has.
-    Any,
-    /// Reads rows.
-    Read,
-    /// Adds, changes or deletes rows.
-    Write,
-    /// Reads sizes and numbers of rows.
-    Measure,
-    /// Reads the state of the cluster.
-    Monitor,
-    /// Defines tables, policies, nodes and roles.
-    Define,
-}
-
-/// Object of an access.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Object<'a> {
-    /// A hypertable or a reference table.
-    Table(&'a Table),
-    /// A view or a table of `pg_catalog`, by its name.
-    View(&'a str),
-    /// A sequence, by its name.
-    Sequence(&'a str),
-    /// A function, by its name.
-    Function(&'a str),
-    /// A statement that has effects beyond the rows of tables, by its command tag.
-    Statement(&'a str),
-    /// The definitions of all objects.
-    Catalog,
-}
-
-impl<'a> From<Relation<'a>> for Object<'a> {
-    fn from(relation: Relation<'a>) -> Self {
-        match relation {
-            Relation::Table(table) => Self::Table(table),
-            Relation::View(_) => Self::View(relation.name()),
-            Relation::Sequence(_) => Self::Sequence(relation.name()),
-        }
-    }
-}
-
-impl fmt::Display for Object<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Table(table) => write!(f, "table {}", table.name),
-            Self::View(name) => write!(f, "view {name}"),
-            Self::Sequence(name) => write!(f, "sequence {name}"),
-            Self::Function(name) => write!(f, "function {name}"),
-            Self::Statement(tag) => write!(f, "statement {tag}"),
-            Self::Catalog => f.write_str("the catalog"),
-        }
-    }
-}
+const INSUFFICIENT_PRIVILEGE: &str = "42501";
 
 /// Rights of a role at the time of a statement.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub(crate) struct Rights {
+    image: Arc<Image>,
     /// The role, without its password.
     role: Role,
+    origin: TextOrigin,
+}
+
+/// The author of the SQL text whose names are checked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum TextOrigin {
+    /// A client. A relation also needs USAGE on its schema.
+    Client,
+    /// The catalog, for a view or a default. The schemas were checked when the text was stored.
+    Stored,
+    /// The server, which may use the rows of all tables and views. Sequences and functions are checked as usual.
+    Server,
 }
 
 impl Rights {
-    /// Returns the rights of a role. `now_us` is the time in microseconds since the Unix epoch.
-    pub(crate) fn of(catalog: &Catalog, name: &str, now_us: i64) -> Result<Self, Error> {
-        let unknown = || Error::of("28000", format_args!("role \"{name}\" does not exist"));
-        let role = catalog.role(name).ok_or_else(unknown)?;
-        if is_expired(&role, now_us) {
-            return Err(Error::of("28000", format_args!("role \"{name}\" has expired"))
-                .with_hint("A superuser can change this by ALTER ROLE … VALID UNTIL."));
+    /// Returns the rights of a role, even if it is predefined or has expired.
+    pub(crate) fn of_name(image: &Arc<Image>, name: &str) -> Self {
+        Self::of_role(
+            image,
+            image.catalog.role(name).unwrap_or_else(|| Role::new(RoleId::default(), name)),
+        )
+    }
+
+    fn of_role(image: &Arc<Image>, role: Role) -> Self {
+        Self {
+            image: Arc::clone(image),
+            role: Role { password: None, ..role },
+            origin: TextOrigin::Client,
         }
-        Ok(Self::of_role(role))
     }
 
-    /// Returns the rights of a role, even if it has expired.
-    pub(crate) fn of_role(role: Role) -> Self {
-        Self { role: Role { password: None, ..role } }
-    }
-
-    /// Follows the roles that a session has taken on, from its login to the current one. Only superusers may become
-    /// another role, and the catalog may have changed since they did.
+    /// Follows the roles that a session has taken on, from its login to the current one. The catalog may have changed since.
     pub(crate) fn of_session(
-        catalog: &Catalog,
+        image: &Arc<Image>,
         roles: [&str; 3],
         now_us: i64,
     ) -> Result<Self, Error> {
-        let [login, others @ ..] = roles;
-        let mut rights = Self::of(catalog, login, now_us)?;
-        for name in others {
-            if name == rights.role.name {
+        let [login, session_user, current_user] = roles;
+        let catalog = &image.catalog;
+        let mut role = valid_role(catalog, login, now_us)?;
+        for (name, accepts_members) in [(session_user, false), (current_user, true)] {
+            if name == role.name {
                 continue;
             }
-            if !rights.role.superuser {
-                let message = format_args!("permission denied to set role \"{name}\"");
-                return Err(Error::of("42501", message).with_hint(
-                    "Only superusers can become another role. RESET ROLE returns to your own.",
-                ));
+            if !(role.superuser
+                || (accepts_members && catalog.joined_roles(&role.name).contains(&name)))
+            {
+                return Err(denied(format_args!("permission denied to set role \"{name}\"")).with_hint(match accepts_members {
+                    true => "Only its members and superusers can become a role. RESET ROLE returns to your own.",
+                    false => "Only superusers can change the session user.",
+                }));
             }
-            rights = Self::of(catalog, name, now_us)?;
+            role = valid_role(catalog, name, now_us)?;
         }
-        Ok(rights)
+        Ok(Self::of_role(image, role))
+    }
+
+    /// Returns the rights with which the stored texts of a relation run: those of its owner.
+    pub(crate) fn of_owner(&self, relation: Relation<'_>) -> Self {
+        let origin =
+            if self.origin == TextOrigin::Server { self.origin } else { TextOrigin::Stored };
+        match self.access_list(relation.into()) {
+            Some(list) => Self { origin, ..Self::of_name(&self.image, &list.owner) },
+            // Only a snapshot still has the relation.
+            None => self.clone(),
+        }
+    }
+
+    /// Returns the rights for a query that the server has written.
+    pub(crate) fn for_server(&self) -> Self {
+        Self { origin: TextOrigin::Server, ..self.clone() }
     }
 
     /// Returns the name of the role.
@@ -138,50 +122,165 @@ impl Rights {
         &self.role.name
     }
 
-    /// Returns the role, without its password.
-    pub(crate) fn into_role(self) -> Role {
-        self.role
-    }
-
     /// Returns true if the role may do everything.
     pub(crate) fn is_superuser(&self) -> bool {
         self.role.superuser
     }
 
-    /// Returns true if the role is a member of the predefined role with this privilege.
-    pub(crate) fn has(&self, privilege: Privilege) -> bool {
-        self.role.has(privilege)
+    /// Returns true if the role may create databases.
+    pub(crate) fn creates_databases(&self) -> bool {
+        self.role.superuser || self.role.flags.contains(&RoleFlag::CreateDb)
+    }
+
+    /// Returns true if the role has the privileges of another one.
+    pub(crate) fn inherits_from(&self, role: &str) -> bool {
+        self.role.superuser || self.inherited_roles().contains(&role)
+    }
+
+    /// Returns true if the role can become another one.
+    pub(crate) fn is_member_of(&self, role: &str) -> bool {
+        self.role.superuser || self.catalog().joined_roles(self.name()).contains(&role)
+    }
+
+    /// Returns true if the role has the admin option on another one.
+    pub(crate) fn is_admin_of(&self, group: &str) -> bool {
+        let joined = self.catalog().joined_roles(self.name()).into_iter();
+        self.role.superuser
+            || joined
+                .filter_map(|name| self.catalog().role(name)?.membership(group))
+                .any(|terms| terms.is_admin)
+    }
+
+    /// Refuses to act in the name of a role that this one cannot become.
+    pub(crate) fn check_member(&self, role: &str) -> Result<(), Error> {
+        self.catalog().check_any_role(role)?;
+        require(self.is_member_of(role), format_args!("must be member of role \"{role}\""))
     }
 
     /// Decides on an access. All checks end here.
-    pub(crate) fn allows(&self, right: Right, _object: Object<'_>) -> bool {
-        match right {
-            Right::Any => true,
-            Right::Read => self.has(Privilege::ReadAllData),
-            Right::Write => self.has(Privilege::WriteAllData),
-            Right::Measure => self.has(Privilege::ReadAllData) || self.has(Privilege::Monitor),
-            Right::Monitor => self.has(Privilege::Monitor),
-            Right::Define => self.role.superuser,
+    pub(crate) fn allows(&self, right: Right, object: Object<'_>) -> bool {
+        self.role.superuser
+            || match right {
+                Right::Any => true,
+                Right::Define => false,
+                Right::Own => self.owns(object),
+                Right::Monitor => self.inherits_from(Privilege::Monitor.name()),
+                Right::Measure => [Right::Monitor, Right::Read, Right::Own]
+                    .into_iter()
+                    .any(|enough| self.allows(enough, object)),
+                granted => self.has_any(granted.privilege(), object),
+            }
+    }
+
+    /// Returns true if the role has one of these privileges on an object.
+    pub(crate) fn has_any(&self, wanted: AclMode, object: Object<'_>) -> bool {
+        if self.role.superuser {
+            return true;
         }
+        let roles = self.inherited_roles();
+        let implied =
+            Privilege::ALL.into_iter().filter(|predefined| roles.contains(&predefined.name()));
+        if implied
+            .map(|predefined| object.implied_privileges(predefined))
+            .any(|implied| implied.intersects(wanted))
+        {
+            return true;
+        }
+        match object {
+            Object::Table(_) | Object::Relation(Relation::Table(_) | Relation::View(_))
+                if self.origin == TextOrigin::Server =>
+            {
+                true
+            }
+            Object::Schema(TEMP_SCHEMA) => {
+                wanted.intersects(AclMode::USAGE)
+                    || self.allows(Right::Temporary, self.own_database())
+            }
+            _ => match self.access_list(object) {
+                Some(list) => list.privileges_of(&roles).intersects(wanted),
+                // The schemas of the system have no lists.
+                None => matches!(object, Object::Schema(_)) && wanted.intersects(AclMode::USAGE),
+            },
+        }
+    }
+
+    /// Returns true if the role may grant one of these privileges.
+    pub(crate) fn may_grant(&self, wanted: AclMode, object: Object<'_>) -> bool {
+        self.role.superuser
+            || self
+                .access_list(object)
+                .is_some_and(|list| list.options_of(&self.inherited_roles()).intersects(wanted))
     }
 
     /// Refuses an access that the role does not have.
     pub(crate) fn check(&self, right: Right, object: Object<'_>) -> Result<(), Error> {
-        if self.allows(right, object) {
-            return Ok(());
+        if let Some(relation) = object.relation().filter(|_| self.origin == TextOrigin::Client) {
+            self.check(Right::Usage, Object::Schema(relation.schema()))?;
         }
-        let error = Error::of("42501", format_args!("permission denied for {object}"));
-        let privilege = match right {
-            Right::Read => Privilege::ReadAllData,
-            Right::Write => Privilege::WriteAllData,
-            Right::Measure | Right::Monitor => Privilege::Monitor,
-            Right::Any | Right::Define => {
-                return Err(error.with_hint("Only superusers can do this."));
-            }
-        };
-        let hint = format_args!("A superuser can allow it: GRANT {privilege} TO {}.", self.name());
-        Err(error.with_hint(hint))
+        if self.allows(right, object) { Ok(()) } else { Err(object.refusal(right, self.name())) }
     }
+
+    /// Refuses a change of a table's rows.
+    pub(crate) fn check_change(&self, needed: &ChangeRights, table: &Table) -> Result<(), Error> {
+        needed.iter().try_for_each(|right| self.check(right, Object::Table(table)))
+    }
+
+    /// Refuses to drop an object unless the role owns it or its schema.
+    pub(crate) fn check_drop(&self, object: Object<'_>, schema: &str) -> Result<(), Error> {
+        if self.allows(Right::Own, Object::Schema(schema)) {
+            Ok(())
+        } else {
+            self.check(Right::Own, object)
+        }
+    }
+
+    /// Returns true if `information_schema` shows a relation: the role may measure it or has any privilege on it.
+    pub(crate) fn knows_of(&self, relation: Relation<'_>) -> bool {
+        self.allows(Right::Measure, relation.into())
+            || self
+                .access_list(relation.into())
+                .is_some_and(|list| self.has_any(list.kind.all_privileges(), relation.into()))
+    }
+
+    fn owns(&self, object: Object<'_>) -> bool {
+        match object {
+            Object::Owned { owner, .. } => self.inherits_from(owner),
+            _ => self.access_list(object).is_some_and(|list| self.inherits_from(&list.owner)),
+        }
+    }
+
+    fn access_list(&self, object: Object<'_>) -> Option<AccessList<'_>> {
+        let catalog = self.catalog();
+        catalog.access_list(&match object {
+            Object::Schema(DEFAULT_CHUNK_SCHEMA) => return None,
+            Object::Schema(name) => AclObject::Schema(catalog.database_id(), name.to_owned()),
+            Object::Database(name) => AclObject::Database(catalog.database_named(name)?.id),
+            other => AclObject::Relation(other.relation()?.id()),
+        })
+    }
+
+    fn inherited_roles(&self) -> Vec<&str> {
+        self.catalog().inherited_roles(self.name())
+    }
+
+    fn own_database(&self) -> Object<'_> {
+        Object::Database(self.catalog().database_name())
+    }
+
+    fn catalog(&self) -> &Catalog {
+        &self.image.catalog
+    }
+}
+
+/// Returns a role that has not expired, without its password. `now_us` is the time in microseconds since the Unix epoch.
+pub(crate) fn valid_role(catalog: &Catalog, name: &str, now_us: i64) -> Result<Role, Error> {
+    let unknown = || Error::of("28000", format_args!("role \"{name}\" does not exist"));
+    let role = catalog.role(name).ok_or_else(unknown)?;
+    if is_expired(&role, now_us) {
+        return Err(Error::of("28000", format_args!("role \"{name}\" has expired"))
+            .with_hint("A superuser can change this by ALTER ROLE … VALID UNTIL."));
+    }
+    Ok(Role { password: None, ..role })
 }
 
 /// Refuses a client whose certificate was revoked.
@@ -204,16 +303,10 @@ pub(crate) fn is_expired(role: &Role, now_us: i64) -> bool {
     role.valid_until_us.is_some_and(|until| until <= now_us)
 }
 
-/// Returns the right that a command of a session needs. Everything is left to superusers, except that each role may
-/// change its own password.
-pub(crate) fn right_of_command(command: &Command, rights: &Rights) -> Right {
-    match command {
-        Command::AlterRole { name, changes }
-            if name == rights.name()
-                && changes.iter().all(|change| matches!(change, RoleChange::Password(_))) =>
-        {
-            Right::Any
-        }
-        _ => Right::Define,
-    }
+fn denied(message: impl std::fmt::Display) -> Error {
+    Error::of(INSUFFICIENT_PRIVILEGE, message)
+}
+
+fn require(is_allowed: bool, message: impl std::fmt::Display) -> Result<(), Error> {
+    if is_allowed { Ok(()) } else { Err(denied(message)) }
 }

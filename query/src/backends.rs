@@ -16,7 +16,7 @@ use std::{
 };
 
 use chrono::{DateTime, Utc};
-use hypertide_meta::catalog::{Role, RoleId};
+use hypertide_meta::catalog::{DatabaseId, Role, RoleId};
 use hypertide_proto::{ids::AccessId, tls::random_bytes};
 use hypertide_sql::parser::role::without_password;
 use serde::{Deserialize, Serialize};
@@ -24,9 +24,9 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{Error, SqlState};
 
-/// Maximum number of connections of the PostgreSQL protocol that have logged in.
+/// Maximum number of connections of the PostgreSQL protocol that have logged in: `max_connections`.
 const CONNECTIONS_MAX: usize = 500;
-/// Number of them that only superusers get.
+/// Number of them that only superusers get: `superuser_reserved_connections`.
 const RESERVED_CONNECTIONS: usize = 3;
 /// Size of the range of pids of one access node.
 const PIDS_OF_NODE: i32 = 1_000_000;
@@ -121,6 +121,12 @@ pub(crate) struct Activity {
     pub(crate) transaction_began: Option<DateTime<Utc>>,
     pub(crate) changed: DateTime<Utc>,
     pub(crate) application: String,
+    /// The database; `None` until the backend has a session.
+    #[serde(default)]
+    pub(crate) database: Option<DatabaseId>,
+    /// `None` for a connection without TLS.
+    #[serde(default)]
+    pub(crate) cipher_suite: Option<String>,
     #[serde(skip)]
     cancel: CancellationToken,
 }
@@ -178,6 +184,8 @@ impl Backends {
             transaction_began: None,
             changed: now,
             application: String::new(),
+            cipher_suite: None,
+            database: None,
             cancel: CancellationToken::new(),
         };
         let backend = Arc::new(Backend {
@@ -199,6 +207,11 @@ impl Backends {
     /// Returns all backends, ordered by number.
     pub(crate) fn all(&self) -> Vec<Arc<Backend>> {
         self.lock().by_pid.values().cloned().collect()
+    }
+
+    /// Returns the number of backends in a database.
+    pub(crate) fn count_in(&self, database: DatabaseId) -> usize {
+        self.all().iter().filter(|backend| backend.lock().database == Some(database)).count()
     }
 
     /// Returns the backend with this number.
@@ -282,6 +295,11 @@ impl Backend {
         BackendReport { pid, role: self.role.clone(), role_id, protocol, client, began, activity }
     }
 
+    /// Notes the database of the backend's session.
+    pub(crate) fn set_database(&self, database: DatabaseId) {
+        self.lock().database = Some(database);
+    }
+
     /// Cancels the running statement or ends the backend.
     pub(crate) fn signal(&self, signal: BackendSignal) {
         match signal {
@@ -316,6 +334,11 @@ impl Backend {
         if activity.application != application {
             application.clone_into(&mut activity.application);
         }
+    }
+
+    /// Notes the encryption of the connection, for `pg_stat_ssl`.
+    pub(crate) fn set_cipher_suite(&self, name: Option<&str>) {
+        self.lock().cipher_suite = name.map(str::to_owned);
     }
 
     /// Notes that the backend waits for its client.

@@ -13,6 +13,8 @@ pub(crate) mod append_snapshot;
 pub(crate) mod bound_caggs;
 pub(crate) mod change_setting;
 pub(crate) mod compiled;
+pub(crate) mod cursors;
+pub(crate) mod database;
 mod engine;
 pub(crate) mod exported_snapshots;
 pub(crate) mod foreign_keys;
@@ -29,6 +31,7 @@ mod session_schema;
 pub(crate) mod sizes;
 mod staging;
 pub(crate) mod statement_cache;
+mod statistics;
 pub(crate) mod table_locks;
 pub(crate) mod transaction_block;
 pub(crate) mod write_id;
@@ -38,7 +41,6 @@ pub(crate) use frame::Frame;
 pub use notice::Notice;
 
 use std::{
-    collections::BTreeMap,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -54,7 +56,6 @@ use hypertide_sql::{parser::Statement, pg_types::pg_type::PgType};
 
 use crate::{
     Error, OwnRows, Snapshot, SqlState, TransactionStatus,
-    access::{Object, right_of_command},
     backends::Backend,
     locks::SessionLocks,
     metrics,
@@ -131,7 +132,8 @@ pub struct Session {
     pub(crate) block: TransactionBlock,
     /// Hash of the TRUNCATE and DROP statements since the write id was set.
     removals_hash: u128,
-    pub(crate) named: BTreeMap<String, Arc<Prepared>>,
+    pub(crate) named: statement_cache::named::NamedStatements,
+    pub(crate) cursors: cursors::SessionCursors,
     pub(crate) taken_values: Arc<TakenValues>,
     notices: Vec<Notice>,
     /// The statement that is prepared or runs.
@@ -150,8 +152,10 @@ pub struct Session {
     pub(crate) ends_with_call: bool,
     pub(crate) locks: SessionLocks,
     pub(crate) ddl_fences: DdlFences,
+    pub(crate) temp_schema: Option<database::TempSchema>,
     /// Place of the session in `pg_stat_activity`; `None` for a session without a client.
     backend: Option<Arc<Backend>>,
+    tally: statistics::SessionTally,
     _counted: metrics::CountedSession,
 }
 
@@ -175,6 +179,7 @@ impl Session {
             user_id: engine.catalog.image().catalog.role(user).map(|role| role.id),
             locks: SessionLocks::new(Arc::clone(&engine.locks), waiter.clone()),
             ddl_fences: DdlFences::default(),
+            temp_schema: None,
             engine,
             settings,
             user: user.to_owned(),
@@ -182,7 +187,8 @@ impl Session {
             is_fetched_in_parts: false,
             block: TransactionBlock::default(),
             removals_hash: 0,
-            named: BTreeMap::new(),
+            named: statement_cache::named::NamedStatements::default(),
+            cursors: cursors::SessionCursors::default(),
             taken_values: Arc::default(),
             notices: Vec::new(),
             current: CurrentStatement::default(),
@@ -194,14 +200,17 @@ impl Session {
             counted_calls: Arc::default(),
             ends_with_call: false,
             backend: None,
+            tally: statistics::SessionTally::default(),
             _counted: metrics::CountedSession::new(),
         }
     }
 
     /// Makes the session's statements those of a backend.
     pub(crate) fn set_backend(&mut self, backend: Arc<Backend>) {
+        backend.set_database(self.engine.scope().database);
         self.waiter.set_backend(&backend);
         self.backend = Some(backend);
+        self.tally.connect();
     }
 
     /// Returns the shared state of the access node.
@@ -251,6 +260,7 @@ impl Session {
     /// Notes that a statement begins.
     pub(crate) fn begin_statement(&mut self) -> Instant {
         self.running = true;
+        self.tally.begin_statement(self.block.is_explicit());
         self.ddl_fences.is_in_block = self.block.status() != TransactionStatus::Idle;
         self.waiter.set_limits(WaitLimits {
             deadline: self.deadline(),
@@ -268,7 +278,9 @@ impl Session {
         result: Result<T, Error>,
     ) -> Result<T, Error> {
         self.running = false;
-        metrics::statement_took(began.elapsed());
+        let took = began.elapsed();
+        metrics::statement_took(took);
+        self.count_statement(began, took, result.as_ref().err());
         if result.is_err() {
             self.fail();
         }
@@ -309,10 +321,13 @@ impl Session {
 
     /// Ends the session and rolls back an open transaction.
     pub async fn close(&mut self) {
+        self.count_close();
         self.fail();
+        self.cursors.close_all();
         self.block = TransactionBlock::default();
         self.end_staging();
         self.settings.end(false);
+        self.temp_schema = None;
         self.locks.close().await;
     }
 }
@@ -519,8 +534,13 @@ impl Session {
     /// Proposes a command to the Raft log, waits until this node has applied it, and returns the outcome. In a
     /// transaction block, changes of tables take effect for this session only until COMMIT.
     pub(crate) async fn propose(&mut self, command: Command) -> Result<Outcome, Error> {
-        let rights = self.rights(&self.engine.catalog.image())?;
-        rights.check(right_of_command(&command, &rights), Object::Catalog)?;
+        self.rights(&self.engine.catalog.image())?.check_command(&command)?;
+        self.propose_implied(command).await
+    }
+
+    /// Like [`Self::propose`], for a command that needs no right because another change implies it, as CASCADE does.
+    pub(crate) async fn propose_implied(&mut self, command: Command) -> Result<Outcome, Error> {
+        self.temp_schema.iter().try_for_each(|schema| schema.check_command(&command))?;
         Box::pin(self.lock_for_command(&command)).await?;
         let mut deadline = self.commit_deadline();
         let sequence = command.altered_sequence();
@@ -542,6 +562,9 @@ impl Session {
         }
         let (index, answer) = self.engine.catalog.propose(command, deadline).await?;
         let outcome = answer?;
+        if let Some(schema) = &mut self.temp_schema {
+            schema.note_outcome(&outcome);
+        }
         let image = self.engine.catalog.applied(index, deadline).await?;
         self.changed_at(index);
         match staged {
@@ -567,6 +590,7 @@ impl Session {
         let mut writer = self.block.lend_writer(&self.engine);
         writer.set_waiter(&self.waiter);
         writer.references.clear_statement();
+        writer.changes.clear();
         writer.repeats_reads = self.repeats_reads();
         Ok(writer)
     }
@@ -584,10 +608,14 @@ impl Session {
         {
             Box::pin(self.check_statement_keys(&mut writer)).await?;
         }
+        let changes = std::mem::take(&mut writer.changes);
         if self.block.status() != TransactionStatus::Open {
             return Ok(
                 match Box::pin(self.commit_writes(Some(writer.into_inner()), identified)).await? {
-                    Committed::Now(_) | Committed::Empty => rows,
+                    Committed::Now(_) | Committed::Empty => {
+                        self.count_changes(&changes);
+                        rows
+                    }
                     Committed::Before(rows) => rows,
                 },
             );
@@ -601,6 +629,7 @@ impl Session {
                     Box::pin(writer.flush_statement(deadline)).await?;
                 }
                 writer.end_statement().await;
+                self.count_changes(&changes);
                 self.block.keep_writer(writer.into_inner());
             }
         }

@@ -7,6 +7,7 @@ mod functions;
 mod interrupt;
 mod memory;
 mod reference;
+mod scopes;
 mod scripts;
 mod series_queries;
 mod statement_cache;

@@ -2,13 +2,15 @@
 
 use std::{fmt::Write as _, path::PathBuf, sync::Arc, time::Instant};
 
+use anyhow::Context;
 use indicatif::{HumanBytes, HumanCount};
 
 use super::{
     Place,
+    databases::list_databases,
     draft::Draft,
-    manifest::{Manifest, Schema, Table as Listed, hex},
-    read::{self, Files, read},
+    manifest::{MANIFEST_FILE, Manifest, SavedDatabase, Schema, Stored, Table as Listed, hex},
+    read::{Files, read},
     snapshot::{Snapshot, Table, qualified},
 };
 
@@ -31,12 +33,64 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
     let start = Instant::now();
     let draft = Draft::begin(&args.to)?;
     let snapshot = Arc::new(Snapshot::open(&args.cluster).await?);
+    let mut manifest = save_tables(&args, &snapshot, &draft).await?;
+    let mut tables = manifest.tables.clone();
+    if args.table.is_empty() && args.cluster.target.login()?.database.is_none() {
+        for (number, (mut database, needs_dir)) in
+            (1..).zip(list_databases(&snapshot.holder).await?)
+        {
+            if needs_dir {
+                let saved = save_database(&args, &snapshot, &draft, &mut database, number).await;
+                tables.extend(saved.with_context(|| format!("database {}", database.name))?);
+            }
+            manifest.add_database(database);
+        }
+    }
+    let files = tables.iter().flat_map(|table| &table.files);
+    let bytes: u64 = files.map(|file| file.file.bytes).sum();
+    draft.publish(&manifest)?;
+    say!(
+        "{} tables, {} rows, {} at snapshot {} in {:.1} s: {}",
+        tables.len(),
+        HumanCount(tables.iter().map(|table| table.rows).sum()),
+        HumanBytes(bytes),
+        snapshot.index,
+        start.elapsed().as_secs_f64(),
+        args.to.display()
+    );
+    Ok(())
+}
+
+/// Writes the backup of another database into the draft, and returns its tables.
+async fn save_database(
+    args: &Args,
+    snapshot: &Snapshot,
+    outer: &Draft,
+    database: &mut SavedDatabase,
+    number: usize,
+) -> anyhow::Result<Vec<Listed>> {
+    let snapshot =
+        Arc::new(snapshot.in_database(&args.cluster.in_database(&database.name)?).await?);
+    let dir = format!("databases/{number:04}");
+    let draft = Draft::begin(&outer.dir().join(&dir))?;
+    let manifest = save_tables(args, &snapshot, &draft).await?;
+    draft.publish(&manifest)?;
+    database.manifest = Some(Stored::of(format!("{dir}/{MANIFEST_FILE}"), &manifest.to_bytes()?));
+    Ok(manifest.tables)
+}
+
+/// Writes the definitions and rows of the snapshot's database.
+async fn save_tables(
+    args: &Args,
+    snapshot: &Arc<Snapshot>,
+    draft: &Draft,
+) -> anyhow::Result<Manifest> {
     let tables = snapshot.tables(&args.table).await?;
     let mut others = snapshot.other_definitions().await?;
     if !args.table.is_empty() {
         others = foreign_keys_among(&tables, others);
     }
-    let (text, statements_before_rows) = schema_text(&snapshot, &tables, &others);
+    let (text, statements_before_rows) = schema_text(snapshot, &tables, &others);
     let file = draft.write_schema(&text)?;
     let schema = Schema { file, statements_before_rows };
     let mut manifest = Manifest::new(snapshot.cluster.clone(), snapshot.index, schema);
@@ -44,9 +98,8 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
         .map(|number| Ok((draft.dir().to_owned(), draft.table_dir(number)?)))
         .collect::<anyhow::Result<_>>()?;
     let bar = super::bar("read");
-    let read_rows = read(&snapshot, &tables, &files, (args.cluster.clients, &bar)).await?;
+    let read_rows = read(snapshot, &tables, &files, (args.cluster.clients, &bar)).await?;
     bar.finish_and_clear();
-    let total = read::total(&read_rows);
     for (table, rows) in tables.iter().zip(read_rows) {
         manifest.tables.push(Listed {
             schema: table.schema.clone(),
@@ -57,19 +110,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
             files: rows.written.files,
         });
     }
-    let files = manifest.tables.iter().flat_map(|table| &table.files);
-    let bytes: u64 = files.map(|file| file.file.bytes).sum();
-    draft.publish(&manifest)?;
-    say!(
-        "{} tables, {} rows, {} at snapshot {} in {:.1} s: {}",
-        tables.len(),
-        HumanCount(total.rows),
-        HumanBytes(bytes),
-        snapshot.index,
-        start.elapsed().as_secs_f64(),
-        args.to.display()
-    );
-    Ok(())
+    Ok(manifest)
 }
 
 /// Returns those of the server's statements that add a foreign key between two of the tables, and reports keys to other tables.

@@ -8,9 +8,8 @@ use std::{
 
 use anyhow::{Context, bail};
 use tempfile::TempDir;
-use xxhash_rust::xxh3::xxh3_128;
 
-use super::manifest::{MANIFEST_FILE, Manifest, SCHEMA_FILE, Stored, hex};
+use super::manifest::{MANIFEST_FILE, Manifest, SCHEMA_FILE, Stored};
 
 /// Directory of the data files.
 const DATA_DIR: &str = "data";
@@ -58,8 +57,7 @@ impl Draft {
     /// Writes `schema.sql`, which creates the tables.
     pub(super) fn write_schema(&self, text: &str) -> anyhow::Result<Stored> {
         write(&self.dir().join(SCHEMA_FILE), text.as_bytes())?;
-        let (bytes, checksum) = (text.len() as u64, hex(xxh3_128(text.as_bytes())));
-        Ok(Stored { path: SCHEMA_FILE.to_owned(), bytes, checksum })
+        Ok(Stored::of(SCHEMA_FILE.to_owned(), text.as_bytes()))
     }
 
     /// Writes the manifest, and renames the directory to its final name.

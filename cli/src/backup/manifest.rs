@@ -4,6 +4,7 @@
 //! DIR/manifest.json                   written last
 //!     schema.sql                      creates the tables
 //!     data/<table>/<part>-<file>.arrow.zst
+//!     databases/<number>/             the backup of another database, in the same layout
 //! ```
 //!
 //! The manifest contains a checksum of itself, computed over its content as compact JSON, so that changes to it are
@@ -26,6 +27,8 @@ pub(super) const MANIFEST_FILE: &str = "manifest.json";
 pub(super) const SCHEMA_FILE: &str = "schema.sql";
 /// Version of the backup format.
 const FORMAT: u32 = 1;
+/// Version of a backup with [`Manifest::databases`], which older programs must not skip.
+const DATABASES_FORMAT: u32 = 2;
 
 /// Description of a backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,6 +47,19 @@ pub(super) struct Manifest {
     pub(super) schema: Schema,
     /// The tables.
     pub(super) tables: Vec<Table>,
+    /// The databases that differ from those of a new cluster in more than these tables.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) databases: Vec<SavedDatabase>,
+}
+
+/// A database of a backup.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct SavedDatabase {
+    pub(super) name: String,
+    /// The statements that set its owner, its options and its comment.
+    pub(super) statements: Vec<String>,
+    /// The manifest of its objects; `None` for the default database and for an unused built-in one.
+    pub(super) manifest: Option<Stored>,
 }
 
 /// The file `schema.sql`.
@@ -116,6 +132,12 @@ pub(super) fn hex(hash: u128) -> String {
     format!("{hash:032x}")
 }
 
+impl Stored {
+    pub(super) fn of(path: String, content: &[u8]) -> Self {
+        Self { path, bytes: content.len() as u64, checksum: hex(xxh3_128(content)) }
+    }
+}
+
 impl Table {
     /// Returns true if the rows of the table have this content.
     pub(super) fn agrees(&self, content: Content) -> bool {
@@ -133,7 +155,21 @@ impl Manifest {
     pub(super) fn new(cluster: String, snapshot: u64, schema: Schema) -> Self {
         let created_at = chrono::Utc::now().to_rfc3339_opts(chrono::SecondsFormat::Secs, true);
         let version = env!("CARGO_PKG_VERSION").to_owned();
-        Self { format: FORMAT, version, cluster, snapshot, created_at, schema, tables: Vec::new() }
+        Self {
+            format: FORMAT,
+            version,
+            cluster,
+            snapshot,
+            created_at,
+            schema,
+            tables: Vec::new(),
+            databases: Vec::new(),
+        }
+    }
+
+    pub(super) fn add_database(&mut self, database: SavedDatabase) {
+        self.format = DATABASES_FORMAT;
+        self.databases.push(database);
     }
 
     /// Returns the content of `manifest.json`.
@@ -158,12 +194,12 @@ impl Manifest {
         let sealed: Sealed<serde_json::Value> =
             serde_json::from_slice(bytes).context("not a backup manifest")?;
         let format = sealed.backup.get("format").and_then(serde_json::Value::as_u64);
-        if format != Some(FORMAT.into()) {
+        if format != Some(FORMAT.into()) && format != Some(DATABASES_FORMAT.into()) {
             let found = format.map_or("none".to_owned(), |format| format.to_string());
             let written = sealed.backup.get("version").and_then(|version| version.as_str());
             let written = written.unwrap_or("of unknown version");
             bail!(
-                "the backup has format {found}, written by hypertide {written}, but this program reads format {FORMAT}"
+                "the backup has format {found}, written by hypertide {written}, but this program reads formats up to {DATABASES_FORMAT}"
             );
         }
         let manifest: Self =
@@ -187,7 +223,8 @@ impl Manifest {
     /// Returns all files of the backup.
     fn files(&self) -> impl Iterator<Item = &Stored> {
         let data = self.tables.iter().flat_map(|table| &table.files);
-        std::iter::once(&self.schema.file).chain(data.map(|data| &data.file))
+        let manifests = self.databases.iter().flat_map(|database| &database.manifest);
+        std::iter::once(&self.schema.file).chain(manifests).chain(data.map(|data| &data.file))
     }
 }
 
@@ -249,9 +286,9 @@ pub(super) mod tests {
 
     #[test]
     fn another_format_is_named() {
-        let later = r#"{"checksum":"x","backup":{"format":2,"version":"9.9","what":"else"}}"#;
+        let later = r#"{"checksum":"x","backup":{"format":3,"version":"9.9","what":"else"}}"#;
         let error = refused(later.as_bytes());
-        assert!(error.contains("format 2") && error.contains("9.9"), "{error}");
+        assert!(error.contains("format 3") && error.contains("9.9"), "{error}");
         let none = refused(br#"{"checksum":"x","backup":{}}"#);
         assert!(none.contains("format none"), "{none}");
     }

@@ -18,6 +18,7 @@
 mod content;
 mod create;
 mod data_file;
+mod databases;
 mod draft;
 mod manifest;
 mod present_form;
@@ -44,7 +45,8 @@ pub(crate) enum Verb {
     ///
     /// The directory gets its name when all files are on disk. A backup that was killed leaves a hidden directory
     /// `.NAME.partial-...` next to it, which can be deleted. The backup consists of `manifest.json`, `schema.sql`,
-    /// which creates the tables, and the rows as zstd-compressed Arrow streams.
+    /// which creates the tables, and the rows as zstd-compressed Arrow streams. Each database
+    /// other than hypertide is a backup of its own below `databases/`.
     ///
     /// The cluster keeps the snapshot while the backup runs: rows, chunks and tables that are deleted, dropped or
     /// changed meanwhile remain readable for it, however long it takes, and data nodes may fail and return. The backup
@@ -97,6 +99,10 @@ struct Access {
 }
 
 impl Place {
+    fn in_database(&self, name: &str) -> anyhow::Result<Self> {
+        Ok(Self { target: self.target.in_database(name)?, ..self.clone() })
+    }
+
     /// Returns the addresses given, or else those of the first access node that answers.
     async fn access(&self) -> anyhow::Result<Access> {
         let (pg, flight) = match (&self.pg, &self.flight) {

@@ -16,7 +16,6 @@ use indicatif::ProgressBar;
 use tokio::{sync::mpsc, task::JoinSet};
 
 use super::{
-    content::Content,
     data_file::{Writer, Written, columns},
     manifest::Column,
     snapshot::{Snapshot, Table},
@@ -169,11 +168,4 @@ fn write(mut writer: Writer, mut batches: mpsc::Receiver<RecordBatch>) -> anyhow
         writer.add(&batch)?;
     }
     writer.finish()
-}
-
-/// Returns the total number and hash of the rows.
-pub(super) fn total(rows: &[Rows]) -> Content {
-    let mut total = Content::default();
-    rows.iter().for_each(|table| total.merge(table.written.content));
-    total
 }

@@ -12,15 +12,16 @@ use indicatif::HumanCount;
 use super::{
     Place,
     content::Content,
+    databases::{DatabaseBackup, alters_other_database, create_database, database_exists},
     manifest::{Manifest, SCHEMA_FILE, Table},
     present_form::expected_content,
     read::read,
     restored_table::RestoredTable,
     row_loader::load_rows,
-    schema_file::{check_syntax, read_statements},
+    schema_file::{check_syntax, read_statements, without_comments},
     snapshot::{Snapshot, Table as Source, qualified},
     taken_names::check_names_free,
-    verify::{difference, verify},
+    verify::{difference, verify_databases},
 };
 use crate::{
     load,
@@ -30,7 +31,7 @@ use crate::{
 const FOREIGN_KEY_VIOLATION: &str = "23503";
 
 /// Options of the verb.
-#[derive(Debug, clap::Args)]
+#[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Args {
     /// Directory of the backup.
     #[arg(long, value_name = "DIR")]
@@ -45,18 +46,79 @@ pub(crate) struct Args {
 
 /// Restores the backup.
 pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
-    let start = Instant::now();
-    let manifest = verify(&args.from).await?;
-    let (before, after) = schema(&args, &manifest)?;
-    let saved = args.from.join(SCHEMA_FILE);
-    check_syntax(args.schema.as_ref().unwrap_or(&saved)).await?;
+    let (outer, mut others) = verify_databases(&args.from).await?;
+    let mut databases = outer.manifest.databases.as_slice();
+    if args.cluster.target.login()?.database.is_some() {
+        for DatabaseBackup { dir, .. } in others.drain(..) {
+            say!("left out, since --database restores only one database: {}", dir.display());
+        }
+        databases = &[];
+    }
+    // An edited schema file is refused before any connection.
+    schema(&args, &outer.manifest)?;
+    check_syntax(args.schema.as_ref().unwrap_or(&args.from.join(SCHEMA_FILE))).await?;
     let client = load::connect(&args.cluster.access().await?.pg).await?;
-    check_names_free(&client, &manifest, &read_statements(&saved)?).await?;
-    drop(client);
+    client.batch_execute("SET idle_session_timeout = 0").await.context("set a timeout")?;
+    let mut planned = Vec::new();
+    for backup in std::iter::once(&outer).chain(&others) {
+        let args = args.of_database(backup)?;
+        let missing = match &backup.name {
+            Some(name) if !database_exists(&client, name).await? => Some(name),
+            Some(_) | None => None,
+        };
+        if missing.is_none() {
+            let client = load::connect(&args.cluster.access().await?.pg).await?;
+            let saved = read_statements(&args.from.join(SCHEMA_FILE))?;
+            backup.name_in(check_names_free(&client, &backup.manifest, &saved).await)?;
+        }
+        planned.push((backup, args, missing));
+    }
+    let mut role_settings = Vec::new();
+    for (backup, args, missing) in planned {
+        if let Some(name) = &backup.name {
+            say!("database {name}, from {}:", backup.dir.display());
+        }
+        if let Some(name) = missing {
+            create_database(&client, name).await?;
+        }
+        role_settings.extend(backup.name_in(restore_tables(&args, &backup.manifest).await)?);
+    }
+    for statement in role_settings {
+        client.batch_execute(&statement).await.context(statement)?;
+    }
+    for database in databases {
+        database.restore_options(&client).await?;
+    }
+    Ok(())
+}
+
+impl Args {
+    /// Returns the options that restore one database of the backup.
+    fn of_database(&self, backup: &DatabaseBackup) -> anyhow::Result<Self> {
+        let Some(name) = &backup.name else { return Ok(self.clone()) };
+        Ok(Self {
+            from: backup.dir.clone(),
+            schema: None,
+            cluster: self.cluster.in_database(name)?,
+        })
+    }
+}
+
+/// Restores one database. Returns the statements with the settings of roles, which must not reach the sessions of the restore.
+async fn restore_tables(args: &Args, manifest: &Manifest) -> anyhow::Result<Vec<String>> {
+    let start = Instant::now();
+    let (before, mut after) = schema(args, manifest)?;
+    let login = args.cluster.target.login()?;
+    let own = login.database.as_deref().unwrap_or(hypertide_sql::DATABASE);
+    for statement in after.extract_if(.., |statement| alters_other_database(statement, own)) {
+        say!("left out, since the restore fills database {own}: {statement}");
+    }
+    let is_setting = |text: &mut String| without_comments(text).starts_with("ALTER ROLE ");
+    let role_settings = after.extract_if(.., is_setting).collect();
     let tables = manifest.tables.iter().cloned().map(RestoredTable::new).map(Arc::new);
     let tables: Vec<Arc<RestoredTable>> = tables.collect();
     let mut done = Vec::new();
-    if let Err(error) = fill(&args, &tables, (&before, &after), &mut done).await {
+    if let Err(error) = fill(args, &tables, (&before, &after), &mut done).await {
         let cleanup = cleanup_statements(&tables, &done);
         return Err(
             error.context(format!("the restore failed; before you run it again: {cleanup}"))
@@ -73,7 +135,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
         manifest.snapshot,
         start.elapsed().as_secs_f64()
     );
-    Ok(())
+    Ok(role_settings)
 }
 
 /// Returns the statements that drop the restored tables, some of which the statements `done` have made materialized views.

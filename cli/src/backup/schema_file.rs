@@ -13,6 +13,12 @@ pub(super) fn read_statements(path: &Path) -> anyhow::Result<Vec<String>> {
     Ok(statements(&text).map(str::to_owned).collect())
 }
 
+/// Returns a statement without the comments before it.
+pub(super) fn without_comments(statement: &str) -> String {
+    let is_comment = |line: &&str| line.starts_with("--") || line.trim().is_empty();
+    statement.split_inclusive('\n').skip_while(is_comment).collect()
+}
+
 /// Refuses a schema file with a statement that the server cannot parse.
 pub(super) async fn check_syntax(path: &Path) -> anyhow::Result<()> {
     let statements = read_statements(path)?;

@@ -3,6 +3,7 @@
 //! It is exported by a transaction on one connection, which stays open until this value is dropped.
 
 use anyhow::{Context, bail};
+use hypertide_sql::functions::quote_literal;
 
 use super::Place;
 use crate::{load, login::SqlAddress, sql::Client};
@@ -10,7 +11,8 @@ use crate::{load, login::SqlAddress, sql::Client};
 /// An exported snapshot.
 pub(super) struct Snapshot {
     /// Connection whose transaction holds the snapshot.
-    holder: tokio_postgres::Client,
+    pub(super) holder: tokio_postgres::Client,
+    pg: SqlAddress,
     flight: SqlAddress,
     name: String,
     /// Index of the last Raft log entry that the snapshot includes.
@@ -67,12 +69,7 @@ impl Snapshot {
     /// Opens a snapshot of all committed rows.
     pub(super) async fn open(place: &Place) -> anyhow::Result<Self> {
         let access = place.access().await?;
-        let holder = load::connect(&access.pg).await?;
-        // This connection is idle while the others read.
-        let patient = "SET idle_in_transaction_session_timeout = 0";
-        holder.batch_execute(patient).await.context("set a timeout")?;
-        let begin = "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY";
-        holder.batch_execute(begin).await.context("begin a transaction")?;
+        let holder = begin_reading(&access.pg).await?;
         let sql = "SELECT pg_export_snapshot(), hypertide_snapshot(), hypertide_cluster()";
         let row = holder.query_one(sql, &[]).await;
         let row = row.map_err(in_words).context("export a snapshot")?;
@@ -81,7 +78,24 @@ impl Snapshot {
         let index =
             u64::try_from(index).context("the server returned no index for the snapshot")?;
         let cluster = row.try_get(2).context("the server returned no cluster id")?;
-        Ok(Self { holder, flight: access.flight, name, index, cluster })
+        Ok(Self { holder, pg: access.pg, flight: access.flight, name, index, cluster })
+    }
+
+    /// Opens the same snapshot in the database of `place`. It lasts no longer than this one.
+    pub(super) async fn in_database(&self, place: &Place) -> anyhow::Result<Self> {
+        let pg = SqlAddress { login: place.target.login()?, ..self.pg.clone() };
+        let flight = SqlAddress { login: place.target.login()?, ..self.flight.clone() };
+        let holder = begin_reading(&pg).await?;
+        let import = format!("SET TRANSACTION SNAPSHOT {}", quote_literal(&self.name));
+        holder.batch_execute(&import).await.map_err(in_words).context("import the snapshot")?;
+        Ok(Self {
+            holder,
+            pg,
+            flight,
+            name: self.name.clone(),
+            index: self.index,
+            cluster: self.cluster.clone(),
+        })
     }
 
     /// Opens a connection that reads at this snapshot.
@@ -141,6 +155,17 @@ impl Snapshot {
         let rows = self.holder.query(sql, &[]).await.map_err(in_words).context("list the views")?;
         Ok(rows.iter().map(|row| row.try_get(0)).collect::<Result<_, _>>()?)
     }
+}
+
+/// Opens a connection with a transaction that can hold a snapshot.
+async fn begin_reading(at: &SqlAddress) -> anyhow::Result<tokio_postgres::Client> {
+    let holder = load::connect(at).await?;
+    // This connection is idle while the others read.
+    let patient = "SET idle_in_transaction_session_timeout = 0; SET statement_timeout = 0";
+    holder.batch_execute(patient).await.context("set a timeout")?;
+    let begin = "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY";
+    holder.batch_execute(begin).await.context("begin a transaction")?;
+    Ok(holder)
 }
 
 /// Returns the definitions of all tables, as seen by this connection.

@@ -9,6 +9,7 @@ use hypertide_sql::functions::quote_literal;
 
 use super::{
     manifest::Manifest,
+    schema_file::without_comments,
     snapshot::{in_words, qualified},
 };
 
@@ -55,10 +56,7 @@ pub(super) async fn check_names_free(
 
 impl SortedStatements {
     fn new(statements: &[String]) -> Self {
-        let is_comment = |line: &&str| line.starts_with("--") || line.trim().is_empty();
-        let bare =
-            |statement: &String| statement.split_inclusive('\n').skip_while(is_comment).collect();
-        let mut statements: Vec<String> = statements.iter().map(bare).collect();
+        let mut statements: Vec<_> = statements.iter().map(|text| without_comments(text)).collect();
         statements.sort_unstable();
         Self(statements)
     }

@@ -13,6 +13,7 @@ use indicatif::{HumanBytes, HumanCount};
 use super::{
     content::Content,
     data_file::{check_bytes, read},
+    databases::DatabaseBackup,
     manifest::{DataFile, Manifest, SCHEMA_FILE, Table, hex},
     schema_file::check_syntax,
 };
@@ -28,25 +29,42 @@ pub(crate) struct Args {
 /// Verifies the backup.
 pub(crate) async fn run(args: &Args) -> anyhow::Result<()> {
     let start = Instant::now();
-    let manifest = verify(&args.dir).await?;
+    let (outer, others) = verify_databases(&args.dir).await?;
     check_syntax(&args.dir.join(SCHEMA_FILE)).await?;
-    let rows = manifest.tables.iter().map(|table| table.rows).sum();
-    let files = manifest.tables.iter().flat_map(|table| &table.files);
+    let tables = std::iter::once(&outer).chain(&others).flat_map(|backup| &backup.manifest.tables);
+    let rows = tables.clone().map(|table| table.rows).sum();
+    let files = tables.clone().flat_map(|table| &table.files);
     let bytes = files.map(|file| file.file.bytes).sum();
     say!(
         "{}: verified {} tables, {} rows, {} at snapshot {} in {:.1} s, found no problem",
         args.dir.display(),
-        manifest.tables.len(),
+        tables.count(),
         HumanCount(rows),
         HumanBytes(bytes),
-        manifest.snapshot,
+        outer.manifest.snapshot,
         start.elapsed().as_secs_f64()
     );
     Ok(())
 }
 
-/// Reads all files of a backup. Prints every problem to standard error, and returns an error if there is one.
-pub(super) async fn verify(dir: &Path) -> anyhow::Result<Manifest> {
+/// Verifies a backup and those of its other databases, and returns them in this order.
+pub(super) async fn verify_databases(
+    dir: &Path,
+) -> anyhow::Result<(DatabaseBackup, Vec<DatabaseBackup>)> {
+    let manifest = verify(dir).await?;
+    let mut others = Vec::new();
+    for database in &manifest.databases {
+        if let Some(dir) = database.dir(dir) {
+            let manifest = verify(&dir).await?;
+            check_syntax(&dir.join(SCHEMA_FILE)).await?;
+            others.push(DatabaseBackup { name: Some(database.name.clone()), dir, manifest });
+        }
+    }
+    Ok((DatabaseBackup { name: None, dir: dir.to_owned(), manifest }, others))
+}
+
+/// Reads all files of one database. Prints every problem to standard error, and returns an error if there is one.
+async fn verify(dir: &Path) -> anyhow::Result<Manifest> {
     let manifest = Manifest::read(dir)?;
     let problems = problems(dir, &manifest).await?;
     problems.iter().for_each(|problem| note!("{problem}"));
@@ -60,9 +78,11 @@ pub(super) async fn verify(dir: &Path) -> anyhow::Result<Manifest> {
 /// Returns a description of every problem.
 async fn problems(dir: &Path, manifest: &Manifest) -> anyhow::Result<Vec<String>> {
     let mut problems = Vec::new();
-    let schema = &manifest.schema.file;
-    if let Err(error) = check_bytes(dir, schema) {
-        problems.push(format!("{}: {error:#}", schema.path));
+    let manifests = manifest.databases.iter().flat_map(|database| &database.manifest);
+    for file in manifests.chain([&manifest.schema.file]) {
+        if let Err(error) = check_bytes(dir, file) {
+            problems.push(format!("{}: {error:#}", file.path));
+        }
     }
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     for table in &manifest.tables {

@@ -229,7 +229,7 @@ fn tell(rebuilt: &Rebuilt, undecided: usize) {
     let rows: u64 = catalog.chunks().map(|chunk| chunk.rows).sum();
     say!(
         "found {} tables, {} chunks with {rows} committed rows, {} data nodes",
-        catalog.tables().count(),
+        catalog.all_tables().count(),
         catalog.chunks().count(),
         catalog.data_nodes().count()
     );

@@ -50,6 +50,9 @@ pub(crate) struct LoginArgs {
     /// Role to log in as [default: hypertide].
     #[arg(long, env = "HYPERTIDE_ROLE", value_name = "ROLE")]
     pub(crate) role: Option<String>,
+    /// Database to work in [default: hypertide; for a backup, all].
+    #[arg(long, value_name = "NAME")]
+    pub(crate) database: Option<String>,
     /// File with the role's password [default: a certificate, PGPASSWORD, the file `password` next to ca.crt, or a
     /// question].
     #[arg(long, value_name = "FILE")]
@@ -57,8 +60,11 @@ pub(crate) struct LoginArgs {
 }
 
 /// Certificates and password of a command.
+#[derive(Clone)]
 pub(crate) struct Login {
     role: String,
+    /// The database that the user has named.
+    pub(crate) database: Option<String>,
     /// Certificate to present, if there is one.
     identity: Option<Arc<Identity>>,
     /// Content of `ca.crt`; `None` for an open cluster.
@@ -68,7 +74,7 @@ pub(crate) struct Login {
     /// File that may lie next to `ca.crt`.
     beside: Option<PathBuf>,
     /// The password, once it was needed.
-    password: OnceLock<Password>,
+    password: Arc<OnceLock<Password>>,
 }
 
 /// A password and the place where it was found. `Debug` hides the password.
@@ -111,8 +117,16 @@ impl Login {
             )));
         }
         let beside = place.filter(|_| role == ROLE_DEFAULT).map(|place| place.join(PASSWORD_FILE));
-        let (given, password) = (args.password_file.clone(), OnceLock::new());
-        Ok(Self { role, identity, authority, given, beside, password })
+        let (given, password) = (args.password_file.clone(), Arc::default());
+        Ok(Self {
+            role,
+            database: args.database.clone(),
+            identity,
+            authority,
+            given,
+            beside,
+            password,
+        })
     }
 
     /// Returns the role.

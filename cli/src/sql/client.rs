@@ -35,6 +35,8 @@ use crate::login::{Login, SqlAddress};
 
 /// Header with the login of a call.
 const AUTHORIZATION: &str = "authorization";
+/// Header with the database of a call.
+const DATABASE: &str = "x-database";
 /// Age at which a token is replaced, long before it expires.
 const TOKEN_AGE_MAX: Duration = Duration::from_secs(3600);
 
@@ -96,6 +98,9 @@ impl Client {
             token.set_sensitive(true);
             request.metadata_mut().insert(AUTHORIZATION, token);
         }
+        if let Some(name) = &self.login.database {
+            request.metadata_mut().insert(DATABASE, name.parse()?);
+        }
         let answer = self.flight.inner_mut().do_action(request).await;
         Ok(answer.map_err(|status| status_in_words(&status))?.into_inner())
     }
@@ -107,6 +112,9 @@ impl Client {
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
         let mut flight = FlightSqlServiceClient::new_from_inner(flight);
+        if let Some(name) = &at.login.database {
+            flight.set_header(DATABASE, name);
+        }
         // The first call shows whether the server is reachable.
         let password = at.login.password()?.unwrap_or_default();
         let shaken = log_in(&mut flight, (at.login.role(), password)).await;

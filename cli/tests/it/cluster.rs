@@ -262,9 +262,14 @@ impl Drop for Cluster {
 
 /// Connects to a PostgreSQL endpoint.
 pub(crate) async fn connect(address: &str) -> Client {
+    connect_to(address, "hypertide").await
+}
+
+/// Connects to a database at a PostgreSQL endpoint.
+pub(crate) async fn connect_to(address: &str, database: &str) -> Client {
     let (host, port) = address.rsplit_once(':').expect("it is host:port");
     let settings =
-        format!("host={host} port={port} user=hypertide dbname=hypertide connect_timeout=10");
+        format!("host={host} port={port} user=hypertide dbname='{database}' connect_timeout=10");
     let (client, connection) = tokio_postgres::connect(&settings, NoTls).await.expect("it serves");
     tokio::spawn(async move {
         let _ = connection.await;

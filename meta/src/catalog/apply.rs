@@ -3,7 +3,7 @@
 use hypertide_proto::ids::Csn;
 
 use super::{
-    Catalog, Changes, Command, Outcome, Reject, RowKey, clock::LeaderTime,
+    Catalog, Changes, ChunkState, Command, Outcome, Reject, RowKey, clock::LeaderTime,
     nodes::access::Endpoints, nodes::data::Arrival, relations::table::NewTable,
 };
 
@@ -59,10 +59,26 @@ impl Catalog {
         Ok(outcome)
     }
 
-    /// Dispatches the command. Each callee checks everything before it writes anything.
-    #[expect(clippy::too_many_lines, reason = "a line or two for each command")]
+    /// Runs a command in the scope, if the cluster has its version.
     pub(crate) fn run(&mut self, command: &Command, step: &mut Step) -> Result<Outcome, Reject> {
         self.check_version_of(command)?;
+        if self.scope.is_default() || !command.can_be_staged() {
+            return self.dispatch(command, step);
+        }
+        self.check_scope()?;
+        match self.scope.temporary {
+            Some(_) => self.run_beside_temp_schema(command, step),
+            None => self.dispatch(command, step),
+        }
+    }
+
+    /// Dispatches the command. Each callee checks everything before it writes anything.
+    #[expect(clippy::too_many_lines, reason = "a line or two for each command")]
+    pub(super) fn dispatch(
+        &mut self,
+        command: &Command,
+        step: &mut Step,
+    ) -> Result<Outcome, Reject> {
         match command {
             Command::RegisterAccess { id, rpc, pg, flight, http } => {
                 self.register_access(*id, Endpoints { rpc, pg, flight, http }, step)
@@ -85,6 +101,7 @@ impl Catalog {
             Command::ChangeDimension { table, change } => {
                 self.change_dimension(*table, change, step)
             }
+            &Command::ReplaceChunks { table, snapshot: at } => self.replace_chunks(table, at, step),
             Command::RequireChunks { table, chunks } => self.require_chunks(*table, chunks),
             Command::DropTables { tables } => self.drop_tables(tables, step),
             Command::TruncateTables { tables } => self.truncate_tables(tables, step),
@@ -137,7 +154,10 @@ impl Catalog {
             Command::MoveBuckets(moves) => Ok(self.move_buckets(moves, step)),
             Command::PinChunks { chunks, pinned } => Ok(self.pin_chunks(chunks, *pinned, step)),
             Command::AcceptLoss { rid, held, rows } => self.accept_loss(*rid, (held, *rows), step),
-            Command::Seal { chunk, epoch } => self.seal(*chunk, *epoch, step),
+            Command::Seal { chunk, epoch } => self.seal(*chunk, *epoch, ChunkState::Sealed, step),
+            Command::BeginSeal { chunk, epoch } => {
+                self.seal(*chunk, *epoch, ChunkState::Sealing, step)
+            }
             Command::AskCompression { chunks, compress } => {
                 self.ask_compression(chunks, *compress, step)
             }
@@ -166,6 +186,11 @@ impl Catalog {
             Command::AddToken { hash, expires_ms } => self.add_token(*hash, *expires_ms, step),
             Command::UseToken { hash, request } => self.use_token(*hash, *request, step),
             Command::RevokeCertificates(target) => self.revoke_clients(target, step),
+            Command::ChangeAccess(change) => self.change_access(change, step),
+            Command::ChangeDatabase(change) => self.change_database(change, step),
+            Command::InScope { scope, command } => {
+                self.run_in_scope(*scope, |catalog| catalog.run(command, step))
+            }
             Command::ChangeLocks(change) => self.change_locks(change, step),
             Command::RaiseVersion { to } => Ok(self.raise_version(*to, step)),
         }

@@ -34,6 +34,7 @@ impl Catalog {
         self.chunks.values().try_for_each(|chunk| self.check_chunk(chunk))?;
         self.check_ids()?;
         self.check_names()?;
+        self.check_scopes()?;
         self.check_other_relations()?;
         self.check_caggs()?;
         self.check_foreign_keys()?;
@@ -198,16 +199,16 @@ impl Catalog {
     fn check_names(&self) -> Check {
         const RULE: &str = "names are unique";
         let mut names = BTreeSet::new();
-        for relation in self.relations() {
-            hold(RULE, names.insert((relation.schema(), relation.name())), || {
-                relation.to_string()
-            })?;
+        for relation in self.all_relations() {
+            hold(RULE, names.insert(self.name_of(relation)), || relation.to_string())?;
         }
         let mut names = BTreeSet::new();
         for chunk in self.chunks.values() {
             let made = self.tables.get(&chunk.table).and_then(Table::hypertable);
             let schema = made.map_or("", |made| &made.chunk_schema);
-            hold(RULE, names.insert((schema, &chunk.name)), || chunk.to_string())?;
+            hold(RULE, names.insert((self.scope_of(chunk.table), schema, &chunk.name)), || {
+                chunk.to_string()
+            })?;
         }
         Ok(())
     }
@@ -217,12 +218,12 @@ impl Catalog {
     fn check_other_relations(&self) -> Check {
         const RULE: &str = "views, sequences and comments refer to existing objects";
         let is_assigned = |id| id <= self.counters.table && self.table(id).is_none();
-        for view in self.views_of_any_kind() {
+        for view in self.all_relations().filter_map(super::Relation::as_view) {
             let has_sources = view.query.sources.iter().all(|source| self.has_source(source));
             let has_id = !self.views.contains_key(&view.id) || is_assigned(view.id);
             hold(RULE, has_sources && has_id, || view.relation.name().to_owned())?;
         }
-        for sequence in self.sequences() {
+        for sequence in self.sequences.values() {
             let valid =
                 sequence.options.check().and(self.check_owning_column(sequence.owned_by.as_ref()));
             hold(RULE, valid.is_ok() && is_assigned(sequence.id), || sequence.header.name.clone())?;
@@ -240,7 +241,7 @@ impl Catalog {
     fn check_caggs(&self) -> Check {
         const RULE: &str = "a continuous aggregate has a source, a store and ordered coverage";
         let mut stores = BTreeSet::new();
-        for found in self.caggs() {
+        for found in self.views.keys().filter_map(|id| self.cagg(*id)) {
             let tables = [found.cagg.source, found.cagg.store];
             let exist =
                 tables.iter().all(|id| self.table(*id).and_then(Table::hypertable).is_some());

@@ -20,10 +20,10 @@ pub use self::{
     properties::ValueEffect,
 };
 use super::{
-    Block, BucketMove, Compression, Detach, Digest, DimensionChange, DiskState, Health, Held,
-    IdCounts, JobChange, LockChange, ObjectChange, Order, Policy, Privilege, Rebalancing,
-    RelationChange, RevocationTarget, RoleChange, RunReport, Schedule, SequenceMove, StagedCommit,
-    TableChange, Verifier,
+    AccessChange, Block, BucketMove, CatalogScope, Compression, DatabaseChange, Detach, Digest,
+    DimensionChange, DiskState, Health, Held, IdCounts, JobChange, LockChange, ObjectChange, Order,
+    Policy, Privilege, Rebalancing, RelationChange, RevocationTarget, RoleChange, RunReport,
+    Schedule, SequenceMove, StagedCommit, TableChange, Verifier,
 };
 
 /// A change of the catalog. It contains everything that applying it needs, so that applying is deterministic.
@@ -222,6 +222,13 @@ pub enum Command {
     },
     /// Seals an open chunk. The next row for its box creates a chunk of the next generation.
     Seal {
+        /// The chunk.
+        chunk: ChunkId,
+        /// The epoch that the sender expects.
+        epoch: Epoch,
+    },
+    /// Like [`Command::Seal`], but the transactions with reservations in the chunk can still commit until that follows.
+    BeginSeal {
         /// The chunk.
         chunk: ChunkId,
         /// The epoch that the sender expects.
@@ -472,8 +479,27 @@ pub enum Command {
         /// Its chunks.
         chunks: Vec<ChunkId>,
     },
+    /// Drops all chunks of a table whose rows the transaction writes again. The transaction also gives the partials of
+    /// these chunks to the new ones.
+    ReplaceChunks {
+        /// The table.
+        table: TableId,
+        /// The snapshot at which it has read the rows and the partials.
+        snapshot: Csn,
+    },
     /// Changes the lock table.
     ChangeLocks(LockChange),
+    /// Changes a database or a temporary schema.
+    ChangeDatabase(Box<DatabaseChange>),
+    /// Applies a command in another scope than the default one.
+    InScope {
+        /// The scope.
+        scope: CatalogScope,
+        /// The command.
+        command: Box<Self>,
+    },
+    /// Changes privileges, memberships or the settings of roles.
+    ChangeAccess(Box<AccessChange>),
 }
 
 /// Partitioning options of a new hypertable.

@@ -26,6 +26,8 @@ impl fmt::Display for Command {
             }
             Self::DropTables { tables } => write!(f, "drop tables {}", list(tables)),
             Self::TruncateTables { tables } => write!(f, "truncate tables {}", list(tables)),
+            Self::ChangeDatabase(change) => change.fmt(f),
+            Self::InScope { scope, command } => write!(f, "{command} in {}", scope.database),
             Self::ChangeLocks(change) => change.fmt(f),
             Self::ChangeObject(change) => change.fmt(f),
             Self::ChangeRelation(change) => change.fmt(f),
@@ -62,6 +64,7 @@ impl fmt::Display for Command {
             Self::AcceptLoss { rid, held, rows } => {
                 write!(f, "accept loss {rid} {held} rows={rows}")
             }
+            Self::BeginSeal { chunk, epoch } => write!(f, "begin seal {chunk} {epoch}"),
             Self::Seal { chunk, epoch } => write!(f, "seal {chunk} {epoch}"),
             Self::SetDraining { node, draining: true } => write!(f, "drain {node}"),
             Self::SetDraining { node, draining: false } => write!(f, "undrain {node}"),
@@ -80,6 +83,7 @@ impl fmt::Display for Command {
             }
             Self::SetReplicationFactor { table, factor } => write!(f, "factor {table} {factor}"),
             Self::ChangeDimension { table, change } => write!(f, "dimension {table} {change}"),
+            Self::ReplaceChunks { table, snapshot } => write!(f, "replace {table} at {snapshot}"),
             Self::RequireChunks { table, chunks } => write!(f, "require {table} {}", list(chunks)),
             Self::SetMinInSync { table, replicas } => write!(f, "min in sync {table} {replicas}"),
             Self::SetCompression { table, compression: Some(how) } => {
@@ -120,6 +124,7 @@ impl fmt::Display for Command {
                 let verb = if *grant { "grant" } else { "revoke" };
                 write!(f, "{verb} {} {}", list(&privileges), list(roles))
             }
+            Self::ChangeAccess(change) => change.fmt(f),
             Self::SetFirstPassword { .. } => write!(f, "set first password"),
             Self::AddToken { hash, expires_ms } => write!(f, "add token {hash} {expires_ms}"),
             Self::UseToken { hash, request } => write!(f, "use token {hash} {request}"),

@@ -7,18 +7,21 @@ use hypertide_proto::{
 use imbl::{OrdMap, OrdSet};
 
 use super::{
-    Catalog, Chunk, Decided, KeyClasses, Relation, Role, RoleId, RowKey, Sequence, Table, View,
-    apply::Step,
+    AclObject, Catalog, CatalogScope, Chunk, Decided, KeyClasses, Relation, Role, RoleId, RowKey,
+    Sequence, Table, View, apply::Step,
 };
 
 /// Lower corner of a chunk's box: table, start of the time slice, start of the first hash slice, and chunk id.
 pub(crate) type Corner = (TableId, i64, i64, ChunkId);
 
+/// Scope, schema and name of a relation.
+pub(crate) type RelationName = (CatalogScope, String, String);
+
 /// The derived lookup tables.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Index {
-    /// Relations by schema and name.
-    pub(crate) names: OrdMap<(String, String), TableId>,
+    /// Relations by name.
+    pub(crate) names: OrdMap<RelationName, TableId>,
     /// Views of continuous aggregates, once after their source and once after their store.
     pub(crate) caggs: OrdSet<(TableId, TableId)>,
     /// Chunks by table.
@@ -43,8 +46,10 @@ impl Index {
     /// Builds the index from the catalog's rows.
     pub(crate) fn of(catalog: &Catalog) -> Self {
         let mut index = Self::default();
-        catalog.relations().for_each(|relation| index.add_name(relation));
-        catalog.views().for_each(|view| index.add_cagg(view));
+        for relation in catalog.all_relations() {
+            index.names.insert(catalog.name_of(relation), relation.id());
+        }
+        catalog.views.values().for_each(|view| index.add_cagg(view));
         catalog.chunks.values().for_each(|chunk| index.add_chunk(chunk));
         for (txn, decided) in &catalog.decided {
             // A chunk that was dropped, or whose replicas all have the commit, retains nothing.
@@ -61,10 +66,6 @@ impl Index {
             index.role_names.insert(role.name.clone(), role.id);
         }
         index
-    }
-
-    fn add_name(&mut self, relation: Relation<'_>) {
-        self.names.insert(name_of(relation), relation.id());
     }
 
     fn add_cagg(&mut self, view: &View) {
@@ -124,13 +125,13 @@ impl Index {
 impl Catalog {
     pub(crate) fn put_table(&mut self, table: Table, step: &mut Step) {
         step.changes.touch(RowKey::Table(table.id));
-        self.put_name(Relation::Table(&table));
+        self.put_name(Relation::Table(&table), step);
         self.tables.insert(table.id, table);
     }
 
     pub(crate) fn put_view(&mut self, view: View, step: &mut Step) {
         step.changes.touch(RowKey::View(view.id));
-        self.put_name(Relation::View(&view));
+        self.put_name(Relation::View(&view), step);
         self.index.add_cagg(&view);
         self.align_store_owner(&view, step);
         self.views.insert(view.id, view);
@@ -138,27 +139,47 @@ impl Catalog {
 
     pub(crate) fn put_sequence(&mut self, sequence: Sequence, step: &mut Step) {
         step.changes.touch(RowKey::Sequence(sequence.id));
-        self.put_name(Relation::Sequence(&sequence));
+        self.put_name(Relation::Sequence(&sequence), step);
         self.sequences.insert(sequence.id, sequence);
     }
 
-    /// Enters the name of a relation in place of its old one.
-    fn put_name(&mut self, relation: Relation<'_>) {
-        if let Some(old) = self.relation(relation.id()).map(name_of) {
+    /// Enters the name of a relation in place of its old one. A new relation joins the scope.
+    fn put_name(&mut self, relation: Relation<'_>, step: &mut Step) {
+        self.follow_relation_owner(relation, step);
+        let id = relation.id();
+        let scope = self.scope.of_schema(relation.schema());
+        if let Some(old) = self.relation(id).map(|old| self.name_of(old)) {
             self.index.names.remove(&old);
+        } else if !scope.is_default() {
+            self.scopes.insert(id, scope);
+            step.changes.touch(RowKey::Scope(id));
         }
-        self.index.add_name(relation);
+        self.index.names.insert(self.name_of(relation), id);
+    }
+
+    /// Returns the key under which the index has a relation.
+    pub(crate) fn name_of(&self, relation: Relation<'_>) -> RelationName {
+        (self.scope_of(relation.id()), relation.schema().to_owned(), relation.name().to_owned())
+    }
+
+    /// Returns the key that a name stands for in the scope.
+    pub(crate) fn name_key(&self, schema: &str, name: &str) -> RelationName {
+        (self.scope.of_schema(schema), schema.to_owned(), name.to_owned())
     }
 
     /// Removes a relation with its indexes and comments.
     pub(crate) fn remove_relation(&mut self, id: TableId, step: &mut Step) {
-        let Some(name) = self.relation(id).map(name_of) else { return };
+        let Some(name) = self.relation(id).map(|old| self.name_of(old)) else { return };
         self.index.names.remove(&name);
         self.remove_cagg(id, step);
-        self.keep_schema(&name.0, step);
+        self.remove_grants(&AclObject::Relation(id), step);
+        if !self.is_temporary(id) {
+            self.keep_schema(&name.1, step);
+        }
         let table = self.tables.remove(&id);
         table.iter().for_each(|table| self.unlink_parents(table, step));
         let removed = [
+            self.scopes.remove(&id).map(|_| RowKey::Scope(id)),
             self.key_removals.remove(&id).map(|_| RowKey::KeyRemovals(id)),
             self.indexes.remove(&id).map(|_| RowKey::Indexes(id)),
             table.map(|_| RowKey::Table(id)),
@@ -208,8 +229,4 @@ impl Catalog {
         let orders: Vec<(ChunkId, NodeId)> = orders.map(|(key, _)| *key).collect();
         orders.into_iter().for_each(|key| self.remove_order(key, step));
     }
-}
-
-fn name_of(relation: Relation<'_>) -> (String, String) {
-    (relation.schema().to_owned(), relation.name().to_owned())
 }

@@ -26,7 +26,7 @@ pub use self::{
     mode::LockMode,
     queue::{LockEntry, LockQueue},
 };
-use super::{Catalog, CommitRecord, Reject};
+use super::{Catalog, CommitRecord, DatabaseId, Reject};
 
 /// A session, as the owner of locks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -52,6 +52,9 @@ pub enum LockKey {
         key: i64,
         /// True if it was given as two numbers of 32 bits.
         is_pair: bool,
+        /// The database of the sessions that use it.
+        #[serde(default, skip_serializing_if = "DatabaseId::is_default")]
+        database: DatabaseId,
     },
     /// A key that foreign keys may reference, by its table and hash; `None` for all keys of the table. Transactions that rely on
     /// the key use SHARE mode, and those that remove it ROW EXCLUSIVE.
@@ -171,8 +174,8 @@ impl fmt::Display for LockKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Table(id) => id.fmt(f),
-            Self::Advisory { key, is_pair: false } => write!(f, "key{key}"),
-            Self::Advisory { key, is_pair: true } => write!(f, "pair{key}"),
+            Self::Advisory { key, is_pair: false, .. } => write!(f, "key{key}"),
+            Self::Advisory { key, is_pair: true, .. } => write!(f, "pair{key}"),
             Self::ParentKey(table, Some(hash)) => write!(f, "{table}key{hash:x}"),
             Self::ParentKey(table, None) => write!(f, "{table}keys"),
         }

@@ -209,9 +209,10 @@ pub fn rebuild(
     if !has_passwords && catalog.roles.values().any(|role| role.login) {
         findings.push(Finding::Passwords);
     }
-    let sequences = catalog.sequences().map(|sequence| &sequence.header);
-    findings.extend(sequences.map(|of| Finding::Sequence(format!("{}.{}", of.schema, of.name))));
     let (mut replicas, unknown) = by_chunk(&catalog, nodes);
+    replicas.retain(|_, (origin, _)| !catalog.is_temporary(origin.table));
+    catalog.close_temp_schemas(|_, _| true, &mut catalog.local_step());
+    findings.extend(catalog.sequences.values().map(|sequence| lost_position(&catalog, sequence)));
     if let Some(known) = known {
         findings.extend(forget_dropped(&mut replicas, known));
     }
@@ -245,13 +246,24 @@ pub fn rebuild(
     let last_chunk = last.clone().map(|replica| replica.chunk.0).max().unwrap_or(0);
     let last_entry = last.map(|replica| replica.csn.index()).max().unwrap_or(0).max(seen);
     let last_chunk = last_chunk.max(known.map_or(0, |known| known.catalog.counters.chunk.0));
-    let last_chunk = catalog.caggs().map(|of| of.cagg.last_dropped.0).fold(last_chunk, Ord::max);
+    let caggs = catalog.views.values().flat_map(|view| &view.cagg);
+    let last_chunk = caggs.map(|cagg| cagg.last_dropped.0).fold(last_chunk, Ord::max);
     catalog.counters.chunk = ChunkId(last_chunk + CHUNKS_UNSEEN);
     catalog.counters.time_ms = terms.now_ms;
     catalog.start_jobs_after(terms.now_ms);
     catalog.index = Index::of(&catalog);
     catalog.check().map_err(|broken| Refusal::Broken(broken.to_string()))?;
     Ok(Rebuilt { catalog, index: last_entry + ENTRIES_UNSEEN, findings })
+}
+
+/// Returns the finding for a sequence. Outside the default database, its name begins with that of the database.
+fn lost_position(catalog: &Catalog, sequence: &super::Sequence) -> Finding {
+    let name = format!("{}.{}", sequence.header.schema, sequence.header.name);
+    let database = catalog.database(catalog.scope_of(sequence.id).database);
+    Finding::Sequence(match database.filter(|database| !database.id.is_default()) {
+        Some(database) => format!("{}.{name}", database.name),
+        None => name,
+    })
 }
 
 /// Returns a catalog with the newest definitions, and the log index at which they were copied.

@@ -16,7 +16,10 @@ use hypertide_proto::ids::{
 use serde::Serialize;
 use xxhash_rust::xxh3::Xxh3;
 
-use super::{Catalog, Digest, Job, LockKey, RoleId, RowKey, index::Index};
+use super::{
+    Catalog, DatabaseId, Digest, Job, LockKey, LockOwner, RoleId, RowKey, TempSchemaId,
+    index::Index,
+};
 use crate::encoding::{self, from_newer_program, is_from_newer_program};
 
 /// The keys of the rows that applied commands changed.
@@ -134,7 +137,7 @@ impl KeyPart for LockKey {
     fn write_to(&self, bytes: &mut Vec<u8>) {
         let (kind, number, flag) = match *self {
             Self::Table(id) => (0, id.0, false),
-            Self::Advisory { key, is_pair } => (1, (key ^ i64::MIN).cast_unsigned(), is_pair),
+            Self::Advisory { key, is_pair, .. } => (1, (key ^ i64::MIN).cast_unsigned(), is_pair),
             Self::ParentKey(table, hash) => (2, table.0, hash.is_some()),
         };
         bytes.push(kind);
@@ -142,6 +145,10 @@ impl KeyPart for LockKey {
         bytes.push(u8::from(flag));
         if let Self::ParentKey(_, Some(hash)) = self {
             hash.write_to(bytes);
+        } else if let Self::Advisory { database, .. } = self
+            && !database.is_default()
+        {
+            database.write_to(bytes);
         }
     }
 
@@ -153,7 +160,15 @@ impl KeyPart for LockKey {
             (2, [0]) => Some(Self::ParentKey(TableId(number), None)),
             (2, [1]) => Some(Self::ParentKey(TableId(number), Some(u64::read_from(bytes)?))),
             (1, [pair @ (0 | 1)]) => {
-                Some(Self::Advisory { key: number.cast_signed() ^ i64::MIN, is_pair: pair == 1 })
+                let database = match bytes.is_empty() {
+                    true => DatabaseId::DEFAULT,
+                    false => DatabaseId::read_from(bytes)?,
+                };
+                Some(Self::Advisory {
+                    key: number.cast_signed() ^ i64::MIN,
+                    is_pair: pair == 1,
+                    database,
+                })
             }
             _ => None,
         }
@@ -178,6 +193,7 @@ macro_rules! key_parts {
 key_parts! {
     AccessId { 0 } Boot { 0 } CertificateId { 0 } ChunkId { 0 } Digest { 0 } JobId { 0 } NodeId { 0 } RoleId { 0 }
     TableId { 0 } TxnId { access, boot, seq } WriteId { 0 }
+    DatabaseId { 0 } LockOwner { access, boot, session } TempSchemaId { 0 }
 }
 
 pub(super) fn encode<T: Serialize>(row: &T) -> Vec<u8> {
@@ -211,7 +227,11 @@ mod tests {
             15 => RowKey::Position(TableId(a)),
             16 => RowKey::Comments(TableId(a)),
             17 => RowKey::Lock(LockKey::Table(TableId(a))),
-            18 => RowKey::Lock(LockKey::Advisory { key: a as i64 - 150, is_pair: b < 150 }),
+            18 => RowKey::Lock(LockKey::Advisory {
+                key: a as i64 - 150,
+                is_pair: b < 150,
+                database: DatabaseId(c as u32 % 3),
+            }),
             19 => RowKey::Lock(LockKey::ParentKey(TableId(a), (b < 150).then_some(c))),
             20 => RowKey::KeyRemovals(TableId(a)),
             _ => RowKey::Write(WriteId([a as u8; 16])),

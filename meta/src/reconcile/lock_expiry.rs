@@ -1,6 +1,7 @@
-//! Ends the locks of access nodes that have not answered the leader for a while.
+//! Ends the locks and temporary schemas of access nodes that have not answered the leader for a while.
 //!
-//! A round visits all entries of the lock table, and calls each other access node that occurs in one. A new leader counts
+//! A round visits all entries of the lock table and all temporary schemas,
+//! and calls each other access node that occurs in one. A new leader counts
 //! from its election, and the time for which it is frozen does not count.
 
 use std::{
@@ -51,10 +52,10 @@ pub(crate) async fn run(node: Weak<MetaNode>) {
     }
 }
 
-/// Returns the access nodes that have locks or awaited writers, and do not answer.
+/// Returns the access nodes that have locks, temporary schemas or awaited writers, and do not answer.
 async fn find_silent_owners(node: &MetaNode) -> Vec<(AccessId, Boot)> {
     let catalog = &node.image().catalog;
-    let mut involved = BTreeSet::new();
+    let mut involved: BTreeSet<_> = catalog.temp_schemas().map(|id| id.0.access).collect();
     for (_, entry) in catalog.locks() {
         involved.insert(entry.owner.access);
         involved.extend(entry.writers.keys().copied());

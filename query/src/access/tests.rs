@@ -1,7 +1,10 @@
 //! Runs every kind of statement and every function as a role without privileges, over a whole cluster.
 
+mod recorded;
+
 use std::collections::BTreeMap;
 
+use hypertide_meta::catalog::{Command, RoleChange};
 use hypertide_sql::parser::{CheckedAt, DroppedKind, Statement, parse};
 
 use super::*;
@@ -39,7 +42,9 @@ examples! {
     Statement::Analyze => "ANALYZE t";
     Statement::Vacuum => "VACUUM t";
     Statement::Unlisten => "UNLISTEN *";
-    Statement::Close => "CLOSE ALL";
+    Statement::Cursor(_) => "CLOSE ALL", "DECLARE c CURSOR WITH HOLD FOR SELECT * FROM t";
+    Statement::DiscardTemp => "DISCARD TEMP";
+    Statement::Database(_) => "CREATE DATABASE d", "COMMENT ON DATABASE postgres IS NULL";
     Statement::Object(_) => "CREATE EXTENSION timescaledb",
         "CREATE EXTENSION pgcrypto",
         "CREATE INDEX ON t (i)",
@@ -85,8 +90,15 @@ examples! {
 fn no_kind_of_statement_avoids_the_check() {
     let cluster = Cluster::start(1);
     let mut superuser = cluster.session();
-    for sql in ["CREATE TABLE t (i int)", "CREATE ROLE nobody", "GRANT pg_read_all_data TO nobody"]
-    {
+    for sql in [
+        "CREATE TABLE t (i int)",
+        "CREATE INDEX i ON t (i)",
+        "CREATE VIEW v AS SELECT 1",
+        "CREATE MATERIALIZED VIEW m AS SELECT 1",
+        "CREATE SEQUENCE s",
+        "CREATE ROLE nobody",
+        "GRANT pg_read_all_data TO nobody",
+    ] {
         let answer = cluster.run(&mut superuser, sql);
         assert!(!answer.contains("ERROR"), "{answer}");
     }
@@ -120,7 +132,7 @@ fn a_read_only_transaction_refuses_every_statement_that_writes() {
     });
     assert_eq!(
         refused.collect::<Vec<_>>().join(", "),
-        "CREATE EXTENSION, CREATE EXTENSION, CREATE INDEX, DROP INDEX, DROP SCHEMA, ALTER TABLE, \
+        "CREATE DATABASE, COMMENT, CREATE EXTENSION, CREATE EXTENSION, CREATE INDEX, DROP INDEX, DROP SCHEMA, ALTER TABLE, \
          INSERT, UPDATE, DELETE, MERGE, DELETE, COPY FROM, run_job(), CREATE ROLE, \
          CREATE TABLE, ALTER TABLE, DROP TABLE, TRUNCATE TABLE, CREATE VIEW, ALTER VIEW, \
          DROP VIEW, CREATE MATERIALIZED VIEW, ALTER MATERIALIZED VIEW, REFRESH MATERIALIZED VIEW, DROP MATERIALIZED VIEW, \
@@ -151,7 +163,8 @@ fn functions_need_the_right_that_is_decided_for_them() {
             Right::Read => &["reader"],
             Right::Measure => &["reader", "monitor"],
             Right::Monitor => &["monitor"],
-            Right::Write | Right::Define => &[],
+            Right::Own | Right::Define => &[],
+            other => panic!("{} has the right {other:?}", function.name),
         };
         for (role, session) in &mut sessions {
             // Without arguments, most functions fail right after the check.
@@ -164,14 +177,43 @@ fn functions_need_the_right_that_is_decided_for_them() {
 
 #[test]
 fn a_role_may_change_only_its_own_password() {
-    let catalog = Catalog::default();
-    let role = catalog.role("hypertide").expect("every catalog has it");
-    let ann = Rights::of_role(Role { name: "ann".to_owned(), superuser: false, ..role });
-    let alter = |name: &str, changes| {
-        right_of_command(&Command::AlterRole { name: name.to_owned(), changes }, &ann)
+    let ann = Rights::of_name(&Arc::new(Image { applied: 0, catalog: Catalog::default() }), "ann");
+    let may_alter = |name: &str, changes| {
+        ann.check_command(&Command::AlterRole { name: name.to_owned(), changes }).is_ok()
     };
-    assert_eq!(alter("ann", vec![RoleChange::Password(None)]), Right::Any);
-    assert_eq!(alter("bob", vec![RoleChange::Password(None)]), Right::Define);
-    let both = vec![RoleChange::Password(None), RoleChange::Superuser(true)];
-    assert_eq!(alter("ann", both), Right::Define);
+    assert!(may_alter("ann", vec![RoleChange::Password(None)]));
+    assert!(!may_alter("bob", vec![RoleChange::Password(None)]));
+    assert!(!may_alter("ann", vec![RoleChange::Password(None), RoleChange::Superuser(true)]));
+}
+
+#[test]
+fn a_login_needs_connect_and_gets_the_most_specific_settings() {
+    let cluster = Cluster::start(1);
+    let run = |script: &str| {
+        for sql in script.split("; ") {
+            let answer = cluster.run(&mut cluster.session(), sql);
+            assert!(!answer.contains("ERROR"), "{sql}: {answer}");
+        }
+    };
+    let connect = || {
+        cluster.block_on(async {
+            crate::Session::connect(cluster.session().engine(), "ann", "hypertide")
+        })
+    };
+    run(
+        "CREATE ROLE team; CREATE USER ann IN ROLE team; REVOKE CONNECT ON DATABASE hypertide FROM PUBLIC",
+    );
+    assert_eq!(connect().unwrap_err().message, "permission denied for database hypertide");
+    run("GRANT CONNECT ON DATABASE hypertide TO team; ALTER ROLE ann SET role = team");
+    for target in ["ROLE ALL", "DATABASE hypertide", "ROLE ann", "ROLE ann IN DATABASE hypertide"] {
+        run(&format!("ALTER {target} SET app.origin = '{target}'"));
+        let mut session = connect().unwrap();
+        cluster.run(&mut session, "DISCARD ALL");
+        assert_eq!(
+            (session.settings().get("app.origin"), session.current_user()),
+            (Some(target), "team")
+        );
+    }
+    run("GRANT CONNECT ON DATABASE hypertide TO ann; REVOKE team FROM ann");
+    assert_eq!(connect().unwrap().current_user(), "ann");
 }

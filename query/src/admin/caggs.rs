@@ -5,7 +5,6 @@ pub(super) mod policy_sets;
 pub(super) mod refresh_policy;
 
 use hypertide_meta::catalog::{CaggView, Table};
-use hypertide_sql::parser::regclass;
 
 pub(super) use self::{
     folding_drop::{ChunkDrop, fold_before_drop},
@@ -37,7 +36,7 @@ fn find_cagg<'a>(
 ) -> Result<(CaggView<'a>, &'a Table), Error> {
     let given = arguments.text(parameter)?;
     let given = given.ok_or_else(|| invalid_value(format_args!("{parameter} cannot be NULL")))?;
-    let (schema, name) = regclass(&given)?;
+    let (schema, name) = frame.split_regclass(&given)?;
     let image = &frame.snapshot.image;
     let found =
         image.catalog.cagg(relation_named(image, schema.as_deref(), &name, &frame.path)?.id());

@@ -13,7 +13,6 @@ use hypertide_proto::{
 };
 use hypertide_sql::{
     functions::io::assign,
-    parser::regclass,
     pg_types::{
         calendar::{DAY_MICROS, SECOND_MICROS},
         interval::Interval,
@@ -68,7 +67,7 @@ pub(super) const DROP_CHUNKS: AdminFunction = AdminFunction {
         optional("created_after", Type::Any),
         flag("force", false),
     ],
-    right: Right::Define,
+    right: Right::Own,
     effect: FunctionEffect::Writes,
     body: returning!(ValueSet<Text>, drop),
 };
@@ -159,7 +158,7 @@ pub(super) fn hypertable(
     let relation = arguments.text(parameter)?;
     let relation =
         relation.ok_or_else(|| Error::of("22023", format_args!("{parameter} cannot be NULL")))?;
-    let (schema, name) = regclass(&relation)?;
+    let (schema, name) = frame.split_regclass(&relation)?;
     let path = &session.search_path();
     let table = find_with_chunks(&frame.snapshot.image, schema.as_deref(), &name, path)?;
     match &table.kind {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use hypertide_meta::catalog::{Block, Command, DataNode, Detach, Outcome, Table, TableKind};
 use hypertide_proto::ids::NodeId;
-use hypertide_sql::{DATABASE, parser::regclass};
+use hypertide_sql::DATABASE;
 
 use super::descriptor::{
     AdminFunction, FunctionEffect,
@@ -128,7 +128,7 @@ pub(super) const SET_REPLICATION_FACTOR: AdminFunction = AdminFunction {
         required("hypertable", Type::Regclass),
         required("replication_factor", Type::Integer),
     ],
-    right: Right::Define,
+    right: Right::Own,
     effect: FunctionEffect::Writes,
     body: returning!(EmptyText, set_replication_factor),
 };
@@ -137,7 +137,7 @@ pub(super) const SET_MIN_IN_SYNC: AdminFunction = AdminFunction {
     name: "set_min_in_sync",
     summary: "Sets the number of in-sync replicas that a hypertable needs to accept writes.",
     parameters: &[required("hypertable", Type::Regclass), required("replicas", Type::Integer)],
-    right: Right::Define,
+    right: Right::Own,
     effect: FunctionEffect::Writes,
     body: returning!(EmptyText, set_min_in_sync),
 };
@@ -349,7 +349,7 @@ fn check_drain(frame: &Frame, node: &DataNode) -> Result<(), Error> {
         let other = catalog.data_node(*other).filter(|other| other.id() != node.id());
         other.is_some_and(|other| !other.draining && !other.unavailable)
     };
-    for table in catalog.tables() {
+    for table in catalog.all_tables() {
         let Some(made) = table.hypertable() else { continue };
         let held = catalog.replicas(table.id, node.id()) > 0;
         let stay = made.data_nodes.iter().filter(|other| stays(other)).count();
@@ -419,7 +419,7 @@ fn distributed(
     arguments: &Arguments,
 ) -> Result<Option<Arc<Table>>, Error> {
     let Some(relation) = arguments.text("hypertable")? else { return Ok(None) };
-    let (schema, name) = regclass(&relation)?;
+    let (schema, name) = frame.split_regclass(&relation)?;
     let path = &session.search_path();
     let table = find_with_chunks(&frame.snapshot.image, schema.as_deref(), &name, path)?;
     match &table.kind {

@@ -25,7 +25,7 @@ pub(super) const DELETE_JOB: AdminFunction = AdminFunction {
     name: "delete_job",
     summary: "Removes a job.",
     parameters: &[required("job_id", Type::Integer)],
-    right: Right::Define,
+    right: Right::Own,
     effect: FunctionEffect::Writes,
     body: returning!(EmptyText, delete_job),
 };
@@ -34,7 +34,7 @@ pub(super) const RUN_JOB: AdminFunction = AdminFunction {
     name: "run_job",
     summary: "Runs a job now.",
     parameters: &[required("job_id", Type::Integer)],
-    right: Right::Define,
+    right: Right::Own,
     effect: FunctionEffect::Writes,
     body: returning!(EmptyText, run_job),
 };
@@ -81,6 +81,7 @@ async fn find_job(session: &mut Session, arguments: &Arguments) -> Result<Job, E
     let id = arguments.int("job_id")?.ok_or_else(|| invalid_value("job ID cannot be NULL"))?;
     let image = session.fresh_snapshot().await?.image;
     let job = u64::try_from(id).ok().and_then(|id| image.catalog.job(JobId(id)));
+    let job = job.filter(|job| image.catalog.is_visible(job.table));
     job.cloned().ok_or_else(|| Error::of(UNDEFINED_OBJECT, format_args!("job {id} not found")))
 }
 

@@ -190,7 +190,16 @@ pub(crate) fn find_chunk<'a>(frame: &'a Frame, text: &str) -> Result<&'a Chunk, 
         .filter(|(_, made)| schema.as_ref().is_none_or(|schema| *schema == made.chunk_schema))
         .flat_map(|(table, _)| catalog.chunks_of(table.id))
         .filter(|chunk| chunk.name == name);
-    found.next().ok_or_else(|| Error::of("42P01", format_args!("chunk \"{text}\" does not exist")))
+    found.next().ok_or_else(|| {
+        let error = Error::of("42P01", format_args!("chunk \"{text}\" does not exist"));
+        // The status of the cluster names the chunks of all databases.
+        let named = catalog.chunks().find(|chunk| chunk.name == name);
+        let home = named.and_then(|chunk| catalog.database(catalog.scope_of(chunk.table).database));
+        match home.filter(|home| home.id != catalog.database_id() && frame.rights.is_superuser()) {
+            Some(home) => error.with_hint(format_args!("Connect to database \"{}\".", home.name)),
+            None => error,
+        }
+    })
 }
 
 fn node_of<'a>(

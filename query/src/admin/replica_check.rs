@@ -139,7 +139,7 @@ fn chosen<'a>(
     let catalog = &image.catalog;
     let all = |table: &'a Table| catalog.chunks_of(table.id).map(move |chunk| (table, chunk));
     let Some(relation) = arguments.text("relation")? else {
-        return Ok(catalog.tables().flat_map(all).collect());
+        return Ok(catalog.all_tables().flat_map(all).collect());
     };
     let (schema, name) = regclass(&relation)?;
     let path = &session.search_path();

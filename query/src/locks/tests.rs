@@ -104,7 +104,7 @@ fn a_cancelled_wait_a_dropped_session_and_a_late_request_leave_no_entry() {
     drop(holder);
     await_entries(&cluster, 0);
     let request = LockRequest {
-        key: LockKey::Advisory { key: 1, is_pair: false },
+        key: LockKey::Advisory { key: 1, is_pair: false, database: Default::default() },
         mode: LockMode::Exclusive,
         owner: cluster.engine.locks.owner(1),
         pid: 1,

@@ -17,8 +17,13 @@ use hypertide_meta::CatalogWriter;
 use hypertide_proto::client::Channels;
 
 use super::{
-    compiled::CompiledWrites, exported_snapshots::ExportedSnapshots, foreign_keys::ParentKeyCache,
-    point_changes::PointQueues, refresh_queue::RefreshQueues, statement_cache::StatementCache,
+    compiled::CompiledWrites,
+    database::{ScopedCatalog, ScopedImages},
+    exported_snapshots::ExportedSnapshots,
+    foreign_keys::ParentKeyCache,
+    point_changes::PointQueues,
+    refresh_queue::RefreshQueues,
+    statement_cache::StatementCache,
 };
 use crate::{
     Error,
@@ -112,6 +117,10 @@ pub struct Engine {
     pub(crate) waits: Arc<WaitRegistry>,
     /// Entries of the administrative functions for `pg_proc`.
     pub(crate) routines: &'static [ListedRoutine],
+    /// Images of the catalog for sessions outside the default scope.
+    pub(crate) scoped_images: Arc<ScopedImages>,
+    /// The catalog below `staged`, if this is the engine of one session.
+    pub(crate) scoped: Option<Arc<ScopedCatalog>>,
     /// The same object as `catalog`, if this is the engine of a transaction block with DDL.
     pub(crate) staged: Option<Arc<StagedCatalog>>,
 }
@@ -144,6 +153,8 @@ impl Engine {
             _lock_keeper: Arc::new(LockKeeper::start(Arc::clone(&locks), &node_runtime)),
             locks,
             sequences: SequenceReserves::new(Arc::clone(&catalog)),
+            scoped_images: ScopedImages::new(Arc::clone(&catalog)),
+            scoped: None,
             catalog,
             channels,
             runtime,

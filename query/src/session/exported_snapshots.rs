@@ -59,6 +59,15 @@ pub(crate) fn import(session: &mut Session, name: &str) -> Result<(), Error> {
             "A snapshot exists only on its access node, and only as long as the transaction that exported it.",
         )
     })?;
+    // A backup reads all databases at one snapshot.
+    let scope = session.engine.scope();
+    let view = if view.catalog.scope() == scope { view } else { view.with_scope(scope) };
+    if view.catalog.database(scope.database).is_none() {
+        return Err(Error::of(
+            "22023",
+            format_args!("snapshot \"{name}\" is older than this database"),
+        ));
+    }
     session.block.set_view(view, &session.engine.leases);
     Ok(())
 }

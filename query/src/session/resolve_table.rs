@@ -4,7 +4,7 @@ use std::{ops::ControlFlow, sync::Arc};
 
 use hypertide_meta::{
     Image,
-    catalog::{Catalog, Relation, RelationHeader, Sequence, Table},
+    catalog::{Catalog, Reject, Relation, RelationHeader, Sequence, Table},
 };
 use hypertide_proto::{ids::TableId, schema::Column};
 use hypertide_sql::{
@@ -29,7 +29,7 @@ use crate::{
     planner::catalog_function::lock_calls::is_lock_function,
     system_catalog::{
         chunk_relations::ChunkRelation,
-        search_path::{SearchPath, is_system},
+        search_path::{SearchPath, is_system, schema_exists},
     },
 };
 
@@ -48,26 +48,47 @@ const VOLATILE: [&str; 11] = [
     "lastval",
 ];
 
+/// Splits the name of a relation into its schema and its own name. Refuses one that begins with another database.
+pub(crate) fn split_name(
+    image: &Image,
+    name: &ObjectName,
+) -> Result<(Option<String>, String), Error> {
+    if let [ObjectNamePart::Identifier(first), _, _] = name.0.as_slice()
+        && image.catalog.is_other_database(&parser::fold(first))
+    {
+        let message = format_args!("cross-database references are not implemented: \"{name}\"");
+        return Err(Error::of("0A000", message));
+    }
+    Ok(parser::table_name(name)?)
+}
+
+impl Frame {
+    /// Like [`split_name`], for the text of a `regclass`.
+    pub(crate) fn split_regclass(&self, text: &str) -> Result<(Option<String>, String), Error> {
+        split_name(&self.snapshot.image, &parser::parse_name(text)?)
+    }
+}
+
 /// Finds the table that a statement names. A name without a schema is looked up in the search path.
 pub(crate) fn find(
     image: &Image,
     name: &ObjectName,
     path: &SearchPath,
 ) -> Result<Arc<Table>, Error> {
-    let (schema, table) = parser::table_name(name)?;
+    let (schema, table) = split_name(image, name)?;
     find_named(image, schema.as_deref(), &table, path)
 }
 
-/// Finds the table whose rows a statement changes, if its role may do so.
+/// Finds the table to which a statement adds rows, if its role may do so.
 pub(crate) fn find_writable(frame: &Frame, name: &ObjectName) -> Result<Arc<Table>, Error> {
     let table = find(&frame.snapshot.image, name, &frame.path)?;
-    check_writable(frame, &table)?;
+    check_writable(frame, Right::Insert, &table)?;
     Ok(for_writers(table))
 }
 
 /// Refuses to change the rows of a table without the right, or if only refreshes write them.
-pub(crate) fn check_writable(frame: &Frame, table: &Table) -> Result<(), Error> {
-    frame.rights.check(Right::Write, Object::Table(table))?;
+pub(crate) fn check_writable(frame: &Frame, right: Right, table: &Table) -> Result<(), Error> {
+    frame.rights.check(right, Object::Table(table))?;
     match table.materialized {
         Some(_) => Err(unchangeable_view(&table.name)),
         None => refuse_store(&frame.snapshot.image.catalog, table.id),
@@ -144,7 +165,7 @@ pub(crate) fn find_lockable(frame: &Frame, table: &TableDefinition) -> Result<Ta
         |kind| Error::of("42809", format_args!("cannot lock rows in {kind} \"{name}\""));
     match frame.snapshot.image.catalog.relation_named(schema, name) {
         Some(Relation::Table(table)) if table.materialized.is_none() => {
-            check_writable(frame, table)?;
+            check_writable(frame, Right::Update, table)?;
             Ok(table.clone().for_writers())
         }
         Some(Relation::Table(_) | Relation::View(_)) => Err(wrong_kind("materialized view")),
@@ -159,7 +180,7 @@ pub(crate) fn find_relation<'a>(
     name: &ObjectName,
     path: &SearchPath,
 ) -> Result<Relation<'a>, Error> {
-    let (schema, name) = parser::table_name(name)?;
+    let (schema, name) = split_name(image, name)?;
     relation_named(image, schema.as_deref(), &name, path)
 }
 
@@ -191,7 +212,7 @@ pub(crate) fn relation_named<'a>(
 
 /// Returns the name and the owner of a new relation. Without a schema, it gets the first of the search path that exists.
 pub(crate) fn new_header(frame: &Frame, name: &ObjectName) -> Result<RelationHeader, Error> {
-    let (schema, name) = parser::table_name(name)?;
+    let (schema, name) = split_name(&frame.snapshot.image, name)?;
     let first = || frame.path.creation_schema(&frame.snapshot.image).map(str::to_owned);
     let schema = schema.or_else(first).ok_or_else(|| {
         Error::of("3F000", "no schema has been selected to create in")
@@ -200,6 +221,11 @@ pub(crate) fn new_header(frame: &Frame, name: &ObjectName) -> Result<RelationHea
     if ["pg_catalog", "information_schema", "timescaledb_information"].contains(&schema.as_str()) {
         return Err(Error::of("42501", format_args!("permission denied for schema {schema}")));
     }
+    // Only superusers create a schema by naming it.
+    if !frame.rights.is_superuser() && !schema_exists(&frame.snapshot.image, &schema) {
+        return Err(Reject::UnknownSchema(schema).into());
+    }
+    frame.rights.check(Right::Create, Object::Schema(&schema))?;
     Ok(RelationHeader { schema, name, owner: frame.rights.name().to_owned() })
 }
 

@@ -2,12 +2,12 @@
 
 pub(super) mod advisory_locks;
 mod blocking_pids;
+mod monitoring;
 
 use std::sync::Arc;
 
 use datafusion::common::ScalarValue;
 use hypertide_meta::Image;
-use hypertide_sql::DATABASE;
 use tokio::sync::OnceCell;
 
 use self::advisory_locks::AdvisoryCalls;
@@ -24,14 +24,16 @@ use crate::{
         find_entry, function,
     },
     settings::SERVER_VERSION,
+    system_catalog::views::activity::prepared::StatementList,
+    system_catalog::views::cursors::CursorDeclaration,
     waits::{LockWaiter, survey::SessionSurvey},
 };
 
 /// Functions by name.
 const FUNCTIONS: &[FunctionEntry<Frame>] = &[
     function("version", Text(version)),
-    function("current_database", Text(|_, _| Some(DATABASE.to_owned()))),
-    function("current_catalog", Text(|_, _| Some(DATABASE.to_owned()))),
+    function("current_database", Text(current_database)),
+    function("current_catalog", Text(current_database)),
     function("current_user", Text(current_user)),
     function("current_role", Text(current_user)),
     function("user", Text(current_user)),
@@ -42,9 +44,13 @@ const FUNCTIONS: &[FunctionEntry<Frame>] = &[
     function("pg_backend_pid", Integer(|frame, _| Some(frame.facts.waiter.pid()))),
     function(
         "pg_client_encoding",
-        Text(|frame, _| Some(frame.facts.settings.client_encoding().name().to_owned())),
+        Text(|frame, _| frame.facts.settings.get("client_encoding").map(str::to_owned)),
     ),
     function("pg_is_in_recovery", Flag(|_, _| Some(false))),
+    function("pg_is_wal_replay_paused", Flag(|_, _| Some(false))),
+    // Nodes log to their standard error.
+    function("pg_current_logfile", Text(|_, _| None)),
+    function("current_query", Text(|frame, _| Some(frame.statement.text.to_string()))),
     function("inet_server_port", Integer(|_, _| None)),
     function("inet_server_addr", Text(|_, _| None)),
     function(
@@ -60,6 +66,7 @@ const FUNCTIONS: &[FunctionEntry<Frame>] = &[
     function("pg_total_relation_size", VolatileBigint(sizes::relation_size)),
     function("pg_indexes_size", VolatileBigint(sizes::indexes_size)),
     function("pg_database_size", VolatileBigint(sizes::database_size)),
+    function("pg_tablespace_size", VolatileBigint(sizes::tablespace_size)),
     function("nextval", VolatileBigint(sequences::nextval)),
     function("setval", VolatileBigint(sequences::setval)),
     function("currval", VolatileBigint(sequences::currval)),
@@ -72,6 +79,7 @@ pub(super) struct SessionFacts {
     pub(super) settings: Settings,
     /// Snapshot of a REPEATABLE READ transaction.
     pub(super) fixed_view: Option<Arc<Image>>,
+    pub(super) cursors: Vec<Arc<CursorDeclaration>>,
     pub(super) is_read_only: bool,
     pub(super) taken_values: Arc<TakenValues>,
     pub(super) sequence_calls: SequenceCalls,
@@ -81,6 +89,9 @@ pub(super) struct SessionFacts {
     pub(super) advisory: AdvisoryCalls,
     /// The sessions of all access nodes, once the statement has needed them.
     pub(super) survey: OnceCell<SessionSurvey>,
+    /// Their counters, likewise.
+    pub(super) statistics: OnceCell<SessionSurvey>,
+    pub(super) prepared: Arc<StatementList>,
     last_index: u64,
 }
 
@@ -89,6 +100,7 @@ impl SessionFacts {
         Self {
             settings: session.settings.clone(),
             fixed_view: session.block.settled_view().filter(|_| session.repeats_reads()).cloned(),
+            cursors: session.cursors.declarations(),
             is_read_only: session.is_read_only(),
             taken_values: Arc::clone(&session.taken_values),
             sequence_calls: SequenceCalls::default(),
@@ -97,6 +109,8 @@ impl SessionFacts {
             waiter: session.waiter.clone(),
             advisory: AdvisoryCalls::of(session),
             survey: OnceCell::new(),
+            statistics: OnceCell::new(),
+            prepared: session.named.listed(),
             last_index: session.last_index,
         }
     }
@@ -105,13 +119,19 @@ impl SessionFacts {
 /// Finds a function about the session.
 pub(super) fn find(name: &str, frame: &Frame) -> Option<FunctionInContext> {
     find_entry(FUNCTIONS, name, || frame.clone()).or_else(|| {
-        let udf = advisory_locks::find(name, frame).or_else(|| blocking_pids::find(name, frame))?;
+        let udf = advisory_locks::find(name, frame)
+            .or_else(|| blocking_pids::find(name, frame))
+            .or_else(|| monitoring::find(name, frame))?;
         Some(FunctionInContext { udf, conversion: None })
     })
 }
 
 fn version(_: &Frame, _: &[ScalarValue]) -> Option<String> {
     Some(format!("PostgreSQL {SERVER_VERSION} on {}", std::env::consts::ARCH))
+}
+
+fn current_database(frame: &Frame, _: &[ScalarValue]) -> Option<String> {
+    Some(frame.snapshot.image.catalog.database_name().to_owned())
 }
 
 fn current_user(frame: &Frame, _: &[ScalarValue]) -> Option<String> {

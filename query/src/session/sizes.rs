@@ -16,7 +16,6 @@ use hypertide_meta::{
     Image,
     catalog::{Catalog, Chunk, Relation, Table},
 };
-use hypertide_sql::DATABASE;
 
 use self::replica_reports::ReplicaReports;
 use super::{Frame, sequences::wait_for};
@@ -73,7 +72,7 @@ pub(super) fn indexes_size(
     Ok(oids.map(|oid| chunks_of(&frame.snapshot.image, oid?).and(Some(0))).collect())
 }
 
-/// `pg_database_size`, by name or OID; NULL for another database.
+/// `pg_database_size`, by name or OID; NULL for an unknown database.
 pub(super) fn database_size(
     frame: &Frame,
     arguments: &[ArrayRef],
@@ -81,13 +80,39 @@ pub(super) fn database_size(
 ) -> Result<Int64Array, Error> {
     let names = first_argument(arguments, &DataType::Utf8)?;
     let names = names.as_string::<i32>();
-    let is_own = |name: &&str| *name == DATABASE || name.parse() == Ok(oid::DATABASE);
     let catalog = &frame.snapshot.image.catalog;
-    let chunks: Vec<&Chunk> =
-        catalog.tables().flat_map(|table| catalog.chunks_of(table.id)).collect();
+    let chunks_in = |name: Option<&str>| {
+        let name = name?;
+        let by_oid = || catalog.databases().find(|database| name.parse() == Ok(database.id.oid()));
+        let id = catalog.database_named(name).or_else(by_oid)?.id;
+        let tables = catalog.all_tables().filter(|table| catalog.scope_of(table.id).database == id);
+        Some(tables.flat_map(|table| catalog.chunks_of(table.id)).collect::<Vec<&Chunk>>())
+    };
+    let distinct: std::collections::BTreeSet<_> = names.iter().collect();
+    let reports =
+        measure_chunks(frame, distinct.into_iter().filter_map(chunks_in).flatten().collect())?;
+    Ok(names
+        .iter()
+        .map(|name| reports.as_ref()?.complete_bytes(&chunks_in(name)?).map(signed))
+        .collect())
+}
+
+/// `pg_tablespace_size`, by name or OID: the size of all databases, or NULL for another tablespace than theirs.
+pub(super) fn tablespace_size(
+    frame: &Frame,
+    arguments: &[ArrayRef],
+    _: usize,
+) -> Result<Int64Array, Error> {
+    let names = first_argument(arguments, &DataType::Utf8)?;
+    let chunks: Vec<&Chunk> = frame.snapshot.image.catalog.chunks().collect();
     let size =
         measure_chunks(frame, chunks.clone())?.and_then(|reports| reports.complete_bytes(&chunks));
-    Ok(names.iter().map(|name| name.filter(is_own).and(size).map(signed)).collect())
+    let is_default = |name: &&str| matches!(*name, "pg_default" | "1663");
+    Ok(names
+        .as_string::<i32>()
+        .iter()
+        .map(|name| name.filter(is_default).and(size).map(signed))
+        .collect())
 }
 
 /// Returns the table that holds the rows of a relation; `None` if it stores none.
@@ -118,7 +143,13 @@ pub(crate) fn chunks_of(image: &Image, oid: i64) -> Option<Vec<&Chunk>> {
 
 /// Asks the data nodes; `None` if the role may not.
 fn measure_chunks(frame: &Frame, chunks: Vec<&Chunk>) -> Result<Option<ReplicaReports>, Error> {
-    if !frame.rights.allows(Right::Measure, Object::Catalog) {
+    let catalog = &frame.snapshot.image.catalog;
+    let may_measure = |chunk: &&Chunk| {
+        catalog
+            .relation(chunk.table)
+            .is_some_and(|table| frame.rights.allows(Right::Measure, table.into()))
+    };
+    if !frame.rights.allows(Right::Measure, Object::Catalog) && !chunks.iter().all(may_measure) {
         return Ok(None);
     }
     wait_for(async { Ok(Some(ReplicaReports::fetch(frame, &chunks).await)) })

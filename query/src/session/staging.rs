@@ -39,6 +39,8 @@ impl Session {
     /// Prepares the transaction block for a DDL command: from here on, the session sees the catalog of the block.
     pub(crate) async fn begin_staging(&mut self, command: &Command) -> Result<(), Error> {
         if self.engine.staged.is_none() {
+            // A later statement of the block may add a temporary schema to the scope.
+            self.own_catalog();
             self.engine = self
                 .engine
                 .staging(self.block.reads().expect("only an open block stages commands"));

@@ -7,11 +7,13 @@
 //! - Texts without parameters that differ only in the [literals of WHERE](FilterLiterals) share an entry. The cache reports no
 //!   error for a literal: the query is then planned from its own syntax tree.
 
+pub(super) mod named;
+
 use std::{collections::BTreeSet, sync::Arc};
 
 use arrow::datatypes::DataType;
 use datafusion::common::ScalarValue;
-use hypertide_meta::catalog::Catalog;
+use hypertide_meta::catalog::{Catalog, CatalogScope};
 use hypertide_sql::{
     binder::tree::BoundQuery,
     functions::io::read_constant,
@@ -50,6 +52,7 @@ pub(crate) struct StatementKey {
     parameters: Vec<Option<PgType>>,
     /// Login role, session user and current user.
     roles: [String; 3],
+    scope: CatalogScope,
     search_path: Option<String>,
     text_style: String,
     uses_caggs: bool,
@@ -183,6 +186,7 @@ impl Session {
             is_masked: false,
             parameters,
             roles: [&self.user, self.session_user(), self.current_user()].map(str::to_owned),
+            scope: self.engine.scope(),
             search_path: setting("search_path"),
             text_style: self.settings.text_style().to_string(),
             uses_caggs: self.settings.on(USE_CAGGS),

@@ -75,8 +75,9 @@ impl Session {
         let key = LockKey::Table(id);
         let image = self.engine.locks.image();
         let catalog = &image.catalog;
-        // Others see no table that the block has created, and only refreshes write to materialized views and stores.
+        // Others see neither new nor temporary tables, and only refreshes write to materialized views and stores.
         let has_writers = catalog.table(id).is_some_and(|table| table.materialized.is_none())
+            && !catalog.is_temporary(id)
             && catalog.cagg_stored_in(id).is_none();
         let DdlFences { is_in_block, are_forbidden } = self.ddl_fences;
         let needs_fence = is_in_block
@@ -109,7 +110,8 @@ impl Session {
     /// Ends the locks of a transaction that is over. As in PostgreSQL, an error ends those since the last savepoint.
     pub(crate) fn end_unused_locks(&self) {
         match self.status() {
-            TransactionStatus::Idle if self.copying => {}
+            // A block counts as failed while its COPY waits for rows.
+            _ if self.copying => {}
             TransactionStatus::Idle => self.locks.end_transaction(),
             TransactionStatus::Open => self.locks.follow_savepoints(self.block.savepoint_count()),
             TransactionStatus::Failed => self.locks.roll_back_to(self.block.savepoint_count()),

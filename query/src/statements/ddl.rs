@@ -10,17 +10,22 @@ mod foreign_keys;
 pub(crate) mod materialized;
 mod new_constraints;
 pub(crate) mod objects;
+pub(super) mod restore_step;
 mod sequence;
 pub(crate) mod table_options;
 mod view;
 
 use std::collections::BTreeSet;
 
-use hypertide_meta::catalog::{Command, Relation, RelationChange, RelationHeader, choose_name};
+use hypertide_meta::catalog::{
+    Catalog, Command, IndexChange, ObjectChange, Relation, RelationChange, RelationHeader,
+    choose_name,
+};
 use hypertide_sql::{
     binder::tree::OutputColumn,
     parser::definition::{
         AlterSequence, CommentOn, CommentTarget, CreateSequence, CreateView, RenameView,
+        SequenceAction,
     },
 };
 use sqlparser::ast::ObjectName;
@@ -31,7 +36,10 @@ use crate::{
         Frame,
         resolve_table::{find_relation, new_header},
     },
+    system_catalog::indexes::constraint_names,
 };
+
+const ALWAYS_LOGGED: &str = "sequences are always logged";
 
 /// Runs a CREATE VIEW that was parsed from `sql`.
 pub(super) async fn create_view(
@@ -41,7 +49,9 @@ pub(super) async fn create_view(
 ) -> Result<(), Error> {
     let frame = session.frame().await?;
     objects::note_new_relation(session, &frame, &new_header(&frame, &create.name)?);
-    propose_change(session, view::create(&frame, create, sql).await?).await
+    let mut change = view::create(&frame, create, sql).await?;
+    objects::temporary::follow_sources(session, create, &mut change);
+    propose_change(session, change).await
 }
 
 /// Runs ALTER VIEW … RENAME TO.
@@ -61,6 +71,9 @@ pub(super) async fn create_sequence(
     let frame = session.frame().await?;
     match new_or_skip(session, &frame, &create.name, create.if_not_exists)? {
         Some(header) => {
+            if create.is_unlogged {
+                session.notice("NOTICE", "00000", ALWAYS_LOGGED);
+            }
             propose_change(session, sequence::create(&frame, header, &create.clauses)?).await
         }
         None => Ok(()),
@@ -75,7 +88,18 @@ pub(super) async fn alter_sequence(
     let frame = session.frame().await?;
     match find_or_skip(session, &frame, &alter.name, alter.if_exists)? {
         Some(found) => {
-            propose_change(session, sequence::alter(&frame, found, &alter.clauses)?).await
+            let change = match &alter.action {
+                SequenceAction::Options(clauses) => sequence::alter(&frame, found, clauses)?,
+                SequenceAction::Rename(name) => sequence::rename(found, name)?,
+                SequenceAction::SetPersistence if !matches!(found, Relation::Sequence(_)) => {
+                    return Err(Error::wrong_kind(found.name(), "sequence"));
+                }
+                SequenceAction::SetPersistence => {
+                    session.notice("NOTICE", "00000", ALWAYS_LOGGED);
+                    return Ok(());
+                }
+            };
+            propose_change(session, change).await
         }
         None => Ok(()),
     }
@@ -92,9 +116,33 @@ pub(super) async fn comment(session: &mut Session, comment: &CommentOn) -> Resul
         CommentTarget::Relation("view") if matches!(relation, Relation::View(_)) => None,
         CommentTarget::Relation(kind) => return Err(Error::wrong_kind(relation.name(), kind)),
         CommentTarget::Column(column) => Some(column.clone()),
+        CommentTarget::Constraint(name) => {
+            let change =
+                constraint_comment(&frame.snapshot.image.catalog, relation, name, text.clone())?;
+            return objects::propose(session, change).await;
+        }
     };
     let change = RelationChange::SetComment { relation: relation.id(), column, text: text.clone() };
     propose_change(session, change).await
+}
+
+fn constraint_comment(
+    catalog: &Catalog,
+    relation: Relation<'_>,
+    name: &str,
+    text: Option<String>,
+) -> Result<ObjectChange, Error> {
+    if let Relation::Table(table) = relation
+        && constraint_names(catalog, table).any(|own| own == name)
+    {
+        let change = IndexChange::SetConstraintComment { name: name.to_owned(), text };
+        return Ok(ObjectChange::Index(table.id, change));
+    }
+    let table = relation.name();
+    Err(Error::of(
+        "42704",
+        format_args!("constraint \"{name}\" for table \"{table}\" does not exist"),
+    ))
 }
 
 async fn propose_change(session: &mut Session, change: RelationChange) -> Result<(), Error> {

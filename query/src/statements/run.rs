@@ -14,12 +14,12 @@ use hypertide_sql::parser::{
 
 use super::{
     change, copy,
-    ddl::{self, alter_table, create_table, create_table_as, drop, materialized, table_options},
+    ddl::{self, objects::{database, temporary}, alter_table, create_table, create_table_as, drop, materialized, table_options},
     lock_table, prepared, query, role, transaction,
 };
-use crate::{
+use crate::{settings::summarize_setting, 
     Error, Prepared, Reply, Session, Settings, TransactionStatus,
-    access::{Object, Right},
+    system_catalog::pg_catalog::dump::RESTORE_SETTING,
     planner::reusable_query::single_batch,
     session::{change_setting::set_one, exported_snapshots, roles::follow_authorization},
 };
@@ -37,6 +37,10 @@ pub(crate) async fn run(
     let Prepared { statement, sql, .. } = prepared;
     check_access(session, statement)?;
     session.note_running(prepared);
+    temporary::prepare_schema(session, statement).await?;
+    if statement.properties().rights == CheckedAt::Command {
+        Box::pin(role::named_relations::check_named_relations(session, statement)).await?;
+    }
     lock_table::lock_changed_tables(session, statement).await?;
     let mut tag = statement.properties().tag;
     match statement.as_ref() {
@@ -47,6 +51,7 @@ pub(crate) async fn run(
         Statement::Show(name) => return show(session, prepared, name.as_deref()),
         Statement::Discard => Box::pin(discard_all(session)).await?,
         Statement::DiscardSequences => session.taken_values.clear(),
+        Statement::DiscardTemp => Box::pin(temporary::discard(session)).await?,
         Statement::Begin(modes) | Statement::StartTransaction(modes) => {
             transaction::begin(session, modes)?;
         }
@@ -68,7 +73,11 @@ pub(crate) async fn run(
         }
         Statement::Deallocate(Some(name)) => prepared::deallocate(session, name)?,
         Statement::Deallocate(None) => session.named.clear(),
-        Statement::Analyze | Statement::Vacuum | Statement::Unlisten | Statement::Close => {}
+        Statement::Analyze | Statement::Vacuum => session.engine.waits.statistics.row_counts.end_pauses(),
+        Statement::Unlisten => {}
+        Statement::Cursor(cursor) => {
+            return Box::pin(query::cursor::run(session, cursor, prepared, values)).await;
+        }
         Statement::Query(tree) | Statement::Explain(tree) => {
             return Box::pin(query::run(session, tree, prepared, values)).await;
         }
@@ -80,7 +89,8 @@ pub(crate) async fn run(
         Statement::Call(function) => {
             Box::pin(query::run_procedure(session, function, &values)).await?
         }
-        Statement::Role(statement) => Box::pin(role::run(session, statement, tag)).await?,
+        Statement::Role(statement) => Box::pin(role::run(session, statement)).await?,
+        Statement::Database(statement) => Box::pin(database::run(session, statement)).await?,
         Statement::Object(object) => Box::pin(ddl::objects::run(session, object)).await?,
         Statement::CreateTable(create) => Box::pin(create_table::run(session, create)).await?,
         Statement::CreateTableAs(create) => {
@@ -110,7 +120,7 @@ pub(crate) async fn run(
     Ok(Reply::Done(tag.to_owned()))
 }
 
-/// Refuses a statement that the session's role may not run, and one that writes in a read-only transaction.
+/// Refuses statements after the login has become invalid, and one that writes in a read-only transaction.
 fn check_access(session: &Session, statement: &Statement) -> Result<(), Error> {
     // Its own error comes first, whatever the state of the role.
     if matches!(statement, Statement::Unsupported(_)) {
@@ -118,13 +128,8 @@ fn check_access(session: &Session, statement: &Statement) -> Result<(), Error> {
     }
     let properties = statement.properties();
     let image = session.engine.catalog.image();
+    session.check_scope(&image)?;
     session.check_login(&image)?;
-    match properties.rights {
-        CheckedAt::Start(name) => {
-            session.rights(&image)?.check(Right::Define, Object::Statement(name))?;
-        }
-        CheckedAt::Nowhere | CheckedAt::Names | CheckedAt::Command => {}
-    }
     match properties.effect {
         StatementEffect::Writes(name) => session.check_writable(name),
         StatementEffect::Reads | StatementEffect::Session(_) => Ok(()),
@@ -140,7 +145,9 @@ async fn discard_all(session: &mut Session) -> Result<(), Error> {
     session.settings.reset_all();
     session.reset_roles()?;
     session.named.clear();
+    session.cursors.close_all();
     session.taken_values.clear();
+    temporary::discard(session).await?;
     session.locks.release_session_locks().await
 }
 
@@ -159,6 +166,9 @@ async fn run_set(session: &mut Session, set: &Set) -> Result<(), Error> {
                 warn_outside_block(session, "SET TRANSACTION");
             }
         }
+        Set::Value(name, Some(sql), _) if name == RESTORE_SETTING => {
+Box::pin(ddl::restore_step::run(session, sql)).await?;
+}
         Set::Value(name, value, scope) => {
             set_one(session, (name.as_str(), value.as_deref()), *scope)?;
             if *scope == SettingScope::Local {
@@ -191,11 +201,11 @@ fn show(session: &Session, prepared: &Prepared, name: Option<&str>) -> Result<Re
         Some(name) => vec![Arc::new(StringArray::from(vec![session.settings.show(name)?]))],
         None => {
             let (names, values): (Vec<_>, Vec<_>) = session.settings.all().unzip();
-            let empty = vec![""; names.len()];
+            let summaries: Vec<&str> = names.iter().map(|name| summarize_setting(name).1).collect();
             vec![
                 Arc::new(StringArray::from(names)),
                 Arc::new(StringArray::from(values)),
-                Arc::new(StringArray::from(empty)),
+                Arc::new(StringArray::from(summaries)),
             ]
         }
     };

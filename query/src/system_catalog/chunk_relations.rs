@@ -41,7 +41,7 @@ impl<'a> ChunkRelation<'a> {
     }
 
     fn of(catalog: &'a Catalog, chunk: &'a Chunk) -> Option<Self> {
-        let table = catalog.table(chunk.table)?;
+        let table = catalog.table(chunk.table).filter(|table| catalog.is_visible(table.id))?;
         Some(Self { table, schema: &table.hypertable()?.chunk_schema, chunk })
     }
 }

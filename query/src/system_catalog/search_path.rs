@@ -4,7 +4,10 @@
 
 use std::collections::BTreeSet;
 
-use hypertide_meta::{Image, catalog::DEFAULT_SCHEMA};
+use hypertide_meta::{
+    Image,
+    catalog::{DEFAULT_SCHEMA, TEMP_SCHEMA},
+};
 
 use super::{
     pg_catalog::PG_CATALOG,
@@ -40,29 +43,43 @@ impl SearchPath {
         Self { schemas: schemas.collect() }
     }
 
+    /// Returns true if the setting names no schema.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.schemas.is_empty()
+    }
+
     /// Returns the first schema that has a relation of this name.
     pub(crate) fn schema_of(&self, image: &Image, name: &str) -> Option<&str> {
-        self.searched(true).find(|schema| {
+        self.searched(image, true).find(|schema| {
             is_system(schema, name) || image.catalog.relation_named(schema, name).is_some()
         })
     }
 
     /// Returns the schema that receives new tables: the first one that exists.
     pub(crate) fn creation_schema(&self, image: &Image) -> Option<&str> {
-        self.searched(false).find(|schema| schema_exists(image, schema))
+        self.searched(image, false)
+            .find(|schema| *schema == TEMP_SCHEMA || schema_exists(image, schema))
     }
 
     /// Returns the schemas of the path that exist, each once. `with_implied` is as for [`SearchPath::searched`].
     pub(crate) fn existing(&self, image: &Image, with_implied: bool) -> Vec<&str> {
         let mut seen = BTreeSet::new();
-        let schemas = self.searched(with_implied);
+        let schemas = self.searched(image, with_implied);
         schemas.filter(|schema| schema_exists(image, schema) && seen.insert(*schema)).collect()
     }
 
-    /// Returns the schemas in order. With `with_implied`, `pg_catalog` comes first unless the setting names it.
-    fn searched(&self, with_implied: bool) -> impl Iterator<Item = &str> {
-        let implied = with_implied && !self.schemas.iter().any(|schema| schema == PG_CATALOG);
-        implied.then_some(PG_CATALOG).into_iter().chain(self.schemas.iter().map(String::as_str))
+    /// Returns the schemas in order. With `with_implied`, the temporary schema and `pg_catalog` come first unless the setting
+    /// names them.
+    fn searched<'a>(
+        &'a self,
+        image: &Image,
+        with_implied: bool,
+    ) -> impl Iterator<Item = &'a str> + use<'a> {
+        let temporary = image.catalog.scope().temporary.and(Some(TEMP_SCHEMA));
+        let is_implied =
+            move |name: &&str| with_implied && !self.schemas.iter().any(|schema| schema == name);
+        let implied = temporary.into_iter().chain([PG_CATALOG]).filter(is_implied);
+        implied.chain(self.schemas.iter().map(String::as_str))
     }
 }
 
@@ -79,7 +96,7 @@ pub(crate) fn is_system(schema: &str, name: &str) -> bool {
 }
 
 /// Splits a list of names at its commas. Names without quotes are folded to lower case.
-fn split(setting: &str) -> Vec<String> {
+pub(super) fn split(setting: &str) -> Vec<String> {
     let mut names = Vec::new();
     let (mut name, mut quoted) = (String::new(), false);
     let mut characters = setting.chars().peekable();

@@ -10,7 +10,9 @@ use test_each_file::test_each_path;
 use super::{cluster::Cluster, statement_cache::is_reusable};
 use crate::Session;
 
+test_each_path! { in "./query/src/testscripts/alter_table" as alter_table => run_script }
 test_each_path! { in "./query/src/testscripts/cagg_queries" as cagg_queries => run_script }
+test_each_path! { in "./query/src/testscripts/databases" as databases => run_script }
 test_each_path! { in "./query/src/testscripts/ddl" as ddl => run_script }
 test_each_path! { in "./query/src/testscripts/foreign_keys" as foreign_keys => run_script }
 test_each_path! { in "./query/src/testscripts/queries" as queries => run_script }
@@ -36,6 +38,18 @@ impl Script {
         Self { cluster: Cluster::start(3), sessions: BTreeMap::new(), zone }
     }
 
+    /// Runs `\connect DATABASE [ROLE]`.
+    fn connect(&mut self, prefix: String, login: &str) -> String {
+        let (database, role) = login.split_once(' ').unwrap_or((login, "hypertide"));
+        match Session::connect(&self.cluster.engine, role, database) {
+            Ok(session) => {
+                self.sessions.insert(prefix, session);
+                format!("connected to {database}\n")
+            }
+            Err(error) => format!("FATAL {}: {}\n", error.state.0, error.message),
+        }
+    }
+
     fn session(&self) -> Session {
         let mut session = self.cluster.session();
         let settings = session.settings_mut();
@@ -50,6 +64,9 @@ impl goldenscript::Runner for Script {
 
     fn run(&mut self, command: &Command, context: &Context) -> Result<String, Box<dyn Error>> {
         let prefix = context.prefix.clone().unwrap_or_default();
+        if let Some(login) = command.name.strip_prefix("\\connect ") {
+            return Ok(self.connect(prefix, login));
+        }
         let known = self.sessions.remove(&prefix);
         let mut session = known.unwrap_or_else(|| self.session());
         session.ddl_fences.are_forbidden = context.tags.contains(UNFENCED);

@@ -86,10 +86,10 @@ fn describe_lock(target: LockTarget, catalog: &Catalog) -> String {
         LockTarget::Key(LockKey::Table(table), mode) => {
             format!("{} on {}", mode.name(), relation(table))
         }
-        LockTarget::Key(LockKey::Advisory { key, is_pair: false }, mode) => {
+        LockTarget::Key(LockKey::Advisory { key, is_pair: false, .. }, mode) => {
             format!("{} on advisory lock {key}", mode.name())
         }
-        LockTarget::Key(LockKey::Advisory { key, is_pair: true }, mode) => {
+        LockTarget::Key(LockKey::Advisory { key, is_pair: true, .. }, mode) => {
             format!("{} on advisory lock ({}, {})", mode.name(), key >> 32, key as i32)
         }
     }

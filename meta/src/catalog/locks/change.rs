@@ -88,8 +88,9 @@ impl Catalog {
         }
     }
 
-    /// Forgets the entries and writers of an access node, and that it was silent.
+    /// Forgets the entries, writers and temporary schemas of an access node, and that it was silent.
     pub(in crate::catalog) fn end_locks_of(&mut self, access: AccessId, step: &mut Step) {
+        self.close_temp_schemas(|id, _| id.0.access == access, step);
         self.counters.silent.remove(&access);
         self.retain_entries(step, |entry| {
             entry.writers.remove(&access);

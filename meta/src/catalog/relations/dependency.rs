@@ -1,4 +1,5 @@
 //! Dependencies among relations. Only DDL asks for them, so they have no index: each question visits all views or tables.
+//! The answers include the temporary relations of other sessions.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +16,7 @@ impl Catalog {
         let mut found = Vec::new();
         loop {
             let known = found.len();
-            for view in self.views_of_any_kind() {
+            for view in self.all_relations().filter_map(Relation::as_view) {
                 let reads =
                     view.query.sources.iter().any(|source| reached.contains(&source.relation));
                 if reads && reached.insert(view.id) {
@@ -34,7 +35,7 @@ impl Catalog {
         table: TableId,
         stored: &str,
     ) -> impl Iterator<Item = AnyView<'_>> {
-        self.views_of_any_kind().filter(move |view| {
+        self.all_relations().filter_map(Relation::as_view).filter(move |view| {
             let sources = view.query.sources.iter().filter(|source| source.relation == table);
             sources.flat_map(|source| &source.columns).any(|column| column.stored == stored)
         })
@@ -46,8 +47,10 @@ impl Catalog {
         sequence: &Sequence,
     ) -> impl Iterator<Item = (&Table, &Column)> + use<'_> {
         let call = sequence.next_value_call();
+        let scope = self.scope_of(sequence.id);
         let columns = self
-            .tables()
+            .all_tables()
+            .filter(move |table| self.scope_of(table.id).includes(scope))
             .flat_map(|table| table.columns.columns.iter().map(move |column| (table, column)));
         columns.filter(move |(_, column)| {
             column.default.as_ref().is_some_and(|default| default.contains(&call))

@@ -173,9 +173,9 @@ impl Job {
 }
 
 impl Catalog {
-    /// Returns all jobs, ordered by id.
+    /// Returns the jobs of the scope, ordered by id.
     pub fn jobs(&self) -> impl Iterator<Item = &Job> {
-        self.jobs.values()
+        self.all_jobs().filter(|job| self.is_visible(job.table))
     }
 
     /// Returns the job with this id.
@@ -243,7 +243,7 @@ impl Catalog {
     }
 
     fn conflicting_jobs(&self, table: TableId, policy: Policy) -> impl Iterator<Item = &Job> {
-        self.jobs().filter(move |job| job.table == table && job.policy.conflicts_with(policy))
+        self.all_jobs().filter(move |job| job.table == table && job.policy.conflicts_with(policy))
     }
 
     fn refuse_conflict(&self, known: &Job, policy: Policy) -> Reject {

@@ -4,7 +4,7 @@
 
 use std::fmt;
 
-use hypertide_proto::{ids::TableId, schema::ColumnType};
+use hypertide_proto::{ids::TableId, schema::ColumnType, version::ClusterVersion};
 use serde::{Deserialize, Serialize};
 
 use super::RelationHeader;
@@ -205,9 +205,9 @@ impl Catalog {
         self.sequences.get(&id)
     }
 
-    /// Returns all sequences, ordered by id.
+    /// Returns the sequences of the scope, ordered by id.
     pub fn sequences(&self) -> impl Iterator<Item = &Sequence> {
-        self.sequences.values()
+        self.sequences.values().filter(|sequence| self.is_visible(sequence.id))
     }
 
     /// Returns the sequences that the columns of a table own. Visits all sequences.
@@ -215,8 +215,10 @@ impl Catalog {
         &self,
         table: TableId,
     ) -> impl Iterator<Item = (&Sequence, &OwningColumn)> {
-        let owned =
-            self.sequences().filter_map(|sequence| Some((sequence, sequence.owned_by.as_ref()?)));
+        let owned = self
+            .sequences
+            .values()
+            .filter_map(|sequence| Some((sequence, sequence.owned_by.as_ref()?)));
         owned.filter(move |(_, column)| column.table == table)
     }
 
@@ -237,7 +239,13 @@ impl Catalog {
         options.check()?;
         self.check_owning_column(owned_by)?;
         let id = self.next_relation_id();
-        let (header, owned_by) = (header.clone(), owned_by.cloned());
+        let mut header = header.clone();
+        if self.cluster_version() >= ClusterVersion::DATABASES
+            && let Some(table) = owned_by.and_then(|column| self.relation(column.table))
+        {
+            header.owner = self.relation_access(table).owner.into_owned();
+        }
+        let owned_by = owned_by.cloned();
         self.put_sequence(
             Sequence { id, header, options, owned_by, version: 1, reserve_epoch: None },
             step,
@@ -279,6 +287,32 @@ impl Catalog {
         if let Some(position) = restart {
             self.put_position(id, position, step);
         }
+        Ok(())
+    }
+
+    /// Gives a sequence another schema or name, also in the defaults that call it.
+    pub(crate) fn move_sequence_name(
+        &mut self,
+        id: TableId,
+        schema: &str,
+        name: &str,
+        step: &mut Step,
+    ) -> Result<(), Reject> {
+        let mut sequence = self.sequence(id).ok_or(Reject::UnknownTable(id))?.clone();
+        self.check_new_name(schema, name)?;
+        let old_call = sequence.next_value_call();
+        let mut callers: Vec<_> =
+            self.dependent_defaults(&sequence).map(|(table, _)| table.clone()).collect();
+        schema.clone_into(&mut sequence.header.schema);
+        name.clone_into(&mut sequence.header.name);
+        callers.dedup_by_key(|table| table.id);
+        for mut table in callers {
+            for default in table.columns.columns.iter_mut().flat_map(|column| &mut column.default) {
+                *default = default.replace(&old_call, &sequence.next_value_call());
+            }
+            self.put_table(table, step);
+        }
+        self.put_sequence(sequence, step);
         Ok(())
     }
 

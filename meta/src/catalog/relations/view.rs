@@ -85,9 +85,9 @@ impl Catalog {
         self.relations().filter_map(Relation::as_view)
     }
 
-    /// Returns all views, ordered by id.
+    /// Returns the views of the scope, ordered by id.
     pub fn views(&self) -> impl Iterator<Item = &View> {
-        self.views.values()
+        self.views.values().filter(|view| self.is_visible(view.id))
     }
 
     pub(in crate::catalog) fn create_view(

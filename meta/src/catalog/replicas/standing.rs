@@ -43,14 +43,14 @@ impl Catalog {
     fn joins_here(&self, node: &DataNode) -> bool {
         let of_hypertables =
             |table: &Table| table.hypertable().is_some() && self.replicas(table.id, node.id()) > 0;
-        !node.draining || self.tables().any(of_hypertables)
+        !node.draining || self.all_tables().any(of_hypertables)
     }
 
     /// Counts all chunks by status. `wrong` returns true for chunks with a replica that has corrupt data.
     #[must_use]
     pub fn standings(&self, wrong: impl Fn(ChunkId) -> bool) -> Standings {
         let mut sum = Standings::default();
-        for table in self.tables() {
+        for table in self.all_tables() {
             let wanted = self.replicas_wanted(table);
             for chunk in self.chunks_of(table.id) {
                 sum.add(chunk, wanted, wrong(chunk.id));

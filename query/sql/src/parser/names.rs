@@ -32,7 +32,7 @@ pub fn table_name(name: &ObjectName) -> Result<(Option<String>, String), Error> 
             let table = parts.pop().unwrap_or_default();
             Ok((parts.pop(), table))
         }
-        // The first part is the database, of which there is only one.
+        // The first part is the database, which only the session can check.
         3 => {
             let table = parts.pop().unwrap_or_default();
             Ok((parts.pop(), table))
@@ -46,11 +46,16 @@ pub fn table_name(name: &ObjectName) -> Result<(Option<String>, String), Error> 
 
 /// Splits a text such as `public.conditions` or `"Odd name"` into schema and name, like a cast to `regclass`.
 pub fn regclass(text: &str) -> Result<(Option<String>, String), Error> {
+    table_name(&parse_name(text)?)
+}
+
+/// Parses a text that consists of a name.
+pub fn parse_name(text: &str) -> Result<ObjectName, Error> {
     let bad = || Error::of("42602", format_args!("invalid name syntax: \"{text}\""));
     let mut parser = parser(text).map_err(|_| bad())?;
     let name = parser.parse_object_name(false).map_err(|_| bad())?;
     if parser.peek_token().token != Token::EOF {
         return Err(bad());
     }
-    table_name(&name)
+    Ok(name)
 }

@@ -7,7 +7,14 @@ use super::{
     syntax::syntax_error,
     tokens::{expect, is_word, unexpected, word},
 };
-use crate::Error;
+use crate::{
+    Error,
+    pg_types::{
+        calendar::SECOND_MICROS,
+        interval::parse_interval,
+        time_zone::{Zone, parse_offset},
+    },
+};
 
 /// Setting with the current user.
 pub const ROLE: &str = "role";
@@ -50,7 +57,10 @@ pub(super) fn parse_set(parser: &mut Parser<'_>, sql: &str) -> Result<Statement,
     if session && word(parser, "characteristics") {
         expect(parser, "as", sql)?;
         expect(parser, "transaction", sql)?;
-        return modes(parser, sql, "default_transaction", SettingScope::Session);
+        return Ok(Statement::Set(Set::Values(
+            modes(parser, sql, "default_transaction")?,
+            SettingScope::Session,
+        )));
     }
     if session && word(parser, "authorization") {
         return role(parser, sql, AUTHORIZATION, SettingScope::Session);
@@ -65,7 +75,10 @@ pub(super) fn parse_set(parser: &mut Parser<'_>, sql: &str) -> Result<Statement,
         if word(parser, "snapshot") {
             return Ok(Statement::Set(Set::Snapshot(text_token(parser, sql)?)));
         }
-        return modes(parser, sql, "transaction", SettingScope::Local);
+        return Ok(Statement::Set(Set::Values(
+            modes(parser, sql, "transaction")?,
+            SettingScope::Local,
+        )));
     }
     if word(parser, "role") {
         if !parser.consume_token(&Token::Eq) {
@@ -131,16 +144,27 @@ fn role(
     Ok(Statement::Set(Set::Value(setting.to_owned(), name, scope)))
 }
 
+/// Modes of a transaction, as names and values of settings.
+pub type TransactionModes = Vec<(&'static str, String)>;
+
+/// Parses BEGIN or START TRANSACTION.
+pub(super) fn parse_begin(parser: &mut Parser<'_>, sql: &str) -> Result<Statement, Error> {
+    if is_word(&parser.next_token().token, "start") {
+        expect(parser, "transaction", sql)?;
+        return modes(parser, sql, "transaction").map(Statement::StartTransaction);
+    }
+    if !word(parser, "transaction") {
+        word(parser, "work");
+    }
+    modes(parser, sql, "transaction").map(Statement::Begin)
+}
+
 /// Parses transaction modes, with or without commas: `ISOLATION LEVEL …`, `READ ONLY`, `READ WRITE`, `[NOT]
 /// DEFERRABLE`.
-fn modes(
-    parser: &mut Parser<'_>,
-    sql: &str,
-    prefix: &str,
-    scope: SettingScope,
-) -> Result<Statement, Error> {
+fn modes(parser: &mut Parser<'_>, sql: &str, prefix: &str) -> Result<TransactionModes, Error> {
     let default = prefix == "default_transaction";
     let name = |own: &'static str, of_default: &'static str| if default { of_default } else { own };
+    let deferrable = name("transaction_deferrable", "default_transaction_deferrable");
     let mut values = Vec::new();
     loop {
         if word(parser, "isolation") {
@@ -156,15 +180,14 @@ fn modes(
             values.push((name("transaction_read_only", "default_transaction_read_only"), value));
         } else if word(parser, "not") {
             expect(parser, "deferrable", sql)?;
-        } else if !word(parser, "deferrable") {
-            break;
+            values.push((deferrable, "off".to_owned()));
+        } else if word(parser, "deferrable") {
+            values.push((deferrable, "on".to_owned()));
+        } else {
+            return Ok(values);
         }
         let _ = parser.consume_token(&Token::Comma);
     }
-    if values.is_empty() && parser.peek_token().token != Token::EOF {
-        return Err(unexpected(parser, sql));
-    }
-    Ok(Statement::Set(Set::Values(values, scope)))
 }
 
 fn isolation(parser: &mut Parser<'_>, sql: &str) -> Result<String, Error> {
@@ -211,7 +234,7 @@ fn one_value(parser: &mut Parser<'_>, sql: &str, name: &str) -> Result<String, E
         {
             parser.next_token();
         }
-        return Ok(text);
+        return zone_of_interval(&text);
     }
     let negative = parser.consume_token(&Token::Minus);
     let positive = !negative && parser.consume_token(&Token::Plus);
@@ -219,16 +242,7 @@ fn one_value(parser: &mut Parser<'_>, sql: &str, name: &str) -> Result<String, E
     let text = match token {
         Token::Number(digits, _) => {
             let sign = if negative { "-" } else { "" };
-            // A number as the time zone means hours east of UTC.
-            match name {
-                "timezone" => offset(&digits, negative).ok_or_else(|| {
-                    Error::of(
-                        "22023",
-                        format_args!("time zone displacement \"{digits}\" out of range"),
-                    )
-                })?,
-                _ => format!("{sign}{digits}"),
-            }
+            format!("{sign}{digits}")
         }
         _ if negative || positive => return Err(unexpected(parser, sql)),
         Token::Word(word) => match word.quote_style {
@@ -241,11 +255,16 @@ fn one_value(parser: &mut Parser<'_>, sql: &str, name: &str) -> Result<String, E
     Ok(text)
 }
 
-fn offset(digits: &str, negative: bool) -> Option<String> {
-    let hours: f64 = digits.parse().ok()?;
-    let minutes = (hours * 60.0).round() as i64;
-    let sign = if negative { '-' } else { '+' };
-    (minutes < 16 * 60).then(|| format!("{sign}{:02}:{:02}", minutes / 60, minutes % 60))
+/// Returns the value of `timezone` for an interval east of UTC.
+fn zone_of_interval(text: &str) -> Result<String, Error> {
+    let seconds = parse_offset(text).ok().or_else(|| {
+        let interval =
+            parse_interval(text, -1).ok().filter(|own| (own.months, own.days) == (0, 0))?;
+        i32::try_from(interval.micros / SECOND_MICROS).ok().filter(|seconds| *seconds > i32::MIN)
+    });
+    seconds.map(Zone::setting_for_offset).ok_or_else(|| {
+        Error::of("22023", format_args!("invalid value for parameter \"TimeZone\": \"{text}\""))
+    })
 }
 
 fn text_token(parser: &mut Parser<'_>, sql: &str) -> Result<String, Error> {
@@ -258,7 +277,7 @@ fn text_token(parser: &mut Parser<'_>, sql: &str) -> Result<String, Error> {
 }
 
 /// Parses the name of a setting, which may contain dots.
-fn setting_name(parser: &mut Parser<'_>, sql: &str) -> Result<String, Error> {
+pub(super) fn setting_name(parser: &mut Parser<'_>, sql: &str) -> Result<String, Error> {
     let mut name = String::new();
     loop {
         match parser.peek_token().token {
@@ -317,7 +336,10 @@ pub(super) fn parse_discard(parser: &mut Parser<'_>, sql: &str) -> Result<Statem
     if word(parser, "sequences") {
         return Ok(Statement::DiscardSequences);
     }
-    if ["plans", "temp", "temporary"].iter().any(|what| word(parser, what)) {
+    if word(parser, "temp") || word(parser, "temporary") {
+        return Ok(Statement::DiscardTemp);
+    }
+    if word(parser, "plans") {
         return Ok(Statement::Set(Set::Nothing));
     }
     Err(unexpected(parser, sql))
@@ -356,10 +378,10 @@ mod tests {
                 "SET TIME ZONE 'Europe/Paris'",
                 value("timezone", "Europe/Paris", SettingScope::Session),
             ),
-            ("SET TIME ZONE -5.5", value("timezone", "-05:30", SettingScope::Session)),
+            ("SET TIME ZONE -5.5", value("timezone", "-5.5", SettingScope::Session)),
             (
                 "SET TIME ZONE INTERVAL '+02:00' HOUR TO MINUTE",
-                value("timezone", "+02:00", SettingScope::Session),
+                value("timezone", "<+02>-02", SettingScope::Session),
             ),
             (
                 "SET hypertide.enable_pushdown = off",

@@ -3,6 +3,7 @@
 //! A new variant does not compile until [`Statement::properties`] covers it, and the crate `hypertide-query` describes and
 //! runs it.
 
+pub(super) mod cursor;
 mod feature_name;
 pub(super) mod parse;
 pub(super) mod properties;
@@ -10,18 +11,19 @@ pub(super) mod row_change;
 
 use std::sync::Arc;
 
-use sqlparser::ast::{self, DataType, Expr, Ident, ObjectName, TransactionMode};
+use sqlparser::ast::{self, DataType, Expr, Ident, ObjectName};
 
 use self::row_change::RowChange;
 use super::{
     copy::Copy,
     definition::{
         AlterSequence, CommentOn, CreateSequence, CreateTableAs, CreateView, RenameView,
+        alter_table::AlterTable,
         materialized_view::{AlterMaterialized, CreateMaterialized, RefreshMaterialized},
-        object::ObjectStatement,
+        object::{ObjectStatement, database::DatabaseStatement},
     },
     role::RoleStatement,
-    set::Set,
+    set::{Set, TransactionModes},
     table_options::TableOptions,
 };
 use crate::Error;
@@ -41,10 +43,12 @@ pub enum Statement {
     Discard,
     /// DISCARD SEQUENCES.
     DiscardSequences,
+    /// DISCARD TEMP.
+    DiscardTemp,
     /// BEGIN.
-    Begin(Vec<TransactionMode>),
+    Begin(TransactionModes),
     /// START TRANSACTION.
-    StartTransaction(Vec<TransactionMode>),
+    StartTransaction(TransactionModes),
     /// COMMIT.
     Commit {
         /// True for AND CHAIN.
@@ -73,8 +77,8 @@ pub enum Statement {
     Vacuum,
     /// UNLISTEN.
     Unlisten,
-    /// CLOSE.
-    Close,
+    /// DECLARE, FETCH, MOVE or CLOSE.
+    Cursor(cursor::CursorStatement),
     /// A query that changes no rows. The tree is an [`ast::Statement::Query`].
     Query(Box<ast::Statement>),
     /// EXPLAIN. The tree is an [`ast::Statement::Explain`].
@@ -91,12 +95,14 @@ pub enum Statement {
     Role(RoleStatement),
     /// A statement about an index, a schema, an extension or an owner.
     Object(Box<ObjectStatement>),
+    /// A statement about a database.
+    Database(Box<DatabaseStatement>),
     /// CREATE TABLE with a list of columns.
     CreateTable(Box<ast::CreateTable>),
     /// CREATE TABLE AS, and SELECT INTO.
     CreateTableAs(CreateTableAs),
     /// ALTER TABLE, except for storage parameters.
-    AlterTable(Box<ast::AlterTable>),
+    AlterTable(Box<AlterTable>),
     /// ALTER TABLE … SET (…) and RESET (…).
     TableOptions(Box<TableOptions>),
     /// TRUNCATE.

@@ -4,7 +4,6 @@ use arrow::datatypes::DataType;
 use datafusion::common::ScalarValue;
 use hypertide_meta::catalog::{Command, HypertableSpec, Outcome, Reject, Table};
 use hypertide_proto::version::ClusterVersion;
-use hypertide_sql::parser::regclass;
 
 use super::{
     chunk_interval::{default_width, slice_width},
@@ -33,7 +32,7 @@ pub(in crate::admin) const CREATE_HYPERTABLE: AdminFunction = AdminFunction {
     name: "create_hypertable",
     summary: "Converts a table to a hypertable.",
     parameters: PARAMETERS,
-    right: Right::Define,
+    right: Right::Own,
     effect: FunctionEffect::Writes,
     body: returning!(OneRow<CreatedHypertableRow>, create, false),
 };
@@ -42,7 +41,7 @@ pub(in crate::admin) const CREATE_DISTRIBUTED_HYPERTABLE: AdminFunction = AdminF
     name: "create_distributed_hypertable",
     summary: "Converts a table to a distributed hypertable.",
     parameters: PARAMETERS,
-    right: Right::Define,
+    right: Right::Own,
     effect: FunctionEffect::Writes,
     body: returning!(OneRow<CreatedHypertableRow>, create, true),
 };
@@ -137,7 +136,7 @@ async fn create(
     distributed: bool,
 ) -> Result<CreatedHypertableRow, Error> {
     let relation = arguments.text("relation")?.ok_or_else(|| null_argument("relation"))?;
-    let (schema, name) = regclass(&relation)?;
+    let (schema, name) = frame.split_regclass(&relation)?;
     let path = &session.search_path();
     let table = find_named(&frame.snapshot.image, schema.as_deref(), &name, path)?;
     let if_not_exists = arguments.flag("if_not_exists")?;
@@ -229,6 +228,13 @@ fn read_spec(
         Some(factor) => spec.replication_factor = check_factor(factor)?,
         None if arguments.given("replication_factor") && distributed => spec.replication_factor = 1,
         None => {}
+    }
+    let nodes = session.engine.catalog.image().catalog.data_nodes().count();
+    if session.settings.is_restoring() && (1..usize::from(spec.replication_factor)).contains(&nodes) {
+        let (name, factor) = (&table.name, spec.replication_factor);
+        let message = format_args!("hypertable \"{name}\" gets the replication factor {nodes} instead of {factor}: there are no more data nodes");
+        session.notice("WARNING", "01000", message);
+        spec.replication_factor = check_factor(nodes as i64)?;
     }
     spec.distributed |= distributed
         || arguments.get("replication_factor").is_some()

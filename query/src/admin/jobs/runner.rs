@@ -49,10 +49,13 @@ pub async fn schedule_jobs(engine: &Arc<Engine>, node: &MetaNode) -> Infallible 
 
 async fn run_scheduled(engine: Arc<Engine>, job: Job, permits: Arc<Semaphore>) {
     let _permit = permits.acquire().await.expect("nothing closes the semaphore");
-    if engine.catalog.image().catalog.job(job.id) != Some(&job) {
+    let image = engine.catalog.image();
+    if image.catalog.job(job.id) != Some(&job) {
         return;
     }
-    // A policy belongs to its table: it goes on when the role that added it expires or loses its rights.
+    let engine = engine.in_database(image.catalog.scope_of(job.table).database);
+    drop(image);
+    // A policy belongs to its table, and goes on when the owner expires. A refresh reads with the rights of the owner.
     let mut session = Session::new(engine, SUPERUSER);
     match run_once(&mut session, &job, Some(job.next_ms)).await {
         Ok(Outcome::Job(job, true)) if job.error.is_some() => tracing::warn!("job {job} failed"),

@@ -20,10 +20,7 @@ use hypertide_meta::{
     Image,
     catalog::{ReferentialAction, Table, TableLink},
 };
-use hypertide_sql::{
-    DATABASE,
-    pg_types::{catalog::catalog, pg_type::PgType},
-};
+use hypertide_sql::pg_types::{catalog::catalog, pg_type::PgType};
 
 use super::sent_columns::SentColumns;
 use crate::{Error, SqlState};
@@ -78,10 +75,10 @@ pub(super) fn sql_info(query: CommandGetSqlInfo) -> Result<RecordBatch, Error> {
     query.into_builder(&SQL_INFO).build().map_err(metadata)
 }
 
-/// Returns the only catalog.
-pub(super) fn catalogs(query: CommandGetCatalogs) -> Result<RecordBatch, Error> {
+/// Returns the only catalog that a session can read: its database.
+pub(super) fn catalogs(query: CommandGetCatalogs, image: &Image) -> Result<RecordBatch, Error> {
     let mut catalogs = query.into_builder();
-    catalogs.append(DATABASE);
+    catalogs.append(image.catalog.database_name());
     catalogs.build().map_err(metadata)
 }
 
@@ -91,7 +88,7 @@ pub(super) fn schemas(query: CommandGetDbSchemas, image: &Image) -> Result<Recor
     let names: BTreeSet<&str> = SCHEMAS.into_iter().chain(tables).collect();
     let mut schemas = query.into_builder();
     for name in names {
-        schemas.append(DATABASE, name);
+        schemas.append(image.catalog.database_name(), name);
     }
     schemas.build().map_err(metadata)
 }
@@ -103,7 +100,9 @@ pub(super) fn tables(query: CommandGetTables, image: &Image) -> Result<RecordBat
         let schema = SentColumns::new(&table.columns.to_arrow()).schema();
         let (place, name) = (&table.schema, &table.name);
         let kind = if table.materialized.is_some() { VIEW } else { TABLE };
-        tables.append(DATABASE, place, name, kind, &schema).map_err(metadata)?;
+        tables
+            .append(image.catalog.database_name(), place, name, kind, &schema)
+            .map_err(metadata)?;
     }
     for view in image.catalog.views() {
         let fields = view.query.columns.iter().map(|column| {
@@ -112,7 +111,13 @@ pub(super) fn tables(query: CommandGetTables, image: &Image) -> Result<RecordBat
         });
         let schema = SentColumns::new(&Schema::new(fields.collect::<Vec<_>>())).schema();
         tables
-            .append(DATABASE, &view.header.schema, &view.header.name, VIEW, &schema)
+            .append(
+                image.catalog.database_name(),
+                &view.header.schema,
+                &view.header.name,
+                VIEW,
+                &schema,
+            )
             .map_err(metadata)?;
     }
     tables.build().map_err(metadata)
@@ -134,7 +139,7 @@ pub(super) fn primary_keys(
     let tables = image
         .catalog
         .tables()
-        .filter(|table| is_named(table, &query.catalog, &query.db_schema, &query.table));
+        .filter(|table| is_named(image, table, &query.catalog, &query.db_schema, &query.table));
     let mut rows = Vec::new();
     for table in tables {
         for key in table.columns.keys.iter().filter(|key| key.primary) {
@@ -146,7 +151,10 @@ pub(super) fn primary_keys(
     }
     rows.sort_unstable();
     let columns: Vec<ArrayRef> = vec![
-        Arc::new(StringArray::from_iter_values(repeat_n(DATABASE, rows.len()))),
+        Arc::new(StringArray::from_iter_values(repeat_n(
+            image.catalog.database_name(),
+            rows.len(),
+        ))),
         Arc::new(StringArray::from_iter_values(rows.iter().map(|(schema, ..)| schema))),
         Arc::new(StringArray::from_iter_values(repeat_n(&query.table, rows.len()))),
         Arc::new(StringArray::from_iter_values(rows.iter().map(|(.., column, _)| column))),
@@ -172,6 +180,7 @@ pub(super) fn primary_keys_schema() -> SchemaRef {
 
 /// Returns true if a request names this table.
 pub(super) fn is_named(
+    image: &Image,
     table: &Table,
     catalog: &Option<String>,
     schema: &Option<String>,
@@ -179,7 +188,7 @@ pub(super) fn is_named(
 ) -> bool {
     table.name == name
         && schema.as_ref().is_none_or(|schema| *schema == table.schema)
-        && catalog.as_ref().is_none_or(|catalog| catalog == DATABASE)
+        && catalog.as_ref().is_none_or(|catalog| catalog == image.catalog.database_name())
 }
 
 /// Returns the columns of the wanted foreign keys.
@@ -207,7 +216,10 @@ pub(super) fn foreign_keys(
         {
             let mut row: Vec<ArrayRef> = Vec::new();
             for (table, column) in [(link.parent, referenced), (link.child, own)] {
-                row.extend([DATABASE, &table.schema, &table.name, &column.name].map(text));
+                row.extend(
+                    [image.catalog.database_name(), &table.schema, &table.name, &column.name]
+                        .map(text),
+                );
             }
             row.push(Arc::new(Int32Array::from_value(number, 1)));
             row.extend([text(&link.key.name), text(&link.unique_key().name)]);
@@ -252,7 +264,12 @@ mod tests {
 
     #[test]
     fn there_is_one_catalog_and_two_kinds_of_tables() {
-        assert_eq!(catalogs(CommandGetCatalogs {}).unwrap().num_rows(), 1);
+        assert_eq!(
+            catalogs(CommandGetCatalogs {}, &Image { applied: 0, catalog: Default::default() })
+                .unwrap()
+                .num_rows(),
+            1
+        );
         assert_eq!(table_types(CommandGetTableTypes {}).unwrap().num_rows(), 2);
         assert_eq!(primary_keys_schema().fields().len(), 6);
         assert_eq!(foreign_keys_schema().fields().len(), 13);

@@ -191,9 +191,15 @@ impl FlightService {
         call.map_err(status).boxed()
     }
 
-    fn image(&self) -> Call<Arc<hypertide_meta::Image>> {
-        let engine = Arc::clone(self.sessions.get().engine());
-        async move { statement::image(&engine).await.map_err(status) }.boxed()
+    /// Returns the newest catalog of a call's database.
+    fn image(&self, request: Request<Ticket>) -> Call<Arc<hypertide_meta::Image>> {
+        let sessions = self.sessions.get();
+        let call = async move {
+            let image = statement::image(sessions.engine()).await?;
+            let session = sessions.fresh(&Login::of_call()?.role, request.metadata())?;
+            Ok::<_, Error>(image.with_scope(session.engine().scope()))
+        };
+        call.map_err(status).boxed()
     }
 }
 
@@ -470,25 +476,25 @@ impl FlightSqlService for FlightService {
     async fn do_get_catalogs(
         &self,
         query: CommandGetCatalogs,
-        _request: Request<Ticket>,
+        request: Request<Ticket>,
     ) -> Result<Response<RowStream>, Status> {
-        one(metadata::catalogs(query))
+        one(metadata::catalogs(query, &*self.image(request).await?))
     }
 
     async fn do_get_schemas(
         &self,
         query: CommandGetDbSchemas,
-        _request: Request<Ticket>,
+        request: Request<Ticket>,
     ) -> Result<Response<RowStream>, Status> {
-        one(metadata::schemas(query, &*self.image().await?))
+        one(metadata::schemas(query, &*self.image(request).await?))
     }
 
     async fn do_get_tables(
         &self,
         query: CommandGetTables,
-        _request: Request<Ticket>,
+        request: Request<Ticket>,
     ) -> Result<Response<RowStream>, Status> {
-        one(metadata::tables(query, &*self.image().await?))
+        one(metadata::tables(query, &*self.image(request).await?))
     }
 
     async fn do_get_table_types(
@@ -510,47 +516,53 @@ impl FlightSqlService for FlightService {
     async fn do_get_primary_keys(
         &self,
         query: CommandGetPrimaryKeys,
-        _request: Request<Ticket>,
+        request: Request<Ticket>,
     ) -> Result<Response<RowStream>, Status> {
-        one(metadata::primary_keys(&query, &*self.image().await?))
+        one(metadata::primary_keys(&query, &*self.image(request).await?))
     }
 
     async fn do_get_exported_keys(
         &self,
         query: CommandGetExportedKeys,
-        _request: Request<Ticket>,
+        request: Request<Ticket>,
     ) -> Result<Response<RowStream>, Status> {
-        let image = self.image().await?;
+        let image = self.image(request).await?;
         one(metadata::foreign_keys(&image, &|link| {
-            metadata::is_named(link.parent, &query.catalog, &query.db_schema, &query.table)
+            metadata::is_named(&image, link.parent, &query.catalog, &query.db_schema, &query.table)
         }))
     }
 
     async fn do_get_imported_keys(
         &self,
         query: CommandGetImportedKeys,
-        _request: Request<Ticket>,
+        request: Request<Ticket>,
     ) -> Result<Response<RowStream>, Status> {
-        let image = self.image().await?;
+        let image = self.image(request).await?;
         one(metadata::foreign_keys(&image, &|link| {
-            metadata::is_named(link.child, &query.catalog, &query.db_schema, &query.table)
+            metadata::is_named(&image, link.child, &query.catalog, &query.db_schema, &query.table)
         }))
     }
 
     async fn do_get_cross_reference(
         &self,
         query: CommandGetCrossReference,
-        _request: Request<Ticket>,
+        request: Request<Ticket>,
     ) -> Result<Response<RowStream>, Status> {
-        let image = self.image().await?;
+        let image = self.image(request).await?;
         one(metadata::foreign_keys(&image, &|link| {
-            metadata::is_named(link.parent, &query.pk_catalog, &query.pk_db_schema, &query.pk_table)
-                && metadata::is_named(
-                    link.child,
-                    &query.fk_catalog,
-                    &query.fk_db_schema,
-                    &query.fk_table,
-                )
+            metadata::is_named(
+                &image,
+                link.parent,
+                &query.pk_catalog,
+                &query.pk_db_schema,
+                &query.pk_table,
+            ) && metadata::is_named(
+                &image,
+                link.child,
+                &query.fk_catalog,
+                &query.fk_db_schema,
+                &query.fk_table,
+            )
         }))
     }
 

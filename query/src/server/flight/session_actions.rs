@@ -12,7 +12,7 @@ use super::{
     session_options::{SessionOptions, closed_result},
     sessions::{SESSION_HEADER, Sessions},
 };
-use crate::Error;
+use crate::{Error, Session};
 
 type ActionResult = Result<Response<Bytes>, Error>;
 type ActionBody = fn(&Arc<Sessions>, &Request<Action>) -> ActionResult;
@@ -43,18 +43,19 @@ pub(super) fn perform(sessions: &Arc<Sessions>, request: &Request<Action>) -> Ac
 
 fn set_options(sessions: &Arc<Sessions>, request: &Request<Action>) -> ActionResult {
     let mut options = SessionOptions::of_call(request.metadata())?;
-    let mut scratch = sessions.fresh(&Login::of_call()?.role);
+    // A client must be able to leave a database that was dropped, or that it may not use.
+    let mut scratch = Session::new(Arc::clone(sessions.engine()), &Login::of_call()?.role);
     let result = options.change(&request.get_ref().body, &mut scratch)?;
     Ok(with_cookie(result, &options))
 }
 
 fn get_options(sessions: &Arc<Sessions>, request: &Request<Action>) -> ActionResult {
-    let mut scratch = sessions.fresh(&Login::of_call()?.role);
+    let mut scratch = sessions.fresh(&Login::of_call()?.role, request.metadata())?;
     Ok(Response::new(SessionOptions::of_call(request.metadata())?.describe(&mut scratch)?.into()))
 }
 
-fn open_session(sessions: &Arc<Sessions>, _: &Request<Action>) -> ActionResult {
-    Ok(Response::new(sessions.open()?.to_string().into()))
+fn open_session(sessions: &Arc<Sessions>, request: &Request<Action>) -> ActionResult {
+    Ok(Response::new(sessions.open(request.metadata())?.to_string().into()))
 }
 
 /// Closes the session that the body names. The standard's request has an empty body, and means the session of the call.

@@ -8,19 +8,21 @@
 use std::collections::BTreeMap;
 
 use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
-use hypertide_sql::{DATABASE, parser::set::SettingScope};
+use hypertide_sql::parser::set::SettingScope;
 use prost::{Message, Oneof};
 use tonic::metadata::MetadataMap;
 
 use crate::{
     Error, Session,
-    session::{change_setting::set_one, write_id::WRITE_ID},
+    session::{change_setting::set_one, database::find_database, write_id::WRITE_ID},
     settings::is_of_transaction,
     system_catalog::table_ddl::quoted,
 };
 
 /// Name of the cookie.
 const COOKIE: &str = "arrow_flight_session_id";
+/// Header that names the database. It takes precedence over the option [`CATALOG`].
+pub(super) const DATABASE_HEADER: &str = "x-database";
 /// Greatest size of the encoded options, with which the cookie stays within the 4096 bytes that clients keep.
 const OPTIONS_BYTES_MAX: usize = 3000;
 const CATALOG: &str = "catalog";
@@ -97,6 +99,14 @@ impl SessionOptions {
         }
     }
 
+    /// Returns the database that a call names.
+    pub(super) fn database_of_call(headers: &MetadataMap) -> Result<Option<String>, Error> {
+        Ok(match headers.get(DATABASE_HEADER) {
+            Some(name) => Some(String::from_utf8_lossy(name.as_bytes()).into_owned()),
+            None => Self::of_call(headers)?.options.get(CATALOG).and_then(OptionValue::to_text),
+        })
+    }
+
     /// Returns the schema that the client chose.
     pub(super) fn schema(&self) -> Option<String> {
         self.options.get(SCHEMA)?.to_text()
@@ -153,8 +163,9 @@ impl SessionOptions {
     pub(super) fn describe(mut self, scratch: &mut Session) -> Result<Vec<u8>, Error> {
         self.apply(&Self::default(), scratch)?;
         let path = scratch.search_path();
-        let schema = path.creation_schema(&scratch.engine().catalog.image());
-        for (name, text) in [(CATALOG, Some(DATABASE)), (SCHEMA, schema)] {
+        let image = scratch.engine().catalog.image();
+        let schema = path.creation_schema(&image);
+        for (name, text) in [(CATALOG, Some(image.catalog.database_name())), (SCHEMA, schema)] {
             let value = text.map(|text| TypedValue::Text(text.to_owned()));
             self.options.entry(name.to_owned()).or_insert(OptionValue { value });
         }
@@ -190,8 +201,9 @@ fn set_option(session: &mut Session, name: &str, value: Option<String>) -> Resul
         return Err(Error::of("42704", message));
     }
     let value = match (name, value) {
-        (CATALOG, Some(other)) if other != DATABASE => {
-            return Err(Error::of("3D000", format_args!("database \"{other}\" does not exist")));
+        // A session gets its database when it begins.
+        (CATALOG, Some(name)) => {
+            return find_database(&session.engine().catalog.image(), &name).map(drop);
         }
         (CATALOG, _) => return Ok(()),
         (SCHEMA, schema) => schema.as_deref().map(quoted),

@@ -16,6 +16,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use hypertide_meta::catalog::{DEFAULT_DATABASE, DatabaseId, TEMP_SCHEMA};
 use tokio::{
     sync::{Mutex as AsyncMutex, OwnedMutexGuard, OwnedSemaphorePermit, Semaphore},
     time::timeout,
@@ -59,6 +60,7 @@ struct Open {
     session: SharedSession,
     /// Role that opened the session; only its calls find it.
     role: String,
+    database: DatabaseId,
     last_call: Instant,
     /// Number of the connection that began the transaction; `None` for other sessions.
     connection: Option<u64>,
@@ -127,7 +129,10 @@ impl Sessions {
                 session.abandon_together().await?;
                 HeldSession::Named(session, staged)
             }
-            None => HeldSession::Own(Box::new(self.fresh(&login.role))),
+            None => {
+                self.learn_database(headers).await?;
+                HeldSession::Own(Box::new(self.fresh(&login.role, headers)?))
+            }
         };
         let mut session = CallSession { session, name: name.flatten(), _place: place };
         session.set_backend(login.backend);
@@ -135,9 +140,20 @@ impl Sessions {
         Ok(session)
     }
 
-    /// Creates a session with default settings.
-    pub(super) fn fresh(&self, role: &str) -> Session {
-        Session::new(Arc::clone(&self.engine), role)
+    /// Creates a session in the database of a call.
+    pub(super) fn fresh(&self, role: &str, headers: &MetadataMap) -> Result<Session, Error> {
+        let database = SessionOptions::database_of_call(headers)?;
+        Session::connect(&self.engine, role, database.as_deref().unwrap_or(DEFAULT_DATABASE))
+    }
+
+    /// Updates the local catalog if it lacks the database of a call.
+    pub(super) async fn learn_database(&self, headers: &MetadataMap) -> Result<(), Error> {
+        if let Some(name) = SessionOptions::database_of_call(headers)?
+            && self.engine.catalog.image().catalog.database_named(&name).is_none()
+        {
+            self.engine.learn_database(&name).await;
+        }
+        Ok(())
     }
 
     fn named(&self, name: Option<Uuid>, role: &str) -> Option<Open> {
@@ -168,6 +184,7 @@ impl Sessions {
         let Some(name) = session.name else {
             return wanted.apply(&SessionOptions::default(), session);
         };
+        check_same_database(session, headers)?;
         let mut open = self.lock();
         let known = open.get_mut(&name).ok_or_else(|| no_session(&[]))?;
         wanted.apply(&known.options, session)?;
@@ -200,21 +217,41 @@ impl Sessions {
     }
 
     /// Returns the transaction that an ingest into this table joins, although it names none: one that has created, altered,
-    /// truncated, dropped or fenced the table. Any other ingest commits at once, since its client may never commit.
+    /// truncated, dropped or fenced the table, or one of ADBC's driver on whose rows the keys of the ingest may depend. Any other
+    /// ingest commits at once, since its client may never commit.
     pub(super) fn transaction_of_ingest(
         &self,
+        headers: &MetadataMap,
         schema: &str,
         table: &str,
     ) -> Result<Option<Uuid>, Error> {
-        let Some((name, Open { staged, locks, .. })) = self.only_transaction()? else {
+        let Some((name, Open { session, staged, locks, database, .. })) =
+            self.only_transaction()?
+        else {
             return Ok(None);
         };
         let staged = staged.lock().unwrap_or_else(PoisonError::into_inner).upgrade();
         let changes_table = staged.is_some_and(|staged| staged.changes_table(schema, table));
-        let image = self.engine.catalog.image();
+        let image = self.engine.catalog.image().with_scope(database.into());
+        let named = SessionOptions::database_of_call(headers)?;
+        if named.as_deref().unwrap_or(DEFAULT_DATABASE) != image.catalog.database_name() {
+            return Ok(None);
+        }
         let table = image.catalog.table_named(schema, table);
-        let has_fence = locks.zip(table).is_some_and(|(locks, table)| locks.holds_fence(table.id));
-        Ok((changes_table || has_fence).then_some(name))
+        let is_needed = locks.zip(table).is_some_and(|(locks, table)| {
+            let has_written_parent = image
+                .catalog
+                .foreign_keys_of(table)
+                .any(|link| locks.holds_for_write(link.parent.id));
+            let shared = session.get();
+            let may_have_freed_keys = !table.columns.keys.is_empty()
+                && shared.try_lock().is_ok_and(|idle| {
+                    idle.block.writer().is_some_and(|writer| writer.has_deleted_from(table))
+                });
+            locks.holds_fence(table.id)
+                || (is_direct_adbc(headers) && (has_written_parent || may_have_freed_keys))
+        });
+        Ok((changes_table || is_needed || schema == TEMP_SCHEMA).then_some(name))
     }
 
     /// Returns the tables that the transaction of the caller's connection has read, if the caller is ADBC's driver.
@@ -228,18 +265,28 @@ impl Sessions {
             .filter(|_| is_direct_adbc(headers)))
     }
 
-    /// Tells the search for deadlocks that the transaction of the caller's connection cannot end before this session does.
-    pub(super) fn suspend_transaction_for(&self, session: &Session) -> Result<(), Error> {
+    /// Notes that the transaction of the caller's connection cannot end before this session has written to a table.
+    pub(super) fn suspend_transaction_for(
+        &self,
+        session: &Session,
+        schema: &str,
+        table: &str,
+    ) -> Result<(), Error> {
         if let Some(locks) = self.only_transaction()?.and_then(|(_, known)| known.locks) {
             session.waiter.set_awaited_by(locks.session_number());
+            if let Some(table) = session.engine.catalog.image().catalog.table_named(schema, table) {
+                session.locks.write_beside(&locks, table.id);
+            }
         }
         Ok(())
     }
 
     /// Opens a session and returns its name.
-    pub(super) fn open(self: &Arc<Self>) -> Result<Uuid, Error> {
+    pub(super) fn open(self: &Arc<Self>, headers: &MetadataMap) -> Result<Uuid, Error> {
         let Login { role, .. } = Login::of_call()?;
-        let session = SharedSession::new(Arc::new(AsyncMutex::new(self.fresh(&role))));
+        let session = self.fresh(&role, headers)?;
+        let database = session.engine.scope().database;
+        let session = SharedSession::new(Arc::new(AsyncMutex::new(session)));
         let name = Uuid::new_v4();
         let mut open = self.lock();
         if open.len() >= SESSIONS_MAX {
@@ -251,6 +298,7 @@ impl Sessions {
             Open {
                 session,
                 role,
+                database,
                 last_call,
                 connection: None,
                 staged: Arc::default(),
@@ -299,6 +347,18 @@ impl Sessions {
     fn lock(&self) -> MutexGuard<'_, HashMap<Uuid, Open>> {
         self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Refuses a call that names another database than that of its open session.
+fn check_same_database(session: &Session, headers: &MetadataMap) -> Result<(), Error> {
+    let Some(named) = SessionOptions::database_of_call(headers)? else { return Ok(()) };
+    let image = session.engine.catalog.image();
+    image.catalog.check_scope()?;
+    if named == image.catalog.database_name() {
+        return Ok(());
+    }
+    Err(Error::unsupported(format_args!("changing to database \"{named}\" within a session"))
+        .with_hint("End the transaction or the session first."))
 }
 
 /// Returns true for a call of ADBC's driver that has passed no proxy, which could merge the connections of several clients.

@@ -94,7 +94,8 @@ pub(super) async fn begin_transaction(
     sessions: &Arc<Sessions>,
     headers: &MetadataMap,
 ) -> Result<Bytes, Error> {
-    let id = sessions.open()?;
+    sessions.learn_database(headers).await?;
+    let id = sessions.open(headers)?;
     let beginning = async {
         let mut session = sessions.of_call(headers, id.as_bytes()).await?;
         sessions.apply_options(&mut session, headers)?;
@@ -296,6 +297,7 @@ pub(super) async fn while_wanted<T: Send + 'static>(
     done.map_err(|error| {
         Error::new(SqlState("XX000"), format!("a statement ended unexpectedly: {error}"))
     })?
+    .map_err(|error| error.as_statement_timeout(deadline).unwrap_or(error))
 }
 
 /// Waits for work until the deadline passes or someone cancels the call.

@@ -4,7 +4,6 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::{Buf, Bytes};
 use hypertide_proto::tls::TlsServer;
-use hypertide_sql::DATABASE;
 use pgwire::messages::{
     PgWireBackendMessage as Message,
     startup::{Authentication, BackendKeyData, NegotiateProtocolVersion, SecretKey},
@@ -99,10 +98,12 @@ async fn start(
     }
     let user = startup.user()?;
     let role = stranger.log_in(user, &endpoint.logins).await?;
-    startup.check(user)?;
+    startup.check()?;
+    engine.learn_database(startup.database(user)).await;
     let protocol = Protocol::Postgres { short_key: startup.minor() < MINOR_MAX };
     let seat = engine.backends.enter(&role, protocol, stranger.caller.address())?;
-    let mut session = Session::new(Arc::clone(engine), user);
+    let mut session = Session::connect(engine, user, startup.database(user))?;
+    seat.backend.set_cipher_suite(stranger.caller.cipher_suite());
     session.certificate = stranger.caller.certificate().cloned();
     session.set_backend(Arc::clone(&seat.backend));
     startup.apply(&mut session).await?;
@@ -201,14 +202,13 @@ impl Startup {
         })
     }
 
-    /// Refuses databases that do not exist, and replication. Without a name, the database is that of the user.
-    fn check(&self, user: &str) -> Result<(), Error> {
-        let database = self.get("database").filter(|name| !name.is_empty()).unwrap_or(user);
-        if database != DATABASE {
-            let message = format!("database \"{database}\" does not exist");
-            let hint = format!("The only database is \"{DATABASE}\".");
-            return Err(Error::new(SqlState("3D000"), message).with_hint(hint));
-        }
+    /// Returns the name of the database. Without one, it is that of the user.
+    fn database<'a>(&'a self, user: &'a str) -> &'a str {
+        self.get("database").filter(|name| !name.is_empty()).unwrap_or(user)
+    }
+
+    /// Refuses replication.
+    fn check(&self) -> Result<(), Error> {
         let replication = self.get("replication").unwrap_or("false");
         if !["false", "off", "no", "0"].contains(&replication) {
             return Err(Error::new(SqlState("0A000"), "replication is not supported"));
@@ -290,9 +290,9 @@ mod tests {
     #[test]
     fn a_startup_is_pairs_and_an_end() {
         let good = startup(b"user\0ann\0database\0hypertide\0\0").unwrap();
-        assert_eq!((good.user(), good.check("ann")), (Ok("ann"), Ok(())));
+        assert_eq!((good.user(), good.check()), (Ok("ann"), Ok(())));
         let alone = startup(b"user\0hypertide\0\0").unwrap();
-        assert_eq!(alone.check("hypertide"), Ok(()));
+        assert_eq!(alone.check(), Ok(()));
         let none = startup(b"\0").unwrap();
         assert_eq!(none.user().unwrap_err().state, SqlState("28000"));
         for bad in [&b""[..], b"user", b"user\0", b"user\0\0", b"user\0a\0b\0\0", b"\0\0\0"] {
@@ -305,11 +305,9 @@ mod tests {
     }
 
     #[test]
-    fn there_is_one_database() {
-        for packet in [&b"user\0ann\0\0"[..], b"user\0ann\0database\0x\0\0"] {
-            let error = startup(packet).unwrap().check("ann").unwrap_err();
-            assert_eq!(error.state, SqlState("3D000"));
-        }
+    fn the_database_defaults_to_the_name_of_the_user() {
+        assert_eq!(startup(b"user\0ann\0\0").unwrap().database("ann"), "ann");
+        assert_eq!(startup(b"user\0ann\0database\0x\0\0").unwrap().database("ann"), "x");
     }
 
     #[test]

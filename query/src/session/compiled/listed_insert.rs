@@ -79,7 +79,10 @@ impl Session {
         let search_path = self.settings.get("search_path");
         let style = self.settings.text_style();
         let is_own = |form: &CompiledForm| {
-            form.user == user && form.search_path.as_deref() == search_path && form.style == style
+            form.user == user
+                && form.definitions.scope() == image.catalog.scope()
+                && form.search_path.as_deref() == search_path
+                && form.style == style
         };
         if let Some(form) = template.lock().iter().find(|form| is_own(form))
             && form.definitions.shares_definitions(&image.catalog)

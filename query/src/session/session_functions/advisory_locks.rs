@@ -16,7 +16,7 @@ use arrow::{
 };
 use datafusion::logical_expr::ScalarUDF;
 use hypertide_meta::catalog::{
-    LockKey,
+    DatabaseId, LockKey,
     LockMode::{self, Exclusive, Share},
 };
 
@@ -73,6 +73,7 @@ pub(crate) struct CountedCalls(Mutex<(u64, SuccessCounts)>);
 pub(crate) struct AdvisoryCalls {
     locks: SessionLocks,
     waiter: LockWaiter,
+    database: DatabaseId,
     statement: u64,
     ends_with_call: bool,
     is_bound: AtomicBool,
@@ -106,6 +107,7 @@ impl AdvisoryCalls {
         Self {
             locks: session.locks.clone(),
             waiter: session.waiter.clone(),
+            database: session.engine.scope().database,
             statement: session.waiter.statement(),
             ends_with_call: session.ends_with_call,
             is_bound: AtomicBool::new(false),
@@ -132,7 +134,7 @@ impl AdvisoryCalls {
                 self.forget_counts();
             }
             let mut results = vec![Some(true); rows];
-            for (result, key) in results.iter_mut().zip(keys_of(arguments)) {
+            for (result, key) in results.iter_mut().zip(keys_of(arguments, self.database)) {
                 *result = match key {
                     Some(key) => Some(self.call_once(function, key).await?),
                     None => None,
@@ -196,12 +198,13 @@ impl AdvisoryCalls {
 }
 
 /// Returns the key of each row, from one bigint or two integers; `None` for NULL. `pg_advisory_unlock_all` has no keys.
-fn keys_of(arguments: &[ArrayRef]) -> Vec<Option<LockKey>> {
+fn keys_of(arguments: &[ArrayRef], database: DatabaseId) -> Vec<Option<LockKey>> {
     match arguments {
         [] => Vec::new(),
         [keys] => {
             let keys = keys.as_primitive::<Int64Type>().iter();
-            keys.map(|key| Some(LockKey::Advisory { key: key?, is_pair: false })).collect()
+            keys.map(|key| Some(LockKey::Advisory { key: key?, is_pair: false, database }))
+                .collect()
         }
         [high, low, ..] => {
             let pairs =
@@ -210,7 +213,7 @@ fn keys_of(arguments: &[ArrayRef]) -> Vec<Option<LockKey>> {
                 |high: i32, low: i32| (i64::from(high) << 32) | i64::from(low.cast_unsigned());
             pairs
                 .map(|(high, low)| {
-                    Some(LockKey::Advisory { key: join(high?, low?), is_pair: true })
+                    Some(LockKey::Advisory { key: join(high?, low?), is_pair: true, database })
                 })
                 .collect()
         }

@@ -2,20 +2,27 @@
 
 use hypertide_meta::{
     Image,
-    catalog::{CheckTiming, ReferentialAction, Relation, Table, TableLink},
+    catalog::{CheckTiming, ReferentialAction, Relation, ReplicaIdentity, Table, TableLink},
 };
 use hypertide_proto::schema::{Column, Key};
 use hypertide_sql::pg_types::{catalog::catalog, pg_type::PgType};
 
-use super::{oid, roles};
+use super::{
+    data::{TypeDetails, equality_operator},
+    indexes::index_columns,
+    oid, roles,
+};
 use crate::{
     access::SUPERUSER,
     system_catalog::{
         columns::ColumnDescription,
         indexes::{RelationIndex, constraint_keys},
         row_expression,
+        row_source::SystemTableContext,
+        table_ddl::storage_clauses::option_array,
         typed_row::{signed, typed_row},
         view_query,
+        views::statistics::relations::estimate_size,
     },
 };
 
@@ -31,58 +38,75 @@ typed_row! {
         relam: Oid,
         relfilenode: Oid,
         reltablespace: Oid = 0,
-        relpages: Int4 = 0,
-        reltuples: Float4 = -1.0,
+        relpages: Int4,
+        reltuples: Float4,
         relallvisible: Int4 = 0,
         reltoastrelid: Oid = 0,
         relhasindex: Bool,
-        relisshared: Bool = false,
-        relpersistence: Char = 'p',
+        relisshared: Bool,
+        relpersistence: Char,
         relkind: Char,
         relnatts: Int2,
         relchecks: Int2,
-        relhasrules: Bool = false,
+        relhasrules: Bool,
         relhastriggers: Bool,
         relhassubclass: Bool = false,
         relrowsecurity: Bool = false,
         relforcerowsecurity: Bool = false,
         relispopulated: Bool,
-        relreplident: Char = 'd',
+        relreplident: Char,
         relispartition: Bool = false,
-        relacl: Option<TextArray> = None,
-        reloptions: Option<TextArray> = None,
+        relacl: Option<AclArray>,
+        reloptions: Option<TextArray>,
         relpartbound: Option<NodeTree> = None,
-        relrewrite: Option<Oid> = None,
-        relfrozenxid: Option<Oid> = None,
-        relminmxid: Option<Oid> = None,
+        relrewrite: Oid = 0,
+        relfrozenxid: Xid = 0,
+        relminmxid: Xid = 0,
     }
 }
 
-pub(crate) fn classes(image: &Image) -> Vec<ClassRow> {
-    let relations = image.catalog.relations().map(|relation| relation_class(image, relation));
+pub(crate) fn classes(context: &SystemTableContext<'_>) -> Vec<ClassRow> {
+    let image: &Image = context.snapshot.defining();
+    let relations = image.catalog.relations().map(|relation| relation_class(context, relation));
     let indexes = RelationIndex::all(&image.catalog).map(|index| ClassRow {
         oid: oid::of_index(&index),
         relname: index.name().into(),
         relnamespace: oid::of_schema(index.relation.schema()),
         relowner: roles::of_owner(image, index.relation.owner()),
+        relacl: None,
         relam: oid::of_index_method(&index.definition.method),
         relfilenode: oid::of_index(&index),
         relhasindex: false,
+        relpersistence: persistence(image, index.relation),
         relkind: 'i',
+        reloptions: option_array(&index.parameters()),
+        relpages: 0,
+        reltuples: 0.0,
+        relisshared: false,
+        relhasrules: false,
+        relreplident: 'n',
         relnatts: signed(index.column_positions().len()),
         relchecks: 0,
         relhastriggers: false,
         relispopulated: true,
     });
-    let views = oid::views().map(|(oid, view)| ClassRow {
+    let views = oid::system_tables().map(|(oid, view)| ClassRow {
         oid,
         relname: view.name.into(),
         relnamespace: oid::of_schema(view.schema),
         relowner: oid::ROLE,
-        relam: 0,
+        relacl: None,
+        relam: if view.is_view() { 0 } else { oid::HEAP },
         relfilenode: 0,
         relhasindex: false,
-        relkind: 'v',
+        relpersistence: 'p',
+        reloptions: None,
+        relkind: if view.is_view() { 'v' } else { 'r' },
+        relpages: 0,
+        reltuples: -1.0,
+        relisshared: view.layout.is_some_and(|layout| layout.is_shared),
+        relhasrules: view.is_view(),
+        relreplident: 'n',
         relnatts: signed(view.columns().len()),
         relchecks: 0,
         relhastriggers: false,
@@ -91,7 +115,10 @@ pub(crate) fn classes(image: &Image) -> Vec<ClassRow> {
     relations.chain(indexes).chain(views).collect()
 }
 
-fn relation_class(image: &Image, relation: Relation<'_>) -> ClassRow {
+fn relation_class(context: &SystemTableContext<'_>, relation: Relation<'_>) -> ClassRow {
+    let image: &Image = context.snapshot.defining();
+    let (relpages, reltuples) = estimate_size(context, relation);
+    let hints = image.catalog.storage_hints(relation.id());
     let (relkind, table) = match relation {
         Relation::Table(table) if table.materialized.is_some() => ('m', Some(&table.columns)),
         Relation::Table(table) => ('r', Some(&table.columns)),
@@ -104,10 +131,23 @@ fn relation_class(image: &Image, relation: Relation<'_>) -> ClassRow {
         relname: relation.name().into(),
         relnamespace: oid::of_schema(relation.schema()),
         relowner: roles::of_owner(image, relation.owner()),
+        relacl: roles::access_lists::of_relation(image, relation.id()),
         relam: table.map_or(0, |_| oid::HEAP),
         relfilenode: table.map_or(0, |_| oid),
         relhasindex: has_indexes(image, relation),
+        relpersistence: persistence(image, relation),
         relkind,
+        relpages,
+        reltuples,
+        relisshared: false,
+        relhasrules: relation.as_view().is_some(),
+        relreplident: table.map_or('n', |_| match hints.replica_identity {
+            ReplicaIdentity::PrimaryKey => 'd',
+            ReplicaIdentity::Nothing => 'n',
+            ReplicaIdentity::Full => 'f',
+            ReplicaIdentity::Index(_) => 'i',
+        }),
+        reloptions: option_array(&hints.parameters),
         relhastriggers: image.catalog.table(relation.id()).is_some_and(has_triggers),
         relispopulated: !image.catalog.table(relation.id()).is_some_and(Table::is_unpopulated),
         relnatts: signed(ColumnDescription::all(relation).len()),
@@ -118,6 +158,16 @@ fn relation_class(image: &Image, relation: Relation<'_>) -> ClassRow {
 /// Returns true if the table would have the triggers of a foreign key in PostgreSQL. Only then does psql look for such keys.
 fn has_triggers(table: &Table) -> bool {
     table.is_referenced() || !table.foreign_keys.is_empty()
+}
+
+fn persistence(image: &Image, relation: Relation<'_>) -> char {
+    if image.catalog.is_temporary(relation.id()) {
+        't'
+    } else if image.catalog.storage_hints(relation.id()).is_unlogged {
+        'u'
+    } else {
+        'p'
+    }
 }
 
 fn has_indexes(image: &Image, relation: Relation<'_>) -> bool {
@@ -160,11 +210,11 @@ typed_row! {
         conkey: Int2Array,
         confkey: Option<Int2Array>,
         conbin: Option<NodeTree>,
-        coninhcount: Option<Int4> = None,
-        connoinherit: Option<Bool> = None,
-        conpfeqop: Option<OidArray> = None,
-        conppeqop: Option<OidArray> = None,
-        conffeqop: Option<OidArray> = None,
+        coninhcount: Int4 = 0,
+        connoinherit: Bool,
+        conpfeqop: Option<OidArray>,
+        conppeqop: Option<OidArray>,
+        conffeqop: Option<OidArray>,
         confdelsetcols: Option<Int2Array>,
         conexclop: Option<OidArray> = None,
     }
@@ -187,6 +237,7 @@ pub(crate) fn constraints(image: &Image) -> Vec<ConstraintRow> {
             .filter(|(_, column)| check.condition.reads(column.stored_name()));
         ConstraintRow {
             conkey: columns.map(|(number, _)| number).collect(),
+            convalidated: !check.is_unvalidated,
             conbin: Some(row_expression::current_text(&table.columns, &check.condition)),
             ..bare_constraint(oid, table, &check.name, 'c')
         }
@@ -214,6 +265,10 @@ fn bare_constraint(oid: i64, table: &Table, name: &str, contype: char) -> Constr
         conkey: Vec::new(),
         confkey: None,
         conbin: None,
+        connoinherit: contype != 'c',
+        conpfeqop: None,
+        conppeqop: None,
+        conffeqop: None,
         confdelsetcols: None,
     }
 }
@@ -229,6 +284,15 @@ fn foreign_constraint(image: &Image, oid: i64, link: TableLink<'_>) -> Constrain
     let numbers = |table: &Table, columns: Vec<&Column>| -> Vec<i64> {
         let positions = columns.iter().map(|column| table.columns.position(&column.name));
         positions.map(|at| signed(at.expect("it is a column of the table") + 1)).collect()
+    };
+    let operators = |left: Vec<&Column>, right: Vec<&Column>| {
+        let type_of = |column: &Column| PgType::of_column(column.column_type);
+        Some(
+            left.into_iter()
+                .zip(right)
+                .map(|(left, right)| equality_operator(type_of(left), type_of(right)))
+                .collect(),
+        )
     };
     let letter = |action| match action {
         ReferentialAction::NoAction => 'a',
@@ -248,6 +312,9 @@ fn foreign_constraint(image: &Image, oid: i64, link: TableLink<'_>) -> Constrain
         confmatchtype: if key.matches_full { 'f' } else { 's' },
         conkey: numbers(child, link.child_columns()),
         confkey: Some(numbers(parent, link.parent_columns())),
+        conpfeqop: operators(link.parent_columns(), link.child_columns()),
+        conppeqop: operators(link.parent_columns(), link.parent_columns()),
+        conffeqop: operators(link.child_columns(), link.child_columns()),
         confdelsetcols: Some(numbers(child, link.set_on_delete())).filter(|set| !set.is_empty()),
         ..bare_constraint(oid, child, &key.name, 'f')
     }
@@ -270,40 +337,57 @@ typed_row! {
         attisdropped: Bool = false,
         attislocal: Bool = true,
         attinhcount: Int4 = 0,
-        attcollation: Oid = 0,
-        attstorage: Char = 'p',
-        attcompression: Char = '\0',
-        attstattarget: Int4 = -1,
-        attacl: Option<TextArray> = None,
-        attoptions: Option<TextArray> = None,
+        attcollation: Oid,
+        attstorage: Char,
+        attcompression: Char,
+        attstattarget: Int4,
+        attacl: Option<AclArray> = None,
+        attoptions: Option<TextArray>,
         attfdwoptions: Option<TextArray> = None,
-        attcacheoff: Option<Int4> = None,
-        attbyval: Option<Bool> = None,
-        attalign: Option<Char> = None,
-        atthasmissing: Option<Bool> = None,
+        attcacheoff: Int4 = -1,
+        attbyval: Bool,
+        attalign: Char,
+        atthasmissing: Bool = false,
         attmissingval: Option<TextArray> = None,
     }
 }
 
 pub(crate) fn attributes(image: &Image) -> Vec<AttributeRow> {
-    let mut rows: Vec<_> = numbered_columns(image)
-        .map(|(oid, number, column)| attribute(oid, number, &column))
+    let mut rows: Vec<_> = image
+        .catalog
+        .relations()
+        .flat_map(|relation| relation_attributes(image, relation))
         .collect();
     for index in RelationIndex::all(&image.catalog) {
-        let columns = ColumnDescription::all(index.relation);
-        for (number, position) in (1_i64..).zip(index.column_positions()) {
-            // The catalog does not keep the type of an expression.
-            let column = match position.and_then(|at| columns.get(at)) {
-                Some(column) => ColumnDescription::plain(column.name, column.pg_type),
-                None => ColumnDescription::plain("expr", PgType::UNKNOWN),
-            };
+        for (number, (name, pg_type)) in (1_i64..).zip(index_columns(&index)) {
+            let column = ColumnDescription::plain(&name, pg_type);
             rows.push(attribute(oid::of_index(&index), number, &column));
         }
     }
-    for (oid, view) in oid::views() {
-        for (number, column) in (1_i64..).zip(view.columns()) {
-            let column = ColumnDescription::plain(column.name, column.pg_type);
+    for (oid, view) in oid::system_tables() {
+        for (number, column) in (1_i64..).zip(view.describe_columns()) {
             rows.push(attribute(oid, number, &column));
+        }
+    }
+    rows
+}
+
+fn relation_attributes(image: &Image, relation: Relation<'_>) -> Vec<AttributeRow> {
+    let columns = (1..).zip(ColumnDescription::all(relation));
+    let mut rows: Vec<_> = columns
+        .map(|(number, column)| attribute(oid::of_relation(relation.id()), number, &column))
+        .collect();
+    let hints = &image.catalog.storage_hints(relation.id()).columns;
+    let letter = |word: &String| if word == "extended" { Some('x') } else { word.chars().next() };
+    for (row, column) in rows.iter_mut().zip(relation.columns()) {
+        if let Some(hints) = hints.get(&column.stored) {
+            row.attstattarget = hints.statistics_target.map_or(row.attstattarget, i64::from);
+            row.attstorage = hints.storage.as_ref().and_then(letter).unwrap_or(row.attstorage);
+            row.attcompression =
+                hints.compression.as_ref().and_then(letter).unwrap_or(row.attcompression);
+            row.attcollation =
+                super::data::column_collation(hints.collation.as_deref(), row.attcollation);
+            row.attoptions = option_array(&hints.parameters);
         }
     }
     rows
@@ -323,12 +407,20 @@ fn attribute(relation: i64, number: i64, column: &ColumnDescription<'_>) -> Attr
     let PgType { oid, modifier } = column.pg_type;
     let entry = catalog().type_entry(oid);
     let is_generated = column.generation_expression.is_some();
+    let details = TypeDetails::of(column.pg_type);
     AttributeRow {
         attrelid: relation,
         attname: column.name.into(),
         atttypid: oid.into(),
         attlen: entry.map_or(-1, |entry| entry.length.into()),
         attnum: number,
+        attcollation: details.collation,
+        attstorage: details.storage,
+        attcompression: '\0',
+        attstattarget: -1,
+        attoptions: None,
+        attalign: details.alignment,
+        attbyval: entry.is_some_and(|entry| matches!(entry.length, 1 | 2 | 4 | 8)),
         attndims: entry.is_some_and(|entry| entry.category == 'A').into(),
         atttypmod: modifier.into(),
         attnotnull: !column.nullable,
@@ -351,7 +443,7 @@ typed_row! {
 pub(crate) fn defaults(image: &Image) -> Vec<ColumnDefaultRow> {
     let rows = numbered_columns(image).filter_map(|(oid, adnum, column)| {
         let adbin = column.default.or(column.generation_expression)?;
-        Some(ColumnDefaultRow { oid, adrelid: oid, adnum, adbin })
+        Some(ColumnDefaultRow { oid: oid::of_default(oid, adnum), adrelid: oid, adnum, adbin })
     });
     rows.collect()
 }
@@ -380,7 +472,15 @@ pub(crate) fn table_list(image: &Image) -> Vec<TableListRow> {
             hastriggers: has_triggers(table),
         }
     });
-    rows.collect()
+    let system =
+        oid::system_tables().filter(|(_, table)| !table.is_view()).map(|(_, table)| TableListRow {
+            schemaname: table.schema.into(),
+            tablename: table.name.into(),
+            tableowner: SUPERUSER.into(),
+            hasindexes: false,
+            hastriggers: false,
+        });
+    rows.chain(system).collect()
 }
 
 typed_row! {
@@ -394,11 +494,11 @@ typed_row! {
 }
 
 pub(crate) fn view_list(image: &Image) -> Vec<ViewListRow> {
-    let system = oid::views().map(|(_, view)| ViewListRow {
+    let system = oid::system_tables().filter(|(_, view)| view.is_view()).map(|(_, view)| ViewListRow {
         schemaname: view.schema.into(),
         viewname: view.name.into(),
         viewowner: SUPERUSER.into(),
-        definition: None,
+        definition: view.definition(),
     });
     let defined = image.catalog.views().map(|view| ViewListRow {
         schemaname: view.header.schema.clone(),

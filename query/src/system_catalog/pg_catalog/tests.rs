@@ -197,7 +197,11 @@ fn psql_lists_tables_databases_and_roles() {
     assert_eq!(client.rows(NAMES), ["public,conditions,table,postgres"]);
     let index = "public,conditions_time_key,index,postgres,conditions";
     assert_eq!(client.rows(INDEXES), [index]);
-    assert_eq!(client.rows(DATABASES), ["hypertide,hypertide,UTF8,C,C,NULL,libc,NULL"]);
+    let names = ["hypertide", "postgres", "template0", "template1"];
+    assert_eq!(
+        client.rows(DATABASES),
+        names.map(|name| format!("{name},hypertide,UTF8,C,C,NULL,libc,NULL"))
+    );
     let roles = client.rows(ROLES);
     assert_eq!(roles, ["hypertide,t,t,t,t,t,-1,NULL,{},f,t", "postgres,t,t,t,t,t,-1,NULL,{},f,t"]);
 }
@@ -233,7 +237,7 @@ fn psql_describes_a_view() {
     let oid = found.strip_suffix(",hypertide,nodes").unwrap();
     let of_view = |sql: &str| sql.replace("16385", oid);
     let relation = client.rows(&of_view(RELATION));
-    assert_eq!(relation, ["0,v,f,f,f,f,f,f,f,,0,,p,d,NULL"]);
+    assert_eq!(relation, ["0,v,f,t,f,f,f,f,f,,0,,p,n,NULL"]);
     let columns = client.rows(&of_view(COLUMNS));
     assert_eq!(columns.first().unwrap(), "node_name,text,NULL,f,NULL,,");
     assert_eq!(columns.len(), 12);
@@ -248,7 +252,7 @@ fn psql_describes_a_view() {
         assert!(all.iter().any(|row| row == relation), "{relation} is not in {all:?}");
     }
     // Without a schema, `\\dv` lists only what the search path reaches.
-    let visible = "SELECT c.relname FROM pg_class c WHERE pg_table_is_visible(c.oid) ORDER BY 1";
+    let visible = "SELECT c.relname FROM pg_class c WHERE pg_table_is_visible(c.oid) AND relnamespace <> 11 ORDER BY 1";
     assert_eq!(client.rows(visible), ["conditions", "conditions_time_key"]);
     let sql = "SELECT 'hypertide.nodes'::regclass::oid, c.oid::regclass, format_type(1009, -1) \
                FROM pg_class c WHERE c.relname = 'nodes'";
@@ -260,7 +264,7 @@ fn names_and_numbers_of_relations() {
     let mut client = Client::new();
     let sql = "SELECT 'conditions'::regclass, 'public.conditions'::regclass::oid, c.oid::regclass, \
                'pg_class'::regclass::int, relnamespace::regnamespace, relowner::regrole \
-               FROM pg_class c WHERE c.relkind = 'r'";
+               FROM pg_class c WHERE c.relkind = 'r' AND c.oid > 16383";
     assert_eq!(client.rows(sql), ["conditions,16385,conditions,1259,public,postgres"]);
     let sql = "SELECT c.oid::regclass FROM pg_class c WHERE c.relkind = 'i'";
     assert_eq!(client.rows(sql), ["conditions_time_key"]);
@@ -271,7 +275,7 @@ fn names_and_numbers_of_relations() {
 #[test]
 fn every_table_can_be_read() {
     let mut client = Client::new();
-    for table in SYSTEM_TABLES {
+    for table in SYSTEM_TABLES.iter() {
         client.rows(&format!("SELECT count(*) FROM {}.{}", table.schema, table.name));
     }
 }
@@ -281,4 +285,17 @@ fn a_connection_limit_beyond_integer_leaves_the_roles_readable() {
     let mut client = Client::new();
     assert_eq!(client.run("CREATE ROLE many CONNECTION LIMIT 3000000000"), "CREATE ROLE\n");
     assert_eq!(client.rows("SELECT rolname FROM pg_roles WHERE rolconnlimit IS NULL"), ["many"]);
+}
+
+#[test]
+fn tools_get_plans_as_json_and_xml() {
+    let mut client = Client::new();
+    let answer = client.run("EXPLAIN (FORMAT JSON, ANALYZE, SUMMARY) SELECT 1 WHERE random() < 2");
+    let document = &answer[answer.find('[').unwrap()..=answer.rfind(']').unwrap()];
+    let document: serde_json::Value = serde_json::from_str(document).expect(document);
+    assert_eq!(document[0]["Plan"]["Plans"][0]["Node Type"], "FilterExec");
+    assert!(document[0]["Execution Time"].is_number());
+    let answer = client.run("EXPLAIN (FORMAT XML) SELECT 1 WHERE random() < 2");
+    assert!(answer.contains("<Node-Type>FilterExec</Node-Type>") && answer.contains("&lt; 2"), "{answer}");
+    assert!(client.run("EXPLAIN (FORMAT YAML) SELECT 1").starts_with("ERROR 0A000"));
 }

@@ -1,15 +1,18 @@
 //! `pg_stat_activity`: the backends of all access nodes.
 
+pub(crate) mod encryption;
+pub(crate) mod prepared;
+
 use std::collections::BTreeMap;
 
 use chrono::{DateTime, Utc};
-use hypertide_sql::DATABASE;
+use hypertide_meta::catalog::Database;
 
 use crate::{
     TransactionStatus,
     access::{Object, Right},
     backends::{Activity, BackendReport, Protocol},
-    system_catalog::{pg_catalog::oid, row_source::SystemTableContext, typed_row::typed_row},
+    system_catalog::{row_source::SystemTableContext, typed_row::typed_row},
     waits::{LockTarget, survey::SessionSurvey},
 };
 
@@ -19,8 +22,8 @@ const HIDDEN: &str = "<insufficient privilege>";
 typed_row! {
     /// Row of `pg_stat_activity`. It hides the work of another role, unless the current one may monitor the cluster.
     pub(crate) struct ActivityRow {
-        datid: Int8 = oid::DATABASE,
-        datname: Text = DATABASE.into(),
+        datid: Option<Int8>,
+        datname: Option<Text>,
         pid: Int4,
         leader_pid: Option<Int4> = None,
         usesysid: Int8,
@@ -36,8 +39,8 @@ typed_row! {
         wait_event_type: Option<Text>,
         wait_event: Option<Text>,
         state: Option<Text>,
-        backend_xid: Option<Int8> = None,
-        backend_xmin: Option<Int8> = None,
+        backend_xid: Option<Xid> = None,
+        backend_xmin: Option<Xid> = None,
         query_id: Option<Int8> = None,
         query: Text,
         backend_type: Text,
@@ -57,12 +60,20 @@ pub(crate) fn activity(
     let mut rows = Vec::new();
     for backend in survey.reports.values().flat_map(|report| &report.backends) {
         let visible = sees_all || backend.role == rights.name();
-        rows.push(row(backend, awaited.get(&backend.pid), visible));
+        // Older programs report no database.
+        let database =
+            context.snapshot.image.catalog.database(backend.activity.database.unwrap_or_default());
+        rows.push(row(backend, database, awaited.get(&backend.pid), visible));
     }
     rows
 }
 
-fn row(backend: &BackendReport, awaited: Option<&LockTarget>, visible: bool) -> ActivityRow {
+fn row(
+    backend: &BackendReport,
+    database: Option<&Database>,
+    awaited: Option<&LockTarget>,
+    visible: bool,
+) -> ActivityRow {
     let activity = &backend.activity;
     let shown = |time: DateTime<Utc>| visible.then(|| time.timestamp_micros());
     let client = backend.client.filter(|_| visible);
@@ -72,6 +83,8 @@ fn row(backend: &BackendReport, awaited: Option<&LockTarget>, visible: bool) -> 
         None => (!activity.active).then_some(("Client", "ClientRead")),
     };
     ActivityRow {
+        datid: database.map(|database| database.id.oid().into()),
+        datname: database.map(|database| database.name.clone()),
         pid: backend.pid.into(),
         usesysid: backend.role_id.0.into(),
         usename: backend.role.clone(),

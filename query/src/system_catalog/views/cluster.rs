@@ -284,7 +284,7 @@ pub(crate) fn nodes(_image: &Image, status: &StatusReply) -> Vec<NodeRow> {
 }
 
 fn owner(image: &Image, id: ChunkId) -> Option<(&Table, &Chunk)> {
-    let chunk = image.catalog.chunk(id)?;
+    let chunk = image.catalog.chunk(id).filter(|chunk| image.catalog.is_visible(chunk.table))?;
     Some((image.catalog.table(chunk.table)?, chunk))
 }
 

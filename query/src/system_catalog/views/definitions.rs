@@ -1,7 +1,11 @@
 //! `hypertide.definitions`, `hypertide.other_definitions` and `hypertide.parts`: the statements that recreate tables, views
-//! and sequences, and conditions to export a table in parts.
+//! and sequences, and conditions to export a table in parts. `hypertide.database_definitions` lists the databases for a backup.
 
-use hypertide_meta::Image;
+use hypertide_meta::{
+    Image,
+    catalog::{AclObject, Catalog, Database, DatabaseId},
+};
+use hypertide_sql::functions::quote_literal;
 
 use crate::system_catalog::{
     relation_ddl::{
@@ -89,4 +93,66 @@ pub(crate) fn parts(image: &Image) -> Vec<TablePartRow> {
         }
     }
     rows
+}
+
+typed_row! {
+    /// Rows of `hypertide.database_definitions`: one for each database.
+    pub(crate) struct DatabaseDefinitionRow {
+        database_name: Text,
+        /// True for a built-in database without objects, grants and settings of roles.
+        is_unused: Bool,
+        /// The statements that give a new database the options of this one.
+        statements: TextArray,
+    }
+}
+
+pub(crate) fn database_definitions(image: &Image) -> Vec<DatabaseDefinitionRow> {
+    let rows = image.catalog.databases().map(|database| DatabaseDefinitionRow {
+        database_name: database.name.clone(),
+        is_unused: is_unused(&image.catalog.with_scope(database.id.into())),
+        statements: database_statements(database),
+    });
+    rows.collect()
+}
+
+fn is_unused(catalog: &Catalog) -> bool {
+    let id = catalog.database_id();
+    id.is_built_in()
+        && (id == DatabaseId::TEMPLATE0
+            || (!catalog.has_objects()
+                && catalog
+                    .access_list(&AclObject::Database(id))
+                    .is_none_or(|list| list.is_initial)
+                && catalog.default_privileges().is_empty()
+                && catalog.all_login_settings().all(|row| row.target.database != Some(id))))
+}
+
+fn database_statements(database: &Database) -> Vec<String> {
+    use table_ddl::quoted;
+    let Database {
+        id: _,
+        name,
+        owner,
+        comment,
+        settings,
+        allows_connections,
+        connection_limit,
+        is_template,
+    } = database;
+    let new = database.with_defaults();
+    let name = quoted(name);
+    let options = [
+        (*owner != new.owner).then(|| format!("OWNER TO {}", quoted(owner))),
+        (*allows_connections != new.allows_connections)
+            .then(|| format!("ALLOW_CONNECTIONS {allows_connections}")),
+        connection_limit.map(|limit| format!("CONNECTION LIMIT {limit}")),
+        (*is_template != new.is_template).then(|| format!("IS_TEMPLATE {is_template}")),
+    ];
+    let settings = settings
+        .iter()
+        .map(|(name, value)| format!("SET {} TO {}", quoted(name), quote_literal(value)));
+    let actions = options.into_iter().flatten().chain(settings);
+    let comment =
+        comment.iter().map(|text| format!("COMMENT ON DATABASE {name} IS {}", quote_literal(text)));
+    actions.map(|action| format!("ALTER DATABASE {name} {action}")).chain(comment).collect()
 }

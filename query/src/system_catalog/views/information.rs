@@ -1,23 +1,28 @@
 //! `information_schema`: tables, views, sequences, columns, constraints, schemata.
+//!
+//! A row declares neither `x_catalog` beside `x_schema`, nor the columns that are always NULL.
+
+pub(crate) mod columns;
+pub(crate) mod routines;
+pub(crate) mod types;
+pub(crate) mod usage;
 
 use hypertide_meta::{
     Image,
     catalog::{CheckTiming, Relation, Table},
 };
 use hypertide_proto::schema::{CheckConstraint, Column, Key};
-use hypertide_sql::{
-    DATABASE,
-    pg_types::{
-        catalog::catalog,
-        pg_type::{MODIFIER_HEADER, PgType},
-    },
+use hypertide_sql::pg_types::{
+    catalog::INTERVAL_FULL_PRECISION,
+    pg_type::{MODIFIER_HEADER, PgType},
 };
 
 use crate::system_catalog::{
-    columns::ColumnDescription,
     indexes::constraint_keys,
     pg_catalog::database::{schema_names, schema_owner},
     row_expression,
+    row_source::SystemTableContext,
+    system_tables::{SYSTEM_TABLES, SystemTable},
     typed_row::{signed, typed_row},
     view_query,
 };
@@ -25,7 +30,7 @@ use crate::system_catalog::{
 typed_row! {
     /// Row of `information_schema.schemata`.
     pub(crate) struct SchemaRow {
-        catalog_name: Text = DATABASE.into(),
+        catalog_name: Text,
         schema_name: Text,
         schema_owner: Text,
     }
@@ -34,14 +39,17 @@ typed_row! {
 pub(crate) fn schemata(image: &Image) -> Vec<SchemaRow> {
     schema_names(image)
         .into_iter()
-        .map(|name| SchemaRow { schema_name: name.into(), schema_owner: schema_owner(image, name) })
+        .map(|name| SchemaRow {
+            catalog_name: image.catalog.database_name().into(),
+            schema_name: name.into(),
+            schema_owner: schema_owner(image, name),
+        })
         .collect()
 }
 
 typed_row! {
     /// Row of `information_schema.tables`.
     pub(crate) struct TableInformationRow {
-        table_catalog: Text = DATABASE.into(),
         table_schema: Text,
         table_name: Text,
         table_type: Text,
@@ -50,30 +58,45 @@ typed_row! {
     }
 }
 
-pub(crate) fn tables(image: &Image) -> Vec<TableInformationRow> {
+pub(crate) fn tables(context: &SystemTableContext<'_>) -> Vec<TableInformationRow> {
     let mut rows = Vec::new();
-    for relation in tables_and_views(image) {
+    for relation in tables_and_views(context) {
         let is_table = matches!(relation, Relation::Table(_));
         rows.push(TableInformationRow {
             table_schema: relation.schema().into(),
             table_name: relation.name().into(),
-            table_type: if is_table { "BASE TABLE" } else { "VIEW" }.into(),
+            table_type: match is_table {
+                _ if context.snapshot.defining().catalog.is_temporary(relation.id()) => {
+                    "LOCAL TEMPORARY"
+                }
+                true => "BASE TABLE",
+                false => "VIEW",
+            }
+            .into(),
             is_insertable_into: yes_or_no(is_table),
         });
     }
+    rows.extend(standard_tables().map(|table| TableInformationRow {
+        table_schema: table.schema.into(),
+        table_name: table.name.into(),
+        table_type: if table.is_view() { "VIEW" } else { "BASE TABLE" }.into(),
+        is_insertable_into: yes_or_no(false),
+    }));
     rows
 }
 
 typed_row! {
     /// Row of `information_schema.views`.
     pub(crate) struct ViewInformationRow {
-        table_catalog: Text = DATABASE.into(),
         table_schema: Text,
         table_name: Text,
         view_definition: Text,
         check_option: Text = "NONE".into(),
         is_updatable: Text = "NO".into(),
         is_insertable_into: Text = "NO".into(),
+        is_trigger_updatable: Text = "NO".into(),
+        is_trigger_deletable: Text = "NO".into(),
+        is_trigger_insertable_into: Text = "NO".into(),
     }
 }
 
@@ -92,7 +115,6 @@ pub(crate) fn views(image: &Image) -> Vec<ViewInformationRow> {
 typed_row! {
     /// Row of `information_schema.sequences`, which has none of an identity column.
     pub(crate) struct SequenceInformationRow {
-        sequence_catalog: Text = DATABASE.into(),
         sequence_schema: Text,
         sequence_name: Text,
         data_type: Text,
@@ -131,76 +153,10 @@ pub(crate) fn sequences(image: &Image) -> Vec<SequenceInformationRow> {
 }
 
 typed_row! {
-    /// Row of `information_schema.columns`.
-    pub(crate) struct ColumnInformationRow {
-        table_catalog: Text = DATABASE.into(),
-        table_schema: Text,
-        table_name: Text,
-        column_name: Text,
-        ordinal_position: Int4,
-        column_default: Option<Text>,
-        is_nullable: Text,
-        data_type: Text,
-        character_maximum_length: Option<Int4>,
-        numeric_precision: Option<Int4>,
-        numeric_scale: Option<Int4>,
-        datetime_precision: Option<Int4>,
-        udt_name: Text,
-        is_identity: Text,
-        identity_generation: Option<Text>,
-        is_generated: Text,
-        generation_expression: Option<Text>,
-    }
-}
-
-pub(crate) fn columns(image: &Image) -> Vec<ColumnInformationRow> {
-    let mut rows = Vec::new();
-    for relation in tables_and_views(image) {
-        for (at, column) in ColumnDescription::all(relation).into_iter().enumerate() {
-            let pg_type = column.pg_type;
-            let [length, precision, scale, fraction] = sizes(pg_type);
-            let entry = catalog().type_entry(pg_type.oid);
-            let shown = match entry {
-                Some(entry) if entry.category == 'A' => "ARRAY",
-                entry => entry.map_or("", |entry| entry.title),
-            };
-            rows.push(ColumnInformationRow {
-                table_schema: relation.schema().into(),
-                table_name: relation.name().into(),
-                column_name: column.name.into(),
-                ordinal_position: signed(at + 1),
-                column_default: column.default,
-                is_nullable: yes_or_no(column.nullable),
-                data_type: shown.into(),
-                character_maximum_length: length,
-                numeric_precision: precision,
-                numeric_scale: scale,
-                datetime_precision: fraction,
-                udt_name: entry.map_or("", |entry| entry.name).into(),
-                is_identity: yes_or_no(column.identity_always.is_some()),
-                identity_generation: column
-                    .identity_always
-                    .map(|always| if always { "ALWAYS" } else { "BY DEFAULT" }.into()),
-                is_generated: if column.generation_expression.is_some() {
-                    "ALWAYS"
-                } else {
-                    "NEVER"
-                }
-                .into(),
-                generation_expression: column.generation_expression,
-            });
-        }
-    }
-    rows
-}
-
-typed_row! {
     /// Row of `information_schema.table_constraints`. NOT NULL constraints appear in `columns` only.
     pub(crate) struct TableConstraintRow {
-        constraint_catalog: Text = DATABASE.into(),
         constraint_schema: Text,
         constraint_name: Text,
-        table_catalog: Text = DATABASE.into(),
         table_schema: Text,
         table_name: Text,
         constraint_type: Text,
@@ -239,10 +195,8 @@ pub(crate) fn table_constraints(image: &Image) -> Vec<TableConstraintRow> {
 typed_row! {
     /// Row of `information_schema.key_column_usage`.
     pub(crate) struct KeyColumnRow {
-        constraint_catalog: Text = DATABASE.into(),
         constraint_schema: Text,
         constraint_name: Text,
-        table_catalog: Text = DATABASE.into(),
         table_schema: Text,
         table_name: Text,
         column_name: Text,
@@ -284,10 +238,8 @@ pub(crate) fn key_column_usage(image: &Image) -> Vec<KeyColumnRow> {
 typed_row! {
     /// Row of `information_schema.referential_constraints`.
     pub(crate) struct ReferentialConstraintRow {
-        constraint_catalog: Text = DATABASE.into(),
         constraint_schema: Text,
         constraint_name: Text,
-        unique_constraint_catalog: Text = DATABASE.into(),
         unique_constraint_schema: Text,
         unique_constraint_name: Text,
         match_option: Text,
@@ -312,11 +264,9 @@ pub(crate) fn referential_constraints(image: &Image) -> Vec<ReferentialConstrain
 typed_row! {
     /// Row of `information_schema.constraint_column_usage`. A foreign key uses the columns that it references.
     pub(crate) struct ConstraintColumnRow {
-        table_catalog: Text = DATABASE.into(),
         table_schema: Text,
         table_name: Text,
         column_name: Text,
-        constraint_catalog: Text = DATABASE.into(),
         constraint_schema: Text,
         constraint_name: Text,
     }
@@ -351,7 +301,6 @@ pub(crate) fn constraint_column_usage(image: &Image) -> Vec<ConstraintColumnRow>
 typed_row! {
     /// Row of `information_schema.check_constraints`.
     pub(crate) struct CheckConstraintRow {
-        constraint_catalog: Text = DATABASE.into(),
         constraint_schema: Text,
         constraint_name: Text,
         check_clause: Text,
@@ -373,16 +322,22 @@ pub(crate) fn check_constraints(image: &Image) -> Vec<CheckConstraintRow> {
 }
 
 /// Returns the relations of the SQL standard, which has no materialized views.
-fn tables_and_views(image: &Image) -> impl Iterator<Item = Relation<'_>> {
-    image.catalog.relations().filter(|relation| {
-        !matches!(
-            relation,
-            Relation::Sequence(_) | Relation::Table(Table { materialized: Some(_), .. })
-        )
+fn tables_and_views<'a>(context: &'a SystemTableContext<'_>) -> impl Iterator<Item = Relation<'a>> {
+    context.snapshot.defining().catalog.relations().filter(|relation| {
+        context.rights.knows_of(*relation)
+            && !matches!(
+                relation,
+                Relation::Sequence(_) | Relation::Table(Table { materialized: Some(_), .. })
+            )
     })
 }
 
-fn yes_or_no(is_true: bool) -> String {
+/// Returns the system tables of PostgreSQL. Tools would take the others, such as `hypertide.nodes`, for a user's.
+fn standard_tables() -> impl Iterator<Item = &'static SystemTable> {
+    SYSTEM_TABLES.iter().filter(|table| table.layout.is_some())
+}
+
+pub(super) fn yes_or_no(is_true: bool) -> String {
     if is_true { "YES" } else { "NO" }.into()
 }
 
@@ -417,11 +372,12 @@ fn sizes(column: PgType) -> [Option<i64>; 4] {
             [modifier.map(|modifier| modifier - i64::from(MODIFIER_HEADER)), None, None, None]
         }
         PgType::DATE => [None, None, None, Some(0)],
-        PgType::TIME
-        | PgType::TIMETZ
-        | PgType::TIMESTAMP
-        | PgType::TIMESTAMPTZ
-        | PgType::INTERVAL => [None, None, None, modifier.or(Some(6))],
+        PgType::INTERVAL => {
+            [None, None, None, Some((column.modifier & INTERVAL_FULL_PRECISION).min(6).into())]
+        }
+        PgType::TIME | PgType::TIMETZ | PgType::TIMESTAMP | PgType::TIMESTAMPTZ => {
+            [None, None, None, modifier.or(Some(6))]
+        }
         _ => [None; 4],
     }
 }

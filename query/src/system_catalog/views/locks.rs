@@ -48,15 +48,17 @@ typed_row! {
 }
 
 pub(crate) fn locks(context: &SystemTableContext<'_>, survey: &SessionSurvey) -> Vec<LockRow> {
+    let catalog = &context.catalog.image().catalog;
     // Each source knows more about a lock than the one before it.
     let mut listed = BTreeMap::new();
     for (table, owner, pid) in survey.reports.values().flat_map(|report| &report.writers) {
         let lock = ((owner.access, owner.session), LockKey::Table(*table), LockMode::RowExclusive);
-        listed.insert(lock, LockRow { fastpath: true, ..key_row(lock, Some(*pid)) });
+        listed.insert(lock, LockRow { fastpath: true, ..key_row(catalog, lock, Some(*pid)) });
     }
-    for (key, entry) in context.catalog.image().catalog.locks() {
+    for (key, entry) in catalog.locks() {
         let session = (entry.owner.access, entry.owner.session);
-        let row = key_row((session, key, entry.mode), survey.pid(session).or(Some(entry.pid)));
+        let row =
+            key_row(catalog, (session, key, entry.mode), survey.pid(session).or(Some(entry.pid)));
         listed.insert((session, key, entry.mode), LockRow { granted: entry.is_granted, ..row });
     }
     let mut rows = Vec::new();
@@ -66,7 +68,10 @@ pub(crate) fn locks(context: &SystemTableContext<'_>, survey: &SessionSurvey) ->
             |row| LockRow { granted: false, waitstart: Some(wait.began.timestamp_micros()), ..row };
         match wait.target {
             LockTarget::Key(key, mode) => {
-                listed.insert((session, key, mode), waiting(key_row((session, key, mode), pid)));
+                listed.insert(
+                    (session, key, mode),
+                    waiting(key_row(catalog, (session, key, mode), pid)),
+                );
             }
             LockTarget::Row(_) => {
                 let holder = blocking_transactions(wait).next();
@@ -121,17 +126,22 @@ fn blocking_transactions(wait: &WaitReport) -> impl Iterator<Item = TxnId> {
 }
 
 /// Returns the row of a granted lock on a table or an advisory key.
-fn key_row((session, key, mode): (SessionKey, LockKey, LockMode), pid: Option<i32>) -> LockRow {
+fn key_row(
+    catalog: &Catalog,
+    (session, key, mode): (SessionKey, LockKey, LockMode),
+    pid: Option<i32>,
+) -> LockRow {
     let row = LockRow {
         locktype: LockTarget::of(key, mode).lock_type().into(),
-        database: Some(oid::DATABASE),
         ..transaction_row(session, pid, None, mode)
     };
     match key {
         LockKey::Table(table) | LockKey::ParentKey(table, _) => {
-            LockRow { relation: Some(oid::of_relation(table)), ..row }
+            let database = Some(catalog.scope_of(table).database.oid().into());
+            LockRow { database, relation: Some(oid::of_relation(table)), ..row }
         }
-        LockKey::Advisory { key, is_pair } => LockRow {
+        LockKey::Advisory { key, is_pair, database } => LockRow {
+            database: Some(database.oid().into()),
             classid: Some(i64::from((key >> 32) as u32)),
             objid: Some(i64::from(key as u32)),
             objsubid: Some(if is_pair { 2 } else { 1 }),

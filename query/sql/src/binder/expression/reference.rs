@@ -7,7 +7,7 @@ use sqlparser::{
 
 use super::cast::title;
 use crate::{
-    DATABASE, Error,
+    Error,
     binder::{
         Binder,
         names::{name_parts, syntax_error},
@@ -34,7 +34,7 @@ impl Binder<'_> {
             [name] => self.bind_plain_name(name, start),
             [table, column] => self.bind_qualified(None, table, column, start),
             [schema, table, column] => self.bind_qualified(Some(schema), table, column, start),
-            [database, schema, table, column] if fold(database) == DATABASE => {
+            [database, schema, table, column] if fold(database) == self.schema.database_name() => {
                 self.bind_qualified(Some(schema), table, column, start)
             }
             _ => Err(too_many_names(names)).at(start),
@@ -52,6 +52,12 @@ impl Binder<'_> {
         }
         if let Some(column) = self.find_column(&name, start)? {
             return Ok(self.use_column(&column, start));
+        }
+        if SYSTEM_COLUMNS.contains(&name.as_str())
+            && let Some(table) = self.only_table(&name).at(start)?
+            && let Some(value) = self.system_column(&table, &name, start)
+        {
+            return Ok(value);
         }
         match self.find_table(None, &name, start)?.cloned() {
             Some(table) => Ok(self.whole_row(&table, start)),
@@ -83,13 +89,36 @@ impl Binder<'_> {
         };
         let mut columns = table.columns.iter().filter(|column| column.name == name);
         let Some(found) = columns.next().cloned() else {
-            return Err(self.missing_column(Some(&table_name), &name)).at(start);
+            let table = table.clone();
+            let value = self.system_column(&table, &name, start);
+            return value.ok_or_else(|| self.missing_column(Some(&table_name), &name)).at(start);
         };
         if columns.next().is_some() {
             let message = format_args!("column reference \"{name}\" is ambiguous");
             return Err(BindError::new(start, Error::of("42702", message)));
         }
         Ok(self.use_column(&found, start))
+    }
+
+    /// Returns the table of a system column whose name stands alone.
+    fn only_table(&self, column: &str) -> Result<Option<ScopeTable>, Error> {
+        for scope in self.scopes() {
+            let mut tables = scope.all_columns().filter(|table| table.definition.is_some());
+            let Some(table) = tables.next() else { continue };
+            return match tables.next() {
+                None => Ok(Some(table.clone())),
+                Some(_) => Err(Error::of("42702", format_args!("column reference \"{column}\" is ambiguous"))),
+            };
+        }
+        Ok(None)
+    }
+
+    /// Binds a system column as a constant, which is NULL where an outer join found no row.
+    fn system_column(&mut self, table: &ScopeTable, name: &str, start: Location) -> Option<Operand> {
+        let definition = table.definition.as_ref()?;
+        let (value, pg_type) = self.schema.system_column(&definition.schema, &definition.name, name)?;
+        self.uses.extend(table.marker.map(|marker| (marker, start)));
+        Some(where_present(table, Operand::new(ScalarKind::Constant(value.into()), pg_type, start)))
     }
 
     fn missing_column(&self, table: Option<&str>, name: &str) -> Error {
@@ -140,12 +169,7 @@ impl Binder<'_> {
             (column.name.clone(), value)
         });
         let row = ScalarKind::Row(fields.collect());
-        let Some(marker) = table.marker else { return Operand::new(row, PgType::RECORD, start) };
-        let marker = Scalar { kind: ScalarKind::Column(marker), pg_type: PgType::BOOL };
-        let exists = ScalarKind::IsNotNull(Box::new(marker));
-        let exists = Scalar { kind: exists, pg_type: PgType::BOOL };
-        let row = Scalar { kind: row, pg_type: PgType::RECORD };
-        Operand::new(ScalarKind::Case(vec![(exists, row)], None), PgType::RECORD, start)
+        where_present(table, Operand::new(row, PgType::RECORD, start))
     }
 
     /// Binds `table.*` as a value.
@@ -174,7 +198,7 @@ impl Binder<'_> {
         let (schema, table) = match parts.as_slice() {
             [table] => (None, fold(table)),
             [schema, table] => (Some(fold(schema)), fold(table)),
-            [database, schema, table] if fold(database) == DATABASE => {
+            [database, schema, table] if fold(database) == self.schema.database_name() => {
                 (Some(fold(schema)), fold(table))
             }
             _ => {
@@ -326,6 +350,15 @@ impl Binder<'_> {
             _ => Vec::new(),
         }
     }
+}
+
+/// Makes a value NULL in the rows for which an outer join found none of a table.
+fn where_present(table: &ScopeTable, value: Operand) -> Operand {
+    let Some(marker) = table.marker else { return value };
+    let marker = Scalar { kind: ScalarKind::Column(marker), pg_type: PgType::BOOL };
+    let exists = Scalar { kind: ScalarKind::IsNotNull(Box::new(marker)), pg_type: PgType::BOOL };
+    let pg_type = value.pg_type();
+    Operand::new(ScalarKind::Case(vec![(exists, value.scalar)], None), pg_type, value.start)
 }
 
 fn too_many_names(names: &[Ident]) -> Error {

@@ -12,7 +12,7 @@ use sqlparser::{
 
 use super::{ColumnRows, table_function::FunctionItem};
 use crate::{
-    DATABASE, Error,
+    Error,
     binder::{
         Binder, ColumnFacts, Origin,
         names::{name_parts, refuse, syntax_error},
@@ -106,13 +106,12 @@ impl Binder<'_> {
                 refuse(!partitions.is_empty(), "partition")?;
                 refuse(json_path.is_some(), "[")?;
                 refuse(!index_hints.is_empty(), "use")?;
-                if sample.is_some() {
-                    return Err(Error::unsupported("TABLESAMPLE").into());
-                }
                 let Some(TableFunctionArgs { args, settings }) = args else {
                     refuse(*with_ordinality, "with")?;
-                    return self.bind_table(name, alias.as_ref());
+                    let table = self.bind_table(name, alias.as_ref())?;
+                    return self.sample_table(table, sample.as_ref());
                 };
+                refuse(sample.is_some(), "tablesample")?;
                 refuse(settings.is_some(), "settings")?;
                 let item =
                     FunctionItem { name, arguments: args, with_ordinality: *with_ordinality };
@@ -143,10 +142,11 @@ impl Binder<'_> {
                 self.bind_function_item(&item, alias.as_ref())
             }
             TableFactor::Derived { lateral, subquery, alias, sample } => {
-                if sample.is_some() {
-                    return Err(Error::unsupported("TABLESAMPLE").into());
-                }
-                self.bind_derived(subquery, *lateral, alias.as_ref())
+                let source = self.bind_derived(subquery, *lateral, alias.as_ref())?;
+                // A view reads its table through a subquery once the table has new columns.
+                let is_table = matches!(source.relation, Relation::Table(_));
+                refuse(sample.is_some() && !is_table, "tablesample")?;
+                self.sample_table(source, sample.as_ref())
             }
             TableFactor::NestedJoin { table_with_joins, alias } => {
                 let source = self.bind_joined(table_with_joins)?;
@@ -175,7 +175,7 @@ impl Binder<'_> {
         let (schema, name) = match parts.as_slice() {
             [name] => (None, fold(name)),
             [schema, name] => (Some(fold(schema)), fold(name)),
-            [database, schema, name] if fold(database) == DATABASE => {
+            [database, schema, name] if fold(database) == self.schema.database_name() => {
                 (Some(fold(schema)), fold(name))
             }
             _ => {
@@ -203,10 +203,11 @@ impl Binder<'_> {
             return Ok(item);
         }
         self.relation_starts.push(start);
+        // A missing right has no place in the statement.
+        self.schema.check_read(schema, name, self.enclosing_view.as_ref())?;
         if let Some(view) = self.schema.view(schema, name) {
             return self.bind_view(name, &view);
         }
-        // A missing right has no place in the statement.
         let Some(definition) = self.schema.table(schema, name)? else {
             let shown = match schema {
                 Some(schema) => format!("{schema}.{name}"),
@@ -219,6 +220,7 @@ impl Binder<'_> {
             OutputColumn { id, name: column.name.clone(), pg_type: column.pg_type }
         });
         let columns: Vec<OutputColumn> = columns.collect();
+        self.note_sources(&definition.schema, &definition.name, columns.iter().map(|own| own.id));
         let scan = TableScan {
             table: Arc::clone(&definition),
             columns: columns.iter().enumerate().map(|(at, column)| (column.id, at)).collect(),
@@ -241,7 +243,9 @@ impl Binder<'_> {
         let known = self.relation_starts.len();
         let hidden = std::mem::replace(&mut self.hidden_levels, self.levels.len());
         let was_stored = std::mem::replace(&mut self.is_in_stored_text, true);
+        let outer = self.enclosing_view.replace((view.schema.clone(), name.to_owned()));
         let rows = self.bind_subquery_rows(&view.query, false);
+        self.enclosing_view = outer;
         self.is_in_stored_text = was_stored;
         self.hidden_levels = hidden;
         // The places belong to the text of the view.
@@ -252,6 +256,7 @@ impl Binder<'_> {
         for (column, name) in output.iter_mut().zip(&view.columns) {
             column.name.clone_from(name);
         }
+        self.note_sources(&view.schema, name, output.iter().map(|column| column.id));
         let definition = ItemDefinition {
             schema: view.schema.clone(),
             name: name.to_owned(),
@@ -335,8 +340,9 @@ impl Binder<'_> {
         }
         let level = self.levels.len() - 1;
         for column in &columns {
-            let fields = std::mem::take(&mut self.facts_mut(column.id).fields);
-            *self.facts_mut(column.id) = ColumnFacts { level, fields, ..ColumnFacts::default() };
+            let ColumnFacts { fields, source, .. } = std::mem::take(self.facts_mut(column.id));
+            *self.facts_mut(column.id) =
+                ColumnFacts { level, fields, source, ..ColumnFacts::default() };
         }
         let column = |column: OutputColumn| {
             let OutputColumn { id, name, pg_type } = column;

@@ -9,7 +9,7 @@ use sqlparser::ast::{
 
 use super::{Action, BoundChange, returning::other_columns};
 use crate::{
-    DATABASE, Error,
+    Error,
     binder::{
         Binder, ChangeScope, Origin, is_volatile,
         names::{name_parts, refuse, syntax_error},
@@ -95,7 +95,7 @@ impl MatchingRows {
     fn select(&self, output: Vec<OutputColumn>) -> BoundQuery {
         let mut relation = self.query.relation.clone();
         prune(&mut relation, output.iter().map(|column| column.id));
-        BoundQuery { relation, output, parameters: Vec::new() }
+        BoundQuery::new(relation, output)
     }
 }
 
@@ -239,7 +239,7 @@ impl Binder<'_> {
         let (schema, table) = match names.as_slice() {
             [table] => (None, table),
             [schema, table] => (Some(schema.as_str()), table),
-            [database, schema, table] if database == DATABASE => (Some(schema.as_str()), table),
+            [database, schema, table] if database == self.schema.database_name() => (Some(schema.as_str()), table),
             _ => {
                 let shown = names.join(".");
                 let message =
@@ -274,8 +274,8 @@ impl Binder<'_> {
             }));
         }
         let relation = filter(relation, condition);
-        let others = BoundQuery { relation, output: others.to_vec(), parameters: Vec::new() };
-        let BoundQuery { relation, output: others, parameters } = self.in_declared_form(others)?;
+        let others = BoundQuery::new(relation, others.to_vec());
+        let BoundQuery { relation, output: others, .. } = self.in_declared_form(others)?;
         let mut output: Vec<OutputColumn> = outputs_of(table);
         let width = output.len();
         let (mut assigned, mut add) = (Vec::new(), Vec::new());
@@ -292,7 +292,7 @@ impl Binder<'_> {
             false => Relation::Map { input: Box::new(relation), add },
         };
         Ok(MatchingRows {
-            query: BoundQuery { relation, output, parameters },
+            query: BoundQuery::new(relation, output),
             width,
             assigned,
             has_row_ids: row_id.is_some(),

@@ -10,8 +10,7 @@ use sqlparser::{
 };
 
 use super::{
-    DropRelations, DroppedKind, PrepareStatement, Statement,
-    feature_name::{statement_name, unknown_table_action},
+    DropRelations, DroppedKind, PrepareStatement, Statement, cursor, feature_name::statement_name,
     row_change::query_or_change,
 };
 use crate::{
@@ -19,7 +18,7 @@ use crate::{
     parser::{
         call_places::{CallPlaces, HasEffects},
         copy::{self, Source},
-        definition::{self, CreateTableAs, CreateView},
+        definition::{self, CreateTableAs, CreateView, temporary::TemporaryClauses},
         fold, role, set,
         syntax::{is_name, parser, syntax_error},
         table_options,
@@ -66,13 +65,28 @@ pub fn parse(sql: &str, has_effects: HasEffects) -> Result<Statement, Error> {
     let places = CallPlaces { has_effects };
     let mut parser = parser(sql)?;
     while parser.consume_token(&Token::SemiColon) {}
+    if let Some(statement) = cursor::parse(&mut parser, sql, places)? {
+        return end(&mut parser, sql).map(|()| Statement::Cursor(statement));
+    }
+    let (parser, temporary) = TemporaryClauses::take(parser, sql)?;
+    temporary.store(parse_tokens(parser, sql, &places)?)
+}
+
+fn parse_tokens(parser: Parser<'_>, sql: &str, places: &CallPlaces) -> Result<Statement, Error> {
     let (mut parser, options) = table_options::take_storage_clauses(parser, sql)?;
-    if let Some(statement) = parse_by_hand(&mut parser, sql)? {
+    if let Some(mut statement) = parse_by_hand(&mut parser, sql)? {
         end(&mut parser, sql)?;
+        if let Statement::CreateTableAs(create) = &mut statement {
+            create.options = options;
+        }
         if let Statement::CreateView(CreateView { query, .. })
         | Statement::CreateTableAs(CreateTableAs { query, .. }) = &statement
         {
             places.check_inner_query(query)?;
+        } else if let Statement::AlterTable(alter) = &statement {
+            let tree = alter.standard_tree();
+            check_names(&tree, sql)?;
+            places.check_statement(&tree)?;
         } else if let Statement::CreateMaterialized(create) = &statement {
             places.check_inner_query(&create.view.query)?;
         } else if let Statement::CopyTo(copy) = &statement
@@ -106,6 +120,9 @@ pub fn parse(sql: &str, has_effects: HasEffects) -> Result<Statement, Error> {
 
 /// Parses a statement that has a parser of its own. Returns `None` and consumes nothing if it is another one.
 fn parse_by_hand(parser: &mut Parser<'_>, sql: &str) -> Result<Option<Statement>, Error> {
+    if let Some(statement) = definition::object::database::parse(parser, sql)? {
+        return Ok(Some(Statement::Database(Box::new(statement))));
+    }
     if let Some(statement) = definition::object::parse(parser, sql)? {
         return Ok(Some(Statement::Object(Box::new(statement))));
     }
@@ -127,6 +144,7 @@ fn parse_by_hand(parser: &mut Parser<'_>, sql: &str) -> Result<Option<Statement>
         _ => Keyword::NoKeyword,
     };
     Ok(match keyword {
+        Keyword::BEGIN | Keyword::START => Some(set::parse_begin(parser, sql)?),
         Keyword::SET => Some(set::parse_set(parser, sql)?),
         Keyword::RESET => Some(set::parse_reset(parser, sql)?),
         Keyword::SHOW => Some(set::parse_show(parser, sql)?),
@@ -136,7 +154,12 @@ fn parse_by_hand(parser: &mut Parser<'_>, sql: &str) -> Result<Option<Statement>
             Some(if copy.from { Statement::CopyFrom(copy) } else { Statement::CopyTo(copy) })
         }
         Keyword::ALTER => {
-            table_options::parse_alter(parser, sql)?.map(Box::new).map(Statement::TableOptions)
+            definition::alter_table::parse(parser, sql)?.map(|alter| match table_options::of_alter(
+                &alter,
+            ) {
+                Some(options) => Statement::TableOptions(Box::new(options)),
+                None => Statement::AlterTable(Box::new(alter)),
+            })
         }
         _ => None,
     })
@@ -168,8 +191,6 @@ fn convert_tree(tree: Box<ast::Statement>) -> Statement {
             query_or_change(tree)
         }
         Ast::Explain { .. } => Statement::Explain(tree),
-        Ast::StartTransaction { modes, begin: true, .. } => Statement::Begin(modes),
-        Ast::StartTransaction { modes, begin: false, .. } => Statement::StartTransaction(modes),
         Ast::Commit { chain, .. } => Statement::Commit { chain },
         Ast::Rollback { chain, savepoint: None } => Statement::Rollback { chain },
         Ast::Rollback { savepoint: Some(name), .. } => Statement::RollbackTo(name),
@@ -186,10 +207,8 @@ fn convert_tree(tree: Box<ast::Statement>) -> Statement {
         Ast::Analyze(_) => Statement::Analyze,
         Ast::Vacuum(_) => Statement::Vacuum,
         Ast::UNLISTEN { .. } => Statement::Unlisten,
-        Ast::Close { .. } => Statement::Close,
         Ast::Call(function) => Statement::Call(Box::new(function)),
         Ast::CreateTable(create) => Statement::CreateTable(Box::new(create)),
-        Ast::AlterTable(alter) => Statement::AlterTable(Box::new(alter)),
         Ast::Lock(lock) => Statement::LockTable(lock),
         Ast::Truncate(truncate) => Statement::Truncate(Box::new(truncate)),
         Ast::Drop { object_type: ObjectType::Table, names, if_exists, cascade, .. } => {
@@ -224,11 +243,6 @@ fn parse_tree(parser: &mut Parser<'_>, sql: &str) -> Result<ast::Statement, Erro
     let tree = match parser.parse_statement() {
         Ok(tree) => tree,
         Err(error) => {
-            if name == "ALTER TABLE"
-                && let Some(action) = unknown_table_action(parser)
-            {
-                return Err(Error::unsupported(format_args!("{name} … {action}")));
-            }
             let is_parsed = PARSED.contains(&name.as_str());
             if !is_parsed && !matches!(name.as_str(), "" | "ALTER" | "CREATE" | "DROP") {
                 return Err(Error::unsupported(name));
@@ -298,7 +312,12 @@ pub fn parse_expression(text: &str) -> Result<Expr, Error> {
 
 /// Builds a query that evaluates expressions, each with a unique alias.
 pub fn select_of(expressions: &[Expr]) -> Result<ast::Statement, Error> {
-    let mut ast = one_statement("SELECT 1")?;
+    select_in("SELECT 1", expressions)
+}
+
+/// Like [`select_of`], with the other clauses of a plain SELECT.
+pub fn select_in(query: &str, expressions: &[Expr]) -> Result<ast::Statement, Error> {
+    let mut ast = one_statement(query)?;
     if let ast::Statement::Query(query) = &mut ast
         && let SetExpr::Select(select) = query.body.as_mut()
     {

@@ -3,8 +3,7 @@
 use crate::parser::set::Set;
 use hypertide_proto::row_lock::LockStrength;
 
-use super::{DroppedKind, Statement, row_change::ChangeKind};
-use crate::parser::role::RoleStatement;
+use super::{DroppedKind, Statement, cursor::CursorStatement, row_change::ChangeKind};
 
 /// Facts about a statement that are known before it runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,8 +42,6 @@ pub enum CheckedAt {
     Names,
     /// The command that the statement proposes to the catalog.
     Command,
-    /// The start of the statement, which is left to superusers. The text names the statement in a refusal.
-    Start(&'static str),
 }
 
 impl Statement {
@@ -52,13 +49,12 @@ impl Statement {
     #[must_use]
     #[deny(clippy::wildcard_enum_match_arm, clippy::match_wildcard_for_single_variants)]
     pub fn properties(&self) -> StatementProperties {
-        use CheckedAt::{Command, Names, Nowhere, Start};
+        use CheckedAt::{Command, Names, Nowhere};
         use StatementEffect::{Reads, Session, Writes};
         let new = StatementProperties::new;
         let session = |tag| new(tag, Session(tag), Nowhere);
         let writes = |tag, rights| new(tag, Writes(tag), rights);
-        let definition = |tag| writes(tag, Start(tag));
-        let role = |tag| writes(tag, Command).with_password();
+        let definition = |tag| writes(tag, Command);
         match self {
             Self::Empty => new("", Reads, Nowhere).in_failed_block(),
             Self::Set(Set::Constraints { .. }) => session("SET CONSTRAINTS"),
@@ -67,6 +63,7 @@ impl Statement {
             Self::Show(_) => new("SHOW", Reads, Nowhere).with_rows(),
             Self::Discard => new("DISCARD ALL", Session("DISCARD"), Nowhere),
             Self::DiscardSequences => new("DISCARD SEQUENCES", Session("DISCARD"), Nowhere),
+            Self::DiscardTemp => new("DISCARD TEMP", Session("DISCARD"), Nowhere),
             Self::Begin(_) => session("BEGIN"),
             Self::StartTransaction(_) => new("START TRANSACTION", Session("BEGIN"), Nowhere),
             Self::Commit { .. } => session("COMMIT").in_failed_block(),
@@ -80,7 +77,7 @@ impl Statement {
             Self::Analyze => new("ANALYZE", Reads, Nowhere),
             Self::Vacuum => new("VACUUM", Reads, Nowhere),
             Self::Unlisten => new("UNLISTEN", Reads, Nowhere),
-            Self::Close => new("CLOSE CURSOR", Reads, Nowhere),
+            Self::Cursor(cursor) => cursor.properties(),
             Self::Query(_) => new("SELECT", Reads, Names).with_rows(),
             Self::Explain(_) => new("EXPLAIN", Reads, Names).with_rows(),
             Self::Change(change) => {
@@ -91,16 +88,12 @@ impl Statement {
             Self::CopyFrom(_) => new("COPY", Writes("COPY FROM"), Names),
             Self::CopyTo(_) => new("COPY", Reads, Names),
             Self::Call(_) => new("CALL", Reads, Names),
-            Self::Role(RoleStatement::Create { .. }) => role("CREATE ROLE"),
-            Self::Role(RoleStatement::Alter { .. }) => role("ALTER ROLE"),
-            Self::Role(RoleStatement::Drop { .. }) => role("DROP ROLE"),
-            Self::Role(RoleStatement::Grant { grant: true, .. }) => role("GRANT ROLE"),
-            Self::Role(RoleStatement::Grant { grant: false, .. }) => role("REVOKE ROLE"),
-            Self::Role(RoleStatement::Reassign { .. }) => role("REASSIGN OWNED"),
+            Self::Role(statement) => writes(statement.tag(), Command).with_password(),
             Self::Object(object) if object.creates_built_in() => writes(object.tag(), Nowhere),
             Self::Object(object) => definition(object.tag()),
+            Self::Database(database) => definition(database.tag()),
             Self::CreateTable(_) => definition("CREATE TABLE"),
-            Self::CreateTableAs(_) => writes("CREATE TABLE AS", Start("CREATE TABLE")),
+            Self::CreateTableAs(_) => definition("CREATE TABLE AS"),
             Self::AlterTable(_) | Self::TableOptions(_) => definition("ALTER TABLE"),
             Self::Truncate(_) => definition("TRUNCATE TABLE"),
             Self::LockTable(_) => new("LOCK TABLE", Session("LOCK TABLE"), Names),
@@ -117,6 +110,21 @@ impl Statement {
             Self::Drop(DroppedKind::Sequence, _) => definition("DROP SEQUENCE"),
             Self::Comment(_) => definition("COMMENT"),
             Self::Unsupported(_) => new("", Reads, Nowhere),
+        }
+    }
+}
+
+impl CursorStatement {
+    fn properties(&self) -> StatementProperties {
+        let session =
+            |tag, rights| StatementProperties::new(tag, StatementEffect::Session(tag), rights);
+        let close = |tag| StatementProperties::new(tag, StatementEffect::Reads, CheckedAt::Nowhere);
+        match self {
+            Self::Declare(..) => session("DECLARE CURSOR", CheckedAt::Names),
+            Self::Fetch(..) => session("FETCH", CheckedAt::Nowhere).with_rows(),
+            Self::Move(..) => session("MOVE", CheckedAt::Nowhere),
+            Self::Close(_) => close("CLOSE CURSOR"),
+            Self::CloseAll => close("CLOSE CURSOR ALL"),
         }
     }
 }

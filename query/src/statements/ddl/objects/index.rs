@@ -1,14 +1,19 @@
 //! ALTER INDEX, DROP INDEX and COMMENT ON INDEX. A unique index is a key, and changes with its table.
 
 use hypertide_meta::catalog::{Command, IndexChange, ObjectChange, TableChange};
-use hypertide_sql::parser::{DropRelations, definition::object::AlteredName, table_name};
+use hypertide_sql::parser::{
+    DropRelations, definition::object::AlteredName, table_options::OptionChange,
+};
 use sqlparser::ast::ObjectName;
 
 use super::{object_command, propose, skip_missing};
 use crate::{
     Error, Session,
-    session::{Frame, resolve_table::find_relation},
-    statements::ddl::{drop::propose_together, foreign_keys},
+    session::{
+        Frame,
+        resolve_table::{find_relation, split_name},
+    },
+    statements::ddl::{drop::propose_cascading, foreign_keys, table_options::storage_hints},
     system_catalog::indexes::{RelationIndex, find_index},
 };
 
@@ -34,6 +39,18 @@ pub(super) async fn rename(
     session.propose(command).await.map(drop)
 }
 
+pub(super) async fn set_options(
+    session: &mut Session,
+    frame: &Frame,
+    altered: &AlteredName,
+    change: &OptionChange,
+) -> Result<(), Error> {
+    match find(frame, &altered.name) {
+        Ok(index) => storage_hints::set_index_options(session, &index, change).await,
+        Err(error) => skip_missing(session, error, altered.if_exists),
+    }
+}
+
 /// Drops all of the indexes, or none.
 pub(super) async fn drop_all(
     session: &mut Session,
@@ -44,6 +61,7 @@ pub(super) async fn drop_all(
     for name in &dropped.names {
         match find(frame, name) {
             Ok(index) => {
+                frame.rights.check_drops(&[index.relation.id()])?;
                 let command = drop_command(&index)?;
                 let mut links = frame.snapshot.image.catalog.foreign_keys_to(index.relation.id());
                 links.retain(|link| dropped.cascade && link.unique_key().name == index.name());
@@ -53,7 +71,7 @@ pub(super) async fn drop_all(
             Err(error) => skip_missing(session, error, dropped.if_exists)?,
         }
     }
-    propose_together(session, commands).await
+    propose_cascading(session, commands).await
 }
 
 pub(super) async fn set_comment(
@@ -90,7 +108,7 @@ fn drop_command(index: &RelationIndex<'_>) -> Result<Command, Error> {
 
 fn find<'a>(frame: &'a Frame, written: &ObjectName) -> Result<RelationIndex<'a>, Error> {
     let image = &frame.snapshot.image;
-    let (schema, name) = table_name(written)?;
+    let (schema, name) = split_name(image, written)?;
     find_index(image, &frame.path, schema.as_deref(), &name).ok_or_else(|| {
         match find_relation(image, written, &frame.path) {
             Ok(_) => Error::of("42809", format_args!("\"{name}\" is not an index")),
