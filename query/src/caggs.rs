@@ -5,10 +5,12 @@ mod fold;
 mod fold_batches;
 mod immutability;
 mod refresh;
+mod replaced_chunks;
 #[cfg(test)]
 mod tests;
 
 pub(crate) use self::{
     definition::{CaggLayout, check_syntax, define},
     refresh::{RefreshRequest, WindowRounding, refresh},
+    replaced_chunks::{lock_stores, reassign_partials},
 };

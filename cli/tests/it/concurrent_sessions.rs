@@ -1,9 +1,12 @@
 //! Sessions that meet another session, a cancel, a paused reader or a paused node.
 
+mod failing_nodes;
 mod lock_waits;
 mod migrations;
 mod moving_chunks;
 mod row_locks;
+mod statistics_views;
+mod type_changes;
 mod waiting_writers;
 
 use futures::{SinkExt as _, StreamExt as _};

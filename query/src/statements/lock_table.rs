@@ -6,30 +6,34 @@ use hypertide_meta::catalog::{Catalog, LockKey, LockMode, Relation};
 use hypertide_sql::parser::{DroppedKind, Statement, copy::Source, table_name};
 use sqlparser::ast::{Lock, LockTableMode, ObjectName};
 
+use super::ddl::alter_table;
 use crate::{
     Error, Session, TransactionStatus,
-    access::Right,
+    access::{Right, Rights},
     locks::LockScope,
     session::{
         resolve_table::{find_relation, refuse_store},
         table_locks::{REPLACEMENTS_MAX, replaced_too_often},
     },
+    system_catalog::pg_catalog::dump,
 };
 
 /// Locks the tables that a statement changes. Other DDL takes its locks when it proposes a command.
 pub(super) async fn lock_changed_tables(
-    session: &Session,
+    session: &mut Session,
     statement: &Statement,
 ) -> Result<(), Error> {
     use LockMode::{AccessExclusive, RowExclusive};
     session.check_locks()?;
+    session.ddl_fences.is_in_block |=
+        matches!(statement, Statement::AlterTable(alter) if alter_table::needs_fence(alter));
     let (names, mode): (Vec<&ObjectName>, _) = match statement {
         Statement::Change(change) => (change.changed_tables(), RowExclusive),
         Statement::CopyFrom(copy) => match &copy.source {
             Source::Table(name, _) => (vec![name], RowExclusive),
             Source::Query(_) => return Ok(()),
         },
-        Statement::AlterTable(alter) => (vec![&alter.name], AccessExclusive),
+        Statement::AlterTable(alter) => (vec![&alter.name], alter_table::lock_mode(alter)),
         Statement::Drop(DroppedKind::Table | DroppedKind::View, dropped) => {
             (dropped.names.iter().collect(), AccessExclusive)
         }
@@ -77,10 +81,15 @@ async fn lock_relation(
     let mut locked = BTreeSet::new();
     for _ in 0..REPLACEMENTS_MAX {
         let image = session.engine.catalog.image();
+        // The snapshot of a dump keeps these rows, even if their view is dropped.
+        if let (Some(schema), name) = table_name(name)?
+            && dump::find_partials(&session.settings, &image.catalog, &schema, &name).is_some()
+        {
+            return Ok(());
+        }
         let named = find_relation(&image, name, &path)?;
         check_lockable(&image.catalog, named)?;
-        let right = if mode == LockMode::AccessShare { Right::Read } else { Right::Write };
-        session.rights(&image)?.check(right, named.into())?;
+        check_rights(&image.catalog, &*session.rights(&image)?, named, mode)?;
         if session.block.status() == TransactionStatus::Idle {
             return Err(Error::of("25P01", "LOCK TABLE can only be used in transaction blocks"));
         }
@@ -103,6 +112,34 @@ async fn lock_relation(
         }
     }
     Err(replaced_too_often(name))
+}
+
+/// Refuses a lock without a privilege that needs such a one. The sources of a view need it of the view's owner.
+fn check_rights(
+    catalog: &Catalog,
+    rights: &Rights,
+    named: Relation<'_>,
+    mode: LockMode,
+) -> Result<(), Error> {
+    use Right::{Delete, Insert, Read, Truncate, Update};
+    let (usual, others): (_, &[Right]) = match mode {
+        LockMode::AccessShare => (Read, &[]),
+        LockMode::RowExclusive => (Insert, &[Update, Delete, Truncate]),
+        _ => (Update, &[Delete, Truncate]),
+    };
+    let check = |rights: &Rights, relation: Relation<'_>| {
+        let held = others.iter().find(|right| rights.allows(**right, relation.into()));
+        rights.check(*held.unwrap_or(&usual), relation.into())
+    };
+    check(rights, named)?;
+    with_sources(catalog, named).into_iter().filter_map(Relation::as_view).try_for_each(|view| {
+        let owner = rights.of_owner(view.relation);
+        let sources =
+            view.query.sources.iter().filter_map(|source| catalog.relation(source.relation));
+        sources
+            .filter(|source| check_lockable(catalog, *source).is_ok())
+            .try_for_each(|source| check(&owner, source))
+    })
 }
 
 fn check_lockable(catalog: &Catalog, relation: Relation<'_>) -> Result<(), Error> {

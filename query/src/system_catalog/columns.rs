@@ -12,9 +12,9 @@ pub(crate) const SEQUENCE_COLUMNS: [(&str, PgType); 3] =
 
 /// Description of a column.
 #[derive(Debug)]
-pub(super) struct ColumnDescription<'a> {
-    pub(super) name: &'a str,
-    pub(super) pg_type: PgType,
+pub(crate) struct ColumnDescription<'a> {
+    pub(crate) name: &'a str,
+    pub(crate) pg_type: PgType,
     pub(super) nullable: bool,
     /// Text of the default. An identity column shows none.
     pub(super) default: Option<String>,
@@ -38,7 +38,7 @@ impl<'a> ColumnDescription<'a> {
     }
 
     /// Describes all columns of a relation.
-    pub(super) fn all(relation: Relation<'a>) -> Vec<Self> {
+    pub(crate) fn all(relation: Relation<'a>) -> Vec<Self> {
         let of_view = |column: &'a ViewColumn| {
             Self::plain(
                 &column.name,

@@ -11,6 +11,7 @@ use arrow::{
     datatypes::{DataType, Schema, SchemaRef},
     error::ArrowError,
 };
+use hypertide_sql::pg_types::stored_form::with_precision_of;
 use hypertide_storage::batch::{DICTIONARY_ENTRIES_MAX, bytes_of, plain_type};
 
 use super::dictionary::Texts;
@@ -72,10 +73,13 @@ impl ChunkBuffer {
                 continue;
             }
             let (fitting, rest) = rows.split_at(left);
-            for (column, array) in self.columns.iter_mut().zip(batch.columns()) {
+            let given = batch.columns().iter().zip(self.schema.fields());
+            for (column, (array, field)) in self.columns.iter_mut().zip(given) {
                 match column {
                     Column::Texts(texts) => texts.add(array, fitting)?,
-                    Column::Others(pieces) => pieces.push(pick(array, fitting)?),
+                    Column::Others(pieces) => {
+                        pieces.push(with_precision_of(pick(array, fitting)?, field.data_type()))
+                    }
                 }
             }
             self.rows += left;

@@ -19,8 +19,8 @@ use async_trait::async_trait;
 use hypertide_meta::{
     Answer, CatalogWriter, Error as MetaError, Image, OpenTxn,
     catalog::{
-        Catalog, Command, CommitRecord, LastIds, Outcome, Reject, StagedChange, StagedCommit,
-        Table, ValueEffect,
+        Catalog, Command, CommitRecord, LastIds, LockMode, Outcome, Reject, StagedChange,
+        StagedCommit, Table, ValueEffect,
     },
 };
 use hypertide_proto::{
@@ -243,7 +243,8 @@ impl StagedCatalog {
             }
             change.append_to(&mut state.ddl.changes);
         }
-        for table in command.altered_tables() {
+        let admits_writers = command.lock_mode() == Some(LockMode::ShareUpdateExclusive);
+        for table in command.altered_tables().iter().filter(|_| !admits_writers) {
             self.alterations.note_use(*table, image.snapshot());
         }
         if let Outcome::Dropped(chunks) = &outcome {

@@ -4,6 +4,7 @@
 //! |---|---|---|
 //! | dropped chunk | must be folded; its partials stay | its buckets are no longer covered, unless they lie below the floor |
 //! | TRUNCATE | truncates the store | ends all coverage, and removes the floor |
+//! | replaced chunks | ends all coverage; their partials pass to the new chunks | refused |
 //! | accepted loss | erases the whole slice | its buckets are no longer covered |
 
 use std::collections::BTreeSet;
@@ -107,6 +108,9 @@ impl Catalog {
                 cagg.floor = new.cagg.floor;
                 cagg.dropped.clone_from(&new.cagg.dropped);
             });
+            if Some(chunk) <= staged.table(new.cagg.source).and_then(|of| of.replaced_up_to) {
+                self.uncover(new.view.id, TimeRange::ALL, step);
+            }
         }
         self.uncover_stored(chunk, step);
     }
@@ -127,7 +131,7 @@ impl Catalog {
         }
     }
 
-    pub(super) fn uncover(&mut self, cagg: TableId, range: TimeRange, step: &mut Step) {
+    pub(crate) fn uncover(&mut self, cagg: TableId, range: TimeRange, step: &mut Step) {
         let mut coverage = self.coverage.get(&cagg).cloned().unwrap_or_default();
         let ended = coverage.covered.extract_if(.., |(covered, _)| covered.overlaps(&range));
         let ended = ended.fold(range, |hull, (covered, _)| hull.hull(&covered));

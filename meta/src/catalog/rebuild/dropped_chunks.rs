@@ -21,7 +21,7 @@ struct FoundChunk<'a> {
     last_commit: Option<Csn>,
 }
 
-/// Returns the chunks that a continuous aggregate lists as dropped, and those whose place a chunk with later commits has taken.
+/// Returns the chunks that their table or a continuous aggregate lists as dropped, and those whose place a chunk with later commits has taken.
 pub(super) fn find_dropped(
     catalog: &Catalog,
     replicas: &BTreeMap<ChunkId, (ChunkOrigin, Replicas<'_>)>,
@@ -38,7 +38,10 @@ pub(super) fn find_dropped(
     let mut neighbours: Vec<&FoundChunk<'_>> = Vec::new();
     for chunk in &chunks {
         let table = chunk.origin.table;
-        if catalog.caggs_of(table).any(|found| found.cagg.has_dropped(chunk.id, chunk.time)) {
+        let is_replaced = Some(chunk.id) <= catalog.table(table).and_then(|of| of.replaced_up_to);
+        if is_replaced
+            || catalog.caggs_of(table).any(|found| found.cagg.has_dropped(chunk.id, chunk.time))
+        {
             dropped.insert(chunk.id);
         }
         neighbours.retain(|other| other.origin.table == table && other.time.overlaps(&chunk.time));

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use hypertide_proto::{
     ids::{AccessId, Boot, ChunkId, Csn, DiskId, Incarnation, NodeId, Rid, TxnId},
     time::TimeRange,
+    version::ClusterVersion,
 };
 use proptest::{collection::vec, prelude::*, strategy::ValueTree};
 
@@ -390,4 +391,20 @@ fn a_sequence_returns_no_values_until_its_position_is_set_again() {
     let how = SequenceMove::Set(SequencePosition { last_value: 40, is_called: true });
     apply(Command::MoveSequence { sequence, how }).expect("it is within the bounds");
     assert_eq!(apply(take(sequence, 1)), Ok(Outcome::Values { first: 41, increment: 1, count: 1 }));
+}
+
+#[test]
+fn a_replaced_chunk_stays_dropped() {
+    let mut kept = written();
+    for to in kept.catalog.cluster_version().0 + 1..=ClusterVersion::DATABASES.0 {
+        kept.apply(&Command::RaiseVersion { to: ClusterVersion(to) }).expect("it is the next");
+    }
+    let Chunk { id, table, .. } = twice(&kept.catalog);
+    let mut nodes = remains(&kept.catalog);
+    kept.apply(&Command::ReplaceChunks { table, snapshot: Csn(0) }).expect_err("it has later rows");
+    let snapshot = kept.csn;
+    kept.apply(&Command::ReplaceChunks { table, snapshot }).expect("it has no later rows");
+    nodes[0].definitions = Some((8, kept.catalog.definitions()));
+    let rebuilt = rebuild(&nodes, &[], &terms()).expect("all is there");
+    assert!(rebuilt.findings.contains(&Finding::Dropped(id)));
 }

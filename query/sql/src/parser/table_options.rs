@@ -3,11 +3,12 @@
 use sqlparser::{
     ast::{CreateTable, CreateTableOptions, Expr, Ident, ObjectName, SqlOption, Value},
     keywords::Keyword,
-    parser::{Parser, ParserError},
+    parser::Parser,
     tokenizer::Token,
 };
 
 use super::{
+    definition::alter_table::{AlterTable, TableAction},
     names::fold,
     syntax::syntax_error,
     tokens::{is_word, unexpected},
@@ -16,6 +17,9 @@ use crate::Error;
 
 /// Name of the option that stands for a TABLESPACE clause.
 pub const TABLESPACE_OPTION: &str = "TABLESPACE";
+
+/// See [`split_key_option`].
+const KEY_PREFIX: &str = "KEY ";
 
 /// The name of an option with its prefix, and its value if it has one.
 pub type NamedOption = (String, Option<String>);
@@ -33,44 +37,62 @@ pub struct TableOptions {
     pub reset: bool,
 }
 
-/// Parses the statement. Returns `None` and consumes nothing if it is another form of ALTER TABLE.
-pub(super) fn parse_alter(
+/// `SET (…)`, `RESET (…)` or SET TABLESPACE.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OptionChange {
+    /// The options.
+    pub options: Vec<NamedOption>,
+    /// True for RESET.
+    pub reset: bool,
+}
+
+/// Returns the options of an ALTER TABLE that has no other action.
+pub(super) fn of_alter(alter: &AlterTable) -> Option<TableOptions> {
+    let [TableAction::Options(change)] = alter.actions.as_slice() else { return None };
+    let OptionChange { options, reset } = change.clone();
+    Some(TableOptions { table: alter.name.clone(), if_exists: alter.if_exists, options, reset })
+}
+
+/// Parses a change of options; `None` if something else comes next.
+pub(super) fn read_option_change(
     parser: &mut Parser<'_>,
     sql: &str,
-) -> Result<Option<TableOptions>, Error> {
-    let other = || ParserError::ParserError("another form of ALTER".to_owned());
-    let head = parser.maybe_parse(|parser| read(parser).ok_or_else(other));
-    let head = head.map_err(|error| syntax_error(&error, sql))?;
-    let Some(Head { table, if_exists, reset }) = head else { return Ok(None) };
-    let options = match read_words(parser, &["tablespace"]) {
-        true => vec![read_tablespace(parser, sql)?],
-        false => {
-            parser.advance_token();
-            read_options(parser, sql, reset)?
-        }
-    };
-    Ok(Some(TableOptions { table, if_exists, options, reset }))
-}
-
-struct Head {
-    table: ObjectName,
-    if_exists: bool,
-    reset: bool,
-}
-
-/// Parses `ALTER TABLE name SET`, if a parenthesis or TABLESPACE follows.
-fn read(parser: &mut Parser<'_>) -> Option<Head> {
-    if !parser.parse_keywords(&[Keyword::ALTER, Keyword::TABLE]) {
-        return None;
+) -> Result<Option<OptionChange>, Error> {
+    if read_words(parser, &["set", "tablespace"]) {
+        return Ok(Some(OptionChange {
+            options: vec![read_tablespace(parser, sql)?],
+            reset: false,
+        }));
     }
-    let if_exists = parser.parse_keywords(&[Keyword::IF, Keyword::EXISTS]);
-    let _only = parser.parse_keyword(Keyword::ONLY);
-    let table = parser.parse_object_name(false).ok()?;
-    let verb = parser.parse_one_of_keywords(&[Keyword::SET, Keyword::RESET])?;
+    if parser.peek_nth_token_ref(1).token != Token::LParen {
+        return Ok(None);
+    }
+    let Some(verb) = parser.parse_one_of_keywords(&[Keyword::SET, Keyword::RESET]) else {
+        return Ok(None);
+    };
     let reset = verb == Keyword::RESET;
-    let next = &parser.peek_token_ref().token;
-    let has_options = *next == Token::LParen || (!reset && is_word(next, "tablespace"));
-    has_options.then_some(Head { table, if_exists, reset })
+    parser.advance_token();
+    Ok(Some(OptionChange { options: read_list(parser, sql, reset)?, reset }))
+}
+
+/// Parses the clauses on the storage of a key.
+pub(super) fn read_key_options(
+    parser: &mut Parser<'_>,
+    sql: &str,
+) -> Result<Vec<NamedOption>, Error> {
+    let mut options = read_storage_clause(parser, sql, false)?.unwrap_or_default();
+    // USING INDEX before it was removed.
+    if read_words(parser, &["tablespace"]) {
+        options.push(read_tablespace(parser, sql)?);
+    }
+    Ok(options)
+}
+
+/// Splits the name of an option of CREATE TABLE that belongs to a key: its number in the order of the text, and the parameter.
+#[must_use]
+pub fn split_key_option(name: &str) -> Option<(usize, &str)> {
+    let (number, name) = name.strip_prefix(KEY_PREFIX)?.split_once('.')?;
+    Some((number.parse().ok()?, name))
 }
 
 /// Parses a list of options after its opening parenthesis, which no other command may follow.
@@ -147,6 +169,7 @@ pub(super) fn take_storage_clauses<'a>(
     }
     let mut kept = Vec::new();
     let mut depth = 0_i64;
+    let mut keys = 0_usize;
     let mut has_columns = false;
     let mut in_query = false;
     while parser.peek_token_ref().token != Token::EOF {
@@ -156,17 +179,18 @@ pub(super) fn take_storage_clauses<'a>(
             && depth <= 1
             && let Some(more) = read_storage_clause(&mut parser, sql, follows_columns)?
         {
-            options.extend(more);
+            options.extend(more.into_iter().map(|(name, value)| match keys.checked_sub(1) {
+                Some(key) if depth == 1 => (format!("{KEY_PREFIX}{key}.{name}"), value),
+                _ => (name, value),
+            }));
             continue;
         }
         let token = parser.next_token();
+        keys += usize::from(is_word(&token.token, "primary") || is_word(&token.token, "unique"));
         depth += i64::from(token.token == Token::LParen) - i64::from(token.token == Token::RParen);
         has_columns |= depth > 0;
         in_query |= depth == 0 && is_word(&token.token, "as");
         kept.push(token);
-    }
-    if in_query && !options.is_empty() {
-        return Err(Error::unsupported("CREATE TABLE AS with column types or options"));
     }
     Ok((parser.with_tokens_with_locations(kept), options))
 }

@@ -26,8 +26,8 @@ use arrow::{
     buffer::{Buffer, MutableBuffer, NullBuffer, OffsetBuffer},
     compute::cast,
     datatypes::{
-        DataType, FieldRef, Int64Type, IntervalMonthDayNano, IntervalMonthDayNanoType,
-        IntervalUnit, Time64MicrosecondType, TimeUnit, UInt32Type,
+        DataType, Decimal128Type, FieldRef, Int64Type, IntervalMonthDayNano,
+        IntervalMonthDayNanoType, IntervalUnit, Time64MicrosecondType, TimeUnit, UInt32Type,
     },
     error::ArrowError,
 };
@@ -81,6 +81,7 @@ pub fn to_stored(array: &ArrayRef) -> Result<ArrayRef, Error> {
 pub fn from_stored(array: &ArrayRef, data_type: &DataType) -> Result<ArrayRef, Error> {
     Ok(match data_type {
         own if own == array.data_type() => Arc::clone(array),
+        DataType::Decimal128(..) => with_precision_of(Arc::clone(array), data_type),
         DataType::LargeBinary => {
             let mut builder = LargeBinaryBuilder::with_capacity(array.len(), 0);
             let mut wire = Vec::new();
@@ -111,6 +112,22 @@ pub fn from_stored(array: &ArrayRef, data_type: &DataType) -> Result<ArrayRef, E
         DataType::List(element) => Arc::new(read_lists(binary(array)?, element)?),
         _ => return Err(damaged()),
     })
+}
+
+/// Labels decimals with the precision of a type that has their scale. Other values stay as they are.
+///
+/// Chunk stores keep the first precision of a column that was widened, and never test values against it.
+pub fn with_precision_of(array: ArrayRef, data_type: &DataType) -> ArrayRef {
+    match (data_type, array.data_type()) {
+        (DataType::Decimal128(wanted, scale), DataType::Decimal128(own, own_scale))
+            if wanted != own && scale == own_scale =>
+        {
+            Arc::new(
+                array.as_primitive::<Decimal128Type>().clone().with_data_type(data_type.clone()),
+            )
+        }
+        _ => array,
+    }
 }
 
 fn damaged() -> Error {

@@ -240,7 +240,7 @@ impl Reader {
         }
         let mut columns = batch.columns().to_vec();
         for (values, column) in columns.iter_mut().zip(&self.spec.columns) {
-            if !column.column_type.is_stored_as_is() {
+            if !column.column_type.is_stored_as_is() || column.stored_precision.is_some() {
                 *values = from_stored(values, &column.column_type.to_arrow())?;
             }
         }

@@ -40,7 +40,7 @@ use crate::{
 /// Name of the first column of a store and of a [`CaggTable`].
 pub(crate) const BUCKET_COLUMN: &str = "bucket";
 /// Position of the column `chunk` in a store, and of its first key.
-pub(super) const ORIGIN_AT: usize = 1;
+pub(crate) const ORIGIN_AT: usize = 1;
 pub(super) const FIRST_KEY_AT: usize = 2;
 
 /// A continuous aggregate with its bound definition. It holds nothing that a commit changes.

@@ -55,6 +55,7 @@ fn table() -> Table {
         materialized: None,
         foreign_keys: Vec::new(),
         referenced_by: Vec::new(),
+        replaced_up_to: None,
         dropped: Vec::new(),
         kind: TableKind::Hypertable(Hypertable {
             attached_unasked: Vec::new(),

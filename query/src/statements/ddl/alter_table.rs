@@ -1,6 +1,13 @@
 //! ALTER TABLE for columns, constraints and names. Options are in [`crate::statements::ddl::table_options`].
 
+mod identity;
+mod index_constraint;
 mod key_dependents;
+mod new_column;
+mod new_type;
+mod passes;
+mod rewrite;
+mod storage_settings;
 
 use arrow::{
     array::{Array, ArrayRef, AsArray},
@@ -10,14 +17,21 @@ use arrow::{
 use hypertide_meta::catalog::{AnyView, Command, LockMode, Relation, Table, TableChange};
 use hypertide_proto::schema::{CheckConstraint, Column, Generated};
 use hypertide_sql::{
-    parser::{fold, table_name},
+    parser::{
+        definition::{
+            alter_table::AlterTable,
+            object::{AlteredName, ObjectStatement},
+        },
+        fold, table_name,
+    },
     pg_types::stored_form::to_stored,
 };
 use sqlparser::ast::{
-    AlterColumnOperation, AlterTable, AlterTableOperation, ColumnDef, ColumnOption,
-    ColumnOptionDef, DropBehavior, Ident, RenameTableNameKind, TableConstraint,
+    AlterColumnOperation, AlterTableOperation, ColumnDef, DropBehavior, Ident, RenameTableNameKind,
+    TableConstraint,
 };
 
+pub(crate) use self::passes::{lock_mode, needs_fence};
 use super::{
     column_definition::{NewColumn, default_text, define_default},
     constraints::{add_check, add_column_checks, check_key_types, key_of, warn_of_deferrable_keys},
@@ -26,22 +40,24 @@ use super::{
     foreign_keys::{self, ForeignKeyClauses},
     materialized,
     new_constraints::NewConstraints,
-    view,
+    objects, propose_change, sequence, view,
 };
 use crate::{
     Error, Session,
     session::{Frame, plan_query, resolve_table},
     statements::{row_rules, transaction::AtomicStatement},
-    system_catalog::indexes::constraint_name,
+    system_catalog::indexes::{constraint_name, find_index},
 };
 
 /// Runs ALTER TABLE: all of its changes, or none.
 pub(crate) async fn run(session: &mut Session, alter: &AlterTable) -> Result<(), Error> {
     let frame = session.frame().await?;
-    match (
-        find_or_skip(session, &frame, &alter.name, alter.if_exists)?,
-        alter.operations.as_slice(),
-    ) {
+    let needs_passes = passes::needs_passes(alter);
+    let operations: Vec<_> = alter.operations().filter(|_| !needs_passes).cloned().collect();
+    if let Some(statement) = as_index_statement(&frame, alter, &operations)? {
+        return Box::pin(objects::run(session, &statement)).await;
+    }
+    match (find_or_skip(session, &frame, &alter.name, alter.if_exists)?, operations.as_slice()) {
         (None, _) => {}
         (
             Some(view),
@@ -51,19 +67,29 @@ pub(crate) async fn run(session: &mut Session, alter: &AlterTable) -> Result<(),
         }
         (Some(Relation::Table(table)), operations) => {
             if table.materialized.is_some()
+                && !passes::has_only_hints(alter)
                 && !matches!(operations, [AlterTableOperation::RenameTable { .. }])
             {
                 return Err(Error::wrong_kind(&table.name, "table"));
             }
-            Box::pin(alter_table(session, &frame, table, operations)).await?
+            match needs_passes {
+                true => passes::run(session, table.id, alter).await?,
+                false => Box::pin(alter_table(session, &frame, table, operations)).await?,
+            }
         }
-        // PostgreSQL allows this form for views, too.
+        // PostgreSQL allows this form for views and sequences, too.
         (
             Some(view @ Relation::View(_)),
             [AlterTableOperation::RenameTable { table_name: RenameTableNameKind::To(name) }],
         ) => {
             let change = view::rename(view, &table_name(name)?.1)?;
             session.propose(Command::ChangeRelation(Box::new(change))).await?;
+        }
+        (
+            Some(found @ Relation::Sequence(_)),
+            [AlterTableOperation::RenameTable { table_name: RenameTableNameKind::To(name) }],
+        ) => {
+            propose_change(session, sequence::rename(found, &table_name(name)?.1)?).await?;
         }
         (Some(other), _) => {
             return Err(Error::unsupported(format_args!(
@@ -75,6 +101,25 @@ pub(crate) async fn run(session: &mut Session, alter: &AlterTable) -> Result<(),
     Ok(())
 }
 
+/// Returns the ALTER INDEX that a RENAME TO of an index stands for.
+fn as_index_statement(
+    frame: &Frame,
+    alter: &AlterTable,
+    operations: &[AlterTableOperation],
+) -> Result<Option<ObjectStatement>, Error> {
+    let [AlterTableOperation::RenameTable { table_name: RenameTableNameKind::To(to) }] = operations
+    else {
+        return Ok(None);
+    };
+    let image = &frame.snapshot.image;
+    let (schema, name) = table_name(&alter.name)?;
+    let is_index = resolve_table::find_relation(image, &alter.name, &frame.path).is_err()
+        && find_index(image, &frame.path, schema.as_deref(), &name).is_some();
+    let index = AlteredName { name: alter.name.clone(), if_exists: alter.if_exists };
+    Ok(is_index.then_some(ObjectStatement::RenameIndex(index, table_name(to)?.1)))
+}
+
+/// Runs operations that change no stored value, usually with one command.
 async fn alter_table(
     session: &mut Session,
     frame: &Frame,
@@ -114,9 +159,12 @@ async fn alter_table(
     let statement = AtomicStatement::begin(session, has_parts);
     let result = async {
         for command in drops {
-            session.propose(command).await?;
+            session.propose_implied(command).await?;
         }
-        change(session, table, changes).await?;
+        // VALIDATE CONSTRAINT must not stop writers.
+        if !changes.is_empty() || !clauses.only_validates() {
+            change(session, table, changes).await?;
+        }
         clauses.run(session, table.id).await
     };
     let result = result.await;
@@ -153,9 +201,11 @@ async fn new_checks(
             }
             AlterTableOperation::AddConstraint {
                 constraint: TableConstraint::Check(check),
-                ..
+                not_valid,
             } => {
                 add_check(&table.name, &mut changed.columns, check)?;
+                changed.columns.checks.last_mut().expect("it was added").is_unvalidated =
+                    *not_valid;
             }
             _ => {}
         }
@@ -231,13 +281,10 @@ async fn changes_of(
         AlterTableOperation::AddColumn {
             if_not_exists, column_def, column_position: None, ..
         } => {
-            let column = added((frame, table), column_def).await?;
+            let column = added(frame, column_def).await?;
             let exists = table.columns.column(&column.name).is_some();
             if exists && *if_not_exists {
-                let (name, table) = (&column.name, &table.name);
-                let message =
-                    format!("column \"{name}\" of relation \"{table}\" already exists, skipping");
-                session.notice("NOTICE", "42701", message);
+                note_existing_column(session, table, &column.name);
             }
             vec![TableChange::AddColumn { column, if_not_exists: *if_not_exists }]
         }
@@ -271,12 +318,12 @@ async fn changes_of(
             constraint: TableConstraint::ForeignKey(_), ..
         }
         | AlterTableOperation::ValidateConstraint { .. } => Vec::new(),
-        AlterTableOperation::AddConstraint { not_valid: true, .. } => {
-            return Err(Error::unsupported("NOT VALID"));
-        }
         // [`new_checks`] converts it.
         AlterTableOperation::AddConstraint { constraint: TableConstraint::Check(_), .. } => {
             Vec::new()
+        }
+        AlterTableOperation::AddConstraint { not_valid: true, .. } => {
+            return Err(Error::of("0A000", "only checks and foreign keys can be marked NOT VALID"));
         }
         AlterTableOperation::AddConstraint { constraint, .. } => {
             vec![key_change(session, table, constraint)?]
@@ -284,15 +331,18 @@ async fn changes_of(
         AlterTableOperation::RenameConstraint { old_name, new_name } => {
             vec![TableChange::RenameConstraint { name: fold(old_name), to: fold(new_name) }]
         }
-        AlterTableOperation::OwnerTo { .. } => {
-            return Err(Error::unsupported("ALTER TABLE … OWNER TO with other actions"));
-        }
         AlterTableOperation::DropConstraint { if_exists, name, .. } => {
             let name = constraint_name(table, &fold(name)).to_owned();
             vec![TableChange::DropConstraint { name, if_exists: *if_exists }]
         }
         other => return Err(unsupported(&other.to_string())),
     })
+}
+
+fn note_existing_column(session: &mut Session, table: &Table, name: &str) {
+    let table = &table.name;
+    let message = format!("column \"{name}\" of relation \"{table}\" already exists, skipping");
+    session.notice("NOTICE", "42701", message);
 }
 
 fn key_change(
@@ -345,13 +395,6 @@ async fn column_change(
             define_default(frame, &mut changed).await?;
             TableChange::SetDefault { column, default: changed.default }
         }
-        AlterColumnOperation::SetDataType { .. }
-            if table.hypertable().is_some_and(|made| made.compression.is_some()) =>
-        {
-            let message = "operation not supported on hypertables that have compression enabled";
-            return Err(Error::of("0A000", message));
-        }
-        AlterColumnOperation::SetDataType { .. } => return Err(unsupported("ALTER COLUMN TYPE")),
         other => return Err(unsupported(&format!("ALTER COLUMN {other}"))),
     })
 }
@@ -364,30 +407,11 @@ fn unsupported(operation: &str) -> Error {
 }
 
 /// Creates a column to be added, with the value that existing rows have in it.
-async fn added((frame, table): (&Frame, &Table), definition: &ColumnDef) -> Result<Column, Error> {
-    for ColumnOptionDef { option, .. } in &definition.options {
-        if matches!(option, ColumnOption::PrimaryKey(_) | ColumnOption::Unique(_)) {
-            return Err(Error::unsupported("PRIMARY KEY or UNIQUE in ADD COLUMN")
-                .with_hint("Add the column first, then add the constraint."));
-        }
-    }
-    let NewColumn { mut column, sequence: None, expression: None, .. } =
-        NewColumn::of(frame, definition)?
-    else {
-        return Err(Error::unsupported("a serial, identity or generated column in ADD COLUMN")
-            .with_hint("Existing rows would need values of their own. Copy them into a new table that has the column."));
-    };
+async fn added(frame: &Frame, definition: &ColumnDef) -> Result<Column, Error> {
+    assert!(!new_column::has_own_values(definition), "such a column needs a rewrite");
+    let mut column = NewColumn::of(frame, definition)?.column;
     let Some(default) = resolve_table::default_of(&column)? else { return Ok(column) };
     define_default(frame, &mut column).await?;
-    if let Some(name) = resolve_table::volatile_function(&default) {
-        let (column, table) = (&column.name, &table.name);
-        let message = format_args!(
-            "column \"{column}\" cannot be added to \"{table}\" with the volatile default \
-             {name}()"
-        );
-        return Err(Error::of("0A000", message)
-            .with_hint("Add the column without a default, then set the default for new rows."));
-    }
     let value = plan_query::evaluate_for(frame, &column, &[default], &[]).await?;
     column.older = as_text(&value, &column)?;
     Ok(column)

@@ -1,5 +1,7 @@
 //! CREATE TABLE.
 
+mod like_clause;
+
 use hypertide_meta::catalog::{
     Command, Outcome, OwningColumn, RelationChange, RelationHeader, Sequence, SequenceOptions,
     Table, TableKind,
@@ -11,9 +13,10 @@ use hypertide_proto::{
 use hypertide_sql::parser::table_name;
 use sqlparser::ast::{CreateTable, TableConstraint};
 
+use self::like_clause::LikeClause;
 use super::{
     choose_name,
-    column_definition::{NewColumn, define_default},
+    column_definition::{NewColumn, define_default, reads_generated},
     constraints::{
         add_check, add_column_checks, check_key_columns, check_key_types, keys_of,
         warn_of_deferrable_keys,
@@ -29,11 +32,29 @@ use crate::{
     system_catalog::row_expression,
 };
 
-/// The sequence of a serial or identity column of a new table.
-struct ColumnSequence {
+/// The sequence of a serial or identity column, before it exists.
+pub(super) struct ColumnSequence {
     column: String,
     header: RelationHeader,
     options: SequenceOptions,
+}
+
+/// A table without an id yet, and the objects that it gets afterwards.
+struct DefinedTable<'a> {
+    table: Table,
+    sequences: Vec<ColumnSequence>,
+    like_clauses: Vec<LikeClause<'a>>,
+}
+
+impl ColumnSequence {
+    /// Creates the sequence. The table has its column.
+    pub(super) async fn create(self, session: &mut Session, table: &Table) -> Result<(), Error> {
+        let Self { column, header, options } = self;
+        let stored = table.columns.stored_name(&column).to_owned();
+        let owned_by = Some(OwningColumn { table: table.id, stored });
+        super::propose_change(session, RelationChange::CreateSequence { header, options, owned_by })
+            .await
+    }
 }
 
 /// Runs CREATE TABLE.
@@ -49,20 +70,17 @@ pub(crate) async fn run(session: &mut Session, create: &CreateTable) -> Result<(
             return Ok(());
         };
         warn_of_deferrable_keys(session, &create.columns, &create.constraints);
-        let (table, sequences) = define(&frame, create, &header).await?;
+        let defined = define(&frame, create, &header).await?;
         let statement = AtomicStatement::begin(
             session,
-            !sequences.is_empty() || options.makes_hypertable || foreign_keys.command_count() > 0,
+            !defined.sequences.is_empty()
+                || defined.like_clauses.iter().any(LikeClause::has_commands)
+                || options.has_commands()
+                || foreign_keys.command_count() > 0,
         );
-        let result = Box::pin(propose(
-            session,
-            table,
-            sequences,
-            &options,
-            &foreign_keys,
-            create.if_not_exists,
-        ))
-        .await;
+        let result =
+            Box::pin(propose(session, defined, &options, &foreign_keys, create.if_not_exists))
+                .await;
         if statement.end_attempt(session, result, &mut attempts).await?.is_some() {
             return Ok(());
         }
@@ -84,15 +102,24 @@ pub(super) fn check_schema(columns: &TableSchema) -> Result<(), Error> {
     })
 }
 
-/// Returns the table that the statement defines, without an id yet, and the sequences of its columns.
-async fn define(
-    frame: &Frame,
+async fn define<'a>(
+    frame: &'a Frame,
     create: &CreateTable,
     header: &RelationHeader,
-) -> Result<(Table, Vec<ColumnSequence>), Error> {
-    let new = create.columns.iter().map(|definition| NewColumn::of(frame, definition));
-    let new = new.collect::<Result<Vec<_>, _>>()?;
+) -> Result<DefinedTable<'a>, Error> {
+    let mut new = Vec::new();
+    let mut like_clauses = Vec::new();
+    for definition in &create.columns {
+        match LikeClause::read(frame, definition)? {
+            Some(clause) => {
+                new.extend(clause.copy_columns()?);
+                like_clauses.push(clause);
+            }
+            None => new.push(NewColumn::of(frame, definition)?),
+        }
+    }
     let mut columns = TableSchema::of(new.iter().map(|new| new.column.clone()).collect());
+    columns.checks.extend(like_clauses.iter().flat_map(LikeClause::copy_checks));
     add_constraints(create, &header.name, &mut columns)?;
     add_generation_expressions(&new, &header.name, &mut columns)?;
     check_schema(&columns)?;
@@ -114,12 +141,13 @@ async fn define(
         materialized: None,
         foreign_keys: Vec::new(),
         referenced_by: Vec::new(),
+        replaced_up_to: None,
         dropped: Vec::new(),
         kind,
         created_ms: 0,
     };
     row_rules::define(frame, &mut table).await?;
-    Ok((table, sequences))
+    Ok(DefinedTable { table, sequences, like_clauses })
 }
 
 fn add_constraints(
@@ -156,15 +184,11 @@ fn add_generation_expressions(
     let stored = stored.collect::<Result<Vec<_>, _>>()?;
     for (column, expression) in columns.columns.iter_mut().zip(stored) {
         let Some(expression) = expression else { continue };
-        if let Some(other) = new
-            .iter()
-            .find(|other| other.expression.is_some() && expression.reads(&other.column.name))
-        {
-            let message = format_args!(
-                "cannot use generated column \"{}\" in column generation expression",
-                other.column.name
-            );
-            return Err(Error::of("42P17", message));
+        let mut generated = new.iter().filter(|other| {
+            other.expression.is_some() || other.column.generation_expression().is_some()
+        });
+        if let Some(other) = generated.find(|other| expression.reads(&other.column.name)) {
+            return Err(reads_generated(&other.column));
         }
         column.generated = Some(Generated::Stored(expression));
     }
@@ -172,7 +196,7 @@ fn add_generation_expressions(
 }
 
 /// Chooses names for the sequences of serial and identity columns, and makes these call them.
-fn add_sequences(
+pub(super) fn add_sequences(
     frame: &Frame,
     new: &[NewColumn<'_>],
     table: &RelationHeader,
@@ -208,23 +232,23 @@ fn add_sequences(
 
 async fn propose(
     session: &mut Session,
-    table: Table,
-    sequences: Vec<ColumnSequence>,
+    defined: DefinedTable<'_>,
     options: &CreationOptions,
     foreign_keys: &ForeignKeyClauses,
     if_not_exists: bool,
 ) -> Result<(), Error> {
-    let Table { schema, name, owner, columns, .. } = table;
+    let Table { schema, name, owner, columns, .. } = defined.table;
     let command =
         Command::CreateTable { schema, name: name.clone(), owner, columns, if_not_exists };
     let Outcome::Table(table, true) = session.propose(command).await? else {
         note_existing(session, &name);
         return Ok(());
     };
-    for ColumnSequence { column, header, options } in sequences {
-        let owned_by = Some(OwningColumn { table: table.id, stored: column });
-        let change = RelationChange::CreateSequence { header, options, owned_by };
-        session.propose(Command::ChangeRelation(Box::new(change))).await?;
+    for sequence in defined.sequences {
+        sequence.create(session, &table).await?;
+    }
+    for clause in &defined.like_clauses {
+        clause.copy_objects(session, &table).await?;
     }
     options.apply(session, &table).await?;
     foreign_keys.run(session, table.id).await
@@ -234,16 +258,13 @@ async fn propose(
 fn check(create: &CreateTable) -> Result<(), Error> {
     let refused = [
         (create.or_replace, "CREATE OR REPLACE TABLE"),
-        (create.temporary, "CREATE TEMPORARY TABLE"),
+        (create.temporary, "TEMPORARY with another kind of table"),
         (create.external, "CREATE EXTERNAL TABLE"),
-        (create.query.is_some(), "CREATE TABLE AS with column types or options"),
-        (create.like.is_some(), "CREATE TABLE LIKE"),
+        (create.query.is_some(), "CREATE TABLE AS with column types"),
+        (create.like.is_some(), "CREATE TABLE LIKE without parentheses"),
         (create.inherits.is_some(), "INHERITS"),
-        (
-            create.partition_by.is_some() || create.partition_of.is_some(),
-            "PARTITION BY (use create_hypertable instead)",
-        ),
-        (create.on_commit.is_some(), "ON COMMIT"),
+        (create.partition_of.is_some(), "PARTITION OF (use create_hypertable instead)"),
+        (create.partition_by.is_some(), "PARTITION BY (use create_hypertable instead)"),
     ];
     if let Some((_, what)) = refused.iter().find(|(found, _)| *found) {
         return Err(Error::unsupported(what));

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use datafusion::common::ScalarValue;
-use hypertide_meta::catalog::{Command, Outcome, RelationHeader, Table};
+use hypertide_meta::catalog::{Command, RelationHeader, Table};
 use hypertide_proto::schema::{Column, TableSchema};
 use hypertide_sql::{
     binder::{statement::Insertion, tree::BoundQuery},
@@ -11,9 +11,12 @@ use hypertide_sql::{
     pg_types::catalog::format_type,
 };
 
-use super::{column_names, create_table::check_schema, new_or_skip};
+use super::{
+    column_names, create_table::check_schema, new_or_skip, table_options::CreationOptions,
+};
 use crate::{
     Error, Reply, Session,
+    admin::hypertables::create_hypertable::changed_table,
     session::{Frame, plan_query},
     statements::{change::TableChange, insert, transaction::AtomicStatement},
 };
@@ -27,6 +30,10 @@ pub(crate) async fn run(
 ) -> Result<Reply, Error> {
     let frame = &session.frame().await?;
     refuse_write_id(session, "CREATE TABLE AS")?;
+    let options = CreationOptions::of_table(&create.options, create.is_unlogged)?;
+    if options.makes_hypertable {
+        return Err(Error::unsupported("CREATE TABLE AS for a hypertable"));
+    }
     // The query is bound first, since the new table could hide one that it reads.
     let (query, _) =
         plan_query::bind_defining_query(frame, &create.query, frame.declared_parameters()).await?;
@@ -37,13 +44,18 @@ pub(crate) async fn run(
     };
     let columns = columns_of(&query, &create.columns)?;
     let command = Command::CreateTable { schema, name, owner, columns, if_not_exists: false };
-    if !create.with_data {
-        session.propose(command).await?;
-        return Ok(Reply::Done(tag.into()));
-    }
-    let statement = AtomicStatement::begin(session, true);
-    let result = Box::pin(create_and_fill(session, frame, command, query, values)).await;
-    Ok(Reply::Done(format!("SELECT {}", statement.end(session, result).await?)))
+    let statement = AtomicStatement::begin(session, create.with_data || options.has_commands());
+    let result = async {
+        let (table, _) = changed_table(session.propose(command).await?)?;
+        options.apply(session, &table).await?;
+        match create.with_data {
+            true => fill_table(session, frame, table, query, values).await.map(Some),
+            false => Ok(None),
+        }
+    };
+    let result = Box::pin(result).await;
+    let rows = statement.end(session, result).await?;
+    Ok(Reply::Done(rows.map_or_else(|| tag.into(), |rows| format!("SELECT {rows}"))))
 }
 
 /// Refuses a statement that fills a table as the first write under a write id: its repetition would not be detected.
@@ -66,20 +78,6 @@ pub(super) fn columns_of(query: &BoundQuery, names: &[String]) -> Result<TableSc
     let columns = TableSchema::of(columns.collect::<Result<_, Error>>()?);
     check_schema(&columns)?;
     Ok(columns)
-}
-
-/// Creates the table in the open block, and returns the number of rows that it gets.
-async fn create_and_fill(
-    session: &mut Session,
-    frame: &Frame,
-    command: Command,
-    query: BoundQuery,
-    values: &[ScalarValue],
-) -> Result<u64, Error> {
-    let Outcome::Table(table, _) = session.propose(command).await? else {
-        return Err(Error::of("XX000", "the catalog returned no table"));
-    };
-    fill_table(session, frame, *table, query, values).await
 }
 
 /// Writes the rows of a query to a table with its columns, and returns their number.

@@ -1,16 +1,21 @@
 //! The statements that add, validate and drop foreign keys.
 
 mod definition;
+mod suspended_links;
 
 use hypertide_meta::catalog::{Command, ForeignKeyId, Reject, Table, TableChange, TableLink};
 use hypertide_proto::{ids::TableId, version::ClusterVersion};
 use hypertide_sql::parser::fold;
 use sqlparser::ast::{
-    AlterTableOperation, ColumnDef, ColumnOption, CreateTable, DropBehavior, ForeignKeyConstraint,
-    TableConstraint,
+    AlterTableOperation, ColumnDef, ColumnOption, ConstraintCharacteristics, CreateTable,
+    DropBehavior, ForeignKeyConstraint, TableConstraint,
 };
 
-use super::{drop::note_cascade, new_constraints::newest_frame};
+pub(super) use self::suspended_links::SuspendedLinks;
+use super::{
+    drop::note_cascade,
+    new_constraints::{check_condition, newest_frame},
+};
 use crate::{
     Error, Session,
     session::{Frame, foreign_keys::check_all_rows},
@@ -87,6 +92,10 @@ impl ForeignKeyClauses {
         2 * self.added.len() + self.validated.len()
     }
 
+    pub(super) const fn only_validates(&self) -> bool {
+        self.added.is_empty() && !self.validated.is_empty()
+    }
+
     pub(super) async fn run(&self, session: &mut Session, table: TableId) -> Result<(), Error> {
         for (constraint, not_valid) in &self.added {
             Box::pin(add(session, table, constraint, *not_valid)).await?;
@@ -132,7 +141,6 @@ async fn validate(session: &mut Session, table: TableId, name: &str) -> Result<(
     let table = find_table(&frame, table)?;
     let found =
         frame.snapshot.image.catalog.foreign_keys_of(table).find(|link| link.key.name == name);
-    let object = format!("constraint \"{name}\" of relation \"{}\"", table.name);
     match found {
         Some(link) if link.key.is_validated => Ok(()),
         Some(link) => {
@@ -140,13 +148,39 @@ async fn validate(session: &mut Session, table: TableId, name: &str) -> Result<(
             let ForeignKeyId { child, added_in } = link.id();
             session.propose(alter(child, TableChange::ValidateForeignKey(added_in))).await.map(drop)
         }
-        // A check is always valid.
-        None if table.columns.checks.iter().any(|check| check.name == name) => Ok(()),
-        None if table.constraint_names().any(|known| known == name) => Err(Error::of(
-            "42809",
-            format_args!("{object} is not a foreign key or check constraint"),
-        )),
-        None => Err(Error::of("42704", format_args!("{object} does not exist"))),
+        None => match table.columns.checks.iter().find(|check| check.name == name) {
+            Some(check) if check.is_unvalidated => {
+                check_condition(session, table, check).await?;
+                session
+                    .propose(alter(table.id, TableChange::ValidateCheck(check.clone())))
+                    .await
+                    .map(drop)
+            }
+            Some(_) => Ok(()),
+            None => Err(no_such_constraint(table, name, "foreign key or check")),
+        },
+    }
+}
+
+/// Runs ALTER CONSTRAINT.
+pub(super) async fn set_timing(
+    session: &mut Session,
+    table: &Table,
+    name: &str,
+    given: ConstraintCharacteristics,
+) -> Result<(), Error> {
+    let timing = definition::read_timing(given)?;
+    let key = table.foreign_keys.iter().find(|key| key.name == name);
+    let added_in = key.ok_or_else(|| no_such_constraint(table, name, "foreign key"))?.added_in;
+    session.propose(alter(table.id, TableChange::SetTiming { added_in, timing })).await.map(drop)
+}
+
+/// Returns the error for a name that no constraint of this kind has.
+fn no_such_constraint(table: &Table, name: &str, kind: &str) -> Error {
+    let object = format!("constraint \"{name}\" of relation \"{}\"", table.name);
+    match table.constraint_names().any(|known| known == name) {
+        true => Error::of("42809", format_args!("{object} is not a {kind} constraint")),
+        false => Error::of("42704", format_args!("{object} does not exist")),
     }
 }
 

@@ -1,9 +1,9 @@
 //! CREATE SEQUENCE and ALTER SEQUENCE.
 
 use hypertide_meta::catalog::{
-    OwningColumn, Relation, RelationChange, RelationHeader, SequenceOptions,
+    OwningColumn, Relation, RelationChange, RelationHeader, Sequence, SequenceOptions, Table,
 };
-use hypertide_proto::schema::ColumnType;
+use hypertide_proto::schema::{Column, ColumnType};
 use hypertide_sql::{
     parser::{definition::SequenceClauses, fold},
     pg_types::type_names::column_type,
@@ -84,6 +84,21 @@ pub(super) fn alter(
     };
     let restart = clauses.restart.map(|given| given.unwrap_or(options.start));
     Ok(RelationChange::AlterSequence { sequence: sequence.id, options, owned_by, restart })
+}
+
+/// Returns the change for ALTER SEQUENCE … RENAME TO.
+pub(super) fn rename(relation: Relation<'_>, to: &str) -> Result<RelationChange, Error> {
+    let Relation::Sequence(sequence) = relation else {
+        return Err(Error::wrong_kind(relation.name(), "sequence"));
+    };
+    Ok(RelationChange::RenameSequence { sequence: sequence.id, to: to.to_owned() })
+}
+
+/// Returns the sequence of an identity column.
+pub(super) fn of_identity<'a>(frame: &'a Frame, table: &Table, column: &Column) -> &'a Sequence {
+    let mut owned = frame.snapshot.image.catalog.owned_sequences(table.id);
+    let called = owned.find(|(sequence, _)| column.default == Some(sequence.next_value_call()));
+    called.expect("an identity column owns its sequence").0
 }
 
 fn check_no_name(clauses: &SequenceClauses) -> Result<(), Error> {

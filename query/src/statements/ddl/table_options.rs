@@ -1,11 +1,13 @@
 //! `ALTER TABLE … SET (…)` and `RESET (…)`: the chunk interval and the compression settings of a hypertable.
 //!
-//! PostgreSQL's storage parameters are accepted but have no effect.
+//! PostgreSQL's storage parameters are remembered but have no effect.
 
 pub(super) mod column_lists;
 mod compression_options;
 mod creation_options;
 pub(super) mod given_options;
+pub(super) mod storage_hints;
+pub(super) mod storage_parameters;
 
 use hypertide_meta::catalog::{Command, DimensionChange, Reject, Table};
 use hypertide_sql::parser::table_options::{NamedOption, TableOptions};
@@ -85,5 +87,5 @@ async fn propose_changes(
         let table = store_settings(session, table, settings).await?;
         warn_of_unused_keys(session, &table);
     }
-    Ok(())
+    storage_hints::set_table_options(session, table.id, &given.storage, reset).await
 }

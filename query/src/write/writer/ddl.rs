@@ -71,6 +71,7 @@ impl Writer {
             Command::DropTables { tables } | Command::TruncateTables { tables } => {
                 tables.contains(&share.table.id)
             }
+            Command::ReplaceChunks { table, .. } => share.table.id == *table,
             Command::DropChunks { chunks, .. } => chunks.contains(&share.chunk.id),
             Command::ChangeRelation(change) => {
                 matches!(&**change, RelationChange::DropViews(views) if views.contains(&share.table.id))

@@ -54,39 +54,47 @@ impl SequenceClauses {
 impl DefinitionReader<'_, '_> {
     pub(super) fn sequence_clauses(&mut self) -> Result<SequenceClauses, Error> {
         let mut clauses = SequenceClauses::default();
-        loop {
-            if self.words(&["as"]) {
-                set_once(&mut clauses.data_type, self.by_sqlparser(Parser::parse_data_type)?)
-            } else if self.words(&["increment", "by"]) || self.words(&["increment"]) {
-                set_once(&mut clauses.increment, self.integer()?)
-            } else if let Some(min) = self.bound("minvalue")? {
-                set_once(&mut clauses.min, min)
-            } else if let Some(max) = self.bound("maxvalue")? {
-                set_once(&mut clauses.max, max)
-            } else if self.words(&["start", "with"]) || self.words(&["start"]) {
-                set_once(&mut clauses.start, self.integer()?)
-            } else if self.words(&["restart"]) {
-                let is_number = matches!(
-                    self.parser.peek_token_ref().token,
-                    Token::Number(..) | Token::Minus | Token::Plus
-                );
-                let value = (is_number || self.words(&["with"])).then(|| self.integer());
-                set_once(&mut clauses.restart, value.transpose()?)
-            } else if self.words(&["cache"]) {
-                set_once(&mut clauses.cache, self.integer()?)
-            } else if self.words(&["cycle"]) {
-                set_once(&mut clauses.cycle, true)
-            } else if self.words(&["no", "cycle"]) {
-                set_once(&mut clauses.cycle, false)
-            } else if self.words(&["sequence", "name"]) {
-                set_once(&mut clauses.name, self.name()?)
-            } else if self.words(&["owned", "by"]) {
-                let column = (!self.words(&["none"])).then(|| self.name());
-                set_once(&mut clauses.owned_by, column.transpose()?)
-            } else {
-                return Ok(clauses);
-            }?;
-        }
+        while self.sequence_clause(&mut clauses)? {}
+        Ok(clauses)
+    }
+
+    /// Parses one more clause. Returns false if something else comes next.
+    pub(super) fn sequence_clause(&mut self, clauses: &mut SequenceClauses) -> Result<bool, Error> {
+        if self.words(&["as"]) {
+            set_once(&mut clauses.data_type, self.by_sqlparser(Parser::parse_data_type)?)
+        } else if self.words(&["increment", "by"]) || self.words(&["increment"]) {
+            set_once(&mut clauses.increment, self.integer()?)
+        } else if let Some(min) = self.bound("minvalue")? {
+            set_once(&mut clauses.min, min)
+        } else if let Some(max) = self.bound("maxvalue")? {
+            set_once(&mut clauses.max, max)
+        } else if self.words(&["start", "with"]) || self.words(&["start"]) {
+            set_once(&mut clauses.start, self.integer()?)
+        } else if self.words(&["restart"]) {
+            let is_number = matches!(
+                self.parser.peek_token_ref().token,
+                Token::Number(..) | Token::Minus | Token::Plus
+            );
+            let value = (is_number || self.words(&["with"])).then(|| self.integer());
+            set_once(&mut clauses.restart, value.transpose()?)
+        } else if self.words(&["cache"]) {
+            set_once(&mut clauses.cache, self.integer()?)
+        } else if self.words(&["cycle"]) {
+            set_once(&mut clauses.cycle, true)
+        } else if self.words(&["no", "cycle"]) {
+            set_once(&mut clauses.cycle, false)
+        } else if self.words(&["sequence", "name"]) {
+            set_once(&mut clauses.name, self.name()?)
+        } else if clauses.name.is_some() && self.words(&["logged"]) {
+            // Every sequence is. pg_dump says so for the identity of an unlogged table.
+            Ok(())
+        } else if self.words(&["owned", "by"]) {
+            let column = (!self.words(&["none"])).then(|| self.name());
+            set_once(&mut clauses.owned_by, column.transpose()?)
+        } else {
+            return Ok(false);
+        }?;
+        Ok(true)
     }
 
     /// Parses `MINVALUE n` or `NO MINVALUE`, or the same of MAXVALUE.
@@ -97,7 +105,7 @@ impl DefinitionReader<'_, '_> {
         self.words(&[name]).then(|| self.integer().map(Some)).transpose()
     }
 
-    fn integer(&mut self) -> Result<i64, Error> {
+    pub(super) fn integer(&mut self) -> Result<i64, Error> {
         let is_negative =
             !self.parser.consume_token(&Token::Plus) && self.parser.consume_token(&Token::Minus);
         let Token::Number(digits, _) = self.parser.peek_token().token else {

@@ -1,4 +1,4 @@
-//! Names of statements and of their clauses as in PostgreSQL's manual, for refusals.
+//! Names of statements as in PostgreSQL's manual, for refusals.
 
 use sqlparser::{parser::Parser, tokenizer::Token};
 
@@ -13,16 +13,11 @@ const OBJECTS: &str = "\
     FOREIGN DATA WRAPPER,FOREIGN TABLE,FUNCTION,INDEX,LANGUAGE,LARGE OBJECT,MATERIALIZED VIEW,OPERATOR CLASS,\
     OPERATOR FAMILY,OPERATOR,OWNED,POLICY,PROCEDURE,PUBLICATION,RECURSIVE VIEW,ROLE,ROUTINE,RULE,SCHEMA,SEQUENCE,SERVER,\
     STATISTICS,SUBSCRIPTION,SYSTEM,TABLE,TABLESPACE,TEMP SEQUENCE,TEMP VIEW,TEMPORARY SEQUENCE,TEMPORARY VIEW,\
-    TEXT SEARCH,TRANSFORM,TRIGGER,TYPE,UNLOGGED SEQUENCE,USER,VIEW";
+    TEXT SEARCH,TRANSFORM,TRIGGER,TYPE,USER,VIEW";
 /// Other statements whose names have several words.
 const LONG_NAMES: &str = "\
     COMMIT PREPARED,IMPORT FOREIGN SCHEMA,PREPARE TRANSACTION,REFRESH MATERIALIZED VIEW,ROLLBACK PREPARED,\
     SECURITY LABEL,START TRANSACTION";
-/// Actions of ALTER TABLE that sqlparser does not know.
-const TABLE_ACTIONS: &str = "\
-    ALTER CONSTRAINT,CLUSTER ON,NO INHERIT,RESTART WITH,SET ACCESS METHOD,SET CACHE,SET COMPRESSION,SET CYCLE,\
-    SET INCREMENT,SET MAXVALUE,SET MINVALUE,SET NO CYCLE,SET SCHEMA,SET START,SET STATISTICS,SET STORAGE,\
-    SET WITHOUT CLUSTER,SET WITHOUT OIDS";
 
 /// Returns the name of the statement that begins at the next token, such as `CREATE TABLE`; empty if that is no word.
 pub(super) fn statement_name(parser: &Parser<'_>) -> String {
@@ -38,12 +33,6 @@ pub(super) fn statement_name(parser: &Parser<'_>) -> String {
         Some(kind) => format!("{verb} {kind}"),
         None => verb,
     }
-}
-
-/// Returns an action of an ALTER TABLE that explains why sqlparser refuses the statement.
-pub(super) fn unknown_table_action(parser: &Parser<'_>) -> Option<&'static str> {
-    let mut places = (0..).take_while(|at| parser.token_at(*at).token != Token::EOF);
-    places.find_map(|at| find_phrase(parser, at, TABLE_ACTIONS))
 }
 
 /// Returns the first of the phrases, which commas separate, that begins at the token with this number.

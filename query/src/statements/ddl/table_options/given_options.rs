@@ -7,6 +7,7 @@ use hypertide_sql::{
     pg_types::boolean::parse_bool,
 };
 
+use super::storage_hints::note_without_effect;
 use crate::{Error, Session};
 
 const INVALID_PARAMETER_VALUE: &str = "22023";
@@ -107,8 +108,8 @@ impl fmt::Display for OwnOption {
 pub(crate) struct GivenOptions {
     /// Those of TimescaleDB, with their values.
     pub(crate) own: BTreeMap<OwnOption, Option<String>>,
-    /// Names of those of PostgreSQL.
-    storage: Vec<String>,
+    /// Those of PostgreSQL.
+    pub(crate) storage: Vec<NamedOption>,
 }
 
 impl GivenOptions {
@@ -133,8 +134,8 @@ impl GivenOptions {
                 && !STORAGE.iter().any(|known| name.starts_with(known))
             {
                 return Err(unrecognized(name));
-            } else if !given.storage.contains(name) {
-                given.storage.push(name.clone());
+            } else {
+                given.storage.push((name.clone(), value.clone()));
             }
         }
         Ok(given)
@@ -173,12 +174,8 @@ impl GivenOptions {
     /// Tells the client about the options that have no effect.
     pub(crate) fn note_ignored(&self, session: &mut Session) {
         if !self.storage.is_empty() {
-            let names = self.storage.join(", ");
-            session.notice(
-                "NOTICE",
-                "00000",
-                format_args!("PostgreSQL's storage options have no effect: {names}"),
-            );
+            let names: Vec<_> = self.storage.iter().map(|(name, _)| name.as_str()).collect();
+            note_without_effect(session, names.join(", "));
         }
         for option in self.own.keys() {
             if let Some(reason) = option.ignored_because() {

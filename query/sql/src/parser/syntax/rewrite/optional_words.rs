@@ -22,6 +22,18 @@ impl Rewrite<'_> {
             {
                 self.columns_of_action(at + 2)
             }
+            (None, Keyword::LIKE, Some(_))
+                if first == Some(CREATE)
+                    && matches!(self.token(at, -1), Some(Token::LParen | Token::Comma)) =>
+            {
+                self.like_clause(at)
+            }
+            // sqlparser would read an access method.
+            (Some(Keyword::USING), INDEX, Some(Keyword::TABLESPACE))
+                if first == Some(ALTER) && self.is(at, -2, &Token::RParen) =>
+            {
+                self.remove(at - 1..at + 1)
+            }
             (Some(UNIQUE), NULLS, Some(DISTINCT)) => self.remove(at..at + 2),
             (Some(GROUP), BY, Some(ALL)) if self.word(at, 2).is_some_and(begins_operand) => {
                 self.remove(at + 1..at + 2)
@@ -35,6 +47,28 @@ impl Rewrite<'_> {
                 (at..self.tokens.len()).for_each(|at| self.class_parameter(at))
             }
             _ => {}
+        }
+    }
+
+    /// Turns the LIKE clause of CREATE TABLE into a column without a name.
+    fn like_clause(&mut self, at: usize) {
+        let mut start = at + 2;
+        while self.is(start, 0, &Token::Period) {
+            start += 2;
+        }
+        let words = (start..).take_while(|at| self.word(*at, 0).is_some());
+        let options: Vec<String> =
+            words.filter_map(|at| self.token(at, 0)).map(Token::to_string).collect();
+        let end = start + options.len();
+        if matches!(self.token(end, 0), Some(Token::Comma | Token::RParen)) {
+            self.replace(
+                at..at + 1,
+                vec![Token::make_word("", Some('"')), word("INT"), word("COLLATE")],
+            );
+            self.replace(
+                start..end,
+                vec![word("COMMENT"), Token::SingleQuotedString(options.join(" "))],
+            );
         }
     }
 

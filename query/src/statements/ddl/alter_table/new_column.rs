@@ -1,0 +1,164 @@
+//! ADD COLUMN with a key, or with values that differ among the existing rows.
+
+use arrow::{array::ArrayRef, compute::concat};
+use hypertide_meta::catalog::{Table, TableChange};
+use hypertide_proto::{
+    ids::TableId,
+    schema::{Column, Generated},
+};
+use hypertide_sql::{
+    parser::{definition::alter_table::TableAction, fold},
+    pg_types::type_names::serial_type,
+};
+use sqlparser::ast::{
+    AlterTableOperation, CheckConstraint, ColumnDef, ColumnOption, ColumnOptionDef, Expr,
+    ForeignKeyConstraint, Ident, NullsDistinctOption, PrimaryKeyConstraint, TableConstraint,
+    UniqueConstraint,
+};
+
+use super::{
+    added, identity, note_existing_column,
+    passes::{propose_changes, table_in},
+};
+use crate::{
+    Error, Session,
+    session::{
+        Frame, plan_query,
+        resolve_table::{called_sequence, default_of, volatile_function},
+    },
+    statements::{
+        ddl::{
+            column_definition::{NewColumn, define_default, reads_generated},
+            constraints::has_nulls_not_distinct,
+            new_constraints::newest_frame,
+        },
+        insert, row_rules,
+    },
+    system_catalog::row_expression,
+};
+
+/// Returns true if each row gets a value of its own in the column.
+pub(super) fn has_own_values(definition: &ColumnDef) -> bool {
+    serial_type(&definition.data_type).is_some()
+        || definition.options.iter().any(|given| match &given.option {
+            ColumnOption::Default(value) => volatile_function(value).is_some(),
+            other => matches!(other, ColumnOption::Generated { .. }),
+        })
+}
+
+pub(super) fn has_key(definition: &ColumnDef) -> bool {
+    let mut options = definition.options.iter();
+    options
+        .any(|given| matches!(given.option, ColumnOption::PrimaryKey(_) | ColumnOption::Unique(_)))
+}
+
+/// Runs an ADD COLUMN without its constraints, and returns these as actions. Ignores other operations.
+///
+/// If the column [has own values](has_own_values), the caller has emptied the table.
+pub(super) async fn add(
+    session: &mut Session,
+    id: TableId,
+    operation: &AlterTableOperation,
+) -> Result<Vec<TableAction>, Error> {
+    let AlterTableOperation::AddColumn { if_not_exists, column_def, .. } = operation else {
+        return Ok(Vec::new());
+    };
+    let frame = &newest_frame(session).await?;
+    let table = table_in(frame, id)?;
+    let name = fold(&column_def.name);
+    if *if_not_exists && table.columns.column(&name).is_some() {
+        note_existing_column(session, table, &name);
+        return Ok(Vec::new());
+    }
+    let mut new = NewColumn::of(frame, column_def)?;
+    if let Some(value) = new.expression {
+        new.column.generated = define_expression(frame, table, &new.column, value).await?;
+    } else if has_own_values(column_def) {
+        define_default(frame, &mut new.column).await?;
+    } else {
+        new.column = added(frame, column_def).await?;
+    }
+    let sequence = identity::name_sequence(frame, table, &mut new)?;
+    propose_changes(
+        session,
+        id,
+        vec![TableChange::AddColumn { column: new.column, if_not_exists: false }],
+    )
+    .await?;
+    if let Some(sequence) = sequence {
+        let frame = newest_frame(session).await?;
+        sequence.create(session, table_in(&frame, id)?).await?;
+    }
+    let constraints =
+        column_def.options.iter().filter_map(|given| constraint_of(&column_def.name, given));
+    let operations = constraints
+        .map(|constraint| AlterTableOperation::AddConstraint { constraint, not_valid: false });
+    Ok(operations.map(Box::new).map(TableAction::Standard).collect())
+}
+
+/// Returns the default of a column for this many rows.
+pub(super) async fn default_values(
+    frame: &Frame,
+    column: &Column,
+    rows: usize,
+) -> Result<ArrayRef, Error> {
+    let needs_query = |default: &Expr| {
+        rows > 0
+            && volatile_function(default).is_some()
+            && called_sequence(frame, default).is_none()
+    };
+    let Some(default) = default_of(column)?.filter(needs_query) else {
+        return insert::fill(frame, column, rows).await;
+    };
+    let source = format!("pg_catalog.generate_series(1, {rows})");
+    let plan =
+        plan_query::plan_assigned(&frame.for_stored_text(), vec![(column, default)], &source)
+            .await?;
+    let batches = plan.collect(&frame.ctx).await?;
+    let values: Vec<_> = batches.iter().map(|batch| batch.column(0).as_ref()).collect();
+    plan_query::in_column_type(&concat(&values)?, column, frame.zone)
+}
+
+async fn define_expression(
+    frame: &Frame,
+    table: &Table,
+    column: &Column,
+    value: &Expr,
+) -> Result<Option<Generated>, Error> {
+    let change = TableChange::AddColumn { column: column.clone(), if_not_exists: false };
+    let mut changed = frame.snapshot.image.catalog.altered_table(table.id, &[change])?;
+    let stored = row_expression::to_stored(&table.name, &changed.columns, value)?;
+    let columns = &mut changed.columns.columns;
+    columns.last_mut().expect("it was added").generated = Some(Generated::Stored(stored.clone()));
+    let mut generated = columns.iter().filter(|other| other.generation_expression().is_some());
+    if let Some(other) = generated.find(|other| stored.reads(other.stored_name())) {
+        return Err(reads_generated(other));
+    }
+    row_rules::define(frame, &mut changed).await?;
+    Ok(changed.columns.columns.pop().expect("it was added").generated)
+}
+
+/// Converts an option of a column to a constraint of its table; `None` if it is none.
+fn constraint_of(column: &Ident, given: &ColumnOptionDef) -> Option<TableConstraint> {
+    let ColumnOptionDef { name, option } = given.clone();
+    let columns = vec![column.clone().into()];
+    Some(match option {
+        ColumnOption::PrimaryKey(key) => {
+            TableConstraint::PrimaryKey(PrimaryKeyConstraint { name, columns, ..key })
+        }
+        ColumnOption::Unique(key) => {
+            let nulls_distinct = match has_nulls_not_distinct(&given.option) {
+                true => NullsDistinctOption::NotDistinct,
+                false => NullsDistinctOption::None,
+            };
+            TableConstraint::Unique(UniqueConstraint { name, columns, nulls_distinct, ..key })
+        }
+        ColumnOption::Check(check) => TableConstraint::Check(CheckConstraint { name, ..check }),
+        ColumnOption::ForeignKey(key) => TableConstraint::ForeignKey(ForeignKeyConstraint {
+            name,
+            columns: vec![column.clone()],
+            ..key
+        }),
+        _ => return None,
+    })
+}
