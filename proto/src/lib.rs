@@ -13,6 +13,7 @@
 //!
 //! This crate does not depend on SQL, the catalog or the format of chunks.
 
+pub mod acl;
 pub mod call_stream;
 pub mod client;
 pub mod decision;

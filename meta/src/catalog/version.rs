@@ -35,6 +35,9 @@ impl Catalog {
             if to == ClusterVersion::COMPARED_CATALOGS {
                 self.align_oldest_table_versions(step);
             }
+            if to == ClusterVersion::DATABASES {
+                self.withhold_owner_rights(step);
+            }
         }
         Outcome::Done
     }

@@ -50,6 +50,10 @@ async fn send(
         return Ok(Some(false));
     };
     if only_role.is_none_or(|own| own == role) {
+        if matches!(signal, BackendSignal::Terminate) {
+            // A connection that has ended itself notices that before it answers.
+            tokio::task::yield_now().await;
+        }
         return Ok(Some(true));
     }
     let (verb, what) = match signal {

@@ -58,7 +58,7 @@ pub(super) const COMPRESS_CHUNK: AdminFunction = AdminFunction {
         optional(CHUNK_ALIAS, Type::Regclass),
         flag("recompress", false),
     ],
-    right: Right::Define,
+    right: Right::Own,
     effect: FunctionEffect::Writes,
     body: returning!(
         OneValue<Option<Text>>,
@@ -75,7 +75,7 @@ pub(super) const DECOMPRESS_CHUNK: AdminFunction = AdminFunction {
         flag("if_compressed", true),
         optional(CHUNK_ALIAS, Type::Regclass),
     ],
-    right: Right::Define,
+    right: Right::Own,
     effect: FunctionEffect::Writes,
     body: returning!(
         OneValue<Option<Text>>,
@@ -92,7 +92,7 @@ pub(super) const RECOMPRESS_CHUNK: AdminFunction = AdminFunction {
         flag("if_not_compressed", false),
         optional(CHUNK_ALIAS, Type::Regclass),
     ],
-    right: Right::Define,
+    right: Right::Own,
     effect: FunctionEffect::Writes,
     body: returning!(
         OneValue<Option<Text>>,
@@ -109,7 +109,7 @@ pub(super) const CONVERT_TO_COLUMNSTORE: AdminFunction = AdminFunction {
         flag("if_not_columnstore", true),
         flag("recompress", false),
     ],
-    right: Right::Define,
+    right: Right::Own,
     effect: FunctionEffect::Writes,
     body: returning!(
         OneValue<Option<Text>>,
@@ -122,7 +122,7 @@ pub(super) const CONVERT_TO_ROWSTORE: AdminFunction = AdminFunction {
     name: "convert_to_rowstore",
     summary: "Decompresses a chunk, as decompress_chunk does.",
     parameters: &[required("chunk", Type::Regclass), flag("if_columnstore", true)],
-    right: Right::Define,
+    right: Right::Own,
     effect: FunctionEffect::Writes,
     body: returning!(
         OneValue<Option<Text>>,

@@ -1,5 +1,6 @@
 //! The descriptor of an administrative function. Calls, checks of rights and the row in `pg_proc` derive from it.
 
+mod call_target;
 pub(super) mod parameters;
 pub(super) mod result_shape;
 
@@ -16,7 +17,7 @@ use self::{
 };
 use crate::{
     Error, Session,
-    access::{Object, Right},
+    access::Right,
     session::Frame,
     system_catalog::{pg_catalog::routines::ListedRoutine, typed_row::TypedColumn},
 };
@@ -113,7 +114,7 @@ impl AdminFunction {
         frame: &Frame,
         calls: &[Arguments],
     ) -> Result<Vec<RecordBatch>, Error> {
-        frame.rights.check(self.right, Object::Function(self.name))?;
+        self.check_calls(session, frame, calls)?;
         match self.effect {
             FunctionEffect::Writes => session.check_writable(format_args!("{}()", self.name))?,
             FunctionEffect::Reads | FunctionEffect::Session => {}

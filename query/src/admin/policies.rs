@@ -45,7 +45,7 @@ pub(super) const ADD_RETENTION_POLICY: AdminFunction = AdminFunction {
         optional("timezone", Type::Text),
         optional("drop_created_before", Type::Interval),
     ],
-    right: Right::Define,
+    right: Right::Own,
     effect: FunctionEffect::Writes,
     body: returning!(OneValue<Int4>, add, &RETENTION),
 };
@@ -54,7 +54,7 @@ pub(super) const REMOVE_RETENTION_POLICY: AdminFunction = AdminFunction {
     name: "remove_retention_policy",
     summary: "Removes the job that drops old chunks of a hypertable.",
     parameters: &[required("relation", Type::Regclass), flag("if_exists", false)],
-    right: Right::Define,
+    right: Right::Own,
     effect: FunctionEffect::Writes,
     body: returning!(EmptyText, remove_retention),
 };
@@ -71,7 +71,7 @@ pub(super) const ADD_COMPRESSION_POLICY: AdminFunction = AdminFunction {
         optional("timezone", Type::Text),
         optional("compress_created_before", Type::Interval),
     ],
-    right: Right::Define,
+    right: Right::Own,
     effect: FunctionEffect::Writes,
     body: returning!(OneValue<Int4>, add, &COMPRESSION),
 };
@@ -80,7 +80,7 @@ pub(super) const REMOVE_COMPRESSION_POLICY: AdminFunction = AdminFunction {
     name: "remove_compression_policy",
     summary: "Removes the job that compresses old chunks of a hypertable.",
     parameters: &[required("hypertable", Type::Regclass), flag("if_exists", false)],
-    right: Right::Define,
+    right: Right::Own,
     effect: FunctionEffect::Writes,
     body: returning!(OneValue<Bool>, remove, &COMPRESSION),
 };
@@ -183,7 +183,7 @@ pub(crate) async fn add_policy(
     let kind = policy.kind();
     let command = Command::AddJob {
         table: table.id,
-        owner: session.current_user().to_owned(),
+        owner: table.owner.clone(),
         policy,
         schedule: read_schedule(session, arguments, policy, default_interval_ms(table, kind))?,
         if_not_exists: arguments.flag("if_not_exists")?,
@@ -218,7 +218,7 @@ pub(crate) async fn add_default_columnstore_policy(
     };
     let command = Command::AddJob {
         table: table.id,
-        owner: session.current_user().to_owned(),
+        owner: table.owner.clone(),
         policy: Policy::Compression { compress_after: in_days(interval) },
         schedule: Schedule::new(default_interval_ms(table, PolicyKind::Compression), None),
         if_not_exists: true,

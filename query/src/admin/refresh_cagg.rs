@@ -33,7 +33,7 @@ pub(super) const REFRESH_CONTINUOUS_AGGREGATE: AdminFunction = AdminFunction {
         flag("force", false),
         optional("options", Type::Jsonb),
     ],
-    right: Right::Define,
+    right: Right::Own,
     effect: FunctionEffect::Writes,
     body: returning!(EmptyText, run),
 };

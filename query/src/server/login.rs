@@ -26,7 +26,7 @@ use hypertide_proto::{
 use super::failed_logins::FailedLogins;
 use crate::{
     Engine, Error, SqlState,
-    access::{Rights, check_unrevoked, is_expired},
+    access::{check_unrevoked, is_expired, valid_role},
 };
 
 /// SQLSTATE of a login that is refused for another reason than its password.
@@ -106,8 +106,7 @@ impl Logins {
     /// Returns the account of a role that has given its proof.
     pub(super) fn account(&self, name: &str) -> Result<Role, Error> {
         let image = self.engine.catalog.image();
-        let rights = Rights::of(&image.catalog, name, Utc::now().timestamp_micros())?;
-        let role = rights.into_role();
+        let role = valid_role(&image.catalog, name, Utc::now().timestamp_micros())?;
         if !role.login {
             let message = format!("role \"{name}\" is not permitted to log in");
             return Err(Error::new(INVALID_AUTHORIZATION, message)

@@ -23,15 +23,16 @@ use crate::{
 /// Setting that lets continuous aggregates answer queries on their hypertables.
 pub(super) const USE_CAGGS: &str = "hypertide.use_caggs";
 
-/// Binds the definition of a continuous aggregate.
+/// Binds the definition of a continuous aggregate, with the rights of its owner.
 pub(crate) async fn bind_cagg(frame: &Frame, view: TableId) -> Result<Arc<BoundCagg>, Error> {
     let found = frame.snapshot.defining().catalog.cagg(view);
-    let header = &found
+    let view = found
         .ok_or_else(|| {
             Error::of("42P01", "the continuous aggregate was dropped, or is not committed yet")
         })?
-        .view
-        .header;
+        .view;
+    let frame = &frame.as_owner_of(hypertide_meta::catalog::Relation::View(view));
+    let header = &view.header;
     let query = parse_query(&format!("SELECT 1 FROM {}", full_name(&header.schema, &header.name)))?;
     let (mut bound, _) = bind_defining_query(frame, &query, Vec::new()).await?;
     let Relation::Table(scan) = below_row_operators(&mut bound.relation) else {
@@ -52,7 +53,8 @@ pub(crate) async fn bind_usable_caggs(
             all.filter(|found| found.cagg.incremental && found.view.query.sources.len() == 1);
         let views: Vec<TableId> = usable.map(|found| found.view.id).collect();
         for view in views {
-            caggs.push(bind_cagg(frame, view).await?);
+            // The answer is that of the hypertable, whose rights were checked.
+            caggs.push(bind_cagg(&frame.for_server(), view).await?);
         }
     }
     Ok(caggs)

@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | login role | never | |
 //! | session user | SET SESSION AUTHORIZATION, if the login role is a superuser | `session_user` |
-//! | current user | SET ROLE, if the session user is a superuser | `current_user` |
+//! | current user | SET ROLE, if the session user is a member or a superuser | `current_user` |
 //!
 //! All rights are those of the current user. The last two are settings, so that SET LOCAL, ROLLBACK and RESET apply to
 //! them as to any other setting.
@@ -12,12 +12,16 @@
 use std::sync::Arc;
 
 use chrono::Utc;
-use hypertide_meta::Image;
+use hypertide_meta::{
+    Image,
+    catalog::{Database, SettingsTarget},
+};
 use hypertide_sql::parser::set::SettingScope;
 
+use super::change_setting::set_one;
 use crate::{
     Error, Session, Settings,
-    access::{Rights, check_unrevoked},
+    access::{Object, Right, Rights, check_unrevoked, valid_role},
 };
 
 /// Setting with the current user, or [`NO_ROLE`] if it is the session user.
@@ -40,10 +44,10 @@ impl Session {
     }
 
     /// Returns the rights of the current user by this catalog image.
-    pub(crate) fn rights(&self, image: &Image) -> Result<Arc<Rights>, Error> {
+    pub(crate) fn rights(&self, image: &Arc<Image>) -> Result<Arc<Rights>, Error> {
         self.check_same_login_role(image)?;
         let roles = [self.user.as_str(), self.session_user(), self.current_user()];
-        let rights = Rights::of_session(&image.catalog, roles, Utc::now().timestamp_micros())?;
+        let rights = Rights::of_session(image, roles, Utc::now().timestamp_micros())?;
         Ok(Arc::new(rights))
     }
 
@@ -51,7 +55,7 @@ impl Session {
     pub(crate) fn check_login(&self, image: &Image) -> Result<(), Error> {
         self.check_same_login_role(image)?;
         check_unrevoked(&image.catalog, self.certificate.as_ref())?;
-        Rights::of(&image.catalog, &self.user, Utc::now().timestamp_micros()).map(drop)
+        valid_role(&image.catalog, &self.user, Utc::now().timestamp_micros()).map(drop)
     }
 
     /// Refuses a session whose login role was dropped, although a new role has its name.
@@ -72,6 +76,29 @@ impl Session {
     pub(crate) fn note_superuser(&mut self) {
         let rights = self.rights(&self.engine.catalog.image());
         self.settings.set_superuser(rights.is_ok_and(|rights| rights.is_superuser()));
+    }
+
+    /// Checks the right to connect, and applies the settings of the database and the login role, the most specific last.
+    pub(super) fn enter_database(&mut self, database: &Database) -> Result<(), Error> {
+        let image = self.engine.catalog.image();
+        Rights::of_name(&image, &self.user)
+            .check(Right::Connect, Object::Database(&database.name))?;
+        let of_role = |role: Option<&String>, database| {
+            let values =
+                image.catalog.login_settings(&SettingsTarget { role: role.cloned(), database });
+            values.iter().map(|(name, value)| (name, value))
+        };
+        let own =
+            of_role(Some(&self.user), None).chain(of_role(Some(&self.user), Some(database.id)));
+        for (name, value) in of_role(None, None).chain(&database.settings).chain(own) {
+            // The value was valid, but this node may lack a time zone, or a membership may have ended.
+            if let Err(error) = set_one(self, (name, Some(value)), SettingScope::Session) {
+                self.notice("WARNING", error.state.0, &error.message);
+            }
+            self.settings.keep_as_initial();
+            self.note_superuser();
+        }
+        Ok(())
     }
 
     /// Returns to the login role, as DISCARD ALL does.
@@ -98,7 +125,7 @@ pub(super) fn check_becoming(session: &Session, name: &str, value: &str) -> Resu
         false => [session.user.as_str(), value, value],
     };
     let image = session.engine.catalog.image();
-    let becoming = Rights::of_session(&image.catalog, roles, Utc::now().timestamp_micros());
+    let becoming = Rights::of_session(&image, roles, Utc::now().timestamp_micros());
     becoming.map(drop).map_err(|error| match error.state.0 {
         // The session itself is fine, the value is not.
         "28000" => Error::of("22023", &error.message),

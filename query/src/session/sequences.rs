@@ -4,7 +4,7 @@
 //! sequence with CACHE or CYCLE, and one that the transaction block defines, the session asks the catalog itself.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Instant,
 };
@@ -17,17 +17,18 @@ use datafusion::datasource::MemTable;
 use hypertide_meta::{
     Image,
     catalog::{
-        Catalog, Command, Outcome, Reject, Relation, Sequence, SequenceMove, SequencePosition,
+        Catalog, Command, Outcome, Privilege, Reject, Relation, Sequence, SequenceMove,
+        SequencePosition,
     },
 };
-use hypertide_proto::ids::TableId;
+use hypertide_proto::{acl::AclMode, ids::TableId, schema::Column};
 use hypertide_sql::pg_types::catalog::catalog;
 use tokio::runtime::{Handle, RuntimeFlavor};
 
 use super::Frame;
 use crate::{
     Engine, Error, Session, Snapshot,
-    access::{Object, Right},
+    access::{Object, Right, Rights},
     system_catalog::{columns::SEQUENCE_COLUMNS, pg_catalog},
     write::sequence_reserves::{SequenceReserves, ValueRequest, ValueRun, outlast_leases},
 };
@@ -51,7 +52,11 @@ struct TakenState {
 /// PostgreSQL alternates between `nextval` and `currval` row by row. Here each is called for many rows at once, so a statement
 /// that repeats both would get other values.
 #[derive(Debug, Default)]
-pub(super) struct SequenceCalls(Mutex<BTreeMap<Option<TableId>, CallCounts>>);
+pub(super) struct SequenceCalls {
+    counts: Mutex<BTreeMap<Option<TableId>, CallCounts>>,
+    /// Texts of the defaults that the statement uses.
+    defaults: Mutex<BTreeSet<String>>,
+}
 
 #[derive(Debug, Default)]
 struct CallCounts {
@@ -60,9 +65,13 @@ struct CallCounts {
 }
 
 impl SequenceCalls {
+    fn bound_defaults(&self) -> MutexGuard<'_, BTreeSet<String>> {
+        self.defaults.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Counts calls, and refuses them if the statement both takes and reads values of the sequence more than once.
     fn count(&self, sequence: Option<TableId>, calls: CallCounts) -> Result<(), Error> {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
         let CallCounts { taken, read } = all.entry(sequence).or_default();
         *taken += calls.taken;
         *read += calls.read;
@@ -113,13 +122,14 @@ pub(super) fn position_row(frame: &Frame, sequence: &Sequence) -> Result<MemTabl
     Ok(MemTable::try_new(row.schema(), vec![vec![row]])?)
 }
 
-/// Takes the next `count` values of a sequence, as `nextval` does.
+/// Takes the next `count` values of a sequence, as `nextval` does in the default of a column.
 pub(crate) async fn next_values(
     frame: &Frame,
     sequence: &Sequence,
     count: usize,
 ) -> Result<Vec<i64>, Error> {
-    check_change(frame, sequence, "nextval()")?;
+    check_default(&frame.rights, &frame.snapshot.image.catalog, sequence)?;
+    check_change(frame, "nextval()")?;
     for counted in [Some(sequence.id), None] {
         frame.facts.sequence_calls.count(counted, CallCounts { taken: count, read: 0 })?;
     }
@@ -151,7 +161,7 @@ impl Session {
             let frame = self.frame_of(Snapshot::newest_of(Arc::clone(image)))?;
             return Box::pin(next_values(&frame, sequence, count)).await;
         }
-        self.rights(image)?.check(Right::Write, Object::Sequence(&sequence.header.name))?;
+        check_default(&*self.rights(image)?, &image.catalog, sequence)?;
         let request = ValueRequest {
             sequence: sequence.id,
             count,
@@ -213,6 +223,15 @@ pub(super) fn nextval(
             values.extend(same.iter().map(|_| None));
             continue;
         };
+        if !frame
+            .facts
+            .sequence_calls
+            .bound_defaults()
+            .iter()
+            .any(|default| default.contains(&sequence.next_value_call()))
+        {
+            check_either(&frame.rights, Right::Update, sequence)?;
+        }
         values.extend(wait_for(next_values(frame, sequence, same.len()))?.into_iter().map(Some));
     }
     Ok(values.into())
@@ -244,7 +263,8 @@ fn set_position(
     sequence: &Sequence,
     position: SequencePosition,
 ) -> Result<(), Error> {
-    check_change(frame, sequence, "setval()")?;
+    frame.rights.check(Right::Update, Relation::Sequence(sequence).into())?;
+    check_change(frame, "setval()")?;
     let (value, name, min, max) =
         (position.last_value, &sequence.header.name, sequence.options.min, sequence.options.max);
     if !(min..=max).contains(&value) {
@@ -297,13 +317,11 @@ pub(super) fn lastval(
     Ok(Int64Array::from_value(value, rows))
 }
 
-/// Returns the value that the session has taken last. A role that may take values may also read them again.
+/// Returns the value that the session has taken last. Members of `pg_write_all_data` may read it, too.
 fn current_value(frame: &Frame, sequence: &Sequence) -> Result<Option<i64>, Error> {
-    let object = Object::Sequence(&sequence.header.name);
-    frame
-        .rights
-        .check(Right::Write, object)
-        .or_else(|_| frame.rights.check(Right::Read, object))?;
+    if !frame.rights.inherits_from(Privilege::WriteAllData.name()) {
+        check_either(&frame.rights, Right::Read, sequence)?;
+    }
     Ok(frame.facts.taken_values.lock().current.get(&sequence.id).copied())
 }
 
@@ -322,8 +340,36 @@ fn sequences_of<'a>(
     oids.iter().map(|oid| oid.map(find).transpose()).collect()
 }
 
-fn check_change(frame: &Frame, sequence: &Sequence, function: &str) -> Result<(), Error> {
-    frame.rights.check(Right::Write, Object::Sequence(&sequence.header.name))?;
+/// Notes that the statement uses the default of a column, whose calls of `nextval` need fewer rights than the client's.
+pub(super) fn note_bound_default(frame: &Frame, column: &Column) {
+    if !frame.rights.is_superuser() {
+        frame.facts.sequence_calls.bound_defaults().extend(column.default.clone());
+    }
+}
+
+/// Refuses a role that has neither USAGE nor the other right.
+fn check_either(rights: &Rights, other: Right, sequence: &Sequence) -> Result<(), Error> {
+    let object = Relation::Sequence(sequence).into();
+    rights.check(if rights.allows(other, object) { other } else { Right::Usage }, object)
+}
+
+/// Refuses `nextval` in a default. It needs no USAGE on the schema, and for an identity only the right to write its table.
+fn check_default(rights: &Rights, catalog: &Catalog, sequence: &Sequence) -> Result<(), Error> {
+    let object: Object<'_> = Relation::Sequence(sequence).into();
+    let writes_identity = || {
+        let table = sequence.owned_by.as_ref().and_then(|column| catalog.relation(column.table));
+        catalog.is_identity_sequence(sequence)
+            && table.is_some_and(|table| {
+                rights.has_any(AclMode::INSERT | AclMode::UPDATE, table.into())
+            })
+    };
+    match rights.has_any(AclMode::USAGE | AclMode::UPDATE, object) || writes_identity() {
+        true => Ok(()),
+        false => Err(object.refusal(Right::Usage, rights.name())),
+    }
+}
+
+fn check_change(frame: &Frame, function: &str) -> Result<(), Error> {
     match frame.facts.is_read_only {
         true => Err(Error::read_only(function)),
         false => Ok(()),

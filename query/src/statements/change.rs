@@ -48,7 +48,7 @@ use super::{
 };
 use crate::{
     Error, Prepared, Reply, Session, TransactionStatus,
-    access::{Object, Right},
+    access::ChangeRights,
     planner::query_plan::QueryPlan,
     session::{
         Frame, plan_query,
@@ -308,11 +308,7 @@ fn listed_rows(ast: &Ast) -> Option<u64> {
 /// Checks the rights for a change. As in PostgreSQL, a role that may only write can use no values of existing rows.
 fn check_rights(frame: &Frame, change: &BoundChange) -> Result<(), Error> {
     let table = table_of(frame, change)?;
-    frame.rights.check(Right::Write, Object::Table(&table))?;
-    match change.reads_rows {
-        true => frame.rights.check(Right::Read, Object::Table(&table)),
-        false => Ok(()),
-    }
+    frame.rights.check_change(&ChangeRights::of(change), &table)
 }
 
 /// Refuses a change by which a migration could delete rows that it has not seen.

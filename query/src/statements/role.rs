@@ -1,57 +1,192 @@
-//! CREATE, ALTER and DROP ROLE or USER, GRANT and REVOKE of privileges, and REASSIGN OWNED.
+//! Statements about roles, their memberships, their settings, their objects and their privileges.
 //!
 //! A password is turned into its SCRAM verifier here, on the access node that takes the statement. The catalog, the
 //! other nodes and the backups know only the verifier.
 
-use hypertide_meta::catalog::{Command, Notice, Outcome, Privilege, RoleChange, Verifier};
-use hypertide_proto::{scram::ScramVerifier, tls::random_bytes};
+mod grant;
+pub(super) mod named_relations;
+
+use hypertide_meta::catalog::{
+    AccessChange, Command, DATABASE_OWNER, MembershipChange, Notice, Outcome, Privilege, Reject,
+    RoleChange, RoleFlag, SettingsTarget, Verifier,
+};
+use hypertide_proto::{scram::ScramVerifier, tls::random_bytes, version::ClusterVersion};
 use hypertide_sql::{
-    parser::role::{Attribute, Password, RoleName, RoleStatement},
+    parser::{
+        role::{
+            Attribute, GrantMembership, LoginSetting, Password, RoleName, RoleStatement,
+            SettingAction,
+        },
+        set::{AUTHORIZATION, SettingScope},
+    },
     pg_types::datetime_parse,
 };
 
+use super::{ddl::objects::drop_owned, transaction::AtomicStatement};
 use crate::{
-    Error, Session,
-    access::{Object, right_of_command},
+    Error, Session, Settings, session::write_id::WRITE_ID, settings::is_of_transaction,
     write::writer::blocking,
 };
 
 /// Prefix of passwords that PostgreSQL stored before SCRAM, and the length with the hash.
 const MD5: (&str, usize) = ("md5", 35);
 
-/// Returns the command by which the catalog executes the statement.
-async fn command_of(session: &mut Session, statement: &RoleStatement) -> Result<Command, Error> {
-    let named = |roles: &[RoleName], session: &Session| {
-        roles.iter().map(|role| resolve(role, session)).collect::<Vec<String>>()
-    };
-    Ok(match statement {
-        RoleStatement::Create { name, attributes } => {
-            let changes = changes(session, attributes).await?;
-            Command::CreateRole { name: name.clone(), changes }
+/// Runs a statement about roles.
+pub(super) async fn run(session: &mut Session, statement: &RoleStatement) -> Result<(), Error> {
+    // Another access node may just have changed the roles.
+    let image = session.engine.catalog.barrier(session.commit_deadline()).await?;
+    let command = match statement {
+        RoleStatement::Create { name, if_not_exists: true, .. }
+            if image.catalog.role_id(name).is_some() =>
+        {
+            session.notice(
+                "NOTICE",
+                "42710",
+                format!("{}, skipping", Reject::RoleExists(name.clone())),
+            );
+            return Ok(());
+        }
+        RoleStatement::Create { name, attributes, memberships, .. } => {
+            return Box::pin(create(session, name, attributes, memberships)).await;
         }
         RoleStatement::Alter { role, attributes } => {
             let changes = changes(session, attributes).await?;
             Command::AlterRole { name: resolve(role, session), changes }
         }
         RoleStatement::Drop { roles, if_exists } => {
-            Command::DropRole { names: named(roles, session), if_exists: *if_exists }
-        }
-        RoleStatement::Grant { privileges, roles, grant } => {
-            let unknown = |name: &String| Error::unsupported(format_args!("GRANT {name}"));
-            let privileges = privileges.iter().map(|name| {
-                let privilege = Privilege::named(name);
-                privilege.ok_or_else(|| unknown(name))
+            let names = resolve_all(roles, session);
+            let is_own = names.iter().any(|name| {
+                [session.current_user(), session.session_user(), &session.user]
+                    .contains(&name.as_str())
             });
-            Command::GrantPrivileges {
-                roles: named(roles, session),
-                privileges: privileges.collect::<Result<_, _>>()?,
-                grant: *grant,
+            let command = Command::DropRole { names, if_exists: *if_exists };
+            if is_own {
+                session.rights(&image)?.check_command(&command)?;
+                return Err(Error::of("55006", "current user cannot be dropped"));
             }
+            command
+        }
+        RoleStatement::Membership(membership) => membership_command(session, membership)?,
+        RoleStatement::Privileges(grant) => {
+            return Box::pin(grant::run(session, &image, grant)).await;
+        }
+        RoleStatement::Setting(setting) => setting_command(session, setting)?,
+        RoleStatement::DropOwned { roles, cascade } => {
+            let roles = resolve_all(roles, session);
+            return Box::pin(drop_owned::run(session, &roles, *cascade)).await;
         }
         RoleStatement::Reassign { from, to } => {
-            Command::ReassignOwned { from: named(from, session), to: resolve(to, session) }
+            Command::ReassignOwned { from: resolve_all(from, session), to: resolve(to, session) }
         }
-    })
+    };
+    propose(session, command, "00000").await
+}
+
+async fn create(
+    session: &mut Session,
+    name: &str,
+    attributes: &[Attribute],
+    memberships: &[GrantMembership],
+) -> Result<(), Error> {
+    let mut changes = changes(session, attributes).await?;
+    // A new role has no flags. Without them, every cluster version has the command.
+    changes.retain(|change| !matches!(change, RoleChange::Flag(_, false)));
+    let statement = AtomicStatement::begin(session, !memberships.is_empty());
+    let result = async {
+        session.propose(Command::CreateRole { name: name.to_owned(), changes }).await?;
+        for membership in memberships {
+            let command = membership_command(session, membership)?;
+            propose(session, command, "00000").await?;
+        }
+        Ok(())
+    };
+    let result = result.await;
+    statement.end(session, result).await
+}
+
+fn membership_command(session: &Session, statement: &GrantMembership) -> Result<Command, Error> {
+    let GrantMembership { is_grant, admin_option, .. } = *statement;
+    let groups = resolve_all(&statement.groups, session);
+    let members = resolve_all(&statement.members, session);
+    if let Some(other) = groups.iter().find(|name| {
+        name.starts_with("pg_") && *name != DATABASE_OWNER && Privilege::named(name).is_none()
+    }) {
+        let names = Privilege::ALL.map(Privilege::name).join(", ");
+        return Err(Error::unsupported(format_args!("the predefined role \"{other}\""))
+            .with_hint(format_args!("Roles can be members of {names}.")));
+    }
+    if !admin_option
+        && session.engine.catalog.image().catalog.cluster_version() < ClusterVersion::DATABASES
+        && let Some(privileges) = groups.iter().map(|name| Privilege::named(name)).collect()
+    {
+        return Ok(Command::GrantPrivileges { roles: members, privileges, grant: is_grant });
+    }
+    let grantor = resolve(statement.grantor.as_ref().unwrap_or(&RoleName::CurrentUser), session);
+    Ok(access_command(AccessChange::Membership(MembershipChange {
+        groups,
+        members,
+        is_grant,
+        admin_option,
+        grantor,
+    })))
+}
+
+fn setting_command(session: &Session, setting: &LoginSetting) -> Result<Command, Error> {
+    let (name, value) = match &setting.action {
+        SettingAction::Set(name, value) => (Some(name), Some(value.clone())),
+        SettingAction::FromCurrent(name) => {
+            (Some(name), Some(session.settings.show(name)?.to_owned()))
+        }
+        SettingAction::Reset(name) => (name.as_ref(), None),
+    };
+    let name = name.map(|name| Settings::shown_name(&name.to_ascii_lowercase()));
+    if let Some((name, value)) = name.as_deref().zip(value.as_deref()) {
+        if is_of_transaction(name) || [WRITE_ID, AUTHORIZATION].contains(&name) {
+            return Err(Error::unsupported(format_args!(
+                "the parameter \"{name}\" as a default of a role"
+            )));
+        }
+        Settings::default().set(name, value, SettingScope::Session)?;
+    }
+    let image = session.engine.catalog.image();
+    let database = setting
+        .database
+        .as_ref()
+        .map(|name| grant::find_database(&image.catalog, name))
+        .transpose()?;
+    let role = setting.role.as_ref().map(|role| resolve(role, session));
+    if role.is_none() && database.is_some() {
+        return Err(
+            Error::unsupported("ALTER ROLE ALL IN DATABASE").with_hint("Use ALTER DATABASE … SET.")
+        );
+    }
+    Ok(access_command(AccessChange::Settings {
+        target: SettingsTarget { role, database },
+        name,
+        value,
+    }))
+}
+
+fn access_command(change: AccessChange) -> Command {
+    Command::ChangeAccess(Box::new(change))
+}
+
+/// Proposes a command, and passes on its notices with this SQLSTATE.
+async fn propose(
+    session: &mut Session,
+    command: Command,
+    state: &'static str,
+) -> Result<(), Error> {
+    if let Outcome::Roles { notices, .. } = session.propose(command).await? {
+        for Notice { warning, text } in notices {
+            session.notice(if warning { "WARNING" } else { "NOTICE" }, state, text);
+        }
+    }
+    Ok(())
+}
+
+fn resolve_all(roles: &[RoleName], session: &Session) -> Vec<String> {
+    roles.iter().map(|role| resolve(role, session)).collect()
 }
 
 pub(super) fn resolve(role: &RoleName, session: &Session) -> String {
@@ -60,28 +195,6 @@ pub(super) fn resolve(role: &RoleName, session: &Session) -> String {
         RoleName::CurrentUser => session.current_user().to_owned(),
         RoleName::SessionUser => session.session_user().to_owned(),
     }
-}
-
-/// Runs a statement about roles. `tag` names it in a refusal.
-pub(super) async fn run(
-    session: &mut Session,
-    statement: &RoleStatement,
-    tag: &str,
-) -> Result<(), Error> {
-    let command = command_of(session, statement).await?;
-    let rights = session.rights(&session.engine.catalog.image())?;
-    rights.check(right_of_command(&command, &rights), Object::Statement(tag))?;
-    if let Command::DropRole { names, .. } = &command
-        && names.iter().any(|name| name == rights.name() || *name == session.user)
-    {
-        return Err(Error::of("55006", "current user cannot be dropped"));
-    }
-    if let Outcome::Roles { notices, .. } = session.propose(command).await? {
-        for Notice { warning, text } in notices {
-            session.notice(if warning { "WARNING" } else { "NOTICE" }, "00000", text);
-        }
-    }
-    Ok(())
 }
 
 /// Converts attributes to changes of the catalog.
@@ -94,6 +207,11 @@ async fn changes(
         changes.push(match attribute {
             Attribute::Superuser(superuser) => RoleChange::Superuser(*superuser),
             Attribute::Login(login) => RoleChange::Login(*login),
+            Attribute::Inherit(inherits) => RoleChange::Flag(RoleFlag::NoInherit, !inherits),
+            Attribute::CreateDb(is_set) => RoleChange::Flag(RoleFlag::CreateDb, *is_set),
+            Attribute::CreateRole(is_set) => RoleChange::Flag(RoleFlag::CreateRole, *is_set),
+            Attribute::Replication(is_set) => RoleChange::Flag(RoleFlag::Replication, *is_set),
+            Attribute::BypassRls(is_set) => RoleChange::Flag(RoleFlag::BypassRls, *is_set),
             Attribute::Password(None) => RoleChange::Password(None),
             Attribute::Password(Some(password)) => {
                 RoleChange::Password(verifier(session, password).await?)
@@ -139,16 +257,4 @@ fn until(session: &Session, text: &str) -> Result<Option<i64>, Error> {
         let message = "invalid input syntax for type timestamp with time zone";
         Error::of("22007", format_args!("{message}: \"{text}\""))
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use hypertide_sql::parser::role::PREDEFINED_ROLES;
-
-    use super::*;
-
-    #[test]
-    fn the_parser_knows_all_privileges() {
-        assert_eq!(Privilege::ALL.map(Privilege::name), PREDEFINED_ROLES);
-    }
 }

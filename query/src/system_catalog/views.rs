@@ -4,14 +4,17 @@
 //! `pg_stat_activity` and `pg_locks` are built here as well. The rows of a view are computed when a statement uses it. Columns are those
 //! of TimescaleDB 2.13 and PostgreSQL; the schema `hypertide` has its own.
 
-pub(super) mod activity;
+pub(crate) mod activity;
 pub(super) mod caggs;
 pub(super) mod cluster;
 pub(super) mod columnstore;
+pub(crate) mod cursors;
 pub(super) mod definitions;
+pub(super) mod grants;
 pub(super) mod information;
 pub(crate) mod jobs;
 pub(crate) mod locks;
+pub(super) mod statistics;
 pub(crate) mod timescale;
 pub(super) mod timescale_catalog;
 

@@ -17,7 +17,7 @@ use hypertide_proto::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::catalog::{Catalog, Job, Notice, Outcome, Reject, Table, apply::Step};
+use crate::catalog::{Catalog, Notice, Outcome, Reject, RoleMembership, apply::Step};
 
 /// Name of the first superuser.
 pub const SUPERUSER: &str = "hypertide";
@@ -65,11 +65,47 @@ pub struct Role {
     pub connection_limit: Option<u32>,
     /// Privileges on all tables and on the cluster.
     pub privileges: BTreeSet<Privilege>,
+    /// Further attributes.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub flags: BTreeSet<RoleFlag>,
+    /// The roles of which it is a member. [`Role::groups`] adds those of `privileges`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub member_of: BTreeMap<String, RoleMembership>,
+}
+
+/// An attribute that a new role lacks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub enum RoleFlag {
+    /// Has the privileges of its groups only after SET ROLE.
+    NoInherit,
+    /// Creates databases.
+    CreateDb,
+    /// Creates, alters and drops roles other than superusers.
+    CreateRole,
+    /// Only recorded, since there is no replication protocol.
+    Replication,
+    /// Only recorded, since there is no row security.
+    BypassRls,
+}
+
+/// Writes the word of SQL.
+impl fmt::Display for RoleFlag {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::NoInherit => "NOINHERIT",
+            Self::CreateDb => "CREATEDB",
+            Self::CreateRole => "CREATEROLE",
+            Self::Replication => "REPLICATION",
+            Self::BypassRls => "BYPASSRLS",
+        })
+    }
 }
 
 impl Role {
     /// Creates a role that may do nothing.
-    fn new(id: RoleId, name: &str) -> Self {
+    #[must_use]
+    pub fn new(id: RoleId, name: &str) -> Self {
         Self {
             id,
             name: name.to_owned(),
@@ -79,6 +115,8 @@ impl Role {
             valid_until_us: None,
             connection_limit: None,
             privileges: BTreeSet::new(),
+            flags: BTreeSet::new(),
+            member_of: BTreeMap::new(),
         }
     }
 
@@ -87,10 +125,16 @@ impl Role {
         Self { superuser: true, login: true, ..Self::new(RoleId::SUPERUSER, SUPERUSER) }
     }
 
-    /// Returns true if the role has the privilege. Superusers have all.
+    /// Returns true if the role is a superuser, or a direct member of the predefined role.
     #[must_use]
     pub fn has(&self, privilege: Privilege) -> bool {
-        self.superuser || self.privileges.contains(&privilege)
+        self.superuser || self.groups().any(|group| group == privilege.name())
+    }
+
+    /// Returns true if the role has the privileges of its groups without SET ROLE.
+    #[must_use]
+    pub fn inherits(&self) -> bool {
+        !self.flags.contains(&RoleFlag::NoInherit)
     }
 
     fn change(&mut self, change: &RoleChange) {
@@ -100,6 +144,8 @@ impl Role {
             RoleChange::Password(password) => self.password.clone_from(password),
             RoleChange::ValidUntil(until) => self.valid_until_us = *until,
             RoleChange::ConnectionLimit(limit) => self.connection_limit = *limit,
+            RoleChange::Flag(flag, true) => _ = self.flags.insert(*flag),
+            RoleChange::Flag(flag, false) => _ = self.flags.remove(flag),
         }
     }
 
@@ -118,7 +164,8 @@ impl fmt::Display for Role {
         f.write_str(if self.password.is_some() { " password" } else { "" })?;
         self.valid_until_us.iter().try_for_each(|until| write!(f, " until={until}"))?;
         self.connection_limit.iter().try_for_each(|limit| write!(f, " limit={limit}"))?;
-        self.privileges.iter().try_for_each(|privilege| write!(f, " {privilege}"))
+        self.flags.iter().try_for_each(|flag| write!(f, " {flag}"))?;
+        self.groups().try_for_each(|group| write!(f, " {group}"))
     }
 }
 
@@ -207,6 +254,19 @@ pub enum RoleChange {
     ValidUntil(Option<i64>),
     /// Sets the maximum number of connections to one access node; `None` for no limit.
     ConnectionLimit(Option<u32>),
+    /// Sets or clears a flag.
+    Flag(RoleFlag, bool),
+}
+
+impl RoleChange {
+    /// Returns the first cluster version that has the change.
+    pub(crate) const fn since(&self) -> ClusterVersion {
+        if matches!(self, Self::Flag(..)) {
+            ClusterVersion::DATABASES
+        } else {
+            ClusterVersion::UNVERSIONED
+        }
+    }
 }
 
 impl fmt::Display for RoleChange {
@@ -217,6 +277,7 @@ impl fmt::Display for RoleChange {
             Self::Password(password) => write!(f, "password={}", password.is_some()),
             Self::ValidUntil(until) => write!(f, "until={until:?}"),
             Self::ConnectionLimit(limit) => write!(f, "limit={limit:?}"),
+            Self::Flag(flag, is_set) => write!(f, "{flag}={is_set}"),
         }
     }
 }
@@ -340,46 +401,14 @@ impl Catalog {
         }
         dropped.values().try_for_each(|name| self.check_owns_nothing(name))?;
         dropped.keys().for_each(|id| self.remove_role(*id, step));
+        for name in dropped.values() {
+            self.remove_members(name, step);
+            self.remove_login_settings(|target| target.role.as_ref() == Some(name), step);
+        }
         if self.cluster_version() >= ClusterVersion::CONCURRENT_CLIENTS {
             dropped.values().for_each(|name| self.cut_off(&Holder::Role(name.clone()), step));
         }
         Ok(Outcome::Roles { changed: dropped.len() as u64, notices })
-    }
-
-    /// Refuses to drop a role that owns a relation, a policy or a schema.
-    fn check_owns_nothing(&self, name: &str) -> Result<(), Reject> {
-        let relation = self.relations().find(|relation| relation.owner() == name);
-        let job = self.jobs.values().find(|job| job.owner == name);
-        let what = match (relation, job) {
-            (Some(relation), _) => format!("{} \"{}\"", relation.kind(), relation.name()),
-            (None, Some(job)) => format!("job {}", job.id.0),
-            (None, None) => match self.recorded_schemas().find(|schema| schema.owner == name) {
-                Some(schema) => format!("schema \"{}\"", schema.name),
-                None => return Ok(()),
-            },
-        };
-        Err(Reject::RoleInUse { role: name.to_owned(), what })
-    }
-
-    /// Gives the relations, policies and schemas of some roles to another one.
-    pub(crate) fn reassign_owned(
-        &mut self,
-        from: &[String],
-        to: &str,
-        step: &mut Step,
-    ) -> Result<Outcome, Reject> {
-        self.existing_role(to)?;
-        from.iter().try_for_each(|name| self.existing_role(name).map(drop))?;
-        self.reassign_others(from, to, step);
-        self.reassign_schemas(from, to, step);
-        let to = || to.to_owned();
-        let tables = self.tables.values().filter(|table| from.contains(&table.owner));
-        let tables: Vec<Table> = tables.map(|at| Table { owner: to(), ..at.clone() }).collect();
-        let jobs = self.jobs.values().filter(|job| from.contains(&job.owner));
-        let jobs: Vec<Job> = jobs.map(|job| Job { owner: to(), ..job.clone() }).collect();
-        tables.into_iter().for_each(|table| self.put_table(table, step));
-        jobs.into_iter().for_each(|job| self.put_job(job, step));
-        Ok(Outcome::Done)
     }
 
     /// Grants privileges to roles, or revokes them.
@@ -405,7 +434,7 @@ impl Catalog {
                     false => role.privileges.remove(privilege),
                 };
                 if !changes {
-                    notices.push(unchanged(&role.name, *privilege, grant));
+                    notices.push(unchanged(&role.name, privilege.name(), grant));
                 }
             }
             if role.privileges.len() != before {
@@ -417,10 +446,10 @@ impl Catalog {
     }
 }
 
-/// Returns the notice that a role already had a privilege, or lacked the one to be revoked.
-fn unchanged(role: &str, privilege: Privilege, grant: bool) -> Notice {
+/// Returns the notice that a role already had a membership, or lacked the one to be revoked.
+pub(super) fn unchanged(role: &str, group: &str, grant: bool) -> Notice {
     let had = if grant { "has already" } else { "has not" };
-    let text = format!("role \"{role}\" {had} been granted membership in role \"{privilege}\"");
+    let text = format!("role \"{role}\" {had} been granted membership in role \"{group}\"");
     Notice { warning: !grant, text }
 }
 

@@ -110,3 +110,31 @@ fn columns_of_summaries_need_their_version() {
         }
     }
 }
+
+#[test]
+fn an_owner_from_before_the_upgrade_gets_its_rights_only_when_it_is_named_again() {
+    let ann = || "ann".to_owned();
+    let acting_owner = |catalog: &Catalog| {
+        catalog.relation_access(catalog.relation(TableId(1)).unwrap()).owner.into_owned()
+    };
+    let mut kept = Kept::default();
+    kept.apply(&Command::CreateRole { name: ann(), changes: Vec::new() }).unwrap();
+    kept.apply(&Command::CreateTable {
+        schema: "public".to_owned(),
+        name: "t".to_owned(),
+        owner: ann(),
+        columns: TableSchema::default(),
+        if_not_exists: false,
+    })
+    .unwrap();
+    for version in 1..=ClusterVersion::DATABASES.0 {
+        kept.apply(&raise(version)).unwrap();
+        assert_eq!(acting_owner(&kept.catalog), "hypertide");
+    }
+    assert_eq!(
+        acting_owner(&Catalog::from_definitions(&kept.catalog.definitions()).unwrap()),
+        "hypertide"
+    );
+    kept.apply(&Command::ReassignOwned { from: vec![ann()], to: ann() }).unwrap();
+    assert_eq!(acting_owner(&kept.catalog), "ann");
+}

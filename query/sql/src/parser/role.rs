@@ -1,9 +1,9 @@
-//! Parses statements about roles: CREATE, ALTER and DROP ROLE or USER, GRANT and REVOKE of privileges, and REASSIGN
-//! OWNED.
+//! Parses statements about roles, their memberships, their settings, their objects and their privileges.
 //!
-//! Attributes that Hypertide does not have are refused by their names, since a role that seems to be restricted, but is
-//! not, would be worse than an error. No error of this parser repeats a quoted text, because it may be a password.
+//! No error of this parser repeats a quoted text, because it may be a password.
 
+mod grant;
+mod login_setting;
 #[cfg(test)]
 mod tests;
 
@@ -11,7 +11,11 @@ use std::{borrow::Cow, fmt, mem::discriminant};
 
 use sqlparser::{parser::Parser, tokenizer::Token};
 
-use super::tokens::{is_word, unexpected, word};
+pub use self::{
+    grant::{GrantMembership, GrantOnObjects, GrantTarget},
+    login_setting::{LoginSetting, SettingAction},
+};
+use super::tokens::{unexpected, word};
 use crate::Error;
 
 /// Word before each password in a statement.
@@ -23,30 +27,6 @@ const VERBS: [&str; 6] = ["create", "alter", "drop", "grant", "revoke", "reassig
 /// Words for a role after the verb.
 const NOUNS: [&str; 3] = ["role", "user", "group"];
 
-/// Predefined roles of PostgreSQL that stand for privileges. There are no other privileges.
-pub const PREDEFINED_ROLES: [&str; 3] = ["pg_read_all_data", "pg_write_all_data", "pg_monitor"];
-
-/// Attributes of PostgreSQL that are refused.
-const OTHER_ATTRIBUTES: [&str; 17] = [
-    "createdb",
-    "nocreatedb",
-    "createrole",
-    "nocreaterole",
-    "inherit",
-    "noinherit",
-    "replication",
-    "noreplication",
-    "bypassrls",
-    "nobypassrls",
-    "unencrypted",
-    "sysid",
-    "in",
-    "role",
-    "user",
-    "admin",
-    "set",
-];
-
 /// A statement about roles.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RoleStatement {
@@ -56,6 +36,10 @@ pub enum RoleStatement {
         name: String,
         /// Attributes, each at most once.
         attributes: Vec<Attribute>,
+        /// IN ROLE, ROLE and ADMIN.
+        memberships: Vec<GrantMembership>,
+        /// True to leave an existing role of that name as it is.
+        if_not_exists: bool,
     },
     /// ALTER ROLE and ALTER USER.
     Alter {
@@ -71,14 +55,18 @@ pub enum RoleStatement {
         /// True if a role that does not exist is no error.
         if_exists: bool,
     },
-    /// GRANT of privileges to roles, or their REVOKE.
-    Grant {
-        /// Names of the privileges, which are those of [`PREDEFINED_ROLES`].
-        privileges: Vec<String>,
-        /// Roles that get or lose them.
+    /// GRANT or REVOKE of roles.
+    Membership(GrantMembership),
+    /// GRANT or REVOKE on objects, and ALTER DEFAULT PRIVILEGES.
+    Privileges(Box<GrantOnObjects>),
+    /// SET or RESET in ALTER ROLE.
+    Setting(LoginSetting),
+    /// DROP OWNED.
+    DropOwned {
+        /// Roles that own the objects.
         roles: Vec<RoleName>,
-        /// True for GRANT.
-        grant: bool,
+        /// True to drop dependent objects of others, too.
+        cascade: bool,
     },
     /// REASSIGN OWNED.
     Reassign {
@@ -87,6 +75,23 @@ pub enum RoleStatement {
         /// New owner.
         to: RoleName,
     },
+}
+
+impl RoleStatement {
+    /// Returns the command tag.
+    #[must_use]
+    pub fn tag(&self) -> &'static str {
+        match self {
+            Self::Create { .. } => "CREATE ROLE",
+            Self::Alter { .. } | Self::Setting(_) => "ALTER ROLE",
+            Self::Drop { .. } => "DROP ROLE",
+            Self::Membership(GrantMembership { is_grant: true, .. }) => "GRANT ROLE",
+            Self::Membership(_) => "REVOKE ROLE",
+            Self::Privileges(statement) => statement.tag,
+            Self::DropOwned { .. } => "DROP OWNED",
+            Self::Reassign { .. } => "REASSIGN OWNED",
+        }
+    }
 }
 
 /// Name of an existing role in a statement.
@@ -107,6 +112,16 @@ pub enum Attribute {
     Superuser(bool),
     /// LOGIN or NOLOGIN.
     Login(bool),
+    /// INHERIT or NOINHERIT.
+    Inherit(bool),
+    /// CREATEDB or NOCREATEDB.
+    CreateDb(bool),
+    /// CREATEROLE or NOCREATEROLE.
+    CreateRole(bool),
+    /// REPLICATION or NOREPLICATION.
+    Replication(bool),
+    /// BYPASSRLS or NOBYPASSRLS.
+    BypassRls(bool),
     /// PASSWORD; `None` removes the password.
     Password(Option<Password>),
     /// VALID UNTIL, with the text of a time.
@@ -132,6 +147,8 @@ pub(super) fn parse(parser: &mut Parser<'_>, sql: &str) -> Result<Option<RoleSta
     let Some(verb) = VERBS.into_iter().find(named) else { return Ok(None) };
     let about_role = match verb {
         "grant" | "revoke" => true,
+        "drop" if is_next(parser, 1, "owned") => true,
+        "alter" if is_next(parser, 1, "default") => true,
         "reassign" => is_next(parser, 1, "owned"),
         _ => NOUNS.iter().any(|noun| is_next(parser, 1, noun)),
     };
@@ -144,7 +161,8 @@ pub(super) fn parse(parser: &mut Parser<'_>, sql: &str) -> Result<Option<RoleSta
         "grant" | "revoke" => rest.grant(verb == "grant")?,
         "reassign" => rest.reassign()?,
         "drop" => rest.drop()?,
-        verb => rest.define(verb == "create")?,
+        "create" => rest.create()?,
+        _ => rest.alter()?,
     };
     while rest.parser.consume_token(&Token::SemiColon) {}
     match rest.parser.peek_token().token {
@@ -185,41 +203,82 @@ impl Rest<'_, '_> {
         }
     }
 
-    /// Parses CREATE or ALTER after the verb.
-    fn define(&mut self, create: bool) -> Result<RoleStatement, Error> {
-        let user = self.noun()? == "user";
-        let statement = if create { "CREATE ROLE" } else { "ALTER ROLE" };
-        if !create && self.word("all") {
-            return Err(Error::unsupported("ALTER ROLE ALL"));
+    /// Consumes these words if all of them follow.
+    fn words(&mut self, wanted: &[&str]) -> bool {
+        wanted.iter().enumerate().all(|(at, word)| is_next(self.parser, at, word))
+            && wanted.iter().all(|word| self.word(word))
+    }
+
+    fn is_at_end(&self) -> bool {
+        matches!(self.parser.peek_token_ref().token, Token::EOF | Token::SemiColon)
+    }
+
+    fn create(&mut self) -> Result<RoleStatement, Error> {
+        let is_user = self.noun()? == "user";
+        let if_not_exists = self.words(&["if", "not", "exists"]);
+        let RoleName::Named(name) = self.role()? else {
+            return Err(Error::of("42939", "CURRENT_USER and SESSION_USER cannot be created"));
+        };
+        let new = || vec![RoleName::Named(name.clone())];
+        self.word("with");
+        let mut attributes = Vec::new();
+        let mut memberships = Vec::new();
+        while !self.is_at_end() {
+            if self.words(&["in", "role"]) || self.words(&["in", "group"]) {
+                memberships.push(GrantMembership::new(self.roles()?, new()));
+            } else if self.word("role") || self.word("user") {
+                memberships.push(GrantMembership::new(new(), self.roles()?));
+            } else if self.word("admin") {
+                memberships.push(GrantMembership {
+                    admin_option: true,
+                    ..GrantMembership::new(new(), self.roles()?)
+                });
+            } else {
+                self.add_attribute(&mut attributes)?;
+            }
+        }
+        if is_user && !attributes.iter().any(|known| matches!(known, Attribute::Login(_))) {
+            attributes.push(Attribute::Login(true));
+        }
+        Ok(RoleStatement::Create { name, attributes, memberships, if_not_exists })
+    }
+
+    fn alter(&mut self) -> Result<RoleStatement, Error> {
+        if self.words(&["default", "privileges"]) {
+            return self.default_privileges();
+        }
+        let is_group = self.noun()? == "group";
+        if self.word("all") {
+            return self.role_setting(None);
         }
         let role = self.role()?;
-        for other in ["set", "reset", "rename", "in"] {
-            if !create && is_next(self.parser, 0, other) {
-                let other = other.to_ascii_uppercase();
-                return Err(Error::unsupported(format_args!("{statement} … {other}")));
+        if ["set", "reset", "in"].iter().any(|word| is_next(self.parser, 0, word)) {
+            return self.role_setting(Some(role));
+        }
+        if self.word("rename") {
+            return Err(Error::unsupported("ALTER ROLE … RENAME"));
+        }
+        for (verb, is_grant) in [("add", true), ("drop", false)] {
+            if is_group && self.words(&[verb, "user"]) {
+                let membership = GrantMembership::new(vec![role], self.roles()?);
+                return Ok(RoleStatement::Membership(GrantMembership { is_grant, ..membership }));
             }
         }
         self.word("with");
         let mut attributes = Vec::new();
-        while !matches!(self.parser.peek_token().token, Token::EOF | Token::SemiColon) {
-            let attribute = self.attribute(statement)?;
-            let kind = discriminant(&attribute);
-            if attributes.iter().any(|known| discriminant(known) == kind) {
-                return Err(Error::of("42601", "conflicting or redundant options"));
-            }
-            attributes.push(attribute);
+        while !self.is_at_end() {
+            self.add_attribute(&mut attributes)?;
         }
-        if !create {
-            return Ok(RoleStatement::Alter { role, attributes });
+        Ok(RoleStatement::Alter { role, attributes })
+    }
+
+    fn add_attribute(&mut self, attributes: &mut Vec<Attribute>) -> Result<(), Error> {
+        let attribute = self.attribute()?;
+        if attributes.iter().any(|known| discriminant(known) == discriminant(&attribute)) {
+            return Err(Error::of("42601", "conflicting or redundant options"));
         }
-        let login = attributes.iter().any(|known| matches!(known, Attribute::Login(_)));
-        if user && !login {
-            attributes.push(Attribute::Login(true));
-        }
-        match role {
-            RoleName::Named(name) => Ok(RoleStatement::Create { name, attributes }),
-            _ => Err(Error::of("42939", "CURRENT_USER and SESSION_USER cannot be created")),
-        }
+        attributes.push(attribute);
+        Ok(())
     }
 
     /// Parses ROLE, USER or GROUP, and refuses user mappings.
@@ -231,15 +290,19 @@ impl Rest<'_, '_> {
         noun.ok_or_else(|| self.unexpected())
     }
 
-    fn attribute(&mut self, statement: &str) -> Result<Attribute, Error> {
+    fn attribute(&mut self) -> Result<Attribute, Error> {
         for (name, attribute) in [
-            ("superuser", Attribute::Superuser(true)),
-            ("nosuperuser", Attribute::Superuser(false)),
-            ("login", Attribute::Login(true)),
-            ("nologin", Attribute::Login(false)),
+            ("superuser", Attribute::Superuser as fn(bool) -> Attribute),
+            ("login", Attribute::Login),
+            ("inherit", Attribute::Inherit),
+            ("createdb", Attribute::CreateDb),
+            ("createrole", Attribute::CreateRole),
+            ("replication", Attribute::Replication),
+            ("bypassrls", Attribute::BypassRls),
         ] {
-            if self.word(name) {
-                return Ok(attribute);
+            let is_set = self.word(name);
+            if is_set || self.word(&format!("no{name}")) {
+                return Ok(attribute(is_set));
             }
         }
         if self.word("encrypted") || is_next(self.parser, 0, "password") {
@@ -255,13 +318,8 @@ impl Rest<'_, '_> {
             self.expect("limit")?;
             return self.limit().map(Attribute::ConnectionLimit);
         }
-        match OTHER_ATTRIBUTES.into_iter().find(|other| is_next(self.parser, 0, other)) {
-            Some(other) => {
-                let other = other.to_ascii_uppercase();
-                Err(Error::unsupported(format_args!("{statement} … {other}")).with_hint(
-                    "Roles have the attributes LOGIN, SUPERUSER, PASSWORD, VALID UNTIL and CONNECTION LIMIT.",
-                ))
-            }
+        match ["UNENCRYPTED", "SYSID"].into_iter().find(|other| is_next(self.parser, 0, other)) {
+            Some(other) => Err(Error::unsupported(format_args!("the role option {other}"))),
             None => Err(self.unexpected()),
         }
     }
@@ -302,6 +360,9 @@ impl Rest<'_, '_> {
     }
 
     fn drop(&mut self) -> Result<RoleStatement, Error> {
+        if self.words(&["owned", "by"]) {
+            return Ok(RoleStatement::DropOwned { roles: self.roles()?, cascade: self.cascade() });
+        }
         self.noun()?;
         let if_exists = self.word("if");
         if if_exists {
@@ -318,43 +379,22 @@ impl Rest<'_, '_> {
         Ok(RoleStatement::Reassign { from, to: self.role()? })
     }
 
-    fn grant(&mut self, grant: bool) -> Result<RoleStatement, Error> {
-        let statement = if grant { "GRANT" } else { "REVOKE" };
-        if !grant && is_next(self.parser, 1, "option") {
-            return Err(Error::unsupported("REVOKE … OPTION FOR"));
-        }
-        let mut privileges = Vec::new();
-        loop {
-            let name = self.name()?;
-            if !PREDEFINED_ROLES.contains(&name.as_str()) {
-                return Err(no_privilege(self.parser, statement, &name));
-            }
-            privileges.push(name);
-            if !self.parser.consume_token(&Token::Comma) {
-                break;
-            }
-        }
-        self.expect(if grant { "to" } else { "from" })?;
-        let roles = self.roles()?;
-        for other in ["with", "granted", "cascade"] {
-            if is_next(self.parser, 0, other) {
-                let other = other.to_ascii_uppercase();
-                return Err(Error::unsupported(format_args!("{statement} … {other}")));
-            }
-        }
-        if !grant {
-            // The default.
-            self.word("restrict");
-        }
-        Ok(RoleStatement::Grant { privileges, roles, grant })
+    /// Parses CASCADE, RESTRICT or neither, and returns true for the first.
+    fn cascade(&mut self) -> bool {
+        !self.word("restrict") && self.word("cascade")
     }
 
     fn roles(&mut self) -> Result<Vec<RoleName>, Error> {
-        let mut roles = vec![self.role()?];
+        self.list(Self::role)
+    }
+
+    /// Parses items with commas between them.
+    fn list<T>(&mut self, item: impl Fn(&mut Self) -> Result<T, Error>) -> Result<Vec<T>, Error> {
+        let mut items = vec![item(self)?];
         while self.parser.consume_token(&Token::Comma) {
-            roles.push(self.role()?);
+            items.push(item(self)?);
         }
-        Ok(roles)
+        Ok(items)
     }
 
     fn role(&mut self) -> Result<RoleName, Error> {
@@ -383,19 +423,6 @@ impl Rest<'_, '_> {
             _ => Err(self.unexpected()),
         }
     }
-}
-
-/// The error for a privilege or role that cannot be granted.
-fn no_privilege(parser: &Parser<'_>, statement: &str, name: &str) -> Error {
-    let rest = (parser.index()..).map(|at| &parser.token_at(at).token);
-    let what =
-        match rest.take_while(|token| **token != Token::EOF).any(|token| is_word(token, "on")) {
-            true => "privileges on objects".to_owned(),
-            false => format!("role \"{name}\""),
-        };
-    let names = PREDEFINED_ROLES.join(", ");
-    Error::unsupported(format_args!("{statement} of {what}"))
-        .with_hint(format_args!("Roles can be members of {names}. They apply to all tables."))
 }
 
 /// Cuts the text of a statement off before a password that it may contain.

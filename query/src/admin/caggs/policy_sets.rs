@@ -39,7 +39,7 @@ pub(crate) const ADD_POLICIES: AdminFunction = AdminFunction {
         optional("compress_after", Type::Interval),
         optional("drop_after", Type::Interval),
     ],
-    right: Right::Define,
+    right: Right::Own,
     effect: FunctionEffect::Writes,
     body: returning!(OneValue<Bool>, add),
 };
@@ -112,7 +112,7 @@ async fn add(session: &mut Session, frame: &Frame, arguments: &Arguments) -> Res
         };
         commands.push(Command::AddJob {
             table: store.id,
-            owner: session.current_user().to_owned(),
+            owner: store.owner.clone(),
             policy,
             schedule: Schedule::new(every_ms, None),
             if_not_exists: false,

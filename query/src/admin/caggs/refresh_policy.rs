@@ -42,7 +42,7 @@ pub(crate) const ADD_CONTINUOUS_AGGREGATE_POLICY: AdminFunction = AdminFunction 
         optional("max_batches_per_execution", Type::Integer),
         optional("refresh_newest_first", Type::Boolean),
     ],
-    right: Right::Define,
+    right: Right::Own,
     effect: FunctionEffect::Writes,
     body: returning!(OneValue<Int4>, add),
 };
@@ -55,7 +55,7 @@ pub(crate) const REMOVE_CONTINUOUS_AGGREGATE_POLICY: AdminFunction = AdminFuncti
         flag("if_not_exists", false),
         optional("if_exists", Type::Boolean),
     ],
-    right: Right::Define,
+    right: Right::Own,
     effect: FunctionEffect::Writes,
     body: returning!(EmptyText, remove),
 };

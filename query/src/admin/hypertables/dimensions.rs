@@ -45,7 +45,7 @@ pub(in crate::admin) const ADD_DIMENSION: AdminFunction = AdminFunction {
         optional("partitioning_func", Type::Regproc),
         flag("if_not_exists", false),
     ],
-    right: Right::Define,
+    right: Right::Own,
     effect: FunctionEffect::Writes,
     body: returning!(OneRow<NamedDimensionRow>, add_by_name),
 };
@@ -69,7 +69,7 @@ pub(in crate::admin) const SET_CHUNK_TIME_INTERVAL: AdminFunction = AdminFunctio
         required("chunk_time_interval", Type::Any),
         optional("dimension_name", Type::Name),
     ],
-    right: Right::Define,
+    right: Right::Own,
     effect: FunctionEffect::Writes,
     body: returning!(EmptyText, set_interval, "chunk_time_interval"),
 };
@@ -93,7 +93,7 @@ pub(in crate::admin) const SET_NUMBER_PARTITIONS: AdminFunction = AdminFunction 
         required("number_partitions", Type::Integer),
         optional("dimension_name", Type::Name),
     ],
-    right: Right::Define,
+    right: Right::Own,
     effect: FunctionEffect::Writes,
     body: returning!(EmptyText, set_partitions),
 };

@@ -53,7 +53,7 @@ pub(crate) const ALTER_JOB: AdminFunction = AdminFunction {
         optional("job_name", Type::Text),
         optional("config_merge", Type::Jsonb),
     ],
-    right: Right::Define,
+    right: Right::Own,
     effect: FunctionEffect::Writes,
     body: returning!(RowSet<AlteredJobRow>, alter_job),
 };

@@ -39,7 +39,7 @@ pub(crate) const ATTACH_TABLESPACE: AdminFunction = AdminFunction {
         required("hypertable", Type::Regclass),
         flag("if_not_attached", false),
     ],
-    right: Right::Define,
+    right: Right::Own,
     effect: FunctionEffect::Writes,
     body: returning!(EmptyText, skip_tablespaces, ()),
 };
@@ -52,7 +52,7 @@ pub(crate) const DETACH_TABLESPACE: AdminFunction = AdminFunction {
         optional("hypertable", Type::Regclass),
         flag("if_attached", false),
     ],
-    right: Right::Define,
+    right: Right::Own,
     effect: FunctionEffect::Writes,
     body: returning!(OneValue<Int4>, skip_tablespaces, 0),
 };
@@ -61,7 +61,7 @@ pub(crate) const DETACH_TABLESPACES: AdminFunction = AdminFunction {
     name: "detach_tablespaces",
     summary: NO_TABLESPACES,
     parameters: &[required("hypertable", Type::Regclass)],
-    right: Right::Define,
+    right: Right::Own,
     effect: FunctionEffect::Writes,
     body: returning!(OneValue<Int4>, skip_tablespaces, 0),
 };
@@ -83,7 +83,7 @@ pub(crate) const REORDER_CHUNK: AdminFunction = AdminFunction {
         optional("index", Type::Regclass),
         flag("verbose", false),
     ],
-    right: Right::Define,
+    right: Right::Own,
     effect: FunctionEffect::Writes,
     body: returning!(EmptyText, reorder_chunk),
 };
@@ -98,7 +98,7 @@ pub(crate) const ADD_REORDER_POLICY: AdminFunction = AdminFunction {
         optional("initial_start", Type::Timestamptz),
         optional("timezone", Type::Text),
     ],
-    right: Right::Define,
+    right: Right::Own,
     effect: FunctionEffect::Writes,
     body: returning!(OneValue<Int4>, skip_reorder_policy, -1),
 };
@@ -107,7 +107,7 @@ pub(crate) const REMOVE_REORDER_POLICY: AdminFunction = AdminFunction {
     name: "remove_reorder_policy",
     summary: NO_REORDERING,
     parameters: &[required("hypertable", Type::Regclass), flag("if_exists", false)],
-    right: Right::Define,
+    right: Right::Own,
     effect: FunctionEffect::Writes,
     body: returning!(EmptyText, skip_reorder_policy, ()),
 };
@@ -120,7 +120,7 @@ pub(crate) const ENABLE_CHUNK_SKIPPING: AdminFunction = AdminFunction {
         required("column_name", Type::Name),
         flag("if_not_exists", false),
     ],
-    right: Right::Define,
+    right: Right::Own,
     effect: FunctionEffect::Writes,
     body: returning!(OneRow<EnabledSkippingRow>, enable_skipping),
 };
@@ -133,7 +133,7 @@ pub(crate) const DISABLE_CHUNK_SKIPPING: AdminFunction = AdminFunction {
         required("column_name", Type::Name),
         flag("if_not_exists", false),
     ],
-    right: Right::Define,
+    right: Right::Own,
     effect: FunctionEffect::Writes,
     body: returning!(OneRow<DisabledSkippingRow>, disable_skipping),
 };

@@ -44,11 +44,13 @@ type CheckedBody<C, T> = fn(&C, &[ScalarValue]) -> Result<Option<T>, Error>;
 pub(crate) enum ScalarBody<C> {
     Text(PlainBody<C, String>),
     Texts(PlainBody<C, Vec<String>>),
+    TextsWithNulls(PlainBody<C, Vec<Option<String>>>),
     Flag(PlainBody<C, bool>),
     Integer(PlainBody<C, i32>),
     Bigint(PlainBody<C, i64>),
     Oid(PlainBody<C, i64>),
     CheckedText(CheckedBody<C, String>),
+    CheckedTexts(CheckedBody<C, Vec<String>>),
     CheckedFlag(CheckedBody<C, bool>),
     CheckedBigint(CheckedBody<C, i64>),
     CheckedOid(CheckedBody<C, i64>),
@@ -77,7 +79,8 @@ pub(crate) const fn output<C>(
     argument: PgType,
     body: ScalarBody<C>,
 ) -> FunctionEntry<C> {
-    let conversion = Some(ConversionTypes { argument, result: PgType::TEXT });
+    let result = if matches!(body, ScalarBody::TextsWithNulls(_)) { PgType::TEXT_ARRAY } else { PgType::TEXT };
+    let conversion = Some(ConversionTypes { argument, result });
     FunctionEntry { name, conversion, body }
 }
 
@@ -97,11 +100,13 @@ impl<C: Send + Sync + 'static> ScalarBody<C> {
         match *self {
             Self::Text(body) => stable_udf(name, Utf8, move |row| Ok(body(&context, row))),
             Self::Texts(body) => stable_udf(name, text_array, move |row| Ok(body(&context, row))),
+            Self::TextsWithNulls(body) => stable_udf(name, text_array, move |row| Ok(body(&context, row))),
             Self::Flag(body) => stable_udf(name, Boolean, move |row| Ok(body(&context, row))),
             Self::Integer(body) => stable_udf(name, Int32, move |row| Ok(body(&context, row))),
             Self::Bigint(body) => stable_udf(name, Int64, move |row| Ok(body(&context, row))),
             Self::Oid(body) => stable_udf(name, oid, move |row| Ok(body(&context, row))),
             Self::CheckedText(body) => stable_udf(name, Utf8, move |row| body(&context, row)),
+            Self::CheckedTexts(body) => stable_udf(name, text_array, move |row| body(&context, row)),
             Self::CheckedFlag(body) => stable_udf(name, Boolean, move |row| body(&context, row)),
             Self::CheckedBigint(body) => stable_udf(name, Int64, move |row| body(&context, row)),
             Self::CheckedOid(body) => stable_udf(name, oid, move |row| body(&context, row)),
@@ -129,8 +134,8 @@ fn oid(number: Option<i64>) -> ScalarValue {
     ScalarValue::UInt32(number.and_then(|number| number.try_into().ok()))
 }
 
-fn text_array(texts: Option<Vec<String>>) -> ScalarValue {
+fn text_array<T: Into<Option<String>>>(texts: Option<Vec<T>>) -> ScalarValue {
     let Some(texts) = texts else { return ScalarValue::new_null_list(DataType::Utf8, true, 1) };
-    let texts: Vec<ScalarValue> = texts.into_iter().map(ScalarValue::from).collect();
+    let texts: Vec<ScalarValue> = texts.into_iter().map(|text| ScalarValue::Utf8(text.into())).collect();
     ScalarValue::List(ScalarValue::new_list_nullable(&texts, &DataType::Utf8))
 }

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use datafusion::execution::memory_pool::MemoryConsumer;
-use hypertide_meta::catalog::{ForeignKeyId, ReferentialAction, Reject, TableLink};
+use hypertide_meta::catalog::{ForeignKeyId, ReferentialAction, Reject, Relation, TableLink};
 use hypertide_storage::batch::bytes_of;
 
 use super::RunningStatement;
@@ -201,6 +201,8 @@ async fn run_nested(
     sql: &str,
 ) -> Result<(), Error> {
     let (tree, mut nested) = statement.parse(frame, sql)?;
+    // The owner of the table has written its defaults.
+    nested.rights = frame.as_owner_of(Relation::Table(statement.table)).rights;
     let bound = plan_query::bind_change(&nested, &tree, nested.declared_parameters())
         .await
         .map_err(Error::without_position)?;

@@ -1,46 +1,50 @@
-//! Accounts in `pg_catalog`: `pg_roles`, `pg_authid`, `pg_user`, `pg_auth_members`, and the owners of tables.
-//!
-//! The privileges on all tables appear as PostgreSQL's predefined roles, and the roles that have them as their members.
+//! Accounts in `pg_catalog`: roles with their members and their settings.
 
-use std::collections::BTreeSet;
+pub(crate) mod access_lists;
+pub(super) mod privileges;
 
-use datafusion::common::ScalarValue;
 use hypertide_meta::{
     Image,
-    catalog::{Privilege, Role, RoleId},
+    catalog::{DATABASE_OWNER, Privilege, Role, RoleFlag, RoleId, SettingsTarget},
 };
 
-use super::{
-    functions::{number, text},
-    oid,
-};
+use super::oid;
 use crate::system_catalog::typed_row::typed_row;
 
 /// Text in place of a password, in `pg_roles` and `pg_user` also for roles without one.
 const PASSWORD: &str = "********";
-
-/// Returns the id of the predefined role for a privilege, as in PostgreSQL.
-const fn of_privilege(privilege: Privilege) -> RoleId {
-    RoleId(match privilege {
-        Privilege::Monitor => 3373,
-        Privilege::ReadAllData => 6181,
-        Privilege::WriteAllData => 6182,
-    })
-}
+/// The predefined roles with PostgreSQL's OIDs.
+const PREDEFINED: [(u32, &str); 4] = [
+    (6181, Privilege::ReadAllData.name()),
+    (6182, Privilege::WriteAllData.name()),
+    (3373, Privilege::Monitor.name()),
+    (6171, DATABASE_OWNER),
+];
 
 /// Returns the roles of the catalog, then the predefined ones.
-fn all(image: &Image) -> impl Iterator<Item = Role> {
-    let predefined = Privilege::ALL.map(|privilege| Role {
-        id: of_privilege(privilege),
-        name: privilege.name().to_owned(),
-        superuser: false,
-        login: false,
-        password: None,
-        valid_until_us: None,
-        connection_limit: None,
-        privileges: BTreeSet::new(),
-    });
-    image.catalog.roles().chain(predefined)
+pub(crate) fn all(image: &Image) -> impl Iterator<Item = Role> {
+    image.catalog.roles().chain(PREDEFINED.map(|(id, name)| Role::new(RoleId(id), name)))
+}
+
+/// Returns true if a role has a flag, or may do what it allows because it is a superuser.
+fn may(role: &Role, flag: RoleFlag) -> bool {
+    role.superuser || role.flags.contains(&flag)
+}
+
+fn verifier(role: &Role) -> Option<String> {
+    role.password.as_ref().map(|verifier| verifier.as_str().to_owned())
+}
+
+fn setting_texts(values: &[(String, String)]) -> Vec<String> {
+    values.iter().map(|(name, value)| format!("{name}={value}")).collect()
+}
+
+/// Returns the settings of a role in all databases; `None` if it has none.
+fn config(image: &Image, role: &Role) -> Option<Vec<String>> {
+    let values = image
+        .catalog
+        .login_settings(&SettingsTarget { role: Some(role.name.clone()), database: None });
+    (!values.is_empty()).then(|| setting_texts(values))
 }
 
 fn of_role(role: &Role) -> i64 {
@@ -54,7 +58,7 @@ fn shown_limit(limit: Option<u32>) -> Option<i64> {
 
 /// Returns the OID of the role that owns a table.
 pub(super) fn of_owner(image: &Image, owner: &str) -> i64 {
-    image.catalog.role(owner).map_or(oid::ROLE, |role| of_role(&role))
+    oid(image, owner).unwrap_or(oid::ROLE)
 }
 
 typed_row! {
@@ -63,45 +67,48 @@ typed_row! {
         oid: Oid,
         rolname: Name,
         rolsuper: Bool,
-        rolinherit: Bool = true,
+        rolinherit: Bool,
         rolcreaterole: Bool,
         rolcreatedb: Bool,
         rolcanlogin: Bool,
-        rolreplication: Bool = false,
+        rolreplication: Bool,
         rolconnlimit: Option<Int4>,
         rolpassword: Text = PASSWORD.into(),
         rolvaliduntil: Option<TimestampTz>,
         rolbypassrls: Bool,
-        rolconfig: Option<TextArray> = None,
+        rolconfig: Option<TextArray>,
     }
 }
 
 pub(crate) fn roles(image: &Image) -> Vec<RoleRow> {
     let rows = all(image).map(|role| RoleRow {
         oid: of_role(&role),
-        rolname: role.name,
+        rolname: role.name.clone(),
         rolsuper: role.superuser,
-        rolcreaterole: role.superuser,
-        rolcreatedb: role.superuser,
+        rolcreaterole: may(&role, RoleFlag::CreateRole),
+        rolcreatedb: may(&role, RoleFlag::CreateDb),
         rolcanlogin: role.login,
+        rolinherit: role.inherits(),
+        rolreplication: role.flags.contains(&RoleFlag::Replication),
         rolconnlimit: shown_limit(role.connection_limit),
+        rolconfig: config(image, &role),
         rolvaliduntil: role.valid_until_us,
-        rolbypassrls: role.superuser,
+        rolbypassrls: may(&role, RoleFlag::BypassRls),
     });
     rows.collect()
 }
 
 typed_row! {
-    /// Row of `pg_authid`. It shows if the role has a password, but not the verifier.
+    /// Row of `pg_authid`, with the verifier of the password.
     pub(crate) struct AuthIdRow {
         oid: Oid,
         rolname: Name,
         rolsuper: Bool,
-        rolinherit: Bool = true,
+        rolinherit: Bool,
         rolcreaterole: Bool,
         rolcreatedb: Bool,
         rolcanlogin: Bool,
-        rolreplication: Bool = false,
+        rolreplication: Bool,
         rolconnlimit: Option<Int4>,
         rolpassword: Option<Text>,
         rolvaliduntil: Option<TimestampTz>,
@@ -112,42 +119,51 @@ typed_row! {
 pub(crate) fn authid(image: &Image) -> Vec<AuthIdRow> {
     let rows = all(image).map(|role| AuthIdRow {
         oid: of_role(&role),
-        rolname: role.name,
+        rolname: role.name.clone(),
         rolsuper: role.superuser,
-        rolcreaterole: role.superuser,
-        rolcreatedb: role.superuser,
+        rolcreaterole: may(&role, RoleFlag::CreateRole),
+        rolcreatedb: may(&role, RoleFlag::CreateDb),
         rolcanlogin: role.login,
+        rolinherit: role.inherits(),
+        rolreplication: role.flags.contains(&RoleFlag::Replication),
         rolconnlimit: shown_limit(role.connection_limit),
-        rolpassword: role.password.map(|_| PASSWORD.into()),
+        rolpassword: verifier(&role),
         rolvaliduntil: role.valid_until_us,
-        rolbypassrls: role.superuser,
+        rolbypassrls: may(&role, RoleFlag::BypassRls),
     });
     rows.collect()
 }
 
 typed_row! {
-    /// Row of `pg_user`: a role that can log in.
+    /// Row of `pg_user` and `pg_shadow`: a role that can log in.
     pub(crate) struct UserRow {
         usename: Name,
         usesysid: Oid,
         usecreatedb: Bool,
         usesuper: Bool,
-        userepl: Bool = false,
+        userepl: Bool,
         usebypassrls: Bool,
-        passwd: Text = PASSWORD.into(),
+        passwd: Option<Text>,
         valuntil: Option<TimestampTz>,
-        useconfig: Option<TextArray> = None,
+        useconfig: Option<TextArray>,
     }
 }
 
 pub(crate) fn users(image: &Image) -> Vec<UserRow> {
+    shadow(image).into_iter().map(|row| UserRow { passwd: Some(PASSWORD.into()), ..row }).collect()
+}
+
+pub(crate) fn shadow(image: &Image) -> Vec<UserRow> {
     let rows = image.catalog.roles().filter(|role| role.login).map(|role| UserRow {
         usesysid: of_role(&role),
-        usename: role.name,
-        usecreatedb: role.superuser,
+        usename: role.name.clone(),
+        usecreatedb: may(&role, RoleFlag::CreateDb),
         usesuper: role.superuser,
-        usebypassrls: role.superuser,
+        userepl: role.flags.contains(&RoleFlag::Replication),
+        usebypassrls: may(&role, RoleFlag::BypassRls),
+        passwd: verifier(&role),
         valuntil: role.valid_until_us,
+        useconfig: config(image, &role),
     });
     rows.collect()
 }
@@ -157,37 +173,78 @@ typed_row! {
     pub(crate) struct MembershipRow {
         roleid: Oid,
         member: Oid,
-        grantor: Oid = oid::ROLE,
-        admin_option: Bool = false,
+        grantor: Oid,
+        admin_option: Bool,
     }
 }
 
 pub(crate) fn members(image: &Image) -> Vec<MembershipRow> {
     let mut rows = Vec::new();
     for role in image.catalog.roles() {
-        for privilege in &role.privileges {
-            let roleid = of_privilege(*privilege).0.into();
-            rows.push(MembershipRow { roleid, member: of_role(&role) });
-        }
+        rows.extend(role.memberships().map(|(group, terms)| MembershipRow {
+            roleid: of_owner(image, group),
+            member: of_role(&role),
+            grantor: of_owner(image, &terms.grantor),
+            admin_option: terms.is_admin,
+        }));
     }
     rows
 }
 
+typed_row! {
+    /// Row of `pg_group`: a role that cannot log in.
+    pub(crate) struct GroupRow {
+        groname: Name,
+        grosysid: Oid,
+        grolist: OidArray,
+    }
+}
+
+pub(crate) fn groups(image: &Image) -> Vec<GroupRow> {
+    let members = members(image);
+    let rows = all(image).filter(|role| !role.login).map(|role| GroupRow {
+        grosysid: of_role(&role),
+        grolist: members
+            .iter()
+            .filter(|row| row.roleid == of_role(&role))
+            .map(|row| row.member)
+            .collect(),
+        groname: role.name,
+    });
+    rows.collect()
+}
+
+typed_row! {
+    /// Row of `pg_db_role_setting`. The OID 0 stands for all.
+    pub(crate) struct RoleSettingRow {
+        setdatabase: Oid,
+        setrole: Oid,
+        setconfig: TextArray,
+    }
+}
+
+pub(crate) fn settings(image: &Image) -> Vec<RoleSettingRow> {
+    let databases = image.catalog.databases().filter(|database| !database.settings.is_empty());
+    let of_databases = databases.map(|database| RoleSettingRow {
+        setdatabase: database.id.oid().into(),
+        setrole: 0,
+        setconfig: setting_texts(&Vec::from_iter(database.settings.clone())),
+    });
+    let of_roles = image.catalog.all_login_settings().map(|row| RoleSettingRow {
+        setdatabase: row.target.database.map_or(0, |id| id.oid().into()),
+        setrole: row.target.role.as_ref().map_or(0, |role| of_owner(image, role)),
+        setconfig: setting_texts(&row.values),
+    });
+    of_databases.chain(of_roles).collect()
+}
+
 /// Returns the OID of the role with this name.
 pub(super) fn oid(image: &Image, name: &str) -> Option<i64> {
-    all(image).find(|role| role.name == name).map(|role| of_role(&role))
+    let predefined = || PREDEFINED.iter().find(|(_, known)| *known == name).map(|(id, _)| *id);
+    image.catalog.role_id(name).map(|id| id.0).or_else(predefined).map(i64::from)
 }
 
 /// Returns the name of the role with this OID.
 pub(super) fn name(image: &Image, oid: i64) -> Option<String> {
     all(image).find(|role| of_role(role) == oid).map(|role| role.name)
-}
-
-/// Returns the role that the first argument of a function gives by name or OID.
-pub(super) fn argument(image: &Image, values: &[ScalarValue]) -> Option<Role> {
-    let by_name = text(values, 0).and_then(|name| image.catalog.role(&name));
-    by_name.or_else(|| {
-        let oid = number(values, 0)?;
-        image.catalog.roles().find(|role| of_role(role) == oid)
-    })
 }

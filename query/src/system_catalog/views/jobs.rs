@@ -7,11 +7,15 @@ use hypertide_meta::{
 };
 
 use super::to_micros;
-use crate::system_catalog::{
-    job_config::{
-        PROCEDURE_SCHEMA, application_name, config_text, procedure_name, schedule_interval,
+use crate::{
+    access::Right,
+    system_catalog::{
+        job_config::{
+            PROCEDURE_SCHEMA, application_name, config_text, procedure_name, schedule_interval,
+        },
+        row_source::SystemTableContext,
+        typed_row::{signed, typed_row},
     },
-    typed_row::{signed, typed_row},
 };
 
 typed_row! {
@@ -145,9 +149,16 @@ typed_row! {
     }
 }
 
-pub(crate) fn job_history(image: &Image) -> Vec<JobHistoryRow> {
+pub(crate) fn job_history(context: &SystemTableContext<'_>) -> Vec<JobHistoryRow> {
+    let catalog = &context.snapshot.image.catalog;
+    // An error may show values of the table.
+    let is_shown = |id| {
+        catalog
+            .relation(id)
+            .is_some_and(|table| context.rights.allows(Right::Measure, table.into()))
+    };
     let mut rows = Vec::new();
-    for job in image.catalog.jobs() {
+    for job in catalog.jobs().filter(|job| is_shown(job.table)) {
         rows.extend(job.history.runs.iter().map(|run| JobHistoryRow {
             id: signed(run.csn.0),
             job_id: signed(job.id.0),
@@ -177,8 +188,8 @@ typed_row! {
     }
 }
 
-pub(crate) fn job_errors(image: &Image) -> Vec<JobErrorRow> {
-    let failed = job_history(image).into_iter().filter_map(|run| {
+pub(crate) fn job_errors(context: &SystemTableContext<'_>) -> Vec<JobErrorRow> {
+    let failed = job_history(context).into_iter().filter_map(|run| {
         Some(JobErrorRow {
             job_id: run.job_id,
             proc_name: run.proc_name,

@@ -1,7 +1,10 @@
 //! Functions for values of any type, and for booleans, UUIDs and network addresses.
 
+mod acl_items;
 mod any_value;
+mod catalog_types;
 pub(super) mod network;
+mod table_sample;
 #[cfg(test)]
 mod tests;
 mod uuid_v7;
@@ -10,7 +13,10 @@ use super::Function;
 
 /// Tables of the family, one a file.
 pub(super) const FUNCTIONS: &[&[Function]] = &[
+    acl_items::FUNCTIONS,
     any_value::FUNCTIONS,
+    catalog_types::FUNCTIONS,
+    table_sample::FUNCTIONS,
     uuid_v7::FUNCTIONS,
     network::ADDRESS_FUNCTIONS,
     network::COMPARISON_FUNCTIONS,
