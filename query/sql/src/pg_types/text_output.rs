@@ -3,6 +3,9 @@
 //! A [`TextColumn`] is created once for each column of a batch, so that the type is not examined again for every row.
 //! Types whose text is the same as that of a wider type are cast to it first, with Arrow's kernels.
 
+mod date_format;
+mod interval_format;
+
 use std::{fmt, io::Write as _, sync::Arc};
 
 use arrow::{
@@ -20,10 +23,15 @@ use arrow::{
 };
 use hypertide_proto::schema::NUMERIC_DEFAULT;
 
+use self::date_format::{write_styled_date, write_styled_timestamp};
+pub use self::{
+    date_format::DateFormat,
+    interval_format::{IntervalFormat, write_interval},
+};
 pub use super::text_style::TextStyle;
 use super::{
     calendar::{self, DAY_MICROS, SECOND_MICROS},
-    catalog::{catalog, format_type},
+    catalog::{catalog, object_namer},
     numeric::Numeric,
     pg_type::{Oid, PgType},
     time_zone::Zone,
@@ -39,6 +47,7 @@ const FLOAT64_EXPONENT_MAX: f64 = 1e15;
 pub struct TextColumn {
     array: ArrayRef,
     values: Values,
+    style: TextStyle,
 }
 
 /// The array with its concrete type, so that each row needs only one branch.
@@ -62,13 +71,15 @@ enum Values {
     Binary(BinaryArray, bool),
     Date(Date32Array),
     Time(Time64MicrosecondArray),
-    /// The zone is set for `timestamptz`.
-    Timestamp(TimestampMicrosecondArray, Option<Zone>),
+    /// True for `timestamptz`.
+    Timestamp(TimestampMicrosecondArray, bool),
     YearMonth(IntervalYearMonthArray),
     DayTime(IntervalDayTimeArray),
     MonthDayNano(IntervalMonthDayNanoArray),
     Duration(DurationMicrosecondArray),
     List(OffsetBuffer<i32>, Box<TextColumn>),
+    Vector(OffsetBuffer<i32>, Box<TextColumn>),
+    Lsn(UInt64Array),
     Record(Vec<TextColumn>),
     /// A type without a counterpart in PostgreSQL: written as Arrow shows it.
     Other,
@@ -89,25 +100,16 @@ impl TextColumn {
     /// Prepares a column with values of this type for writing. The type matters where values are OIDs, which are
     /// written as names.
     pub fn of_type(array: &ArrayRef, pg_type: PgType, style: TextStyle) -> Self {
-        let name_of: Option<fn(Oid) -> String> = match pg_type {
-            PgType::REGTYPE => Some(|oid| match oid {
-                0 => "-".to_owned(),
-                oid if catalog().type_entry(oid).is_none() => oid.to_string(),
-                oid => format_type(PgType::of(oid)),
-            }),
-            PgType::REGPROC => Some(procedure_name),
-            _ => None,
-        };
-        if let (Some(name_of), DataType::UInt32) = (name_of, array.data_type()) {
+        if let (Some(name_of), DataType::UInt32) = (object_namer(pg_type), array.data_type()) {
             let values = Values::ObjectName(array.as_primitive().clone(), name_of);
-            return Self { array: Arc::clone(array), values };
+            return Self { array: Arc::clone(array), values, style };
         }
         let array = match wider(array.data_type()).map(|wider| cast(array, &wider)) {
             Some(Ok(wider)) => wider,
             _ => Arc::clone(array),
         };
         let values = Values::new(&array, pg_type, style);
-        Self { array, values }
+        Self { array, values, style }
     }
 
     /// Writes the value of a row and returns true; writes nothing and returns false if it is NULL.
@@ -115,6 +117,7 @@ impl TextColumn {
         if self.array.is_null(row) {
             return false;
         }
+        let intervals = self.style.interval_format;
         match &self.values {
             Values::Null => return false,
             Values::Bool(array) => out.push(if array.value(row) { b't' } else { b'f' }),
@@ -138,24 +141,31 @@ impl TextColumn {
             Values::LargeUtf8(array) => out.extend_from_slice(array.value(row).as_bytes()),
             Values::Utf8View(array) => out.extend_from_slice(array.value(row).as_bytes()),
             Values::Binary(array, escape) => write_bytes(array.value(row), *escape, out),
-            Values::Date(array) => write_date(array.value(row), out),
+            Values::Date(array) => write_styled_date(array.value(row), &self.style, out),
             Values::Time(array) => write_time(array.value(row), out),
-            Values::Timestamp(array, zone) => write_timestamp(array.value(row), *zone, out),
-            Values::YearMonth(array) => write_interval(array.value(row).into(), 0, 0, out),
+            Values::Timestamp(array, has_zone) => {
+                write_styled_timestamp(array.value(row), *has_zone, &self.style, out)
+            }
+            Values::YearMonth(array) => intervals.write(array.value(row).into(), 0, 0, out),
             Values::DayTime(array) => {
                 let value = array.value(row);
-                write_interval(0, value.days.into(), i64::from(value.milliseconds) * 1000, out);
+                intervals.write(0, value.days.into(), i64::from(value.milliseconds) * 1000, out);
             }
             Values::MonthDayNano(array) => {
                 let value = array.value(row);
                 let micros = value.nanoseconds / NANOS_OF_MICRO;
-                write_interval(value.months.into(), value.days.into(), micros, out);
+                intervals.write(value.months.into(), value.days.into(), micros, out);
             }
             Values::Duration(array) => {
                 let micros = array.value(row);
-                write_interval(0, micros / DAY_MICROS, micros % DAY_MICROS, out);
+                intervals.write(0, micros / DAY_MICROS, micros % DAY_MICROS, out);
             }
             Values::List(offsets, elements) => write_list(offsets, elements, row, out),
+            Values::Vector(offsets, elements) => write_vector(offsets, elements, row, out),
+            Values::Lsn(array) => {
+                let position = array.value(row);
+                write_display(format_args!("{:X}/{:X}", position >> 32, position as u32), out);
+            }
             Values::Record(fields) => write_record(fields, row, out),
             Values::Other => match array_value_to_string(&self.array, row) {
                 Ok(text) => out.extend_from_slice(text.as_bytes()),
@@ -197,18 +207,6 @@ fn wider(data_type: &DataType) -> Option<DataType> {
     })
 }
 
-/// Returns the name of a function, with its schema if another function has the same name.
-fn procedure_name(oid: Oid) -> String {
-    match catalog().procedure(oid) {
-        _ if oid == 0 => "-".to_owned(),
-        None => oid.to_string(),
-        Some(procedure) if catalog().procedures(procedure.name).len() == 1 => {
-            procedure.name.to_owned()
-        }
-        Some(procedure) => format!("pg_catalog.{}", procedure.name),
-    }
-}
-
 impl Values {
     fn new(array: &ArrayRef, pg_type: PgType, style: TextStyle) -> Self {
         match array.data_type() {
@@ -216,6 +214,7 @@ impl Values {
             DataType::Boolean => Self::Bool(array.as_boolean().clone()),
             DataType::Int32 => Self::Int32(array.as_primitive().clone()),
             DataType::Int64 => Self::Int64(array.as_primitive().clone()),
+            DataType::UInt64 if pg_type == PgType::LSN => Self::Lsn(array.as_primitive().clone()),
             DataType::UInt64 => Self::UInt64(array.as_primitive().clone()),
             DataType::Float32 => Self::Float32(array.as_primitive().clone()),
             DataType::Float64 => Self::Float64(array.as_primitive().clone()),
@@ -235,7 +234,7 @@ impl Values {
             DataType::Date32 => Self::Date(array.as_primitive().clone()),
             DataType::Time64(TimeUnit::Microsecond) => Self::Time(array.as_primitive().clone()),
             DataType::Timestamp(TimeUnit::Microsecond, zone) => {
-                Self::Timestamp(array.as_primitive().clone(), zone.as_ref().map(|_| style.zone))
+                Self::Timestamp(array.as_primitive().clone(), zone.is_some())
             }
             DataType::Interval(IntervalUnit::YearMonth) => {
                 Self::YearMonth(array.as_primitive().clone())
@@ -253,7 +252,8 @@ impl Values {
                 let list = array.as_list::<i32>();
                 let element = catalog().element_of(pg_type).unwrap_or(PgType::UNKNOWN);
                 let elements = Box::new(TextColumn::of_type(list.values(), element, style));
-                Self::List(list.offsets().clone(), elements)
+                let form = if pg_type.is_vector() { Self::Vector } else { Self::List };
+                form(list.offsets().clone(), elements)
             }
             DataType::Struct(fields) => {
                 let columns = array.as_struct().columns().iter().zip(fields);
@@ -477,43 +477,6 @@ fn write_offset(offset: i32, out: &mut Vec<u8>) {
     }
 }
 
-/// Writes an interval in the style `postgres`: `1 year 2 mons -3 days +04:05:06`.
-pub fn write_interval(months: i64, days: i64, micros: i64, out: &mut Vec<u8>) {
-    let start = out.len();
-    let mut negative = false;
-    for (value, unit) in [(months / 12, "year"), (months % 12, "mon"), (days, "day")] {
-        if value == 0 {
-            continue;
-        }
-        if out.len() > start {
-            out.push(b' ');
-        }
-        // A positive field after a negative one needs a plus sign.
-        if negative && value > 0 {
-            out.push(b'+');
-        }
-        negative = value < 0;
-        write_int(value, out);
-        out.push(b' ');
-        out.extend_from_slice(unit.as_bytes());
-        if value != 1 {
-            out.push(b's');
-        }
-    }
-    if micros == 0 && out.len() > start {
-        return;
-    }
-    if out.len() > start {
-        out.push(b' ');
-    }
-    match micros {
-        ..0 => out.push(b'-'),
-        _ if negative => out.push(b'+'),
-        _ => {}
-    }
-    write_time(micros.saturating_abs(), out);
-}
-
 fn write_list(offsets: &OffsetBuffer<i32>, elements: &TextColumn, row: usize, out: &mut Vec<u8>) {
     let nested = matches!(elements.values, Values::List(..));
     let edge = |at: usize| offsets.get(at).map_or(0, |offset| *offset as usize);
@@ -532,6 +495,16 @@ fn write_list(offsets: &OffsetBuffer<i32>, elements: &TextColumn, row: usize, ou
         }
     }
     out.push(b'}');
+}
+
+#[expect(clippy::indexing_slicing, reason = "there is one offset more than rows")]
+fn write_vector(offsets: &OffsetBuffer<i32>, elements: &TextColumn, row: usize, out: &mut Vec<u8>) {
+    for element in offsets[row]..offsets[row + 1] {
+        if element > offsets[row] {
+            out.push(b' ');
+        }
+        elements.write(element as usize, out);
+    }
 }
 
 fn array_needs_quotes(text: &[u8]) -> bool {

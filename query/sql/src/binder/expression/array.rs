@@ -1,5 +1,7 @@
 //! Arrays, subscripts and row constructors.
 
+pub(super) mod vector;
+
 use sqlparser::ast::{Array, Expr, Subscript};
 
 use super::cast::title;
@@ -80,6 +82,10 @@ impl Binder<'_> {
         if pg_type == PgType::JSONB {
             return self.bind_json_subscripts(value, subscripts);
         }
+        if let (PgType::NAME, [Subscript::Index { index }]) = (pg_type, subscripts) {
+            let index = self.bind_index(&value.scalar, index)?;
+            return Ok(vector::name_element(value, *index));
+        }
         let Some(element) = catalog().element_of(pg_type) else {
             let message = format_args!(
                 "cannot subscript type {} because it does not support subscripting",
@@ -93,26 +99,30 @@ impl Binder<'_> {
         let array = Box::new(value.scalar);
         match subscript {
             Subscript::Index { index } => {
-                let index = self.bind_index(index)?;
+                let index = self.bind_index(&array, index)?;
                 Ok(Operand::new(ScalarKind::Element(array, index), element, start))
             }
             Subscript::Slice { lower_bound, upper_bound, stride } => {
                 refuse(stride.is_some(), ":")?;
                 let mut bound = |bound: &Option<Expr>| {
-                    bound.as_ref().map(|bound| self.bind_index(bound)).transpose()
+                    bound.as_ref().map(|bound| self.bind_index(&array, bound)).transpose()
                 };
                 let (lower, upper) = (bound(lower_bound)?, bound(upper_bound)?);
-                Ok(Operand::new(ScalarKind::Slice(array, lower, upper), pg_type, start))
+                Ok(Operand::new(
+                    ScalarKind::Slice(array, lower, upper),
+                    vector::plain_array_type(pg_type),
+                    start,
+                ))
             }
         }
     }
 
-    fn bind_index(&mut self, index: &Expr) -> Bound<Box<Scalar>> {
+    fn bind_index(&mut self, array: &Scalar, index: &Expr) -> Bound<Box<Scalar>> {
         let index = self.bind(index)?;
         let start = index.start;
         let converted = self.convert(index, PgType::INT4, CastContext::Assignment)?;
         let error = || Error::of("42804", "array subscript must have type integer");
-        Ok(Box::new(converted.ok_or_else(error).at(start)?.scalar))
+        self.position_in(array, converted.ok_or_else(error).at(start)?.scalar).map(Box::new)
     }
 
     /// Binds `j['a'][0]`, which is `j #> ARRAY['a', '0']`.

@@ -340,6 +340,20 @@ impl Binder<'_> {
         if grouped.columns.contains(&id) || grouped.dependent.contains(&id) {
             return Ok(());
         }
+        // A system column of a table in an outer join reads its marker.
+        if let Some(table) = level
+            .scope
+            .tables
+            .iter()
+            .find(|table| table.marker == Some(id) && table.definition.is_some())
+            && let Some((_, start)) = self.uses.iter().find(|(used, _)| *used == id)
+        {
+            let message = format_args!(
+                "a system column of \"{}\" must appear in the GROUP BY clause",
+                table.name
+            );
+            return Err(BindError::new(*start, Error::of("42803", message)));
+        }
         // Aggregates and columns of other queries are in no table of this one.
         let Some((table, column)) = level.scope.name_of(id) else { return Ok(()) };
         let key = table.primary_key();

@@ -69,7 +69,8 @@ impl Binder<'_> {
             let call =
                 self.within(Clause::FromFunction, |binder| binder.bind_table_function(function))?;
             let named = if functions.len() == 1 { name.clone() } else { function_name(function) };
-            let mut types = alias.iter().flat_map(|alias| &alias.columns).flat_map(|column| &column.data_type);
+            let mut types =
+                alias.iter().flat_map(|alias| &alias.columns).flat_map(|column| &column.data_type);
             if types.any(|own| self.find_type(own).is_ok_and(|own| own.enum_id().is_some())) {
                 let error = Error::unsupported("an enum in a column definition list");
                 return Err(error.with_hint("Declare the column as text, and cast it.").into());

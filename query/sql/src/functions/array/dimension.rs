@@ -22,14 +22,29 @@ pub(super) const FUNCTIONS: &[Function] = &[
     Function::new("array_dims", |args| {
         each_length(args, |length| (length > 0).then(|| format!("[1:{length}]")))
     }),
-    Function::new("array_length", |args| bound(args, |length| length)),
-    Function::new("array_upper", |args| bound(args, |length| length)),
-    Function::new("array_lower", |args| bound(args, |_| 1)),
-    Function::new("generate_subscripts", |args| subscripts(args, true)),
-    Function::new("generate_subscripts_nodir", |args| subscripts(args, false)),
-    Function::new("array_position", |args| position(args, false)).typed().takes_null(),
-    Function::new("array_position_start", |args| position(args, true)).typed().takes_null(),
-    Function::new("array_positions", all_positions).typed().takes_null(),
+    Function::new("array_length", |args| bound(args, |length| (length > 0).then_some(length))),
+    Function::new("array_upper", |args| bound(args, |length| (length > 0).then_some(length))),
+    Function::new("array_lower", |args| bound(args, |length| (length > 0).then_some(1))),
+    Function::new("generate_subscripts", |args| subscripts(args, true, 1)),
+    Function::new("generate_subscripts_nodir", |args| subscripts(args, false, 1)),
+    Function::new("array_position", |args| position(args, false, 1)).typed().takes_null(),
+    Function::new("array_position_start", |args| position(args, true, 1)).typed().takes_null(),
+    Function::new("array_positions", |args| all_positions(args, 1)).typed().takes_null(),
+    // The same for vectors. Their first subscript is 0, and an empty one has a dimension.
+    Function::new("vector_array_ndims", |args| each_length(args, |_| Some(1))),
+    Function::new("vector_array_dims", |args| {
+        each_length(args, |length| Some(format!("[0:{}]", length - 1)))
+    }),
+    Function::new("vector_array_length", |args| bound(args, Some)),
+    Function::new("vector_array_upper", |args| bound(args, |length| Some(length - 1))),
+    Function::new("vector_array_lower", |args| bound(args, |_| Some(0))),
+    Function::new("vector_generate_subscripts", |args| subscripts(args, true, 0)),
+    Function::new("vector_generate_subscripts_nodir", |args| subscripts(args, false, 0)),
+    Function::new("vector_array_position", |args| position(args, false, 0)).typed().takes_null(),
+    Function::new("vector_array_position_start", |args| position(args, true, 0))
+        .typed()
+        .takes_null(),
+    Function::new("vector_array_positions", |args| all_positions(args, 0)).typed().takes_null(),
 ];
 
 /// Computes a value from the length of each array.
@@ -42,19 +57,19 @@ fn each_length<T: Output>(
     args.each_row(&mut |row| Ok(value(lists.value_length(row))))
 }
 
-/// Computes a bound of a dimension; NULL if the array is empty or does not have the dimension.
-fn bound(args: &Arguments, value: fn(i32) -> i32) -> Result<ArrayRef, Error> {
+/// Computes a bound of a dimension; NULL if the array does not have the dimension.
+fn bound(args: &Arguments, value: fn(i32) -> Option<i32>) -> Result<ArrayRef, Error> {
     let arrays = args.array(0)?;
     let lists = list_of(&arrays)?;
     let dimensions = args.reader::<i32>(1)?;
     args.each_row(&mut |row| {
         let length = lists.value_length(row);
-        Ok((dimensions.value(row) == 1 && length > 0).then(|| value(length)))
+        Ok(value(length).filter(|_| dimensions.value(row) == 1))
     })
 }
 
 /// Lists the subscripts of a dimension, downwards if the third argument is true.
-fn subscripts(args: &Arguments, directed: bool) -> Result<ArrayRef, Error> {
+fn subscripts(args: &Arguments, directed: bool, first: i32) -> Result<ArrayRef, Error> {
     let arrays = args.array(0)?;
     let lists = list_of(&arrays)?;
     let dimensions = args.reader::<Option<i32>>(1)?;
@@ -68,8 +83,8 @@ fn subscripts(args: &Arguments, directed: bool) -> Result<ArrayRef, Error> {
             _ => 0,
         };
         match down {
-            Some(true) => result.values().extend((1..=length).rev().map(Some)),
-            _ => result.values().extend((1..=length).map(Some)),
+            Some(true) => result.values().extend((first..first + length).rev().map(Some)),
+            _ => result.values().extend((first..first + length).map(Some)),
         }
         result.append(true);
     }
@@ -82,7 +97,7 @@ fn int_lists() -> ListBuilder<Int32Builder> {
 }
 
 /// Returns the subscript of the first element that equals the second argument, from a subscript on.
-fn position(args: &Arguments, from: bool) -> Result<ArrayRef, Error> {
+fn position(args: &Arguments, from: bool, first: i32) -> Result<ArrayRef, Error> {
     let arrays = args.array(0)?;
     let lists = list_of(&arrays)?;
     let order = element_comparison(args, lists.values(), 1)?;
@@ -91,16 +106,17 @@ fn position(args: &Arguments, from: bool) -> Result<ArrayRef, Error> {
         if lists.is_null(row) {
             return Ok(None);
         }
-        let start = starts.as_ref().map_or(Some(1), |starts| starts.value(row));
+        let start = starts.as_ref().map_or(Some(first), |starts| starts.value(row));
         let start = start.ok_or_else(|| Error::of("22004", "initial position must not be null"))?;
-        let own = positions(lists, row).enumerate().map(|(at, element)| (at as i32 + 1, element));
+        let own =
+            positions(lists, row).enumerate().map(|(at, element)| (at as i32 + first, element));
         let mut found = own.filter(|(at, element)| *at >= start && order(*element, row).is_eq());
         Ok(found.next().map(|(at, _)| at))
     })
 }
 
 /// Returns the subscripts of all elements that equal the second argument.
-fn all_positions(args: &Arguments) -> Result<ArrayRef, Error> {
+fn all_positions(args: &Arguments, first: i32) -> Result<ArrayRef, Error> {
     let arrays = args.array(0)?;
     let lists = list_of(&arrays)?;
     let order = element_comparison(args, lists.values(), 1)?;
@@ -108,7 +124,7 @@ fn all_positions(args: &Arguments) -> Result<ArrayRef, Error> {
     for row in 0..args.rows() {
         let own = positions(lists, row).enumerate();
         let found = own.filter(|(_, element)| order(*element, row).is_eq());
-        result.values().extend(found.map(|(at, _)| Some(at as i32 + 1)));
+        result.values().extend(found.map(|(at, _)| Some(at as i32 + first)));
         result.append(lists.is_valid(row));
     }
     Ok(Arc::new(result.finish()))

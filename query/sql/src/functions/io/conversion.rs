@@ -145,6 +145,9 @@ pub(in crate::functions) fn relabeled(
                 "combining records whose fields differ or are not known",
             ));
         }
+        (DataType::Int32 | DataType::UInt32, DataType::Utf8) => {
+            return Err(Error::unsupported("a cast to regcollation, regconfig or regdictionary"));
+        }
         (source, _) => {
             let message = format_args!("values of {source} are no values of {target}");
             return Err(Error::of("XX000", message));

@@ -37,6 +37,7 @@ const USER_OID_MIN: Oid = 10_000;
 /// Reads arrays with elements of this type.
 pub(super) fn read_arrays(
     element: PgType,
+    first_subscript: i32,
     values: BinaryValues<'_, '_>,
     excess: Excess<'_>,
 ) -> Result<ArrayRef, Error> {
@@ -48,7 +49,7 @@ pub(super) fn read_arrays(
             lengths.push(0);
             continue;
         };
-        let elements = take_elements(element, &mut data)?;
+        let elements = take_elements(element, first_subscript, &mut data)?;
         if !data.is_empty() {
             return Err(excess(at + 1));
         }
@@ -68,7 +69,7 @@ pub(super) fn read_arrays(
 }
 
 /// Takes an array off the data and returns its elements.
-fn take_elements(element: PgType, data: &mut &[u8]) -> Result<ArrayRef, Error> {
+fn take_elements(element: PgType, first_subscript: i32, data: &mut &[u8]) -> Result<ArrayRef, Error> {
     let dimensions = take_int(data)?;
     let flags = take_int(data)?;
     match dimensions {
@@ -92,7 +93,7 @@ fn take_elements(element: PgType, data: &mut &[u8]) -> Result<ArrayRef, Error> {
     check_element_type(element, Oid::from_be_bytes(take_bytes(data)?))?;
     let length = match dimensions {
         0 => 0,
-        1 => take_dimension(data)?,
+        1 => take_dimension(first_subscript, data)?,
         _ => return Err(Error::unsupported("an array of several dimensions")),
     };
     let improper =
@@ -115,8 +116,8 @@ fn check_element_type(wanted: PgType, given: Oid) -> Result<(), Error> {
     Err(Error::of("42804", message))
 }
 
-/// Takes the length of an array and its first subscript, which must be 1.
-fn take_dimension(data: &mut &[u8]) -> Result<i32, Error> {
+/// Takes the length of an array and its first subscript, which must be `wanted`.
+fn take_dimension(wanted: i32, data: &mut &[u8]) -> Result<i32, Error> {
     let (length, first) = (take_int(data)?, take_int(data)?);
     if !(0..=ELEMENTS_MAX).contains(&length) {
         let message = format_args!("array size exceeds the maximum allowed ({ELEMENTS_MAX})");
@@ -124,8 +125,8 @@ fn take_dimension(data: &mut &[u8]) -> Result<i32, Error> {
     }
     match first {
         _ if length == 0 => Ok(0),
-        1 => Ok(length),
-        _ => Err(Error::unsupported("an array whose first subscript is not 1")),
+        _ if first == wanted => Ok(length),
+        _ => Err(Error::unsupported(format_args!("an array whose first subscript is not {wanted}"))),
     }
 }
 

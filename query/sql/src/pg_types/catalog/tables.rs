@@ -16,8 +16,9 @@ const TYPES: &str = concat!(include_str!("data/types.tsv"), include_str!("data/t
 const CASTS: &str = include_str!("data/casts.tsv");
 const OPERATORS: &str = include_str!("data/operators.tsv");
 /// Functions of PostgreSQL, and those of TimescaleDB, which are written by hand.
-const PROCEDURES: [&str; 3] = [
+const PROCEDURES: [&str; 4] = [
     include_str!("data/procedures.tsv"),
+    include_str!("data/type_functions.tsv"),
     include_str!("data/time_series.tsv"),
     include_str!("data/toolkit.tsv"),
 ];

@@ -27,6 +27,19 @@ pub struct ZoneDatabase {
     digest: OnceLock<String>,
 }
 
+/// A zone at one moment.
+#[derive(Debug)]
+pub struct ZoneState {
+    /// Name, such as `Europe/Paris`.
+    pub name: String,
+    /// Abbreviation, such as `CEST`.
+    pub abbreviation: String,
+    /// Offset east of UTC.
+    pub offset_seconds: i32,
+    /// True during daylight saving time.
+    pub is_dst: bool,
+}
+
 impl ZoneDatabase {
     /// Returns the database of this process. The first call reads it.
     pub fn get() -> &'static Self {
@@ -42,6 +55,22 @@ impl ZoneDatabase {
     /// Returns IANA's name of the release, such as `2026a`.
     pub fn version(&self) -> &str {
         &self.version
+    }
+
+    /// Returns the state of each zone now.
+    pub fn current_states(&self) -> impl Iterator<Item = ZoneState> {
+        let now = jiff::Timestamp::now();
+        self.zones.values().map(move |zone| {
+            let rules =
+                jiff::tz::TimeZone::tzif(zone.name(), zone.tzif()).expect("the data is valid");
+            let state = rules.to_offset_info(now);
+            ZoneState {
+                name: zone.name().to_owned(),
+                abbreviation: state.abbreviation().to_owned(),
+                offset_seconds: state.offset().seconds(),
+                is_dst: state.dst().is_dst(),
+            }
+        })
     }
 
     /// Finds a zone by its name in upper or lower case.

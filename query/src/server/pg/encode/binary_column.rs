@@ -7,7 +7,7 @@ use arrow::{
         Array, ArrayRef, AsArray, BinaryArray, BooleanArray, Date32Array, Decimal128Array,
         Decimal256Array, Float32Array, Float64Array, Int16Array, Int32Array, Int64Array,
         IntervalMonthDayNanoArray, LargeBinaryArray, StringArray, StringViewArray,
-        Time64MicrosecondArray, TimestampMicrosecondArray, UInt32Array,
+        Time64MicrosecondArray, TimestampMicrosecondArray, UInt32Array, UInt64Array,
     },
     buffer::OffsetBuffer,
     compute::cast,
@@ -31,9 +31,6 @@ use crate::{Error, server::pg::frontend::Format};
 
 const CIDR: Oid = 650;
 const INET: Oid = 869;
-/// Types of arrays in the system catalog, whose first subscript is 0.
-const INT2VECTOR: Oid = 22;
-const OIDVECTOR: Oid = 30;
 
 /// Column of a batch, prepared for writing it row by row.
 pub(super) struct BinaryColumn {
@@ -48,6 +45,7 @@ enum Values {
     Int4(Int32Array),
     Int8(Int64Array),
     Oid(UInt32Array),
+    Lsn(UInt64Array),
     Float4(Float32Array),
     Float8(Float64Array),
     /// Numerics in binary form.
@@ -117,6 +115,7 @@ impl BinaryColumn {
             Values::Int4(array) => put(&array.value(row).to_be_bytes(), out),
             Values::Int8(array) => put(&array.value(row).to_be_bytes(), out),
             Values::Oid(array) => put(&array.value(row).to_be_bytes(), out),
+            Values::Lsn(array) => put(&array.value(row).to_be_bytes(), out),
             Values::Float4(array) => put(&array.value(row).to_be_bytes(), out),
             Values::Float8(array) => put(&array.value(row).to_be_bytes(), out),
             Values::Numeric(array) => put(array.value(row), out),
@@ -187,6 +186,7 @@ impl Values {
             DataType::Int32 => Self::Int4(array.as_primitive().clone()),
             DataType::Int64 => Self::Int8(array.as_primitive().clone()),
             DataType::UInt32 => Self::Oid(array.as_primitive().clone()),
+            DataType::UInt64 if pg_type == PgType::LSN => Self::Lsn(array.as_primitive().clone()),
             DataType::Float32 => Self::Float4(array.as_primitive().clone()),
             DataType::Float64 => Self::Float8(array.as_primitive().clone()),
             DataType::LargeBinary => Self::Numeric(array.as_binary().clone()),
@@ -317,7 +317,7 @@ impl ArrayValues {
         let column = Column::new(list.values(), element, Format::Binary, style)?;
         Ok(Self {
             element: element.oid,
-            first_subscript: u32::from(![INT2VECTOR, OIDVECTOR].contains(&pg_type.oid)),
+            first_subscript: u32::from(!pg_type.is_vector()),
             offsets: list.offsets().clone(),
             elements: Arc::clone(list.values()),
             column: Box::new(column),
@@ -331,15 +331,17 @@ impl ArrayValues {
 
     fn write(&self, row: usize, out: &mut Vec<u8>) {
         let range = self.range(row);
+        // Unlike an empty array, an empty vector has a dimension.
+        let has_dimension = !range.is_empty() || self.first_subscript == 0;
         let has_null = |nulls: &arrow::buffer::NullBuffer| {
             nulls.slice(range.start, range.len()).null_count() > 0
         };
         let has_null = self.elements.nulls().is_some_and(has_null);
         with_length(out, LENGTH_BYTES, |out| {
-            out.extend_from_slice(&u32::from(!range.is_empty()).to_be_bytes());
+            out.extend_from_slice(&u32::from(has_dimension).to_be_bytes());
             out.extend_from_slice(&u32::from(has_null).to_be_bytes());
             out.extend_from_slice(&self.element.to_be_bytes());
-            if !range.is_empty() {
+            if has_dimension {
                 out.extend_from_slice(&(range.len() as u32).to_be_bytes());
                 out.extend_from_slice(&self.first_subscript.to_be_bytes());
             }

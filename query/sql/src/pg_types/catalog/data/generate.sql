@@ -33,7 +33,7 @@ SELECT pg_temp.fields(pg_temp.type_name(castsource), pg_temp.type_name(casttarge
 FROM pg_cast
 ORDER BY castsource, casttarget;
 
--- A function is left out if only the server itself can call it, such as the input function of a type.
+-- The functions that SQL can call. Others, such as the input function of a type, take or return internal types.
 CREATE TEMP VIEW callable AS
 SELECT p.*, coalesce(proargmodes, array_fill('i'::"char", ARRAY[pronargs])) AS modes,
     coalesce(proallargtypes, proargtypes::oid[]) AS types
@@ -64,6 +64,16 @@ SELECT pg_temp.fields(p.oid::text, proname,
     CASE WHEN aggkind <> 'n' THEN aggnumdirectargs::text END)
 FROM callable p LEFT JOIN pg_aggregate ON aggfnoid = p.oid
 ORDER BY proname COLLATE "C", p.oid;
+
+-- The other functions that types and access methods refer to, with the first fields of procedures.tsv and no kernel.
+\o type_functions.tsv
+SELECT pg_temp.fields(oid::text, proname, '', prokind, pg_temp.type_names(proargtypes), pg_temp.type_name(prorettype),
+    left(proretset::text, 1), left(proisstrict::text, 1), provolatile)
+FROM pg_proc
+WHERE oid NOT IN (SELECT oid FROM callable) AND (proname ~ '^enum_(in|out|recv)$' OR oid IN (
+    SELECT unnest(ARRAY[typinput, typoutput, typreceive, typsend, typmodin, typmodout, typanalyze, typsubscript])
+    FROM pg_type UNION SELECT amhandler FROM pg_am))
+ORDER BY proname COLLATE "C", oid;
 
 -- OID, name, left type (empty for a prefix operator), right type, result type, OID of the function.
 \o operators.tsv
