@@ -42,6 +42,7 @@ pub mod server;
 mod session;
 mod settings;
 mod statements;
+mod statistics;
 mod string_interner;
 mod system_catalog;
 #[cfg(test)]

@@ -32,7 +32,8 @@ static CONNECTIONS: AtomicU64 = AtomicU64::new(0);
 #[derive(Clone, Debug)]
 pub struct Caller {
     address: Option<SocketAddr>,
-    encrypted: bool,
+    /// `None` for a plain connection.
+    cipher_suite: Option<rustls::CipherSuite>,
     connection: u64,
     /// The certificate, or the reason why it is not valid.
     certificate: Option<Result<ClientCertificate, Arc<str>>>,
@@ -61,7 +62,13 @@ impl Caller {
     /// Returns true if the connection uses TLS.
     #[must_use]
     pub const fn is_encrypted(&self) -> bool {
-        self.encrypted
+        self.cipher_suite.is_some()
+    }
+
+    /// Returns the name of the cipher suite, such as `TLS13_AES_256_GCM_SHA384`; `None` for a plain connection.
+    #[must_use]
+    pub fn cipher_suite(&self) -> Option<&'static str> {
+        self.cipher_suite?.as_str()
     }
 
     /// Returns the holder of the client's certificate. `None` if the client presented no valid certificate.
@@ -90,7 +97,7 @@ impl Caller {
         let key = crate::ids::CertificateId([0; 16]);
         let of_holder = |holder| ClientCertificate { holder, key, issued_ms: 0, home: None };
         let certificate = certificate.map(|holder| holder.map(of_holder));
-        Self { address: None, connection: 0, encrypted: true, certificate }
+        Self { address: None, connection: 0, cipher_suite: Some(rustls::CipherSuite::TLS13_AES_256_GCM_SHA384), certificate }
     }
 }
 
@@ -120,7 +127,7 @@ impl ServerStream {
     pub fn plain(stream: TcpStream) -> Self {
         let address = stream.peer_addr().ok();
         let connection = CONNECTIONS.fetch_add(1, Ordering::Relaxed);
-        let caller = Caller { address, connection, encrypted: false, certificate: None };
+        let caller = Caller { address, connection, cipher_suite: None, certificate: None };
         Self { io: Io::Plain(stream), caller, binding_hash: None, end: None }
     }
 
@@ -252,7 +259,8 @@ impl TlsServer {
         let chain = stream.get_ref().1.peer_certificates();
         let certificate = chain.map(|chain| loaded.identify(chain).map_err(Arc::from));
         let connection = CONNECTIONS.fetch_add(1, Ordering::Relaxed);
-        let caller = Caller { address, connection, encrypted: true, certificate };
+        let cipher_suite = stream.get_ref().1.negotiated_cipher_suite().map(|chosen| chosen.suite());
+        let caller = Caller { address, connection, cipher_suite, certificate };
         let stranger = self.closes_strangers && caller.holder().is_none();
         Ok(ServerStream {
             io: Io::Encrypted(Box::new(stream)),

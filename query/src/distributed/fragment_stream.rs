@@ -139,6 +139,12 @@ impl RemoteFragmentExec {
         if pieces.iter().any(|piece| self.is_fragile(&piece.fragment, &statement)) {
             statement.attempt.mark_fragile();
         }
+        if partition == 0 {
+            let database = statement.snapshot.image.catalog.database_id();
+            for scan in self.scans() {
+                statement.statistics.count_in_table(database, scan.spec().table, |table| table.scans += 1);
+            }
+        }
         let rows = stream::iter(pieces).then(move |piece| {
             let (fragment, context) = (Arc::clone(&self), Arc::clone(&context));
             fragment.run_piece(piece, context)

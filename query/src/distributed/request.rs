@@ -1,6 +1,6 @@
 //! Sends a fragment to one data node and decodes the response into record batches.
 
-use std::time::Instant;
+use std::{sync::Arc, time::Instant};
 
 use arrow_flight::{FlightData, decode::FlightRecordBatchStream, error::FlightError};
 use futures::{Stream, StreamExt, stream};
@@ -69,10 +69,20 @@ pub(super) async fn send(
     let messages =
         messages_until(open(statement, (fragment, &node.rpc), plan, deadline).await?, deadline);
     let mut report = NodeReport::default();
+    let statistics = Arc::clone(&statement.statistics);
+    let database = image.catalog.database_id();
+    // The figures of a join count for the table whose chunks the fragment was made for.
+    let table = fragment.chunks.first().and_then(|chunk| image.catalog.chunk(chunk.id)).map(|chunk| chunk.table);
     let data = messages.filter_map(move |message| {
         let data = message.map_err(|status| FlightError::Tonic(Box::new(status))).map(|message| {
             report.bytes += (message.header.len() + message.body.len()) as u64;
             report.elapsed_us = started.elapsed().as_micros() as u64;
+            if let Some((metrics, table)) = message.metrics.as_ref().zip(table) {
+                statistics.count_in_table(database, table, |table| {
+                    table.rows_read += metrics.rows;
+                    table.blocks_read += metrics.blocks.saturating_sub(metrics.blocks_skipped);
+                });
+            }
             report.node = message.metrics.or(report.node.take());
             place.put(report.clone());
             if message.header.is_empty() && message.body.is_empty() {

@@ -11,7 +11,7 @@ use hypertide_proto::client::Channels;
 use hypertide_storage::ScanShortcuts;
 
 use super::{LatencyTracker, PlanAttempt, SnapshotLease, Suspects, TableUses};
-use crate::{Snapshot, worker_pool::WorkerPool};
+use crate::{Snapshot, statistics::NodeStatistics, worker_pool::WorkerPool};
 
 /// Facts about the statement that its execution nodes need; an extension of the session configuration.
 #[derive(Clone)]
@@ -26,6 +26,7 @@ pub(crate) struct StatementContext {
     pub(crate) attempt: Arc<PlanAttempt>,
     /// Response times of the data nodes.
     pub(crate) latencies: LatencyTracker,
+    pub(crate) statistics: Arc<NodeStatistics>,
     /// Threads that plan and run the statement.
     pub(crate) queries: Arc<WorkerPool>,
     /// Accounts for the plans of the statement until it ends.

@@ -52,7 +52,7 @@ use super::{
     plan_cache::{JoinCache, PlanCache},
     rules::{JoinSpilling, PhysicalRule, all_rules, own_rules, prepare_expressions, spill_joins},
 };
-use crate::{
+use crate::{statistics::NodeStatistics, 
     OwnRows, Snapshot,
     distributed::{PlanAttempt, StatementContext},
     worker_pool::cores,
@@ -192,6 +192,12 @@ impl QueryContext {
     /// Returns the context of queries whose rows the transaction block does not see, and so cannot have copied.
     pub(crate) fn without_block_reads(&self) -> Self {
         Self::new(&self.setup, StatementContext { block_reads: None, ..self.statement().clone() })
+    }
+
+    /// Returns the context for scans that the statistics views do not show.
+    pub(crate) fn without_statistics(&self) -> Self {
+        let statistics = Arc::new(NodeStatistics::new(Arc::clone(&self.statement().catalog)));
+        Self::new(&self.setup, StatementContext { statistics, ..self.statement().clone() })
     }
 
     /// Returns the context of one run of a query's plan.

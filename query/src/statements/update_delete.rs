@@ -124,6 +124,7 @@ async fn delete_by_condition(
     let change = reading.change;
     let count = reading.count().await?;
     change.check_order(count)?;
+    writer.changes_of(&change.table).deleted += count;
     writer.replace(&change.table, exact.tombstones(change.frame), &[], change.deadline).await?;
     Ok(ChangedRows { count, ..ChangedRows::default() })
 }
@@ -169,6 +170,11 @@ pub(crate) async fn merge(
             writer.note_deleted(table, &old(MergeKind::Delete)?)?;
             writer.note_updated(table, &old(MergeKind::Update)?, &new(MergeKind::Update)?)?;
             writer.note_inserted(table, &new(MergeKind::Insert)?)?;
+        } else {
+            let changes = writer.changes_of(table);
+            changes.deleted += is(&[MergeKind::Delete]).true_count() as u64;
+            changes.updated += is(&[MergeKind::Update]).true_count() as u64;
+            changes.inserted += is(&[MergeKind::Insert]).true_count() as u64;
         }
         replacement.add_old(gone.project(&columns)?).await?;
         replacement.add_new(added).await?;

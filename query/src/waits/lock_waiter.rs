@@ -165,7 +165,7 @@ impl LockWaiter {
     }
 
     /// Waits until someone cancels the running statement, or its client has gone.
-    pub(super) async fn interrupted(&self) {
+    pub(crate) async fn interrupted(&self) {
         let backend = self.lock().backend.clone();
         match backend {
             Some(backend) => backend.interrupted().await,

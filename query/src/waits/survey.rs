@@ -15,6 +15,7 @@ use hypertide_meta::catalog::LockOwner;
 use hypertide_proto::{
     error::{Code, RpcError},
     ids::{AccessId, TableId, TxnId},
+    version::ClusterVersion,
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
@@ -22,6 +23,7 @@ use super::{Blocker, LockTarget, LockWaiter, WaitRegistry};
 use crate::{
     Error,
     backends::{BackendReport, BackendSignal, Backends},
+    statistics::{ResetTarget, StatisticsReport},
 };
 
 /// Time limit for an answer that needs no wait.
@@ -36,6 +38,9 @@ pub(crate) enum SessionQuestion {
     Waits,
     /// Also lists the backends.
     Activity,
+    /// Lists only the backends and the counters.
+    Statistics,
+    ResetStatistics(ResetTarget),
     /// Lists the sessions, and those of these waits that have looked at their locks again.
     Confirm(Vec<u64>),
     /// Lists only the backend with this pid, and sends it a signal unless it has another role than `only_role`.
@@ -50,6 +55,8 @@ pub(crate) struct NodeReport {
     pub(crate) writers: Vec<(TableId, LockOwner, i32)>,
     pub(crate) waits: Vec<WaitReport>,
     pub(crate) backends: Vec<BackendReport>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) statistics: Option<StatisticsReport>,
 }
 
 /// A session with its open transactions.
@@ -83,13 +90,18 @@ pub(crate) struct SessionSurvey {
     pub(crate) reports: BTreeMap<AccessId, NodeReport>,
     /// Nodes that did not answer.
     pub(crate) silent: BTreeMap<AccessId, RpcError>,
+    /// Sums of the counters, if the question asked for them.
+    pub(crate) statistics: StatisticsReport,
     pids: BTreeMap<SessionKey, i32>,
     coordinators: BTreeMap<TxnId, SessionKey>,
     awaited: BTreeMap<SessionKey, SessionKey>,
 }
 
 impl SessionSurvey {
-    pub(super) fn add(&mut self, node: AccessId, report: NodeReport) {
+    pub(super) fn add(&mut self, node: AccessId, mut report: NodeReport) {
+        if let Some(counters) = report.statistics.take() {
+            self.statistics += counters;
+        }
         for session in &report.sessions {
             let key = (node, session.number);
             self.pids.insert(key, session.pid);
@@ -146,6 +158,26 @@ impl WaitRegistry {
             client.warn_once(format!(
                 "access node {node} does not respond: its sessions are not shown"
             ));
+        }
+        survey
+    }
+
+    /// Asks all access nodes for their backends and counters.
+    pub(crate) async fn survey_statistics(&self, client: &LockWaiter) -> SessionSurvey {
+        self.ask_about_counters(client, SessionQuestion::Statistics, "shown").await
+    }
+
+    /// Sets counters to 0 on all access nodes.
+    pub(crate) async fn reset_statistics(&self, client: &LockWaiter, target: ResetTarget) {
+        self.ask_about_counters(client, SessionQuestion::ResetStatistics(target), "reset").await;
+    }
+
+    async fn ask_about_counters(&self, client: &LockWaiter, question: SessionQuestion, effect: &str) -> SessionSurvey {
+        let all_count = self.catalog.image().catalog.cluster_version() >= ClusterVersion::DATABASES;
+        let survey = self.survey(|node| (all_count || node == self.own).then(|| question.clone())).await;
+        for node in self.nodes().iter().filter(|node| !survey.reports.contains_key(node)) {
+            let reason = if all_count { "does not respond" } else { "may have an older version" };
+            client.warn_once(format!("access node {node} {reason}: its statistics are not {effect}"));
         }
         survey
     }
@@ -212,6 +244,15 @@ impl WaitRegistry {
             SessionQuestion::Activity => {
                 let backends = self.backends.all().iter().map(|backend| backend.report()).collect();
                 NodeReport { backends, ..self.report() }
+            }
+            SessionQuestion::Statistics => NodeReport {
+                backends: self.backends.all().iter().map(|backend| backend.report()).collect(),
+                statistics: Some(self.statistics.report()),
+                ..NodeReport::default()
+            },
+            SessionQuestion::ResetStatistics(target) => {
+                self.statistics.reset(target);
+                NodeReport::default()
             }
             SessionQuestion::Confirm(ids) => {
                 let deadline = Instant::now() + Duration::from_millis(CONFIRM_TIMEOUT_MS);

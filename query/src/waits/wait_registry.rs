@@ -18,7 +18,7 @@ use super::{
     lock_waiter::WaitingSession,
     survey::{self, NodeReport, WaitReport},
 };
-use crate::{Error, backends::Backends};
+use crate::{Error, backends::Backends, statistics::NodeStatistics};
 
 /// Time between two searches for a wait that has outlasted its `deadlock_timeout`.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
@@ -34,6 +34,7 @@ pub(crate) struct WaitRegistry {
     pub(super) catalog: Arc<dyn CatalogWriter>,
     pub(super) peers: Option<SessionPeers>,
     pub(crate) backends: Arc<Backends>,
+    pub(crate) statistics: Arc<NodeStatistics>,
     writers: WriterList,
     runtime: Handle,
     state: Mutex<RegistryState>,
@@ -73,6 +74,7 @@ impl WaitRegistry {
             catalog: Arc::clone(catalog),
             peers,
             backends: Arc::new(Backends::of_node(own)),
+            statistics: Arc::new(NodeStatistics::new(Arc::clone(catalog))),
             writers,
             runtime: runtime.clone(),
             state: Mutex::default(),
@@ -173,7 +175,7 @@ impl WaitRegistry {
         let writers = (self.writers)();
         // Last, so that a session that still waits has held all the above meanwhile.
         let waits = self.lock().waits.values().map(|wait| wait.report.clone()).collect();
-        NodeReport { sessions, writers, waits, backends: Vec::new() }
+        NodeReport { sessions, writers, waits, ..NodeReport::default() }
     }
 
     fn lock(&self) -> MutexGuard<'_, RegistryState> {

@@ -210,6 +210,7 @@ impl CallLogins {
         let account = self.logins.account(&role)?;
         let seat =
             self.logins.engine.backends.enter(&account, Protocol::Flight, caller.address())?;
+        seat.backend.set_cipher_suite(caller.cipher_suite());
         Ok((seat, renewed))
     }
 

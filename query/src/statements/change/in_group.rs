@@ -62,9 +62,14 @@ pub(super) async fn run(
                 break;
             }
         }
+        let is_update = plan.assigned.is_some();
         match group_commit::commit(frame, plan).await {
             PointOutcome::Committed { rows, index } => {
                 session.changed_at(index);
+                session.count_in_table(row.0, |table| match is_update {
+                    true => table.updated += rows,
+                    false => table.deleted += rows,
+                });
                 return Ok(Some(rows));
             }
             PointOutcome::Failed(error) => return Err(error),

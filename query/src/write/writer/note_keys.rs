@@ -1,10 +1,11 @@
 //! Notes changed rows for their [foreign keys](crate::write::references). Costs nothing for a table without any.
+//! Also counts the rows.
 
 use arrow::array::RecordBatch;
 use hypertide_meta::catalog::Table;
 
 use super::Writer;
-use crate::{Error, write::write_context::WriteContext};
+use crate::{Error, statistics::TableCounters, write::write_context::WriteContext};
 
 impl Writer {
     /// Returns the handles of the transaction. Its catalog has the changes of the block even during COMMIT.
@@ -13,11 +14,13 @@ impl Writer {
     }
 
     pub(crate) fn note_inserted(&mut self, table: &Table, rows: &RecordBatch) -> Result<(), Error> {
+        self.changes_of(table).inserted += rows.num_rows() as u64;
         self.references.note_references(table, None, rows, &self.context.disk)
     }
 
     /// Notes rows that have at least the columns of the unique keys.
     pub(crate) fn note_deleted(&mut self, table: &Table, rows: &RecordBatch) -> Result<(), Error> {
+        self.changes_of(table).deleted += rows.num_rows() as u64;
         self.note_removals(table, rows, None)
     }
 
@@ -28,8 +31,17 @@ impl Writer {
         old: &RecordBatch,
         new: &RecordBatch,
     ) -> Result<(), Error> {
+        self.changes_of(table).updated += new.num_rows() as u64;
         self.references.note_references(table, Some(old), new, &self.context.disk)?;
         self.note_removals(table, old, Some(new))
+    }
+
+    /// Returns counters for the rows that the running statement changes in a table.
+    pub(crate) fn changes_of(&mut self, table: &Table) -> &mut TableCounters {
+        if self.changes.last().is_none_or(|(id, _)| *id != table.id) {
+            self.changes.push((table.id, TableCounters::default()));
+        }
+        &mut self.changes.last_mut().expect("the table has the last entry").1
     }
 
     fn note_removals(

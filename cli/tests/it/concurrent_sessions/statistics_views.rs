@@ -1,0 +1,63 @@
+//! The statistics views, while sessions of several access nodes work.
+
+use bytes::Bytes;
+use futures::SinkExt as _;
+use tokio_postgres::Client;
+
+use super::{count, run, sqlstate};
+use crate::cluster::Cluster;
+
+const CHANGES: &str = "n_tup_ins, n_tup_upd, n_tup_del, n_live_tup FROM pg_stat_user_tables";
+
+async fn figures(client: &Client, selected: &str) -> Vec<i64> {
+    let row = client.query_one(&format!("SELECT {selected}"), &[]).await.expect(selected);
+    (0..row.len()).map(|at| row.get(at)).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_figures_cover_all_access_nodes_and_all_ways_to_write() {
+    let cluster = Cluster::start(3, 1);
+    let first = cluster.connect("a1").await;
+    let second = cluster.connect("a2").await;
+    let observer = cluster.connect("a3").await;
+    run(&first, "CREATE TABLE t (id int PRIMARY KEY, n int)").await;
+    let merge = "MERGE INTO t USING (VALUES (3), (4), (30)) s (id) ON t.id = s.id WHEN MATCHED AND t.id = 3 THEN DELETE \
+                 WHEN MATCHED THEN UPDATE SET n = 2 WHEN NOT MATCHED THEN INSERT VALUES (s.id, 0)";
+    let steps = [
+        ("INSERT INTO t SELECT i, 0 FROM generate_series(1, 10) i", [10, 0, 0, 10]),
+        ("INSERT INTO t VALUES (11, 0)", [11, 0, 0, 11]),
+        ("UPDATE t SET n = 1 WHERE id = 1", [11, 1, 0, 11]),
+        ("UPDATE t SET n = 1 WHERE id < 4", [11, 4, 0, 11]),
+        ("DELETE FROM t WHERE id = 1", [11, 4, 1, 10]),
+        (
+            "INSERT INTO t VALUES (1, 0), (2, 0) ON CONFLICT (id) DO UPDATE SET n = 5",
+            [12, 5, 1, 11],
+        ),
+        (merge, [13, 6, 2, 11]),
+        ("BEGIN; INSERT INTO t VALUES (40, 0); ROLLBACK", [14, 6, 2, 11]),
+        ("DELETE FROM t", [14, 6, 13, 0]),
+    ];
+    for ((sql, expected), client) in steps.into_iter().zip([&first, &second].into_iter().cycle()) {
+        run(client, sql).await;
+        assert_eq!(figures(&observer, CHANGES).await, expected, "{sql}");
+    }
+    run(&observer, "SELECT pg_stat_reset()").await;
+    let mut copy = Box::pin(second.copy_in("COPY t FROM STDIN").await.unwrap());
+    copy.send(Bytes::from_static(b"1\t0\n2\t0\n")).await.unwrap();
+    copy.as_mut().finish().await.unwrap();
+    assert_eq!(figures(&observer, CHANGES).await, [2, 0, 0, 2]);
+    assert_eq!(count(&first, "pg_class WHERE relname = 't' AND reltuples = 2").await, 1);
+
+    run(&observer, "BEGIN; SELECT pg_stat_reset()").await;
+    run(&first, "TABLE t").await;
+    run(&second, "BEGIN; TABLE t; TABLE t; COMMIT").await;
+    run(&second, "BEGIN; ROLLBACK").await;
+    assert_eq!(sqlstate(&first, "TABLE missing").await, "42P01");
+    let database = "xact_commit, xact_rollback, tup_returned FROM pg_stat_database WHERE datname = current_database()";
+    assert_eq!(figures(&observer, database).await, [2, 2, 6]);
+    let scans = "seq_scan, seq_tup_read, pg_stat_get_numscans(relid) FROM pg_stat_all_tables";
+    assert_eq!(figures(&observer, scans).await, [3, 6, 3]);
+
+    run(&first, "CREATE ROLE reader").await;
+    assert_eq!(sqlstate(&first, "SET ROLE reader; SELECT pg_stat_reset()").await, "42501");
+}

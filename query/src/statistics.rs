@@ -1,0 +1,189 @@
+//! Counters of the work that this access node has done for each database and table, for `pg_stat_database` and its like.
+//!
+//! They live in memory, and begin at 0 when the node starts. Counting takes one short lock and no message. A statement that
+//! reads a view asks all access nodes, and adds their counters.
+
+pub(crate) mod row_counts;
+
+use std::{
+    collections::BTreeMap,
+    ops::AddAssign,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use chrono::{DateTime, Utc};
+use hypertide_meta::{CatalogWriter, catalog::DatabaseId};
+use hypertide_proto::ids::TableId;
+use serde::{Deserialize, Serialize};
+
+use row_counts::RowCounts;
+
+/// Least number of entries at which those of dropped objects are removed.
+const SWEPT_ENTRIES_MIN: usize = 1024;
+
+/// The counters of an access node.
+#[derive(Debug)]
+pub(crate) struct NodeStatistics {
+    pub(crate) started_at: DateTime<Utc>,
+    pub(crate) row_counts: RowCounts,
+    catalog: Arc<dyn CatalogWriter>,
+    counters: Mutex<StatisticsReport>,
+}
+
+/// The counters of one access node, or their sums.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct StatisticsReport {
+    pub(crate) databases: BTreeMap<DatabaseId, DatabaseCounters>,
+    tables: BTreeMap<TableId, TableCounters>,
+    /// Number of entries after the last sweep.
+    #[serde(skip)]
+    swept_entries: usize,
+}
+
+/// The work in a database.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct DatabaseCounters {
+    pub(crate) commits: u64,
+    pub(crate) rollbacks: u64,
+    pub(crate) deadlocks: u64,
+    pub(crate) sessions: u64,
+    pub(crate) session_time: Duration,
+    pub(crate) active_time: Duration,
+    pub(crate) idle_in_block_time: Duration,
+    /// Sums over all tables, also those that no longer exist.
+    pub(crate) tables: TableCounters,
+    pub(crate) reset_at: Option<DateTime<Utc>>,
+}
+
+/// The work on a table. As in PostgreSQL, changed rows also count if their transaction block rolls back.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct TableCounters {
+    pub(crate) scans: u64,
+    /// Rows that data nodes have sent, after their filters and aggregates.
+    pub(crate) rows_read: u64,
+    /// Blocks of segments that data nodes could not skip.
+    pub(crate) blocks_read: u64,
+    pub(crate) inserted: u64,
+    pub(crate) updated: u64,
+    pub(crate) deleted: u64,
+}
+
+/// The counters that a reset sets to 0.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) enum ResetTarget {
+    /// A database and its tables.
+    Database(DatabaseId),
+    Table(TableId),
+}
+
+impl NodeStatistics {
+    pub(crate) fn new(catalog: Arc<dyn CatalogWriter>) -> Self {
+        Self {
+            started_at: Utc::now(),
+            row_counts: RowCounts::default(),
+            catalog,
+            counters: Mutex::default(),
+        }
+    }
+
+    pub(crate) fn count_in_database(
+        &self,
+        database: DatabaseId,
+        count: impl FnOnce(&mut DatabaseCounters),
+    ) {
+        count(self.lock().databases.entry(database).or_default());
+    }
+
+    pub(crate) fn count_in_table(
+        &self,
+        database: DatabaseId,
+        table: TableId,
+        count: impl Fn(&mut TableCounters),
+    ) {
+        let mut counters = self.lock();
+        count(&mut counters.databases.entry(database).or_default().tables);
+        count(counters.tables.entry(table).or_default());
+    }
+
+    pub(crate) fn report(&self) -> StatisticsReport {
+        self.lock().clone()
+    }
+
+    pub(crate) fn reset(&self, target: ResetTarget) {
+        let image = self.catalog.image();
+        let mut counters = self.lock();
+        match target {
+            ResetTarget::Table(table) => _ = counters.tables.remove(&table),
+            ResetTarget::Database(database) => {
+                counters
+                    .tables
+                    .retain(|table, _| image.catalog.scope_of(*table).database != database);
+                counters.databases.insert(
+                    database,
+                    DatabaseCounters { reset_at: Some(Utc::now()), ..DatabaseCounters::default() },
+                );
+            }
+        }
+    }
+
+    /// Locks the counters. Each time that their number has doubled, it removes those of dropped objects.
+    fn lock(&self) -> MutexGuard<'_, StatisticsReport> {
+        let mut counters = self.counters.lock().unwrap_or_else(PoisonError::into_inner);
+        if counters.entries() >= SWEPT_ENTRIES_MIN.max(2 * counters.swept_entries) {
+            let image = self.catalog.image();
+            counters.tables.retain(|id, _| image.catalog.table(*id).is_some());
+            counters.databases.retain(|id, _| image.catalog.database(*id).is_some());
+            counters.swept_entries = counters.entries();
+        }
+        counters
+    }
+}
+
+impl StatisticsReport {
+    pub(crate) fn of_table(&self, table: TableId) -> TableCounters {
+        self.tables.get(&table).copied().unwrap_or_default()
+    }
+
+    fn entries(&self) -> usize {
+        self.tables.len() + self.databases.len()
+    }
+}
+
+impl AddAssign for StatisticsReport {
+    fn add_assign(&mut self, other: Self) {
+        for (id, counters) in other.databases {
+            *self.databases.entry(id).or_default() += counters;
+        }
+        for (id, counters) in other.tables {
+            *self.tables.entry(id).or_default() += counters;
+        }
+    }
+}
+
+impl AddAssign for DatabaseCounters {
+    fn add_assign(&mut self, other: Self) {
+        self.commits += other.commits;
+        self.rollbacks += other.rollbacks;
+        self.deadlocks += other.deadlocks;
+        self.sessions += other.sessions;
+        self.session_time += other.session_time;
+        self.active_time += other.active_time;
+        self.idle_in_block_time += other.idle_in_block_time;
+        self.tables += other.tables;
+        self.reset_at = self.reset_at.max(other.reset_at);
+    }
+}
+
+impl AddAssign for TableCounters {
+    fn add_assign(&mut self, other: Self) {
+        self.scans += other.scans;
+        self.rows_read += other.rows_read;
+        self.blocks_read += other.blocks_read;
+        self.inserted += other.inserted;
+        self.updated += other.updated;
+        self.deleted += other.deleted;
+    }
+}
