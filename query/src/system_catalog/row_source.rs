@@ -1,5 +1,7 @@
 //! Sources of the rows of system tables: adapters that let functions with different inputs and row types stand in one list.
 
+use std::sync::Arc;
+
 use arrow::array::RecordBatch;
 use hypertide_meta::{CatalogWriter, Image};
 use hypertide_proto::wire::meta::StatusReply;
@@ -8,6 +10,8 @@ use tokio::sync::OnceCell;
 use super::{
     pg_catalog::routines::ListedRoutine,
     typed_row::{TypedBatchBuilder, TypedColumn, TypedRow},
+    views::activity::prepared::StatementList,
+    views::cursors::CursorDeclaration,
 };
 use crate::{
     Error, Settings, Snapshot,
@@ -22,10 +26,14 @@ pub(crate) struct SystemTableContext<'a> {
     /// Rights of the current user.
     pub(crate) rights: &'a Rights,
     pub(crate) settings: &'a Settings,
+    pub(crate) cursors: &'a [Arc<CursorDeclaration>],
     pub(crate) waits: &'a WaitRegistry,
     pub(crate) waiter: &'a LockWaiter,
     /// The sessions of all access nodes, once a table of the statement has needed them.
     pub(crate) survey: &'a OnceCell<SessionSurvey>,
+    /// The counters of all access nodes, once a table of the statement has needed them.
+    pub(crate) statistics: &'a OnceCell<SessionSurvey>,
+    pub(crate) prepared: &'a StatementList,
     /// Asks the leader for the status of the cluster.
     pub(crate) catalog: &'a dyn CatalogWriter,
     /// The administrative functions.
@@ -47,6 +55,11 @@ pub(super) trait RowSource: Sync {
         false
     }
 
+    /// Like [`Self::needs_survey`], for the statistics of the context.
+    fn needs_statistics(&self) -> bool {
+        false
+    }
+
     fn compute_batch(
         &self,
         context: &SystemTableContext<'_>,
@@ -54,7 +67,7 @@ pub(super) trait RowSource: Sync {
     ) -> Result<RecordBatch, Error>;
 }
 
-/// Rows from the newest catalog image.
+/// Rows from the newest catalog image, or from that of a read-only REPEATABLE READ transaction.
 pub(super) struct FromImage<R>(pub(super) fn(&Image) -> Vec<R>);
 
 impl<R: TypedRow> RowSource for FromImage<R> {
@@ -67,7 +80,7 @@ impl<R: TypedRow> RowSource for FromImage<R> {
         context: &SystemTableContext<'_>,
         _: Option<&StatusReply>,
     ) -> Result<RecordBatch, Error> {
-        R::batch(&self.0(&context.snapshot.image))
+        R::batch(&self.0(context.snapshot.defining()))
     }
 }
 
@@ -145,6 +158,32 @@ impl<R: TypedRow> RowSource for FromSurvey<R> {
         _: Option<&StatusReply>,
     ) -> Result<RecordBatch, Error> {
         R::batch(&self.0(context, context.survey.get().expect("`needs_survey` asks for it")))
+    }
+}
+
+/// Rows with the counters of all access nodes.
+pub(super) struct FromStatistics<R>(
+    pub(super) fn(&SystemTableContext<'_>, &SessionSurvey) -> Vec<R>,
+);
+
+impl<R: TypedRow> RowSource for FromStatistics<R> {
+    fn columns(&self) -> &'static [TypedColumn] {
+        R::COLUMNS
+    }
+
+    fn needs_statistics(&self) -> bool {
+        true
+    }
+
+    fn compute_batch(
+        &self,
+        context: &SystemTableContext<'_>,
+        _: Option<&StatusReply>,
+    ) -> Result<RecordBatch, Error> {
+        R::batch(&self.0(
+            context,
+            context.statistics.get().expect("`needs_statistics` asks for it"),
+        ))
     }
 }
 

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use tokio_postgres::{Client, Row, error::SqlState};
+use tokio_postgres::{Client, Row};
 
-use super::{NameSet, find_literals};
+use super::NameSet;
 
 /// Calls with names of functions, arguments or schemas that `pg_proc` does not show.
 const UNLISTED_CALLS: [&str; 10] = [
@@ -69,15 +69,9 @@ fn add_function(function: &Row, type_names: &BTreeMap<u32, &str>, names: &mut Na
 }
 
 async fn add_columns(client: &Client, names: &mut NameSet) {
-    let mut relations: NameSet = query(client, VIEWS).await.iter().map(|row| row.get(0)).collect();
-    // `pg_class` has no rows for the tables of `pg_catalog`.
-    relations
-        .extend(find_literals("query/src", "pg_").iter().map(|name| format!("pg_catalog.{name}")));
+    let relations: NameSet = query(client, VIEWS).await.iter().map(|row| row.get(0)).collect();
     for relation in relations {
-        let statement = match client.prepare(&format!("SELECT * FROM {relation}")).await {
-            Err(error) if error.code() == Some(&SqlState::UNDEFINED_TABLE) => continue,
-            prepared => prepared.expect(&relation),
-        };
+        let statement = client.prepare(&format!("SELECT * FROM {relation}")).await.expect(&relation);
         for column in statement.columns() {
             names.insert(format!("column {relation}.{} {}", column.name(), column.type_().name()));
         }

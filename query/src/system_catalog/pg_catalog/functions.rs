@@ -15,10 +15,12 @@ use super::{
 use crate::{
     planner::catalog_function::entry::{
         FunctionEntry, FunctionInContext,
-        ScalarBody::{TextsWithNulls, CheckedBigint, CheckedOid, CheckedText, Flag, Integer, Oid, Text},
+        ScalarBody::{
+            CheckedBigint, CheckedOid, CheckedText, Flag, Integer, Oid, Text, TextsWithNulls,
+        },
         find_entry, function, input, output,
     },
-    system_catalog::{foreign_key_ddl, row_expression, view_query},
+    system_catalog::{foreign_key_ddl, row_expression},
 };
 
 type Values<'a> = &'a [ScalarValue];
@@ -90,7 +92,7 @@ const FUNCTIONS: &[FunctionEntry<Relations>] = &[
     function("pg_get_function_result", Text(function_result)),
     // No function is written in SQL.
     function("pg_get_function_sqlbody", Text(|_, _| None)),
-    function("pg_get_ruledef", Text(rule_definition)),
+    function("pg_get_ruledef", CheckedText(rule_definition)),
     function("pg_get_triggerdef", Text(restore_steps::trigger_definition)),
     function(
         "pg_get_functiondef",
@@ -153,11 +155,11 @@ fn view_definition(image: &Relations, values: Values<'_>) -> Result<Option<Strin
     Ok(view.map(|view| portable_text::of_view(image, view)).transpose()?.or_else(of_system))
 }
 
-fn rule_definition(image: &Relations, values: Values<'_>) -> Option<String> {
-    let relation = oid::relation(image, number(values, 0)?)?;
-    let name = view_query::full_name(relation.schema(), relation.name());
-    let query = view_query::current_text(&image.catalog, relation.as_view()?);
-    Some(format!("CREATE RULE \"_RETURN\" AS\n    ON SELECT TO {name} DO INSTEAD {query};"))
+fn rule_definition(image: &Relations, values: Values<'_>) -> Result<Option<String>, crate::Error> {
+    let name = number(values, 0).and_then(|view| oid::name(image, view));
+    Ok(name.zip(view_definition(image, values)?).map(|(name, query)| {
+        format!("CREATE RULE \"_RETURN\" AS\n    ON SELECT TO {name} DO INSTEAD {query}")
+    }))
 }
 
 /// Returns the definition of an index, or of its column with the number in the second argument.

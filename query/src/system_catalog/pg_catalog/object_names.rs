@@ -1,15 +1,21 @@
-//! Input and output functions of the types whose values are OIDs of relations, schemas and roles: `regclass`, `regnamespace`
-//! and `regrole`.
+//! Input and output functions of the types whose values are OIDs of relations, schemas, roles and functions: `regclass`,
+//! `regnamespace`, `regrole` and `regprocedure`.
 
+use arrow::{array::AsArray as _, datatypes::UInt32Type};
 use datafusion::common::ScalarValue;
+use hypertide_meta::catalog::Relation;
+use hypertide_sql::{
+    functions::io::find_type,
+    pg_types::pg_type::{Oid, PgType},
+};
 
 use super::{
-    database,
+    database, extensions,
     functions::{number, text},
     oid::{self, Relations},
-    roles,
+    roles, routines, tables,
 };
-use crate::Error;
+use crate::{Error, system_catalog::user_types::sql_name};
 
 /// Text of the OID 0.
 const NONE: &str = "-";
@@ -56,6 +62,21 @@ pub(super) fn relation_out(relations: &Relations, values: &[ScalarValue]) -> Opt
     write(values, |oid| oid::name(relations, oid))
 }
 
+/// Writes the elements of a `regclass[]`.
+pub(super) fn relations_out(
+    relations: &Relations,
+    values: &[ScalarValue],
+) -> Option<Vec<Option<String>>> {
+    let [ScalarValue::List(list)] = values else { return None };
+    let oids = list.iter().next()??;
+    Some(
+        oids.as_primitive::<UInt32Type>()
+            .iter()
+            .map(|oid| relation_out(relations, &[oid.into()]))
+            .collect(),
+    )
+}
+
 /// `regnamespacein(text)`.
 pub(super) fn schema_in(
     relations: &Relations,
@@ -86,4 +107,102 @@ pub(super) fn role_in(relations: &Relations, values: &[ScalarValue]) -> Result<O
 /// `regroleout(regrole)`.
 pub(super) fn role_out(relations: &Relations, values: &[ScalarValue]) -> Option<String> {
     write(values, |oid| roles::name(relations, oid).map(|name| oid::quoted(&name)))
+}
+
+/// `regprocedurein(text)`.
+pub(super) fn procedure_in(
+    relations: &Relations,
+    values: &[ScalarValue],
+) -> Result<Option<i64>, Error> {
+    let find = |text: &str| {
+        let (name, types) = text.trim().strip_suffix(')')?.split_once('(')?;
+        let (schema, name) = oid::split(name);
+        let types: Vec<Oid> = types
+            .trim()
+            .split_terminator(',')
+            .map(|name| find_type(name).ok())
+            .collect::<Option<_>>()?;
+        let mut named = routines::list_all(relations.routines).filter(|known| {
+            known.name == name && schema.as_deref().is_none_or(|schema| schema == known.schema())
+        });
+        named.find(|known| known.arguments == types).map(|known| known.oid.into())
+    };
+    read(values, find, |name| {
+        Error::of("42883", format_args!("function \"{name}\" does not exist"))
+    })
+}
+
+/// `regprocedureout(regprocedure)`.
+pub(super) fn procedure_out(relations: &Relations, values: &[ScalarValue]) -> Option<String> {
+    write(values, |oid| routines::procedure(relations, oid).map(routines::signature))
+}
+
+/// `pg_describe_object(catalog, object, column)`.
+pub(super) fn describe_object(
+    relations: &Relations,
+    values: &[ScalarValue],
+) -> Result<Option<String>, Error> {
+    let [Some(class @ 1..), Some(object), Some(column)] = [0, 1, 2].map(|at| number(values, at))
+    else {
+        return Ok(None);
+    };
+    Ok(match oid::name(relations, class).as_deref() {
+        Some("pg_class") => describe_relation(relations, object, column),
+        Some("pg_rewrite") => {
+            describe_relation(relations, object, 0).map(|view| format!("rule _RETURN on {view}"))
+        }
+        Some("pg_proc") => routines::procedure(relations, object)
+            .map(|found| format!("function {}", routines::signature(found))),
+        Some("pg_type") => object
+            .try_into()
+            .ok()
+            .map(|oid| format!("type {}", sql_name(&relations.catalog, PgType::of(oid)))),
+        Some("pg_namespace") => {
+            schema_out(relations, &[object.into()]).map(|name| format!("schema {name}"))
+        }
+        Some("pg_attrdef") => {
+            tables::defaults(relations).into_iter().find(|row| row.oid == object).and_then(|row| {
+                Some(format!(
+                    "default value for {}",
+                    describe_relation(relations, row.adrelid, row.adnum)?
+                ))
+            })
+        }
+        Some("pg_constraint") => tables::constraints(relations)
+            .into_iter()
+            .find(|row| row.oid == object)
+            .and_then(|row| {
+                Some(format!(
+                    "constraint {} on {}",
+                    row.conname,
+                    describe_relation(relations, row.conrelid, 0)?
+                ))
+            }),
+        Some("pg_extension") => extensions::numbered(relations)
+            .find(|(oid, ..)| *oid == object)
+            .map(|(_, found, _)| format!("extension {}", found.name)),
+        Some("pg_authid") => roles::name(relations, object).map(|name| format!("role {name}")),
+        _ => {
+            return Err(Error::unsupported(format_args!(
+                "pg_describe_object for the catalog {class}"
+            )));
+        }
+    })
+}
+
+fn describe_relation(relations: &Relations, object: i64, column: i64) -> Option<String> {
+    let relation = oid::relation(relations, object);
+    let kind = match relation {
+        Some(Relation::Table(table)) if table.materialized.is_some() => "materialized view",
+        Some(Relation::View(_)) => "view",
+        Some(Relation::Sequence(_)) => "sequence",
+        None if oid::index(relations, object).is_some() => "index",
+        None if oid::system_tables().any(|(oid, table)| oid == object && table.is_view()) => "view",
+        Some(Relation::Table(_)) | None => "table",
+    };
+    let whole = format!("{kind} {}", oid::name(relations, object)?);
+    match usize::try_from(column - 1) {
+        Ok(at) => Some(format!("column {} of {whole}", relation?.columns().get(at)?.name)),
+        Err(_) => Some(whole),
+    }
 }

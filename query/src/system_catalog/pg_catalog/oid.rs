@@ -228,7 +228,9 @@ fn of_relation_name(relations: &Relations, schema: Option<&str>, name: &str) -> 
     let relation = relations.catalog.relation_named(schema, name);
     let chunk = || relations.chunk_oids.find_oid(&relations.catalog, schema, name);
     relation.map(|relation| of_relation(relation.id())).or_else(chunk).or_else(|| {
-        system_tables().find(|(_, view)| view.schema == schema && view.name == name).map(|(oid, _)| oid)
+        system_tables()
+            .find(|(_, view)| view.schema == schema && view.name == name)
+            .map(|(oid, _)| oid)
     })
 }
 

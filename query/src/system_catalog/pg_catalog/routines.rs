@@ -9,6 +9,7 @@ use hypertide_sql::pg_types::{
 
 use super::{
     PG_CATALOG,
+    data::OperatorDetails,
     oid::{self, Relations},
 };
 use crate::system_catalog::{
@@ -18,6 +19,8 @@ use crate::system_catalog::{
 
 /// OID of the language `internal`, in which all functions are written.
 const INTERNAL: i64 = 12;
+/// OID of the type `internal`, which the states of all aggregates have.
+const INTERNAL_TYPE: i64 = 2281;
 /// OID of the first cast. As in PostgreSQL, casts have no fixed OIDs.
 const FIRST_CAST: i64 = 10_000;
 
@@ -51,17 +54,17 @@ typed_row! {
         pronargs: Int2,
         pronargdefaults: Int2,
         prorettype: Oid,
-        proargtypes: OidArray,
+        proargtypes: OidVector,
         proallargtypes: Option<OidArray>,
         proargmodes: Option<CharArray>,
         proargnames: Option<TextArray>,
-        proargdefaults: Option<NodeTree> = None,
+        proargdefaults: Option<NodeTree>,
         protrftypes: Option<OidArray> = None,
         prosrc: Text,
         probin: Option<Text> = None,
         prosqlbody: Option<NodeTree> = None,
         proconfig: Option<TextArray> = None,
-        proacl: Option<TextArray> = None,
+        proacl: Option<AclArray> = None,
     }
 }
 
@@ -71,23 +74,23 @@ typed_row! {
         aggfnoid: RegProc,
         aggkind: Char,
         aggnumdirectargs: Int2,
-        aggtransfn: Option<RegProc> = None,
-        aggfinalfn: Option<RegProc> = None,
-        aggcombinefn: Option<RegProc> = None,
-        aggserialfn: Option<RegProc> = None,
-        aggdeserialfn: Option<RegProc> = None,
-        aggmtransfn: Option<RegProc> = None,
-        aggminvtransfn: Option<RegProc> = None,
-        aggmfinalfn: Option<RegProc> = None,
-        aggfinalextra: Option<Bool> = None,
-        aggmfinalextra: Option<Bool> = None,
-        aggfinalmodify: Option<Char> = None,
-        aggmfinalmodify: Option<Char> = None,
-        aggsortop: Option<Oid> = None,
-        aggtranstype: Option<Oid> = None,
-        aggtransspace: Option<Int4> = None,
-        aggmtranstype: Option<Oid> = None,
-        aggmtransspace: Option<Int4> = None,
+        aggtransfn: RegProc = 0,
+        aggfinalfn: RegProc = 0,
+        aggcombinefn: RegProc = 0,
+        aggserialfn: RegProc = 0,
+        aggdeserialfn: RegProc = 0,
+        aggmtransfn: RegProc = 0,
+        aggminvtransfn: RegProc = 0,
+        aggmfinalfn: RegProc = 0,
+        aggfinalextra: Bool = false,
+        aggmfinalextra: Bool = false,
+        aggfinalmodify: Char = 'r',
+        aggmfinalmodify: Char = 'r',
+        aggsortop: Oid = 0,
+        aggtranstype: Oid = INTERNAL_TYPE,
+        aggtransspace: Int4 = 0,
+        aggmtranstype: Oid = 0,
+        aggmtransspace: Int4 = 0,
         agginitval: Option<Text> = None,
         aggminitval: Option<Text> = None,
     }
@@ -101,13 +104,13 @@ typed_row! {
         oprnamespace: Oid = oid::of_schema(PG_CATALOG),
         oprowner: Oid = oid::ROLE,
         oprkind: Char,
-        oprcanmerge: Option<Bool> = None,
-        oprcanhash: Option<Bool> = None,
+        oprcanmerge: Bool,
+        oprcanhash: Bool,
         oprleft: Oid,
         oprright: Oid,
         oprresult: Oid,
-        oprcom: Oid = 0,
-        oprnegate: Oid = 0,
+        oprcom: Oid,
+        oprnegate: Oid,
         oprcode: RegProc,
         oprrest: RegProc = 0,
         oprjoin: RegProc = 0,
@@ -137,14 +140,23 @@ typed_row! {
         lanplcallfoid: Oid = 0,
         laninline: Oid = 0,
         lanvalidator: Oid = 0,
-        lanacl: Option<TextArray> = None,
+        lanacl: Option<AclArray> = None,
     }
 }
 
 /// Rows of `pg_proc`.
 pub(crate) fn procedures(context: &SystemTableContext<'_>) -> Vec<ProcedureRow> {
-    let listed = context.routines.iter().map(|routine| &routine.procedure);
-    catalog().all_procedures().iter().chain(listed).map(procedure_row).collect()
+    list_all(context.routines).map(procedure_row).collect()
+}
+
+/// Returns the functions of the binder, followed by the administrative ones.
+pub(crate) fn list_all(listed: &[ListedRoutine]) -> impl Iterator<Item = &Procedure> {
+    catalog().all_procedures().iter().chain(listed.iter().map(|routine| &routine.procedure))
+}
+
+/// Returns `prosrc`.
+pub(crate) fn source(procedure: &Procedure) -> &'static str {
+    if procedure.kernel.is_empty() { procedure.name } else { procedure.kernel }
 }
 
 fn procedure_row(procedure: &Procedure) -> ProcedureRow {
@@ -162,6 +174,8 @@ fn procedure_row(procedure: &Procedure) -> ProcedureRow {
     let has_modes = !columns.is_empty() || procedure.variadic != 0;
     let types = arguments.iter().chain(columns.iter().map(|(_, oid)| oid));
     let inputs = (0..arguments.len()).map(|at| if is_variadic(procedure, at) { 'v' } else { 'i' });
+    let defaults: Vec<String> =
+        (0..arguments.len()).filter_map(|at| default_text(procedure, at)).collect();
     ProcedureRow {
         oid: procedure.oid.into(),
         proname: procedure.name.into(),
@@ -179,7 +193,8 @@ fn procedure_row(procedure: &Procedure) -> ProcedureRow {
         proallargtypes: has_modes.then(|| types.copied().map(i64::from).collect()),
         proargmodes: has_modes.then(|| inputs.chain(columns.iter().map(|_| 'o')).collect()),
         proargnames: (!names.is_empty()).then(|| names.into_iter().map(str::to_owned).collect()),
-        prosrc: procedure.kernel.into(),
+        proargdefaults: (!defaults.is_empty()).then(|| defaults.join(", ")),
+        prosrc: source(procedure).into(),
     }
 }
 
@@ -187,7 +202,7 @@ fn is_variadic(procedure: &Procedure, at: usize) -> bool {
     procedure.variadic != 0 && at + 1 == procedure.arguments.len()
 }
 
-/// Rows of `pg_aggregate`. The columns for transition functions are NULL, since aggregates do not consist of such functions here.
+/// Rows of `pg_aggregate`. The columns for transition functions are 0, since aggregates do not consist of such functions here.
 pub(crate) fn aggregates(_image: &Image) -> Vec<AggregateRow> {
     let all = catalog().all_procedures().iter();
     let row = |procedure: &Procedure| {
@@ -207,13 +222,21 @@ pub(crate) fn aggregates(_image: &Image) -> Vec<AggregateRow> {
 
 /// Rows of `pg_operator`.
 pub(crate) fn operators(_image: &Image) -> Vec<OperatorRow> {
-    let rows = catalog().all_operators().iter().map(|operator| OperatorRow {
+    let rows = catalog()
+        .all_operators()
+        .iter()
+        .map(|operator| (operator, OperatorDetails::of(operator.oid)));
+    let rows = rows.map(|(operator, details)| OperatorRow {
         oid: operator.oid.into(),
         oprname: operator.name.into(),
         oprkind: if operator.left == 0 { 'l' } else { 'b' },
         oprleft: operator.left.into(),
         oprright: operator.right.into(),
         oprresult: operator.result.into(),
+        oprcanmerge: details.can_merge,
+        oprcanhash: details.can_hash,
+        oprcom: details.commutator,
+        oprnegate: details.negator,
         oprcode: operator.procedure.oid.into(),
     });
     rows.collect()
@@ -264,12 +287,12 @@ pub(super) fn find_listed(relations: &Relations, oid: i64) -> Option<&'static Li
 
 /// Returns the arguments of a function as in CREATE FUNCTION, with their default values if `with_defaults`.
 pub(super) fn arguments(procedure: &Procedure, with_defaults: bool) -> String {
-    let first_default = procedure.arguments.len() - procedure.defaults.len();
     let input = |(at, oid): (usize, &Oid)| {
         let mode = if is_variadic(procedure, at) { "VARIADIC " } else { "" };
         let name = procedure.argument_names.get(at).map(|name| format!("{} ", oid::quoted(name)));
-        let default = at.checked_sub(first_default).and_then(|at| procedure.defaults.get(at));
-        let default = default.filter(|_| with_defaults).map(|value| default_clause(*value, *oid));
+        let default = default_text(procedure, at)
+            .filter(|_| with_defaults)
+            .map(|text| format!(" DEFAULT {text}"));
         format!(
             "{mode}{}{}{}",
             name.unwrap_or_default(),
@@ -288,14 +311,42 @@ pub(super) fn arguments(procedure: &Procedure, with_defaults: bool) -> String {
     format!("{} ORDER BY {}", before.join(", "), ordered.join(", ")).trim_start().to_owned()
 }
 
-fn default_clause(value: Option<&str>, oid: Oid) -> String {
-    match value {
-        None => format!(" DEFAULT NULL::{}", type_name(oid)),
+/// Returns the default of the argument at a position as an expression.
+pub(crate) fn default_text(procedure: &Procedure, at: usize) -> Option<String> {
+    let Procedure { arguments, defaults, .. } = procedure;
+    let value = defaults.get(at.checked_sub(arguments.len() - defaults.len())?)?;
+    let pg_type = type_name(*arguments.get(at)?);
+    Some(match *value {
+        None => format!("NULL::{pg_type}"),
         Some(plain) if plain.parse::<f64>().is_ok() || plain.parse::<bool>().is_ok() => {
-            format!(" DEFAULT {plain}")
+            plain.to_owned()
         }
-        Some(text) => format!(" DEFAULT '{text}'::{}", type_name(oid)),
-    }
+        Some(text) => format!("'{text}'::{pg_type}"),
+    })
+}
+
+/// Returns a function as a value of `regprocedure`.
+pub(super) fn signature(procedure: &Procedure) -> String {
+    let types: Vec<String> = procedure.arguments.iter().copied().map(type_name).collect();
+    format!("{}({})", oid::quoted(procedure.name), types.join(","))
+}
+
+/// Returns the CREATE FUNCTION statement.
+pub(super) fn definition(procedure: &Procedure) -> String {
+    let volatility = match procedure.volatility {
+        'i' => " IMMUTABLE",
+        's' => " STABLE",
+        _ => "",
+    };
+    format!(
+        "CREATE OR REPLACE FUNCTION {}.{}({})\n RETURNS {}\n LANGUAGE internal\n{volatility} PARALLEL SAFE{}\nAS $function${}$function$\n",
+        procedure.schema(),
+        oid::quoted(procedure.name),
+        arguments(procedure, true),
+        result(procedure),
+        if procedure.strict { " STRICT" } else { "" },
+        source(procedure),
+    )
 }
 
 /// Returns the result type of a function as in CREATE FUNCTION.

@@ -104,7 +104,9 @@ pub(crate) fn rules(image: &Image) -> Vec<RewriteRuleRow> {
         let oid = oid::of_relation(view.id);
         RewriteRuleRow { oid, ev_class: oid, ev_action: current_text(&image.catalog, view) }
     });
-    let system = oid::system_tables().filter_map(|(oid, view)| Some(RewriteRuleRow { oid, ev_class: oid, ev_action: view.definition()? }));
+    let system = oid::system_tables().filter_map(|(oid, view)| {
+        Some(RewriteRuleRow { oid, ev_class: oid, ev_action: view.definition()? })
+    });
     rows.chain(system).collect()
 }
 

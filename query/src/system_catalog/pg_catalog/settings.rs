@@ -1,7 +1,10 @@
-//! `pg_settings`: the settings of the session.
+//! `pg_settings`: the settings of the session, and the time zones that it can choose.
+
+use hypertide_meta::Image;
+use hypertide_sql::pg_types::{calendar::SECOND_MICROS, time_zone::ZoneDatabase};
 
 use crate::{
-    settings::SettingDescription,
+    settings::{SettingDescription, summarize_setting},
     system_catalog::{row_source::SystemTableContext, typed_row::typed_row},
 };
 
@@ -11,8 +14,8 @@ typed_row! {
         name: Text,
         setting: Text,
         unit: Option<Text>,
-        category: Option<Text> = None,
-        short_desc: Option<Text> = None,
+        category: Text,
+        short_desc: Text,
         extra_desc: Option<Text> = None,
         context: Text,
         vartype: Text,
@@ -39,8 +42,11 @@ fn setting_row(setting: SettingDescription) -> SettingRow {
         (true, false) => "client",
         (true, true) => "default",
     };
+    let (category, summary) = summarize_setting(setting.name);
     SettingRow {
         name: setting.name.into(),
+        category: category.into(),
+        short_desc: summary.into(),
         setting: value,
         unit: setting.unit.map(str::to_owned),
         context: if setting.is_fixed { "internal" } else { "user" }.into(),
@@ -52,4 +58,24 @@ fn setting_row(setting: SettingDescription) -> SettingRow {
         boot_val: default,
         reset_val: initial,
     }
+}
+
+typed_row! {
+    /// Row of `pg_timezone_names`.
+    pub(crate) struct TimeZoneRow {
+        name: Text,
+        abbrev: Text,
+        utc_offset: Interval,
+        is_dst: Bool,
+    }
+}
+
+pub(crate) fn time_zones(_: &Image) -> Vec<TimeZoneRow> {
+    let rows = ZoneDatabase::get().current_states().map(|zone| TimeZoneRow {
+        name: zone.name,
+        abbrev: zone.abbreviation,
+        utc_offset: i64::from(zone.offset_seconds) * SECOND_MICROS,
+        is_dst: zone.is_dst,
+    });
+    rows.collect()
 }

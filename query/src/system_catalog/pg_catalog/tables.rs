@@ -494,12 +494,13 @@ typed_row! {
 }
 
 pub(crate) fn view_list(image: &Image) -> Vec<ViewListRow> {
-    let system = oid::system_tables().filter(|(_, view)| view.is_view()).map(|(_, view)| ViewListRow {
-        schemaname: view.schema.into(),
-        viewname: view.name.into(),
-        viewowner: SUPERUSER.into(),
-        definition: view.definition(),
-    });
+    let system =
+        oid::system_tables().filter(|(_, view)| view.is_view()).map(|(_, view)| ViewListRow {
+            schemaname: view.schema.into(),
+            viewname: view.name.into(),
+            viewowner: SUPERUSER.into(),
+            definition: view.definition(),
+        });
     let defined = image.catalog.views().map(|view| ViewListRow {
         schemaname: view.header.schema.clone(),
         viewname: view.header.name.clone(),

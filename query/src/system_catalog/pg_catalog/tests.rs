@@ -296,6 +296,9 @@ fn tools_get_plans_as_json_and_xml() {
     assert_eq!(document[0]["Plan"]["Plans"][0]["Node Type"], "FilterExec");
     assert!(document[0]["Execution Time"].is_number());
     let answer = client.run("EXPLAIN (FORMAT XML) SELECT 1 WHERE random() < 2");
-    assert!(answer.contains("<Node-Type>FilterExec</Node-Type>") && answer.contains("&lt; 2"), "{answer}");
+    assert!(
+        answer.contains("<Node-Type>FilterExec</Node-Type>") && answer.contains("&lt; 2"),
+        "{answer}"
+    );
     assert!(client.run("EXPLAIN (FORMAT YAML) SELECT 1").starts_with("ERROR 0A000"));
 }

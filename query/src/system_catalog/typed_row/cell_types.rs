@@ -4,16 +4,16 @@
 
 use arrow::{
     array::{
-        ArrayBuilder, BinaryBuilder, BooleanBuilder, Float32Builder, IntervalMonthDayNanoBuilder,
-        ListBuilder, PrimitiveBuilder, StringBuilder,
+        ArrayBuilder, BinaryBuilder, BooleanBuilder, IntervalMonthDayNanoBuilder,
+        LargeBinaryBuilder, ListBuilder, PrimitiveBuilder, StringBuilder,
     },
     datatypes::{
-        ArrowPrimitiveType, Int16Type, Int32Type, Int64Type, IntervalMonthDayNano,
-        TimestampMicrosecondType, UInt32Type,
+        ArrowPrimitiveType, Float32Type, Float64Type, Int16Type, Int32Type, Int64Type,
+        IntervalMonthDayNano, TimestampMicrosecondType, UInt32Type,
     },
 };
 use hypertide_proto::time::DAY_MICROS;
-use hypertide_sql::pg_types::pg_type::PgType;
+use hypertide_sql::pg_types::{numeric, pg_type::PgType};
 
 /// Type of a column.
 pub(crate) trait CellType {
@@ -66,15 +66,17 @@ cell_types! {
     RegClass(i64) = PgType::REGCLASS, append_integer::<UInt32Type>;
     RegProc(i64) = PgType::REGPROC, append_integer::<UInt32Type>;
     RegType(i64) = PgType::REGTYPE, append_integer::<UInt32Type>;
-    Float4(f32) = PgType::FLOAT4, append_float;
+    Float4(f32) = PgType::FLOAT4, append_float::<Float32Type>;
+    Float8(f64) = PgType::FLOAT8, append_float::<Float64Type>;
+    Xid(i64) = PgType::XID, append_integer::<UInt32Type>;
     /// `"char"`. As in PostgreSQL, `'\0'` appears as an empty text.
     Char(char) = PgType::CHAR, append_char;
     Name(String) = PgType::NAME, append_text;
     Text(String) = PgType::TEXT, append_text;
     /// `pg_node_tree`, which holds SQL text here.
     NodeTree(String) = PgType::of(194), append_text;
-    /// `pg_lsn`.
-    Lsn(String) = PgType::of(3220), append_text;
+    /// A whole `numeric`.
+    Numeric(i64) = PgType::NUMERIC, append_numeric;
     /// The canonical text of the value.
     Jsonb(String) = PgType::JSONB, append_text;
     Bytea(Vec<u8>) = PgType::BYTEA, append_bytes;
@@ -84,8 +86,13 @@ cell_types! {
     Interval(i64) = PgType::INTERVAL, append_interval;
     /// An interval that may have months.
     CalendarInterval(IntervalMonthDayNano) = PgType::INTERVAL, append_calendar_interval;
+    /// `aclitem[]`, as the texts of the items.
+    AclArray(Vec<String>) = PgType::of(1034), append_array::<Text>;
     CharArray(Vec<char>) = PgType::of(1002), append_array::<Char>;
     Int2Array(Vec<i64>) = PgType::INT2_ARRAY, append_array::<Int2>;
+    Int2Vector(Vec<i64>) = PgType::INT2_VECTOR, append_array::<Int2>;
+    OidVector(Vec<i64>) = PgType::OID_VECTOR, append_array::<Oid>;
+    RegTypeArray(Vec<i64>) = PgType::of(2211), append_array::<Oid>;
     NameArray(Vec<String>) = PgType::of(1003), append_array::<Name>;
     OidArray(Vec<i64>) = PgType::of(1028), append_array::<Oid>;
     TextArray(Vec<String>) = PgType::TEXT_ARRAY, append_array::<Text>;
@@ -109,8 +116,17 @@ fn append_integer<T: ArrowPrimitiveType<Native: TryFrom<i64>>>(
     Ok(())
 }
 
-fn append_float(value: Option<&f32>, column: &mut dyn ArrayBuilder) -> AppendResult {
-    downcast::<Float32Builder>(column).append_option(value.copied());
+fn append_float<T: ArrowPrimitiveType>(
+    value: Option<&T::Native>,
+    column: &mut dyn ArrayBuilder,
+) -> AppendResult {
+    downcast::<PrimitiveBuilder<T>>(column).append_option(value.copied());
+    Ok(())
+}
+
+fn append_numeric(value: Option<&i64>, column: &mut dyn ArrayBuilder) -> AppendResult {
+    downcast::<LargeBinaryBuilder>(column)
+        .append_option(value.map(|number| numeric::Numeric::from(*number).to_wire()));
     Ok(())
 }
 

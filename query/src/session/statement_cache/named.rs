@@ -1,0 +1,52 @@
+//! The named prepared statements of a session, which SQL and the protocol share.
+
+use std::{collections::BTreeMap, ops::Deref, sync::Arc};
+
+use chrono::Utc;
+
+use crate::{
+    Prepared,
+    system_catalog::views::activity::prepared::{ListedStatement, StatementList},
+};
+
+/// Prepared statements by their names.
+#[derive(Debug, Default)]
+pub(crate) struct NamedStatements {
+    statements: BTreeMap<String, Arc<Prepared>>,
+    /// The same names for `pg_prepared_statements`, which each running statement shares.
+    listed: Arc<StatementList>,
+}
+
+impl NamedStatements {
+    pub(crate) fn insert(&mut self, name: String, prepared: Prepared, is_from_sql: bool) {
+        let listed = ListedStatement {
+            sql: Arc::clone(&prepared.sql),
+            parameters: prepared.parameters.clone(),
+            prepared_at: Utc::now(),
+            is_from_sql,
+        };
+        Arc::make_mut(&mut self.listed).insert(name.clone(), Arc::new(listed));
+        self.statements.insert(name, Arc::new(prepared));
+    }
+
+    pub(crate) fn remove(&mut self, name: &str) -> Option<Arc<Prepared>> {
+        Arc::make_mut(&mut self.listed).remove(name);
+        self.statements.remove(name)
+    }
+
+    pub(crate) fn clear(&mut self) {
+        *self = Self::default();
+    }
+
+    pub(crate) fn listed(&self) -> Arc<StatementList> {
+        Arc::clone(&self.listed)
+    }
+}
+
+impl Deref for NamedStatements {
+    type Target = BTreeMap<String, Arc<Prepared>>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.statements
+    }
+}

@@ -1,0 +1,45 @@
+//! `pg_prepared_statements`: the named statements of the session.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use chrono::{DateTime, Utc};
+use hypertide_sql::pg_types::pg_type::PgType;
+
+use crate::system_catalog::{row_source::SystemTableContext, typed_row::typed_row};
+
+/// Statements by their names.
+pub(crate) type StatementList = BTreeMap<String, Arc<ListedStatement>>;
+
+/// The facts about a prepared statement that the view shows.
+#[derive(Debug)]
+pub(crate) struct ListedStatement {
+    pub(crate) sql: Arc<str>,
+    pub(crate) parameters: Vec<PgType>,
+    pub(crate) prepared_at: DateTime<Utc>,
+    /// True for PREPARE, and false for a message of the protocol.
+    pub(crate) is_from_sql: bool,
+}
+
+typed_row! {
+    /// Row of `pg_prepared_statements`. Plans belong to the access node, not to a statement.
+    pub(crate) struct PreparedStatementRow {
+        name: Text,
+        statement: Text,
+        prepare_time: TimestampTz,
+        parameter_types: RegTypeArray,
+        from_sql: Bool,
+        generic_plans: Int8 = 0,
+        custom_plans: Int8 = 0,
+    }
+}
+
+pub(crate) fn statements(context: &SystemTableContext<'_>) -> Vec<PreparedStatementRow> {
+    let rows = context.prepared.iter().map(|(name, listed)| PreparedStatementRow {
+        name: name.clone(),
+        statement: listed.sql.to_string(),
+        prepare_time: listed.prepared_at.timestamp_micros(),
+        parameter_types: listed.parameters.iter().map(|pg_type| pg_type.oid.into()).collect(),
+        from_sql: listed.is_from_sql,
+    });
+    rows.collect()
+}
