@@ -8,9 +8,10 @@ use arrow::{
 };
 use datafusion::common::ScalarValue;
 use futures::TryStreamExt as _;
-use hypertide_sql::pg_types::boolean::parse_bool;
+use hypertide_sql::pg_types::{boolean::parse_bool, pg_type::PgType};
 use sqlparser::ast::{Statement as Ast, UtilityOption};
 
+use super::plan_document::PlanDocument;
 use crate::{
     Error,
     distributed::explain_lines,
@@ -18,17 +19,48 @@ use crate::{
     session::{Frame, plan_query::plan_query},
 };
 
+const PLAN_COLUMN: &str = "QUERY PLAN";
+const XML: PgType = PgType::of(142);
+
 /// Options of EXPLAIN.
 pub(super) struct Explain {
     pub(super) analyze: bool,
     verbose: bool,
     /// True to add the times of planning and execution.
     summary: bool,
+    format: ExplainFormat,
 }
 
-/// Result column of EXPLAIN.
-pub(crate) fn explain_schema() -> SchemaRef {
-    Arc::new(Schema::new(vec![Field::new("QUERY PLAN", DataType::Utf8, true)]))
+#[derive(Clone, Copy)]
+enum ExplainFormat {
+    Text,
+    Json,
+    Xml,
+}
+
+impl ExplainFormat {
+    fn parse(name: &str) -> Result<Self, Error> {
+        match name.trim_matches('\'').to_ascii_lowercase().as_str() {
+            "text" => Ok(Self::Text),
+            "json" => Ok(Self::Json),
+            "xml" => Ok(Self::Xml),
+            other => Err(Error::unsupported(format_args!("EXPLAIN in format \"{other}\""))),
+        }
+    }
+
+    fn schema(self) -> SchemaRef {
+        let field = match self {
+            Self::Text => Field::new(PLAN_COLUMN, DataType::Utf8, true),
+            Self::Json => PgType::JSON.field(PLAN_COLUMN, DataType::Utf8),
+            Self::Xml => XML.field(PLAN_COLUMN, DataType::Utf8),
+        };
+        Arc::new(Schema::new(vec![field]))
+    }
+}
+
+/// Returns the result column of EXPLAIN; `None` for another statement.
+pub(crate) fn explain_schema(ast: &Ast) -> Result<Option<SchemaRef>, Error> {
+    Ok(Explain::of(ast)?.map(|explain| explain.format.schema()))
 }
 
 impl Explain {
@@ -37,7 +69,12 @@ impl Explain {
         if let Some(format) = format {
             return Err(Error::unsupported(format_args!("EXPLAIN in format {format}")));
         }
-        let mut explain = Self { analyze: *analyze, verbose: *verbose, summary: false };
+        let mut explain = Self {
+            analyze: *analyze,
+            verbose: *verbose,
+            summary: false,
+            format: ExplainFormat::Text,
+        };
         for UtilityOption { name, arg } in options.iter().flatten() {
             let value = arg.as_ref().map(ToString::to_string);
             let on = value
@@ -48,10 +85,7 @@ impl Explain {
                 "verbose" => explain.verbose = on,
                 "summary" => explain.summary = on,
                 "costs" | "buffers" | "timing" | "settings" | "wal" => {}
-                "format"
-                    if value.as_deref().is_some_and(|value| value.eq_ignore_ascii_case("text")) => {
-                }
-                "format" => return Err(Error::unsupported("EXPLAIN in a format other than text")),
+                "format" => explain.format = ExplainFormat::parse(&value.unwrap_or_default())?,
                 other => {
                     return Err(Error::of(
                         "42601",
@@ -69,24 +103,27 @@ impl Explain {
         query: &Ast,
         values: &[ScalarValue],
     ) -> Result<RecordBatch, Error> {
-        let timed = |step, began: Instant| {
-            format!("{step} Time: {:.3} ms", began.elapsed().as_secs_f64() * 1e3)
-        };
+        let timed = |step, began: Instant| (step, began.elapsed().as_micros() as f64 / 1e3);
         let began = Instant::now();
         let plan = plan_query(frame, query, values).await?.physical(&frame.ctx).await?;
-        let mut times = vec![timed("Planning", began)];
+        let mut times = vec![timed("Planning Time", began)];
         if self.analyze {
             let began = Instant::now();
             let ctx = frame.ctx.with_plan_reports();
             let mut stream = query_task::execute_physical(&ctx, Arc::clone(&plan)).await?;
             while stream.try_next().await?.is_some() {}
-            times.push(timed("Execution", began));
+            times.push(timed("Execution Time", began));
         }
         let mut lines = explain_lines(plan.as_ref(), self.analyze, self.verbose);
-        if self.summary {
-            lines.extend(times);
+        times.retain(|_| self.summary);
+        match self.format {
+            ExplainFormat::Text => {
+                lines.extend(times.iter().map(|(step, millis)| format!("{step}: {millis:.3} ms")))
+            }
+            ExplainFormat::Json => lines = vec![PlanDocument::new(&lines, &times).into_json()],
+            ExplainFormat::Xml => lines = vec![PlanDocument::new(&lines, &times).into_xml()],
         }
         let lines: ArrayRef = Arc::new(StringArray::from(lines));
-        Ok(RecordBatch::try_new(explain_schema(), vec![lines])?)
+        Ok(RecordBatch::try_new(self.format.schema(), vec![lines])?)
     }
 }
