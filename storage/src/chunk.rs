@@ -21,7 +21,8 @@
 //!   (`chunk/removed.rs`).
 //! - If two transactions reserve the same place and neither sees the other, every replica that received both refuses
 //!   one of them. Reservations of commits from before a restart, or copied from another replica, are not known in
-//!   detail: a transaction whose snapshot lacks such a commit is refused whatever it reserves.
+//!   detail: a transaction whose snapshot lacks such a commit is refused whatever it reserves, unless it has a witness
+//!   (`chunk/witness.rs`).
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -59,6 +60,7 @@ mod settled;
 mod spilled_parts;
 mod tail;
 mod undone;
+mod witness;
 
 pub(crate) use own_deletes::OwnDeletes;
 use own_view::OwnViews;
@@ -107,6 +109,8 @@ struct Pending {
     /// Number of a chunk's parts when the deletes among them were applied to the others (`chunk/own_deletes.rs`).
     own_applied: BTreeMap<ChunkId, usize>,
     own_views: OwnViews,
+    /// Reservations that may not have been compared with all commits.
+    doubtful: BTreeSet<(ChunkId, u32)>,
 }
 
 /// A committed transaction's rows in one chunk.
@@ -264,6 +268,7 @@ pub(crate) struct Replicas {
 impl Replicas {
     /// Registers a chunk file found at the start.
     pub(crate) fn restore(&mut self, chunk: ChunkId, stored: Stored) {
+        self.doubt_reservations(Some(chunk));
         let replica = self.chunks.get_or_create(chunk);
         replica.stored = stored;
         replica.applied = stored.flushed;
@@ -310,6 +315,7 @@ impl Replicas {
             since: now,
             own_applied: BTreeMap::new(),
             own_views: OwnViews::default(),
+            doubtful: BTreeSet::new(),
         });
         pending.parts.insert((key.chunk, key.number), rows);
         undone
@@ -520,6 +526,7 @@ impl Replicas {
     /// Adopts commits copied from another replica and drops them from memory. Later commits continue from there.
     pub(crate) fn arrived(&mut self, chunk: ChunkId, arrival: Arrival) -> Released {
         let Arrival { spec, stored, whole, txns, reservations, at } = arrival;
+        self.doubt_reservations(Some(chunk));
         let replica = self.chunks.get_or_create(chunk);
         let before = replica.stored.flushed.csn;
         assert!(before <= stored.flushed.csn, "what is in a file is not taken back");

@@ -31,6 +31,7 @@ use crate::{
 mod claim_requests;
 mod key_requests;
 pub(crate) mod pieces;
+mod reservation_requests;
 
 /// Maximum duration of a prepare, also if the request has no deadline.
 const PREPARE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -138,13 +139,15 @@ impl Storage for Service {
         }
         let txn: TxnId = required(txn, "txn")?.into();
         let rid = self.addressed(&member, rid)?;
+        let witnessed = reservation_requests::find_witnessed(&parts);
         let parts: Result<Vec<Part>, RpcError> = parts.into_iter().map(part).collect();
         let limit = match deadline_ms {
             0 => PREPARE_TIMEOUT,
             limit => Duration::from_millis(limit.into()).min(PREPARE_TIMEOUT),
         };
         self.require_absent(absent_keys).await?;
-        let prepared = tokio::time::timeout(limit, self.node.store().prepare(txn, parts?)).await;
+        let preparing = self.node.store().prepare_witnessed(txn, parts?, &witnessed);
+        let prepared = tokio::time::timeout(limit, preparing).await;
         let prepared = prepared.map_err(|_| {
             let message =
                 format_args!("transaction {txn} was not written to the journal within {limit:?}");
@@ -196,6 +199,13 @@ impl Storage for Service {
         self.member(&cluster)?;
         self.node.store().release_claims(claim_requests::decode_owner(owner)?);
         Ok(Response::new(messages::ReleaseClaimsReply {}))
+    }
+
+    async fn reservations(
+        &self,
+        request: Request<messages::ReservationsRequest>,
+    ) -> Result<Response<messages::ReservationsReply>, Status> {
+        Ok(Response::new(self.answer_reservations(request.into_inner()).await?))
     }
 
     async fn adopt(
@@ -435,7 +445,7 @@ fn ids(chunks: Vec<u64>) -> Vec<ChunkId> {
 }
 
 fn part(part: messages::Part) -> Result<Part, RpcError> {
-    let messages::Part { spec, epoch, part, rows, hash, payload, decoded_bytes } = part;
+    let messages::Part { spec, epoch, part, rows, hash, payload, decoded_bytes, .. } = part;
     let spec = self::spec(required(spec, "part.spec")?);
     let hash = pieces::hash(&hash, "part.hash")?;
     Ok(Part { spec, epoch: Epoch(epoch), number: part, rows, hash, payload, decoded_bytes })

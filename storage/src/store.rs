@@ -40,7 +40,7 @@ use crate::{
     tombstone::{DeleteLog, Deletes},
 };
 
-mod admit;
+pub(crate) mod admit;
 mod aside;
 pub(crate) mod block_reader;
 pub(crate) mod cache;
@@ -253,6 +253,16 @@ impl ChunkStore {
 
     /// Writes parts to the journal and returns once they are durable. Idempotent by (transaction, chunk, number).
     pub async fn prepare(&self, txn: TxnId, parts: Vec<Part>) -> Result<(), Error> {
+        self.prepare_witnessed(txn, parts, &admit::WitnessedParts::new()).await
+    }
+
+    /// Like [`ChunkStore::prepare`], for reservations that other replicas have compared with some commits.
+    pub(crate) async fn prepare_witnessed(
+        &self,
+        txn: TxnId,
+        parts: Vec<Part>,
+        witnessed: &admit::WitnessedParts,
+    ) -> Result<(), Error> {
         let inner = &self.inner;
         inner.check_open()?;
         // Deletes free space later, so they may use half of the reserve.
@@ -260,7 +270,7 @@ impl ChunkStore {
         if !admit::only_undoes(&parts) {
             inner.check_free(inner.config.space_reserve_bytes / share)?;
         }
-        let durable = inner.admit(inner.receive_parts(txn, parts).await?)?;
+        let durable = inner.admit(inner.receive_parts(txn, parts).await?, witnessed)?;
         durable.await.map_err(|_| inner.ended())
     }
 

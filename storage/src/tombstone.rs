@@ -89,6 +89,18 @@ pub enum TombstoneRole {
         /// Number of the first void part.
         from: u32,
     },
+    /// A change that replaces rows by others with the same keys. It needs cluster version 6.
+    NoKeyChange,
+}
+
+impl TombstoneRole {
+    /// Returns true if the rows at the reserved places may change.
+    pub(crate) const fn is_change(self) -> bool {
+        match self {
+            Self::Change | Self::NoKeyChange => true,
+            Self::Lock(_) | Self::Undo { .. } => false,
+        }
+    }
 }
 
 /// A committed tombstone.
@@ -130,6 +142,7 @@ impl Tombstone {
     pub const fn strength(&self) -> LockStrength {
         match self.role {
             TombstoneRole::Lock(strength) => strength,
+            TombstoneRole::NoKeyChange => LockStrength::NoKeyUpdate,
             TombstoneRole::Change | TombstoneRole::Undo { .. } => LockStrength::Update,
         }
     }
@@ -170,13 +183,17 @@ impl Tombstone {
                 Ok(tombstone) => tombstone.checked(),
                 Err(error) => Err(wrong(&error.to_string())),
             },
-            Some((&VERSION_WITH_ROLE, body)) => match rmp_serde::from_slice::<(_, Self)>(body) {
-                Ok((_, tombstone)) if tombstone.takes_rows() => {
-                    Err(wrong("its role deletes no rows"))
+            Some((&VERSION_WITH_ROLE, body)) => {
+                match rmp_serde::from_slice::<(TombstoneRole, Self)>(body) {
+                    Ok((role, tombstone))
+                        if role != TombstoneRole::NoKeyChange && tombstone.takes_rows() =>
+                    {
+                        Err(wrong("its role deletes no rows"))
+                    }
+                    Ok((role, tombstone)) => Self { role, ..tombstone }.checked(),
+                    Err(error) => Err(wrong(&error.to_string())),
                 }
-                Ok((role, tombstone)) => Self { role, ..tombstone }.checked(),
-                Err(error) => Err(wrong(&error.to_string())),
-            },
+            }
             Some((version, _)) => Err(wrong(&format!("unknown version {version}"))),
             None => Err(wrong("it ends early")),
         })

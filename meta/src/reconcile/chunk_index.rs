@@ -25,7 +25,7 @@ use super::{
     plan::{Scene, SeenNode, is_damaged},
     rebalance::ChunkSizes,
 };
-use crate::catalog::{Catalog, Chunk, DataNode, Table, TableKind};
+use crate::catalog::{Catalog, Chunk, ChunkState, DataNode, Table, TableKind};
 
 /// Facts about all chunks that the planner derives from the catalog and the reports, and keeps between two plans.
 ///
@@ -109,7 +109,8 @@ impl ChunkIndex {
             scene.catalog.data_node(rid.node).is_some_and(is_healthy)
                 && !is_damaged(scene, chunk, *rid)
         };
-        chunk.joining.is_empty()
+        chunk.state != ChunkState::Sealing
+            && chunk.joining.is_empty()
             && chunk.left.is_empty()
             && chunk.in_sync.iter().all(is_sound)
             && chunk.in_sync.len() == self.replicas_wanted(scene.catalog, table)

@@ -9,6 +9,7 @@
 pub mod chunk_index;
 mod compression;
 pub mod detect;
+mod holders;
 mod job_queue;
 pub(crate) mod lock_expiry;
 pub mod plan;

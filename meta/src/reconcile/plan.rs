@@ -143,6 +143,8 @@ pub(super) fn plan_unsettled(scene: &Scene<'_>, index: &ChunkIndex) -> Vec<Actio
         actions.extend(planner.demotions(chunk));
         if planner.seals(chunk, table) {
             seals.push(chunk);
+        } else if chunk.state == ChunkState::Sealing {
+            actions.push(Action::Seal { chunk: chunk.id, epoch: chunk.epoch });
         }
         let complete = planner.complete(chunk, table);
         for (rid, held) in &complete {
@@ -203,7 +205,7 @@ pub(super) fn is_damaged(scene: &Scene<'_>, chunk: &Chunk, rid: Rid) -> bool {
 }
 
 /// Returns true if commits do not wait for the node: it is down, or an operator took it out of service.
-fn is_gone(node: &DataNode) -> bool {
+pub(super) fn is_gone(node: &DataNode) -> bool {
     node.unavailable || node.health == Health::Down
 }
 

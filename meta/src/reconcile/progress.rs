@@ -75,6 +75,8 @@ pub(crate) struct Jobs {
     leaving: BTreeMap<ChunkId, NodeId>,
     /// Wakes the control loop when a copy or a move has ended. At two plans a second, many small chunks would take minutes.
     pub(super) advanced: Arc<Notify>,
+    /// Sealing chunks whose holders a task awaits.
+    pub(super) sealing: BTreeSet<ChunkId>,
     copies_done: u64,
     moves_done: u64,
     bytes_copied: u64,

@@ -9,14 +9,11 @@ use bytes::Bytes;
 use hypertide_proto::{
     error::{Code, RpcError},
     ids::{ChunkId, Csn, Rid},
-    wire::storage::{
-        CatchUpReply, CatchUpRequest, ChunkSpec, LostCommits, PointWanted, PointsRequest,
-    },
-    wire::types::TxnId,
+    wire::storage::{CatchUpReply, CatchUpRequest, ChunkSpec, LostCommits},
 };
 use tonic::Request;
 
-use super::{plan::Reason, progress::Phase, run::PROPOSE_TIMEOUT};
+use super::{holders::hand_over, plan::Reason, progress::Phase, run::PROPOSE_TIMEOUT};
 use crate::{
     Error,
     catalog::{Chunk, ChunkOrigin, Command, Held, Joiner, Loss, Outcome},
@@ -31,9 +28,6 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
 const BULKS: usize = 3;
 /// After a bulk copy smaller than this, little is left for the join.
 const BULK_SMALL_BYTES: u64 = 4 << 20;
-/// Longest time that a move waits for reservations to reach the new replica, and the pause between two looks.
-const HANDOVER_TIMEOUT: Duration = Duration::from_secs(5);
-const HANDOVER_PAUSE: Duration = Duration::from_millis(50);
 
 /// Copies a replica to a node, and makes it a member of the in-sync set.
 pub(super) async fn copy_replica(
@@ -47,14 +41,11 @@ pub(super) async fn copy_replica(
     let copy = Copy { node: &node, target, source };
     match copy.run(chunk).await {
         Ok(()) => {
-            if is_move {
-                let ended = tokio::time::timeout(HANDOVER_TIMEOUT, copy.await_holders(key.0)).await;
-                if !matches!(ended, Ok(Ok(()))) {
-                    tracing::info!(
-                        "chunk {} moves to {target} before open transactions have reserved their rows there",
-                        key.0
-                    );
-                }
+            if let Err(error) = hand_over(&node, key.0, source, target, is_move).await {
+                tracing::info!(
+                    "{target} lacks reservations of open transactions in chunk {}: {error}",
+                    key.0
+                );
             }
             let (bytes, took) = node.jobs().end(key).unwrap_or_default();
             let (id, ms) = (key.0, took.as_millis());
@@ -139,34 +130,6 @@ impl Copy<'_> {
         Ok(())
     }
 
-    /// Waits until the transactions that hold rows at the source have ended, or hold them at the target too. Otherwise others could
-    /// take these rows once the source is removed.
-    async fn await_holders(&self, chunk: ChunkId) -> Result<(), RpcError> {
-        let mut behind = self.holders_at(self.source, chunk).await?;
-        while !behind.is_empty() {
-            tokio::time::sleep(HANDOVER_PAUSE).await;
-            let at_source = self.holders_at(self.source, chunk).await?;
-            let at_target = self.holders_at(self.target, chunk).await?;
-            behind.retain(|txn| at_source.contains(txn) && !at_target.contains(txn));
-        }
-        Ok(())
-    }
-
-    async fn holders_at(&self, rid: Rid, chunk: ChunkId) -> Result<Vec<TxnId>, RpcError> {
-        let request = PointsRequest {
-            cluster: self
-                .node
-                .cluster()
-                .map_or_else(Bytes::new, |cluster| cluster.0.to_vec().into()),
-            rid: Some(rid.into()),
-            wanted: vec![PointWanted { chunk: chunk.0, csn: 0 }],
-        };
-        let mut client =
-            self.node.config().channels.storage(&address_of(&self.node.image(), rid)?)?;
-        let found = client.points(request).await?.into_inner().found;
-        Ok(found.into_iter().flat_map(|found| found.holders).collect())
-    }
-
     fn note(&self, chunk: &Chunk, phase: Phase, reply: &CatchUpReply) {
         let key = (chunk.id, self.target.node);
         self.node.jobs().advance(key, phase, reply.bytes, reply.whole);
@@ -220,7 +183,7 @@ impl Copy<'_> {
     }
 }
 
-fn address_of(image: &Image, rid: Rid) -> Result<String, RpcError> {
+pub(super) fn address_of(image: &Image, rid: Rid) -> Result<String, RpcError> {
     let known = image.catalog.data_node(rid.node).filter(|node| node.rid == rid);
     known
         .map(|node| node.rpc.clone())

@@ -24,6 +24,7 @@ use hypertide_proto::{
 use super::{
     chunk_index::ChunkIndex,
     detect::{SUSPECT_AFTER, Sign, judge, judge_disk},
+    holders::advance_seal,
     plan::{Action, CHUNKS_PER_COMMAND, Scene, SeenCompression, plan},
     rebalance::MovePacing,
     replica_copy::copy_replica,
@@ -372,12 +373,7 @@ async fn perform(
                 later.clear();
             }
         }
-        Action::Seal { chunk, epoch } => {
-            let outcome = propose(node, Command::Seal { chunk, epoch }).await;
-            log_changed(outcome, |_| {
-                format!("sealed chunk {chunk}, which lacks a replica; new rows go to a new chunk")
-            });
-        }
+        Action::Seal { chunk, epoch } => advance_seal(node, image, chunk, epoch).await,
         Action::Compress { chunk, rid } => {
             node.jobs().begin_rewrite((chunk, rid.node));
             node.spawn(rewrite::run(Arc::clone(node), chunk, rid));
@@ -437,7 +433,7 @@ fn note_removals(node: &MetaNode, rid: Rid, chunks: &[ChunkId], damaged: bool) {
     }
 }
 
-fn log_changed(outcome: Option<Outcome>, text: impl FnOnce(usize) -> String) {
+pub(super) fn log_changed(outcome: Option<Outcome>, text: impl FnOnce(usize) -> String) {
     if let Some(Outcome::Changed(chunks)) = outcome
         && !chunks.is_empty()
     {

@@ -28,7 +28,7 @@ enum Group {
 }
 
 /// Every method with its callers.
-const METHODS: [(&str, &[Group]); 39] = [
+const METHODS: [(&str, &[Group]); 40] = [
     ("/hypertide.meta.Raft/Append", &[Access]),
     ("/hypertide.meta.Raft/Vote", &[Access]),
     ("/hypertide.meta.Raft/Snapshot", &[Access]),
@@ -55,6 +55,7 @@ const METHODS: [(&str, &[Group]); 39] = [
     ("/hypertide.storage.Storage/Claim", &[Access]),
     ("/hypertide.storage.Storage/ClaimFree", &[Access]),
     ("/hypertide.storage.Storage/ReleaseClaims", &[Access]),
+    ("/hypertide.storage.Storage/Reservations", &[Access]),
     ("/hypertide.storage.Storage/Adopt", &[Access]),
     ("/hypertide.storage.Storage/DropChunks", &[Access]),
     ("/hypertide.storage.Storage/HoldSnapshot", &[Access]),

@@ -24,7 +24,7 @@ use tokio::task::{AbortHandle, JoinHandle};
 use super::write_context::WriteContext;
 
 /// Time limit of a call, beyond the wait that it asks for.
-const CALL_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// Attempts to deliver a release, and the pause after a failed one.
 const RELEASE_ATTEMPTS: u32 = 3;
 const RELEASE_PAUSE: Duration = Duration::from_millis(200);
@@ -182,7 +182,7 @@ async fn send_release(context: &WriteContext, rid: Rid, owner: ClaimOwner) -> Re
 }
 
 /// Returns the id of the cluster and the address of a disk's data node.
-fn find_disk(context: &WriteContext, rid: Rid) -> Result<(Bytes, String), RpcError> {
+pub(super) fn find_disk(context: &WriteContext, rid: Rid) -> Result<(Bytes, String), RpcError> {
     let image = context.catalog.image();
     let node = image.catalog.data_node(rid.node).filter(|node| node.rid == rid);
     match context.catalog.cluster().zip(node) {
@@ -191,7 +191,7 @@ fn find_disk(context: &WriteContext, rid: Rid) -> Result<(Bytes, String), RpcErr
     }
 }
 
-async fn call_within<T>(
+pub(super) async fn call_within<T>(
     limit: Duration,
     call: impl Future<Output = Result<T, impl Into<RpcError>>>,
 ) -> Result<T, RpcError> {

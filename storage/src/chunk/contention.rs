@@ -46,7 +46,7 @@ impl Rows {
         self.tombstone.as_ref().filter(|_| self.undone_from().is_none())
     }
 
-    fn place_request(&self) -> Option<PlaceRequest<'_>> {
+    pub(super) fn place_request(&self) -> Option<PlaceRequest<'_>> {
         self.reservation().map(|tombstone| PlaceRequest {
             txn: self.key.txn,
             chunk: self.key.chunk,
@@ -61,9 +61,16 @@ impl Rows {
 impl Replicas {
     /// Refuses a part if another transaction, invisible at its snapshot, has reserved or claimed the same places.
     ///
-    /// Rows inserted after the snapshot do not conflict, since the tombstone does not touch them.
-    pub(crate) fn check_reservation(&self, rows: &Rows, now: Instant) -> Result<(), Error> {
-        let Some(request) = rows.place_request() else { return Ok(()) };
+    /// Rows inserted after the snapshot do not conflict, since the tombstone does not touch them. Nor do the commits that a
+    /// witness has `compared` with the part.
+    pub(crate) fn check_reservation(
+        &self,
+        rows: &Rows,
+        compared: Csn,
+        now: Instant,
+    ) -> Result<(), Error> {
+        let Some(mut request) = rows.place_request() else { return Ok(()) };
+        request.snapshot = request.snapshot.max(compared);
         let PlaceRequest { chunk, snapshot, .. } = request;
         if let Some(csn) = self.possible_change(request) {
             let what = format!("commit {csn} changed the same rows after snapshot {snapshot}");
@@ -103,7 +110,11 @@ impl Replicas {
             }
         };
         let mut later = replica.reserved.range(request.snapshot.next()..);
-        later.find(|(_, commit)| is_change(commit)).map(|(csn, _)| *csn)
+        later
+            .find(|(_, commit)| {
+                request.strength.conflicts_with(commit.strength) && is_change(commit)
+            })
+            .map(|(csn, _)| *csn)
     }
 
     /// Returns the pending transactions with reservations in a chunk.

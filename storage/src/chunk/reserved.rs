@@ -9,14 +9,13 @@ use std::{
     time::{Duration, Instant},
 };
 
-use hypertide_proto::ids::{ChunkId, Csn};
+use hypertide_proto::{
+    ids::{ChunkId, Csn},
+    row_lock::LockStrength,
+};
 
 use super::{Commit, Replica, Replicas, Rows};
-use crate::{
-    Tombstone, TombstoneRole,
-    store::DELETES_COST_MAX,
-    tables::{PartKey, RecentReservations},
-};
+use crate::{Tombstone, store::DELETES_COST_MAX, tables::RecentReservations};
 
 /// Maximum number of commits of a chunk whose reservations are kept, and of reserved places in all of them.
 const RESERVED_MAX: usize = 1 << 15;
@@ -29,6 +28,8 @@ const PURGED_SHARE: usize = 8;
 pub(super) struct CommittedPlaces {
     pub(super) all: Option<Vec<u64>>,
     pub(super) changed: ChangedPlaces,
+    /// The greatest strength with which it held one of them.
+    pub(super) strength: LockStrength,
 }
 
 /// The reserved places that a commit changed. It only locked the others.
@@ -39,14 +40,6 @@ pub(super) enum ChangedPlaces {
 }
 
 impl Replicas {
-    /// Returns true if the part is pending since an earlier epoch than that in which it was sent now. This replica may have
-    /// been outside the write set meanwhile, and have copied commits that it never compared with the part.
-    pub(crate) fn is_renewal(&self, rows: &Rows) -> bool {
-        let PartKey { txn, chunk, number } = rows.key;
-        let first = self.pending.get(&txn).and_then(|pending| pending.parts.get(&(chunk, number)));
-        first.is_some_and(|first| first.epoch < rows.epoch)
-    }
-
     /// Returns the reservations for a copy that ends at commit `to`.
     pub(crate) fn recent_reservations(
         &self,
@@ -127,16 +120,17 @@ impl Replica {
             self.epoch_start = epoch.map(|epoch| (epoch, csn));
         }
         let tombstones = parts.iter().filter_map(|rows| rows.reservation());
-        if tombstones.clone().next().is_none() {
-            return;
-        }
-        let is_change = |tombstone: &Tombstone| tombstone.role == TombstoneRole::Change;
+        let Some(strength) = tombstones.clone().map(Tombstone::strength).max() else { return };
+        let is_change = |tombstone: &Tombstone| tombstone.role.is_change();
         let changed = match tombstones.clone().all(is_change) {
             true => ChangedPlaces::All,
             false => merge_places(tombstones.clone().filter(|one| is_change(one)))
                 .map_or(ChangedPlaces::All, ChangedPlaces::Listed),
         };
-        self.keep_reserved(csn, CommittedPlaces { all: merge_places(tombstones), changed });
+        self.keep_reserved(
+            csn,
+            CommittedPlaces { all: merge_places(tombstones), changed, strength },
+        );
     }
 
     /// Replaces the reservations of the commits up to `to` by those of the replica from which they were copied.
@@ -147,7 +141,14 @@ impl Replica {
         self.forget_reserved(to);
         self.known = inherited.after;
         for (csn, all) in inherited.commits {
-            self.keep_reserved(csn, CommittedPlaces { all, changed: ChangedPlaces::All });
+            self.keep_reserved(
+                csn,
+                CommittedPlaces {
+                    all,
+                    changed: ChangedPlaces::All,
+                    strength: LockStrength::Update,
+                },
+            );
         }
     }
 

@@ -19,7 +19,7 @@ impl Rows {
     pub(crate) fn undone_from(&self) -> Option<u32> {
         match self.tombstone.as_ref()?.role {
             TombstoneRole::Undo { from } => Some(from),
-            TombstoneRole::Change | TombstoneRole::Lock(_) => None,
+            TombstoneRole::Change | TombstoneRole::NoKeyChange | TombstoneRole::Lock(_) => None,
         }
     }
 

@@ -2,12 +2,13 @@
 //! the journal.
 
 use std::{
+    collections::BTreeMap,
     sync::Arc,
     time::{Duration, Instant},
 };
 
 use bytes::Bytes;
-use hypertide_proto::ids::TxnId;
+use hypertide_proto::ids::{ChunkId, Csn, TxnId};
 
 use super::{DELETES_COST_MAX, Inner, Part, memory::Charge};
 use crate::{
@@ -23,6 +24,9 @@ const MEMORY_PATIENCE: Duration = Duration::from_secs(5);
 const DECODE_INLINE_BYTES: u32 = 64 << 10;
 /// No undo is larger.
 const UNDO_BYTES_MAX: u32 = 64;
+
+/// For some parts, by chunk and number, the commit up to which a witness has found no conflict.
+pub(crate) type WitnessedParts = BTreeMap<(ChunkId, u32), Csn>;
 
 /// A part whose payload has been checked and decoded.
 pub(super) struct Decoded {
@@ -172,6 +176,7 @@ impl Inner {
     pub(super) fn admit(
         &self,
         mut parts: Vec<Decoded>,
+        witnessed: &WitnessedParts,
     ) -> Result<tokio::sync::oneshot::Receiver<()>, Error> {
         let mut replicas = self.replicas();
         let now = Instant::now();
@@ -179,10 +184,10 @@ impl Inner {
         let undos: Vec<Decoded> =
             parts.extract_if(.., |part| part.rows.undone_from().is_some()).collect();
         if !undos.is_empty() {
-            self.journal.submit_lazily(add_parts(&mut replicas, undos, now)?);
+            self.journal.submit_lazily(add_parts(&mut replicas, undos, witnessed, now)?);
             replicas.advance_claims(now);
         }
-        let changes = add_parts(&mut replicas, parts, now)?;
+        let changes = add_parts(&mut replicas, parts, witnessed, now)?;
         // Submitted even without changes: an earlier copy of a part may still be in the queue ahead of this entry.
         Ok(self.journal.submit(changes))
     }
@@ -192,11 +197,14 @@ impl Inner {
 fn add_parts(
     replicas: &mut Replicas,
     parts: Vec<Decoded>,
+    witnessed: &WitnessedParts,
     now: Instant,
 ) -> Result<Vec<Change>, Error> {
     let mut fresh = Vec::new();
     for part in parts {
-        if check_part(replicas, &part.rows, now)? == Admission::New {
+        let PartKey { chunk, number, .. } = part.rows.key;
+        let compared = witnessed.get(&(chunk, number)).copied().unwrap_or(Csn(0));
+        if check_part(replicas, &part.rows, compared, now)? == Admission::New {
             fresh.push(part);
         }
     }
@@ -213,7 +221,12 @@ fn add_parts(
 }
 
 /// Refuses a part that conflicts with another one, or that exceeds the limit of unpurged deletes. A void part counts as known.
-fn check_part(replicas: &Replicas, rows: &Rows, now: Instant) -> Result<Admission, Error> {
+pub(crate) fn check_part(
+    replicas: &mut Replicas,
+    rows: &Rows,
+    compared: Csn,
+    now: Instant,
+) -> Result<Admission, Error> {
     let PartKey { txn, chunk, number } = rows.key;
     if let Some(what) = replicas.damage(chunk) {
         return Err(Error::Damaged { chunk, what: what.to_owned() });
@@ -222,7 +235,7 @@ fn check_part(replicas: &Replicas, rows: &Rows, now: Instant) -> Result<Admissio
     match admission {
         Admission::New if replicas.is_void(rows.key) => return Ok(Admission::Known),
         Admission::New => {
-            replicas.check_reservation(rows, now)?;
+            replicas.check_reservation(rows, compared, now)?;
             if rows.tombstone.as_ref().is_some_and(Tombstone::takes_rows)
                 && replicas.deletes_cost(chunk) >= DELETES_COST_MAX
             {
@@ -231,8 +244,7 @@ fn check_part(replicas: &Replicas, rows: &Rows, now: Instant) -> Result<Admissio
                 return Err(Error::Overloaded(what));
             }
         }
-        Admission::Known if replicas.is_renewal(rows) => replicas.check_reservation(rows, now)?,
-        Admission::Known => {}
+        Admission::Known => replicas.renew_reservation(rows, compared, now)?,
         Admission::Conflict => return Err(Error::Conflict { txn, chunk, number }),
     }
     Ok(admission)

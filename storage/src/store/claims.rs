@@ -5,14 +5,16 @@ use std::{
     time::{Duration, Instant},
 };
 
-use hypertide_proto::ids::{ChunkId, TxnId};
+use hypertide_proto::ids::{ChunkId, Csn, TxnId};
 use tokio::sync::Notify;
 
-use super::ChunkStore;
-use crate::{ClaimAnswer, ClaimOwner, Error, WantedPlaces};
+use super::{ChunkStore, Part};
+use crate::{ClaimAnswer, ClaimOwner, Error, WantedPlaces, batch::Encoded, tables::PartKey};
 
 /// Longest wait of one call. The next call shows that the owner is alive.
 const CLAIM_WAIT_MAX: Duration = Duration::from_secs(1);
+/// Size of decoded reservations at which a listing of them ends.
+const LISTED_BYTES_MAX: usize = 4 << 20;
 
 impl ChunkStore {
     /// Queues a statement for places, and waits up to `wait` for them. Another call keeps its position in the queue.
@@ -50,6 +52,42 @@ impl ChunkStore {
     /// Returns the pending transactions with reservations in a chunk.
     pub(crate) fn chunk_holders(&self, chunk: ChunkId) -> Vec<TxnId> {
         self.inner.replicas().chunk_holders(chunk)
+    }
+
+    /// Returns the next reservations of a transaction in a chunk as they arrived, each with a commit up to which none conflicts
+    /// with it.
+    pub(crate) fn list_reservations(&self, first: PartKey) -> Result<Vec<(Part, Csn)>, Error> {
+        let replicas = self.inner.replicas();
+        let Some(spec) = replicas.spec(first.chunk) else { return Ok(Vec::new()) };
+        let witnessed = replicas.witness_reservations(first);
+        drop(replicas);
+        let mut parts = Vec::new();
+        let mut bytes = 0;
+        for (part, compared) in witnessed {
+            let tombstone = part.tombstone.as_ref().expect("it is a reservation");
+            let Encoded { rows, hash, payload, decoded_bytes } = tombstone.encode()?;
+            if hash != part.hash {
+                return Err(Error::Invalid(format!("{} was encoded by another program", part.key)));
+            }
+            let number = part.key.number;
+            parts.push((
+                Part {
+                    spec: spec.clone(),
+                    epoch: part.epoch,
+                    number,
+                    rows,
+                    hash,
+                    payload,
+                    decoded_bytes,
+                },
+                compared,
+            ));
+            bytes += decoded_bytes as usize + spec.origin.len() + size_of::<Part>();
+            if bytes >= LISTED_BYTES_MAX {
+                break;
+            }
+        }
+        Ok(parts)
     }
 
     /// Ends the claims of a statement, also those that arrive later.

@@ -293,6 +293,7 @@ fn replay(
             changes.push(Change::RemoveDecision(decision.txn));
         }
     }
+    replicas.doubt_reservations(None);
     Ok(changes)
 }
 

@@ -1,5 +1,7 @@
 //! Replicas that catch up with each other, over real gRPC.
 
+mod open_transactions;
+
 use std::{path::Path, sync::Arc};
 
 use hypertide_proto::{

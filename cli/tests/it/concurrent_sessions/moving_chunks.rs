@@ -3,10 +3,7 @@
 use futures::SinkExt as _;
 use tokio_postgres::Client;
 
-use super::{
-    count, run, sqlstate,
-    waiting_writers::{await_row, while_blocked},
-};
+use super::{count, run, sqlstate, waiting_writers::while_blocked};
 use crate::cluster::Cluster;
 
 /// Starts two data nodes with one replica of one chunk, and returns two sessions.
@@ -56,12 +53,8 @@ async fn a_writer_keeps_waiting_for_a_holder_whose_chunk_moves() {
     let mover = cluster.connect("a1").await;
     let update = "UPDATE k SET v = v + 1 WHERE t = 1";
     run(&holder, &format!("BEGIN; {update}")).await;
-    let follow = async {
-        await_row(&holder, "(SELECT FROM hypertide.replicas OFFSET 1) AS second").await;
-        run(&holder, "SELECT * FROM k").await;
-    };
     let meanwhile = async {
-        tokio::join!(move_chunk(&mover), follow);
+        move_chunk(&mover).await;
         run(&holder, "COMMIT").await;
     };
     while_blocked(&mover, run(&waiter, update), meanwhile).await;
@@ -69,19 +62,23 @@ async fn a_writer_keeps_waiting_for_a_holder_whose_chunk_moves() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_reservation_does_not_outlast_a_commit_at_another_replica() {
-    let (_cluster, block, other) = one_chunk().await;
+async fn the_reservation_of_an_idle_transaction_moves_with_its_chunk() {
+    let (cluster, block, other) = one_chunk().await;
+    let mover = cluster.connect("a1").await;
     for (key, moves_back) in [(5, false), (6, true)] {
         let insert = format!("INSERT INTO k VALUES ({key}, 0)");
         run(&block, &format!("BEGIN; {insert}")).await;
-        move_chunk(&other).await;
-        run(&other, &insert).await;
-        if moves_back {
-            move_chunk(&other).await;
-        }
-        assert_eq!(sqlstate(&block, "COMMIT").await, "40001");
+        move_chunk(&mover).await;
+        let meanwhile = async {
+            if moves_back {
+                move_chunk(&mover).await;
+            }
+            run(&block, "COMMIT").await;
+        };
+        assert_eq!(while_blocked(&mover, sqlstate(&other, &insert), meanwhile).await, "23505");
         assert_eq!(count(&other, &format!("k WHERE t = {key}")).await, 1);
     }
+    cluster.check_chunks();
 }
 
 #[tokio::test(flavor = "multi_thread")]

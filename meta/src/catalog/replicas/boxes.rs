@@ -36,6 +36,17 @@ impl Catalog {
         self.boxes_at(table, point)
     }
 
+    /// Returns the earlier generations of a chunk to which open transactions can still add keys.
+    pub fn sealing_before(&self, chunk: &Chunk) -> Vec<&Chunk> {
+        self.chunks_overlapping(chunk.table, &chunk.time())
+            .filter(|other| {
+                other.state == ChunkState::Sealing
+                    && other.slices == chunk.slices
+                    && other.generation < chunk.generation
+            })
+            .collect()
+    }
+
     /// Returns the chunks of a table whose time slice overlaps `range`, ordered by time. The chunk of a reference table
     /// covers all of time.
     pub fn chunks_overlapping(

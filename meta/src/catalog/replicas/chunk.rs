@@ -35,7 +35,7 @@ pub struct Chunk {
     pub slices: Vec<TimeRange>,
     /// Number of this chunk among those with the same box.
     pub generation: Generation,
-    /// Open, sealed or damaged.
+    /// Open, sealing, sealed or damaged.
     pub state: ChunkState,
     /// Fencing number, incremented when a replica is removed or starts to join.
     pub epoch: Epoch,
@@ -103,6 +103,22 @@ pub enum ChunkState {
     Sealed,
     /// The last disk with all commits is gone. The chunk cannot be read until an operator accepts the loss.
     Damaged,
+    /// The chunk is sealed, but still accepts the rows of keyed parts, which cannot move to the next generation. So writers of
+    /// later generations must reserve their keys here, too.
+    Sealing,
+}
+
+impl ChunkState {
+    /// Returns true if a chunk in this state accepts a part with this number of new rows.
+    #[must_use]
+    pub const fn accepts_part(self, is_keyed: bool, rows: u64) -> bool {
+        match self {
+            Self::Open => true,
+            Self::Sealing => is_keyed,
+            Self::Sealed => is_keyed && rows == 0,
+            Self::Damaged => false,
+        }
+    }
 }
 
 impl Chunk {
@@ -167,6 +183,7 @@ impl fmt::Display for ChunkState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Open => "open",
+            Self::Sealing => "sealing",
             Self::Sealed => "sealed",
             Self::Damaged => "damaged",
         })

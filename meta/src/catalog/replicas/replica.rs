@@ -246,15 +246,16 @@ impl Catalog {
         Outcome::Changed(changed)
     }
 
-    /// Seals an open chunk, so that the next row for its box creates a chunk of the next generation.
+    /// Makes a chunk sealing or sealed, so that the next row for its box creates a chunk of the next generation.
     pub(crate) fn seal(
         &mut self,
         id: ChunkId,
         expected: Epoch,
+        state: ChunkState,
         step: &mut Step,
     ) -> Result<Outcome, Reject> {
         let chunk = self.existing_chunk(id)?;
-        if chunk.state == ChunkState::Sealed {
+        if chunk.state == ChunkState::Sealed || chunk.state == state {
             return Ok(Outcome::Changed(Vec::new()));
         }
         if chunk.state == ChunkState::Damaged {
@@ -264,7 +265,7 @@ impl Catalog {
             return Err(Reject::StaleEpoch { chunk: id, current: chunk.epoch, given: expected });
         }
         let mut chunk = chunk.clone();
-        chunk.state = ChunkState::Sealed;
+        chunk.state = state;
         chunk.epoch = chunk.epoch.next();
         self.put_replicas(chunk, step);
         Ok(Outcome::Changed(vec![id]))

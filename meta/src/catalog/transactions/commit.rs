@@ -9,7 +9,8 @@
 //! when its turn comes. Acknowledgements of one epoch come from one replica set, in which each replica saw both
 //! reservations.
 //!
-//! A sealed chunk accepts no new rows, but still accepts deletes: keyed parts without rows, under the same rule.
+//! A sealed chunk accepts no new rows, but still accepts deletes: keyed parts without rows, under the same rule. While it is
+//! sealing, keyed parts may also have rows.
 
 use std::collections::BTreeSet;
 
@@ -19,8 +20,8 @@ use hypertide_proto::{
 };
 
 use crate::catalog::{
-    Catalog, Chunk, ChunkState, CommitPart, CommitRecord, Decided, MemberWrite, Outcome, Reject,
-    RowKey, Write, apply::Step,
+    Catalog, Chunk, CommitPart, CommitRecord, Decided, MemberWrite, Outcome, Reject, RowKey, Write,
+    apply::Step,
 };
 
 impl Catalog {
@@ -125,12 +126,7 @@ impl Catalog {
 
     fn check_part(&self, part: &CommitPart) -> Result<(), Reject> {
         let chunk = self.chunks.get(&part.chunk).ok_or(Reject::ChunkClosed(part.chunk))?;
-        let takes = match chunk.state {
-            ChunkState::Open => true,
-            ChunkState::Sealed => part.keyed && part.rows == 0,
-            ChunkState::Damaged => false,
-        };
-        if !takes {
+        if !chunk.state.accepts_part(part.keyed, part.rows) {
             return Err(Reject::ChunkClosed(chunk.id));
         }
         let table = self.existing(chunk.table)?;

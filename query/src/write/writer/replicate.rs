@@ -4,6 +4,7 @@
 //! every wait ends as soon as the catalog no longer requires what it waits for.
 
 mod part_spool;
+mod witnesses;
 
 use std::{
     collections::BTreeMap,
@@ -197,9 +198,10 @@ impl Writer {
         let mut full: Option<Instant> = None;
         let deadline = self.allow_resending(deadline);
         let mut progressed = Instant::now();
+        let mut appeals = 0;
         loop {
             if let Some(error) = self.failed.take() {
-                return Err(error);
+                Box::pin(self.appeal_to_witnesses(error, &mut appeals, deadline)).await?;
             }
             self.conflict = None;
             self.refresh();
@@ -336,5 +338,6 @@ pub(super) fn wire_part(share: &Share, number: u32, part: &Encoded) -> Part {
         hash: part.hash.to_be_bytes().to_vec().into(),
         payload: part.payload.clone(),
         decoded_bytes: part.decoded_bytes,
+        compared_csn: share.witnessed.get(&number).map_or(0, |csn| csn.0),
     }
 }

@@ -145,6 +145,7 @@ impl Writer {
                     image.catalog.chunk(chunk.id).filter(|at| at.epoch >= share.chunk.epoch);
                 share.chunk = newer.unwrap_or(&share.chunk).clone();
             }
+            share.has_deleted |= tombstone.takes_rows();
             let kind = PartKind::Tombstone(share.erased_by(tombstone));
             share.push(LoggedPart::new(step, kind, part));
         }
@@ -171,6 +172,11 @@ impl Writer {
             Some((self.shares.get(chunk)?.chunk.clone(), group.rows))
         });
         Ok(found.collect())
+    }
+
+    /// Returns true if the transaction has updated or deleted rows of a table.
+    pub(crate) fn has_deleted_from(&self, table: &Table) -> bool {
+        self.shares.values().any(|share| share.table.id == table.id && share.has_deleted)
     }
 
     /// Returns true if the transaction has tombstones.

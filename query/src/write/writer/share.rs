@@ -16,7 +16,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use hypertide_meta::catalog::{Chunk, ChunkState, Table};
 use hypertide_proto::{
-    ids::{Epoch, Rid},
+    ids::{Csn, Epoch, Rid},
     time::TimeRange,
 };
 use hypertide_storage::{Tombstone, batch::Encoded};
@@ -37,6 +37,14 @@ pub(super) struct Share {
     pub(super) rows: u64,
     /// Set if the parts include a tombstone: the epoch in which every replica must acknowledge the parts.
     pub(super) keyed: Option<Epoch>,
+    /// True if the chunk was open at the first tombstone, so that its seal waits for the transaction.
+    delays_seal: bool,
+    /// Tombstones below this number are from earlier epochs.
+    renewed_below: u32,
+    /// For some of them, the commit up to which a witness has found no conflict.
+    pub(super) witnessed: BTreeMap<u32, Csn>,
+    /// True if a tombstone has deleted rows, even if it is void by now.
+    pub(super) has_deleted: bool,
     /// Bounds of the times of the rows that the tombstones delete.
     pub(super) erased: Option<TimeRange>,
     /// Parts that are durable on each disk.
@@ -78,6 +86,10 @@ impl Share {
             parts: BTreeMap::new(),
             rows: 0,
             keyed: None,
+            delays_seal: false,
+            renewed_below: 0,
+            witnessed: BTreeMap::new(),
+            has_deleted: false,
             erased: None,
             acks: BTreeMap::new(),
             needs_release: false,
@@ -88,7 +100,10 @@ impl Share {
     pub(super) fn push(&mut self, logged: LoggedPart) -> u32 {
         self.rows += u64::from(logged.part.rows);
         if let PartKind::Tombstone(times) = logged.kind {
-            self.keyed.get_or_insert(self.chunk.epoch);
+            if self.keyed.is_none() {
+                self.keyed = Some(self.chunk.epoch);
+                self.delays_seal = self.chunk.state == ChunkState::Open;
+            }
             self.erased = hull(self.erased.into_iter().chain(times));
         }
         self.needs_release = false;
@@ -137,6 +152,8 @@ impl Share {
     pub(super) fn renumber(&mut self) {
         self.parts = (0..).zip(self.content().map(|(_, logged)| logged.clone())).collect();
         self.keyed = self.keyed.map(|_| self.chunk.epoch);
+        self.renewed_below = 0;
+        self.witnessed.clear();
         self.acks.clear();
         self.needs_release = false;
     }
@@ -144,10 +161,17 @@ impl Share {
     /// Forgets the acknowledgements of the tombstones, so that they are sent again in the chunk's epoch.
     pub(super) fn renew_epoch(&mut self) {
         self.keyed = Some(self.chunk.epoch);
+        self.renewed_below = self.count();
         let is_tombstone = |logged: &LoggedPart| matches!(logged.kind, PartKind::Tombstone(_));
         for acked in self.acks.values_mut() {
             acked.retain(|number| !self.parts.get(&number).is_some_and(is_tombstone));
         }
+    }
+
+    /// Returns true if a replica has yet to accept parts from before the last change of the epoch.
+    pub(super) fn is_renewing(&self) -> bool {
+        self.needed()
+            .any(|rid| self.lacking(rid).next().is_some_and(|number| number < self.renewed_below))
     }
 
     /// Returns a part, unless it is void.
@@ -204,13 +228,11 @@ impl Share {
         self.acks.keys().copied().filter(|rid| self.lacking(*rid).next().is_none()).collect()
     }
 
-    /// Returns true if the chunk still takes the parts. A sealed chunk takes only deletes.
+    /// Returns true if the chunk will take the parts at the commit. A sealed chunk takes only deletes.
     pub(super) fn is_open(&self) -> bool {
-        match self.chunk.state {
-            ChunkState::Open => true,
-            ChunkState::Sealed => self.keyed.is_some() && self.rows == 0,
-            ChunkState::Damaged => false,
-        }
+        let may_be_sealed = self.chunk.state == ChunkState::Sealing && !self.delays_seal;
+        let state = if may_be_sealed { ChunkState::Sealed } else { self.chunk.state };
+        state.accepts_part(self.keyed.is_some(), self.rows)
     }
 
     /// Returns the disks whose acknowledgement the commit needs.

@@ -9,7 +9,7 @@ use arrow::array::{ArrayRef, Int64Array};
 use async_trait::async_trait;
 use hypertide_meta::{
     Answer, CatalogWriter, Error as MetaError, Image, MemoryCatalog,
-    catalog::{Command, Outcome},
+    catalog::{ChunkState, Command, Outcome},
 };
 use hypertide_proto::{
     client::Channels,
@@ -241,4 +241,27 @@ async fn reserved_ids_are_released_when_a_majority_responds_again() {
     drop(staged);
     let after = catalog.applied(before.applied + 1, deadline).await.expect("an abort");
     assert!(!after.catalog.is_reserved(chunks[0].id));
+}
+
+#[test]
+fn only_an_earlier_holder_keeps_its_rows_in_a_sealing_chunk() {
+    let catalog = MemoryCatalog::default();
+    let apply = |command| catalog.apply(&command).1.expect("accepted");
+    apply(register_data(1, "127.0.0.1:1"));
+    let Outcome::Table(table, _) = apply(create_table()) else { panic!("no table") };
+    let ensure = Command::EnsureChunks { table: table.id, points: vec![Vec::new()] };
+    let Outcome::Chunks(chunks) = apply(ensure) else { panic!("no chunk") };
+    let mut share = Share::new(chunks[0].clone(), Arc::new(*table));
+    let part = |kind, rows| {
+        let part = Encoded { rows, hash: 0, payload: Vec::new().into(), decoded_bytes: 0 };
+        LoggedPart::new(WriteMark::START, kind, part)
+    };
+    for was_open in [true, false] {
+        share.push(part(PartKind::Tombstone(None), 0));
+        share.chunk.state = ChunkState::Sealing;
+        assert!(share.is_open());
+        share.push(part(PartKind::Rows, 1));
+        assert_eq!(share.is_open(), was_open);
+        share.void_since(WriteMark::START, false);
+    }
 }

@@ -1,5 +1,9 @@
 //! Order, expiry and late requests of claims, under a clock that the tests set.
 
+mod model_parts;
+mod progress_model;
+mod reservation_model;
+
 use hypertide_proto::ids::{AccessId, Boot};
 
 use super::*;

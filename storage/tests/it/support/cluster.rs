@@ -283,21 +283,7 @@ pub async fn data_node_on(
 }
 
 pub fn wire_part(part: Part) -> wire::storage::Part {
-    wire::storage::Part {
-        spec: Some(wire::storage::ChunkSpec {
-            chunk: part.spec.chunk.0,
-            table: part.spec.table.0,
-            time_column: part.spec.time_column.unwrap_or_default(),
-            order_columns: part.spec.order_columns,
-            origin: part.spec.origin.into(),
-        }),
-        epoch: part.epoch.0,
-        part: part.number,
-        rows: part.rows,
-        hash: part.hash.to_be_bytes().to_vec().into(),
-        payload: part.payload,
-        decoded_bytes: part.decoded_bytes,
-    }
+    part.into()
 }
 
 pub fn prepare_request(seq: u64, parts: Vec<Part>) -> PrepareRequest {

@@ -62,6 +62,9 @@ impl WriteAttempts {
             has_turn = has_lost_rows && writer.has_undo_parts();
             writer.claim_won_places().await;
             writer.undo(self.mark);
+            if !has_lost_rows {
+                Box::pin(writer.leave_sealed_chunks()).await?;
+            }
         }
         if !has_turn && *retries > PROMPT_RETRIES {
             let longest = RETRY_PAUSE_MS << (*retries - PROMPT_RETRIES).min(PAUSE_DOUBLINGS_MAX);
@@ -83,6 +86,18 @@ impl Writer {
     pub(crate) fn run_again(&mut self) -> Error {
         self.places.has_lost_rows = true;
         contended("Another transaction has changed the same rows.")
+    }
+
+    /// Moves earlier appends out of sealed chunks. A running statement cannot do so, since it may be reading them.
+    async fn leave_sealed_chunks(&mut self) -> Result<(), Error> {
+        let deadline = self.waiter.deadline().min(Instant::now() + self.context.commit_deadline);
+        self.refresh();
+        let closed =
+            self.shares.iter().filter(|(id, share)| !share.is_open() && self.may_leave(**id));
+        for chunk in closed.map(|(id, _)| *id).collect::<Vec<_>>() {
+            self.leave(chunk, deadline).await?;
+        }
+        Ok(())
     }
 
     fn may_run_again(&self) -> bool {
