@@ -10,15 +10,13 @@
 #![expect(clippy::indexing_slicing, reason = "the model numbers its own sessions and nodes")]
 
 use hypertide_meta::catalog::{
-    Catalog, Changes, Chunk, Command, CommitPart, CommitRecord, LockChange, LockClaim, LockId,
-    LockKey, LockMode, LockOwner, LockReport, LockRequest, Outcome, Reject,
+    Command, CommitRecord, LockChange, LockClaim, LockId, LockKey, LockMode, LockOwner, LockReport,
+    LockRequest, Reject,
 };
-use hypertide_proto::{
-    ids::{AccessId, Csn, DiskId, TableId, TxnId},
-    schema::{Column, ColumnType, TableSchema},
-    version::ClusterVersion,
-};
+use hypertide_proto::ids::{AccessId, TableId, TxnId};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use crate::model_catalog::ModelCatalog;
 
 const TABLE: TableId = TableId(1);
 const KEY: LockKey = LockKey::Table(TABLE);
@@ -75,11 +73,11 @@ struct SentCommand {
 struct LockWorld {
     omitted: Option<OmittedRule>,
     has_faults: bool,
-    catalog: Catalog,
+    catalog: ModelCatalog,
     commits: u64,
     fenced_commits: u64,
     /// The catalog of each node, with its number of commits.
-    views: [(Catalog, u64); NODES],
+    views: [(ModelCatalog, u64); NODES],
     sessions: [ModelSession; ROLES.len()],
     network: Vec<SentCommand>,
     /// The requests whose entries a keeper has ended.
@@ -89,31 +87,9 @@ struct LockWorld {
 
 impl LockWorld {
     fn new(omitted: Option<OmittedRule>, has_faults: bool) -> Self {
-        let mut world = Self { omitted, has_faults, ..Self::default() };
-        let versions = (1..=ClusterVersion::LOCKS.0)
-            .map(|to| Command::RaiseVersion { to: ClusterVersion(to) });
-        let none = String::new;
-        let founding = [
-            Command::RegisterData {
-                rid: None,
-                name: none(),
-                disk: DiskId([1; 16]),
-                rpc: none(),
-                http: none(),
-                certificate: None,
-            },
-            Command::CreateTable {
-                schema: "public".to_owned(),
-                name: "t".to_owned(),
-                owner: "hypertide".to_owned(),
-                columns: TableSchema::of(vec![Column::new("n", ColumnType::BigInt)]),
-                if_not_exists: false,
-            },
-            Command::EnsureChunks { table: TABLE, points: vec![Vec::new()] },
-        ];
-        for command in versions.chain(founding) {
-            world.apply(&command).expect("a new cluster");
-        }
+        let mut catalog = ModelCatalog::with_tables(&["t"]);
+        catalog.run(&Command::EnsureChunks { table: TABLE, points: vec![Vec::new()] });
+        let mut world = Self { omitted, has_faults, catalog, ..Self::default() };
         (0..NODES).for_each(|node| world.restart(node));
         world
     }
@@ -125,11 +101,6 @@ impl LockWorld {
     fn next_number(&mut self) -> u64 {
         self.last_number += 1;
         self.last_number
-    }
-
-    fn apply(&mut self, command: &Command) -> Result<Outcome, Reject> {
-        let csn = Csn::at(self.next_number(), 0);
-        self.catalog.apply(command, csn, 1, &mut Changes::default())
     }
 
     fn owner(&self, session: usize) -> LockOwner {
@@ -150,16 +121,7 @@ impl LockWorld {
     }
 
     fn restart(&mut self, node: usize) {
-        let none = String::new;
-        let id = AccessId(node as u64 + 1);
-        self.apply(&Command::RegisterAccess {
-            id,
-            rpc: none(),
-            pg: none(),
-            flight: none(),
-            http: none(),
-        })
-        .expect("it registers");
+        self.catalog.start_access_node(AccessId(node as u64 + 1));
         self.catch_up(node);
         for session in self.sessions.iter_mut().skip(node).step_by(NODES) {
             *session = ModelSession::default();
@@ -218,16 +180,7 @@ impl LockWorld {
     fn commit(&mut self, at: usize) {
         let owner = self.owner(at);
         let txn = TxnId { access: owner.access, boot: owner.boot, seq: self.next_number() };
-        let table_version = self.catalog.table(TABLE).expect("it stays").version;
-        let part = |chunk: &Chunk| CommitPart {
-            chunk: chunk.id,
-            epoch: chunk.epoch,
-            acks: chunk.in_sync.clone(),
-            hash: 1,
-            rows: 1,
-            table_version,
-            keyed: false,
-        };
+        let part = |chunk| self.catalog.part_for(chunk);
         let chunks = self.catalog.chunks().filter(|_| self.keeps(OmittedRule::FenceRefusesRecords));
         let mut record = CommitRecord::new(txn, None, chunks.map(part).collect());
         record.locks = self.sessions[at].fence.map(|(id, _)| {
@@ -288,7 +241,7 @@ impl LockWorld {
             claim.ending = vec![LockId { key: KEY, ticket: entry.ticket }];
         }
         let undecided = sender.committing.filter(|txn| self.catalog.fate(*txn).is_none());
-        let answer = self.apply(&command);
+        let answer = self.catalog.apply(&command);
         let Some(txn) = undecided else { return Ok(()) };
         for session in self.sessions.iter_mut().filter(|session| session.committing == Some(txn)) {
             *session = ModelSession::default();

@@ -8,6 +8,8 @@ mod lock_expiry;
 mod lock_model;
 mod membership;
 mod model;
+mod model_catalog;
 mod restarted_leader;
+mod sealing_model;
 mod sim;
 mod versions;
