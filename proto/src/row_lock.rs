@@ -12,9 +12,9 @@ pub enum LockStrength {
     KeyShare = 0,
     /// `FOR SHARE`.
     Share = 1,
-    /// `FOR NO KEY UPDATE`.
+    /// `FOR NO KEY UPDATE`, and an UPDATE that sets no key.
     NoKeyUpdate = 2,
-    /// `FOR UPDATE`, and every change of a row.
+    /// `FOR UPDATE`, and every other change of a row.
     Update = 3,
 }
 

@@ -111,6 +111,10 @@ impl Column {
         style: TextStyle,
     ) -> Result<Self, Error> {
         if pg_type == PgType::VOID {
+            // A strict function returns texts, so that it can return NULL.
+            if array.data_type().is_string() {
+                return Self::new(array, PgType::TEXT, format, style);
+            }
             return Ok(Self::Void);
         }
         if pg_type.oid == PgType::TEXT.oid

@@ -87,6 +87,9 @@ impl<'a> RowReplacement<'a> {
             return Ok(changed);
         }
         let mut tombstones = tombstones::taking(frame, table, &old).await?;
+        if !sets_key && !new.is_empty() {
+            tombstones::share_keys(frame, &mut tombstones);
+        }
         if checks_keys {
             let new = concat_batches(&table.columns.to_arrow(), &new)?;
             check_rows(table, &new)?;

@@ -91,7 +91,7 @@ impl Writer {
         }
         let mut wanted = ChunkPlaces::new();
         add_places(&mut wanted, tombstones);
-        wanted.values_mut().for_each(|places| places.strength = LockStrength::KeyShare);
+        wanted.values_mut().for_each(|places| places.strength = LockStrength::Share);
         match self.claim_in_order(table.id, wanted, None).await? {
             true => Err(self.run_again()),
             false => Ok(()),
