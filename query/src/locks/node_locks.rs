@@ -89,6 +89,11 @@ impl NodeLocks {
         is_free
     }
 
+    /// Adds a writer even if a fence is waiting. That fence must await another session which outlasts this one.
+    pub(super) fn add_writer(&self, table: TableId, session: u64, pid: i32) {
+        self.state().writers.insert((table, session), pid);
+    }
+
     pub(super) fn end_writer(&self, table: TableId, session: u64) {
         let mut state = self.state();
         state.writers.remove(&(table, session));

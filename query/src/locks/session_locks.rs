@@ -127,6 +127,23 @@ impl SessionLocks {
         is_admitted
     }
 
+    /// Locks a table for writing ahead of waiting fences, if an idle transaction of the same client holds it. They wait for that
+    /// transaction, and so for this session.
+    pub(crate) fn write_beside(&self, transaction: &Self, table: TableId) {
+        if transaction.holds_for_write(table) {
+            let LockHolder { node, waiter, .. } = &*self.0;
+            node.add_writer(table, waiter.session_number(), waiter.pid());
+            self.held().written.entry(table).or_insert(0);
+        }
+    }
+
+    /// Returns true if the transaction holds a table in ROW EXCLUSIVE mode, at its node or in the lock table.
+    pub(crate) fn holds_for_write(&self, table: TableId) -> bool {
+        let held = self.held();
+        held.written.contains_key(&table)
+            || held.of_transaction.contains_key(&(LockKey::Table(table), LockMode::RowExclusive))
+    }
+
     /// Waits for the fences that were granted beside the session's writes, because its node was silent.
     pub(crate) async fn await_overtaking_fences(&self) -> Result<(), Error> {
         let LockHolder { node, waiter, .. } = &*self.0;

@@ -139,14 +139,84 @@ fn an_ingest_of_adbc_that_waits_for_its_own_transaction_is_a_deadlock() {
     with_server(async |address| {
         let mut client = connect_as_adbc(address);
         update(&mut client, "CREATE TABLE t (i bigint PRIMARY KEY)").await.unwrap();
-        assert_eq!(ingest(&mut client).await, Ok(1));
-        let id = client.begin_transaction().await.unwrap();
-        client.execute_update("DELETE FROM t".to_owned(), Some(id.clone())).await.unwrap();
+        let id = begin_with(&mut client, "INSERT INTO t VALUES (1)").await;
         let refused = ingest(&mut client).await.unwrap_err();
         assert!(refused.contains("40P01"), "{refused}");
-        client.end_transaction(id, EndTransaction::Commit).await.unwrap();
+        client.end_transaction(id, EndTransaction::Rollback).await.unwrap();
         assert_eq!(ingest(&mut client).await, Ok(1));
     });
+}
+
+#[test]
+fn an_ingest_of_adbc_sees_the_parents_and_the_freed_keys_of_its_transaction() {
+    with_server(async |address| {
+        let mut client = connect_as_adbc(address);
+        update(&mut client, "CREATE TABLE p (i bigint PRIMARY KEY)").await.unwrap();
+        update(&mut client, "CREATE TABLE t (i bigint PRIMARY KEY REFERENCES p)").await.unwrap();
+        for (sql, end, kept) in [
+            ("INSERT INTO p VALUES (1)", EndTransaction::Rollback, 0),
+            ("INSERT INTO p VALUES (1)", EndTransaction::Commit, 1),
+            ("DELETE FROM t", EndTransaction::Commit, 1),
+        ] {
+            let id = begin_with(&mut client, sql).await;
+            assert_eq!(ingest(&mut client).await, Ok(1), "{sql}");
+            client.end_transaction(id, end).await.unwrap();
+            assert_eq!(rows(&mut client, "TABLE t").await, kept, "{sql}");
+        }
+    });
+}
+
+#[test]
+fn an_ingest_of_adbc_passes_a_migration_that_waits_for_its_transaction() {
+    with_server(async |address| {
+        let mut client = connect_as_adbc(address);
+        let mut other = connect(address);
+        update(&mut client, "CREATE TABLE t (i bigint)").await.unwrap();
+        let id = begin_with(&mut client, "INSERT INTO t VALUES (2)").await;
+        let (migration, ()) =
+            tokio::join!(begin_with(&mut other, "ALTER TABLE t ADD x int"), async {
+                await_waiter(&mut client).await;
+                assert_eq!(ingest(&mut client).await, Ok(1));
+                client.end_transaction(id, EndTransaction::Commit).await.unwrap();
+            });
+        other.end_transaction(migration, EndTransaction::Commit).await.unwrap();
+        assert_eq!(rows(&mut client, "SELECT x FROM t").await, 2);
+    });
+}
+
+#[test]
+fn an_ingest_waits_for_the_holder_of_its_key() {
+    with_server(async |address| {
+        let mut client = connect(address);
+        let mut holder = connect_as_adbc(address);
+        update(&mut client, "CREATE TABLE t (i bigint PRIMARY KEY)").await.unwrap();
+        for (sql, end, expected) in [
+            ("INSERT INTO t VALUES (1)", EndTransaction::Rollback, Ok(1)),
+            ("DELETE FROM t", EndTransaction::Commit, Ok(1)),
+            ("DELETE FROM t", EndTransaction::Rollback, Err(true)),
+        ] {
+            let id = begin_with(&mut holder, sql).await;
+            let (ingested, ()) = tokio::join!(ingest(&mut client), async {
+                await_waiter(&mut holder).await;
+                holder.end_transaction(id, end).await.unwrap();
+            });
+            assert_eq!(ingested.map_err(|error| error.contains("23505")), expected, "{sql}");
+            assert_eq!(rows(&mut client, "TABLE t").await, 1);
+        }
+    });
+}
+
+/// Runs a statement in a new transaction, and returns its id.
+async fn begin_with(client: &mut Client, sql: &str) -> Bytes {
+    let id = client.begin_transaction().await.unwrap();
+    client.execute_update(sql.to_owned(), Some(id.clone())).await.unwrap();
+    id
+}
+
+async fn await_waiter(client: &mut Client) {
+    let found =
+        async { while rows(client, "SELECT 1 FROM pg_locks WHERE NOT granted").await == 0 {} };
+    tokio::time::timeout(std::time::Duration::from_secs(60), found).await.unwrap();
 }
 
 fn connect_as_adbc(address: &str) -> Client {
