@@ -8,7 +8,7 @@ use std::{
 
 use datafusion::execution::{DiskManager, memory_pool::MemoryPool};
 use hypertide_meta::{
-    CatalogWriter,
+    CatalogWriter, Error as MetaError,
     catalog::{Chunk, Command, Health, Outcome, Reject},
 };
 use hypertide_proto::{client::Channels, ids::TableId};
@@ -65,7 +65,16 @@ impl WriteContext {
             || self.catalog.image().catalog.data_nodes().any(|node| node.health == Health::Suspect);
         let mut is_last = false;
         loop {
-            match self.catalog.propose(command.clone(), deadline).await? {
+            let proposed = self.catalog.propose(command.clone(), deadline).await;
+            // Whatever became of the chunks, the outcome of the statement is known.
+            let failed = |error| match error {
+                MetaError::Unknown(_) | MetaError::Undecided => Error::of(
+                    "57P03",
+                    "could not create a chunk: the access nodes did not respond in time",
+                ),
+                other => other.into(),
+            };
+            match proposed.map_err(failed)? {
                 (index, Ok(Outcome::Chunks(chunks))) => {
                     // The transaction reads its rows by the local catalog, and takes a chunk that it lacks for dropped.
                     self.catalog.applied(index, deadline).await?;

@@ -162,3 +162,33 @@ async fn a_statement_that_runs_again_counts_its_advisory_lock_once() {
     assert_eq!(count(&waiter, "t WHERE v = 2 AND pg_advisory_unlock(id)").await, 1);
     assert_eq!(count(&waiter, "pg_locks WHERE locktype = 'advisory'").await, 0);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn retention_waits_for_a_fence() {
+    let (cluster, holder) = start(1).await;
+    let other = cluster.connect("a1").await;
+    run(&other, "CREATE TABLE m (t timestamptz NOT NULL); SELECT create_hypertable('m', 't')")
+        .await;
+    run(&other, "INSERT INTO m VALUES ('2001-01-01')").await;
+    run(&holder, "BEGIN; LOCK m IN SHARE MODE").await;
+    run(&other, "SELECT add_retention_policy('m', INTERVAL '1 day')").await;
+    await_count(&other, "pg_locks WHERE NOT granted", 1).await;
+    assert_eq!(count(&holder, "m").await, 1);
+    run(&holder, "COMMIT").await;
+    await_count(&other, "m", 0).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_statement_timeout_has_one_sqlstate_in_all_phases_of_a_write() {
+    let (cluster, observer) = start(3).await;
+    run(&observer, "SELECT create_hypertable('other', 'id', chunk_time_interval => 10)").await;
+    let client = cluster.connect("a2").await;
+    let mut committed = 0;
+    for id in 0..60 {
+        sqlstate(&client, &format!("SET statement_timeout = {}", 1 + id / 3)).await;
+        let state = sqlstate(&client, &format!("INSERT INTO other VALUES ({id})")).await;
+        assert!([SUCCESS, "57014"].contains(&state.as_str()), "{state}");
+        committed += i64::from(state == SUCCESS);
+    }
+    assert_eq!(count(&observer, "other").await, committed);
+}
