@@ -1,7 +1,7 @@
 //! Generates the statements that create views, sequences and comments again.
 
 pub(super) mod materialized;
-mod privileges;
+pub(super) mod privileges;
 
 use std::collections::BTreeSet;
 

@@ -148,9 +148,8 @@ fn database_statements(database: &Database) -> Vec<String> {
         connection_limit.map(|limit| format!("CONNECTION LIMIT {limit}")),
         (*is_template != new.is_template).then(|| format!("IS_TEMPLATE {is_template}")),
     ];
-    let settings = settings
-        .iter()
-        .map(|(name, value)| format!("SET {} TO {}", quoted(name), quote_literal(value)));
+    let settings =
+        settings.iter().map(|(name, value)| relation_ddl::privileges::set_clause(name, value));
     let actions = options.into_iter().flatten().chain(settings);
     let comment =
         comment.iter().map(|text| format!("COMMENT ON DATABASE {name} IS {}", quote_literal(text)));

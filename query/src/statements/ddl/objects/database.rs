@@ -11,6 +11,7 @@ use hypertide_sql::{
         definition::object::database::{
             DatabaseAction, DatabaseAlteration, DatabaseStatement, GivenOption,
         },
+        role::SettingAction,
         set::SettingScope,
     },
     pg_types::boolean::parse_bool,
@@ -178,20 +179,18 @@ async fn altered_options(
             DatabaseOption::Name(to.clone())
         }
         DatabaseAlteration::Owner(owner) => DatabaseOption::Owner(role::resolve(owner, session)),
-        DatabaseAlteration::Set(name, value) => read_setting(session, name, value.as_deref())?,
-        DatabaseAlteration::SetFromCurrent(name) => {
-            read_setting(session, name, Some(session.settings.show(name)?))?
-        }
-        DatabaseAlteration::ResetAll => DatabaseOption::NoSettings,
+        DatabaseAlteration::Setting(action) => read_setting(session, action)?,
         DatabaseAlteration::Comment(text) => DatabaseOption::Comment(text.clone()),
     }])
 }
 
-fn read_setting(
-    session: &Session,
-    name: &str,
-    value: Option<&str>,
-) -> Result<DatabaseOption, Error> {
+fn read_setting(session: &Session, action: &SettingAction) -> Result<DatabaseOption, Error> {
+    let (name, value) = match action {
+        SettingAction::Set(name, value) => (name, Some(value.as_str())),
+        SettingAction::FromCurrent(name) => (name, Some(session.settings.show(name)?)),
+        SettingAction::Reset(Some(name)) => (name, None),
+        SettingAction::Reset(None) => return Ok(DatabaseOption::NoSettings),
+    };
     let name = name.to_ascii_lowercase();
     if [ROLE, AUTHORIZATION, WRITE_ID].contains(&name.as_str()) || is_of_transaction(&name) {
         return Err(Error::unsupported(format_args!("parameter \"{name}\" for a database")));

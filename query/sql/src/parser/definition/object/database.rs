@@ -6,9 +6,7 @@ use super::DefinitionReader;
 use crate::{
     Error,
     parser::{
-        Statement,
-        role::RoleName,
-        set::{self, Set, SettingScope},
+        role::{RoleName, SettingAction},
         tokens::{expect, is_word, unexpected},
     },
 };
@@ -50,12 +48,8 @@ pub enum DatabaseAlteration {
     Rename(String),
     /// OWNER TO.
     Owner(RoleName),
-    /// SET of a setting, or RESET if there is no value.
-    Set(String, Option<String>),
-    /// SET … FROM CURRENT.
-    SetFromCurrent(String),
-    /// RESET ALL.
-    ResetAll,
+    /// SET or RESET.
+    Setting(SettingAction),
     /// COMMENT ON DATABASE.
     Comment(Option<String>),
 }
@@ -115,30 +109,11 @@ impl DefinitionReader<'_, '_> {
             DatabaseAlteration::Options(vec![("tablespace".to_owned(), Some(self.simple_name()?))])
         } else if self.words(&["refresh", "collation", "version"]) {
             return Err(Error::unsupported("ALTER DATABASE … REFRESH COLLATION VERSION"));
-        } else if let Some(name) = self.setting_from_current() {
-            DatabaseAlteration::SetFromCurrent(name)
-        } else if is_word(&next, "set") {
-            setting_change(set::parse_set(self.parser, self.sql)?)?
-        } else if is_word(&next, "reset") {
-            setting_change(set::parse_reset(self.parser, self.sql)?)?
+        } else if is_word(&next, "set") || is_word(&next, "reset") {
+            DatabaseAlteration::Setting(SettingAction::parse(self.parser, self.sql)?)
         } else {
             DatabaseAlteration::Options(self.database_options()?)
         })
-    }
-
-    /// Parses `SET name FROM CURRENT`, or consumes nothing.
-    fn setting_from_current(&mut self) -> Option<String> {
-        let start = self.parser.index();
-        if self.words(&["set"])
-            && let Ok(name) = self.name()
-            && self.words(&["from", "current"])
-        {
-            return Some(name.to_string().replace('"', ""));
-        }
-        while self.parser.index() > start {
-            self.parser.prev_token();
-        }
-        None
     }
 
     fn database_options(&mut self) -> Result<Vec<GivenOption>, Error> {
@@ -169,16 +144,5 @@ impl DefinitionReader<'_, '_> {
             _ if sign.is_empty() => self.name_or_text(),
             _ => Err(unexpected(self.parser, self.sql)),
         }
-    }
-}
-
-fn setting_change(statement: Statement) -> Result<DatabaseAlteration, Error> {
-    match statement {
-        Statement::Set(Set::Value(name, value, SettingScope::Session)) => {
-            Ok(DatabaseAlteration::Set(name, value))
-        }
-        Statement::Reset(Some(name)) => Ok(DatabaseAlteration::Set(name, None)),
-        Statement::Reset(None) => Ok(DatabaseAlteration::ResetAll),
-        _ => Err(Error::unsupported("this form of SET in ALTER DATABASE")),
     }
 }
