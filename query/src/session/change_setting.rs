@@ -1,6 +1,6 @@
 //! Changes settings of a session, for SET and `set_config`.
 
-use hypertide_sql::parser::set::SettingScope;
+use hypertide_sql::{parser::set::SettingScope, pg_types::time_zone::parse_offset};
 
 use super::{
     roles::{check_becoming, follow_authorization},
@@ -25,6 +25,7 @@ pub(crate) fn set_one(
             check_isolation(session, name, value)?;
             check_becoming(session, name, value)?;
             changed.set(name, value, scope)?;
+            warn_of_posix_sign(session, name, value);
             if is_without_effect(name) {
                 session.notice(
                     "NOTICE",
@@ -45,6 +46,17 @@ pub(crate) fn set_one(
         session.removals_hash = 0;
     }
     Ok(shown)
+}
+
+/// Warns of a time zone such as `+02:00`, whose sign means the opposite of that in a timestamp.
+fn warn_of_posix_sign(session: &mut Session, name: &str, value: &str) {
+    let is_offset = || value.contains(':') && parse_offset(value).is_ok_and(|seconds| seconds != 0);
+    if name.eq_ignore_ascii_case("timezone") && is_offset() {
+        let message = format!(
+            "time zone \"{value}\" counts hours west of UTC; SET TIME ZONE INTERVAL '{value}' counts east"
+        );
+        session.notice("WARNING", "01000", message);
+    }
 }
 
 /// Refuses to change the isolation level after the first query of a transaction, which has fixed the snapshot.

@@ -2,9 +2,13 @@
 
 use std::sync::Arc;
 
-use hypertide_sql::pg_types::{encoding::TextEncoding, text_output::TextStyle, time_zone::Zone};
+use hypertide_sql::pg_types::{
+    encoding::TextEncoding,
+    text_output::{IntervalFormat, TextStyle},
+    time_zone::Zone,
+};
 
-use super::{Settings, values::date_order_of};
+use super::{Settings, values::date_style_of};
 
 /// Defines [`FrequentValues`] with a field for each name.
 macro_rules! frequent_values {
@@ -77,9 +81,13 @@ impl Settings {
 }
 
 fn style_of(settings: &Settings) -> TextStyle {
+    let (date_format, date_order) = date_style_of(settings.look_up("datestyle"));
+    let interval_format = settings.look_up("intervalstyle").and_then(IntervalFormat::parse);
     TextStyle {
-        zone: settings.look_up("timezone").and_then(Zone::parse).unwrap_or(Zone::UTC),
-        date_order: date_order_of(settings.look_up("datestyle")),
+        zone: settings.look_up("timezone").and_then(Zone::of_setting).unwrap_or(Zone::UTC),
+        date_order,
+        date_format,
+        interval_format: interval_format.expect("SET has checked the name"),
         bytea_escape: settings.look_up("bytea_output") == Some("escape"),
     }
 }

@@ -2,7 +2,7 @@
 
 use hypertide_sql::pg_types::{
     boolean::parse_bool, datetime_parse::DateOrder, encoding::TextEncoding,
-    interval::parse_interval, time_zone::Zone,
+    interval::parse_interval, text_output::DateFormat, time_zone::Zone,
 };
 
 use super::{READ_COMMITTED, REPEATABLE_READ, Settings, definitions::Known, fixed};
@@ -38,7 +38,7 @@ pub(super) enum Kind {
     Zone,
     /// A supported encoding.
     Encoding,
-    /// `ISO` with an optional order of fields.
+    /// An output format, an order of fields, or both.
     DateStyle,
     /// A UUID, or empty.
     WriteId,
@@ -103,9 +103,9 @@ pub(super) fn check(known: &Known, value: &str, settings: &Settings) -> Result<S
             let is_positive = parse_interval(value, -1).is_ok_and(|interval| interval.key() > 0);
             (is_positive || value.is_empty()).then(|| value.to_owned())
         }
-        Kind::Zone => Zone::parse(value).map(|zone| zone.to_string()),
-        Kind::Encoding => TextEncoding::parse(value).map(|encoding| encoding.name().to_owned()),
-        Kind::DateStyle => date_style(value, settings)?,
+        Kind::Zone => Zone::canonical_setting(value),
+        Kind::Encoding => TextEncoding::canonical_name(value).map(str::to_owned),
+        Kind::DateStyle => date_style(value, settings),
         Kind::WriteId => {
             let empty = value.is_empty();
             (empty || uuid::Uuid::parse_str(value).is_ok()).then(|| value.to_owned())
@@ -140,30 +140,32 @@ fn one_of(words: &[&str], value: &str) -> Option<String> {
     words.iter().find(|word| word.eq_ignore_ascii_case(value)).map(|word| (*word).to_owned())
 }
 
-/// Accepts the output style ISO with any order of fields. A value without an order keeps the present one.
-fn date_style(value: &str, settings: &Settings) -> Result<Option<String>, Error> {
-    let mut named = None;
-    let mut implied = settings.date_order();
+/// Accepts an output format and an order of fields. The one that a value leaves out stays, but `German` implies `DMY`.
+fn date_style(value: &str, settings: &Settings) -> Option<String> {
+    let mut format = None;
+    let mut order = None;
+    let (mut implied_format, mut implied_order) = date_style_of(settings.get("datestyle"));
     for word in value.split(',').map(|word| word.trim().to_ascii_uppercase()) {
-        match word.as_str() {
-            "ISO" | "" => {}
-            "DEFAULT" => implied = date_order_of(settings.initial("datestyle")),
-            "POSTGRES" | "SQL" | "GERMAN" => {
-                let what = format_args!("DateStyle \"{value}\"");
-                let hint = "Dates are written as 2024-12-31. Use \"ISO, DMY\" to read 31.12.2024.";
-                return Err(Error::unsupported(what).with_hint(hint));
+        if word == "DEFAULT" {
+            (implied_format, implied_order) = date_style_of(settings.initial("datestyle"));
+        } else if let Some(named) = DateFormat::parse(&word) {
+            (*format.get_or_insert(named) == named).then_some(())?;
+            if named == DateFormat::German {
+                implied_order = DateOrder::Dmy;
             }
-            word => match DateOrder::parse(word) {
-                Some(order) if named.is_none_or(|named| named == order) => named = Some(order),
-                _ => return Ok(None),
-            },
+        } else if !word.is_empty() {
+            let named = DateOrder::parse(&word)?;
+            (*order.get_or_insert(named) == named).then_some(())?;
         }
     }
-    Ok(Some(format!("ISO, {}", named.unwrap_or(implied).name())))
+    let format = format.unwrap_or(implied_format);
+    Some(format!("{}, {}", format.name(), order.unwrap_or(implied_order).name()))
 }
 
-/// Returns the order in a stored value of `DateStyle`.
-pub(super) fn date_order_of(style: Option<&str>) -> DateOrder {
-    let word = style.and_then(|style| style.strip_prefix("ISO, "));
-    word.and_then(DateOrder::parse).expect("SET stores the canonical spelling")
+/// Returns the parts of a stored value of `DateStyle`.
+pub(super) fn date_style_of(style: Option<&str>) -> (DateFormat, DateOrder) {
+    let words = style.and_then(|style| style.split_once(", "));
+    let parts =
+        words.and_then(|(format, order)| DateFormat::parse(format).zip(DateOrder::parse(order)));
+    parts.expect("SET stores the canonical spelling")
 }

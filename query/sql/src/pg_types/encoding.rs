@@ -12,6 +12,18 @@ const UNSUPPORTED_PREFIXES: [&str; 12] = [
     "win",
 ];
 
+/// The bytes in which ISO 8859-15 differs from ISO 8859-1.
+const LATIN9_CHANGES: [(u8, char); 8] = [
+    (0xa4, '€'),
+    (0xa6, 'Š'),
+    (0xa8, 'š'),
+    (0xb4, 'Ž'),
+    (0xb8, 'ž'),
+    (0xbc, 'Œ'),
+    (0xbd, 'œ'),
+    (0xbe, 'Ÿ'),
+];
+
 /// A character encoding. All of them agree with ASCII.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum TextEncoding {
@@ -20,6 +32,8 @@ pub enum TextEncoding {
     Utf8,
     /// ISO 8859-1.
     Latin1,
+    /// ISO 8859-15.
+    Latin9,
     /// Code page 1252 of Windows.
     Win1252,
 }
@@ -33,6 +47,7 @@ impl TextEncoding {
         match plain_name(name).as_str() {
             "utf8" | "unicode" | "sqlascii" => Some(Self::Utf8),
             "latin1" | "iso88591" => Some(Self::Latin1),
+            "latin9" | "iso885915" => Some(Self::Latin9),
             "win1252" | "windows1252" => Some(Self::Win1252),
             _ => None,
         }
@@ -44,9 +59,18 @@ impl TextEncoding {
         match Self::parse(name) {
             None if UNSUPPORTED_PREFIXES.iter().any(is_known) => {
                 Err(Error::unsupported(format_args!("encoding \"{name}\""))
-                    .with_hint("Use UTF8, LATIN1 or WIN1252."))
+                    .with_hint("Use UTF8, LATIN1, LATIN9 or WIN1252."))
             }
             found => Ok(found),
+        }
+    }
+
+    /// Returns PostgreSQL's spelling of a name. Drivers take `SQL_ASCII` as the request to return texts as bytes.
+    pub fn canonical_name(name: &str) -> Option<&'static str> {
+        if plain_name(name) == "sqlascii" {
+            Some("SQL_ASCII")
+        } else {
+            Self::parse(name).map(Self::name)
         }
     }
 
@@ -55,6 +79,7 @@ impl TextEncoding {
         match self {
             Self::Utf8 => "UTF8",
             Self::Latin1 => "LATIN1",
+            Self::Latin9 => "LATIN9",
             Self::Win1252 => "WIN1252",
         }
     }
@@ -88,7 +113,7 @@ impl TextEncoding {
         match self {
             Self::Utf8 => Ok(check_utf8(bytes)?.chars().count()),
             _ if bytes.contains(&0) => Err(self.invalid_bytes(&[0])),
-            Self::Latin1 | Self::Win1252 => Ok(bytes.len()),
+            Self::Latin1 | Self::Latin9 | Self::Win1252 => Ok(bytes.len()),
         }
     }
 
@@ -119,6 +144,7 @@ impl TextEncoding {
             _ if byte == 0 => return Err(self.invalid_bytes(&[0])),
             Self::Utf8 => Some(char::from(byte)).filter(char::is_ascii),
             Self::Latin1 => Some(byte.into()),
+            Self::Latin9 => Some(decode_latin9(byte)),
             Self::Win1252 => Some(CP1252.decode_byte(byte)).filter(|found| !is_c1_control(*found)),
         };
         character.ok_or_else(|| self.untranslatable(&[byte], Self::Utf8))
@@ -129,6 +155,10 @@ impl TextEncoding {
         match self {
             Self::Utf8 => character.try_into().ok().filter(u8::is_ascii),
             Self::Latin1 => character.try_into().ok(),
+            Self::Latin9 => {
+                let mut bytes = u8::try_from(character).into_iter().chain(0xa4..=0xbe);
+                bytes.find(|byte| decode_latin9(*byte) == character)
+            }
             Self::Win1252 => CP1252.encode_char(character).filter(|_| !is_c1_control(character)),
         }
     }
@@ -156,6 +186,11 @@ impl TextEncoding {
 /// Returns true for the characters to which Windows maps the five unassigned bytes of its code page. PostgreSQL refuses them.
 fn is_c1_control(character: char) -> bool {
     character.is_control() && !character.is_ascii()
+}
+
+fn decode_latin9(byte: u8) -> char {
+    let changed = LATIN9_CHANGES.iter().find(|(own, _)| *own == byte);
+    changed.map_or_else(|| byte.into(), |(_, character)| *character)
 }
 
 fn plain_name(name: &str) -> String {

@@ -2,7 +2,11 @@
 
 use std::{fmt, str::FromStr};
 
-use super::{datetime_parse::DateOrder, time_zone::Zone};
+use super::{
+    datetime_parse::DateOrder,
+    text_output::{DateFormat, IntervalFormat},
+    time_zone::Zone,
+};
 use crate::Error;
 
 /// Settings that affect the text of values.
@@ -15,6 +19,10 @@ pub struct TextStyle {
     pub zone: Zone,
     /// Order of the setting `DateStyle`.
     pub date_order: DateOrder,
+    /// Output format of the setting `DateStyle`.
+    pub date_format: DateFormat,
+    /// Setting `IntervalStyle`.
+    pub interval_format: IntervalFormat,
     /// Setting `bytea_output`: true for `escape`, false for `hex`.
     pub bytea_escape: bool,
 }
@@ -34,16 +42,28 @@ impl Default for TextStyle {
 
 impl From<Zone> for TextStyle {
     fn from(zone: Zone) -> Self {
-        Self { zone, date_order: DateOrder::default(), bytea_escape: false }
+        Self {
+            zone,
+            date_order: DateOrder::default(),
+            date_format: DateFormat::Iso,
+            interval_format: IntervalFormat::Postgres,
+            bytea_escape: false,
+        }
     }
 }
 
 impl fmt::Display for TextStyle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { zone, date_order, bytea_escape } = *self;
+        let Self { zone, date_order, date_format, interval_format, bytea_escape } = *self;
         zone.fmt(f)?;
         if date_order != DateOrder::default() {
             write!(f, ";{}", date_order.name())?;
+        }
+        if date_format != DateFormat::Iso {
+            write!(f, ";{}", date_format.name())?;
+        }
+        if interval_format != IntervalFormat::Postgres {
+            write!(f, ";{}", interval_format.name())?;
         }
         f.write_str(if bytea_escape { ";escape" } else { "" })
     }
@@ -57,9 +77,14 @@ impl FromStr for TextStyle {
         let mut parts = text.split(';');
         let mut style = Self::from(parts.next().and_then(Zone::parse).ok_or_else(unknown)?);
         for part in parts {
-            match part {
-                "escape" => style.bytea_escape = true,
-                _ => style.date_order = DateOrder::parse(part).ok_or_else(unknown)?,
+            if part == "escape" {
+                style.bytea_escape = true;
+            } else if let Some(format) = DateFormat::parse(part) {
+                style.date_format = format;
+            } else if let Some(format) = IntervalFormat::parse(part) {
+                style.interval_format = format;
+            } else {
+                style.date_order = DateOrder::parse(part).ok_or_else(unknown)?;
             }
         }
         Ok(style)
@@ -72,7 +97,13 @@ mod tests {
 
     #[test]
     fn a_style_is_read_from_its_text() {
-        for text in ["UTC", "+05:30;YMD", "UTC+20;escape", "Europe/Berlin;DMY;escape"] {
+        for text in [
+            "UTC",
+            "UTC;Postgres;iso_8601",
+            "+05:30;YMD",
+            "UTC+20;escape",
+            "Europe/Berlin;DMY;escape",
+        ] {
             let style: TextStyle = text.parse().unwrap();
             assert_eq!(style.to_string().parse(), Ok(style), "{text}");
         }

@@ -3,13 +3,14 @@
 mod abbreviations;
 mod named_zone;
 mod offset_cursor;
+mod setting;
 mod zone_database;
 
 use std::fmt;
 
 pub use named_zone::{NamedZone, OffsetSpan};
 pub use offset_cursor::OffsetCursor;
-pub use zone_database::ZoneDatabase;
+pub use zone_database::{ZoneDatabase, ZoneState};
 
 use super::calendar::{DAY_MICROS, SECOND_MICROS};
 use crate::Error;
@@ -34,7 +35,7 @@ impl Zone {
     /// UTC.
     pub const UTC: Self = Self::Fixed(0);
 
-    /// Finds the zone of a session by its name in upper or lower case, or by an offset east of UTC such as `+05:30`.
+    /// Finds a zone by its name in upper or lower case, or by an offset east of UTC such as `+05:30`.
     pub fn parse(text: &str) -> Option<Self> {
         let text = text.trim();
         if ["utc", "gmt", "z", "zulu", "etc/utc"].iter().any(|name| text.eq_ignore_ascii_case(name))
