@@ -13,7 +13,7 @@ use datafusion::{
     physical_expr::{PhysicalExpr, expressions::Column},
 };
 use hypertide_sql::{
-    binder::tree::{BoundQuery, Relation, Scalar, ScalarKind, SessionValue, TableScan},
+    binder::tree::{BoundQuery, ColumnSource, Relation, Scalar, ScalarKind, SessionValue, TableScan},
     lower::{ExpressionInput, OpenExpression},
     parser::limits::check_columns,
     pg_types::text_output::TextStyle,
@@ -176,7 +176,8 @@ impl CompiledQuery {
             fields.push(column.pg_type.field(&column.name, output.expr.data_type(&output.schema)?));
             outputs.push(output);
         }
-        Ok(Some(Self { conditions, outputs, columns: Arc::new(Schema::new(fields)) }))
+        let columns = Arc::new(ColumnSource::attach(Schema::new(fields), &query.sources));
+        Ok(Some(Self { conditions, outputs, columns }))
     }
 
     /// Runs the query over rows with all columns of its table. No batch of the result is empty.

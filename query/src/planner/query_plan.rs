@@ -14,7 +14,7 @@ use datafusion::{
 };
 use futures::{StreamExt as _, TryStreamExt as _};
 use hypertide_sql::{
-    binder::tree::{BoundQuery, OutputColumn},
+    binder::tree::{BoundQuery, ColumnSource, OutputColumn},
     lower::{Environment, LoweredQuery, Strictness, lower_query},
     parser::limits::check_columns,
     pg_types::pg_type::PgType,
@@ -184,7 +184,7 @@ pub(super) fn result_columns(query: &BoundQuery, plan: &LogicalPlan) -> SchemaRe
         column.pg_type.field(&column.name, planned.data_type().clone())
     };
     let fields = query.output.iter().zip(planned).map(field);
-    Arc::new(Schema::new(fields.collect::<Vec<_>>()))
+    Arc::new(ColumnSource::attach(Schema::new(fields.collect::<Vec<_>>()), &query.sources))
 }
 
 /// Gives the columns of a stream their names and types.

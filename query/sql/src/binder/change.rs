@@ -105,7 +105,7 @@ impl Binder<'_> {
             add.push((id, value));
         }
         let relation = Relation::Map { input: Box::new(Relation::OneRow), add };
-        Ok(BoundQuery { relation, output, parameters: Vec::new() })
+        Ok(BoundQuery::new(relation, output))
     }
 
     /// Binds a value for a column. DEFAULT gives `None`.
@@ -371,6 +371,7 @@ fn add_table(binder: &mut Binder<'_>, definition: &Arc<TableDefinition>, alias: 
         ScopeColumn { name: column.name.clone(), id, pg_type: column.pg_type }
     });
     let columns: Vec<ScopeColumn> = columns.collect();
+    binder.note_sources(&definition.schema, &definition.name, columns.iter().map(|own| own.id));
     let scan = TableScan {
         table: Arc::clone(definition),
         columns: columns.iter().enumerate().map(|(at, column)| (column.id, at)).collect(),

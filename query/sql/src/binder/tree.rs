@@ -15,12 +15,14 @@
 //! - Every cast is written out. Both sides of a [`ScalarKind::Compare`] have the same type.
 //! - A subquery may use columns of the queries around it: those that its relation uses but does not define.
 
+mod column_source;
 mod gap_fill;
 
 use std::sync::Arc;
 
 use datafusion::{common::ScalarValue, logical_expr::ScalarUDF};
 
+pub use self::column_source::ColumnSource;
 pub use self::gap_fill::{BucketRange, FillMethod, FillRule, FilledColumn, GapFill, RangeEnd};
 use super::schema::TableDefinition;
 use crate::pg_types::{catalog::Procedure, pg_type::PgType};
@@ -38,6 +40,16 @@ pub struct BoundQuery {
     pub output: Vec<OutputColumn>,
     /// Types of the parameters `$1`, `$2` and so on.
     pub parameters: Vec<PgType>,
+    /// Source of each column of the result; empty for a query whose rows no client sees.
+    pub sources: Vec<Option<ColumnSource>>,
+}
+
+impl BoundQuery {
+    /// Creates a query whose parameters and sources are not known yet.
+    #[must_use]
+    pub const fn new(relation: Relation, output: Vec<OutputColumn>) -> Self {
+        Self { relation, output, parameters: Vec::new(), sources: Vec::new() }
+    }
 }
 
 /// A column of the result.

@@ -142,11 +142,7 @@ pub(super) fn select(input: Relation, columns: &[TypedId]) -> BoundQuery {
         name: String::new(),
         pg_type: column.pg_type,
     });
-    BoundQuery {
-        relation: map(input, add.collect()),
-        output: output.collect(),
-        parameters: Vec::new(),
-    }
+    BoundQuery::new(map(input, add.collect()), output.collect())
 }
 
 /// Plans a query for these columns.

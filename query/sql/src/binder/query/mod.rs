@@ -11,6 +11,7 @@ mod recursion;
 mod select;
 mod set_operation;
 mod table_function;
+mod table_sample;
 mod target;
 mod values;
 mod with;
@@ -33,7 +34,9 @@ use super::{
     names::{refuse, syntax_error},
     operand::{BindError, Bound, Operand},
     prune::prune,
-    tree::{BoundQuery, ColumnId, Limit, OutputColumn, Relation, Scalar, ScalarKind, SortKey},
+    tree::{
+        BoundQuery, ColumnId, Limit, OutputColumn, Relation, Scalar, ScalarKind, SortKey, TableScan,
+    },
 };
 use crate::{Error, pg_types::pg_type::PgType};
 
@@ -109,12 +112,16 @@ impl Binder<'_> {
             let operand = std::mem::replace(value, Operand::null(value.start));
             *value = self.assign(operand, target)?;
         }
+        if rows.order.is_empty() {
+            rows.order = attribute_order(&rows.relation).unwrap_or_default();
+        }
         // Functions such as `nextval` see the rows in the order of the result.
         if rows.outputs.iter().any(|(_, value)| is_volatile(&value.scalar)) {
             rows.relation = ordered(rows.relation, rows.order.clone());
         }
         let ColumnRows { relation, output, order } = self.compute_outputs(rows)?;
-        Ok(BoundQuery { relation: ordered(relation, order), output, parameters: Vec::new() })
+        let sources = output.iter().map(|column| self.facts(column.id).source).collect();
+        Ok(BoundQuery { sources, ..BoundQuery::new(ordered(relation, order), output) })
     }
 
     /// Puts common table expressions in their places, and removes columns that nothing uses.
@@ -201,6 +208,7 @@ impl Binder<'_> {
         };
         let id = self.add_column_at(level, Origin::Input, None);
         self.facts_mut(id).fields = fields;
+        self.facts_mut(id).source = self.source_of(&scalar);
         add.push((id, scalar));
         id
     }
@@ -291,6 +299,29 @@ pub(super) fn ordered(relation: Relation, order: Vec<SortKey>) -> Relation {
     }
     let limit = Limit { input: relation, order, skip: None, fetch: None, with_ties: false };
     Relation::Limit(Box::new(limit))
+}
+
+/// Returns the order of columns for rows that come from `pg_attribute`. PostgreSQL's plans keep that order through joins,
+/// and drivers such as ADBC's rely on it.
+fn attribute_order(relation: &Relation) -> Option<Vec<SortKey>> {
+    match relation {
+        Relation::Filter { input, .. } => attribute_order(input),
+        Relation::Join(join) => {
+            attribute_order(&join.left).or_else(|| attribute_order(&join.right))
+        }
+        Relation::Table(TableScan { table, columns })
+            if table.name == "pg_attribute" && table.schema == "pg_catalog" =>
+        {
+            let key = |name: &str| {
+                let ((id, _), own) =
+                    columns.iter().zip(&table.columns).find(|(_, own)| own.name == name)?;
+                let expression = Scalar { kind: ScalarKind::Column(*id), pg_type: own.pg_type };
+                Some(SortKey { expression, descending: false, nulls_first: false })
+            };
+            ["attrelid", "attnum"].into_iter().map(key).collect()
+        }
+        _ => None,
+    }
 }
 
 fn has_subquery(scalar: &Scalar) -> bool {

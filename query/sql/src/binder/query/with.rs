@@ -154,7 +154,7 @@ impl Binder<'_> {
         table: Arc<TableDefinition>,
     ) -> Item {
         for column in &mut columns {
-            column.id = self.add_column(Origin::Input, None);
+            column.id = self.copy_column(column.id);
         }
         let scanned = columns.iter().enumerate().map(|(at, column)| (column.id, at)).collect();
         let relation = Relation::Table(TableScan { table, columns: scanned });
@@ -217,6 +217,7 @@ impl Binder<'_> {
         let fields = self.facts(id).fields.clone();
         let copy = self.add_column(Origin::Input, None);
         self.facts_mut(copy).fields = fields;
+        self.facts_mut(copy).source = self.facts(id).source;
         self.facts_mut(copy).is_hidden_ordinality = self.facts(id).is_hidden_ordinality;
         copy
     }

@@ -171,7 +171,7 @@ impl Binder<'_> {
         output.push(OutputColumn { id: number, name, pg_type: PgType::INT4 });
         output.push(row_id);
         let relation = Relation::Map { input, add };
-        Ok(BoundQuery { relation, output, parameters: Vec::new() })
+        Ok(BoundQuery::new(relation, output))
     }
 }
 

@@ -39,13 +39,15 @@ impl Binder<'_> {
         let scan = Relation::Table(TableScan { table: rows.definition(), columns });
         let mut add = Vec::with_capacity(values.len());
         let mut output = Vec::with_capacity(values.len());
+        let sources = values.iter().map(|(_, value)| self.source_of(value)).collect();
         for (name, value) in values {
             let id = self.add_column(Origin::Input, None);
+            self.facts_mut(id).source = self.source_of(&value);
             output.push(OutputColumn { id, name, pg_type: value.pg_type });
             add.push((id, value));
         }
         let relation = Relation::Map { input: Box::new(scan), add };
-        Returning { rows, query: BoundQuery { relation, output, parameters: Vec::new() } }
+        Returning { rows, query: BoundQuery { sources, ..BoundQuery::new(relation, output) } }
     }
 }
 

@@ -162,3 +162,41 @@ async fn arguments_of_execute_are_converted_to_the_declared_types() {
         assert_eq!(answer(sql).await, expected, "{sql}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn result_columns_name_their_table_and_column() {
+    let server = Server::start().await;
+    let client = &server.connect().await;
+    let definitions =
+        "CREATE TABLE st (gone int, a int PRIMARY KEY, b text); ALTER TABLE st DROP gone;
+        CREATE TABLE su (a int, c int); CREATE VIEW sv AS SELECT b, a + 1 AS d FROM st";
+    client.batch_execute(definitions).await.unwrap();
+    let lookup = "SELECT attrelid::regclass::text || '.' || attname FROM pg_attribute
+        WHERE attrelid = $1 AND attnum = $2";
+    for (sql, expected) in [
+        ("SELECT b AS x, a + 1, a, a::bigint FROM st", "st.b - st.a -"),
+        ("SELECT st.a, c FROM st LEFT JOIN su USING (a) ORDER BY b", "st.a su.c"),
+        ("SELECT * FROM (SELECT b, b AS e, count(*) FROM st GROUP BY b) s", "st.b st.b -"),
+        ("WITH w AS (SELECT * FROM su) SELECT x.c, y.a FROM w x, w y", "su.c su.a"),
+        ("SELECT * FROM sv", "sv.b sv.d"),
+        ("SELECT a FROM st UNION SELECT a FROM su", "-"),
+        ("SELECT b FROM st FOR UPDATE", "st.b"),
+        ("INSERT INTO st VALUES (1) RETURNING b, -a", "st.b -"),
+        ("WITH d AS (DELETE FROM su RETURNING c) SELECT * FROM d", "su.c"),
+    ] {
+        let mut names: Vec<String> = Vec::new();
+        for column in client.prepare(sql).await.unwrap().columns() {
+            let row = client.query_opt(lookup, &[&column.table_oid(), &column.column_id()]).await;
+            names.push(row.unwrap().map_or_else(|| "-".to_owned(), |row| row.get(0)));
+        }
+        assert_eq!(names.join(" "), expected, "{sql}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn calls_leave_out_parameters_of_type_void() {
+    let server = Server::start().await;
+    let client = &server.connect().await;
+    let call = client.prepare_typed("select * from upper($1, $2)", &[Type::VOID, Type::TEXT]).await;
+    assert_eq!(call.unwrap().columns()[0].type_(), &Type::TEXT);
+}

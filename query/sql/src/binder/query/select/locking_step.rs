@@ -44,8 +44,7 @@ impl Binder<'_> {
         let locked_rows = rows_of(&output);
         let table = locked_rows.definition();
         let Rows { relation, outputs, order } = rows;
-        let mut candidates =
-            self.in_declared_form(BoundQuery { relation, output, parameters: Vec::new() })?;
+        let mut candidates = self.in_declared_form(BoundQuery::new(relation, output))?;
         candidates.output.extend(tables.iter().flat_map(|table| &table.columns).cloned());
         let limit = Limit {
             input: candidates.relation,
@@ -78,7 +77,7 @@ impl Binder<'_> {
             .iter()
             .map(|(id, _)| OutputColumn { id: *id, name: String::new(), pg_type })
             .collect();
-        BoundQuery { relation: map(Relation::OneRow, add.into()), output, parameters: Vec::new() }
+        BoundQuery::new(map(Relation::OneRow, add.into()), output)
     }
 
     /// Returns the columns of the locked rows that the select list and the order read.
