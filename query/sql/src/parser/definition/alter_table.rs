@@ -116,7 +116,8 @@ impl AlterTable {
     }
 
     /// Returns a statement of these actions. The others have no expressions.
-    pub(in crate::parser) fn standard_tree(&self) -> ast::Statement {
+    #[must_use]
+    pub fn standard_tree(&self) -> ast::Statement {
         ast::Statement::AlterTable(ast::AlterTable {
             name: self.name.clone(),
             if_exists: self.if_exists,
