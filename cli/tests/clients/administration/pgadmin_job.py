@@ -127,9 +127,15 @@ def open_tool(page: Page, button: str, number: int) -> FrameLocator:
     return page.locator("iframe").nth(number).content_frame
 
 
+def connect(page: Page) -> None:
+    # pgAdmin opens an only child, such as the server, by itself. It always asks for a password.
+    open_node(page, "Servers")
+    page.locator("input[type=password]:visible").fill("unused")
+    page.get_by_text("OK", exact=True).click()
+
+
 def browse(page: Page) -> None:
-    # pgAdmin opens an only child, such as the server, by itself.
-    for label in ("Servers", "Databases", os.environ["PGDATABASE"]):
+    for label in ("Databases", os.environ["PGDATABASE"]):
         open_node(page, label)
     open_tab(page, "Dashboard", "canvas")
     open_tab(page, "State", "text=pgAdmin 4 - DB")
@@ -169,8 +175,12 @@ def use_pgadmin(page: Page) -> None:
     api = ServerApi(page)
     login = {"host": "PGHOST", "port": "PGPORT", "db": "PGDATABASE", "username": "PGUSER"}
     server = {key: os.environ[name] for key, name in login.items()}
-    api.ask("/browser/server/obj/1/", {**server, "name": "tested", "gid": 1, "role": None, "connection_params": [], "connect_now": True})
+    api.ask("/browser/server/obj/1/", {**server, "name": "tested", "gid": 1, "role": None, "connection_params": []})
     expect(failures, [])
+    connect(page)
+    browse(page)
+    edit_rows(page)
+    query(page)
     api.visit_children("server", "1/1")
     api.ask("/browser/server/stats/1/1")
     for table in ("activity", "locks", "prepared", "config"):
@@ -179,9 +189,6 @@ def use_pgadmin(page: Page) -> None:
     for label, part in DEFINITIONS.items():
         if part not in api.definitions.get(label, ""):
             failures.append(f"the SQL of {label} lacks {part}: {api.definitions.get(label)}")
-    browse(page)
-    edit_rows(page)
-    query(page)
 
 
 print("pgAdmin", version("pgadmin4"))
