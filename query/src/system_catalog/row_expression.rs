@@ -9,10 +9,13 @@ use hypertide_sql::{
     parser::{fold, parse_expression, tree_walk::walk_expressions_mut},
 };
 use sqlparser::{
-    ast::{Expr, Ident, TypedString, Value},
+    ast::{
+        ArrayElemTypeDef, DataType, Expr, Ident, ObjectName, ObjectNamePart, TypedString, Value,
+    },
     tokenizer::Location,
 };
 
+use super::table_ddl::quoted;
 use crate::Error;
 
 /// A unique key in SQL syntax, with the current names of its columns.
@@ -95,7 +98,7 @@ pub(crate) fn to_stored(
         }
         ControlFlow::Continue(())
     });
-    let text = expr.to_string();
+    let text = print_expression(expr.clone());
     // The printer of syntax trees does not know all of PostgreSQL's syntax.
     if whole_row.is_break() || parse_expression(&text).ok() != Some(expr) {
         return Err(Error::unsupported(format_args!("storing the expression {text}")));
@@ -117,7 +120,7 @@ pub(crate) fn replace_literals(
         }
         ControlFlow::<()>::Continue(())
     });
-    *stored = expr.to_string();
+    *stored = print_expression(expr);
     Ok(())
 }
 
@@ -142,5 +145,54 @@ pub(crate) fn parse(columns: &TableSchema, stored: &RowExpression) -> Result<Exp
 /// Returns the text of a stored expression with the current names of its columns.
 pub(crate) fn current_text(columns: &TableSchema, stored: &RowExpression) -> String {
     // A text that this version cannot parse is shown as it is. Statements that need it report the error.
-    parse(columns, stored).map_or_else(|_| stored.text.clone(), |expr| expr.to_string())
+    parse(columns, stored).map_or_else(|_| stored.text.clone(), print_expression)
+}
+
+/// Returns the text of an expression whose columns and types may have any names. A superuser's restore runs this text.
+pub(crate) fn print_expression(mut expr: Expr) -> String {
+    let _ = walk_expressions_mut(&mut expr, |part| {
+        match part {
+            Expr::Identifier(name) => escape_identifier(name),
+            Expr::Cast { data_type, .. } | Expr::TypedString(TypedString { data_type, .. }) => {
+                escape_type(data_type)
+            }
+            _ => {}
+        }
+        ControlFlow::<()>::Continue(())
+    });
+    expr.to_string()
+}
+
+/// Like [`print_expression`], for a name.
+pub(crate) fn print_name(mut name: ObjectName) -> String {
+    escape_name(&mut name);
+    name.to_string()
+}
+
+fn escape_type(data_type: &mut DataType) {
+    match data_type {
+        DataType::Custom(name, _) => escape_name(name),
+        DataType::Array(
+            ArrayElemTypeDef::SquareBracket(element, _)
+            | ArrayElemTypeDef::AngleBracket(element)
+            | ArrayElemTypeDef::Parenthesis(element)
+            | ArrayElemTypeDef::Qualified(element, _),
+        ) => escape_type(element),
+        _ => {}
+    }
+}
+
+fn escape_name(name: &mut ObjectName) {
+    for part in &mut name.0 {
+        if let ObjectNamePart::Identifier(part) = part {
+            escape_identifier(part);
+        }
+    }
+}
+
+/// Writes the quotes into the name itself. The printer of syntax trees does not double a quote after a backslash or a quote.
+fn escape_identifier(name: &mut Ident) {
+    if name.quote_style.take().is_some() {
+        name.value = quoted(&name.value);
+    }
 }

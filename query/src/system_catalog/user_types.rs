@@ -25,6 +25,7 @@ use hypertide_sql::{
 use sqlparser::{ast::DataType as SqlType, tokenizer::Span};
 
 use super::{
+    row_expression::print_name,
     search_path::SearchPath,
     table_ddl::{qualified, quoted},
     view_query::{full_name, parse_query},
@@ -65,13 +66,26 @@ impl<'a> UserTypes<'a> {
 
     /// Like [`Self::named_type`], for the definition of a column.
     pub(crate) fn column_type(self, sql_type: &SqlType) -> Result<ColumnType, Error> {
-        let named = self.named_type(sql_type)?;
+        let named = match self.named_type(sql_type) {
+            Err(error) if error.state.0 == "42704" && self.names_relation(sql_type) => {
+                return Err(Error::unsupported("a column of a composite type"));
+            }
+            named => named?,
+        };
         let varchar = ColumnType::UNLIMITED_VARCHAR;
         if named == PgType::VARCHAR && self.image.catalog.cluster_version() >= varchar.since() {
             return Ok(varchar);
         }
         let own = named.to_column().filter(|own| own.enum_oid().is_some());
         Ok(own.map_or_else(|| column_type(sql_type), Ok)?)
+    }
+
+    fn names_relation(self, sql_type: &SqlType) -> bool {
+        let row_type = |schema: Option<&str>, name: &str| {
+            let schema = schema.or_else(|| self.path.schema_of(self.image, name))?;
+            self.image.catalog.relation_named(schema, name).map(|_| PgType::RECORD)
+        };
+        named_type_or(sql_type, &row_type).is_ok()
     }
 
     /// Returns true if the name of a type alone finds it.
@@ -206,7 +220,7 @@ pub(crate) fn name_spans(stored: &StoredText, own: &UserType) -> Result<Vec<Span
     };
     Ok(casts
         .into_iter()
-        .filter(|(_, named)| named.to_string() == name)
+        .filter(|(_, named)| matches!(named, SqlType::Custom(own, _) if print_name(own.clone()) == name))
         .map(|(span, _)| span)
         .collect())
 }

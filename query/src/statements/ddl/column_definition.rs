@@ -21,7 +21,7 @@ use crate::{
         Frame, plan_query,
         resolve_table::{default_of, relation_named, sequence_name, volatile_function},
     },
-    system_catalog::row_expression::replace_literals,
+    system_catalog::row_expression::{print_expression, replace_literals},
 };
 
 /// A column, with the parts of its definition that need the rest of its table.
@@ -163,7 +163,12 @@ pub(super) fn default_text(frame: &Frame, default: &Expr) -> Result<String, Erro
         }
         ControlFlow::Continue(())
     });
-    let mut text = failed.break_value().map_or_else(|| Ok(default.to_string()), Err)?;
+    let mut text =
+        failed.break_value().map_or_else(|| Ok(print_expression(default.clone())), Err)?;
+    // Two signs are printed as the start of a comment, which would hide the rest of its line in a backup.
+    if text.contains("--") && parse_expression(&text).ok() != Some(default) {
+        return Err(Error::unsupported(format_args!("storing the expression {text}")));
+    }
     frame.user_types().qualify_expression(&mut text)?;
     Ok(text)
 }

@@ -229,7 +229,7 @@ pub(super) async fn check_condition(
     {
         return Ok(());
     }
-    let condition = row_expression::parse(&now.columns, &check.condition)?;
+    let condition = row_expression::current_text(&now.columns, &check.condition);
     if find_row(&frame, now, "1", &format!("NOT ({condition})")).await?.is_none() {
         return Ok(());
     }

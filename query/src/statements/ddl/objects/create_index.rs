@@ -241,7 +241,7 @@ fn element_of(relation: Relation<'_>, column: &IndexColumn) -> Result<IndexEleme
     };
     let descending = matches!(column.column.options.sort, Some(OrderBySort::Desc));
     let nulls_first = column.column.options.nulls_first.unwrap_or(descending);
-    let operator_class = column.operator_class.as_ref().map(ToString::to_string);
+    let operator_class = column.operator_class.clone().map(row_expression::print_name);
     Ok(IndexElement { value, operator_class, descending, nulls_first })
 }
 
