@@ -3,9 +3,9 @@
 #![deny(clippy::wildcard_enum_match_arm)]
 
 use hypertide_meta::catalog::{
-    AclObject, CaggChange, Command, DatabaseChange, DatabaseId, DatabaseOption, IndexChange,
-    MaterializedChange, ObjectChange, Reject, Relation, RelationChange, RelationHeader, RoleChange,
-    TableChange, TypeAlteration, TypeChange,
+    AclObject, CaggChange, Command, DEFAULT_CHUNK_SCHEMA, DatabaseChange, DatabaseId,
+    DatabaseOption, IndexChange, MaterializedChange, ObjectChange, Reject, Relation,
+    RelationChange, RelationHeader, RoleChange, TableChange, TypeAlteration, TypeChange,
 };
 use hypertide_proto::ids::TableId;
 
@@ -23,8 +23,10 @@ impl Rights {
         match command {
             Command::CreateTable { schema, owner, .. } => self.check_creation(schema, owner),
             Command::AlterTable { table, changes } => self.check_table_changes(*table, changes),
-            Command::CreateHypertable { table, .. }
-            | Command::ChangeDimension { table, .. }
+            Command::CreateHypertable { table, spec, .. } => {
+                self.check_owner(*table).and(self.check_chunk_schema(spec.chunk_schema.as_deref()))
+            }
+            Command::ChangeDimension { table, .. }
             | Command::RequireChunks { table, .. }
             | Command::ReplaceChunks { table, .. }
             | Command::DropChunks { table, .. }
@@ -118,6 +120,15 @@ impl Rights {
             let relation = self.relation(*id)?;
             self.check_drop(relation.into(), relation.schema())
         })
+    }
+
+    /// Refuses to give chunks their names in a schema in which the role could create no table.
+    fn check_chunk_schema(&self, schema: Option<&str>) -> Result<(), Error> {
+        match schema.filter(|name| *name != DEFAULT_CHUNK_SCHEMA).map(Object::Schema) {
+            Some(schema) if self.access_list(schema).is_some() => self.check(Right::Create, schema),
+            Some(_) => self.check(Right::Create, self.own_database()),
+            None => Ok(()),
+        }
     }
 
     fn check_table_changes(&self, table: TableId, changes: &[TableChange]) -> Result<(), Error> {
@@ -216,6 +227,7 @@ impl Rights {
             .ok_or_else(|| Reject::DroppedConcurrently("type".to_owned()))?;
         let RelationHeader { schema, name, owner } = &found.header;
         let object = Object::Owned { kind: "type", name, owner };
+        self.check(Right::Usage, Object::Schema(schema))?;
         let owned = self.check(Right::Own, object);
         match alteration {
             None => self.check_drop(object, schema),

@@ -73,9 +73,12 @@ pub(crate) fn import(session: &mut Session, name: &str) -> Result<(), Error> {
 }
 
 /// Exports the snapshot of a statement and returns its name. As data nodes keep old rows for it, this is not for roles that
-/// cannot read them.
+/// can read no table.
 pub(super) fn export(frame: &Frame) -> Result<String, Error> {
-    frame.rights.check(Right::Read, Object::Function(EXPORT_FUNCTION))?;
+    let mut tables = frame.snapshot.image.catalog.tables();
+    if !tables.any(|table| frame.rights.allows(Right::Read, Object::Table(table))) {
+        frame.rights.check(Right::Read, Object::Function(EXPORT_FUNCTION))?;
+    }
     let view = frame.facts.fixed_view.as_ref().ok_or_else(|| {
         let message =
             "pg_export_snapshot() requires a transaction with isolation level REPEATABLE READ";

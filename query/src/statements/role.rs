@@ -5,6 +5,7 @@
 
 mod grant;
 pub(super) mod named_relations;
+pub(super) mod named_types;
 
 use hypertide_meta::catalog::{
     AccessChange, Command, DATABASE_OWNER, MembershipChange, Notice, Outcome, Privilege, Reject,

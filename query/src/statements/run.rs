@@ -41,6 +41,9 @@ pub(crate) async fn run(
     if statement.properties().rights == CheckedAt::Command {
         Box::pin(role::named_relations::check_named_relations(session, statement)).await?;
     }
+    if session.engine.catalog.image().catalog.user_types().next().is_some() {
+        Box::pin(role::named_types::check_named_types(session, statement)).await?;
+    }
     lock_table::lock_changed_tables(session, statement).await?;
     let mut tag = statement.properties().tag;
     match statement.as_ref() {

@@ -22,7 +22,7 @@ use hypertide_sql::{
 };
 use sqlparser::ast::{Query, Statement as Ast};
 
-use super::chunk_relations::ChunkRelation;
+use super::{chunk_relations::ChunkRelation, pg_catalog::dump::store_in_name};
 use crate::Error;
 
 /// Defines a view for the binder.
@@ -92,6 +92,14 @@ pub(crate) fn sources(catalog: &Catalog, text: &str) -> Result<Vec<ViewSource>, 
         names.find_map(|named| ChunkRelation::named(catalog, named.schema.as_ref()?, &named.name));
     if let Some(ChunkRelation { chunk, .. }) = chunk {
         return Err(Error::unsupported(format_args!("a view of chunk \"{}\"", chunk.name)));
+    }
+    // Only the session of a dump finds a table of partials.
+    let partials = text.relations.iter().find(|named| {
+        let is_missing = |schema| catalog.relation_named(schema, &named.name).is_none();
+        store_in_name(&named.name).is_some() && named.schema.as_deref().is_some_and(is_missing)
+    });
+    if let Some(named) = partials {
+        return Err(Error::unsupported(format_args!("a view of store \"{}\"", named.name)));
     }
     let relations = text.relations.iter();
     let relations =

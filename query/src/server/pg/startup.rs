@@ -25,6 +25,7 @@ use crate::{
     Error, Session, SqlState,
     backends::{Backends, Protocol, Seat},
     server::login::Logins,
+    system_catalog::pg_catalog::dump::RESTORE_SETTING,
 };
 
 /// Time limit until the session begins.
@@ -234,7 +235,8 @@ impl Startup {
 /// Sets one setting.
 async fn set(session: &mut Session, name: &str, value: &str) -> Result<(), Error> {
     let plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'.');
-    if name.is_empty() || !name.bytes().all(plain) {
+    // A connection string must not run statements.
+    if name.is_empty() || !name.bytes().all(plain) || name.eq_ignore_ascii_case(RESTORE_SETTING) {
         let message = format!("unrecognized configuration parameter \"{name}\"");
         return Err(Error::new(SqlState("42704"), message));
     }

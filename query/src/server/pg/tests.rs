@@ -177,6 +177,7 @@ async fn strangers_are_told_why() {
         ("user=eve dbname=hypertide", "28000"),
         ("user=hypertide dbname=other", "3D000"),
         ("user=hypertide dbname=hypertide options='-c nonsense=1'", "42704"),
+        ("user=hypertide dbname=hypertide options='-c hypertide.restore=SELECT'", "42704"),
     ] {
         let Err(error) = server.connect_as(who).await else { panic!("{who}") };
         assert_eq!(error.code().unwrap().code(), state, "{who}");
