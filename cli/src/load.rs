@@ -218,8 +218,23 @@ fn progress(bytes: Option<u64>) -> ProgressBar {
 
 /// Connects over the PostgreSQL protocol.
 pub(crate) async fn connect(at: &SqlAddress) -> anyhow::Result<tokio_postgres::Client> {
-    let (host, port) = crate::listen::split(&at.address)?;
+    connect_with(at, tokio_postgres::Config::new()).await
+}
+
+/// Like [`connect`], without the timeouts of the database and the role. They could end the session before its first SET.
+pub(crate) async fn connect_untimed(at: &SqlAddress) -> anyhow::Result<tokio_postgres::Client> {
     let mut config = tokio_postgres::Config::new();
+    config.options(
+        "-c statement_timeout=0 -c idle_session_timeout=0 -c idle_in_transaction_session_timeout=0",
+    );
+    connect_with(at, config).await
+}
+
+async fn connect_with(
+    at: &SqlAddress,
+    mut config: tokio_postgres::Config,
+) -> anyhow::Result<tokio_postgres::Client> {
+    let (host, port) = crate::listen::split(&at.address)?;
     config.host(host.trim_matches(['[', ']'])).port(port).user(at.login.role());
     config.dbname(at.login.database.as_deref().unwrap_or(hypertide_sql::DATABASE));
     config.application_name("hypertide load").connect_timeout(Duration::from_secs(10));

@@ -159,10 +159,8 @@ impl Snapshot {
 
 /// Opens a connection with a transaction that can hold a snapshot.
 async fn begin_reading(at: &SqlAddress) -> anyhow::Result<tokio_postgres::Client> {
-    let holder = load::connect(at).await?;
     // This connection is idle while the others read.
-    let patient = "SET idle_in_transaction_session_timeout = 0; SET statement_timeout = 0";
-    holder.batch_execute(patient).await.context("set a timeout")?;
+    let holder = load::connect_untimed(at).await?;
     let begin = "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY";
     holder.batch_execute(begin).await.context("begin a transaction")?;
     Ok(holder)

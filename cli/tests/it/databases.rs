@@ -91,6 +91,16 @@ async fn a_backup_and_a_rebuild_keep_all_databases_and_no_temporary_table() {
 
     let root = tempfile::tempdir().expect("a temporary directory");
     let backup = root.path().to_str().expect("temporary directories have plain names");
+    // The timeouts of a database do not apply to the backup.
+    let hasty = connect_to(&cluster.endpoint("a1", "pg"), "postgres").await;
+    let limits =
+        "CREATE TABLE t AS SELECT 1 AS n; ALTER DATABASE postgres SET statement_timeout = 1;
+        ALTER DATABASE postgres SET idle_session_timeout = 1";
+    run(&hasty, limits).await;
+    let other = tempfile::tempdir().expect("a temporary directory");
+    command(&cluster, &["backup", "create", "--to", &other.path().to_string_lossy()]);
+    run(&hasty, "DROP TABLE t; ALTER DATABASE postgres RESET ALL").await;
+
     let said = command(&cluster, &["backup", "create", "--to", backup]);
     assert!(said.starts_with("2 tables"), "{said}");
     let refused = text(&cluster.run(&["backup", "restore", "--from", backup]).stderr);

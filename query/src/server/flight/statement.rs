@@ -18,7 +18,7 @@ use futures::{
     stream::{self, BoxStream},
 };
 use hypertide_meta::Image;
-use hypertide_sql::parser::{Statement, StatementEffect};
+use hypertide_sql::parser::{Statement, StatementEffect, set::SettingScope};
 use tokio::{task::AbortHandle, time::timeout_at};
 use tokio_util::sync::CancellationToken;
 use tonic::metadata::MetadataMap;
@@ -59,6 +59,10 @@ pub(super) async fn session(
     let successor = sessions.succeeding_transaction(headers, transaction)?;
     let transaction = successor.as_ref().map_or(transaction, |id| id.as_bytes());
     let mut session = sessions.of_call(headers, transaction).await?;
+    if headers.contains_key(SNAPSHOT_HEADER) && !session.is_named() {
+        // The default of one database must not stop the backup of all. An option of the call still applies.
+        session.settings.set("statement_timeout", "0", SettingScope::Session)?;
+    }
     sessions.apply_options(&mut session, headers)?;
     if let Some(id) = headers.get(WRITE_ID_HEADER) {
         let id =
