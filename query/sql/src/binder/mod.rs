@@ -8,11 +8,12 @@
 //! | File | Contents |
 //! |---|---|
 //! | `tree`, `visit`, `schema` | the result, walkers over it, and the tables that a session provides |
-//! | `operand`, `names`, `similar_names`, `scope`, `query_level` | places and names |
+//! | `operand`, `names`, `similar_names`, `scope`, `query_level`, `catalog_star` | places and names |
 //! | `expression/` | expressions, operators, casts, calls |
 //! | `query/` | queries and their clauses |
 //! | `change`, `statement/`, `rows_table` | statements that change rows; checks and generated columns |
 
+mod catalog_star;
 mod change;
 mod expression;
 mod names;
@@ -38,6 +39,7 @@ use std::{
     fmt,
 };
 
+pub use catalog_star::match_catalog_columns;
 pub use change::{Assignment, ChangeScope, ValuePlace};
 use datafusion::logical_expr::Volatility;
 pub use refused_functions::{REFUSED_FUNCTIONS, refuse_timescale_function};

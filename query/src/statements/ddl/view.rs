@@ -2,6 +2,7 @@
 
 use hypertide_meta::catalog::{Relation, RelationChange, ViewColumn, ViewQuery};
 use hypertide_sql::{
+    binder::match_catalog_columns,
     parser::definition::{CreateView, view_text::ViewText},
     pg_types::catalog::catalog,
 };
@@ -37,11 +38,22 @@ pub(super) async fn define_query(
 ) -> Result<ViewQuery, Error> {
     let CreateView { columns, query, query_bytes, .. } = create;
     let image = &frame.snapshot.image;
-    let (bound, relation_starts) =
+    let (mut bound, relation_starts) =
         plan_query::bind_defining_query(frame, query, Vec::new()).await?;
     if !bound.parameters.is_empty() {
         return Err(Error::of("42P02", "a view cannot have parameters"));
     }
+    // The view must depend neither on the time zone and date order of its readers, nor on their search path.
+    let literals =
+        plan_query::query_literals(frame, Box::new(Query::clone(query)), Vec::new()).await?;
+    let text = ViewText::new(sql, query_bytes.clone(), query)?.with_literals(&literals)?;
+    let text = text.with_items(|named| {
+        let schema =
+            named.schema.as_deref().or_else(|| frame.path.schema_of(image, &named.name))?;
+        relation_starts.contains(&named.start).then(|| view_query::full_name(schema, &named.name))
+    });
+    let text = frame.user_types().qualify(&text, &view_query::parse_query(&text)?)?;
+    match_catalog_columns(&view_query::parse_query(&text)?, columns, &mut bound.output);
     let columns = column_names(&bound.output, columns)?.into_iter().zip(&bound.output);
     let columns = columns.map(|(name, column)| {
         let (type_oid, type_modifier) = (column.pg_type.oid, column.pg_type.modifier);
@@ -56,16 +68,6 @@ pub(super) async fn define_query(
     let columns = columns.collect::<Result<_, _>>()?;
     // A query that cannot be planned is refused now, not at its first use.
     plan_query::plan_bound(frame, bound, &[]).await?;
-    // The view must depend neither on the time zone and date order of its readers, nor on their search path.
-    let literals =
-        plan_query::query_literals(frame, Box::new(Query::clone(query)), Vec::new()).await?;
-    let text = ViewText::new(sql, query_bytes.clone(), query)?.with_literals(&literals)?;
-    let text = text.with_items(|named| {
-        let schema =
-            named.schema.as_deref().or_else(|| frame.path.schema_of(image, &named.name))?;
-        relation_starts.contains(&named.start).then(|| view_query::full_name(schema, &named.name))
-    });
-    let text = frame.user_types().qualify(&text, &view_query::parse_query(&text)?)?;
     Ok(ViewQuery { sources: view_query::sources(&image.catalog, &text)?, text, columns })
 }
 

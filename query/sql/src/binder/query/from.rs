@@ -253,6 +253,7 @@ impl Binder<'_> {
         let ColumnRows { mut relation, mut output, order } =
             rows.map_err(BindError::without_place)?;
         self.schema.rewrite_view(&view.schema, name, &mut relation, &order)?;
+        crate::binder::match_catalog_columns(&view.query, &view.columns, &mut output);
         for (column, name) in output.iter_mut().zip(&view.columns) {
             column.name.clone_from(name);
         }

@@ -8,8 +8,9 @@ use hypertide_meta::catalog::{
     RelationHeader, Table,
 };
 use hypertide_proto::ids::TableId;
-use hypertide_sql::parser::definition::materialized_view::{
-    CreateMaterialized, RefreshMaterialized,
+use hypertide_sql::{
+    binder::match_catalog_columns,
+    parser::definition::materialized_view::{CreateMaterialized, RefreshMaterialized},
 };
 
 use super::check_prebuilt;
@@ -40,7 +41,9 @@ pub(super) async fn create(
 ) -> Result<Option<u64>, Error> {
     refuse_write_id(session, "CREATE MATERIALIZED VIEW")?;
     let query = define_query(frame, &create.view, sql).await?;
-    let (bound, _) = bind_defining_query(frame, &create.view.query, Vec::new()).await?;
+    let (mut bound, _) = bind_defining_query(frame, &create.view.query, Vec::new()).await?;
+    let stored = view_query::parse_query(&query.text)?;
+    match_catalog_columns(&stored, &create.view.columns, &mut bound.output);
     let columns = columns_of(&bound, &create.view.columns)?;
     let define =
         MaterializedChange::Define(MaterializedQuery { query, is_populated: create.with_data });
@@ -141,8 +144,10 @@ async fn fill_view(session: &mut Session, id: TableId) -> Result<u64, Error> {
     let catalog = &frame.snapshot.image.catalog;
     let table = catalog.table(id).ok_or(Reject::UnknownTable(id))?;
     let view = Relation::Table(table).as_view().expect("a materialized view keeps its query");
-    let query = view_query::definition(catalog, view)?.query;
+    let stored = view_query::definition(catalog, view)?;
     let frame = frame.as_owner_of(view.relation);
-    let (bound, _) = bind_defining_query(&frame, &query, Vec::new()).await?;
+    let (mut bound, _) = bind_defining_query(&frame, &stored.query, Vec::new()).await?;
+    match_catalog_columns(&stored.query, &stored.columns, &mut bound.output);
+    bound.output.truncate(stored.columns.len());
     fill_table(session, &frame, table.clone(), bound, &[]).await
 }
