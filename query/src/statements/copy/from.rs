@@ -132,7 +132,12 @@ pub(crate) async fn begin(session: &mut Session, copy: &Copy, sql: &str) -> Resu
                     true => default_text(&frame, column).await?,
                     false => None,
                 };
-                fields.push(Field { column: column.clone(), default });
+                let is_label = column.column_type.enum_oid().is_some_and(|oid| !oid.is_array);
+                let labels = frame.user_types().enum_of(column)?.filter(|_| is_label).map(|own| {
+                    let texts = own.labels.iter().map(|label| label.text.clone()).collect();
+                    (own, texts)
+                });
+                fields.push(Field { column: column.clone(), default, labels });
             }
             let style = frame.text_style();
             let rows = Rows::new(&table.name, format.clone(), fields, style, encoding)?;

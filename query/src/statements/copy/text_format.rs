@@ -6,14 +6,14 @@
 //! Fast path: most rows contain neither quotes nor backslashes, and most blocks are valid UTF-8. This is checked once
 //! for each block and once for each row, and such rows are simply split at their delimiters.
 
-use std::{borrow::Cow, ops::Range, str};
+use std::{borrow::Cow, collections::HashSet, ops::Range, str};
 
 use arrow::array::ArrayRef;
 use hypertide_proto::schema::Column;
 use hypertide_sql::{
     functions::io::ValueBuilder,
     parser::copy::{Format, Header},
-    pg_types::{binary, encoding::TextEncoding, text_output::TextStyle},
+    pg_types::{binary, catalog::enums::EnumDefinition, encoding::TextEncoding, text_output::TextStyle},
 };
 use memchr::{memchr, memchr_iter, memchr2, memchr3};
 
@@ -33,6 +33,17 @@ pub(crate) struct Field {
     pub(crate) column: Column,
     /// The column's default as text, which replaces the DEFAULT marker; `None` for NULL.
     pub(crate) default: Option<String>,
+    /// The enum of the column, and the texts of its labels. They are checked while the line is known.
+    pub(crate) labels: Option<(EnumDefinition, HashSet<String>)>,
+}
+
+impl Field {
+    fn append(&self, builder: &mut ValueBuilder, text: &str) -> Result<(), hypertide_sql::Error> {
+        match &self.labels {
+            Some((own, labels)) if !labels.contains(text) => Err(own.invalid_label(text)),
+            Some(_) | None => builder.append_text(text),
+        }
+    }
 }
 
 /// Parser for rows in text or CSV format.
@@ -346,7 +357,7 @@ impl Rows {
                 builder.append_null();
                 Ok(())
             }
-            _ => builder.append_text(value),
+            _ => field.append(builder, value),
         };
         result.map_err(|error| self.at_column(error.into(), &field.column.name, value.as_bytes()))
     }
@@ -443,7 +454,7 @@ impl Rows {
             builder.append_null();
             Ok(())
         } else {
-            binary::text(&found.value).and_then(|text| builder.append_text(text))
+            binary::text(&found.value).and_then(|text| field.append(builder, text))
         };
         result.map_err(|error| self.at_column(error.into(), &field.column.name, &found.value))
     }

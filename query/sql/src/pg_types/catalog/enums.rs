@@ -57,10 +57,14 @@ impl EnumDefinition {
     /// Converts labels, or arrays of them, to sort keys.
     pub fn to_keys(&self, values: &ArrayRef) -> Result<ArrayRef, Error> {
         let keys = self.labels.iter().map(|label| (label.text.as_str(), label.key.as_str()));
-        translate(values, &keys.collect(), &|text| {
-            let name = &self.name;
-            Error::of("22P02", format_args!("invalid input value for enum {name}: \"{text}\""))
-        })
+        translate(values, &keys.collect(), &|text| self.invalid_label(text))
+    }
+
+    /// Returns the error for a text that is no label.
+    #[must_use]
+    pub fn invalid_label(&self, text: &str) -> Error {
+        let name = &self.name;
+        Error::of("22P02", format_args!("invalid input value for enum {name}: \"{text}\""))
     }
 
     /// Converts sort keys, or arrays of them, to labels.

@@ -23,6 +23,7 @@ fn reader(options: &str, types: &[ColumnType]) -> Rows {
     let field = |(number, column_type): (usize, &ColumnType)| Field {
         column: Column::new(&char::from(b'a' + number as u8).to_string(), *column_type),
         default: Some("7".into()),
+        labels: None,
     };
     let fields = types.iter().enumerate().map(field).collect();
     Rows::new("t", format(options), fields, TextStyle::default(), TextEncoding::Utf8)
