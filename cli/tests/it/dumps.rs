@@ -25,6 +25,9 @@ fn a_dump_restores_hypertables_and_continuous_aggregates() {
     psql("hypertide", "aggregates.sql");
     let file = cluster.dir().join("dump").display().to_string();
     run("pg_dump", "hypertide", &["--format=custom", "--file", &file]);
+    let script = succeed(Command::new("pg_restore").args(["--file=-", &file]));
+    let mut for_postgres = script.lines().filter(|line| !line.starts_with("SET hypertide.restore"));
+    assert_eq!(for_postgres.find(|line| line.contains("statssummary1d")), None);
     run("pg_restore", "postgres", &["--single-transaction", &file]);
     for report in ["contents.sql", "hypertable_settings.sql"] {
         assert_eq!(psql("postgres", report), psql("hypertide", report));

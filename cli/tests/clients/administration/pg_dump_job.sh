@@ -16,6 +16,12 @@ if [ "$SERVER_KIND" = hypertide ]; then
     load "$source" aggregates
     reports+=(hypertable_settings)
     remember "$source"
+    # The views fail for lack of time_bucket, but all tables arrive.
+    target=$(new_database "$POSTGRES_URL" dump_aggregates)
+    pg_dump "$source" | sql "$target" -v ON_ERROR_STOP=0 >/dev/null
+    counts='SELECT (SELECT count(*) FROM metrics), count(*) FROM sketches'
+    [ "$(sql "$target" -c "$counts")" = "$(sql "$source" -c "$counts")" ]
+    sql "$POSTGRES_URL" -c 'DROP DATABASE dump_aggregates'
 fi
 for option in --format=plain --inserts; do
     target=$(new_database "$DATABASE_URL" dump_target)

@@ -21,11 +21,16 @@ pub(crate) async fn run(session: &mut Session, sql: &str) -> Result<(), Error> {
 }
 
 async fn run_statement(session: &mut Session, sql: &str) -> Result<(), Error> {
-    use Statement::{CreateMaterialized, CreateTable, Object, Query, TableOptions};
+    use Statement::{AlterTable, CreateMaterialized, CreateTable, Object, Query, TableOptions};
     let prepared = session.parse_whole(sql)?;
     if !matches!(
         *prepared.statement,
-        Query(_) | CreateTable(..) | TableOptions(_) | CreateMaterialized(_) | Object(_)
+        Query(_)
+            | CreateTable(..)
+            | AlterTable(_)
+            | TableOptions(_)
+            | CreateMaterialized(_)
+            | Object(_)
     ) {
         return Err(Error::unsupported(format_args!(
             "this kind of statement in {RESTORE_SETTING}"

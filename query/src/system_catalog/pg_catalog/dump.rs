@@ -4,7 +4,7 @@
 //! that only Hypertide runs, each as the value of [`RESTORE_SETTING`], which to PostgreSQL is a setting without effect:
 //!
 //! ```text
-//! before the rows   options of a table's first column   create_hypertable, dimensions, settings of compression
+//! before the rows   options of a table's first column   types of sketches, create_hypertable, settings of compression
 //! after the rows    definitions of triggers             continuous aggregates, compressed chunks, policies
 //! ```
 //!
@@ -28,8 +28,9 @@ use hypertide_meta::{
     catalog::{CaggView, Catalog, DEFAULT_SCHEMA, Table},
 };
 use hypertide_proto::ids::TableId;
+use hypertide_sql::pg_types::pg_type::PgType;
 
-use self::restore_steps::{LateStep, column_options};
+use self::restore_steps::{LateStep, column_options, is_dumped_as_text};
 use super::{descriptions::DescriptionRow, oid};
 use crate::{
     Error, Settings,
@@ -71,7 +72,7 @@ pub(crate) fn adjust_rows(
     match name {
         _ if !context.settings.is_dumping() => Ok(rows),
         "pg_class" => adjust_classes(rows, image),
-        "pg_attribute" => adjust_attributes(&rows, image),
+        "pg_attribute" => adjust_attributes(&adjust_types(&rows, image)?, image),
         "pg_description" => adjust_comments(&rows, image),
         _ => Ok(rows),
     }
@@ -147,6 +148,17 @@ fn adjust_classes(mut rows: RecordBatch, image: &Image) -> Result<RecordBatch, E
         rows = replace_cells(&rows, column, oids.iter().map(|oid| cells.get(oid)))?;
     }
     keep_rows(&rows, "oid", |oid| !hidden.contains(&oid))
+}
+
+fn adjust_types(rows: &RecordBatch, image: &Image) -> Result<RecordBatch, Error> {
+    let names = rows.column(rows.schema().index_of("attname")?).as_string::<i32>();
+    let text = ScalarValue::from(PgType::TEXT.oid);
+    let cells = oids_in(rows, "attrelid")?.into_iter().zip(names).map(|(relation, name)| {
+        let table = image.catalog.table(oid::relation(image, relation)?.id())?;
+        let column = table.columns.columns.iter().find(|own| Some(own.name.as_str()) == name)?;
+        is_dumped_as_text(table, column).then_some(&text)
+    });
+    replace_cells(rows, "atttypid", cells)
 }
 
 fn adjust_attributes(rows: &RecordBatch, image: &Image) -> Result<RecordBatch, Error> {

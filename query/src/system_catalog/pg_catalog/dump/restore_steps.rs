@@ -3,10 +3,13 @@
 use datafusion::common::ScalarValue;
 use hypertide_meta::{
     Image,
-    catalog::{CaggView, Catalog, Relation, Table},
+    catalog::{CaggView, Catalog, DEFAULT_SCHEMA, Relation, Table},
 };
-use hypertide_proto::ids::TableId;
-use hypertide_sql::parser::definition::object::{AGGREGATE_TRIGGER, POLICIES_TRIGGER};
+use hypertide_proto::{ids::TableId, schema::Column};
+use hypertide_sql::{
+    parser::definition::object::{AGGREGATE_TRIGGER, POLICIES_TRIGGER},
+    pg_types::{catalog::catalog, pg_type::PgType},
+};
 
 use super::{RESTORE_SETTING, has_history, partials_name};
 use crate::system_catalog::{
@@ -129,16 +132,41 @@ pub(in crate::system_catalog::pg_catalog) fn trigger_definition(
 }
 
 /// Returns the text that pg_dump puts between `ALTER TABLE … ALTER COLUMN … SET (` and `);` for the first column of a
-/// hypertable, which has the options `own`; `None` for other tables.
+/// table, which has the options `own`; `None` if the table needs no statements.
 pub(super) fn column_options(image: &Image, table: &Table, own: &[&str]) -> Option<String> {
-    table.hypertable()?;
     let table = dumped_table(&image.catalog, table);
     let (name, column) =
         (qualified(&table.schema, &table.name), quoted(&table.columns.columns.first()?.name));
     let alter = format!("ALTER TABLE ONLY {name} ALTER COLUMN {column}");
-    let statements = as_settings(&table_ddl::hypertable_statements(image, &table));
+    let sketches = table.columns.columns.iter().filter(|own| is_dumped_as_text(&table, own));
+    let types = sketches.map(|Column { name: column, column_type, .. }| {
+        let column = quoted(column);
+        format!(
+            "ALTER TABLE {name} ALTER {column} TYPE {column_type} USING {column}::{column_type}"
+        )
+    });
+    let statements: Vec<_> = types.chain(table_ddl::hypertable_statements(image, &table)).collect();
+    if statements.is_empty() {
+        return None;
+    }
+    let statements = as_settings(&statements);
     let text = format!("n_distinct=0);\n{statements};\n{alter} RESET (n_distinct");
     Some(if own.is_empty() { text } else { format!("{text});\n{alter} SET ({}", own.join(", ")) })
+}
+
+/// Returns true if PostgreSQL lacks the type of the column, and the definition of the table is also valid with `text`.
+///
+/// If PostgreSQL cannot create a table, psql runs its rows and those of all later tables as statements.
+pub(super) fn is_dumped_as_text(table: &Table, column: &Column) -> bool {
+    let entry = catalog().type_entry(PgType::of_column(column.column_type).oid);
+    let generated = table.columns.columns.iter().filter_map(Column::generation_expression);
+    let expressions = generated.chain(table.columns.checks.iter().map(|check| &check.condition));
+    column.column_type.enum_oid().is_none()
+        && entry.is_some_and(|entry| entry.schema() == DEFAULT_SCHEMA)
+        && table.materialized.is_none()
+        && column.default.is_none()
+        && column.generated.is_none()
+        && expressions.flat_map(|own| &own.columns).all(|read| read.stored != column.stored_name())
 }
 
 /// Returns a table under the name that it has in a dump.
