@@ -14,7 +14,7 @@ use hypertide_storage::CompressionSpec;
 
 use super::cluster::{Answer, Cluster};
 use crate::{
-    Error, Reply, Session,
+    CopyOut, Error, Reply, Session,
     session::{Frame, plan_query},
     statements::stale_snapshot_retry::StaleSnapshotRetry,
 };
@@ -192,6 +192,28 @@ async fn an_exported_snapshot_keeps_what_would_be_gone_at_once() {
 async fn execute(session: &mut Session, sql: &str) -> Reply {
     let prepared = session.prepare(sql, &[]).await.expect(sql);
     session.execute(&prepared, Vec::new()).await.expect(sql)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn copy_to_never_leaves_the_snapshot_of_repeatable_read() {
+    let cluster = filled(Duration::ZERO, 1).await;
+    let session = || Session::new(Arc::clone(&cluster.engine), "hypertide");
+    let (mut holder, mut other) = (session(), session());
+    execute(&mut holder, "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY").await;
+    run(&mut holder, COUNT).await.expect("it is counted");
+    execute(&mut other, "DELETE FROM conditions WHERE humidity < 100").await;
+    for store in cluster.data.values().map(|data| data.node.store()) {
+        for report in store.report(&[]) {
+            store.compress(report.chunk, CompressionSpec::default()).expect("it is rewritten");
+        }
+    }
+    let reply = execute(&mut holder, "COPY conditions TO STDOUT (FORMAT binary)").await;
+    let Reply::CopyOut { rows: CopyOut::Binary(rows), .. } = reply else { panic!("{reply:?}") };
+    match lines(rows).await {
+        // On a slow machine, the lease reaches the data nodes before they rewrite the chunks.
+        Ok(rows) => assert_eq!(rows.len(), 800),
+        Err(refused) => assert_eq!(refused.state.0, "72000", "{refused}"),
+    }
 }
 
 /// Returns the snapshot that data nodes would be asked to keep in half a minute.
