@@ -50,6 +50,9 @@ pub(super) async fn create_view(
     let frame = session.frame().await?;
     objects::note_new_relation(session, &frame, &new_header(&frame, &create.name)?);
     let mut change = view::create(&frame, create, sql).await?;
+    if create.has_check_option {
+        session.notice("WARNING", "01000", "CHECK OPTION is not kept: views are read-only");
+    }
     objects::temporary::follow_sources(session, create, &mut change);
     propose_change(session, change).await
 }

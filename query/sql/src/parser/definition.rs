@@ -20,12 +20,12 @@ use sqlparser::{
 
 pub use self::sequence::SequenceClauses;
 use super::{
-    Statement, byte_position, fold,
+    Statement, fold,
     syntax::{is_name, syntax_error},
     table_options::NamedOption,
     tokens::{expect, is_word, unexpected, word},
 };
-use crate::Error;
+use crate::{Error, pg_types::boolean::parse_bool};
 
 /// CREATE VIEW.
 #[derive(Clone, Debug)]
@@ -40,6 +40,8 @@ pub struct CreateView {
     pub query: Box<Query>,
     /// Bytes of the query in the text of the statement.
     pub query_bytes: Range<usize>,
+    /// True for WITH CHECK OPTION.
+    pub has_check_option: bool,
 }
 
 /// CREATE TABLE AS.
@@ -204,6 +206,25 @@ fn take_into(body: &mut SetExpr) -> Option<SelectInto> {
     }
 }
 
+/// Refuses an option of CREATE VIEW unless all views behave as it says.
+fn check_view_option((name, value): &NamedOption) -> Result<(), Error> {
+    let value = value.as_deref().unwrap_or("true");
+    let is_valid = match name.as_str() {
+        "check_option" => matches!(value.to_ascii_lowercase().as_str(), "local" | "cascaded"),
+        "security_barrier" | "security_invoker" => match parse_bool(value) {
+            Some(true) => return Err(Error::unsupported(format_args!("a view with {name}"))),
+            flag => flag.is_some(),
+        },
+        _ => return Err(Error::of("22023", format_args!("unrecognized parameter \"{name}\""))),
+    };
+    match is_valid {
+        true => Ok(()),
+        false => {
+            Err(Error::of("22023", format_args!("invalid value for option \"{name}\": {value}")))
+        }
+    }
+}
+
 /// The tokens of a statement, with its text for errors.
 struct DefinitionReader<'p, 'a> {
     parser: &'p mut Parser<'a>,
@@ -213,23 +234,23 @@ struct DefinitionReader<'p, 'a> {
 impl<'a> DefinitionReader<'_, 'a> {
     fn create_view(&mut self, or_replace: bool) -> Result<Statement, Error> {
         let (name, columns) = (self.new_name()?, self.column_names()?);
-        if self.words(&["with"]) {
-            return Err(Error::unsupported("CREATE VIEW … WITH options"));
-        }
+        let options = if self.words(&["with"]) { self.option_list(false)? } else { Vec::new() };
+        options.iter().try_for_each(check_view_option)?;
         expect(self.parser, "as", self.sql)?;
-        let start = self.parser.peek_token_ref().span.start;
+        let start = self.next_byte();
         let query = self.by_sqlparser(Parser::parse_query)?;
-        if self.words(&["with"]) {
-            return Err(Error::unsupported("WITH CHECK OPTION"));
-        }
-        let end = view_text::end_of_statement(self.sql)?;
-        let start = byte_position(self.sql, start).map_or(end, |position| position - 1);
+        let query_bytes = self.bytes_from(start)?;
+        let has_check_option = options.iter().any(|(name, _)| name == "check_option")
+            || self.phrase("with check option")
+            || self.phrase("with local check option")
+            || self.phrase("with cascaded check option");
         Ok(Statement::CreateView(CreateView {
             name,
             or_replace,
             columns,
             query,
-            query_bytes: start..end,
+            query_bytes,
+            has_check_option,
         }))
     }
 

@@ -6,6 +6,7 @@ pub(crate) mod database;
 pub(crate) mod drop_owned;
 mod extension;
 mod index;
+mod no_effect;
 mod schema;
 pub(crate) mod temporary;
 mod user_type;
@@ -61,13 +62,13 @@ pub(crate) async fn run(session: &mut Session, statement: &ObjectStatement) -> R
         ObjectStatement::AlterExtension(clauses) => extension::alter(session, frame, clauses).await,
         ObjectStatement::DropExtension(names) => extension::drop_all(session, frame, names).await,
         ObjectStatement::CommentOnExtension(name) => {
-            extension::find_installed(frame, name)?;
-            note(
-                session,
-                "COMMENT ON EXTENSION has no effect: the comment says what Hypertide has of it",
-            );
-            Ok(())
+            no_effect::comment_on_extension(session, frame, name)
         }
+        ObjectStatement::CommentOnRole(name) => no_effect::comment_on_role(session, frame, name),
+        ObjectStatement::Statistics(_, table) => {
+            no_effect::skip_statistics(session, frame, table.as_ref())
+        }
+        ObjectStatement::SetIndexStatistics(name) => no_effect::skip_target(session, frame, name),
         ObjectStatement::SetOwner(tag, name, owner) => {
             set_owner(session, frame, &kind_of(tag), name, owner).await
         }

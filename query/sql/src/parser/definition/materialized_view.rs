@@ -117,6 +117,7 @@ impl DefinitionReader<'_, '_> {
             columns,
             query,
             query_bytes: self.bytes_from(start)?,
+            has_check_option: false,
         };
         let create = CreateMaterialized {
             view,
@@ -205,7 +206,7 @@ impl DefinitionReader<'_, '_> {
         self.words(&["with", "data"]) || !self.words(&["with", "no", "data"])
     }
 
-    fn option_list(&mut self, reset: bool) -> Result<Vec<NamedOption>, Error> {
+    pub(super) fn option_list(&mut self, reset: bool) -> Result<Vec<NamedOption>, Error> {
         match self.parser.consume_token(&Token::LParen) {
             true => read_options(self.parser, self.sql, reset),
             false => Err(unexpected(self.parser, self.sql)),
@@ -218,14 +219,14 @@ impl DefinitionReader<'_, '_> {
     }
 
     /// Returns the offset of the next token in the text, or the length of the text at its end.
-    fn next_byte(&self) -> usize {
+    pub(super) fn next_byte(&self) -> usize {
         let next = Some(self.parser.peek_token_ref()).filter(|next| next.token != Token::EOF);
         next.and_then(|next| byte_position(self.sql, next.span.start))
             .map_or(self.sql.len(), |position| position - 1)
     }
 
     /// Returns the bytes from an offset to the end of the last token that was parsed.
-    fn bytes_from(&self, start: usize) -> Result<Range<usize>, Error> {
+    pub(super) fn bytes_from(&self, start: usize) -> Result<Range<usize>, Error> {
         Ok(start..end_of_statement(self.sql.split_at(self.next_byte()).0)?)
     }
 }

@@ -1,6 +1,7 @@
 //! Parses the statements about indexes, schemas, extensions and owners.
 
 pub mod database;
+mod statistics;
 
 use sqlparser::{
     ast::{self, ObjectName},
@@ -77,6 +78,12 @@ pub enum ObjectStatement {
     DropExtension(DropNames),
     /// COMMENT ON EXTENSION.
     CommentOnExtension(String),
+    /// COMMENT ON ROLE.
+    CommentOnRole(String),
+    /// A statement about extended statistics, with the command tag and the table of CREATE.
+    Statistics(&'static str, Option<ObjectName>),
+    /// ALTER INDEX … ALTER COLUMN … SET STATISTICS.
+    SetIndexStatistics(AlteredName),
     /// ALTER TABLE … OWNER TO, and the same for other relations, with the command tag.
     SetOwner(&'static str, AlteredName, RoleName),
     /// ALTER TABLE … SET SCHEMA, and the same for views and sequences, with the command tag.
@@ -132,7 +139,9 @@ impl ObjectStatement {
     pub(in crate::parser) const fn tag(&self) -> &'static str {
         match self {
             Self::CreateIndex(..) => "CREATE INDEX",
-            Self::RenameIndex(..) | Self::SetIndexOptions(..) => "ALTER INDEX",
+            Self::RenameIndex(..) | Self::SetIndexOptions(..) | Self::SetIndexStatistics(_) => {
+                "ALTER INDEX"
+            }
             Self::DropIndex(_) => "DROP INDEX",
             Self::Type(statement) => statement.tag(),
             Self::CreateSchema(_) => "CREATE SCHEMA",
@@ -141,10 +150,14 @@ impl ObjectStatement {
             Self::CreateExtension { .. } => "CREATE EXTENSION",
             Self::AlterExtension(_) => "ALTER EXTENSION",
             Self::DropExtension(_) => "DROP EXTENSION",
-            Self::CommentOnIndex(..) | Self::CommentOnSchema(..) | Self::CommentOnExtension(_) => {
-                "COMMENT"
-            }
-            Self::SetOwner(tag, ..) | Self::SetSchema(tag, ..) | Self::DropAbsent(tag, _) => tag,
+            Self::CommentOnIndex(..)
+            | Self::CommentOnSchema(..)
+            | Self::CommentOnExtension(_)
+            | Self::CommentOnRole(_) => "COMMENT",
+            Self::SetOwner(tag, ..)
+            | Self::SetSchema(tag, ..)
+            | Self::DropAbsent(tag, _)
+            | Self::Statistics(tag, _) => tag,
         }
     }
 
@@ -168,6 +181,9 @@ pub(in crate::parser) fn parse(
         let index = reader.altered_name()?;
         if let Some(change) = read_option_change(reader.parser, sql)? {
             return Ok(Some(ObjectStatement::SetIndexOptions(index, change)));
+        }
+        if reader.words(&["alter"]) {
+            return reader.index_statistics(index).map(Some);
         }
         reader.expect_action("ALTER INDEX", &["rename", "to"])?;
         ObjectStatement::RenameIndex(index, reader.simple_name()?)
@@ -201,6 +217,12 @@ pub(in crate::parser) fn parse(
         let name = reader.simple_name()?;
         reader.comment_text()?;
         ObjectStatement::CommentOnExtension(name)
+    } else if reader.words(&["comment", "on", "role"]) {
+        let name = reader.simple_name()?;
+        reader.comment_text()?;
+        ObjectStatement::CommentOnRole(name)
+    } else if let Some(statement) = reader.statistics_statement()? {
+        statement
     } else if is_word(&reader.parser.peek_token_ref().token, "drop") {
         return reader.drop_absent();
     } else if is_word(&reader.parser.peek_token_ref().token, "alter") {

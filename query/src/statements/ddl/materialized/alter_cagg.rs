@@ -181,6 +181,7 @@ async fn extend_query(
         columns: cagg.view.query.columns.iter().map(|column| column.name.clone()).collect(),
         query: Box::new(parse_query(&text)?),
         query_bytes: 0..text.len(),
+        has_check_option: false,
     };
     caggs::check_syntax(&view.query)?;
     define_query(frame, &view, &text).await

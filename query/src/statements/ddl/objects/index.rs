@@ -106,7 +106,7 @@ fn drop_command(index: &RelationIndex<'_>) -> Result<Command, Error> {
     })
 }
 
-fn find<'a>(frame: &'a Frame, written: &ObjectName) -> Result<RelationIndex<'a>, Error> {
+pub(super) fn find<'a>(frame: &'a Frame, written: &ObjectName) -> Result<RelationIndex<'a>, Error> {
     let image = &frame.snapshot.image;
     let (schema, name) = split_name(image, written)?;
     find_index(image, &frame.path, schema.as_deref(), &name).ok_or_else(|| {
