@@ -7,7 +7,7 @@
 use hypertide_meta::catalog::{
     Chunk, ChunkState, Command, CommitPart, CommitRecord, HypertableSpec,
 };
-use hypertide_proto::ids::{AccessId, Boot, ChunkId, Csn, Generation, TableId, TxnId};
+use hypertide_proto::ids::{AccessId, Boot, ChunkId, Csn, TableId, TxnId};
 
 use crate::model_catalog::ModelCatalog;
 
@@ -17,7 +17,7 @@ const TABLE: TableId = TableId(1);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum OmittedRule {
     KeyIsReservedInSealingChunks,
-    SnapshotHasGeneration,
+    SnapshotHasSeals,
     SealAwaitsHolders,
 }
 
@@ -82,14 +82,12 @@ impl SealingWorld {
     fn reserve(&mut self, seen: &ModelCatalog) -> InsertState {
         self.catalog.run(&Command::EnsureChunks { table: TABLE, points: vec![vec![0]] });
         let open = self.catalog.chunk_at(TABLE, &[0]).expect("it was created");
-        if open.generation > Generation(1)
-            && seen.chunk(open.id).is_none()
-            && self.obeys(OmittedRule::SnapshotHasGeneration)
-        {
+        let sealing = self.catalog.sealing_before(open.id, seen);
+        if sealing.is_none() && self.obeys(OmittedRule::SnapshotHasSeals) {
             return InsertState::New;
         }
-        let sealing = seen
-            .sealing_before(open)
+        let sealing = sealing
+            .unwrap_or_default()
             .into_iter()
             .filter(|_| self.obeys(OmittedRule::KeyIsReservedInSealingChunks));
         let chunks: Vec<ChunkId> = sealing.chain([open]).map(|chunk| chunk.id).collect();
@@ -157,7 +155,7 @@ fn a_key_stays_unique_and_its_holder_commits() {
 fn each_rule_of_sealing_is_needed() {
     for (rule, property) in [
         (OmittedRule::KeyIsReservedInSealingChunks, "unique key"),
-        (OmittedRule::SnapshotHasGeneration, "unique key"),
+        (OmittedRule::SnapshotHasSeals, "unique key"),
         (OmittedRule::SealAwaitsHolders, "no refusal"),
     ] {
         assert_eq!(SealingWorld::new(Some(rule)).explore(), Err(property), "without {rule:?}");

@@ -9,7 +9,7 @@
 //! In an ordered append, the replicas do all three steps in one request (`unique_keys/ordered_append.rs`).
 //!
 //! A box may have several chunks, called generations. All of them are searched, but only the last one takes new rows.
-//! If a generation is missing in the snapshot, its rows may be missing, too: the statement then runs again. Open
+//! If an earlier one was closed only after the snapshot, rows may be missing: the statement then runs again. Open
 //! transactions can still add keys to a generation that is sealing, so new keys are reserved there as well.
 
 mod key_search;
@@ -471,14 +471,11 @@ pub(crate) async fn free_places(
     let mut sealing = Vec::new();
     for (chunk, positions) in chunks.iter().filter(|(chunk, _)| chunk.generation > Generation(1)) {
         let seen = frame.snapshot.view.as_ref().unwrap_or(&frame.snapshot.image);
-        let Some(known) = seen.catalog.chunk(chunk.id) else {
-            return Err(contended(format_args!(
-                "chunk {} was created after the snapshot",
-                chunk.id
-            )));
+        let newest = writer.context().catalog.image();
+        let Some(earlier) = newest.catalog.sealing_before(chunk.id, &seen.catalog) else {
+            return Err(contended("A chunk was sealed or dropped after the snapshot."));
         };
-        let earlier = seen.catalog.sealing_before(known).into_iter();
-        sealing.extend(earlier.map(|earlier| (earlier.clone(), positions.clone())));
+        sealing.extend(earlier.into_iter().map(|earlier| (earlier.clone(), positions.clone())));
     }
     chunks.extend(sealing);
     let computed = match table.hypertable() {

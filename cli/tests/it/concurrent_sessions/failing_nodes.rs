@@ -29,7 +29,8 @@ async fn holders_commit_into_a_chunk_that_is_sealed_after_a_lost_replica() {
     // Only a chunk that receives rows is sealed.
     run(&other, "UPDATE k SET v = 2 WHERE t = 2").await;
     await_row(&other, "hypertide.replicas WHERE chunk_state = 'sealing'").await;
-    run(&other, "INSERT INTO k VALUES (3, 3)").await;
+    // A statement that creates the next generation need not run again.
+    run(&other, "BEGIN ISOLATION LEVEL REPEATABLE READ; INSERT INTO k VALUES (3, 3); COMMIT").await;
     run(&holder, "INSERT INTO k VALUES (3, 1), (4, 1) ON CONFLICT DO NOTHING").await;
     let upsert = "INSERT INTO k VALUES (4, 0), (10, 0) ON CONFLICT (t) DO UPDATE SET v = k.v + 10";
     while_blocked(&other, run(&waiter, upsert), run(&holder, "COMMIT")).await;

@@ -36,15 +36,22 @@ impl Catalog {
         self.boxes_at(table, point)
     }
 
-    /// Returns the earlier generations of a chunk to which open transactions can still add keys.
-    pub fn sealing_before(&self, chunk: &Chunk) -> Vec<&Chunk> {
-        self.chunks_overlapping(chunk.table, &chunk.time())
-            .filter(|other| {
-                other.state == ChunkState::Sealing
-                    && other.slices == chunk.slices
-                    && other.generation < chunk.generation
-            })
-            .collect()
+    /// Returns the earlier generations of a chunk that can get new keys after a snapshot, as it has them. Returns `None` if the
+    /// chunk is gone, or if the snapshot lacks one of its earlier generations or has it as open.
+    pub fn sealing_before<'a>(&self, chunk: ChunkId, snapshot: &'a Self) -> Option<Vec<&'a Chunk>> {
+        let chunk = self.chunk(chunk)?;
+        let is_earlier =
+            |other: &&Chunk| other.slices == chunk.slices && other.generation < chunk.generation;
+        let mut sealing = Vec::new();
+        for earlier in self.chunks_overlapping(chunk.table, &chunk.time()).filter(is_earlier) {
+            let seen = snapshot.chunk(earlier.id)?;
+            match seen.state {
+                ChunkState::Open => return None,
+                ChunkState::Sealing => sealing.push(seen),
+                ChunkState::Sealed | ChunkState::Damaged => {}
+            }
+        }
+        Some(sealing)
     }
 
     /// Returns the chunks of a table whose time slice overlaps `range`, ordered by time. The chunk of a reference table
