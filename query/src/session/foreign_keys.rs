@@ -56,6 +56,7 @@ impl Session {
         for (id, side, log) in logs {
             // Another session may have dropped the key.
             let Some(link) = image.catalog.foreign_key(id) else { continue };
+            writer.references.first_steps.entry(id).or_insert(writer.step);
             if self.block.constraint_modes.is_deferred(link) {
                 let deferred = writer.references.deferred.entry((id, side)).or_default();
                 for rows in log.portions() {

@@ -291,6 +291,7 @@ impl TransactionBlock {
         let mut writer = self.recover_writer()?.into_inner();
         let Some(mark) = self.saved_mark() else { return Some(writer) };
         writer.undo(mark);
+        writer.references.forget_since(mark);
         writer.abandon_statement();
         self.keep_writer(writer);
         None

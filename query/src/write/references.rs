@@ -18,6 +18,7 @@ pub(crate) use self::{
     key_log::KeyLog,
     key_values::{DigestMap, DigestSet, KeyDigest, KeyValues},
 };
+use super::writer::WriteMark;
 use crate::Error;
 
 /// Number of distinct keys of a statement whose repetitions are left out. The set then takes 2 MiB.
@@ -38,6 +39,8 @@ pub(crate) struct NotedKeys {
     pub(crate) deferred: BTreeMap<(ForeignKeyId, ChangedSide), KeyLog>,
     /// Keys that were found in their parents.
     pub(crate) found: BTreeMap<ForeignKeyId, KeyLog>,
+    /// The step in which each foreign key got its first entry in `deferred` or `found`.
+    pub(crate) first_steps: BTreeMap<ForeignKeyId, WriteMark>,
     /// Summary of `found` for the commit record, by parent.
     pub(crate) checked: BTreeMap<TableId, CheckedKeys>,
     /// Number of single keys that the transaction has locked.
@@ -74,6 +77,14 @@ impl NotedKeys {
         self.removed.clear();
         self.orphaning.clear();
         self.has_run_actions = false;
+    }
+
+    /// Forgets the foreign keys that were first used after a savepoint. If its rollback undoes one, the next gets the same id.
+    pub(crate) fn forget_since(&mut self, savepoint: WriteMark) {
+        for (id, _) in self.first_steps.extract_if(.., |_, step| *step >= savepoint) {
+            self.deferred.retain(|(other, _), _| *other != id);
+            self.found.remove(&id);
+        }
     }
 
     /// Returns true if the statement that ends has noted keys.
