@@ -27,7 +27,8 @@ use self::{
     values::{Kind, MILLIS_MAX, check, parse_millis},
 };
 pub(crate) use self::{
-    frequent::SettingsRevision, summaries::summarize_setting, timescale::is_without_effect, values::no_serializable,
+    frequent::SettingsRevision, summaries::summarize_setting, timescale::is_without_effect,
+    values::no_serializable,
 };
 use crate::{Error, SqlState};
 
@@ -217,7 +218,9 @@ impl Settings {
             let (type_name, bounds) = match *kind {
                 Kind::Bool | Kind::Off => ("bool", None),
                 Kind::Fixed if matches!(default, "on" | "off") => ("bool", None),
-                Kind::Fixed if default.parse::<i64>().is_ok() => ("integer", default.parse().ok().map(|only| (only, only))),
+                Kind::Fixed if default.parse::<i64>().is_ok() => {
+                    ("integer", default.parse().ok().map(|only| (only, only)))
+                }
                 Kind::Millis => ("integer", Some((0, MILLIS_MAX))),
                 Kind::Int(min, max) => ("integer", Some((min, max))),
                 Kind::FloatDigits => ("integer", Some((1, 3))),

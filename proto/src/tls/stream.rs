@@ -97,7 +97,12 @@ impl Caller {
         let key = crate::ids::CertificateId([0; 16]);
         let of_holder = |holder| ClientCertificate { holder, key, issued_ms: 0, home: None };
         let certificate = certificate.map(|holder| holder.map(of_holder));
-        Self { address: None, connection: 0, cipher_suite: Some(rustls::CipherSuite::TLS13_AES_256_GCM_SHA384), certificate }
+        Self {
+            address: None,
+            connection: 0,
+            cipher_suite: Some(rustls::CipherSuite::TLS13_AES_256_GCM_SHA384),
+            certificate,
+        }
     }
 }
 
@@ -259,7 +264,8 @@ impl TlsServer {
         let chain = stream.get_ref().1.peer_certificates();
         let certificate = chain.map(|chain| loaded.identify(chain).map_err(Arc::from));
         let connection = CONNECTIONS.fetch_add(1, Ordering::Relaxed);
-        let cipher_suite = stream.get_ref().1.negotiated_cipher_suite().map(|chosen| chosen.suite());
+        let cipher_suite =
+            stream.get_ref().1.negotiated_cipher_suite().map(|chosen| chosen.suite());
         let caller = Caller { address, connection, cipher_suite, certificate };
         let stranger = self.closes_strangers && caller.holder().is_none();
         Ok(ServerStream {

@@ -17,5 +17,5 @@ mod recorded;
 
 pub use error::{Error, ErrorObject, SqlState, nearest_name};
 
-/// Name of the only database of a cluster.
+/// Name of the default database of a cluster.
 pub const DATABASE: &str = "hypertide";

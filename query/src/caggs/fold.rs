@@ -108,7 +108,11 @@ pub(super) async fn fold(
     Ok(FoldOutcome { crowded: crowded?, ..outcome })
 }
 
-pub(super) fn store_rows(frame: &Frame, store: &Table, batch: &RecordBatch) -> Result<RecordBatch, Error> {
+pub(super) fn store_rows(
+    frame: &Frame,
+    store: &Table,
+    batch: &RecordBatch,
+) -> Result<RecordBatch, Error> {
     let columns = batch.columns().iter().zip(&store.columns.columns);
     let columns = columns.map(|(values, column)| in_column_type(values, column, frame.zone));
     Ok(RecordBatch::try_new(store.columns.to_arrow(), columns.collect::<Result<_, _>>()?)?)

@@ -14,10 +14,15 @@ pub(super) fn check_immutable(bucket: &Scalar, groups: &Relation) -> Result<(), 
         return Err(variable_bucket());
     }
     let mut found = None;
-    if groups.any(&mut |part| matches!(&part.kind, ScalarKind::Call(function, _) if reads_labels(function))) {
-        return Err(Error::of("0A000", "only immutable functions supported in continuous aggregate view")
-            .with_detail("ALTER TYPE can change the texts and the range of an enum.")
-            .with_hint("Use the enum itself, and cast it in the queries that read the view."));
+    if groups.any(
+        &mut |part| matches!(&part.kind, ScalarKind::Call(function, _) if reads_labels(function)),
+    ) {
+        return Err(Error::of(
+            "0A000",
+            "only immutable functions supported in continuous aggregate view",
+        )
+        .with_detail("ALTER TYPE can change the texts and the range of an enum.")
+        .with_hint("Use the enum itself, and cast it in the queries that read the view."));
     }
     groups.any(&mut |part| {
         found = varying_name(part);

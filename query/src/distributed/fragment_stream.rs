@@ -142,7 +142,9 @@ impl RemoteFragmentExec {
         if partition == 0 {
             let database = statement.snapshot.image.catalog.database_id();
             for scan in self.scans() {
-                statement.statistics.count_in_table(database, scan.spec().table, |table| table.scans += 1);
+                statement
+                    .statistics
+                    .count_in_table(database, scan.spec().table, |table| table.scans += 1);
             }
         }
         let rows = stream::iter(pieces).then(move |piece| {

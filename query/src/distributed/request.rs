@@ -72,7 +72,11 @@ pub(super) async fn send(
     let statistics = Arc::clone(&statement.statistics);
     let database = image.catalog.database_id();
     // The figures of a join count for the table whose chunks the fragment was made for.
-    let table = fragment.chunks.first().and_then(|chunk| image.catalog.chunk(chunk.id)).map(|chunk| chunk.table);
+    let table = fragment
+        .chunks
+        .first()
+        .and_then(|chunk| image.catalog.chunk(chunk.id))
+        .map(|chunk| chunk.table);
     let data = messages.filter_map(move |message| {
         let data = message.map_err(|status| FlightError::Tonic(Box::new(status))).map(|message| {
             report.bytes += (message.header.len() + message.body.len()) as u64;

@@ -13,7 +13,9 @@ use datafusion::{
     physical_expr::{PhysicalExpr, expressions::Column},
 };
 use hypertide_sql::{
-    binder::tree::{BoundQuery, ColumnSource, Relation, Scalar, ScalarKind, SessionValue, TableScan},
+    binder::tree::{
+        BoundQuery, ColumnSource, Relation, Scalar, ScalarKind, SessionValue, TableScan,
+    },
     lower::{ExpressionInput, OpenExpression},
     parser::limits::check_columns,
     pg_types::text_output::TextStyle,

@@ -52,9 +52,10 @@ use super::{
     plan_cache::{JoinCache, PlanCache},
     rules::{JoinSpilling, PhysicalRule, all_rules, own_rules, prepare_expressions, spill_joins},
 };
-use crate::{statistics::NodeStatistics, 
+use crate::{
     OwnRows, Snapshot,
     distributed::{PlanAttempt, StatementContext},
+    statistics::NodeStatistics,
     worker_pool::cores,
 };
 

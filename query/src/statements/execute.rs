@@ -12,12 +12,15 @@ use hypertide_sql::{
 };
 use sqlparser::ast::{Expr, Value};
 
-use super::{copy::from::CopyIn, ddl::objects::temporary::finish_last_commit, describe, record_batches, run, transaction};
+use super::{
+    copy::from::CopyIn, ddl::objects::temporary::finish_last_commit, describe, record_batches, run,
+    transaction,
+};
 use crate::{
-    system_catalog::user_types::UserTypes,
     Error, Prepared, Reply, Session, TransactionStatus,
     admin::registry,
     session::{compiled::ListedInsert, plan_query, transaction_block::failed_block},
+    system_catalog::user_types::UserTypes,
 };
 
 impl Session {
@@ -190,7 +193,8 @@ impl Session {
     }
 
     fn name_types_in(&self, error: Error) -> Error {
-        UserTypes { image: &self.engine.catalog.image(), path: &self.search_path() }.name_types_in(error)
+        UserTypes { image: &self.engine.catalog.image(), path: &self.search_path() }
+            .name_types_in(error)
     }
 
     /// Returns the OID of the object with this name: of a table for `regclass`, of a role for `regrole`.
@@ -236,9 +240,10 @@ impl Session {
         self.note_statement(&format!("bulk ingest into {table}"));
         let began = self.begin_statement();
         let result = Box::pin(async {
- finish_last_commit(self).await?;
- record_batches::ingest(self, schema, table, rows).await
- }).await;
+            finish_last_commit(self).await?;
+            record_batches::ingest(self, schema, table, rows).await
+        })
+        .await;
         let result = result.map_err(|error| self.name_types_in(error));
         self.end_statement(began, result).await
     }

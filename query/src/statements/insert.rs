@@ -186,10 +186,14 @@ fn policy_of(table: &Table, conflict: Option<&Conflict>) -> Result<Option<Policy
 
 fn no_arbiter(table: &Table, arbiter: &Arbiter) -> Error {
     let Arbiter::Constraint(name) = arbiter else {
-        let message = "there is no unique or exclusion constraint matching the ON CONFLICT specification";
+        let message =
+            "there is no unique or exclusion constraint matching the ON CONFLICT specification";
         return Error::of("42P10", message);
     };
-    Error::of("42704", format_args!("constraint \"{name}\" for table \"{}\" does not exist", table.name))
+    Error::of(
+        "42704",
+        format_args!("constraint \"{name}\" for table \"{}\" does not exist", table.name),
+    )
 }
 
 /// Like [`policy_of`], for a compiled statement.

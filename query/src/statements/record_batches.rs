@@ -22,8 +22,9 @@ use super::{
     row_rules,
     unique_keys::{Keyed, Policy, WrittenKeys},
 };
-use crate::{access::Right,
+use crate::{
     Error, Session,
+    access::Right,
     session::{
         Frame,
         resolve_table::{check_writable, default_of, find_named, for_writers},
@@ -202,7 +203,10 @@ async fn fitted(
     let mut columns = Vec::with_capacity(table.columns.columns.len());
     for column in &table.columns.columns {
         columns.push(match batch.column_by_name(&column.name) {
-            Some(array) if table.columns.has_row_expressions() || column.column_type.enum_oid().is_some() => {
+            Some(array)
+                if table.columns.has_row_expressions()
+                    || column.column_type.enum_oid().is_some() =>
+            {
                 let values = assign(array, column, frame.text_style())?;
                 read_labels(values, frame.user_types().enum_of(column)?.as_ref())?
             }

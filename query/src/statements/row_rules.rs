@@ -40,8 +40,13 @@ pub(crate) async fn enforce(
         return Ok(rows);
     }
     Box::pin(async {
-        let labels = &|at: usize| frame.user_types().enum_definition(PgType::of_column(table.columns.columns.get(at)?.column_type));
-        let mut ruled = RuledRows { table, rows, labels, style: frame.text_style(), rights: &frame.rights };
+        let labels = &|at: usize| {
+            frame
+                .user_types()
+                .enum_definition(PgType::of_column(table.columns.columns.get(at)?.column_type))
+        };
+        let mut ruled =
+            RuledRows { table, rows, labels, style: frame.text_style(), rights: &frame.rights };
         for kind in RuleKind::all_of(table) {
             ruled.check_before(kind)?;
             let results = match kind.compile(frame, table).await {
@@ -151,8 +156,12 @@ impl RuledRows<'_> {
             ))
         });
         let Some((row, name)) = violations.min() else { return Ok(()) };
-        let values: Vec<String> =
-            rows.columns().iter().enumerate().map(|(at, values)| shown_value(&values.slice(row, 1), labels(at).as_ref(), style)).collect();
+        let values: Vec<String> = rows
+            .columns()
+            .iter()
+            .enumerate()
+            .map(|(at, values)| shown_value(&values.slice(row, 1), labels(at).as_ref(), style))
+            .collect();
         let message = format_args!(
             "new row for relation \"{}\" violates check constraint \"{name}\"",
             table.name

@@ -14,14 +14,19 @@ use hypertide_sql::parser::{
 
 use super::{
     change, copy,
-    ddl::{self, objects::{database, temporary}, alter_table, create_table, create_table_as, drop, materialized, table_options},
+    ddl::{
+        self, alter_table, create_table, create_table_as, drop, materialized,
+        objects::{database, temporary},
+        table_options,
+    },
     lock_table, prepared, query, role, transaction,
 };
-use crate::{settings::summarize_setting, 
+use crate::{
     Error, Prepared, Reply, Session, Settings, TransactionStatus,
-    system_catalog::pg_catalog::dump::RESTORE_SETTING,
     planner::reusable_query::single_batch,
     session::{change_setting::set_one, exported_snapshots, roles::follow_authorization},
+    settings::summarize_setting,
+    system_catalog::pg_catalog::dump::RESTORE_SETTING,
 };
 
 /// Executes a prepared statement. Unless its kind returns a reply of its own, the reply is its command tag.
@@ -76,7 +81,9 @@ pub(crate) async fn run(
         }
         Statement::Deallocate(Some(name)) => prepared::deallocate(session, name)?,
         Statement::Deallocate(None) => session.named.clear(),
-        Statement::Analyze | Statement::Vacuum => session.engine.waits.statistics.row_counts.end_pauses(),
+        Statement::Analyze | Statement::Vacuum => {
+            session.engine.waits.statistics.row_counts.end_pauses()
+        }
         Statement::Unlisten => {}
         Statement::Cursor(cursor) => {
             return Box::pin(query::cursor::run(session, cursor, prepared, values)).await;
@@ -170,8 +177,8 @@ async fn run_set(session: &mut Session, set: &Set) -> Result<(), Error> {
             }
         }
         Set::Value(name, Some(sql), _) if name == RESTORE_SETTING => {
-Box::pin(ddl::restore_step::run(session, sql)).await?;
-}
+            Box::pin(ddl::restore_step::run(session, sql)).await?;
+        }
         Set::Value(name, value, scope) => {
             set_one(session, (name.as_str(), value.as_deref()), *scope)?;
             if *scope == SettingScope::Local {

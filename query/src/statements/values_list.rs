@@ -9,7 +9,10 @@ use datafusion::common::ScalarValue;
 use hypertide_proto::schema::{Column, ColumnType};
 use hypertide_sql::{
     functions::io::{ValueBuilder, assign},
-    pg_types::{catalog::enums::EnumDefinition, pg_type::PgType, text_output::TextStyle, type_names::column_type},
+    pg_types::{
+        catalog::enums::EnumDefinition, pg_type::PgType, text_output::TextStyle,
+        type_names::column_type,
+    },
 };
 use sqlparser::ast::{DataType as SqlType, Expr, UnaryOperator, Value};
 

@@ -44,7 +44,11 @@ pub(crate) enum SessionQuestion {
     /// Lists the sessions, and those of these waits that have looked at their locks again.
     Confirm(Vec<u64>),
     /// Lists only the backend with this pid, and sends it a signal unless it has another role than `only_role`.
-    Signal { pid: i32, signal: BackendSignal, only_role: Option<String> },
+    Signal {
+        pid: i32,
+        signal: BackendSignal,
+        only_role: Option<String>,
+    },
 }
 
 /// The answer of an access node.
@@ -172,12 +176,19 @@ impl WaitRegistry {
         self.ask_about_counters(client, SessionQuestion::ResetStatistics(target), "reset").await;
     }
 
-    async fn ask_about_counters(&self, client: &LockWaiter, question: SessionQuestion, effect: &str) -> SessionSurvey {
+    async fn ask_about_counters(
+        &self,
+        client: &LockWaiter,
+        question: SessionQuestion,
+        effect: &str,
+    ) -> SessionSurvey {
         let all_count = self.catalog.image().catalog.cluster_version() >= ClusterVersion::DATABASES;
-        let survey = self.survey(|node| (all_count || node == self.own).then(|| question.clone())).await;
+        let survey =
+            self.survey(|node| (all_count || node == self.own).then(|| question.clone())).await;
         for node in self.nodes().iter().filter(|node| !survey.reports.contains_key(node)) {
             let reason = if all_count { "does not respond" } else { "may have an older version" };
-            client.warn_once(format!("access node {node} {reason}: its statistics are not {effect}"));
+            client
+                .warn_once(format!("access node {node} {reason}: its statistics are not {effect}"));
         }
         survey
     }

@@ -38,7 +38,7 @@ use super::{
     stored_rows::stored_rows,
     write_context::WriteContext,
 };
-use crate::{Error, OwnRows, waits::LockWaiter};
+use crate::{Error, OwnRows, statistics::TableCounters, waits::LockWaiter};
 use append_buffer::AppendBuffer;
 pub(crate) use append_group::AppendQueues;
 pub(crate) use reserve::WriteAttempts;
@@ -170,6 +170,8 @@ pub(crate) struct Writer {
     pub(crate) unconfirmed: Option<Arc<Image>>,
     /// The keys that foreign keys have to check.
     pub(crate) references: NotedKeys,
+    /// Rows that the running statement has changed, for the statistics views.
+    pub(crate) changes: Vec<(TableId, TableCounters)>,
     ended: bool,
 }
 
@@ -210,6 +212,7 @@ impl Writer {
             locks: None,
             unconfirmed: None,
             references: NotedKeys::default(),
+            changes: Vec::new(),
             ended: false,
         }
     }

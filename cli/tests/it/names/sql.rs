@@ -71,7 +71,8 @@ fn add_function(function: &Row, type_names: &BTreeMap<u32, &str>, names: &mut Na
 async fn add_columns(client: &Client, names: &mut NameSet) {
     let relations: NameSet = query(client, VIEWS).await.iter().map(|row| row.get(0)).collect();
     for relation in relations {
-        let statement = client.prepare(&format!("SELECT * FROM {relation}")).await.expect(&relation);
+        let statement =
+            client.prepare(&format!("SELECT * FROM {relation}")).await.expect(&relation);
         for column in statement.columns() {
             names.insert(format!("column {relation}.{} {}", column.name(), column.type_().name()));
         }

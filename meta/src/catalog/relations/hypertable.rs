@@ -179,7 +179,7 @@ impl Catalog {
         }
         let shared =
             |other: &&Hypertable| other.chunk_schema == schema && other.chunk_prefix == prefix;
-        if self.tables.values().filter_map(Table::hypertable).any(|other| shared(&other)) {
+        if self.tables().filter_map(Table::hypertable).any(|other| shared(&other)) {
             return Err(Reject::InvalidSchema(format!(
                 "chunk prefix \"{prefix}\" is used by another hypertable"
             )));

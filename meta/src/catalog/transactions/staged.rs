@@ -312,7 +312,7 @@ impl Catalog {
     }
 
     /// Returns the step of a command that is not in the log.
-    fn local_step(&self) -> Step {
+    pub(in crate::catalog) fn local_step(&self) -> Step {
         let now = self.time_ms();
         Step { csn: Csn(0), at_ms: now, clock_ms: now, wall_ms: now, changes: Changes::default() }
     }

@@ -42,8 +42,8 @@ use std::{
 pub use catalog_star::match_catalog_columns;
 pub use change::{Assignment, ChangeScope, ValuePlace};
 use datafusion::logical_expr::Volatility;
-pub use refused_functions::{REFUSED_FUNCTIONS, refuse_timescale_function};
 pub use expression::enums::label_results;
+pub use refused_functions::{REFUSED_FUNCTIONS, refuse_timescale_function};
 pub use rows_table::RowsTable;
 use sqlparser::{ast::Query, tokenizer::Location};
 

@@ -11,7 +11,10 @@ use super::operand::{BindError, Bound};
 use crate::{
     Error,
     parser::fold,
-    pg_types::{catalog::catalog, type_names::{named_type, written_name}},
+    pg_types::{
+        catalog::catalog,
+        type_names::{named_type, written_name},
+    },
 };
 
 /// Name of an output column whose expression suggests none.
@@ -148,7 +151,8 @@ pub(super) fn function_name(function: &Function) -> String {
 
 /// Returns the name of a type in `pg_type`, for arrays that of the elements.
 fn type_name(sql_type: &sqlparser::ast::DataType) -> String {
-    let pg_type = named_type(sql_type).map(|pg_type| catalog().element_of(pg_type).unwrap_or(pg_type));
+    let pg_type =
+        named_type(sql_type).map(|pg_type| catalog().element_of(pg_type).unwrap_or(pg_type));
     let entry = pg_type.ok().and_then(|pg_type| catalog().type_entry(pg_type.oid));
     let name = entry.map(|entry| entry.name.to_owned()).or_else(|| written_name(sql_type).pop());
     name.unwrap_or_else(|| NO_NAME.to_owned())

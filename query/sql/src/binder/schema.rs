@@ -6,7 +6,10 @@ use datafusion::logical_expr::{ScalarUDF, TableSource};
 use sqlparser::ast::{Expr, Query};
 
 use super::tree::{Relation, SortKey};
-use crate::{Error, pg_types::{catalog::enums::EnumDefinition, pg_type::PgType}};
+use crate::{
+    Error,
+    pg_types::{catalog::enums::EnumDefinition, pg_type::PgType},
+};
 
 /// Function of the session that replaces the names in an `aclitem[]` by OIDs. The blanks keep other functions from having its name.
 pub const ACL_ROLE_OIDS: &str = "acl role oids";
@@ -28,7 +31,12 @@ pub trait Schema {
     ) -> Result<Option<Arc<TableDefinition>>, Error>;
 
     /// Refuses to read the relation of this name. `view` is the schema and the name of the view whose query names it.
-    fn check_read(&self, _schema: Option<&str>, _name: &str, _view: Option<&(String, String)>) -> Result<(), Error> {
+    fn check_read(
+        &self,
+        _schema: Option<&str>,
+        _name: &str,
+        _view: Option<&(String, String)>,
+    ) -> Result<(), Error> {
         Ok(())
     }
 

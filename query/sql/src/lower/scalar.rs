@@ -273,13 +273,20 @@ impl Scope<'_> {
     }
 
     /// Plans a conversion between the labels and the sort keys of enums, which keeps the Arrow type of `value`.
-    fn convert_labels(&self, procedure: ProcedureRef, value: &Scalar, arguments: &[Scalar]) -> Result<Expr, Error> {
+    fn convert_labels(
+        &self,
+        procedure: ProcedureRef,
+        value: &Scalar,
+        arguments: &[Scalar],
+    ) -> Result<Expr, Error> {
         let arguments = self.typed_all(arguments)?;
-        let result = self.rows.data_type(&arguments.first().expect("the value comes first").expr)?;
+        let result =
+            self.rows.data_type(&arguments.first().expect("the value comes first").expr)?;
         let result = if result.is_nested() { result } else { DataType::Utf8 };
         let call = self.kernel(procedure.kernel, arguments, result)?;
         // An invalid parameter is an error even if no row needs it.
-        let is_parameter = matches!(value.kind, ScalarKind::Parameter(_)) && value.pg_type.enum_id().is_some();
+        let is_parameter =
+            matches!(value.kind, ScalarKind::Parameter(_)) && value.pg_type.enum_id().is_some();
         Ok(if is_parameter { constant_value(&call)?.map_or(call, lit) } else { call })
     }
 

@@ -3,7 +3,10 @@
 use std::collections::HashMap;
 
 use arrow::datatypes::{DataType, Field, Fields, IntervalUnit, TimeUnit};
-use hypertide_proto::{ids::TableId, schema::{ColumnType, EnumOid, NUMERIC_DEFAULT, PG_TYPE_KEY, UTC}};
+use hypertide_proto::{
+    ids::TableId,
+    schema::{ColumnType, EnumOid, NUMERIC_DEFAULT, PG_TYPE_KEY, UTC},
+};
 
 use super::catalog::catalog;
 

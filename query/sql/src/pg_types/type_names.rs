@@ -42,7 +42,10 @@ pub fn named_type(sql_type: &SqlType) -> Result<PgType, Error> {
 }
 
 /// Like [`named_type`], with `find` for the schema and the name of a type that PostgreSQL does not have.
-pub fn named_type_or(sql_type: &SqlType, find: &dyn Fn(Option<&str>, &str) -> Option<PgType>) -> Result<PgType, Error> {
+pub fn named_type_or(
+    sql_type: &SqlType,
+    find: &dyn Fn(Option<&str>, &str) -> Option<PgType>,
+) -> Result<PgType, Error> {
     let error = match named_type(sql_type) {
         Err(error) if error.state.0 == "42704" => error,
         other => return other,
@@ -54,8 +57,13 @@ pub fn named_type_or(sql_type: &SqlType, find: &dyn Fn(Option<&str>, &str) -> Op
         _ => None,
     };
     let found = found.ok_or(error)?;
-    if let SqlType::Custom(name, modifiers) = element && !modifiers.is_empty() {
-        return Err(Error::of("42601", format_args!("type modifier is not allowed for type \"{name}\"")));
+    if let SqlType::Custom(name, modifiers) = element
+        && !modifiers.is_empty()
+    {
+        return Err(Error::of(
+            "42601",
+            format_args!("type modifier is not allowed for type \"{name}\""),
+        ));
     }
     Ok(catalog().array_of(found).filter(|_| element != sql_type).unwrap_or(found))
 }
@@ -71,7 +79,11 @@ pub(crate) fn written_name(sql_type: &SqlType) -> Vec<String> {
     let element = innermost_type(sql_type);
     let SqlType::Custom(name, _) = element else { return vec![lower(element)] };
     let parts = name.0.iter().filter_map(|part| part.as_ident());
-    parts.map(|part| part.quote_style.map_or_else(|| part.value.to_ascii_lowercase(), |_| part.value.clone())).collect()
+    parts
+        .map(|part| {
+            part.quote_style.map_or_else(|| part.value.to_ascii_lowercase(), |_| part.value.clone())
+        })
+        .collect()
 }
 
 /// Returns the type of the elements if this is an array type.
@@ -287,7 +299,10 @@ fn lower(sql_type: &SqlType) -> String {
 }
 
 fn unknown(name: &str) -> Error {
-    if matches!(name.trim_start_matches("public."), "geometry" | "geography" | "raster" | "box2d" | "box3d") {
+    if matches!(
+        name.trim_start_matches("public."),
+        "geometry" | "geography" | "raster" | "box2d" | "box3d"
+    ) {
         return Error::unsupported(format_args!("PostGIS type {name}"));
     }
     Error::of("42704", format_args!("type \"{name}\" does not exist"))

@@ -73,7 +73,8 @@ impl RowCalls {
         frame: &Frame,
         values: &[ScalarValue],
     ) -> Result<RecordBatch, Error> {
-        let plan = plan_query::plan_query(&frame.with_sort_keys(), &self.statement(), values).await?;
+        let plan =
+            plan_query::plan_query(&frame.with_sort_keys(), &self.statement(), values).await?;
         let found = plan.execute(&frame.ctx).await?;
         let schema: SchemaRef = found.schema();
         let result_schema = self.result_schema(&schema)?;

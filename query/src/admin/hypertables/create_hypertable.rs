@@ -230,9 +230,12 @@ fn read_spec(
         None => {}
     }
     let nodes = session.engine.catalog.image().catalog.data_nodes().count();
-    if session.settings.is_restoring() && (1..usize::from(spec.replication_factor)).contains(&nodes) {
+    if session.settings.is_restoring() && (1..usize::from(spec.replication_factor)).contains(&nodes)
+    {
         let (name, factor) = (&table.name, spec.replication_factor);
-        let message = format_args!("hypertable \"{name}\" gets the replication factor {nodes} instead of {factor}: there are no more data nodes");
+        let message = format_args!(
+            "hypertable \"{name}\" gets the replication factor {nodes} instead of {factor}: there are no more data nodes"
+        );
         session.notice("WARNING", "01000", message);
         spec.replication_factor = check_factor(nodes as i64)?;
     }

@@ -79,7 +79,11 @@ pub(crate) const fn output<C>(
     argument: PgType,
     body: ScalarBody<C>,
 ) -> FunctionEntry<C> {
-    let result = if matches!(body, ScalarBody::TextsWithNulls(_)) { PgType::TEXT_ARRAY } else { PgType::TEXT };
+    let result = if matches!(body, ScalarBody::TextsWithNulls(_)) {
+        PgType::TEXT_ARRAY
+    } else {
+        PgType::TEXT
+    };
     let conversion = Some(ConversionTypes { argument, result });
     FunctionEntry { name, conversion, body }
 }
@@ -100,13 +104,17 @@ impl<C: Send + Sync + 'static> ScalarBody<C> {
         match *self {
             Self::Text(body) => stable_udf(name, Utf8, move |row| Ok(body(&context, row))),
             Self::Texts(body) => stable_udf(name, text_array, move |row| Ok(body(&context, row))),
-            Self::TextsWithNulls(body) => stable_udf(name, text_array, move |row| Ok(body(&context, row))),
+            Self::TextsWithNulls(body) => {
+                stable_udf(name, text_array, move |row| Ok(body(&context, row)))
+            }
             Self::Flag(body) => stable_udf(name, Boolean, move |row| Ok(body(&context, row))),
             Self::Integer(body) => stable_udf(name, Int32, move |row| Ok(body(&context, row))),
             Self::Bigint(body) => stable_udf(name, Int64, move |row| Ok(body(&context, row))),
             Self::Oid(body) => stable_udf(name, oid, move |row| Ok(body(&context, row))),
             Self::CheckedText(body) => stable_udf(name, Utf8, move |row| body(&context, row)),
-            Self::CheckedTexts(body) => stable_udf(name, text_array, move |row| body(&context, row)),
+            Self::CheckedTexts(body) => {
+                stable_udf(name, text_array, move |row| body(&context, row))
+            }
             Self::CheckedFlag(body) => stable_udf(name, Boolean, move |row| body(&context, row)),
             Self::CheckedBigint(body) => stable_udf(name, Int64, move |row| body(&context, row)),
             Self::CheckedOid(body) => stable_udf(name, oid, move |row| body(&context, row)),
@@ -136,6 +144,7 @@ fn oid(number: Option<i64>) -> ScalarValue {
 
 fn text_array<T: Into<Option<String>>>(texts: Option<Vec<T>>) -> ScalarValue {
     let Some(texts) = texts else { return ScalarValue::new_null_list(DataType::Utf8, true, 1) };
-    let texts: Vec<ScalarValue> = texts.into_iter().map(|text| ScalarValue::Utf8(text.into())).collect();
+    let texts: Vec<ScalarValue> =
+        texts.into_iter().map(|text| ScalarValue::Utf8(text.into())).collect();
     ScalarValue::List(ScalarValue::new_list_nullable(&texts, &DataType::Utf8))
 }

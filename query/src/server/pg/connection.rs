@@ -22,7 +22,7 @@ use super::{
 };
 use crate::{
     Error, Prepared, Session, SqlState, TransactionStatus, backends::Seat, metrics,
-    write::commit_guard::CommitGuard,
+    system_catalog::pg_catalog::dump, write::commit_guard::CommitGuard,
 };
 
 /// SQLSTATE of a cancelled statement.
@@ -207,6 +207,13 @@ impl Connection {
     }
 
     async fn serve(&mut self, mut shutdown: watch::Receiver<bool>) -> Result<(), Stop> {
+        // pg_dump prints later warnings only with --verbose.
+        if self.session.settings().get("application_name") == Some("pg_dump") {
+            for message in dump::omissions(&self.session.engine.catalog.image().catalog) {
+                self.session.notice("WARNING", "01000", message);
+            }
+            self.notices()?;
+        }
         self.ready()?;
         loop {
             let message = match self.reader.buffered()? {
@@ -304,6 +311,8 @@ impl Connection {
 
     /// Sends an error and marks the session's open transaction as failed.
     pub(super) fn fail(&mut self, error: &Error, sql: Option<&str>) -> Result<(), Stop> {
+        let timeout = self.watch.deadline.and_then(|at| error.as_statement_timeout(at.into_std()));
+        let error = timeout.as_ref().unwrap_or(error);
         metrics::statement_failed(error);
         if self.session.status() == TransactionStatus::Open {
             self.session.fail();

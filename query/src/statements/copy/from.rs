@@ -182,7 +182,11 @@ async fn default_text(frame: &Frame, column: &Column) -> Result<Option<String>, 
         )));
     }
     let value = fill(frame, column, 1).await?;
-    Ok(frame.user_types().value_text(&value, PgType::of_column(column.column_type), TextStyle::default()))
+    Ok(frame.user_types().value_text(
+        &value,
+        PgType::of_column(column.column_type),
+        TextStyle::default(),
+    ))
 }
 
 impl CopyIn {
@@ -231,10 +235,13 @@ impl CopyIn {
     async fn complete(&self, rows: usize, columns: Vec<ArrayRef>) -> Result<RecordBatch, Error> {
         let mut placed: Vec<Option<ArrayRef>> = vec![None; self.table.columns.columns.len()];
         for (position, array) in self.positions.iter().zip(columns) {
-            if let Some((place, column)) = placed.get_mut(*position).zip(self.table.columns.columns.get(*position)) {
+            if let Some((place, column)) =
+                placed.get_mut(*position).zip(self.table.columns.columns.get(*position))
+            {
                 let labels = self.frame.user_types().enum_of(column)?;
                 *place = Some(read_labels(array, labels.as_ref()).map_err(|mut error| {
-                    error.context = Some(format!("COPY {}, column {}", self.table.name, column.name));
+                    error.context =
+                        Some(format!("COPY {}, column {}", self.table.name, column.name));
                     error
                 })?);
             }

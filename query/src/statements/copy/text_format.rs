@@ -13,7 +13,9 @@ use hypertide_proto::schema::Column;
 use hypertide_sql::{
     functions::io::ValueBuilder,
     parser::copy::{Format, Header},
-    pg_types::{binary, catalog::enums::EnumDefinition, encoding::TextEncoding, text_output::TextStyle},
+    pg_types::{
+        binary, catalog::enums::EnumDefinition, encoding::TextEncoding, text_output::TextStyle,
+    },
 };
 use memchr::{memchr, memchr_iter, memchr2, memchr3};
 

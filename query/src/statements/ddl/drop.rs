@@ -16,6 +16,7 @@ use crate::{
         resolve_table::{find_relation, refuse_store},
     },
     statements::transaction::AtomicStatement,
+    system_catalog::pg_catalog::dump,
 };
 
 /// Runs DROP: drops all of the relations, or none.
@@ -31,12 +32,22 @@ pub(crate) async fn run(
         DroppedKind::MaterializedView => materialized::KIND,
         DroppedKind::Sequence => "sequence",
     };
-    let found = find_all(session, &frame, &relations.names, relations.if_exists, word)?;
+    // A dump takes a continuous aggregate for a plain view, and its partials for a table.
+    let is_restoring = session.settings.is_restoring();
+    let is_partials =
+        |name| table_name(name).is_ok_and(|(_, name)| dump::store_in_name(&name).is_some());
+    let if_exists =
+        relations.if_exists || (is_restoring && relations.names.iter().all(is_partials));
+    let found = find_all(session, &frame, &relations.names, if_exists, word)?;
     let mut ids = found
         .into_iter()
-        .map(|relation| dropped_id(relation, word))
+        .map(|relation| match relation {
+            Relation::View(view) if is_restoring && kind == DroppedKind::View => Ok(view.id),
+            other => dropped_id(other, word),
+        })
         .collect::<Result<Vec<_>, _>>()?;
     let catalog = &frame.snapshot.image.catalog;
+    frame.rights.check_drops(&ids)?;
     let mut commands = Vec::new();
     if relations.cascade && matches!(kind, DroppedKind::View | DroppedKind::MaterializedView) {
         // One command drops all of them, since a named view may in turn read one of the readers.
@@ -56,7 +67,7 @@ pub(crate) async fn run(
             DroppedKind::Table => Command::DropTables { tables: ids },
         });
     }
-    propose_together(session, commands).await
+    propose_cascading(session, commands).await
 }
 
 /// Runs TRUNCATE.
@@ -108,7 +119,7 @@ pub(super) fn drop_readers(
 }
 
 /// Returns the commands that drop the views, foreign keys and defaults which depend on relations.
-fn cascade(
+pub(super) fn cascade(
     session: &mut Session,
     catalog: &Catalog,
     ids: &[TableId],
@@ -163,10 +174,20 @@ pub(super) async fn propose_together(
     session: &mut Session,
     commands: Vec<Command>,
 ) -> Result<(), Error> {
+    let rights = session.rights(&session.engine.catalog.image())?;
+    commands.iter().try_for_each(|command| rights.check_command(command))?;
+    propose_cascading(session, commands).await
+}
+
+/// Like [`propose_together`], after the caller has checked the rights to the named objects. Their dependents need none.
+pub(super) async fn propose_cascading(
+    session: &mut Session,
+    commands: Vec<Command>,
+) -> Result<(), Error> {
     let statement = AtomicStatement::begin(session, commands.len() > 1);
     let result = async {
         for command in commands {
-            if let Outcome::Dropped(chunks) = session.propose(command).await? {
+            if let Outcome::Dropped(chunks) = session.propose_implied(command).await? {
                 tell_dropped(session, chunks);
             }
         }

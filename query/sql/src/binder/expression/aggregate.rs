@@ -232,7 +232,8 @@ fn order_by_arguments(
             return Err(BindError::new(syntax.expr.span().start, Error::of("42P10", message)));
         };
         // Labels do not have the order of their enum.
-        if !matches!(&argument.kind, crate::binder::tree::ScalarKind::Call(procedure, _) if procedure.name == "enum_out") {
+        if !matches!(&argument.kind, crate::binder::tree::ScalarKind::Call(procedure, _) if procedure.name == "enum_out")
+        {
             key.expression = argument.clone();
         }
     }

@@ -9,7 +9,10 @@ use sqlparser::{
     tokenizer::Location,
 };
 
-use super::{array::vector::procedure_for, toolkit::{counter_bounds, is_counter_bounds}};
+use super::{
+    array::vector::procedure_for,
+    toolkit::{counter_bounds, is_counter_bounds},
+};
 use crate::{
     Error,
     binder::{
@@ -130,7 +133,10 @@ impl Binder<'_> {
         // For `{? = call f(?)}`, JDBC sends the result as an argument of type void.
         if syntax.argument_names.is_empty() {
             operands.retain(|own| {
-                !matches!((&own.scalar.kind, own.pg_type()), (ScalarKind::Parameter(_), PgType::VOID))
+                !matches!(
+                    (&own.scalar.kind, own.pg_type()),
+                    (ScalarKind::Parameter(_), PgType::VOID)
+                )
             });
         }
         if let Some(value) = self.session_call(syntax, &mut operands)? {
@@ -183,7 +189,8 @@ impl Binder<'_> {
             && procedure.name == "aclexplode"
             && let ScalarKind::Call(_, arguments) = &mut call.kind
             && let [list] = arguments.as_mut_slice()
-            && let Some(function) = self.schema.function(crate::binder::schema::ACL_ROLE_OIDS, &[list.pg_type])
+            && let Some(function) =
+                self.schema.function(crate::binder::schema::ACL_ROLE_OIDS, &[list.pg_type])
         {
             list.kind = ScalarKind::External(function.udf, vec![list.clone()]);
         }

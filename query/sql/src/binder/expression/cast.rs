@@ -96,8 +96,16 @@ impl Binder<'_> {
             operand
         } else if source.enum_id().or(target.enum_id()).is_some() {
             return self.convert_enum(operand, target, context);
-        } else if source == PgType::REGCLASS_ARRAY && matches!(target, PgType::TEXT | PgType::TEXT_ARRAY) && context != CastContext::Implicit {
-            apply(Operand { scalar: self.with_object_names(operand.scalar), ..operand }, target, CastMethod::Text, context)
+        } else if source == PgType::REGCLASS_ARRAY
+            && matches!(target, PgType::TEXT | PgType::TEXT_ARRAY)
+            && context != CastContext::Implicit
+        {
+            apply(
+                Operand { scalar: self.with_object_names(operand.scalar), ..operand },
+                target,
+                CastMethod::Text,
+                context,
+            )
         } else if let Some(function) = self.names_function(source, target) {
             external(function, operand)
         } else {
@@ -378,7 +386,9 @@ fn apply(operand: Operand, target: PgType, method: CastMethod, context: CastCont
                     let function = Cast::Elements(Some(ProcedureRef(procedure)));
                     cast(operand.scalar, function, plain)
                 }
-                _ if source.is_vector() => by_text(relabel(operand.scalar, plain_array_type(source))),
+                _ if source.is_vector() => {
+                    by_text(relabel(operand.scalar, plain_array_type(source)))
+                }
                 _ => by_text(operand.scalar),
             }
         }

@@ -119,7 +119,9 @@ impl Binder<'_> {
         procedure: &Procedure,
         mut arguments: Vec<Scalar>,
     ) -> Bound<Vec<Scalar>> {
-        let found = arguments.iter().find(|value| may_hold_enums(value.pg_type) || names_objects(value.pg_type));
+        let found = arguments
+            .iter()
+            .find(|value| may_hold_enums(value.pg_type) || names_objects(value.pg_type));
         let Some(first) = found else { return Ok(arguments) };
         if reads_labels(procedure) {
             arguments.push(constant_of(&[definition_of(first.pg_type, self.schema)?]));
@@ -127,18 +129,28 @@ impl Binder<'_> {
         if !writes_texts(procedure) {
             return Ok(arguments);
         }
-        arguments.into_iter().map(|value| Ok(with_labels(self.with_object_names(value), self.schema)?)).collect()
+        arguments
+            .into_iter()
+            .map(|value| Ok(with_labels(self.with_object_names(value), self.schema)?))
+            .collect()
     }
 
     /// Returns a value with names in the place of the OIDs of types such as `regclass`.
     pub(super) fn with_object_names(&self, value: Scalar) -> Scalar {
         if let ScalarKind::Row(fields) = value.kind {
-            let fields = fields.into_iter().map(|(name, field)| (name, self.with_object_names(field)));
+            let fields =
+                fields.into_iter().map(|(name, field)| (name, self.with_object_names(field)));
             return Scalar { kind: ScalarKind::Row(fields.collect()), pg_type: value.pg_type };
         }
-        let entry = catalog().type_entry(value.pg_type.oid).filter(|_| names_objects(value.pg_type));
-        match entry.and_then(|entry| self.schema.function(&format!("{}out", entry.name), &[value.pg_type])) {
-            Some(writer) => Scalar { kind: ScalarKind::External(writer.udf, vec![value]), pg_type: writer.result },
+        let entry =
+            catalog().type_entry(value.pg_type.oid).filter(|_| names_objects(value.pg_type));
+        match entry
+            .and_then(|entry| self.schema.function(&format!("{}out", entry.name), &[value.pg_type]))
+        {
+            Some(writer) => Scalar {
+                kind: ScalarKind::External(writer.udf, vec![value]),
+                pg_type: writer.result,
+            },
             None => value,
         }
     }

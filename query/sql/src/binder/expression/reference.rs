@@ -107,16 +107,25 @@ impl Binder<'_> {
             let Some(table) = tables.next() else { continue };
             return match tables.next() {
                 None => Ok(Some(table.clone())),
-                Some(_) => Err(Error::of("42702", format_args!("column reference \"{column}\" is ambiguous"))),
+                Some(_) => Err(Error::of(
+                    "42702",
+                    format_args!("column reference \"{column}\" is ambiguous"),
+                )),
             };
         }
         Ok(None)
     }
 
     /// Binds a system column as a constant, which is NULL where an outer join found no row.
-    fn system_column(&mut self, table: &ScopeTable, name: &str, start: Location) -> Option<Operand> {
+    fn system_column(
+        &mut self,
+        table: &ScopeTable,
+        name: &str,
+        start: Location,
+    ) -> Option<Operand> {
         let definition = table.definition.as_ref()?;
-        let (value, pg_type) = self.schema.system_column(&definition.schema, &definition.name, name)?;
+        let (value, pg_type) =
+            self.schema.system_column(&definition.schema, &definition.name, name)?;
         self.uses.extend(table.marker.map(|marker| (marker, start)));
         Some(where_present(table, Operand::new(ScalarKind::Constant(value.into()), pg_type, start)))
     }

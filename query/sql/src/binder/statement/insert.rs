@@ -143,8 +143,7 @@ impl Binder<'_> {
         target: &InsertTarget<'_>,
         is_alone: bool,
     ) -> Bound<Option<BoundQuery>> {
-        let nothing =
-            BoundQuery::new(Relation::OneRow, Vec::new());
+        let nothing = BoundQuery::new(Relation::OneRow, Vec::new());
         let Some(source) = source else {
             return self.complete_rows(nothing, target.table, &[]).map(Some);
         };
@@ -384,7 +383,8 @@ fn bind_conflict(
         Some(ConflictTarget::OnConstraint(name)) => match name_parts(name)?.as_slice() {
             // The parser passes expressions in this form.
             [mark, list, predicate] if mark.value.is_empty() => Arbiter::Inferred(
-                infer_keys(scope, &list.value, &predicate.value).map_err(BindError::without_place)?,
+                infer_keys(scope, &list.value, &predicate.value)
+                    .map_err(BindError::without_place)?,
             ),
             _ => Arbiter::Constraint(table_name(name)?.1),
         },

@@ -90,7 +90,10 @@ impl Binder<'_> {
             return;
         };
         let element = catalog().element_of(pg_type).unwrap_or(pg_type);
-        if catalog().type_entry(element.oid).is_some_and(|entry| matches!(entry.category, 'D' | 'E')) {
+        if catalog()
+            .type_entry(element.oid)
+            .is_some_and(|entry| matches!(entry.category, 'D' | 'E'))
+        {
             literals.borrow_mut().push(TemporalLiteral { start, value: value.clone(), pg_type });
         }
     }

@@ -239,7 +239,9 @@ impl Binder<'_> {
         let (schema, table) = match names.as_slice() {
             [table] => (None, table),
             [schema, table] => (Some(schema.as_str()), table),
-            [database, schema, table] if database == self.schema.database_name() => (Some(schema.as_str()), table),
+            [database, schema, table] if database == self.schema.database_name() => {
+                (Some(schema.as_str()), table)
+            }
             _ => {
                 let shown = names.join(".");
                 let message =

@@ -59,7 +59,9 @@ impl JsonColumn {
             | PgType::FLOAT8
             | PgType::NUMERIC => JsonForm::Number(text()),
             PgType::JSON | PgType::JSONB => JsonForm::Json,
-            PgType::DATE | PgType::TIMESTAMP | PgType::TIMESTAMPTZ => JsonForm::Time(TextColumn::new(array, style.zone.into())),
+            PgType::DATE | PgType::TIMESTAMP | PgType::TIMESTAMPTZ => {
+                JsonForm::Time(TextColumn::new(array, style.zone.into()))
+            }
             _ => match array.data_type() {
                 DataType::List(_) => {
                     let lists = array.as_list::<i32>();

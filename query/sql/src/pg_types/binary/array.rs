@@ -69,7 +69,11 @@ pub(super) fn read_arrays(
 }
 
 /// Takes an array off the data and returns its elements.
-fn take_elements(element: PgType, first_subscript: i32, data: &mut &[u8]) -> Result<ArrayRef, Error> {
+fn take_elements(
+    element: PgType,
+    first_subscript: i32,
+    data: &mut &[u8],
+) -> Result<ArrayRef, Error> {
     let dimensions = take_int(data)?;
     let flags = take_int(data)?;
     match dimensions {
@@ -126,7 +130,9 @@ fn take_dimension(wanted: i32, data: &mut &[u8]) -> Result<i32, Error> {
     match first {
         _ if length == 0 => Ok(0),
         _ if first == wanted => Ok(length),
-        _ => Err(Error::unsupported(format_args!("an array whose first subscript is not {wanted}"))),
+        _ => {
+            Err(Error::unsupported(format_args!("an array whose first subscript is not {wanted}")))
+        }
     }
 }
 

@@ -71,7 +71,9 @@ impl Transcoder {
 /// Returns true if the binary form of a type is a text. The version byte of `jsonb` is the same in each encoding.
 fn is_text(pg_type: PgType) -> bool {
     let texts = [PgType::TEXT, PgType::VARCHAR, PgType::BPCHAR, PgType::NAME, PgType::UNKNOWN];
-    catalog().type_entry(pg_type.oid).is_some_and(|entry| entry.kind == 'e') || texts.contains(&pg_type) || matches!(pg_type, PgType::JSON | PgType::JSONB)
+    catalog().type_entry(pg_type.oid).is_some_and(|entry| entry.kind == 'e')
+        || texts.contains(&pg_type)
+        || matches!(pg_type, PgType::JSON | PgType::JSONB)
 }
 
 fn copy_word(data: &mut &[u8], out: &mut Vec<u8>) -> Result<u32, Error> {

@@ -17,12 +17,12 @@ mod tests;
 use std::{collections::HashMap, sync::LazyLock};
 
 use arrow::datatypes::DataType;
-use hypertide_proto::schema::EnumOid;
 pub use cast::{cast_method, common_type, length_cast};
 pub use format::{
     INTERVAL_FULL_PRECISION, INTERVAL_FULL_RANGE, INTERVAL_PRECISION_BITS, format_type,
     interval_range,
 };
+use hypertide_proto::schema::EnumOid;
 pub(super) use object_names::object_namer;
 pub use resolve::{resolve_function, resolve_operator};
 
