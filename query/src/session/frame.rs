@@ -1,5 +1,7 @@
 //! Execution context of one statement: its snapshot, and the facts of its session that give names and times their meaning.
 
+mod snapshots;
+
 use std::{
     collections::BTreeMap,
     fmt,

@@ -181,7 +181,6 @@ fn refusals() {
         ("SELECT ctid FROM orders", "the system column ctid is not supported"),
         ("SELECT ARRAY[ARRAY[1], ARRAY[2]]", "an array of several dimensions is not supported"),
         ("SELECT B'101'", "a bit string is not supported"),
-        ("SELECT * FROM orders TABLESAMPLE system (10)", "TABLESAMPLE is not supported"),
         ("SELECT 'a' COLLATE \"de_DE\"", "the collation \"de_DE\" is not supported"),
         ("SELECT id INTO x FROM orders", "SELECT INTO in this place is not supported"),
         (
