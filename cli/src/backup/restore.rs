@@ -1,5 +1,7 @@
 //! `hypertide backup restore`: creates the tables of a backup, loads their rows and compares them with the backup.
 
+mod temp_schema;
+
 use std::{
     path::{Path, PathBuf},
     sync::Arc,
@@ -46,7 +48,7 @@ pub(crate) struct Args {
 
 /// Restores the backup.
 pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
-    let (outer, mut others) = verify_databases(&args.from).await?;
+    let (mut outer, mut others) = verify_databases(&args.from).await?;
     let mut databases = outer.manifest.databases.as_slice();
     if args.cluster.target.login()?.database.is_some() {
         for DatabaseBackup { dir, .. } in others.drain(..) {
@@ -55,7 +57,8 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
         databases = &[];
     }
     // An edited schema file is refused before any connection.
-    schema(&args, &outer.manifest)?;
+    let (before, after) = schema(&args, &outer.manifest)?;
+    temp_schema::rename_temp_schema(&mut outer.manifest.tables, &[before, after].concat())?;
     check_syntax(args.schema.as_ref().unwrap_or(&args.from.join(SCHEMA_FILE))).await?;
     let client = load::connect(&args.cluster.access().await?.pg).await?;
     client.batch_execute("SET idle_session_timeout = 0").await.context("set a timeout")?;
