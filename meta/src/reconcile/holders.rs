@@ -48,6 +48,11 @@ pub(super) async fn hand_over(
     target: Rid,
     is_move: bool,
 ) -> Result<(), RpcError> {
+    // Forwarded reservations would hide the bug, except when the forwarding fails.
+    #[cfg(feature = "bug_epoch_rule_off")]
+    if hypertide_proto::planted::shown("bug_epoch_rule_off") {
+        return Ok(());
+    }
     let can_forward = node.image().catalog.cluster_version() >= ClusterVersion::DATABASES;
     if !is_move && !can_forward {
         return Ok(());
