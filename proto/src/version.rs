@@ -35,8 +35,10 @@ impl ClusterVersion {
     pub const LOCKS: Self = Self(5);
     /// Databases, temporary relations, privileges on objects, enums, and further changes of tables.
     pub const DATABASES: Self = Self(6);
+    /// Functions, procedures, triggers, domains, and jobs that run procedures.
+    pub const ROUTINES: Self = Self(7);
     /// The newest version that this program supports.
-    pub const CURRENT: Self = Self::DATABASES;
+    pub const CURRENT: Self = Self::ROUTINES;
 
     /// Returns the version after this one.
     #[must_use]
