@@ -1,4 +1,12 @@
-//! EXPLAIN and its options.
+//! EXPLAIN: shows a plan in the names and the SQL of its statement, or with VERBOSE as the executor's operators.
+
+mod grouping_steps;
+mod join_step;
+mod plan_document;
+mod plan_node;
+mod plan_reader;
+mod scan_step;
+mod sql_text;
 
 use std::{sync::Arc, time::Instant};
 
@@ -8,122 +16,186 @@ use arrow::{
 };
 use datafusion::common::ScalarValue;
 use futures::TryStreamExt as _;
-use hypertide_sql::pg_types::{boolean::parse_bool, pg_type::PgType};
-use sqlparser::ast::{Statement as Ast, UtilityOption};
+use hypertide_sql::{
+    parser::{ExplainFormat, ExplainOptions, Statement},
+    pg_types::pg_type::PgType,
+};
+use sqlparser::ast::Statement as Ast;
 
-use super::plan_document::PlanDocument;
 use crate::{
-    Error,
-    distributed::explain_lines,
+    Error, Prepared, Reply, Session,
+    distributed::{ExplainedPart, PlanRecorder, explain_lines},
     planner::query_task,
     session::{Frame, plan_query::plan_query},
+    statements::{change::explained::plan_parts, run},
 };
+use plan_document::{PlanDocument, read_root};
+use plan_node::{PlanNode, ShownFigures};
+use plan_reader::PlanReader;
 
 const PLAN_COLUMN: &str = "QUERY PLAN";
 const XML: PgType = PgType::of(142);
+const PLANNING: &str = "Planning Time";
+const EXECUTION: &str = "Execution Time";
 
-/// Options of EXPLAIN.
-pub(super) struct Explain {
-    pub(super) analyze: bool,
-    verbose: bool,
-    /// True to add the times of planning and execution.
-    summary: bool,
-    format: ExplainFormat,
-}
-
+/// An EXPLAIN with its options.
 #[derive(Clone, Copy)]
-enum ExplainFormat {
-    Text,
-    Json,
-    Xml,
-}
-
-impl ExplainFormat {
-    fn parse(name: &str) -> Result<Self, Error> {
-        match name.trim_matches('\'').to_ascii_lowercase().as_str() {
-            "text" => Ok(Self::Text),
-            "json" => Ok(Self::Json),
-            "xml" => Ok(Self::Xml),
-            other => Err(Error::unsupported(format_args!("EXPLAIN in format \"{other}\""))),
-        }
-    }
-
-    fn schema(self) -> SchemaRef {
-        let field = match self {
-            Self::Text => Field::new(PLAN_COLUMN, DataType::Utf8, true),
-            Self::Json => PgType::JSON.field(PLAN_COLUMN, DataType::Utf8),
-            Self::Xml => XML.field(PLAN_COLUMN, DataType::Utf8),
-        };
-        Arc::new(Schema::new(vec![field]))
-    }
-}
+pub(super) struct Explain(pub(super) ExplainOptions);
 
 /// Returns the result column of EXPLAIN; `None` for another statement.
 pub(crate) fn explain_schema(ast: &Ast) -> Result<Option<SchemaRef>, Error> {
-    Ok(Explain::of(ast)?.map(|explain| explain.format.schema()))
+    Ok(Explain::of(ast)?.map(Explain::schema))
 }
 
 impl Explain {
     pub(super) fn of(ast: &Ast) -> Result<Option<Self>, Error> {
-        let Ast::Explain { analyze, verbose, format, options, .. } = ast else { return Ok(None) };
-        if let Some(format) = format {
-            return Err(Error::unsupported(format_args!("EXPLAIN in format {format}")));
-        }
-        let mut explain = Self {
-            analyze: *analyze,
-            verbose: *verbose,
-            summary: false,
-            format: ExplainFormat::Text,
-        };
-        for UtilityOption { name, arg } in options.iter().flatten() {
-            let value = arg.as_ref().map(ToString::to_string);
-            let on = value
-                .as_deref()
-                .is_none_or(|value| parse_bool(value.trim_matches('\'')).unwrap_or(true));
-            match name.value.to_ascii_lowercase().as_str() {
-                "analyze" => explain.analyze = on,
-                "verbose" => explain.verbose = on,
-                "summary" => explain.summary = on,
-                "costs" | "buffers" | "timing" | "settings" | "wal" => {}
-                "format" => explain.format = ExplainFormat::parse(&value.unwrap_or_default())?,
-                other => {
-                    return Err(Error::of(
-                        "42601",
-                        format_args!("unrecognized EXPLAIN option \"{other}\""),
-                    ));
-                }
-            }
-        }
-        Ok(Some(explain))
+        Ok(ExplainOptions::of(ast)?.map(Self))
     }
 
+    fn schema(self) -> SchemaRef {
+        let field = match self.0.format {
+            ExplainFormat::Text => Field::new(PLAN_COLUMN, DataType::Utf8, true),
+            ExplainFormat::Json => PgType::JSON.field(PLAN_COLUMN, DataType::Utf8),
+            ExplainFormat::Xml => XML.field(PLAN_COLUMN, DataType::Utf8),
+        };
+        Arc::new(Schema::new(vec![field]))
+    }
+
+    /// Explains a query.
     pub(super) async fn run(
         &self,
         frame: &Frame,
         query: &Ast,
         values: &[ScalarValue],
     ) -> Result<RecordBatch, Error> {
-        let timed = |step, began: Instant| (step, began.elapsed().as_micros() as f64 / 1e3);
         let began = Instant::now();
-        let plan = plan_query(frame, query, values).await?.physical(&frame.ctx).await?;
-        let mut times = vec![timed("Planning Time", began)];
-        if self.analyze {
+        let query = plan_query(frame, query, values).await?;
+        let plan = query.physical(&frame.ctx).await?;
+        let mut times = vec![(PLANNING, millis_since(began))];
+        if self.0.analyze {
             let began = Instant::now();
-            let ctx = frame.ctx.with_plan_reports();
+            let ctx = frame.ctx.with_recorder(Arc::default());
             let mut stream = query_task::execute_physical(&ctx, Arc::clone(&plan)).await?;
             while stream.try_next().await?.is_some() {}
-            times.push(timed("Execution Time", began));
+            times.push((EXECUTION, millis_since(began)));
         }
-        let mut lines = explain_lines(plan.as_ref(), self.analyze, self.verbose);
-        times.retain(|_| self.summary);
-        match self.format {
+        let output = query.columns().fields().iter().map(|field| field.name().clone()).collect();
+        let part = ExplainedPart { output, plans: vec![plan], ..ExplainedPart::default() };
+        self.format(frame, &[part], &times)
+    }
+
+    /// Explains a statement that changes or locks rows. With ANALYZE it runs as it would alone.
+    pub(super) async fn run_change(
+        self,
+        session: &mut Session,
+        prepared: &Prepared,
+        change: Statement,
+        values: Vec<ScalarValue>,
+    ) -> Result<RecordBatch, Error> {
+        let began = Instant::now();
+        if let (Statement::Change(change), false) = (&change, self.0.analyze) {
+            let frame = session.frame().await?;
+            let parts = plan_parts(&frame, &change.tree, &values).await?;
+            return self.format(&frame, &parts, &[(PLANNING, millis_since(began))]);
+        }
+        let statement = Arc::new(change);
+        let recorder = Arc::<PlanRecorder>::default();
+        let outer =
+            session.explained.replace((Arc::downgrade(&statement), Arc::downgrade(&recorder)));
+        let inner = Prepared { statement, columns: None, listed: None, ..prepared.clone() };
+        let reply = Box::pin(run::run(session, &inner, values)).await;
+        session.explained = outer;
+        if let Reply::Rows { mut stream, .. } = reply? {
+            while stream.try_next().await?.is_some() {}
+        }
+        let times = [(EXECUTION, millis_since(began))];
+        let snapshot = session.near_snapshot();
+        self.format(&session.frame_of(snapshot)?, &recorder.take_parts(), &times)
+    }
+
+    fn format(
+        self,
+        frame: &Frame,
+        parts: &[ExplainedPart],
+        times: &[(&str, f64)],
+    ) -> Result<RecordBatch, Error> {
+        let times = if self.0.summary { times } else { &[] };
+        let mut lines = Vec::new();
+        let tree = (!self.0.verbose).then(|| self.describe_parts(frame, parts));
+        match &tree {
+            Some(tree) => tree.write_lines("", &mut lines),
+            None => lines = self.list_operators(parts),
+        }
+        let document = |lines: &[String]| {
+            PlanDocument::new(
+                tree.map_or_else(|| read_root(lines), |tree| tree.to_document()),
+                times,
+            )
+        };
+        match self.0.format {
             ExplainFormat::Text => {
                 lines.extend(times.iter().map(|(step, millis)| format!("{step}: {millis:.3} ms")))
             }
-            ExplainFormat::Json => lines = vec![PlanDocument::new(&lines, &times).into_json()],
-            ExplainFormat::Xml => lines = vec![PlanDocument::new(&lines, &times).into_xml()],
+            ExplainFormat::Json => lines = vec![document(&lines).into_json()],
+            ExplainFormat::Xml => lines = vec![document(&lines).into_xml()],
         }
         let lines: ArrayRef = Arc::new(StringArray::from(lines));
-        Ok(RecordBatch::try_new(self.format.schema(), vec![lines])?)
+        Ok(RecordBatch::try_new(self.schema(), vec![lines])?)
     }
+
+    fn describe_parts(self, frame: &Frame, parts: &[ExplainedPart]) -> PlanNode {
+        match parts {
+            [part] => self.describe_part(frame, part),
+            _ => {
+                let inputs = parts.iter().map(|part| self.describe_part(frame, part)).collect();
+                PlanNode { inputs, ..PlanNode::new("Steps") }
+            }
+        }
+    }
+
+    fn describe_part(self, frame: &Frame, part: &ExplainedPart) -> PlanNode {
+        let shown = match (self.0.analyze, self.0.timing) {
+            (false, _) => ShownFigures::None,
+            (true, false) => ShownFigures::Rows,
+            (true, true) => ShownFigures::RowsAndTimes,
+        };
+        let catalog = &frame.snapshot.image.catalog;
+        let describe = |plan| PlanReader::describe(plan, catalog, frame.text_style(), shown);
+        let mut steps = part.plans.iter().map(describe);
+        if let Some(action) = title_of(part) {
+            return PlanNode { inputs: steps.map(|(node, _)| node).collect(), ..action };
+        }
+        let (mut root, columns) = steps.next().expect("a query has a plan");
+        let output = columns.iter().zip(&part.output).map(|(text, name)| text.with_alias(name));
+        root.properties.insert(0, ("Output", output.collect()));
+        root
+    }
+
+    /// Returns the lines of VERBOSE.
+    fn list_operators(self, parts: &[ExplainedPart]) -> Vec<String> {
+        let mut lines = Vec::from_iter((parts.len() != 1).then(|| "Steps".to_owned()));
+        let outer = "  ".repeat(lines.len());
+        for part in parts {
+            let mut indent = outer.clone();
+            if let Some(title) = title_of(part) {
+                title.write_lines(&outer, &mut lines);
+                indent.push_str("  ");
+            }
+            let plans = part.plans.iter();
+            let own = plans.flat_map(|plan| explain_lines(plan.as_ref(), self.0.analyze, true));
+            lines.extend(own.map(|line| format!("{indent}{line}")));
+        }
+        lines
+    }
+}
+
+/// Returns the step above the plans of a part, if it has an action.
+fn title_of(part: &ExplainedPart) -> Option<PlanNode> {
+    let node =
+        PlanNode { table: part.table.clone(), rows: part.rows, ..PlanNode::new(part.action?) };
+    Some(node.with_text("Further Scans", (part.omitted > 0).then_some(part.omitted)))
+}
+
+fn millis_since(began: Instant) -> f64 {
+    began.elapsed().as_micros() as f64 / 1e3
 }

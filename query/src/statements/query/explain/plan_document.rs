@@ -1,4 +1,4 @@
-//! The output of EXPLAIN as JSON or XML, from which tools draw a plan. Each line of the text format is a node.
+//! The output of EXPLAIN as JSON or XML, from which tools draw a plan.
 
 use std::iter::Peekable;
 
@@ -8,11 +8,9 @@ use serde_json::{Map, Value, json};
 pub(super) struct PlanDocument(Map<String, Value>);
 
 impl PlanDocument {
-    /// Reads indented lines. `times` are names with milliseconds.
-    pub(super) fn new(lines: &[String], times: &[(&str, f64)]) -> Self {
-        let plan = read_nodes(&mut lines.iter().peekable(), 0)
-            .into_iter()
-            .map(|root| ("Plan".to_owned(), root));
+    /// Takes the root of a plan. `times` are names with milliseconds.
+    pub(super) fn new(root: Value, times: &[(&str, f64)]) -> Self {
+        let plan = std::iter::once(("Plan".to_owned(), root));
         Self(
             plan.chain(times.iter().map(|(name, millis)| ((*name).to_owned(), json!(millis))))
                 .collect(),
@@ -27,6 +25,11 @@ impl PlanDocument {
         let query = xml_element("Query", &self.0.into(), "  ");
         format!("<explain xmlns=\"http://www.postgresql.org/2009/explain\">\n{query}</explain>")
     }
+}
+
+/// Makes a node of each indented line, and returns the root.
+pub(super) fn read_root(lines: &[String]) -> Value {
+    read_nodes(&mut lines.iter().peekable(), 0).pop().expect("a plan has a line")
 }
 
 /// Takes the lines that have at least this indentation.
@@ -59,8 +62,9 @@ fn xml_element(name: &str, value: &Value, indentation: &str) -> String {
         Value::Object(fields) => {
             nested(fields.iter().map(|(name, field)| xml_element(name, field, &inner)).collect())
         }
-        Value::Array(plans) => {
-            nested(plans.iter().map(|plan| xml_element("Plan", plan, &inner)).collect())
+        Value::Array(items) => {
+            let tag = if name == "Plans" { "Plan" } else { "Item" };
+            nested(items.iter().map(|item| xml_element(tag, item, &inner)).collect())
         }
         Value::String(text) => text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;"),
         other => other.to_string(),
