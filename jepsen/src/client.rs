@@ -87,6 +87,8 @@ impl From<tokio_postgres::Error> for Failure {
 #[derive(Debug)]
 pub(crate) struct Client {
     pg: Pg,
+    /// Address of the access node.
+    ip: std::net::Ipv4Addr,
     socket_task: tokio::task::AbortHandle,
     flight: flight::Client,
     /// Login at a secured cluster, also for requests to cancel a statement.
@@ -123,6 +125,7 @@ impl Client {
         let flight = flight::Client::new(node).map_err(|error| Failure::never("connect", error))?;
         Ok(Self {
             pg,
+            ip: node.ip,
             socket_task,
             flight,
             login: node.login.clone(),

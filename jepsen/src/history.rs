@@ -274,7 +274,7 @@ pub(crate) enum Action {
         counter: u64,
         /// True if the statement is in a transaction block.
         block: bool,
-        /// Time in milliseconds for which the block stays open before its COMMIT.
+        /// Longest time in milliseconds for which the block stays open before its COMMIT.
         #[serde(default, skip_serializing_if = "is_zero")]
         held_ms: u64,
     },

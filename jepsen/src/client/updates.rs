@@ -1,12 +1,18 @@
 //! Statements with unique keys, and UPDATE, alone and in transaction blocks.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
+
+use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::{Client, Failure, index, number, signed};
 use crate::{
+    cluster::admin::Sql,
     history::{Answer, Outcome, Rule},
     seed::Rng,
 };
+
+/// Pause between two looks of an open block at the replicas of its counter.
+const REPLICA_POLL: Duration = Duration::from_millis(300);
 
 /// Marks a failure before COMMIT was sent: the transaction certainly did not take effect.
 pub(super) fn before_commit(failure: Failure) -> Failure {
@@ -54,11 +60,48 @@ impl Client {
         held: Duration,
     ) -> Result<Answer, Failure> {
         let sql = format!("UPDATE counters SET value = value + 1 WHERE key = {counter}");
+        if !held.is_zero() {
+            return self.hold_counter(&sql, held).await;
+        }
         if block {
             return self.block(&[&sql], held).await;
         }
         let rows = self.changed(&sql).await?;
         Ok(self.written(rows).await)
+    }
+
+    /// Runs an update in a block that stays open for at most `held`.
+    async fn hold_counter(&self, sql: &str, held: Duration) -> Result<Answer, Failure> {
+        self.begin().await?;
+        let rows = self.step(sql).await?;
+        let deadline = Instant::now() + held;
+        if let Ok(Err(_)) = timeout_at(deadline, self.await_first_replicas()).await {
+            // A fault hides the replicas.
+            sleep_until(deadline).await;
+        }
+        self.changed("COMMIT").await?;
+        Ok(self.written(rows).await)
+    }
+
+    /// Waits until the replicas of the counters have changed, and all of them are among the present ones again. Only the epoch
+    /// then tells that the acknowledgements of a reservation are too old.
+    async fn await_first_replicas(&self) -> anyhow::Result<()> {
+        // A query in the block itself would renew its reservation.
+        let observer = Sql::at_ip(self.ip, self.login.as_ref()).await?;
+        let query = "SELECT node_name FROM hypertide.replicas WHERE hypertable_name = 'counters' AND state <> 'left'";
+        let mut first = None;
+        let mut has_changed = false;
+        loop {
+            let rows = observer.run(query).await?;
+            let now: BTreeSet<String> =
+                rows.iter().filter_map(|row| row.get(0).map(str::to_owned)).collect();
+            let first = first.get_or_insert_with(|| now.clone());
+            has_changed |= now != *first;
+            if has_changed && now.is_subset(first) {
+                return Ok(());
+            }
+            tokio::time::sleep(REPLICA_POLL).await;
+        }
     }
 
     /// Runs statements in a transaction block, and waits for `held` before the COMMIT.

@@ -48,6 +48,14 @@ impl Sql {
         Ok(Self { client: client.with_context(|| format!("connect to {}", node.name))? })
     }
 
+    /// Connects to the access node with this address.
+    pub(crate) async fn at_ip(
+        ip: std::net::Ipv4Addr,
+        login: Option<&Login>,
+    ) -> anyhow::Result<Self> {
+        Ok(Self { client: connect_to((&ip.to_string(), PG), login, CONNECT_LIMIT).await?.0 })
+    }
+
     /// Connects to any PostgreSQL endpoint of an open cluster, `host:port`.
     pub(crate) async fn at(address: &str) -> anyhow::Result<Self> {
         let (host, port) = address.rsplit_once(':').context("an address has a port")?;

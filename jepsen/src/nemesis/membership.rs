@@ -127,7 +127,7 @@ impl Nemesis {
     }
 
     /// Returns the number of chunks with an in-sync replica on a node.
-    pub(super) async fn held(&self, name: &String) -> anyhow::Result<usize> {
+    async fn held(&self, name: &String) -> anyhow::Result<usize> {
         let chunks = self.cluster.chunks(&self.cluster.sql().await?).await?;
         Ok(chunks.iter().filter(|chunk| chunk.nodes.contains(name)).count())
     }

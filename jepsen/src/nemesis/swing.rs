@@ -22,29 +22,39 @@ impl Nemesis {
     pub(super) async fn swing(&self, event: &Event, nodes: &[&Node]) -> anyhow::Result<Effect> {
         let mut out = 0;
         for node in nodes.iter().cycle().take(TURNS) {
+            let was_in_sync = self.await_replicas(node, true, OUT_LIMIT).await;
             node.signal(Signal::SIGSTOP)?;
-            let left = self.turn(event, node).await;
-            // Resume the node even after an error.
+            if was_in_sync && self.await_replicas(node, false, OUT_LIMIT).await {
+                out += 1;
+                tokio::time::sleep(Duration::from_millis(event.for_ms / AWAY_PART)).await;
+            }
             node.signal(Signal::SIGCONT)?;
-            out += usize::from(left?);
             self.back().await?;
+            if was_in_sync {
+                self.await_replicas(node, true, BACK_LIMIT).await;
+            }
         }
         let proof = format!("a paused node left all in-sync sets {out} of {TURNS} times");
         Ok(if out == TURNS { Effect::seen(proof) } else { Effect::unseen(proof) })
     }
 
-    /// Waits until the paused node has left all in-sync sets, and then some more time. Returns false if it did not
-    /// leave them in time.
-    async fn turn(&self, event: &Event, node: &Node) -> anyhow::Result<bool> {
-        let deadline = Instant::now() + OUT_LIMIT;
-        while self.held(&node.name).await.unwrap_or(usize::MAX) > 0 {
-            if Instant::now() > deadline {
-                return Ok(false);
+    /// Waits until a node has in-sync replicas, or has none. Returns false after the time limit.
+    async fn await_replicas(&self, node: &Node, has_some: bool, limit: Duration) -> bool {
+        // The views of TimescaleDB lack the chunks of ordinary tables.
+        let name = &node.name;
+        let query = format!(
+            "SELECT 1 FROM hypertide.replicas WHERE state = 'in-sync' AND node_name = '{name}' LIMIT 1"
+        );
+        let deadline = Instant::now() + limit;
+        while Instant::now() < deadline {
+            if let Ok(sql) = self.cluster.sql().await
+                && sql.run(&query).await.is_ok_and(|rows| rows.is_empty() != has_some)
+            {
+                return true;
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
-        tokio::time::sleep(Duration::from_millis(event.for_ms / AWAY_PART)).await;
-        Ok(true)
+        false
     }
 
     /// Waits until every chunk has all its replicas again.

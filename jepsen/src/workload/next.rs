@@ -17,9 +17,9 @@ const TABLES: u64 = 4;
 const RETIRED_DAYS_MAX: u64 = 3;
 /// Maximum distance of the statement that a read selects from the current one, so that some are still running.
 const RECENT: u64 = 12;
-/// Range for the time that a block stays open, in milliseconds. It is long enough for the replicas of a chunk to leave
+/// Range for the longest time that a block stays open, in milliseconds. It is long enough for the replicas of a chunk to leave
 /// the in-sync set and return one after the other, and shorter than the idle timeout.
-const HELD_MS: (u64, u64) = (12_000, 26_000);
+const HELD_MS: (u64, u64) = (20_000, 35_000);
 /// Number of statements after which the whole table is no longer read: such reads would take all the time.
 const WHOLE_READS_UNTIL: u64 = 2_000;
 /// Percentage of statements that a cancelling client cancels.
@@ -45,6 +45,8 @@ pub(crate) struct Next {
     holds_snapshots: bool,
     /// True for the client that runs large transactions.
     is_loader: bool,
+    /// Number of counters that the client uses. No long block holds the first, so that one client never waits for them.
+    counters: u64,
     rng: Rng,
 }
 
@@ -57,6 +59,7 @@ impl Next {
             conduct: workload.conduct,
             holds_snapshots: client % 2 == 1,
             is_loader: client == 1,
+            counters: if client == 0 && workload.does(Kind::Hold) { 1 } else { COUNTERS },
             rng: Rng::new(source.seed, 10 + client),
         }
     }
@@ -100,14 +103,14 @@ impl Next {
             Kind::Keys => Action::Keys(self.source.keys(wid, &mut self.rng)),
             Kind::Transfer => Action::Transfer { wid, block: self.rng.chance(50) },
             Kind::Balances => Action::Balances,
-            Kind::Count => {
-                let counter = self.rng.range(0, COUNTERS);
-                Action::Count { counter, block: self.rng.chance(50), held_ms: 0 }
-            }
-            Kind::Hold => {
-                let counter = self.rng.range(0, COUNTERS);
+            Kind::Hold if self.holds_snapshots => {
+                let counter = self.rng.range(1, COUNTERS);
                 let held_ms = self.rng.range(HELD_MS.0, HELD_MS.1);
                 Action::Count { counter, block: true, held_ms }
+            }
+            Kind::Count | Kind::Hold => {
+                let counter = self.rng.range(0, self.counters);
+                Action::Count { counter, block: self.rng.chance(50), held_ms: 0 }
             }
             Kind::Counters => Action::Counters,
             Kind::Swap => Action::Swap { wid },
