@@ -1,0 +1,113 @@
+//! Triggers in a cluster of real processes: COPY, concurrent writers, little memory, and backups.
+
+use bytes::Bytes;
+use futures::{SinkExt as _, future::join_all};
+use tokio_postgres::Client;
+
+use crate::cluster::{Cluster, run_ok};
+
+const OBJECTS: &str = "
+    CREATE TABLE m (t int NOT NULL, v int, pad text);
+    SELECT create_hypertable('m', 't', chunk_time_interval => 1000);
+    CREATE TABLE log (t int, v int);
+    CREATE FUNCTION bump() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN NEW.v := NEW.v + 1; RETURN NEW; END';
+    CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN
+        WHILE NEW.t = 13 AND NEW.pad IS NULL LOOP END LOOP;
+        IF NEW.t < 0 THEN RETURN NULL; END IF;
+        IF NEW.t < 100 THEN INSERT INTO log VALUES (NEW.t, NEW.v); END IF;
+        RETURN NEW;
+    END';
+    CREATE TRIGGER bump BEFORE INSERT ON m FOR EACH ROW EXECUTE FUNCTION bump()";
+const NOTE_BEFORE: &str =
+    "CREATE TRIGGER note BEFORE INSERT OR UPDATE ON m FOR EACH ROW EXECUTE FUNCTION note()";
+
+async fn run(client: &Client, sql: &str) {
+    client.batch_execute(sql).await.expect(sql);
+}
+
+/// Returns the number of rows, or the SQLSTATE.
+async fn copy(client: &Client, lines: &'static str) -> Result<u64, String> {
+    let mut sink =
+        Box::pin(client.copy_in("COPY m (t, v) FROM STDIN CSV").await.expect("it begins"));
+    sink.send(Bytes::from(lines)).await.expect("the lines are sent");
+    sink.as_mut()
+        .finish()
+        .await
+        .map_err(|error| error.code().expect("the server answers").code().to_owned())
+}
+
+/// Returns the number of rows and the sum of `v`.
+async fn totals(client: &Client, table: &str) -> (i64, i64) {
+    let row =
+        client.query_one(&format!("SELECT count(*), sum(v) FROM {table}"), &[]).await.expect(table);
+    (row.get(0), row.get(1))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn copy_fires_triggers_once_and_a_restore_does_not() {
+    let cluster = Cluster::start(1, 1);
+    let client = cluster.connect("a1").await;
+    run(&client, OBJECTS).await;
+    assert_eq!(copy(&client, "1,0\n2000,0\n").await, Ok(2));
+    run(&client, NOTE_BEFORE).await;
+    assert_eq!(copy(&client, "2,9\n-1,9\n").await, Ok(1));
+    assert_eq!(copy(&client, "3,9\n,9\n").await, Err("23502".to_owned()));
+    for _ in 0..2 {
+        run(&client, "SET hypertide.write_id = '00000000-0000-0000-0000-000000000001'").await;
+        assert_eq!(copy(&client, "4,99\n").await, Ok(1));
+    }
+    run(&client, "BEGIN; INSERT INTO m VALUES (5, 999); SAVEPOINT s; SET statement_timeout = 2000")
+        .await;
+    assert_eq!(copy(&client, "6,0\n13,0\n").await, Err("57014".to_owned()));
+    run(&client, "ROLLBACK TO s; COMMIT; ALTER TABLE m DISABLE TRIGGER note").await;
+
+    let dir = cluster.dir().to_str().unwrap();
+    let root = tempfile::tempdir().unwrap();
+    for (name, options) in [("all", &[][..]), ("some", &["--table", "m", "--table", "log"])] {
+        let backup = root.path().join(name).display().to_string();
+        run_ok(&[&["backup", "create", "--to", &backup, "--dir", dir], options].concat());
+        run(&client, "DROP TABLE m, log; DROP FUNCTION bump, note").await;
+        run_ok(&["backup", "restore", "--from", &backup, "--dir", dir]);
+        assert_eq!(totals(&client, "m").await, (5, 1112));
+    }
+    assert_eq!(copy(&client, "7,0\n").await, Ok(1));
+    assert_eq!(totals(&client, "m").await, (6, 1113));
+    assert_eq!(totals(&client, "log").await, (3, 1110));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn writers_at_all_access_nodes_log_each_version_once() {
+    let cluster = Cluster::start(3, 2);
+    let client = cluster.connect("a1").await;
+    run(&client, &format!("{OBJECTS}; ALTER TABLE m ADD PRIMARY KEY (t); {NOTE_BEFORE}")).await;
+    run(&client, "INSERT INTO m VALUES (1, 0)").await;
+    let write = async |node| {
+        let client = cluster.connect(node).await;
+        for _ in 0..10 {
+            run(&client, "UPDATE m SET v = v + 1 WHERE t = 1").await;
+        }
+    };
+    join_all(["a1", "a2", "a3"].map(|node| write(node))).await;
+    assert_eq!(totals(&client, "m").await, (1, 31));
+    assert_eq!(totals(&client, "log").await, (31, (1..=31).sum()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_rows_of_triggers_may_exceed_the_memory() {
+    let cluster = Cluster::start_with_memory(1, 1, 16);
+    let client = cluster.connect("a1").await;
+    run(&client, &format!("{OBJECTS}; {NOTE_BEFORE}")).await;
+    run(
+        &client,
+        "CREATE TRIGGER later AFTER INSERT OR UPDATE ON m FOR EACH ROW EXECUTE FUNCTION note()",
+    )
+    .await;
+    run(
+        &client,
+        "INSERT INTO m SELECT n, 0, repeat(md5(n::text), 400) FROM generate_series(99, 2098) n",
+    )
+    .await;
+    run(&client, "UPDATE m SET v = 2, t = CASE WHEN t % 2 = 0 THEN -t ELSE t END").await;
+    assert_eq!(totals(&client, "m").await, (2000, 3000));
+    assert_eq!(totals(&client, "log").await, (4, 6));
+}

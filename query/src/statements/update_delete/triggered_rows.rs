@@ -1,0 +1,200 @@
+//! UPDATE, DELETE and MERGE of a table whose triggers need the rows.
+//!
+//! A row that a trigger skips is replaced by itself, since the tombstone of another row may cover it.
+
+use std::mem::take;
+
+use arrow::{
+    array::{ArrayRef, AsArray as _, RecordBatch},
+    compute::{filter, filter_record_batch, not},
+    datatypes::Int32Type,
+};
+use futures::TryStreamExt as _;
+use hypertide_meta::catalog::Table;
+use hypertide_proto::trigger::TriggerEvent;
+use hypertide_sql::binder::statement::{MatchingRows, MergedRows};
+
+use super::{
+    beside,
+    matched_rows::{MatchedStream, Reading, identifying_columns, read_rows},
+    new_versions,
+    present_rows::PresentRows,
+    replacement::RowReplacement,
+    row_ids,
+};
+use crate::{
+    Error,
+    statements::{
+        change::{ChangedRows, TableChange},
+        row_rules,
+        triggers::{RowVersions, TriggerFiring, differing_columns, event_of},
+        unique_keys::sets_key,
+    },
+    write::{spool::RowStream, writer::Writer},
+};
+
+/// Runs an UPDATE or a DELETE.
+pub(crate) async fn change_matching(
+    change: &TableChange<'_>,
+    writer: &mut Writer,
+    firing: TriggerFiring<'_>,
+    event: TriggerEvent,
+    rows: &MatchingRows,
+    returning: bool,
+) -> Result<ChangedRows, Error> {
+    let table = &change.table;
+    let reading = Reading::new(change, rows, true)?;
+    let mut sink = TriggeredRows::new(change, firing, &reading.by, returning);
+    let mut matched = sink.prepare_for(reading.rows().await?).await?;
+    while let Some(batch) = matched.try_next().await? {
+        let old = own_columns(table, &batch)?;
+        let others = batch.columns().split_at(old.num_columns() + rows.assigned.len()).1;
+        let versions = match event == TriggerEvent::Update {
+            true => RowVersions::updated(old, new_versions(table, &batch, &rows.assigned, change.frame.zone)?),
+            false => RowVersions::deleted(old)?,
+        };
+        sink.put(writer, &versions, others).await?;
+    }
+    sink.replacement.write(writer, sink.sets_key).await
+}
+
+/// Runs a MERGE.
+pub(crate) async fn merge(
+    change: &TableChange<'_>,
+    writer: &mut Writer,
+    firing: TriggerFiring<'_>,
+    merged: &MergedRows,
+) -> Result<ChangedRows, Error> {
+    let table = &change.table;
+    let all = all_positions(table);
+    let by = identifying_columns(table, &merged.deciding, merged.is_volatile)?;
+    let matched = read_rows(change, merged.query.clone(), &all).await?;
+    let mut sink = TriggeredRows::new(change, firing, &by, false);
+    let mut matched = sink.prepare_for(row_ids::refuse_repeats(change.frame, matched).await?).await?;
+    while let Some(batch) = matched.try_next().await? {
+        let event = |clause: Option<i32>| event_of(*merged.actions.get(usize::try_from(clause?).ok()?)?);
+        let clauses = batch.column(2 * all.len()).as_primitive::<Int32Type>();
+        let events: Vec<_> = clauses.iter().map(event).collect();
+        let runs: Vec<_> = events.chunk_by(PartialEq::eq).collect();
+        let mut start = 0;
+        for run in runs {
+            let rows = batch.slice(start, run.len());
+            start += run.len();
+            let new = || new_versions(table, &rows, &all, change.frame.zone);
+            let versions = match run.first().copied().flatten() {
+                Some(TriggerEvent::Insert) => RowVersions::inserted(new()?)?,
+                Some(TriggerEvent::Update) => RowVersions::updated(own_columns(table, &rows)?, new()?),
+                Some(TriggerEvent::Delete) => RowVersions::deleted(own_columns(table, &rows)?)?,
+                Some(TriggerEvent::Truncate) | None => continue,
+            };
+            sink.put(writer, &versions, &[]).await?;
+        }
+    }
+    sink.replacement.write(writer, sink.sets_key).await
+}
+
+/// Passes the rows of a change through its triggers.
+struct TriggeredRows<'a, 'f> {
+    change: &'a TableChange<'a>,
+    firing: TriggerFiring<'f>,
+    replacement: RowReplacement<'a>,
+    returning: bool,
+    /// True if the unwritten new rows may have other unique keys than the old ones.
+    sets_key: bool,
+}
+
+impl<'a, 'f> TriggeredRows<'a, 'f> {
+    fn new(change: &'a TableChange<'a>, firing: TriggerFiring<'f>, by: &[usize], returning: bool) -> Self {
+        let replacement = RowReplacement::new(change, &all_positions(&change.table), by);
+        Self { change, firing, replacement, returning, sets_key: false }
+    }
+
+    async fn prepare_for(&mut self, matched: MatchedStream) -> Result<RowStream, Error> {
+        if !matched.is_bulk {
+            return Ok(matched.rows);
+        }
+        if !self.firing.uses_table() {
+            self.replacement.use_spool(None).await?;
+        }
+        self.firing.read_ahead(matched.rows).await
+    }
+
+    /// Takes rows, with the columns of other tables that RETURNING reads.
+    async fn put(&mut self, writer: &mut Writer, rows: &RowVersions, others: &[ArrayRef]) -> Result<(), Error> {
+        let step = self.firing.step_rows();
+        for start in (0..rows.count()).step_by(step) {
+            let count = step.min(rows.count() - start);
+            let others: Vec<_> = others.iter().map(|column| column.slice(start, count)).collect();
+            Box::pin(self.put_step(writer, rows.slice(start, count), &others)).await?;
+        }
+        Ok(())
+    }
+
+    async fn put_step(&mut self, writer: &mut Writer, mut rows: RowVersions, others: &[ArrayRef]) -> Result<(), Error> {
+        let TableChange { frame, table, .. } = self.change;
+        let matched = rows.old_rows().cloned();
+        let kept = self.firing.before_rows(writer, &mut rows).await?;
+        if rows.event != TriggerEvent::Delete {
+            let old = rows.old_rows().map_or(&[][..], RecordBatch::columns);
+            rows.new = row_rules::enforce_changed(frame, table, old, rows.new.clone()).await?;
+        }
+        match (rows.old_rows(), rows.new_rows()) {
+            (Some(old), Some(new)) => writer.note_updated(table, old, new)?,
+            (Some(old), None) => writer.note_deleted(table, old)?,
+            (None, _) => writer.note_inserted(table, &rows.new)?,
+        }
+        self.sets_key |= rows.event != TriggerEvent::Update
+            || sets_key(table, &differing_columns(&rows.old, &rows.new));
+        let others: Vec<_> = others.iter().map(|column| filter(column, &kept)).collect::<Result<_, _>>()?;
+        let returned = beside(rows.new_rows().unwrap_or(&rows.old), &others)?;
+        self.replacement.count_rows(&returned, self.returning).await?;
+        self.firing.note_rows(&rows).await?;
+        if self.firing.uses_table() {
+            return self.write_at_once(writer, &rows).await;
+        }
+        let mut new = Vec::from_iter(rows.new_rows().cloned());
+        if let Some(matched) = matched {
+            new.push(filter_record_batch(&matched, &not(&kept)?)?);
+            self.replacement.add_old(matched).await?;
+        }
+        new.retain(|rows| rows.num_rows() > 0);
+        for rows in new {
+            self.replacement.add_new(rows).await?;
+        }
+        Ok(())
+    }
+
+    /// Writes at most one row, so that the next call of a trigger sees it.
+    async fn write_at_once(&mut self, writer: &mut Writer, row: &RowVersions) -> Result<(), Error> {
+        let sets_key = take(&mut self.sets_key);
+        if row.count() == 0 {
+            return Ok(());
+        }
+        let frame = &self.change.frame.with_writes_of(writer).await?;
+        let change = TableChange { frame, ..self.change.clone() };
+        let all = all_positions(&change.table);
+        let mut replacement = RowReplacement::new(&change, &all, &all);
+        if let Some(old) = row.old_rows() {
+            let present = PresentRows::find(frame, &change.table, old).await?;
+            replacement = RowReplacement::new(&change, &all, &present.by);
+            replacement.add_old(old.clone()).await?;
+            for others in present.others {
+                replacement.add_old(others.clone()).await?;
+                replacement.add_new(others).await?;
+            }
+        }
+        if let Some(new) = row.new_rows() {
+            replacement.add_new(new.clone()).await?;
+        }
+        replacement.write(writer, sets_key).await.map(drop)
+    }
+}
+
+fn all_positions(table: &Table) -> Vec<usize> {
+    (0..table.columns.columns.len()).collect()
+}
+
+fn own_columns(table: &Table, rows: &RecordBatch) -> Result<RecordBatch, Error> {
+    let own = rows.columns().split_at(table.columns.columns.len()).0;
+    Ok(RecordBatch::try_new(table.columns.to_arrow(), own.to_vec())?)
+}
