@@ -71,6 +71,11 @@ impl Error {
         self.on_object(ErrorObject { constraint: Some(name.to_owned()), ..table_object(table) })
     }
 
+    /// Error for a query whose stream of rows has panicked.
+    pub(crate) fn query_panicked() -> Self {
+        Self::of("XX000", "the query ended unexpectedly")
+    }
+
     /// Names the column that allows no NULL.
     pub(crate) fn on_column(self, table: &Table, name: &str) -> Self {
         self.on_object(ErrorObject { column: Some(name.to_owned()), ..table_object(table) })
@@ -100,7 +105,8 @@ impl Error {
     /// Fills in the position of an undefined column by searching `sql` for its name, if the error has no position
     /// yet.
     pub(crate) fn at(self, sql: &str) -> Self {
-        Self(self.0.at(sql))
+        // The name may belong to the body of a routine.
+        if self.context.is_some() { self } else { Self(self.0.at(sql)) }
     }
 }
 
@@ -226,7 +232,8 @@ impl From<Reject> for Error {
             Reject::DatabaseDropped | Reject::TempSchemaLost => "57P01",
             Reject::UnknownSchema(_) => "3F000",
             Reject::TypeExists(_) => "42710",
-            Reject::TypeChanged(_) => "40001",
+            Reject::TypeChanged(_) | Reject::RoutineChanged(_) => "40001",
+            Reject::RoutineExists(_) => "42723",
             Reject::SchemaExists(_) => "42P06",
             Reject::UnknownRole(_) => "42704",
             Reject::RoleExists(_) => "42710",
@@ -238,7 +245,7 @@ impl From<Reject> for Error {
             Reject::InvalidGrant(_) => "0LP01",
             Reject::DroppedConcurrently(_) => "40001",
             Reject::RequiredRole(_) => "0A000",
-            Reject::ConstraintExists { .. } => "42710",
+            Reject::ConstraintExists { .. } | Reject::TriggerExists(..) => "42710",
             Reject::TruncatesParent { .. } => "0A000",
             Reject::KeysRemoved(_) => "40001",
             Reject::Token(_) => "28000",

@@ -19,12 +19,16 @@ mod engine;
 pub(crate) mod exported_snapshots;
 pub(crate) mod foreign_keys;
 pub(crate) mod frame;
+pub(crate) mod kept_rows;
 mod notice;
 pub(crate) mod plan_query;
 pub(crate) mod point_changes;
 mod refresh_queue;
 pub(crate) mod resolve_table;
 pub(crate) mod roles;
+mod routine_bodies;
+pub(crate) mod routine_code;
+pub(crate) mod routines;
 pub(crate) mod sequences;
 mod session_functions;
 mod session_schema;
@@ -41,7 +45,7 @@ pub(crate) use frame::Frame;
 pub use notice::Notice;
 
 use std::{
-    sync::Arc,
+    sync::{Arc, Weak},
     time::{Duration, Instant},
 };
 
@@ -54,9 +58,11 @@ use hypertide_sql::{parser::Statement, pg_types::pg_type::PgType};
 use crate::{
     Error, OwnRows, Snapshot, SqlState, TransactionStatus,
     backends::Backend,
+    distributed::PlanRecorder,
     locks::SessionLocks,
     metrics,
     settings::Settings,
+    statistics::PlanCounts,
     system_catalog::search_path::SearchPath,
     waits::{LockWaiter, WaitLimits},
     write::{commit_guard::CommitGuard, sequence_reserves::outlast_leases, writer::Committed},
@@ -85,6 +91,10 @@ pub struct Prepared {
     pub(crate) statement: Arc<Statement>,
     /// The values and the template of an INSERT that may run without a plan.
     pub(crate) listed: Option<Arc<compiled::ListedInsert>>,
+    /// The parameters that were declared with a domain, by their positions.
+    pub(crate) parameter_domains: Vec<(usize, PgType)>,
+    /// Counts the executions of a statement that has a name.
+    pub(crate) plans: Option<Arc<PlanCounts>>,
     /// Accounts for the memory of the parsed statement.
     pub(crate) _memory: Arc<MemoryReservation>,
 }
@@ -128,9 +138,12 @@ pub struct Session {
     pub(crate) named: statement_cache::named::NamedStatements,
     pub(crate) cursors: cursors::SessionCursors,
     pub(crate) taken_values: Arc<TakenValues>,
+    pub(crate) routines: routines::SessionRoutines,
     notices: Vec<Notice>,
     /// The statement that is prepared or runs.
     current: CurrentStatement,
+    /// The change that an EXPLAIN ANALYZE runs, and the recorder for its plans. Both end with that statement.
+    pub(crate) explained: Option<(Weak<Statement>, Weak<PlanRecorder>)>,
     /// True while a statement runs. If it is still set between statements, the statement's future was dropped.
     running: bool,
     /// True while a COPY holds the block's writer; the block cannot continue without it.
@@ -183,8 +196,10 @@ impl Session {
             named: statement_cache::named::NamedStatements::default(),
             cursors: cursors::SessionCursors::default(),
             taken_values: Arc::default(),
+            routines: routines::SessionRoutines::default(),
             notices: Vec::new(),
             current: CurrentStatement::default(),
+            explained: None,
             running: false,
             copying: false,
             last_index: 0,
@@ -235,7 +250,11 @@ impl Session {
     pub(crate) fn note_rest(&self) {
         self.end_unused_locks();
         if let Some(backend) = &self.backend {
-            backend.rest(self.status(), self.block.began());
+            backend.rest(
+                self.status(),
+                self.block.began(),
+                self.block.settled_view().map(|view| view.snapshot()),
+            );
         }
     }
 
@@ -254,14 +273,19 @@ impl Session {
     pub(crate) fn begin_statement(&mut self) -> Instant {
         self.running = true;
         self.tally.begin_statement(self.block.is_explicit());
-        self.ddl_fences.is_in_block = self.block.status() != TransactionStatus::Idle;
+        self.ddl_fences.is_concurrent = false;
+        self.limit_waits();
+        self.current = CurrentStatement::default();
+        Instant::now()
+    }
+
+    /// Applies the timeouts of a statement that begins now to its waits for locks.
+    fn limit_waits(&self) {
         self.waiter.set_limits(WaitLimits {
             deadline: self.deadline(),
             lock_timeout: Duration::from_millis(self.settings.millis("lock_timeout")),
             deadlock_timeout: Duration::from_millis(self.settings.millis("deadlock_timeout")),
         });
-        self.current = CurrentStatement::default();
-        Instant::now()
     }
 
     /// Records the statement's duration. An error fails the transaction block.
@@ -279,7 +303,7 @@ impl Session {
         }
         self.note_superuser();
         self.release_unused_locks().await;
-        result
+        result.map_err(crate::write::writer::name_lost_replicas)
     }
 
     /// Returns the state of the transaction block.
@@ -309,12 +333,14 @@ impl Session {
         for message in self.waiter.take_warnings() {
             self.notice("WARNING", "01000", message);
         }
+        self.notices.extend(self.routines.shared.notices.take());
         std::mem::take(&mut self.notices)
     }
 
     /// Ends the session and rolls back an open transaction.
     pub async fn close(&mut self) {
         self.count_close();
+        self.routines.shared.closed.cancel();
         self.fail();
         self.cursors.close_all();
         self.block = TransactionBlock::default();
@@ -346,12 +372,17 @@ impl Session {
     /// Adds a notice that may have a detail and a hint.
     pub(crate) fn notice_with(&mut self, notice: Notice) {
         let quiet = match self.settings.get("client_min_messages") {
+            _ if notice.severity == "INFO" => false,
             Some("error") => true,
             Some("warning") => notice.severity != "WARNING",
+            Some("notice") => ["DEBUG", "LOG"].contains(&notice.severity),
+            Some("log") => notice.severity == "DEBUG",
             _ => false,
         };
-        if !quiet {
-            self.notices.push(notice);
+        match self.routines.scope {
+            _ if quiet => {}
+            Some(_) => self.routines.shared.notices.push(notice),
+            None => self.notices.push(notice),
         }
     }
 
@@ -373,6 +404,9 @@ impl Session {
 
     /// Returns the deadline of a statement that begins now.
     pub(crate) fn deadline(&self) -> Instant {
+        if let Some(scope) = &self.routines.scope {
+            return scope.deadline;
+        }
         let limit = match self.settings.millis("statement_timeout") {
             0 => STATEMENT_TIMEOUT_MAX,
             millis => Duration::from_millis(millis),
@@ -431,6 +465,7 @@ impl Session {
             current,
             taken_values,
             user_id: self.user_id,
+            routines: self.routines.share(),
             locks: self.locks.clone(),
             ..Self::with_settings(engine, &self.user, settings, self.waiter.clone())
         }
@@ -497,7 +532,7 @@ impl Session {
 
     /// Refuses a statement or function that changes something in a read-only transaction.
     pub(crate) fn check_writable(&self, what: impl std::fmt::Display) -> Result<(), Error> {
-        if self.is_read_only() { Err(Error::read_only(what)) } else { Ok(()) }
+        if self.is_read_only() { Err(Error::read_only(what)) } else { self.check_attached(what) }
     }
 
     fn is_read_only(&self) -> bool {
@@ -512,6 +547,7 @@ impl Session {
         writer.set_waiter(&self.waiter);
         writer.references.clear_statement();
         writer.changes.clear();
+        writer.nested_writes.clear();
         writer.repeats_reads = self.repeats_reads();
         Ok(writer)
     }
@@ -530,6 +566,9 @@ impl Session {
             Box::pin(self.check_statement_keys(&mut writer)).await?;
         }
         let changes = std::mem::take(&mut writer.changes);
+        if self.routines.scope.is_some() {
+            self.routines.written.extend(changes.iter().map(|(table, _)| *table));
+        }
         if self.block.status() != TransactionStatus::Open {
             return Ok(
                 match Box::pin(self.commit_writes(Some(writer.into_inner()), identified)).await? {

@@ -32,6 +32,9 @@ pub(crate) use self::{
 };
 use crate::{Error, SqlState};
 
+/// Setting that chooses the triggers that fire.
+pub(crate) const REPLICATION_ROLE: &str = "session_replication_role";
+
 /// Server version reported to clients: the PostgreSQL version whose behaviour Hypertide follows.
 pub(crate) const SERVER_VERSION: &str = concat!("15.0 (Hypertide ", env!("CARGO_PKG_VERSION"), ")");
 /// Isolation level in which each statement reads the newest snapshot.
@@ -132,6 +135,19 @@ impl Settings {
             }
         }
         Ok(())
+    }
+
+    /// Returns the value that ends with the transaction, if the setting has one.
+    pub(crate) fn local_value(&self, name: &str) -> Option<String> {
+        self.local.get(&*folded(name)).cloned()
+    }
+
+    /// Returns to an earlier result of [`Self::local_value`], unless a SET for the session has followed.
+    pub(crate) fn restore_local(&mut self, name: &str, value: Option<String>) {
+        if let Some((lower, _)) = self.local.remove_entry(&*folded(name)) {
+            self.frequent.take();
+            self.local.extend(value.map(|value| (lower, value)));
+        }
     }
 
     /// Makes the current values those to which RESET returns. A connection calls this after applying its startup

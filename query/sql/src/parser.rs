@@ -13,6 +13,7 @@ pub mod limits;
 pub mod locking_clause;
 mod names;
 mod parsed_size;
+pub mod plpgsql;
 pub mod role;
 pub mod set;
 mod split;
@@ -27,11 +28,12 @@ pub use call_places::HasEffects;
 pub use filter_literals::FilterLiterals;
 pub use names::{fold, parse_name, regclass, table_name};
 pub use parsed_size::ParsedSize;
-pub use split::split;
+pub use split::{split, token_end};
 pub(crate) use statement::row_change::change_in;
 pub use statement::{
     DropRelations, DroppedKind, PrepareStatement, Statement,
     cursor::{CursorOptions, CursorStatement, FetchDirection},
+    explain::{ExplainFormat, ExplainOptions, explained_change},
     parse::{one_statement, parse, parse_expression, select_in, select_of, unsupported_statement},
     properties::{CheckedAt, StatementEffect, StatementProperties},
     row_change::{RowChange, changed_table, first_change},

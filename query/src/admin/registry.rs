@@ -106,6 +106,8 @@ pub(crate) static FUNCTIONS: &[&AdminFunction] = &[
     &policy_sets::REMOVE_ALL_POLICIES,
     &policy_sets::SHOW_POLICIES,
     &refresh_cagg::REFRESH_CONTINUOUS_AGGREGATE,
+    &jobs::user_job::ADD_JOB,
+    &jobs::integer_time::SET_INTEGER_NOW_FUNC,
 ];
 
 /// Entries for `pg_proc`. Functions of PostgreSQL, such as `set_config`, have theirs in its catalog.
@@ -120,6 +122,16 @@ pub(super) fn find(name: &ObjectName) -> Option<&'static AdminFunction> {
     let (schema, name) = table_name(name).ok()?;
     let is_own = schema.is_none_or(|schema| SCHEMAS.contains(&schema.as_str()));
     FUNCTIONS.iter().copied().find(|function| is_own && function.name == name)
+}
+
+/// Returns true for the name of an administrative function.
+pub(crate) fn is_administrative(name: &ObjectName) -> bool {
+    find(name).is_some()
+}
+
+/// Returns true for the name of an administrative function.
+pub(crate) fn has_function(name: &ObjectName) -> bool {
+    find(name).is_some()
 }
 
 /// Returns true if a call changes something, so that the number of calls matters.

@@ -25,6 +25,7 @@ use datafusion::{
         TypeSignature, Volatility,
     },
 };
+use hypertide_sql::lower::CheckedValue;
 
 /// Computes the result for one row.
 type Apply = Arc<dyn Fn(&[ScalarValue]) -> Result<ScalarValue> + Send + Sync>;
@@ -35,6 +36,7 @@ type ApplyToBatch = Arc<dyn Fn(&[ArrayRef], usize) -> Result<ArrayRef> + Send + 
 /// Returns true if a function reads the catalog or the session.
 pub(crate) fn reads_catalog(function: &ScalarUDF) -> bool {
     function.inner().downcast_ref::<CatalogFunction>().is_some()
+        || function.inner().downcast_ref::<CheckedValue>().is_some()
 }
 
 /// Returns true if a plan calls a function that reads the catalog or the session.
@@ -55,6 +57,26 @@ pub(crate) struct CatalogFunction {
     return_type: DataType,
     body: Arc<FunctionBody>,
     signature: Signature,
+    effects: CallEffects,
+}
+
+/// The need of a function to run in its caller's session, exactly as often as the statement says.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum CallEffects {
+    None,
+    /// It reads new snapshots, or runs statements or functions that are unknown until then.
+    Possible,
+    /// It writes or takes locks.
+    Certain,
+}
+
+/// Returns the effects of a routine or of a function of advisory locks.
+pub(crate) fn effects_of_call(function: &ScalarUDF) -> CallEffects {
+    match function.inner().downcast_ref::<CatalogFunction>() {
+        Some(own) if lock_calls::is_lock_function(&own.name) => CallEffects::Certain,
+        Some(own) => own.effects,
+        None => CallEffects::None,
+    }
 }
 
 enum FunctionBody {
@@ -66,7 +88,7 @@ enum FunctionBody {
 impl CatalogFunction {
     /// Creates the function with this name and result type.
     fn udf(name: &str, return_type: DataType, apply: Apply) -> ScalarUDF {
-        Self::with_body(name, return_type, FunctionBody::Stable(apply), Volatility::Stable)
+        Self::with_body(name, return_type, FunctionBody::Stable(apply), Volatility::Stable).into()
     }
 
     /// Creates a function with effects, such as `nextval`.
@@ -76,6 +98,23 @@ impl CatalogFunction {
         apply: ApplyToBatch,
     ) -> ScalarUDF {
         Self::with_body(name, return_type, FunctionBody::Volatile(apply), Volatility::Volatile)
+            .into()
+    }
+
+    /// Creates the function for a user's routine. If it `is_foldable`, the optimizer calls it for constant arguments.
+    pub(crate) fn routine_udf(
+        name: &str,
+        return_type: DataType,
+        apply: ApplyToBatch,
+        is_foldable: bool,
+        effects: CallEffects,
+    ) -> ScalarUDF {
+        let volatility = if is_foldable { Volatility::Stable } else { Volatility::Volatile };
+        Self {
+            effects,
+            ..Self::with_body(name, return_type, FunctionBody::Volatile(apply), volatility)
+        }
+        .into()
     }
 
     fn with_body(
@@ -83,15 +122,16 @@ impl CatalogFunction {
         return_type: DataType,
         body: FunctionBody,
         volatility: Volatility,
-    ) -> ScalarUDF {
+    ) -> Self {
         let any = vec![TypeSignature::Nullary, TypeSignature::VariadicAny];
         let signature = Signature::one_of(any, volatility);
-        ScalarUDF::from(Self {
+        Self {
             name: name.to_owned(),
             return_type,
             body: Arc::new(body),
             signature,
-        })
+            effects: CallEffects::None,
+        }
     }
 }
 

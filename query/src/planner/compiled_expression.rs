@@ -80,12 +80,26 @@ impl CompiledExpression {
         ctx: &QueryContext,
     ) -> Result<Option<Self>, Error> {
         let open = OpenExpression::of(scalar, scan, style, Arc::clone(ctx.config().options()))?;
-        let Some(OpenExpression { expr, schema, inputs, may_take_long }) = open else {
-            return Ok(None);
-        };
+        open.map(|open| Self::of_open(open, ctx)).transpose()
+    }
+
+    /// Compiles an expression of a routine; see [`OpenExpression::for_routine`].
+    pub(crate) fn for_routine(
+        scalar: &Scalar,
+        style: TextStyle,
+        ctx: &QueryContext,
+    ) -> Result<Self, Error> {
+        Self::of_open(
+            OpenExpression::for_routine(scalar, style, Arc::clone(ctx.config().options()))?,
+            ctx,
+        )
+    }
+
+    fn of_open(open: OpenExpression, ctx: &QueryContext) -> Result<Self, Error> {
+        let OpenExpression { expr, schema, inputs, may_take_long } = open;
         let expr = ctx.create_physical_expr(expr, &schema)?;
         let expr = prepare_expression(&expr, schema.as_arrow())?.data;
-        Ok(Some(Self { expr, inputs, schema: Arc::clone(schema.inner()), may_take_long }))
+        Ok(Self { expr, inputs, schema: Arc::clone(schema.inner()), may_take_long })
     }
 
     /// Returns the parameter that is the whole expression.

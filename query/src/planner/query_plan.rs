@@ -51,18 +51,16 @@ impl QueryPlan {
         Ok(Self { query, environment, lowered, takes_locks: false })
     }
 
-    /// Plans a bound query of a statement that calls functions of advisory locks.
+    /// Plans a bound query of a statement that calls routines or functions of advisory locks, which no eager plan may call.
     pub(crate) fn with_lock_calls(
         mut query: BoundQuery,
         environment: Environment,
     ) -> Result<Self, Error> {
-        if !lock_calls::calls_locks(&query.relation) {
-            return Self::new(query, environment);
-        }
+        let takes_locks = lock_calls::calls_locks(&query.relation);
         check_columns(query.output.len())?;
         lock_calls::arrange_calls(&mut query.relation)?;
         let lowered = lower_query(&query, &environment, Strictness::Strict)?;
-        Ok(Self { query, environment, lowered, takes_locks: true })
+        Ok(Self { query, environment, lowered, takes_locks })
     }
 
     /// Returns the types of the parameters.
@@ -116,6 +114,14 @@ impl QueryPlan {
             return query_task::execute_physical(ctx, self.physical(ctx).await?).await;
         }
         query_task::execute_in_source_order(ctx, self.strict_plan(ctx).await?).await
+    }
+
+    /// Like [`Self::execute`], with rows in the order of their source.
+    pub(crate) async fn execute_in_order(
+        self: &Arc<Self>,
+        ctx: &QueryContext,
+    ) -> Result<SendableRecordBatchStream, Error> {
+        Ok(named(self.execute_for_insert(ctx).await?, self.columns()))
     }
 
     /// Runs the query and returns all of its rows.

@@ -19,6 +19,8 @@ pub(crate) fn set_one(
     scope: SettingScope,
 ) -> Result<String, Error> {
     let scope = if is_of_transaction(name) { SettingScope::Local } else { scope };
+    session.check_role_change(name)?;
+    session.check_attached("a change of a setting")?;
     let mut changed = session.settings.clone();
     match (value, scope) {
         (Some(value), _) => {

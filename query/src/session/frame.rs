@@ -11,20 +11,25 @@ use std::{
 
 use chrono::{DateTime, Utc};
 use datafusion::{datasource::MemTable, execution::memory_pool::MemoryConsumer};
-use hypertide_meta::{Image, catalog::Relation};
+use hypertide_meta::{
+    Image,
+    catalog::{Relation, Routine},
+};
+use hypertide_sql::binder::StatementVariables;
+use hypertide_sql::binder::routine::UserRoutine;
 use hypertide_sql::pg_types::{
     datetime_parse::DateOrder, pg_type::PgType, text_output::TextStyle, time_zone::Zone,
 };
 use hypertide_storage::ScanShortcuts;
 use uuid::Uuid;
 
-use super::session_functions::SessionFacts;
+use super::{routines::plan_link::PlanLink, session_functions::SessionFacts};
 use crate::{
     Engine, Error, Session, Snapshot,
     access::Rights,
     distributed::StatementContext,
     planner::context::QueryContext,
-    system_catalog::{search_path::SearchPath, user_types::UserTypes},
+    system_catalog::{search_path::SearchPath, user_routines::UserRoutines, user_types::UserTypes},
 };
 
 /// Setting that turns off push-down to data nodes.
@@ -63,6 +68,8 @@ pub(crate) struct Frame {
     pub(super) literal_order: DateOrder,
     /// True if results hold the sort keys of enums instead of their labels.
     pub(super) keeps_sort_keys: bool,
+    /// True if texts come from the catalog or the server, and name the routines of users with their schemas.
+    pub(super) has_stored_names: bool,
     /// Schemas of names without a schema.
     pub(crate) path: SearchPath,
     /// Rights of the role that runs the statement.
@@ -72,6 +79,8 @@ pub(crate) struct Frame {
     /// Start of the transaction in microseconds since the Unix epoch.
     pub(super) transaction_start: i64,
     pub(super) facts: Arc<SessionFacts>,
+    /// The way back to the session, for calls of routines.
+    pub(crate) link: Arc<PlanLink>,
     /// Strongest use that binding has made of the catalog so far.
     catalog_use: Arc<Mutex<CatalogUse>>,
     computed: Arc<Mutex<BTreeMap<String, Arc<MemTable>>>>,
@@ -85,6 +94,9 @@ impl Frame {
         deadline: Instant,
     ) -> Result<Self, Error> {
         session.check_scope(&snapshot.image)?;
+        if let Some(backend) = &session.backend {
+            backend.note_snapshot(snapshot.csn);
+        }
         let Session { engine, settings, .. } = session;
         let plans = MemoryConsumer::new("the plans of a statement");
         let statement = StatementContext {
@@ -101,7 +113,7 @@ impl Frame {
             _lease: Arc::new(engine.leases.acquire(snapshot.csn)),
             block_reads: session.block.reads(),
             deadline,
-            reports_plans: false,
+            recorder: None,
             pushdown: settings.on(PUSHDOWN),
             summaries: settings.on(SUMMARIES),
             shortcuts: ScanShortcuts {
@@ -125,14 +137,23 @@ impl Frame {
             deadline,
             zone: settings.zone(),
             keeps_sort_keys: false,
+            has_stored_names: false,
             literal_order: settings.date_order(),
             path: session.search_path(),
             engine: Arc::clone(engine),
             statement: session.current.clone(),
             transaction_start: session.transaction_start(),
             facts: Arc::new(SessionFacts::of(session)),
+            link: Arc::new(PlanLink::of(session)),
             catalog_use: Arc::default(),
-            computed: Arc::default(),
+            computed: Arc::new(Mutex::new(
+                session
+                    .routines
+                    .scope
+                    .iter()
+                    .flat_map(|scope| scope.transition_tables.clone())
+                    .collect(),
+            )),
         })
     }
 
@@ -172,6 +193,21 @@ impl Frame {
         UserTypes { image: self.snapshot.defining(), path: &self.path }
     }
 
+    /// Returns the routines that users have defined.
+    pub(crate) fn user_routines(&self) -> UserRoutines<'_> {
+        UserRoutines { image: self.snapshot.defining(), path: &self.path }
+    }
+
+    /// Returns the row of a routine that the binder has found in this frame.
+    pub(crate) fn bound_routine(&self, found: &UserRoutine) -> &Routine {
+        self.snapshot.defining().catalog.routine(found.id).expect("it is from this catalog")
+    }
+
+    /// Returns the context in which the search path cannot put a user's function in the place of a built-in one.
+    pub(crate) fn with_stored_names(&self) -> Self {
+        Self { has_stored_names: true, ..self.clone() }
+    }
+
     /// Returns the context for a query whose rows the server writes or compares, and no client sees.
     pub(crate) fn with_sort_keys(&self) -> Self {
         Self { keeps_sort_keys: true, ..self.clone() }
@@ -179,17 +215,17 @@ impl Frame {
 
     /// Returns the context for an expression from the catalog. Its dates are either unambiguous or have the month first.
     pub(crate) fn for_stored_text(&self) -> Self {
-        Self { literal_order: DateOrder::Mdy, ..self.clone() }
+        Self { literal_order: DateOrder::Mdy, ..self.with_stored_names() }
     }
 
     /// Returns the context in which the stored texts of a relation run: with the rights of its owner.
     pub(crate) fn as_owner_of(&self, relation: Relation<'_>) -> Self {
-        Self { rights: Arc::new(self.rights.of_owner(relation)), ..self.clone() }
+        Self { rights: Arc::new(self.rights.of_owner(relation)), ..self.with_stored_names() }
     }
 
     /// Returns the context of a query that the server has written. It may use the rows of all tables and views.
     pub(crate) fn for_server(&self) -> Self {
-        Self { rights: Arc::new(self.rights.for_server()), ..self.clone() }
+        Self { rights: Arc::new(self.rights.for_server()), ..self.with_stored_names() }
     }
 
     /// Returns the context of a statement that a constraint runs. As in PostgreSQL, the session needs no rights for it.
@@ -198,6 +234,7 @@ impl Frame {
             text: text.into(),
             parameters: parameters.into(),
             began: self.statement.began,
+            variables: None,
         };
         Self {
             rights: Arc::new(self.rights.for_server()),
@@ -240,10 +277,12 @@ pub(super) struct CurrentStatement {
     /// Types of its parameters.
     pub(super) parameters: Arc<[PgType]>,
     pub(super) began: DateTime<Utc>,
+    /// The variables of the routine that runs it.
+    pub(super) variables: Option<Arc<StatementVariables>>,
 }
 
 impl Default for CurrentStatement {
     fn default() -> Self {
-        Self { text: Arc::from(""), parameters: Arc::from([]), began: Utc::now() }
+        Self { text: Arc::from(""), parameters: Arc::from([]), began: Utc::now(), variables: None }
     }
 }

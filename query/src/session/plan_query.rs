@@ -1,5 +1,6 @@
 //! Plans queries of a session, and evaluates expressions.
 
+pub(crate) mod routine_texts;
 pub(crate) mod stored_literals;
 
 use std::sync::Arc;
@@ -212,7 +213,8 @@ fn assignment_to(column: &Column) -> Assignment {
     Assignment { column: column.name.clone(), pg_type: PgType::of_column(column.column_type) }
 }
 
-fn literal_texts(
+/// Returns the texts that take the place of literals in a stored text, and the schemas of its calls.
+pub(crate) fn literal_texts(
     mut literals: Vec<TemporalLiteral>,
     zone: Zone,
 ) -> Result<Vec<(Location, String)>, Error> {
@@ -299,7 +301,7 @@ pub(crate) async fn plan_bound(
     values: &[ScalarValue],
 ) -> Result<Arc<QueryPlan>, Error> {
     let environment = lowering_environment(frame, values);
-    let plan = match frame.facts.advisory.is_bound() {
+    let plan = match frame.facts.advisory.is_bound() || frame.link.has_calls() {
         true => QueryPlan::with_lock_calls,
         false => QueryPlan::new,
     };
@@ -408,7 +410,7 @@ pub(crate) fn in_column_type(
 }
 
 /// Returns the batch with the row of a result that has one.
-fn only_row(batches: &[RecordBatch]) -> Result<&RecordBatch, Error> {
+pub(crate) fn only_row(batches: &[RecordBatch]) -> Result<&RecordBatch, Error> {
     let batch = batches.iter().find(|batch| batch.num_rows() == 1);
     batch.ok_or_else(|| Error::unsupported("a set-returning function in place of a single value"))
 }

@@ -31,6 +31,19 @@ pub(crate) const AUTHORIZATION: &str = "session_authorization";
 const NO_ROLE: &str = "none";
 
 impl Session {
+    /// Refuses a setting that is for superusers, since it turns off the triggers of other roles' tables.
+    pub(crate) fn check_may_set(&self, name: &str) -> Result<(), Error> {
+        let is_refused = name.eq_ignore_ascii_case(crate::settings::REPLICATION_ROLE)
+            && !self.rights(&self.engine.catalog.image())?.is_superuser();
+        match is_refused {
+            true => Err(Error::of(
+                "42501",
+                format_args!("permission denied to set parameter \"{name}\""),
+            )),
+            false => Ok(()),
+        }
+    }
+
     /// Returns the role that SET SESSION AUTHORIZATION chose, or that of the login.
     pub(crate) fn session_user(&self) -> &str {
         let chosen = self.settings.get(AUTHORIZATION).filter(|name| !name.is_empty());
@@ -40,12 +53,15 @@ impl Session {
     /// Returns the role whose rights apply.
     pub(crate) fn current_user(&self) -> &str {
         let chosen = self.settings.get(ROLE).filter(|name| *name != NO_ROLE);
-        chosen.unwrap_or_else(|| self.session_user())
+        self.routine_role().or(chosen).unwrap_or_else(|| self.session_user())
     }
 
     /// Returns the rights of the current user by this catalog image.
     pub(crate) fn rights(&self, image: &Arc<Image>) -> Result<Arc<Rights>, Error> {
         self.check_same_login_role(image)?;
+        if let Some(role) = self.routine_role() {
+            return Ok(Arc::new(Rights::of_name(image, role)));
+        }
         let roles = [self.user.as_str(), self.session_user(), self.current_user()];
         let rights = Rights::of_session(image, roles, Utc::now().timestamp_micros())?;
         Ok(Arc::new(rights))
@@ -101,6 +117,17 @@ impl Session {
         Ok(())
     }
 
+    /// Refuses to set or reset a role within a routine that has the rights of another one.
+    pub(crate) fn check_role_change(&self, name: &str) -> Result<(), Error> {
+        match self.routine_role().is_some() && is_role_setting(name) {
+            true => Err(Error::of(
+                "42501",
+                format_args!("cannot set parameter \"{name}\" within security-definer function"),
+            )),
+            false => Ok(()),
+        }
+    }
+
     /// Returns to the login role, as DISCARD ALL does.
     pub(crate) fn reset_roles(&mut self) -> Result<(), Error> {
         self.settings.reset(AUTHORIZATION)?;
@@ -115,6 +142,7 @@ fn is_role_setting(name: &str) -> bool {
 
 /// Refuses a value of a setting if it names a role that the session may not become. Other settings pass.
 pub(super) fn check_becoming(session: &Session, name: &str, value: &str) -> Result<(), Error> {
+    session.check_may_set(name)?;
     if !is_role_setting(name) {
         return Ok(());
     }

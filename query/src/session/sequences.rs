@@ -343,7 +343,7 @@ fn sequences_of<'a>(
 /// Notes that the statement uses the default of a column, whose calls of `nextval` need fewer rights than the client's.
 pub(super) fn note_bound_default(frame: &Frame, column: &Column) {
     if !frame.rights.is_superuser() {
-        frame.facts.sequence_calls.bound_defaults().extend(column.default.clone());
+        frame.facts.sequence_calls.bound_defaults().extend(column.effective_default().cloned());
     }
 }
 
@@ -398,7 +398,7 @@ fn command_deadline(frame: &Frame) -> Instant {
 
 /// Waits for other nodes within a function of a query, which cannot be asynchronous. Another thread takes over the other tasks of
 /// this one meanwhile.
-pub(super) fn wait_for<T>(answer: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+pub(crate) fn wait_for<T>(answer: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
     let runtime = Handle::try_current()
         .ok()
         .filter(|runtime| runtime.runtime_flavor() == RuntimeFlavor::MultiThread);

@@ -50,7 +50,8 @@ const FUNCTIONS: &[FunctionEntry<Frame>] = &[
     function("pg_is_wal_replay_paused", Flag(|_, _| Some(false))),
     // Nodes log to their standard error.
     function("pg_current_logfile", Text(|_, _| None)),
-    function("current_query", Text(|frame, _| Some(frame.statement.text.to_string()))),
+    function("current_query", Text(current_query)),
+    function("pg_trigger_depth", Integer(trigger_depth)),
     function("inet_server_port", Integer(|_, _| None)),
     function("inet_server_addr", Text(|_, _| None)),
     function(
@@ -136,6 +137,22 @@ fn current_database(frame: &Frame, _: &[ScalarValue]) -> Option<String> {
 
 fn current_user(frame: &Frame, _: &[ScalarValue]) -> Option<String> {
     Some(frame.facts.current_user.clone())
+}
+
+fn current_query(frame: &Frame, _: &[ScalarValue]) -> Option<String> {
+    Some(
+        frame
+            .link
+            .routines
+            .scope
+            .as_ref()
+            .map_or(&frame.statement.text, |scope| &scope.client_text)
+            .to_string(),
+    )
+}
+
+fn trigger_depth(frame: &Frame, _: &[ScalarValue]) -> Option<i32> {
+    frame.link.routines.scope.as_ref().map_or(0, |scope| scope.trigger_depth()).try_into().ok()
 }
 
 fn cluster_id(frame: &Frame, _: &[ScalarValue]) -> Option<String> {

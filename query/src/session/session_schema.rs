@@ -9,13 +9,17 @@ use std::{
     sync::{Arc, Mutex, PoisonError},
 };
 
-use datafusion::{catalog::TableProvider, datasource::provider_as_source};
+use datafusion::{catalog::TableProvider, datasource::provider_as_source, logical_expr::ScalarUDF};
 use hypertide_meta::catalog::Relation;
 use hypertide_sql::{
-    binder::schema::{
-        ColumnDefinition, KeyDefinition, Schema, SessionFunction, TableDefinition, ViewDefinition,
+    binder::routine::{QueryBody, RoutineInstance, UserRoutine},
+    binder::{
+        schema::{
+            ColumnDefinition, DomainRules, KeyDefinition, Schema, SessionFunction, TableDefinition,
+            ViewDefinition,
+        },
+        tree::{Relation as BoundRelation, SortKey},
     },
-    binder::tree::{Relation as BoundRelation, SortKey},
     functions::find_function,
     nearest_name,
     parser::{
@@ -27,11 +31,13 @@ use hypertide_sql::{
         pg_type::PgType,
     },
 };
-use sqlparser::ast::{Expr, ObjectName, SetExpr, TableFactor, TableFunctionArgs};
+use sqlparser::ast::{Expr, Function, ObjectName, SetExpr, TableFactor, TableFunctionArgs};
 
 use super::{
     frame::{CatalogUse, Frame},
     resolve_table::{check_writable, default_of, find_changed, find_lockable},
+    routine_bodies::QueryBodies,
+    routine_code::RoutineCode,
     sequences, session_functions,
     statistics::count_rows,
 };
@@ -43,8 +49,14 @@ use crate::{
         chosen_chunks::ChosenChunks, stored_table::StoredTable,
     },
     system_catalog::{
-        chunk_relations::ChunkRelation, pg_catalog, row_expression::KeyTexts,
-        row_source::SystemTableContext, system_tables, view_query,
+        chunk_relations::{ChunkRelation, chunk_oid},
+        columns::column_domains,
+        pg_catalog,
+        row_expression::KeyTexts,
+        row_source::SystemTableContext,
+        system_tables,
+        user_types::call_as_cast,
+        view_query,
     },
 };
 
@@ -68,12 +80,13 @@ pub(crate) struct SessionSchema<'a> {
     tables: HashMap<Name, Found>,
     /// The enums that the binder has met so far.
     enums: Mutex<BTreeSet<PgType>>,
+    bodies: QueryBodies,
 }
 
 impl<'a> SessionSchema<'a> {
     /// Looks up the tables of a statement and of its views. References to computed rows become plain names of tables.
     pub(crate) async fn load(frame: &'a Frame, query: &mut (dyn SyntaxTree + Send)) -> Self {
-        let mut named = NamedTables { frame, names: Vec::new() };
+        let mut named = NamedTables { frame, names: Vec::new(), bodies: QueryBodies::default() };
         named.add_tree(query);
         let mut tables = HashMap::with_capacity(named.names.len());
         while let Some(name) = named.names.pop() {
@@ -86,7 +99,7 @@ impl<'a> SessionSchema<'a> {
             }
             tables.insert(name, found);
         }
-        Self { frame, tables, enums: Mutex::default() }
+        Self { frame, tables, enums: Mutex::default(), bodies: named.bodies }
     }
 
     fn note_type(&self, pg_type: PgType) {
@@ -157,8 +170,11 @@ impl Schema for SessionSchema<'_> {
     }
 
     fn relation_oid(&self, schema: &str, name: &str) -> Option<u32> {
-        let relation = self.frame.snapshot.defining().catalog.relation_named(schema, name)?;
-        pg_catalog::oid::of_relation(relation.id()).try_into().ok()
+        let catalog = &self.frame.snapshot.defining().catalog;
+        let own =
+            catalog.relation_named(schema, name).map(|own| pg_catalog::oid::of_relation(own.id()));
+        let of_chunk = || Some(chunk_oid(ChunkRelation::named(catalog, schema, name)?.chunk));
+        own.or_else(|| system_tables::relation_oid(schema, name)).or_else(of_chunk)?.try_into().ok()
     }
 
     /// Lets a continuous aggregate read its store.
@@ -211,6 +227,35 @@ impl Schema for SessionSchema<'_> {
         self.frame.user_types().find_oid(schema, name).inspect(|own| self.note_type(*own))
     }
 
+    fn cast_of_call<'c>(&self, call: &'c Function) -> Option<(PgType, &'c Expr)> {
+        let types = self.frame.user_types();
+        let (name, value) = call_as_cast(&types.image.catalog, call)?;
+        Some((types.named_type(&name).ok().filter(|own| own.enum_id().is_some())?, value))
+    }
+
+    fn has_row_type(&self, schema: Option<&str>, name: &str) -> bool {
+        self.frame.user_types().has_row_type(schema, name)
+    }
+
+    fn base_type(&self, declared: PgType) -> PgType {
+        self.frame.user_types().base_type(declared)
+    }
+
+    fn domain_rules(&self, declared: PgType) -> Result<Option<DomainRules>, hypertide_sql::Error> {
+        self.frame.note_catalog_use(CatalogUse::Definitions);
+        self.note_type(self.base_type(declared));
+        self.frame.user_types().domain_rules(declared).map_err(Error::into_inner)
+    }
+
+    fn column_domains(&self, schema: &str, name: &str) -> Vec<Option<PgType>> {
+        let catalog = &self.frame.snapshot.defining().catalog;
+        catalog
+            .domains()
+            .next()
+            .and_then(|_| catalog.relation_named(schema, name))
+            .map_or_else(Vec::new, column_domains)
+    }
+
     fn enum_definition(&self, pg_type: PgType) -> Option<EnumDefinition> {
         self.frame.note_catalog_use(CatalogUse::Definitions);
         self.note_type(pg_type);
@@ -249,7 +294,14 @@ impl Schema for SessionSchema<'_> {
         let names_types = pg_catalog::user_types::TYPE_NAME_FUNCTIONS.contains(&name);
         if names_types {
             self.frame.note_catalog_use(CatalogUse::Definitions);
-            snapshot.image.catalog.user_types().next()?;
+            let defined = &snapshot.image.catalog;
+            (defined.user_types().next().is_some() || defined.routines().next().is_some())
+                .then_some(())?;
+        }
+        let names_routines = pg_catalog::user_routines::ROUTINE_NAME_FUNCTIONS.contains(&name);
+        if names_routines {
+            self.frame.note_catalog_use(CatalogUse::Definitions);
+            snapshot.image.catalog.routines().next()?;
         }
         let found = session_functions::find(name, self.frame).or_else(|| {
             pg_catalog::find_function(
@@ -275,12 +327,57 @@ impl Schema for SessionSchema<'_> {
         }
         match resolve_function(name, arguments, &[], false) {
             Ok(ResolvedFunction::Call(call))
-                if names_types || find_function(call.procedure.kernel).is_none() =>
+                if names_types
+                    || names_routines
+                    || find_function(call.procedure.kernel).is_none() =>
             {
                 Some(SessionFunction { udf, arguments: call.arguments, result: call.result })
             }
             _ => None,
         }
+    }
+
+    fn routines(&self, schema: Option<&str>, name: &str) -> Vec<UserRoutine> {
+        let routines = self.frame.user_routines();
+        let found = routines.named(schema, name).into_iter().filter(|routine| {
+            self.frame.note_catalog_use(CatalogUse::Definitions);
+            schema.is_some()
+                || self.frame.rights.allows(Right::Usage, Object::Schema(&routine.header.schema))
+        });
+        found.map(|routine| routines.describe(routine)).collect()
+    }
+
+    fn is_for_stored_text(&self) -> bool {
+        self.frame.has_stored_names
+    }
+
+    fn check_execute(
+        &self,
+        routine: &UserRoutine,
+        is_stored: bool,
+    ) -> Result<(), hypertide_sql::Error> {
+        let routine = self.frame.bound_routine(routine);
+        let checked = match is_stored {
+            true => self.frame.rights.check(Right::Execute, Object::Routine(routine)),
+            false => self.frame.rights.check_execute(routine),
+        };
+        checked.map_err(Error::into_inner)
+    }
+
+    fn query_body(&self, routine: &UserRoutine) -> Option<Arc<QueryBody>> {
+        self.bodies.get(self.frame, self.frame.bound_routine(routine))
+    }
+
+    fn routine_function(
+        &self,
+        instance: &RoutineInstance,
+    ) -> Result<Arc<ScalarUDF>, hypertide_sql::Error> {
+        let code = RoutineCode::of_instance(
+            self.frame,
+            self.frame.bound_routine(&instance.routine),
+            instance,
+        );
+        Ok(self.frame.routine_udf(Arc::new(code.map_err(Error::into_inner)?)))
     }
 
     /// A hypertable has no `tableoid`, which would differ from chunk to chunk.
@@ -298,6 +395,10 @@ impl Schema for SessionSchema<'_> {
             _ => return None,
         };
         Some((value.try_into().ok()?, pg_type))
+    }
+
+    fn variables(&self) -> Option<&hypertide_sql::binder::StatementVariables> {
+        self.frame.statement.variables.as_deref().filter(|_| !self.frame.has_stored_names)
     }
 
     fn similar_table(&self, name: &str) -> Option<String> {
@@ -405,6 +506,7 @@ fn definition_of(schema: &str, name: &str, rows: Arc<dyn TableProvider>) -> Foun
 struct NamedTables<'a> {
     frame: &'a Frame,
     names: Vec<Name>,
+    bodies: QueryBodies,
 }
 
 impl NamedTables<'_> {
@@ -435,7 +537,22 @@ impl NamedTables<'_> {
         }
     }
 
+    /// Adds the tables of a tree, and of the bodies that may take the place of its calls.
     fn add_tree(&mut self, tree: &mut dyn SyntaxTree) {
+        self.add_own_tables(tree);
+        let mut pending = self.frame.user_routines().called_in(tree);
+        let mut seen = BTreeSet::new();
+        while let Some(routine) = pending.pop() {
+            if seen.insert(routine.id)
+                && let Some(body) = self.bodies.get(self.frame, routine)
+            {
+                self.add_own_tables(&mut body.query.clone());
+                pending.extend(self.frame.user_routines().called_in(&body.query));
+            }
+        }
+    }
+
+    fn add_own_tables(&mut self, tree: &mut dyn SyntaxTree) {
         let _: ControlFlow<()> = walk_mut(tree, |step| {
             match step {
                 WalkStepMut::Query(query) => self.add_bodies(&query.body),

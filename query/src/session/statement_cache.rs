@@ -180,7 +180,8 @@ impl Session {
             && !mentions_password(sql)
             && self.settings.on(PLAN_CACHE)
             && self.settings.on(PUSHDOWN)
-            && !self.repeats_reads();
+            && !self.repeats_reads()
+            && self.routines.scope.as_ref().is_none_or(|scope| scope.transition_tables.is_empty());
         is_cacheable.then(|| StatementKey {
             text: sql.to_owned(),
             is_masked: false,

@@ -177,6 +177,16 @@ impl TransactionBlock {
         Self { began: self.began, reads: self.reads(), ..Self::default() }
     }
 
+    /// Creates the block of a detached session, with this `now()` in microseconds since the Unix epoch.
+    pub(super) fn detached(began: i64, reads: Option<Arc<TableUses>>) -> Self {
+        Self { began: DateTime::from_timestamp_micros(began), reads, ..Self::default() }
+    }
+
+    /// Sets `now()` of an open block, in microseconds since the Unix epoch.
+    pub(crate) fn set_began(&mut self, began: i64) {
+        self.began = DateTime::from_timestamp_micros(began);
+    }
+
     /// Returns the tables that the block has read; `None` if no block is open.
     pub(crate) fn reads(&self) -> Option<Arc<TableUses>> {
         self.reads.clone()
@@ -334,6 +344,10 @@ impl TransactionBlock {
         self.savepoints.len()
     }
 
+    pub(super) fn keep_savepoints(&mut self, count: usize) {
+        self.savepoints.truncate(count);
+    }
+
     /// RELEASE SAVEPOINT: forgets the savepoint and all later ones.
     pub(crate) fn release(&mut self, name: &str) -> Result<(), Error> {
         let at = self.find(name)?;
@@ -353,7 +367,9 @@ impl TransactionBlock {
         if let Some(staged) = &engine.staged {
             staged.restore(savepoint.staged.clone());
         }
-        self.state = State::Open(Kind::Explicit);
+        if let State::Failed(kind) = self.state {
+            self.state = State::Open(kind);
+        }
         self.constraint_modes.clone_from(&savepoint.constraint_modes);
         self.identified.clone_from(&savepoint.identified);
         let rewritten = self.rewritten.drain(savepoint.rewritten..).rev().collect();

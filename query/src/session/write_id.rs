@@ -78,7 +78,7 @@ impl IdentifiedWrites {
     }
 
     /// Refuses a repetition that returns rows: generated values and old rows of the first attempt are not kept.
-    pub(super) fn check_repeatable(&self) -> Result<(), Error> {
+    pub(crate) fn check_repeatable(&self) -> Result<(), Error> {
         match self.returns_rows {
             true => Err(Error::unsupported("RETURNING of a write that was already applied")
                 .with_detail("An earlier statement with the same write id was committed.")),
@@ -108,6 +108,14 @@ impl Session {
 
     /// Returns the earlier writes of the transaction if it has a write id. Its first write takes the id from the setting.
     pub(crate) fn take_write_id(&mut self) -> Result<Option<IdentifiedWrites>, Error> {
+        if self.routines.scope.is_some() {
+            // The client's statement stands for those of its routines.
+            let refused = |_| {
+                Err(Error::unsupported("hypertide.write_id for a query whose functions write")
+                    .with_hint("Use DO or CALL."))
+            };
+            return self.pending_write_id().map_or(Ok(None), refused);
+        }
         let Some(id) = self.pending_write_id() else { return Ok(self.block.identified.clone()) };
         self.settings.consume(WRITE_ID)?;
         match &self.block.identified {

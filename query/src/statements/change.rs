@@ -11,68 +11,58 @@
 //! new snapshot; in REPEATABLE READ it fails with SQLSTATE 40001.
 
 mod conflict_retries;
+pub(super) mod explained;
+mod function_calls;
 mod in_group;
 mod referential_actions;
 mod row_locks;
+mod running_statement;
 mod skip_locked;
 mod unplanned;
 
 use std::{collections::BTreeSet, ops::ControlFlow, sync::Arc, time::Instant};
 
-use arrow::{array::RecordBatch, datatypes::SchemaRef};
-use datafusion::{
-    common::ScalarValue, execution::memory_pool::MemoryConsumer,
-    physical_plan::stream::RecordBatchStreamAdapter,
-};
-use futures::TryStreamExt as _;
+use datafusion::common::ScalarValue;
 use hypertide_meta::{Image, catalog::Table};
-use hypertide_proto::ids::TableId;
 use hypertide_sql::{
     binder::{
         statement::{Action, BoundChange, Part},
         tree::BoundQuery,
     },
     parser::{
-        Statement, StatementProperties, first_change, table_name,
+        Statement, first_change, table_name,
         tree_walk::{WalkStep, walk},
     },
     pg_types::pg_type::PgType,
 };
-use hypertide_storage::batch::bytes_of;
-use sqlparser::ast::{Statement as Ast, Values};
+use sqlparser::ast::Statement as Ast;
 
 use super::{
     describe::Description,
-    insert::{self, content_hash, literals_of},
-    update_delete,
+    insert::{content_hash, literals_of},
+    transaction::AtomicStatement,
+    triggers::StatementTriggers,
 };
 use crate::{
     Error, Prepared, Reply, Session, TransactionStatus,
     access::ChangeRights,
     planner::query_plan::QueryPlan,
     session::{
-        Frame, plan_query,
+        Frame,
+        kept_rows::KeptRows,
+        plan_query,
         resolve_table::{find_named, for_writers},
         transaction_block::LentWriter,
         write_id::IdentifiedWrites,
     },
     system_catalog::search_path::SearchPath,
-    write::writer::Writer,
 };
 pub(crate) use conflict_retries::Attempts;
+use running_statement::{PartResult, RunningStatement};
 use unplanned::UnplannedInsert;
 
-/// Maximum number of rows that a changing statement returns, since they stay in memory until the commit.
-pub(crate) const RETURNED_ROWS_MAX: usize = 1_000_000;
-
-/// The error for a statement that returns more rows.
-pub(crate) fn too_many_returned() -> Error {
-    let message =
-        format_args!("a statement that changes rows can return at most {RETURNED_ROWS_MAX} rows");
-    Error::of("54000", message)
-}
-
 /// A part of a statement that changes one table.
+#[derive(Clone)]
 pub(crate) struct TableChange<'a> {
     pub(crate) frame: &'a Frame,
     pub(crate) table: Arc<Table>,
@@ -88,7 +78,7 @@ pub(crate) struct TableChange<'a> {
 pub(crate) struct ChangedRows {
     pub(crate) count: u64,
     /// The rows for RETURNING: deleted ones as they were, others in their new form.
-    pub(crate) rows: Vec<RecordBatch>,
+    pub(crate) rows: KeptRows,
 }
 
 impl TableChange<'_> {
@@ -117,13 +107,35 @@ pub(crate) async fn run(
     prepared: &Prepared,
     values: Vec<ScalarValue>,
 ) -> Result<Reply, Error> {
-    let StatementProperties { tag: command, returns_rows, .. } = prepared.statement.properties();
     let identified = session.take_write_id()?.map(|mut writes| {
-        writes.returns_rows |= returns_rows;
+        writes.returns_rows |= prepared.statement.properties().returns_rows;
         writes.with_statement(content_hash(&prepared.sql, &values))
     });
-    let unplanned = UnplannedInsert::of(session, prepared, &values).await;
+    let before = session.status();
+    let mut commits = 0;
+    loop {
+        let result = run_attempts(session, ast, prepared, &values, identified.as_ref()).await;
+        let Some(statement) = AtomicStatement::opened_since(session, before) else { return result };
+        if session.repeats_reads() {
+            return Box::pin(statement.end(session, result)).await;
+        }
+        if let Some(reply) = Box::pin(statement.end_attempt(session, result, &mut commits)).await? {
+            return Ok(reply);
+        }
+    }
+}
+
+/// Runs the statement until no conflict stops it.
+async fn run_attempts(
+    session: &mut Session,
+    ast: &Ast,
+    prepared: &Prepared,
+    values: &[ScalarValue],
+    identified: Option<&IdentifiedWrites>,
+) -> Result<Reply, Error> {
+    let unplanned = UnplannedInsert::of(session, prepared, values).await;
     let unplanned = unplanned.as_ref();
+    prepared.count_plan(unplanned.is_some());
     // The local catalog suffices to choose a shortcut, since each attempt takes a read barrier.
     let table = match unplanned {
         Some(insert) => Some(Arc::clone(&insert.compiled.table)),
@@ -134,7 +146,7 @@ pub(crate) async fn run(
     {
         // No other transaction can be in the way, but the table may get a dimension meanwhile.
         let is_first = session.block.writer().is_none() && !session.repeats_reads();
-        match Box::pin(once(session, unplanned, prepared, &values, identified.clone())).await {
+        match Box::pin(once(session, unplanned, prepared, values, identified.cloned())).await {
             // A migration has not waited for this node, or a constraint was added.
             Err(error)
                 if error.state.0 == "40001" && session.status() == TransactionStatus::Idle => {}
@@ -151,15 +163,16 @@ pub(crate) async fn run(
     let mut alone = None;
     if is_transaction
         && !session.locks.has_claim()
+        && explained::find_recorder(session, prepared).is_none()
         && table.is_some_and(|table| in_group::may_join(ast, &table))
         && let Some(rows) =
-            Box::pin(in_group::run(session, &prepared.statement, &values, &mut alone)).await?
+            Box::pin(in_group::run(session, &prepared.statement, values, &mut alone)).await?
     {
-        return Ok(Reply::Done(format!("{command} {rows}")));
+        return Ok(Reply::Done(format!("{} {rows}", prepared.statement.properties().tag)));
     }
     let mut attempts = Box::pin(Attempts::begin(session)).await?;
     loop {
-        match Box::pin(once(session, unplanned, prepared, &values, identified.clone())).await {
+        match Box::pin(once(session, unplanned, prepared, values, identified.cloned())).await {
             Err(error) => {
                 Box::pin(attempts.retry_after(session, error)).await?;
                 Box::pin(session.locks.await_overtaking_fences()).await?;
@@ -169,9 +182,11 @@ pub(crate) async fn run(
     }
 }
 
-/// Returns true for an INSERT into a table without unique keys.
+/// Returns true for an INSERT into a table without unique keys and triggers.
 fn adds_rows_only(ast: &Ast, table: &Table) -> bool {
-    matches!(ast, Ast::Insert(insert) if insert.on.is_none()) && table.columns.keys.is_empty()
+    matches!(ast, Ast::Insert(insert) if insert.on.is_none())
+        && table.columns.keys.is_empty()
+        && table.triggers.is_empty()
 }
 
 /// Returns true for an INSERT of a VALUES list without subqueries into a table without unique keys. If the local catalog lacks
@@ -225,15 +240,19 @@ async fn run_planned(
 ) -> Result<Reply, Error> {
     let command = prepared.statement.properties().tag;
     let deadline = session.deadline();
-    let mut snapshot = match reads_no_rows(session, ast) {
+    // A function may read the rows that the transaction has buffered.
+    let may_call = || session.engine.catalog.image().catalog.routines().next().is_some();
+    let mut snapshot = match reads_no_rows(session, ast) && !may_call() {
         true => session.snapshot_for_append().await?,
         false => session.fresh_snapshot().await?,
     };
     let mut writer = session.take_writer()?;
     snapshot.own = writer.written();
     let frame = session.frame_of(snapshot)?;
+    let frame = explained::record_attempt(session, prepared, frame);
     let parameters = frame.declared_parameters();
-    let bound = plan_query::bind_change(&frame, ast, parameters).await?;
+    let mut bound = plan_query::bind_change(&frame, ast, parameters).await?;
+    let _abandon_calls = frame.link.abandoned.drop_guard_ref();
     let parts = bound.steps.iter().map(|step| &step.part).chain([&bound.body]);
     for part in parts {
         if let Part::Change(change) = part {
@@ -249,25 +268,32 @@ async fn run_planned(
     if let Some(writes) = &mut identified
         && writes.detect_repetition(&frame.snapshot.image.catalog)
     {
+        // The catalog has also counted the rows of triggers. Within a block, the statement reports its own.
+        let table = changed_table(ast, &frame.snapshot.image, &frame.path);
+        if table.is_some_and(|table| !table.triggers.is_empty()) {
+            let _ended_by_statement = session.begin_calling_statement();
+        }
         let count = listed_rows(ast).unwrap_or_else(|| writes.unreported_rows());
         let count = session.end_write(writer, count, identified).await?;
         return Ok(Reply::Done(format!("{command} {count}")));
     }
+    let mut triggers = StatementTriggers::default();
     let mut statement = RunningStatement {
+        triggers: &mut triggers,
         frame: &frame,
         values,
         deadline,
         literals: literals_of(ast),
         written: BTreeSet::new(),
     };
-    for step in &bound.steps {
-        let done = statement.run(&mut writer, &step.part).await?;
+    for step in &mut bound.steps {
+        let done = statement.run(session, &mut writer, &mut step.part).await?;
         if let (Some(table), Some((_, rows))) = (&step.rows, done.returned) {
-            table.set_rows(&rows)?;
+            rows.fill_table(table)?;
         }
     }
-    let result = statement.run(&mut writer, &bound.body).await?;
-    finish(session, prepared, writer, result, identified).await
+    let result = statement.run(session, &mut writer, &mut bound.body).await?;
+    finish(session, prepared, writer, result, triggers, identified).await
 }
 
 /// Commits the rows of a statement or leaves them to its transaction block, and returns its reply.
@@ -276,6 +302,7 @@ async fn finish(
     prepared: &Prepared,
     mut writer: LentWriter,
     PartResult { count, returned }: PartResult,
+    mut triggers: StatementTriggers,
     identified: Option<IdentifiedWrites>,
 ) -> Result<Reply, Error> {
     let command = prepared.statement.properties().tag;
@@ -284,14 +311,16 @@ async fn finish(
         prepared.check_result(schema)?;
     }
     if !writer.references.removed.is_empty() {
-        Box::pin(referential_actions::run(session, &mut writer)).await?;
+        Box::pin(referential_actions::run(session, &mut writer, &mut triggers)).await?;
+    }
+    if !triggers.is_empty() {
+        Box::pin(triggers.finish(session, &mut writer)).await?;
     }
     let count = session.end_write(writer, count, identified).await?;
     Ok(match returned {
         None => Reply::Done(format!("{command} {count}")),
         Some((schema, rows)) => {
-            let batches = futures::stream::iter(rows.into_iter().map(Ok));
-            let stream = Box::pin(RecordBatchStreamAdapter::new(Arc::clone(&schema), batches));
+            let stream = rows.result_stream(&schema);
             Reply::Rows { schema, stream, tag: command, counted: true }
         }
     })
@@ -325,90 +354,6 @@ fn check_migration(session: &Session, frame: &Frame, change: &BoundChange) -> Re
 fn table_of(frame: &Frame, change: &BoundChange) -> Result<Arc<Table>, Error> {
     let (schema, name) = (&change.table.schema, &change.table.name);
     find_named(&frame.snapshot.image, Some(schema), name, &frame.path).map(for_writers)
-}
-
-/// A bound statement while it runs.
-struct RunningStatement<'a> {
-    frame: &'a Frame,
-    values: &'a [ScalarValue],
-    deadline: Instant,
-    /// VALUES of a plain INSERT.
-    literals: Option<&'a Values>,
-    /// Tables that earlier parts wrote rows to.
-    written: BTreeSet<TableId>,
-}
-
-/// Result of a part of a statement.
-struct PartResult {
-    count: u64,
-    /// Rows for the client or for other parts, and their columns.
-    returned: Option<(SchemaRef, Vec<RecordBatch>)>,
-}
-
-impl<'a> RunningStatement<'a> {
-    fn target_of(&self, change: &BoundChange) -> Result<TableChange<'a>, Error> {
-        let Self { frame, values, deadline, .. } = *self;
-        let table = table_of(frame, change)?;
-        let is_changed_already = self.written.contains(&table.id);
-        Ok(TableChange { frame, table, values, deadline, is_changed_already })
-    }
-
-    async fn run(&mut self, writer: &mut Writer, part: &Part) -> Result<PartResult, Error> {
-        let change = match part {
-            Part::Query(query) => {
-                let returned = self.collect(query.clone()).await?;
-                let count = returned.1.iter().map(|batch| batch.num_rows() as u64).sum();
-                return Ok(PartResult { count, returned: Some(returned) });
-            }
-            Part::Lock(query) => return Box::pin(self.lock_rows(writer, query)).await,
-            Part::Change(change) => change,
-        };
-        let target = self.target_of(change)?;
-        let returns_rows = change.returning.is_some();
-        let changed = match &change.action {
-            Action::Update(rows) => {
-                update_delete::update(&target, writer, rows, returns_rows).await?
-            }
-            Action::Delete(rows) => {
-                update_delete::delete(&target, writer, rows, returns_rows).await?
-            }
-            Action::Merge(rows) => update_delete::merge(&target, writer, rows).await?,
-            Action::Insert(rows) => {
-                let kept = (self.literals, returns_rows);
-                insert::insert(&target, writer, rows, kept).await?
-            }
-        };
-        if changed.count > 0 {
-            self.written.insert(target.table.id);
-        }
-        let returned = match &change.returning {
-            None => None,
-            Some(returning) => {
-                returning.rows.set_rows(&changed.rows)?;
-                Some(self.collect(returning.query.clone()).await?)
-            }
-        };
-        Ok(PartResult { count: changed.count, returned })
-    }
-
-    /// Runs a query and returns its columns and rows.
-    async fn collect(&self, query: BoundQuery) -> Result<(SchemaRef, Vec<RecordBatch>), Error> {
-        let ctx = &self.frame.ctx;
-        let plan = plan_query::plan_bound(self.frame, query, self.values).await?;
-        let mut rows = plan.execute(ctx).await?;
-        let memory = MemoryConsumer::new("rows that a changing statement returns");
-        let memory = memory.register(ctx.task().memory_pool());
-        let (mut kept, mut count) = (Vec::new(), 0);
-        while let Some(batch) = rows.try_next().await? {
-            count += batch.num_rows();
-            if count > RETURNED_ROWS_MAX {
-                return Err(too_many_returned());
-            }
-            memory.try_grow(bytes_of(&batch))?;
-            kept.push(batch);
-        }
-        Ok((rows.schema(), kept))
-    }
 }
 
 /// Determines the types of a statement's parameters and its result columns.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use datafusion::{common::ScalarValue, execution::SendableRecordBatchStream};
+use futures::{TryStreamExt as _, future::BoxFuture};
 use hypertide_sql::{
     parser::{
         ParsedSize, Statement, definition::object::ObjectStatement, parse, role::without_password,
@@ -13,14 +14,15 @@ use hypertide_sql::{
 use sqlparser::ast::{Expr, Value};
 
 use super::{
-    copy::from::CopyIn, ddl::objects::temporary::finish_last_commit, describe, record_batches, run,
-    transaction,
+    copy::from::CopyIn, ddl::objects::temporary::finish_last_commit, describe,
+    prepared::take_domains, record_batches, run, transaction,
 };
 use crate::{
     Error, Prepared, Reply, Session, TransactionStatus,
     admin::registry,
     session::{compiled::ListedInsert, plan_query, transaction_block::failed_block},
     system_catalog::user_types::UserTypes,
+    write::writer::name_lost_replicas,
 };
 
 impl Session {
@@ -37,14 +39,18 @@ impl Session {
     ) -> Result<Prepared, Error> {
         let finished = finish_last_commit(self).await;
         self.end_preparing(sql, finished)?;
+        let hints = &mut hints.to_vec();
+        let domains = take_domains(self, hints).await;
+        let parameter_domains = self.end_preparing(sql, domains)?;
         if let Some(prepared) = self.prepare_listed(sql, hints).await {
-            return self.accept_parsed(sql, Ok(prepared));
+            return self.accept_parsed(sql, Ok(Prepared { parameter_domains, ..prepared }));
         }
         let parsed = self.parse_whole(sql);
         let mut prepared = self.accept_parsed(sql, parsed)?;
         let result = describe::describe(self, &prepared.statement, sql, hints).await;
         (prepared.parameters, prepared.columns) = self.end_preparing(sql, result)?;
         prepared.listed = self.list_described(&prepared, false);
+        prepared.parameter_domains = parameter_domains;
         Ok(prepared)
     }
 
@@ -90,6 +96,8 @@ impl Session {
             columns: None,
             statement: Arc::clone(listed.template()),
             listed: Some(listed),
+            parameter_domains: Vec::new(),
+            plans: None,
             _memory: Arc::new(memory),
         })
     }
@@ -155,6 +163,8 @@ impl Session {
             columns: None,
             statement,
             listed: None,
+            parameter_domains: Vec::new(),
+            plans: None,
             _memory: memory,
         })
     }
@@ -192,9 +202,31 @@ impl Session {
         result.map_err(|error| error.at(&statement.sql))
     }
 
-    fn name_types_in(&self, error: Error) -> Error {
+    pub(super) fn name_types_in(&self, error: Error) -> Error {
         UserTypes { image: &self.engine.catalog.image(), path: &self.search_path() }
             .name_types_in(error)
+    }
+
+    /// Runs a statement to its end, and returns the first value of its result.
+    pub(crate) fn run_for_value<'a>(
+        &'a mut self,
+        sql: &'a str,
+    ) -> BoxFuture<'a, Result<Option<ScalarValue>, Error>> {
+        Box::pin(async move {
+            let prepared = self.parse(sql)?;
+            let Reply::Rows { mut stream, .. } = self.execute(&prepared, Vec::new()).await? else {
+                return Ok(None);
+            };
+            let mut first = None;
+            while let Some(batch) = stream.try_next().await? {
+                if let Some(column) =
+                    batch.columns().first().filter(|_| first.is_none() && batch.num_rows() > 0)
+                {
+                    first = Some(ScalarValue::try_from_array(column, 0)?);
+                }
+            }
+            Ok(first)
+        })
     }
 
     /// Returns the OID of the object with this name: of a table for `regclass`, of a role for `regrole`.
@@ -268,7 +300,7 @@ impl Session {
         // Boxed, since every message of a client would otherwise copy the large state of a commit several times.
         let ended = Box::pin(transaction::end(self)).await;
         self.release_unused_locks().await;
-        ended.map(|_| ())
+        ended.map(|_| ()).map_err(name_lost_replicas)
     }
 
     /// Rolls back the statements since [`Session::begin_together`] if their caller was cancelled before it ended them.

@@ -3,16 +3,17 @@
 mod cached_execution;
 pub(super) mod cursor;
 mod explain;
-mod plan_document;
+pub(super) mod user_call;
 
 use std::{ops::ControlFlow, sync::Arc};
 
 use datafusion::{common::ScalarValue, execution::SendableRecordBatchStream};
-use hypertide_sql::parser::{tree_walk::walk_relations, unsupported_statement};
+use hypertide_sql::parser::{explained_change, tree_walk::walk_relations, unsupported_statement};
 use sqlparser::ast::{Function, SetExpr, Statement as Ast};
 
 use super::{
-    run::uncounted_rows, stale_snapshot_retry::StaleSnapshotRetry, transaction::AtomicStatement,
+    routines::plan_calls::start_query, run::uncounted_rows,
+    stale_snapshot_retry::StaleSnapshotRetry, transaction::AtomicStatement,
 };
 use crate::{
     Error, Prepared, Reply, Session,
@@ -35,7 +36,9 @@ pub(crate) async fn run(
     prepared: &Prepared,
     values: Vec<ScalarValue>,
 ) -> Result<Reply, Error> {
-    if let Some(rows) = cached_execution::run(session, prepared, &values).await? {
+    let cached = cached_execution::run(session, prepared, &values).await?;
+    prepared.count_plan(cached.is_some());
+    if let Some(rows) = cached {
         return Ok(reply(prepared, rows));
     }
     Box::pin(run_planned(session, ast, prepared, values, true)).await
@@ -50,6 +53,10 @@ async fn run_planned(
     may_repeat: bool,
 ) -> Result<Reply, Error> {
     let explain = Explain::of(ast)?;
+    if let Some((explain, change)) = explain.zip(explained_change(ast)) {
+        let plan = Box::pin(explain.run_change(session, prepared, change, values)).await?;
+        return Ok(uncounted_rows(prepared, plan));
+    }
     let written = match ast {
         Ast::Explain { statement, .. } => statement,
         query => query,
@@ -62,7 +69,7 @@ async fn run_planned(
     }
     let mut frame = session.frame().await?;
     call::register_empty(&frame, &calls, &frame.declared_parameters()).await?;
-    if !calls.is_empty() && explain.as_ref().is_none_or(|explain| explain.analyze) {
+    if !calls.is_empty() && explain.as_ref().is_none_or(|explain| explain.0.analyze) {
         // A query that cannot be planned must have no effects.
         plan_query(&frame, &query, &values).await?;
         let tables = run_calls(session, &calls, &values).await?;
@@ -70,11 +77,15 @@ async fn run_planned(
         frame.add_computed(tables);
     }
     match explain {
-        Some(explain) => Ok(uncounted_rows(prepared, explain.run(&frame, &query, &values).await?)),
-        None => Ok(reply(
-            prepared,
-            plan_query(&frame, &query, &values).await?.execute(&frame.ctx).await?,
-        )),
+        Some(explain) => {
+            let plan =
+                session.serve_calls(&frame, Box::pin(explain.run(&frame, &query, &values))).await?;
+            Ok(uncounted_rows(prepared, plan))
+        }
+        None => {
+            let plan = plan_query(&frame, &query, &values).await?;
+            Ok(reply(prepared, start_query(session, &frame, &plan).await?))
+        }
     }
 }
 
@@ -112,21 +123,49 @@ async fn run_plain(
 ) -> Result<Reply, Error> {
     if session.repeats_reads() {
         let frame = session.frame().await?;
-        return Ok(reply(
-            prepared,
-            plan_query(&frame, query, &values).await?.execute(&frame.ctx).await?,
-        ));
+        let plan = plan_query(&frame, query, &values).await?;
+        return Ok(reply(prepared, start_query(session, &frame, &plan).await?));
     }
     if let Ast::Query(query) = query {
         session.admit_statement(prepared, query, &values).await?;
     }
     let (frame, plan) = plan_beside_barrier(session, query, &values).await?;
+    if frame.link.has_calls() {
+        return Ok(reply(
+            prepared,
+            Box::pin(run_calling(session, frame, plan, query, &values)).await?,
+        ));
+    }
     let stream = plan.execute(&frame.ctx).await?;
     Ok(reply(
         prepared,
         StaleSnapshotRetry::new(session, &frame, Arc::clone(&prepared.statement), values)
             .guard(stream),
     ))
+}
+
+/// Starts a query that calls routines. If it is a transaction of its own and loses a conflict at its commit, it runs again.
+async fn run_calling(
+    session: &mut Session,
+    mut frame: Frame,
+    mut plan: Arc<QueryPlan>,
+    query: &Ast,
+    values: &[ScalarValue],
+) -> Result<SendableRecordBatchStream, Error> {
+    let mut attempts = 0;
+    while frame.link.needs_session() {
+        let statement = session.begin_calling_statement();
+        let rows = start_query(session, &frame, &plan).await;
+        if rows.is_err() {
+            return statement.end(session, rows).await;
+        }
+        if let Some(rows) = statement.end_attempt(session, rows, &mut attempts).await? {
+            return Ok(rows);
+        }
+        frame = session.frame().await?;
+        plan = plan_query(&frame, query, values).await?;
+    }
+    start_query(session, &frame, &plan).await
 }
 
 /// Plans a query with the local catalog while the read barrier is under way, and again if the barrier shows that this
@@ -144,7 +183,10 @@ async fn plan_beside_barrier(
         tokio::join!(session.frame(), planning)
     } else {
         let plan = planning.await;
-        if local.catalog_use() == CatalogUse::None {
+        // Another access node may just have created a missing function.
+        if local.catalog_use() == CatalogUse::None
+            && !plan.as_ref().is_err_and(|error| error.state.0 == "42883")
+        {
             return Ok((local, plan?));
         }
         (session.frame().await, plan)
@@ -152,7 +194,10 @@ async fn plan_beside_barrier(
     let frame = frame?;
     let is_valid = local.catalog_use() <= CatalogUse::Definitions
         && local.snapshot.image.catalog.shares_definitions(&frame.snapshot.image.catalog);
-    let plan = match is_valid || Arc::ptr_eq(&local.snapshot.image, &frame.snapshot.image) {
+    // The calls of routines belong to the frame in which they were bound.
+    let is_same =
+        Arc::ptr_eq(&local.snapshot.image, &frame.snapshot.image) && !local.link.has_calls();
+    let plan = match is_valid || is_same {
         true => plan?,
         false => plan_query(&frame, query, values).await?,
     };

@@ -23,6 +23,7 @@ use super::{
 };
 use crate::{
     Error, Prepared, Reply, Session, Settings, TransactionStatus,
+    admin::registry::is_administrative,
     planner::reusable_query::single_batch,
     session::{change_setting::set_one, exported_snapshots, roles::follow_authorization},
     settings::summarize_setting,
@@ -37,11 +38,14 @@ use crate::{
 pub(crate) async fn run(
     session: &mut Session,
     prepared: &Prepared,
-    values: Vec<ScalarValue>,
+    mut values: Vec<ScalarValue>,
 ) -> Result<Reply, Error> {
     let Prepared { statement, sql, .. } = prepared;
     check_access(session, statement)?;
     session.note_running(prepared);
+    if !prepared.parameter_domains.is_empty() {
+        Box::pin(prepared::apply_domains(session, prepared, &mut values)).await?;
+    }
     temporary::prepare_schema(session, statement).await?;
     if statement.properties().rights == CheckedAt::Command {
         Box::pin(role::named_relations::check_named_relations(session, statement)).await?;
@@ -81,10 +85,10 @@ pub(crate) async fn run(
         }
         Statement::Deallocate(Some(name)) => prepared::deallocate(session, name)?,
         Statement::Deallocate(None) => session.named.clear(),
-        Statement::Analyze | Statement::Vacuum => {
-            session.engine.waits.statistics.row_counts.end_pauses()
+        Statement::Analyze(tables) | Statement::Vacuum(Some(tables)) => {
+            Box::pin(session.analyze(tables)).await?
         }
-        Statement::Unlisten => {}
+        Statement::Unlisten | Statement::Vacuum(None) => {}
         Statement::Cursor(cursor) => {
             return Box::pin(query::cursor::run(session, cursor, prepared, values)).await;
         }
@@ -96,10 +100,18 @@ pub(crate) async fn run(
         }
         Statement::CopyFrom(copy) => return Box::pin(copy::from::begin(session, copy, sql)).await,
         Statement::CopyTo(copy) => return Box::pin(copy::to::run(session, copy)).await,
+        Statement::Call(function) if !is_administrative(&function.name) => {
+            return Box::pin(query::user_call::run(session, function, prepared, &values)).await;
+        }
+        Statement::Do(block) => Box::pin(query::user_call::run_block(session, block)).await?,
+        Statement::Routine(statement) => Box::pin(ddl::routines::run(session, statement)).await?,
         Statement::Call(function) => {
             Box::pin(query::run_procedure(session, function, &values)).await?
         }
-        Statement::Role(statement) => Box::pin(role::run(session, statement)).await?,
+        Statement::Role(statement) => {
+            Box::pin(role::run(session, statement)).await?;
+            role::log_change(session, sql);
+        }
         Statement::Database(statement) => Box::pin(database::run(session, statement)).await?,
         Statement::Object(object) => Box::pin(ddl::objects::run(session, object)).await?,
         Statement::CreateTable(create) => Box::pin(create_table::run(session, create)).await?,
@@ -147,6 +159,7 @@ fn check_access(session: &Session, statement: &Statement) -> Result<(), Error> {
 }
 
 fn reset(session: &mut Session, name: &str) -> Result<(), Error> {
+    session.check_role_change(name)?;
     session.settings.reset(name)?;
     follow_authorization(&mut session.settings, name, SettingScope::Session)
 }

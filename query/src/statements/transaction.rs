@@ -136,12 +136,20 @@ impl AtomicStatement {
     /// Opens an implicit block if the statement `has_parts` and no block is open. If the statement is cancelled, the server
     /// rolls it back like that of several statements.
     pub(crate) fn begin(session: &mut Session, has_parts: bool) -> Self {
-        let has_own_block = has_parts && session.block.status() == TransactionStatus::Idle;
+        let has_own_block = has_parts
+            && session.block.status() == TransactionStatus::Idle
+            && session.routines.scope.is_none();
         if has_own_block {
             session.settings.begin();
             session.block.begin_implicit();
         }
         Self { has_own_block }
+    }
+
+    /// Takes over the block that a statement has opened for its triggers or functions, if any. `before` is the status at its start.
+    pub(crate) fn opened_since(session: &Session, before: TransactionStatus) -> Option<Self> {
+        (before == TransactionStatus::Idle && session.block.is_implicit())
+            .then_some(Self { has_own_block: true })
     }
 
     /// Like [`Self::end`], but returns `None` if the statement has lost a conflict, has left no trace, and should run again.
@@ -192,11 +200,16 @@ pub(crate) async fn rollback(session: &mut Session) {
 /// Runs SAVEPOINT.
 pub(crate) async fn savepoint(session: &mut Session, name: &Ident) -> Result<(), Error> {
     in_block(session, "SAVEPOINT")?;
+    save(session, fold(name)).await
+}
+
+/// Sets a savepoint in any kind of block.
+pub(super) async fn save(session: &mut Session, name: String) -> Result<(), Error> {
     let mark = match session.block.writer_mut() {
         Some(writer) => Some(writer.mark().await?),
         None => None,
     };
-    session.block.save(fold(name), mark, &session.settings, &session.engine);
+    session.block.save(name, mark, &session.settings, &session.engine);
     Ok(())
 }
 
@@ -211,8 +224,13 @@ pub(crate) fn release(session: &mut Session, name: &Ident) -> Result<(), Error> 
 /// Runs ROLLBACK TO SAVEPOINT.
 pub(crate) async fn rollback_to(session: &mut Session, name: &Ident) -> Result<(), Error> {
     in_block(session, "ROLLBACK TO SAVEPOINT")?;
+    go_back(session, &fold(name)).await
+}
+
+/// Undoes all since a savepoint, in any kind of block.
+pub(super) async fn go_back(session: &mut Session, name: &str) -> Result<(), Error> {
     let Back { settings, ddl, rewritten, discarded } =
-        session.block.go_back(&fold(name), &session.engine)?;
+        session.block.go_back(name, &session.engine)?;
     session.settings = settings;
     session.cursors.roll_back_to(session.block.savepoint_count());
     session.locks.roll_back_to(session.block.savepoint_count());

@@ -36,7 +36,8 @@ pub(crate) fn is_internal(error: &tokio_postgres::error::DbError) -> bool {
     error.code().code() == "XX000" || error.message() == PLANNER_FAILED
 }
 
-/// Splits a script into statements, without comments before them. A statement ends with a semicolon at the end of a line.
+/// Splits a script into statements, without comments before them. A statement ends with a semicolon at the end of a line,
+/// outside of `$$`.
 pub(crate) fn statements(script: &str) -> Vec<String> {
     let mut all = Vec::new();
     let mut current = String::new();
@@ -45,7 +46,7 @@ pub(crate) fn statements(script: &str) -> Vec<String> {
             continue;
         }
         current.push_str(line);
-        if line.ends_with(';') {
+        if line.ends_with(';') && current.matches("$$").count().is_multiple_of(2) {
             all.push(std::mem::take(&mut current));
         } else {
             current.push('\n');

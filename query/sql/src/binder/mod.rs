@@ -10,6 +10,7 @@
 //! | `tree`, `visit`, `schema` | the result, walkers over it, and the tables that a session provides |
 //! | `operand`, `names`, `similar_names`, `scope`, `query_level`, `catalog_star` | places and names |
 //! | `expression/` | expressions, operators, casts, calls |
+//! | `routine` | calls of users' functions, and their bodies in SQL |
 //! | `query/` | queries and their clauses |
 //! | `change`, `statement/`, `rows_table` | statements that change rows; checks and generated columns |
 
@@ -22,6 +23,7 @@ mod prune;
 mod query;
 mod query_level;
 mod refused_functions;
+pub mod routine;
 mod rows_table;
 pub mod schema;
 mod scope;
@@ -43,6 +45,7 @@ pub use catalog_star::match_catalog_columns;
 pub use change::{Assignment, ChangeScope, ValuePlace};
 use datafusion::logical_expr::Volatility;
 pub use expression::enums::label_results;
+pub use expression::variables::{StatementVariables, VariableShape};
 pub use refused_functions::{REFUSED_FUNCTIONS, refuse_timescale_function};
 pub use rows_table::RowsTable;
 use sqlparser::{ast::Query, tokenizer::Location};
@@ -118,6 +121,8 @@ struct ColumnFacts {
     is_hidden_ordinality: bool,
     /// Column of a table or view whose values it has.
     source: Option<ColumnSource>,
+    /// Its declared type, if that is a domain or an array of one.
+    domain: Option<PgType>,
 }
 
 /// Binds the parts of one statement. After an error, it must not be used any more.
@@ -154,6 +159,7 @@ pub struct Binder<'a> {
     temporal_literals: Option<RefCell<Vec<TemporalLiteral>>>,
     /// True if a literal was read whose value may depend on the clock.
     reads_clock: Cell<bool>,
+    routines: routine::RoutineState,
     depth: usize,
 }
 
@@ -186,6 +192,7 @@ impl<'a> Binder<'a> {
             enclosing_view: None,
             temporal_literals: None,
             reads_clock: Cell::new(false),
+            routines: routine::RoutineState::default(),
             depth: 0,
         }
     }
@@ -257,7 +264,9 @@ impl<'a> Binder<'a> {
     /// Records that these columns are those of a table or view, in its order.
     fn note_sources(&mut self, schema: &str, name: &str, columns: impl Iterator<Item = ColumnId>) {
         let relation = self.schema.relation_oid(schema, name);
+        let mut domains = self.schema.column_domains(schema, name).into_iter();
         for (id, number) in columns.zip(1..=i16::MAX) {
+            self.facts_mut(id).domain = domains.next().flatten();
             self.facts_mut(id).source = relation.map(|relation| ColumnSource { relation, number });
         }
     }

@@ -53,6 +53,11 @@ impl BindError {
         if self.place.is_some() { self } else { Self::new(start, self.error) }
     }
 
+    /// Returns true if no table or column has the name.
+    pub(super) fn is_unknown_name(&self) -> bool {
+        matches!(self.error.state.0, "42703" | "42P01" | "42P10")
+    }
+
     /// Removes the place, which belongs to another text.
     pub(super) fn without_place(self) -> Self {
         Self { place: None, ..self }
@@ -64,6 +69,10 @@ impl BindError {
             (format!("function {function}("), format!("function pg_catalog.{function}("));
         self.error.message = self.error.message.replace(&short, &full);
         self
+    }
+
+    pub(super) const fn state(&self) -> &'static str {
+        self.error.state.0
     }
 
     /// Adds a detail.

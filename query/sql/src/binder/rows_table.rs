@@ -1,6 +1,9 @@
 //! Rows that a statement computes while it runs, as a table for its queries.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, Mutex, PoisonError},
+};
 
 use arrow::{
     array::{ArrayRef, RecordBatch, RecordBatchOptions},
@@ -9,20 +12,29 @@ use arrow::{
 };
 use async_trait::async_trait;
 use datafusion::{
-    catalog::{Session, TableProvider},
+    catalog::{Session, TableProvider, streaming::StreamingTable},
     datasource::{MemTable, provider_as_source},
     logical_expr::{Expr, TableType},
-    physical_plan::ExecutionPlan,
+    physical_plan::{ExecutionPlan, streaming::PartitionStream},
 };
 
-use super::schema::TableDefinition;
+use super::{
+    schema::TableDefinition,
+    tree::{BoundQuery, Relation, TableScan},
+};
 use crate::Error;
 
 /// Table whose rows are known only when the queries that read it are planned.
 #[derive(Debug)]
 pub struct RowsTable {
     schema: SchemaRef,
-    rows: Mutex<Vec<RecordBatch>>,
+    rows: Mutex<ComputedRows>,
+}
+
+#[derive(Clone, Debug)]
+enum ComputedRows {
+    Batches(Vec<RecordBatch>),
+    Source(Arc<dyn PartitionStream>),
 }
 
 impl RowsTable {
@@ -30,7 +42,21 @@ impl RowsTable {
     pub(super) fn new(types: impl IntoIterator<Item = DataType>) -> Arc<Self> {
         let field = |(at, data_type)| Field::new(format!("v{at}"), data_type, true);
         let fields: Vec<Field> = types.into_iter().enumerate().map(field).collect();
-        Arc::new(Self { schema: Arc::new(Schema::new(fields)), rows: Mutex::default() })
+        Arc::new(Self {
+            schema: Arc::new(Schema::new(fields)),
+            rows: Mutex::new(ComputedRows::Batches(Vec::new())),
+        })
+    }
+
+    /// Lets a query read a new table instead of computing its result, which has these columns.
+    pub fn in_place_of(query: &mut BoundQuery, result: &Schema) -> Arc<Self> {
+        let table = Self::new(result.fields().iter().map(|field| field.data_type().clone()));
+        let mut seen = BTreeSet::new();
+        let columns =
+            query.output.iter().map(|column| column.id).zip(0..).filter(|(id, _)| seen.insert(*id));
+        query.relation =
+            Relation::Table(TableScan { table: table.definition(), columns: columns.collect() });
+        table
     }
 
     /// Returns the table for scans. It has no columns with names.
@@ -47,17 +73,30 @@ impl RowsTable {
 
     /// Replaces the rows. Queries that are planned from now on read them. The names of the columns do not matter.
     pub fn set_rows(&self, rows: &[RecordBatch]) -> Result<(), Error> {
-        let own = |batch: &RecordBatch| {
-            let columns = batch.columns().iter().zip(self.schema.fields());
-            let columns = columns.map(|(array, field)| in_type(array, field.data_type()));
-            let columns = columns.collect::<Result<Vec<_>, _>>()?;
-            let options = RecordBatchOptions::new().with_row_count(Some(batch.num_rows()));
-            let schema = Arc::clone(&self.schema);
-            Ok(RecordBatch::try_new_with_options(schema, columns, &options)?)
-        };
-        let rows = rows.iter().map(own).collect::<Result<Vec<_>, Error>>()?;
+        let rows = rows.iter().map(|batch| Self::convert_rows(&self.schema, batch));
+        let rows = ComputedRows::Batches(rows.collect::<Result<_, _>>()?);
         *self.rows.lock().unwrap_or_else(PoisonError::into_inner) = rows;
         Ok(())
+    }
+
+    /// Like [`Self::set_rows`], for rows that each scan reads anew. They must have the [columns](Self::columns) of the table.
+    pub fn set_source(&self, source: Arc<dyn PartitionStream>) {
+        *self.rows.lock().unwrap_or_else(PoisonError::into_inner) = ComputedRows::Source(source);
+    }
+
+    /// Returns the columns as scans return them.
+    #[must_use]
+    pub fn columns(&self) -> SchemaRef {
+        Arc::clone(&self.schema)
+    }
+
+    /// Gives the first columns of a batch the names and types of a table's [columns](Self::columns).
+    pub fn convert_rows(schema: &SchemaRef, batch: &RecordBatch) -> Result<RecordBatch, Error> {
+        let columns = batch.columns().iter().zip(schema.fields());
+        let columns = columns.map(|(array, field)| in_type(array, field.data_type()));
+        let columns = columns.collect::<Result<Vec<_>, _>>()?;
+        let options = RecordBatchOptions::new().with_row_count(Some(batch.num_rows()));
+        Ok(RecordBatch::try_new_with_options(Arc::clone(schema), columns, &options)?)
     }
 }
 
@@ -87,7 +126,12 @@ impl TableProvider for RowsTable {
         limit: Option<usize>,
     ) -> datafusion::error::Result<Arc<dyn ExecutionPlan>> {
         let rows = self.rows.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let memory = MemTable::try_new(Arc::clone(&self.schema), vec![rows])?;
-        memory.scan(session, projection, filters, limit).await
+        let table: Box<dyn TableProvider> = match rows {
+            ComputedRows::Batches(rows) => Box::new(MemTable::try_new(self.columns(), vec![rows])?),
+            ComputedRows::Source(rows) => {
+                Box::new(StreamingTable::try_new(self.columns(), vec![rows])?)
+            }
+        };
+        table.scan(session, projection, filters, limit).await
     }
 }

@@ -3,11 +3,15 @@
 use std::{fmt, sync::Arc};
 
 use datafusion::logical_expr::{ScalarUDF, TableSource};
-use sqlparser::ast::{Expr, Query};
+use sqlparser::ast::{Expr, Function, Query};
 
-use super::tree::{Relation, SortKey};
+use super::{
+    routine::{QueryBody, RoutineInstance, UserRoutine},
+    tree::{Relation, SortKey},
+};
 use crate::{
     Error,
+    functions::io::domain_check::ConstraintNames,
     pg_types::{catalog::enums::EnumDefinition, pg_type::PgType},
 };
 
@@ -80,6 +84,31 @@ pub trait Schema {
         None
     }
 
+    /// Returns the type and the value of a call such as `level('info')`, if a user's type has that name and no function has.
+    fn cast_of_call<'c>(&self, _call: &'c Function) -> Option<(PgType, &'c Expr)> {
+        None
+    }
+
+    /// Returns true if a table or a view has this name, and so a row type in PostgreSQL.
+    fn has_row_type(&self, _schema: Option<&str>, _name: &str) -> bool {
+        false
+    }
+
+    /// Returns the type of the values of a declared type, which differs for a domain and for arrays of one.
+    fn base_type(&self, declared: PgType) -> PgType {
+        declared
+    }
+
+    /// Returns the constraints of a domain, also for arrays of it; `None` for other types.
+    fn domain_rules(&self, _declared: PgType) -> Result<Option<DomainRules>, Error> {
+        Ok(None)
+    }
+
+    /// Returns the domain of each column of a relation; the list may be empty if none has one.
+    fn column_domains(&self, _schema: &str, _name: &str) -> Vec<Option<PgType>> {
+        Vec::new()
+    }
+
     /// Returns the definition of an enum, also for arrays of it.
     fn enum_definition(&self, _pg_type: PgType) -> Option<EnumDefinition> {
         None
@@ -113,8 +142,38 @@ pub trait Schema {
         None
     }
 
+    /// Finds the routines that users have defined; without `schema`, in the order of the search path.
+    fn routines(&self, _schema: Option<&str>, _name: &str) -> Vec<UserRoutine> {
+        Vec::new()
+    }
+
+    /// Returns true if the statement comes from the catalog or the server, so that names without a schema mean built-in functions.
+    fn is_for_stored_text(&self) -> bool {
+        false
+    }
+
+    /// Refuses to call a routine. A stored text needs no right to its schema.
+    fn check_execute(&self, _routine: &UserRoutine, _is_stored: bool) -> Result<(), Error> {
+        Ok(())
+    }
+
+    /// Returns the body of a function if it is one query that may take the place of a call.
+    fn query_body(&self, _routine: &UserRoutine) -> Option<Arc<QueryBody>> {
+        None
+    }
+
+    /// Returns the function that runs the body of a routine. It returns a set as a list.
+    fn routine_function(&self, instance: &RoutineInstance) -> Result<Arc<ScalarUDF>, Error> {
+        Err(Error::unsupported(format_args!("calling {} without a session", instance.routine.name)))
+    }
+
     /// Returns the value of a system column such as `tableoid`, if all rows of the table have the same one.
     fn system_column(&self, _schema: &str, _table: &str, _column: &str) -> Option<(u32, PgType)> {
+        None
+    }
+
+    /// Returns the variables of the routine that runs the statement.
+    fn variables(&self) -> Option<&super::StatementVariables> {
         None
     }
 
@@ -122,6 +181,17 @@ pub trait Schema {
     fn similar_table(&self, _name: &str) -> Option<String> {
         None
     }
+}
+
+/// The constraints of a domain and of the domains below it.
+#[derive(Clone, Debug)]
+pub struct DomainRules {
+    /// The type below them, which may be an array of another domain.
+    pub base: PgType,
+    /// Conditions on `VALUE`, in the order in which they are reported.
+    pub conditions: Vec<Expr>,
+    /// Their names.
+    pub names: ConstraintNames,
 }
 
 /// A unique key, over the current names of its table's columns.

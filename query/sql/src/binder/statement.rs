@@ -19,6 +19,7 @@ mod locking_query;
 mod merge;
 mod returning;
 pub(super) mod row_rules;
+mod trigger_value;
 mod update_delete;
 
 use std::{collections::BTreeSet, sync::Arc};
@@ -156,7 +157,7 @@ pub(super) struct StepRows {
 }
 
 impl Binder<'_> {
-    fn bind_statement(&mut self, statement: &Statement) -> Bound<(Vec<Step>, Part)> {
+    pub(super) fn bind_statement(&mut self, statement: &Statement) -> Bound<(Vec<Step>, Part)> {
         self.with.allows_locks = true;
         let mut body = match statement {
             Statement::Query(query) => {
@@ -292,6 +293,16 @@ impl Binder<'_> {
 }
 
 impl Part {
+    /// Returns the query for the rows that a change writes or deletes.
+    pub fn source_mut(&mut self) -> Option<&mut BoundQuery> {
+        let Self::Change(change) = self else { return None };
+        match &mut change.action {
+            Action::Insert(insertion) => insertion.rows.as_mut(),
+            Action::Update(rows) | Action::Delete(rows) => Some(&mut rows.query),
+            Action::Merge(rows) => Some(&mut rows.query),
+        }
+    }
+
     /// Returns the queries of the part.
     fn queries_mut(&mut self) -> Vec<&mut BoundQuery> {
         let change = match self {

@@ -20,11 +20,14 @@ use super::{
 use crate::{
     Error,
     binder::tree::{ColumnId, Scalar, ScalarKind, SessionValue, TableScan},
+    functions::io::domain_check::{DOMAIN_EACH, DOMAIN_VALUE},
     pg_types::{catalog::catalog, pg_type::PgType, text_output::TextStyle},
 };
 
 /// Functions of values without a fixed size whose time is proportional to that size.
-const LINEAR_FUNCTIONS: [&str; 8] = [
+const LINEAR_FUNCTIONS: [&str; 10] = [
+    "domain label",
+    "domain_check",
     "textcat",
     "textanycat",
     "anytextcat",
@@ -34,6 +37,12 @@ const LINEAR_FUNCTIONS: [&str; 8] = [
     "numeric_uminus",
     "gen_random_uuid",
 ];
+
+/// Further functions that routines often use, and that take less time for one row than waking another thread.
+const QUICK_FOR_ONE_ROW: &str = "\
+    abs array_append array_cat array_length array_lower array_upper btrim cardinality concat date_part extract format \
+    json_object_field json_object_field_text jsonb_object_field jsonb_object_field_text left numeric_add numeric_div \
+    numeric_mul numeric_sub quote_ident quote_literal right round substr to_char";
 
 /// An expression without subqueries and without functions of a session.
 #[derive(Debug)]
@@ -70,6 +79,47 @@ impl OpenExpression {
         if scalar.any(&mut needs_plan) {
             return Ok(None);
         }
+        Self::plan(scalar, style, options, &|inputs, scalar| inputs.replace_in(scalar, scan))
+            .map(Some)
+    }
+
+    /// Plans an expression of a routine, which runs for one row. It may have records and functions of a session, but neither
+    /// subqueries nor sets.
+    pub fn for_routine(
+        scalar: &Scalar,
+        style: TextStyle,
+        options: Arc<ConfigOptions>,
+    ) -> Result<Self, Error> {
+        let planned =
+            Self::plan(scalar, style, options, &|inputs, scalar| inputs.replace_in(scalar, None))?;
+        let may_take_long = scalar.any(&mut |part| match &part.kind {
+            ScalarKind::External(..) => true,
+            ScalarKind::Call(procedure, _) => {
+                may_take_long(part)
+                    && !QUICK_FOR_ONE_ROW.split_whitespace().any(|name| name == procedure.name)
+            }
+            _ => false,
+        });
+        Ok(Self { may_take_long, ..planned })
+    }
+
+    /// Plans the check of a domain. Its last input is the value, which has this type.
+    pub(super) fn of_domain_check(
+        check: &Scalar,
+        value: &DataType,
+        style: TextStyle,
+    ) -> Result<Self, Error> {
+        Self::plan(check, style, Arc::default(), &|inputs, check| {
+            replace_domain_value(check, inputs.add(ExpressionInput::Column(0), value.clone()));
+        })
+    }
+
+    fn plan(
+        scalar: &Scalar,
+        style: TextStyle,
+        options: Arc<ConfigOptions>,
+        replace_inputs: &dyn Fn(&mut InputColumns, &mut Scalar),
+    ) -> Result<Self, Error> {
         let environment =
             Environment { parameters: Vec::new(), transaction_start: 0, statement_start: 0, style };
         let mut lowering = Lowering::new(&environment, Strictness::Strict);
@@ -77,18 +127,18 @@ impl OpenExpression {
         lowering.calls.now = inputs.add_clock(SessionValue::TransactionStart);
         lowering.statement_start = inputs.add_clock(SessionValue::StatementStart);
         let mut scalar = scalar.clone();
-        inputs.replace_in(&mut scalar, scan);
+        replace_inputs(&mut inputs, &mut scalar);
         let rows = inputs.to_rows()?;
         let expr = lowering.expression(&rows, &scalar, &Domain::none())?;
         let expr = simplify(expr, rows.plan, options)?;
         let used = expr.column_refs();
         inputs.0.retain(|(_, field)| used.contains(&Column::new_unqualified(field.name())));
-        Ok(Some(Self {
+        Ok(Self {
             schema: inputs.to_schema()?,
             inputs: inputs.0.iter().map(|(input, _)| *input).collect(),
             may_take_long: scalar.any(&mut may_take_long),
             expr,
-        }))
+        })
     }
 }
 
@@ -140,6 +190,19 @@ impl InputColumns {
         let ids = (0..self.0.len() as u32).map(ColumnId);
         let columns: BTreeMap<_, _> = ids.map(|id| (id, column_of(id))).collect();
         Ok(Rows::new(LogicalPlan::EmptyRelation(source), columns))
+    }
+}
+
+fn replace_domain_value(scalar: &mut Scalar, id: ColumnId) {
+    match &mut scalar.kind {
+        ScalarKind::Call(procedure, _) if procedure.oid == DOMAIN_VALUE.oid => {
+            scalar.kind = ScalarKind::Column(id)
+        }
+        // An inner check has a value of its own.
+        ScalarKind::Call(procedure, arguments) if procedure.oid == DOMAIN_EACH.oid => {
+            arguments.iter_mut().take(1).for_each(|value| replace_domain_value(value, id))
+        }
+        _ => scalar.each_operand_mut(&mut |operand| replace_domain_value(operand, id)),
     }
 }
 

@@ -1,4 +1,5 @@
 //! Arranges a bound query so that it calls the functions of advisory locks for exactly the rows that need it, in their order.
+//! Routines with [effects](CallEffects) count as such functions.
 //!
 //! Operators work on batches, and the optimizer moves conditions and drops unused columns. Either would take other locks than the
 //! client expects. So the calls move above all other conditions, the sort, and a limit that nothing passes:
@@ -23,6 +24,7 @@ use std::{
 
 use arrow::{
     array::{ArrayRef, AsArray as _, BooleanArray},
+    compute::{is_not_null, kernels::zip::zip},
     datatypes::{DataType, Int64Type},
 };
 use datafusion::common::ScalarValue;
@@ -30,10 +32,11 @@ use hypertide_sql::{
     binder::tree::{
         ColumnId, Comparison, Limit, Relation, Scalar, ScalarKind, SharedRelation, SubqueryKind,
     },
-    pg_types::pg_type::PgType,
+    functions::io::relabeled,
+    pg_types::{catalog::catalog, pg_type::PgType},
 };
 
-use super::{ApplyToBatch, CatalogFunction, FunctionBody};
+use super::{ApplyToBatch, CallEffects, CatalogFunction, FunctionBody, effects_of_call};
 use crate::Error;
 
 /// Returns true for the name of a function that takes or releases advisory locks.
@@ -54,14 +57,42 @@ pub(crate) fn calls_locks(relation: &Relation) -> bool {
 
 /// Arranges the calls of a query, whose plan may then run once. Refuses calls that would run twice, or lock rows beyond a LIMIT.
 pub(crate) fn arrange_calls(relation: &mut Relation) -> Result<(), Error> {
+    let certain = certain_call(relation);
     let mut arranger = CallArranger::default();
     arranger.arrange(relation, false);
-    match arranger.locks_too_much {
-        false => Ok(()),
-        true => Err(Error::unsupported("an advisory lock function in this place").with_hint(
+    match certain.filter(|_| arranger.locks_too_much) {
+        None => Ok(()),
+        Some(what) => Err(Error::unsupported(format_args!("{what} in this place")).with_hint(
             "It would be called too often. Make the call a whole column or condition of the query that has the LIMIT, if any.",
         )),
     }
+}
+
+/// Describes a function in the relation that certainly has effects.
+fn certain_call(relation: &Relation) -> Option<String> {
+    let mut found = if let Relation::Shared { definition, .. } = relation {
+        certain_call(&definition.relation)
+    } else {
+        None
+    };
+    relation.each_scalar(&mut |scalar| {
+        scalar.any(&mut |part| {
+            if let ScalarKind::External(function, _) = &part.kind
+                && effects_of_call(function) == CallEffects::Certain
+            {
+                found = Some(match function.name() {
+                    name if is_lock_function(name) => "an advisory lock function".to_owned(),
+                    name => format!("function {name}, which changes something,"),
+                });
+            }
+            found.is_some()
+        });
+        scalar.each_subquery(&mut |subquery| {
+            found = found.take().or_else(|| certain_call(&subquery.relation))
+        });
+    });
+    relation.each_input(&mut |input| found = found.take().or_else(|| certain_call(input)));
+    found
 }
 
 #[derive(Default)]
@@ -77,6 +108,19 @@ enum LateStep {
     Condition(Scalar),
 }
 
+impl LateStep {
+    fn has_subquery(&self) -> bool {
+        let mut found = false;
+        match self {
+            Self::Columns(add) => {
+                add.iter().for_each(|(_, value)| value.each_subquery(&mut |_| found = true))
+            }
+            Self::Condition(condition) => condition.each_subquery(&mut |_| found = true),
+        }
+        found
+    }
+}
+
 impl CallArranger {
     /// `is_cut` is true if a LIMIT further up may drop rows of the relation.
     fn arrange(&mut self, relation: &mut Relation, mut is_cut: bool) {
@@ -89,7 +133,9 @@ impl CallArranger {
             Relation::Aggregate(_) => is_cut = false,
             _ => {}
         }
-        let has_surplus_rows = is_cut && !is_single_row(relation);
+        let called_rows =
+            if let Relation::Expand(expand) = &*relation { &expand.input } else { &*relation };
+        let has_surplus_rows = is_cut && !is_single_row(called_rows);
         relation.each_scalar_mut(&mut |scalar| {
             self.locks_too_much |= has_surplus_rows && locks_for_each_row(scalar);
             self.arrange_scalar(scalar);
@@ -162,6 +208,9 @@ impl CallArranger {
                 LateStep::Condition(condition) => self.arrange_scalar(condition),
             }
         }
+        // A subquery becomes a join, which keeps no order.
+        let order =
+            if steps.iter().any(LateStep::has_subquery) { limit.order.clone() } else { Vec::new() };
         if let Some(last) = steps.iter().rposition(|step| matches!(step, LateStep::Condition(_))) {
             let mut deciding: Vec<_> = steps.drain(..=last).collect();
             self.locks_too_much |= is_limited && stop_at_limit(&mut deciding, &limit).is_none();
@@ -170,6 +219,9 @@ impl CallArranger {
             limit.input = deciding.into_iter().fold(barrier(sorted), add_step);
         }
         *relation = steps.into_iter().fold(barrier(limit), add_step);
+        if !order.is_empty() {
+            *relation = barrier(Limit { order, ..unlimited(replace(relation, Relation::OneRow)) });
+        }
         true
     }
 }
@@ -267,7 +319,7 @@ fn until_enough(apply: ApplyToBatch) -> ApplyToBatch {
     })
 }
 
-/// Writes CASE and a boolean COALESCE as `CASE value WHEN …`. The optimizer repeats the operands of the other forms.
+/// Writes CASE and COALESCE as `CASE value WHEN …`. The optimizer repeats the operands of the other forms.
 fn as_switch(choice: &Scalar) -> Option<ScalarKind> {
     let boolean = |kind| Scalar { kind, pg_type: PgType::BOOL };
     let constant = |value: bool| boolean(ScalarKind::Constant(value.into()));
@@ -286,8 +338,48 @@ fn as_switch(choice: &Scalar) -> Option<ScalarKind> {
                     .then(|| Box::new(boolean(ScalarKind::Coalesce(rest.to_vec())))),
             })
         }
+        ScalarKind::Coalesce(values) => {
+            let (first, rest) = values.split_first()?;
+            let rest = match rest {
+                [] => return Some(first.kind.clone()),
+                [last] => last.clone(),
+                _ => Scalar { kind: ScalarKind::Coalesce(rest.to_vec()), pg_type: choice.pg_type },
+            };
+            if locks_for_each_row(first) {
+                return (!locks_for_each_row(&rest) && choice.pg_type != PgType::RECORD)
+                    .then(|| first_not_null(first.clone(), rest, choice.pg_type));
+            }
+            let is_plain = !first.any(&mut |part| matches!(part.kind, ScalarKind::Subquery(_)));
+            Some(match is_plain {
+                true => ScalarKind::Switch {
+                    value: Box::new(boolean(ScalarKind::IsNull(Box::new(first.clone())))),
+                    branches: vec![(constant(true), rest)],
+                    otherwise: Some(Box::new(first.clone())),
+                },
+                // A subquery cannot be copied, and the optimizer does not repeat the last operand.
+                false => ScalarKind::Coalesce(vec![first.clone(), rest]),
+            })
+        }
         _ => None,
     }
+}
+
+/// Returns a COALESCE that computes both operands once.
+fn first_not_null(first: Scalar, second: Scalar, pg_type: PgType) -> ScalarKind {
+    let data_type = catalog().arrow_type(pg_type);
+    let result = data_type.clone();
+    let apply: ApplyToBatch = Arc::new(move |arguments, _| {
+        let [first, second] = arguments else { unreachable!("it has two operands") };
+        Ok(zip(
+            &is_not_null(first)?,
+            &relabeled(first, &data_type)?,
+            &relabeled(second, &data_type)?,
+        )?)
+    });
+    ScalarKind::External(
+        Arc::new(CatalogFunction::volatile_udf("first_not_null", result, apply)),
+        vec![first, second],
+    )
 }
 
 /// Returns the `x` of `x = true` and `x IS TRUE`, or else the condition itself.
@@ -308,7 +400,7 @@ fn is_late(scalar: &Scalar, late: &BTreeSet<ColumnId>) -> bool {
 
 /// Returns true if an expression calls a lock function itself or in a correlated subquery.
 fn locks_for_each_row(scalar: &Scalar) -> bool {
-    let is_call = |part: &Scalar| matches!(&part.kind, ScalarKind::External(function, _) if is_lock_function(function.name()));
+    let is_call = |part: &Scalar| matches!(&part.kind, ScalarKind::External(function, _) if effects_of_call(function) != CallEffects::None);
     let mut found = is_call(scalar);
     if let ScalarKind::Subquery(subquery) = &scalar.kind {
         found = !subquery.relation.outer_columns().is_empty()

@@ -20,7 +20,10 @@ use tokio::{
 };
 
 use super::{client_encoding::append_message, connection::Stop};
-use crate::{Error, Notice, Prepared, SqlState, TransactionStatus, metrics};
+use crate::{
+    Error, Notice, Prepared, SqlState, TransactionStatus, metrics,
+    session::routines::notice_queue::NoticeQueue,
+};
 
 /// Buffer size at which the buffer is sent.
 const FLUSH_BYTES: usize = 64 << 10;
@@ -28,6 +31,8 @@ const FLUSH_BYTES: usize = 64 << 10;
 const PIPELINE_FLUSH_BYTES: usize = 2 << 10;
 /// A client that accepts no data for this long is disconnected.
 const STALL_MAX: Duration = Duration::from_secs(300);
+/// Time for which the notices of a running routine are collected.
+const NOTICE_DELAY: Duration = Duration::from_millis(20);
 /// Time limit for the end of a connection.
 const CLOSE_MAX: Duration = Duration::from_secs(1);
 /// Greatest length of a field in an error or notice; pgwire limits the whole message.
@@ -127,7 +132,10 @@ impl Writer {
         fields.extend(error.context.as_deref().map(|text| field(b'W', text)));
         if let Some(object) = &error.object {
             fields.extend(object.schema.as_deref().map(|name| field(b's', name)));
-            fields.push(field(b't', &object.table));
+            fields.push(match &object.domain {
+                Some(name) => field(b'd', name),
+                None => field(b't', &object.table),
+            });
             fields.extend(object.column.as_deref().map(|name| field(b'c', name)));
             fields.extend(object.constraint.as_deref().map(|name| field(b'n', name)));
         }
@@ -149,6 +157,31 @@ impl Writer {
         fields.extend(notice.detail.as_deref().map(|text| field(b'D', text)));
         fields.extend(notice.hint.as_deref().map(|text| field(b'H', text)));
         self.put(&Message::NoticeResponse(NoticeResponse::new(fields)))
+    }
+
+    /// Waits for a statement, and meanwhile sends the notices of its routines.
+    pub(super) async fn forward_notices<T>(
+        &mut self,
+        notices: &NoticeQueue,
+        statement: impl Future<Output = T>,
+    ) -> T {
+        let forwarding = async {
+            loop {
+                notices.added.notified().await;
+                // Those of a short statement share a packet with its result.
+                tokio::time::sleep(NOTICE_DELAY).await;
+                let buffered = notices.take().iter().try_for_each(|notice| self.notice(notice));
+                if buffered.is_err() || self.flush().await.is_err() {
+                    // The reply meets the same error.
+                    return std::future::pending().await;
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            done = statement => done,
+            never = forwarding => never,
+        }
     }
 
     /// Buffers ParameterStatus with the value of a setting.

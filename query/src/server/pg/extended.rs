@@ -194,7 +194,9 @@ impl Connection {
     ) -> Result<Reply, Fault> {
         let executed = self.session.executed_statement(statement);
         self.session.is_fetched_in_parts = in_parts && matches!(executed, Statement::Query(_));
-        let executing = self.session.execute(statement, values);
+        let routines = Arc::clone(&self.session.routines.shared);
+        let executing =
+            self.writer.forward_notices(&routines.notices, self.session.execute(statement, values));
         let reply = self.watch.over(&mut self.reader, executing).await;
         self.session.is_fetched_in_parts = false;
         Ok(reply??)

@@ -1,5 +1,7 @@
 //! Simple query protocol: a text with any number of statements; results are in text format.
 
+use std::sync::Arc;
+
 use hypertide_sql::parser::Statement;
 use pgwire::messages::{PgWireBackendMessage as Message, response::EmptyQueryResponse};
 
@@ -78,7 +80,10 @@ impl Connection {
         if let Statement::Cursor(statement) = &*prepared.statement {
             Box::pin(self.share_portal(statement)).await?;
         }
-        let executing = self.session.execute(&prepared, Vec::new());
+        let routines = Arc::clone(&self.session.routines.shared);
+        let executing = self
+            .writer
+            .forward_notices(&routines.notices, self.session.execute(&prepared, Vec::new()));
         let reply = self.watch.over(&mut self.reader, executing).await??;
         self.notices()?;
         match reply {

@@ -1,6 +1,9 @@
 //! The choice of a statement's snapshot.
 
-use std::{sync::Arc, time::Instant};
+use std::{
+    sync::{Arc, OnceLock},
+    time::Instant,
+};
 
 use hypertide_meta::Image;
 
@@ -11,6 +14,9 @@ use crate::{
 impl Session {
     /// Returns the snapshot for a statement that begins now, as fresh as `hypertide.read_consistency` demands.
     pub(crate) async fn snapshot(&mut self) -> Result<Snapshot, Error> {
+        if let Some(fixed) = self.routine_snapshot().and_then(OnceLock::get) {
+            return Ok(fixed.clone());
+        }
         let deadline = self.commit_deadline();
         let catalog = &self.engine.catalog;
         let image = match self.settings.get("hypertide.read_consistency") {
@@ -18,7 +24,11 @@ impl Session {
             Some("session") => catalog.applied(self.last_index, deadline).await?,
             _ => catalog.barrier(deadline).await?,
         };
-        self.snapshot_with_own_rows(image).await
+        let snapshot = self.snapshot_with_own_rows(image).await?;
+        Ok(match self.routine_snapshot() {
+            Some(fixed) => fixed.get_or_init(|| snapshot).clone(),
+            None => snapshot,
+        })
     }
 
     /// Returns the newest snapshot, which statements that change rows need at every setting of
@@ -41,7 +51,8 @@ impl Session {
 
     /// Returns the snapshot that a statement has if the local catalog is current.
     pub(crate) fn local_snapshot(&mut self) -> Snapshot {
-        self.snapshot_of(self.engine.catalog.image())
+        let fixed = self.routine_snapshot().and_then(OnceLock::get).cloned();
+        fixed.unwrap_or_else(|| self.snapshot_of(self.engine.catalog.image()))
     }
 
     /// Returns a snapshot for planning from the local catalog, without a network call. A REPEATABLE READ transaction
@@ -73,7 +84,9 @@ impl Session {
 
     /// Returns true if all statements of the transaction read one snapshot (REPEATABLE READ).
     pub(crate) fn repeats_reads(&self) -> bool {
-        let isolation = match self.block.is_explicit() {
+        let is_set_by_routine =
+            self.routines.scope.is_some() && self.settings.is_set("transaction_isolation");
+        let isolation = match self.block.is_explicit() || is_set_by_routine {
             true => "transaction_isolation",
             false => "default_transaction_isolation",
         };

@@ -23,6 +23,7 @@ use crate::{
     CopyLines, CopyOut, Error, Reply, Session,
     admin::call,
     session::{Frame, plan_query, resolve_table::find},
+    statements::routines::plan_calls::start_query,
     statements::{query, stale_snapshot_retry::StaleSnapshotRetry},
     system_catalog::pg_catalog::dump,
 };
@@ -35,7 +36,8 @@ pub(crate) async fn run(session: &mut Session, copy: &Copy) -> Result<Reply, Err
         Source::Table(name, columns) => of_table(session, &frame, name, columns)?,
     };
     query::check(&ast)?;
-    let rows = plan_query::plan_query(&frame, &ast, &[]).await?.execute(&frame.ctx).await?;
+    let plan = plan_query::plan_query(&frame, &ast, &[]).await?;
+    let rows = start_query(session, &frame, &plan).await?;
     let query = Arc::new(Statement::Query(Box::new(ast)));
     let rows = match session.repeats_reads() {
         true => rows,

@@ -18,6 +18,7 @@ use crate::{
     Error, Reply, Session,
     admin::hypertables::create_hypertable::changed_table,
     session::{Frame, plan_query},
+    statements::routines::plan_calls::compute_ahead,
     statements::{change::TableChange, insert, transaction::AtomicStatement},
 };
 
@@ -35,21 +36,24 @@ pub(crate) async fn run(
         return Err(Error::unsupported("CREATE TABLE AS for a hypertable"));
     }
     // The query is bound first, since the new table could hide one that it reads.
-    let (query, _) =
+    let (mut query, _) =
         plan_query::bind_defining_query(frame, &create.query, frame.declared_parameters()).await?;
     let Some(RelationHeader { schema, name, owner }) =
         new_or_skip(session, frame, &create.name, create.if_not_exists)?
     else {
         return Ok(Reply::Done(tag.into()));
     };
-    let columns = columns_of(&query, &create.columns)?;
+    let columns = columns_of(frame, &query, &create.columns)?;
     let command = Command::CreateTable { schema, name, owner, columns, if_not_exists: false };
     let statement = AtomicStatement::begin(session, create.with_data || options.has_commands());
     let result = async {
         let (table, _) = changed_table(session.propose(command).await?)?;
         options.apply(session, &table).await?;
         match create.with_data {
-            true => fill_table(session, frame, table, query, values).await.map(Some),
+            true => {
+                compute_ahead(session, frame, &mut query, values).await?;
+                fill_table(session, frame, table, query, values).await.map(Some)
+            }
             false => Ok(None),
         }
     };
@@ -67,7 +71,11 @@ pub(super) fn refuse_write_id(session: &mut Session, statement: &str) -> Result<
 }
 
 /// Returns the columns of a table for the rows of a query. The first ones get these names.
-pub(super) fn columns_of(query: &BoundQuery, names: &[String]) -> Result<TableSchema, Error> {
+pub(super) fn columns_of(
+    frame: &Frame,
+    query: &BoundQuery,
+    names: &[String],
+) -> Result<TableSchema, Error> {
     let columns =
         column_names(&query.output, names)?.into_iter().zip(&query.output).map(|(name, column)| {
             let unsupported = || {
@@ -75,7 +83,13 @@ pub(super) fn columns_of(query: &BoundQuery, names: &[String]) -> Result<TableSc
             };
             Ok(Column::new(&name, column.pg_type.to_column().ok_or_else(unsupported)?))
         });
-    let columns = TableSchema::of(columns.collect::<Result<_, Error>>()?);
+    let mut columns = TableSchema::of(columns.collect::<Result<_, Error>>()?);
+    for (at, column) in columns.columns.iter_mut().enumerate() {
+        column.domain = query
+            .domains
+            .get(&at)
+            .and_then(|own| frame.snapshot.image.catalog.column_domain(own.oid));
+    }
     check_schema(&columns)?;
     Ok(columns)
 }
@@ -84,10 +98,12 @@ pub(super) fn columns_of(query: &BoundQuery, names: &[String]) -> Result<TableSc
 pub(super) async fn fill_table(
     session: &mut Session,
     frame: &Frame,
-    table: Table,
+    mut table: Table,
     query: BoundQuery,
     values: &[ScalarValue],
 ) -> Result<u64, Error> {
+    // The values have their domains already. An outer join may have made them NULL.
+    table.columns.columns.iter_mut().for_each(|column| column.domain = None);
     let insertion =
         Insertion { columns: (0..query.output.len()).collect(), rows: Some(query), conflict: None };
     let change = TableChange {
@@ -98,6 +114,6 @@ pub(super) async fn fill_table(
         is_changed_already: false,
     };
     let mut writer = session.take_writer()?;
-    let inserted = insert::insert(&change, &mut writer, &insertion, (None, false)).await?;
+    let inserted = insert::insert(&change, &mut writer, &insertion, (None, false), None).await?;
     session.end_write(writer, inserted.count, None).await
 }

@@ -29,6 +29,10 @@ const SESSION_NAMES: [&str; 2] = ["current_role", "current_schema"];
 impl Binder<'_> {
     /// Binds the name of a column, or of a table for its whole row.
     pub(super) fn bind_name(&mut self, names: &[Ident]) -> Bound<Operand> {
+        self.bind_column_or_variable(names, |binder| binder.bind_column_or_argument(names))
+    }
+
+    pub(in crate::binder) fn bind_scope_name(&mut self, names: &[Ident]) -> Bound<Operand> {
         let start = names.first().map_or(NOWHERE, |first| first.span.start);
         match names {
             [name] => self.bind_plain_name(name, start),
@@ -183,8 +187,10 @@ impl Binder<'_> {
 
     /// Binds `table.*` as a value.
     pub(super) fn bind_whole_row(&mut self, name: &ObjectName) -> Bound<Operand> {
-        let (table, start) = self.named_table(name)?;
-        Ok(self.whole_row(&table, start))
+        match self.named_table(name) {
+            Ok((table, start)) => Ok(self.whole_row(&table, start)),
+            Err(error) => self.record_variable(name, error),
+        }
     }
 
     /// Returns the columns that `table.*` stands for, with their names.
@@ -192,7 +198,13 @@ impl Binder<'_> {
         &mut self,
         name: &ObjectName,
     ) -> Bound<Vec<(String, Operand)>> {
-        let (table, start) = self.named_table(name)?;
+        let (table, start) = match self.named_table(name) {
+            Ok(found) => found,
+            Err(error) => {
+                let record = self.record_variable(name, error)?;
+                return self.all_fields(record);
+            }
+        };
         let column = |column: ScopeColumn| {
             let value = self.use_column(&column, start);
             (column.name, value)
@@ -267,7 +279,7 @@ impl Binder<'_> {
     }
 
     /// Returns the field of a record.
-    fn field(&mut self, record: Operand, name: &str) -> Bound<Operand> {
+    pub(in crate::binder) fn field(&mut self, record: Operand, name: &str) -> Bound<Operand> {
         let start = record.start;
         if record.pg_type() != PgType::RECORD {
             let pg_type = title(record.pg_type());
@@ -356,7 +368,7 @@ impl Binder<'_> {
                 values.first().map(|value| self.fields_of(value)).unwrap_or_default()
             }
             ScalarKind::Cast(inner, Cast::Relabel) => self.fields_of(inner),
-            _ => Vec::new(),
+            _ => self.routine_fields(scalar).unwrap_or_default(),
         }
     }
 }

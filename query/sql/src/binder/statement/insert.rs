@@ -150,6 +150,8 @@ impl Binder<'_> {
         let targets = target.assignments();
         let rows = match plain_values(source) {
             Some(values) => {
+                let expanded = self.expand_record_variables(values);
+                let values = expanded.as_ref().unwrap_or(values);
                 target.check_values(values)?;
                 if is_alone && is_literal_list(values, &targets) {
                     self.bind_parameters(values, &targets)?;

@@ -106,10 +106,7 @@ fn write_values(args: &Arguments) -> Result<ArrayRef, Error> {
 }
 
 /// Changes the Arrow type of values. Integers and OIDs keep their bits, as in PostgreSQL.
-pub(in crate::functions) fn relabeled(
-    array: &ArrayRef,
-    target: &DataType,
-) -> Result<ArrayRef, Error> {
+pub fn relabeled(array: &ArrayRef, target: &DataType) -> Result<ArrayRef, Error> {
     Ok(match (array.data_type(), target) {
         (source, target) if source == target => Arc::clone(array),
         (DataType::Int32, DataType::UInt32) => {

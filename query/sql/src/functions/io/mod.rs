@@ -4,6 +4,7 @@ pub mod array_literal;
 mod assignment;
 mod constant;
 mod conversion;
+pub mod domain_check;
 pub mod enum_labels;
 mod input;
 mod object_name;
@@ -14,8 +15,7 @@ mod value_builder;
 pub(in crate::functions) use array_literal::read_array;
 pub use assignment::{assign, convert};
 pub use constant::{read_constant, read_constants};
-pub(in crate::functions) use conversion::relabeled;
-pub use conversion::{fit, from_text, relabel, to_text};
+pub use conversion::{fit, from_text, relabel, relabeled, to_text};
 pub(in crate::functions) use input::read_column;
 pub use object_name::find_type;
 pub use object_name::{parse_type_name, type_title};
@@ -24,5 +24,10 @@ pub use value_builder::ValueBuilder;
 use super::Function;
 
 /// Tables of the family, one a file.
-pub(super) const FUNCTIONS: &[&[Function]] =
-    &[conversion::FUNCTIONS, enum_labels::FUNCTIONS, input::FUNCTIONS, object_name::FUNCTIONS];
+pub(super) const FUNCTIONS: &[&[Function]] = &[
+    conversion::FUNCTIONS,
+    domain_check::FUNCTIONS,
+    enum_labels::FUNCTIONS,
+    input::FUNCTIONS,
+    object_name::FUNCTIONS,
+];

@@ -1,0 +1,280 @@
+//! Calls of routines from plans: the function that a plan has for them, and the session that answers it.
+//!
+//! A query whose routines may write runs to its end, once, before its first row leaves the statement.
+
+use std::{
+    pin::pin,
+    sync::{Arc, Mutex},
+};
+
+use arrow::{
+    array::{ArrayRef, new_empty_array},
+    compute::concat,
+    datatypes::{DataType, Fields, SchemaRef},
+};
+use datafusion::{
+    common::ScalarValue, error::DataFusionError, execution::SendableRecordBatchStream,
+    logical_expr::ScalarUDF, physical_plan::stream::RecordBatchStreamAdapter,
+};
+use futures::{StreamExt as _, TryStreamExt as _};
+use hypertide_sql::binder::{RowsTable, tree::BoundQuery};
+use tokio::sync::{Semaphore, mpsc, oneshot};
+
+use super::{
+    entry_points::{call_for_row, compile},
+    interpreter::{ValueMemory, result_arrow_type, unknown_record},
+    routine_effects::effects_of,
+};
+use crate::{
+    Error, Session,
+    planner::{
+        catalog_function::{CallEffects, CatalogFunction, lock_calls::calls_locks},
+        query_plan::QueryPlan,
+    },
+    session::{
+        Frame,
+        kept_rows::KeptRows,
+        plan_query::plan_bound,
+        routine_code::RoutineCode,
+        routines::{
+            lock,
+            plan_link::{BoundRoutine, CallBatch, CallServer},
+            routine_scope::CallSite,
+            value::size_of_values,
+        },
+        sequences::wait_for,
+    },
+    statements::transaction::AtomicStatement,
+};
+
+/// Threads that may wait for a call within another call. The first call of each plan needs no permit, so that the recursion of
+/// some sessions does not affect the others.
+static NESTED_WAITS: Semaphore = Semaphore::const_new(512);
+/// Calls that wait for their session. Each partition of a plan has at most one.
+const WAITING_CALLS_MAX: usize = 16;
+
+/// The arguments and the error of a failed call. Each pass of the optimizer tries such a call again, and so would those of all
+/// queries within it.
+#[derive(Default)]
+struct LastFailure(Mutex<Option<(Vec<ArrayRef>, Error)>>);
+
+impl LastFailure {
+    fn or_call(
+        &self,
+        arguments: &[ArrayRef],
+        call: impl FnOnce() -> Result<ArrayRef, Error>,
+    ) -> Result<ArrayRef, Error> {
+        let known = lock(&self.0).clone();
+        match known {
+            Some((failed, error)) if failed.as_slice() == arguments => Err(error),
+            _ => call()
+                .inspect_err(|error| *lock(&self.0) = Some((arguments.to_vec(), error.clone()))),
+        }
+    }
+}
+
+impl Frame {
+    /// Returns the function by which the plans of this statement call a routine. Its arguments are the inputs, and a set is a list.
+    pub(crate) fn routine_udf(&self, code: Arc<RoutineCode>) -> Arc<ScalarUDF> {
+        let role = self.rights.name().to_owned();
+        // GROUP BY recognises equal calls by the identity of their functions.
+        let is_same = |bound: &&BoundRoutine| bound.code == code && bound.role == role;
+        if let Some(known) =
+            lock(&self.link.bound).iter().filter(is_same).find_map(|bound| bound.udf.upgrade())
+        {
+            return known;
+        }
+        let routines = &self.link.routines;
+        // A call reports the errors of the body.
+        let effects = compile(&routines.shared, &self.engine, &code)
+            .map_or(CallEffects::None, |routine| {
+                effects_of(&routine, &self.snapshot.image.catalog)
+            });
+        // The optimizer computes calls with constant arguments even in branches that no row takes, so a recursion would not end.
+        let is_foldable = !code.is_volatile
+            && effects == CallEffects::None
+            && !routines.scope.as_ref().is_some_and(|scope| scope.is_within(&code));
+        let result = result_arrow_type(&code, &|declared| self.user_types().base_type(declared));
+        let mut declared = result.clone().unwrap_or(DataType::Struct(Fields::empty()));
+        if result.is_none() && code.returns_set {
+            declared = DataType::new_list(declared, true);
+        }
+        let frame = self.clone();
+        let failure = LastFailure::default();
+        let called = Arc::clone(&code);
+        let apply = move |arguments: &[ArrayRef], rows: usize| match &result {
+            None => Err(DataFusionError::from(unknown_record())),
+            Some(result) if rows == 0 => Ok(new_empty_array(result)),
+            Some(_) if is_foldable && rows == 1 => {
+                Ok(failure.or_call(arguments, || frame.call_from_plan(&called, arguments, rows))?)
+            }
+            Some(_) => Ok(frame.call_from_plan(&called, arguments, rows)?),
+        };
+        let udf = Arc::new(CatalogFunction::routine_udf(
+            &code.name,
+            declared,
+            Arc::new(apply),
+            is_foldable,
+            effects,
+        ));
+        self.note_bound_routine(BoundRoutine { code, role, udf: Arc::downgrade(&udf), effects });
+        udf
+    }
+
+    /// Blocks the plan's thread until a session has called a routine for each row.
+    fn call_from_plan(
+        &self,
+        code: &Arc<RoutineCode>,
+        arguments: &[ArrayRef],
+        rows: usize,
+    ) -> Result<ArrayRef, Error> {
+        let permit = self.link.routines.scope.as_ref().map(|_| NESTED_WAITS.try_acquire());
+        let _permit = permit.transpose().map_err(|_| {
+            Error::of("54001", "too many queries of this node call functions within functions")
+        })?;
+        let site = CallSite {
+            role: Some(self.rights.name().to_owned()),
+            snapshot: Some(self.snapshot.clone()),
+            deadline: Some(self.deadline),
+            ..CallSite::default()
+        };
+        let batch = CallBatch { code: Arc::clone(code), site, arguments: arguments.to_vec(), rows };
+        let server =
+            lock(&self.link.server).clone().filter(|server| server.task != tokio::task::try_id());
+        let Some(server) = server else { return wait_for(self.call_detached(batch)) };
+        wait_for(async {
+            let (reply, answer) = oneshot::channel();
+            server.requests.send((batch, reply)).await.map_err(|_| abandoned())?;
+            answer.await.map_err(|_| abandoned())?
+        })
+    }
+
+    async fn call_detached(&self, batch: CallBatch) -> Result<ArrayRef, Error> {
+        let mut session = self.detached_session();
+        let interruption = session.interruption();
+        let calls =
+            self.engine.sessions.run(async move { call_for_rows(&mut session, &batch).await });
+        tokio::select! {
+            biased;
+            error = interruption => Err(error),
+            () = self.link.abandoned.cancelled() => Err(abandoned()),
+            () = self.link.routines.shared.closed.cancelled() => Err(abandoned()),
+            results = calls => results.map_err(DataFusionError::IoError)?,
+        }
+    }
+}
+
+impl Session {
+    /// Waits for work with the plans of a frame, and meanwhile runs the routines that these call, all in one transaction.
+    pub(crate) async fn serve_calls<T>(
+        &mut self,
+        frame: &Frame,
+        work: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T, Error> {
+        let statement = self.begin_calling_statement();
+        let result = self.answer_calls(frame, work).await;
+        statement.end(self, result).await
+    }
+
+    /// Opens a block unless one is open. Its `now()` is that of the statement's plans.
+    pub(in crate::statements) fn begin_calling_statement(&mut self) -> AtomicStatement {
+        let began = self.transaction_start();
+        let statement = AtomicStatement::begin(self, true);
+        self.block.set_began(began);
+        statement
+    }
+
+    async fn answer_calls<T>(
+        &mut self,
+        frame: &Frame,
+        work: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T, Error> {
+        let (requests, mut received) = mpsc::channel(WAITING_CALLS_MAX);
+        // After an error or a cancellation the server stays, and its closed channel refuses all further calls.
+        *lock(&frame.link.server) = Some(CallServer { requests, task: tokio::task::try_id() });
+        let mut work = pin!(work);
+        loop {
+            let (batch, reply) = tokio::select! {
+                biased;
+                done = &mut work => return done.inspect(|_| *lock(&frame.link.server) = None),
+                Some(request) = received.recv() => request,
+            };
+            match Box::pin(call_for_rows(self, &batch)).await {
+                // The plan might ignore the error, although the call has left a part of its writes.
+                Err(error) if batch.code.is_volatile => return Err(error),
+                results => drop(reply.send(results)),
+            }
+        }
+    }
+}
+
+/// Starts a query that may call routines.
+pub(in crate::statements) async fn start_query(
+    session: &mut Session,
+    frame: &Frame,
+    plan: &Arc<QueryPlan>,
+) -> Result<SendableRecordBatchStream, Error> {
+    if !frame.link.has_calls() {
+        return plan.execute(&frame.ctx).await;
+    }
+    if frame.link.needs_session() {
+        let (columns, rows) = Box::pin(run_to_end(session, frame, plan)).await?;
+        return Ok(rows.result_stream(&columns));
+    }
+    let abandon = frame.link.abandoned.clone().drop_guard();
+    let rows = plan.execute(&frame.ctx).await?;
+    let columns = rows.schema();
+    let guarded = rows.inspect(move |_| {
+        let _as_long_as_the_rows = &abandon;
+    });
+    Ok(Box::pin(RecordBatchStreamAdapter::new(columns, guarded)))
+}
+
+/// Runs a query whose routines need the session, and returns its columns and rows.
+pub(in crate::statements) async fn run_to_end(
+    session: &mut Session,
+    frame: &Frame,
+    plan: &Arc<QueryPlan>,
+) -> Result<(SchemaRef, KeptRows), Error> {
+    let work = async {
+        let mut rows = plan.execute_in_order(&frame.ctx).await?;
+        let mut kept = KeptRows::default();
+        while let Some(batch) = rows.try_next().await? {
+            kept.push(&frame.engine, batch).await?;
+        }
+        Ok((rows.schema(), kept))
+    };
+    session.serve_calls(frame, work).await
+}
+
+/// Runs a query now if its routines need the session, and lets it read the kept result from then on.
+pub(in crate::statements) async fn compute_ahead(
+    session: &mut Session,
+    frame: &Frame,
+    query: &mut BoundQuery,
+    values: &[ScalarValue],
+) -> Result<(), Error> {
+    if !frame.link.needs_session() || !calls_locks(&query.relation) {
+        return Ok(());
+    }
+    let plan = plan_bound(frame, query.clone(), values).await?;
+    let (columns, rows) = Box::pin(run_to_end(session, frame, &plan)).await?;
+    rows.fill_table(&RowsTable::in_place_of(query, &columns))
+}
+
+async fn call_for_rows(session: &mut Session, batch: &CallBatch) -> Result<ArrayRef, Error> {
+    let routine = compile(&session.routines.shared, &session.engine, &batch.code)?;
+    let mut memory = ValueMemory::new(session);
+    let mut results = Vec::with_capacity(batch.rows);
+    for row in 0..batch.rows {
+        let result =
+            call_for_row(session, &routine, &batch.arguments, row, batch.site.clone()).await?;
+        memory.replace(0, size_of_values(&result))?;
+        results.push(result);
+    }
+    Ok(concat(&results.iter().map(AsRef::as_ref).collect::<Vec<_>>())?)
+}
+
+fn abandoned() -> Error {
+    Error::of("57014", "canceling a function whose statement has ended")
+}
