@@ -29,7 +29,7 @@ use super::{
     usage::Watch,
 };
 use crate::{
-    load::{self, Loaded, Sending, Source},
+    load::{Loaded, PreparedLoad, Sending, Source},
     sql::{Client, unshared},
 };
 
@@ -90,7 +90,7 @@ pub(crate) struct Args {
 /// Loads the rows; prints the rate, and the processor time and memory of each process.
 pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
     if !args.existing {
-        let client = load::connect(&args.sending.address().await?).await?;
+        let client = args.sending.address().await?.connect("hypertide bench").await?;
         for statement in create_table(&args.table, args.replication_factor) {
             client.batch_execute(&statement).await.context("create the table")?;
         }
@@ -124,19 +124,19 @@ fn measured(args: &Args) -> &'static str {
 }
 
 async fn through_copy(args: &Args) -> anyhow::Result<(Loaded, Watch)> {
-    load::check_clients(&args.sending)?;
     let input: Box<dyn Read + Send> = match &args.from {
         None => Box::new(CsvRows::new(&args.shape)),
         Some(path) => Box::new(open(path)?),
     };
-    let source = Source { input, header: true, columns: Vec::new(), bytes: None };
-    let (mut statements, statement) = load::read_batches(source, &args.table, &args.sending)?;
+    let source = tokio::task::block_in_place(|| Source::of_stream("the rows", input, None))?;
+    let load = PreparedLoad::of_csv(source, &args.table, &args.sending).await?;
+    let mut statements = load.read_batches();
     if args.made == Made::Before {
         statements = take_ahead(statements).await?;
     }
     let watch = Watch::start(args.sending.target.dir.as_deref())?;
     let start = Instant::now();
-    let rows = load::send_all(statements, &statement, &args.sending).await?;
+    let rows = load.send(statements).await?;
     Ok((Loaded { rows, elapsed: start.elapsed() }, watch))
 }
 

@@ -16,7 +16,7 @@ use tonic::codegen::BoxFuture;
 
 use super::{TlsClient, TlsError, certificate::binding_hash};
 
-/// Connector for `tokio_postgres`. It always verifies the CA and the host name, as `sslmode=verify-full` does.
+/// Connector for `tokio_postgres`. It verifies the server as its [`TlsClient`] does.
 #[derive(Clone, Debug)]
 pub struct PostgresTls {
     client: TlsClient,
@@ -61,11 +61,16 @@ where
 #[derive(Debug)]
 pub struct PostgresStream<S>(TlsStream<S>);
 
+impl<S> PostgresStream<S> {
+    /// Returns the hash of the server's certificate, for channel binding.
+    pub fn server_hash(&self) -> Option<Vec<u8>> {
+        self.0.get_ref().1.peer_certificates()?.first().and_then(binding_hash)
+    }
+}
+
 impl<S: AsyncRead + AsyncWrite + Unpin> tokio_postgres::tls::TlsStream for PostgresStream<S> {
     fn channel_binding(&self) -> ChannelBinding {
-        let chain = self.0.get_ref().1.peer_certificates();
-        let hash = chain.and_then(|chain| chain.first()).and_then(binding_hash);
-        hash.map_or_else(ChannelBinding::none, ChannelBinding::tls_server_end_point)
+        self.server_hash().map_or_else(ChannelBinding::none, ChannelBinding::tls_server_end_point)
     }
 }
 

@@ -1,0 +1,44 @@
+-- Objects and properties for which there is no step: whether the object is left out, its label, and the reason.
+SELECT true, label, 'only enums and domains are supported' FROM types WHERE typtype NOT IN ('e', 'd')
+UNION ALL
+SELECT true, label, 'aggregates cannot be created' FROM routines WHERE prokind = 'a'
+UNION ALL
+SELECT true, label, 'its rows are on another server' FROM relations WHERE relkind = 'f'
+UNION ALL
+SELECT true, 'row security of ' || name, 'it is not supported, so the grants on this table are left out, too' FROM tables WHERE relrowsecurity
+UNION ALL
+SELECT true, 'privileges on column ' || name, 'grant a view instead' FROM columns WHERE attacl IS NOT NULL
+UNION ALL
+SELECT true, 'large objects', 'they are not supported' WHERE EXISTS (TABLE pg_largeobject_metadata)
+UNION ALL
+SELECT true, concat('setting ', split_part(setting, '=', 1), ' of ', CASE setrole WHEN 0 THEN 'the database' ELSE 'role ' || setrole::regrole END),
+    'set it with ALTER DATABASE or ALTER ROLE'
+FROM pg_db_role_setting JOIN pg_database d ON d.oid = setdatabase, unnest(setconfig) AS setting WHERE datname = current_database()
+UNION ALL
+SELECT true, pg_describe_object(tableoid, oid, 0), 'objects of this kind are not supported'
+FROM (
+    SELECT tableoid, oid FROM pg_rewrite WHERE rulename <> '_RETURN' AND ev_class IN (SELECT oid FROM relations)
+    UNION ALL SELECT tableoid, oid FROM pg_operator WHERE oprnamespace IN (SELECT oid FROM schemas)
+    UNION ALL SELECT tableoid, oid FROM pg_opclass WHERE opcnamespace IN (SELECT oid FROM schemas)
+    UNION ALL SELECT tableoid, oid FROM pg_collation WHERE collnamespace IN (SELECT oid FROM schemas)
+    UNION ALL SELECT tableoid, oid FROM pg_ts_config WHERE cfgnamespace IN (SELECT oid FROM schemas)
+    UNION ALL SELECT tableoid, oid FROM pg_ts_dict WHERE dictnamespace IN (SELECT oid FROM schemas)
+    UNION ALL SELECT tableoid, oid FROM pg_statistic_ext WHERE stxrelid IN (SELECT oid FROM relations)
+    UNION ALL SELECT tableoid, oid FROM pg_cast WHERE oid >= 16384
+    UNION ALL SELECT tableoid, oid FROM pg_event_trigger
+    UNION ALL SELECT tableoid, oid FROM pg_publication
+) AS o WHERE (tableoid, oid) NOT IN (TABLE generated)
+UNION ALL
+SELECT false, label, 'its partitions become one table, without their own keys, triggers and grants' FROM tables WHERE relkind = 'p'
+UNION ALL
+SELECT false, label, format('it keeps its rows, but no longer inherits from %s', inhparent::regclass) FROM tables JOIN pg_inherits ON inhrelid = oid
+UNION ALL
+SELECT false, format('constraint %I on %s', conname, name), 'it cannot be deferred'
+FROM tables t JOIN pg_constraint ON conrelid = t.oid WHERE contype IN ('p', 'u') AND condeferrable
+UNION ALL
+SELECT false, 'column ' || name, format('it compares by bytes instead of by the collation %I', collname)
+FROM columns JOIN pg_collation c ON c.oid = attcollation WHERE kind = 'table' AND collname NOT IN ('default', 'C', 'POSIX', 'ucs_basic')
+UNION ALL
+SELECT false, 'order of texts', 'they sort by their bytes instead of by ' || datcollate
+FROM pg_database WHERE datname = current_database() AND datcollate !~ '^(C|POSIX|C\..*)$'
+ORDER BY 2

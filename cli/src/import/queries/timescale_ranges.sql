@@ -1,0 +1,19 @@
+-- The times at which to cut each hypertable: the starts of its chunks, and more within those of over $3 bytes.
+, slices AS (
+    SELECT hypertable_schema, hypertable_name, range_start, range_end, range_start_integer, range_end_integer,
+        least(64, 1 + sum(pg_relation_size(chunk))::int8 / $3) AS parts
+    FROM timescaledb_information.chunks, to_regclass(format('%I.%I', chunk_schema, chunk_name)) AS chunk GROUP BY 1, 2, 3, 4, 5, 6
+)
+SELECT oid, quote_ident(column_name), coalesce(replicas > 0, false),
+    ARRAY(
+        SELECT coalesce(number::text, CASE column_type WHEN 'date'::regtype THEN time::date::text
+            WHEN 'uuid'::regtype THEN rpad(lpad(to_hex((extract(epoch FROM time) * 1000)::int8), 12, '0'), 32, '0') ELSE time::text END)
+        FROM (
+            SELECT DISTINCT range_start + (range_end - range_start) / parts * part AS time,
+                range_start_integer + div(range_end_integer::numeric - range_start_integer, parts) * part AS number
+            FROM slices s, generate_series(0, parts - 1) AS part
+            WHERE (s.hypertable_schema, s.hypertable_name) = (h.hypertable_schema, h.hypertable_name) AND partitioning_func IS NULL
+                AND coalesce(isfinite(range_start) AND isfinite(range_end), range_end_integer < 9223372036854775807 AND range_start_integer > -9223372036854775807)
+        ) AS starts ORDER BY time, number OFFSET 1
+    )
+FROM hypertables h JOIN times USING (hypertable_schema, hypertable_name)

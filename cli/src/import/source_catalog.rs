@@ -1,0 +1,256 @@
+//! Reads the definitions of the source. The queries in `queries/` return them as statements for the target.
+
+use anyhow::Context;
+use hypertide_sql::functions::quote_literal;
+use tokio_postgres::Row;
+
+use super::{
+    Args,
+    snapshot::SourceSnapshot,
+    source_table::{SourceColumn, SourceTable},
+    steps::{Remark, Stage, Step},
+};
+use crate::load::in_words;
+
+/// Size from which a table that is no hypertable deserves a word.
+const LARGE_TABLE_BYTES: u64 = 1 << 30;
+
+/// Joins a query about TimescaleDB with the start that those share.
+macro_rules! timescale_query {
+    ($file:literal) => {
+        concat!(include_str!("queries/timescale_scope.sql"), include_str!($file))
+    };
+}
+
+/// Everything that the import takes from the source, except for the rows.
+#[derive(Debug, Default)]
+pub(super) struct SourceCatalog {
+    pub(super) tables: Vec<SourceTable>,
+    /// All steps but those that create the tables, whose types depend on the target.
+    pub(super) steps: Vec<Step>,
+    pub(super) remarks: Vec<Remark>,
+}
+
+impl SourceCatalog {
+    pub(super) async fn read(
+        source: &SourceSnapshot,
+        args: &Args,
+        data_nodes: i32,
+    ) -> anyhow::Result<Self> {
+        let mut aggregates: Vec<u32> = Vec::new();
+        if source.has_timescale {
+            let query =
+                concat!(include_str!("queries/timescale_scope.sql"), "SELECT oid FROM aggregates");
+            aggregates = source
+                .query(query, &[])
+                .await?
+                .iter()
+                .map(|row| row.try_get(0))
+                .collect::<Result<_, _>>()?;
+        }
+        let mut catalog = Self::default();
+        for row in source.query(include_str!("queries/tables.sql"), &[&aggregates]).await? {
+            catalog.tables.push(serde_json::from_str(row.try_get(0)?)?);
+        }
+        if source.has_timescale {
+            let views: Vec<_> =
+                catalog.tables.extract_if(.., |table| aggregates.contains(&table.oid)).collect();
+            catalog.read_timescale(source, args, data_nodes).await?;
+            catalog.keep_history(source, &views).await?;
+        }
+        catalog.add_steps(
+            &source.query(include_str!("queries/definitions.sql"), &[&aggregates]).await?,
+        )?;
+        if !args.no_owner {
+            catalog.add_steps(
+                &source.query(include_str!("queries/rights.sql"), &[&aggregates]).await?,
+            )?;
+        }
+        catalog.add_remarks(&source.query(include_str!("queries/remarks.sql"), &[]).await?)?;
+        catalog.read_sequences(source).await?;
+        catalog.apply_options(args)?;
+        catalog.steps.sort_by_key(|step| step.stage);
+        Ok(catalog)
+    }
+
+    fn add_steps(&mut self, rows: &[Row]) -> anyhow::Result<()> {
+        for row in rows {
+            let stage = serde_json::from_value(row.try_get::<_, &str>(0)?.into())?;
+            self.steps.push(Step::new(stage, row.try_get(1)?, row.try_get(2)?, row.try_get(3)?));
+        }
+        Ok(())
+    }
+
+    fn add_remarks(&mut self, rows: &[Row]) -> anyhow::Result<()> {
+        for row in rows {
+            self.remarks.push(Remark {
+                is_left_out: row.try_get(0)?,
+                label: row.try_get(1)?,
+                reason: row.try_get(2)?,
+            });
+        }
+        Ok(())
+    }
+
+    async fn read_sequences(&mut self, source: &SourceSnapshot) -> anyhow::Result<()> {
+        for row in
+            source.query("SELECT name, label FROM relations WHERE relkind = 'S'", &[]).await?
+        {
+            let name: &str = row.try_get(0)?;
+            let label: String = row.try_get(1)?;
+            let query = format!(
+                "SELECT format('SELECT setval(%L, %s, %L)', $1::text, last_value, is_called) FROM {name}"
+            );
+            let sql =
+                source.client.query_one(&query, &[&name]).await.map_err(in_words)?.try_get(0)?;
+            self.steps.push(Step::new(Stage::Keys, format!("value of {label}"), Some(label), sql));
+        }
+        Ok(())
+    }
+
+    async fn read_timescale(
+        &mut self,
+        source: &SourceSnapshot,
+        args: &Args,
+        data_nodes: i32,
+    ) -> anyhow::Result<()> {
+        // The table of the jobs has moved between schemas.
+        let query = "SELECT coalesce(to_regclass('_timescaledb_catalog.bgw_job')::text, '_timescaledb_config.bgw_job')";
+        let jobs: String =
+            source.client.query_one(query, &[]).await.map_err(in_words)?.try_get(0)?;
+        let query = timescale_query!("queries/timescale_definitions.sql")
+            .replace("_timescaledb_catalog.bgw_job", &jobs);
+        let replicas = &args.replication_factor;
+        self.add_steps(&source.query(&query, &[replicas, &data_nodes, &!args.no_owner]).await?)?;
+        self.add_remarks(
+            &source
+                .query(timescale_query!("queries/timescale_remarks.sql"), &[replicas, &data_nodes])
+                .await?,
+        )?;
+        for row in source
+            .query(
+                timescale_query!("queries/timescale_ranges.sql"),
+                &[&args.piece_bytes().cast_signed()],
+            )
+            .await?
+        {
+            let oid: u32 = row.try_get(0)?;
+            let table = self
+                .tables
+                .iter_mut()
+                .find(|table| table.oid == oid)
+                .expect("both queries have one scope");
+            table.relation.clone_from(&table.name);
+            table.is_hypertable = true;
+            table.key = row.try_get(1)?;
+            table.is_distributed = row.try_get(2)?;
+            table.bounds = row.try_get(3)?;
+        }
+        Ok(())
+    }
+
+    /// Adds a table for the buckets of each continuous aggregate that no refresh can compute again.
+    async fn keep_history(
+        &mut self,
+        source: &SourceSnapshot,
+        views: &[SourceTable],
+    ) -> anyhow::Result<()> {
+        for row in source.query(timescale_query!("queries/timescale_history.sql"), &[]).await? {
+            let found =
+                source.client.query_opt(row.try_get::<_, &str>(2)?, &[]).await.map_err(in_words)?;
+            let Some(found) = found else { continue };
+            let condition: &str = found.try_get(0)?;
+            let oid: u32 = row.try_get(0)?;
+            let mut table = views
+                .iter()
+                .find(|view| view.oid == oid)
+                .expect("both queries have one scope")
+                .clone();
+            let view = std::mem::replace(&mut table.name, row.try_get(1)?);
+            table.relation = format!("(SELECT * FROM {view} WHERE {condition}) AS history");
+            let reason = format!(
+                "it is computed from the raw rows; the buckets that start before those go to the table {}",
+                table.name
+            );
+            self.remarks.push(Remark::changed(format!("view {view}"), reason));
+            self.tables.push(table);
+        }
+        Ok(())
+    }
+
+    fn apply_options(&mut self, args: &Args) -> anyhow::Result<()> {
+        for name in &args.as_text {
+            let (table, column) = self.find_column(name)?;
+            column.sql_type = "text".to_owned();
+            let column = Some(column.name.clone());
+            // As text, the column sorts in another way, and can no longer divide the rows.
+            for table in self.tables.iter_mut().filter(|one| one.name == table && one.key == column)
+            {
+                table.bounds.clear();
+            }
+        }
+        let mut converted = Vec::new();
+        for name in &args.hypertable {
+            let (table, column) = self.find_column(name)?;
+            let replicas =
+                args.replication_factor.map(|count| format!(", replication_factor => {count}"));
+            let unquoted = column.name.strip_prefix('"').and_then(|name| name.strip_suffix('"'));
+            let column = quote_literal(&unquoted.unwrap_or(&column.name).replace("\"\"", "\""));
+            let sql = format!(
+                "SELECT create_hypertable({}, {column}, create_default_indexes => false{})",
+                quote_literal(&table),
+                replicas.unwrap_or_default()
+            );
+            let label = format!("hypertable {table}");
+            anyhow::ensure!(
+                self.steps.iter().all(|step| step.label != label),
+                "{table} is a hypertable already"
+            );
+            self.steps.push(Step::new(
+                Stage::Hypertables,
+                label,
+                Some(format!("table {table}")),
+                sql,
+            ));
+            converted.push(table);
+        }
+        for table in self
+            .tables
+            .iter()
+            .filter(|table| table.bytes > LARGE_TABLE_BYTES && !converted.contains(&table.name))
+        {
+            let reason =
+                "every data node stores all its rows, unless you pass --hypertable".to_owned();
+            self.remarks.push(Remark::changed(format!("table {}", table.name), reason));
+        }
+        Ok(())
+    }
+
+    /// Finds `[SCHEMA.]TABLE.COLUMN`, and returns it with the name of its table.
+    fn find_column(&mut self, given: &str) -> anyhow::Result<(String, &mut SourceColumn)> {
+        let wanted =
+            [given.to_owned(), format!("public.{given}")].map(|name| name.replace('"', ""));
+        let found = self.tables.iter_mut().find_map(|SourceTable { name, columns, .. }| {
+            let column = columns.iter_mut().find(|column| {
+                wanted.contains(&format!("{name}.{}", column.name).replace('"', ""))
+            })?;
+            Some((name.clone(), column))
+        });
+        found.with_context(|| {
+            format!(
+                "the source has no column {given}; expected TABLE.COLUMN or SCHEMA.TABLE.COLUMN"
+            )
+        })
+    }
+
+    /// Returns a hash of the definitions that the target gets before the rows, and that the rows depend on.
+    pub(super) fn fingerprint(&self) -> String {
+        let early = self
+            .steps
+            .iter()
+            .filter(|step| [Stage::Types, Stage::Hypertables].contains(&step.stage));
+        let mut texts: Vec<String> = early.map(|step| step.sql.clone()).collect();
+        texts.extend(self.tables.iter().map(|table| table.creation().sql));
+        format!("{:x}", xxhash_rust::xxh3::xxh3_128(texts.join("\0").as_bytes()))
+    }
+}

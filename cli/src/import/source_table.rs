@@ -1,0 +1,97 @@
+//! A table of the source: its definition for the target, and its division into pieces.
+
+use hypertide_sql::functions::quote_literal;
+use serde::Deserialize;
+
+use super::steps::{Stage, Step};
+
+/// A table with rows to copy. All names are SQL.
+#[derive(Clone, Debug, Deserialize)]
+pub(super) struct SourceTable {
+    pub(super) oid: u32,
+    pub(super) name: String,
+    /// The item of FROM that has its rows at the source.
+    pub(super) relation: String,
+    pub(super) columns: Vec<SourceColumn>,
+    pub(super) bytes: u64,
+    pages: u64,
+    /// A column without NULLs, and ascending values at which it can be cut.
+    pub(super) key: Option<String>,
+    pub(super) bounds: Vec<String>,
+    #[serde(skip)]
+    pub(super) is_hypertable: bool,
+    /// True if its rows are on data nodes of TimescaleDB, which the snapshot does not reach.
+    #[serde(skip)]
+    pub(super) is_distributed: bool,
+}
+
+#[derive(Clone, Debug, Deserialize)]
+pub(super) struct SourceColumn {
+    pub(super) name: String,
+    pub(super) sql_type: String,
+    is_required: bool,
+    generated: Option<String>,
+}
+
+impl SourceTable {
+    /// Returns the step that creates the table, without anything that could reject or change a row.
+    pub(super) fn creation(&self) -> Step {
+        let statement = |generates: bool| {
+            let columns = self.columns.iter().map(|column| {
+                let generated = column.generated.as_ref().filter(|_| generates);
+                let generated =
+                    generated.map(|text| format!(" GENERATED ALWAYS AS ({text}) STORED"));
+                let required = if column.is_required { " NOT NULL" } else { "" };
+                format!(
+                    "{} {}{}{required}",
+                    column.name,
+                    column.sql_type,
+                    generated.unwrap_or_default()
+                )
+            });
+            format!("CREATE TABLE {} ({})", self.name, columns.collect::<Vec<_>>().join(", "))
+        };
+        let mut step =
+            Step::new(Stage::Tables, format!("table {}", self.name), None, statement(true));
+        if self.columns.iter().any(|column| column.generated.is_some()) {
+            step.fallback = Some((statement(false), "its generated columns become ordinary ones"));
+        }
+        step
+    }
+
+    /// Returns conditions of which each row meets exactly one, also after any change of the rows.
+    pub(super) fn divide(&self, piece_bytes: u64) -> Vec<String> {
+        let wanted = self.bytes.div_ceil(piece_bytes).max(1);
+        let (column, mut bounds): (&str, Vec<String>) = match &self.key {
+            Some(key) if self.is_hypertable => (key, self.bounds.clone()),
+            Some(key) => {
+                let stride = (self.bounds.len() as u64).div_ceil(wanted).max(1) as usize;
+                (key, self.bounds.iter().step_by(stride).skip(1).cloned().collect())
+            }
+            None => {
+                let pages = (0..self.pages).step_by(self.pages.div_ceil(wanted).max(1) as usize);
+                (PAGE_COLUMN, pages.skip(1).map(|page| format!("({page},0)")).collect())
+            }
+        };
+        bounds.dedup();
+        let compare = |operator, bound: &String| {
+            Some(format!("{column} {operator} {}", quote_literal(bound)))
+        };
+        let starts = [None].into_iter().chain(bounds.iter().map(|bound| compare(">=", bound)));
+        let ends = bounds.iter().map(|bound| compare("<", bound)).chain([None]);
+        let ranges = starts.zip(ends).map(|range| match range {
+            (Some(start), Some(end)) => format!("{start} AND {end}"),
+            (start, end) => start.or(end).unwrap_or_else(|| ALL_ROWS.to_owned()),
+        });
+        ranges.collect()
+    }
+}
+
+const PAGE_COLUMN: &str = "ctid";
+/// The condition of a table in one piece.
+pub(super) const ALL_ROWS: &str = "true";
+
+/// Returns the narrowest condition by which the target can find the rows of a piece. It knows nothing of the source's pages.
+pub(super) fn condition_at_target(condition: &str) -> &str {
+    if condition.split(' ').next() == Some(PAGE_COLUMN) { ALL_ROWS } else { condition }
+}

@@ -1,0 +1,224 @@
+//! Reads files of many spellings, and checks the rows that the server would get.
+
+use std::{
+    io::{Cursor, Read, Write},
+    sync::Arc,
+};
+
+use arrow::{
+    array::{
+        ArrayRef, Float64Array, ListArray, RecordBatch, StringArray, TimestampMillisecondArray,
+    },
+    datatypes::Int32Type,
+};
+use clap::Parser;
+
+use super::{
+    Args, Source,
+    batches::RowCursor,
+    input::{
+        csv_records::{CsvDialect, CsvRecords},
+        encoding::Utf8Reader,
+        json_records::JsonRecords,
+        record::{Record, RecordReader},
+        source::ByteReader,
+    },
+    plan::LoadPlan,
+    table::{LoadColumn, LoadTable},
+    values::{ValueKind, time::DayOrder},
+};
+
+const TABLE: &str = "at date, site text, level real";
+
+#[derive(Parser)]
+struct CommandLine {
+    #[command(flatten)]
+    args: Args,
+}
+
+/// Returns the rows, the statements for `--create`, or the error after `!`.
+fn read(columns: &str, options: &str, files: &[&[u8]]) -> String {
+    let words = ["load", "--table", "t"].into_iter().chain(options.split_whitespace());
+    let args = CommandLine::try_parse_from(words).unwrap().args;
+    let columns = columns.split(", ").filter_map(|column| column.split_once(' '));
+    let columns = columns.map(|(name, sql_type)| LoadColumn {
+        name: name.to_owned(),
+        kind: ValueKind::of_type(sql_type),
+        has_default: name == "id",
+    });
+    let table =
+        (!args.create).then(|| LoadTable { name: "t".to_owned(), columns: columns.collect() });
+    let sources = files.iter().map(|bytes| Source::spool("f", *bytes).unwrap()).collect();
+    let read = LoadPlan::new(sources, table, &args, DayOrder::Mdy).and_then(|plan| {
+        let mut out = Vec::new();
+        for encoder in plan.encoders.iter() {
+            let mut rows = RowCursor::new(0, encoder, encoder.file.source.read_all()?)?;
+            while rows.peek()?.is_some() {
+                rows.take(&mut out)?;
+            }
+        }
+        let creation =
+            plan.creation.map(|sql| sql.split_whitespace().collect::<Vec<_>>().join(" "));
+        Ok(creation.unwrap_or(String::from_utf8(out)?))
+    });
+    read.unwrap_or_else(|error| format!("!{error:#}"))
+}
+
+#[test]
+fn spellings_are_read_or_refused() {
+    let cases = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/src/load/cases.txt"))
+        .unwrap();
+    let mut columns = TABLE;
+    let mut faults = Vec::new();
+    for line in cases.lines().filter(|line| !line.is_empty() && !line.starts_with("# ")) {
+        if let Some(list) = line.strip_prefix("table ") {
+            columns = list;
+            continue;
+        }
+        let case = line.replace('¶', "\n").replace('←', "\r").replace('→', "\t");
+        let (options, case) = case.split_once(" << ").unwrap_or(("", &case));
+        let (input, expected) = case.split_once(" => ").unwrap();
+        let found =
+            read(columns, options, &input.split(" ++ ").map(str::as_bytes).collect::<Vec<_>>());
+        let is_right = match expected.strip_prefix('!') {
+            Some(words) => found.starts_with('!') && found.contains(words),
+            None if options.contains("--create") => found.contains(expected),
+            None => found.strip_suffix('\n') == Some(expected),
+        };
+        faults.extend((!is_right).then(|| format!("{line}\n    gives {found:?}")));
+    }
+    assert!(faults.is_empty(), "{}", faults.join("\n"));
+}
+
+fn zip_of(name: &str, bytes: &[u8]) -> Vec<u8> {
+    let mut archive = zip::ZipWriter::new(Cursor::new(Vec::new()));
+    archive.start_file(name, zip::write::SimpleFileOptions::default()).unwrap();
+    archive.write_all(bytes).unwrap();
+    archive.finish().unwrap().into_inner()
+}
+
+#[test]
+fn compressed_files_must_be_whole() {
+    let text = "2031-05-06,weir,1.5\n";
+    let bytes = text.as_bytes();
+    let encoders: [(&str, ByteReader); 5] = [
+        ("gzip", Box::new(flate2::read::GzEncoder::new(bytes, flate2::Compression::fast()))),
+        ("bzip2", Box::new(bzip2::read::BzEncoder::new(bytes, bzip2::Compression::fast()))),
+        ("xz", Box::new(liblzma::read::XzEncoder::new(bytes, 0))),
+        ("zstd", Box::new(Cursor::new(zstd::encode_all(bytes, 1).unwrap()))),
+        ("zip", Box::new(Cursor::new(zip_of("rows.csv", bytes)))),
+    ];
+    for (name, mut encoder) in encoders {
+        let mut file = Vec::new();
+        encoder.read_to_end(&mut file).unwrap();
+        assert_eq!(read(TABLE, "", &[&file]), text);
+        assert!(name == "zip" || read(TABLE, "", &[&file.repeat(2)]) == text.repeat(2));
+        let error = read(TABLE, "", &[&file[..file.len() - 3]]);
+        assert!(error.contains(&format!("the {name} data is cut off")), "{error}");
+    }
+    assert!(read(TABLE, "", &[&zip_of("xl/workbook.xml", b"")]).contains("Excel workbook"));
+}
+
+#[test]
+fn encodings_are_detected() {
+    let text = "2031-05-06,Mühlgraben,1.5\n";
+    for marked in [text.to_owned(), format!("\u{feff}{text}")] {
+        assert_eq!(read(TABLE, "", &[marked.as_bytes()]), text);
+        for order in [u16::to_le_bytes, u16::to_be_bytes] {
+            assert_eq!(
+                read(TABLE, "", &[&marked.encode_utf16().flat_map(order).collect::<Vec<_>>()]),
+                text
+            );
+        }
+    }
+    let latin = encoding_rs::WINDOWS_1252.encode(text).0;
+    assert_eq!(read(TABLE, "", &[&latin]), text);
+    assert!(
+        read(TABLE, "", &[&[text.as_bytes(), &latin].concat()])
+            .contains("line 2 is not valid UTF-8")
+    );
+    let russian = "2031-05-06,плотина,1.5\n";
+    let bytes = encoding_rs::WINDOWS_1251.encode(russian).0;
+    assert!(read(TABLE, "", &[&bytes]).contains("--encoding"));
+    assert_eq!(read(TABLE, "--encoding WIN1251", &[&bytes]), russian);
+}
+
+#[test]
+fn the_end_of_a_file_decides_for_its_start() {
+    let filler = format!("03/04/2031;{};1\n", "x".repeat(1000)).repeat(600);
+    let file =
+        [filler.as_bytes(), b";;1.250\n", filler.as_bytes(), b"23/04/2031;M\xfchlgraben;0,5\n"]
+            .concat();
+    let rows = read(TABLE, "", &[&file]);
+    assert!(
+        rows.starts_with("2031-04-03,x")
+            && rows.contains("\n,,1250\n")
+            && rows.ends_with("Mühlgraben,0.5\n")
+    );
+    let file = format!("{};;1.250\n", filler.replace("03/", "13/"));
+    assert!(
+        read(TABLE, "", &[file.as_bytes()])
+            .contains("line 601, column level: \"1.250\" is ambiguous")
+    );
+}
+
+#[test]
+fn parquet_columns_are_matched_by_name() {
+    let columns: [(&str, ArrayRef); 4] = [
+        ("Level", Arc::new(Float64Array::from(vec![Some(12.0), None]))),
+        ("at", Arc::new(TimestampMillisecondArray::from(vec![0, 1500]).with_timezone("UTC"))),
+        ("site", Arc::new(StringArray::from(vec!["", "NA"]))),
+        (
+            "list",
+            Arc::new(ListArray::from_iter_primitive::<Int32Type, _, _>([
+                Some([Some(1), None]),
+                None,
+            ])),
+        ),
+    ];
+    let batch = RecordBatch::try_from_iter(columns).unwrap();
+    let mut writer =
+        parquet::arrow::ArrowWriter::try_new(Vec::new(), batch.schema(), None).unwrap();
+    writer.write(&batch).unwrap();
+    let file = writer.into_inner().unwrap();
+    assert_eq!(
+        read("at timestamptz, site text, level integer, list integer[]", "", &[&file]),
+        "12,1970-01-01T00:00:00Z,\"\",\"{\"\"1\"\",NULL}\"\n,1970-01-01T00:00:01.500Z,NA,\n"
+    );
+    assert!(
+        read("", "--create", &[&file])
+            .contains("level double precision, at timestamptz, site text, list integer[]")
+    );
+    assert!(read(TABLE, "", &[&file[..file.len() - 9]]).contains("Parquet data is cut off"));
+}
+
+const COMMAS: CsvDialect = CsvDialect { delimiter: b',', is_padded: false, has_quotes: true };
+
+#[test]
+fn a_read_may_end_anywhere() {
+    let csv = "\u{feff}a,\"ü\"\"\r\n\"\r\n\r\n-1.5e3,\r";
+    let json = "[{\"k\":\"a\",\"v\":\"ü\\\"\\r\\n\"},\r\n\n\n{\"k\":-1.5e3,\"v\":null}]";
+    for text in [csv, json] {
+        for cut in 0..text.len() {
+            let (start, rest) = text.as_bytes().split_at(cut);
+            let bytes = Box::new(Utf8Reader::new(Box::new(start.chain(rest)), Arc::default()));
+            let mut reader: Box<dyn RecordReader> = match text == csv {
+                true => Box::new(CsvRecords::new(bytes, COMMAS, 1)),
+                false => Box::new(JsonRecords::new(bytes)),
+            };
+            let mut record = Record::default();
+            for expected in [(1, "a", "ü\"\r\n"), (4, "-1.5e3", "")] {
+                assert!(reader.read(&mut record).unwrap());
+                assert_eq!((record.line, record.field(0).text, record.field(1).text), expected);
+            }
+            assert!(!reader.read(&mut record).unwrap());
+        }
+    }
+}
+
+#[test]
+fn a_stray_quote_does_not_hold_an_endless_input() {
+    let mut reader = CsvRecords::new(Box::new(b"\n\"".chain(std::io::repeat(b'x'))), COMMAS, 1);
+    let error = reader.read(&mut Record::default()).unwrap_err();
+    assert!(error.to_string().starts_with("line 2: the record is longer than 64 MiB"));
+}

@@ -1,0 +1,138 @@
+//! `hypertide import` from a real PostgreSQL, which also stands in for TimescaleDB.
+
+mod postgres_server;
+
+use self::postgres_server::PostgresServer;
+use crate::{
+    cluster::{Cluster, connect_to},
+    loading::{answer, assert_output},
+};
+
+fn script(name: &str) -> String {
+    let path = format!("{}/tests/import/{name}.sql", env!("CARGO_MANIFEST_DIR"));
+    std::fs::read_to_string(path).expect("it exists")
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn objects_of_postgres_work_as_before() {
+    let server = PostgresServer::start();
+    let source = server.connect().await;
+    answer(&source, &script("postgres")).await;
+    let cluster = Cluster::start(1, 1);
+    let target = cluster.connect("a1").await;
+    let url = server.url();
+    let command = ["import", &url, "--hypertable", "levels.time", "--dry-run"];
+    let remarks = [
+        "aggregate public.total",
+        "type public.pair",
+        "view public.words",
+        "row security of",
+        "place: it becomes text",
+    ];
+    assert_output(&cluster.run(&command), 0, &remarks);
+    let traces = "SELECT nspname FROM pg_namespace WHERE nspname ~ 'import|Water' UNION SELECT rolname FROM pg_roles WHERE rolname = 'keeper' ORDER BY 1";
+    assert_eq!(answer(&target, traces).await, "");
+    assert_output(&cluster.run(&command[..4]), 0, &["1 hypertable", "imported 207 rows"]);
+    assert_eq!(answer(&target, traces).await, "Water works keeper");
+    for statement in script("postgres_uses").lines().skip(1) {
+        assert_eq!(
+            answer(&target, statement).await,
+            answer(&source, statement).await,
+            "{statement}"
+        );
+    }
+    assert_eq!(
+        answer(&target, "SELECT has_table_privilege('visitor', 'secret_notes', 'SELECT')").await,
+        "f"
+    );
+    assert_output(
+        &cluster.run(&command[..4]),
+        1,
+        &["already has", "table public.sites", "nothing was changed"],
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn objects_of_timescale_keep_their_settings() {
+    let server = PostgresServer::start();
+    let source = server.connect().await;
+    let cluster = Cluster::start(1, 1);
+    for (name, database) in [("timescale", "hypertide"), ("timescale_upgrade", "postgres")] {
+        answer(&source, &script(name)).await;
+        let output = cluster.run(&["import", &server.url(), "--database", database]);
+        assert_output(
+            &output,
+            0,
+            &["2 hypertables", "5 jobs", "policy_reorder", "daily_history: 1 row"],
+        );
+        if name == "timescale" {
+            assert_output(
+                &output,
+                0,
+                &["no snapshot covers", "replication factor is 1 instead of 2"],
+            );
+        }
+        let target = connect_to(&cluster.endpoint("a1", "pg"), database).await;
+        for line in script("timescale_answers").lines().skip(1) {
+            let (query, expected) = line.split_once("; -- ").expect("it has an answer");
+            assert_eq!(answer(&target, query).await, expected, "{query}");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_resumed_import_ends_at_its_last_snapshot() {
+    let server = PostgresServer::start();
+    let source = server.connect().await;
+    let tables = "CREATE TABLE keyed AS SELECT n, repeat('x', 1000) AS x FROM generate_series(1, 2000) n; \
+                  CREATE TABLE paged AS TABLE keyed; ALTER TABLE keyed ADD PRIMARY KEY (n); ANALYZE keyed; \
+                  CREATE TABLE grid AS SELECT '{{1}}'::int[] AS cells";
+    answer(&source, tables).await;
+    let cluster = Cluster::start(1, 1);
+    let target = cluster.connect("a1").await;
+    let import = || cluster.run(&["import", &server.url(), "--clients", "1", "--piece-mib", "1"]);
+    assert_output(&import(), 1, &["copy public.grid", "the same command continues"]);
+    answer(&source, "ALTER TABLE grid ADD extra int").await;
+    assert_output(&import(), 1, &["with other tables"]);
+    let changes = "ALTER TABLE grid DROP extra; UPDATE grid SET cells = '{1}'; UPDATE keyed SET n = 9000 WHERE n = 1; DELETE FROM paged WHERE n = 1";
+    answer(&source, changes).await;
+    answer(&target, "UPDATE keyed SET x = 'damaged' WHERE n = 1000").await;
+    assert_output(
+        &import(),
+        1,
+        &["snapshot is gone", "1 of 6 copied pieces", "these rows differ", "public.keyed where"],
+    );
+    assert_output(&import(), 0, &["imported 4,000 rows"]);
+    let sums = "SELECT count(*), sum(n), min(x) FROM keyed; SELECT count(*), sum(n) FROM paged";
+    assert_eq!(answer(&target, sums).await, answer(&source, sums).await);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_source_is_verified_and_read_whole() {
+    let server = PostgresServer::start();
+    server.make_certificate("other");
+    let setup = "CREATE ROLE reader LOGIN PASSWORD 'p@ss' IN ROLE pg_read_all_data; \
+                 CREATE TABLE hidden AS SELECT 1 AS n; ALTER TABLE hidden ENABLE ROW LEVEL SECURITY";
+    answer(&server.connect().await, setup).await;
+    let cluster = Cluster::start(1, 1);
+    let url = |login: &str, mode: &str| {
+        let mode = mode.replace(' ', &format!("&sslrootcert={}/", server.dir.path().display()));
+        format!("postgresql://reader{login}:{}/postgres?sslmode={mode}", server.port)
+    };
+    for (login, mode, code, words) in [
+        (":p%40ss@localhost", "verify-full data/server.crt", 0, "1 table"),
+        (":p%40ss@127.0.0.1", "verify-ca data/server.crt", 0, "1 table"),
+        (":p%40ss@127.0.0.1", "verify-full data/server.crt", 1, "no encrypted connection"),
+        (":p%40ss@127.0.0.1", "require other.crt", 1, "no encrypted connection"),
+        (":p%40ss@127.0.0.1", "disable", 1, "pg_hba.conf"),
+        (":wrong@127.0.0.1", "require", 1, "password authentication failed"),
+        (":p@ss@127.0.0.1", "require", 2, "%40"),
+    ] {
+        assert_output(&cluster.run(&["import", &url(login, mode), "--dry-run"]), code, &[words]);
+    }
+    assert_output(
+        &cluster.run(&["import", &url(":p%40ss@127.0.0.1", "prefer")]),
+        1,
+        &["row-level security"],
+    );
+}
