@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Runs every check and every test; this is also all that CI runs. Changes no file outside the target directory, where it
-# also installs the linters for Python.
+# Runs every check and every test; this is also all that CI runs. Installs missing programs from Debian's packages, if it may.
+# Otherwise it changes no file outside the target directory, where it also installs the linters.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -27,6 +27,16 @@ step() {
     local began=$SECONDS TIMEFORMAT='== took %0R s, with %P %% of a core'
     time "$@"
     printf -v step_times '%s%5d s  %s\n' "$step_times" $((SECONDS - began)) "$*"
+}
+
+# Installs the Debian package $2, unless the command or the file pattern $1 exists.
+need() {
+    if command -v "$1" >/dev/null || compgen -G "$1" >/dev/null; then return; fi
+    local apt=(env DEBIAN_FRONTEND=noninteractive apt-get -qq -o DPkg::Lock::Timeout=300)
+    [ "$(id -u)" = 0 ] || apt=(sudo --non-interactive "${apt[@]}")
+    "${apt[@]}" update && "${apt[@]}" install --no-install-recommends "$2" >/dev/null && return
+    echo "the check needs $1: install the package $2" >&2
+    return 1
 }
 
 # Lints the Python files, except for the three of the benchmark, and checks the types of those that are not tests.
@@ -106,12 +116,17 @@ run_tests() {
         awk 'NR <= 10 || $1 >= 60 { printf "%5d s  %s %s\n", $1, $2, $3 }'
 }
 
+step need npm npm
+step need "$(command -v initdb || echo '/usr/lib/postgresql/*/bin/initdb')" postgresql
+step need "${CHROMIUM:-chromium}" chromium
 step cargo fmt --all --check
 step check_python
+step scripts/console.sh lint
 step check_features
 step cargo clippy --workspace --all-targets --timings -- -D warnings
 step compile_times
 step cargo test --workspace --bins --lib --tests --no-run
 step run_tests
+step scripts/console.sh test
 RUSTDOCFLAGS="-D warnings" step cargo doc --workspace --lib --bins --no-deps --document-private-items
 step demo

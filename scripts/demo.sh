@@ -171,5 +171,6 @@ echo
 echo "The cluster is running. Connect to any access node:"
 grep psql "$target/demo.start" || true
 echo "Without psql:  ${hypertide#"$PWD"/} sql --dir ${dir#"$PWD"/}"
+sed -n 's/^console: /In a browser:  /p' "$target/demo.start"
 echo "Stop it:       scripts/demo.sh --stop"
 echo "Read on:       docs/README.md"

@@ -19,6 +19,7 @@ use crate::{
     listen::{own_address, public_hosts, split},
     process::on_stop_signal,
     serve::{AccessSettings, BoundAccess, SharedSettings, stopping},
+    systemd,
 };
 
 /// Host to listen on by default: only this machine can connect.
@@ -41,7 +42,12 @@ pub(crate) struct Args {
 impl Args {
     /// Returns the name of the node for the log.
     pub(crate) fn log_name(&self) -> String {
-        self.options.id.map_or_else(|| "access".to_owned(), |id| format!("a{id}"))
+        // `run` reports an error in the file.
+        let file = || layered(Options::default(), self.config.as_deref()).ok();
+        self.options
+            .id
+            .or_else(|| file()?.id)
+            .map_or_else(|| "access".to_owned(), |id| format!("a{id}"))
     }
 }
 
@@ -66,9 +72,13 @@ struct Options {
     /// Address of the internal gRPC endpoint [default: port 5460 of the host].
     #[arg(long, env = "HYPERTIDE_RPC", value_name = "ADDR")]
     rpc: Option<String>,
-    /// Address of the HTTP endpoint, for health and metrics [default: port 5480 of the host].
+    /// Address of the HTTP endpoint, for the console, health and metrics [default: port 5480 of the host].
     #[arg(long, env = "HYPERTIDE_HTTP", value_name = "ADDR")]
     http: Option<String>,
+    /// Host names under which browsers may open the console, comma-separated. The node's own host, localhost and IP
+    /// addresses always work.
+    #[arg(long, env = "HYPERTIDE_CONSOLE_HOSTS", value_name = "HOST,...", value_delimiter = ',')]
+    console_hosts: Option<Vec<String>>,
     /// Host under which clients and other nodes reach this one, if it differs from the one it listens on.
     #[arg(long, env = "HYPERTIDE_ADVERTISE", value_name = "HOST")]
     advertise: Option<String>,
@@ -102,6 +112,7 @@ impl Layer for Options {
             flight: self.flight.or(file.flight),
             rpc: self.rpc.or(file.rpc),
             http: self.http.or(file.http),
+            console_hosts: self.console_hosts.or(file.console_hosts),
             advertise: self.advertise.or(file.advertise),
             peers: self.peers.or(file.peers),
             memory_mib: self.memory_mib.or(file.memory_mib),
@@ -125,11 +136,18 @@ impl Options {
             let least = SNAPSHOT_ENTRIES_MIN;
             return Err(usage(format_args!("snapshot-entries must be {least} or more")));
         }
+        let console_hosts = self.console_hosts.unwrap_or_default();
+        if let Some(name) = console_hosts.iter().find(|name| name.contains([':', '/', '*'])) {
+            return Err(usage(format_args!(
+                "console-hosts takes names such as db.example.org, not {name:?}"
+            )));
+        }
         Ok(AccessSettings {
             id,
             dir: required(self.dir, "dir")?,
             pg: or(self.pg, 5440),
             flight: or(self.flight, 5450),
+            console_hosts,
             peers: self
                 .peers
                 .iter()
@@ -164,13 +182,14 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
     let options = layered(args.options, args.config.as_deref())?;
     let token = options.join.as_ref().map(JoinText::token).transpose()?;
     let mut settings = options.settings()?;
+    systemd::report_starting();
     settings.dir = make_dir(&settings.dir)?;
     settings.shared.identity = identity(&settings, token.as_ref()).await?;
     let node = BoundAccess::bind(settings.clone()).await?;
     let (stop, shutdown) = watch::channel(false);
     on_stop_signal(stop.clone())?;
     let outcome = match Entry::read(&settings.dir)? {
-        None => node.run(shutdown, |_| ()).await,
+        None => node.run(shutdown, |_| systemd::report_serving()).await,
         Some(entry) => enter(&entry, &settings, node, stop).await,
     };
     outcome.inspect_err(|error| tracing::error!("access node failed: {error:#}"))
@@ -218,7 +237,7 @@ async fn enter(
         }
     };
     let serving = async {
-        let served = node.run(stop.subscribe(), |_| ()).await;
+        let served = node.run(stop.subscribe(), |_| systemd::report_serving()).await;
         stop.send_replace(true);
         served
     };

@@ -20,6 +20,7 @@ use crate::{
     config::usage,
     credentials::is_secured,
     endpoints::{Endpoints, make_dir},
+    http::console::console_url,
     process::on_stop_signal,
     serve::{AccessSettings, BoundAccess, BoundData, DataSettings, SharedSettings, stopping},
     sql::{psql_command, shell_word},
@@ -96,6 +97,7 @@ impl Cluster {
                 dir: dir.join(format!("a{}", at + 1)),
                 pg: ports.pg(at)?,
                 flight: ports.flight(at)?,
+                console_hosts: Vec::new(),
                 peers: BTreeMap::new(),
                 snapshot_entries: None,
                 shared: shared(ports.rpc(at)?, ports.http(at)?),
@@ -206,4 +208,7 @@ fn announce(endpoints: &Endpoints) {
     let first = endpoints.nodes.iter().find_map(|node| node.pg.as_deref());
     let command = first.map(|pg| psql_command(pg, None)).unwrap_or_default();
     say!("ready: {command}");
+    if let Some(node) = endpoints.nodes.iter().find(|node| node.pg.is_some()) {
+        say!("console: {}", console_url(&node.http, false));
+    }
 }

@@ -1,4 +1,7 @@
-//! Health and metrics of a node over HTTP.
+//! The HTTP port of a node: health, metrics, and on an access node the web console.
+
+pub(crate) mod console;
+mod origin;
 
 use std::{
     convert::Infallible,
@@ -12,9 +15,15 @@ use std::{
 };
 
 use anyhow::Context;
-use axum::{Json, Router, extract::State, http::StatusCode, routing::get};
+use axum::{
+    Json, Router,
+    extract::{State, connect_info::Connected},
+    http::StatusCode,
+    routing::get,
+    serve::IncomingStream,
+};
 use futures::future::BoxFuture;
-use hypertide_proto::tls::{Incoming, ServerStream};
+use hypertide_proto::tls::{Caller, Incoming, ServerStream};
 use metrics_exporter_prometheus::{BuildError, PrometheusBuilder, PrometheusHandle};
 use serde_json::{Value, json};
 use tokio::sync::watch;
@@ -75,6 +84,24 @@ impl Health {
 /// Callback that updates the gauges of a node, called before each response to `/metrics`.
 pub(crate) type ReadGauges = Arc<dyn Fn() + Send + Sync>;
 
+/// The things that a node serves over HTTP.
+pub(crate) struct HttpContent {
+    pub(crate) health: Arc<Health>,
+    pub(crate) gauges: ReadGauges,
+    /// Routes of the console; a data node has none.
+    pub(crate) console: Router,
+}
+
+/// The client of a connection.
+#[derive(Clone)]
+struct HttpCaller(Caller);
+
+impl Connected<IncomingStream<'_, Listener>> for HttpCaller {
+    fn connect_info(stream: IncomingStream<'_, Listener>) -> Self {
+        Self(stream.io().caller().clone())
+    }
+}
+
 /// Accepts the connections for axum.
 struct Listener(Incoming);
 
@@ -97,10 +124,10 @@ impl axum::serve::Listener for Listener {
     }
 }
 
-/// Serves `/health` (200 if the node can answer statements, else 503) and `/metrics` until `shutdown` turns true.
+/// Serves `/health` (200 if the node can answer statements, else 503), `/metrics` and the console until `shutdown` turns true.
 pub(crate) async fn serve(
     incoming: Incoming,
-    (health, gauges): (Arc<Health>, ReadGauges),
+    HttpContent { health, gauges, console }: HttpContent,
     shutdown: watch::Receiver<bool>,
 ) -> anyhow::Result<()> {
     let metrics = recorder()?;
@@ -120,6 +147,7 @@ pub(crate) async fn serve(
             }
         }),
     );
+    let router = router.merge(console).into_make_service_with_connect_info::<HttpCaller>();
     let server = axum::serve(Listener(incoming), router).with_graceful_shutdown(stopping(shutdown));
     tokio::select! {
         ended = server.into_future() => ended.context("serve HTTP"),

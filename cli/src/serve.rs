@@ -25,7 +25,7 @@ use hypertide_proto::{
 };
 use hypertide_query::{
     Engine, EngineConfig, FragmentService,
-    server::{refuse_pg, serve_flight, serve_pg},
+    server::{Console, refuse_pg, serve_flight, serve_pg},
 };
 use hypertide_storage::{DataNode, NodeConfig, StoreConfig};
 use tokio::{
@@ -38,10 +38,11 @@ use tonic::{service::Routes, transport::Server};
 
 use crate::{
     certificates::CertificateKeeper,
+    credentials::Entry,
     endpoints::{Endpoints, Node, Role, make_dir},
     gauges,
     guard::{guarded, know_removed},
-    http::{self, Health, Probe, ReadGauges},
+    http::{self, Health, HttpContent, Probe, ReadGauges, console::ConsoleSite},
     listen::{self, Wish},
     relay::relaying,
 };
@@ -64,6 +65,8 @@ pub(crate) struct AccessSettings {
     pub(crate) pg: String,
     /// Address of the Flight SQL endpoint.
     pub(crate) flight: String,
+    /// Further names under which browsers reach the console.
+    pub(crate) console_hosts: Vec<String>,
     /// Internal gRPC addresses of other access nodes by Raft id, which are tried beside the registered ones.
     pub(crate) peers: BTreeMap<u64, String>,
     /// Number of Raft log entries between two raft snapshots; `None` for the default.
@@ -184,12 +187,14 @@ impl BoundAccess {
                 gauges::of_certificate(&name, identity.as_deref());
             })
         };
-        let state = (Arc::clone(&health), gauges);
+        let advertised = listen::split(&endpoint.http)?.0.to_owned();
+        let site = ConsoleSite::new([vec![advertised], settings.console_hosts.clone()].concat());
+        let state = HttpContent { health: Arc::clone(&health), gauges, console: site.routes() };
         let routes = relaying(node.routes(), &node, &channels);
         let mut servers = Servers::start((rpc, routes), (http, state), identity.as_ref());
         servers.keep_certificate(identity.as_ref(), &endpoint, None);
         let serve_sql = async {
-            if !node.is_member() {
+            if !node.is_member() && Entry::read(&settings.dir)?.is_none() {
                 tracing::info!("waiting for `hypertide init` or `hypertide node add`");
             }
             let is_ready = tokio::select! {
@@ -207,11 +212,13 @@ impl BoundAccess {
             };
             let catalog = Arc::clone(&node);
             let engine = Engine::new(catalog, channels, config).context("start the SQL engine")?;
+            let _console = site.open(Console::new(Arc::clone(&engine), identity.clone()));
             health.set_probe(reaches_majority(&node));
             health.set_ready(true);
             tracing::info!(
                 pg = endpoint.pg,
                 flight = endpoint.flight,
+                console = http::console::console_url(&endpoint.http, identity.is_some()),
                 "ready to accept SQL connections"
             );
             served(&endpoint);
@@ -360,7 +367,8 @@ impl BoundData {
             let (node, identity) = (Arc::clone(&node), identity.clone());
             Arc::new(move || gauges::of_data(&node, identity.as_deref()))
         };
-        let state = (Arc::clone(&health), gauges);
+        let state =
+            HttpContent { health: Arc::clone(&health), gauges, console: axum::Router::new() };
         let mut servers = Servers::start((rpc, routes), (http, state), identity.as_ref());
         servers.keep_certificate(identity.as_ref(), &endpoint, Some(node.access_nodes().clone()));
         let stopped = shutdown.clone();
@@ -475,7 +483,7 @@ impl Servers {
     /// Starts the internal gRPC and HTTP servers, by TLS if the node has an identity.
     fn start(
         rpc: (TcpListener, Routes),
-        http: (TcpListener, (Arc<Health>, ReadGauges)),
+        http: (TcpListener, HttpContent),
         identity: Option<&Arc<Identity>>,
     ) -> Self {
         let (close, closing) = watch::channel(false);

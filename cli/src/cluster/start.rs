@@ -16,6 +16,7 @@ use crate::{
     config::usage,
     credentials::{create_authority, is_secured},
     endpoints::{Node, Role},
+    http::console::console_url,
     listen::{self, Wish},
     locate::Target,
     node, process,
@@ -262,12 +263,20 @@ fn announce(local: &Local) -> anyhow::Result<()> {
     let nodes = local.nodes()?;
     let count = |role| nodes.iter().filter(|node| node.role == role).count();
     let (access, data) = (count(Role::Access), count(Role::Data));
-    say!("{access} access nodes and {data} data nodes are up in {}", local.dir.display());
+    say!(
+        "{} and {} are up in {}",
+        crate::format::count(access as u64, "access node"),
+        crate::format::count(data as u64, "data node"),
+        local.dir.display()
+    );
     let certs = is_secured(&local.dir).then_some(local.dir.as_path());
     for node in &nodes {
         if let Some(pg) = &node.pg {
             say!("{}: {}", node.name, psql_command(pg, certs));
         }
+    }
+    if let Some(node) = nodes.iter().find(|node| node.role == Role::Access) {
+        say!("console: {}", console_url(&node.http, certs.is_some()));
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Logins of clients, for both protocols: the proof that a role must give, and the account that it gets.
+//! Logins of clients, for all protocols: the proof that a role must give, and the account that it gets.
 //!
 //! | Cluster | Client | Proof |
 //! |---|---|---|
@@ -27,6 +27,7 @@ use super::failed_logins::FailedLogins;
 use crate::{
     Engine, Error, SqlState,
     access::{check_unrevoked, is_expired, valid_role},
+    write::writer::blocking,
 };
 
 /// SQLSTATE of a login that is refused for another reason than its password.
@@ -101,6 +102,22 @@ impl Logins {
         tracing::info!(role, client = ?address, "wrong password or unknown role");
         let message = format!("password authentication failed for user \"{role}\"");
         Err(Error::new(INVALID_PASSWORD, message).into())
+    }
+
+    /// Checks the proof of a client that has sent the password itself.
+    pub(super) async fn check_plain_password(
+        &self,
+        role: &str,
+        password: String,
+        caller: &Caller,
+    ) -> Result<(), Error> {
+        match self.proof(role, caller)? {
+            Proof::Given => Ok(()),
+            Proof::Password(verifier) => {
+                let check = blocking(move || Ok(verifier.matches(&password)));
+                self.check_password(role, caller.address(), check).await
+            }
+        }
     }
 
     /// Returns the account of a role that has given its proof.

@@ -1,0 +1,79 @@
+// Requests to the access node. The token of the login stays in this tab, and is never a cookie.
+
+const LOGIN_KEY = 'hypertide.login';
+const POLL_TIMEOUT_MS = 20_000;
+
+/** The token, role and database; null before the login. */
+export const login = JSON.parse(sessionStorage.getItem(LOGIN_KEY));
+
+const failure = (fields) => Object.assign(new Error(fields.message), fields);
+
+export async function request(name, fields = {}, signal = null) {
+  const response = await fetch('api', {
+    method: 'POST',
+    headers: { 'content-type': 'application/json', authorization: `Bearer ${login?.token ?? ''}` },
+    body: JSON.stringify({ [name]: fields }),
+    signal,
+  }).catch(() => {
+    throw failure({ message: 'This access node does not answer.', hint: 'Every other access node has a console, too.' });
+  });
+  if (response.status === 401 && login) forgetLogin();
+  if (response.headers.get('content-type') !== 'application/json') throw failure({ message: await response.text() });
+  const answer = await response.json();
+  if (!response.ok) throw failure(answer.error);
+  return answer;
+}
+
+export async function logIn(role, password, database) {
+  const { token } = await request('log_in', { role, password, database });
+  sessionStorage.setItem(LOGIN_KEY, JSON.stringify({ token, role, database }));
+  location.reload();
+}
+
+export function logOut() {
+  sessionStorage.clear();
+  return request('log_out').finally(forgetLogin);
+}
+
+function forgetLogin() {
+  sessionStorage.removeItem(LOGIN_KEY);
+  location.reload();
+}
+
+/** Returns the rows of each statement of an answer as objects. */
+export function records({ statements, error }) {
+  if (error) throw failure(error);
+  return statements.map(({ result: { columns, rows = [] } }) =>
+    rows.map((row) => Object.fromEntries(row.map((cell, at) => [columns[at].name, cell]))));
+}
+
+/** Runs statements of the console itself. Their names cannot resolve to functions that users have created. */
+export async function query(statements, signal) {
+  const sql = ['SET search_path = pg_catalog', ...statements].join(';\n');
+  return records(await request('query', { sql }, signal)).slice(1);
+}
+
+/**
+ * Calls `load(signal)` again and again while the tab is visible, and passes the outcome to `show(value, error)`.
+ * After an error, the value is the last good one. Returns a function that loads at once.
+ */
+export function poll(load, show, pauseMs, ended) {
+  let timer, running, value;
+  async function round() {
+    clearTimeout(timer);
+    running?.abort();
+    if (ended?.aborted || document.hidden) return;
+    const own = running = new AbortController();
+    const deadline = setTimeout(() => own.abort(), POLL_TIMEOUT_MS);
+    const [outcome] = await Promise.allSettled([load(own.signal)]);
+    clearTimeout(deadline);
+    if (own !== running || ended?.aborted || document.hidden) return;
+    timer = setTimeout(round, pauseMs);
+    value = outcome.value ?? value;
+    show(value, outcome.reason);
+  }
+  ended?.addEventListener('abort', round);
+  document.addEventListener('visibilitychange', round, { signal: ended });
+  round();
+  return round;
+}

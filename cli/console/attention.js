@@ -1,0 +1,69 @@
+// Finds the problems in a report about the cluster, each with the next step for the operator.
+
+import { bytes, count } from './format.js';
+
+const FREE_SHARE_MIN = 0.2;
+const FREE_BYTES_MIN = 2 ** 31;
+const CERTIFICATE_DAYS_MIN = 30;
+
+const problem = (tone, title, advice, command) => ({ tone, title, advice, command });
+
+function* nodeProblems({ name, role, state, failures, ...disk }) {
+  if (state === 'down' || state === 'suspect') {
+    yield role === 'access'
+      ? problem('warn', `Access node ${name} does not answer`,
+        'Start it again, or check its network. The cluster works while a majority of the access nodes is up.')
+      : problem('warn', `Data node ${name} ${state === 'down' ? 'is down' : 'does not answer'}`,
+        'Start it again, and it catches up by itself. If it stays away, its replicas are copied to other nodes.');
+  } else if (state === 'full') {
+    yield problem('bad', `The disk of ${name} is full`, 'Enlarge the disk, drop or compress old chunks, or add a data node.');
+  } else if (state === 'slow') {
+    yield problem('warn', `The disk of ${name} is too slow for new rows`, 'Check the disk and the other work on that machine.');
+  } else if (disk.free_bytes > 0 && disk.free_bytes < Math.max(FREE_BYTES_MIN, FREE_SHARE_MIN * (disk.bytes + disk.free_bytes))) {
+    yield problem('warn', `${name} has only ${bytes(disk.free_bytes)} free`, 'Add a retention policy, a larger disk or a data node.');
+  }
+  if (failures.length > 0) {
+    yield problem('warn', `${count(failures.length, 'background task')} failing on ${name}`,
+      `${failures[0]}. The node tries again; this lists all reasons:`, 'hypertide cluster status');
+  }
+}
+
+function* clusterProblems({ leader, version, nodes, chunks, copies }) {
+  const access = nodes.filter((node) => node.role === 'access');
+  if (!leader || 2 * access.filter((node) => node.state === 'up').length <= access.length) {
+    yield problem('bad', 'The cluster has no leader with a majority', 'Nothing can commit. Start more than half of the access nodes.');
+  }
+  if (access.length === nodes.length) yield problem('bad', 'There is no data node', 'Tables need one. See', 'hypertide data --help');
+  for (const node of nodes) yield* nodeProblems(node);
+  if (chunks.unavailable > 0) {
+    yield problem('bad', `${count(chunks.unavailable, 'chunk')} cannot be read`, 'Start a data node that has a replica.');
+  }
+  if (chunks.damaged > 0) {
+    yield problem('bad', `${count(chunks.damaged, 'chunk')} with damaged data`,
+      'An intact replica is copied if there is one. For the others, read the advice:',
+      "SELECT chunk_name, advice FROM hypertide.replicas WHERE chunk_state = 'damaged'");
+  }
+  if (chunks.under_replicated > 0) {
+    const failed = copies.find((copy) => copy.phase === 'failed');
+    yield problem('warn', `${count(chunks.under_replicated, 'chunk')} with too few replicas`,
+      failed ? `A copy failed: ${failed.error}. All copies:` : 'The cluster repairs this once enough data nodes are up. Its copies:',
+      'SELECT * FROM hypertide.joins');
+  }
+  if (nodes.some((node) => node.version > version)) {
+    yield problem('warn', 'An upgrade is incomplete', 'Restart the remaining nodes with the new program. See', 'hypertide cluster status');
+  }
+}
+
+/** Returns the problems, the gravest first. */
+export function findProblems({ cluster, failing_jobs: jobs, certificate_days: days }) {
+  const found = cluster ? [...clusterProblems(cluster)] : [];
+  if (jobs.length > 0) {
+    found.push(problem('warn', `${jobs.length === 1 ? `Job ${jobs[0]}` : count(jobs.length, 'job')} failed`,
+      'The page Jobs shows the error. Remove its cause, and run the job there.'));
+  }
+  if (days !== null && days < CERTIFICATE_DAYS_MIN) {
+    found.push(problem('warn', `The certificate of this node expires in ${count(days, 'day')}`,
+      'The log of the node says why it is not renewed.'));
+  }
+  return found.sort((a, b) => (b.tone === 'bad') - (a.tone === 'bad'));
+}

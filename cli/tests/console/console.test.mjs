@@ -1,0 +1,181 @@
+// Uses the console in Chromium, on an open cluster and on a secured one. scripts/console.sh runs this.
+
+import assert from 'node:assert/strict';
+import { once } from 'node:events';
+import { readFile } from 'node:fs/promises';
+import { request } from 'node:http';
+import { after, afterEach, before, test } from 'node:test';
+
+import { Cluster, launchBrowser, logIn, openConsole, runInEditor, visit } from './harness.mjs';
+
+const ODD_NAME = '<b>bold</b> & \'co\'';
+const open = new Cluster();
+const secured = new Cluster();
+const complaints = [];
+let browser, page;
+
+const newTab = (cluster) => openConsole(browser, cluster.url, (text) => complaints.push(text));
+const see = (place, text) => place.getByText(text).first().waitFor();
+const click = (place, name) => place.getByRole('button', { name, exact: true }).click();
+const row = (name, hasText) => page.getByRole('region', { name, exact: true }).getByRole('row').filter({ hasText }).first();
+const tokenOf = (tab) => tab.evaluate(() => JSON.parse(sessionStorage.getItem('hypertide.login')).token);
+
+/** Sends a request of the console from a tab, and returns the status. */
+const send = (tab, token, body) => tab.evaluate(async (options) => (await fetch('api', options)).status,
+  { method: 'POST', headers: { authorization: `Bearer ${token}` }, body: JSON.stringify(body) });
+
+async function statusOf(method, path, headers) {
+  const sent = request(open.url + path, { method, headers }).end(method === 'POST' ? '{"hello":{}}' : '');
+  return (await once(sent, 'response'))[0].resume().statusCode;
+}
+
+before(async () => {
+  browser = await launchBrowser();
+  await open.start('--access', '1', '--data', '2');
+  await open.sql(
+    `CREATE TABLE "${ODD_NAME}" (id int); CREATE TABLE readings (time timestamptz NOT NULL, site text, value float8)`,
+    "SELECT create_distributed_hypertable('readings', 'time', chunk_time_interval => INTERVAL '1 day', replication_factor => 2)",
+    "INSERT INTO readings SELECT '2026-03-01'::timestamptz + n * INTERVAL '30 min', 's' || n % 2, n FROM generate_series(0, 143) n",
+    "CREATE MATERIALIZED VIEW daily WITH (timescaledb.continuous) AS SELECT time_bucket('1 day', time), avg(value) FROM readings GROUP BY 1",
+    "SELECT add_retention_policy('readings', INTERVAL '500 years')");
+  page = await newTab(open);
+  await logIn(page, 'hypertide');
+});
+
+afterEach(() => assert.deepEqual(complaints.splice(0), []));
+after(() => Promise.all([browser?.close(), open.stop(), secured.stop()]));
+
+test('the overview has nodes, rates and sizes, and names stay text', async () => {
+  await see(row('Access nodes', 'a1'), 'leader');
+  await see(row('Data nodes', 'd2'), 'free');
+  await see(row('Tables', 'readings'), /^[\d.]+ (Ki|Mi)?B$/);
+  await see(page.locator('.tile', { hasText: 'Statements' }), /^\d/);
+  await click(page, `Query ${ODD_NAME}`);
+  await click(page, 'Run');
+  await see(page, '0 rows');
+  assert.equal(await page.locator('b').count(), 0);
+});
+
+test('a time series gets a chart and pages, and a large result is cut', async () => {
+  await runInEditor(page, 'SELECT * FROM readings ORDER BY time');
+  await page.locator('.chart path.series-1').waitFor();
+  await click(page, 'Next');
+  await see(page, 'Rows 101 to 144');
+  await runInEditor(page, 'SELECT * FROM generate_series(1, 100001)');
+  await see(page, 'The first 100,000 rows');
+});
+
+test('a download has exact numbers and no formula', async () => {
+  await runInEditor(page, `SELECT '=1+1' AS "@a", -9007199254740993 AS b, 'é"x;+2' AS c, NULL AS d, '' AS e, '<b>f</b>' AS f`);
+  const [download] = await Promise.all([page.waitForEvent('download'), click(page, 'Download CSV')]);
+  assert.equal(await readFile(await download.path(), 'utf8'),
+    `\ufeff"'@a","b","c","d","e","f"\r\n"'=1+1",-9007199254740993,"é""x;'+2",,"","<b>f</b>"\r\n`);
+  assert.equal(await page.locator('b').count(), 0);
+});
+
+test('the editor keeps its session, places errors, and tells of the end of the session', async () => {
+  await runInEditor(page, 'BEGIN; DELETE FROM readings');
+  await see(page, 'DELETE 144');
+  await runInEditor(page, "SELECT 'é';\nSELECT missing FROM readings");
+  await see(page, 'line 2, column 8');
+  await see(page, 'failed transaction');
+  await visit(page, 'Activity');
+  await click(page, 'End session');
+  await see(page, 'No statement is running');
+  await runInEditor(page, "SELECT count(*) || ' are left' FROM readings");
+  await see(page, 'was rolled back');
+  await click(page, 'Run');
+  await see(page, '144 are left');
+});
+
+test('a running statement has a plan, can be cancelled, and is then listed as slow', async () => {
+  await runInEditor(page, 'SELECT pg_sleep(600), count(*) FROM readings');
+  await visit(page, 'Activity');
+  const running = row('Running statements', 'pg_sleep');
+  await click(running, 'Plan');
+  await see(page.locator('dialog .plan'), 'chunks read=3');
+  await page.keyboard.press('Escape');
+  await see(running, /^[\d.]+ (s|min)$/);
+  await click(running, 'Cancel');
+  await row('Slow statements', 'pg_sleep').waitFor();
+  await visit(page, 'SQL');
+  await see(page, 'SQLSTATE 57014');
+});
+
+test('jobs can be paused and run', async () => {
+  await visit(page, 'Jobs');
+  await see(row('Continuous aggregates', 'daily'), '3 of 3 chunks');
+  await click(page, 'Pause');
+  await see(row('Jobs', 'readings'), 'paused');
+  await click(page, 'Run…');
+  await click(page, 'Run now');
+  await see(page, 'The run succeeded');
+  await page.keyboard.press('Escape');
+});
+
+test('the map zooms by keyboard, and shows a killed node and its return', async () => {
+  await visit(page, 'Chunks');
+  await see(page, '3 chunks');
+  const map = page.getByRole('application');
+  await map.press('End');
+  await map.press('Enter');
+  await see(page, /^1 chunk$/);
+  await map.press('Escape');
+  await open.run('cluster', 'kill', 'd2');
+  await map.locator('.offline').nth(2).waitFor();
+  await visit(page, 'Overview');
+  await see(page, 'Data node d2 is down');
+  await open.run('cluster', 'restart', 'd2');
+  await visit(page, 'Chunks');
+  await map.locator('.healthy').nth(2).waitFor();
+});
+
+test('the theme follows the system and the button', async () => {
+  const background = () => page.evaluate(() => getComputedStyle(document.body).backgroundColor);
+  const light = await background();
+  await page.emulateMedia({ colorScheme: 'dark' });
+  assert.notEqual(await background(), light);
+  await click(page, 'Theme');
+  assert.equal(await background(), light);
+});
+
+test('other origins and host names are refused, except for health and metrics', async () => {
+  assert.equal(await statusOf('POST', 'api', { origin: new URL(open.url).origin }), 200);
+  assert.equal(await statusOf('POST', 'api', {}), 403);
+  assert.equal(await statusOf('POST', 'api', { origin: 'http://other.example' }), 403);
+  const renamed = { host: 'other.example', origin: 'http://other.example' };
+  assert.equal(await statusOf('POST', 'api', renamed), 403);
+  assert.deepEqual(await Promise.all(['', 'health', 'metrics'].map((path) => statusOf('GET', path, renamed))), [403, 200, 200]);
+  assert.match((await fetch(open.url)).headers.get('content-security-policy'), /default-src 'none'.*frame-ancestors 'none'/);
+});
+
+test('logging out ends the token', async () => {
+  const token = await tokenOf(page);
+  await click(page, 'Log out');
+  await see(page, 'This cluster is open');
+  assert.equal(await send(page, token, { overview: {} }), 401);
+});
+
+test('a secured cluster applies its rules for logins and rights', async () => {
+  await secured.start('--secure', '--access', '1', '--data', '1');
+  await secured.sql(`CREATE ROLE ann LOGIN PASSWORD 'right'; CREATE ROLE team PASSWORD 'right';
+    CREATE ROLE crowded LOGIN PASSWORD 'right' CONNECTION LIMIT 0; CREATE ROLE expired LOGIN PASSWORD 'right' VALID UNTIL '2020-01-01';
+    CREATE TABLE hidden (id int); CREATE TABLE granted (id int); GRANT SELECT ON granted TO ann`);
+  assert.match(secured.url, /^https:/);
+  assert.equal((await fetch(secured.url.replace('https', 'http'))).ok, false);
+  page = await newTab(secured);
+  for (const [role, password, state] of [['ann', 'wrong', '28P01'], ['team', 'right', '28000'], ['expired', 'right', '28P01'], ['crowded', 'right', '53300']]) {
+    await logIn(page, role, password);
+    await see(page, `SQLSTATE ${state}`);
+  }
+  await logIn(page, 'ann', 'right');
+  await see(page, 'Only superusers and members of pg_monitor');
+  await see(page, /^1 table$/);
+  await runInEditor(page, 'SELECT * FROM hidden');
+  await see(page, 'SQLSTATE 42501');
+  const token = await tokenOf(page);
+  assert.equal(await send(page, token, { chunk_map: { table: 1, columns: 10 } }), 403);
+  assert.equal(await send(page, token, { plan: { sql: 'TABLE hidden', role: 'hypertide', database: 'hypertide' } }), 403);
+  await secured.sql("ALTER ROLE ann PASSWORD 'new'");
+  await page.getByLabel('Password').waitFor();
+});

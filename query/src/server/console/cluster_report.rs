@@ -1,0 +1,154 @@
+//! Reports for the pages of the console. They show a role what the system views would show it.
+
+use hypertide_meta::{
+    Image,
+    catalog::{Catalog, Relation, Table},
+};
+use hypertide_proto::{
+    ids::Rid,
+    version::ClusterVersion,
+    wire::meta::{NodeStatus, StatusReply, Transfer},
+};
+use serde_json::{Value, json};
+
+use crate::{
+    Engine,
+    access::{Object, Right, Rights},
+    statistics::DatabaseCounters,
+    system_catalog::pg_catalog::oid,
+    waits::LockWaiter,
+};
+
+/// Returns true if the role may see the state of the nodes and the work of others.
+pub(super) fn may_monitor(rights: &Rights) -> bool {
+    rights.allows(Right::Monitor, Object::View("nodes"))
+}
+
+/// Returns the nodes, counters, tables and failing jobs.
+pub(super) async fn overview(
+    engine: &Engine,
+    image: &Image,
+    rights: &Rights,
+    certificate_days: Option<u64>,
+) -> Value {
+    let catalog = &image.catalog;
+    let cluster = async {
+        may_monitor(rights).then_some(())?;
+        Some(describe_cluster(catalog, &engine.catalog.status().await))
+    };
+    let waiter = LockWaiter::new(&engine.waits);
+    let (cluster, survey) = tokio::join!(cluster, engine.waits.survey_statistics(&waiter));
+    let mut sum = DatabaseCounters::default();
+    survey.statistics.databases.values().for_each(|counters| sum += *counters);
+    let tables = catalog.tables().filter_map(|table| describe_table(catalog, rights, table));
+    let failing = catalog.jobs().filter(|job| job.error.is_some()).map(|job| job.id.0);
+    json!({
+        "cluster": cluster,
+        "certificate_days": certificate_days,
+        "counters": {
+            "nodes": survey.reports.keys().map(ToString::to_string).collect::<Value>(),
+            "statements": sum.statements,
+            "rows": sum.tables.inserted + sum.tables.updated + sum.tables.deleted,
+        },
+        "tables": tables.collect::<Value>(),
+        "failing_jobs": failing.collect::<Value>(),
+    })
+}
+
+fn describe_cluster(catalog: &Catalog, status: &StatusReply) -> Value {
+    let chunks = status.chunks.unwrap_or_default();
+    let name_of = |rid: Rid| catalog.data_node(rid.node).map(|node| &node.name);
+    let copy = |transfer: &Transfer| {
+        json!({
+            "chunk": status.chunk_names.get(&transfer.chunk),
+            "source": transfer.source.map(Rid::from).and_then(name_of),
+            "target": transfer.target.map(Rid::from).and_then(name_of),
+            "reason": transfer.reason,
+            "phase": transfer.phase,
+            "bytes": transfer.bytes,
+            "error": transfer.error,
+        })
+    };
+    json!({
+        "leader": status.leader,
+        "version": status.cluster_version,
+        "nodes": status.nodes.iter().map(describe_node).collect::<Value>(),
+        "chunks": {
+            "total": chunks.total,
+            "under_replicated": chunks.under_replicated,
+            "joining": chunks.joining,
+            "damaged": chunks.damaged,
+            "unavailable": chunks.unavailable,
+        },
+        "copies": status.transfers.iter().map(copy).collect::<Value>(),
+    })
+}
+
+fn describe_node(node: &NodeStatus) -> Value {
+    let failures =
+        node.failed_tasks.iter().map(|failed| format!("{}: {}", failed.task, failed.error));
+    json!({
+        "name": node.name,
+        "role": node.role,
+        "state": node.state,
+        "membership": node.membership,
+        "address": if node.pg.is_empty() { &node.rpc } else { &node.pg },
+        "chunks": node.chunks,
+        "rows": node.rows,
+        "bytes": node.bytes,
+        "free_bytes": node.free_bytes,
+        "version": node.program_version,
+        "failures": failures.collect::<Value>(),
+    })
+}
+
+/// Returns the relation as which users know a table.
+pub(super) fn shown_relation<'a>(catalog: &'a Catalog, table: &'a Table) -> Relation<'a> {
+    catalog
+        .cagg_stored_in(table.id)
+        .map_or(Relation::Table(table), |cagg| Relation::View(cagg.view))
+}
+
+/// Describes a table; `None` if the role may not measure it.
+fn describe_table(catalog: &Catalog, rights: &Rights, table: &Table) -> Option<Value> {
+    let relation = shown_relation(catalog, table);
+    let kind = match table.hypertable() {
+        _ if relation.id() != table.id => "continuous aggregate",
+        Some(_) => "hypertable",
+        None => relation.kind(),
+    };
+    rights.allows(Right::Measure, relation.into()).then(|| {
+        json!({
+            "id": table.id.0,
+            "oid": oid::of_relation(table.id),
+            "schema": relation.schema(),
+            "name": relation.name(),
+            "kind": kind,
+            "chunks": catalog.chunk_count(table.id),
+            "replicas": table.hypertable().map(|made| made.replication_factor),
+        })
+    })
+}
+
+/// Returns the latest slow statements of all access nodes.
+pub(super) async fn slow_statements(engine: &Engine, image: &Image, rights: &Rights) -> Value {
+    let all_know = image.catalog.cluster_version() >= ClusterVersion::ROUTINES;
+    let survey = engine.waits.survey_slow_statements(all_know).await;
+    let own = image.catalog.role_id(rights.name());
+    let all = survey
+        .reports
+        .iter()
+        .flat_map(|(node, report)| report.slow.iter().map(move |slow| (node, slow)));
+    let shown = all.filter(|(_, slow)| may_monitor(rights) || Some(slow.role_id) == own);
+    let described = shown.map(|(node, slow)| {
+        json!({
+            "node": node.to_string(),
+            "role": slow.role,
+            "database": image.catalog.database(slow.database).map(|database| &database.name),
+            "sql": slow.statement,
+            "began": slow.began.timestamp_millis(),
+            "ms": slow.took_ms,
+        })
+    });
+    described.collect()
+}
