@@ -18,6 +18,7 @@ use crate::{
         Kind, Workload,
         locking::{LockKind, plan_lock_search},
         rows::{BASE_US, CHUNK_US, DAYS, Times},
+        schedule::{PAUSE_JOB, READ_TICKS},
     },
 };
 
@@ -64,6 +65,10 @@ pub(crate) async fn observe(
     match view.wait_redundant().await {
         Ok(()) => closing.restored_us = u64::try_from(clock.elapsed().as_micros()).ok(),
         Err(why) => closing.not_restored = why,
+    }
+    if workload.does(READ_TICKS) {
+        let paused = async { cluster.sql().await?.run(PAUSE_JOB).await }.await;
+        closing.missing.extend(paused.err().map(|error| format!("{error:#}")));
     }
     view.await_unlocked(workload).await;
     view.read_all(workload).await;
@@ -116,6 +121,7 @@ impl View<'_> {
             (Kind::Locking(LockKind::Family), Action::Locking(LockAction::Family)),
             (Kind::Locking(LockKind::Loads), Action::Locking(LockAction::Loads)),
             (Kind::Locking(LockKind::Jobs), Action::Entries(EntryTable::Jobs)),
+            (READ_TICKS, Action::Locking(LockAction::Ticks)),
             (Kind::Put, Action::Keys(self.load.all_keys())),
         ] {
             if workload.does(doing) {

@@ -9,7 +9,7 @@ use crate::{SharedArgs, results::Results, run::Run, tidy_up};
 /// Scenario that also makes backups.
 const BACKUP: &str = "backup";
 /// Name, workload and faults of each scenario.
-const SCENARIOS: [(&str, &str, &str); 37] = [
+const SCENARIOS: [(&str, &str, &str); 38] = [
     ("none", "mixed", "none"),
     ("kill", "mixed", "kill,kill-all,terminate,roll,power,power-all"),
     ("pause", "retry", "pause,freeze,throttle,memory,crowd"),
@@ -41,6 +41,7 @@ const SCENARIOS: [(&str, &str, &str); 37] = [
     ("small", "small", "kill,pause,move"),
     ("locks", "locks", "kill,pause,network,move"),
     ("queue", "queue", "kill,pause,move"),
+    ("schedule", "schedule", "kill,pause"),
     ("family", "family", "kill,pause,network"),
     ("large", "large", "kill,power,move"),
     ("lone", "lone", "membership"),

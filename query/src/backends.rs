@@ -9,6 +9,8 @@
 //!   always log in and end the sessions of others.
 //! - The text of a statement is kept without passwords.
 
+pub(crate) mod slow_statements;
+
 use std::{
     collections::BTreeMap,
     net::SocketAddr,
@@ -17,11 +19,15 @@ use std::{
 
 use chrono::{DateTime, Utc};
 use hypertide_meta::catalog::{DatabaseId, Role, RoleId};
-use hypertide_proto::{ids::AccessId, tls::random_bytes};
+use hypertide_proto::{
+    ids::{AccessId, Csn},
+    tls::{Caller, CertificateNames, random_bytes},
+};
 use hypertide_sql::parser::role::without_password;
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 
+use self::slow_statements::{SlowStatement, SlowStatementLog};
 use crate::{Error, SqlState};
 
 /// Maximum number of connections of the PostgreSQL protocol that have logged in: `max_connections`.
@@ -68,6 +74,7 @@ struct Running {
     base: i32,
     last: i32,
     by_pid: BTreeMap<i32, Arc<Backend>>,
+    slow: Arc<SlowStatementLog>,
 }
 
 /// A backend.
@@ -84,6 +91,7 @@ pub(crate) struct Backend {
     key: [u8; KEY_BYTES],
     ended: CancellationToken,
     activity: Mutex<Activity>,
+    slow: Arc<SlowStatementLog>,
 }
 
 /// A backend as `pg_stat_activity` shows it on any access node.
@@ -127,6 +135,12 @@ pub(crate) struct Activity {
     /// `None` for a connection without TLS.
     #[serde(default)]
     pub(crate) cipher_suite: Option<String>,
+    /// The client's certificate.
+    #[serde(default)]
+    pub(crate) certificate: Option<CertificateNames>,
+    /// The oldest snapshot that its statement or transaction reads.
+    #[serde(default)]
+    pub(crate) snapshot: Option<Csn>,
     #[serde(skip)]
     cancel: CancellationToken,
 }
@@ -140,6 +154,7 @@ pub(crate) struct Seat {
 
 impl Drop for Seat {
     fn drop(&mut self) {
+        self.backend.record_if_slow(&self.backend.lock(), Utc::now());
         self.backends.lock().by_pid.remove(&self.backend.pid);
     }
 }
@@ -185,6 +200,8 @@ impl Backends {
             changed: now,
             application: String::new(),
             cipher_suite: None,
+            certificate: None,
+            snapshot: None,
             database: None,
             cancel: CancellationToken::new(),
         };
@@ -198,6 +215,7 @@ impl Backends {
             key,
             ended: CancellationToken::new(),
             activity: Mutex::new(activity),
+            slow: Arc::clone(&running.slow),
         });
         running.by_pid.insert(pid, Arc::clone(&backend));
         drop(running);
@@ -207,6 +225,11 @@ impl Backends {
     /// Returns all backends, ordered by number.
     pub(crate) fn all(&self) -> Vec<Arc<Backend>> {
         self.lock().by_pid.values().cloned().collect()
+    }
+
+    /// Returns the latest slow statements.
+    pub(crate) fn slow_statements(&self) -> Vec<SlowStatement> {
+        self.lock().slow.list()
     }
 
     /// Returns the number of backends in a database.
@@ -324,7 +347,9 @@ impl Backend {
     pub(crate) fn begin(&self, sql: &str, application: &str, transaction: Option<DateTime<Utc>>) {
         let now = Utc::now();
         let mut activity = self.lock();
+        self.record_if_slow(&activity, now);
         activity.active = true;
+        activity.snapshot = None;
         if activity.statement != sql {
             activity.statement = visible(sql);
         }
@@ -337,17 +362,32 @@ impl Backend {
     }
 
     /// Notes the encryption of the connection, for `pg_stat_ssl`.
-    pub(crate) fn set_cipher_suite(&self, name: Option<&str>) {
-        self.lock().cipher_suite = name.map(str::to_owned);
+    pub(crate) fn set_encryption(&self, caller: &Caller) {
+        let mut activity = self.lock();
+        activity.cipher_suite = caller.cipher_suite().map(str::to_owned);
+        activity.certificate = caller.certificate().map(|own| CertificateNames::clone(&own.names));
     }
 
-    /// Notes that the backend waits for its client.
-    pub(crate) fn rest(&self, status: TransactionStatus, transaction: Option<DateTime<Utc>>) {
+    /// Notes a snapshot that the running statement reads.
+    pub(crate) fn note_snapshot(&self, csn: Csn) {
+        self.lock().snapshot.get_or_insert(csn);
+    }
+
+    /// Notes that the backend waits for its client, and the snapshot that its transaction keeps.
+    pub(crate) fn rest(
+        &self,
+        status: TransactionStatus,
+        transaction: Option<DateTime<Utc>>,
+        snapshot: Option<Csn>,
+    ) {
         let mut activity = self.lock();
+        let now = Utc::now();
+        self.record_if_slow(&activity, now);
         activity.active = false;
         activity.status = status;
+        activity.snapshot = snapshot;
         activity.transaction_began = transaction;
-        activity.changed = Utc::now();
+        activity.changed = now;
     }
 
     /// Cancels the running statement.

@@ -3,12 +3,14 @@
 //! They live in memory, and begin at 0 when the node starts. Counting takes one short lock and no message. A statement that
 //! reads a view asks all access nodes, and adds their counters.
 
+pub(crate) mod column_samples;
 pub(crate) mod row_counts;
+pub(crate) mod temp_files;
 
 use std::{
     collections::BTreeMap,
     ops::AddAssign,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, PoisonError, atomic::AtomicI64},
     time::Duration,
 };
 
@@ -17,6 +19,7 @@ use hypertide_meta::{CatalogWriter, catalog::DatabaseId};
 use hypertide_proto::ids::TableId;
 use serde::{Deserialize, Serialize};
 
+use column_samples::TableSamples;
 use row_counts::RowCounts;
 
 /// Least number of entries at which those of dropped objects are removed.
@@ -27,6 +30,7 @@ const SWEPT_ENTRIES_MIN: usize = 1024;
 pub(crate) struct NodeStatistics {
     pub(crate) started_at: DateTime<Utc>,
     pub(crate) row_counts: RowCounts,
+    pub(crate) samples: TableSamples,
     catalog: Arc<dyn CatalogWriter>,
     counters: Mutex<StatisticsReport>,
 }
@@ -45,10 +49,18 @@ pub(crate) struct StatisticsReport {
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct DatabaseCounters {
+    pub(crate) statements: u64,
     pub(crate) commits: u64,
     pub(crate) rollbacks: u64,
     pub(crate) deadlocks: u64,
     pub(crate) sessions: u64,
+    /// Sessions that lost their client, that a fatal error ended, and that an operator ended.
+    pub(crate) sessions_abandoned: u64,
+    pub(crate) sessions_fatal: u64,
+    pub(crate) sessions_killed: u64,
+    /// Closed temporary files of access nodes and data nodes, and their size.
+    pub(crate) temp_files: u64,
+    pub(crate) temp_bytes: u64,
     pub(crate) session_time: Duration,
     pub(crate) active_time: Duration,
     pub(crate) idle_in_block_time: Duration,
@@ -64,11 +76,24 @@ pub(crate) struct TableCounters {
     pub(crate) scans: u64,
     /// Rows that data nodes have sent, after their filters and aggregates.
     pub(crate) rows_read: u64,
-    /// Blocks of segments that data nodes could not skip.
+    /// Extents of segments that scans read from files, and those that they found in the cache.
     pub(crate) blocks_read: u64,
+    pub(crate) blocks_cached: u64,
     pub(crate) inserted: u64,
     pub(crate) updated: u64,
     pub(crate) deleted: u64,
+    /// Number of ANALYZE statements, and the time of the last one.
+    pub(crate) analyses: u64,
+    pub(crate) analyzed_at: Option<DateTime<Utc>>,
+}
+
+/// The executions of a prepared statement.
+#[derive(Debug, Default)]
+pub(crate) struct PlanCounts {
+    /// Those from the statement cache or from a compiled INSERT.
+    pub(crate) reused: AtomicI64,
+    /// Those that were bound and planned.
+    pub(crate) planned: AtomicI64,
 }
 
 /// The counters that a reset sets to 0.
@@ -84,6 +109,7 @@ impl NodeStatistics {
         Self {
             started_at: Utc::now(),
             row_counts: RowCounts::default(),
+            samples: TableSamples::default(),
             catalog,
             counters: Mutex::default(),
         }
@@ -106,6 +132,13 @@ impl NodeStatistics {
         let mut counters = self.lock();
         count(&mut counters.databases.entry(database).or_default().tables);
         count(counters.tables.entry(table).or_default());
+    }
+
+    pub(crate) fn count_temp_files(&self, database: DatabaseId, files: u64, bytes: u64) {
+        self.count_in_database(database, |counters| {
+            counters.temp_files += files;
+            counters.temp_bytes += bytes;
+        });
     }
 
     pub(crate) fn report(&self) -> StatisticsReport {
@@ -165,10 +198,16 @@ impl AddAssign for StatisticsReport {
 
 impl AddAssign for DatabaseCounters {
     fn add_assign(&mut self, other: Self) {
+        self.statements += other.statements;
         self.commits += other.commits;
         self.rollbacks += other.rollbacks;
         self.deadlocks += other.deadlocks;
         self.sessions += other.sessions;
+        self.sessions_abandoned += other.sessions_abandoned;
+        self.sessions_fatal += other.sessions_fatal;
+        self.sessions_killed += other.sessions_killed;
+        self.temp_files += other.temp_files;
+        self.temp_bytes += other.temp_bytes;
         self.session_time += other.session_time;
         self.active_time += other.active_time;
         self.idle_in_block_time += other.idle_in_block_time;
@@ -185,5 +224,8 @@ impl AddAssign for TableCounters {
         self.inserted += other.inserted;
         self.updated += other.updated;
         self.deleted += other.deleted;
+        self.blocks_cached += other.blocks_cached;
+        self.analyses += other.analyses;
+        self.analyzed_at = self.analyzed_at.max(other.analyzed_at);
     }
 }

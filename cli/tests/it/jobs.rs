@@ -1,5 +1,7 @@
 //! Tests the scheduler of jobs, their backup, and the statements of the guide to hypertables.
 
+mod user_jobs;
+
 use std::{fs, path::Path, time::Instant};
 
 use hypertide_proto::version::ClusterVersion;

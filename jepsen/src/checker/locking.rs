@@ -5,6 +5,7 @@ pub(super) mod conflicts;
 pub(super) mod job_queue;
 pub(super) mod leftover_locks;
 pub(super) mod orphans;
+pub(super) mod scheduled_job;
 pub(super) mod turns;
 
 use super::evidence::Evidence;

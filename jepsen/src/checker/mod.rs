@@ -1,6 +1,6 @@
 //! Properties that the history of a run must have. Each is a pure function of the evidence, in a file of its own.
 //!
-//! The names C1 to C33 are explained in `docs/fault-testing.md`.
+//! The names C1 to C34 are explained in `docs/fault-testing.md`.
 
 mod acked;
 mod atomic;
@@ -132,5 +132,6 @@ pub(crate) fn check(evidence: &Evidence) -> Vec<Verdict> {
         locking::orphans::check(evidence),
         locking::bulk_loads::check(evidence),
         locking::leftover_locks::check(evidence),
+        locking::scheduled_job::check(evidence),
     ]
 }

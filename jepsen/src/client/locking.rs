@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use super::{Client, Failure, index, number, updates::before_commit};
-use crate::history::{Answer, EntryTable, LockAction, Outcome, TurnLock};
+use crate::{
+    history::{Answer, EntryTable, LockAction, Outcome, TurnLock},
+    workload::schedule::ticks_query,
+};
 
 /// Query for the keys of the parents with the value 0, and those of the children with others.
 const FAMILY: &str = "SELECT key, 0 AS value FROM parents UNION ALL SELECT key, 1 FROM children \
@@ -21,6 +24,7 @@ impl Client {
             LockAction::ReplaceParent { wid, .. } => {
                 self.in_block(self.replace_parent(wid + 1, held)).await
             }
+            LockAction::Ticks => self.query_pairs(&ticks_query()).await,
             LockAction::Family => self.query_pairs(FAMILY).await,
             LockAction::Load(load) => self.load_bulk(load).await,
             LockAction::Loads => {

@@ -62,6 +62,8 @@ pub(crate) enum LockAction {
     Load(BulkLoad),
     /// Reads the sum of each load.
     Loads,
+    /// Reads the intervals in which the scheduled job has run, and the present one.
+    Ticks,
     /// Fails if `pg_locks` has a lock, or if a row of these tables is held.
     ExpectUnlocked { tables: Vec<String> },
 }
@@ -69,7 +71,10 @@ pub(crate) enum LockAction {
 impl LockAction {
     /// Returns true if the operation changes data.
     pub(crate) const fn writes(&self) -> bool {
-        !matches!(self, Self::Turns | Self::Family | Self::Loads | Self::ExpectUnlocked { .. })
+        !matches!(
+            self,
+            Self::Turns | Self::Family | Self::Loads | Self::Ticks | Self::ExpectUnlocked { .. }
+        )
     }
 
     /// Returns the time for which the client pauses.
@@ -84,6 +89,7 @@ impl LockAction {
             | Self::Enqueue { .. }
             | Self::Family
             | Self::Loads
+            | Self::Ticks
             | Self::ExpectUnlocked { .. } => Duration::ZERO,
         }
     }
@@ -100,6 +106,7 @@ impl LockAction {
             Self::Family => "family",
             Self::Load(_) => "load",
             Self::Loads => "loads",
+            Self::Ticks => "ticks",
             Self::ExpectUnlocked { .. } => "expect_unlocked",
         }
     }

@@ -88,6 +88,7 @@ pub(crate) enum LockKind {
     Load,
     RandomLoad,
     Loads,
+    Ticks,
 }
 
 impl LockKind {
@@ -101,6 +102,7 @@ impl LockKind {
                 LockAction::TakeTurn { lock, held_ms }
             }
             Self::Turns => LockAction::Turns,
+            Self::Ticks => LockAction::Ticks,
             Self::Enqueue => LockAction::Enqueue { wid },
             Self::RunJob => LockAction::RunJob { held_ms },
             Self::Jobs => return Action::Entries(EntryTable::Jobs),
@@ -158,6 +160,9 @@ pub(super) fn define_tables(workload: &Workload, replication: u8) -> Vec<String>
             "SELECT create_distributed_hypertable('bulk', 'time', chunk_time_interval => {BULK_CHUNK_WIDTH}, \
              replication_factor => {replication})"
         ));
+    }
+    if workload.does(super::schedule::READ_TICKS) {
+        script.extend(super::schedule::define_job());
     }
     script
 }

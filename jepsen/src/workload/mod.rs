@@ -22,6 +22,7 @@
 //! | [`mixed`] | all of the above that need neither unique keys nor UPDATE |
 //! | [`caggs`] | continuous aggregates beside refreshes, late rows, updates and deletes |
 //! | [`locking`] | locks, a queue, foreign keys, large transactions |
+//! | [`schedule`] | a user's job that logs its runs |
 //! | [`interference`] | paused readers, cancels, migrations, old snapshots, batches, a lone client, and all at once |
 
 mod aggregate;
@@ -42,6 +43,7 @@ mod registers;
 mod retire;
 mod retry;
 pub(crate) mod rows;
+pub(crate) mod schedule;
 mod session;
 mod small;
 mod squeeze;
@@ -196,7 +198,7 @@ pub(crate) struct Workload {
 }
 
 /// All workloads.
-pub(crate) const WORKLOADS: [Workload; 29] = [
+pub(crate) const WORKLOADS: [Workload; 30] = [
     insert::WORKLOAD,
     retry::WORKLOAD,
     append::WORKLOAD,
@@ -219,6 +221,7 @@ pub(crate) const WORKLOADS: [Workload; 29] = [
     locking::QUEUE,
     locking::FAMILY,
     locking::LARGE,
+    schedule::WORKLOAD,
     interference::STALL,
     interference::CANCEL,
     interference::MIGRATE,

@@ -167,6 +167,10 @@ impl Catalog {
             Command::AddJob { table, owner, policy, schedule, if_not_exists } => {
                 self.add_job((*table, owner), *policy, schedule.clone(), *if_not_exists, step)
             }
+            Command::AddRoutineJob { call, owner, schedule } => {
+                self.add_routine_job(call, owner, schedule, step)
+            }
+            Command::ClaimJob { job } => self.claim_job(*job, step),
             Command::AlterJob { job, changes } => self.alter_job(*job, changes, step),
             Command::FinishJob { job, report } => self.finish_job(*job, report, step),
             Command::RemoveJob { job } => self.remove_job(*job, step),

@@ -151,8 +151,12 @@ impl Catalog {
     fn check_jobs(&self) -> Check {
         const RULE: &str = "a job belongs to an existing hypertable";
         self.jobs.values().try_for_each(|job| {
-            let made = self.tables.get(&job.table).and_then(Table::hypertable);
-            hold(RULE, made.is_some() && job.id <= self.counters.job, || job.to_string())
+            let is_whole = match (job.table.zip(job.policy), &job.call) {
+                (Some((table, _)), None) => self.table(table).and_then(Table::hypertable).is_some(),
+                (None, Some(call)) => self.routine(call.routine).is_some(),
+                _ => false,
+            };
+            hold(RULE, is_whole && job.id <= self.counters.job, || job.to_string())
         })
     }
 

@@ -21,9 +21,9 @@ pub use self::{
 };
 use super::{
     AccessChange, Block, BucketMove, CatalogScope, Compression, DatabaseChange, Detach, Digest,
-    DimensionChange, DiskState, Health, Held, IdCounts, JobChange, LockChange, ObjectChange, Order,
-    Policy, Privilege, Rebalancing, RelationChange, RevocationTarget, RoleChange, RunReport,
-    Schedule, SequenceMove, StagedCommit, TableChange, Verifier,
+    DimensionChange, DiskState, Health, Held, IdCounts, JobCall, JobChange, LockChange,
+    ObjectChange, Order, Policy, Privilege, Rebalancing, RelationChange, RevocationTarget,
+    RoleChange, RunReport, Schedule, SequenceMove, StagedCommit, TableChange, Verifier,
 };
 
 /// A change of the catalog. It contains everything that applying it needs, so that applying is deterministic.
@@ -328,6 +328,20 @@ pub enum Command {
         schedule: Schedule,
         /// True to return an existing policy of the same kind instead of refusing the command.
         if_not_exists: bool,
+    },
+    /// Adds a job that calls a user's routine.
+    AddRoutineJob {
+        /// The call.
+        call: Box<JobCall>,
+        /// Role with whose rights it runs.
+        owner: String,
+        /// Its schedule.
+        schedule: Schedule,
+    },
+    /// Begins a scheduled run of such a job.
+    ClaimJob {
+        /// The job.
+        job: JobId,
     },
     /// Changes settings of a job.
     AlterJob {

@@ -100,6 +100,8 @@ impl fmt::Display for Command {
             Self::AddJob { table, policy, schedule, .. } => {
                 write!(f, "add job {table} {policy:?} every={}", schedule.every_ms)
             }
+            Self::AddRoutineJob { call, .. } => write!(f, "add job that calls {}", call.routine),
+            Self::ClaimJob { job } => write!(f, "claim job {job}"),
             Self::AlterJob { job, changes } => write!(f, "alter job {job} {changes:?}"),
             Self::FinishJob { job, report } => write!(f, "finish job {job} {report:?}"),
             Self::RemoveJob { job } => write!(f, "remove job {job}"),

@@ -149,6 +149,7 @@ impl Job {
         Self {
             next_ms: if has_grid { self.next_ms % period } else { 0 },
             history: JobHistory::default(),
+            claim: None,
             last_ms: None,
             last_success_ms: None,
             error: None,

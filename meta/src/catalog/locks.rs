@@ -17,7 +17,7 @@ mod queue;
 
 use std::fmt;
 
-use hypertide_proto::ids::{AccessId, Boot, Csn, TableId};
+use hypertide_proto::ids::{AccessId, Boot, Csn, JobId, TableId};
 use imbl::ordmap::DiffItem;
 use serde::{Deserialize, Serialize};
 
@@ -81,6 +81,9 @@ pub struct LockClaim {
     pub ending: Vec<LockId>,
     /// One of the locks that outlast it. It stands for all, since they expire together.
     pub lasting: Option<LockId>,
+    /// The job that the session runs, and the ticket of its claim.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub job: Option<(JobId, Csn)>,
 }
 
 impl Catalog {

@@ -70,10 +70,11 @@ pub use nodes::{
 };
 pub use objects::{
     CatalogScope, ColumnHints, DEFAULT_DATABASE, Database, DatabaseChange, DatabaseId,
-    DatabaseOption, INDEXES_MAX, IndexChange, IndexDefinition, IndexElement, IndexValue,
-    InstalledExtension, ObjectChange, RecordedSchema, ReplicaIdentity, StorageHints,
-    StorageParameters, StoredText, TEMP_SCHEMA, TempSchemaId, TextPlace, TextReplacement,
-    TypeAlteration, TypeChange, TypeKind, UserType, choose_name,
+    DatabaseOption, Domain, DomainChange, DomainCheck, INDEXES_MAX, IndexChange, IndexDefinition,
+    IndexElement, IndexValue, InstalledExtension, ObjectChange, RecordedSchema, ReplicaIdentity,
+    Routine, RoutineAlteration, RoutineChange, StorageHints, StorageParameters, StoredText,
+    TEMP_SCHEMA, TempSchemaId, TextPlace, TextReplacement, TypeAlteration, TypeChange, TypeKind,
+    UserType, choose_name,
 };
 pub use reject::Reject;
 pub use relations::{
@@ -90,10 +91,11 @@ pub use relations::{
     },
     hypertable::{DEFAULT_CHUNK_SCHEMA, Hypertable, default_min_in_sync},
     job::{
-        Job, JobChange, JobHistory, JobOptions, JobRun, Policy, PolicyKind, RunError, RunReport,
-        Schedule, Span,
+        Job, JobAction, JobCall, JobChange, JobClaim, JobHistory, JobOptions, JobRun, Policy,
+        PolicyKind, RunError, RunReport, Schedule, Span,
     },
     table::{DEFAULT_SCHEMA, Table, TableKind},
+    trigger::{TRIGGERS_MAX, Trigger, TriggerChange, TriggerRule},
 };
 pub use replicas::{
     bucket::{BucketId, BucketMove},

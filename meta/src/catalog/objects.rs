@@ -2,8 +2,10 @@
 
 mod constraint_comments;
 mod database;
+mod domain;
 mod index_definition;
 mod relation_indexes;
+mod routine;
 mod schema;
 mod scope;
 mod storage_hints;
@@ -19,8 +21,10 @@ use serde::{Deserialize, Serialize};
 pub(crate) use self::relation_indexes::RelationIndexes;
 pub use self::{
     database::{DEFAULT_DATABASE, Database, DatabaseChange, DatabaseId, DatabaseOption},
+    domain::{Domain, DomainChange, DomainCheck},
     index_definition::{IndexDefinition, IndexElement, IndexValue, choose_name},
     relation_indexes::{INDEXES_MAX, IndexChange},
+    routine::{Routine, RoutineAlteration, RoutineChange},
     schema::{InstalledExtension, RecordedSchema},
     scope::CatalogScope,
     storage_hints::{ColumnHints, ReplicaIdentity, StorageHints, StorageParameters},
@@ -81,6 +85,8 @@ pub enum ObjectChange {
     },
     /// Creates, alters or drops a type.
     Type(TypeChange),
+    /// Creates, alters or drops functions and procedures.
+    Routine(RoutineChange),
 }
 
 impl fmt::Display for ObjectChange {
@@ -91,6 +97,7 @@ impl fmt::Display for ObjectChange {
             Self::SetSchemaOwner { name, owner } => write!(f, "give schema {name} to {owner}"),
             Self::SetSchemaComment { name, .. } => write!(f, "comment on schema {name}"),
             Self::Type(change) => change.fmt(f),
+            Self::Routine(change) => change.fmt(f),
             Self::DropSchema(name) => write!(f, "drop schema {name}"),
             Self::PutExtension(extension) => write!(f, "put extension {}", extension.name),
             Self::DropExtension(name) => write!(f, "drop extension {name}"),
@@ -121,6 +128,7 @@ impl Catalog {
                 );
             }
             ObjectChange::Type(change) => self.change_user_type(change, step)?,
+            ObjectChange::Routine(change) => self.change_routine(change, step)?,
             ObjectChange::DropSchema(name) => self.drop_schema(name, step)?,
             ObjectChange::PutExtension(extension) => self.put_extension(extension, step)?,
             ObjectChange::DropExtension(name) => self.drop_extension(name, step),
@@ -153,7 +161,7 @@ impl Catalog {
             }
         }
         let jobs = self.jobs.clone();
-        for job in jobs.values().filter(|job| ids.contains(&job.table)) {
+        for job in jobs.values().filter(|job| job.table.is_some_and(|table| ids.contains(&table))) {
             self.put_job(Job { owner: owner.to_owned(), ..job.clone() }, step);
         }
         Ok(())

@@ -34,14 +34,21 @@ impl JobQueue {
     /// Returns the jobs of the catalog that are due at this log time, the most overdue first.
     pub(super) fn find_due(&mut self, catalog: &Catalog, now_ms: u64) -> Vec<JobId> {
         for id in changed_keys(&self.jobs, &catalog.jobs) {
-            if let Some(before) = self.jobs.get(&id) {
-                self.next_runs.remove(&(before.next_ms, id));
+            if let Some(before) = self.jobs.get(&id).and_then(queue_entry) {
+                self.next_runs.remove(&before);
             }
-            let scheduled = catalog.job(id).filter(|job| !job.schedule.options.is_paused);
-            self.next_runs.extend(scheduled.map(|job| (job.next_ms, id)));
+            self.next_runs.extend(catalog.job(id).and_then(queue_entry));
         }
         self.jobs = catalog.jobs.clone();
         let due = self.next_runs.iter().take_while(|(next_ms, _)| *next_ms <= now_ms);
         due.map(|(_, id)| *id).collect()
+    }
+}
+
+/// Returns the place of a job in the queue. One with a claim is always due, because its run may be lost.
+fn queue_entry(job: &Job) -> Option<(u64, JobId)> {
+    match job.claim {
+        Some(_) => Some((0, job.id)),
+        None => (!job.schedule.options.is_paused).then_some((job.next_ms, job.id)),
     }
 }

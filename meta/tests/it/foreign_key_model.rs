@@ -194,7 +194,12 @@ impl ModelState {
                 let mut record = self.record_for(PARENT, self.parent_version);
                 let lock = self.lock.filter(|_| self.obeys(OmittedRule::RecordNamesLock));
                 record.locks = lock.map(|id| {
-                    Box::new(LockClaim { owner: REMOVER, ending: vec![id], lasting: None })
+                    Box::new(LockClaim {
+                        owner: REMOVER,
+                        ending: vec![id],
+                        lasting: None,
+                        job: None,
+                    })
                 });
                 self.has_parent_row &= self.catalog.apply(&Command::Commit(record)).is_err();
                 WriterStep::Done

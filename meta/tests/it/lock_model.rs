@@ -185,13 +185,13 @@ impl LockWorld {
         let mut record = CommitRecord::new(txn, None, chunks.map(part).collect());
         record.locks = self.sessions[at].fence.map(|(id, _)| {
             let ending = Vec::from_iter(self.keeps(OmittedRule::RecordNamesLocks).then_some(id));
-            Box::new(LockClaim { owner, ending, lasting: None })
+            Box::new(LockClaim { owner, ending, lasting: None, job: None })
         });
         let has_entry =
             self.views[at % NODES].0.foreign_fences(TABLE, None).any(|fence| fence.owner == owner);
         if has_entry && self.keeps(OmittedRule::RecordNamesOwnerOfDroppedFence) {
             record.locks.get_or_insert_with(|| {
-                Box::new(LockClaim { owner, ending: Vec::new(), lasting: None })
+                Box::new(LockClaim { owner, ending: Vec::new(), lasting: None, job: None })
             });
         }
         self.sessions[at].committing = Some(txn);

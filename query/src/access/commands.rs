@@ -4,8 +4,9 @@
 
 use hypertide_meta::catalog::{
     AclObject, CaggChange, Command, DEFAULT_CHUNK_SCHEMA, DatabaseChange, DatabaseId,
-    DatabaseOption, IndexChange, MaterializedChange, ObjectChange, Reject, Relation,
-    RelationChange, RelationHeader, RoleChange, TableChange, TypeAlteration, TypeChange,
+    DatabaseOption, IndexChange, Job, MaterializedChange, ObjectChange, Reject, Relation,
+    RelationChange, RelationHeader, RoleChange, RoutineAlteration, RoutineChange, TableChange,
+    TriggerChange, TypeAlteration, TypeChange,
 };
 use hypertide_proto::ids::TableId;
 
@@ -13,6 +14,17 @@ use super::{Object, Right, Rights, require};
 use crate::Error;
 
 impl Rights {
+    /// Refuses to change or run the job of another role.
+    pub(crate) fn check_job_owner(&self, job: &Job) -> Result<(), Error> {
+        match job.table {
+            Some(table) => self.check_owner(table),
+            None => super::require(
+                self.is_superuser() || self.inherits_from(&job.owner),
+                format_args!("must be owner of job {}", job.id.0),
+            ),
+        }
+    }
+
     /// Refuses a command that the role may not propose.
     #[expect(clippy::too_many_lines, reason = "a line or two for each command")]
     pub(crate) fn check_command(&self, command: &Command) -> Result<(), Error> {
@@ -34,11 +46,13 @@ impl Rights {
             | Command::SetReplicationFactor { table, .. }
             | Command::SetMinInSync { table, .. }
             | Command::AddJob { table, .. } => self.check_owner(*table),
+            Command::AddRoutineJob { owner, .. } => self.check_member(owner),
             Command::AlterJob { job, .. }
+            | Command::ClaimJob { job }
             | Command::FinishJob { job, .. }
             | Command::RemoveJob { job }
             | Command::RunJob { job, .. } => {
-                self.check_owner(catalog.job(*job).ok_or(Reject::UnknownJob(*job))?.table)
+                self.check_job_owner(catalog.job(*job).ok_or(Reject::UnknownJob(*job))?)
             }
             Command::AskCompression { chunks, .. } => chunks.iter().try_for_each(|id| {
                 self.check_owner(catalog.chunk(*id).ok_or(Reject::UnknownChunk(*id))?.table)
@@ -132,6 +146,9 @@ impl Rights {
     }
 
     fn check_table_changes(&self, table: TableId, changes: &[TableChange]) -> Result<(), Error> {
+        if let [TableChange::Trigger(_, TriggerChange::Create { .. })] = changes {
+            return self.check(Right::Trigger, self.relation(table)?.into());
+        }
         if let [TableChange::AddReferrer(child)] = changes {
             self.check_owner(*child)?;
             return self.check(Right::References, self.relation(table)?.into());
@@ -210,6 +227,39 @@ impl Rights {
             }
             ObjectChange::SetSchema { relation, schema } => self.check_move(*relation, schema),
             ObjectChange::Type(change) => self.check_type_change(change),
+            ObjectChange::Routine(change) => self.check_routine_change(change),
+        }
+    }
+
+    fn check_routine_change(&self, change: &RoutineChange) -> Result<(), Error> {
+        let find = |id: &TableId| {
+            self.catalog()
+                .routine(*id)
+                .ok_or_else(|| Reject::DroppedConcurrently("function".to_owned()))
+        };
+        match change {
+            RoutineChange::Create { header, .. } => {
+                self.check_creation(&header.schema, &header.owner)
+            }
+            RoutineChange::Drop(ids) => ids.iter().try_for_each(|id| {
+                let routine = find(id)?;
+                self.check_drop(Object::Routine(routine), &routine.header.schema)
+            }),
+            RoutineChange::Alter(id, alteration) => {
+                let routine = find(id)?;
+                self.check(Right::Own, Object::Routine(routine))?;
+                match alteration {
+                    RoutineAlteration::SetOwner(new) => {
+                        self.check_new_owner(&routine.header.schema, new)
+                    }
+                    RoutineAlteration::Rename { schema, .. } => {
+                        self.check(Right::Create, Object::Schema(schema))
+                    }
+                    RoutineAlteration::Replace(..)
+                    | RoutineAlteration::SetAttributes { .. }
+                    | RoutineAlteration::SetComment(_) => Ok(()),
+                }
+            }
         }
     }
 
@@ -283,7 +333,7 @@ impl Rights {
                     vec![DatabaseOption::Owner(to.to_owned())],
                 )),
                 AclObject::Schema(..) => self.check(Right::Create, self.own_database()),
-                AclObject::Relation(_) | AclObject::Future(_) => Ok(()),
+                AclObject::Relation(_) | AclObject::Routine(_) | AclObject::Future(_) => Ok(()),
             }
         })
     }

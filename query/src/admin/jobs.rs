@@ -2,9 +2,12 @@
 
 pub(super) mod alter;
 mod config;
+pub(super) mod integer_time;
+mod owner_session;
 mod run;
 pub(crate) mod runner;
 pub(super) mod schedule;
+pub(super) mod user_job;
 
 use hypertide_meta::catalog::{Command, Job, Outcome};
 use hypertide_proto::ids::JobId;
@@ -57,14 +60,18 @@ async fn run_job(
     // A run is no part of a transaction block, so it would drop chunks by the committed policy.
     let committed = session.engine.staged.as_ref().map(|staged| staged.replicated().image());
     if committed.is_some_and(|image| {
-        image.catalog.job(job.id).is_none_or(|known| known.policy != job.policy)
+        image.catalog.job(job.id).is_none_or(|known| known.action() != job.action())
     }) {
-        return Err(Error::unsupported(
-            "run_job in the transaction that adds or changes its policy",
-        )
-        .with_hint("Commit first."));
+        return Err(Error::unsupported("run_job in the transaction that adds or changes its job")
+            .with_hint("Commit first."));
     }
-    let Outcome::Job(job, _) = run::run_once(session, &job, None).await? else {
+    // The claim is that of a scheduled run beside this one.
+    let job = Job { claim: None, ..job };
+    let (outcome, error) = run::run_once(session, &job, None).await?;
+    if job.call.is_some() {
+        return error.map_or(Ok(()), Err);
+    }
+    let Outcome::Job(job, _) = outcome else {
         return Err(Error::of("XX000", "unexpected reply from the catalog: no job"));
     };
     match &job.error {
@@ -81,7 +88,7 @@ async fn find_job(session: &mut Session, arguments: &Arguments) -> Result<Job, E
     let id = arguments.int("job_id")?.ok_or_else(|| invalid_value("job ID cannot be NULL"))?;
     let image = session.fresh_snapshot().await?.image;
     let job = u64::try_from(id).ok().and_then(|id| image.catalog.job(JobId(id)));
-    let job = job.filter(|job| image.catalog.is_visible(job.table));
+    let job = job.filter(|job| image.catalog.is_job_visible(job));
     job.cloned().ok_or_else(|| Error::of(UNDEFINED_OBJECT, format_args!("job {id} not found")))
 }
 

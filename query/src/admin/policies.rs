@@ -12,7 +12,10 @@ use super::{
         result_shape::{EmptyText, OneValue},
         returning,
     },
-    jobs::schedule::{read_schedule, read_span},
+    jobs::{
+        integer_time::{find_clock, read_age},
+        schedule::{read_schedule, read_span},
+    },
 };
 use crate::{
     Error, Session,
@@ -29,7 +32,6 @@ use crate::{
 
 const DAY_MS: u64 = 24 * 3600 * 1000;
 const DUPLICATE_OBJECT: &str = "42710";
-const INVALID_OBJECT_DEFINITION: &str = "42P17";
 const INVALID_PARAMETER_VALUE: &str = "22023";
 const UNDEFINED_OBJECT: &str = "42704";
 
@@ -162,10 +164,10 @@ async fn add(
     form: &ChunkPolicyForm,
 ) -> Result<i64, Error> {
     let table = hypertable(session, frame, arguments, form.table)?;
-    if arguments.get(form.created).is_none() {
-        check_has_clock(&table)?;
-    }
-    let policy = form.read_policy(|name| read_span(arguments, name))?;
+    let policy = form.read_policy(|name| match name == form.created {
+        true => read_span(arguments, name),
+        false => read_age(frame, &table, arguments, name),
+    })?;
     add_policy(session, frame, arguments, &table, policy).await
 }
 
@@ -198,7 +200,11 @@ pub(crate) async fn add_policy(
         "{kind} policy already exists for {}, skipping",
         catalog.describe_hypertable(table)
     );
-    let severity = if job.policy.is_equivalent(policy) { "NOTICE" } else { "WARNING" };
+    let severity = if job.policy.is_some_and(|known| known.is_equivalent(policy)) {
+        "NOTICE"
+    } else {
+        "WARNING"
+    };
     session.notice(severity, DUPLICATE_OBJECT, message);
     Ok(-1)
 }
@@ -229,7 +235,9 @@ pub(crate) async fn add_default_columnstore_policy(
 /// Refuses a policy that does not suit its table.
 pub(crate) fn check_policy(catalog: &Catalog, table: &Table, policy: Policy) -> Result<(), Error> {
     match policy {
-        Policy::Retention { .. } | Policy::Compression { .. } => check_has_clock(table),
+        Policy::Retention { .. } | Policy::Compression { .. } => {
+            find_clock(catalog, table).map(drop)
+        }
         Policy::RetentionByCreation { .. } if catalog.cagg_stored_in(table.id).is_some() => {
             Err(Error::unsupported("drop_created_before for a continuous aggregate"))
         }
@@ -247,8 +255,8 @@ async fn remove(
 ) -> Result<bool, Error> {
     let table = hypertable(session, frame, arguments, form.table)?;
     let catalog = &frame.snapshot.image.catalog;
-    let found = catalog.jobs().find(|job| job.table == table.id && job.policy.kind() == form.kind);
-    let Some(job) = found.map(|job| job.id) else {
+    let found = catalog.policies_of(table.id).find(|(_, policy)| policy.kind() == form.kind);
+    let Some(job) = found.map(|(job, _)| job.id) else {
         let message =
             format!("{} policy not found for {}", form.kind, catalog.describe_hypertable(&table));
         if arguments.flag("if_exists")? {
@@ -270,16 +278,6 @@ async fn remove_retention(
     remove(session, frame, arguments, &RETENTION).await.map(drop)
 }
 
-/// Refuses a table with integer time, whose rows have no age.
-fn check_has_clock(table: &Table) -> Result<(), Error> {
-    if chunk_interval_micros(table).is_some() {
-        return Ok(());
-    }
-    let message = format_args!("integer_now function not set on hypertable \"{}\"", table.name);
-    Err(Error::of(INVALID_OBJECT_DEFINITION, message)
-        .with_hint("Use the age of the chunks: drop_created_before or compress_created_before."))
-}
-
 /// Returns the default time between runs. Compression runs twice a day, or twice in a shorter chunk interval.
 pub(super) fn default_interval_ms(table: &Table, kind: PolicyKind) -> u64 {
     match (kind, chunk_interval_micros(table)) {
@@ -296,5 +294,5 @@ pub(super) fn default_interval_ms(table: &Table, kind: PolicyKind) -> u64 {
 pub(super) fn chunk_interval_micros(table: &Table) -> Option<i64> {
     let time = table.hypertable()?.dimensions.first()?;
     let Rule::Time { interval, .. } = time.rule else { return None };
-    (!table.columns.column(&time.column)?.column_type.integer()).then_some(interval)
+    (!table.has_integer_time()).then_some(interval)
 }

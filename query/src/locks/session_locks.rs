@@ -6,7 +6,7 @@ use std::{
 };
 
 use hypertide_meta::catalog::{LockClaim, LockId, LockKey, LockMode, LockRequest, Reject};
-use hypertide_proto::ids::TableId;
+use hypertide_proto::ids::{Csn, JobId, TableId};
 
 use super::{
     NodeLocks,
@@ -49,6 +49,8 @@ struct HeldLocks {
     of_session: HeldEntries,
     savepoints: usize,
     has_expired: bool,
+    /// The job that the session runs, and the ticket of its claim.
+    job: Option<(JobId, Csn)>,
 }
 
 type HeldEntries = BTreeMap<(LockKey, LockMode), HeldEntry>;
@@ -146,27 +148,27 @@ impl SessionLocks {
 
     /// Waits for the fences that were granted beside the session's writes, because its node was silent.
     pub(crate) async fn await_overtaking_fences(&self) -> Result<(), Error> {
-        let LockHolder { node, waiter, .. } = &*self.0;
-        let own = Some(node.owner(waiter.session_number()));
-        let written: Vec<TableId> = self.held().written.keys().copied().collect();
-        for table in written {
-            let is_fenced = node
-                .catalog
-                .image()
-                .catalog
-                .foreign_fences(table, own)
-                .any(|fence| fence.is_granted);
-            if is_fenced {
-                self.acquire(
-                    LockKey::Table(table),
-                    LockMode::RowExclusive,
-                    LockScope::Transaction,
-                    true,
-                )
+        while let Some(key) = self.find_overtaken() {
+            Box::pin(self.acquire(key, LockMode::RowExclusive, LockScope::Transaction, true))
                 .await?;
-            }
         }
         Ok(())
+    }
+
+    fn find_overtaken(&self) -> Option<LockKey> {
+        let LockHolder { node, waiter, .. } = &*self.0;
+        let image = node.catalog.image();
+        let held = self.held();
+        let is_overtaken = |table: &TableId| {
+            let key = LockKey::Table(*table);
+            !image.catalog.lock_queue(key).entries().is_empty()
+                && !held.of_transaction.contains_key(&(key, LockMode::RowExclusive))
+                && image
+                    .catalog
+                    .foreign_fences(*table, Some(node.owner(waiter.session_number())))
+                    .any(|fence| fence.is_granted)
+        };
+        held.written.keys().copied().find(is_overtaken).map(LockKey::Table)
     }
 
     /// Releases a lock of [`LockScope::Session`] once. Returns false if the session does not hold it.
@@ -244,12 +246,23 @@ impl SessionLocks {
             )
         });
         let holder = relied_on.map(|entry| entry.wanted.request.owner);
+        let holder = holder.or_else(|| held.job.map(|_| self.0.node.owner(self.session_number())));
         Some(Box::new(LockClaim {
             // A fence that the session has dropped would refuse a record without its owner.
             owner: holder.or_else(|| self.0.ended.remaining_owner(&self.0.node))?,
             ending: held.of_transaction.values().map(|entry| entry.id).collect(),
+            job: held.job,
             lasting: held.of_session.values().next().map(|entry| entry.id),
         }))
+    }
+
+    /// Makes all commits of the session depend on the claim of a job's run.
+    pub(crate) fn set_job_claim(&self, job: Option<(JobId, Csn)>) {
+        self.held().job = job;
+    }
+
+    pub(crate) fn job_claim(&self) -> Option<(JobId, Csn)> {
+        self.held().job
     }
 
     /// Returns the number of the session at its node.

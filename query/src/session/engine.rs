@@ -13,7 +13,7 @@ use datafusion::{
         runtime_env::RuntimeEnv,
     },
 };
-use hypertide_meta::CatalogWriter;
+use hypertide_meta::{CatalogWriter, catalog::DatabaseId};
 use hypertide_proto::client::Channels;
 
 use super::{
@@ -31,6 +31,7 @@ use crate::{
     distributed::{LatencyTracker, SnapshotLeases, Suspects},
     locks::{LockKeeper, NodeLocks},
     planner::context::{PlannerSetup, runtime_env},
+    statistics::temp_files::TempFiles,
     system_catalog::pg_catalog::routines::ListedRoutine,
     waits::WaitRegistry,
     worker_pool::{WorkerPool, cores},
@@ -70,6 +71,8 @@ pub struct Engine {
     pub channels: Channels,
     /// Memory pool and spill files shared by all queries.
     pub runtime: Arc<RuntimeEnv>,
+    /// The place of spools.
+    pub(crate) temp_files: Arc<TempFiles>,
     /// Limits.
     pub config: EngineConfig,
     /// Threads that serve the clients.
@@ -123,6 +126,8 @@ pub struct Engine {
     pub(crate) scoped: Option<Arc<ScopedCatalog>>,
     /// The same object as `catalog`, if this is the engine of a transaction block with DDL.
     pub(crate) staged: Option<Arc<StagedCatalog>>,
+    /// Number of jobs within whose runs the session of this engine works.
+    pub(crate) job_depth: u8,
 }
 
 impl Engine {
@@ -149,7 +154,8 @@ impl Engine {
         let listed = Arc::clone(&locks);
         let waits =
             WaitRegistry::start(&catalog, Box::new(move || listed.writers()), sessions.handle());
-        Ok(Arc::new(Self {
+        let engine = Self {
+            temp_files: Arc::new(TempFiles::new(Arc::clone(&runtime), config.dir.clone())),
             _lock_keeper: Arc::new(LockKeeper::start(Arc::clone(&locks), &node_runtime)),
             locks,
             sequences: SequenceReserves::new(Arc::clone(&catalog)),
@@ -180,7 +186,24 @@ impl Engine {
             waits,
             routines,
             staged: None,
-        }))
+            job_depth: 0,
+        };
+        Ok(Arc::new(engine.counting_files_for(DatabaseId::default())))
+    }
+
+    /// Returns the engine whose temporary files count in the statistics of a database.
+    pub(super) fn counting_files_for(&self, database: DatabaseId) -> Self {
+        let statistics = Arc::clone(&self.waits.statistics);
+        let files = self
+            .temp_files
+            .counted_by(move |bytes| statistics.count_temp_files(database, 1, bytes));
+        let runtime = files.to_runtime();
+        Self {
+            planner: self.planner.with_runtime(Arc::clone(&runtime)),
+            runtime,
+            temp_files: Arc::new(files),
+            ..self.clone()
+        }
     }
 
     /// Reserves memory for parsing a statement, for as long as the returned value lives.
@@ -205,7 +228,7 @@ impl Engine {
             memory_pool: Arc::clone(&self.runtime.memory_pool),
             disk: Arc::clone(&self.runtime.disk_manager),
             memory_bytes: self.config.memory_bytes,
-            spool_dir: self.config.dir.clone(),
+            temp_files: Arc::clone(&self.temp_files),
             commit_deadline: self.config.commit_deadline,
             append_queues: self.append_queues.clone(),
             outbox: Arc::clone(&self.outbox),

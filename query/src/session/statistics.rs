@@ -1,13 +1,17 @@
 //! Adds the work of a session to the [counters](crate::statistics) of its access node.
 
+mod analyze;
 pub(super) mod count_rows;
 
-use std::time::{Duration, Instant};
+use std::{
+    sync::atomic::Ordering,
+    time::{Duration, Instant},
+};
 
 use hypertide_proto::ids::TableId;
 
 use crate::{
-    Error, Session, TransactionStatus,
+    Error, Prepared, Session, TransactionStatus,
     statistics::{DatabaseCounters, TableCounters},
 };
 
@@ -48,6 +52,16 @@ impl SessionTally {
     }
 }
 
+impl Prepared {
+    /// Counts an execution for `pg_prepared_statements`.
+    pub(crate) fn count_plan(&self, is_reused: bool) {
+        if let Some(plans) = &self.plans {
+            let count = if is_reused { &plans.reused } else { &plans.planned };
+            count.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+}
+
 impl Session {
     pub(super) fn count_statement(
         &mut self,
@@ -58,6 +72,7 @@ impl Session {
         let is_transaction =
             self.block.status() == TransactionStatus::Idle && !self.tally.has_ended_block;
         let work = DatabaseCounters {
+            statements: 1,
             commits: (is_transaction && error.is_none()).into(),
             rollbacks: (is_transaction && error.is_some()).into(),
             deadlocks: error.is_some_and(|error| error.state.0 == DEADLOCK_DETECTED).into(),
@@ -103,7 +118,7 @@ impl Session {
         self.engine.waits.statistics.count_in_table(self.engine.scope().database, table, count);
     }
 
-    fn count_in_database(&self, count: impl FnOnce(&mut DatabaseCounters)) {
+    pub(crate) fn count_in_database(&self, count: impl FnOnce(&mut DatabaseCounters)) {
         self.engine.waits.statistics.count_in_database(self.engine.scope().database, count);
     }
 }

@@ -1,14 +1,62 @@
 //! The settings of a job as SQL shows them: its `config` in JSON, its name, and its interval.
 
-use hypertide_meta::catalog::{Job, Policy, PolicyKind, Schedule, Span};
-use hypertide_proto::{ids::TableId, time::DAY_MICROS};
+use hypertide_meta::catalog::{
+    Catalog, Job, JobAction, JobCall, Policy, PolicyKind, Routine, Schedule, Span, Table,
+};
+use hypertide_proto::time::DAY_MICROS;
 use hypertide_sql::pg_types::{json, text_output::write_interval};
 use serde_json::{Map, Value};
 
-use super::views::to_micros;
+use super::{
+    table_ddl::{literal, qualified},
+    views::to_micros,
+};
 
 /// Schema of TimescaleDB's procedures for jobs.
 pub(crate) const PROCEDURE_SCHEMA: &str = "_timescaledb_functions";
+
+/// The action of a job as a call. Routines are given by schema and name.
+pub(crate) struct ShownAction {
+    pub(crate) routine: (String, String),
+    pub(crate) check: Option<(String, String)>,
+    pub(crate) config: Option<String>,
+}
+
+impl ShownAction {
+    /// Describes an action; `None` if its table or routine is gone.
+    pub(crate) fn of(catalog: &Catalog, action: JobAction<'_>) -> Option<Self> {
+        let names = |id| {
+            catalog
+                .routine(id)
+                .map(|Routine { header, .. }| (header.schema.clone(), header.name.clone()))
+        };
+        Some(match action {
+            JobAction::Policy(table, policy) => Self {
+                routine: (PROCEDURE_SCHEMA.into(), procedure_name(policy).into()),
+                check: Some((PROCEDURE_SCHEMA.into(), format!("{}_check", procedure_name(policy)))),
+                config: Some(config_text(catalog.table(table)?, policy)),
+            },
+            JobAction::Call(call) => Self {
+                routine: names(call.routine)?,
+                check: call.check.and_then(names),
+                config: call.config.clone(),
+            },
+        })
+    }
+}
+
+/// Returns the name of a routine in SQL, with its schema.
+pub(crate) fn routine_name(routine: &Routine) -> String {
+    qualified(&routine.header.schema, &routine.header.name)
+}
+
+/// Returns the configuration of a user's job in SQL.
+pub(crate) fn config_literal(call: &JobCall) -> String {
+    format!(
+        "{}::pg_catalog.jsonb",
+        call.config.as_deref().map_or_else(|| "NULL".to_owned(), literal)
+    )
+}
 
 /// The value of a policy's setting.
 pub(super) enum PolicySetting {
@@ -18,8 +66,13 @@ pub(super) enum PolicySetting {
 }
 
 /// Returns the settings of a policy. Their names are keys of `config`, and parameters of the function that adds it.
-pub(super) fn policy_settings(policy: Policy) -> Vec<(&'static str, PolicySetting)> {
-    let age = |name, age| vec![(name, PolicySetting::Age(Some(age)))];
+pub(super) fn policy_settings(table: &Table, policy: Policy) -> Vec<(&'static str, PolicySetting)> {
+    let counts_units = table.has_integer_time() && policy.reads_time();
+    let setting = |age: Option<Span>| match age {
+        Some(age) if counts_units => PolicySetting::Plain(age.micros.into()),
+        _ => PolicySetting::Age(age),
+    };
+    let age = |name, age| vec![(name, setting(Some(age)))];
     match policy {
         Policy::Retention { drop_after } => age("drop_after", drop_after),
         Policy::Compression { compress_after } => age("compress_after", compress_after),
@@ -36,10 +89,8 @@ pub(super) fn policy_settings(policy: Policy) -> Vec<(&'static str, PolicySettin
             max_batches_per_execution,
             refresh_newest_first,
         } => {
-            let window = [
-                ("start_offset", PolicySetting::Age(start_offset)),
-                ("end_offset", PolicySetting::Age(end_offset)),
-            ];
+            let window =
+                [("start_offset", setting(start_offset)), ("end_offset", setting(end_offset))];
             let batches = [
                 ("buckets_per_batch", buckets_per_batch.map(Value::from)),
                 ("max_batches_per_execution", max_batches_per_execution.map(Value::from)),
@@ -62,16 +113,17 @@ pub(crate) const fn table_key(kind: PolicyKind) -> &'static str {
 }
 
 /// Returns the `config` of a table's policy.
-pub(crate) fn config_object(table: TableId, policy: Policy) -> Map<String, Value> {
-    let settings = policy_settings(policy).into_iter().map(|(name, setting)| match setting {
-        PolicySetting::Age(age) => (name.to_owned(), age.map(span_text).into()),
-        PolicySetting::Plain(value) => (name.to_owned(), value),
-    });
-    settings.chain([(table_key(policy.kind()).to_owned(), table.0.into())]).collect()
+pub(crate) fn config_object(table: &Table, policy: Policy) -> Map<String, Value> {
+    let settings =
+        policy_settings(table, policy).into_iter().map(|(name, setting)| match setting {
+            PolicySetting::Age(age) => (name.to_owned(), age.map(span_text).into()),
+            PolicySetting::Plain(value) => (name.to_owned(), value),
+        });
+    settings.chain([(table_key(policy.kind()).to_owned(), table.id.0.into())]).collect()
 }
 
 /// Returns the `config` of a table's policy as `jsonb`.
-pub(crate) fn config_text(table: TableId, policy: Policy) -> String {
+pub(crate) fn config_text(table: &Table, policy: Policy) -> String {
     json::canonical(&Value::Object(config_object(table, policy)).to_string())
         .expect("serde writes valid JSON")
 }
@@ -87,11 +139,13 @@ pub(crate) const fn procedure_name(policy: Policy) -> &'static str {
 
 /// Returns the name of a job with its id.
 pub(crate) fn application_name(job: &Job) -> String {
-    let title = job.schedule.options.name.as_deref().unwrap_or(match job.policy.kind() {
-        PolicyKind::Retention => "Retention Policy",
-        PolicyKind::Compression => "Compression Policy",
-        PolicyKind::Refresh => "Refresh Continuous Aggregate Policy",
-    });
+    let title =
+        job.schedule.options.name.as_deref().unwrap_or(match job.policy.map(Policy::kind) {
+            Some(PolicyKind::Retention) => "Retention Policy",
+            Some(PolicyKind::Compression) => "Compression Policy",
+            Some(PolicyKind::Refresh) => "Refresh Continuous Aggregate Policy",
+            None => "User-Defined Action",
+        });
     format!("{title} [{}]", job.id.0)
 }
 

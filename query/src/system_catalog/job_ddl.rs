@@ -1,38 +1,43 @@
-//! Generates the statements that create the jobs of a table again.
+//! Generates the statements that create jobs again.
 
-use hypertide_meta::catalog::{Catalog, Job, JobOptions, PolicyKind};
-use hypertide_proto::ids::TableId;
+use hypertide_meta::catalog::{Catalog, Job, JobCall, JobOptions, Policy, PolicyKind, Table};
 
 use super::{
-    job_config::{PolicySetting, in_days, policy_settings, schedule_interval},
+    job_config::{
+        PolicySetting, config_literal, in_days, policy_settings, routine_name, schedule_interval,
+    },
+    relation_ddl::materialized::saved_table,
     table_ddl::{literal, moment, qualified, span},
     views::to_micros,
 };
 
-/// Returns the statements for the jobs of a table, which users know by this schema and name.
-pub(crate) fn job_statements(
-    catalog: &Catalog,
-    table: TableId,
-    schema: &str,
-    name: &str,
-) -> Vec<String> {
-    let relation = literal(&qualified(schema, name));
-    let mut statements = Vec::new();
-    let compression =
-        catalog.table(table).and_then(|table| table.hypertable()?.compression.as_ref());
-    for job in catalog.jobs().filter(|job| job.table == table) {
+/// Returns the statements for the policies and the clock of a table, which has the name by which users know it.
+pub(crate) fn job_statements(catalog: &Catalog, table: &Table) -> Vec<String> {
+    let Table { schema, name, .. } = table;
+    // A continuous aggregate repeats the statement of its source, whose policies may come later.
+    let clock = catalog.integer_clock(table.id).map(|(source, clock)| {
+        let source = saved_table(catalog, source);
+        format!(
+            "SELECT set_integer_now_func({}, {}, true)",
+            literal(&qualified(&source.schema, &source.name)),
+            literal(&routine_name(clock))
+        )
+    });
+    let mut statements = Vec::from_iter(clock);
+    let compression = table.hypertable().and_then(|made| made.compression.as_ref());
+    for (job, policy) in catalog.policies_of(table.id) {
         // The policy stays when compression is turned off, but cannot be added then.
-        if job.policy.kind() == PolicyKind::Compression && compression.is_none() {
+        if policy.kind() == PolicyKind::Compression && compression.is_none() {
             continue;
         }
         let altered = altered_arguments(&job.schedule.options);
         let start = job.schedule.from_ms.map(timestamp);
         if altered.is_empty() {
-            statements.push(add_policy(&relation, job, start));
+            statements.push(add_policy(table, job, policy, start));
             continue;
         }
         // A paused policy must not drop rows between the two statements.
-        statements.push(add_policy(&relation, job, Some(literal("infinity"))));
+        statements.push(add_policy(table, job, policy, Some(literal("infinity"))));
         statements.push(format!(
             "SELECT alter_job((SELECT max(job_id) FROM timescaledb_information.jobs \
              WHERE hypertable_schema = {} AND hypertable_name = {}), initial_start => {}, {})",
@@ -45,17 +50,62 @@ pub(crate) fn job_statements(
     statements
 }
 
-fn add_policy(relation: &str, job: &Job, start: Option<String>) -> String {
-    let function = match job.policy.kind() {
+/// Returns the statements for the users' jobs of the database.
+pub(crate) fn user_job_statements(catalog: &Catalog) -> Vec<String> {
+    catalog.jobs().filter_map(|job| add_user_job(catalog, job, job.call.as_ref()?)).collect()
+}
+
+/// Returns a statement that does nothing if a partial restore lacks the routine, or if the target has the job already.
+/// A job of the routine's owner goes to the role that owns the restored routine.
+fn add_user_job(catalog: &Catalog, job: &Job, call: &JobCall) -> Option<String> {
+    let routine = catalog.routine(call.routine)?;
+    let options = &job.schedule.options;
+    let owner = match job.owner == routine.header.owner {
+        true => "pg_get_userbyid(proowner)".to_owned(),
+        false => literal(&job.owner),
+    };
+    let check =
+        call.check.and_then(|id| catalog.routine(id)).map_or_else(|| "-".to_owned(), routine_name);
+    let twins =
+        catalog.jobs().filter(|other| other.id <= job.id).filter_map(|other| other.call.as_ref());
+    let is_missing = format!(
+        "(SELECT count(*) FROM timescaledb_information.jobs WHERE proc_schema = {} AND proc_name = {} \
+         AND config IS NOT DISTINCT FROM {}) < {}",
+        literal(&routine.header.schema),
+        literal(&routine.header.name),
+        config_literal(call),
+        twins.filter(|twin| twin.routine == call.routine && twin.config == call.config).count()
+    );
+    let mut altered = altered_arguments(options);
+    altered.push(format!(
+        "initial_start => {}",
+        job.schedule.from_ms.map_or_else(|| literal("-infinity"), timestamp)
+    ));
+    altered.extend(options.timezone.iter().map(|zone| format!("timezone => {}", literal(zone))));
+    Some(format!(
+        "SELECT alter_job(add_job(oid, INTERVAL {}, {}, 'infinity', check_config => {}, owner => {owner}), {}) \
+         FROM pg_catalog.pg_proc WHERE oid = to_regprocedure({}) AND {is_missing}",
+        span(schedule_interval(&job.schedule)),
+        config_literal(call),
+        literal(&check),
+        altered.join(", "),
+        literal(&format!("{}(integer, jsonb)", routine_name(routine)))
+    ))
+}
+
+fn add_policy(table: &Table, job: &Job, policy: Policy, start: Option<String>) -> String {
+    let relation = literal(&qualified(&table.schema, &table.name));
+    let function = match policy.kind() {
         PolicyKind::Retention => "add_retention_policy",
         PolicyKind::Compression => "add_compression_policy",
         PolicyKind::Refresh => "add_continuous_aggregate_policy",
     };
-    let settings = policy_settings(job.policy).into_iter().map(|(name, setting)| match setting {
-        PolicySetting::Age(Some(age)) => format!("{name} => INTERVAL {}", span(age)),
-        PolicySetting::Age(None) => format!("{name} => NULL"),
-        PolicySetting::Plain(value) => format!("{name} => {value}"),
-    });
+    let settings =
+        policy_settings(table, policy).into_iter().map(|(name, setting)| match setting {
+            PolicySetting::Age(Some(age)) => format!("{name} => INTERVAL {}", span(age)),
+            PolicySetting::Age(None) => format!("{name} => NULL"),
+            PolicySetting::Plain(value) => format!("{name} => {value}"),
+        });
     let mut arguments: Vec<String> = settings.collect();
     arguments
         .push(format!("schedule_interval => INTERVAL {}", span(schedule_interval(&job.schedule))));

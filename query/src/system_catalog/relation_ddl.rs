@@ -5,22 +5,30 @@ pub(super) mod privileges;
 
 use std::collections::BTreeSet;
 
-use hypertide_meta::catalog::{AnyView, Catalog, Relation, Sequence, SequenceOptions, Table};
+use hypertide_meta::catalog::{
+    AnyView, Catalog, Relation, Routine, Sequence, SequenceOptions, Table,
+};
 use hypertide_proto::schema::Column;
 use hypertide_sql::functions::quote_literal;
 
 use super::{
     foreign_key_ddl,
     indexes::{constraint_names, index_statements},
+    routine_ddl::{CreationOrder, routine_statements},
     table_ddl::{qualified, quoted},
-    view_query,
+    user_routines::{named_routines, row_types},
+    user_types, view_query,
 };
 
 /// Returns the statements for all that belongs to no single table: foreign keys, views, and sequences that no column owns or calls. They run after
 /// those of the tables, in this order.
 pub(super) fn other_definitions(catalog: &Catalog) -> Vec<String> {
     let mut statements = schema_definitions(catalog);
-    statements.extend(catalog.user_types().flat_map(super::user_types::type_statements));
+    let mut order = CreationOrder::new(catalog);
+    let ids = catalog.user_types().map(|own| own.id).chain(catalog.routines().map(|own| own.id));
+    ids.for_each(|id| order.add_object(id));
+    statements.append(&mut order.statements);
+    statements.extend(user_types::domains::late_statements(catalog));
     let mut links: Vec<_> = catalog.foreign_keys().collect();
     links.sort_by_key(|link| (&link.child.schema, &link.child.name));
     statements.extend(links.into_iter().map(foreign_key_ddl::add_statement));
@@ -34,18 +42,42 @@ pub(super) fn other_definitions(catalog: &Catalog) -> Vec<String> {
         statements.push(set_position(catalog, sequence));
         statements.extend(comments(catalog, Relation::Sequence(sequence)));
     }
-    let mut missing: BTreeSet<_> = catalog.views_of_any_kind().map(|view| view.id).collect();
-    // Each round creates a view at least, since none reads itself.
+    statements.extend(views_and_routines(catalog, order.waiting.into_values().collect()));
+    statements.extend(privileges::statements(catalog));
+    let jobs = super::job_ddl::user_job_statements(catalog);
+    if !jobs.is_empty() {
+        statements.push("SET check_function_bodies = off".to_owned());
+    }
+    statements.extend(jobs);
+    statements
+}
+
+/// Returns the statements for all views and for the routines with row types, each after those that it needs.
+fn views_and_routines(catalog: &Catalog, routines: Vec<&Routine>) -> Vec<String> {
+    let mut statements = Vec::new();
+    let views = catalog.views_of_any_kind().map(|view| view.id);
+    let mut missing: BTreeSet<_> = views.chain(routines.iter().map(|own| own.id)).collect();
+    // No view reads itself, but one may call an overload of a routine that returns its rows.
+    let mut is_stuck = false;
     while !missing.is_empty() {
+        let count = missing.len();
+        for routine in &routines {
+            if row_types(routine).all(|id| !missing.contains(&id)) && missing.remove(&routine.id) {
+                statements.extend(routine_statements(catalog, routine));
+            }
+        }
         for view in catalog.views_of_any_kind() {
-            let is_ready =
-                view.query.sources.iter().all(|source| !missing.contains(&source.relation));
+            let called = || named_routines(catalog, &view.query.text);
+            let is_ready = missing.contains(&view.id)
+                && view.query.sources.iter().all(|source| !missing.contains(&source.relation))
+                && (std::mem::take(&mut is_stuck)
+                    || called().iter().all(|own| !missing.contains(&own.id)));
             if is_ready && missing.remove(&view.id) {
                 statements.extend(view_statements(catalog, view));
             }
         }
+        is_stuck = missing.len() == count;
     }
-    statements.extend(privileges::statements(catalog));
     statements
 }
 
@@ -127,15 +159,16 @@ pub(super) fn sequences_of(catalog: &Catalog, table: &Table) -> (Vec<String>, Ve
     (before, after)
 }
 
-/// Returns true if the default of a column calls the sequence of another, identity column. It can be set only when all tables
+/// Returns true if the default of a column calls the sequence of another, identity column, or a routine with a row type. It can be set only when all tables
 /// exist.
 pub(super) fn has_late_default(catalog: &Catalog, column: &Column) -> bool {
     let Some(default) = column.default.as_ref().filter(|_| !column.is_identity()) else {
         return false;
     };
-    catalog.sequences().any(|sequence| {
-        default.contains(&sequence.next_value_call()) && catalog.is_identity_sequence(sequence)
-    })
+    named_routines(catalog, default).into_iter().flat_map(row_types).next().is_some()
+        || catalog.sequences().any(|sequence| {
+            default.contains(&sequence.next_value_call()) && catalog.is_identity_sequence(sequence)
+        })
 }
 
 /// Returns the options of a sequence in SQL syntax, without its type.
@@ -179,7 +212,7 @@ fn constraint_comments(catalog: &Catalog) -> BTreeSet<String> {
 }
 
 /// Several tables may call the sequence, and each has this statement.
-fn create_sequence(sequence: &Sequence) -> String {
+pub(super) fn create_sequence(sequence: &Sequence) -> String {
     let (name, options) = (name_of(Relation::Sequence(sequence)), &sequence.options);
     format!(
         "CREATE SEQUENCE IF NOT EXISTS {name} AS {} {}",
@@ -190,7 +223,7 @@ fn create_sequence(sequence: &Sequence) -> String {
 
 /// Returns the statement that sets the position of a sequence. A sequence that is in use already keeps its own, so that the
 /// restore of one table cannot set back a sequence that others share.
-fn set_position(catalog: &Catalog, sequence: &Sequence) -> String {
+pub(super) fn set_position(catalog: &Catalog, sequence: &Sequence) -> String {
     let name = quote_literal(&name_of(Relation::Sequence(sequence)));
     let (note, value, is_called) = match catalog.sequence_position(sequence.id) {
         Some(position) => ("", position.last_value, position.is_called),

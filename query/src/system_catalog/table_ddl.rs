@@ -17,13 +17,14 @@ use hypertide_meta::{
 };
 use hypertide_proto::{
     ids::NodeId,
-    schema::{Column, ColumnType, Generated, Key},
+    schema::{CheckConstraint, Column, ColumnType, Generated, Key},
     time::{DAY_MICROS, TimeRange},
 };
-use hypertide_sql::pg_types::{text_output, time_zone::Zone, uuid_v7::uuid_at};
+use hypertide_sql::pg_types::{pg_type::PgType, text_output, time_zone::Zone, uuid_v7::uuid_at};
 
 use super::{
-    indexes::constraint_keys, job_ddl::job_statements, relation_ddl, row_expression, user_types,
+    indexes::constraint_keys, job_ddl::job_statements, relation_ddl, routine_ddl, row_expression,
+    user_routines::named_routines, user_types,
 };
 
 const SECOND_MICROS: i64 = 1_000_000;
@@ -47,8 +48,9 @@ pub(crate) fn definitions(image: &Image, table: &Table) -> Vec<Definition> {
     let late = |statement| Definition { statement, after_data: true };
     let (before, after) = relation_ddl::sequences_of(&image.catalog, table);
     let comments = relation_ddl::comments(&image.catalog, Relation::Table(table));
-    let all = user_types::types_of_table(&image.catalog, table)
-        .flat_map(user_types::type_statements)
+    let (needed, needed_later) = routine_ddl::needed_by_table(&image.catalog, table);
+    let all = needed
+        .into_iter()
         .chain(before)
         .chain([create_table(&image.catalog, table)])
         .chain(after)
@@ -57,11 +59,10 @@ pub(crate) fn definitions(image: &Image, table: &Table) -> Vec<Definition> {
     let mut all: Vec<Definition> = all.map(early).collect();
     all.extend(hypertable_statements(image, table).into_iter().map(early));
     all.extend(compressed(image, table).into_iter().map(late));
-    all.extend(unvalidated_checks(table).map(late));
+    all.extend(needed_later.into_iter().chain(late_checks(&image.catalog, table)).map(late));
     all.extend(late_defaults(&image.catalog, table).into_iter().map(late));
-    all.extend(
-        job_statements(&image.catalog, table.id, &table.schema, &table.name).into_iter().map(late),
-    );
+    all.extend(super::trigger_ddl::statements(&image.catalog, table).into_iter().map(late));
+    all.extend(job_statements(&image.catalog, table).into_iter().map(late));
     all
 }
 
@@ -103,7 +104,10 @@ fn list<'a>(names: impl Iterator<Item = &'a str>) -> String {
 pub(super) fn create_table(catalog: &Catalog, table: &Table) -> String {
     let columns = table.columns.columns.iter().map(|column| {
         let Column { name, column_type, nullable, .. } = column;
-        let column_type = user_types::declared_name(catalog, *column_type);
+        let column_type = match &column.domain {
+            Some(domain) => user_types::sql_name(catalog, PgType::of(domain.oid)),
+            None => user_types::declared_name(catalog, *column_type),
+        };
         let default = value_clause(catalog, table, column);
         let null = if *nullable { "" } else { " NOT NULL" };
         let hints = catalog.storage_hints(table.id).columns.get(column.stored_name());
@@ -121,10 +125,11 @@ pub(super) fn create_table(catalog: &Catalog, table: &Table) -> String {
         format!("    CONSTRAINT {} {kind}{} ({columns})", quoted(name), key.nulls_clause())
             + &storage_clauses::key_clause(catalog.storage_hints(table.id), name)
     });
-    let checks = table.columns.checks.iter().filter(|check| !check.is_unvalidated).map(|check| {
-        let condition = row_expression::current_text(&table.columns, &check.condition);
-        format!("    CONSTRAINT {} CHECK ({condition})", quoted(&check.name))
-    });
+    let checks =
+        table.columns.checks.iter().filter(|check| !is_late_check(catalog, check)).map(|check| {
+            let condition = row_expression::current_text(&table.columns, &check.condition);
+            format!("    CONSTRAINT {} CHECK ({condition})", quoted(&check.name))
+        });
     let lines = columns.chain(keys).chain(checks).collect::<Vec<_>>().join(",\n");
     format!("CREATE TABLE {} (\n{lines}\n)", qualified(&table.schema, &table.name))
 }
@@ -154,15 +159,21 @@ fn value_clause(catalog: &Catalog, table: &Table, column: &Column) -> String {
 }
 
 /// Returns the statements that add the checks which rows may violate.
-fn unvalidated_checks(table: &Table) -> impl Iterator<Item = String> {
-    table.columns.checks.iter().filter(|check| check.is_unvalidated).map(|check| {
+fn late_checks(catalog: &Catalog, table: &Table) -> impl Iterator<Item = String> {
+    table.columns.checks.iter().filter(|check| is_late_check(catalog, check)).map(|check| {
         format!(
-            "ALTER TABLE {} ADD CONSTRAINT {} CHECK ({}) NOT VALID",
+            "ALTER TABLE {} ADD CONSTRAINT {} CHECK ({}){}",
             qualified(&table.schema, &table.name),
             quoted(&check.name),
-            row_expression::current_text(&table.columns, &check.condition)
+            row_expression::current_text(&table.columns, &check.condition),
+            if check.is_unvalidated { " NOT VALID" } else { "" }
         )
     })
+}
+
+/// Returns true if old rows may violate a check, or if it calls a routine, which may read other tables.
+fn is_late_check(catalog: &Catalog, check: &CheckConstraint) -> bool {
+    check.is_unvalidated || !named_routines(catalog, &check.condition.text).is_empty()
 }
 
 /// Returns the statements that set the defaults which CREATE TABLE leaves out.

@@ -11,7 +11,7 @@ use std::{
 use bytes::Bytes;
 use chrono::{DateTime, Utc};
 use futures::future::join_all;
-use hypertide_meta::catalog::LockOwner;
+use hypertide_meta::catalog::{DatabaseId, LockOwner};
 use hypertide_proto::{
     error::{Code, RpcError},
     ids::{AccessId, TableId, TxnId},
@@ -22,8 +22,8 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use super::{Blocker, LockTarget, LockWaiter, WaitRegistry};
 use crate::{
     Error,
-    backends::{BackendReport, BackendSignal, Backends},
-    statistics::{ResetTarget, StatisticsReport},
+    backends::{BackendReport, BackendSignal, Backends, slow_statements::SlowStatement},
+    statistics::{ResetTarget, StatisticsReport, column_samples::TableSample},
 };
 
 /// Time limit for an answer that needs no wait.
@@ -41,6 +41,10 @@ pub(crate) enum SessionQuestion {
     /// Lists only the backends and the counters.
     Statistics,
     ResetStatistics(ResetTarget),
+    /// Lists only the results of ANALYZE in a database.
+    Samples(DatabaseId),
+    /// Lists only the slow statements.
+    SlowStatements,
     /// Lists the sessions, and those of these waits that have looked at their locks again.
     Confirm(Vec<u64>),
     /// Lists only the backend with this pid, and sends it a signal unless it has another role than `only_role`.
@@ -59,8 +63,12 @@ pub(crate) struct NodeReport {
     pub(crate) writers: Vec<(TableId, LockOwner, i32)>,
     pub(crate) waits: Vec<WaitReport>,
     pub(crate) backends: Vec<BackendReport>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) slow: Vec<SlowStatement>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) statistics: Option<StatisticsReport>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) samples: BTreeMap<TableId, TableSample>,
 }
 
 /// A session with its open transactions.
@@ -171,6 +179,23 @@ impl WaitRegistry {
         self.ask_about_counters(client, SessionQuestion::Statistics, "shown").await
     }
 
+    /// Asks the access nodes for their slow statements; only this one unless `all_know` the question.
+    pub(crate) async fn survey_slow_statements(&self, all_know: bool) -> SessionSurvey {
+        self.survey(|node| {
+            (all_know || node == self.own).then_some(SessionQuestion::SlowStatements)
+        })
+        .await
+    }
+
+    /// Asks all access nodes for the results of ANALYZE in a database.
+    pub(crate) async fn survey_samples(
+        &self,
+        client: &LockWaiter,
+        database: DatabaseId,
+    ) -> SessionSurvey {
+        self.ask_about_counters(client, SessionQuestion::Samples(database), "shown").await
+    }
+
     /// Sets counters to 0 on all access nodes.
     pub(crate) async fn reset_statistics(&self, client: &LockWaiter, target: ResetTarget) {
         self.ask_about_counters(client, SessionQuestion::ResetStatistics(target), "reset").await;
@@ -182,7 +207,12 @@ impl WaitRegistry {
         question: SessionQuestion,
         effect: &str,
     ) -> SessionSurvey {
-        let all_count = self.catalog.image().catalog.cluster_version() >= ClusterVersion::DATABASES;
+        let since = if matches!(question, SessionQuestion::Samples(_)) {
+            ClusterVersion::ROUTINES
+        } else {
+            ClusterVersion::DATABASES
+        };
+        let all_count = self.catalog.image().catalog.cluster_version() >= since;
         let survey =
             self.survey(|node| (all_count || node == self.own).then(|| question.clone())).await;
         for node in self.nodes().iter().filter(|node| !survey.reports.contains_key(node)) {
@@ -252,6 +282,9 @@ impl WaitRegistry {
     async fn answer(&self, question: SessionQuestion) -> Result<NodeReport, RpcError> {
         Ok(match question {
             SessionQuestion::Waits => self.report(),
+            SessionQuestion::SlowStatements => {
+                NodeReport { slow: self.backends.slow_statements(), ..NodeReport::default() }
+            }
             SessionQuestion::Activity => {
                 let backends = self.backends.all().iter().map(|backend| backend.report()).collect();
                 NodeReport { backends, ..self.report() }
@@ -259,6 +292,13 @@ impl WaitRegistry {
             SessionQuestion::Statistics => NodeReport {
                 backends: self.backends.all().iter().map(|backend| backend.report()).collect(),
                 statistics: Some(self.statistics.report()),
+                ..NodeReport::default()
+            },
+            SessionQuestion::Samples(database) => NodeReport {
+                samples: self
+                    .statistics
+                    .samples
+                    .of_database(&self.catalog.image().catalog, database),
                 ..NodeReport::default()
             },
             SessionQuestion::ResetStatistics(target) => {

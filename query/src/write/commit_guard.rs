@@ -36,6 +36,20 @@ impl CommitGuard {
         GUARD.scope(self.clone(), work)
     }
 
+    /// Runs work under a new guard. Fails with the error of `interruption`, if that comes before the commit.
+    pub(crate) async fn run_until<T>(
+        work: impl Future<Output = Result<T, Error>>,
+        interruption: impl Future<Output = Error>,
+    ) -> Result<T, Error> {
+        let guard = Self::default();
+        let mut work = std::pin::pin!(guard.over(work));
+        tokio::select! {
+            biased;
+            error = interruption => if guard.cancel() { Err(error) } else { work.await },
+            done = &mut work => done,
+        }
+    }
+
     /// Forbids cancellation from now on. Fails if the statement was cancelled before.
     pub(crate) fn begin_commit(&self) -> Result<(), Error> {
         match self.0.get_or_init(|| StatementFate::Commit) {

@@ -7,7 +7,8 @@ use hypertide_proto::{ids::TableId, version::ClusterVersion};
 use super::Command;
 use crate::catalog::{
     CaggChange, CommitRecord, DatabaseChange, DimensionChange, IndexChange, LockMode, ObjectChange,
-    RelationChange, SequenceMove, StagedChange, TableChange, row::encode,
+    RelationChange, SequenceMove, StagedChange, TableChange, TypeAlteration, TypeChange, TypeKind,
+    row::encode,
 };
 
 const UNVERSIONED: ClusterVersion = ClusterVersion::UNVERSIONED;
@@ -73,7 +74,7 @@ impl Command {
         use ValueEffect::{Discards, Keeps};
         match self {
             Self::CreateTable { columns, .. } => {
-                let versions = columns.columns.iter().map(|column| column.column_type.since());
+                let versions = columns.columns.iter().map(|column| column.since());
                 let versions = versions.chain(columns.keys.iter().map(|key| key.since()));
                 staged(versions.fold(UNVERSIONED, Ord::max))
                     .add_bytes(ITEM_BYTES * columns.columns.len())
@@ -112,6 +113,9 @@ impl Command {
                     DimensionChange::AddHash { .. } => Alters,
                     DimensionChange::SetPartitions { .. } => UsesColumns,
                     DimensionChange::SetInterval(_) => Uses,
+                    DimensionChange::SetNowFunction(_) => {
+                        return staged(ClusterVersion::ROUTINES).on_table(table, UsesColumns);
+                    }
                 };
                 staged(ClusterVersion::TIMESCALE_API).on_table(table, effect)
             }
@@ -129,11 +133,16 @@ impl Command {
             Self::AddJob { table, policy, schedule, .. } => {
                 staged(policy.since().max(schedule.since())).on_table(table, Uses)
             }
-            Self::AlterJob { .. } => staged(ClusterVersion::TIMESCALE_API),
-            Self::FinishJob { .. } => immediate(ClusterVersion::TIMESCALE_API),
-            Self::ChangeAccess(change) => {
-                staged(ClusterVersion::DATABASES).add_bytes(encode(change).len())
+            Self::AddRoutineJob { call, .. } => {
+                staged(ClusterVersion::ROUTINES).add_bytes(encode(call).len())
             }
+            Self::ClaimJob { .. } => immediate(ClusterVersion::ROUTINES),
+            // Their newer changes and fields concern routines, which no earlier version has.
+            Self::AlterJob { changes, .. } => {
+                staged(ClusterVersion::TIMESCALE_API).add_bytes(encode(changes).len())
+            }
+            Self::FinishJob { .. } => immediate(ClusterVersion::TIMESCALE_API),
+            Self::ChangeAccess(change) => staged(change.since()).add_bytes(encode(change).len()),
             Self::CreateRole { changes, .. } | Self::AlterRole { changes, .. } => {
                 staged(changes.iter().map(|change| change.since()).fold(UNVERSIONED, Ord::max))
             }
@@ -346,13 +355,21 @@ impl TableChange {
             }
             Self::DropColumn { .. } => (UNVERSIONED, Alters, Discards),
             Self::RenameColumn { .. } | Self::Rename { .. } => (UNVERSIONED, Alters, Renames),
-            Self::AddColumn { column, .. } => (column.column_type.since(), Alters, Keeps),
+            Self::SetDomain(..) => (ClusterVersion::ROUTINES, Constrains, Keeps),
+            Self::AddColumn { column, .. } if column.has_domain_rules() => {
+                (column.since(), Constrains, Keeps)
+            }
+            Self::AddColumn { column, .. } => (column.since(), Alters, Keeps),
             Self::SetNullable { nullable: true, .. }
             | Self::SetDefault { .. }
             | Self::DropConstraint { .. } => (UNVERSIONED, Alters, Keeps),
             Self::RenameConstraint { .. } => (ClusterVersion::TIMESCALE_API, Alters, Keeps),
             Self::AddReferrer(_) | Self::AddForeignKey(_) => {
                 (ClusterVersion::LOCKS, Constrains, Keeps)
+            }
+            Self::Trigger(_, change) => {
+                let staged = staged(ClusterVersion::ROUTINES).add_bytes(encode(change).len());
+                return CommandProperties { effect: Alters, ..staged };
             }
             Self::ValidateForeignKey(_) => (ClusterVersion::LOCKS, Alters, Keeps),
             Self::BeginTrial(_) | Self::EndTrial(_) => {
@@ -409,7 +426,19 @@ impl ObjectChange {
             Self::Index(relation, _) | Self::SetOwner { relation, .. } => {
                 properties.on_table(relation, TableEffect::Uses)
             }
+            Self::Type(TypeChange::Create { kind: TypeKind::Domain(_), .. }) => {
+                CommandProperties { since: ClusterVersion::ROUTINES, ..properties }
+            }
+            Self::Type(TypeChange::Alter(_, TypeAlteration::Redefine(change))) => {
+                CommandProperties {
+                    since: ClusterVersion::ROUTINES,
+                    tables: &change.tables,
+                    effect: TableEffect::Constrains,
+                    ..properties
+                }
+            }
             Self::Type(_) => CommandProperties { since: ClusterVersion::DATABASES, ..properties },
+            Self::Routine(_) => CommandProperties { since: ClusterVersion::ROUTINES, ..properties },
             Self::CreateSchema { .. }
             | Self::SetSchemaOwner { .. }
             | Self::SetSchemaComment { .. }

@@ -5,7 +5,7 @@ pub(in crate::catalog) mod change;
 use std::fmt;
 
 use hypertide_proto::{
-    ids::{DimensionId, NodeId},
+    ids::{DimensionId, NodeId, TableId},
     partition,
     time::TimeRange,
 };
@@ -31,8 +31,8 @@ pub enum Rule {
     Time {
         /// Width of new slices.
         interval: i64,
-        /// Name of the function that returns the current time for an integer column.
-        now_function: Option<String>,
+        /// Id of the function that returns the current time for an integer column.
+        now_function: Option<TableId>,
     },
     /// Buckets of the column's hash.
     Hash {

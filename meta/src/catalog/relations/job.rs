@@ -1,4 +1,4 @@
-//! Jobs: policies that compress, drop or refresh rows on a schedule.
+//! Jobs: policies that compress, drop or refresh rows on a schedule, and calls of [users' routines](routine_job).
 //!
 //! A job is a row of the catalog. The leading access node starts a run when it is due, does the work that needs rows, and
 //! reports that by a command. Chunks are dropped or marked for compression when this command is applied, so it happens
@@ -8,7 +8,9 @@
 //! that follows the calendar.
 
 mod history;
+mod integer_time;
 mod policy;
+mod routine_job;
 mod schedule;
 mod span;
 #[cfg(test)]
@@ -22,11 +24,13 @@ use serde::{Deserialize, Serialize};
 pub use self::{
     history::{JobHistory, JobRun, RunError, RunReport},
     policy::{Policy, PolicyKind},
+    routine_job::{JobCall, JobClaim},
     schedule::{JobChange, JobOptions, Schedule},
     span::Span,
 };
 use crate::catalog::{
-    Catalog, Chunk, Outcome, Reject, RowKey, apply::Step, relations::compression::hypertable_of,
+    Catalog, CatalogScope, Chunk, Command, Outcome, Reject, RowKey, apply::Step,
+    relations::compression::hypertable_of,
 };
 
 /// The first job id, as in TimescaleDB.
@@ -38,18 +42,18 @@ const MINUTE_MS: u64 = 60_000;
 /// SQLSTATE of a run that the state of its table does not allow.
 const NOT_IN_PREREQUISITE_STATE: &str = "55000";
 
-/// A policy with its schedule and statistics.
+/// An [action](Job::action) with its schedule and statistics. It has either a table and a policy, or a call.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Job {
     /// Id; never reused.
     pub id: JobId,
-    /// The hypertable.
-    pub table: TableId,
+    /// The hypertable of a policy.
+    pub table: Option<TableId>,
     /// User who created it.
     pub owner: String,
-    /// The action.
-    pub policy: Policy,
+    /// The policy.
+    pub policy: Option<Policy>,
     /// The schedule.
     pub schedule: Schedule,
     /// Time of the next run: milliseconds since the Unix epoch.
@@ -65,12 +69,30 @@ pub struct Job {
     /// The latest runs.
     #[serde(default, skip_serializing_if = "JobHistory::is_empty")]
     pub history: JobHistory,
+    /// The call of a user's job.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub call: Option<Box<JobCall>>,
+    /// Its running scheduled run.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub claim: Option<JobClaim>,
+}
+
+/// The work of a job.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum JobAction<'a> {
+    /// A policy of a hypertable.
+    Policy(TableId, Policy),
+    /// A call of a user's routine.
+    Call(&'a JobCall),
 }
 
 impl fmt::Display for Job {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { id, table, policy, schedule, next_ms, runs: (runs, failed), .. } = self;
-        write!(f, "{id} {table} {policy}")?;
+        let Self { id, schedule, next_ms, runs: (runs, failed), .. } = self;
+        match self.action() {
+            JobAction::Policy(table, policy) => write!(f, "{id} {table} {policy}")?,
+            JobAction::Call(call) => write!(f, "{id} call {}", call.routine)?,
+        }
         write!(f, " every={} next={next_ms} runs={runs} failed={failed}", schedule.every_ms)?;
         if schedule.options.is_paused {
             f.write_str(" paused")?;
@@ -80,13 +102,48 @@ impl fmt::Display for Job {
 }
 
 impl Job {
+    /// Creates a job that has no action yet.
+    pub(crate) fn new(id: JobId, owner: &str, schedule: Schedule, now_ms: u64) -> Self {
+        Self {
+            id,
+            table: None,
+            owner: owner.to_owned(),
+            policy: None,
+            next_ms: schedule.from_ms.unwrap_or(now_ms),
+            schedule,
+            last_ms: None,
+            last_success_ms: None,
+            error: None,
+            runs: (0, 0),
+            history: JobHistory::default(),
+            call: None,
+            claim: None,
+        }
+    }
+
+    /// Returns the work of the job.
+    #[must_use]
+    pub fn action(&self) -> JobAction<'_> {
+        match (self.table.zip(self.policy), &self.call) {
+            (Some((table, policy)), _) => JobAction::Policy(table, policy),
+            (None, call) => {
+                JobAction::Call(call.as_ref().expect("a job without a policy has a call"))
+            }
+        }
+    }
+
+    /// Returns the name of the job in messages, and the command that removes it.
+    fn removal(&self) -> (String, Command) {
+        (format!("job {}", self.id.0), Command::RemoveJob { job: self.id })
+    }
+
     /// Returns the time from a failure to the retry. The defaults are those of TimescaleDB.
     #[must_use]
     pub fn retry_ms(&self) -> u64 {
-        self.schedule.options.retry_ms.unwrap_or(match self.policy.kind() {
-            PolicyKind::Retention => 5 * MINUTE_MS,
-            PolicyKind::Compression => 60 * MINUTE_MS,
-            PolicyKind::Refresh => self.schedule.every_ms,
+        self.schedule.options.retry_ms.unwrap_or(match self.policy.map(Policy::kind) {
+            None | Some(PolicyKind::Retention) => 5 * MINUTE_MS,
+            Some(PolicyKind::Compression) => 60 * MINUTE_MS,
+            Some(PolicyKind::Refresh) => self.schedule.every_ms,
         })
     }
 
@@ -100,7 +157,9 @@ impl Job {
     pub fn apply_change(&mut self, change: &JobChange) {
         let options = &mut self.schedule.options;
         match change.clone() {
-            JobChange::Policy(policy) => self.policy = policy,
+            JobChange::Policy(policy) => self.policy = self.policy.and(Some(policy)),
+            JobChange::Config(config) => self.set_config(config),
+            JobChange::Check(check) => self.call.iter_mut().for_each(|call| call.check = check),
             JobChange::Interval { every_ms, months } => {
                 self.schedule.every_ms = every_ms;
                 options.months = months;
@@ -153,8 +212,27 @@ impl Job {
         self.error = error;
     }
 
-    /// Sets the next start after a run that was due. A retry never comes later than the next regular start.
-    fn schedule_next(&mut self, now_ms: u64, calendar_next_ms: Option<u64>) {
+    /// Adds a run that ends now to the statistics and the history.
+    fn record_run(
+        &mut self,
+        started_ms: u64,
+        error: Option<RunError>,
+        report: &RunReport,
+        step: &Step,
+    ) {
+        self.count_run(started_ms, step.at_ms, error.as_ref().map(|error| error.message.clone()));
+        self.history.add_run(JobRun {
+            csn: step.csn,
+            started_ms,
+            finished_ms: step.at_ms,
+            policy: self.policy,
+            error,
+            replaced_call: report.replaced_call.clone(),
+        });
+    }
+
+    /// Sets the next regular start after a run that was due.
+    fn schedule_regular(&mut self, now_ms: u64, calendar_next_ms: Option<u64>) {
         let origin_ms = match self.schedule.options.is_drifting {
             true => now_ms,
             false => self.schedule.from_ms.unwrap_or(self.next_ms),
@@ -162,20 +240,46 @@ impl Job {
         self.next_ms =
             calendar_next_ms.unwrap_or_else(|| self.schedule.step_past(origin_ms, now_ms));
         self.schedule.options.next_start_ms = None;
-        if self.error.is_some() {
-            self.next_ms = self.next_ms.min(now_ms.saturating_add(self.retry_ms()));
-            let retries = self.history.failure_streak;
-            self.history.failure_streak = retries.saturating_add(1);
-            self.schedule.options.is_paused =
-                self.schedule.options.max_retries.is_some_and(|limit| retries >= limit);
-        }
+    }
+
+    /// Moves that start forward after a failure, or pauses a job that has no retries left.
+    fn schedule_retry(&mut self, now_ms: u64) {
+        self.next_ms = self.next_ms.min(now_ms.saturating_add(self.retry_ms()));
+        let retries = self.history.failure_streak;
+        self.history.failure_streak = retries.saturating_add(1);
+        self.schedule.options.is_paused |=
+            self.schedule.options.max_retries.is_some_and(|limit| retries >= limit);
     }
 }
 
 impl Catalog {
     /// Returns the jobs of the scope, ordered by id.
     pub fn jobs(&self) -> impl Iterator<Item = &Job> {
-        self.all_jobs().filter(|job| self.is_visible(job.table))
+        self.all_jobs().filter(|job| self.is_job_visible(job))
+    }
+
+    /// Returns true if the scope shows a job of this catalog.
+    #[must_use]
+    pub fn is_job_visible(&self, job: &Job) -> bool {
+        self.scope.includes(self.scope_of_job(job))
+    }
+
+    /// Returns the scope of the table or routine of a job of this catalog.
+    #[must_use]
+    pub fn scope_of_job(&self, job: &Job) -> CatalogScope {
+        match job.action() {
+            JobAction::Policy(table, _) => self.scope_of(table),
+            JobAction::Call(call) => {
+                self.routine(call.routine).expect("a job ends with its routine").scope
+            }
+        }
+    }
+
+    /// Returns the policies of a table with their jobs, ordered by id.
+    pub fn policies_of(&self, table: TableId) -> impl Iterator<Item = (&Job, Policy)> {
+        self.all_jobs()
+            .filter(move |job| job.table == Some(table))
+            .filter_map(|job| Some((job, job.policy?)))
     }
 
     /// Returns the job with this id.
@@ -206,22 +310,15 @@ impl Catalog {
             let message = format!("compression not enabled on {}", self.describe_hypertable(row));
             return Err(Reject::Compression(message));
         }
-        self.counters.job = JobId(self.counters.job.0.max(FIRST - 1) + 1);
-        let job = Job {
-            id: self.counters.job,
-            table,
-            owner: owner.to_owned(),
-            policy,
-            next_ms: schedule.from_ms.unwrap_or(step.at_ms),
-            schedule,
-            last_ms: None,
-            last_success_ms: None,
-            error: None,
-            runs: (0, 0),
-            history: JobHistory::default(),
-        };
+        let job =
+            Job { table: Some(table), policy: Some(policy), ..self.new_job(owner, schedule, step) };
         self.put_job(job.clone(), step);
         Ok(Outcome::Job(Box::new(job), true))
+    }
+
+    fn new_job(&mut self, owner: &str, schedule: Schedule, step: &Step) -> Job {
+        self.counters.job = JobId(self.counters.job.0.max(FIRST - 1) + 1);
+        Job::new(self.counters.job, owner, schedule, step.at_ms)
     }
 
     /// Changes settings of a job.
@@ -233,29 +330,43 @@ impl Catalog {
     ) -> Result<Outcome, Reject> {
         let mut job = self.jobs.get(&id).ok_or(Reject::UnknownJob(id))?.clone();
         changes.iter().for_each(|change| job.apply_change(change));
-        if let Some(other) =
-            self.conflicting_jobs(job.table, job.policy).find(|other| other.id != id)
-        {
-            return Err(self.refuse_conflict(other, job.policy));
+        match job.action() {
+            JobAction::Call(call) => self.check_job_call(call)?,
+            JobAction::Policy(table, policy) => {
+                if let Some(other) =
+                    self.conflicting_jobs(table, policy).find(|other| other.id != id)
+                {
+                    return Err(self.refuse_conflict(other, policy));
+                }
+            }
         }
         self.put_job(job.clone(), step);
         Ok(Outcome::Job(Box::new(job), true))
     }
 
     fn conflicting_jobs(&self, table: TableId, policy: Policy) -> impl Iterator<Item = &Job> {
-        self.all_jobs().filter(move |job| job.table == table && job.policy.conflicts_with(policy))
+        self.policies_of(table)
+            .filter(move |(_, known)| known.conflicts_with(policy))
+            .map(|(job, _)| job)
     }
 
     fn refuse_conflict(&self, known: &Job, policy: Policy) -> Reject {
-        let table = self.table(known.table).expect("a job belongs to an existing table");
+        let table = known
+            .table
+            .and_then(|id| self.table(id))
+            .expect("a policy belongs to an existing table");
         let id = known.id.0;
         match policy.kind() {
             kind @ (PolicyKind::Retention | PolicyKind::Compression) => Reject::PolicyExists(
                 format!("{kind} policy already exists for {}", self.describe_hypertable(table)),
             ),
-            PolicyKind::Refresh if known.policy.is_equivalent(policy) => Reject::PolicyExists(
-                format!("continuous aggregate refresh policy already exists as job {id}"),
-            ),
+            PolicyKind::Refresh
+                if known.policy.is_some_and(|known| known.is_equivalent(policy)) =>
+            {
+                Reject::PolicyExists(format!(
+                    "continuous aggregate refresh policy already exists as job {id}"
+                ))
+            }
             PolicyKind::Refresh => Reject::PoliciesOverlap(known.id),
         }
     }
@@ -279,7 +390,7 @@ impl Catalog {
         if !job.is_due(now) && !at_once {
             return Ok(Outcome::Job(Box::new(job), false));
         }
-        let failed = self.perform(&job, step).err().map(|reject| reject.to_string());
+        let failed = self.perform(&job, None, step).err().map(|reject| reject.to_string());
         job.count_run(now, now, failed);
         job.next_ms = job.start_after(now);
         self.put_job(job.clone(), step);
@@ -294,25 +405,23 @@ impl Catalog {
         step: &mut Step,
     ) -> Result<Outcome, Reject> {
         let mut job = self.jobs.get(&id).ok_or(Reject::UnknownJob(id))?.clone();
+        if job.call.is_some() {
+            return Ok(self.finish_routine_job(job, report, step));
+        }
         let finished_ms = step.at_ms;
         if report.due_ms.is_some_and(|due_ms| due_ms != job.next_ms || !job.is_due(finished_ms)) {
             return Ok(Outcome::Job(Box::new(job), false));
         }
         let error = report.error.clone().or_else(|| {
-            let reject = self.perform(&job, step).err()?;
+            let reject = self.perform(&job, report.integer_now, step).err()?;
             Some(RunError::new(NOT_IN_PREREQUISITE_STATE, &reject.to_string()))
         });
-        let started_ms = finished_ms.saturating_sub(report.took_ms);
-        job.count_run(started_ms, finished_ms, error.as_ref().map(|error| error.message.clone()));
-        job.history.add_run(JobRun {
-            csn: step.csn,
-            started_ms,
-            finished_ms,
-            policy: job.policy,
-            error,
-        });
+        job.record_run(finished_ms.saturating_sub(report.took_ms), error, report, step);
         if job.is_due(finished_ms) {
-            job.schedule_next(finished_ms, report.calendar_next_ms);
+            job.schedule_regular(finished_ms, report.calendar_next_ms);
+            if job.error.is_some() {
+                job.schedule_retry(finished_ms);
+            }
         }
         self.put_job(job.clone(), step);
         Ok(Outcome::Job(Box::new(job), true))
@@ -324,16 +433,22 @@ impl Catalog {
             let chosen_ms = job.schedule.options.next_start_ms.or(job.schedule.from_ms);
             let next_ms =
                 chosen_ms.filter(|at_ms| *at_ms > now).unwrap_or_else(|| job.start_after(now));
-            (*id, Job { next_ms, ..job.clone() })
+            (*id, Job { next_ms, claim: None, ..job.clone() })
         };
         self.jobs = self.jobs.iter().map(next).collect();
     }
 
-    fn perform(&mut self, job: &Job, step: &mut Step) -> Result<(), Reject> {
-        let mut old = self.expired_chunks(job, step.clock_ms);
-        match job.policy.kind() {
+    fn perform(
+        &mut self,
+        job: &Job,
+        integer_now: Option<i64>,
+        step: &mut Step,
+    ) -> Result<(), Reject> {
+        let JobAction::Policy(table, policy) = job.action() else { return Ok(()) };
+        let mut old = self.expired_chunks(table, policy, step.clock_ms, integer_now);
+        match policy.kind() {
             PolicyKind::Retention => {
-                self.expire_chunks(job.table, &old, step);
+                self.expire_chunks(table, &old, step);
             }
             PolicyKind::Compression => {
                 let plain = |chunk: &Chunk| {
@@ -349,10 +464,17 @@ impl Catalog {
         Ok(())
     }
 
-    /// Returns the chunks that are old enough at this time for a job to drop or compress them.
+    /// Returns the chunks that are old enough at this time for a policy to drop or compress them. Rows with integer time
+    /// age by `integer_now`.
     #[must_use]
-    pub fn expired_chunks(&self, job: &Job, now_ms: u64) -> Vec<ChunkId> {
-        let (age, time_of): (Span, fn(&Chunk) -> i64) = match job.policy {
+    pub fn expired_chunks(
+        &self,
+        table: TableId,
+        policy: Policy,
+        now_ms: u64,
+        integer_now: Option<i64>,
+    ) -> Vec<ChunkId> {
+        let (age, time_of): (Span, fn(&Chunk) -> i64) = match policy {
             Policy::Retention { drop_after: age } | Policy::Compression { compress_after: age } => {
                 (age, |chunk| chunk.time().end())
             }
@@ -362,16 +484,19 @@ impl Catalog {
             }
             Policy::Refresh { .. } => return Vec::new(),
         };
-        let edge = age.before(to_micros(now_ms));
-        self.chunks_of(job.table)
-            .filter(|chunk| time_of(chunk) <= edge)
-            .map(|chunk| chunk.id)
-            .collect()
+        let edge = match integer_now {
+            _ if !policy.reads_time() => age.before(to_micros(now_ms)),
+            Some(now) => now.saturating_sub(age.micros),
+            // The policy was changed during the run.
+            None if self.integer_clock(table).is_some() => return Vec::new(),
+            None => age.before(to_micros(now_ms)),
+        };
+        self.chunks_of(table).filter(|chunk| time_of(chunk) <= edge).map(|chunk| chunk.id).collect()
     }
 
     /// Removes all jobs of a table.
     pub(crate) fn drop_jobs_of(&mut self, table: TableId, step: &mut Step) {
-        let jobs = self.jobs.values().filter(|job| job.table == table).map(|job| job.id);
+        let jobs = self.policies_of(table).map(|(job, _)| job.id);
         let jobs: Vec<JobId> = jobs.collect();
         jobs.into_iter().for_each(|id| self.drop_job(id, step));
     }

@@ -75,9 +75,11 @@ fn the_hash_covers_the_failure_of_a_job_but_not_its_wording() {
     let hash = |error: Option<&str>| {
         let job = Job {
             id: JobId(1),
-            table: TableId(1),
+            table: Some(TableId(1)),
+            call: None,
+            claim: None,
             owner: "ann".to_owned(),
-            policy: Policy::Retention { drop_after: Span { months: 1, days: 0, micros: 0 } },
+            policy: Some(Policy::Retention { drop_after: Span { months: 1, days: 0, micros: 0 } }),
             schedule: Schedule::new(1, None),
             next_ms: 0,
             last_ms: None,

@@ -64,12 +64,15 @@ impl Catalog {
         }
         check_order(&record.parts)?;
         self.check_locks_of(record)?;
+        let job = record.locks.as_ref().and_then(|claim| claim.job);
+        job.into_iter().try_for_each(|(id, ticket)| self.check_job_claim(id, ticket))?;
         record.fold.iter().try_for_each(|fold| self.check_fold(fold))?;
         record.parts.iter().try_for_each(|part| self.check_part(part))?;
         self.check_parent_keys(record, step)?;
 
         let links = record.parts.iter().map(|part| self.append(part, step)).collect();
         self.record_erases(record, step);
+        job.into_iter().for_each(|(id, _)| self.note_job_commit(id, step));
         record.locks.iter().for_each(|claim| self.release_locks(&claim.ending, step));
         record.fold.iter().for_each(|fold| self.apply_fold(fold, step));
         let fate = Fate::Committed { csn: step.csn, links };

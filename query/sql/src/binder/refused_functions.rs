@@ -4,11 +4,6 @@ use crate::Error;
 
 /// Names of functions, with a hint for their callers.
 pub const REFUSED_FUNCTIONS: &[(&[&str], &str)] = &[
-    (&["add_job"], "Run the statements from a scheduler outside the database."),
-    (
-        &["set_integer_now_func"],
-        "Policies on integer time can use drop_created_before and compress_created_before.",
-    ),
     (
         &["add_compaction_policy", "remove_compaction_policy"],
         "Data nodes compact chunks by themselves.",

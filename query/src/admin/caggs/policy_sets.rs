@@ -4,7 +4,7 @@ use hypertide_meta::catalog::{Command, Job, JobChange, Policy, PolicyKind, Sched
 use hypertide_sql::pg_types::json;
 use serde_json::{Map, Value};
 
-use super::{UNDEFINED_OBJECT, find_cagg, invalid_value, refresh_policy::read_age};
+use super::{UNDEFINED_OBJECT, find_cagg, invalid_value};
 use crate::{
     Error, Session,
     access::Right,
@@ -15,6 +15,7 @@ use crate::{
             result_shape::{OneValue, ValueSet},
             returning,
         },
+        jobs::integer_time::read_age,
         policies::{check_policy, default_interval_ms},
     },
     session::Frame,
@@ -95,7 +96,7 @@ async fn add(session: &mut Session, frame: &Frame, arguments: &Arguments) -> Res
     for policy in read_policies(frame, arguments)? {
         check_policy(&frame.snapshot.image.catalog, store, policy)?;
         let kind = policy.kind();
-        if jobs_of(frame, store).any(|job| job.policy.kind() == kind) {
+        if jobs_of(frame, store).any(|(_, known)| known.kind() == kind) {
             let name = &cagg.view.header.name;
             let message =
                 format!("{kind} policy already exists for continuous aggregate \"{name}\"");
@@ -128,15 +129,16 @@ async fn alter(session: &mut Session, frame: &Frame, arguments: &Arguments) -> R
     let mut commands = Vec::new();
     for given in read_policies(frame, arguments)? {
         let kind = given.kind();
-        let jobs: Vec<_> = jobs_of(frame, store).filter(|job| job.policy.kind() == kind).collect();
+        let jobs: Vec<_> =
+            jobs_of(frame, store).filter(|(_, known)| known.kind() == kind).collect();
         match jobs.as_slice() {
             [] => skip_or_refuse(
                 session,
                 arguments.flag("if_exists")?,
                 not_found(&format!("{kind} policy"), name),
             )?,
-            [job] => {
-                let policy = with_given_ages(job.policy, given);
+            [(job, old)] => {
+                let policy = with_given_ages(*old, given);
                 check_policy(&frame.snapshot.image.catalog, store, policy)?;
                 commands.push(Command::AlterJob {
                     job: job.id,
@@ -161,15 +163,19 @@ async fn remove_named(
 ) -> Result<bool, Error> {
     let (cagg, store) = find_cagg(frame, arguments, "relation")?;
     let names = arguments.texts("policy_names")?;
-    let is_named = |job: &Job, name: &String| name.eq_ignore_ascii_case(procedure_name(job.policy));
-    let missing: Vec<_> =
-        names.iter().filter(|name| !jobs_of(frame, store).any(|job| is_named(job, name))).collect();
+    let is_named =
+        |policy: Policy, name: &String| name.eq_ignore_ascii_case(procedure_name(policy));
+    let missing: Vec<_> = names
+        .iter()
+        .filter(|name| !jobs_of(frame, store).any(|(_, policy)| is_named(policy, name)))
+        .collect();
     for name in &missing {
         let error = not_found(&format!("policy \"{name}\""), &cagg.view.header.name);
         skip_or_refuse(session, arguments.flag("if_exists")?, error)?;
     }
-    let named = jobs_of(frame, store).filter(|job| names.iter().any(|name| is_named(job, name)));
-    let commands = named.map(|job| Command::RemoveJob { job: job.id }).collect();
+    let named = jobs_of(frame, store)
+        .filter(|(_, policy)| names.iter().any(|name| is_named(*policy, name)));
+    let commands = named.map(|(job, _)| Command::RemoveJob { job: job.id }).collect();
     Ok(propose_all(session, commands).await? && missing.is_empty())
 }
 
@@ -181,20 +187,23 @@ async fn remove_all(
 ) -> Result<bool, Error> {
     let (_, store) = find_cagg(frame, arguments, "relation")?;
     let if_exists = arguments.flag("if_exists")?;
-    let commands = jobs_of(frame, store).map(|job| Command::RemoveJob { job: job.id }).collect();
+    let commands =
+        jobs_of(frame, store).map(|(job, _)| Command::RemoveJob { job: job.id }).collect();
     Ok(propose_all(session, commands).await? || if_exists)
 }
 
 async fn show(_: &Session, frame: &Frame, arguments: &Arguments) -> Result<Vec<String>, Error> {
     let (_, store) = find_cagg(frame, arguments, "relation")?;
     jobs_of(frame, store)
-        .map(|job| Ok(json::canonical(&Value::Object(describe_policy(job)).to_string())?))
+        .map(|(job, policy)| {
+            Ok(json::canonical(&Value::Object(describe_policy(job, store, policy)).to_string())?)
+        })
         .collect()
 }
 
-fn describe_policy(job: &Job) -> Map<String, Value> {
-    let kind = job.policy.kind();
-    let mut shown = config_object(job.table, job.policy);
+fn describe_policy(job: &Job, store: &Table, policy: Policy) -> Map<String, Value> {
+    let kind = policy.kind();
+    let mut shown = config_object(store, policy);
     shown.remove(table_key(kind));
     for key in ["start_offset", "end_offset"] {
         let offset = shown.remove(key);
@@ -206,14 +215,14 @@ fn describe_policy(job: &Job) -> Map<String, Value> {
         PolicyKind::Retention => "retention_interval",
     };
     shown.insert(interval_key.to_owned(), span_text(schedule_interval(&job.schedule)).into());
-    shown.insert("policy_name".to_owned(), procedure_name(job.policy).into());
+    shown.insert("policy_name".to_owned(), procedure_name(policy).into());
     shown
 }
 
 /// Returns the policies for which a call gives an age.
 fn read_policies(frame: &Frame, arguments: &Arguments) -> Result<Vec<Policy>, Error> {
-    let (cagg, store) = find_cagg(frame, arguments, "relation")?;
-    let age = |name| read_age(cagg, store, arguments, name);
+    let (_, store) = find_cagg(frame, arguments, "relation")?;
+    let age = |name| read_age(frame, store, arguments, name);
     let start_offset = age("refresh_start_offset")?;
     let end_offset = age("refresh_end_offset")?;
     let refresh = start_offset.or(end_offset).map(|_| Policy::Refresh {
@@ -243,8 +252,8 @@ fn with_given_ages(mut policy: Policy, given: Policy) -> Policy {
     policy
 }
 
-fn jobs_of<'a>(frame: &'a Frame, store: &'a Table) -> impl Iterator<Item = &'a Job> {
-    frame.snapshot.image.catalog.jobs().filter(|job| job.table == store.id)
+fn jobs_of<'a>(frame: &'a Frame, store: &'a Table) -> impl Iterator<Item = (&'a Job, Policy)> {
+    frame.snapshot.image.catalog.policies_of(store.id)
 }
 
 fn not_found(what: &str, cagg: &str) -> Error {

@@ -1,9 +1,7 @@
 //! Refresh policies: the functions that add and remove them, and one run.
 
-use hypertide_meta::catalog::{
-    CaggView, Catalog, Command, Job, Policy, PolicyKind, Reject, Span, Table,
-};
-use hypertide_proto::time::TimeRange;
+use hypertide_meta::catalog::{Catalog, Command, Policy, PolicyKind, Reject, Span, Table};
+use hypertide_proto::{ids::TableId, time::TimeRange};
 
 use super::{UNDEFINED_OBJECT, find_cagg, invalid_value};
 use crate::{
@@ -16,15 +14,13 @@ use crate::{
             result_shape::{EmptyText, OneValue},
             returning,
         },
-        jobs::schedule::read_span,
-        policies::{add_policy, chunk_interval_micros},
+        jobs::integer_time::{find_clock, read_age},
+        policies::add_policy,
     },
     caggs::{RefreshRequest, WindowRounding, refresh},
     session::Frame,
     system_catalog::typed_row::cell_types::Int4,
 };
-
-const INVALID_OBJECT_DEFINITION: &str = "42P17";
 
 pub(crate) const ADD_CONTINUOUS_AGGREGATE_POLICY: AdminFunction = AdminFunction {
     name: "add_continuous_aggregate_policy",
@@ -61,7 +57,7 @@ pub(crate) const REMOVE_CONTINUOUS_AGGREGATE_POLICY: AdminFunction = AdminFuncti
 };
 
 async fn add(session: &mut Session, frame: &Frame, arguments: &Arguments) -> Result<i64, Error> {
-    let (cagg, store) = find_cagg(frame, arguments, "continuous_aggregate")?;
+    let (_, store) = find_cagg(frame, arguments, "continuous_aggregate")?;
     if let Some(missing) = ["start_offset", "end_offset"].iter().find(|name| !arguments.given(name))
     {
         return Err(invalid_value(format_args!("{missing} is missing"))
@@ -71,8 +67,8 @@ async fn add(session: &mut Session, frame: &Frame, arguments: &Arguments) -> Res
         return Err(invalid_value("cannot use NULL schedule interval"));
     }
     let policy = Policy::Refresh {
-        start_offset: read_age(cagg, store, arguments, "start_offset")?,
-        end_offset: read_age(cagg, store, arguments, "end_offset")?,
+        start_offset: read_age(frame, store, arguments, "start_offset")?,
+        end_offset: read_age(frame, store, arguments, "end_offset")?,
         buckets_per_batch: read_count(arguments, "buckets_per_batch")?,
         max_batches_per_execution: read_count(arguments, "max_batches_per_execution")?,
         refresh_newest_first: arguments.bool("refresh_newest_first")?,
@@ -86,9 +82,11 @@ async fn add(session: &mut Session, frame: &Frame, arguments: &Arguments) -> Res
 
 async fn remove(session: &mut Session, frame: &Frame, arguments: &Arguments) -> Result<(), Error> {
     let (cagg, store) = find_cagg(frame, arguments, "continuous_aggregate")?;
-    let is_own = |job: &&Job| job.table == store.id && job.policy.kind() == PolicyKind::Refresh;
-    let jobs: Vec<_> =
-        frame.snapshot.image.catalog.jobs().filter(is_own).map(|job| job.id).collect();
+    let policies = frame.snapshot.image.catalog.policies_of(store.id);
+    let jobs: Vec<_> = policies
+        .filter(|(_, policy)| policy.kind() == PolicyKind::Refresh)
+        .map(|(job, _)| job.id)
+        .collect();
     // `if_not_exists` is the older name of the same option.
     let if_exists = arguments.bool("if_exists")?.unwrap_or(arguments.flag("if_not_exists")?);
     if jobs.is_empty() {
@@ -105,19 +103,6 @@ async fn remove(session: &mut Session, frame: &Frame, arguments: &Arguments) -> 
     Ok(())
 }
 
-/// Reads an age of buckets.
-pub(super) fn read_age(
-    cagg: CaggView<'_>,
-    store: &Table,
-    arguments: &Arguments,
-    name: &str,
-) -> Result<Option<Span>, Error> {
-    if arguments.get(name).is_some() {
-        check_has_clock(cagg, store)?;
-    }
-    read_span(arguments, name)
-}
-
 fn read_count(arguments: &Arguments, name: &str) -> Result<Option<u32>, Error> {
     let convert = |count: i64| {
         let valid = i32::try_from(count).and_then(u32::try_from);
@@ -131,16 +116,6 @@ fn read_count(arguments: &Arguments, name: &str) -> Result<Option<u32>, Error> {
     arguments.int(name)?.map(convert).transpose()
 }
 
-fn check_has_clock(cagg: CaggView<'_>, store: &Table) -> Result<(), Error> {
-    if chunk_interval_micros(store).is_some() {
-        return Ok(());
-    }
-    let name = &cagg.view.header.name;
-    let message = format_args!("integer_now function not set for continuous aggregate \"{name}\"");
-    Err(Error::of(INVALID_OBJECT_DEFINITION, message)
-        .with_hint("Use NULL for both offsets: a refresh reads only what has changed."))
-}
-
 /// Refuses a refresh policy whose window may lack a whole bucket.
 pub(crate) fn check_refresh_window(
     catalog: &Catalog,
@@ -150,7 +125,7 @@ pub(crate) fn check_refresh_window(
     let Policy::Refresh { start_offset, end_offset, .. } = policy else { return Ok(()) };
     let cagg = catalog.cagg_stored_in(store.id).ok_or(Reject::UnknownTable(store.id))?;
     if start_offset.or(end_offset).is_some() {
-        check_has_clock(cagg, store)?;
+        find_clock(catalog, store)?;
     }
     let length = start_offset
         .zip(end_offset)
@@ -163,22 +138,30 @@ pub(crate) fn check_refresh_window(
 }
 
 /// Refreshes the window of a policy.
-pub(crate) async fn run_refresh_policy(session: &mut Session, job: &Job) -> Result<(), Error> {
+pub(crate) async fn run_refresh_policy(
+    session: &mut Session,
+    store: TableId,
+    policy: Policy,
+    integer_now: Option<i64>,
+) -> Result<(), Error> {
     let Policy::Refresh {
         start_offset,
         end_offset,
         buckets_per_batch,
         max_batches_per_execution,
         refresh_newest_first,
-    } = job.policy
+    } = policy
     else {
         unreachable!("the caller has tested the kind of the policy")
     };
     let image = session.engine.catalog.image();
-    let cagg = image.catalog.cagg_stored_in(job.table).ok_or(Reject::UnknownJob(job.id))?;
+    let cagg = image.catalog.cagg_stored_in(store).ok_or(Reject::UnknownTable(store))?;
     let now = chrono::Utc::now().timestamp_micros();
-    let start = start_offset.map_or(i64::MIN, |age| age.before(now));
-    let end = end_offset.map_or(i64::MAX, |age| age.before(now));
+    let edge = |age: Span| {
+        integer_now.map_or_else(|| age.before(now), |now| now.saturating_sub(age.micros))
+    };
+    let start = start_offset.map_or(i64::MIN, edge);
+    let end = end_offset.map_or(i64::MAX, edge);
     // Offsets in months and in days can cross in a short month.
     let Some(window) = TimeRange::new(start, end) else { return Ok(()) };
     let request = RefreshRequest {

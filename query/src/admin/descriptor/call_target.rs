@@ -30,7 +30,17 @@ impl AdminFunction {
         }
         let catalog = &frame.snapshot.image.catalog;
         for arguments in calls {
-            let Some(id) = self.find_target(session, frame, arguments)? else { return on_all };
+            if arguments.declares("job_id") {
+                // The newest catalog has the jobs of the statement's earlier calls.
+                let image = session.engine.catalog.image();
+                let id = arguments.int("job_id")?.and_then(|id| u64::try_from(id).ok());
+                let Some(job) = id.and_then(|id| image.catalog.job(JobId(id))) else {
+                    return on_all;
+                };
+                frame.rights.check_job_owner(job)?;
+                continue;
+            }
+            let Some(id) = self.find_target(frame, arguments)? else { return on_all };
             let id = catalog.cagg_stored_in(id).map_or(id, |cagg| cagg.view.id);
             frame
                 .rights
@@ -39,19 +49,8 @@ impl AdminFunction {
         Ok(())
     }
 
-    /// Returns the relation of the call's job, or of its first argument of type `regclass`; `None` if there is none.
-    fn find_target(
-        &self,
-        session: &Session,
-        frame: &Frame,
-        arguments: &Arguments,
-    ) -> Result<Option<TableId>, Error> {
-        if arguments.declares("job_id") {
-            // The newest catalog has the jobs of the statement's earlier calls.
-            let image = session.engine.catalog.image();
-            let id = arguments.int("job_id")?.and_then(|id| u64::try_from(id).ok());
-            return Ok(id.and_then(|id| image.catalog.job(JobId(id))).map(|job| job.table));
-        }
+    /// Returns the relation of the call's first argument of type `regclass`; `None` if there is none.
+    fn find_target(&self, frame: &Frame, arguments: &Arguments) -> Result<Option<TableId>, Error> {
         let parameter = self
             .parameters
             .iter()

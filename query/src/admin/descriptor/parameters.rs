@@ -63,7 +63,7 @@ pub(crate) enum ParameterType {
     Name,
     /// The name of a table or a chunk, which the function looks up itself.
     Regclass,
-    /// The name of a function.
+    /// The name or the OID of a function, as text.
     Regproc,
     Boolean,
     /// Read with 64 bits, so that the function can name its own limits in an error.
@@ -111,6 +111,7 @@ impl ParameterType {
         let cast_to = |wanted| value.cast_to(&wanted).ok().filter(|cast| !cast.is_null());
         let invalid = |state| Error::of(state, format_args!("invalid value for parameter {name}"));
         match self {
+            Self::Regproc if value.data_type().is_integer() => Ok(value.to_string().into()),
             Self::Text
             | Self::VariadicText
             | Self::Name

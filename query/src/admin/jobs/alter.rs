@@ -1,6 +1,6 @@
 //! `alter_job`.
 
-use hypertide_meta::catalog::{Command, Job, JobChange, Outcome, Reject};
+use hypertide_meta::catalog::{Catalog, Command, Job, JobAction, JobChange, Outcome, Reject};
 
 use super::{
     UNDEFINED_OBJECT,
@@ -9,6 +9,7 @@ use super::{
     schedule::{
         clock_ms, length_ms, read_interval, read_span, read_timezone, start_after_change, to_ms,
     },
+    user_job::call_changes,
 };
 use crate::{
     Error, Session,
@@ -24,7 +25,7 @@ use crate::{
     },
     session::Frame,
     system_catalog::{
-        job_config::{PROCEDURE_SCHEMA, application_name, config_text, procedure_name},
+        job_config::{ShownAction, application_name},
         typed_row::{signed, typed_row},
         views::{jobs::interval_cell, to_micros},
     },
@@ -35,7 +36,7 @@ const NAME_TOO_LONG: &str = "42622";
 
 pub(crate) const ALTER_JOB: AdminFunction = AdminFunction {
     name: "alter_job",
-    summary: "Changes the schedule or the policy of a job, or pauses it.",
+    summary: "Changes the schedule or the configuration of a job, or pauses it.",
     parameters: &[
         required("job_id", Type::Integer),
         optional("schedule_interval", Type::Interval),
@@ -67,9 +68,9 @@ typed_row! {
         max_retries: Int4,
         retry_period: Interval,
         scheduled: Bool,
-        config: Jsonb,
+        config: Option<Jsonb>,
         next_start: TimestampTz,
-        check_config: Text,
+        check_config: Option<Text>,
         fixed_schedule: Bool,
         initial_start: Option<TimestampTz>,
         timezone: Option<Text>,
@@ -79,12 +80,9 @@ typed_row! {
 
 async fn alter_job(
     session: &mut Session,
-    _frame: &Frame,
+    frame: &Frame,
     arguments: &Arguments,
 ) -> Result<Vec<AlteredJobRow>, Error> {
-    if arguments.get("check_config").is_some() {
-        return Err(Error::unsupported("the argument check_config"));
-    }
     let job = match find_job(session, arguments).await {
         Err(error) if error.state.0 == UNDEFINED_OBJECT && arguments.flag("if_exists")? => {
             session.notice("NOTICE", UNDEFINED_OBJECT, format!("{}, skipping", error.message));
@@ -94,16 +92,28 @@ async fn alter_job(
     };
     let mut changes = schedule_changes(&job, arguments)?;
     changes.extend(option_changes(arguments)?);
-    if let Some(policy) = read_policy(session, &job, arguments)? {
-        let catalog = &session.engine.catalog.image().catalog;
-        check_policy(catalog, catalog.table(job.table).ok_or(Reject::UnknownJob(job.id))?, policy)?;
-        changes.push(JobChange::Policy(policy));
+    match job.action() {
+        JobAction::Call(call) => {
+            changes.extend(call_changes(session, frame, call.clone(), &job.owner, arguments).await?)
+        }
+        JobAction::Policy(..) if arguments.get("check_config").is_some() => {
+            return Err(Error::unsupported("check_config for a policy"));
+        }
+        JobAction::Policy(table, old) => {
+            let catalog = &session.engine.catalog.image().catalog;
+            let table = catalog.table(table).ok_or(Reject::UnknownJob(job.id))?;
+            if let Some(policy) = read_policy(session, job.id, table, old, arguments)? {
+                check_policy(catalog, table, policy)?;
+                changes.push(JobChange::Policy(policy));
+            }
+        }
     }
     let Outcome::Job(job, _) = session.propose(Command::AlterJob { job: job.id, changes }).await?
     else {
         return Err(Error::of("XX000", "unexpected reply from the catalog: no job"));
     };
-    Ok(vec![result_row(&job)])
+    let row = result_row(&session.engine.catalog.image().catalog, &job);
+    Ok(vec![row.ok_or(Reject::UnknownJob(job.id))?])
 }
 
 /// Reads the arguments that move the next start.
@@ -138,6 +148,18 @@ fn option_changes(arguments: &Arguments) -> Result<Vec<JobChange>, Error> {
     if retries.is_some_and(|limit| limit < -1 || limit > i64::from(i32::MAX)) {
         return Err(invalid_value(format_args!("max_retries must be between -1 and {}", i32::MAX)));
     }
+
+    let changes = [
+        arguments.bool("scheduled")?.map(|is_scheduled| JobChange::Paused(!is_scheduled)),
+        duration_ms("max_runtime")?.map(JobChange::MaxRuntime),
+        duration_ms("retry_period")?.map(JobChange::RetryPeriod),
+        retries.map(|limit| JobChange::MaxRetries(limit.try_into().ok())),
+        read_job_name(arguments)?.map(JobChange::Name),
+    ];
+    Ok(changes.into_iter().flatten().collect())
+}
+
+pub(super) fn read_job_name(arguments: &Arguments) -> Result<Option<String>, Error> {
     let name = arguments.text("job_name")?;
     if name.as_ref().is_some_and(|name| name.len() > NAME_BYTES_MAX) {
         return Err(Error::of(
@@ -145,31 +167,25 @@ fn option_changes(arguments: &Arguments) -> Result<Vec<JobChange>, Error> {
             format_args!("job_name is longer than {NAME_BYTES_MAX} bytes"),
         ));
     }
-    let changes = [
-        arguments.bool("scheduled")?.map(|is_scheduled| JobChange::Paused(!is_scheduled)),
-        duration_ms("max_runtime")?.map(JobChange::MaxRuntime),
-        duration_ms("retry_period")?.map(JobChange::RetryPeriod),
-        retries.map(|limit| JobChange::MaxRetries(limit.try_into().ok())),
-        name.map(JobChange::Name),
-    ];
-    Ok(changes.into_iter().flatten().collect())
+    Ok(name)
 }
 
-fn result_row(job: &Job) -> AlteredJobRow {
+fn result_row(catalog: &Catalog, job: &Job) -> Option<AlteredJobRow> {
     let options = &job.schedule.options;
-    AlteredJobRow {
+    let action = ShownAction::of(catalog, job.action())?;
+    Some(AlteredJobRow {
         job_id: signed(job.id.0),
         schedule_interval: interval_cell(job),
         max_runtime: to_micros(options.max_runtime_ms),
         max_retries: options.max_retries.map_or(-1, i64::from),
         retry_period: to_micros(job.retry_ms()),
         scheduled: !options.is_paused,
-        config: config_text(job.table, job.policy),
+        config: action.config,
         next_start: to_micros(job.next_ms),
-        check_config: format!("{PROCEDURE_SCHEMA}.{}_check", procedure_name(job.policy)),
+        check_config: action.check.map(|(schema, name)| format!("{schema}.{name}")),
         fixed_schedule: !options.is_drifting,
         initial_start: job.schedule.from_ms.map(to_micros),
         timezone: options.timezone.clone(),
         application_name: application_name(job),
-    }
+    })
 }

@@ -1,38 +1,54 @@
-//! One run of a job: the work on rows at this access node, then the command that completes and records it.
+//! One run of a job: the work at this access node, then the command that completes and records it.
 
 use std::time::{Duration, Instant};
 
-use hypertide_meta::catalog::{Command, Job, Outcome, PolicyKind, RunError, RunReport};
-use hypertide_proto::version::ClusterVersion;
+use hypertide_meta::catalog::{
+    Command, Job, JobAction, Outcome, Policy, PolicyKind, Reject, RunError, RunReport,
+};
+use hypertide_proto::{ids::TableId, version::ClusterVersion};
 
-use super::schedule::{clock_ms, next_regular_start};
-use crate::{Error, Session, admin::caggs, metrics};
+use super::{
+    integer_time::read_clock,
+    owner_session::run_as_owner,
+    schedule::{clock_ms, next_regular_start},
+    user_job::call_statement,
+};
+use crate::{Error, Session, admin::caggs, metrics, system_catalog::job_config::config_literal};
 
 const QUERY_CANCELED: &str = "57014";
 
-/// Runs a job for its scheduled start `due_ms`, or on request. The job in the outcome tells if the run failed.
+/// Runs a job that is due. The job in the outcome tells if the run failed.
+///
+/// The caller leads and does not run the job yet, so a claim is that of a lost run.
+pub(super) async fn run_due(session: &mut Session, job: &Job) -> Result<Outcome, Error> {
+    if job.call.is_none() {
+        return Ok(run_once(session, job, Some(job.next_ms)).await?.0);
+    }
+    if job.claim.is_some() {
+        let lost =
+            Error::of(RunError::LOST, "the access node of the run stopped, or ceased to lead");
+        return finish_run(session, job, RunReport::default(), Some(&lost)).await;
+    }
+    match session.propose(Command::ClaimJob { job: job.id }).await? {
+        Outcome::Job(job, true) => Ok(run_once(session, &job, Some(job.next_ms)).await?.0),
+        unclaimed => Ok(unclaimed),
+    }
+}
+
+/// Runs a job for its scheduled start `due_ms`, or on request. Also returns the error of the work at this node.
 pub(super) async fn run_once(
     session: &mut Session,
     job: &Job,
     due_ms: Option<u64>,
-) -> Result<Outcome, Error> {
-    let version = session.engine.catalog.image().catalog.cluster_version();
-    let command = match version < ClusterVersion::TIMESCALE_API {
-        true => Command::RunJob { job: job.id, at_once: due_ms.is_none() },
-        false => Command::FinishJob { job: job.id, report: report_run(session, job, due_ms).await },
-    };
-    let outcome = session.propose(command).await?;
-    if matches!(&outcome, Outcome::Job(job, true) if job.error.is_some()) {
-        metrics::job_failed();
+) -> Result<(Outcome, Option<Error>), Error> {
+    if session.engine.catalog.image().catalog.cluster_version() < ClusterVersion::TIMESCALE_API {
+        let command = Command::RunJob { job: job.id, at_once: due_ms.is_none() };
+        return Ok((session.propose(command).await.inspect(count_failure)?, None));
     }
-    Ok(outcome)
-}
-
-async fn report_run(session: &mut Session, job: &Job, due_ms: Option<u64>) -> RunReport {
     let began = Instant::now();
     let limit_ms = job.schedule.options.max_runtime_ms;
-    let work = Box::pin(prepare_run(session, job));
-    let prepared = match due_ms.is_some() && limit_ms > 0 {
+    let work = Box::pin(do_work(session, job));
+    let done = match due_ms.is_some() && limit_ms > 0 {
         true => {
             tokio::time::timeout(Duration::from_millis(limit_ms), work).await.unwrap_or_else(|_| {
                 Err(Error::of(
@@ -43,24 +59,88 @@ async fn report_run(session: &mut Session, job: &Job, due_ms: Option<u64>) -> Ru
         }
         false => work.await,
     };
-    // Log time, because a clock that is ahead for a moment would postpone the job by as much.
-    let now_ms = session.engine.catalog.image().catalog.time_ms().max(job.next_ms);
-    let next = job.schedule.follows_calendar().then(|| next_regular_start(job, now_ms)).transpose();
-    RunReport {
+    let report = RunReport {
         due_ms,
         took_ms: began.elapsed().as_millis() as u64,
+        integer_now: done.as_ref().ok().copied().flatten(),
+        ..RunReport::default()
+    };
+    Ok((finish_run(session, job, report, done.as_ref().err()).await?, done.err()))
+}
+
+async fn finish_run(
+    session: &mut Session,
+    job: &Job,
+    report: RunReport,
+    error: Option<&Error>,
+) -> Result<Outcome, Error> {
+    let image = session.engine.catalog.image();
+    let present = image.catalog.job(job.id);
+    // A routine may delete its own job.
+    if job.call.is_some() && present.is_none() {
+        return Ok(Outcome::Done);
+    }
+    // Log time, because a clock that is ahead for a moment would postpone the job by as much.
+    let now_ms = image.catalog.time_ms().max(job.next_ms);
+    let next = job.schedule.follows_calendar().then(|| next_regular_start(job, now_ms)).transpose();
+    let report = RunReport {
+        replaced_call: present
+            .filter(|present| present.call != job.call)
+            .and_then(|_| job.call.clone()),
+        ticket: job.claim.map(|claim| claim.ticket),
         calendar_next_ms: next.as_ref().ok().copied().flatten(),
-        error: prepared.and(next).err().map(|error| RunError::new(error.state.0, &error.message)),
+        error: error
+            .or(next.as_ref().err())
+            .map(|error| RunError::new(error.state.0, &error.message)),
+        ..report
+    };
+    session.propose(Command::FinishJob { job: job.id, report }).await.inspect(count_failure)
+}
+
+fn count_failure(outcome: &Outcome) {
+    if matches!(outcome, Outcome::Job(job, true) if job.error.is_some()) {
+        metrics::job_failed();
+    }
+}
+
+/// Does the work of a run, and returns the integer time that a policy has used.
+async fn do_work(session: &mut Session, job: &Job) -> Result<Option<i64>, Error> {
+    match job.action() {
+        JobAction::Call(call) => {
+            let arguments = format!("{}, {}", job.id.0, config_literal(call));
+            let sql = session
+                .engine
+                .catalog
+                .image()
+                .catalog
+                .routine(call.routine)
+                .map(|routine| call_statement(routine, &arguments));
+            run_as_owner(session, job, sql.ok_or(Reject::UnknownJob(job.id))?).await.map(|_| None)
+        }
+        JobAction::Policy(table, policy) => {
+            let integer_now = read_clock(session, job).await?;
+            prepare_policy(session, table, policy, integer_now).await.map(|()| integer_now)
+        }
     }
 }
 
 /// Does the work that needs rows. The catalog drops chunks and requests their compression itself.
-async fn prepare_run(session: &mut Session, job: &Job) -> Result<(), Error> {
-    match job.policy.kind() {
-        PolicyKind::Refresh => caggs::run_refresh_policy(session, job).await,
+async fn prepare_policy(
+    session: &mut Session,
+    table: TableId,
+    policy: Policy,
+    integer_now: Option<i64>,
+) -> Result<(), Error> {
+    match policy.kind() {
+        PolicyKind::Refresh => caggs::run_refresh_policy(session, table, policy, integer_now).await,
         PolicyKind::Retention => {
-            session.locks.lock_for_write(job.table).await?;
-            let expired = session.engine.catalog.image().catalog.expired_chunks(job, clock_ms());
+            session.locks.lock_for_write(table).await?;
+            let expired = session.engine.catalog.image().catalog.expired_chunks(
+                table,
+                policy,
+                clock_ms(),
+                integer_now,
+            );
             caggs::fold_before_drop(session, &expired).await
         }
         PolicyKind::Compression => Ok(()),

@@ -48,8 +48,7 @@ use crate::{
     Engine, Error, SqlState,
     access::{SUPERUSER, check_unrevoked},
     backends::{Backend, Protocol, Seat},
-    server::login::{Logins, Proof, check_certificate},
-    write::writer::blocking,
+    server::login::{Logins, check_certificate},
 };
 
 /// Header with a token or basic authentication.
@@ -187,7 +186,7 @@ impl CallLogins {
         let mut renewed = None;
         let role = match Credentials::of(headers)? {
             Credentials::Password { role, password } if !role.is_empty() => {
-                self.check_password(&role, password, caller).await?;
+                self.logins.check_plain_password(&role, password, caller).await?;
                 role
             }
             Credentials::Token(token) => {
@@ -210,23 +209,8 @@ impl CallLogins {
         let account = self.logins.account(&role)?;
         let seat =
             self.logins.engine.backends.enter(&account, Protocol::Flight, caller.address())?;
-        seat.backend.set_cipher_suite(caller.cipher_suite());
+        seat.backend.set_encryption(caller);
         Ok((seat, renewed))
-    }
-
-    async fn check_password(
-        &self,
-        role: &str,
-        password: String,
-        caller: &Caller,
-    ) -> Result<(), Error> {
-        match self.logins.proof(role, caller)? {
-            Proof::Given => Ok(()),
-            Proof::Password(verifier) => {
-                let check = blocking(move || Ok(verifier.matches(&password)));
-                self.logins.check_password(role, caller.address(), check).await
-            }
-        }
     }
 
     /// Returns the role of a call without credentials: that of the client's certificate, or on an open cluster the first

@@ -15,7 +15,7 @@ pub(crate) mod dependencies;
 pub(super) mod portable_text;
 pub(crate) mod restore_steps;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use arrow::{
     array::{AsArray as _, BooleanArray, RecordBatch},
@@ -30,7 +30,7 @@ use hypertide_meta::{
 use hypertide_proto::ids::TableId;
 use hypertide_sql::pg_types::pg_type::PgType;
 
-use self::restore_steps::{LateStep, column_options, is_dumped_as_text};
+use self::restore_steps::{LateStep, column_options, is_dumped_as_text, job_carrier};
 use super::{descriptions::DescriptionRow, oid};
 use crate::{
     Error, Settings,
@@ -73,6 +73,7 @@ pub(crate) fn adjust_rows(
         _ if !context.settings.is_dumping() => Ok(rows),
         "pg_class" => adjust_classes(rows, image),
         "pg_attribute" => adjust_attributes(&adjust_types(&rows, image)?, image),
+        "pg_attrdef" => hide_text_defaults(&rows, image),
         "pg_description" => adjust_comments(&rows, image),
         _ => Ok(rows),
     }
@@ -98,9 +99,11 @@ pub(crate) fn store_in_name(name: &str) -> Option<TableId> {
     name.rsplit_once(PARTIALS)?.1.parse().ok().map(TableId)
 }
 
-/// Returns a warning for each hypertable of which a dump lacks something.
+/// Returns a warning for each hypertable or job of which a dump lacks something.
 pub(crate) fn omissions(catalog: &Catalog) -> Vec<String> {
     let nodes = catalog.data_nodes().count();
+    let lost_jobs =
+        catalog.jobs().filter(|job| job.call.is_some() && job_carrier(catalog).is_none());
     let is_placed = |table: &&Table| {
         table
             .hypertable()
@@ -111,6 +114,9 @@ pub(crate) fn omissions(catalog: &Catalog) -> Vec<String> {
         .map(|table| {
             format!("a dump does not record the data nodes of {table}: a restore attaches all")
         })
+        .chain(lost_jobs.map(|job| {
+            format!("a dump of a database without tables does not record job {}", job.id.0)
+        }))
         .collect()
 }
 
@@ -159,6 +165,18 @@ fn adjust_types(rows: &RecordBatch, image: &Image) -> Result<RecordBatch, Error>
         is_dumped_as_text(table, column).then_some(&text)
     });
     replace_cells(rows, "atttypid", cells)
+}
+
+/// Leaves out the defaults of the columns that are dumped as `text`.
+fn hide_text_defaults(rows: &RecordBatch, image: &Image) -> Result<RecordBatch, Error> {
+    let hidden = image.catalog.tables().flat_map(|table| {
+        let columns = (1..).zip(&table.columns.columns);
+        columns
+            .filter(|(_, column)| is_dumped_as_text(table, column))
+            .map(|(number, _)| oid::of_default(oid::of_table(table), number))
+    });
+    let hidden: BTreeSet<i64> = hidden.collect();
+    keep_rows(rows, "oid", |oid| !hidden.contains(&oid))
 }
 
 fn adjust_attributes(rows: &RecordBatch, image: &Image) -> Result<RecordBatch, Error> {

@@ -239,7 +239,8 @@ pub(crate) fn dimensions(image: &Image) -> Vec<DimensionRow> {
             let integer = column.is_some_and(|column| column.column_type.integer());
             let (kind, interval, now, partitions) = match &dimension.rule {
                 Rule::Time { interval, now_function } => {
-                    ("Time", Some(*interval), now_function.clone(), None)
+                    let now = now_function.and_then(|id| image.catalog.routine(id));
+                    ("Time", Some(*interval), now.map(|now| now.header.name.clone()), None)
                 }
                 Rule::Hash { buckets } => ("Space", None, None, Some(buckets.len())),
             };

@@ -55,8 +55,8 @@ typed_row! {
         partitioning_func: Option<Name>,
         interval_length: Option<Int8>,
         compress_interval_length: Option<Int8>,
-        integer_now_func_schema: Option<Name> = None,
-        integer_now_func: Option<Name> = None,
+        integer_now_func_schema: Option<Name>,
+        integer_now_func: Option<Name>,
     }
 }
 
@@ -72,6 +72,8 @@ pub(crate) fn dimensions(image: &Image) -> Vec<DimensionCatalogRow> {
                 Rule::Time { interval, .. } => (Some(*interval), None),
                 Rule::Hash { buckets } => (None, Some(signed(buckets.len()))),
             };
+            let clock =
+                interval_length.and(table.now_function()).and_then(|id| image.catalog.routine(id));
             rows.push(DimensionCatalogRow {
                 id: signed(dimension.id.0),
                 hypertable_id: signed(table.id.0),
@@ -83,6 +85,8 @@ pub(crate) fn dimensions(image: &Image) -> Vec<DimensionCatalogRow> {
                 partitioning_func: num_slices.map(|_| "get_partition_hash".into()),
                 interval_length,
                 compress_interval_length: interval_length.and(compressed_together),
+                integer_now_func_schema: clock.map(|clock| clock.header.schema.clone()),
+                integer_now_func: clock.map(|clock| clock.header.name.clone()),
             });
         }
     }

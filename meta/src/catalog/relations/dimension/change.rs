@@ -26,6 +26,8 @@ pub enum DimensionChange {
     },
     /// Sets the width of new time slices.
     SetInterval(i64),
+    /// Sets or removes the function that tells the present integer time.
+    SetNowFunction(Option<TableId>),
     /// Sets the number of buckets of a hash dimension.
     SetPartitions {
         /// Name of the column.
@@ -39,6 +41,7 @@ impl fmt::Display for DimensionChange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::AddHash { column, partitions } => write!(f, "add {column} {partitions}"),
+            Self::SetNowFunction(function) => write!(f, "now {function:?}"),
             Self::SetInterval(interval) => write!(f, "interval {interval}"),
             Self::SetPartitions { column, partitions } => {
                 write!(f, "partitions {column} {partitions}")
@@ -63,6 +66,9 @@ impl Catalog {
                 if made.dimensions.iter().all(|known| known.column != *column) {
                     return self.add_hash_dimension(before, column, *partitions, step);
                 }
+            }
+            DimensionChange::SetNowFunction(function) => {
+                self.set_now_function(&mut made, *function)?
             }
             DimensionChange::SetInterval(interval) => set_interval(&mut made, *interval)?,
             DimensionChange::SetPartitions { column, partitions } => {

@@ -3,7 +3,7 @@
 use hypertide_proto::ids::Csn;
 use serde::{Deserialize, Serialize};
 
-use super::Policy;
+use super::{JobCall, Policy};
 
 /// Number of successful runs that a job remembers, and also of failed ones. Every run rewrites the job's row.
 const RUNS_KEPT: usize = 16;
@@ -22,6 +22,15 @@ pub struct RunReport {
     pub error: Option<RunError>,
     /// The next regular start of a schedule that follows the calendar.
     pub calendar_next_ms: Option<u64>,
+    /// Ticket of the claim of the run.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ticket: Option<Csn>,
+    /// The present time of a table with integer time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub integer_now: Option<i64>,
+    /// The call that the run made, if the job was changed meanwhile.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replaced_call: Option<Box<JobCall>>,
 }
 
 /// The error of a run.
@@ -45,9 +54,12 @@ pub struct JobRun {
     /// Log time of its end.
     pub finished_ms: u64,
     /// The job's policy at that time.
-    pub policy: Policy,
+    pub policy: Option<Policy>,
     /// Its error; `None` if it succeeded.
     pub error: Option<RunError>,
+    /// The call of this run and earlier ones, if its configuration was changed before the next.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replaced_call: Option<Box<JobCall>>,
 }
 
 /// The latest runs of a job.
@@ -61,6 +73,14 @@ pub struct JobHistory {
 }
 
 impl RunError {
+    /// SQLSTATE of a run whose access node did not report its end.
+    pub const LOST: &str = "57P02";
+
+    /// Returns true if the cluster failed and not the job, whose last commit may have taken effect.
+    pub(super) fn is_loss(&self) -> bool {
+        [Self::LOST, "57P03", "08007"].contains(&self.state.as_str())
+    }
+
     /// Creates an error, and shortens a long message.
     #[must_use]
     pub fn new(state: &str, message: &str) -> Self {
@@ -81,7 +101,10 @@ impl JobHistory {
             .enumerate()
             .filter(|(_, known)| known.error.is_some() == run.error.is_some());
         if let Some((oldest, _)) = alike.rev().nth(RUNS_KEPT - 1) {
-            self.runs.remove(oldest);
+            let forgotten = self.runs.remove(oldest);
+            if let Some(before) = oldest.checked_sub(1).and_then(|at| self.runs.get_mut(at)) {
+                before.replaced_call = before.replaced_call.take().or(forgotten.replaced_call);
+            }
         }
         self.runs.push(run);
     }

@@ -70,6 +70,18 @@ impl Policy {
         }
     }
 
+    /// Returns true if the policy compares the time column with the present.
+    #[must_use]
+    pub const fn reads_time(self) -> bool {
+        match self {
+            Self::Retention { .. } | Self::Compression { .. } => true,
+            Self::RetentionByCreation { .. } | Self::CompressionByCreation { .. } => false,
+            Self::Refresh { start_offset, end_offset, .. } => {
+                start_offset.is_some() || end_offset.is_some()
+            }
+        }
+    }
+
     /// Returns true if both policies do the same to rows of exactly the same ages.
     #[must_use]
     pub fn is_equivalent(self, other: Self) -> bool {

@@ -1,6 +1,6 @@
 //! Schedules of jobs, and the changes of `alter_job`.
 
-use hypertide_proto::version::ClusterVersion;
+use hypertide_proto::{ids::TableId, version::ClusterVersion};
 use serde::{Deserialize, Serialize};
 
 use super::Policy;
@@ -76,6 +76,10 @@ pub enum JobChange {
     RetryPeriod(u64),
     /// Names the job.
     Name(String),
+    /// Replaces the configuration of a user's job.
+    Config(String),
+    /// Sets or removes the routine that checks it.
+    Check(Option<TableId>),
 }
 
 impl Schedule {

@@ -13,11 +13,17 @@ pub struct Span {
     pub months: i32,
     /// Days.
     pub days: i32,
-    /// Microseconds.
+    /// Microseconds; in an age of rows with integer time, the units of that column.
     pub micros: i64,
 }
 
 impl Span {
+    /// Creates an age of rows with integer time.
+    #[must_use]
+    pub const fn of_units(units: i64) -> Self {
+        Self { months: 0, days: 0, micros: units }
+    }
+
     /// Returns the length in microseconds by which SQL compares intervals: a month has 30 days.
     #[must_use]
     pub fn nominal_micros(self) -> i128 {

@@ -11,17 +11,9 @@ const POLICY: Policy = Policy::Retention { drop_after: Span { months: 1, days: 0
 /// Returns a catalog with a job that starts at 100, 1100, 2100 and so on.
 fn catalog_with(changes: &[JobChange]) -> Catalog {
     let mut job = Job {
-        id: ID,
-        table: TableId(1),
-        owner: "ann".to_owned(),
-        policy: POLICY,
-        schedule: Schedule::new(1000, Some(100)),
-        next_ms: 100,
-        last_ms: None,
-        last_success_ms: None,
-        error: None,
-        runs: (0, 0),
-        history: JobHistory::default(),
+        table: Some(TableId(1)),
+        policy: Some(POLICY),
+        ..Job::new(ID, "ann", Schedule::new(1000, Some(100)), 0)
     };
     changes.iter().for_each(|change| job.apply_change(change));
     Catalog { jobs: imbl::OrdMap::unit(ID, job), ..Catalog::default() }
@@ -113,7 +105,15 @@ fn options_need_their_cluster_version() {
     let since = |changes: &[JobChange]| {
         let Job { table, owner, policy, schedule, .. } =
             catalog_with(changes).job(ID).unwrap().clone();
-        Command::AddJob { table, owner, policy, schedule, if_not_exists: false }.properties().since
+        Command::AddJob {
+            table: table.unwrap(),
+            owner,
+            policy: policy.unwrap(),
+            schedule,
+            if_not_exists: false,
+        }
+        .properties()
+        .since
     };
     assert_eq!(since(&[]), ClusterVersion::UNVERSIONED);
     let by_creation = Policy::RetentionByCreation { created_before: Span::default() };
@@ -122,4 +122,55 @@ fn options_need_their_cluster_version() {
     }
     let stored = serde_json::to_string(catalog_with(&[]).job(ID).unwrap()).unwrap();
     assert!(!stored.contains("options") && !stored.contains("history"), "{stored}");
+}
+
+/// Returns a catalog with a user's job on the same schedule.
+fn catalog_with_call() -> Catalog {
+    let call = JobCall { routine: TableId(1), config: None, check: None };
+    let job = Job {
+        call: Some(Box::new(call)),
+        ..Job::new(ID, "ann", Schedule::new(1000, Some(100)), 0)
+    };
+    Catalog { jobs: imbl::OrdMap::unit(ID, job), ..Catalog::default() }
+}
+
+/// Returns true if the claim, whose ticket is its time, is granted.
+fn claim(catalog: &mut Catalog, at_ms: u64) -> bool {
+    let mut step = Step { csn: Csn(at_ms), at_ms, ..catalog.local_step() };
+    matches!(catalog.claim_job(ID, &mut step), Ok(Outcome::Job(_, true)))
+}
+
+fn lost(ticket: u64) -> RunReport {
+    RunReport {
+        ticket: Some(Csn(ticket)),
+        error: Some(RunError::new(RunError::LOST, "lost")),
+        ..RunReport::default()
+    }
+}
+
+#[test]
+fn a_lost_run_is_fenced_and_repeated_only_if_it_has_not_committed() {
+    let mut catalog = catalog_with_call();
+    assert_eq!([99, 110, 120].map(|at_ms| claim(&mut catalog, at_ms)), [false, true, false]);
+    assert_eq!(finish(&mut catalog, 200, &lost(110)).next_ms, 100);
+    assert!(claim(&mut catalog, 210));
+    assert_eq!(catalog.check_job_claim(ID, Csn(110)), Err(Reject::LockLost));
+    assert_eq!(
+        finish(&mut catalog, 220, &lost(110)).runs,
+        (1, 1),
+        "a late report counts for nothing"
+    );
+    assert_eq!(catalog.check_job_claim(ID, Csn(210)), Ok(()));
+    catalog.note_job_commit(ID, &mut catalog.local_step());
+    assert_eq!(finish(&mut catalog, 300, &lost(210)).next_ms, 1100);
+}
+
+#[test]
+fn a_job_whose_runs_keep_getting_lost_waits() {
+    let mut catalog = catalog_with_call();
+    let starts = [110, 120, 130, 140].map(|at_ms| {
+        assert!(claim(&mut catalog, at_ms));
+        finish(&mut catalog, at_ms + 1, &lost(at_ms)).next_ms
+    });
+    assert_eq!(starts, [100, 100, 100, 1100]);
 }

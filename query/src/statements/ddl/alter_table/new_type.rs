@@ -73,11 +73,10 @@ impl NewType {
                     "cannot specify USING when altering type of generated column",
                 ));
             }
+            let Column { column_type, domain, .. } =
+                frame.user_types().declare_column(&name, data_type)?;
             all.push(Self {
-                column: Column {
-                    column_type: frame.user_types().column_type(data_type)?,
-                    ..old.clone()
-                },
+                column: Column { column_type, domain, ..old.clone() },
                 old_type: old.column_type,
                 written_type: data_type.clone(),
                 using: using.clone(),
@@ -112,6 +111,13 @@ impl NewType {
                     view.relation
                 )));
         }
+        if let Some(trigger) = table.triggers_using(stored).next() {
+            let message = "cannot alter type of a column used in a trigger definition";
+            return Err(Error::of("0A000", message).with_detail(format_args!(
+                "{} depends on column \"{name}\"",
+                trigger.title(table)
+            )));
+        }
         let reads = |other: &&Column| {
             other.generation_expression().is_some_and(|value| value.reads(stored))
         };
@@ -125,7 +131,7 @@ impl NewType {
             )));
         }
         if self.column.is_identity() {
-            check_identity_type(self.column.column_type)?;
+            check_identity_type(&self.column)?;
         }
         Ok(())
     }
@@ -207,13 +213,18 @@ impl NewType {
             .map(|view| view.id)
             .collect();
         let mut changes = vec![TableChange::SetType { column: name.clone(), column_type, views }];
+        if table.columns.column(name).is_some_and(|old| old.domain != self.column.domain) {
+            changes.push(TableChange::SetDomain(name.clone(), self.column.domain.clone()));
+        }
         if self.column.is_identity() {
             let clauses = SequenceClauses {
                 data_type: Some(self.written_type.clone()),
                 ..SequenceClauses::default()
             };
             identity::alter_sequence(session, frame, table, &self.column, &clauses).await?;
-        } else if let Some(default) = default_of(&self.column)?.filter(|_| self.converts()) {
+        } else if let Some(default) =
+            default_of(&self.column)?.filter(|_| self.converts() && self.column.default.is_some())
+        {
             let default = self.convert_default(frame, &default).await?;
             changes.push(TableChange::SetDefault { column: name.clone(), default });
         }
@@ -260,11 +271,9 @@ impl NewType {
             Expr::Identifier(name) => fold(name) == self.column.name,
             Expr::Nested(inner) => self.keeps_values(frame, inner),
             Expr::Cast { expr, data_type, .. } => {
-                frame
-                    .user_types()
-                    .column_type(data_type)
-                    .is_ok_and(|to| to == self.column.column_type)
-                    && self.keeps_values(frame, expr)
+                frame.user_types().declare_column("", data_type).is_ok_and(|to| {
+                    to.column_type == self.column.column_type && to.domain == self.column.domain
+                }) && self.keeps_values(frame, expr)
             }
             _ => false,
         }
@@ -280,7 +289,7 @@ impl NewType {
     }
 
     fn type_name(&self, frame: &Frame) -> String {
-        frame.user_types().shown_name(PgType::of_column(self.column.column_type))
+        frame.user_types().shown_name(PgType::declared_for(&self.column))
     }
 }
 
@@ -323,12 +332,16 @@ async fn adapt_time_unit(
         return Err(Error::unsupported("changing the time column of a hypertable to an integer")
             .with_hint("Copy the rows into a new hypertable whose chunk interval has the unit of that integer."));
     }
-    if frame.snapshot.image.catalog.jobs().any(|job| job.table == after.id) {
+    if frame.snapshot.image.catalog.policies_of(after.id).next().is_some() {
         return Err(Error::of(
             "55000",
             "cannot change the unit of the time column of a hypertable with policies",
         )
         .with_hint("Remove the policies, and add them again afterwards."));
+    }
+    if before.now_function().is_some() {
+        let change = DimensionChange::SetNowFunction(None);
+        session.propose(Command::ChangeDimension { table: after.id, change }).await?;
     }
     let change = DimensionChange::SetInterval(default_width(session, time_type(after))?);
     session.propose(Command::ChangeDimension { table: after.id, change }).await?;

@@ -8,7 +8,10 @@ use super::{propose, schema::drop_contents, user_type::drop_type};
 use crate::{
     Error, Session,
     statements::{
-        ddl::drop::{self, propose_cascading},
+        ddl::{
+            drop::{self, propose_cascading},
+            routines::dependents::drop_owned_routines,
+        },
         transaction::AtomicStatement,
     },
 };
@@ -38,6 +41,13 @@ pub(crate) async fn run(
     }
     let statement = AtomicStatement::begin(session, true);
     let result = async {
+        let image = session.fresh_snapshot().await?.image;
+        let jobs =
+            image.catalog.jobs().filter(|job| job.call.is_some() && roles.contains(&job.owner));
+        for job in jobs.map(|job| job.id).collect::<Vec<_>>() {
+            session.propose(Command::RemoveJob { job }).await?;
+        }
+        Box::pin(drop_owned_routines(session, roles, cascade)).await?;
         Box::pin(drop_relations(session, roles, cascade)).await?;
         Box::pin(drop_others(session, roles, cascade)).await?;
         session
@@ -87,7 +97,8 @@ async fn drop_others(session: &mut Session, roles: &[String], cascade: bool) -> 
     let image = session.fresh_snapshot().await?.image;
     let types: Vec<_> =
         image.catalog.user_types().filter(|found| roles.contains(&found.header.owner)).collect();
-    for found in types {
+    // A domain is younger than its base type.
+    for found in types.into_iter().rev() {
         drop_type(session, found, cascade).await?;
     }
     let schemas: Vec<_> =

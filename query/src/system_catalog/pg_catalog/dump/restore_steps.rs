@@ -14,15 +14,11 @@ use hypertide_sql::{
 use super::{RESTORE_SETTING, has_history, partials_name};
 use crate::system_catalog::{
     indexes::index_statements,
-    job_ddl::job_statements,
-    pg_catalog::{
-        functions::number,
-        oid::{self, Relations},
-    },
+    job_ddl::{job_statements, user_job_statements},
+    pg_catalog::{functions::number, oid::Relations},
     relation_ddl::materialized::{cagg_options, saved_table},
-    row_source::SystemTableContext,
     table_ddl::{self, literal, qualified, quoted},
-    typed_row::{signed, typed_row},
+    typed_row::signed,
     view_query,
 };
 
@@ -49,7 +45,8 @@ impl<'a> LateStep<'a> {
     fn of_table(catalog: &'a Catalog, table: &'a Table) -> impl Iterator<Item = Self> {
         let cagg = catalog.cagg_stored_in(table.id);
         let policies = Self::Policies(table, cagg.map_or(table.id, |cagg| cagg.view.id));
-        cagg.map(Self::Aggregate).into_iter().chain(table.hypertable().map(|_| policies))
+        let has_jobs = table.hypertable().is_some() || job_carrier(catalog) == Some(table.id);
+        cagg.map(Self::Aggregate).into_iter().chain(has_jobs.then_some(policies))
     }
 
     pub(super) fn oid(self) -> i64 {
@@ -72,51 +69,27 @@ impl<'a> LateStep<'a> {
             Self::Aggregate(cagg) => aggregate_statements(image, cagg),
             Self::Policies(table, _) => {
                 let table = saved_table(&image.catalog, table);
-                let jobs = job_statements(&image.catalog, table.id, &table.schema, &table.name);
+                let mut jobs = job_statements(&image.catalog, &table);
+                if job_carrier(&image.catalog) == Some(table.id) {
+                    jobs.extend(user_job_statements(&image.catalog));
+                }
                 [table_ddl::compressed(image, &table), jobs].concat()
             }
         }
     }
 }
 
-typed_row! {
-    /// Row of `pg_trigger`.
-    pub(crate) struct TriggerRow {
-        oid: Oid,
-        tgrelid: Oid,
-        tgparentid: Oid = 0,
-        tgname: Name,
-        tgfoid: Oid = 0,
-        tgtype: Int2 = 0,
-        tgenabled: Char = 'O',
-        tgisinternal: Bool = false,
-        tgconstrrelid: Oid = 0,
-        tgconstrindid: Oid = 0,
-        tgconstraint: Oid = 0,
-        tgdeferrable: Bool = false,
-        tginitdeferred: Bool = false,
-        tgnargs: Int2 = 0,
-        tgattr: Int2Vector = Vec::new(),
-        tgargs: Bytea = Vec::new(),
-        tgqual: Option<NodeTree> = None,
-        tgoldtable: Option<Name> = None,
-        tgnewtable: Option<Name> = None,
-    }
-}
-
-pub(crate) fn triggers(context: &SystemTableContext<'_>) -> Vec<TriggerRow> {
-    if !context.settings.is_dumping() {
-        return Vec::new();
-    }
-    let rows = LateStep::all(context.snapshot.defining()).map(|step| TriggerRow {
-        oid: step.oid(),
-        tgrelid: oid::of_relation(step.relation()),
-        tgname: match step {
-            LateStep::Aggregate(_) => AGGREGATE_TRIGGER.into(),
-            LateStep::Policies(..) => POLICIES_TRIGGER.into(),
-        },
-    });
-    rows.collect()
+/// Returns the OID, the relation and the name of the trigger that stands for each step.
+pub(crate) fn stand_in_triggers(
+    image: &Image,
+) -> impl Iterator<Item = (i64, TableId, &'static str)> {
+    LateStep::all(image).map(|step| {
+        let name = match step {
+            LateStep::Aggregate(_) => AGGREGATE_TRIGGER,
+            LateStep::Policies(..) => POLICIES_TRIGGER,
+        };
+        (step.oid(), step.relation(), name)
+    })
 }
 
 /// `pg_get_triggerdef(trigger)`.
@@ -139,11 +112,13 @@ pub(super) fn column_options(image: &Image, table: &Table, own: &[&str]) -> Opti
         (qualified(&table.schema, &table.name), quoted(&table.columns.columns.first()?.name));
     let alter = format!("ALTER TABLE ONLY {name} ALTER COLUMN {column}");
     let sketches = table.columns.columns.iter().filter(|own| is_dumped_as_text(&table, own));
-    let types = sketches.map(|Column { name: column, column_type, .. }| {
+    let types = sketches.map(|Column { name: column, column_type, default, .. }| {
         let column = quoted(column);
-        format!(
+        let mut alter = format!(
             "ALTER TABLE {name} ALTER {column} TYPE {column_type} USING {column}::{column_type}"
-        )
+        );
+        alter.extend(default.iter().map(|text| format!(", ALTER {column} SET DEFAULT {text}")));
+        alter
     });
     let statements: Vec<_> = types.chain(table_ddl::hypertable_statements(image, &table)).collect();
     if statements.is_empty() {
@@ -155,6 +130,7 @@ pub(super) fn column_options(image: &Image, table: &Table, own: &[&str]) -> Opti
 }
 
 /// Returns true if PostgreSQL lacks the type of the column, and the definition of the table is also valid with `text`.
+/// Its default is set together with its type.
 ///
 /// If PostgreSQL cannot create a table, psql runs its rows and those of all later tables as statements.
 pub(super) fn is_dumped_as_text(table: &Table, column: &Column) -> bool {
@@ -164,9 +140,24 @@ pub(super) fn is_dumped_as_text(table: &Table, column: &Column) -> bool {
     column.column_type.enum_oid().is_none()
         && entry.is_some_and(|entry| entry.schema() == DEFAULT_SCHEMA)
         && table.materialized.is_none()
-        && column.default.is_none()
+        && column.domain.is_none()
         && column.generated.is_none()
         && expressions.flat_map(|own| &own.columns).all(|read| read.stored != column.stored_name())
+}
+
+/// Returns the table whose step also adds the users' jobs, which have no relation of their own. It is in the schema of the first
+/// job's routine if possible, so that a dump of that schema has them.
+pub(super) fn job_carrier(catalog: &Catalog) -> Option<TableId> {
+    let routine = catalog.jobs().find_map(|job| catalog.routine(job.call.as_ref()?.routine))?;
+    let plain = || {
+        catalog.tables().filter(|table| {
+            table.materialized.is_none() && catalog.cagg_stored_in(table.id).is_none()
+        })
+    };
+    plain()
+        .find(|table| table.schema == routine.header.schema)
+        .or_else(|| plain().next())
+        .map(|table| table.id)
 }
 
 /// Returns a table under the name that it has in a dump.
