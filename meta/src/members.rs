@@ -305,6 +305,7 @@ pub(crate) async fn accept(node: &Arc<MetaNode>, request: JoinRequest) -> Result
 /// and stops the node if it was removed from the cluster.
 pub(crate) async fn keep(node: Weak<MetaNode>) {
     let (mut joint, mut round): (Option<Instant>, u32) = (None, 0);
+    let mut applied = 0;
     loop {
         tokio::time::sleep(KEEP_PAUSE).await;
         let Some(node) = node.upgrade() else { return };
@@ -323,7 +324,7 @@ pub(crate) async fn keep(node: Weak<MetaNode>) {
             tell_clock(&node).await;
         }
         if round.is_multiple_of(ROUNDS_PER_DOUBT)
-            && let Some(reason) = reason_to_stop(&node, group).await
+            && let Some(reason) = reason_to_stop(&node, group, &mut applied).await
         {
             node.fail(reason);
             return;
@@ -335,10 +336,12 @@ pub(crate) async fn keep(node: Weak<MetaNode>) {
 /// which they do after a removal, too. A single one that refuses it may have a wrong clock.
 ///
 /// A removed node no longer receives the log, so it cannot learn this from its own catalog. It asks only while it has no
-/// vote or no leader.
-async fn reason_to_stop(node: &MetaNode, group: &Group) -> Option<String> {
+/// vote or no leader, or if its log still ends at `applied`, as at the last call: it may believe in its last leader.
+async fn reason_to_stop(node: &MetaNode, group: &Group, applied: &mut u64) -> Option<String> {
     let own = node.id();
-    let doubts = !group.voters().contains(&own.0)
+    let before = std::mem::replace(applied, node.image().applied);
+    let doubts = (before == *applied && !group.leads())
+        || !group.voters().contains(&own.0)
         || node.member().is_ok_and(|member| member.leader.view().leader.is_none());
     if !doubts {
         return None;

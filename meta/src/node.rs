@@ -460,6 +460,7 @@ impl MetaNode {
 /// registration was lost and it was applied after a successful one: it fences this process until it registers a newer
 /// boot.
 async fn keep_registered(node: std::sync::Weak<MetaNode>) {
+    let mut logged: Option<Instant> = None;
     loop {
         let Some(node) = node.upgrade() else { return };
         match node.register().await {
@@ -480,7 +481,10 @@ async fn keep_registered(node: std::sync::Weak<MetaNode>) {
                 }
             }
             Err(error) => {
-                tracing::info!(id = %node.id(), %error, "registration failed; retrying");
+                if logged.is_none_or(|at| at.elapsed() >= REGISTER_TIMEOUT) {
+                    tracing::info!(id = %node.id(), %error, "registration failed; retrying");
+                    logged = Some(Instant::now());
+                }
                 drop(node);
                 tokio::time::sleep(REGISTER_PAUSE).await;
             }

@@ -20,8 +20,9 @@ use hypertide_proto::{
             IdentityReply, IdentityRequest, InitReply, InitRequest, JoinReply, JoinRequest,
             ProposeReply, ProposeRequest, ReadBarrierReply, ReadBarrierRequest, RegisterReply,
             RegisterRequest, RenewReply, RenewRequest, ResolveReply, ResolveRequest, Revocations,
-            RevokeReply, RevokeRequest, SessionsReply, SessionsRequest, StatusReply, StatusRequest,
-            StillOpenReply, StillOpenRequest, meta_server::Meta,
+            RevokeReply, RevokeRequest, SessionsReply, SessionsRequest, SqlAddressesReply,
+            SqlAddressesRequest, StatusReply, StatusRequest, StillOpenReply, StillOpenRequest,
+            meta_server::Meta,
         },
         required, types,
     },
@@ -391,6 +392,17 @@ fn revocations(catalog: &Catalog) -> Revocations {
 
 #[tonic::async_trait]
 impl Meta for MetaService {
+    async fn sql_addresses(
+        &self,
+        _: Request<SqlAddressesRequest>,
+    ) -> Result<Response<SqlAddressesReply>, Status> {
+        let config = self.node.config();
+        Ok(Response::new(SqlAddressesReply {
+            pg: config.pg.clone(),
+            flight: config.flight.clone(),
+        }))
+    }
+
     async fn identity(
         &self,
         request: Request<IdentityRequest>,

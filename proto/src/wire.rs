@@ -45,6 +45,13 @@ macro_rules! hidden {
 
 hidden!(CreateTokenReply, EnrollReply, EnrollRequest, ProposeRequest, RaftRequest);
 
+impl meta::StatusReply {
+    /// Decodes the column `report` of the view `hypertide.cluster`.
+    pub fn from_report(report: &[u8]) -> Result<Self, prost::DecodeError> {
+        prost::Message::decode(report)
+    }
+}
+
 impl From<Rid> for types::Rid {
     fn from(rid: Rid) -> Self {
         Self { node: rid.node.0, incarnation: rid.incarnation.0 }

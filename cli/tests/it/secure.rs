@@ -92,7 +92,10 @@ fn psql_verifies_the_server_and_logs_in() {
              PGSSLKEY={to}/client.ann.key psql {}",
             psql_part.replace("-U ann", &format!("-U {role}"))
         );
-        psql(&options, "SELECT current_user")
+        psql(
+            &options,
+            "SELECT current_user FROM pg_stat_ssl WHERE client_dn ~ '^/CN=.*ann$' AND issuer_dn ~ '/CN=' AND client_serial > 0",
+        )
     };
     let found = by_certificate("ann");
     assert_eq!(text(&found.stdout).trim(), "ann", "{}", text(&found.stderr));
@@ -267,6 +270,10 @@ async fn internal_ports_refuse_everybody_else() {
         for node in ["a1", "d1"] {
             let channel = channels.get(&cluster.endpoint(node, "rpc")).expect("it is an address");
             for method in methods() {
+                // It names only the ports at which a client must log in.
+                if method.ends_with("/SqlAddresses") && *caller != "without TLS" {
+                    continue;
+                }
                 let refused = call(channel.clone(), &method).await.expect_err("it is refused");
                 // Only a new node may call this one without a certificate, and it needs a token.
                 let enrolls = method.ends_with("/Enroll") && *caller != "without TLS";

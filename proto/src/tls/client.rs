@@ -58,6 +58,9 @@ pub(super) fn explained(server: &str, error: &io::Error) -> io::Error {
         Some(rustls::Error::InvalidMessage(_)) => {
             "it does not answer by TLS; is its cluster an open one?".to_owned()
         }
+        Some(rustls::Error::AlertReceived(rustls::AlertDescription::NoApplicationProtocol)) => {
+            "this port serves another protocol".to_owned()
+        }
         Some(inner) => in_words(inner),
         None if matches!(error.kind(), ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset) => {
             "it closed the connection instead of answering by TLS".to_owned()

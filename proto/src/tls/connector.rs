@@ -125,9 +125,10 @@ impl Connector {
             return Err(format!("the node there is {holder}, which is of another kind"));
         }
         match &self.trust {
-            Trust::Identity(identity) if identity.is_revoked(&holder) => {
-                Err(format!("{holder} was removed from the cluster"))
-            }
+            Trust::Identity(identity) if identity.is_revoked(&holder) => Err(match holder {
+                Holder::Data(_) => "the data node there was removed from the cluster".to_owned(),
+                _ => format!("{holder} was removed from the cluster"),
+            }),
             _ => Ok(()),
         }
     }

@@ -28,12 +28,13 @@ enum Group {
 }
 
 /// Every method with its callers.
-const METHODS: [(&str, &[Group]); 40] = [
+const METHODS: [(&str, &[Group]); 41] = [
     ("/hypertide.meta.Raft/Append", &[Access]),
     ("/hypertide.meta.Raft/Vote", &[Access]),
     ("/hypertide.meta.Raft/Snapshot", &[Access]),
     ("/hypertide.meta.Raft/LogEnd", &[Access]),
     ("/hypertide.meta.Meta/Identity", &[Access, Operator]),
+    ("/hypertide.meta.Meta/SqlAddresses", &[Anybody]),
     ("/hypertide.meta.Meta/Init", &[Access, Operator]),
     ("/hypertide.meta.Meta/Propose", &[Access]),
     ("/hypertide.meta.Meta/ReadBarrier", &[Access]),
@@ -122,9 +123,9 @@ fn judge(
     }
     match is_revoked(certificate) {
         true if !holder.is_node() => Err(format!("this certificate of {holder} was revoked")),
-        true if matches!(holder, Holder::Data(_)) => Err(format!(
-            "{holder} was removed from the cluster; if another disk replaced it, start it with a new token (--join) \
-             to bring its rows back"
+        true if matches!(holder, Holder::Data(_)) => Err(String::from(
+            "this data node was removed from the cluster; if another disk replaced it, start it with a new token \
+             (--join) to bring its rows back"
         )),
         true => Err(format!("{holder} was removed from the cluster")),
         false => Ok(()),
@@ -157,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn only_enrolling_is_open_to_strangers() {
+    fn only_enrolling_and_the_sql_addresses_are_open_to_strangers() {
         let strangers = [
             None,
             Some(Caller::with(None)),
@@ -167,7 +168,8 @@ mod tests {
         for (path, _) in METHODS {
             for stranger in &strangers {
                 let judged = judge(path, stranger.as_ref(), |_| false);
-                assert_eq!(judged.is_ok(), path.ends_with("/Enroll"), "{path} {stranger:?}");
+                let is_open = path.ends_with("/Enroll") || path.ends_with("/SqlAddresses");
+                assert_eq!(judged.is_ok(), is_open, "{path} {stranger:?}");
             }
         }
     }

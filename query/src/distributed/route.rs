@@ -67,8 +67,7 @@ pub(crate) fn chunks_read(fragments: &[Fragment]) -> impl Iterator<Item = &ScanC
 }
 
 /// Error for a chunk without an in-sync replica on an allowed node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("chunk {0} has no replica that can be read")]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Unreadable(pub(crate) ChunkId);
 
 /// Chooses a replica for each chunk, excluding the nodes in `except`.

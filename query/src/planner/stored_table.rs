@@ -152,8 +152,11 @@ impl StoredTable {
         avoided.extend(silent.map(|node| node.id()));
         let fragments = route(chunks, &avoided).or_else(|_| route(chunks, failed));
         fragments.or_else(|_| route(chunks, &BTreeSet::new())).map_err(|error| {
-            let message = format_args!("table \"{}\": {error}", self.table.name);
             let chunk = catalog.chunk(error.0);
+            let name = chunk.map_or_else(|| error.0.to_string(), |chunk| chunk.name.clone());
+            let table = &self.table.name;
+            let message =
+                format_args!("table \"{table}\": chunk {name} has no replica that can be read");
             match chunk.filter(|chunk| chunk.state == ChunkState::Damaged) {
                 // A damaged chunk stays unreadable until an operator acts.
                 Some(chunk) => Error::of("XX001", message).with_hint(advice(chunk)).into(),

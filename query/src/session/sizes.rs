@@ -45,9 +45,7 @@ pub(super) fn relation_size(
         frame,
         distinct.iter().filter_map(|oid| chunks_of(image, *oid)).flatten().collect(),
     )?;
-    let sizes = oids
-        .iter()
-        .map(|oid| reports.as_ref()?.complete_bytes(&chunks_of(image, oid?)?).map(signed));
+    let sizes = oids.iter().map(|oid| reports.complete_bytes(&chunks_of(image, oid?)?).map(signed));
     let Some(forks) = arguments.get(1) else { return Ok(sizes.collect()) };
     let forks = cast(forks, &DataType::Utf8)?;
     let of_forks = sizes.zip(forks.as_string::<i32>()).map(|(size, fork)| match fork {
@@ -91,10 +89,7 @@ pub(super) fn database_size(
     let distinct: std::collections::BTreeSet<_> = names.iter().collect();
     let reports =
         measure_chunks(frame, distinct.into_iter().filter_map(chunks_in).flatten().collect())?;
-    Ok(names
-        .iter()
-        .map(|name| reports.as_ref()?.complete_bytes(&chunks_in(name)?).map(signed))
-        .collect())
+    Ok(names.iter().map(|name| reports.complete_bytes(&chunks_in(name)?).map(signed)).collect())
 }
 
 /// `pg_tablespace_size`, by name or OID: the size of all databases, or NULL for another tablespace than theirs.
@@ -105,8 +100,7 @@ pub(super) fn tablespace_size(
 ) -> Result<Int64Array, Error> {
     let names = first_argument(arguments, &DataType::Utf8)?;
     let chunks: Vec<&Chunk> = frame.snapshot.image.catalog.chunks().collect();
-    let size =
-        measure_chunks(frame, chunks.clone())?.and_then(|reports| reports.complete_bytes(&chunks));
+    let size = measure_chunks(frame, chunks.clone())?.complete_bytes(&chunks);
     let is_default = |name: &&str| matches!(*name, "pg_default" | "1663");
     Ok(names
         .as_string::<i32>()
@@ -141,18 +135,18 @@ pub(crate) fn chunks_of(image: &Image, oid: i64) -> Option<Vec<&Chunk>> {
     )
 }
 
-/// Asks the data nodes; `None` if the role may not.
-fn measure_chunks(frame: &Frame, chunks: Vec<&Chunk>) -> Result<Option<ReplicaReports>, Error> {
+/// Asks the data nodes about the chunks that the role may measure.
+fn measure_chunks(frame: &Frame, mut chunks: Vec<&Chunk>) -> Result<ReplicaReports, Error> {
     let catalog = &frame.snapshot.image.catalog;
     let may_measure = |chunk: &&Chunk| {
         catalog
             .relation(chunk.table)
             .is_some_and(|table| frame.rights.allows(Right::Measure, table.into()))
     };
-    if !frame.rights.allows(Right::Measure, Object::Catalog) && !chunks.iter().all(may_measure) {
-        return Ok(None);
+    if !frame.rights.allows(Right::Measure, Object::Catalog) {
+        chunks.retain(may_measure);
     }
-    wait_for(async { Ok(Some(ReplicaReports::fetch(frame, &chunks).await)) })
+    wait_for(async { Ok(ReplicaReports::fetch(frame, &chunks).await) })
 }
 
 fn first_argument(arguments: &[ArrayRef], wanted: &DataType) -> Result<ArrayRef, Error> {

@@ -16,7 +16,7 @@ use hypertide_sql::{
     parser::{
         role::{
             Attribute, GrantMembership, LoginSetting, Password, RoleName, RoleStatement,
-            SettingAction,
+            SettingAction, without_password,
         },
         set::{AUTHORIZATION, SettingScope},
     },
@@ -31,6 +31,12 @@ use crate::{
 
 /// Prefix of passwords that PostgreSQL stored before SCRAM, and the length with the hash.
 const MD5: (&str, usize) = ("md5", 35);
+
+/// Logs a statement about roles that has succeeded. Its transaction block may still roll it back.
+pub(super) fn log_change(session: &Session, sql: &str) {
+    let in_block = session.status() != crate::TransactionStatus::Idle;
+    tracing::info!(by = session.user, in_block, "{}", without_password(sql.trim()));
+}
 
 /// Runs a statement about roles.
 pub(super) async fn run(session: &mut Session, statement: &RoleStatement) -> Result<(), Error> {
@@ -132,8 +138,9 @@ fn membership_command(session: &Session, statement: &GrantMembership) -> Result<
     })))
 }
 
-fn setting_command(session: &Session, setting: &LoginSetting) -> Result<Command, Error> {
-    let (name, value) = match &setting.action {
+/// Returns the name and the value of a setting that is stored with a `holder`, after checking them.
+pub(super) fn stored_setting(session: &Session, action: &SettingAction, holder: &str) -> Result<(Option<String>, Option<String>), Error> {
+    let (name, value) = match action {
         SettingAction::Set(name, value) => (Some(name), Some(value.clone())),
         SettingAction::FromCurrent(name) => {
             (Some(name), Some(session.settings.show(name)?.to_owned()))
@@ -144,11 +151,17 @@ fn setting_command(session: &Session, setting: &LoginSetting) -> Result<Command,
     if let Some((name, value)) = name.as_deref().zip(value.as_deref()) {
         if is_of_transaction(name) || [WRITE_ID, AUTHORIZATION].contains(&name) {
             return Err(Error::unsupported(format_args!(
-                "the parameter \"{name}\" as a default of a role"
+                "the parameter \"{name}\" as a default of a {holder}"
             )));
         }
+        session.check_may_set(name)?;
         Settings::default().set(name, value, SettingScope::Session)?;
     }
+    Ok((name, value))
+}
+
+fn setting_command(session: &Session, setting: &LoginSetting) -> Result<Command, Error> {
+    let (name, value) = stored_setting(session, &setting.action, "role")?;
     let image = session.engine.catalog.image();
     let database = setting
         .database

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use base64::{Engine as _, prelude::BASE64_STANDARD};
 use hypertide_meta::{
     Image,
     catalog::{Chunk, ChunkState, Order, Table},
@@ -18,7 +19,10 @@ use super::{
 };
 use crate::{
     planner::stored_table::advice,
-    system_catalog::typed_row::{signed, typed_row},
+    system_catalog::{
+        row_source::SystemTableContext,
+        typed_row::{signed, typed_row},
+    },
 };
 
 typed_row! {
@@ -281,6 +285,64 @@ pub(crate) fn nodes(_image: &Image, status: &StatusReply) -> Vec<NodeRow> {
         });
     }
     rows
+}
+
+typed_row! {
+    /// Rows of `hypertide.access_nodes`, by which a client finds the other ports of a cluster.
+    pub(crate) struct AccessNodeRow {
+        node_name: Text,
+        /// True for the node of this session.
+        is_local: Bool,
+        pg: Text,
+        flight: Text,
+        rpc: Text,
+    }
+}
+
+pub(crate) fn access_nodes(context: &SystemTableContext<'_>) -> Vec<AccessNodeRow> {
+    let own = context.catalog.rpc();
+    let nodes = context.snapshot.image.catalog.access_nodes().filter(|node| !node.retired);
+    let rows = nodes.map(|node| AccessNodeRow {
+        node_name: node.id.to_string(),
+        is_local: node.rpc == own,
+        pg: node.pg.clone(),
+        flight: node.flight.clone(),
+        rpc: node.rpc.clone(),
+    });
+    rows.collect()
+}
+
+typed_row! {
+    /// The only row of `hypertide.cluster`.
+    pub(crate) struct ClusterRow {
+        leader: Option<Text>,
+        term: Int8,
+        cluster_version: Int8,
+        chunks: Int8,
+        in_sync: Int8,
+        under_replicated: Int8,
+        joining: Int8,
+        damaged: Int8,
+        unavailable: Int8,
+        /// The whole status as protobuf in Base64, for the commands of a role that may not use the internal port.
+        report: Text,
+    }
+}
+
+pub(crate) fn summary(_image: &Image, status: &StatusReply) -> Vec<ClusterRow> {
+    let counts = status.chunks.unwrap_or_default();
+    vec![ClusterRow {
+        leader: Some(status.leader.clone()).filter(|leader| !leader.is_empty()),
+        term: signed(status.term),
+        cluster_version: status.cluster_version.into(),
+        chunks: signed(counts.total),
+        in_sync: signed(counts.in_sync),
+        under_replicated: signed(counts.under_replicated),
+        joining: signed(counts.joining),
+        damaged: signed(counts.damaged),
+        unavailable: signed(counts.unavailable),
+        report: BASE64_STANDARD.encode(prost::Message::encode_to_vec(status)),
+    }]
 }
 
 fn owner(image: &Image, id: ChunkId) -> Option<(&Table, &Chunk)> {

@@ -15,6 +15,7 @@ use hypertide_proto::{
     wire::{
         self,
         meta::{
+            SqlAddressesReply, SqlAddressesRequest,
             meta_server::{Meta, MetaServer},
             *,
         },
@@ -110,6 +111,13 @@ fn unexpected<T>() -> Result<Response<T>, Status> {
 
 #[tonic::async_trait]
 impl Meta for Access {
+    async fn sql_addresses(
+        &self,
+        _: Request<SqlAddressesRequest>,
+    ) -> Result<Response<SqlAddressesReply>, Status> {
+        unexpected()
+    }
+
     async fn identity(
         &self,
         _: Request<IdentityRequest>,
