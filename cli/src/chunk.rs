@@ -3,16 +3,15 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context, bail};
-use arrow::{
-    array::RecordBatch,
-    util::display::{ArrayFormatter, FormatOptions},
-};
 use clap::Subcommand;
-use hypertide_proto::wire::storage::{ChunkReport, ChunksRequest};
+use hypertide_proto::{
+    ids::ChunkId,
+    wire::storage::{ChunkReport, ChunksRequest},
+};
 use serde_json::{Value, json};
 
 use crate::{
-    format::{Format, Listing},
+    format::{Format, Listing, count},
     locate::Target,
     sql::{Remote, literal},
 };
@@ -116,14 +115,45 @@ pub(crate) async fn run(verb: Verb) -> anyhow::Result<()> {
 }
 
 async fn ls(args: LsArgs) -> anyhow::Result<()> {
-    let batches = rows(&args.remote, &query(args.table.as_deref())).await?;
-    let held = held(&args.remote.target).await?;
-    listing(&batches, &held)?.print(args.format)
+    let chunks = rows(&args.remote, &query(args.table.as_deref())).await?;
+    let held = match args.remote.target.prefers_sql()? {
+        true => measure_by_sql(&args).await?,
+        false => held(&args.remote.target).await?,
+    };
+    listing(chunks, &held)?.print(args.format)
 }
 
-async fn rows(remote: &Remote, sql: &str) -> anyhow::Result<Vec<RecordBatch>> {
-    let outcome = remote.connect().await?.run(sql).await?;
-    Ok(outcome.rows.map(|(_, batches)| batches).unwrap_or_default())
+async fn rows(remote: &Remote, sql: &str) -> anyhow::Result<Vec<Vec<String>>> {
+    remote.connect().await?.run(sql).await?.cells()
+}
+
+/// Returns the estimated rows and the mean size of the replicas, for the chunks that the role may measure.
+async fn measure_by_sql(args: &LsArgs) -> anyhow::Result<BTreeMap<u64, ChunkReport>> {
+    let condition =
+        args.table.as_deref().map(|table| format!("AND hypertable_name = {}", literal(table)));
+    let chunk = "format('%I.%I', chunk_schema, chunk_name)::regclass";
+    let sql = format!(
+        "SELECT chunk_id, approximate_row_count({chunk}), \
+         pg_relation_size({chunk}) / greatest(cardinality(data_nodes), 1) \
+         FROM timescaledb_information.chunks WHERE (pg_has_role('pg_monitor', 'USAGE') \
+         OR has_table_privilege(format('%I.%I', hypertable_schema, hypertable_name), 'SELECT')) {}",
+        condition.unwrap_or_default()
+    );
+    let mut held = BTreeMap::new();
+    for cells in rows(&args.remote, &sql).await? {
+        // The size is NULL while a data node does not answer.
+        if let [chunk, rows, bytes] = cells.as_slice()
+            && !bytes.is_empty()
+        {
+            let report = ChunkReport {
+                rows: rows.parse()?,
+                segment_bytes: bytes.parse()?,
+                ..ChunkReport::default()
+            };
+            held.insert(chunk.parse()?, report);
+        }
+    }
+    Ok(held)
 }
 
 /// Starts a copy or a move of a chunk, and waits until it is done.
@@ -151,7 +181,7 @@ async fn accept_loss(args: LossArgs) -> anyhow::Result<()> {
         "SELECT chunk_name, node_name, lost_after, lost_up_to \
          FROM hypertide_accept_loss({chunk}, {node}, {dry})"
     );
-    for cells in cells(&rows(&args.remote, &sql).await?)? {
+    for cells in rows(&args.remote, &sql).await? {
         let [chunk, node, after, up_to] = cells.as_slice() else {
             bail!("expected 4 columns from the server, got {}", cells.len());
         };
@@ -179,10 +209,10 @@ async fn check(args: CheckArgs) -> anyhow::Result<()> {
          coalesce(problem, '') FROM hypertide_check({relation}, {}) ORDER BY 1, 2, 3",
         args.checksums
     );
-    let batches = rows(&args.remote, &sql).await?;
+    let replicas = rows(&args.remote, &sql).await?;
     let mut listing = Listing::new(&["table", "chunk", "node", "rows", "verdict", "problem"]);
     let (mut checked, mut bad) = (0, 0);
-    for cells in cells(&batches)? {
+    for cells in replicas {
         let fine = cells.get(4).is_some_and(|verdict| verdict == "ok");
         checked += 1;
         bad += u64::from(!fine);
@@ -194,7 +224,7 @@ async fn check(args: CheckArgs) -> anyhow::Result<()> {
     if bad > 0 {
         bail!("{bad} of {checked} replicas are wrong or could not be checked");
     }
-    note!("checked {checked} replicas, found no problem");
+    note!("checked {}, found no problem", count(checked, "replica"));
     Ok(())
 }
 
@@ -236,38 +266,21 @@ async fn held(target: &Target) -> anyhow::Result<BTreeMap<u64, ChunkReport>> {
     Ok(held)
 }
 
-fn listing(batches: &[RecordBatch], held: &BTreeMap<u64, ChunkReport>) -> anyhow::Result<Listing> {
+fn listing(chunks: Vec<Vec<String>>, held: &BTreeMap<u64, ChunkReport>) -> anyhow::Result<Listing> {
     let columns = ["table", "chunk", "range_start", "range_end", "replicas", "rows", "bytes"];
     let mut listing = Listing::new(&columns);
-    for cells in cells(batches)? {
+    for cells in chunks {
         let mut cells = cells.into_iter();
         let chunk = cells.next().and_then(|chunk| chunk.parse().ok());
-        let report = held.get(&chunk.context("the view has no chunk id")?);
+        let chunk: u64 = chunk.context("the view has no chunk id")?;
+        let report = held.get(&chunk);
         let mut row: Vec<Value> = cells.map(Value::String).collect();
         row.push(report.map_or(Value::Null, |report| json!(report.rows)));
         let bytes = |report: &ChunkReport| report.segment_bytes + report.recent_bytes;
         row.push(report.map_or(Value::Null, |report| json!(bytes(report))));
-        listing.push(row);
+        listing.push_with_id(row, ChunkId(chunk).to_string());
     }
     Ok(listing)
-}
-
-/// The values of all rows as text.
-fn cells(batches: &[RecordBatch]) -> anyhow::Result<Vec<Vec<String>>> {
-    let options = FormatOptions::default();
-    let mut rows = Vec::new();
-    for batch in batches {
-        let formatters: Vec<ArrayFormatter<'_>> = batch
-            .columns()
-            .iter()
-            .map(|column| ArrayFormatter::try_new(column, &options))
-            .collect::<Result<_, _>>()?;
-        for row in 0..batch.num_rows() {
-            let cells = formatters.iter().map(|column| column.value(row).try_to_string());
-            rows.push(cells.collect::<Result<Vec<String>, _>>()?);
-        }
-    }
-    Ok(rows)
 }
 
 #[cfg(test)]

@@ -12,9 +12,10 @@ use crate::{
     config::{Layer, layered, required},
     credentials::{Admission, Entry, JoinText},
     endpoints::{Node, make_dir},
-    listen::public_hosts,
+    listen::{public_hosts, split},
     process::on_stop_signal,
     serve::{BoundData, DataSettings, SharedSettings},
+    systemd,
 };
 
 /// Options of the verb.
@@ -30,7 +31,9 @@ pub(crate) struct Args {
 impl Args {
     /// Returns the name of the node for the log.
     pub(crate) fn log_name(&self) -> String {
-        self.options.name.clone().unwrap_or_else(|| "data".to_owned())
+        // `run` reports an error in the file.
+        let file = || layered(Options::default(), self.config.as_deref()).ok();
+        self.options.name.clone().or_else(|| file()?.name).unwrap_or_else(|| "data".to_owned())
     }
 }
 
@@ -114,6 +117,14 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
     let options = layered(args.options, args.config.as_deref())?;
     let token = options.join.as_ref().map(JoinText::token).transpose()?;
     let mut settings = options.settings()?;
+    let access = token.iter().flat_map(|token| &token.access).chain(&settings.access);
+    let SharedSettings { rpc, advertise, .. } = &settings.shared;
+    if let Some(other) = node_out_of_reach(&public_hosts(&[rpc], advertise.as_deref())?, access) {
+        tracing::warn!(
+            "only this machine can reach this node at {rpc}, but the cluster has an access node at {other}: set `host`"
+        );
+    }
+    systemd::report_starting();
     settings.dir = make_dir(&settings.dir)?;
     settings.shared.identity = identity(&settings, token.as_ref()).await?;
     let entry = Entry::read(&settings.dir)?;
@@ -122,6 +133,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
     }
     let dir = settings.dir.clone();
     let served = move |_: &Node| {
+        systemd::report_serving();
         // From now on, the node itself remembers the access nodes.
         if entry.is_some()
             && let Err(error) = Entry::finish(&dir)
@@ -149,4 +161,28 @@ async fn identity(
         insecure: *insecure,
     };
     admission.identity().await
+}
+
+/// Returns an access node at another host, if this node has only the default host.
+fn node_out_of_reach<'a>(
+    own_hosts: &[String],
+    mut access: impl Iterator<Item = &'a String>,
+) -> Option<&'a String> {
+    let is_local = |host: &str| [HOST_DEFAULT, "localhost", "[::1]"].contains(&host);
+    let other = access.find(|address| split(address).is_ok_and(|(host, _)| !is_local(host)));
+    other.filter(|_| own_hosts.iter().all(|host| is_local(host)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_default_host_does_not_fit_a_cluster_of_several_machines() {
+        let warns = |own: &str, access: &str| {
+            node_out_of_reach(&[own.to_owned()], [access.to_owned()].iter()).is_some()
+        };
+        assert!(warns("127.0.0.1", "db1:5460"));
+        assert!(!warns("127.0.0.1", "localhost:5460") && !warns("db2", "db1:5460"));
+    }
 }

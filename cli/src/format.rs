@@ -6,6 +6,7 @@ use clap::ValueEnum;
 use comfy_table::{
     CellAlignment, ContentArrangement, ContentLineStyle, LineStyle, Table, TableStyle,
 };
+use indicatif::{HumanBytes, HumanCount};
 use serde::{Serialize, Serializer};
 use serde_json::Value;
 
@@ -28,18 +29,26 @@ pub(crate) enum Format {
 pub(crate) struct Listing {
     columns: Vec<&'static str>,
     rows: Vec<Vec<Value>>,
+    /// For each row, the id by which logs name it. Only the table shows it, because programs rely on their columns.
+    ids: Vec<String>,
 }
 
 impl Listing {
     /// Creates an empty listing with these columns.
     pub(crate) fn new(columns: &[&'static str]) -> Self {
-        Self { columns: columns.to_vec(), rows: Vec::new() }
+        Self { columns: columns.to_vec(), rows: Vec::new(), ids: Vec::new() }
     }
 
     /// Adds a row, which must have one value per column.
     pub(crate) fn push(&mut self, row: Vec<Value>) {
         debug_assert_eq!(row.len(), self.columns.len(), "a row has one value per column");
         self.rows.push(row);
+    }
+
+    /// Adds a row with the id by which logs name it. Either all rows have one, or none.
+    pub(crate) fn push_with_id(&mut self, row: Vec<Value>, id: String) {
+        self.push(row);
+        self.ids.push(id);
     }
 
     /// Writes the listing to standard output.
@@ -55,9 +64,16 @@ impl Listing {
 
     fn table(&self) -> Table {
         let mut table = plain_table();
-        table.set_header(&self.columns);
-        for row in &self.rows {
-            table.add_row(row.iter().map(|value| escape_to_one_line(&text(value))));
+        table.set_header(self.columns.iter().copied().chain(self.ids.first().map(|_| "id")));
+        for (at, row) in self.rows.iter().enumerate() {
+            let cells = self.columns.iter().zip(row).map(|(column, value)| {
+                match (*column, value.as_u64()) {
+                    ("bytes", Some(bytes)) => HumanBytes(bytes).to_string(),
+                    ("rows", Some(rows)) => HumanCount(rows).to_string(),
+                    _ => escape_to_one_line(&text(value)),
+                }
+            });
+            table.add_row(cells.chain(self.ids.get(at).cloned()));
         }
         for (at, column) in table.column_iter_mut().enumerate() {
             let numeric = self.rows.iter().any(|row| row.get(at).is_some_and(Value::is_number));
@@ -114,6 +130,11 @@ pub(crate) fn plain_table() -> Table {
     table.load_style(PSQL_STYLE);
     table.set_content_arrangement(ContentArrangement::Disabled);
     table
+}
+
+/// Formats a number of things for people: `1 table`, `2,000 tables`.
+pub(crate) fn count(number: u64, noun: &str) -> String {
+    format!("{} {noun}{}", HumanCount(number), if number == 1 { "" } else { "s" })
 }
 
 /// Formats a value as JSON does, but texts without quotes and null as an empty text.

@@ -15,6 +15,7 @@ use crate::{
     access::HOST_DEFAULT,
     config::usage,
     credentials::first_node,
+    format::count,
     login::{Login, LoginArgs},
 };
 
@@ -65,6 +66,6 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
     let channels = Login::find(&login, None)?.channels()?;
     let formed = hypertide_meta::init_cluster(&channels, &args.access, deadline).await;
     let cluster = formed.context("form the cluster")?;
-    say!("cluster {cluster}: {} access nodes", args.access.len());
+    say!("cluster {cluster}: {}", count(args.access.len() as u64, "access node"));
     Ok(())
 }

@@ -1,4 +1,7 @@
-//! Finds the access nodes of a cluster: by its local directory, by address, or at the default ports.
+//! Finds the access nodes of a cluster: by a URL, by its local directory, by address, or at the default ports.
+
+mod arguments;
+mod by_sql;
 
 use std::{
     path::{Path, PathBuf},
@@ -6,23 +9,28 @@ use std::{
     time::{Duration, Instant},
 };
 
-use anyhow::{Context, bail};
-use clap::{ArgMatches, Args, Command, FromArgMatches, error::ErrorKind, parser::ValueSource};
+use anyhow::{Context, bail, ensure};
 use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use hypertide_proto::{
     client::Channels,
     error::{Code, RpcError},
     wire::meta::{
-        ChangeMemberReply, ChangeMemberRequest, IdentityReply, IdentityRequest, StatusReply,
-        StatusRequest, meta_client::MetaClient,
+        ChangeMemberReply, ChangeMemberRequest, IdentityReply, IdentityRequest, SqlAddressesReply,
+        SqlAddressesRequest, StatusReply, StatusRequest, meta_client::MetaClient,
     },
 };
 use tonic::{Response, Status, transport::Channel};
 
+pub(crate) use self::by_sql::SqlPort;
 use crate::{
     cluster::ports::Ports,
+    config::usage,
+    credentials::Entry,
     endpoints::{Endpoints, Role},
-    login::{Login, LoginArgs, SqlAddress},
+    login::{
+        Login, LoginArgs, SqlAddress,
+        url::{ConnectionUrl, FLIGHT_PORT, PG_PORT, RPC_PORT, is_url, with_port},
+    },
 };
 
 /// Time limit for the answer of one access node.
@@ -31,19 +39,8 @@ const ANSWER_LIMIT: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 /// Number of access nodes to look for at the default ports.
 const DEFAULT_NODES: u16 = 3;
-
-/// Options that select a cluster.
-#[derive(Clone, Debug, Default, clap::Args)]
-struct TargetArgs {
-    /// Directory of a local cluster, of `hypertide dev` or of an access node.
-    #[arg(long, env = "HYPERTIDE_DIR")]
-    dir: Option<PathBuf>,
-    /// Internal gRPC addresses of access nodes, comma-separated [default: the default ports on this machine].
-    #[arg(long, env = "HYPERTIDE_ACCESS", value_name = "ADDR,...", value_delimiter = ',')]
-    access: Vec<String>,
-    #[command(flatten)]
-    login: LoginArgs,
-}
+/// Time limit for the first start of a node whose directory is prepared.
+const START_LIMIT: Duration = Duration::from_secs(30);
 
 /// The cluster that a command works on.
 #[derive(Clone, Debug, Default)]
@@ -52,47 +49,14 @@ pub(crate) struct Target {
     pub(crate) dir: Option<PathBuf>,
     /// Internal gRPC addresses of access nodes. They take precedence over the directory.
     pub(crate) access: Vec<String>,
+    /// Two options whose variables are both set, so that the cluster is in doubt.
+    rivals: Option<[&'static str; 2]>,
+    /// True if a URL or `--pg` takes precedence over the variable with the Flight SQL address.
+    hides_flight: bool,
     /// Options for the login.
     login_args: LoginArgs,
     /// The login, once it was needed. All copies share it, so that a password is asked for only once.
     login: Arc<OnceLock<Arc<Login>>>,
-}
-
-impl FromArgMatches for Target {
-    /// Each option may also come from the environment, where it could name another cluster than the option that the
-    /// user typed. A typed option therefore hides the variable of the other one.
-    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        let TargetArgs { dir, access, mut login } = TargetArgs::from_arg_matches(matches)?;
-        let typed = |name| matches.value_source(name) == Some(ValueSource::CommandLine);
-        if typed("dir") && !typed("certs") {
-            login.certs = None;
-        }
-        let target = |dir, access| Ok(Self { dir, access, login_args: login, ..Self::default() });
-        match (typed("dir"), typed("access")) {
-            (true, false) => target(dir, Vec::new()),
-            (false, true) => target(None, access),
-            (false, false) if dir.is_some() && !access.is_empty() => Err(clap::Error::raw(
-                ErrorKind::ArgumentConflict,
-                "HYPERTIDE_DIR and HYPERTIDE_ACCESS may name two clusters: choose one with --dir or --access\n",
-            )),
-            _ => target(dir, access),
-        }
-    }
-
-    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
-        *self = Self::from_arg_matches(matches)?;
-        Ok(())
-    }
-}
-
-impl Args for Target {
-    fn augment_args(command: Command) -> Command {
-        TargetArgs::augment_args(command)
-    }
-
-    fn augment_args_for_update(command: Command) -> Command {
-        TargetArgs::augment_args_for_update(command)
-    }
 }
 
 impl Target {
@@ -108,35 +72,136 @@ impl Target {
         Ok(Self { login: Arc::new(Arc::new(login).into()), ..self.clone() })
     }
 
+    /// Returns the same cluster and database with another role, which needs a password or certificate of its own.
+    pub(crate) fn with_role(&self, role: &str) -> anyhow::Result<Self> {
+        let mut login_args = self.login_args.clone();
+        login_args.database.clone_from(&self.login()?.database);
+        login_args.role = Some(role.to_owned());
+        login_args.password_file = None;
+        Ok(Self { login_args, login: Arc::default(), ..self.clone() })
+    }
+
+    /// Returns the cluster of a URL, with the same directory of certificates.
+    pub(crate) fn at_url(&self, text: &str) -> anyhow::Result<Self> {
+        let url = Some(ConnectionUrl::parse(text)?);
+        let login_args =
+            LoginArgs { url, certs: self.login_args.certs.clone(), ..LoginArgs::default() };
+        Ok(Self { dir: self.dir.clone(), login_args, hides_flight: true, ..Self::default() })
+    }
+
+    /// Uses the changed password of a role for its next logins.
+    pub(crate) fn note_password(&mut self, role: &str, password: String) -> anyhow::Result<()> {
+        let mut login = Arc::unwrap_or_clone(self.login()?);
+        if login.role() == role {
+            login.set_password(password);
+            self.login = Arc::new(Arc::new(login).into());
+        }
+        Ok(())
+    }
+
+    /// Returns the URL that selects the cluster.
+    pub(crate) fn url(&self) -> Option<&ConnectionUrl> {
+        self.login_args.url.as_ref()
+    }
+
+    /// Returns the directory, unless another option takes precedence over it.
+    pub(crate) fn local_dir(&self) -> Option<&Path> {
+        let is_alone = self.url().is_none() && self.access.is_empty();
+        self.dir.as_deref().filter(|_| is_alone || self.rivals.is_some())
+    }
+
+    /// Returns true if no option selects a cluster, so that the default ports apply.
+    pub(crate) fn is_default(&self) -> bool {
+        self.url().is_none() && self.dir.is_none() && self.access.is_empty()
+    }
+
+    /// Returns true if the command should ask by SQL what an operator asks at the internal ports.
+    pub(crate) fn prefers_sql(&self) -> anyhow::Result<bool> {
+        Ok(self.url().is_some() || !self.login()?.is_operator())
+    }
+
     /// Returns certificates and password for the cluster.
     pub(crate) fn login(&self) -> anyhow::Result<Arc<Login>> {
         if let Some(login) = self.login.get() {
             return Ok(Arc::clone(login));
         }
+        if let Some([one, other]) = self.rivals {
+            return Err(usage(format_args!(
+                "HYPERTIDE_{} and HYPERTIDE_{} may name two clusters: choose one with --{one} or --{other}",
+                one.to_uppercase(),
+                other.to_uppercase()
+            )));
+        }
         let found = Arc::new(Login::find(&self.login_args, self.dir.as_deref())?);
         Ok(Arc::clone(self.login.get_or_init(|| found)))
     }
 
-    /// Returns the PostgreSQL address to connect to: the given one, or that of an access node.
+    /// Returns the PostgreSQL address to connect to: one of the URL, the given one, or that of an access node.
     pub(crate) async fn pg(&self, given: Option<String>) -> anyhow::Result<SqlAddress> {
-        let address = match given {
-            Some(address) => address,
-            None => self.identity().await?.pg,
-        };
-        Ok(SqlAddress { address, login: self.login()? })
+        match (self.url(), given.filter(|given| !is_url(given))) {
+            (Some(url), _) => by_sql::first_serving(&url.addresses, &self.login()?).await,
+            (None, Some(address)) => self.with_login(with_port(&address, PG_PORT)),
+            (None, None) => self.with_login(self.sql_addresses().await?.pg),
+        }
     }
 
     /// Returns the Flight SQL address to connect to: the given one, or that of an access node.
     pub(crate) async fn flight(&self, given: Option<String>) -> anyhow::Result<SqlAddress> {
-        let address = match given {
-            Some(address) => address,
-            None => self.identity().await?.flight,
-        };
+        match self.given_flight(given)? {
+            Some(flight) => Ok(flight),
+            None => Ok(self.both_ports(None, None).await?.1),
+        }
+    }
+
+    /// Returns the address of the option `--flight`, if it applies.
+    pub(crate) fn given_flight(&self, given: Option<String>) -> anyhow::Result<Option<SqlAddress>> {
+        let given = given.filter(|given| !self.hides_flight && !is_url(given));
+        given.map(|address| self.with_login(with_port(&address, FLIGHT_PORT))).transpose()
+    }
+
+    /// Returns the PostgreSQL and the Flight SQL address of one access node. Either may be given.
+    pub(crate) async fn both_ports(
+        &self,
+        pg: Option<String>,
+        flight: Option<String>,
+    ) -> anyhow::Result<(SqlAddress, SqlAddress)> {
+        match (pg.is_some() || self.url().is_some(), self.given_flight(flight)?) {
+            (true, Some(flight)) => Ok((self.pg(pg).await?, flight)),
+            (true, None) => {
+                let pg = self.pg(pg).await?;
+                let flight = SqlPort::Postgres.find_other(&pg).await;
+                Ok((pg, flight.context("find the Flight SQL port (--flight)")?))
+            }
+            (false, Some(flight)) => {
+                let pg = SqlPort::Flight.find_other(&flight).await;
+                Ok((pg.context("find the PostgreSQL port (--pg)")?, flight))
+            }
+            (false, None) => {
+                let node = self.sql_addresses().await?;
+                Ok((self.with_login(node.pg)?, self.with_login(node.flight)?))
+            }
+        }
+    }
+
+    fn with_login(&self, address: String) -> anyhow::Result<SqlAddress> {
         Ok(SqlAddress { address, login: self.login()? })
     }
 
-    /// Returns the internal gRPC addresses of the access nodes.
-    pub(crate) fn access(&self) -> anyhow::Result<Vec<String>> {
+    /// Returns the internal gRPC addresses of the access nodes, for a call that only an operator may make.
+    pub(crate) async fn access(&self) -> anyhow::Result<Vec<String>> {
+        ensure!(
+            self.login()?.is_operator(),
+            "this command needs an operator's certificate: create one with `hypertide cert create --operator`, and \
+             give its directory with --certs"
+        );
+        match self.url() {
+            Some(_) => by_sql::internal_addresses(&self.pg(None).await?).await,
+            None => self.known_access().await,
+        }
+    }
+
+    /// Returns the internal gRPC addresses that the options or the directory name.
+    async fn known_access(&self) -> anyhow::Result<Vec<String>> {
         if !self.access.is_empty() {
             return Ok(self.access.clone());
         }
@@ -144,6 +209,7 @@ impl Target {
             let ports = Ports { base: Ports::BASE_DEFAULT };
             return (0..DEFAULT_NODES).map(|at| ports.rpc(at)).collect();
         };
+        wait_for_first_start(dir).await?;
         let endpoints = Endpoints::read(dir)?.with_context(|| {
             format!("{} contains no cluster: endpoints.json is missing", dir.display())
         })?;
@@ -153,11 +219,18 @@ impl Target {
 
     /// Returns the state of the cluster. The answer of an access node that knows a leader is preferred.
     pub(crate) async fn status(&self) -> anyhow::Result<StatusReply> {
+        if self.prefers_sql()? {
+            return by_sql::status(&self.pg(None).await?).await;
+        }
         let mut blind = None;
-        let mut answers = ask_all(&self.login()?.channels()?, self.access()?, |mut client| {
-            async move { client.status(StatusRequest::default()).await.map(Response::into_inner) }
+        let mut answers = ask_all(
+            &self.login()?.channels()?,
+            self.access().await?,
+            |mut client| {
+                async move { client.status(StatusRequest::default()).await.map(Response::into_inner) }
                 .boxed()
-        });
+            },
+        );
         let mut last = None;
         while let Some(answer) = answers.next().await {
             match answer {
@@ -166,7 +239,7 @@ impl Target {
                 Err(error) => last = Some(error),
             }
         }
-        blind.map(Ok).unwrap_or_else(|| no_answer(last))
+        blind.map(Ok).unwrap_or_else(|| no_answer(last)).map_err(|error| self.with_advice(error))
     }
 
     /// Adds or removes an access node. Any access node forwards the request to the leader; while there is no leader,
@@ -177,7 +250,7 @@ impl Target {
         limit: Duration,
     ) -> anyhow::Result<ChangeMemberReply> {
         let (channels, deadline) = (self.login()?.channels()?, Instant::now() + limit);
-        let addresses = self.access()?;
+        let addresses = self.access().await?;
         let mut last = None;
         for address in addresses.iter().cycle() {
             let mut client = channels.meta(address)?;
@@ -197,21 +270,65 @@ impl Target {
         no_answer(last)
     }
 
-    /// Returns the identity and addresses of the first access node that answers.
-    pub(crate) async fn identity(&self) -> anyhow::Result<IdentityReply> {
-        let mut answers = ask_all(&self.login()?.channels()?, self.access()?, |mut client| {
-            async move { client.identity(IdentityRequest::default()).await.map(Response::into_inner) }
-                .boxed()
+    /// Returns the SQL addresses of the first access node that answers.
+    async fn sql_addresses(&self) -> anyhow::Result<SqlAddressesReply> {
+        let login = self.login()?;
+        let is_operator = login.is_operator();
+        let mut answers = ask_all(&login.channels()?, self.known_access().await?, |mut client| {
+            async move {
+                if !is_operator {
+                    return Ok(client.sql_addresses(SqlAddressesRequest {}).await?.into_inner());
+                }
+                // Older servers know only this call.
+                let IdentityReply { pg, flight, .. } =
+                    client.identity(IdentityRequest::default()).await?.into_inner();
+                Ok(SqlAddressesReply { pg, flight })
+            }
+            .boxed()
         });
         let mut last = None;
         while let Some(answer) = answers.next().await {
             match answer {
-                Ok(identity) => return Ok(identity),
+                Ok(addresses) => return Ok(addresses),
                 Err(error) => last = Some(error),
             }
         }
-        no_answer(last)
+        no_answer(last).map_err(|error| self.with_advice(error))
     }
+
+    /// Adds the likely remedy to the error that no access node answers.
+    fn with_advice(&self, error: anyhow::Error) -> anyhow::Error {
+        if self.is_default() {
+            tracing::info!("{error:#}");
+            anyhow::anyhow!(
+                "no access node answers at the default ports of this machine: start one with `hypertide dev`, or select \
+                 a cluster with --url or --dir; a secured one also needs --certs"
+            )
+        } else if self.access.is_empty() {
+            error
+        } else {
+            anyhow::anyhow!(
+                "{error:#}; --access takes the internal port, by default {RPC_PORT}, and --url the PostgreSQL port"
+            )
+        }
+    }
+}
+
+/// Waits for the addresses of a node that is about to enter its cluster, since a service manager may just have started it.
+async fn wait_for_first_start(dir: &Path) -> anyhow::Result<()> {
+    if Endpoints::read(dir)?.is_some() || Entry::read(dir)?.is_none() {
+        return Ok(());
+    }
+    note!("waiting for the node in {} to start", dir.display());
+    let deadline = Instant::now() + START_LIMIT;
+    while Endpoints::read(dir)?.is_none() {
+        ensure!(
+            Instant::now() < deadline,
+            "the node has not started: run `hypertide access`, or read its log"
+        );
+        tokio::time::sleep(RETRY_PAUSE).await;
+    }
+    Ok(())
 }
 
 /// Calls all access nodes at once, so that one that hangs does not delay the others.
@@ -242,41 +359,5 @@ fn no_answer<T>(last: Option<anyhow::Error>) -> anyhow::Result<T> {
     match last {
         Some(error) => Err(error.context("no access node answers")),
         None => bail!("no access node is known"),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use clap::Parser;
-
-    use super::*;
-
-    #[derive(Debug, Parser)]
-    struct Line {
-        #[command(flatten)]
-        target: Target,
-    }
-
-    /// Parses a command line while the environment names a cluster by both variables.
-    fn parse(typed: &[&str]) -> Result<Target, clap::Error> {
-        // Default values stand for the environment, which a test must not change.
-        let command = <Line as clap::CommandFactory>::command()
-            .mut_arg("dir", |dir| dir.default_value("here"))
-            .mut_arg("access", |access| access.default_value("there:1"))
-            .mut_arg("certs", |certs| certs.default_value("there"));
-        let matches = command.try_get_matches_from([&["hypertide"], typed].concat())?;
-        Target::from_arg_matches(&matches)
-    }
-
-    #[test]
-    fn a_typed_option_hides_the_variable_of_the_other() {
-        let by_dir = parse(&["--dir", "d"]).expect("it is clear");
-        assert_eq!((by_dir.dir, by_dir.access), (Some("d".into()), Vec::new()));
-        assert_eq!(by_dir.login_args.certs, None);
-        let by_access = parse(&["--access", "a:1,b:2"]).expect("it is clear");
-        assert_eq!((by_access.dir, by_access.access.len()), (None, 2));
-        assert_eq!(by_access.login_args.certs, Some("there".into()));
-        let error = parse(&[]).expect_err("it may be either");
-        assert!(error.to_string().contains("HYPERTIDE_ACCESS"), "{error}");
     }
 }

@@ -3,12 +3,12 @@
 //! - Servers: [`access`], [`data`] and [`dev`] run the nodes that [`serve`] sets up; [`mod@relay`] forwards calls to
 //!   data nodes for access nodes that cannot reach them.
 //! - Local clusters with one process per node: [`cluster`], over [`process`] and [`endpoints`].
-//! - Clients: [`sql`], [`load`], [`backup`] and [`mod@bench`]; for operators [`node`], [`chunk`], [`rebalance`] and
+//! - Clients: [`sql`], [`load`], [`import`], [`backup`] and [`mod@bench`]; for operators [`node`], [`chunk`], [`rebalance`] and
 //!   [`catalog`]. All of them connect by [`login`].
 //! - [`credentials`] creates secured clusters, and admits new nodes to them.
 //! - [`config`] combines flags, environment variables and a configuration file; [`mod@format`] prints all listings.
 //!
-//! This crate does not interpret rows, except in the load generator and in the hash of a backup.
+//! This crate does not interpret rows, except in [`load`], in the load generator and in checksums.
 
 #[macro_use]
 mod output;
@@ -28,13 +28,16 @@ mod endpoints;
 mod format;
 mod gauges;
 mod guard;
+mod help;
 mod http;
+mod import;
 mod init;
 mod listen;
 mod load;
 mod locate;
 mod logging;
 mod login;
+mod manual;
 mod node;
 mod process;
 mod rebalance;
@@ -42,10 +45,11 @@ mod relay;
 mod serve;
 mod sql;
 mod status;
+mod systemd;
 
 use std::process::ExitCode;
 
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::{
     config::UsageError,
@@ -94,10 +98,12 @@ enum Verb {
     /// Turn the rebalancing of chunks between data nodes on or off, and show its progress.
     #[command(subcommand)]
     Rebalance(rebalance::Verb),
-    /// Run SQL over Flight SQL: one command, a script from standard input, or a shell.
+    /// Run SQL: one command, a script, or a shell that answers as psql does.
     Sql(sql::Args),
-    /// Load a CSV file into a table through COPY.
+    /// Load CSV, JSON Lines or Parquet files into a table.
     Load(load::Args),
+    /// Move a database in from PostgreSQL or TimescaleDB.
+    Import(import::Args),
     /// Back up the tables of a cluster at one snapshot, verify a backup, or restore it.
     #[command(subcommand)]
     Backup(backup::Verb),
@@ -107,6 +113,16 @@ enum Verb {
     /// Generate test data and measure ingest and query performance.
     #[command(subcommand)]
     Bench(bench::Verb),
+    /// Print the script that completes these commands in a shell.
+    Completions {
+        /// The shell. For bash, use: source <(hypertide completions bash)
+        shell: clap_complete::Shell,
+    },
+    /// Write the manual pages of these commands.
+    Man {
+        /// Directory for the pages; created if it does not exist.
+        dir: std::path::PathBuf,
+    },
 }
 
 impl Verb {
@@ -134,9 +150,12 @@ impl Verb {
             Self::Rebalance(verb) => rebalance::run(verb).await,
             Self::Sql(args) => sql::run(args).await,
             Self::Load(args) => load::run(args).await,
+            Self::Import(args) => import::run(args).await,
             Self::Backup(verb) => backup::run(verb).await,
             Self::Catalog(verb) => catalog::run(verb).await,
             Self::Bench(verb) => bench::run(verb).await,
+            Self::Completions { shell } => manual::print_completions(Cli::command(), shell),
+            Self::Man { dir } => manual::write_man_pages(Cli::command(), &dir),
         }
     }
 }
@@ -147,7 +166,9 @@ impl Verb {
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    let cli = Cli::parse();
+    let mut command = help::with_groups(Cli::command());
+    let cli = Cli::from_arg_matches(&command.get_matches_mut());
+    let cli = cli.unwrap_or_else(|error| error.format(&mut command).exit());
     // Directories hold users' data, so only their owner may read them. Set before any thread starts.
     nix::sys::stat::umask(nix::sys::stat::Mode::from_bits_truncate(0o077));
     logging::install(cli.verb.log_name());
@@ -186,7 +207,6 @@ mod tests {
 
     #[test]
     fn the_command_line_is_consistent() {
-        use clap::CommandFactory;
         Cli::command().debug_assert();
     }
 }

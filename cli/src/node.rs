@@ -15,7 +15,7 @@ use hypertide_proto::wire::meta::{
 use crate::{
     cluster,
     config::usage,
-    format::Format,
+    format::{Format, count},
     locate::Target,
     sql::{Remote, literal},
     status,
@@ -187,13 +187,13 @@ async fn drained(target: &Target, name: &str, deadline: Instant) -> anyhow::Resu
                 return Ok(());
             }
             if left.replace(node.chunks) != Some(node.chunks) {
-                note!("{name}: {} chunks left to move", node.chunks);
+                note!("{name}: {} left to move", count(node.chunks, "chunk"));
             }
         }
         if Instant::now() + LOOK_DELAY >= deadline {
-            let count = left.unwrap_or_default();
+            let count = count(left.unwrap_or_default(), "chunk");
             bail!(
-                "{name} still has {count} chunks: the cluster keeps moving them, see hypertide.joins; \
+                "{name} still has {count}: the cluster keeps moving them, see hypertide.joins; \
                  repeat the command to wait longer"
             );
         }

@@ -5,6 +5,7 @@
 
 use clap::Subcommand;
 use hypertide_proto::{ids::Rid, wire::meta::StatusReply};
+use indicatif::HumanBytes;
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -99,15 +100,15 @@ fn print(status: &StatusReply, format: Format) -> anyhow::Result<()> {
             let spread =
                 report.spread_percent.map(|percent| format!(", nodes differ by {percent} %"));
             say!(
-                "rebalancing is {state}, at most {} bytes/s per copy{}",
-                report.bytes_per_second,
+                "rebalancing is {state}, at most {}/s per copy{}",
+                HumanBytes(report.bytes_per_second),
                 spread.unwrap_or_default()
             );
             say!(
-                "since the last leader election: {} copies, {} of them moves, {} bytes; {} running",
+                "since the last leader election: {} copies, {} of them moves, {}; {} running",
                 report.copies_done,
                 report.moves_done,
-                report.bytes_copied,
+                HumanBytes(report.bytes_copied),
                 report.running
             );
             report.copies.print(format)?;

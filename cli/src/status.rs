@@ -1,6 +1,10 @@
 //! Prints the state of a cluster and its nodes.
 
-use hypertide_proto::wire::meta::{ChunkCounts, FailedTask, NodeStatus, StatusReply};
+use hypertide_proto::{
+    ids::{AccessId, Incarnation, NodeId},
+    tls::Holder,
+    wire::meta::{ChunkCounts, FailedTask, NodeStatus, StatusReply},
+};
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -16,7 +20,7 @@ const NODE_COLUMNS: [&str; 6] = ["name", "role", "state", "pid", "chunks", "byte
 pub(crate) fn nodes(status: &StatusReply) -> Listing {
     let mut listing = Listing::new(&NODE_COLUMNS);
     for node in in_order(status) {
-        listing.push(node_row(node));
+        listing.push_with_id(node_row(node), logged_id(node));
     }
     listing
 }
@@ -26,6 +30,14 @@ fn in_order(status: &StatusReply) -> Vec<&NodeStatus> {
     let mut nodes: Vec<&NodeStatus> = status.nodes.iter().collect();
     nodes.sort_by_key(|node| (&node.role, node.name.len(), &node.name));
     nodes
+}
+
+/// Returns the id by which logs name a node.
+fn logged_id(node: &NodeStatus) -> String {
+    match node.role.as_str() {
+        "data" => format!("{}{}", NodeId(node.id), Incarnation(node.incarnation)),
+        _ => Holder::Access(AccessId(node.id)).to_string(),
+    }
 }
 
 fn node_row(node: &NodeStatus) -> Vec<Value> {

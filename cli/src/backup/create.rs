@@ -3,7 +3,7 @@
 use std::{fmt::Write as _, path::PathBuf, sync::Arc, time::Instant};
 
 use anyhow::Context;
-use indicatif::{HumanBytes, HumanCount};
+use indicatif::HumanBytes;
 
 use super::{
     Place,
@@ -13,6 +13,7 @@ use super::{
     read::{Files, read},
     snapshot::{Snapshot, Table, qualified},
 };
+use crate::format::count;
 
 /// Options of the verb.
 #[derive(Debug, clap::Args)]
@@ -50,9 +51,9 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
     let bytes: u64 = files.map(|file| file.file.bytes).sum();
     draft.publish(&manifest)?;
     say!(
-        "{} tables, {} rows, {} at snapshot {} in {:.1} s: {}",
-        tables.len(),
-        HumanCount(tables.iter().map(|table| table.rows).sum()),
+        "{}, {}, {} at snapshot {} in {:.1} s: {}",
+        count(tables.len() as u64, "table"),
+        count(tables.iter().map(|table| table.rows).sum(), "row"),
         HumanBytes(bytes),
         snapshot.index,
         start.elapsed().as_secs_f64(),
@@ -97,7 +98,10 @@ async fn save_tables(
     let files: Vec<Files> = (1..=tables.len())
         .map(|number| Ok((draft.dir().to_owned(), draft.table_dir(number)?)))
         .collect::<anyhow::Result<_>>()?;
-    let bar = super::bar("read");
+    let bar = super::bar("read", 0);
+    if !bar.is_hidden() {
+        bar.set_length(snapshot.estimate_rows(&tables).await?);
+    }
     let read_rows = read(snapshot, &tables, &files, (args.cluster.clients, &bar)).await?;
     bar.finish_and_clear();
     for (table, rows) in tables.iter().zip(read_rows) {

@@ -32,9 +32,8 @@ mod snapshot;
 mod taken_names;
 mod verify;
 
-use std::sync::Arc;
-
 use clap::Subcommand;
+use indicatif::{HumanCount, ProgressBar, ProgressState, ProgressStyle};
 
 use crate::{locate::Target, login::SqlAddress};
 
@@ -80,12 +79,12 @@ pub(crate) async fn run(verb: Verb) -> anyhow::Result<()> {
 struct Place {
     #[command(flatten)]
     target: Target,
-    /// PostgreSQL address of an access node; requires --flight [default: that of the cluster that --dir or --access
+    /// PostgreSQL address of an access node [default: that of the cluster that --dir or --access
     /// selects].
-    #[arg(long, env = "HYPERTIDE_PG", value_name = "ADDR", requires = "flight")]
+    #[arg(long, env = "HYPERTIDE_PG", value_name = "ADDR")]
     pg: Option<String>,
     /// Flight SQL address of the same access node.
-    #[arg(long, env = "HYPERTIDE_FLIGHT", value_name = "ADDR", requires = "pg")]
+    #[arg(long, env = "HYPERTIDE_FLIGHT", value_name = "ADDR")]
     flight: Option<String>,
     /// Number of connections that read or load rows.
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u16).range(1..=64))]
@@ -105,25 +104,18 @@ impl Place {
 
     /// Returns the addresses given, or else those of the first access node that answers.
     async fn access(&self) -> anyhow::Result<Access> {
-        let (pg, flight) = match (&self.pg, &self.flight) {
-            (Some(pg), Some(flight)) => (pg.clone(), flight.clone()),
-            _ => {
-                let node = self.target.identity().await?;
-                (node.pg, node.flight)
-            }
-        };
-        let login = self.target.login()?;
-        let at = |address| SqlAddress { address, login: Arc::clone(&login) };
-        Ok(Access { pg: at(pg), flight: at(flight) })
+        let (pg, flight) = self.target.both_ports(self.pg.clone(), self.flight.clone()).await?;
+        Ok(Access { pg, flight })
     }
 }
 
-/// Creates a progress bar that counts rows.
-fn bar(what: &'static str) -> indicatif::ProgressBar {
-    let bar = indicatif::ProgressBar::no_length().with_prefix(what);
-    let template = "{prefix} {human_pos} rows, {per_sec}, {elapsed}";
-    match indicatif::ProgressStyle::with_template(template) {
-        Ok(style) => bar.with_style(style),
-        Err(_) => bar,
-    }
+/// Creates a progress bar that counts up to a number of rows.
+fn bar(what: &'static str, rows: u64) -> ProgressBar {
+    let template =
+        "{prefix} {wide_bar} {human_pos} of about {human_len} rows, {rate} rows/s, {elapsed}";
+    let style = ProgressStyle::with_template(template).expect("the template is valid");
+    let style = style.with_key("rate", |state: &ProgressState, out: &mut dyn std::fmt::Write| {
+        write!(out, "{}", HumanCount(state.per_sec() as u64)).expect("it writes to memory");
+    });
+    ProgressBar::new(rows).with_prefix(what).with_style(style)
 }

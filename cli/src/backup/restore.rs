@@ -26,7 +26,7 @@ use super::{
     verify::{difference, verify_databases},
 };
 use crate::{
-    load,
+    format::count,
     sql::{Client, sqlstate},
 };
 
@@ -60,7 +60,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
     let (before, after) = schema(&args, &outer.manifest)?;
     temp_schema::rename_temp_schema(&mut outer.manifest.tables, &[before, after].concat())?;
     check_syntax(args.schema.as_ref().unwrap_or(&args.from.join(SCHEMA_FILE))).await?;
-    let client = load::connect(&args.cluster.access().await?.pg).await?;
+    let client = args.cluster.access().await?.pg.connect("hypertide backup").await?;
     client.batch_execute("SET idle_session_timeout = 0").await.context("set a timeout")?;
     let mut planned = Vec::new();
     for backup in std::iter::once(&outer).chain(&others) {
@@ -70,7 +70,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
             Some(_) | None => None,
         };
         if missing.is_none() {
-            let client = load::connect(&args.cluster.access().await?.pg).await?;
+            let client = args.cluster.access().await?.pg.connect("hypertide backup").await?;
             let saved = read_statements(&args.from.join(SCHEMA_FILE))?;
             backup.name_in(check_names_free(&client, &backup.manifest, &saved).await)?;
         }
@@ -132,9 +132,9 @@ async fn restore_tables(args: &Args, manifest: &Manifest) -> anyhow::Result<Vec<
     }
     let rows = manifest.tables.iter().map(|table| table.rows).sum();
     say!(
-        "{} tables, {} rows of snapshot {} restored and compared in {:.1} s",
-        manifest.tables.len(),
-        HumanCount(rows),
+        "{}, {} of snapshot {} restored and compared in {:.1} s",
+        count(manifest.tables.len() as u64, "table"),
+        count(rows, "row"),
         manifest.snapshot,
         start.elapsed().as_secs_f64()
     );
@@ -199,7 +199,7 @@ async fn fill(
 ) -> anyhow::Result<()> {
     let mut client = Client::connect(&args.cluster.access().await?.flight).await?;
     execute(&mut client, before, done).await?;
-    let bar = super::bar("loaded");
+    let bar = super::bar("loaded", tables.iter().map(|table| table.listed.rows).sum());
     load_rows((args.from.clone(), args.cluster.clone()), tables, &bar).await?;
     bar.finish_and_clear();
     compare(args, tables).await?;
@@ -213,7 +213,12 @@ async fn execute(
 ) -> anyhow::Result<()> {
     for statement in statements {
         if let Err(error) = client.run(statement).await {
-            if sqlstate(&error).as_deref() != Some(FOREIGN_KEY_VIOLATION) {
+            let state = sqlstate(&error);
+            // The function of a check may depend on the time, or read a view that does not exist yet.
+            let is_check = without_comments(statement).starts_with("ALTER TABLE ")
+                && statement.contains("\" CHECK (")
+                && statement.ends_with(')');
+            if !state.is_some_and(|state| state == FOREIGN_KEY_VIOLATION || is_check) {
                 return Err(error.context(statement.clone()));
             }
             // Referenced rows may have been rejected, or lost with a disk before the backup.
@@ -221,7 +226,8 @@ async fn execute(
                 .run(&format!("{statement} NOT VALID"))
                 .await
                 .with_context(|| statement.clone())?;
-            say!("a foreign key is NOT VALID now: {error:#}");
+            let kind = if is_check { "check" } else { "foreign key" };
+            say!("a {kind} is NOT VALID now: {error:#}");
         }
         done.push(statement.clone());
     }
@@ -242,7 +248,7 @@ async fn compare(args: &Args, tables: &[Arc<RestoredTable>]) -> anyhow::Result<(
             sources.push(found.clone());
         }
     }
-    let bar = super::bar("compared");
+    let bar = super::bar("compared", tables.iter().map(|table| table.listed.rows).sum());
     let found = read(&snapshot, &sources, &[], (args.cluster.clients, &bar)).await?;
     bar.finish_and_clear();
     let (mut found, mut differ) = (found.into_iter(), Vec::new());

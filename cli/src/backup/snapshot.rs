@@ -6,7 +6,7 @@ use anyhow::{Context, bail};
 use hypertide_sql::functions::quote_literal;
 
 use super::Place;
-use crate::{load, login::SqlAddress, sql::Client};
+use crate::{login::SqlAddress, sql::Client};
 
 /// An exported snapshot.
 pub(super) struct Snapshot {
@@ -149,6 +149,21 @@ impl Snapshot {
         Ok(tables)
     }
 
+    /// Estimates the number of rows in tables from the catalog.
+    pub(super) async fn estimate_rows(&self, tables: &[Table]) -> anyhow::Result<u64> {
+        // Not at the snapshot: the error for a table that was just dropped would end its transaction.
+        let client = self.pg.connect_untimed("hypertide backup").await?;
+        let mut rows = 0;
+        for table in tables {
+            let sql = format!("SELECT approximate_row_count({})", quote_literal(&table.quoted()));
+            match client.query_one(&sql, &[]).await {
+                Ok(row) => rows += row.try_get::<_, Option<i64>>(0)?.map_or(0, i64::unsigned_abs),
+                Err(error) => tracing::info!("no estimate for table {}: {error}", table.shown()),
+            }
+        }
+        Ok(rows)
+    }
+
     /// Returns the statements that create the views, and the sequences that belong to no table.
     pub(super) async fn other_definitions(&self) -> anyhow::Result<Vec<String>> {
         let sql = "SELECT statement FROM hypertide.other_definitions ORDER BY position";
@@ -160,7 +175,7 @@ impl Snapshot {
 /// Opens a connection with a transaction that can hold a snapshot.
 async fn begin_reading(at: &SqlAddress) -> anyhow::Result<tokio_postgres::Client> {
     // This connection is idle while the others read.
-    let holder = load::connect_untimed(at).await?;
+    let holder = at.connect_untimed("hypertide backup").await?;
     let begin = "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY";
     holder.batch_execute(begin).await.context("begin a transaction")?;
     Ok(holder)

@@ -8,7 +8,7 @@ use std::{
 
 use anyhow::{Context, bail};
 use futures::{StreamExt, stream};
-use indicatif::{HumanBytes, HumanCount};
+use indicatif::HumanBytes;
 
 use super::{
     content::Content,
@@ -17,6 +17,7 @@ use super::{
     manifest::{DataFile, Manifest, SCHEMA_FILE, Table, hex},
     schema_file::check_syntax,
 };
+use crate::format::count;
 
 /// Options of the verb.
 #[derive(Debug, clap::Args)]
@@ -36,10 +37,10 @@ pub(crate) async fn run(args: &Args) -> anyhow::Result<()> {
     let files = tables.clone().flat_map(|table| &table.files);
     let bytes = files.map(|file| file.file.bytes).sum();
     say!(
-        "{}: verified {} tables, {} rows, {} at snapshot {} in {:.1} s, found no problem",
+        "{}: verified {}, {}, {} at snapshot {} in {:.1} s, found no problem",
         args.dir.display(),
-        tables.count(),
-        HumanCount(rows),
+        count(tables.count() as u64, "table"),
+        count(rows, "row"),
         HumanBytes(bytes),
         outer.manifest.snapshot,
         start.elapsed().as_secs_f64()

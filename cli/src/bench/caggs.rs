@@ -14,7 +14,7 @@ use super::{
     query::{millis, percentile},
     usage::Watch,
 };
-use crate::{load, locate::Target};
+use crate::locate::Target;
 
 /// Time of the first row: 2024-01-01, in seconds since the Unix epoch.
 const START: u64 = 1_704_067_200;
@@ -53,11 +53,11 @@ pub(crate) struct Args {
     /// Number of runs for each median.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..=1000))]
     runs: u64,
+    #[command(flatten)]
+    target: Target,
     /// PostgreSQL address of an access node [default: that of the cluster that --dir or --access selects].
     #[arg(long, env = "HYPERTIDE_PG", value_name = "ADDR")]
     pg: Option<String>,
-    #[command(flatten)]
-    target: Target,
 }
 
 /// The connection and the options of a running benchmark.
@@ -68,7 +68,7 @@ struct CaggBench {
 
 /// Runs the four measurements, and prints each with the time that it is compared to.
 pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
-    let client = load::connect(&args.target.pg(args.pg.clone()).await?).await?;
+    let client = args.target.pg(args.pg.clone()).await?.connect("hypertide bench").await?;
     let bench = CaggBench { client, args };
     bench.measure_copy().await?;
     let build = bench.build_history().await?;

@@ -10,7 +10,7 @@ use super::{
     query::{millis, percentile},
     usage::Watch,
 };
-use crate::{load, locate::Target};
+use crate::locate::Target;
 
 /// Number of chunks that one INSERT creates.
 const CHUNKS_AT_ONCE: i64 = 500;
@@ -32,17 +32,17 @@ pub(crate) struct Args {
     /// after its first row, and are idle only after that.
     #[arg(long, default_value_t = 300)]
     idle_seconds: u64,
+    #[command(flatten)]
+    target: Target,
     /// PostgreSQL address of an access node [default: that of the cluster that --dir or --access selects].
     #[arg(long, env = "HYPERTIDE_PG", value_name = "ADDR")]
     pg: Option<String>,
-    #[command(flatten)]
-    target: Target,
 }
 
 /// Lets a table grow tenfold again and again, and prints the times of statements at each size.
 pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
     let Args { table, chunks: wanted, .. } = &args;
-    let client = load::connect(&args.target.pg(args.pg.clone()).await?).await?;
+    let client = args.target.pg(args.pg.clone()).await?.connect("hypertide bench").await?;
     let create = format!(
         "CREATE TABLE {table} (time bigint NOT NULL, value int); \
          SELECT create_distributed_hypertable('{table}', 'time', chunk_time_interval => 1)"

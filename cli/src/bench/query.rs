@@ -15,7 +15,6 @@ use tokio_postgres::{Client, NoTls, SimpleQueryMessage};
 use super::cpu::METRICS;
 use crate::{
     format::{Format, Listing},
-    load,
     locate::Target,
 };
 
@@ -55,15 +54,15 @@ pub(crate) struct Args {
     /// Output format.
     #[arg(long, value_enum, default_value = "table")]
     format: Format,
-    /// PostgreSQL address of an access node [default: that of the cluster that --dir or --access selects, or
-    /// 127.0.0.1:5440].
-    #[arg(long, env = "HYPERTIDE_PG", value_name = "ADDR")]
-    pg: Option<String>,
     /// URL of any PostgreSQL server, as `postgres://user:password@host:port/database`.
     #[arg(long, conflicts_with = "pg")]
     url: Option<String>,
     #[command(flatten)]
     target: Target,
+    /// PostgreSQL address of an access node [default: that of the cluster that --dir or --access selects, or
+    /// 127.0.0.1:5440].
+    #[arg(long, env = "HYPERTIDE_PG", value_name = "ADDR")]
+    pg: Option<String>,
 }
 
 /// Source of random query parameters.
@@ -234,7 +233,7 @@ impl Args {
         for _ in 0..self.clients {
             let client = match &self.url {
                 Some(url) => connect_to(url).await?,
-                None => load::connect(&self.target.pg(self.pg.clone()).await?).await?,
+                None => self.target.pg(self.pg.clone()).await?.connect("hypertide bench").await?,
             };
             for statement in &self.before {
                 client.batch_execute(statement).await.with_context(|| statement.clone())?;

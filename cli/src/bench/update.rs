@@ -15,7 +15,7 @@ use super::{
     query::{millis, percentile},
     usage::Watch,
 };
-use crate::{load, locate::Target};
+use crate::locate::Target;
 
 /// Time between two lines of output.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
@@ -35,11 +35,11 @@ pub(crate) struct Args {
     /// Duration in seconds.
     #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..))]
     seconds: u64,
+    #[command(flatten)]
+    target: Target,
     /// PostgreSQL address of an access node [default: that of the cluster that --dir or --access selects].
     #[arg(long, env = "HYPERTIDE_PG", value_name = "ADDR")]
     pg: Option<String>,
-    #[command(flatten)]
-    target: Target,
 }
 
 /// Measurements of some updates.
@@ -62,10 +62,10 @@ impl Updates {
 /// Updates random rows; prints the rate, the errors, and the processor time and memory of each process.
 pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
     let address = args.target.pg(args.pg.clone()).await?;
-    create(&load::connect(&address).await?, &args).await?;
+    create(&address.connect("hypertide bench").await?, &args).await?;
     let mut clients = Vec::new();
     for _ in 0..args.clients {
-        clients.push(Arc::new(load::connect(&address).await?));
+        clients.push(Arc::new(address.connect("hypertide bench").await?));
     }
     let watch = Watch::start(args.target.dir.as_deref())?;
     let (start, mut all) = (Instant::now(), Updates::default());

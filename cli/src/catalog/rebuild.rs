@@ -228,10 +228,11 @@ fn tell(rebuilt: &Rebuilt, undecided: usize) {
     let catalog = &rebuilt.catalog;
     let rows: u64 = catalog.chunks().map(|chunk| chunk.rows).sum();
     say!(
-        "found {} tables, {} chunks with {rows} committed rows, {} data nodes",
-        catalog.all_tables().count(),
-        catalog.chunks().count(),
-        catalog.data_nodes().count()
+        "found {}, {} with {}, {}",
+        count(catalog.all_tables().count() as u64, "table"),
+        count(catalog.chunks().count() as u64, "chunk"),
+        count(rows, "committed row"),
+        count(catalog.data_nodes().count() as u64, "data node")
     );
     for finding in &rebuilt.findings {
         say!("{finding}");

@@ -21,7 +21,7 @@ pub(crate) use self::{
 
 use clap::Subcommand;
 
-use crate::format::Format;
+use crate::{format::Format, locate::Target, status};
 
 /// Option that selects the directory of a cluster.
 #[derive(Clone, Debug, clap::Args)]
@@ -48,10 +48,10 @@ pub(crate) enum Verb {
     ///
     /// A stopped cluster in the directory is started again. Nodes that are already running are left alone.
     Start(start::Args),
-    /// Show the state of the nodes, the leader and its term, chunks and bytes.
+    /// Show the state of the nodes, the leader and its term, chunks and bytes; also of a cluster on other machines.
     Status {
         #[command(flatten)]
-        dir: Dir,
+        target: Box<Target>,
         /// Output format.
         #[arg(long, value_enum, default_value_t)]
         format: Format,
@@ -76,7 +76,10 @@ pub(crate) enum Verb {
 pub(crate) async fn run(verb: Verb) -> anyhow::Result<()> {
     match verb {
         Verb::Start(args) => start::run(args).await,
-        Verb::Status { dir, format } => signal::status(&dir.dir, format).await,
+        Verb::Status { target, format } => match target.local_dir() {
+            Some(dir) => signal::status(dir, format).await,
+            None => status::print(&target.status().await?, format),
+        },
         Verb::Stop(dir) => signal::stop(&dir.dir).await,
         Verb::Kill(node) => signal::kill(&node.dir.dir, &node.name).await,
         Verb::Pause(node) => signal::pause(&node.dir.dir, &node.name),

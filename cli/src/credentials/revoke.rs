@@ -62,7 +62,7 @@ pub(super) async fn run(RevokeArgs { choice, target }: RevokeArgs) -> anyhow::Re
         }
     };
     let request = RevokeRequest { target: Some(revoked) };
-    let cluster = AccessNodes::new(target.login()?.channels()?, target.access()?);
+    let cluster = AccessNodes::new(target.login()?.channels()?, target.access().await?);
     let revoke =
         async |mut client: MetaClient<Channel>| client.revoke(request.clone()).await.map(drop);
     let reply = cluster.ask(Instant::now() + ANSWER_LIMIT, revoke).await;

@@ -35,7 +35,7 @@ pub(crate) enum Verb {
 /// Runs the verb.
 pub(crate) async fn run(verb: Verb) -> anyhow::Result<()> {
     let Verb::Create { hours, target } = verb;
-    let cluster = AccessNodes::new(target.login()?.channels()?, target.access()?);
+    let cluster = AccessNodes::new(target.login()?.channels()?, target.access().await?);
     let request = CreateTokenRequest { ttl_seconds: u64::from(hours) * 3600 };
     let create = async |mut client: MetaClient<Channel>| {
         client.create_token(request).await.map(Response::into_inner)

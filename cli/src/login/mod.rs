@@ -9,17 +9,21 @@
 //! password                     password of the role hypertide, for commands without a certificate
 //! ```
 //!
+//! A connection [`url`] can name other files, and a password.
+//!
 //! Next to the key of the cluster's CA, a missing or old certificate of the operator is replaced. So the commands work
 //! with the directory of each access node, until that node is removed: the certificate names it as its home.
 
-mod terminal;
+mod sql_address;
+pub(crate) mod terminal;
+pub(crate) mod url;
 
 use std::{
     fmt, fs, io,
     os::unix::fs::{MetadataExt, chown},
     path::{Path, PathBuf},
     sync::{Arc, OnceLock},
-    time::SystemTime,
+    time::{Duration, SystemTime},
 };
 
 use anyhow::Context;
@@ -32,6 +36,8 @@ use hypertide_proto::{
     },
 };
 
+pub(crate) use self::sql_address::SqlAddress;
+use self::url::ConnectionUrl;
 use crate::config::usage;
 
 /// Role that exists in every cluster.
@@ -40,6 +46,10 @@ pub(crate) const ROLE_DEFAULT: &str = "hypertide";
 pub(crate) const PASSWORD_FILE: &str = "password";
 /// Environment variable of PostgreSQL's own programs.
 const PASSWORD_VARIABLE: &str = "PGPASSWORD";
+/// End of the messages for a command that cannot verify the servers.
+const NEEDS_AUTHORITY: &str = "needs the cluster's ca.crt: give its directory with --certs, or the file with sslrootcert in the URL";
+/// Default time limit for connecting and logging in.
+const CONNECT_LIMIT: Duration = Duration::from_secs(15);
 
 /// Options of all commands that connect to a cluster.
 #[derive(Clone, Debug, Default, clap::Args)]
@@ -57,6 +67,9 @@ pub(crate) struct LoginArgs {
     /// question].
     #[arg(long, value_name = "FILE")]
     pub(crate) password_file: Option<PathBuf>,
+    /// The URL that selects the cluster. The options above take precedence over its parts.
+    #[arg(skip)]
+    pub(crate) url: Option<ConnectionUrl>,
 }
 
 /// Certificates and password of a command.
@@ -73,6 +86,8 @@ pub(crate) struct Login {
     given: Option<PathBuf>,
     /// File that may lie next to `ca.crt`.
     beside: Option<PathBuf>,
+    /// Empty unless a URL selects the cluster.
+    url: ConnectionUrl,
     /// The password, once it was needed.
     password: Arc<OnceLock<Password>>,
 }
@@ -101,15 +116,33 @@ impl fmt::Debug for Login {
 impl Login {
     /// Finds the certificates for the cluster in `dir`.
     pub(crate) fn find(args: &LoginArgs, dir: Option<&Path>) -> anyhow::Result<Self> {
-        let role = args.role.clone().unwrap_or_else(|| ROLE_DEFAULT.to_owned());
-        let place = args.certs.as_deref().or(dir);
-        let identity = place.map(|place| identity_in(place, &role)).transpose()?.flatten();
-        let authority = match (&identity, place) {
-            (Some(identity), _) => Some(identity.authority()),
-            (None, Some(place)) => read_if_exists(&place.join("ca.crt"))?,
-            (None, None) => None,
+        let mut url = args.url.clone().unwrap_or_default();
+        let role = args.role.as_deref().or(url.role.as_deref()).unwrap_or(ROLE_DEFAULT).to_owned();
+        if url.role.as_ref().is_some_and(|named| *named != role) {
+            url.password = None;
+        }
+        let may_encrypt = url.is_encrypted != Some(false);
+        let place = args.certs.as_deref().or(dir).filter(|_| may_encrypt);
+        let root = url.authority.clone().filter(|_| may_encrypt);
+        let trusted = root.clone().or_else(|| Some(place?.join("ca.crt")));
+        let identity = match (trusted, url.certificate.clone().zip(url.key.clone())) {
+            (Some(authority), Some((certificate, key))) => {
+                Some(Identity::open(CertificateFiles { authority, certificate, key })?)
+            }
+            _ => place.map(|place| identity_in(place, &role)).transpose()?.flatten(),
         };
-        if let (None, Some(certs)) = (&authority, &args.certs) {
+        let authority = match (&identity, root, place) {
+            (Some(identity), ..) => Some(identity.authority()),
+            (None, Some(root), _) => Some(
+                fs::read_to_string(&root).with_context(|| format!("read {}", root.display()))?,
+            ),
+            (None, None, Some(place)) => read_if_exists(&place.join("ca.crt"))?,
+            (None, None, None) => None,
+        };
+        if authority.is_none() && url.is_encrypted.unwrap_or(url.certificate.is_some()) {
+            return Err(usage(format_args!("an encrypted connection {NEEDS_AUTHORITY}")));
+        }
+        if let (None, Some(certs), true) = (&authority, &args.certs, may_encrypt) {
             return Err(usage(format_args!(
                 "{} has no ca.crt: copy it from the first access node, or create the directory with \
                  `hypertide cert create`",
@@ -120,7 +153,8 @@ impl Login {
         let (given, password) = (args.password_file.clone(), Arc::default());
         Ok(Self {
             role,
-            database: args.database.clone(),
+            database: args.database.clone().or_else(|| url.database.clone()),
+            url,
             identity,
             authority,
             given,
@@ -132,6 +166,34 @@ impl Login {
     /// Returns the role.
     pub(crate) fn role(&self) -> &str {
         &self.role
+    }
+
+    /// Returns the database to connect to.
+    pub(crate) fn database_name(&self) -> &str {
+        self.database.as_deref().unwrap_or(hypertide_sql::DATABASE)
+    }
+
+    /// Returns the time limit for connecting and logging in.
+    pub(crate) fn connect_limit(&self) -> Duration {
+        self.url.connect_timeout.unwrap_or(CONNECT_LIMIT)
+    }
+
+    /// Returns the name of the application: that of the URL, or else the command's.
+    pub(crate) fn application<'a>(&'a self, command: &'a str) -> &'a str {
+        self.url.application.as_deref().unwrap_or(command)
+    }
+
+    /// Returns the settings of the URL, in the form `-c name=value`.
+    pub(crate) fn options(&self) -> &str {
+        &self.url.options
+    }
+
+    /// Returns true if the internal ports accept this login. Those of a secured cluster refuse roles.
+    pub(crate) fn is_operator(&self) -> bool {
+        match &self.identity {
+            Some(identity) => !matches!(identity.holder(), Holder::Role(_)),
+            None => self.authority.is_none(),
+        }
     }
 
     /// Returns the channels to the internal ports.
@@ -163,7 +225,8 @@ impl Login {
 
     /// Returns the certificate that logs in to SQL. Without one, a password is needed.
     fn certificate(&self) -> Option<&Arc<Identity>> {
-        let identity = self.identity.as_ref().filter(|_| self.given.is_none());
+        let identity =
+            self.identity.as_ref().filter(|_| self.given.is_none() && self.url.password.is_none());
         identity.filter(|identity| !identity.holder().is_node())
     }
 
@@ -179,6 +242,11 @@ impl Login {
         Ok(self.password.get().map(|password| password.text.as_str()))
     }
 
+    /// Replaces the password by one that the user has typed.
+    pub(crate) fn set_password(&mut self, text: String) {
+        self.password = Arc::new(Password { text, origin: "the terminal".to_owned() }.into());
+    }
+
     fn find_password(&self) -> anyhow::Result<Password> {
         let from_file = |path: &Path, text: &str| Password {
             text: text.trim_end_matches(['\r', '\n']).to_owned(),
@@ -188,6 +256,9 @@ impl Login {
             let text = fs::read_to_string(path);
             let text = text.with_context(|| format!("read {}", path.display()))?;
             return Ok(from_file(path, &text));
+        }
+        if let Some(text) = self.url.password.clone() {
+            return Ok(Password { text, origin: "the URL".to_owned() });
         }
         if let Ok(text) = std::env::var(PASSWORD_VARIABLE) {
             return Ok(Password { text, origin: PASSWORD_VARIABLE.to_owned() });
@@ -209,28 +280,19 @@ impl Login {
 
     /// Adds the origin of the password to the error of a refused login.
     pub(crate) fn explained(&self, error: anyhow::Error) -> anyhow::Error {
-        let refused = format!("{error:#}").contains("password authentication failed");
+        let message = format!("{error:#}");
+        if self.authority.is_none()
+            && ["encrypt", "password"].iter().any(|word| message.contains(word))
+        {
+            return error.context(format!("this command {NEEDS_AUTHORITY}"));
+        }
+        let refused = message.contains("password authentication failed");
         match self.password.get().filter(|_| refused) {
             None => error,
             Some(Password { origin, .. }) => anyhow::anyhow!(
                 "{error:#}; the password came from {origin}: give the current one with --password-file"
             ),
         }
-    }
-}
-
-/// Address of an SQL endpoint, with the login for it.
-#[derive(Clone, Debug)]
-pub(crate) struct SqlAddress {
-    /// `host:port`.
-    pub(crate) address: String,
-    /// Login of the command.
-    pub(crate) login: Arc<Login>,
-}
-
-impl fmt::Display for SqlAddress {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.address)
     }
 }
 

@@ -50,7 +50,7 @@ impl Drop for QuietTerminal {
 }
 
 /// Prints the question and reads a line. Blocks the thread until the user has answered.
-pub(super) fn ask(question: &str) -> anyhow::Result<String> {
+pub(crate) fn ask(question: &str) -> anyhow::Result<String> {
     let mut terminal = QuietTerminal::open()?;
     terminal.file.write_all(question.as_bytes()).context("write to the terminal")?;
     let answer = read_line(BufReader::new(&terminal.file).bytes());

@@ -2,7 +2,7 @@
 
 use std::{
     sync::Arc,
-    time::{Duration, Instant, SystemTime},
+    time::{Duration, SystemTime},
 };
 
 use anyhow::Context;
@@ -11,15 +11,15 @@ use arrow::{
     compute::take_record_batch,
     datatypes::SchemaRef,
     error::ArrowError,
+    util::display::array_value_to_string,
 };
 use arrow_flight::{
-    Action, FlightInfo, HandshakeRequest, Result as ActionResult,
+    Action, HandshakeRequest, Result as ActionResult,
     error::FlightError,
     flight_service_client::FlightServiceClient,
     sql::{
-        CommandGetTables, CommandStatementIngest, TableDefinitionOptions, TableExistsOption,
-        TableNotExistOption,
-        client::{FlightSqlServiceClient, PreparedStatement},
+        CommandStatementIngest, TableDefinitionOptions, TableExistsOption, TableNotExistOption,
+        client::FlightSqlServiceClient,
     },
 };
 use base64::{Engine as _, prelude::BASE64_STANDARD};
@@ -45,10 +45,27 @@ const TOKEN_AGE_MAX: Duration = Duration::from_secs(3600);
 pub(crate) struct Outcome {
     /// Columns and rows, if the statement returns any.
     pub(crate) rows: Option<(SchemaRef, Vec<RecordBatch>)>,
-    /// Number of changed rows, if the statement returns none.
-    pub(crate) changed: i64,
-    /// Time from sending the statement to receiving the last row.
-    pub(crate) elapsed: Duration,
+}
+
+impl Outcome {
+    /// Returns the values of all rows as text; NULL is empty.
+    pub(crate) fn cells(&self) -> anyhow::Result<Vec<Vec<String>>> {
+        let mut rows = Vec::new();
+        for batch in self.rows.iter().flat_map(|(_, batches)| batches) {
+            for row in 0..batch.num_rows() {
+                let cells = batch.columns().iter().map(|column| array_value_to_string(column, row));
+                rows.push(cells.collect::<Result<_, _>>()?);
+            }
+        }
+        Ok(rows)
+    }
+}
+
+/// The first answer to a statement.
+pub(super) enum StartedStatement {
+    /// It has ended, and changed this number of rows.
+    Changed(i64),
+    Rows(SchemaRef, BoxStream<'static, anyhow::Result<RecordBatch>>),
 }
 
 /// A connection to an access node.
@@ -136,41 +153,30 @@ impl Client {
 
     /// Runs one statement and collects its result.
     pub(crate) async fn run(&mut self, sql: &str) -> anyhow::Result<Outcome> {
-        self.renew_token().await?;
-        let start = Instant::now();
-        let prepared = self.flight.prepare(sql.to_owned(), None).await.map_err(in_words)?;
-        let mut prepared = prepared;
-        let outcome = self.run_prepared(&mut prepared).await;
-        let closed = prepared.close().await.map_err(in_words);
-        let (rows, changed) = outcome?;
-        closed?;
-        Ok(Outcome { rows, changed, elapsed: start.elapsed() })
+        let rows = match self.start(sql).await? {
+            StartedStatement::Changed(_) => None,
+            StartedStatement::Rows(schema, batches) => Some((schema, batches.try_collect().await?)),
+        };
+        Ok(Outcome { rows })
     }
 
-    async fn run_prepared(
-        &mut self,
-        prepared: &mut PreparedStatement<Channel>,
-    ) -> anyhow::Result<(Option<(SchemaRef, Vec<RecordBatch>)>, i64)> {
+    /// Starts a statement of any kind.
+    pub(super) async fn start(&mut self, sql: &str) -> anyhow::Result<StartedStatement> {
+        self.renew_token().await?;
+        // The server keeps no state for a prepared statement, so it needs no closing.
+        let mut prepared = self.flight.prepare(sql.to_owned(), None).await.map_err(in_words)?;
         let schema = Arc::new(prepared.dataset_schema().map_err(in_words)?.clone());
         if schema.fields().is_empty() {
-            let changed = prepared.execute_update().await.map_err(in_words)?;
-            return Ok((None, changed));
+            return Ok(StartedStatement::Changed(
+                prepared.execute_update().await.map_err(in_words)?,
+            ));
         }
         let info = prepared.execute().await.map_err(in_words)?;
-        let batches = self.fetch(info).await?;
-        let schema = batches.first().map_or(schema, RecordBatch::schema);
-        Ok((Some((schema, batches)), 0))
-    }
-
-    /// Fetches the batches of all tickets in `info`.
-    async fn fetch(&mut self, info: FlightInfo) -> anyhow::Result<Vec<RecordBatch>> {
-        let mut batches = Vec::new();
+        let mut parts = Vec::new();
         for ticket in info.endpoint.into_iter().filter_map(|endpoint| endpoint.ticket) {
-            let stream = self.flight.do_get(ticket).await.map_err(in_words)?;
-            let part: Vec<RecordBatch> = stream.try_collect().await.map_err(in_words)?;
-            batches.extend(part);
+            parts.push(self.flight.do_get(ticket).await.map_err(in_words)?);
         }
-        Ok(batches)
+        Ok(StartedStatement::Rows(schema, stream::iter(parts).flatten().map_err(in_words).boxed()))
     }
 
     /// Runs a query and returns its rows as a stream.
@@ -186,16 +192,6 @@ impl Client {
         let ticket = info.endpoint.into_iter().next().and_then(|endpoint| endpoint.ticket);
         let rows = self.flight.do_get(ticket.context("the statement returns no rows")?).await;
         Ok((schema, rows.map_err(in_words)?.map_err(in_words).boxed()))
-    }
-
-    /// Lists the tables of the database.
-    pub(crate) async fn tables(&mut self) -> anyhow::Result<Outcome> {
-        self.renew_token().await?;
-        let start = Instant::now();
-        let info = self.flight.get_tables(CommandGetTables::default()).await.map_err(in_words)?;
-        let batches = self.fetch(info).await?;
-        let rows = batches.first().map(RecordBatch::schema).map(|schema| (schema, batches));
-        Ok(Outcome { rows, changed: 0, elapsed: start.elapsed() })
     }
 
     /// Atomically appends the batches to an existing table, in schema `public` if none is given. Returns the number of

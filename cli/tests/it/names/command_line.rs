@@ -16,7 +16,7 @@ pub(super) fn collect_names() -> NameSet {
 fn add_command(words: &[&str], names: &mut NameSet) {
     let command = [&["hypertide"], words].concat().join(" ");
     let help = run_ok(&[words, &["-h"]].concat());
-    for entry in list_entries(&help, "Commands:") {
+    for entry in list_entries(&help, "Commands") {
         let verb = entry.split(' ').next().expect("it has a word");
         let aliases = [read_note(&entry, "alias"), read_note(&entry, "aliases")].concat();
         names.extend(aliases.iter().chain([&verb]).map(|name| format!("{command} {name}")));
@@ -54,12 +54,15 @@ fn add_argument(name: String, entry: &str, names: &mut NameSet) {
     names.insert(name);
 }
 
-/// Returns the entries under a heading of a help text, each as one line.
+/// Returns the entries under the headings of a help text that begin so, each as one line.
 fn list_entries(help: &str, heading: &str) -> Vec<String> {
     // clap puts a long description on a line of its own, with this indentation.
     let help = help.replace("\n          ", " ");
-    let lines = help.lines().skip_while(|line| *line != heading).skip(1);
-    lines.take_while(|line| !line.is_empty()).map(|line| line.trim().to_owned()).collect()
+    let sections = help.split("\n\n").filter(|section| section.starts_with(heading));
+    sections
+        .flat_map(|section| section.lines().skip(1))
+        .map(|line| line.trim().to_owned())
+        .collect()
 }
 
 /// Returns the items of a note such as `[possible values: table, json]`.

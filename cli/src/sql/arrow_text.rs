@@ -1,0 +1,92 @@
+//! The text of the values that arrive over Flight SQL. Programs rely on it in `--format csv` and `--format json`.
+
+use arrow::{
+    array::{Array, ArrayRef, AsArray, RecordBatch},
+    datatypes::{DataType, Date32Type, Field, Schema, TimeUnit, TimestampMicrosecondType},
+    util::display::{ArrayFormatter, FormatOptions},
+};
+use hypertide_sql::pg_types::{
+    pg_type::PgType,
+    text_output::{TextColumn, TextStyle},
+};
+
+use super::result_set::{ResultColumn, ResultSet};
+use crate::format::Format;
+
+/// Describes the columns of a schema.
+pub(super) fn columns_of(schema: &Schema) -> Vec<ResultColumn> {
+    let columns = schema.fields().iter().map(|field| {
+        let kind = field.data_type();
+        ResultColumn {
+            name: field.name().clone(),
+            is_numeric: kind.is_numeric(),
+            is_json_literal: kind.is_integer() || kind.is_floating() || *kind == DataType::Boolean,
+        }
+    });
+    columns.collect()
+}
+
+/// Appends the rows of a batch.
+pub(super) fn push_batch(
+    result: &mut ResultSet,
+    batch: &RecordBatch,
+    format: Format,
+) -> anyhow::Result<()> {
+    let columns = batch.columns().iter().zip(batch.schema_ref().fields());
+    let texts = columns.map(|(column, field)| match format {
+        Format::Table => Ok(postgres_texts(column, field)),
+        Format::Csv if column.data_type().is_nested() => Ok(postgres_texts(column, field)),
+        Format::Csv => arrow_texts(column, &FormatOptions::default()),
+        Format::Json => {
+            let options = FormatOptions::default()
+                .with_timestamp_tz_format(Some("%Y-%m-%d %H:%M:%S%.f%:::z"))
+                .with_timestamp_format(Some("%Y-%m-%d %H:%M:%S%.f"));
+            arrow_texts(column, &options)
+        }
+    });
+    let texts = texts.collect::<anyhow::Result<Vec<_>>>()?;
+    for row in 0..batch.num_rows() {
+        result.push(
+            texts.iter().map(|column| column.get(row).expect("it has each row").as_deref()),
+        )?;
+    }
+    Ok(())
+}
+
+fn postgres_texts(column: &ArrayRef, field: &Field) -> Vec<Option<Vec<u8>>> {
+    let values = TextColumn::of_type(column, PgType::of_arrow_field(field), TextStyle::default());
+    let text = |row| {
+        let mut text = Vec::new();
+        values.write(row, &mut text).then_some(text)
+    };
+    (0..column.len()).map(text).collect()
+}
+
+fn arrow_texts(
+    column: &ArrayRef,
+    options: &FormatOptions<'_>,
+) -> anyhow::Result<Vec<Option<Vec<u8>>>> {
+    let formatter = ArrayFormatter::try_new(column, options)?;
+    let text = |row| match infinity_at(column, row) {
+        _ if column.is_null(row) => Ok(None),
+        Some(word) => Ok(Some(word.into())),
+        None => Ok(Some(formatter.value(row).try_to_string()?.into_bytes())),
+    };
+    (0..column.len()).map(text).collect()
+}
+
+/// Names the greatest and the least value of a time column, which have no calendar date.
+fn infinity_at(column: &ArrayRef, row: usize) -> Option<&'static str> {
+    let end = match column.data_type() {
+        DataType::Timestamp(TimeUnit::Microsecond, _) => {
+            let value = column.as_primitive::<TimestampMicrosecondType>().value(row);
+            matches!(value, i64::MIN | i64::MAX).then_some(value)
+        }
+        DataType::Date32 => {
+            let value = column.as_primitive::<Date32Type>().value(row);
+            matches!(value, i32::MIN | i32::MAX).then_some(value.into())
+        }
+        _ => None,
+    };
+    end.map(|value| if value > 0 { "infinity" } else { "-infinity" })
+}
