@@ -35,22 +35,25 @@ WAIT_SECONDS_MAX = 300
 ANSWER_ROWS_MAX = 100
 
 # Tags of the kinds of catalog row. Tokens and revoked certificates need TLS.
+# No row has the tag 29.
 SECURED_ROW_TAGS = {13, 14}
-OPEN_ROW_TAGS = set(range(1, 19)) - SECURED_ROW_TAGS
+OPEN_ROW_TAGS = set(range(1, 33)) - SECURED_ROW_TAGS - {29}
 # Raft commands, and changes inside them, that the logs must hold. SetDiskState,
 # AdvanceTime and DropJoin need a fault of a disk, a clock or a transfer.
-SECURED_COMMANDS = "SetFirstPassword AddToken UseToken DeleteDataNode"
+SECURED_COMMANDS = "SetFirstPassword AddToken UseToken DeleteDataNode RevokeCertificates"
 OPEN_COMMANDS = """
     RegisterAccess RemoveAccess RegisterData AlterDataNode AttachDataNode DetachDataNode
     SetDraining BlockNewChunks SetHealth NodeReset Shrink Return StartJoin FinishJoin
-    RemoveReplica AcceptLoss Seal OrderCopy CancelOrder SetRebalancing
+    RemoveReplicas AcceptLoss Seal OrderCopy CancelOrder SetRebalancing
     CreateTable CreateHypertable DropTables TruncateTables SetReplicationFactor
     SetMinInSync AlterTable AddColumn DropColumn RenameColumn Rename SetDefault AddKey
     AddCheck DropKey SetNullable ChangeRelation CreateView RenameView DropViews
     CreateSequence AlterSequence DropSequences SetComment MoveSequence Take Set
     EnsureChunks DropChunks Commit Abort Progress ReserveIds CommitStaged
-    SetCompression AskCompression SetChunkCompressed AddJob RemoveJob RunJob
-    CreateRole AlterRole DropRole ReassignOwned GrantPrivileges
+    SetCompression AskCompression SetChunkCompressed AddJob RemoveJob
+    CreateRole AlterRole DropRole ReassignOwned
+    RaiseVersion ChangeObject ChangeDimension RequireChunks AlterJob FinishJob
+    ChangeLocks InScope ChangeDatabase SetSchema ChangeAccess ReplaceChunks
 """
 
 # The settings of whoever runs the script must not select another cluster.
@@ -189,6 +192,7 @@ def copy_under_writes(cluster: LocalCluster) -> None:
 def join_by_token(cluster: LocalCluster) -> None:
     """Leaves an unused token, a used one, and a revoked certificate."""
     cluster.run("token", "create")
+    cluster.run("cert", "revoke", "--of-role", "hypertide")
     token = cluster.run("token", "create").strip()
     command = [cluster.binary, "data", "--name", "guest", "--join", token]
     command += ["--rpc", "127.0.0.1:0", "--http", "127.0.0.1:0"]
@@ -295,18 +299,23 @@ def fill_cluster(cluster: LocalCluster, secured: bool) -> None:
     if not secured:
         copy_under_writes(cluster)
         cluster.run_script("commands.sql")
+        cluster.run_script("objects.sql")
 
 
 def finish_cluster(cluster: LocalCluster, secured: bool) -> dict[str, str]:
     """Writes the last changes, kills the nodes, and returns their last answers."""
     cluster.run_script("deletes.sql")
-    take_raft_snapshot(cluster, SECURED_ROW_TAGS if secured else OPEN_ROW_TAGS)
+    # A temporary schema and a lock have their rows only while their session lasts.
+    holder = "CREATE TEMP TABLE t (a int); COMMIT; SELECT pg_try_advisory_lock(7)"
+    with open_transaction(cluster, holder):
+        take_raft_snapshot(cluster, SECURED_ROW_TAGS if secured else OPEN_ROW_TAGS)
     wait_until("the flush", lambda: has_flushed_deletes(cluster), pause=2)
     wait_until("all replicas", cluster.is_whole)
     cluster.run_script("journal.sql")
     answers = record_answers(cluster, "tables.queries")
     if not secured:
         answers |= record_answers(cluster, "commands.queries")
+        answers |= record_answers(cluster, "objects.queries")
         cluster.run("backup", "create", "--to", str(cluster.dir / "backup"))
     newest = list_chunk_files(cluster, "range_start > '2024-01-20'")
     require(not newest, "the last rows have left the journal")

@@ -35,11 +35,15 @@ const REVERTS: [&str; 5] = [
     "DROP TABLE added",
 ];
 
-// The clusters run side by side, because they wait for much of the time. Each blocks a thread while a command runs.
+// The clusters of a variant run side by side, because they wait for much of the time. Each blocks a thread while a command
+// runs, so there must be more threads than releases.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn directories_open_and_take_writes() {
-    let checks = StoredCluster::list_all().into_iter().map(check_directories);
-    checks.collect::<JoinSet<()>>().join_all().await;
+    for variant in ["open", "secured"] {
+        let chosen =
+            StoredCluster::list_all().into_iter().filter(|stored| stored.variant == variant);
+        chosen.map(check_directories).collect::<JoinSet<()>>().join_all().await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]

@@ -101,8 +101,9 @@ impl StoredCluster {
         answers.retain(|statement, _| selects(statement));
         assert!(!answers.is_empty(), "{self:?}: no statement is selected");
         for (statement, recorded) in answers {
-            let recorded = with_jsonb_config(&recorded);
-            assert_eq!(format_answer(client, &statement).await, recorded, "{self:?}: {statement}");
+            let recorded = without_store_ids(&with_jsonb_config(&recorded));
+            let found = without_store_ids(&format_answer(client, &statement).await);
+            assert_eq!(found, recorded, "{self:?}: {statement}");
         }
     }
 
@@ -141,7 +142,18 @@ impl Deref for UnpackedCluster {
     }
 }
 
-/// Puts the keys of a recorded `config` of a job into the order of `jsonb`. In the stored releases, the column is `text`.
+/// Removes the id from the name of a continuous aggregate's table, since a restore gives it another one.
+fn without_store_ids(answer: &str) -> String {
+    let lines = answer.split_inclusive('\n').map(|line| {
+        match line.strip_prefix("_materialized_hypertable_") {
+            Some(rest) => rest.trim_start_matches(char::is_numeric),
+            None => line,
+        }
+    });
+    lines.collect()
+}
+
+/// Puts the keys of a recorded `config` of a job into the order of `jsonb`. In the first releases, the column is `text`.
 fn with_jsonb_config(recorded: &str) -> String {
     const AGE: &str = r#""compress_after": "200 years""#;
     match recorded.split_once(&format!("{{{AGE}, ")) {
