@@ -29,7 +29,9 @@
 //! see `stored_form` in the crate `hypertide-sql`.
 
 mod catalog_type;
+mod column_domain;
 mod enum_type;
+pub mod interval_modifier;
 mod row_rules;
 mod summary_type;
 mod unique_key;
@@ -39,6 +41,7 @@ use std::{collections::HashMap, fmt, sync::Arc};
 
 use arrow::datatypes::{DataType, Field, Schema, SchemaRef, TimeUnit};
 pub use catalog_type::{CatalogType, UnknownType};
+pub use column_domain::ColumnDomain;
 pub use enum_type::{EnumLabel, EnumOid, LABELS_MAX};
 pub use row_rules::{CheckConstraint, ColumnReference, Generated, RowExpression};
 use serde::{Deserialize, Serialize};
@@ -303,6 +306,9 @@ pub struct Column {
     /// Precision by which chunk stores know a numeric column that was widened. It only labels their 128-bit values.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stored_precision: Option<u8>,
+    /// The domain with which it was declared. `column_type` is its base type.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub domain: Option<Box<ColumnDomain>>,
 }
 
 impl Column {
@@ -319,6 +325,7 @@ impl Column {
             older: None,
             generated: None,
             stored_precision: None,
+            domain: None,
         }
     }
 

@@ -26,7 +26,7 @@ use hypertide_meta::{
     Image,
     catalog::{
         AccessList, AclObject, Catalog, DEFAULT_CHUNK_SCHEMA, Privilege, Relation, Role, RoleFlag,
-        RoleId, TEMP_SCHEMA, Table,
+        RoleId, Routine, TEMP_SCHEMA, Table,
     },
 };
 use hypertide_proto::{acl::AclMode, tls::ClientCertificate};
@@ -220,9 +220,22 @@ impl Rights {
         if self.allows(right, object) { Ok(()) } else { Err(object.refusal(right, self.name())) }
     }
 
+    /// Refuses to call a routine that a client has named.
+    pub(crate) fn check_execute(&self, routine: &Routine) -> Result<(), Error> {
+        self.check(Right::Usage, Object::Schema(&routine.header.schema))?;
+        self.check(Right::Execute, Object::Routine(routine))
+    }
+
     /// Refuses a change of a table's rows.
     pub(crate) fn check_change(&self, needed: &ChangeRights, table: &Table) -> Result<(), Error> {
-        needed.iter().try_for_each(|right| self.check(right, Object::Table(table)))
+        // Programs rely on upserts with `pg_write_all_data` alone.
+        let reads_key = needed.names_key
+            && !self.role.superuser
+            && !self.inherits_from(Privilege::WriteAllData.name());
+        needed
+            .iter()
+            .chain(reads_key.then_some(Right::Read))
+            .try_for_each(|right| self.check(right, Object::Table(table)))
     }
 
     /// Refuses to drop an object unless the role owns it or its schema.
@@ -255,6 +268,7 @@ impl Rights {
             Object::Schema(DEFAULT_CHUNK_SCHEMA) => return None,
             Object::Schema(name) => AclObject::Schema(catalog.database_id(), name.to_owned()),
             Object::Database(name) => AclObject::Database(catalog.database_named(name)?.id),
+            Object::Routine(routine) => AclObject::Routine(routine.id),
             other => AclObject::Relation(other.relation()?.id()),
         })
     }

@@ -51,6 +51,7 @@ use crate::{
     distributed::{Binding, PLAN_VERSION, ScanTotals, bind, plan_lines, rpc_error},
     metrics,
     planner::context::{fragment_context, runtime_env},
+    statistics::temp_files::TempFiles,
     worker_pool::WorkerPool,
 };
 
@@ -72,6 +73,7 @@ struct FragmentRunner {
     node: Arc<DataNode>,
     channels: Channels,
     context: Arc<TaskContext>,
+    closed: Arc<ClosedFiles>,
     preparer: FragmentPreparer,
 }
 
@@ -79,6 +81,13 @@ impl fmt::Debug for FragmentService {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("FragmentService").finish_non_exhaustive()
     }
+}
+
+/// The temporary files that no fragment has reported yet.
+#[derive(Debug, Default)]
+struct ClosedFiles {
+    files: AtomicU64,
+    bytes: AtomicU64,
 }
 
 impl FragmentService {
@@ -89,9 +98,16 @@ impl FragmentService {
         memory_bytes: usize,
     ) -> Result<Self, Error> {
         let pool = WorkerPool::shared("fragment").map_err(DataFusionError::IoError)?;
-        let context = fragment_context(runtime_env(memory_bytes, Some(node.store().dir()))?);
+        let closed = Arc::new(ClosedFiles::default());
+        let counted = Arc::clone(&closed);
+        let files = TempFiles::new(runtime_env(memory_bytes, Some(node.store().dir()))?, None)
+            .counted_by(move |bytes| {
+                counted.bytes.fetch_add(bytes, Ordering::Relaxed);
+                counted.files.fetch_add(1, Ordering::Relaxed);
+            });
+        let context = fragment_context(files.to_runtime());
         let preparer = FragmentPreparer::new(Arc::clone(&context));
-        let runner = Arc::new(FragmentRunner { node, channels, context, preparer });
+        let runner = Arc::new(FragmentRunner { node, channels, context, preparer, closed });
         Ok(Self { runner, pool: Arc::new(pool) })
     }
 
@@ -157,6 +173,10 @@ impl FragmentRunner {
             blocks_skipped: scanned.blocks_skipped,
             bytes_read: scanned.bytes_read,
             bytes_skipped: scanned.bytes_skipped,
+            extents_read: scanned.extents_read,
+            extents_cached: scanned.extents_cached,
+            temp_files: self.closed.files.swap(0, Ordering::Relaxed),
+            temp_bytes: self.closed.bytes.swap(0, Ordering::Relaxed),
             plan: if request.reports_plan { plan_lines(plan.as_ref()) } else { String::new() },
         })
     }

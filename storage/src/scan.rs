@@ -121,6 +121,10 @@ pub struct ScanStats {
     pub blocks_skipped: u64,
     /// Encoded bytes read.
     pub bytes_read: u64,
+    /// Extents that were read from the file.
+    pub extents_read: u64,
+    /// Extents that were found in the cache.
+    pub extents_cached: u64,
     /// Encoded bytes of requested columns that were never decoded, because their segment or block was excluded or had
     /// no matching row.
     pub bytes_skipped: u64,

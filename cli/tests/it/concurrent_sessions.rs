@@ -1,10 +1,12 @@
 //! Sessions that meet another session, a cancel, a paused reader or a paused node.
 
+mod domains_and_grants;
 mod failing_nodes;
 mod lock_waits;
 mod migrations;
 mod moving_chunks;
 mod row_locks;
+mod running_routines;
 mod statistics_views;
 mod type_changes;
 mod waiting_writers;

@@ -8,7 +8,10 @@ use std::{fmt, str::FromStr};
 use arrow::datatypes::{DataType, Field, IntervalUnit, TimeUnit};
 use serde::{Deserialize, Serialize};
 
-use super::{ColumnType, EnumOid, NUMERIC_DEFAULT, SummaryType, UTC};
+use super::{
+    ColumnType, EnumOid, NUMERIC_DEFAULT, SummaryType, UTC,
+    interval_modifier::{interval_fields, parse_fields},
+};
 use crate::version::ClusterVersion;
 
 const BOOL: u32 = 16;
@@ -111,6 +114,7 @@ impl CatalogType {
             BPCHAR | VARCHAR => made.modifier > MODIFIER_HEADER,
             TIME | TIMETZ | TIMESTAMP | TIMESTAMPTZ => made.modifier <= TIME_PRECISION_MAX,
             NUMERIC => made.modifier >= MODIFIER_HEADER,
+            INTERVAL => parse_fields(&interval_fields(made.modifier)) == Some(made.modifier),
             _ => false,
         };
         let has_variant = !is_array && variant(oid, made.modifier).is_some();
@@ -214,6 +218,7 @@ impl ColumnType {
         match SummaryType::of_oid(element) {
             Some(_) => ClusterVersion::TIMESCALE_API,
             None if self.enum_oid().is_some() => ClusterVersion::DATABASES,
+            None if element == INTERVAL && catalog_type.modifier >= 0 => ClusterVersion::ROUTINES,
             None => ClusterVersion::UNVERSIONED,
         }
     }
@@ -225,6 +230,7 @@ impl fmt::Display for CatalogType {
         let modifier = match element {
             _ if name == ENUM => element.to_string(),
             _ if self.modifier < 0 => String::new(),
+            INTERVAL => interval_fields(self.modifier),
             BPCHAR | VARCHAR => format!("({})", self.modifier - MODIFIER_HEADER),
             NUMERIC => match self.precision_and_scale() {
                 Some((precision, scale)) => format!("({precision},{scale})"),
@@ -326,7 +332,9 @@ fn parse(text: &str) -> Option<CatalogType> {
         let parts = EnumOid { is_array, ..EnumOid::of_oid(oid.parse().ok()?)? };
         return CatalogType::new(parts.to_oid()?, -1);
     }
+    let fields = name.strip_prefix("interval").filter(|fields| !fields.is_empty());
     let (name, arguments) = match name.split_once('(') {
+        _ if fields.is_some() => ("interval".to_owned(), fields),
         Some((name, rest)) => {
             let (arguments, zone) = rest.split_once(')')?;
             (format!("{name}{zone}"), Some(arguments))
@@ -338,6 +346,7 @@ fn parse(text: &str) -> Option<CatalogType> {
     let (oid, array, _) = TYPES.iter().find(|(_, _, known)| *known == name)?;
     let modifier = match (*oid, arguments) {
         (_, None) => -1,
+        (INTERVAL, Some(fields)) => parse_fields(fields)?,
         (NUMERIC, Some(arguments)) => {
             let (precision, scale) = arguments.split_once(',')?;
             let (precision, scale): (i32, i32) = (precision.parse().ok()?, scale.parse().ok()?);
@@ -385,6 +394,9 @@ mod tests {
             (1115, -1, "timestamp without time zone[]"),
             (1083, -1, "time without time zone"),
             (1186, -1, "interval"),
+            (1186, 0x7fff_0003, "interval(3)"),
+            (1187, 0x0006_ffff, "interval year to month[]"),
+            (1186, 0x1c08_0000, "interval day to second(0)"),
             (1009, -1, "text[]"),
             (2_010_000_003, -1, "enum#2010000002[]"),
             (18, -1, "\"char\""),
@@ -403,7 +415,7 @@ mod tests {
         {
             assert_eq!(CatalogType::new(oid, modifier), None, "{oid} {modifier}");
         }
-        for name in ["", "integer", "character", "point", "interval(3)", "text(3)[]", "numeric(x)"]
+        for name in ["", "integer", "character", "point", "interval(7)", "text(3)[]", "numeric(x)"]
         {
             assert!(name.parse::<CatalogType>().is_err(), "{name}");
         }

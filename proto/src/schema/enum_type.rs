@@ -14,6 +14,8 @@ const OIDS: Range<u32> = 2_010_000_000..2_100_000_000;
 const FIRST_KEY: &str = "50000";
 
 /// The parts of the OID of an enum type or of its array type. An OID tells its kind, so that data nodes need no catalog.
+///
+/// Domains have such OIDs, too. No value has the type of one, so data nodes never see these.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EnumOid {
     /// Id of the type. Types share their ids with relations.

@@ -84,10 +84,10 @@ impl Column {
 }
 
 impl TableSchema {
-    /// Returns true if writing a row requires the evaluation of a check or a generated column.
+    /// Returns true if writing a row requires the evaluation of a check, a domain or a generated column.
     #[must_use]
     pub fn has_row_expressions(&self) -> bool {
-        self.row_expressions().next().is_some()
+        self.row_expressions().next().is_some() || self.columns.iter().any(Column::has_domain_rules)
     }
 
     /// Returns the column with this name in chunk stores.

@@ -1,9 +1,14 @@
 //! The facts by which the cluster decides whether a certificate was revoked.
 
-use std::time::UNIX_EPOCH;
+use std::{sync::Arc, time::UNIX_EPOCH};
 
 use ring::digest::{SHA256, digest};
 use rustls::pki_types::CertificateDer;
+use serde::{Deserialize, Serialize};
+use x509_parser::{
+    objects::{oid_registry, oid2abbrev},
+    x509::X509Name,
+};
 
 use super::{
     Holder, TlsError,
@@ -28,6 +33,20 @@ pub struct ClientCertificate {
     pub issued_ms: u64,
     /// Access node in whose directory this certificate of an operator lies. The removal of the node revokes it.
     pub home: Option<AccessId>,
+    /// Its names, for people.
+    pub names: Arc<CertificateNames>,
+}
+
+/// The names of a certificate as OpenSSL writes them, such as `/O=Example/CN=ann`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct CertificateNames {
+    /// Distinguished name of the holder.
+    pub subject: String,
+    /// Distinguished name of the authority.
+    pub issuer: String,
+    /// Serial number in decimal digits.
+    pub serial: String,
 }
 
 impl ClientCertificate {
@@ -57,6 +76,11 @@ impl ClientCertificate {
             issued_ms: number(ISSUED_URN)?.unwrap_or(issued.as_secs() * 1000),
             home: number(HOME_URN)?.map(AccessId),
             holder: details.holder,
+            names: Arc::new(CertificateNames {
+                subject: distinguished_name(parsed.subject()),
+                issuer: distinguished_name(parsed.issuer()),
+                serial: parsed.serial.to_string(),
+            }),
         })
     }
 
@@ -66,6 +90,16 @@ impl ClientCertificate {
     pub const fn is_cut_off_at(&self, cutoff_ms: u64) -> bool {
         self.home.is_none() && self.issued_ms < cutoff_ms
     }
+}
+
+fn distinguished_name(name: &X509Name<'_>) -> String {
+    let parts = name.iter_attributes().map(|part| {
+        let oid = part.attr_type();
+        let key =
+            oid2abbrev(oid, oid_registry()).map_or_else(|_| oid.to_id_string(), str::to_owned);
+        format!("/{key}={}", String::from_utf8_lossy(part.as_slice()).escape_debug())
+    });
+    parts.collect()
 }
 
 #[cfg(test)]

@@ -95,7 +95,13 @@ impl Caller {
     #[cfg(test)]
     pub(super) fn with(certificate: Option<Result<Holder, Arc<str>>>) -> Self {
         let key = crate::ids::CertificateId([0; 16]);
-        let of_holder = |holder| ClientCertificate { holder, key, issued_ms: 0, home: None };
+        let of_holder = |holder| ClientCertificate {
+            holder,
+            key,
+            issued_ms: 0,
+            home: None,
+            names: Arc::default(),
+        };
         let certificate = certificate.map(|holder| holder.map(of_holder));
         Self {
             address: None,

@@ -36,10 +36,12 @@ pub struct Error {
 /// Names by which an application tells which constraint is violated, without parsing the message.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ErrorObject {
-    /// Schema of the table.
+    /// Schema of the table or the domain.
     pub schema: Option<String>,
-    /// Table.
+    /// Table; empty for a domain.
     pub table: String,
+    /// Domain.
+    pub domain: Option<String>,
     /// Column that allows no NULL.
     pub column: Option<String>,
     /// Key or check.

@@ -2,9 +2,9 @@
 
 use std::fmt;
 
-use hypertide_meta::catalog::{Privilege, Relation, Table};
+use hypertide_meta::catalog::{Privilege, Relation, Routine, Table};
 use hypertide_proto::acl::AclMode;
-use hypertide_sql::binder::statement::{Action, BoundChange, MergeKind};
+use hypertide_sql::binder::statement::{Action, Arbiter, BoundChange, Insertion, MergeKind};
 
 use super::denied;
 use crate::Error;
@@ -21,10 +21,12 @@ pub(crate) enum Right {
     Delete,
     Truncate,
     References,
+    Trigger,
     Usage,
     Create,
     Temporary,
     Connect,
+    Execute,
     /// Alters or drops the object.
     Own,
     /// Reads sizes and numbers of rows.
@@ -45,10 +47,12 @@ impl Right {
             Self::Delete => AclMode::DELETE,
             Self::Truncate => AclMode::TRUNCATE,
             Self::References => AclMode::REFERENCES,
+            Self::Trigger => AclMode::TRIGGER,
             Self::Usage => AclMode::USAGE,
             Self::Create => AclMode::CREATE,
             Self::Temporary => AclMode::TEMPORARY,
             Self::Connect => AclMode::CONNECT,
+            Self::Execute => AclMode::EXECUTE,
             Self::Any | Self::Own | Self::Monitor | Self::Define => AclMode::NONE,
         }
     }
@@ -56,7 +60,11 @@ impl Right {
 
 /// The rights that an INSERT, UPDATE, DELETE or MERGE needs on its table.
 #[derive(Debug)]
-pub(crate) struct ChangeRights(Vec<Right>);
+pub(crate) struct ChangeRights {
+    rights: Vec<Right>,
+    /// True if ON CONFLICT names a key, whose columns it then reads.
+    pub(super) names_key: bool,
+}
 
 impl ChangeRights {
     pub(crate) fn of(change: &BoundChange) -> Self {
@@ -81,11 +89,12 @@ impl ChangeRights {
         if change.reads_rows || rights.is_empty() {
             rights.push(Right::Read);
         }
-        Self(rights)
+        let names_key = matches!(&change.action, Action::Insert(Insertion { conflict: Some(conflict), .. }) if conflict.arbiter != Arbiter::Any);
+        Self { rights, names_key }
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = Right> {
-        self.0.iter().copied()
+        self.rights.iter().copied()
     }
 }
 
@@ -96,6 +105,8 @@ pub(crate) enum Object<'a> {
     Table(&'a Table),
     /// A table, a view or a sequence.
     Relation(Relation<'a>),
+    /// A user's function or procedure.
+    Routine(&'a Routine),
     /// A schema of the present database, by its name.
     Schema(&'a str),
     /// A database, by its name.
@@ -123,6 +134,7 @@ impl<'a> Object<'a> {
             Self::Relation(relation) => Some(relation),
             Self::Schema(_)
             | Self::Database(_)
+            | Self::Routine(_)
             | Self::Owned { .. }
             | Self::View(_)
             | Self::Function(_)
@@ -167,6 +179,7 @@ impl fmt::Display for Object<'_> {
         match self {
             Self::Table(table) => Relation::Table(table).fmt(f),
             Self::Relation(relation) => relation.fmt(f),
+            Self::Routine(routine) => routine.fmt(f),
             Self::Schema(name) => write!(f, "schema {name}"),
             Self::Database(name) => write!(f, "database {name}"),
             Self::Owned { kind, name, .. } => write!(f, "{kind} {name}"),

@@ -39,8 +39,8 @@ examples! {
     Statement::Prepare(_) => "PREPARE one AS SELECT * FROM t";
     Statement::Execute(..) => "EXECUTE reads";
     Statement::Deallocate(_) => "DEALLOCATE ALL";
-    Statement::Analyze => "ANALYZE t";
-    Statement::Vacuum => "VACUUM t";
+    Statement::Analyze(_) => "ANALYZE t";
+    Statement::Vacuum(_) => "VACUUM t";
     Statement::Unlisten => "UNLISTEN *";
     Statement::Cursor(_) => "CLOSE ALL", "DECLARE c CURSOR WITH HOLD FOR SELECT * FROM t";
     Statement::DiscardTemp => "DISCARD TEMP";
@@ -61,6 +61,8 @@ examples! {
     Statement::CopyFrom(_) => "COPY t FROM STDIN";
     Statement::CopyTo(_) => "COPY t TO STDOUT";
     Statement::Call(_) => "CALL run_job(1000)";
+    Statement::Do(_) => "DO 'BEGIN PERFORM run_job(1000); END'";
+    Statement::Routine(_) => "CREATE FUNCTION f() RETURNS int RETURN 1";
     Statement::Role(_) => "CREATE ROLE other";
     Statement::CreateTable(_) => "CREATE TABLE other (i int)";
     Statement::AlterTable(_) => "ALTER TABLE t ADD COLUMN j int";

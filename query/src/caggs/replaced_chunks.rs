@@ -92,7 +92,7 @@ async fn rewrite_store(
         format!("SELECT * FROM {name} WHERE {} IN ({})", quoted(&origin.name), ids.join(", "));
     let plan = plan_query::plan_query(frame, &one_statement(&query)?, &[]).await?;
     let rows = join_small_batches(plan.execute_for_insert(&frame.ctx).await?.err_into().boxed());
-    let file = SpoolFile::create(frame.engine.config.dir.as_deref()).await?;
+    let file = SpoolFile::create(&frame.engine.temp_files).await?;
     let mut rows = RowSpool::collect(&file, rows).await?.into_stream();
 
     let test = Test::In(replaced.iter().map(|id| Value::Int(id.0.into())).collect());

@@ -50,6 +50,10 @@ fn sum(one: FragmentMetrics, other: FragmentMetrics) -> FragmentMetrics {
         chunks_skipped: one.chunks_skipped + other.chunks_skipped,
         blocks: one.blocks + other.blocks,
         bytes_skipped: one.bytes_skipped + other.bytes_skipped,
+        extents_read: one.extents_read + other.extents_read,
+        extents_cached: one.extents_cached + other.extents_cached,
+        temp_files: one.temp_files + other.temp_files,
+        temp_bytes: one.temp_bytes + other.temp_bytes,
     }
 }
 
@@ -84,8 +88,12 @@ pub(super) async fn send(
             if let Some((metrics, table)) = message.metrics.as_ref().zip(table) {
                 statistics.count_in_table(database, table, |table| {
                     table.rows_read += metrics.rows;
-                    table.blocks_read += metrics.blocks.saturating_sub(metrics.blocks_skipped);
+                    table.blocks_read += metrics.extents_read;
+                    table.blocks_cached += metrics.extents_cached;
                 });
+                if metrics.temp_files > 0 {
+                    statistics.count_temp_files(database, metrics.temp_files, metrics.temp_bytes);
+                }
             }
             report.node = message.metrics.or(report.node.take());
             place.put(report.clone());
@@ -149,7 +157,7 @@ fn request(
         access_rpc: statement.catalog.rpc(),
         deadline_ms: u32::try_from(left.as_millis()).unwrap_or(u32::MAX),
         trace: statement.trace.clone(),
-        reports_plan: statement.reports_plans,
+        reports_plan: statement.recorder.is_some(),
         uses_bloom_filters: statement.shortcuts.bloom_filters,
         uses_filter_cache: statement.shortcuts.filter_cache,
     })

@@ -54,7 +54,7 @@ use super::{
 };
 use crate::{
     OwnRows, Snapshot,
-    distributed::{PlanAttempt, StatementContext},
+    distributed::{PlanAttempt, PlanRecorder, StatementContext},
     statistics::NodeStatistics,
     worker_pool::cores,
 };
@@ -102,6 +102,11 @@ impl PlannerSetup {
             extension_types: Arc::new(MemoryExtensionTypeRegistry::default()),
             table_options: TableOptions::default(),
         })
+    }
+
+    /// Returns the setup with the same caches for another environment.
+    pub(crate) fn with_runtime(&self, runtime: Arc<RuntimeEnv>) -> Arc<Self> {
+        Arc::new(Self { runtime, ..self.clone() })
     }
 }
 
@@ -253,9 +258,12 @@ impl QueryContext {
         Ok(capture.plan())
     }
 
-    /// Returns the context in which data nodes also report their plans with the metrics of each operator.
-    pub(crate) fn with_plan_reports(&self) -> Self {
-        Self::new(&self.setup, StatementContext { reports_plans: true, ..self.statement().clone() })
+    /// Returns the context in which plans are recorded, and data nodes report theirs with the metrics of each operator.
+    pub(crate) fn with_recorder(&self, recorder: Arc<PlanRecorder>) -> Self {
+        Self::new(
+            &self.setup,
+            StatementContext { recorder: Some(recorder), ..self.statement().clone() },
+        )
     }
 }
 

@@ -37,7 +37,12 @@ impl Engine {
         let images = Arc::clone(&self.scoped_images);
         let scoped = Arc::new(ScopedCatalog { images, database, temporary: OnceLock::new() });
         let catalog = Arc::<ScopedCatalog>::clone(&scoped);
-        Arc::new(Self { catalog, scoped: Some(scoped), staged: None, ..self.clone() })
+        let rest = if database == self.scope().database {
+            self.clone()
+        } else {
+            self.counting_files_for(database)
+        };
+        Arc::new(Self { catalog, scoped: Some(scoped), staged: None, ..rest })
     }
 
     /// Updates the local catalog before a login, since another access node may just have created the database.

@@ -231,7 +231,7 @@ pub(crate) fn new_header(frame: &Frame, name: &ObjectName) -> Result<RelationHea
 
 /// Parses the default of a column. Its parts have no positions, since errors would refer to the text of the statement.
 pub(crate) fn default_of(column: &Column) -> Result<Option<Expr>, Error> {
-    let Some(default) = &column.default else { return Ok(None) };
+    let Some(default) = column.effective_default() else { return Ok(None) };
     let mut default = parse_expression(default)?;
     let _ = walk_expressions_mut(&mut default, |expr| {
         match expr {

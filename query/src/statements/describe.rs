@@ -16,6 +16,7 @@ use super::{change, prepared, query, run};
 use crate::{
     Error, Session,
     admin::call::{self, TakenCalls},
+    admin::registry::is_administrative,
     session::{Frame, plan_query},
 };
 
@@ -34,6 +35,9 @@ pub(crate) async fn describe(
     hints: &[Option<PgType>],
 ) -> Result<Description, Error> {
     let (parameters, columns) = match statement {
+        Statement::Call(function) if !is_administrative(&function.name) => {
+            Box::pin(query::user_call::describe(session, function, hints)).await?
+        }
         Statement::Call(function) => (procedure_parameters(function, hints)?, None),
         Statement::Query(tree) | Statement::Explain(tree) => {
             describe_tree(session, tree, sql, hints).await?
@@ -66,12 +70,14 @@ pub(crate) async fn describe(
         | Statement::RollbackTo(_)
         | Statement::Prepare(_)
         | Statement::Deallocate(_)
-        | Statement::Analyze
-        | Statement::Vacuum
+        | Statement::Analyze(_)
+        | Statement::Vacuum(_)
         | Statement::Unlisten
         | Statement::CopyFrom(_)
         | Statement::CopyTo(_)
         | Statement::Role(_)
+        | Statement::Do(_)
+        | Statement::Routine(_)
         | Statement::Database(_)
         | Statement::DiscardTemp
         | Statement::Object(_)

@@ -12,26 +12,24 @@ use arrow::{
     },
     compute::take,
 };
-use datafusion::{
-    common::ScalarValue,
-    execution::memory_pool::{MemoryConsumer, MemoryReservation},
-};
-use futures::TryStreamExt as _;
+use datafusion::common::ScalarValue;
+use futures::{StreamExt as _, TryStreamExt as _};
 use hypertide_meta::catalog::Table;
-use hypertide_proto::schema::Column;
+use hypertide_proto::{schema::Column, trigger::TriggerEvent};
 use hypertide_sql::{
     binder::statement::{Arbiter, Conflict, Insertion},
     parser::parse_expression,
     pg_types::{datetime_parse::DateOrder, pg_type::PgType},
 };
-use hypertide_storage::batch::bytes_of;
 use sqlparser::ast::{Expr, SetExpr, Statement as Ast, Values};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::{
-    change::{ChangedRows, RETURNED_ROWS_MAX, TableChange, too_many_returned},
+    change::{ChangedRows, TableChange},
     row_rules,
+    triggers::{RowVersions, TriggerFiring},
     unique_keys::{Keyed, Policy, Update, WrittenKeys},
+    update_delete::matched_rows::{MatchedStream, measure_rows},
     values_list::{Cell, Inputs, build, cell},
 };
 use crate::{
@@ -39,13 +37,14 @@ use crate::{
     session::{
         Frame,
         compiled::CompiledInsert,
+        kept_rows::KeptRows,
         plan_query,
-        resolve_table::{called_sequence, default_of, volatile_function},
+        resolve_table::{called_sequence, default_of},
         sequences,
     },
     system_catalog::indexes::constraint_name,
     system_catalog::row_expression::replace_literals,
-    write::{batches::Batches, writer::Writer},
+    write::{spool::join_small_batches, writer::Writer},
 };
 
 /// Writes the rows of one INSERT and counts them.
@@ -56,9 +55,7 @@ pub(super) struct InsertSink<'a> {
     table: &'a Arc<Table>,
     keyed: Option<Keyed<'a>>,
     /// Rows kept for RETURNING.
-    kept: Option<Vec<RecordBatch>>,
-    /// Accounts for the kept rows.
-    memory: MemoryReservation,
+    kept: Option<KeptRows>,
     rows: usize,
 }
 
@@ -74,35 +71,68 @@ impl<'a> InsertSink<'a> {
         let pool = frame.ctx.task().memory_pool();
         let keyed = policy.map(|policy| {
             let written = WrittenKeys::new(pool);
-            Keyed { frame, table, policy, values, written }
+            Keyed { frame, table, policy, values, written, bulk: None }
         });
-        let kept = returning.then(Vec::new);
-        let memory = MemoryConsumer::new("the result of an INSERT").register(pool);
-        Self { frame, writer, deadline: *deadline, table, keyed, kept, memory, rows: 0 }
+        let kept = returning.then(KeptRows::default);
+        Self { frame, writer, deadline: *deadline, table, keyed, kept, rows: 0 }
     }
 
     pub(super) fn finish(self) -> ChangedRows {
         ChangedRows { count: self.rows as u64, rows: self.kept.unwrap_or_default() }
     }
 
-    /// Applies the rules of the table to rows with all its columns, and writes them.
-    pub(super) async fn put(&mut self, rows: RecordBatch) -> Result<(), Error> {
+    /// Applies the triggers and the rules of the table to rows with all its columns, and writes them.
+    pub(super) async fn put(
+        &mut self,
+        rows: RecordBatch,
+        firing: Option<&mut TriggerFiring<'_>>,
+    ) -> Result<(), Error> {
+        match firing {
+            None => self.write(rows, None).await,
+            Some(firing) => Box::pin(self.put_in_steps(rows, firing)).await,
+        }
+    }
+
+    async fn put_in_steps(
+        &mut self,
+        rows: RecordBatch,
+        firing: &mut TriggerFiring<'_>,
+    ) -> Result<(), Error> {
+        // Both triggers of an upsert fire for one row before they do for the next.
+        let alternates =
+            firing.calls_before(TriggerEvent::Insert) && firing.calls_before(TriggerEvent::Update);
+        let step = if alternates { 1 } else { firing.step_rows() };
+        for start in (0..rows.num_rows()).step_by(step) {
+            let mut some =
+                RowVersions::inserted(rows.slice(start, step.min(rows.num_rows() - start)))?;
+            firing.before_rows(self.writer, &mut some).await?;
+            if some.count() > 0 {
+                self.write(some.new, Some(firing)).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn write(
+        &mut self,
+        rows: RecordBatch,
+        firing: Option<&mut TriggerFiring<'_>>,
+    ) -> Result<(), Error> {
         let rows = row_rules::enforce(self.frame, self.table, rows).await?;
         let rows = match &mut self.keyed {
-            Some(keyed) => Box::pin(keyed.put(self.writer, rows, self.deadline)).await?,
+            Some(keyed) => Box::pin(keyed.put(self.writer, rows, self.deadline, firing)).await?,
             None => {
                 self.writer.note_inserted(self.table, &rows)?;
                 self.writer.write(self.table, rows.clone(), self.deadline).await?;
+                if let Some(firing) = firing {
+                    Box::pin(firing.note_rows(&RowVersions::inserted(rows.clone())?)).await?;
+                }
                 rows
             }
         };
         self.rows += rows.num_rows();
         if let Some(kept) = &mut self.kept {
-            self.memory.try_grow(bytes_of(&rows))?;
-            kept.push(rows);
-            if self.rows > RETURNED_ROWS_MAX {
-                return Err(too_many_returned());
-            }
+            kept.push(&self.frame.engine, rows).await?;
         }
         Ok(())
     }
@@ -115,6 +145,7 @@ pub(crate) async fn insert(
     writer: &mut Writer,
     insertion: &Insertion,
     (literals, returning): (Option<&Values>, bool),
+    mut firing: Option<TriggerFiring<'_>>,
 ) -> Result<ChangedRows, Error> {
     let TableChange { frame, table, .. } = change;
     let policy = policy_of(table, insertion.conflict.as_ref())?;
@@ -122,25 +153,39 @@ pub(crate) async fn insert(
     match &insertion.rows {
         None => {
             let list = literals.ok_or_else(|| Error::unsupported("VALUES in this place"))?;
-            sink.put(literal_rows(change, &insertion.columns, list).await?).await?;
+            sink.put(literal_rows(change, &insertion.columns, list).await?, firing.as_mut())
+                .await?;
         }
         Some(query) => {
             let plan = change.plan(query.clone()).await?;
-            let mut stream = plan.execute_for_insert(&frame.ctx).await?;
+            let stream = plan.execute_for_insert(&frame.ctx).await?;
+            let mut stream = join_small_batches(stream.map_err(Error::from).boxed());
+            if let Some(firing) = &firing {
+                stream = Box::pin(firing.read_ahead(stream)).await?;
+            }
+            // A bulk change would overwrite the rows of earlier parts of the statement, which it does not see.
+            if let Some(keyed) = &mut sink.keyed
+                && matches!(keyed.policy, Policy::Update(_))
+                && !change.is_changed_already
+                && !firing.as_ref().is_some_and(TriggerFiring::uses_table)
+            {
+                let MatchedStream { rows, is_bulk } = measure_rows(frame, stream).await?;
+                stream = rows;
+                if is_bulk {
+                    Box::pin(keyed.use_spool(change)).await?;
+                }
+            }
             let whole = |rows: &RecordBatch| {
                 let arrays = rows.columns().iter().zip(&table.columns.columns);
                 let arrays = arrays
                     .map(|(values, column)| plan_query::in_column_type(values, column, frame.zone));
                 rows_of(table, rows.num_rows(), arrays.collect::<Result<_, _>>()?)
             };
-            let mut batches = Batches::new(stream.schema());
-            while let Some(batch) = stream.try_next().await? {
-                if let Some(rows) = batches.add(batch)? {
-                    sink.put(whole(&rows)?).await?;
-                }
+            while let Some(rows) = stream.try_next().await? {
+                sink.put(whole(&rows)?, firing.as_mut()).await?;
             }
-            if let Some(rows) = batches.finish()? {
-                sink.put(whole(&rows)?).await?;
+            if let Some(keyed) = sink.keyed.as_mut().filter(|keyed| keyed.bulk.is_some()) {
+                Box::pin(keyed.write_spooled(sink.writer)).await?;
             }
         }
     }
@@ -282,7 +327,7 @@ async fn literal_column(
 async fn unambiguous_default(frame: &Frame, column: &Column) -> Result<Option<Expr>, Error> {
     let is_at_risk =
         |text: &&String| text.contains('\'') && frame.text_style().date_order != DateOrder::Mdy;
-    let Some(mut text) = column.default.as_ref().filter(is_at_risk).cloned() else {
+    let Some(mut text) = column.effective_default().filter(is_at_risk).cloned() else {
         return default_of(column);
     };
     let literals =
@@ -322,7 +367,7 @@ pub(crate) async fn fill(frame: &Frame, column: &Column, rows: usize) -> Result<
             Arc::new(Int64Array::from(sequences::next_values(frame, sequence, rows).await?));
         return plan_query::in_column_type(&values, column, frame.zone);
     }
-    let count = if volatile_function(&default).is_some() { rows } else { 1 };
+    let count = if frame.volatile_function(&default).is_some() { rows } else { 1 };
     let expressions = vec![default; count];
     let values =
         plan_query::evaluate_for(&frame.for_stored_text(), column, &expressions, &[]).await?;

@@ -7,12 +7,13 @@ use hypertide_sql::{
     parser::{ParsedSize, PrepareStatement, Statement, fold, table_name},
     pg_types::{pg_type::PgType, type_names::named_type},
 };
-use sqlparser::ast::{DataType as SqlType, Expr, ObjectName};
+use sqlparser::ast::{DataType as SqlType, Expr, ObjectName, Value};
 
 use super::{describe, run};
 use crate::{
     Error, Prepared, Reply, Session,
     session::{plan_query, statement_cache::mentions_password},
+    system_catalog::user_types::domains::base_type,
 };
 
 /// Greatest length of a chain of prepared EXECUTE statements. By the protocol, a client can also prepare a cycle.
@@ -34,7 +35,8 @@ pub(crate) async fn prepare(
         });
         Ok(Some(pg_type).filter(|pg_type| *pg_type != PgType::UNKNOWN))
     };
-    let hints = types.iter().map(declared).collect::<Result<Vec<_>, Error>>()?;
+    let mut hints = types.iter().map(declared).collect::<Result<Vec<_>, Error>>()?;
+    let parameter_domains = take_domains(session, &mut hints).await?;
     let memory = Arc::new(session.engine.reserve_for_parsing(ParsedSize::of(text).tree)?);
     let statement = Arc::clone(statement);
     let described = Box::pin(describe::describe(session, &statement, text, &hints)).await;
@@ -45,12 +47,56 @@ pub(crate) async fn prepare(
         return Err(Error::of("42P05", message));
     }
     let sql = Arc::clone(text);
-    let mut prepared =
-        Prepared { sql, parameters, columns, statement, listed: None, _memory: memory };
+    let mut prepared = Prepared {
+        sql,
+        parameters,
+        columns,
+        statement,
+        listed: None,
+        parameter_domains,
+        plans: None,
+        _memory: memory,
+    };
     if !mentions_password(text) {
         prepared.listed = session.list_described(&prepared, true);
     }
     session.named.insert(name, prepared, true);
+    Ok(())
+}
+
+/// Replaces the domains among the declared types of parameters by their base types, and returns them with their positions.
+pub(super) async fn take_domains(
+    session: &mut Session,
+    hints: &mut [Option<PgType>],
+) -> Result<Vec<(usize, PgType)>, Error> {
+    let mut domains = Vec::new();
+    if hints.iter().flatten().all(|declared| declared.enum_id().is_none()) {
+        return Ok(domains);
+    }
+    // Another access node may just have created the type.
+    let image = session.engine.catalog.barrier(session.commit_deadline()).await?;
+    for (at, hint) in hints.iter_mut().enumerate() {
+        if let Some(declared) = hint.filter(|own| base_type(&image.catalog, *own) != *own) {
+            domains.push((at, declared));
+            *hint = Some(PgType::of(base_type(&image.catalog, declared).oid));
+        }
+    }
+    Ok(domains)
+}
+
+/// Converts the values of the running statement's parameters to their domains.
+pub(super) async fn apply_domains(
+    session: &mut Session,
+    prepared: &Prepared,
+    values: &mut [ScalarValue],
+) -> Result<(), Error> {
+    let frame = session.frame().await?;
+    for (at, domain) in &prepared.parameter_domains {
+        let parameter = [Expr::value(Value::Placeholder(format!("${}", at + 1)))];
+        let fitted = plan_query::evaluate_arguments(&frame, &parameter, &[*domain], values).await?;
+        let place = values.get_mut(*at).expect("the evaluation has read the parameter");
+        *place = fitted.into_iter().next().expect("each argument has a value");
+    }
     Ok(())
 }
 

@@ -1,4 +1,4 @@
-//! Computes the generated columns of new rows, and tests them against CHECK constraints.
+//! Computes the generated columns of new rows, and tests them against domains and CHECK constraints.
 //!
 //! Every statement passes its new rows through [`enforce`] before it compares their keys or returns them.
 
@@ -36,6 +36,17 @@ pub(crate) async fn enforce(
     table: &Table,
     rows: RecordBatch,
 ) -> Result<RecordBatch, Error> {
+    enforce_changed(frame, table, &[], rows).await
+}
+
+/// Like [`enforce`], for the new versions of rows with the columns `old`. As in PostgreSQL, a domain does not check a column that
+/// stays as it is.
+pub(crate) async fn enforce_changed(
+    frame: &Frame,
+    table: &Table,
+    old: &[ArrayRef],
+    rows: RecordBatch,
+) -> Result<RecordBatch, Error> {
     if !table.columns.has_row_expressions() || rows.num_rows() == 0 {
         return Ok(rows);
     }
@@ -48,6 +59,9 @@ pub(crate) async fn enforce(
         let mut ruled =
             RuledRows { table, rows, labels, style: frame.text_style(), rights: &frame.rights };
         for kind in RuleKind::all_of(table) {
+            if matches!(kind, RuleKind::Domain(at) if old.get(at) == Some(ruled.rows.column(at))) {
+                continue;
+            }
             ruled.check_before(kind)?;
             let results = match kind.compile(frame, table).await {
                 Some(query) => query.run(&ruled.rows, &frame.execution(&[])).await?,
@@ -113,7 +127,7 @@ impl RuledRows<'_> {
     /// Refuses a NULL that is not allowed before the checks run, as PostgreSQL does.
     fn check_before(&self, kind: RuleKind) -> Result<(), Error> {
         match kind {
-            RuleKind::Generated => Ok(()),
+            RuleKind::Generated | RuleKind::Domain(_) => Ok(()),
             RuleKind::Check => check_rows(self.table, &self.rows),
         }
     }
@@ -121,10 +135,12 @@ impl RuledRows<'_> {
     /// Takes the values of each rule of a kind, in the order of the rows.
     fn apply(&mut self, kind: RuleKind, results: &[RecordBatch]) -> Result<(), Error> {
         let schema = results.first().expect("there is a result for each row").schema();
-        let results = concat_batches(&schema, results)?;
+        let joined = || concat_batches(&schema, results);
         match kind {
-            RuleKind::Generated => self.set_generated(results.columns()),
-            RuleKind::Check => self.check(results.columns()),
+            RuleKind::Generated => self.set_generated(joined()?.columns()),
+            // Its evaluation has refused the wrong values.
+            RuleKind::Domain(_) => Ok(()),
+            RuleKind::Check => self.check(joined()?.columns()),
         }
     }
 
@@ -183,7 +199,8 @@ async fn run_plan(
     rules: Vec<RowRule>,
     rows: &RecordBatch,
 ) -> Result<Vec<RecordBatch>, Error> {
-    let Returning { rows: input, query } = plan_query::bind_row_rules(frame, table, rules).await?;
+    let Returning { rows: input, query } =
+        plan_query::bind_row_rules(&frame.with_stored_names(), table, rules).await?;
     input.set_rows(std::slice::from_ref(rows))?;
     let results =
         plan_query::plan_bound(frame, query, &[]).await?.execute_for_insert(&frame.ctx).await?;

@@ -5,16 +5,18 @@
 //! of an INSERT, to the chunks in which they now belong. One commit record makes both visible. A [`bulk_change`] does the same
 //! for more rows than the memory holds.
 
-mod bulk_change;
+pub(super) mod bulk_change;
 pub(crate) mod group_commit;
 pub(crate) mod matched_rows;
 mod predicate_delete;
+pub(super) mod present_rows;
 mod replacement;
-mod row_hashes;
+pub(super) mod row_hashes;
 mod row_ids;
 #[cfg(test)]
 mod tests;
 pub(crate) mod tombstones;
+pub(super) mod triggered_rows;
 
 use std::sync::Arc;
 
@@ -54,10 +56,11 @@ pub(crate) async fn update(
     }
     while let Some(old) = matched.rows.try_next().await? {
         let new = new_versions(&change.table, &old, &rows.assigned, change.frame.zone)?;
-        let new = row_rules::enforce(change.frame, &change.table, new).await?;
+        let new =
+            row_rules::enforce_changed(change.frame, &change.table, old.columns(), new).await?;
         writer.note_updated(&change.table, &old, &new)?;
         let others = old.columns().split_at(all + rows.assigned.len()).1;
-        replacement.count_rows(&beside(&new, others)?, returning)?;
+        replacement.count_rows(&beside(&new, others)?, returning).await?;
         replacement.add_old(old).await?;
         replacement.add_new(new).await?;
     }
@@ -109,7 +112,7 @@ pub(crate) async fn delete(
     }
     while let Some(old) = matched.rows.try_next().await? {
         writer.note_deleted(&change.table, &old)?;
-        replacement.count_rows(&old, returning)?;
+        replacement.count_rows(&old, returning).await?;
         replacement.add_old(old).await?;
     }
     replacement.write(writer, false).await
@@ -146,7 +149,7 @@ pub(crate) async fn merge(
         replacement.use_spool(None).await?;
     }
     while let Some(batch) = &matched.rows.try_next().await? {
-        replacement.count_rows(batch, false)?;
+        replacement.count_rows(batch, false).await?;
         let clauses = batch.column(2 * all).as_primitive::<Int32Type>();
         let is = |wanted: &[MergeKind]| -> BooleanArray {
             let kind = |clause: i32| merged.actions.get(usize::try_from(clause).ok()?);
@@ -160,8 +163,9 @@ pub(crate) async fn merge(
         let values = table.columns.columns.iter().zip(added.columns().iter().skip(all));
         let values = values.map(|(column, value)| in_column_type(value, column, change.frame.zone));
         let values = values.collect::<Result<Vec<_>, _>>()?;
-        let added = RecordBatch::try_new(table.columns.to_arrow(), values)?;
-        let added = row_rules::enforce(change.frame, table, added).await?;
+        let new = RecordBatch::try_new(table.columns.to_arrow(), values)?;
+        let old = if is(&[MergeKind::Insert]).true_count() == 0 { added.columns() } else { &[] };
+        let added = row_rules::enforce_changed(change.frame, table, old, new).await?;
         if table.is_referenced() || !table.foreign_keys.is_empty() {
             let old = |kind| filter_record_batch(batch, &is(&[kind]));
             let are_added = is(&[MergeKind::Update, MergeKind::Insert]);

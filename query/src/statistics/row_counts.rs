@@ -29,6 +29,8 @@ struct RowCount {
     counted_at: Option<DateTime<Utc>>,
     counts: u64,
     paused_until: Option<Instant>,
+    /// Deleted rows that data nodes have removed from their files.
+    purged: u64,
 }
 
 /// A summary of a table's chunks that differs after each change of its rows.
@@ -41,6 +43,8 @@ struct WrittenState {
 /// The estimated size of a table.
 pub(crate) struct RowEstimate {
     pub(crate) rows: u64,
+    /// Deleted and replaced rows that data nodes still store.
+    pub(crate) dead_rows: u64,
     /// Rows that were written since the last count.
     pub(crate) uncounted_rows: u64,
     pub(crate) counted_at: Option<DateTime<Utc>>,
@@ -50,10 +54,17 @@ pub(crate) struct RowEstimate {
 
 impl RowCounts {
     pub(crate) fn estimate(&self, catalog: &Catalog, table: TableId) -> RowEstimate {
-        let RowCount { state, rows, counted_at, counts, .. } = self.last_count(table);
+        let RowCount { state, rows, counted_at, counts, purged, .. } = self.last_count(table);
         let written = WrittenState::of(catalog, table).rows;
         let uncounted_rows = written.saturating_sub(state.rows);
-        RowEstimate { rows: written.min(rows + uncounted_rows), uncounted_rows, counted_at, counts }
+        let rows = written.min(rows + uncounted_rows);
+        RowEstimate {
+            rows,
+            dead_rows: (written - rows).saturating_sub(purged),
+            uncounted_rows,
+            counted_at,
+            counts,
+        }
     }
 
     /// Returns the tables that are due for a count, those with the oldest count first. Visits all chunks of the database.
@@ -82,14 +93,16 @@ impl RowCounts {
                 rows,
                 counted_at: Some(Utc::now()),
                 counts: last.counts + 1,
+                // Chunks may have been dropped, so the data nodes are asked again.
+                purged: 0,
                 ..*last
             };
         }
     }
 
-    /// Makes all changed tables due for a count, for ANALYZE.
-    pub(crate) fn end_pauses(&self) {
-        self.lock().values_mut().for_each(|last| last.paused_until = None);
+    /// Records the number of deleted rows that data nodes have removed from the chunks of a table.
+    pub(crate) fn record_purged(&self, table: TableId, rows: u64) {
+        self.lock().entry(table).or_default().purged = rows;
     }
 
     fn last_count(&self, table: TableId) -> RowCount {

@@ -67,6 +67,6 @@ impl ChunkOidIndex {
     }
 }
 
-pub(super) const fn chunk_oid(chunk: &Chunk) -> i64 {
+pub(crate) const fn chunk_oid(chunk: &Chunk) -> i64 {
     FIRST_OID.saturating_add_unsigned(chunk.id.0)
 }

@@ -1,10 +1,17 @@
 //! The columns of relations, as `pg_catalog` and `information_schema` describe them.
 
-use hypertide_meta::catalog::{DEFAULT_SCHEMA, Relation, Table, ViewColumn};
+use arrow::datatypes::DataType;
+use datafusion::common::ScalarValue;
+use hypertide_meta::{
+    Image,
+    catalog::{DEFAULT_SCHEMA, Relation, Table, ViewColumn},
+};
 use hypertide_proto::schema::{Column, Generated};
-use hypertide_sql::pg_types::pg_type::PgType;
+use hypertide_sql::pg_types::{
+    catalog::enums::EnumDefinition, pg_type::PgType, stored_form::from_stored, time_zone::Zone,
+};
 
-use super::row_expression;
+use super::{row_expression, user_types::value_text};
 
 /// Names and types of the columns of every sequence.
 pub(crate) const SEQUENCE_COLUMNS: [(&str, PgType); 3] =
@@ -14,7 +21,10 @@ pub(crate) const SEQUENCE_COLUMNS: [(&str, PgType); 3] =
 #[derive(Debug)]
 pub(crate) struct ColumnDescription<'a> {
     pub(crate) name: &'a str,
+    /// Type of its values.
     pub(crate) pg_type: PgType,
+    /// Its declared type, if that is a domain or an array of one.
+    pub(crate) domain: Option<PgType>,
     pub(super) nullable: bool,
     /// Text of the default. An identity column shows none.
     pub(super) default: Option<String>,
@@ -30,6 +40,7 @@ impl<'a> ColumnDescription<'a> {
         Self {
             name,
             pg_type,
+            domain: None,
             nullable: true,
             default: None,
             generation_expression: None,
@@ -45,7 +56,7 @@ impl<'a> ColumnDescription<'a> {
                 PgType::of(column.type_oid).with_modifier(column.type_modifier),
             )
         };
-        match relation {
+        let mut all: Vec<Self> = match relation {
             Relation::Table(table) => {
                 table.columns.columns.iter().map(|column| Self::of_table(table, column)).collect()
             }
@@ -53,7 +64,16 @@ impl<'a> ColumnDescription<'a> {
             Relation::Sequence(_) => SEQUENCE_COLUMNS
                 .map(|(name, pg_type)| Self { nullable: false, ..Self::plain(name, pg_type) })
                 .into(),
-        }
+        };
+        all.iter_mut()
+            .zip(column_domains(relation))
+            .for_each(|(column, domain)| column.domain = domain);
+        all
+    }
+
+    /// Returns the type that its definition names.
+    pub(crate) fn declared_type(&self) -> PgType {
+        self.domain.unwrap_or(self.pg_type)
     }
 
     fn of_table(table: &Table, column: &'a Column) -> Self {
@@ -74,9 +94,45 @@ impl<'a> ColumnDescription<'a> {
     }
 }
 
+/// Returns the domain of each column of a table or a view.
+pub(crate) fn column_domains(relation: Relation<'_>) -> Vec<Option<PgType>> {
+    match relation {
+        Relation::Table(table) => table
+            .columns
+            .columns
+            .iter()
+            .map(|column| Some(PgType::of(column.domain.as_ref()?.oid)))
+            .collect(),
+        Relation::View(view) => {
+            view.query.columns.iter().map(|column| column.domain_oid.map(PgType::of)).collect()
+        }
+        Relation::Sequence(_) => Vec::new(),
+    }
+}
+
 /// Writes calls of `nextval` as PostgreSQL does, by which tools recognize a serial column.
-fn shown_default(default: &str) -> String {
+pub(super) fn shown_default(default: &str) -> String {
     default
         .replace(&format!("nextval('{DEFAULT_SCHEMA}."), "nextval('")
         .replace("'::REGCLASS)", "'::regclass)")
+}
+
+/// Returns the text of the value that a column has in the rows from before it was added; `None` for NULL.
+pub(super) fn older_value(image: &Image, column: &Column) -> Option<String> {
+    let text = column.older.as_ref()?;
+    let column_type = column.column_type;
+    let stored = match column_type.to_stored() {
+        DataType::Binary if !column_type.is_stored_as_is() => {
+            ScalarValue::Binary(Some(text.chars().map(|byte| byte as u8).collect()))
+        }
+        other => ScalarValue::from(text.as_str()).cast_to(&other).ok()?,
+    };
+    let value = from_stored(&stored.to_array().ok()?, &column_type.to_arrow()).ok()?;
+    let labels = column_type.enum_oid().and_then(|parts| image.catalog.user_type(parts.id));
+    let labels = labels.map(|own| EnumDefinition {
+        id: own.id,
+        name: own.header.name.clone(),
+        labels: own.labels().to_vec(),
+    });
+    value_text(&value, labels.as_ref(), Zone::UTC.into())
 }

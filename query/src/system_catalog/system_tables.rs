@@ -21,15 +21,16 @@ use super::{
     pg_catalog::{
         PG_CATALOG, data, database, descriptions, dump, extensions, indexes,
         oid::{PG_CLASS, PG_EXTENSION, PG_NAMESPACE, PG_PROC, PG_REWRITE},
-        roles, routines, sequences, settings, tables,
+        roles, routines, sequences, settings, tables, triggers,
     },
     row_source::{
         FromCluster, FromImage, FromSession, FromSnapshot, FromStatistics, FromSurvey, RowSource,
         SystemTableContext,
     },
     views::{
-        activity, caggs, cluster, columnstore, cursors, definitions, grants, information, jobs,
-        locks, statistics, timescale, timescale_catalog,
+        activity, caggs, cluster, columnstore, cursors, definitions, grants,
+        information::{self, user_routines},
+        jobs, locks, statistics, timescale, timescale_catalog,
     },
 };
 use crate::{
@@ -94,7 +95,7 @@ static DECLARED_TABLES: &[DeclaredTable] = &[
     table(PG_CATALOG, "pg_stat_activity", None, Any, &FromSurvey(activity::activity)),
     table(PG_CATALOG, "pg_tables", None, Any, &FromImage(tables::table_list)),
     table(PG_CATALOG, "pg_tablespace", Some(1213), Any, &FromImage(database::tablespaces)),
-    table(PG_CATALOG, "pg_trigger", None, Any, &FromSession(dump::restore_steps::triggers)),
+    table(PG_CATALOG, "pg_trigger", None, Any, &FromSession(triggers::triggers)),
     table(PG_CATALOG, "pg_type", Some(1247), Any, &FromImage(database::types)),
     table(PG_CATALOG, "pg_db_role_setting", None, Any, &FromImage(roles::settings)),
     table(PG_CATALOG, "pg_default_acl", None, Any, &FromImage(roles::access_lists::defaults)),
@@ -124,6 +125,7 @@ static DECLARED_TABLES: &[DeclaredTable] = &[
     table(PG_CATALOG, "pg_stat_ssl", None, Any, &FromSurvey(activity::encryption::tls)),
     table(PG_CATALOG, "pg_stat_user_indexes", None, Any, &FromImage(statistics::relations::indexes)),
     table(PG_CATALOG, "pg_stat_user_tables", None, Any, &FromStatistics(statistics::relations::tables)),
+    table(PG_CATALOG, "pg_stats", None, Any, &FromStatistics(statistics::columns::distributions)),
     table(PG_CATALOG, "pg_stat_wal", None, Any, &FromSession(statistics::server::log_writes)),
     table(PG_CATALOG, "pg_statio_all_indexes", None, Any, &FromImage(statistics::relations::index_blocks)),
     table(PG_CATALOG, "pg_statio_all_sequences", None, Any, &FromImage(statistics::relations::sequence_blocks)),
@@ -176,10 +178,23 @@ static DECLARED_TABLES: &[DeclaredTable] = &[
     table(INFORMATION, "column_column_usage", None, Any, &FromSession(information::usage::column_column_usage)),
     table(INFORMATION, "column_udt_usage", None, Any, &FromSession(information::usage::column_udt_usage)),
     table(INFORMATION, "constraint_table_usage", None, Any, &FromSession(information::usage::constraint_table_usage)),
+    table(INFORMATION, "column_domain_usage", None, Any, &FromSession(information::domains::column_domain_usage)),
+    table(INFORMATION, "domain_constraints", None, Any, &FromImage(information::domains::domain_constraints)),
+    table(INFORMATION, "domain_udt_usage", None, Any, &FromImage(information::domains::domain_udt_usage)),
+    table(INFORMATION, "domains", None, Any, &FromImage(information::domains::domains)),
     table(INFORMATION, "element_types", None, Any, &FromSession(information::types::element_types)),
     table(INFORMATION, "information_schema_catalog_name", None, Any, &FromImage(information::types::catalog_name)),
     table(INFORMATION, "parameters", None, Any, &FromSession(information::routines::parameters)),
+    table(INFORMATION, "triggers", None, Any, &FromSession(triggers::trigger_events)),
+    table(INFORMATION, "triggered_update_columns", None, Any, &FromSession(triggers::watched_columns)),
     table(INFORMATION, "routines", None, Any, &FromSession(information::routines::routines)),
+    table(INFORMATION, "role_routine_grants", None, Any, &FromSession(user_routines::grants::<false>)),
+    table(INFORMATION, "routine_privileges", None, Any, &FromSession(user_routines::grants::<true>)),
+    table(INFORMATION, "routine_column_usage", None, Any, &FromSession(user_routines::column_usage)),
+    table(INFORMATION, "routine_routine_usage", None, Any, &FromSession(user_routines::routine_usage)),
+    table(INFORMATION, "routine_sequence_usage", None, Any, &FromSession(user_routines::sequence_usage)),
+    table(INFORMATION, "routine_table_usage", None, Any, &FromSession(user_routines::table_usage)),
+    table(INFORMATION, "view_routine_usage", None, Any, &FromSession(user_routines::view_usage)),
     table(INFORMATION, "view_column_usage", None, Any, &FromSession(information::usage::view_column_usage)),
     table(INFORMATION, "view_table_usage", None, Any, &FromSession(information::usage::view_table_usage)),
 
@@ -187,8 +202,10 @@ static DECLARED_TABLES: &[DeclaredTable] = &[
     table(TIMESCALE_CATALOG, "hypertable", Some(14_066), Any, &FromImage(timescale_catalog::hypertables)),
     table(TIMESCALE_CATALOG, "dimension", Some(14_067), Any, &FromImage(timescale_catalog::dimensions)),
 
+    table(HYPERTIDE, "access_nodes", Some(14_150), Any, &FromSession(cluster::access_nodes)),
     table(HYPERTIDE, "cagg_chunks", Some(14_041), Any, &FromSnapshot(caggs::source_chunks)),
     table(HYPERTIDE, "caggs", Some(14_042), Any, &FromSnapshot(caggs::states)),
+    table(HYPERTIDE, "cluster", Some(14_151), Monitor, &FromCluster(cluster::summary)),
     table(HYPERTIDE, "database_definitions", Some(14_095), Read, &FromSnapshot(definitions::database_definitions)),
     table(HYPERTIDE, "definitions", Some(14_017), Read, &FromSnapshot(definitions::definitions)),
     table(HYPERTIDE, "joins", Some(14_018), Monitor, &FromCluster(cluster::joins)),
@@ -224,6 +241,11 @@ pub(super) fn find_table(schema: &str, name: &str) -> Option<&'static SystemTabl
             .binary_search_by(|table| (table.name, table.schema).cmp(&(name, schema)))
             .ok()?,
     )
+}
+
+/// Returns the OID of a table or view of the system.
+pub(crate) fn relation_oid(schema: &str, name: &str) -> Option<i64> {
+    find_table(schema, name).map(|table| table.oid)
 }
 
 /// Returns the OID of a system table that is no view.
@@ -273,7 +295,16 @@ pub(crate) async fn read_table(
         let ask = || context.waits.survey_for(context.waiter, SessionQuestion::Activity);
         context.survey.get_or_init(ask).await;
     }
-    if table.rows.needs_statistics() {
+    let samples;
+    let mut context = context;
+    let with_samples;
+    if name == "pg_stats" {
+        // Its survey is too large to share with the other views.
+        let database = context.snapshot.image.catalog.database_id();
+        samples = context.waits.survey_samples(context.waiter, database).await.into();
+        with_samples = SystemTableContext { statistics: &samples, ..*context };
+        context = &with_samples;
+    } else if table.rows.needs_statistics() {
         context.statistics.get_or_init(|| context.waits.survey_statistics(context.waiter)).await;
     }
     let batch = table.rows.compute_batch(context, status.as_ref())?;

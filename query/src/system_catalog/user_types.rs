@@ -2,6 +2,10 @@
 //!
 //! Stored texts name a type with its schema, so that they mean the same in every search path.
 
+pub(crate) mod domains;
+
+use std::{collections::BTreeSet, ops::ControlFlow};
+
 use arrow::array::ArrayRef;
 use hypertide_meta::{
     Image,
@@ -9,11 +13,14 @@ use hypertide_meta::{
 };
 use hypertide_proto::schema::{Column, ColumnType};
 use hypertide_sql::{
-    functions::{quote_identifier, quote_literal},
+    functions::{io::type_title, quote_identifier, quote_literal},
     parser::{
-        definition::user_type::{cast_types, replace_spans},
-        parse_expression,
-        tree_walk::SyntaxTree,
+        definition::{
+            routine::type_spans,
+            user_type::{cast_types, only_argument, replace_spans},
+        },
+        parse_expression, table_name,
+        tree_walk::{SyntaxTree, walk_expressions},
     },
     pg_types::{
         catalog::{catalog as built_in, enums::EnumDefinition, format_type},
@@ -22,11 +29,15 @@ use hypertide_sql::{
         type_names::{column_type, named_type_or},
     },
 };
-use sqlparser::{ast::DataType as SqlType, tokenizer::Span};
+use sqlparser::{
+    ast::{DataType as SqlType, Expr, Function, Spanned as _},
+    tokenizer::Span,
+};
 
 use super::{
     row_expression::print_name,
     search_path::SearchPath,
+    system_tables,
     table_ddl::{qualified, quoted},
     view_query::{full_name, parse_query},
 };
@@ -64,7 +75,16 @@ impl<'a> UserTypes<'a> {
         Ok(named_type_or(sql_type, &|schema, name| self.find_oid(schema, name))?)
     }
 
-    /// Like [`Self::named_type`], for the definition of a column.
+    /// Returns a column with the type or the domain of this name.
+    pub(crate) fn declare_column(self, name: &str, sql_type: &SqlType) -> Result<Column, Error> {
+        let column = Column::new(name, self.column_type(sql_type)?);
+        Ok(Column {
+            domain: self.image.catalog.column_domain(self.named_type(sql_type)?.oid),
+            ..column
+        })
+    }
+
+    /// Like [`Self::named_type`], for the values of a column.
     pub(crate) fn column_type(self, sql_type: &SqlType) -> Result<ColumnType, Error> {
         let named = match self.named_type(sql_type) {
             Err(error) if error.state.0 == "42704" && self.names_relation(sql_type) => {
@@ -72,18 +92,30 @@ impl<'a> UserTypes<'a> {
             }
             named => named?,
         };
+        self.check_dimensions(named)?;
+        let base = self.base_type(named);
         let varchar = ColumnType::UNLIMITED_VARCHAR;
-        if named == PgType::VARCHAR && self.image.catalog.cluster_version() >= varchar.since() {
+        if base == PgType::VARCHAR && self.image.catalog.cluster_version() >= varchar.since() {
             return Ok(varchar);
         }
-        let own = named.to_column().filter(|own| own.enum_oid().is_some());
+        let own = base.to_column().filter(|_| named.enum_id().is_some());
         Ok(own.map_or_else(|| column_type(sql_type), Ok)?)
+    }
+
+    /// Returns true if a table or a view has this name.
+    pub(crate) fn has_row_type(self, schema: Option<&str>, name: &str) -> bool {
+        schema.or_else(|| self.path.schema_of(self.image, name)).is_some_and(|schema| {
+            system_tables::relation_oid(schema, name).is_some()
+                || matches!(
+                    self.image.catalog.relation_named(schema, name),
+                    Some(Relation::Table(_) | Relation::View(_))
+                )
+        })
     }
 
     fn names_relation(self, sql_type: &SqlType) -> bool {
         let row_type = |schema: Option<&str>, name: &str| {
-            let schema = schema.or_else(|| self.path.schema_of(self.image, name))?;
-            self.image.catalog.relation_named(schema, name).map(|_| PgType::RECORD)
+            self.has_row_type(schema, name).then_some(PgType::RECORD)
         };
         named_type_or(sql_type, &row_type).is_ok()
     }
@@ -99,13 +131,14 @@ impl<'a> UserTypes<'a> {
     pub(crate) fn shown_name(self, pg_type: PgType) -> String {
         match self.of_oid(pg_type).filter(|own| self.is_visible(own)) {
             Some(own) => format!("{}{}", quote_identifier(&own.header.name), brackets(pg_type)),
+            None if pg_type.enum_id().is_none() => format_type(pg_type),
             None => sql_name(&self.image.catalog, pg_type),
         }
     }
 
     /// Returns the labels of an enum, also for arrays of it; `None` for other types.
     pub(crate) fn enum_definition(self, pg_type: PgType) -> Option<EnumDefinition> {
-        let own = self.of_oid(pg_type)?;
+        let own = self.of_oid(pg_type).filter(|own| own.domain().is_none())?;
         let name = self.shown_name(PgType::of(own.oid(false)));
         Some(EnumDefinition { id: own.id, name, labels: own.labels().to_vec() })
     }
@@ -156,16 +189,17 @@ impl<'a> UserTypes<'a> {
 
     /// Adds their schemas to the types in a text, from which `tree` was parsed.
     pub(crate) fn qualify(self, text: &str, tree: &dyn SyntaxTree) -> Result<String, Error> {
-        let edits = cast_types(tree).into_iter().filter_map(|(span, name)| {
-            let found = self.named_type(&name).ok().filter(|own| own.enum_id().is_some())?;
-            let full = sql_name(&self.image.catalog, found);
-            Some(match span == Span::empty() {
-                true => Err(Error::unsupported(format_args!(
-                    "storing a cast to {full} without its schema"
-                ))),
-                false => Ok((span, full)),
-            })
-        });
+        let edits =
+            all_cast_types(&self.image.catalog, tree).into_iter().filter_map(|(span, name)| {
+                let found = self.named_type(&name).ok().filter(|own| own.enum_id().is_some())?;
+                let full = sql_name(&self.image.catalog, found);
+                Some(match span == Span::empty() {
+                    true => Err(Error::unsupported(format_args!(
+                        "storing a cast to {full} without its schema"
+                    ))),
+                    false => Ok((span, full)),
+                })
+            });
         Ok(replace_spans(text, edits.collect::<Result<_, _>>()?))
     }
 }
@@ -197,7 +231,7 @@ pub(crate) fn value_text(
 pub(crate) fn sql_name(catalog: &Catalog, pg_type: PgType) -> String {
     match pg_type.enum_id().and_then(|id| catalog.user_type(id)) {
         Some(own) => full_name(&own.header.schema, &own.header.name) + brackets(pg_type),
-        None => format_type(pg_type),
+        None => type_title(pg_type.oid, Some(pg_type.modifier)),
     }
 }
 
@@ -209,14 +243,48 @@ pub(crate) fn declared_name(catalog: &Catalog, column_type: ColumnType) -> Strin
     }
 }
 
+/// Returns the type and the value of a call such as `level('info')`, if a type of the database has that name and no function has.
+pub(crate) fn call_as_cast<'a>(
+    catalog: &Catalog,
+    call: &'a Function,
+) -> Option<(SqlType, &'a Expr)> {
+    let value = catalog.user_types().next().and(only_argument(call))?;
+    let (schema, name) = table_name(&call.name).ok()?;
+    let is_type = built_in().procedures(&name).is_empty()
+        && catalog
+            .routines_named(&name)
+            .all(|other| schema.as_ref().is_some_and(|own| *own != other.header.schema))
+        && catalog.user_types().any(|own| own.header.name == name);
+    is_type.then(|| (SqlType::Custom(call.name.clone(), Vec::new()), value))
+}
+
+/// Like [`cast_types`], also for the casts that are written as calls.
+fn all_cast_types(catalog: &Catalog, tree: &dyn SyntaxTree) -> Vec<(Span, SqlType)> {
+    let mut types = cast_types(tree);
+    let _: ControlFlow<()> = walk_expressions(tree, |expr| {
+        if let Expr::Function(call) = expr {
+            types.extend(call_as_cast(catalog, call).map(|(name, _)| (call.name.span(), name)));
+        }
+        ControlFlow::Continue(())
+    });
+    types
+}
+
 /// Returns the places at which a stored text names a type.
-pub(crate) fn name_spans(stored: &StoredText, own: &UserType) -> Result<Vec<Span>, Error> {
+pub(crate) fn name_spans(
+    catalog: &Catalog,
+    stored: &StoredText,
+    own: &UserType,
+) -> Result<Vec<Span>, Error> {
     let name = full_name(&own.header.schema, &own.header.name);
     let text = &stored.content.text;
     let casts = match stored.place == TextPlace::Query {
         _ if !text.contains(&name) => Vec::new(),
-        true => cast_types(&parse_query(text)?),
-        false => cast_types(&parse_expression(text)?),
+        false if stored.place == TextPlace::RoutineBody => {
+            return Ok(type_spans(text, &own.header.schema, &own.header.name)?);
+        }
+        true => all_cast_types(catalog, &parse_query(text)?),
+        false => all_cast_types(catalog, &parse_expression(text)?),
     };
     Ok(casts
         .into_iter()
@@ -226,8 +294,8 @@ pub(crate) fn name_spans(stored: &StoredText, own: &UserType) -> Result<Vec<Span
 }
 
 /// Returns true if a stored text names a type, or cannot be parsed.
-pub(super) fn may_name(stored: &StoredText, own: &UserType) -> bool {
-    !name_spans(stored, own).is_ok_and(|spans| spans.is_empty())
+pub(crate) fn may_name(catalog: &Catalog, stored: &StoredText, own: &UserType) -> bool {
+    !name_spans(catalog, stored, own).is_ok_and(|spans| spans.is_empty())
 }
 
 /// Returns the types that the columns of a table have, or that its texts name.
@@ -236,20 +304,55 @@ pub(crate) fn types_of_table<'a>(
     table: &Table,
 ) -> impl Iterator<Item = &'a UserType> {
     let texts = catalog.stored_texts(table.id);
-    catalog.user_types().filter(move |own| {
+    let used = catalog.user_types().filter(|own| {
         !own.columns_in(Relation::Table(table)).is_empty()
-            || texts.iter().any(|text| may_name(text, own))
-    })
+            || texts.iter().any(|text| may_name(catalog, text, own))
+    });
+    with_needed_types(catalog, used.collect()).into_iter()
 }
 
-/// Returns the statements that create a type, unless it exists with the same labels.
-pub(super) fn type_statements(own: &UserType) -> Vec<String> {
+/// Returns the types over which a domain is defined, or that its texts name.
+pub(crate) fn needed_types<'a>(catalog: &'a Catalog, own: &UserType) -> Vec<&'a UserType> {
+    let Some(domain) = own.domain() else { return Vec::new() };
+    let texts = catalog.stored_texts(own.id);
+    catalog
+        .user_types()
+        .filter(|other| {
+            other.has_oid(domain.base_oid)
+                || texts.iter().any(|text| may_name(catalog, text, other))
+        })
+        .collect()
+}
+
+/// Returns types with all that they need, in an order in which they can be created.
+pub(crate) fn with_needed_types<'a>(
+    catalog: &'a Catalog,
+    types: Vec<&'a UserType>,
+) -> Vec<&'a UserType> {
+    let mut pending: Vec<_> = types.into_iter().rev().map(|own| (own, false)).collect();
+    let mut visited = BTreeSet::new();
+    let mut ordered = Vec::new();
+    while let Some((own, is_ready)) = pending.pop() {
+        if is_ready {
+            ordered.push(own);
+        } else if visited.insert(own.id) {
+            pending.push((own, true));
+            pending.extend(needed_types(catalog, own).into_iter().map(|needed| (needed, false)));
+        }
+    }
+    ordered
+}
+
+/// Returns the statements that create a type, unless it exists with the same definition.
+pub(super) fn type_statements(catalog: &Catalog, own: &UserType) -> Vec<String> {
     let name = qualified(&own.header.schema, &own.header.name);
     let labels: Vec<String> = own.labels().iter().map(|label| quote_literal(&label.text)).collect();
-    let mut statements = vec![
-        format!("CREATE SCHEMA IF NOT EXISTS {}", quoted(&own.header.schema)),
-        format!("CREATE TYPE IF NOT EXISTS {name} AS ENUM ({})", labels.join(", ")),
-    ];
+    let mut statements =
+        vec![format!("CREATE SCHEMA IF NOT EXISTS {}", quoted(&own.header.schema))];
+    statements.extend(match own.domain() {
+        Some(domain) => domains::create_statements(catalog, own, domain),
+        None => vec![format!("CREATE TYPE IF NOT EXISTS {name} AS ENUM ({})", labels.join(", "))],
+    });
     statements.extend(
         own.comment.iter().map(|text| format!("COMMENT ON TYPE {name} IS {}", quote_literal(text))),
     );

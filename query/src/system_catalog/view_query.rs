@@ -9,21 +9,37 @@
 //! a is renamed to b, c added    SELECT * FROM (SELECT b AS a FROM public.u) AS t
 //! ```
 
-use hypertide_meta::catalog::{AnyView, Catalog, Relation, ViewSource};
+use hypertide_meta::{
+    Image,
+    catalog::{AnyView, Catalog, Relation, TEMP_SCHEMA, ViewSource},
+};
 use hypertide_proto::{ids::TableId, schema::ColumnReference};
 use hypertide_sql::{
     binder::schema::ViewDefinition,
     functions::quote_identifier,
     parser::{
-        definition::view_text::{NamedRelation, ViewText},
+        definition::{
+            portable_text::relation_literals,
+            user_type::replace_spans,
+            view_text::{NamedRelation, ViewText},
+        },
         limits::check_expressions,
-        one_statement, unsupported_statement,
+        one_statement, regclass, unsupported_statement,
     },
 };
-use sqlparser::ast::{Query, Statement as Ast};
+use sqlparser::{
+    ast::{Query, Statement as Ast},
+    tokenizer::Span,
+};
 
-use super::{chunk_relations::ChunkRelation, pg_catalog::dump::store_in_name};
+use super::{
+    chunk_relations::ChunkRelation, pg_catalog::dump::store_in_name, search_path::SearchPath,
+    table_ddl::literal,
+};
 use crate::Error;
+
+/// Finds a relation by its schema, if there is one, and its name.
+type RelationLookup<'a, 'f> = dyn Fn(Option<&str>, &str) -> Option<Relation<'a>> + 'f;
 
 /// Defines a view for the binder.
 pub(crate) fn definition<'a>(
@@ -51,7 +67,7 @@ pub(crate) fn current_text<'a>(catalog: &Catalog, view: impl Into<AnyView<'a>>) 
     let view: AnyView<'_> = view.into();
     // A text that this version cannot parse is shown as it is. Statements that need it report the error.
     let Ok(text) = analyse(&view.query.text) else { return view.query.text.clone() };
-    text.with_items(|named| {
+    let text = text.with_items(|named| {
         let is_named = |source: &&ViewSource| {
             named.schema.as_ref() == Some(&source.schema) && named.name == source.name
         };
@@ -59,7 +75,50 @@ pub(crate) fn current_text<'a>(catalog: &Catalog, view: impl Into<AnyView<'a>>) 
         let relation =
             catalog.relation(source.relation).expect("the catalog keeps the sources of views");
         changed_item(&text, named, source, relation)
+    });
+    if view.query.sources.iter().all(|source| catalog.sequence(source.relation).is_none()) {
+        return text;
+    }
+    let find = |schema: Option<&str>, name: &str| {
+        let mut sources = view.query.sources.iter();
+        catalog.relation(
+            sources.find(|own| Some(own.schema.as_str()) == schema && own.name == name)?.relation,
+        )
+    };
+    write_sequences(&text, &find).unwrap_or(text)
+}
+
+/// Adds their schemas to the sequences in the literals of a new view, as in `nextval('s')`.
+pub(crate) fn qualify_sequences(
+    image: &Image,
+    path: &SearchPath,
+    text: &str,
+) -> Result<String, Error> {
+    write_sequences(text, &|schema, name| {
+        image.catalog.relation_named(schema.or_else(|| path.schema_of(image, name))?, name)
     })
+}
+
+/// Gives each literal that names a sequence the present full name of that.
+fn write_sequences(text: &str, find: &RelationLookup<'_, '_>) -> Result<String, Error> {
+    let edits = named_sequences(text, find)?
+        .into_iter()
+        .map(|(span, own)| (span, literal(&full_name(own.schema(), own.name()))));
+    Ok(replace_spans(text, edits.collect()))
+}
+
+/// Returns the permanent sequences that the literals of a text name, with their places.
+fn named_sequences<'a>(
+    text: &str,
+    find: &RelationLookup<'a, '_>,
+) -> Result<Vec<(Span, Relation<'a>)>, Error> {
+    let named = relation_literals(text)?.into_iter().filter_map(|(span, name)| {
+        let (schema, name) = regclass(&name).ok()?;
+        Some((span, find(schema.as_deref(), &name)?))
+    });
+    Ok(named
+        .filter(|(_, own)| matches!(own, Relation::Sequence(_)) && own.schema() != TEMP_SCHEMA)
+        .collect())
 }
 
 /// Returns the query of a view as if a table had one of its columns twice, so that each reference to that is ambiguous.
@@ -85,6 +144,7 @@ pub(crate) fn with_ambiguous_column(
 
 /// Returns the relations that the text of a new view names. All its relations must have schemas.
 pub(crate) fn sources(catalog: &Catalog, text: &str) -> Result<Vec<ViewSource>, Error> {
+    let sequences = named_sequences(text, &|schema, name| catalog.relation_named(schema?, name))?;
     let text = analyse(text)?;
     // A policy may drop a chunk at any time, and a restore gives it another name.
     let mut names = text.relations.iter();
@@ -104,12 +164,13 @@ pub(crate) fn sources(catalog: &Catalog, text: &str) -> Result<Vec<ViewSource>, 
     let relations = text.relations.iter();
     let relations =
         relations.filter_map(|named| catalog.relation_named(named.schema.as_deref()?, &named.name));
-    let sources = relations.map(|relation| ViewSource {
-        relation: relation.id(),
-        schema: relation.schema().to_owned(),
-        name: relation.name().to_owned(),
-        columns: columns_read(&text, relation.name(), relation),
-    });
+    let sources =
+        relations.chain(sequences.into_iter().map(|(_, own)| own)).map(|relation| ViewSource {
+            relation: relation.id(),
+            schema: relation.schema().to_owned(),
+            name: relation.name().to_owned(),
+            columns: columns_read(&text, relation.name(), relation),
+        });
     let mut sources: Vec<ViewSource> = sources.collect();
     // A restore gives a store another name, too.
     if let Some(store) =
@@ -128,7 +189,7 @@ pub(crate) fn full_name(schema: &str, name: &str) -> String {
 }
 
 /// Returns the item of FROM that shows a relation as it was when the view was defined; `None` if the name still does.
-fn changed_item(
+pub(super) fn changed_item(
     text: &ViewText<'_>,
     named: &NamedRelation,
     source: &ViewSource,
@@ -159,7 +220,7 @@ fn changed_item(
 }
 
 /// Returns the columns that a query may read of the relation that it calls `name`.
-fn columns_read(text: &ViewText<'_>, name: &str, relation: Relation<'_>) -> Vec<ColumnReference> {
+pub(super) fn columns_read(text: &ViewText<'_>, name: &str, relation: Relation<'_>) -> Vec<ColumnReference> {
     relation.columns().into_iter().filter(|column| text.may_read(name, &column.name)).collect()
 }
 

@@ -28,7 +28,7 @@ use futures::{
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{batches::Batches, writer::blocking};
-use crate::Error;
+use crate::{Error, statistics::temp_files::TempFiles};
 
 /// SQLSTATE of a node without disk space.
 pub(crate) const DISK_FULL: &str = "53100";
@@ -45,6 +45,7 @@ pub(crate) struct SpoolFile {
     file: File,
     end: AtomicU64,
     reserve_bytes: u64,
+    files: Arc<TempFiles>,
 }
 
 /// Bytes in a [`SpoolFile`].
@@ -65,10 +66,15 @@ pub(crate) struct RowSpool {
 
 impl SpoolFile {
     /// Creates a file in the directory of the node, or without one in the system's temporary directory.
-    pub(crate) async fn create(dir: Option<&Path>) -> Result<Arc<Self>, Error> {
-        let dir = dir.map_or_else(std::env::temp_dir, Path::to_owned);
+    pub(crate) async fn create(files: &Arc<TempFiles>) -> Result<Arc<Self>, Error> {
+        let dir = files.dir.as_deref().map_or_else(std::env::temp_dir, Path::to_owned);
         let file = blocking(move || tempfile::tempfile_in(dir).map_err(failure)).await?;
-        Ok(Arc::new(Self { file, end: AtomicU64::new(0), reserve_bytes: RESERVE_BYTES }))
+        Ok(Arc::new(Self {
+            file,
+            end: AtomicU64::new(0),
+            reserve_bytes: RESERVE_BYTES,
+            files: Arc::clone(files),
+        }))
     }
 
     pub(crate) fn bytes(&self) -> u64 {
@@ -85,7 +91,7 @@ impl SpoolFile {
     }
 
     /// Adds a piece. Blocking.
-    pub(super) fn append(self: &Arc<Self>, data: &[u8]) -> Result<SpoolPiece, Error> {
+    pub(crate) fn append(self: &Arc<Self>, data: &[u8]) -> Result<SpoolPiece, Error> {
         let disk =
             nix::sys::statvfs::fstatvfs(&self.file).map_err(|error| failure(error.into()))?;
         let free = disk.blocks_available() * disk.fragment_size();
@@ -96,6 +102,12 @@ impl SpoolFile {
         let offset = self.end.fetch_add(data.len() as u64, Ordering::Relaxed);
         self.file.write_all_at(data, offset).map_err(failure)?;
         Ok(SpoolPiece { file: Arc::clone(self), offset, bytes: data.len(), hash: xxh3_64(data) })
+    }
+}
+
+impl Drop for SpoolFile {
+    fn drop(&mut self) {
+        self.files.count_closed(self.bytes());
     }
 }
 
@@ -110,7 +122,7 @@ impl SpoolPiece {
     }
 
     /// Reads and verifies the bytes. Blocking.
-    pub(super) fn read(&self) -> Result<Vec<u8>, Error> {
+    pub(crate) fn read(&self) -> Result<Vec<u8>, Error> {
         let mut data = vec![0; self.bytes];
         self.file.file.read_exact_at(&mut data, self.offset).map_err(failure)?;
         match xxh3_64(&data) == self.hash {
@@ -201,7 +213,8 @@ mod tests {
     #[tokio::test]
     async fn a_spool_has_no_name_notices_wrong_bytes_and_leaves_the_reserve() {
         let dir = tempfile::tempdir().unwrap();
-        let mut file = SpoolFile::create(Some(dir.path())).await.unwrap();
+        let files = Arc::new(TempFiles::new(Arc::default(), Some(dir.path().into())));
+        let mut file = SpoolFile::create(&files).await.unwrap();
         let pieces = [b"one", b"two"].map(|data| file.append(data).unwrap());
         assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
         file.file.write_all_at(b"x", 1).unwrap();

@@ -1,7 +1,6 @@
 //! Handles that a transaction needs to write rows.
 
 use std::{
-    path::PathBuf,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -17,7 +16,7 @@ use super::{
     deliver::DecisionOutbox, edge_cache::EdgeCache, staged_catalog::StagedCatalog,
     writer::AppendQueues,
 };
-use crate::Error;
+use crate::{Error, statistics::temp_files::TempFiles};
 
 /// Longest wait for the verdict on suspect data nodes, and the pause between two attempts.
 const VERDICT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -35,7 +34,7 @@ pub(crate) struct WriteContext {
     /// Size of that pool.
     pub(crate) memory_bytes: usize,
     /// Directory for the kept rows that exceed their share of it.
-    pub(crate) spool_dir: Option<PathBuf>,
+    pub(crate) temp_files: Arc<TempFiles>,
     /// Temporary files for the keys that wait for their check.
     pub(crate) disk: Arc<DiskManager>,
     /// Longest time that a step of the write may take.

@@ -41,9 +41,11 @@ use super::{
 use crate::{Error, OwnRows, statistics::TableCounters, waits::LockWaiter};
 use append_buffer::AppendBuffer;
 pub(crate) use append_group::AppendQueues;
+pub(crate) use lost_replicas::name_lost_replicas;
 pub(crate) use reserve::WriteAttempts;
 use reserve::{RowConflict, StatementPlaces};
 use share::{LoggedPart, PartKind, Share};
+pub(crate) use suspended_statement::SuspendedStatement;
 use undo::ParkedShare;
 pub(crate) use undo::WriteMark;
 
@@ -53,12 +55,14 @@ mod commit;
 mod ddl;
 mod erases;
 mod find_chunks;
+mod lost_replicas;
 mod note_keys;
 mod one_round;
 mod read_back;
 mod replicate;
 mod reserve;
 mod share;
+mod suspended_statement;
 mod undo;
 
 /// Greatest size of an encoded part, which must fit into one message. Only huge rows make a part that large.
@@ -172,6 +176,8 @@ pub(crate) struct Writer {
     pub(crate) references: NotedKeys,
     /// Rows that the running statement has changed, for the statistics views.
     pub(crate) changes: Vec<(TableId, TableCounters)>,
+    /// Tables that the triggers and functions of the running statement have changed.
+    pub(crate) nested_writes: BTreeSet<TableId>,
     ended: bool,
 }
 
@@ -213,6 +219,7 @@ impl Writer {
             unconfirmed: None,
             references: NotedKeys::default(),
             changes: Vec::new(),
+            nested_writes: BTreeSet::new(),
             ended: false,
         }
     }
@@ -321,7 +328,7 @@ impl Writer {
     /// chunk was closed.
     pub(crate) async fn flush(&mut self, deadline: Instant) -> Result<(), Error> {
         let flushed = self.flush_parts(deadline).await;
-        flushed.map_err(|error| self.closed.take().map_or(error, closed_concurrently))
+        flushed.map_err(|error| self.closed.take().map_or(error, |chunk| self.closed_error(chunk)))
     }
 
     /// Like [`Writer::flush`], but notes a closed chunk.

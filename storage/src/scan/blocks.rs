@@ -565,7 +565,9 @@ impl Blocks {
             return Ok(bytes.clone());
         }
         let file = self.file.as_ref().ok_or_else(missing)?;
-        let bytes = file.extent(number, place.extent)?;
+        let (bytes, is_cached) = file.extent(number, place.extent)?;
+        stats.extents_cached += u64::from(is_cached);
+        stats.extents_read += u64::from(!is_cached);
         stats.bytes_read += bytes.len() as u64;
         self.kept_bytes += bytes.len();
         self.extents.insert(name, bytes.clone());

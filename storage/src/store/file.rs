@@ -526,15 +526,15 @@ impl ChunkFile {
         })
     }
 
-    /// Returns a verified extent of a segment, from the cache if possible.
-    pub(crate) fn extent(&self, segment: u64, extent: usize) -> Result<Bytes, Error> {
+    /// Returns a verified extent of a segment, and true if the cache had it.
+    pub(crate) fn extent(&self, segment: u64, extent: usize) -> Result<(Bytes, bool), Error> {
         let name = (self.lock().header.manifest.file, segment, extent);
         if let Some(bytes) = self.caches().extents.get(&name) {
-            return Ok(bytes);
+            return Ok((bytes, true));
         }
         let bytes = self.read_extent(segment, extent)?;
         self.caches().extents.put(name, bytes.clone(), bytes.len());
-        Ok(bytes)
+        Ok((bytes, false))
     }
 
     /// Returns the caches that all files of the store share.

@@ -18,5 +18,5 @@ SELECT compress_chunk(chunk) FROM show_chunks('daily') AS chunk;
 SELECT add_continuous_aggregate_policy('daily', INTERVAL '1 week', NULL, INTERVAL '1 hour');
 
 -- Types that PostgreSQL lacks.
-CREATE TABLE sketches (site integer CHECK (site > 0), "a sketch" uddsketch NOT NULL, spreads statssummary1d[]);
+CREATE TABLE sketches (site integer CHECK (site > 0), "a sketch" uddsketch NOT NULL, spreads statssummary1d[] DEFAULT '{}'::statssummary1d[]);
 INSERT INTO sketches SELECT 1, percentile_agg(1.5), ARRAY[stats_agg(2.5)];

@@ -77,3 +77,24 @@ GRANT USAGE ON SCHEMA "Odd schema" TO PUBLIC;
 GRANT SELECT, INSERT ON sites TO PUBLIC;
 GRANT USAGE ON SEQUENCE tickets TO PUBLIC;
 ALTER DEFAULT PRIVILEGES IN SCHEMA "Odd schema" GRANT SELECT ON TABLES TO PUBLIC;
+
+CREATE SEQUENCE "Odd schema".numbers;
+CREATE DOMAIN ticket AS bigint DEFAULT nextval('"Odd schema".numbers') NOT NULL CHECK (VALUE > 0);
+CREATE DOMAIN "Odd schema"."a code" AS varchar(3) COLLATE "C" DEFAULT 'abc' CONSTRAINT "lower case" CHECK (VALUE = lower(VALUE));
+CREATE DOMAIN early_ticket AS ticket CHECK (VALUE < 100);
+CREATE DOMAIN good_moods AS mood[] CHECK ('sad' <> ALL (VALUE));
+COMMENT ON DOMAIN ticket IS 'A number';
+COMMENT ON CONSTRAINT "lower case" ON DOMAIN "Odd schema"."a code" IS 'For sorting';
+CREATE TABLE with_domains (id early_ticket PRIMARY KEY, code "Odd schema"."a code", moods good_moods, others ticket[]);
+INSERT INTO with_domains (moods, others) VALUES ('{glad}', '{5}');
+ALTER DOMAIN early_ticket ADD CHECK (VALUE > 1) NOT VALID;
+CREATE VIEW next_tickets AS SELECT id, (id + 1)::ticket AS next FROM with_domains;
+
+-- The restored rows would change if these fired.
+CREATE FUNCTION "Odd schema".bump() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN NEW.value := NEW.value + 1; RETURN NEW; END';
+CREATE TRIGGER "a bump" BEFORE INSERT OR UPDATE OF value, site ON readings FOR EACH ROW
+    WHEN (NEW.value > 0 AND NEW.time > '2000-01-01') EXECUTE FUNCTION "Odd schema".bump('it''s \', 2);
+CREATE TRIGGER idle AFTER UPDATE ON moods REFERENCING OLD TABLE AS earlier FOR EACH ROW
+    WHEN (OLD.* IS DISTINCT FROM NEW.* AND NEW.mood = 'glad') EXECUTE FUNCTION "Odd schema".bump();
+ALTER TABLE moods DISABLE TRIGGER idle;
+COMMENT ON TRIGGER idle ON moods IS 'Not yet';

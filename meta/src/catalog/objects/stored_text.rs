@@ -1,4 +1,6 @@
-//! The SQL texts in the definitions of relations, which must follow a renamed type or label.
+//! The SQL texts in the definitions of relations and routines, which must follow a renamed type, label or routine.
+
+use std::sync::Arc;
 
 use hypertide_proto::{
     ids::TableId,
@@ -6,14 +8,14 @@ use hypertide_proto::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::RelationIndexes;
-use crate::catalog::{Catalog, Reject, Table, View, apply::Step};
+use super::{RelationIndexes, TypeKind, UserType};
+use crate::catalog::{Catalog, Reject, Routine, Table, View, apply::Step};
 
 /// A text in the definition of a relation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct StoredText {
-    /// The relation.
+    /// The relation, routine or domain.
     pub relation: TableId,
     /// The part of its definition.
     pub place: TextPlace,
@@ -31,10 +33,16 @@ pub enum TextPlace {
     Index(String),
     /// The check of this name.
     Check(String),
-    /// The default of the column of this name.
+    /// The default of the column of this name, or without a name that of a domain.
     Default(String),
     /// The expression of the generated column of this name.
     Generated(String),
+    /// The standard body of a routine.
+    RoutineBody,
+    /// The default of a routine's parameter at this position.
+    ParameterDefault(usize),
+    /// The condition of the trigger of this name.
+    Trigger(String),
 }
 
 /// A text with another one of the same meaning.
@@ -51,6 +59,8 @@ pub struct TextReplacement {
 struct DefiningRows {
     table: Option<Table>,
     view: Option<View>,
+    user_type: Option<UserType>,
+    routine: Option<Routine>,
     indexes: Option<RelationIndexes>,
 }
 
@@ -76,6 +86,11 @@ impl Catalog {
         step: &mut Step,
     ) -> Result<(), Reject> {
         for TextReplacement { old, .. } in texts {
+            if let Some(own) = self.user_type(old.relation)
+                && !self.stored_texts(own.id).contains(old)
+            {
+                return Err(own.changed_concurrently());
+            }
             if let Some(relation) = self.relation(old.relation)
                 && !self.stored_texts(old.relation).contains(old)
             {
@@ -90,7 +105,9 @@ impl Catalog {
                 }
             });
             rows.table.into_iter().for_each(|table| self.put_table(table, step));
+            rows.user_type.into_iter().for_each(|row| self.put_user_type(row, step));
             rows.view.into_iter().for_each(|view| self.put_view(view, step));
+            rows.routine.into_iter().for_each(|routine| self.put_routine(routine, step));
             rows.indexes.into_iter().for_each(|row| self.put_indexes(old.relation, row, step));
         }
         Ok(())
@@ -100,6 +117,8 @@ impl Catalog {
         DefiningRows {
             table: self.tables.get(&id).cloned(),
             view: self.views.get(&id).cloned(),
+            user_type: self.types.get(&id).filter(|own| own.domain().is_some()).cloned(),
+            routine: self.routines.get(&id).cloned(),
             indexes: self.indexes.get(&id).cloned(),
         }
     }
@@ -113,12 +132,36 @@ impl DefiningRows {
                 .expressions_mut()
                 .for_each(|one| visit(place.clone(), &mut one.text, &one.columns));
         }
+        if let Some(routine) = &mut self.routine {
+            let definition = Arc::make_mut(&mut routine.definition);
+            if definition.has_standard_body {
+                visit(TextPlace::RoutineBody, &mut definition.body, &[]);
+            }
+            for (at, parameter) in definition.parameters.iter_mut().enumerate() {
+                if let Some(text) = &mut parameter.default {
+                    visit(TextPlace::ParameterDefault(at), text, &[]);
+                }
+            }
+        }
+        if let Some(UserType { kind: TypeKind::Domain(domain), .. }) = &mut self.user_type {
+            for check in &mut domain.checks {
+                visit(TextPlace::Check(check.name.clone()), &mut check.condition, &[]);
+            }
+            if let Some(text) = &mut domain.default {
+                visit(TextPlace::Default(String::new()), text, &[]);
+            }
+        }
         if let Some(view) = &mut self.view {
             visit(TextPlace::Query, &mut view.query.text, &[]);
         }
         let Some(table) = &mut self.table else { return };
         if let Some(materialized) = &mut table.materialized {
             visit(TextPlace::Query, &mut materialized.query.text, &[]);
+        }
+        for trigger in &mut table.triggers {
+            if let Some(RowExpression { text, columns }) = &mut trigger.rule.condition {
+                visit(TextPlace::Trigger(trigger.name.clone()), text, columns);
+            }
         }
         for key in &mut table.columns.keys {
             let place = TextPlace::Index(key.name.clone());

@@ -8,13 +8,13 @@ use hypertide_proto::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::TextReplacement;
+use super::{Domain, DomainChange, TextReplacement};
 use crate::catalog::{
     Catalog, DatabaseId, Reject, Relation, RelationHeader, RowKey, apply::Step,
     relations::table::check_name,
 };
 
-/// A type of CREATE TYPE. It exists as long as a column has it.
+/// A type of CREATE TYPE or CREATE DOMAIN. It exists as long as a column has it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct UserType {
@@ -36,6 +36,8 @@ pub struct UserType {
 pub enum TypeKind {
     /// At most [`LABELS_MAX`] distinct labels with ascending keys.
     Enum(Vec<EnumLabel>),
+    /// Those of another type that satisfy constraints.
+    Domain(Domain),
 }
 
 /// A change of a type.
@@ -83,6 +85,8 @@ pub enum TypeAlteration {
     SetOwner(String),
     /// Sets or removes the comment.
     SetComment(Option<String>),
+    /// Changes the default or the constraints of a domain.
+    Redefine(Box<DomainChange>),
 }
 
 impl UserType {
@@ -98,11 +102,13 @@ impl UserType {
         EnumOid::of_oid(oid).is_some_and(|parts| parts.id == self.id)
     }
 
-    /// Returns the labels in their order.
+    /// Returns the labels of an enum in their order.
     #[must_use]
     pub fn labels(&self) -> &[EnumLabel] {
-        let TypeKind::Enum(labels) = &self.kind;
-        labels
+        match &self.kind {
+            TypeKind::Enum(labels) => labels,
+            TypeKind::Domain(_) => &[],
+        }
     }
 
     /// Returns the names of the columns of a relation that have the type or arrays of it.
@@ -110,19 +116,32 @@ impl UserType {
     pub fn columns_in<'a>(&self, relation: Relation<'a>) -> Vec<&'a str> {
         match relation {
             Relation::Table(table) => (table.columns.columns.iter())
-                .filter(|column| self.has_oid(column.column_type.oid_and_modifier().0))
+                .filter(|column| self.has_oid(column.declared_oid()))
                 .map(|column| column.name.as_str())
                 .collect(),
             Relation::View(view) => (view.query.columns.iter())
-                .filter(|column| self.has_oid(column.type_oid))
+                .filter(|column| self.has_oid(column.domain_oid.unwrap_or(column.type_oid)))
                 .map(|column| column.name.as_str())
                 .collect(),
             Relation::Sequence(_) => Vec::new(),
         }
     }
 
-    fn changed_concurrently(&self) -> Reject {
+    fn labels_mut(&mut self) -> Result<&mut Vec<EnumLabel>, Reject> {
+        match &mut self.kind {
+            TypeKind::Enum(labels) => Ok(labels),
+            TypeKind::Domain(_) => Err(Reject::NotSupported("a domain has no labels".to_owned())),
+        }
+    }
+
+    pub(super) fn changed_concurrently(&self) -> Reject {
         Reject::TypeChanged(self.header.name.clone())
+    }
+}
+
+impl fmt::Display for UserType {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "type {}", self.header.name)
     }
 }
 
@@ -156,15 +175,24 @@ impl Catalog {
         self.user_types().find(|own| own.header.name == name && own.header.schema == schema)
     }
 
-    /// Refuses columns whose type was dropped since their statement began.
+    /// Refuses columns whose type was dropped, or whose domain was changed, since their statement began.
     pub(crate) fn check_column_types(&self, columns: &TableSchema) -> Result<(), Reject> {
+        for column in columns.columns.iter().filter(|column| column.domain.is_some()) {
+            if let Some(parts) = EnumOid::of_oid(column.declared_oid())
+                && column.domain != self.column_domain(column.declared_oid())
+            {
+                return Err(self.existing_type(parts.id)?.changed_concurrently());
+            }
+        }
         let mut enums = columns.columns.iter().filter_map(|column| column.column_type.enum_oid());
         enums.try_for_each(|parts| self.existing_type(parts.id).map(drop))
     }
 
     pub(crate) fn put_user_type(&mut self, row: UserType, step: &mut Step) {
         step.changes.touch(RowKey::Type(row.id));
-        self.types.insert(row.id, row);
+        if let Some(old) = self.types.insert(row.id, row).filter(|old| old.domain().is_some()) {
+            self.update_domain_columns(old.id, step);
+        }
     }
 
     /// Removes the types of the database.
@@ -189,6 +217,10 @@ impl Catalog {
                     kind: kind.clone(),
                 };
                 self.check_type_name(header)?;
+                if let Some(base) = row.domain().and_then(|domain| EnumOid::of_oid(domain.base_oid))
+                {
+                    self.existing_type(base.id)?;
+                }
                 check_values(&row)?;
                 self.next_relation_id();
                 self.put_user_type(row, step);
@@ -197,12 +229,14 @@ impl Catalog {
             TypeChange::Drop(id) => {
                 let row = self.existing_type(*id)?;
                 let users = self.all_relations().filter(|user| !row.columns_in(*user).is_empty());
-                let dependents: Vec<String> = users.map(|user| user.to_string()).collect();
+                let mut dependents: Vec<String> = users.map(|user| user.to_string()).collect();
+                let routines = self.all_routines();
+                let routines = routines.filter(|user| user.user_types().any(|used| used == *id));
+                dependents.extend(routines.map(ToString::to_string));
+                let domains = self.domains().filter(|(_, domain)| row.has_oid(domain.base_oid));
+                dependents.extend(domains.map(|(own, _)| own.to_string()));
                 if !dependents.is_empty() {
-                    return Err(Reject::HasDependents {
-                        object: format!("type {}", row.header.name),
-                        dependents,
-                    });
+                    return Err(Reject::HasDependents { object: row.to_string(), dependents });
                 }
                 self.remove_user_type(*id, step);
             }
@@ -218,14 +252,14 @@ impl Catalog {
     ) -> Result<(), Reject> {
         let old = self.existing_type(id)?;
         let mut row = old.clone();
-        let TypeKind::Enum(labels) = &mut row.kind;
         let mut replaced = [].as_slice();
         match alteration {
             TypeAlteration::AddLabel(new) => {
+                let labels = row.labels_mut()?;
                 labels.insert(labels.partition_point(|label| label.key < new.key), new.clone());
             }
             TypeAlteration::RenameLabel { from, to, texts } => {
-                let label = labels.iter_mut().find(|label| label.text == *from);
+                let label = row.labels_mut()?.iter_mut().find(|label| label.text == *from);
                 label.ok_or_else(|| old.changed_concurrently())?.text.clone_from(to);
                 replaced = texts;
             }
@@ -236,6 +270,9 @@ impl Catalog {
                 replaced = texts;
             }
             TypeAlteration::SetOwner(owner) => row.header.owner = self.existing_role(owner)?.name,
+            TypeAlteration::Redefine(change) => {
+                row.kind = TypeKind::Domain(self.changed_domain(old, change)?)
+            }
             TypeAlteration::SetComment(text) => row.comment.clone_from(text),
         }
         check_values(&row)?;

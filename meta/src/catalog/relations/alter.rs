@@ -11,13 +11,14 @@ use std::fmt;
 
 use hypertide_proto::{
     ids::{TableId, TxnId},
-    schema::{CheckConstraint, Column, ColumnType, Generated, Key},
+    schema::{CheckConstraint, Column, ColumnDomain, ColumnType, Generated, Key},
     version::ClusterVersion,
 };
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::{
     Catalog, CheckTiming, ConstraintTrial, Dimension, ForeignKey, Outcome, Reject, Rule, Table,
+    TriggerChange,
     apply::Step,
     relations::table::{check_name, invalid_schema},
 };
@@ -112,6 +113,8 @@ pub enum TableChange {
         /// The views that mention the name of the column. The caller has found that none reads it.
         views: Vec<TableId>,
     },
+    /// Gives the column of this name a domain over its type, or none. The caller checks the existing rows.
+    SetDomain(String, Option<Box<ColumnDomain>>),
     /// Changes the source of a column's values in new rows.
     SetGeneration {
         /// The column.
@@ -128,6 +131,8 @@ pub enum TableChange {
         /// The new time.
         timing: CheckTiming,
     },
+    /// Creates, alters or drops the trigger with this name.
+    Trigger(String, TriggerChange),
 }
 
 impl fmt::Display for TableChange {
@@ -148,12 +153,14 @@ impl fmt::Display for TableChange {
             Self::DropConstraint { name, .. } => write!(f, "drop constraint {name}"),
             Self::RenameConstraint { name, to } => write!(f, "rename constraint {name} to {to}"),
             Self::SetNullable { column, nullable } => write!(f, "nullable {column} {nullable}"),
+            Self::Trigger(name, change) => write!(f, "trigger {name} {change}"),
             Self::BeginTrial(trial) => write!(f, "begin trial {}", trial.owner),
             Self::EndTrial(owner) => write!(f, "end trial {owner}"),
             Self::AddReferrer(child) => write!(f, "add referrer {child}"),
             Self::AddForeignKey(key) => write!(f, "add foreign key {}", key.name),
             Self::ValidateCheck(check) => write!(f, "validate check {}", check.name),
             Self::SetType { column, column_type, .. } => write!(f, "type {column} {column_type}"),
+            Self::SetDomain(column, _) => write!(f, "domain {column}"),
             Self::SetGeneration { column, .. } => write!(f, "generation {column}"),
             Self::SetTiming { added_in, .. } => write!(f, "timing of foreign key of v{added_in}"),
             Self::ValidateForeignKey(version) => write!(f, "validate foreign key of v{version}"),
@@ -248,7 +255,11 @@ impl Catalog {
                 changed.default.clone_from(default);
                 Ok(())
             }
+            TableChange::SetDomain(name, new) => {
+                table.column_mut(name).map(|own| own.domain.clone_from(new))
+            }
             TableChange::SetTiming { added_in, timing } => table.set_timing(*added_in, *timing),
+            TableChange::Trigger(name, change) => self.change_trigger(table, name, change),
             TableChange::ValidateCheck(check) => table.validate_check(check),
             TableChange::AddKey { key } => table.add_key(key, self.cluster_version()),
             TableChange::AddCheck { check } => table.add_check(check),
@@ -411,6 +422,8 @@ impl Table {
         let is_new = |key: &Key| before.columns.keys.iter().all(|old| !old.has_rule_of(key));
         self.columns.columns.iter().any(|column| !column.nullable && had_nulls(column))
             || self.columns.keys.iter().any(is_new)
+            || self.has_stricter_domains(before)
+            || self.has_new_triggers(before)
             || self.foreign_key_added_in(self.version).is_some()
             || self.referenced_by.len() > before.referenced_by.len()
             || self.columns.checks.iter().any(|check| {

@@ -77,7 +77,11 @@ impl Catalog {
                     .dependent_defaults(sequence)
                     .filter(|(table, _)| !dropped.contains(&table.id));
                 dependents.extend(defaults.map(default_name));
+                dependents
+                    .extend(self.domains_calling(sequence).iter().map(|(own, _)| own.to_string()));
             }
+            let routines = self.all_routines().filter(|user| user.uses_relation(relation.id()));
+            dependents.extend(routines.map(ToString::to_string));
             let links = self.foreign_keys_to(relation.id());
             let links = links.iter().filter(|link| !dropped.contains(&link.child.id));
             dependents.extend(links.map(ToString::to_string));
@@ -101,11 +105,14 @@ impl Catalog {
             let stored = column.stored_name();
             let views = self.views_reading_column(before.id, stored);
             let mut dependents: Vec<String> = views.map(|view| view.relation.to_string()).collect();
+            let routines = self.all_routines().filter(|user| user.uses_column(before.id, stored));
+            dependents.extend(routines.map(ToString::to_string));
             let generated = after.columns.columns.iter();
             let generated = generated.filter(|other| {
                 other.generation_expression().is_some_and(|value| value.reads(stored))
             });
             dependents.extend(generated.map(|other| column_name(after, other)));
+            dependents.extend(after.triggers_using(stored).map(|trigger| trigger.title(after)));
             for (sequence, _) in
                 self.owned_sequences(before.id).filter(|(_, owner)| owner.stored == stored)
             {
@@ -114,6 +121,8 @@ impl Catalog {
                     table.id != before.id || !is_dropped(other.stored_name())
                 });
                 dependents.extend(kept.map(default_name));
+                dependents
+                    .extend(self.domains_calling(sequence).iter().map(|(own, _)| own.to_string()));
                 let readers = self.dependent_views(&[sequence.id]).into_iter();
                 dependents.extend(readers.map(|view| view.relation.to_string()));
                 sequences.push(sequence.id);

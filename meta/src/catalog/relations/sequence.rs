@@ -301,6 +301,7 @@ impl Catalog {
         let mut sequence = self.sequence(id).ok_or(Reject::UnknownTable(id))?.clone();
         self.check_new_name(schema, name)?;
         let old_call = sequence.next_value_call();
+        self.rename_domain_calls(&sequence, &Sequence::next_value_call_of(schema, name), step);
         let mut callers: Vec<_> =
             self.dependent_defaults(&sequence).map(|(table, _)| table.clone()).collect();
         schema.clone_into(&mut sequence.header.schema);

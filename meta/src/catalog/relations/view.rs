@@ -63,6 +63,9 @@ pub struct ViewColumn {
     pub type_oid: u32,
     /// Type modifier; -1 if there is none.
     pub type_modifier: i32,
+    /// OID of the domain over that type, if the column has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub domain_oid: Option<u32>,
 }
 
 /// A relation that a view reads.

@@ -18,7 +18,7 @@
 mod column_source;
 mod gap_fill;
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use datafusion::{common::ScalarValue, logical_expr::ScalarUDF};
 
@@ -42,13 +42,21 @@ pub struct BoundQuery {
     pub parameters: Vec<PgType>,
     /// Source of each column of the result; empty for a query whose rows no client sees.
     pub sources: Vec<Option<ColumnSource>>,
+    /// The domains of the columns that have one, by position.
+    pub domains: BTreeMap<usize, PgType>,
 }
 
 impl BoundQuery {
     /// Creates a query whose parameters and sources are not known yet.
     #[must_use]
     pub const fn new(relation: Relation, output: Vec<OutputColumn>) -> Self {
-        Self { relation, output, parameters: Vec::new(), sources: Vec::new() }
+        Self {
+            relation,
+            output,
+            parameters: Vec::new(),
+            sources: Vec::new(),
+            domains: BTreeMap::new(),
+        }
     }
 }
 

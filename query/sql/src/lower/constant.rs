@@ -12,7 +12,7 @@ use datafusion::{
         ColumnarValue, Expr, execution_props::ExecutionProps,
         physical_planning_context::PhysicalPlanningContext,
     },
-    physical_expr::create_physical_expr,
+    physical_expr::{PhysicalExpr, create_physical_expr},
 };
 
 use super::{Environment, Lowering, Strictness, domain::Domain, scalar::has_subquery};
@@ -36,8 +36,7 @@ pub fn constant_value(expr: &Expr) -> Result<Option<ScalarValue>, Error> {
     if expr.any_column_refs() || expr.is_volatile() {
         return Ok(None);
     }
-    let context = PhysicalPlanningContext::default();
-    let expr = create_physical_expr(expr, &DFSchema::empty(), &PROPERTIES, &context)?;
+    let expr = physical_expression(expr, &DFSchema::empty())?;
     let one = RecordBatchOptions::new().with_row_count(Some(1));
     let row = RecordBatch::try_new_with_options(Arc::new(Schema::empty()), Vec::new(), &one)?;
     Ok(Some(match expr.evaluate(&row)? {
@@ -57,4 +56,12 @@ pub fn scalar_value(
     let mut lowering = Lowering::new(environment, Strictness::Strict);
     let row = lowering.relation(&Relation::OneRow, &Domain::none())?;
     constant_value(&lowering.expression(&row, scalar, &Domain::none())?)
+}
+
+/// Prepares an expression over these columns for evaluation.
+pub(super) fn physical_expression(
+    expr: &Expr,
+    schema: &DFSchema,
+) -> Result<Arc<dyn PhysicalExpr>, Error> {
+    Ok(create_physical_expr(expr, schema, &PROPERTIES, &PhysicalPlanningContext::default())?)
 }

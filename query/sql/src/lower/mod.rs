@@ -18,6 +18,7 @@
 //! A scanned table is called `r1` in the plan and a computed column `c2`, so no two columns have the same name. The outputs
 //! are `o0`, `o1` and so on; the client's names stay in [`BoundQuery::output`].
 
+mod checked_value;
 mod comparison;
 mod connectives;
 mod constant;
@@ -47,6 +48,7 @@ mod tests;
 
 mod window;
 
+pub use checked_value::CheckedValue;
 pub use comparison::comparison_of;
 pub use constant::{constant_value, scalar_value};
 use datafusion::{

@@ -244,6 +244,9 @@ impl Scope<'_> {
         if let Some(plain) = self.call_without_gaps(procedure.name, arguments)? {
             return Ok(plain);
         }
+        if let Some(checked) = self.domain_call(procedure, arguments)? {
+            return Ok(checked);
+        }
         if let ("enum_in" | "enum_out", [value, _]) = (procedure.name, arguments) {
             return self.convert_labels(procedure, value, arguments);
         }

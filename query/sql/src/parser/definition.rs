@@ -1,11 +1,14 @@
 //! Parses the statements that define views, sequences and comments, and those that create a table from a query.
 
 pub mod alter_table;
+pub mod domain;
 pub mod materialized_view;
 pub mod object;
 pub mod portable_text;
+pub mod routine;
 mod sequence;
 pub(super) mod temporary;
+pub mod trigger;
 pub mod user_type;
 pub mod view_text;
 

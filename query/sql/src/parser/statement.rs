@@ -4,6 +4,7 @@
 //! runs it.
 
 pub(super) mod cursor;
+pub(super) mod explain;
 mod feature_name;
 pub(super) mod parse;
 pub(super) mod properties;
@@ -21,6 +22,7 @@ use super::{
         alter_table::AlterTable,
         materialized_view::{AlterMaterialized, CreateMaterialized, RefreshMaterialized},
         object::{ObjectStatement, database::DatabaseStatement},
+        routine::{DoBlock, RoutineStatement},
     },
     role::RoleStatement,
     set::{Set, TransactionModes},
@@ -71,10 +73,10 @@ pub enum Statement {
     Execute(ObjectName, Vec<Expr>),
     /// DEALLOCATE of one prepared statement, or of all.
     Deallocate(Option<String>),
-    /// ANALYZE.
-    Analyze,
-    /// VACUUM.
-    Vacuum,
+    /// ANALYZE of these tables; of all if there are none.
+    Analyze(Vec<ObjectName>),
+    /// VACUUM, which has no effect, with the tables of its option ANALYZE.
+    Vacuum(Option<Vec<ObjectName>>),
     /// UNLISTEN.
     Unlisten,
     /// DECLARE, FETCH, MOVE or CLOSE.
@@ -91,6 +93,10 @@ pub enum Statement {
     CopyTo(Box<Copy>),
     /// CALL.
     Call(Box<ast::Function>),
+    /// DO.
+    Do(DoBlock),
+    /// A statement that defines functions or procedures.
+    Routine(Box<RoutineStatement>),
     /// CREATE ROLE, GRANT and the like.
     Role(RoleStatement),
     /// A statement about an index, a schema, an extension or an owner.

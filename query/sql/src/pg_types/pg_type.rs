@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use arrow::datatypes::{DataType, Field, Fields, IntervalUnit, TimeUnit};
 use hypertide_proto::{
     ids::TableId,
-    schema::{ColumnType, EnumOid, NUMERIC_DEFAULT, PG_TYPE_KEY, UTC},
+    schema::{Column, ColumnType, EnumOid, NUMERIC_DEFAULT, PG_TYPE_KEY, UTC},
 };
 
 use super::catalog::catalog;
@@ -147,13 +147,22 @@ impl PgType {
         Self { oid, modifier }
     }
 
+    /// Returns the type that the definition of a column names, which may be a domain.
+    #[must_use]
+    pub fn declared_for(column: &Column) -> Self {
+        column
+            .domain
+            .as_ref()
+            .map_or_else(|| Self::of_column(column.column_type), |domain| Self::of(domain.oid))
+    }
+
     /// Returns the type of a table column that is declared with this type; `None` if columns cannot have it.
     #[must_use]
     pub fn to_column(self) -> Option<ColumnType> {
         ColumnType::of_catalog(self.oid, self.modifier)
     }
 
-    /// Returns the id of an enum type, also for arrays of it.
+    /// Returns the id of an enum type, also for arrays of it. A declared type may be a domain instead.
     #[must_use]
     pub fn enum_id(self) -> Option<TableId> {
         EnumOid::of_oid(self.oid).map(|parts| parts.id)

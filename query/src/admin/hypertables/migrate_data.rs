@@ -48,7 +48,7 @@ pub(super) async fn convert_with_rows(
     let mut rows = join_small_batches(rows.err_into().boxed());
     if has_own_changes {
         // Data nodes forget these changes when the table is emptied.
-        let file = SpoolFile::create(frame.engine.config.dir.as_deref()).await?;
+        let file = SpoolFile::create(&frame.engine.temp_files).await?;
         rows = RowSpool::collect(&file, rows).await?.into_stream();
     }
     let chunks = catalog.chunks_of(id).map(|chunk| chunk.id).collect();

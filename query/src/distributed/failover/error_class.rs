@@ -27,12 +27,12 @@ const SQL_ERROR: &str = "SQLSTATE ";
 const DETAIL: &str = "\nDETAIL: ";
 const HINT: &str = "\nHINT: ";
 /// SQLSTATEs by which PostgreSQL's functions refuse values. Such errors occur on every node.
-const STATES: [&str; 45] = [
+const STATES: [&str; 47] = [
     "0A000", "21000", "22001", "22003", "22004", "22007", "22008", "22009", "2200C", "22011",
     "22012", "22013", "22014", "22015", "22016", "2201B", "2201E", "2201F", "2201G", "2201W",
     "2201X", "22021", "22023", "22025", "2202E", "2202G", "2202H", "22033", "22036", "22038",
-    "22039", "2203A", "2203B", "2203C", "22P02", "22P03", "22P05", "42601", "42622", "42704",
-    "42725", "42804", "42883", "54000", "54001",
+    "22039", "2203A", "2203B", "2203C", "22P02", "22P03", "22P05", "23502", "23514", "42601",
+    "42622", "42704", "42725", "42804", "42883", "54000", "54001",
 ];
 
 /// Returns true if another replica may succeed where this node failed with `error`.

@@ -41,6 +41,8 @@ pub(crate) struct ScanTotals {
     blocks: AtomicU64,
     blocks_skipped: AtomicU64,
     bytes_read: AtomicU64,
+    extents_read: AtomicU64,
+    extents_cached: AtomicU64,
     bytes_skipped: AtomicU64,
 }
 
@@ -53,6 +55,8 @@ impl ScanTotals {
             (&self.blocks, now.blocks - before.blocks),
             (&self.blocks_skipped, now.blocks_skipped - before.blocks_skipped),
             (&self.bytes_read, now.bytes_read - before.bytes_read),
+            (&self.extents_read, now.extents_read - before.extents_read),
+            (&self.extents_cached, now.extents_cached - before.extents_cached),
             (&self.bytes_skipped, now.bytes_skipped - before.bytes_skipped),
         ];
         for (total, more) in counts {
@@ -68,6 +72,8 @@ impl ScanTotals {
             blocks: self.blocks.load(Ordering::Relaxed),
             blocks_skipped: self.blocks_skipped.load(Ordering::Relaxed),
             bytes_read: self.bytes_read.load(Ordering::Relaxed),
+            extents_read: self.extents_read.load(Ordering::Relaxed),
+            extents_cached: self.extents_cached.load(Ordering::Relaxed),
             bytes_skipped: self.bytes_skipped.load(Ordering::Relaxed),
             ..ScanStats::default()
         }

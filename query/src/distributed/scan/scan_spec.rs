@@ -1,6 +1,7 @@
 //! Part of a scan that is sent to the data nodes: table, columns, predicate and chunks.
 
 use std::{
+    borrow::Cow,
     collections::{BTreeMap, BTreeSet},
     fmt,
     sync::Arc,
@@ -65,6 +66,7 @@ pub(crate) struct ScanSpec {
     /// Column of the first hash dimension. Groups by it may be complete on one node.
     pub(crate) space: Option<String>,
     /// Columns to read, in output order.
+    #[serde(serialize_with = "without_domains")]
     pub(crate) columns: Vec<Column>,
     /// Renamed columns, each with the name that the chunk store still uses.
     pub(crate) stored: BTreeMap<String, String>,
@@ -78,6 +80,7 @@ pub(crate) struct ScanSpec {
     pub(crate) predicate: Predicate,
     /// Columns whose terms of the predicate no filter above the scan repeats, so the scan must test them on every
     /// row.
+    #[serde(serialize_with = "without_domains")]
     pub(crate) tested: Vec<Column>,
     /// Filters of joins above the scan, on the same node. They become part of the predicate when they are complete.
     #[serde(skip)]
@@ -385,4 +388,12 @@ impl fmt::Display for ScanSpec {
         }
         Ok(())
     }
+}
+
+/// Encodes columns for a data node. Fields have no names here, so only the last one of a column can be optional.
+fn without_domains<S: serde::Serializer>(columns: &[Column], out: S) -> Result<S::Ok, S::Error> {
+    out.collect_seq(columns.iter().map(|column| match column.domain {
+        Some(_) => Cow::Owned(Column { domain: None, ..column.clone() }),
+        None => Cow::Borrowed(column),
+    }))
 }

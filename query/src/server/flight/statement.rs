@@ -9,9 +9,7 @@ use arrow::{
 use arrow_flight::{FlightData, error::FlightError, flight_service_server::FlightService as Rpc};
 use bytes::Bytes;
 use datafusion::{
-    common::ScalarValue,
-    error::DataFusionError,
-    execution::{SendableRecordBatchStream, memory_pool::MemoryConsumer},
+    common::ScalarValue, error::DataFusionError, execution::SendableRecordBatchStream,
 };
 use futures::{
     StreamExt, TryStreamExt,
@@ -24,6 +22,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::metadata::MetadataMap;
 
 use super::{
+    finished_results::{KeptMessages, result_unavailable},
     login::{Login, interrupted},
     parameters::ParameterReader,
     prepared::Handle,
@@ -177,19 +176,22 @@ pub(super) async fn collect_result(
     session: CallSession,
     statement: Prepared,
     handle: &Handle,
-) -> Result<Vec<FlightData>, Error> {
-    // A change has computed its rows within the limits of memory, and must not fail after its commit.
-    if matches!(session.executed_statement(&statement), Statement::Change(_)) {
-        return stream_result(session, statement, handle).await?.try_collect().await;
-    }
-    let memory = MemoryConsumer::new("the result of a query with effects");
-    let memory = memory.register(&session.engine().runtime.memory_pool);
+) -> Result<KeptMessages, Error> {
+    let is_change = matches!(session.executed_statement(&statement), Statement::Change(_));
+    let files = Arc::clone(&session.engine().temp_files);
     let deadline = session.deadline().into();
     let mut messages = stream_result(session, statement, handle).await?;
-    let mut kept = Vec::new();
+    let mut kept = KeptMessages::default();
+    if is_change {
+        // The change may have committed, so no error must suggest that it has failed.
+        let lost = |error: Error| result_unavailable().with_detail(&error.message);
+        while let Some(message) = messages.try_next().await.map_err(lost)? {
+            kept.push(message, &files).await.map_err(lost)?;
+        }
+        return Ok(kept);
+    }
     while let Some(message) = until_cancelled(deadline, messages.try_next()).await?? {
-        memory.try_grow(message.data_body.len())?;
-        kept.push(message);
+        kept.push(message, &files).await?;
     }
     Ok(kept)
 }
@@ -429,7 +431,7 @@ fn encode(schema: SchemaRef, batches: Batches) -> ResultMessages {
         .boxed()
 }
 
-fn with_statuses(messages: ResultMessages) -> RowStream {
+pub(super) fn with_statuses(messages: ResultMessages) -> RowStream {
     messages.map_err(status).boxed()
 }
 

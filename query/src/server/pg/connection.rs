@@ -194,13 +194,18 @@ impl Connection {
 
     /// Answers messages until the client disconnects or the server stops.
     pub(super) async fn run(mut self, shutdown: watch::Receiver<bool>) {
-        let stop = match self.serve(shutdown).await {
-            Ok(()) => Stop::Gone,
-            Err(stop) => stop,
-        };
+        let ending = self.serve(shutdown).await;
+        self.session.count_in_database(|counters| match &ending {
+            Ok(()) => {}
+            Err(Stop::Gone) => counters.sessions_abandoned += 1,
+            Err(Stop::Fatal(error)) if error.state == ADMIN_SHUTDOWN => {
+                counters.sessions_killed += 1
+            }
+            Err(Stop::Fatal(_)) => counters.sessions_fatal += 1,
+        });
         self.portals.clear();
         self.session.close().await;
-        if let Stop::Fatal(error) = stop {
+        if let Err(Stop::Fatal(error)) = ending {
             let _ = say_fatal(&mut self.writer, &error).await;
         }
         self.writer.close().await;

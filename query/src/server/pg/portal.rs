@@ -22,7 +22,7 @@ use super::{
     encode::Rows,
     frontend::{Format, PROTOCOL_VIOLATION, Reader},
 };
-use crate::{Error, Prepared, SqlState};
+use crate::{Error, Prepared};
 
 /// A prepared statement with its parameters.
 #[derive(Debug)]
@@ -115,7 +115,7 @@ impl Cursor {
             }
             // A panic of the query leaves the session intact.
             let next = AssertUnwindSafe(self.batches.try_next()).catch_unwind();
-            let next = watch.over(reader, next).await?.map_err(|_| unexpected_end())?;
+            let next = watch.over(reader, next).await?.map_err(|_| Error::query_panicked())?;
             let Some(batch) = next.map_err(Error::from)? else { return Ok(true) };
             self.rows = Some(Rows::new(&batch, &self.types, self.style)?);
             self.batch = Some((batch, self.sent_before + self.sent));
@@ -146,10 +146,6 @@ impl Cursor {
             false => self.tag.to_owned(),
         }
     }
-}
-
-fn unexpected_end() -> Error {
-    Error::new(SqlState("XX000"), "the query ended unexpectedly")
 }
 
 /// Returns the types and formats of a result. `formats` has no entry, one for all columns, or one for each.

@@ -2,17 +2,20 @@
 
 use std::sync::Arc;
 
-use hypertide_meta::catalog::{Table, UserType};
+use hypertide_meta::catalog::{AclObject, Catalog, Table, UserType};
 use hypertide_proto::schema::TableSchema;
-use hypertide_sql::binder::{Binder, statement::RowRule};
-use sqlparser::ast::Expr;
+use hypertide_sql::{
+    binder::{Binder, statement::RowRule},
+    pg_types::pg_type::PgType,
+};
+use sqlparser::ast::{Expr, Ident};
 
 use super::or_planned;
 use crate::{
     Error,
     planner::{compiled_expression::CompiledQuery, stored_table::StoredTable},
     session::{Frame, plan_query::bind},
-    system_catalog::{row_expression, user_types::types_of_table},
+    system_catalog::{routine_ddl::reachable_objects, row_expression, user_types::types_of_table},
 };
 
 /// The rules of a table that are evaluated together.
@@ -20,6 +23,8 @@ use crate::{
 pub(crate) enum RuleKind {
     /// The values of its generated columns.
     Generated,
+    /// The constraints of the domain of the column at this position.
+    Domain(usize),
     /// The conditions of its checks.
     Check,
 }
@@ -28,8 +33,10 @@ pub(crate) enum RuleKind {
 #[derive(Debug)]
 pub(super) struct CompiledRules {
     columns: TableSchema,
-    /// The enums whose labels they may hold.
+    /// The enums whose labels they may hold, and the domains.
     types: Vec<UserType>,
+    /// The definitions of the catalog, if they call routines.
+    definitions: Option<Catalog>,
     /// `None` if they need a plan.
     query: Option<Arc<CompiledQuery>>,
 }
@@ -40,7 +47,16 @@ impl RuleKind {
         let mut columns = table.columns.columns.iter();
         let generates = columns.any(|column| column.generation_expression().is_some());
         let checks = !table.columns.checks.is_empty();
-        generates.then_some(Self::Generated).into_iter().chain(checks.then_some(Self::Check))
+        let domains = |are_generated: bool| {
+            let columns = table.columns.columns.iter().enumerate();
+            columns
+                .filter(move |(_, own)| {
+                    own.has_domain_rules() && own.generation_expression().is_some() == are_generated
+                })
+                .map(|(at, _)| Self::Domain(at))
+        };
+        let all = domains(false).chain(generates.then_some(Self::Generated)).chain(domains(true));
+        all.chain(checks.then_some(Self::Check)).collect::<Vec<_>>().into_iter()
     }
 
     /// Parses the rules of this kind, in the order of the columns or checks.
@@ -51,6 +67,11 @@ impl RuleKind {
                 .filter_map(|(at, column)| Some((at, column.generation_expression()?)))
                 .map(|(at, value)| Ok(RowRule::Generated(at, parse(value)?)))
                 .collect(),
+            Self::Domain(at) => {
+                let column = table.columns.columns.get(at).expect("it is the position of a column");
+                let value = Expr::Identifier(Ident::with_quote('"', &column.name));
+                Ok(vec![RowRule::Domain(value, PgType::declared_for(column))])
+            }
             Self::Check => (table.columns.checks.iter())
                 .map(|check| parse(&check.condition).map(RowRule::Check))
                 .collect(),
@@ -64,13 +85,24 @@ impl RuleKind {
         let catalog = &frame.snapshot.image.catalog;
         if let Some(known) = cache.get(&key).filter(|known| known.columns == table.columns)
             && known.types.iter().all(|own| catalog.user_type(own.id) == Some(own))
+            && known.definitions.as_ref().is_none_or(|known| known.has_definitions_of(catalog))
         {
             return known.query.clone();
         }
-        let query = or_planned(Box::pin(self.bind_query(frame, table)).await).map(Arc::new);
+        let ids = types_of_table(catalog, table).map(|own| own.id).chain([table.id]);
+        let called: Vec<_> = ids.flat_map(|id| reachable_objects(catalog, id)).collect();
+        // All roles share the query.
+        let is_public = called
+            .iter()
+            .filter_map(|id| catalog.access_list(&AclObject::Routine(*id)))
+            .all(|list| !list.privileges_of(&[]).is_empty());
+        let query = or_planned(Box::pin(self.bind_query(frame, table)).await)
+            .filter(|_| is_public)
+            .map(Arc::new);
         let rules = CompiledRules {
             columns: table.columns.clone(),
             types: types_of_table(catalog, table).cloned().collect(),
+            definitions: (!called.is_empty()).then(|| catalog.only_definitions()),
             query: query.clone(),
         };
         cache.insert(key, Arc::new(rules));
@@ -86,14 +118,19 @@ impl RuleKind {
         let table = StoredTable::definition(table);
         let owned = frame.clone();
         // Rules name no other tables.
-        bind(frame, Vec::<Expr>::new(), Vec::new(), move |_, schema, environment| {
-            let mut binder = Binder::new(schema, environment);
-            let bound = binder.bind_row_rules(&table, &rules)?;
-            match binder.reads_clock() {
-                true => Ok(None),
-                false => CompiledQuery::new(&bound.query, owned.text_style(), &owned.ctx),
-            }
-        })
+        bind(
+            &frame.with_stored_names(),
+            Vec::<Expr>::new(),
+            Vec::new(),
+            move |_, schema, environment| {
+                let mut binder = Binder::new(schema, environment);
+                let bound = binder.bind_row_rules(&table, &rules)?;
+                match binder.reads_clock() {
+                    true => Ok(None),
+                    false => CompiledQuery::new(&bound.query, owned.text_style(), &owned.ctx),
+                }
+            },
+        )
         .await
     }
 }

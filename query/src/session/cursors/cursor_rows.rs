@@ -6,7 +6,6 @@
 use std::{
     ops::Range,
     panic::AssertUnwindSafe,
-    path::PathBuf,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError, Weak,
         atomic::{AtomicU64, Ordering},
@@ -20,6 +19,7 @@ use futures::{FutureExt as _, TryStreamExt as _};
 use super::row_store::RowStore;
 use crate::{
     Engine, Error,
+    statistics::temp_files::TempFiles,
     write::spool::{DISK_FULL, RowStream, SpoolFile},
 };
 
@@ -36,7 +36,7 @@ pub(super) struct CursorRows {
     store: Mutex<RowStore>,
     /// Number of requests of the client, by which the task notices a pause.
     requests: AtomicU64,
-    dir: Option<PathBuf>,
+    temp_files: Arc<TempFiles>,
 }
 
 struct CursorQuery {
@@ -58,7 +58,7 @@ impl CursorRows {
             query: CursorQuery { rows: Ok(Some(rows)), file: Weak::new() }.into(),
             store: RowStore::new(offset, scrolls, &engine.runtime.memory_pool).into(),
             requests: AtomicU64::new(0),
-            dir: engine.config.dir.clone(),
+            temp_files: Arc::clone(&engine.temp_files),
         })
     }
 
@@ -125,7 +125,7 @@ impl CursorRows {
             Ok(Ok(Some(batch))) => self.store().push(batch),
             Ok(Ok(None)) => query.rows = Ok(None),
             Ok(Err(error)) => query.rows = Err(error.into()),
-            Err(_) => query.rows = Err(Error::of("XX000", "the query ended unexpectedly")),
+            Err(_) => query.rows = Err(Error::query_panicked()),
         }
         Ok(true)
     }
@@ -136,7 +136,7 @@ impl CursorRows {
             let Some((offset, batch)) = self.store().excess_batch() else { return Ok(()) };
             let file = match current.upgrade() {
                 Some(file) => file,
-                None => SpoolFile::create(self.dir.as_deref()).await?,
+                None => SpoolFile::create(&self.temp_files).await?,
             };
             *current = Arc::downgrade(&file);
             let piece = file.append_batch(batch).await?;

@@ -18,7 +18,7 @@ use crate::{
     access::{Object, Right},
     planner::catalog_function::CatalogFunction,
     session::{Frame, sequences::wait_for},
-    statistics::{ResetTarget, TableCounters},
+    statistics::{ResetTarget, TableCounters, row_counts::RowEstimate},
     system_catalog::{pg_catalog, typed_row::signed},
 };
 
@@ -40,8 +40,12 @@ const FUNCTIONS: &[(&str, BatchBody)] = &[
     // Each statement reads the newest counters.
     ("pg_stat_clear_snapshot", return_void),
     ("pg_stat_force_next_flush", return_void),
-    ("pg_stat_get_blocks_fetched", |call| read_counter(call, |table| table.blocks_read)),
-    ("pg_stat_get_live_tuples", live_rows),
+    ("pg_stat_get_blocks_fetched", |call| {
+        read_counter(call, |table| table.blocks_read + table.blocks_cached)
+    }),
+    ("pg_stat_get_blocks_hit", |call| read_counter(call, |table| table.blocks_cached)),
+    ("pg_stat_get_dead_tuples", |call| read_estimate(call, |table| table.dead_rows)),
+    ("pg_stat_get_live_tuples", |call| read_estimate(call, |table| table.rows)),
     ("pg_stat_get_numscans", |call| read_counter(call, |table| table.scans)),
     ("pg_stat_get_tuples_deleted", |call| read_counter(call, |table| table.deleted)),
     ("pg_stat_get_tuples_inserted", |call| read_counter(call, |table| table.inserted)),
@@ -123,10 +127,10 @@ fn read_counter(call: &BatchCall<'_>, counter: fn(TableCounters) -> u64) -> Batc
     Ok(map_tables(call, |table| counter(survey.statistics.of_table(table))))
 }
 
-fn live_rows(call: &BatchCall<'_>) -> BatchResult {
+fn read_estimate(call: &BatchCall<'_>, figure: fn(RowEstimate) -> u64) -> BatchResult {
     let Frame { engine, snapshot, .. } = call.frame;
     Ok(map_tables(call, |table| {
-        engine.waits.statistics.row_counts.estimate(&snapshot.image.catalog, table).rows
+        figure(engine.waits.statistics.row_counts.estimate(&snapshot.image.catalog, table))
     }))
 }
 

@@ -18,11 +18,12 @@ pub(crate) struct NamedStatements {
 }
 
 impl NamedStatements {
-    pub(crate) fn insert(&mut self, name: String, prepared: Prepared, is_from_sql: bool) {
+    pub(crate) fn insert(&mut self, name: String, mut prepared: Prepared, is_from_sql: bool) {
         let listed = ListedStatement {
             sql: Arc::clone(&prepared.sql),
             parameters: prepared.parameters.clone(),
             prepared_at: Utc::now(),
+            plans: Arc::clone(prepared.plans.insert(Arc::default())),
             is_from_sql,
         };
         Arc::make_mut(&mut self.listed).insert(name.clone(), Arc::new(listed));

@@ -8,11 +8,12 @@ use std::{
 use arrow::{array::AsArray as _, datatypes::Int64Type};
 use futures::future::BoxFuture;
 use hypertide_meta::catalog::Table;
-use hypertide_sql::parser::{Statement, parse};
+use hypertide_sql::parser::one_statement;
 
 use crate::{
     Error,
-    session::{Frame, plan_query::plan_query},
+    planner::query_plan::QueryPlan,
+    session::{Frame, plan_query::plan_query, sizes::replica_reports::ReplicaReports},
     system_catalog::view_query::full_name,
 };
 
@@ -47,17 +48,51 @@ pub(in crate::session) fn count_outdated(frame: &Frame) -> BoxFuture<'_, ()> {
             });
             counts.record(catalog, table.id, rows.ok());
         }
+        if tokio::time::timeout(allowed.min(COUNTING_TIME), count_purged(frame)).await.is_err() {
+            tracing::debug!("tables keep their estimates of dead rows: a data node is slow");
+        }
     })
 }
 
-async fn count_table(frame: &Frame, table: &Table, deadline: Instant) -> Result<u64, Error> {
-    let sql = format!("SELECT count(*) FROM {}", full_name(&table.schema, &table.name));
-    let Statement::Query(query) = parse(&sql, |_| false)? else {
-        unreachable!("the text is a query")
-    };
-    let mut frame = frame.for_constraint(&sql, &[]).at(Arc::clone(&frame.snapshot.image), deadline);
+/// Asks data nodes for the rows that they store of the tables with dead rows.
+async fn count_purged(frame: &Frame) {
+    let catalog = &frame.snapshot.image.catalog;
+    let counts = &frame.engine.waits.statistics.row_counts;
+    let tables: Vec<_> =
+        catalog.tables().filter(|table| counts.estimate(catalog, table.id).dead_rows > 0).collect();
+    let chunks: Vec<_> = tables.iter().flat_map(|table| catalog.chunks_of(table.id)).collect();
+    let reports = ReplicaReports::fetch(frame, &chunks).await.reports;
+    for table in tables {
+        let purged = catalog.chunks_of(table.id).filter_map(|chunk| {
+            let stored = chunk.in_sync.iter().filter_map(|rid| reports.get(&(chunk.id, *rid)));
+            Some(chunk.rows.saturating_sub(stored.map(|report| report.rows).max()?))
+        });
+        counts.record_purged(table.id, purged.sum());
+    }
+}
+
+/// Plans a query of the committed rows that needs no rights and counts in no statistics. Also returns its context.
+pub(super) async fn plan_unseen(
+    frame: &Frame,
+    sql: &str,
+    deadline: Instant,
+) -> Result<(Arc<QueryPlan>, Frame), Error> {
+    let mut frame = frame
+        .for_constraint(sql, &[])
+        .with_sort_keys()
+        .at(Arc::clone(&frame.snapshot.image), deadline);
     frame.ctx = frame.ctx.without_statistics();
-    let batches = plan_query(&frame, &query, &[]).await?.collect(&frame.ctx).await?;
+    Ok((plan_query(&frame, &one_statement(sql)?, &[]).await?, frame))
+}
+
+pub(super) async fn count_table(
+    frame: &Frame,
+    table: &Table,
+    deadline: Instant,
+) -> Result<u64, Error> {
+    let sql = format!("SELECT count(*) FROM {}", full_name(&table.schema, &table.name));
+    let (plan, frame) = plan_unseen(frame, &sql, deadline).await?;
+    let batches = plan.collect(&frame.ctx).await?;
     let counts =
         batches.iter().flat_map(|batch| batch.column(0).as_primitive::<Int64Type>().values());
     Ok(counts.sum::<i64>().unsigned_abs())

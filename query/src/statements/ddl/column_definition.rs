@@ -3,7 +3,7 @@
 use std::ops::ControlFlow;
 
 use hypertide_meta::catalog::{Relation, SequenceOptions};
-use hypertide_proto::schema::{Column, ColumnType, Generated};
+use hypertide_proto::schema::{Column, Generated};
 use hypertide_sql::{
     parser::{
         definition::{SequenceClauses, alter_table::read_collation},
@@ -44,16 +44,14 @@ impl<'a> NewColumn<'a> {
     /// Reads a definition without its keys and checks.
     pub(super) fn of(frame: &Frame, definition: &'a ColumnDef) -> Result<Self, Error> {
         let serial = serial_type(&definition.data_type);
-        let own_type =
-            serial.map_or_else(|| frame.user_types().column_type(&definition.data_type), Ok)?;
+        let name = fold(&definition.name);
+        let column = match serial {
+            Some(integer) => Column::new(&name, integer),
+            None => frame.user_types().declare_column(&name, &definition.data_type)?,
+        };
         let sequence =
             serial.map(|serial| new_options(serial, &SequenceClauses::default())).transpose()?;
-        let mut new = Self {
-            column: Column::new(&fold(&definition.name), own_type),
-            sequence,
-            sequence_name: None,
-            expression: None,
-        };
+        let mut new = Self { column, sequence, sequence_name: None, expression: None };
         let mut options = definition.options.iter().map(|option| &option.option).peekable();
         while let Some(option) = options.next() {
             if matches!(option, ColumnOption::Default(_) | ColumnOption::Generated { .. }) {
@@ -116,7 +114,7 @@ impl<'a> NewColumn<'a> {
         always: bool,
         clauses: &SequenceClauses,
     ) -> Result<(), Error> {
-        check_identity_type(self.column.column_type)?;
+        check_identity_type(&self.column)?;
         if clauses.data_type.is_some() || clauses.owned_by.is_some() {
             return Err(Error::of("42601", "conflicting or redundant options"));
         }
@@ -127,8 +125,8 @@ impl<'a> NewColumn<'a> {
     }
 }
 
-pub(super) fn check_identity_type(column_type: ColumnType) -> Result<(), Error> {
-    match column_type.integer() {
+pub(super) fn check_identity_type(column: &Column) -> Result<(), Error> {
+    match column.column_type.integer() && column.domain.is_none() {
         true => Ok(()),
         false => {
             Err(Error::of("22023", "identity column type must be smallint, integer, or bigint"))
@@ -197,10 +195,12 @@ async fn check_default(frame: &Frame, column: &Column) -> Result<(), Error> {
     if !frame.rights.is_superuser() && walk(&default, find_query).is_break() {
         return Err(Error::of("0A000", "cannot use subquery in DEFAULT expression"));
     }
-    let checked = match volatile_function(&default) {
-        // Evaluating it could take a value of a sequence.
-        Some(_) => plan_query::check_for(frame, column, &default).await,
-        None => plan_query::evaluate_for(frame, column, &[default], &[]).await.map(drop),
+    let checked = match volatile_function(&default).is_some()
+        || !frame.user_routines().called_in(&default).is_empty()
+    {
+        // Evaluating it could take a value of a sequence, or read a table that a restore creates later.
+        true => plan_query::check_for(frame, column, &default).await,
+        false => plan_query::evaluate_for(frame, column, &[default], &[]).await.map(drop),
     };
     checked.map_err(|error| match error.state.0 {
         "42703" => Error::of("0A000", "cannot use column reference in DEFAULT expression"),

@@ -1,13 +1,20 @@
 //! DROP TABLE, DROP VIEW, DROP MATERIALIZED VIEW, DROP SEQUENCE and TRUNCATE.
 
+use std::{collections::BTreeMap, sync::Arc};
+
 use hypertide_meta::catalog::{
-    AnyView, Catalog, Command, Outcome, Relation, RelationChange, Sequence, TableChange,
+    AnyView, Catalog, Command, Domain, Outcome, Relation, RelationChange, Sequence, Table,
+    TableChange,
 };
-use hypertide_proto::ids::TableId;
+use hypertide_proto::{ids::TableId, trigger::TriggerEvent};
 use hypertide_sql::parser::{DropRelations, DroppedKind, table_name};
 use sqlparser::ast::{CascadeOption, ObjectName, Truncate, TruncateIdentityOption};
 
-use super::{foreign_keys, materialized};
+use super::{
+    foreign_keys, materialized,
+    objects::user_type::domain::redefine_command,
+    routines::dependents::{cascade_to_routines, needs_any},
+};
 use crate::{
     Error, Session,
     admin::chunks::tell_dropped,
@@ -15,7 +22,10 @@ use crate::{
         Frame,
         resolve_table::{find_relation, refuse_store},
     },
-    statements::transaction::AtomicStatement,
+    statements::{
+        transaction::AtomicStatement,
+        triggers::{PlannedEvents, StatementTriggers},
+    },
     system_catalog::pg_catalog::dump,
 };
 
@@ -48,6 +58,20 @@ pub(crate) async fn run(
         .collect::<Result<Vec<_>, _>>()?;
     let catalog = &frame.snapshot.image.catalog;
     frame.rights.check_drops(&ids)?;
+    let needs_them = needs_any(catalog, &ids);
+    if relations.cascade && catalog.routines().any(&needs_them) {
+        let statement = AtomicStatement::begin(session, true);
+        let mut result = cascade_to_routines(session, &needs_them).await;
+        if result.is_ok() {
+            result = Box::pin(run(
+                session,
+                kind,
+                &DropRelations { if_exists: true, ..relations.clone() },
+            ))
+            .await;
+        }
+        return statement.end(session, result).await;
+    }
     let mut commands = Vec::new();
     if relations.cascade && matches!(kind, DroppedKind::View | DroppedKind::MaterializedView) {
         // One command drops all of them, since a named view may in turn read one of the readers.
@@ -101,8 +125,39 @@ pub(crate) async fn truncate(session: &mut Session, truncate: &Truncate) -> Resu
             tables.iter().flat_map(|table| frame.snapshot.image.catalog.owned_sequences(*table));
         commands.extend(owned.map(|(sequence, _)| restart(sequence)));
     }
+    let fires = |table: &&Table| {
+        table.triggers.iter().any(|one| one.rule.clauses.events.contains(&TriggerEvent::Truncate))
+    };
+    let all = tables.iter().filter_map(|id| frame.snapshot.image.catalog.table(*id));
+    let triggered: Vec<_> = all.filter(fires).cloned().map(Arc::new).collect();
     commands.push(Command::TruncateTables { tables });
-    propose_together(session, commands).await
+    if triggered.is_empty() {
+        return propose_together(session, commands).await;
+    }
+    let statement = session.begin_calling_statement();
+    let result = Box::pin(truncate_between_triggers(session, &frame, &triggered, commands)).await;
+    statement.end(session, result).await
+}
+
+async fn truncate_between_triggers(
+    session: &mut Session,
+    frame: &Frame,
+    tables: &[Arc<Table>],
+    commands: Vec<Command>,
+) -> Result<(), Error> {
+    commands.iter().try_for_each(|command| frame.rights.check_command(command))?;
+    let mut triggers = StatementTriggers::default();
+    let mut writer = session.take_writer()?;
+    for table in tables {
+        triggers
+            .begin(session, &mut writer, frame, table, PlannedEvents::only(TriggerEvent::Truncate))
+            .await?;
+    }
+    session.end_write(writer, 0, None).await?;
+    propose_together(session, commands).await?;
+    let mut writer = session.take_writer()?;
+    triggers.finish(session, &mut writer).await?;
+    session.end_write(writer, 0, None).await.map(drop)
 }
 
 /// Returns the command that drops views with all that read them, and adds a notice for each; `None` if there are none.
@@ -128,6 +183,16 @@ pub(super) fn cascade(
     let mut commands: Vec<Command> =
         drop_readers(session, catalog, &catalog.dependent_views(&dropped)).into_iter().collect();
     commands.extend(foreign_keys::drop_dependent(session, &catalog.foreign_keys_into(ids)));
+    let called = dropped
+        .iter()
+        .filter_map(|id| catalog.sequence(*id))
+        .flat_map(|own| catalog.domains_calling(own));
+    for (own, old) in
+        called.map(|found| (found.0.id, found)).collect::<BTreeMap<_, _>>().into_values()
+    {
+        note_cascade(session, format_args!("default value for {own}"));
+        commands.push(redefine_command(own, Domain { default: None, ..old.clone() }, Vec::new()));
+    }
     for sequence in dropped.iter().filter_map(|id| catalog.sequence(*id)) {
         for (table, column) in
             catalog.dependent_defaults(sequence).filter(|(table, _)| !ids.contains(&table.id))

@@ -7,9 +7,10 @@ pub(crate) mod drop_owned;
 mod extension;
 mod index;
 mod no_effect;
-mod schema;
+pub(super) mod schema;
 pub(crate) mod temporary;
-mod user_type;
+pub(super) mod trigger;
+pub(super) mod user_type;
 
 use hypertide_meta::catalog::{Command, ObjectChange, Relation};
 use hypertide_proto::version::ClusterVersion;
@@ -41,6 +42,7 @@ pub(crate) async fn run(session: &mut Session, statement: &ObjectStatement) -> R
         ObjectStatement::Type(statement) => {
             Box::pin(user_type::run(session, frame, statement)).await
         }
+        ObjectStatement::Trigger(statement) => Box::pin(trigger::run(session, frame, statement)).await,
         ObjectStatement::CreateSchema(create) => schema::create(session, frame, create).await,
         ObjectStatement::SetSchemaOwner(name, owner) => {
             schema::check_changeable(name)?;

@@ -53,16 +53,18 @@ pub(super) async fn define_query(
         relation_starts.contains(&named.start).then(|| view_query::full_name(schema, &named.name))
     });
     let text = frame.user_types().qualify(&text, &view_query::parse_query(&text)?)?;
+    let text = view_query::qualify_sequences(image, &frame.path, &text)?;
     match_catalog_columns(&view_query::parse_query(&text)?, columns, &mut bound.output);
     let columns = column_names(&bound.output, columns)?.into_iter().zip(&bound.output);
-    let columns = columns.map(|(name, column)| {
+    let columns = columns.enumerate().map(|(at, (name, column))| {
+        let domain_oid = bound.domains.get(&at).map(|own| own.oid);
         let (type_oid, type_modifier) = (column.pg_type.oid, column.pg_type.modifier);
         match catalog().type_entry(type_oid).filter(|entry| entry.kind == 'p') {
             Some(entry) => Err(Error::of(
                 "42P16",
                 format_args!("column \"{name}\" has pseudo-type {}", entry.title),
             )),
-            None => Ok(ViewColumn { name, type_oid, type_modifier }),
+            None => Ok(ViewColumn { name, type_oid, type_modifier, domain_oid }),
         }
     });
     let columns = columns.collect::<Result<_, _>>()?;

@@ -6,7 +6,10 @@ use hypertide_meta::Image;
 use hypertide_sql::parser::{
     CursorStatement, Statement,
     copy::Source,
-    definition::{object::ObjectStatement, user_type::cast_types},
+    definition::{
+        object::ObjectStatement,
+        user_type::{TypeStatement, cast_types},
+    },
     tree_walk::SyntaxTree,
 };
 use sqlparser::ast::{AlterColumnOperation, AlterTableOperation, DataType, Statement as Ast};
@@ -64,6 +67,7 @@ fn named_types(statement: &Statement) -> Vec<DataType> {
             columns.chain(types_of_casts(&alter.standard_tree())).collect()
         }
         Statement::Object(object) => match object.as_ref() {
+            ObjectStatement::Type(TypeStatement::CreateDomain(create)) => vec![create.base.clone()],
             ObjectStatement::CreateIndex(create, ..) => {
                 let elements = create.columns.iter().map(|element| &element.column.expr);
                 elements.chain(&create.predicate).flat_map(|expr| types_of_casts(expr)).collect()

@@ -26,14 +26,14 @@ const PARTITION_ROWS_MAX: usize = 3 << 20;
 
 /// A hash function over some columns. Like a tombstone's list, it tells apart all values whose bytes differ.
 #[derive(Clone, Debug)]
-pub(super) struct RowHasher {
+pub(crate) struct RowHasher {
     columns: Vec<usize>,
     /// Random, so that nobody can prepare rows with equal hashes.
     seed: u64,
 }
 
 impl RowHasher {
-    pub(super) fn new(columns: Vec<usize>) -> Self {
+    pub(crate) fn new(columns: Vec<usize>) -> Self {
         Self { columns, seed: RandomState::new().hash_one(()) }
     }
 
@@ -42,7 +42,7 @@ impl RowHasher {
         Self { columns, seed: self.seed }
     }
 
-    fn hash_rows(&self, rows: &RecordBatch) -> Result<Vec<u128>, Error> {
+    pub(crate) fn hash_rows(&self, rows: &RecordBatch) -> Result<Vec<u128>, Error> {
         let values = rows.project(&self.columns)?;
         let fields = values.columns().iter().map(|array| SortField::new(array.data_type().clone()));
         let encoded = RowConverter::new(fields.collect())?.convert_columns(values.columns())?;
@@ -70,7 +70,7 @@ impl RowHasher {
 
     /// Divides rows by their hashes into as many partitions as a set of `set_rows` rows needs.
     #[expect(clippy::indexing_slicing, reason = "the index is a remainder of the length")]
-    pub(super) async fn partition(
+    pub(crate) async fn partition(
         &self,
         frame: &Frame,
         mut rows: RowStream,
@@ -100,6 +100,6 @@ impl RowHasher {
 }
 
 /// Creates a temporary file for a statement.
-pub(super) async fn create_spool(frame: &Frame) -> Result<Arc<SpoolFile>, Error> {
-    SpoolFile::create(frame.engine.config.dir.as_deref()).await
+pub(crate) async fn create_spool(frame: &Frame) -> Result<Arc<SpoolFile>, Error> {
+    SpoolFile::create(&frame.engine.temp_files).await
 }

@@ -68,15 +68,15 @@ typed_row! {
         typispreferred: Bool,
         typisdefined: Bool = true,
         typdelim: Char,
-        typrelid: Oid = 0,
+        typrelid: Oid,
         typelem: Oid,
         typarray: Oid,
-        typnotnull: Bool = false,
-        typbasetype: Oid = 0,
-        typtypmod: Int4 = -1,
-        typndims: Int4 = 0,
+        typnotnull: Bool,
+        typbasetype: Oid,
+        typtypmod: Int4,
+        typndims: Int4,
         typcollation: Oid,
-        typdefault: Option<Text> = None,
+        typdefault: Option<Text>,
         typsubscript: RegProc,
         typinput: RegProc,
         typoutput: RegProc,
@@ -87,14 +87,20 @@ typed_row! {
         typanalyze: RegProc,
         typalign: Char,
         typstorage: Char,
-        typdefaultbin: Option<NodeTree> = None,
+        typdefaultbin: Option<NodeTree>,
         typacl: Option<AclArray> = None,
     }
 }
 
 pub(crate) fn types(image: &Image) -> Vec<TypeRow> {
     let own = image.catalog.user_types().flat_map(|own| super::user_types::type_rows(image, own));
-    catalog().types().iter().map(type_row).chain(own).collect()
+    catalog()
+        .types()
+        .iter()
+        .map(type_row)
+        .chain(own)
+        .chain(super::user_routines::row_type_rows(image))
+        .collect()
 }
 
 pub(super) fn type_row(entry: &TypeEntry) -> TypeRow {
@@ -112,11 +118,18 @@ pub(super) fn type_row(entry: &TypeEntry) -> TypeRow {
         typcategory: entry.category,
         typispreferred: entry.preferred,
         typelem: details.element,
+        typrelid: 0,
         typarray: entry.array.into(),
         typdelim: details.delimiter,
         typcollation: details.collation,
         typalign: details.alignment,
         typstorage: details.storage,
+        typnotnull: false,
+        typbasetype: 0,
+        typtypmod: -1,
+        typndims: 0,
+        typdefault: None,
+        typdefaultbin: None,
         typsubscript,
         typinput,
         typoutput,

@@ -8,8 +8,11 @@ use super::{
     functions::{number, text},
     oid::{self, Relations},
     routines,
+    triggers::{self, PG_TRIGGER, trigger_oid},
 };
-use crate::system_catalog::{indexes::RelationIndex, typed_row::typed_row};
+use crate::system_catalog::{
+    indexes::RelationIndex, typed_row::typed_row, user_routines::routine_oid,
+};
 
 /// OID of the table of constraints.
 const PG_CONSTRAINT: i64 = 2606;
@@ -60,6 +63,14 @@ pub(crate) fn descriptions(image: &Image) -> Vec<DescriptionRow> {
                 .map(|text| row(own.oid(false).into(), super::user_types::PG_TYPE, text)),
         );
     }
+    for own in image.catalog.routines() {
+        rows.extend(
+            own.comment.iter().map(|text| row(routine_oid(own.id).into(), oid::PG_PROC, text)),
+        );
+    }
+    for (table, own) in image.catalog.triggers() {
+        rows.extend(own.comment.iter().map(|text| row(trigger_oid(table, own), PG_TRIGGER, text)));
+    }
     for schema in image.catalog.recorded_schemas() {
         rows.extend(
             schema
@@ -85,6 +96,10 @@ fn constraint_comments(image: &Image) -> impl Iterator<Item = (i64, &str)> {
     let links = oid::foreign_keys(image).map(|(oid, link)| (oid, link.child.id, &link.key.name));
     let all = keys.chain(checks).chain(links);
     all.filter_map(|(oid, table, name)| Some((oid, image.catalog.constraint_comment(table, name)?)))
+        .chain(
+            oid::domain_checks(image)
+                .filter_map(|(oid, _, check)| Some((oid, check.comment.as_deref()?))),
+        )
 }
 
 /// `obj_description(object [, catalog])`.
@@ -97,6 +112,10 @@ pub(super) fn of_object(relations: &Relations, values: &[ScalarValue]) -> Option
     }
     let (catalog, comment) = if let Some(routine) = routines::find_listed(relations, object) {
         ("pg_proc", routine.summary)
+    } else if let Some(own) = relations.user_routine(object) {
+        ("pg_proc", own.comment.as_deref()?)
+    } else if let Some((_, own)) = triggers::find(relations, object) {
+        ("pg_trigger", own.comment.as_deref()?)
     } else if let Some(relation) = oid::relation(relations, object) {
         ("pg_class", relations.catalog.comment(relation.id())?)
     } else if let Some(own) =

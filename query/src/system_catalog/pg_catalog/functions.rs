@@ -7,10 +7,10 @@ use hypertide_sql::pg_types::pg_type::PgType;
 
 use super::{
     descriptions,
-    dump::{portable_text, restore_steps},
+    dump::portable_text,
     object_names,
     oid::{self, Relations},
-    roles, routines, sequences, user_types,
+    roles, sequences, triggers, user_routines, user_types,
 };
 use crate::{
     planner::catalog_function::entry::{
@@ -20,7 +20,7 @@ use crate::{
         },
         find_entry, function, input, output,
     },
-    system_catalog::{foreign_key_ddl, row_expression},
+    system_catalog::{foreign_key_ddl, row_expression, user_types::domains::check_clause},
 };
 
 type Values<'a> = &'a [ScalarValue];
@@ -37,7 +37,7 @@ const FUNCTIONS: &[FunctionEntry<Relations>] = &[
     function("pg_table_is_visible", Flag(table_is_visible)),
     function("pg_type_is_visible", Flag(user_types::is_visible)),
     function("pg_collation_is_visible", Flag(|_, _| Some(true))),
-    function("pg_function_is_visible", Flag(|_, _| Some(true))),
+    function("pg_function_is_visible", Flag(user_routines::is_visible)),
     function("pg_operator_is_visible", Flag(|_, _| Some(true))),
     function("pg_opclass_is_visible", Flag(|_, _| Some(true))),
     function("pg_opfamily_is_visible", Flag(|_, _| Some(true))),
@@ -81,25 +81,17 @@ const FUNCTIONS: &[FunctionEntry<Relations>] = &[
     ),
     function("pg_get_viewdef", CheckedText(view_definition)),
     function("pg_get_statisticsobjdef_columns", Text(|_, _| None)),
-    function(
-        "pg_get_function_arguments",
-        Text(|image, values| function_arguments(image, values, true)),
-    ),
-    function(
-        "pg_get_function_identity_arguments",
-        Text(|image, values| function_arguments(image, values, false)),
-    ),
-    function("pg_get_function_result", Text(function_result)),
-    // No function is written in SQL.
-    function("pg_get_function_sqlbody", Text(|_, _| None)),
+    function("pg_get_function_arguments", Text(user_routines::arguments::<true>)),
+    function("pg_get_function_identity_arguments", Text(user_routines::arguments::<false>)),
+    function("pg_get_function_result", Text(user_routines::result)),
+    function("pg_get_function_arg_default", Text(user_routines::argument_default)),
+    function("pg_get_function_sqlbody", CheckedText(user_routines::standard_body)),
+    function("to_regproc", Oid(|image, values| user_routines::name_in(image, values).ok()?)),
+    input("regprocin", PgType::REGPROC, CheckedOid(user_routines::name_in)),
+    output("regprocout", PgType::REGPROC, Text(user_routines::name_out)),
     function("pg_get_ruledef", CheckedText(rule_definition)),
-    function("pg_get_triggerdef", Text(restore_steps::trigger_definition)),
-    function(
-        "pg_get_functiondef",
-        Text(|image, values| {
-            routines::procedure(image, number(values, 0)?).map(routines::definition)
-        }),
-    ),
+    function("pg_get_triggerdef", CheckedText(triggers::definition)),
+    function("pg_get_functiondef", Text(user_routines::definition)),
     function("pg_get_partition_constraintdef", Text(|_, _| None)),
     function("pg_get_statisticsobjdef", Text(|_, _| None)),
     function("pg_char_to_encoding", Integer(encoding_number)),
@@ -138,6 +130,9 @@ fn constraint_definition(image: &Relations, values: Values<'_>) -> Option<String
             if check.is_unvalidated { " NOT VALID" } else { "" }
         ));
     }
+    if let Some((.., check)) = oid::domain_checks(image).find(|(oid, ..)| *oid == wanted) {
+        return Some(check_clause(check));
+    }
     if let Some((_, link)) = oid::foreign_keys(image).find(|(oid, _)| *oid == wanted) {
         return Some(foreign_key_ddl::definition(
             link,
@@ -172,18 +167,6 @@ fn index_definition(image: &Relations, values: Values<'_>) -> Option<String> {
             column.map(|(name, _)| name).unwrap_or_default()
         }
     })
-}
-
-fn function_arguments(
-    image: &Relations,
-    values: Values<'_>,
-    with_defaults: bool,
-) -> Option<String> {
-    Some(routines::arguments(routines::procedure(image, number(values, 0)?)?, with_defaults))
-}
-
-fn function_result(image: &Relations, values: Values<'_>) -> Option<String> {
-    Some(routines::result(routines::procedure(image, number(values, 0)?)?))
 }
 
 /// Finds a function by its name.

@@ -4,7 +4,7 @@ use std::{ops::Deref, sync::Arc};
 
 use hypertide_meta::{
     Image,
-    catalog::{FOREIGN_KEYS_MAX, INDEXES_MAX, Relation, Table, TableLink},
+    catalog::{DomainCheck, FOREIGN_KEYS_MAX, INDEXES_MAX, Relation, Table, TableLink, UserType},
 };
 use hypertide_proto::{ids::TableId, schema::CheckConstraint};
 use hypertide_sql::functions::quote_identifier;
@@ -46,7 +46,7 @@ const KEYS: i64 = 1_000_000_000;
 const KEYS_OF_TABLE: u64 = 64;
 /// First OID of checks, and the number of OIDs reserved for each table.
 const CHECKS: i64 = 1_250_000_000;
-const CHECKS_OF_TABLE: u64 = 256;
+pub(crate) const CHECKS_OF_TABLE: u64 = 256;
 /// First OID of foreign keys.
 const FOREIGN_KEYS: i64 = 1_375_000_000;
 /// OIDs of the system tables that rows of others refer to.
@@ -120,6 +120,14 @@ pub(super) fn checks(image: &Image) -> impl Iterator<Item = (i64, &Table, &Check
         checks.map(move |(at, check)| {
             (CHECKS.saturating_add_unsigned(first + at % CHECKS_OF_TABLE), table, check)
         })
+    })
+}
+
+/// Returns every check of a domain with its OID and its domain.
+pub(super) fn domain_checks(image: &Image) -> impl Iterator<Item = (i64, &UserType, &DomainCheck)> {
+    image.catalog.domains().flat_map(|(own, domain)| {
+        let first = CHECKS.saturating_add_unsigned(own.id.0 * CHECKS_OF_TABLE);
+        (first..).zip(&domain.checks).map(move |(oid, check)| (oid, own, check))
     })
 }
 

@@ -15,7 +15,7 @@ use super::{
 use crate::{
     access::SUPERUSER,
     system_catalog::{
-        columns::ColumnDescription,
+        columns::{ColumnDescription, older_value},
         indexes::{RelationIndex, constraint_keys},
         row_expression,
         row_source::SystemTableContext,
@@ -155,9 +155,9 @@ fn relation_class(context: &SystemTableContext<'_>, relation: Relation<'_>) -> C
     }
 }
 
-/// Returns true if the table would have the triggers of a foreign key in PostgreSQL. Only then does psql look for such keys.
+/// Returns true if the table has triggers, or would have those of a foreign key in PostgreSQL. Only then does psql look for either.
 fn has_triggers(table: &Table) -> bool {
-    table.is_referenced() || !table.foreign_keys.is_empty()
+    !table.triggers.is_empty() || table.is_referenced() || !table.foreign_keys.is_empty()
 }
 
 fn persistence(image: &Image, relation: Relation<'_>) -> char {
@@ -199,7 +199,7 @@ typed_row! {
         condeferred: Bool,
         convalidated: Bool,
         conrelid: Oid,
-        contypid: Oid = 0,
+        contypid: Oid,
         conindid: Oid,
         conparentid: Oid = 0,
         confrelid: Oid,
@@ -207,7 +207,7 @@ typed_row! {
         confdeltype: Char,
         confmatchtype: Char,
         conislocal: Bool = true,
-        conkey: Int2Array,
+        conkey: Option<Int2Array>,
         confkey: Option<Int2Array>,
         conbin: Option<NodeTree>,
         coninhcount: Int4 = 0,
@@ -223,7 +223,7 @@ typed_row! {
 pub(crate) fn constraints(image: &Image) -> Vec<ConstraintRow> {
     let keys = keys(image).map(|(table, at, key)| ConstraintRow {
         conindid: oid::of_key(table, at),
-        conkey: numbers_of_columns(table, key),
+        conkey: Some(numbers_of_columns(table, key)),
         ..bare_constraint(
             oid::of_key(table, at),
             table,
@@ -236,7 +236,7 @@ pub(crate) fn constraints(image: &Image) -> Vec<ConstraintRow> {
             .zip(&table.columns.columns)
             .filter(|(_, column)| check.condition.reads(column.stored_name()));
         ConstraintRow {
-            conkey: columns.map(|(number, _)| number).collect(),
+            conkey: Some(columns.map(|(number, _)| number).collect()),
             convalidated: !check.is_unvalidated,
             conbin: Some(row_expression::current_text(&table.columns, &check.condition)),
             ..bare_constraint(oid, table, &check.name, 'c')
@@ -244,25 +244,39 @@ pub(crate) fn constraints(image: &Image) -> Vec<ConstraintRow> {
     });
     let foreign_keys =
         oid::foreign_keys(image).map(|(oid, link)| foreign_constraint(image, oid, link));
-    keys.chain(checks).chain(foreign_keys).collect()
+    let of_domains = oid::domain_checks(image).map(|(oid, own, check)| ConstraintRow {
+        contypid: own.oid(false).into(),
+        convalidated: !check.is_unvalidated,
+        conbin: Some(check.condition.clone()),
+        ..named_constraint(oid, &own.header.schema, &check.name, 'c')
+    });
+    keys.chain(checks).chain(foreign_keys).chain(of_domains).collect()
 }
 
 fn bare_constraint(oid: i64, table: &Table, name: &str, contype: char) -> ConstraintRow {
     ConstraintRow {
+        conrelid: oid::of_table(table),
+        ..named_constraint(oid, &table.schema, name, contype)
+    }
+}
+
+fn named_constraint(oid: i64, schema: &str, name: &str, contype: char) -> ConstraintRow {
+    ConstraintRow {
         oid,
         conname: name.into(),
-        connamespace: oid::of_schema(&table.schema),
+        connamespace: oid::of_schema(schema),
         contype,
         condeferrable: false,
         condeferred: false,
         convalidated: true,
-        conrelid: oid::of_table(table),
+        conrelid: 0,
+        contypid: 0,
         conindid: 0,
         confrelid: 0,
         confupdtype: ' ',
         confdeltype: ' ',
         confmatchtype: ' ',
-        conkey: Vec::new(),
+        conkey: None,
         confkey: None,
         conbin: None,
         connoinherit: contype != 'c',
@@ -310,7 +324,7 @@ fn foreign_constraint(image: &Image, oid: i64, link: TableLink<'_>) -> Constrain
         confupdtype: letter(key.on_update),
         confdeltype: letter(key.on_delete),
         confmatchtype: if key.matches_full { 'f' } else { 's' },
-        conkey: numbers(child, link.child_columns()),
+        conkey: Some(numbers(child, link.child_columns())),
         confkey: Some(numbers(parent, link.parent_columns())),
         conpfeqop: operators(link.parent_columns(), link.child_columns()),
         conppeqop: operators(link.parent_columns(), link.parent_columns()),
@@ -347,8 +361,8 @@ typed_row! {
         attcacheoff: Int4 = -1,
         attbyval: Bool,
         attalign: Char,
-        atthasmissing: Bool = false,
-        attmissingval: Option<TextArray> = None,
+        atthasmissing: Bool,
+        attmissingval: Option<TextArray>,
     }
 }
 
@@ -380,6 +394,13 @@ fn relation_attributes(image: &Image, relation: Relation<'_>) -> Vec<AttributeRo
     let hints = &image.catalog.storage_hints(relation.id()).columns;
     let letter = |word: &String| if word == "extended" { Some('x') } else { word.chars().next() };
     for (row, column) in rows.iter_mut().zip(relation.columns()) {
+        row.attcollation =
+            super::user_types::domain_collation(image, row.atttypid, row.attcollation);
+        let stored =
+            image.catalog.table(relation.id()).and_then(|table| table.columns.column(&column.name));
+        row.attmissingval =
+            stored.and_then(|column| older_value(image, column)).map(|text| vec![text]);
+        row.atthasmissing = row.attmissingval.is_some();
         if let Some(hints) = hints.get(&column.stored) {
             row.attstattarget = hints.statistics_target.map_or(row.attstattarget, i64::from);
             row.attstorage = hints.storage.as_ref().and_then(letter).unwrap_or(row.attstorage);
@@ -404,8 +425,8 @@ fn numbered_columns(image: &Image) -> impl Iterator<Item = (i64, i64, ColumnDesc
 }
 
 fn attribute(relation: i64, number: i64, column: &ColumnDescription<'_>) -> AttributeRow {
-    let PgType { oid, modifier } = column.pg_type;
-    let entry = catalog().type_entry(oid);
+    let PgType { oid, modifier } = column.declared_type();
+    let entry = catalog().type_entry(column.pg_type.oid);
     let is_generated = column.generation_expression.is_some();
     let details = TypeDetails::of(column.pg_type);
     AttributeRow {
@@ -419,9 +440,11 @@ fn attribute(relation: i64, number: i64, column: &ColumnDescription<'_>) -> Attr
         attcompression: '\0',
         attstattarget: -1,
         attoptions: None,
+        atthasmissing: false,
+        attmissingval: None,
         attalign: details.alignment,
         attbyval: entry.is_some_and(|entry| matches!(entry.length, 1 | 2 | 4 | 8)),
-        attndims: entry.is_some_and(|entry| entry.category == 'A').into(),
+        attndims: catalog().type_entry(oid).is_some_and(|entry| entry.category == 'A').into(),
         atttypmod: modifier.into(),
         attnotnull: !column.nullable,
         atthasdef: column.default.is_some() || is_generated,

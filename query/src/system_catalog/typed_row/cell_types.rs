@@ -75,8 +75,7 @@ cell_types! {
     Text(String) = PgType::TEXT, append_text;
     /// `pg_node_tree`, which holds SQL text here.
     NodeTree(String) = PgType::of(194), append_text;
-    /// A whole `numeric`.
-    Numeric(i64) = PgType::NUMERIC, append_numeric;
+    Numeric(numeric::Numeric) = PgType::NUMERIC, append_numeric;
     /// The canonical text of the value.
     Jsonb(String) = PgType::JSONB, append_text;
     Bytea(Vec<u8>) = PgType::BYTEA, append_bytes;
@@ -89,6 +88,7 @@ cell_types! {
     /// `aclitem[]`, as the texts of the items.
     AclArray(Vec<String>) = PgType::of(1034), append_array::<Text>;
     CharArray(Vec<char>) = PgType::of(1002), append_array::<Char>;
+    Float4Array(Vec<f32>) = PgType::of(1021), append_array::<Float4>;
     Int2Array(Vec<i64>) = PgType::INT2_ARRAY, append_array::<Int2>;
     Int2Vector(Vec<i64>) = PgType::INT2_VECTOR, append_array::<Int2>;
     OidVector(Vec<i64>) = PgType::OID_VECTOR, append_array::<Oid>;
@@ -124,9 +124,8 @@ fn append_float<T: ArrowPrimitiveType>(
     Ok(())
 }
 
-fn append_numeric(value: Option<&i64>, column: &mut dyn ArrayBuilder) -> AppendResult {
-    downcast::<LargeBinaryBuilder>(column)
-        .append_option(value.map(|number| numeric::Numeric::from(*number).to_wire()));
+fn append_numeric(value: Option<&numeric::Numeric>, column: &mut dyn ArrayBuilder) -> AppendResult {
+    downcast::<LargeBinaryBuilder>(column).append_option(value.map(numeric::Numeric::to_wire));
     Ok(())
 }
 

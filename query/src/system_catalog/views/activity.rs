@@ -12,7 +12,9 @@ use crate::{
     TransactionStatus,
     access::{Object, Right},
     backends::{Activity, BackendReport, Protocol},
-    system_catalog::{row_source::SystemTableContext, typed_row::typed_row},
+    system_catalog::{
+        row_source::SystemTableContext, typed_row::typed_row, views::locks::transaction_number,
+    },
     waits::{LockTarget, survey::SessionSurvey},
 };
 
@@ -39,8 +41,8 @@ typed_row! {
         wait_event_type: Option<Text>,
         wait_event: Option<Text>,
         state: Option<Text>,
-        backend_xid: Option<Xid> = None,
-        backend_xmin: Option<Xid> = None,
+        backend_xid: Option<Xid>,
+        backend_xmin: Option<Xid>,
         query_id: Option<Int8> = None,
         query: Text,
         backend_type: Text,
@@ -57,13 +59,20 @@ pub(crate) fn activity(
         .waits()
         .filter_map(|(session, wait)| Some((survey.pid(session)?, wait.target)))
         .collect();
+    let sessions = survey.reports.values().flat_map(|report| &report.sessions);
+    let writers: BTreeMap<i32, i64> = sessions
+        .filter_map(|own| Some((own.pid, as_xid(transaction_number(*own.transactions.first()?)))))
+        .collect();
     let mut rows = Vec::new();
     for backend in survey.reports.values().flat_map(|report| &report.backends) {
         let visible = sees_all || backend.role == rights.name();
         // Older programs report no database.
         let database =
             context.snapshot.image.catalog.database(backend.activity.database.unwrap_or_default());
-        rows.push(row(backend, database, awaited.get(&backend.pid), visible));
+        rows.push(ActivityRow {
+            backend_xid: writers.get(&backend.pid).copied(),
+            ..row(backend, database, awaited.get(&backend.pid), visible)
+        });
     }
     rows
 }
@@ -97,6 +106,8 @@ fn row(
         state_change: shown(activity.changed),
         wait_event_type: wait.map(|(kind, _)| kind.into()),
         wait_event: wait.map(|(_, event)| event.into()),
+        backend_xid: None,
+        backend_xmin: activity.snapshot.map(|csn| as_xid(csn.index())),
         state: visible.then(|| state(activity).into()),
         query: if visible { activity.statement.as_str() } else { HIDDEN }.into(),
         backend_type: match backend.protocol {
@@ -113,4 +124,9 @@ fn state(activity: &Activity) -> &'static str {
         TransactionStatus::Open => "idle in transaction",
         TransactionStatus::Failed => "idle in transaction (aborted)",
     }
+}
+
+/// Returns the 32 bits of a number that an `xid` can hold.
+fn as_xid(number: u64) -> i64 {
+    (number as u32).into()
 }

@@ -3,9 +3,11 @@
 //! A row declares neither `x_catalog` beside `x_schema`, nor the columns that are always NULL.
 
 pub(crate) mod columns;
+pub(crate) mod domains;
 pub(crate) mod routines;
 pub(crate) mod types;
 pub(crate) mod usage;
+pub(crate) mod user_routines;
 
 use hypertide_meta::{
     Image,
@@ -317,6 +319,13 @@ pub(crate) fn check_constraints(image: &Image) -> Vec<CheckConstraintRow> {
             constraint_name: check.name.clone(),
             check_clause: clause,
         });
+    }
+    for (own, domain) in image.catalog.domains() {
+        rows.extend(domain.checks.iter().map(|check| CheckConstraintRow {
+            constraint_schema: own.header.schema.clone(),
+            constraint_name: check.name.clone(),
+            check_clause: format!("({})", check.condition),
+        }));
     }
     rows
 }

@@ -162,8 +162,7 @@ fn transaction_row(
         locktype: "transactionid".into(),
         database: None,
         relation: None,
-        transactionid: txn
-            .map(|txn| signed(txn.access.0 % NODE_RANGES * TRANSACTIONS_OF_NODE + txn.seq)),
+        transactionid: txn.map(|txn| signed(transaction_number(txn))),
         classid: None,
         objid: None,
         objsubid: None,
@@ -174,4 +173,9 @@ fn transaction_row(
         fastpath: false,
         waitstart: None,
     }
+}
+
+/// Returns the number by which users know a transaction.
+pub(super) const fn transaction_number(txn: TxnId) -> u64 {
+    txn.access.0 % NODE_RANGES * TRANSACTIONS_OF_NODE + txn.seq
 }

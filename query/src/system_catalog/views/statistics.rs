@@ -2,5 +2,6 @@
 //!
 //! Counters of work that Hypertide never does, such as vacuums and index scans, are 0.
 
+pub(crate) mod columns;
 pub(crate) mod relations;
 pub(crate) mod server;

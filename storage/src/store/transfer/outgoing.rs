@@ -267,7 +267,7 @@ impl Outgoing {
         let header = segment.header_bytes().map_err(|error| segment_error(self.chunk, error))?;
         put(Piece::Segment(segment.key(), header.into()))?;
         for extent in 0..segment.extent_count() {
-            put(Piece::Extent(file.extent(segment.key().segment, extent)?))?;
+            put(Piece::Extent(file.extent(segment.key().segment, extent)?.0))?;
         }
         Ok(())
     }

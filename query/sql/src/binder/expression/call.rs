@@ -1,5 +1,6 @@
 //! Function calls: their syntax, and the functions that compute a value or return rows.
 
+use hypertide_proto::routine::RoutineKind;
 use sqlparser::{
     ast::{
         BinaryOperator, DuplicateTreatment, Expr, Function, FunctionArg, FunctionArgExpr,
@@ -20,6 +21,7 @@ use crate::{
         names::{name_parts, refuse, syntax_error},
         operand::{BindError, Bound, NOWHERE, Operand, PointTo as _},
         query_level::{SetCall, SpecialFunction},
+        routine::{ROUTINE_ROWS, RoutineCall},
         tree::{ColumnId, OutputColumn, ProcedureRef, Scalar, ScalarKind, SessionValue},
     },
     parser::fold,
@@ -42,19 +44,19 @@ const EXPAND_ARRAY: &str = "_pg_expandarray";
 #[derive(Debug)]
 pub(in crate::binder) struct CallSyntax<'a> {
     /// Name without its schema.
-    pub(super) name: String,
-    pub(super) start: Location,
+    pub(in crate::binder) name: String,
+    pub(in crate::binder) start: Location,
     pub(super) arguments: Vec<Argument<'a>>,
     /// Names of the last arguments.
-    pub(super) argument_names: Vec<String>,
-    pub(super) is_variadic: bool,
+    pub(in crate::binder) argument_names: Vec<String>,
+    pub(in crate::binder) is_variadic: bool,
     /// True for `f(*)`.
     pub(super) has_star: bool,
     pub(super) is_distinct: bool,
     /// ORDER BY within the parentheses.
     pub(super) order: &'a [OrderByExpr],
     /// ORDER BY of WITHIN GROUP.
-    pub(super) within_group: &'a [OrderByExpr],
+    pub(in crate::binder) within_group: &'a [OrderByExpr],
     pub(super) filter: Option<&'a Expr>,
     pub(super) over: Option<&'a WindowType>,
 }
@@ -87,45 +89,57 @@ pub(in crate::binder) struct SetValue {
     pub(in crate::binder) start: Location,
 }
 
+/// A call whose name is resolved.
+#[derive(Debug)]
+pub(in crate::binder) enum NamedCall {
+    BuiltIn(CallValue),
+    /// A user's function, whose place decides how it runs.
+    Routine(Box<RoutineCall>),
+}
+
 impl Binder<'_> {
     /// Binds a function call, or one of the words that are calls without parentheses.
     pub(super) fn bind_function(&mut self, function: &Function) -> Bound<Operand> {
-        let parts = name_parts(&function.name)?;
-        let start = parts.first().map_or(NOWHERE, |first| first.span.start);
-        if let [name] = parts.as_slice()
-            && name.quote_style.is_none()
-            && let Some(bound) = self.bind_keyword_function(&fold(name), function, start)
-        {
-            return bound.at(start);
-        }
-        let uses = self.uses.len();
-        let syntax = call_syntax(function, &parts)?;
-        match self.bind_call(&syntax, uses).at(start)? {
+        let value = match self.bind_named_call(function)? {
+            NamedCall::BuiltIn(value) => value,
+            NamedCall::Routine(call) => self.call_routine(*call)?,
+        };
+        match value {
             CallValue::One(operand) => Ok(operand),
             CallValue::Set(set) => self.add_set_call(set),
         }
     }
 
-    /// Binds a function in FROM, which may return rows.
-    pub(in crate::binder) fn bind_table_function(
-        &mut self,
-        function: &Function,
-    ) -> Bound<CallValue> {
+    /// Binds a call in an expression or in FROM.
+    pub(in crate::binder) fn bind_named_call(&mut self, function: &Function) -> Bound<NamedCall> {
         let parts = name_parts(&function.name)?;
         let start = parts.first().map_or(NOWHERE, |first| first.span.start);
         if let [name] = parts.as_slice()
             && name.quote_style.is_none()
             && let Some(bound) = self.bind_keyword_function(&fold(name), function, start)
         {
-            return bound.at(start).map(CallValue::One);
+            return Ok(NamedCall::BuiltIn(CallValue::One(bound.at(start)?)));
+        }
+        let search = self.search_routines(&parts, RoutineKind::Function);
+        if search.is_empty()
+            && parts.last().is_some_and(|name| catalog().procedures(&fold(name)).is_empty())
+            && let Some(cast) = self.bind_call_as_cast(function)?
+        {
+            return Ok(NamedCall::BuiltIn(CallValue::One(cast)));
         }
         let uses = self.uses.len();
-        let syntax = call_syntax(function, &parts)?;
-        self.bind_call(&syntax, uses).at(start)
+        let syntax = search.syntax_of(function, &parts)?;
+        let mut operands = self.bind_operands(&syntax).at(start)?;
+        match self.resolve_routine(&search, &syntax, &mut operands).at(start)? {
+            Some(call) => Ok(NamedCall::Routine(Box::new(call))),
+            None => self.bind_call(&syntax, operands, uses).at(start).map(NamedCall::BuiltIn),
+        }
     }
 
-    /// Binds a call by its parts. Aggregate functions forget the uses of columns after the first `uses`.
-    fn bind_call(&mut self, syntax: &CallSyntax<'_>, uses: usize) -> Bound<CallValue> {
+    pub(in crate::binder) fn bind_operands(
+        &mut self,
+        syntax: &CallSyntax<'_>,
+    ) -> Bound<Vec<Operand>> {
         let mut operands = Vec::with_capacity(syntax.arguments.len());
         for argument in &syntax.arguments {
             operands.push(self.bind_argument(*argument)?);
@@ -139,6 +153,16 @@ impl Binder<'_> {
                 )
             });
         }
+        Ok(operands)
+    }
+
+    /// Binds a call of a built-in function. Aggregate functions forget the uses of columns after the first `uses`.
+    fn bind_call(
+        &mut self,
+        syntax: &CallSyntax<'_>,
+        mut operands: Vec<Operand>,
+        uses: usize,
+    ) -> Bound<CallValue> {
         if let Some(value) = self.session_call(syntax, &mut operands)? {
             return Ok(CallValue::One(value));
         }
@@ -295,11 +319,15 @@ impl Binder<'_> {
         operands: Vec<Operand>,
         start: Location,
     ) -> Bound<CallValue> {
+        let domain = operands.first().and_then(|first| self.domain_of(&first.scalar));
         let arguments = self.bind_arguments(call, operands)?;
         let procedure = procedure_for(call.procedure, &arguments);
         let kind = match (procedure.name, arguments.is_empty()) {
             ("now" | "transaction_timestamp", true) => {
                 ScalarKind::Session(SessionValue::TransactionStart)
+            }
+            ("pg_typeof", _) if domain.is_some() => {
+                ScalarKind::Constant(domain.map(|own| own.oid).into())
             }
             ("statement_timestamp", true) => ScalarKind::Session(SessionValue::StatementStart),
             _ => ScalarKind::Call(ProcedureRef(procedure), arguments),
@@ -327,13 +355,15 @@ impl Binder<'_> {
             }
             _ => vec![(procedure.name, call.pg_type)],
         };
-        if types.iter().any(|(_, pg_type)| *pg_type == PgType::RECORD) {
+        let fields = self.routine_fields(&call).filter(|_| procedure.name == ROUTINE_ROWS.name);
+        if fields.is_none() && types.iter().any(|(_, pg_type)| *pg_type == PgType::RECORD) {
             let message =
                 "function returning record called in context that cannot accept type record";
             return Err(BindError::new(start, Error::of("0A000", message)));
         }
         let columns = types.into_iter().map(|(name, pg_type)| {
             let id = self.add_column(Origin::Set, Some(start));
+            self.facts_mut(id).fields.extend(fields.iter().flatten().cloned());
             OutputColumn { id, name: name.to_owned(), pg_type }
         });
         let columns: Vec<OutputColumn> = columns.collect();
@@ -408,7 +438,7 @@ fn is_variadic(prefix: &Ident) -> bool {
 }
 
 /// Refuses the clauses that only aggregate and window functions have.
-pub(super) fn check_plain(syntax: &CallSyntax<'_>) -> Bound<()> {
+pub(in crate::binder) fn check_plain(syntax: &CallSyntax<'_>) -> Bound<()> {
     let name = &syntax.name;
     let clause = match syntax {
         CallSyntax { has_star: true, .. } => {
@@ -431,8 +461,13 @@ pub(super) fn check_plain(syntax: &CallSyntax<'_>) -> Bound<()> {
     Err(Error::of("42809", message).into())
 }
 
-/// Takes a call apart and refuses the syntax of other databases.
-pub(super) fn call_syntax<'a>(function: &'a Function, parts: &[&Ident]) -> Bound<CallSyntax<'a>> {
+/// Takes a call apart and refuses the syntax of other databases. Its schema must have a built-in function of that name unless it
+/// `names_routine`.
+pub(in crate::binder) fn call_syntax<'a>(
+    function: &'a Function,
+    parts: &[&Ident],
+    names_routine: bool,
+) -> Bound<CallSyntax<'a>> {
     let Function {
         name: _,
         uses_odbc_syntax,
@@ -452,7 +487,10 @@ pub(super) fn call_syntax<'a>(function: &'a Function, parts: &[&Ident]) -> Bound
     };
     let start = parts.first().map_or(NOWHERE, |first| first.span.start);
     let mut syntax = CallSyntax {
-        name: function_name(parts)?,
+        name: match parts.last() {
+            Some(name) if names_routine => fold(name),
+            _ => function_name(parts)?,
+        },
         start,
         arguments: Vec::with_capacity(args.len()),
         argument_names: Vec::new(),

@@ -3,7 +3,7 @@
 use arrow::datatypes::DataType;
 use datafusion::common::ScalarValue;
 use sqlparser::{
-    ast::{CastKind, DataType as SqlType, Expr, Ident, Spanned as _},
+    ast::{CastKind, DataType as SqlType, Expr, Function, Ident, Spanned as _},
     tokenizer::Location,
 };
 
@@ -28,9 +28,9 @@ use crate::{
     },
 };
 
-/// Types whose values name objects of the database: `regprocedure`, `regclass`, `regtype`, `regrole` and `regnamespace`.
+/// Types whose values name objects of the database: `regproc`, `regprocedure`, `regclass`, `regtype`, `regrole` and `regnamespace`.
 /// Only the session knows these names.
-pub(super) const NAMES_OF_OBJECTS: [u32; 5] = [2202, 2205, 2206, 4096, 4089];
+pub(super) const NAMES_OF_OBJECTS: [u32; 6] = [24, 2202, 2205, 2206, 4096, 4089];
 /// Names of the collation by bytes, which is the only one.
 const COLLATIONS: [&str; 4] = ["C", "POSIX", "default", "ucs_basic"];
 
@@ -45,12 +45,15 @@ impl Binder<'_> {
         let target = self.find_type(data_type).at(type_start(data_type))?;
         // The elements of ARRAY[...] take the type of the cast, so that they need not agree with each other.
         let operand = match without_brackets(expr) {
-            Expr::Array(array) => self.bind_array(array, catalog().element_of(target))?,
+            Expr::Array(array) => {
+                self.bind_array(array, catalog().element_of(self.base_type(target)))?
+            }
             _ => self.bind(expr)?,
         };
         let source = operand.pg_type();
         if let Some(converted) = self.convert(operand, target, CastContext::Explicit)? {
-            return Ok(converted);
+            let is_declared = self.declared_type(&converted.scalar) == target;
+            return Ok(if is_declared { converted } else { self.without_domain(converted) });
         }
         let (error, span) = (no_cast(source, target), expr.span());
         match kind {
@@ -82,6 +85,11 @@ impl Binder<'_> {
         let source = operand.pg_type();
         if source == target {
             return Ok(Some(operand));
+        }
+        if target.enum_id().is_some()
+            && let Some(rules) = self.schema.domain_rules(target)?
+        {
+            return self.convert_to_domain(operand, target, &rules, context);
         }
         if operand.is_unknown() {
             return self.convert_unknown(operand, target, context).map(Some);
@@ -195,6 +203,35 @@ impl Binder<'_> {
         match operand.is_unknown() {
             true => self.cast(operand, PgType::TEXT, CastContext::Implicit),
             false => self.finish_row(operand),
+        }
+    }
+
+    /// Like [`Self::finish_row`], for a column of the result. Its literals have no type, which the binary form of a record tells.
+    pub(in crate::binder) fn finish_result_row(&mut self, row: Operand) -> Bound<Operand> {
+        let is_literal = |field: &Operand| {
+            field.is_unknown() && matches!(field.scalar.kind, ScalarKind::Constant(_))
+        };
+        let literals: Vec<bool> = row.clone().into_fields().iter().map(is_literal).collect();
+        let mut row = self.finish_row(row)?;
+        if let ScalarKind::Row(fields) = &mut row.scalar.kind {
+            for ((_, field), _) in
+                fields.iter_mut().zip(literals).filter(|(_, is_literal)| *is_literal)
+            {
+                field.pg_type = PgType::UNKNOWN;
+            }
+        }
+        Ok(row)
+    }
+
+    /// Binds a call such as `level('info')`, for which no function exists, as a cast; `None` if it is none.
+    pub(super) fn bind_call_as_cast(&mut self, function: &Function) -> Bound<Option<Operand>> {
+        let Some((target, value)) = self.schema.cast_of_call(function) else { return Ok(None) };
+        let operand = self.bind(value)?;
+        match cast_method(operand.pg_type(), self.base_type(target), CastContext::Explicit) {
+            Some(CastMethod::Relabel | CastMethod::Text) => {
+                self.convert(operand, target, CastContext::Explicit)
+            }
+            _ => Ok(None),
         }
     }
 

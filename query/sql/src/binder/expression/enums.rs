@@ -61,7 +61,15 @@ pub fn label_results(query: &mut BoundQuery, schema: &dyn Schema) -> Result<(), 
 impl Binder<'_> {
     /// Returns the type that a cast names.
     pub(in crate::binder) fn find_type(&self, sql_type: &SqlType) -> Result<PgType, Error> {
-        named_type_or(sql_type, &|schema, name| self.schema.user_type(schema, name))
+        let row_type = |schema: Option<&str>, name: &str| {
+            self.schema.has_row_type(schema, name).then_some(PgType::RECORD)
+        };
+        named_type_or(sql_type, &|schema, name| self.schema.user_type(schema, name)).map_err(
+            |error| match named_type_or(sql_type, &row_type) {
+                Ok(_) => Error::unsupported("a cast to a composite type"),
+                Err(_) => error,
+            },
+        )
     }
 
     /// Returns the value of a parameter. That of an enum arrives as a label.
@@ -108,8 +116,27 @@ impl Binder<'_> {
         self.read_labels(labels, target).map(Some)
     }
 
+    /// Converts the labels in the result of a routine, whose values or fields have these types.
+    pub(in crate::binder) fn with_sort_keys(
+        &self,
+        value: Scalar,
+        types: &[PgType],
+    ) -> Bound<Scalar> {
+        let enums = types.iter().filter(|own| own.enum_id().is_some());
+        let enums: Vec<_> =
+            enums.map(|own| definition_of(*own, self.schema)).collect::<Result<_, _>>()?;
+        if enums.is_empty() {
+            return Ok(value);
+        }
+        let pg_type = value.pg_type;
+        Ok(Scalar {
+            kind: ScalarKind::Call(ProcedureRef(&ENUM_IN), vec![value, constant_of(&enums)]),
+            pg_type,
+        })
+    }
+
     /// Prepares a value for a cast to text.
-    pub(super) fn write_labels(&self, operand: Operand) -> Bound<Operand> {
+    pub(in crate::binder) fn write_labels(&self, operand: Operand) -> Bound<Operand> {
         Ok(Operand { scalar: with_labels(operand.scalar, self.schema)?, ..operand })
     }
 

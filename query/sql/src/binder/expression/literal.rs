@@ -15,7 +15,6 @@ use crate::{
         tree::ScalarKind,
     },
     functions::io::read_constant,
-    parser::byte_position,
     pg_types::{
         catalog::{
             CastContext, INTERVAL_FULL_PRECISION, INTERVAL_FULL_RANGE, INTERVAL_PRECISION_BITS,
@@ -77,7 +76,13 @@ impl Binder<'_> {
     fn bind_parameter(&mut self, name: &str, start: Location) -> Bound<Operand> {
         let number = name.strip_prefix('$').and_then(|number| number.parse::<usize>().ok());
         let Some(number) = number else { return Err(syntax_error(name)).at(start) };
-        if self.environment.parameters.is_none() || !(1..=PARAMETERS_MAX).contains(&number) {
+        if let Some(argument) = self.numbered_argument(number, start) {
+            return Ok(argument);
+        }
+        if self.environment.parameters.is_none()
+            || self.is_in_routine()
+            || !(1..=PARAMETERS_MAX).contains(&number)
+        {
             let message = format_args!("there is no parameter ${number}");
             return Err(BindError::new(start, Error::of("42P02", message)));
         }
@@ -102,20 +107,8 @@ impl Binder<'_> {
     /// Binds `interval '1' day`.
     pub(super) fn bind_interval(&mut self, interval: &Interval) -> Bound<Operand> {
         let (text, start) = interval_text(interval)?;
-        let mut target = interval_type(interval).at(start)?;
-        if let Some(digits) = self.interval_precision(start).filter(|_| target.modifier < 0) {
-            let range = INTERVAL_FULL_RANGE << INTERVAL_PRECISION_BITS;
-            target = target.with_modifier(range | digits);
-        }
+        let target = interval_type(interval).at(start)?;
         self.cast(Operand::text(text, start), target, CastContext::Explicit)
-    }
-
-    /// Returns the precision of `interval(2) '1.234 s'`. The syntax tree does not have it, but the text before the literal.
-    fn interval_precision(&self, start: Location) -> Option<i32> {
-        let text = self.environment.text;
-        let before = text.get(..byte_position(text, start)? - 1)?;
-        let (_, digits) = before.trim_end().strip_suffix(')')?.rsplit_once('(')?;
-        digits.trim().parse::<i32>().ok().map(|digits| digits.clamp(0, TIME_DIGITS_MAX))
     }
 
     /// Reads a quoted literal as a value of a type.

@@ -341,9 +341,10 @@ impl Binder<'_> {
         }
         let level = self.levels.len() - 1;
         for column in &columns {
-            let ColumnFacts { fields, source, .. } = std::mem::take(self.facts_mut(column.id));
+            let ColumnFacts { fields, source, domain, .. } =
+                std::mem::take(self.facts_mut(column.id));
             *self.facts_mut(column.id) =
-                ColumnFacts { level, fields, source, ..ColumnFacts::default() };
+                ColumnFacts { level, fields, source, domain, ..ColumnFacts::default() };
         }
         let column = |column: OutputColumn| {
             let OutputColumn { id, name, pg_type } = column;

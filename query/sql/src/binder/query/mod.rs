@@ -112,6 +112,10 @@ impl Binder<'_> {
             let operand = std::mem::replace(value, Operand::null(value.start));
             *value = self.assign(operand, target)?;
         }
+        for (_, value) in rows.outputs.iter_mut().filter(|(_, value)| value.field_starts.is_some())
+        {
+            *value = self.finish_result_row(value.clone())?;
+        }
         if rows.order.is_empty() {
             rows.order = attribute_order(&rows.relation).unwrap_or_default();
         }
@@ -121,12 +125,18 @@ impl Binder<'_> {
         }
         let ColumnRows { relation, output, order } = self.compute_outputs(rows)?;
         let sources = output.iter().map(|column| self.facts(column.id).source).collect();
-        Ok(BoundQuery { sources, ..BoundQuery::new(ordered(relation, order), output) })
+        let domains = output
+            .iter()
+            .enumerate()
+            .filter_map(|(at, column)| Some((at, self.facts(column.id).domain?)))
+            .collect();
+        Ok(BoundQuery { sources, domains, ..BoundQuery::new(ordered(relation, order), output) })
     }
 
     /// Puts common table expressions in their places, and removes columns that nothing uses.
     pub(super) fn finish_query(&mut self, query: &mut BoundQuery) -> Bound<()> {
         self.inline_shared(&mut query.relation)?;
+        self.inline_lookups(&mut query.relation);
         self.remove_needless_sort(&mut query.relation);
         prune(&mut query.relation, query.output.iter().map(|column| column.id));
         self.check_parameters(&query.relation)
@@ -209,6 +219,7 @@ impl Binder<'_> {
         let id = self.add_column_at(level, Origin::Input, None);
         self.facts_mut(id).fields = fields;
         self.facts_mut(id).source = self.source_of(&scalar);
+        self.facts_mut(id).domain = self.domain_of(&scalar);
         add.push((id, scalar));
         id
     }
@@ -356,8 +367,10 @@ fn tail_of<'a>(
     }
     if let Some(Fetch { with_ties, percent, quantity }) = fetch {
         refuse(*percent, "percent")?;
-        refuse(tail.fetch.is_some(), "fetch")?;
-        tail.fetch = Some(quantity.as_ref().map_or(RowCount::One, RowCount::Given));
+        // The parser has moved a count in parentheses to LIMIT, and has left an empty text.
+        let is_moved = matches!(quantity, Some(Expr::Value(count)) if count.value == Value::SingleQuotedString(String::new()));
+        refuse(tail.fetch.is_some() && !is_moved, "fetch")?;
+        tail.fetch.get_or_insert(quantity.as_ref().map_or(RowCount::One, RowCount::Given));
         tail.with_ties = *with_ties;
     }
     Ok(tail)

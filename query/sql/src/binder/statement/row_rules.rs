@@ -3,6 +3,7 @@
 use std::{cell::RefCell, sync::Arc};
 
 use datafusion::common::ScalarValue;
+use hypertide_proto::ids::TableId;
 use sqlparser::{
     ast::{Expr, Query},
     tokenizer::Location,
@@ -19,7 +20,10 @@ use crate::{
         schema::{ColumnGeneration, TableDefinition},
         tree::{Cast, Scalar, ScalarKind},
     },
-    pg_types::{catalog::catalog, pg_type::PgType},
+    pg_types::{
+        catalog::{CastContext, catalog},
+        pg_type::PgType,
+    },
 };
 
 /// An expression that a table evaluates for each new row.
@@ -31,19 +35,24 @@ pub enum RowRule {
     Generated(usize, Expr),
     /// Element or predicate of a unique index.
     Indexed(Expr),
+    /// A column with its domain. The rule fails for a value that the domain refuses.
+    Domain(Expr, PgType),
 }
 
 impl RowRule {
     /// Returns the expression.
     #[must_use]
     pub const fn expression(&self) -> &Expr {
-        let (Self::Check(expr) | Self::Generated(_, expr) | Self::Indexed(expr)) = self;
+        let (Self::Check(expr)
+        | Self::Generated(_, expr)
+        | Self::Indexed(expr)
+        | Self::Domain(expr, _)) = self;
         expr
     }
 }
 
 /// A literal of a date or a time, whose value may depend on the time zone and on the moment at which it is read. Also one of an
-/// enum, whose label may be renamed.
+/// enum, whose label may be renamed, and the name in a call of a user's routine, which depends on the search path.
 #[derive(Clone, Debug)]
 pub struct TemporalLiteral {
     /// Its place in the text.
@@ -52,6 +61,8 @@ pub struct TemporalLiteral {
     pub value: ScalarValue,
     /// Its type.
     pub pg_type: PgType,
+    /// The routine of a call. The value is then its schema in SQL syntax.
+    pub routine: Option<TableId>,
 }
 
 impl Binder<'_> {
@@ -94,7 +105,12 @@ impl Binder<'_> {
             .type_entry(element.oid)
             .is_some_and(|entry| matches!(entry.category, 'D' | 'E'))
         {
-            literals.borrow_mut().push(TemporalLiteral { start, value: value.clone(), pg_type });
+            literals.borrow_mut().push(TemporalLiteral {
+                start,
+                value: value.clone(),
+                pg_type,
+                routine: None,
+            });
         }
     }
 
@@ -125,10 +141,15 @@ fn bind_rule(scope: &mut ChangeScope<'_, '_>, rule: &RowRule) -> Bound<Scalar> {
                 .within(Clause::Check, |binder| binder.bind_boolean(condition, "CHECK"))?;
             (value, "check constraint")
         }
+        RowRule::Domain(column, domain) => {
+            let value = scope.binder.bind(column)?;
+            let value = scope.binder.without_domain(value);
+            (scope.binder.cast(value, *domain, CastContext::Assignment)?.scalar, "check constraint")
+        }
         RowRule::Indexed(value) => {
             let value = scope.binder.within(Clause::Check, |binder| binder.bind(value))?;
             let value = scope.binder.known(value)?.scalar;
-            if value.any(&mut is_mutable) {
+            if scope.binder.has_mutable_part(&value) {
                 let message = "functions in index expression must be marked IMMUTABLE";
                 return Err(Error::of("42P17", message).into());
             }
@@ -142,20 +163,26 @@ fn bind_rule(scope: &mut ChangeScope<'_, '_>, rule: &RowRule) -> Bound<Scalar> {
             )
         }
     };
+    refuse_outer_values(&value, place)?;
+    if matches!(rule, RowRule::Generated(..)) && scope.binder.has_mutable_part(&value) {
+        return Err(Error::of("42P17", "generation expression is not immutable").into());
+    }
+    Ok(value)
+}
+
+/// Refuses subqueries and parameters in a rule. `place` names its kind.
+pub(in crate::binder) fn refuse_outer_values(value: &Scalar, place: &str) -> Bound<()> {
     if value.any(&mut |part| matches!(part.kind, ScalarKind::Subquery(_))) {
         return Err(Error::of("0A000", format_args!("cannot use subquery in {place}")).into());
     }
     if value.any(&mut |part| matches!(part.kind, ScalarKind::Parameter(_))) {
         return Err(Error::of("42P02", format_args!("cannot use a parameter in {place}")).into());
     }
-    if matches!(rule, RowRule::Generated(..)) && value.any(&mut is_mutable) {
-        return Err(Error::of("42P17", "generation expression is not immutable").into());
-    }
-    Ok(value)
+    Ok(())
 }
 
 /// Returns true if an operation may give different results for the same arguments, such as in another time zone.
-fn is_mutable(scalar: &Scalar) -> bool {
+pub(in crate::binder) fn is_mutable(scalar: &Scalar) -> bool {
     // The text of dates, times and intervals depends on settings.
     let is_temporal = |value: &Scalar| {
         catalog()

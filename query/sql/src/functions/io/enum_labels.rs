@@ -19,13 +19,13 @@ use crate::{
     },
 };
 
-/// Converts labels, or arrays of them, to sort keys.
-pub(crate) static ENUM_IN: Procedure = conversion(3506, "enum_in");
+/// Converts labels to sort keys, also within arrays and records.
+pub(crate) static ENUM_IN: Procedure = conversion(3506, "enum_in", 's');
 /// Converts sort keys to labels, also within arrays and records.
-pub(crate) static ENUM_OUT: Procedure = conversion(3507, "enum_out");
+pub(crate) static ENUM_OUT: Procedure = conversion(3507, "enum_out", 's');
 
 pub(super) const FUNCTIONS: &[Function] = &[
-    Function::new("enum_in", |args| with_type(args, |own| own.to_keys(&args.array(0)?))),
+    Function::new("enum_in", read_labels),
     Function::new("enum_out", write_labels).typed(),
     Function::new("enum_first", |args| end_value(args, <[EnumLabel]>::first)).takes_null(),
     Function::new("enum_last", |args| end_value(args, <[EnumLabel]>::last)).takes_null(),
@@ -52,32 +52,50 @@ pub fn reads_labels(procedure: &Procedure) -> bool {
     matches!(procedure.name, "enum_in" | "enum_out" | "enum_first" | "enum_last" | "enum_range")
 }
 
+fn read_labels(args: &Arguments) -> Result<ArrayRef, Error> {
+    with_type(args, |first| {
+        let values = args.array(0)?;
+        match values.as_list_opt::<i32>().map_or(&values, |lists| lists.values()).as_struct_opt() {
+            Some(_) => convert_enums(
+                &values,
+                PgType::RECORD,
+                &definitions(args, 1)?,
+                EnumDefinition::to_keys,
+            ),
+            None => first.to_keys(&values),
+        }
+    })
+}
+
 fn write_labels(args: &Arguments) -> Result<ArrayRef, Error> {
     if args.rows() == 0 {
         return Ok(new_empty_array(args.result_type()));
     }
     let pg_type = args.pg_types()?.first().copied().ok_or_else(no_definition)?;
-    with_labels(&args.array(0)?, pg_type, &definitions(args, 1)?)
+    convert_enums(&args.array(0)?, pg_type, &definitions(args, 1)?, EnumDefinition::to_labels)
 }
 
-fn with_labels(
+fn convert_enums(
     values: &ArrayRef,
     pg_type: PgType,
     types: &[EnumDefinition],
+    convert: fn(&EnumDefinition, &ArrayRef) -> Result<ArrayRef, Error>,
 ) -> Result<ArrayRef, Error> {
     if let Some(id) = pg_type.enum_id() {
-        return types.iter().find(|own| own.id == id).ok_or_else(no_definition)?.to_labels(values);
+        return convert(types.iter().find(|own| own.id == id).ok_or_else(no_definition)?, values);
     }
     if let Some(lists) = values.as_list_opt::<i32>().filter(|lists| lists.value_type().is_nested())
     {
-        return map_elements(lists, |records| with_labels(records, PgType::RECORD, types));
+        return map_elements(lists, |records| {
+            convert_enums(records, PgType::RECORD, types, convert)
+        });
     }
     let Some(records) = values.as_struct_opt().filter(|records| records.num_columns() > 0) else {
         return Ok(Arc::clone(values));
     };
     let columns = records.columns().iter().zip(records.fields());
-    let columns =
-        columns.map(|(column, field)| with_labels(column, PgType::of_field(field), types));
+    let columns = columns
+        .map(|(column, field)| convert_enums(column, PgType::of_field(field), types, convert));
     let columns = columns.collect::<Result<_, _>>()?;
     Ok(Arc::new(StructArray::try_new(records.fields().clone(), columns, records.nulls().cloned())?))
 }
@@ -127,7 +145,8 @@ fn no_definition() -> Error {
     Error::of("XX000", "a plan lacks the labels of an enum")
 }
 
-const fn conversion(oid: Oid, name: &'static str) -> Procedure {
+/// Returns the entry of a function that only the binder calls. The immutable ones see NULL.
+pub(super) const fn conversion(oid: Oid, name: &'static str, volatility: char) -> Procedure {
     Procedure {
         oid,
         name,
@@ -140,8 +159,8 @@ const fn conversion(oid: Oid, name: &'static str) -> Procedure {
         result: 0,
         returns_set: false,
         columns: Vec::new(),
-        strict: true,
-        volatility: 's',
+        strict: volatility != 'i',
+        volatility,
         direct_arguments: None,
     }
 }

@@ -26,15 +26,10 @@ pub const BUILT_IN_EXTENSIONS: [&str; 2] = ["plpgsql", "timescaledb"];
 const OWNER_TAGS: [&str; 4] =
     ["ALTER TABLE", "ALTER VIEW", "ALTER MATERIALIZED VIEW", "ALTER SEQUENCE"];
 /// Statements that drop objects which users cannot create.
-const ABSENT_TAGS: [&str; 8] = [
+const ABSENT_TAGS: [&str; 3] = [
     "DROP AGGREGATE",
-    "DROP DOMAIN",
-    "DROP FUNCTION",
     "DROP POLICY",
-    "DROP PROCEDURE",
-    "DROP ROUTINE",
     "DROP RULE",
-    "DROP TRIGGER",
 ];
 
 /// The entry of a dump that turns a view into a continuous aggregate. pg_dump takes it for a trigger, and may drop it.
@@ -55,6 +50,8 @@ pub enum ObjectStatement {
     DropIndex(DropRelations),
     /// COMMENT ON INDEX.
     CommentOnIndex(ObjectName, Option<String>),
+    /// A statement about a trigger.
+    Trigger(super::trigger::TriggerStatement),
     /// A statement about a type.
     Type(super::user_type::TypeStatement),
     /// CREATE SCHEMA.
@@ -143,6 +140,7 @@ impl ObjectStatement {
                 "ALTER INDEX"
             }
             Self::DropIndex(_) => "DROP INDEX",
+            Self::Trigger(statement) => statement.tag(),
             Self::Type(statement) => statement.tag(),
             Self::CreateSchema(_) => "CREATE SCHEMA",
             Self::SetSchemaOwner(..) => "ALTER SCHEMA",
@@ -197,6 +195,8 @@ pub(in crate::parser) fn parse(
         ObjectStatement::CommentOnIndex(reader.name()?, reader.comment_text()?)
     } else if let Some(statement) = reader.type_statement()? {
         ObjectStatement::Type(statement)
+    } else if let Some(statement) = reader.trigger_statement()? {
+        ObjectStatement::Trigger(statement)
     } else if reader.words(&["create", "schema"]) {
         reader.create_schema()?
     } else if reader.words(&["alter", "schema"]) {
@@ -316,15 +316,9 @@ impl DefinitionReader<'_, '_> {
     }
 
     fn drop_absent(&mut self) -> Result<Option<ObjectStatement>, Error> {
-        for name in [AGGREGATE_TRIGGER, POLICIES_TRIGGER] {
-            if self.words(&["drop", "trigger", name, "on"]) {
-                self.name()?;
-                return Ok(Some(ObjectStatement::DropAbsent("DROP TRIGGER", Vec::new())));
-            }
-        }
         let tag = ABSENT_TAGS.into_iter().find(|tag| self.phrase(&format!("{tag} IF EXISTS")));
         let Some(tag) = tag else { return Ok(None) };
-        let names = if matches!(tag, "DROP POLICY" | "DROP RULE" | "DROP TRIGGER") {
+        let names = if matches!(tag, "DROP POLICY" | "DROP RULE") {
             let name = self.name()?;
             expect(self.parser, "on", self.sql)?;
             self.name()?;
@@ -353,7 +347,7 @@ impl DefinitionReader<'_, '_> {
     }
 
     /// Consumes the words of the only supported action of an ALTER `statement`, and refuses PostgreSQL's others.
-    fn expect_action(&mut self, statement: &str, action: &[&str]) -> Result<(), Error> {
+    pub(super) fn expect_action(&mut self, statement: &str, action: &[&str]) -> Result<(), Error> {
         const ACTIONS: [&str; 10] = [
             "ADD",
             "ALTER",
@@ -407,7 +401,7 @@ impl DefinitionReader<'_, '_> {
 
     pub(super) fn comma_list<T>(
         &mut self,
-        item: fn(&mut Self) -> Result<T, Error>,
+        item: impl Fn(&mut Self) -> Result<T, Error>,
     ) -> Result<Vec<T>, Error> {
         let mut items = vec![item(self)?];
         while self.parser.consume_token(&Token::Comma) {

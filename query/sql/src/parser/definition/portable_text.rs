@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, ops::ControlFlow};
 
 use sqlparser::{
     ast::{Expr, GroupByExpr, Query, Select, SelectItem, SetExpr, TableFactor, Value},
-    tokenizer::{Location, Token, TokenWithSpan},
+    tokenizer::{Location, Span, Token, TokenWithSpan},
 };
 
 use crate::{
@@ -37,16 +37,11 @@ pub fn add_schemas(
     schema_of: &dyn Fn(SearchedName<'_>) -> Option<String>,
 ) -> Result<String, Error> {
     let calls = query.map(call_starts);
-    let mut tokens = vec![TokenWithSpan::new_eof(); 2];
-    let mut own = Vec::new();
-    lex(text, &mut own)?;
-    tokens.extend(own.into_iter().chain([TokenWithSpan::new_eof(), TokenWithSpan::new_eof()]));
+    let tokens = padded_tokens(text)?;
     let offset = |place| byte_position(text, place).expect("the lexer gave the location") - 1;
     let mut result = text.to_owned();
-    for [outer, before, TokenWithSpan { token, span }, next, last] in tokens.array_windows().rev() {
-        let is_relation = (next.token == Token::DoubleColon && is_word(&last.token, "regclass"))
-            || (before.token == Token::LParen
-                && ["nextval", "currval", "setval"].iter().any(|name| is_word(&outer.token, name)));
+    for window @ [_, before, TokenWithSpan { token, span }, next, _] in tokens.array_windows().rev()
+    {
         if let Token::Word(word) = token
             && before.token != Token::Period
         {
@@ -58,8 +53,7 @@ pub fn add_schemas(
             if let Some(schema) = schema_of(kind(&name)) {
                 result.insert_str(offset(span.start), &format!("{schema}."));
             }
-        } else if let Token::SingleQuotedString(name) = token
-            && is_relation
+        } else if let Some(name) = relation_literal(window)
             && let Some(schema) = schema_of(SearchedName::Relation(name))
         {
             let literal = format!("'{}'", format!("{schema}.{name}").replace('\'', "''"));
@@ -67,6 +61,37 @@ pub fn add_schemas(
         }
     }
     Ok(result)
+}
+
+/// Returns the places and values of the literals that name relations, as in `nextval('s')` and `'s'::regclass`.
+pub fn relation_literals(text: &str) -> Result<Vec<(Span, String)>, Error> {
+    let tokens = padded_tokens(text)?;
+    let found = tokens.array_windows().filter_map(|window @ [_, _, literal, _, _]| {
+        Some((literal.span, relation_literal(window)?.to_owned()))
+    });
+    Ok(found.collect())
+}
+
+/// Returns the tokens of a text, with two more at each end.
+fn padded_tokens(text: &str) -> Result<Vec<TokenWithSpan>, Error> {
+    let mut own = Vec::new();
+    lex(text, &mut own)?;
+    let padding = vec![TokenWithSpan::new_eof(); 2];
+    Ok([padding.clone(), own, padding].concat())
+}
+
+/// Returns the value of the token in the middle, if it names a relation.
+fn relation_literal(window: &[TokenWithSpan; 5]) -> Option<&str> {
+    let [outer, before, Token::SingleQuotedString(name), next, last] =
+        window.each_ref().map(|own| &own.token)
+    else {
+        return None;
+    };
+    let is_argument = *before == Token::LParen
+        && matches!(next, Token::RParen | Token::Comma | Token::DoubleColon)
+        && ["nextval", "currval", "setval"].iter().any(|name| is_word(outer, name));
+    (is_argument || (*next == Token::DoubleColon && is_word(last, "regclass")))
+        .then_some(name.as_str())
 }
 
 /// Returns true if a query certainly gives its columns these names. `columns_of` returns those of a relation.

@@ -3,11 +3,18 @@
 use std::ops::ControlFlow;
 
 use sqlparser::{
-    ast::{DataType, Expr, ObjectName, Spanned as _, TypedString},
+    ast::{
+        DataType, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments, ObjectName,
+        Spanned as _, TypedString,
+    },
     tokenizer::{Span, Token},
 };
 
-use super::{DefinitionReader, view_text::offset};
+use super::{
+    DefinitionReader,
+    domain::{CreateDomain, DomainAction},
+    view_text::offset,
+};
 use crate::{
     Error,
     parser::{
@@ -36,6 +43,12 @@ pub enum TypeStatement {
     Alter(ObjectName, TypeAction),
     /// DROP TYPE.
     Drop(DropRelations),
+    /// CREATE DOMAIN.
+    CreateDomain(Box<CreateDomain>),
+    /// ALTER DOMAIN, or a comment on a domain or its constraint.
+    AlterDomain(ObjectName, TypeAction),
+    /// DROP DOMAIN.
+    DropDomain(DropRelations),
 }
 
 /// A change of an existing type.
@@ -62,13 +75,22 @@ pub enum TypeAction {
     SetOwner(RoleName),
     /// COMMENT ON.
     SetComment(Option<String>),
+    /// An action that only domains have.
+    Domain(DomainAction),
 }
 
 impl TypeStatement {
     pub(super) const fn tag(&self) -> &'static str {
         match self {
             Self::CreateEnum { .. } => "CREATE TYPE",
-            Self::Alter(_, TypeAction::SetComment(_)) => "COMMENT",
+            Self::Alter(_, TypeAction::SetComment(_))
+            | Self::AlterDomain(
+                _,
+                TypeAction::SetComment(_) | TypeAction::Domain(DomainAction::CommentOnCheck(..)),
+            ) => "COMMENT",
+            Self::CreateDomain(_) => "CREATE DOMAIN",
+            Self::AlterDomain(..) => "ALTER DOMAIN",
+            Self::DropDomain(_) => "DROP DOMAIN",
             Self::Alter(..) => "ALTER TYPE",
             Self::Drop(_) => "DROP TYPE",
         }
@@ -85,12 +107,16 @@ impl DefinitionReader<'_, '_> {
         } else if self.words(&["comment", "on", "type"]) {
             TypeStatement::Alter(self.name()?, TypeAction::SetComment(self.comment_text()?))
         } else if self.words(&["drop", "type"]) {
-            let if_exists = self.words(&["if", "exists"]);
-            let names = self.comma_list(Self::name)?;
-            TypeStatement::Drop(DropRelations { names, if_exists, cascade: self.is_cascade() })
+            TypeStatement::Drop(self.dropped_types()?)
         } else {
-            return Ok(None);
+            return self.domain_statement();
         }))
+    }
+
+    pub(super) fn dropped_types(&mut self) -> Result<DropRelations, Error> {
+        let if_exists = self.words(&["if", "exists"]);
+        let names = self.comma_list(Self::name)?;
+        Ok(DropRelations { names, if_exists, cascade: self.is_cascade() })
     }
 
     fn create_type(&mut self) -> Result<TypeStatement, Error> {
@@ -111,7 +137,7 @@ impl DefinitionReader<'_, '_> {
         Ok(TypeStatement::CreateEnum { name, labels, if_not_exists })
     }
 
-    fn type_action(&mut self) -> Result<TypeAction, Error> {
+    pub(super) fn type_action(&mut self) -> Result<TypeAction, Error> {
         Ok(if self.words(&["add", "value"]) {
             let if_not_exists = self.words(&["if", "not", "exists"]);
             let label = self.enum_label()?;
@@ -165,6 +191,22 @@ pub fn cast_types(tree: &dyn SyntaxTree) -> Vec<(Span, DataType)> {
     types
 }
 
+/// Returns the value of a call that has the form of a cast, such as `level('info')`.
+#[must_use]
+pub fn only_argument(call: &Function) -> Option<&Expr> {
+    let Function { args: FunctionArguments::List(list), filter: None, over: None, .. } = call
+    else {
+        return None;
+    };
+    let [FunctionArg::Unnamed(FunctionArgExpr::Expr(value))] = list.args.as_slice() else {
+        return None;
+    };
+    let is_plain = list.clauses.is_empty()
+        && list.duplicate_treatment.is_none()
+        && call.within_group.is_empty();
+    is_plain.then_some(value)
+}
+
 /// Returns the places and values of the quoted literals in a text.
 pub fn quoted_literals(text: &str) -> Result<Vec<(Span, String)>, Error> {
     let mut tokens = Vec::new();
@@ -194,7 +236,7 @@ pub fn replace_spans(text: &str, mut edits: Vec<(Span, String)>) -> String {
     edited
 }
 
-fn quoted_text(token: Token) -> Option<String> {
+pub(super) fn quoted_text(token: Token) -> Option<String> {
     match token {
         Token::SingleQuotedString(text)
         | Token::EscapedStringLiteral(text)

@@ -120,6 +120,9 @@ fn parse_tokens(parser: Parser<'_>, sql: &str, places: &CallPlaces) -> Result<St
 
 /// Parses a statement that has a parser of its own. Returns `None` and consumes nothing if it is another one.
 fn parse_by_hand(parser: &mut Parser<'_>, sql: &str) -> Result<Option<Statement>, Error> {
+    if let Some(statement) = definition::routine::parse(parser, sql)? {
+        return Ok(Some(statement));
+    }
     if let Some(statement) = definition::object::database::parse(parser, sql)? {
         return Ok(Some(Statement::Database(Box::new(statement))));
     }
@@ -171,16 +174,22 @@ fn parse_maintenance(parser: &mut Parser<'_>) -> Result<Statement, ParserError> 
     let is_at_end = |parser: &Parser<'_>| {
         matches!(parser.peek_token_ref().token, Token::EOF | Token::SemiColon)
     };
+    let analyzes = parser.parse_keyword(Keyword::ANALYZE);
+    let mut tables = Vec::new();
     if !is_at_end(parser) {
-        parser.parse_comma_separated(|parser| {
-            parser.parse_object_name(false)?;
-            parser.parse_parenthesized_column_list(IsOptional::Optional, false)
+        tables = parser.parse_comma_separated(|parser| {
+            let name = parser.parse_object_name(false)?;
+            parser.parse_parenthesized_column_list(IsOptional::Optional, false).map(|_| name)
         })?;
     }
     if !is_at_end(parser) {
         return parser.expected("end of statement", parser.peek_token());
     }
-    Ok(if is_vacuum { Statement::Vacuum } else { Statement::Analyze })
+    Ok(if is_vacuum {
+        Statement::Vacuum(analyzes.then_some(tables))
+    } else {
+        Statement::Analyze(tables)
+    })
 }
 
 /// Converts a tree of sqlparser. Kinds that are not listed here cannot run.
@@ -204,8 +213,10 @@ fn convert_tree(tree: Box<ast::Statement>) -> Statement {
         Ast::Deallocate { name, .. } => {
             Statement::Deallocate(Some(fold(&name)).filter(|name| name != "all"))
         }
-        Ast::Analyze(_) => Statement::Analyze,
-        Ast::Vacuum(_) => Statement::Vacuum,
+        Ast::Analyze(analyze) => {
+            Statement::Analyze(analyze.table_name.clone().into_iter().collect())
+        }
+        Ast::Vacuum(_) => Statement::Vacuum(None),
         Ast::UNLISTEN { .. } => Statement::Unlisten,
         Ast::Call(function) => Statement::Call(Box::new(function)),
         Ast::CreateTable(create) => Statement::CreateTable(Box::new(create)),

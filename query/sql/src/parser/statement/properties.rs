@@ -74,12 +74,14 @@ impl Statement {
             Self::Execute(..) => new("EXECUTE", Reads, Names).with_rows(),
             Self::Deallocate(Some(_)) => session("DEALLOCATE"),
             Self::Deallocate(None) => new("DEALLOCATE ALL", Session("DEALLOCATE"), Nowhere),
-            Self::Analyze => new("ANALYZE", Reads, Nowhere),
-            Self::Vacuum => new("VACUUM", Reads, Nowhere),
+            Self::Analyze(_) => new("ANALYZE", Reads, Nowhere),
+            Self::Vacuum(_) => new("VACUUM", Reads, Nowhere),
             Self::Unlisten => new("UNLISTEN", Reads, Nowhere),
             Self::Cursor(cursor) => cursor.properties(),
             Self::Query(_) => new("SELECT", Reads, Names).with_rows(),
-            Self::Explain(_) => new("EXPLAIN", Reads, Names).with_rows(),
+            Self::Explain(tree) => {
+                new("EXPLAIN", super::explain::effect_of(tree), Names).with_rows()
+            }
             Self::Change(change) => {
                 let tag = change.body.map_or("SELECT", ChangeKind::tag);
                 let properties = new(tag, Writes(change.first.name()), Names);
@@ -87,7 +89,9 @@ impl Statement {
             }
             Self::CopyFrom(_) => new("COPY", Writes("COPY FROM"), Names),
             Self::CopyTo(_) => new("COPY", Reads, Names),
-            Self::Call(_) => new("CALL", Reads, Names),
+            Self::Call(_) => new("CALL", Reads, Names).with_rows(),
+            Self::Do(_) => new("DO", Reads, Names).with_password(),
+            Self::Routine(statement) => definition(statement.tag()),
             Self::Role(statement) => writes(statement.tag(), Command).with_password(),
             Self::Object(object) if object.creates_built_in() => writes(object.tag(), Nowhere),
             Self::Object(object) => definition(object.tag()),

@@ -17,7 +17,8 @@
 //! | `a int UNIQUE NULLS NOT DISTINCT` | `a int UNIQUE ENFORCED`, which PostgreSQL does not have |
 //! | `INSERT INTO t (VALUES …)` | without the parentheses |
 //! | `FETCH FIRST (a + b) ROWS ONLY` | `LIMIT (a + b)` |
-//! | `VACUUM ANALYZE t` | without the options, which have no effect |
+//! | `FETCH FIRST (a + b) ROWS WITH TIES` | `LIMIT (a + b) FETCH FIRST '' ROWS WITH TIES` |
+//! | `VACUUM (FULL, ANALYZE) t` | `VACUUM ANALYZE t`; the other options have no effect |
 
 mod locking_words;
 mod optional_words;
@@ -359,15 +360,21 @@ impl Rewrite<'_> {
             return;
         }
         let close = self.closing(at + 2);
-        if matches!(self.word(close, 1), Some(Keyword::ROW | Keyword::ROWS))
-            && self.word(close, 2) == Some(Keyword::ONLY)
-        {
-            self.replace(at..at + 2, vec![word("LIMIT")]);
-            self.remove(close + 1..close + 3);
+        if !matches!(self.word(close, 1), Some(Keyword::ROW | Keyword::ROWS)) {
+            return;
         }
+        match self.word(close, 2) {
+            Some(Keyword::ONLY) => self.remove(close + 1..close + 3),
+            Some(Keyword::WITH) => {
+                let count = Token::SingleQuotedString(String::new());
+                self.replace(close + 1..close + 1, vec![word("FETCH"), word("FIRST"), count]);
+            }
+            _ => return,
+        }
+        self.replace(at..at + 2, vec![word("LIMIT")]);
     }
 
-    /// Removes the options of VACUUM and ANALYZE.
+    /// Removes the options of VACUUM and ANALYZE that have no effect.
     fn options(&mut self) {
         let mut end = 1;
         if self.is(0, 1, &Token::LParen) {
@@ -376,7 +383,11 @@ impl Rewrite<'_> {
         while self.word(end, 0).is_some_and(|word| MAINTENANCE_OPTIONS.contains(&word)) {
             end += 1;
         }
-        self.remove(1..end);
+        let is_off = |at| {
+            self.token(at, 1).is_some_and(|value| is_word(value, "false") || is_word(value, "off"))
+        };
+        let analyzes = (1..end).any(|at| self.word(at, 0) == Some(Keyword::ANALYZE) && !is_off(at));
+        self.replace(1..end, analyzes.then(|| word("ANALYZE")).into_iter().collect());
     }
 
     /// Marks the star of `(r).*` and `t.*::text`.

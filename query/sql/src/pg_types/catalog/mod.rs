@@ -7,6 +7,7 @@ mod cast;
 pub mod enums;
 mod format;
 mod object_names;
+pub(crate) mod overload;
 mod polymorphic;
 mod resolve;
 mod selection;
@@ -18,12 +19,13 @@ use std::{collections::HashMap, sync::LazyLock};
 
 use arrow::datatypes::DataType;
 pub use cast::{cast_method, common_type, length_cast};
-pub use format::{
-    INTERVAL_FULL_PRECISION, INTERVAL_FULL_RANGE, INTERVAL_PRECISION_BITS, format_type,
-    interval_range,
-};
+pub use format::format_type;
 use hypertide_proto::schema::EnumOid;
+pub use hypertide_proto::schema::interval_modifier::{
+    INTERVAL_FULL_PRECISION, INTERVAL_FULL_RANGE, INTERVAL_PRECISION_BITS, interval_range,
+};
 pub(super) use object_names::object_namer;
+pub use polymorphic::{determines_type, is_polymorphic, variadic_element};
 pub use resolve::{resolve_function, resolve_operator};
 
 use super::pg_type::{Oid, PgType};

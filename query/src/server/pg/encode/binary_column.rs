@@ -14,7 +14,7 @@ use arrow::{
     datatypes::{DataType, IntervalUnit, TimeUnit},
 };
 use datafusion::error::DataFusionError;
-use hypertide_proto::schema::NUMERIC_DEFAULT;
+use hypertide_proto::schema::{NUMERIC_DEFAULT, PG_TYPE_KEY};
 use hypertide_sql::pg_types::{
     binary::{EPOCH_DAYS, EPOCH_MICROS, JSONB_VERSION, write_network},
     catalog::catalog,
@@ -215,7 +215,13 @@ impl Values {
                 let fields =
                     array.as_struct().columns().iter().zip(fields).map(|(column, field)| {
                         let pg_type = PgType::of_arrow_field(field);
-                        Ok((pg_type.oid, Column::new(column, pg_type, Format::Binary, style)?))
+                        // A literal without a type has the form of a text.
+                        let oid = if field.metadata().contains_key(PG_TYPE_KEY) {
+                            PgType::of_field(field).oid
+                        } else {
+                            pg_type.oid
+                        };
+                        Ok((oid, Column::new(column, pg_type, Format::Binary, style)?))
                     });
                 Self::Record(fields.collect::<Result<_, Error>>()?)
             }

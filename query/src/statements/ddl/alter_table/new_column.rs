@@ -9,11 +9,15 @@ use hypertide_proto::{
 use hypertide_sql::{
     parser::{definition::alter_table::TableAction, fold},
     pg_types::type_names::serial_type,
+    {
+        parser::{table_name, tree_walk::walk_expressions},
+        pg_types::catalog::catalog,
+    },
 };
 use sqlparser::ast::{
     AlterTableOperation, CheckConstraint, ColumnDef, ColumnOption, ColumnOptionDef, Expr,
-    ForeignKeyConstraint, Ident, NullsDistinctOption, PrimaryKeyConstraint, TableConstraint,
-    UniqueConstraint,
+    ForeignKeyConstraint, FunctionArguments, Ident, NullsDistinctOption, PrimaryKeyConstraint,
+    TableConstraint, UniqueConstraint,
 };
 
 use super::{
@@ -36,6 +40,7 @@ use crate::{
     },
     system_catalog::row_expression,
 };
+use std::ops::ControlFlow;
 
 /// Returns true if each row gets a value of its own in the column.
 pub(super) fn has_own_values(definition: &ColumnDef) -> bool {
@@ -44,6 +49,30 @@ pub(super) fn has_own_values(definition: &ColumnDef) -> bool {
             ColumnOption::Default(value) => volatile_function(value).is_some(),
             other => matches!(other, ColumnOption::Generated { .. }),
         })
+}
+
+/// Like [`has_own_values`], also for the default of a domain.
+pub(super) fn needs_rewrite(frame: &Frame, definition: &ColumnDef) -> bool {
+    // Adding the column reports the errors of its definition.
+    let default = || default_of(&NewColumn::of(frame, definition).ok()?.column).ok()?;
+    has_own_values(definition)
+        || default().is_some_and(|default| frame.volatile_function(&default).is_some())
+}
+
+/// Returns true if the default may call a user's function, of which only the catalog tells whether it is volatile.
+pub(super) fn may_call_routine(definition: &ColumnDef) -> bool {
+    let find_call = |expr: &Expr| match expr {
+        Expr::Function(call)
+            if matches!(call.args, FunctionArguments::List(_))
+                && !table_name(&call.name).is_ok_and(|(schema, name)| {
+                    schema.is_none() && !catalog().procedures(&name).is_empty()
+                }) =>
+        {
+            ControlFlow::Break(())
+        }
+        _ => ControlFlow::Continue(()),
+    };
+    definition.options.iter().any(|given| matches!(&given.option, ColumnOption::Default(value) if walk_expressions(value, find_call).is_break()))
 }
 
 pub(super) fn has_key(definition: &ColumnDef) -> bool {
@@ -73,7 +102,7 @@ pub(super) async fn add(
     let mut new = NewColumn::of(frame, column_def)?;
     if let Some(value) = new.expression {
         new.column.generated = define_expression(frame, table, &new.column, value).await?;
-    } else if has_own_values(column_def) {
+    } else if needs_rewrite(frame, column_def) {
         define_default(frame, &mut new.column).await?;
     } else {
         new.column = added(frame, column_def).await?;
@@ -104,7 +133,7 @@ pub(super) async fn default_values(
 ) -> Result<ArrayRef, Error> {
     let needs_query = |default: &Expr| {
         rows > 0
-            && volatile_function(default).is_some()
+            && frame.volatile_function(default).is_some()
             && called_sequence(frame, default).is_none()
     };
     let Some(default) = default_of(column)?.filter(needs_query) else {

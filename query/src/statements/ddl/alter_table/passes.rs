@@ -2,12 +2,15 @@
 
 use hypertide_meta::catalog::{Command, LockMode, Reject, Table, TableChange};
 use hypertide_proto::ids::TableId;
-use hypertide_sql::parser::{
-    definition::{
-        alter_table::{AlterTable, ColumnSetting, GenerationChange, TableAction},
-        object::{AlteredName, ObjectStatement},
+use hypertide_sql::{
+    parser::{
+        definition::{
+            alter_table::{AlterTable, ColumnSetting, GenerationChange, TableAction},
+            object::{AlteredName, ObjectStatement},
+        },
+        fold,
     },
-    fold,
+    pg_types::type_names::named_type,
 };
 use sqlparser::ast::{
     AlterColumnOperation, AlterTableOperation, Expr, Ident, IndexColumn, TableConstraint,
@@ -54,7 +57,7 @@ impl ActionPass {
             TableAction::ColumnSetting(..)
             | TableAction::Options(_)
             | TableAction::ClusterOn(_)
-            | TableAction::DisableTriggers
+            | TableAction::TriggerMode(..)
             | TableAction::Fulfilled => Self::Hints,
             TableAction::SetOwner(_) => Self::Owner,
         }
@@ -97,8 +100,8 @@ pub(crate) fn lock_mode(alter: &AlterTable) -> LockMode {
     }
 }
 
-/// Returns true if writers wait for the statement even outside a block. Steady writes would otherwise never let it commit.
-pub(crate) fn needs_fence(alter: &AlterTable) -> bool {
+/// Returns true if even a single action changes the table in several steps.
+fn has_several_steps(alter: &AlterTable) -> bool {
     needs_passes(alter) && lock_mode(alter) == LockMode::AccessExclusive
 }
 
@@ -118,7 +121,9 @@ pub(super) fn needs_passes(alter: &AlterTable) -> bool {
         || alter.operations().any(|operation| match operation {
             AddColumn { column_def, .. } => {
                 new_column::has_own_values(column_def)
-                    || new_column::has_key(column_def)
+                    || new_column::has_key(column_def) || new_column::may_call_routine(column_def)
+// It may be a domain.
+|| named_type(&column_def.data_type).is_err()
                     || storage_hints::declared_collation(column_def).is_some()
             }
             AlterColumn { op: AlterColumnOperation::SetDataType { .. }, .. } => true,
@@ -147,7 +152,8 @@ pub(super) async fn run(
     if !has_only_hints(alter) {
         refuse_store(&session.engine.catalog.image().catalog, table)?;
     }
-    let statement = AtomicStatement::begin(session, alter.actions.len() > 1 || needs_fence(alter));
+    let statement =
+        AtomicStatement::begin(session, alter.actions.len() > 1 || has_several_steps(alter));
     let result = Box::pin(run_passes(session, table, alter)).await;
     statement.end(session, result).await
 }
@@ -238,15 +244,8 @@ async fn run_action(
             objects::run(session, &ObjectStatement::SetOwner("ALTER TABLE", name, owner.clone()))
                 .await
         }
-        TableAction::DisableTriggers => {
-            if table.is_referenced() || !table.foreign_keys.is_empty() {
-                session.notice(
-                    "WARNING",
-                    "0A000",
-                    "DISABLE TRIGGER ALL has no effect: foreign keys are still checked",
-                );
-            }
-            Ok(())
+        TableAction::TriggerMode(choice, mode) => {
+            objects::trigger::set_mode(session, table, choice, *mode).await
         }
         TableAction::Fulfilled => Ok(()),
     }

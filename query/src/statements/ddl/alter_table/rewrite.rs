@@ -12,7 +12,10 @@ use arrow::array::RecordBatch;
 use futures::{StreamExt as _, TryStreamExt as _};
 use hypertide_meta::catalog::{Command, Reject, Table, TableChange};
 use hypertide_proto::{ids::TableId, schema::Key, time::TimeRange};
-use hypertide_sql::parser::{definition::alter_table::TableAction, fold};
+use hypertide_sql::{
+    parser::{definition::alter_table::TableAction, fold, one_statement},
+    pg_types::pg_type::PgType,
+};
 use sqlparser::ast::{AlterTableOperation, ColumnDef};
 
 use super::{
@@ -30,7 +33,10 @@ use crate::{
         },
         row_rules,
     },
-    system_catalog::table_ddl::qualified,
+    system_catalog::{
+        table_ddl::{qualified, quoted},
+        user_types::sql_name,
+    },
     write::spool::{RowSpool, RowStream, SpoolFile, join_small_batches},
 };
 
@@ -46,7 +52,9 @@ pub(super) async fn start_frame(
         return Ok(frame);
     }
     let types = NewType::read_all(&frame, table_in(&frame, id)?, operations)?;
-    if types.iter().any(NewType::converts) || added(operations).any(new_column::has_own_values) {
+    if types.iter().any(NewType::converts)
+        || added(operations).any(|new| new_column::needs_rewrite(&frame, new))
+    {
         caggs::lock_stores(session, catalog, id).await?;
     }
     newest_frame(session).await
@@ -72,7 +80,7 @@ pub(super) async fn change_columns(
     let converted: BTreeSet<&str> =
         types.iter().filter(|new| new.converts()).map(|new| new.column.stored_name()).collect();
     let fills = added(operations).any(|new| {
-        new_column::has_own_values(new) && table.columns.column(&fold(&new.name)).is_none()
+        new_column::needs_rewrite(&frame, new) && table.columns.column(&fold(&new.name)).is_none()
     });
     let links = SuspendedLinks::suspend(session, &frame, table, &converted).await?;
     let rows = match fills || !converted.is_empty() {
@@ -91,6 +99,7 @@ pub(super) async fn change_columns(
         check_keys(session, table_in(&frame, id)?, &converted).await?;
         keep_compression(session, &start, &frame, id);
     }
+    Box::pin(check_domains(session, table, &converted, fills)).await?;
     links.restore(session).await?;
     Ok(constraints)
 }
@@ -121,7 +130,7 @@ async fn take_rows(
         join_small_batches(plan.execute_for_insert(&start.ctx).await?.err_into().boxed());
     if session.block.writer().is_some_and(|writer| writer.has_changed(table.id)) {
         // Data nodes forget these changes when the chunks are dropped.
-        let file = SpoolFile::create(start.engine.config.dir.as_deref()).await?;
+        let file = SpoolFile::create(&start.engine.temp_files).await?;
         rows = RowSpool::collect(&file, rows).await?.into_stream();
     }
     let chunks = start.snapshot.image.catalog.chunks_of(table.id).map(|chunk| chunk.id).collect();
@@ -138,6 +147,7 @@ async fn write_rows(session: &mut Session, id: TableId, mut rows: RowStream) -> 
     let table = Arc::new(table_in(&frame, id)?.clone());
     let mut rules = Table::clone(&table);
     rules.columns.checks.retain(|check| !check.is_unvalidated);
+    rules.columns.columns.iter_mut().for_each(|column| column.domain = None);
     let mut writer = session.take_writer()?;
     while let Some(batch) = rows.try_next().await? {
         let batch = complete_rows(&frame, &table, &batch).await?;
@@ -168,6 +178,38 @@ async fn complete_rows(
         arrays.push(values);
     }
     Ok(RecordBatch::try_new(table.columns.to_arrow(), arrays)?)
+}
+
+/// Refuses the values of new and changed columns that their domains do not allow. Unless the statement `fills` new columns, each
+/// of these has one value.
+async fn check_domains(
+    session: &mut Session,
+    before: &Table,
+    converted: &BTreeSet<&str>,
+    fills: bool,
+) -> Result<(), Error> {
+    let frame = newest_frame(session).await?;
+    let table = table_in(&frame, before.id)?;
+    for column in table.columns.columns.iter().filter(|column| column.has_domain_rules()) {
+        let limit = match before.columns.column_stored_as(column.stored_name()) {
+            Some(old) if old.domain == column.domain && !converted.contains(old.stored_name()) => {
+                continue;
+            }
+            None if !fills => "1",
+            _ => "ALL",
+        };
+        let [base, domain] = [PgType::of_column(column.column_type), PgType::declared_for(column)]
+            .map(|own| sql_name(&frame.snapshot.image.catalog, own));
+        let rows = format!(
+            "SELECT {} FROM {} LIMIT {limit}",
+            quoted(&column.name),
+            qualified(&table.schema, &table.name)
+        );
+        let query =
+            one_statement(&format!("SELECT count(v::{base}::{domain}) FROM ({rows}) AS t (v)"))?;
+        plan_query::plan_query(&frame, &query, &[]).await?.collect(&frame.ctx).await?;
+    }
+    Ok(())
 }
 
 /// Refuses a conversion that has made the keys of two rows equal.

@@ -96,7 +96,9 @@ impl<'a> LikeClause<'a> {
                 let name = self.frame.user_types().shown_name(column.pg_type);
                 Error::unsupported(format_args!("a column of type {name}"))
             })?;
-            Ok(NewColumn::plain(Column::new(column.name, column_type)))
+            let domain =
+                self.frame.snapshot.image.catalog.column_domain(column.declared_type().oid);
+            Ok(NewColumn::plain(Column { domain, ..Column::new(column.name, column_type) }))
         };
         ColumnDescription::all(self.source).into_iter().map(copy).collect()
     }
@@ -183,6 +185,7 @@ impl<'a> LikeClause<'a> {
     fn copy_column(&self, table: &Table, old: &Column) -> NewColumn<'static> {
         let mut new = NewColumn::plain(Column {
             nullable: old.nullable,
+            domain: old.domain.clone(),
             ..Column::new(&old.name, old.column_type)
         });
         match &old.generated {

@@ -44,7 +44,7 @@ pub(super) async fn create(
     let (mut bound, _) = bind_defining_query(frame, &create.view.query, Vec::new()).await?;
     let stored = view_query::parse_query(&query.text)?;
     match_catalog_columns(&stored, &create.view.columns, &mut bound.output);
-    let columns = columns_of(&bound, &create.view.columns)?;
+    let columns = columns_of(frame, &bound, &create.view.columns)?;
     let define =
         MaterializedChange::Define(MaterializedQuery { query, is_populated: create.with_data });
     let RelationHeader { schema, name, owner } = header;

@@ -1,6 +1,7 @@
-//! CREATE TYPE, ALTER TYPE, COMMENT ON TYPE and DROP TYPE.
+//! CREATE TYPE, ALTER TYPE, COMMENT ON TYPE and DROP TYPE, and the same for domains.
 
 mod dependents;
+pub(in crate::statements::ddl) mod domain;
 
 use hypertide_meta::catalog::{
     ObjectChange, Reject, RelationHeader, TEMP_SCHEMA, TypeAlteration, TypeChange, TypeKind,
@@ -37,9 +38,15 @@ pub(super) async fn run(
 ) -> Result<(), Error> {
     match statement {
         TypeStatement::CreateEnum { name, labels, if_not_exists } => {
-            create_enum(session, frame, new_header(frame, name)?, labels, *if_not_exists).await
+            create_enum(session, frame, type_header(frame, name)?, labels, *if_not_exists).await
         }
-        TypeStatement::Alter(name, action) => {
+        TypeStatement::CreateDomain(create) => {
+            domain::create(session, frame, type_header(frame, &create.name)?, create).await
+        }
+        TypeStatement::Alter(name, action) | TypeStatement::AlterDomain(name, action) => {
+            if matches!(statement, TypeStatement::AlterDomain(..)) {
+                domain::definition_of(find_type(frame, name)?)?;
+            }
             let mut frame = frame.clone();
             for _ in 1..ATTEMPTS_MAX {
                 match alter(session, &frame, name, action).await {
@@ -53,22 +60,35 @@ pub(super) async fn run(
             }
             alter(session, &frame, name, action).await
         }
+        TypeStatement::DropDomain(dropped) => {
+            for own in dropped.names.iter().flat_map(|name| find_type(frame, name)) {
+                domain::definition_of(own)?;
+            }
+            drop_all(session, frame, dropped).await
+        }
         TypeStatement::Drop(dropped) => drop_all(session, frame, dropped).await,
     }
+}
+
+fn type_header(frame: &Frame, name: &ObjectName) -> Result<RelationHeader, Error> {
+    let mut header = new_header(frame, name)?;
+    check_schema(&header.schema)?;
+    header.name.truncate(header.name.floor_char_boundary(NAME_BYTES_MAX));
+    Ok(header)
 }
 
 async fn create_enum(
     session: &mut Session,
     frame: &Frame,
-    mut header: RelationHeader,
+    header: RelationHeader,
     texts: &[String],
     if_not_exists: bool,
 ) -> Result<(), Error> {
-    check_schema(&header.schema)?;
-    header.name.truncate(header.name.floor_char_boundary(NAME_BYTES_MAX));
     if let Some(old) = frame.user_types().find(Some(&header.schema), &header.name) {
         let error = Error::from(Reject::TypeExists(header.name));
-        if if_not_exists && old.labels().iter().map(|label| &label.text).ne(texts) {
+        if if_not_exists
+            && (old.domain().is_some() || old.labels().iter().map(|label| &label.text).ne(texts))
+        {
             return Err(error.with_detail("It has other labels."));
         }
         return skip_existing(session, error, if_not_exists);
@@ -97,6 +117,12 @@ async fn alter(
     frame.rights.check(Right::Own, Object::Owned { kind: "type", name, owner })?;
     let labels = own.labels();
     let alteration = match action {
+        TypeAction::Domain(action) => {
+            return Box::pin(domain::alter(session, frame, own, action)).await;
+        }
+        TypeAction::AddValue { .. } | TypeAction::RenameValue(..) if own.domain().is_some() => {
+            return Err(Error::of("42809", format_args!("{name} is not an enum")));
+        }
         TypeAction::AddValue { label, if_not_exists, neighbour, is_after } => {
             if let Err(error) = check_unused(labels, label) {
                 return skip_existing(session, error, *if_not_exists);
@@ -140,6 +166,8 @@ async fn drop_all(
             Err(error) => skip_missing(session, error, dropped.if_exists)?,
         }
     }
+    // A domain is younger than its base type.
+    types.sort_by_key(|own| std::cmp::Reverse(own.id));
     let statement = AtomicStatement::begin(session, dropped.cascade || types.len() > 1);
     let result = async {
         for own in types {

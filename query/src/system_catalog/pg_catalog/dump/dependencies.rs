@@ -5,9 +5,12 @@ use std::collections::BTreeSet;
 
 use hypertide_meta::{
     Image,
-    catalog::{AnyView, DEFAULT_CHUNK_SCHEMA, DEFAULT_SCHEMA, Relation, Table},
+    catalog::{
+        AnyView, DEFAULT_CHUNK_SCHEMA, DEFAULT_SCHEMA, Relation, StoredText, Table, TextPlace,
+    },
 };
 use hypertide_proto::ids::TableId;
+use hypertide_proto::routine::RoutineType;
 use hypertide_sql::{
     parser::definition::portable_text::grouped_columns, pg_types::catalog::catalog,
 };
@@ -20,17 +23,18 @@ use crate::system_catalog::{
         PG_CATALOG, extensions,
         oid::{self, PG_CLASS, PG_EXTENSION, PG_NAMESPACE, PG_PROC, PG_REWRITE},
         tables,
+        triggers::{PG_TRIGGER, trigger_oid},
     },
     row_source::SystemTableContext,
     system_tables::SYSTEM_TABLES,
     typed_row::{signed, typed_row},
-    user_types::may_name,
+    user_routines::{all_texts, named_routines, routine_oid, row_types, type_oid},
+    user_types::{may_name, needed_types},
     view_query,
 };
 
 const PG_ATTRDEF: i64 = 2604;
 const PG_CONSTRAINT: i64 = 2606;
-const PG_TRIGGER: i64 = 2620;
 const PG_TYPE: i64 = 1247;
 /// Kinds of dependencies.
 const NORMAL: char = 'n';
@@ -66,6 +70,13 @@ pub(crate) fn dependencies(context: &SystemTableContext<'_>) -> Vec<DependencyRo
     let mut list = DependencyList { image, rows: Vec::new() };
     image.catalog.relations().for_each(|relation| list.add_relation(relation));
     list.add_types();
+    list.add_routines();
+    all_texts(&image.catalog).iter().for_each(|text| list.add_calls(text));
+    for (table, trigger) in image.catalog.triggers() {
+        let own = object(PG_TRIGGER, trigger_oid(table, trigger));
+        list.add(own, relation(table.id), AUTOMATIC);
+        list.add(own, routine(trigger.rule.function), NORMAL);
+    }
     list.add_sequences();
     list.add_constraints_and_indexes();
     list.add_extensions(context);
@@ -95,7 +106,7 @@ impl DependencyList<'_> {
         let id = found.id();
         self.add(relation(id), schema(found.schema()), NORMAL);
         for (number, described) in (1..).zip(ColumnDescription::all(found)) {
-            let type_oid = described.pg_type.oid;
+            let type_oid = described.declared_type().oid;
             if catalog().types().iter().all(|entry| entry.oid != type_oid) {
                 self.add(column(id, number), object(PG_TYPE, type_oid.into()), NORMAL);
             }
@@ -119,15 +130,76 @@ impl DependencyList<'_> {
             let address = object(PG_TYPE, own.oid(false).into());
             self.add(address, schema(&own.header.schema), NORMAL);
             self.add(object(PG_TYPE, own.oid(true).into()), address, INTERNAL);
-            for text in texts.iter().filter(|text| may_name(text, own)) {
+            for needed in needed_types(catalog, own) {
+                self.add(address, object(PG_TYPE, needed.oid(false).into()), NORMAL);
+            }
+            for text in texts.iter().filter(|text| may_name(catalog, text, own)) {
                 self.add(relation(text.relation), address, NORMAL);
             }
+        }
+    }
+
+    fn add_routines(&mut self) {
+        let defined = &self.image.catalog;
+        for id in defined.routines().flat_map(row_types).collect::<BTreeSet<_>>() {
+            self.add(
+                object(PG_TYPE, type_oid(RoutineType::Row(id)).into()),
+                relation(id),
+                INTERNAL,
+            );
+        }
+        for own in defined.routines() {
+            self.add(routine(own.id), schema(&own.header.schema), NORMAL);
+            let texts = defined.stored_texts(own.id);
+            let named = defined
+                .user_types()
+                .filter(|named| texts.iter().any(|text| may_name(defined, text, named)));
+            let mut types: BTreeSet<_> = own
+                .definition
+                .used_types()
+                .map(type_oid)
+                .chain(named.map(|named| named.oid(false)))
+                .collect();
+            types.retain(|oid| catalog().types().iter().all(|entry| entry.oid != *oid));
+            types
+                .into_iter()
+                .for_each(|oid| self.add(routine(own.id), object(PG_TYPE, oid.into()), NORMAL));
+            for id in own.sources.iter().map(|source| source.relation) {
+                self.add(routine(own.id), relation(id), NORMAL);
+            }
+        }
+    }
+
+    /// Lets a text depend on all overloads that its calls may mean.
+    fn add_calls(&mut self, text: &StoredText) {
+        let catalog = &self.image.catalog;
+        let id = text.relation;
+        let called = named_routines(catalog, &text.content.text).into_iter().map(|own| own.id);
+        for called in called.filter(|called| *called != id).collect::<BTreeSet<_>>() {
+            let part = match (&text.place, catalog.user_type(id)) {
+                (_, Some(domain)) => Some(object(PG_TYPE, domain.oid(false).into())),
+                (TextPlace::RoutineBody | TextPlace::ParameterDefault(_), _) => Some(routine(id)),
+                (TextPlace::Query, _) => Some(rule(id)),
+                (TextPlace::Default(name) | TextPlace::Generated(name), _) => catalog
+                    .table(id)
+                    .and_then(|table| table.columns.position(name))
+                    .map(|at| default(id, signed(at + 1))),
+                (TextPlace::Check(name), _) => oid::checks(self.image)
+                    .find(|(_, table, check)| table.id == id && check.name == *name)
+                    .map(|(oid, ..)| object(PG_CONSTRAINT, oid)),
+                // A dump has these after all routines.
+                (TextPlace::Index(_) | TextPlace::Trigger(_), _) => None,
+            };
+            part.into_iter().for_each(|part| self.add(part, routine(called), NORMAL));
         }
     }
 
     fn add_sequences(&mut self) {
         let catalog = &self.image.catalog;
         for sequence in catalog.sequences() {
+            for (own, _) in catalog.domains_calling(sequence) {
+                self.add(object(PG_TYPE, own.oid(false).into()), relation(sequence.id), NORMAL);
+            }
             if let Some(owner) = &sequence.owned_by {
                 let table =
                     catalog.table(owner.table).expect("a sequence is dropped with its owner");
@@ -154,7 +226,11 @@ impl DependencyList<'_> {
     fn add_constraints_and_indexes(&mut self) {
         for row in tables::constraints(self.image) {
             let constraint = object(PG_CONSTRAINT, row.oid);
-            for number in row.conkey.iter().copied().chain(row.conkey.is_empty().then_some(0)) {
+            let Some(columns) = row.conkey else {
+                self.add(constraint, object(PG_TYPE, row.contypid), AUTOMATIC);
+                continue;
+            };
+            for number in columns.iter().copied().chain(columns.is_empty().then_some(0)) {
                 self.add(constraint, ObjectAddress(PG_CLASS, row.conrelid, number), AUTOMATIC);
             }
             if let Some(numbers) = row.confkey {
@@ -279,6 +355,10 @@ fn column(id: TableId, number: i64) -> ObjectAddress {
 
 fn default(id: TableId, number: i64) -> ObjectAddress {
     object(PG_ATTRDEF, oid::of_default(oid::of_relation(id), number))
+}
+
+fn routine(id: TableId) -> ObjectAddress {
+    object(PG_PROC, routine_oid(id).into())
 }
 
 fn rule(view: TableId) -> ObjectAddress {

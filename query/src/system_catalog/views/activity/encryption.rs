@@ -1,5 +1,7 @@
 //! `pg_stat_ssl` and `pg_stat_gssapi`: the encryption of each backend's connection.
 
+use hypertide_sql::pg_types::numeric::Numeric;
+
 use crate::{
     access::{Object, Right},
     backends::BackendReport,
@@ -15,17 +17,21 @@ typed_row! {
         version: Option<Text>,
         cipher: Option<Text>,
         bits: Option<Int4>,
-        client_dn: Option<Text> = None,
-        client_serial: Option<Numeric> = None,
-        issuer_dn: Option<Text> = None,
+        client_dn: Option<Text>,
+        client_serial: Option<Numeric>,
+        issuer_dn: Option<Text>,
     }
 }
 
 pub(crate) fn tls(context: &SystemTableContext<'_>, survey: &SessionSurvey) -> Vec<TlsStatusRow> {
     let rows = visible_backends(context, survey).into_iter().map(|backend| {
         let suite = backend.activity.cipher_suite.as_deref();
+        let names = backend.activity.certificate.as_ref();
         TlsStatusRow {
             pid: backend.pid.into(),
+            client_dn: names.map(|own| own.subject.clone()),
+            client_serial: names.and_then(|own| Numeric::parse(&own.serial).ok()),
+            issuer_dn: names.map(|own| own.issuer.clone()),
             ssl: suite.is_some(),
             version: suite
                 .map(|suite| if suite.starts_with("TLS13") { "TLSv1.3" } else { "TLSv1.2" }.into()),

@@ -1,11 +1,17 @@
 //! `pg_prepared_statements`: the named statements of the session.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, atomic::Ordering},
+};
 
 use chrono::{DateTime, Utc};
 use hypertide_sql::pg_types::pg_type::PgType;
 
-use crate::system_catalog::{row_source::SystemTableContext, typed_row::typed_row};
+use crate::{
+    statistics::PlanCounts,
+    system_catalog::{row_source::SystemTableContext, typed_row::typed_row},
+};
 
 /// Statements by their names.
 pub(crate) type StatementList = BTreeMap<String, Arc<ListedStatement>>;
@@ -18,18 +24,19 @@ pub(crate) struct ListedStatement {
     pub(crate) prepared_at: DateTime<Utc>,
     /// True for PREPARE, and false for a message of the protocol.
     pub(crate) is_from_sql: bool,
+    pub(crate) plans: Arc<PlanCounts>,
 }
 
 typed_row! {
-    /// Row of `pg_prepared_statements`. Plans belong to the access node, not to a statement.
+    /// Row of `pg_prepared_statements`.
     pub(crate) struct PreparedStatementRow {
         name: Text,
         statement: Text,
         prepare_time: TimestampTz,
         parameter_types: RegTypeArray,
         from_sql: Bool,
-        generic_plans: Int8 = 0,
-        custom_plans: Int8 = 0,
+        generic_plans: Int8,
+        custom_plans: Int8,
     }
 }
 
@@ -40,6 +47,8 @@ pub(crate) fn statements(context: &SystemTableContext<'_>) -> Vec<PreparedStatem
         prepare_time: listed.prepared_at.timestamp_micros(),
         parameter_types: listed.parameters.iter().map(|pg_type| pg_type.oid.into()).collect(),
         from_sql: listed.is_from_sql,
+        generic_plans: listed.plans.reused.load(Ordering::Relaxed),
+        custom_plans: listed.plans.planned.load(Ordering::Relaxed),
     });
     rows.collect()
 }

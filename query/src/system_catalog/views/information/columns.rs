@@ -6,7 +6,12 @@ use hypertide_meta::{
 };
 use hypertide_sql::pg_types::{catalog::format_type, pg_type::PgType};
 
-use super::{sizes, standard_tables, tables_and_views, types::TypeNames, yes_or_no};
+use super::{
+    domains::{domain_of, underlying_type},
+    sizes, standard_tables, tables_and_views,
+    types::TypeNames,
+    yes_or_no,
+};
 use crate::system_catalog::{
     columns::ColumnDescription, row_source::SystemTableContext, typed_row::typed_row,
 };
@@ -33,6 +38,8 @@ typed_row! {
         numeric_scale: Option<Int4>,
         datetime_precision: Option<Int4>,
         interval_type: Option<Text>,
+        domain_schema: Option<Text>,
+        domain_name: Option<Text>,
         udt_schema: Text,
         udt_name: Text,
         collation_schema: Option<Text>,
@@ -74,7 +81,10 @@ pub(crate) fn columns(context: &SystemTableContext<'_>) -> Vec<ColumnInformation
             let identity =
                 column.identity_always.and_then(|_| find_sequence(image, relation, column.name));
             let mut row = column_row(image, &owner, number, column, identity);
-            row.collation_name = hints.get(&named.stored).and_then(|own| own.collation.clone());
+            row.collation_name = hints
+                .get(&named.stored)
+                .and_then(|own| own.collation.clone())
+                .or(row.collation_name);
             row.collation_schema = row.collation_name.as_ref().map(|_| "pg_catalog".to_owned());
             rows.push(row);
         }
@@ -88,6 +98,12 @@ pub(crate) fn columns(context: &SystemTableContext<'_>) -> Vec<ColumnInformation
         );
     }
     rows
+}
+
+/// Returns the row of a column that has nothing but this type.
+pub(super) fn describe_type(image: &Image, declared: PgType) -> ColumnInformationRow {
+    let owner = ColumnOwner { schema: "", name: "", is_updatable: false };
+    column_row(image, &owner, 1, ColumnDescription::plain("", declared), None)
 }
 
 fn find_sequence<'a>(
@@ -107,18 +123,22 @@ fn column_row(
     column: ColumnDescription<'_>,
     identity: Option<&SequenceOptions>,
 ) -> ColumnInformationRow {
-    let [length, precision, scale, fraction] = sizes(column.pg_type);
-    let TypeNames { data_type, udt_schema, udt_name } = TypeNames::of(image, column.pg_type);
-    let plain = PgType::of(column.pg_type.oid);
+    let domain = domain_of(image, &column);
+    let pg_type = underlying_type(image, &column);
+    let [length, precision, scale, fraction] = sizes(pg_type);
+    let TypeNames { data_type, udt_schema, udt_name } = TypeNames::of(image, pg_type);
+    let plain = PgType::of(pg_type.oid);
     let is_text = matches!(plain, PgType::TEXT | PgType::VARCHAR | PgType::BPCHAR);
-    let interval = (plain == PgType::INTERVAL).then(|| format_type(column.pg_type));
+    let interval = (plain == PgType::INTERVAL).then(|| format_type(pg_type));
     ColumnInformationRow {
         table_schema: owner.schema.into(),
         table_name: owner.name.into(),
         column_name: column.name.into(),
         ordinal_position: number,
         column_default: column.default,
-        is_nullable: yes_or_no(column.nullable),
+        is_nullable: yes_or_no(column.nullable && domain.is_none_or(|(_, own)| !own.is_not_null)),
+        domain_schema: domain.map(|(own, _)| own.header.schema.clone()),
+        domain_name: domain.map(|(own, _)| own.header.name.clone()),
         data_type,
         character_maximum_length: length,
         character_octet_length: is_text
@@ -136,7 +156,7 @@ fn column_row(
         udt_schema,
         udt_name,
         collation_schema: None,
-        collation_name: None,
+        collation_name: domain.and_then(|(_, own)| own.collation.clone()),
         dtd_identifier: number.to_string(),
         is_identity: yes_or_no(column.identity_always.is_some()),
         identity_generation: column

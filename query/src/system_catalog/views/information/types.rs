@@ -59,7 +59,7 @@ pub(crate) fn element_types(context: &SystemTableContext<'_>) -> Vec<ElementType
     let mut rows = Vec::new();
     for relation in tables_and_views(context) {
         for (number, column) in (1_u32..).zip(ColumnDescription::all(relation)) {
-            let Some(element) = catalog().element_of(column.pg_type) else { continue };
+            let Some(element) = catalog().element_of(column.declared_type()) else { continue };
             let TypeNames { data_type, udt_schema, udt_name } =
                 TypeNames::of(context.snapshot.defining(), element);
             rows.push(ElementTypeRow {

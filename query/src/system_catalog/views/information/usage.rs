@@ -3,7 +3,7 @@
 use hypertide_meta::catalog::{Relation, Table, ViewSource};
 use hypertide_proto::schema::Generated;
 
-use super::{tables_and_views, types::TypeNames};
+use super::{domains::underlying_type, tables_and_views, types::TypeNames};
 use crate::system_catalog::{
     columns::ColumnDescription, indexes::constraint_keys, row_source::SystemTableContext,
     typed_row::typed_row,
@@ -52,8 +52,10 @@ pub(crate) fn column_udt_usage(context: &SystemTableContext<'_>) -> Vec<TypeUsag
     let mut rows = Vec::new();
     for relation in tables_and_views(context) {
         for column in ColumnDescription::all(relation) {
-            let TypeNames { udt_schema, udt_name, .. } =
-                TypeNames::of(context.snapshot.defining(), column.pg_type);
+            let TypeNames { udt_schema, udt_name, .. } = TypeNames::of(
+                context.snapshot.defining(),
+                underlying_type(context.snapshot.defining(), &column),
+            );
             rows.push(TypeUsageRow {
                 udt_schema,
                 udt_name,

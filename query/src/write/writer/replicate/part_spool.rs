@@ -94,7 +94,7 @@ impl Writer {
     async fn write_payloads(&mut self) -> Result<Vec<SpoolPiece>, Error> {
         let file = match &self.spool.file {
             Some(file) => Arc::clone(file),
-            None => SpoolFile::create(self.context.spool_dir.as_deref()).await?,
+            None => SpoolFile::create(&self.context.temp_files).await?,
         };
         self.spool.file = Some(Arc::clone(&file));
         let payloads: Vec<Bytes> =

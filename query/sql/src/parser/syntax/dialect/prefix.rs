@@ -257,8 +257,6 @@ fn is_typed_literal(parser: &Parser<'_>) -> bool {
 fn parse_typed_literal(parser: &mut Parser<'_>) -> Result<Expr, ParserError> {
     parser.prev_token();
     if parser.parse_keyword(Keyword::INTERVAL) {
-        // The precision of `interval(3) '…'` has no place in the syntax tree. The binder finds it in the text.
-        parser.parse_optional_precision()?;
         return parse_interval(parser);
     }
     let data_type = match parser.parse_data_type()? {
@@ -272,11 +270,17 @@ fn parse_typed_literal(parser: &mut Parser<'_>) -> Result<Expr, ParserError> {
     Ok(Expr::TypedString(TypedString { data_type, value, uses_odbc_syntax: false }))
 }
 
-/// Parses an interval from its text on.
+/// Parses an interval after its first word.
 fn parse_interval(parser: &mut Parser<'_>) -> Result<Expr, ParserError> {
+    let precision = parser.parse_optional_precision()?;
     let next = &parser.peek_nth_token_ref(1).token;
     if matches!(next, Token::Word(word) if FIELDS.contains(&word.keyword)) {
         return parser.parse_interval();
+    }
+    if precision.is_some() {
+        let data_type = DataType::Interval { fields: None, precision };
+        let value = parser.parse_value()?;
+        return Ok(Expr::TypedString(TypedString { data_type, value, uses_odbc_syntax: false }));
     }
     // sqlparser knows more fields, which are aliases here.
     Ok(Expr::Interval(Interval {

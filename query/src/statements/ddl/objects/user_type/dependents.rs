@@ -3,42 +3,26 @@
 use std::collections::BTreeSet;
 
 use hypertide_meta::catalog::{
-    Catalog, Command, ObjectChange, Reject, Relation, StoredText, TextPlace, TextReplacement,
-    TypeAlteration, TypeChange, UserType,
+    Catalog, Command, ObjectChange, Reject, StoredText, TextPlace, TextReplacement, TypeAlteration,
+    TypeChange, UserType,
 };
 use hypertide_proto::ids::TableId;
 use hypertide_sql::{
     functions::quote_literal,
-    parser::{
-        Statement,
-        definition::user_type::{quoted_literals, replace_spans},
-        parse,
-    },
+    parser::definition::user_type::{quoted_literals, replace_spans},
     pg_types::pg_type::PgType,
 };
 
 use crate::{
     Error, Session,
     session::{Frame, plan_query::stored_literals::enum_literals},
-    statements::ddl::{
-        alter_table,
-        drop::{self, note_cascade},
-        objects,
-    },
+    statements::ddl::{dependent_object::DependentObject, drop::note_cascade},
     system_catalog::{
-        table_ddl::{qualified, quoted},
-        user_types::{name_spans, value_text},
+        user_routines::all_texts,
+        user_types::{may_name, name_spans, value_text},
         view_query::full_name,
     },
 };
-
-/// An object that cannot outlast a type.
-struct DependentObject {
-    /// Its kind and name in messages.
-    title: String,
-    /// The statement that drops it.
-    statement: String,
-}
 
 /// Drops a type. With `cascade`, the caller must make the steps one transaction.
 pub(in crate::statements::ddl) async fn drop_type(
@@ -48,6 +32,10 @@ pub(in crate::statements::ddl) async fn drop_type(
 ) -> Result<(), Error> {
     let command = Command::ChangeObject(Box::new(ObjectChange::Type(TypeChange::Drop(own.id))));
     let frame = session.frame().await?;
+    // An earlier CASCADE of the statement may have reached it.
+    if frame.snapshot.image.catalog.user_type(own.id).is_none() {
+        return Ok(());
+    }
     frame.rights.check_command(&command)?;
     let dependents = find_dependents(&frame.snapshot.image.catalog, own)?;
     if !cascade && !dependents.is_empty() {
@@ -55,14 +43,9 @@ pub(in crate::statements::ddl) async fn drop_type(
         let dependents = dependents.into_iter().map(|dependent| dependent.title).collect();
         return Err(Reject::HasDependents { object, dependents }.into());
     }
-    for DependentObject { title, statement } in dependents {
-        note_cascade(session, title);
-        match parse(&statement, |_| false)? {
-            Statement::Drop(kind, names) => Box::pin(drop::run(session, kind, &names)).await?,
-            Statement::AlterTable(alter) => Box::pin(alter_table::run(session, &alter)).await?,
-            Statement::Object(index) => Box::pin(objects::run(session, &index)).await?,
-            _ => unreachable!("no other statement drops a dependent object"),
-        }
+    for dependent in dependents {
+        note_cascade(session, &dependent.title);
+        dependent.run_drop(session).await?;
     }
     session.propose(command).await.map(|_| ())
 }
@@ -76,7 +59,7 @@ pub(super) fn rename_type(
 ) -> Result<TypeAlteration, Error> {
     let mut texts = Vec::new();
     for old in all_texts(&frame.snapshot.image.catalog) {
-        let edits: Vec<_> = name_spans(&old, own)?
+        let edits: Vec<_> = name_spans(&frame.snapshot.image.catalog, &old, own)?
             .into_iter()
             .map(|span| (span, full_name(schema, name)))
             .collect();
@@ -136,10 +119,6 @@ fn is_plain_index(catalog: &Catalog, text: &StoredText) -> bool {
     indexes.any(|(_, index)| !index.unique && text.place == TextPlace::Index(index.name.clone()))
 }
 
-fn all_texts(catalog: &Catalog) -> Vec<StoredText> {
-    catalog.relations().flat_map(|relation| catalog.stored_texts(relation.id())).collect()
-}
-
 /// Returns the dependent objects in an order in which they can be dropped: views first, and columns last.
 fn find_dependents(catalog: &Catalog, own: &UserType) -> Result<Vec<DependentObject>, Error> {
     let mut places: BTreeSet<(TextPlace, TableId)> = BTreeSet::new();
@@ -159,7 +138,7 @@ fn find_dependents(catalog: &Catalog, own: &UserType) -> Result<Vec<DependentObj
         }
         for text in catalog.stored_texts(id) {
             let is_listed = matches!(&text.place, TextPlace::Default(name) | TextPlace::Generated(name) if typed.contains(&name.as_str()));
-            if !is_listed && !name_spans(&text, own)?.is_empty() {
+            if !is_listed && !name_spans(catalog, &text, own)?.is_empty() {
                 places.insert((text.place, id));
             }
         }
@@ -167,42 +146,31 @@ fn find_dependents(catalog: &Catalog, own: &UserType) -> Result<Vec<DependentObj
     let others = places.iter().map(|(place, id)| {
         DependentObject::of_text(catalog.relation(*id).expect("the catalog lists it"), place)
     });
-    Ok(others.chain(columns).collect())
+    let routines = catalog.routines().filter(|routine| {
+        routine.user_types().any(|used| used == own.id)
+            || catalog.stored_texts(routine.id).iter().any(|text| may_name(catalog, text, own))
+    });
+    let routines = routines.map(|routine| DependentObject::of_routine(catalog, routine));
+    Ok(others.chain(routines).chain(columns).chain(dependent_domains(catalog, own)?).collect())
 }
 
-impl DependentObject {
-    fn of_text(relation: Relation<'_>, place: &TextPlace) -> Self {
-        let target = qualified(relation.schema(), relation.name());
-        let (title, statement) = match place {
-            TextPlace::Query => (
-                relation.to_string(),
-                format!("DROP {} IF EXISTS {target} CASCADE", relation.kind()),
-            ),
-            TextPlace::Index(name) => (
-                format!("index {name}"),
-                format!("DROP INDEX IF EXISTS {}", qualified(relation.schema(), name)),
-            ),
-            TextPlace::Check(name) => (
-                format!("constraint {name} on {relation}"),
-                format!("ALTER TABLE {target} DROP CONSTRAINT {}", quoted(name)),
-            ),
-            TextPlace::Default(name) => (
-                format!("default value for column {name} of {relation}"),
-                format!("ALTER TABLE {target} ALTER COLUMN {} DROP DEFAULT", quoted(name)),
-            ),
-            TextPlace::Generated(name) => return Self::of_column(relation, name),
-        };
-        Self { title, statement }
-    }
-
-    fn of_column(table: Relation<'_>, name: &str) -> Self {
-        let target = qualified(table.schema(), table.name());
-        Self {
-            title: format!("column {name} of {table}"),
-            statement: format!(
-                "ALTER TABLE {target} DROP COLUMN IF EXISTS {} CASCADE",
-                quoted(name)
-            ),
+/// Returns the domains over a type, and the checks and defaults of others that name it.
+fn dependent_domains(catalog: &Catalog, own: &UserType) -> Result<Vec<DependentObject>, Error> {
+    let mut dependents = Vec::new();
+    for (other, domain) in catalog.domains() {
+        if own.has_oid(domain.base_oid) {
+            let statement = format!(
+                "DROP DOMAIN IF EXISTS {} CASCADE",
+                full_name(&other.header.schema, &other.header.name)
+            );
+            dependents.push(DependentObject { title: other.to_string(), statement });
+            continue;
+        }
+        for text in catalog.stored_texts(other.id) {
+            if !name_spans(catalog, &text, own)?.is_empty() {
+                dependents.insert(0, DependentObject::of_domain_text(other, &text.place));
+            }
         }
     }
+    Ok(dependents)
 }

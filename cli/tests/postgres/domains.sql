@@ -1,0 +1,230 @@
+-- Definitions of domains.
+CREATE DOMAIN positive AS int CHECK (VALUE > 0);
+CREATE DOMAIN small positive DEFAULT 7 CONSTRAINT "below 100" CHECK (VALUE < 100) CHECK (VALUE <> 13);
+CREATE DOMAIN code AS varchar(3) COLLATE "C" DEFAULT 'abc' NOT NULL CHECK (VALUE ~ '^[a-z]+$');
+CREATE DOMAIN price AS numeric(6,2) NULL CHECK (VALUE >= 0);
+CREATE DOMAIN pair AS int[] CHECK (cardinality(VALUE) = 2);
+CREATE DOMAIN amounts AS positive[] CHECK (VALUE <> '{}');
+CREATE DOMAIN past AS timestamptz CHECK (VALUE BETWEEN '2000-01-01 00:00+00' AND now());
+CREATE DOMAIN document AS jsonb CHECK (VALUE ? 'id');
+CREATE DOMAIN plain AS text;
+CREATE DOMAIN flag AS boolean;
+CREATE TYPE mood AS ENUM ('sad', 'ok', 'happy');
+CREATE DOMAIN good AS mood DEFAULT 'ok' CHECK (VALUE >= 'ok');
+CREATE DOMAIN heir AS small;
+CREATE DOMAIN positive AS int;
+CREATE DOMAIN wrong AS missing;
+CREATE DOMAIN wrong AS record;
+CREATE DOMAIN wrong AS serial;
+CREATE DOMAIN wrong AS int NULL NOT NULL;
+CREATE DOMAIN wrong AS int DEFAULT 1 DEFAULT 2;
+CREATE DOMAIN wrong AS int DEFAULT 'x';
+CREATE DOMAIN wrong AS int DEFAULT now();
+CREATE DOMAIN wrong AS int UNIQUE;
+CREATE DOMAIN wrong AS int COLLATE "C";
+CREATE DOMAIN wrong AS int CHECK (VALUE);
+CREATE DOMAIN wrong AS int CHECK (other > 0);
+CREATE DOMAIN wrong AS int CHECK (VALUE > (SELECT 1));
+CREATE DOMAIN wrong AS int CHECK (sum(VALUE) > 0);
+CREATE DOMAIN wrong AS int CONSTRAINT c CHECK (true) CONSTRAINT c CHECK (true);
+CREATE DOMAIN missing.wrong AS int;
+CREATE TABLE positive (i int);
+CREATE TABLE wrong (i positive(3));
+CREATE TABLE wrong (i positive GENERATED ALWAYS AS IDENTITY);
+
+-- Casts.
+SELECT 5::positive, '6'::small, CAST(7.4 AS heir), NULL::positive, 'abcd'::code, 1.005::price, 'ok'::good, positive '3', positive(4);
+SELECT 0::positive;
+SELECT 0::heir;
+SELECT 13::heir;
+SELECT 'x'::positive;
+SELECT now()::positive;
+SELECT NULL::code;
+SELECT 'A'::code;
+SELECT 'sad'::good;
+SELECT '{}'::document;
+SELECT (now() + interval '1 day')::past;
+SELECT (now() + random() * interval '1 day' + interval '1 day')::past;
+SELECT (now() - random() * interval '1 day')::past IS NULL, (1 + random())::price > 0;
+SELECT ARRAY[1, 2]::pair, ('{3,4}'::pair)[2], '{1,NULL}'::positive[]::text, '{1}'::amounts::text, '{ok}'::good[]::text, '{1.005}'::price[]::text;
+SELECT ARRAY[1]::pair;
+SELECT '{1,0}'::positive[];
+SELECT '{1,0}'::amounts;
+SELECT '{a,NULL}'::code[];
+SELECT NULL::code[] IS NULL, '{}'::code[]::text;
+SELECT (SELECT 0)::positive;
+SELECT (SELECT 2)::positive::small::heir::positive::small::heir::positive::small::heir::positive;
+SELECT CASE WHEN i > 0 THEN i::positive END FROM generate_series(0, 2) i;
+SELECT i::positive FROM generate_series(0, 2) i;
+SELECT sum(i)::positive, (i % 2 + 1)::positive AS k FROM generate_series(1, 4) i GROUP BY 2 ORDER BY 2;
+SELECT 1::positive - 5::positive, '{"id":1}'::document ->> 'id', to_json('ok'::good), ROW(1::positive, 'ok'::good) WHERE true::flag;
+SELECT pg_typeof(1::positive), pg_typeof(1::positive + 1), pg_typeof(1::positive::int), pg_typeof(ARRAY[1::positive]), pg_typeof('a'::plain);
+SELECT pg_typeof(coalesce(1::positive, 2::positive)), pg_typeof(coalesce(1::positive, 2)), pg_typeof((SELECT 1::small));
+CREATE SEQUENCE counter;
+SELECT nextval('counter')::small FROM generate_series(1, 3);
+PREPARE typed (positive, price, good) AS SELECT $1 + 1, $2 * 2, $3;
+EXECUTE typed (1, 1.005, 'happy');
+EXECUTE typed (0, 1, 'ok');
+PREPARE casting AS SELECT $1::code;
+EXECUTE casting ('ab');
+EXECUTE casting (NULL);
+
+-- Columns, on each way to write.
+CREATE TABLE t (id positive PRIMARY KEY, n heir, c code, p price, g good, two pair, many positive[], own small DEFAULT NULL);
+INSERT INTO t (id) VALUES (1) RETURNING id, n, c, g, own;
+INSERT INTO t VALUES (2, DEFAULT, 'x', 1.234, 'happy', '{1,2}', '{5}', 3);
+INSERT INTO t (id) VALUES (3), (0);
+INSERT INTO t (id, n) VALUES (3, 100);
+INSERT INTO t (id, c) VALUES (3, NULL);
+INSERT INTO t (id, c) VALUES (3, 'abcd');
+INSERT INTO t (id, p) VALUES (3, -1);
+INSERT INTO t (id, g) VALUES (3, 'sad');
+INSERT INTO t (id, two) VALUES (3, '{1}');
+INSERT INTO t (id, many) VALUES (3, '{1,0}');
+INSERT INTO t (id) SELECT -id FROM t;
+INSERT INTO t (id, n) VALUES (1, 0) ON CONFLICT DO NOTHING;
+INSERT INTO t (id) VALUES (1) ON CONFLICT (id) DO UPDATE SET n = t.n + 6;
+UPDATE t SET n = n + 6 WHERE id = 1;
+UPDATE t SET c = NULL;
+UPDATE t SET n = n + 1, c = DEFAULT WHERE id = 2;
+MERGE INTO t USING (VALUES (1)) s (id) ON t.id = s.id WHEN MATCHED THEN UPDATE SET n = 0;
+MERGE INTO t USING (VALUES (9)) s (id) ON t.id = s.id WHEN NOT MATCHED THEN INSERT (id, c) VALUES (s.id, NULL);
+SELECT t::text, pg_typeof(n), pg_typeof(many[1]) FROM t WHERE id > 0::int AND n >= 1::positive ORDER BY id;
+SELECT (n - 7)::positive FROM t;
+CREATE TABLE child (id positive REFERENCES t, half positive GENERATED ALWAYS AS (id / 2) STORED);
+INSERT INTO child VALUES (1);
+INSERT INTO child VALUES (2) RETURNING *;
+INSERT INTO child VALUES (4);
+CREATE TABLE series (time past NOT NULL, device code, v price);
+SELECT create_distributed_hypertable('series', 'time', 'device');
+INSERT INTO series VALUES ('2020-01-01 00:00+00', 'a', 1), ('2021-01-01 00:00+00', 'b', 2);
+INSERT INTO series VALUES ('1999-01-01 00:00+00', 'a', 1);
+SELECT device, sum(v) FROM series WHERE time > '2020-06-01 00:00+00'::past GROUP BY 1;
+CREATE VIEW v AS SELECT id, n + 1 AS next, (n + 1)::small AS checked, plain(c) AS c FROM t;
+CREATE TABLE copied AS SELECT t.c, v.checked, v.id::int FROM v LEFT JOIN t ON false;
+CREATE TABLE alike (LIKE v);
+INSERT INTO alike (id) VALUES (0);
+INSERT INTO copied (c) VALUES (NULL);
+
+-- Changes of columns.
+CREATE TABLE grown AS SELECT i, i::text AS word FROM generate_series(0, 2) i;
+CREATE DOMAIN required AS int NOT NULL;
+CREATE DOMAIN numbered AS bigint DEFAULT nextval('counter');
+ALTER TABLE grown ADD r required;
+ALTER TABLE grown ADD p positive DEFAULT 0;
+ALTER TABLE grown ADD c code, ADD g good;
+ALTER TABLE grown ADD k numbered;
+ALTER TABLE grown ALTER i TYPE positive;
+ALTER TABLE grown ALTER word TYPE positive USING word::int;
+ALTER TABLE grown ALTER i TYPE required, ALTER word TYPE positive USING word::int + 1, ALTER c TYPE text;
+ALTER SEQUENCE counter RENAME TO tally;
+INSERT INTO grown (i) VALUES (NULL::required);
+INSERT INTO grown (i) VALUES (3);
+SELECT count(DISTINCT k), count(c), count(g), sum(word) FROM grown;
+DROP SEQUENCE tally;
+
+-- The catalog.
+COMMENT ON DOMAIN small IS 'Two digits';
+COMMENT ON CONSTRAINT "below 100" ON DOMAIN small IS 'Upper bound';
+COMMENT ON DOMAIN mood IS 'None';
+SELECT typname, typtype, typcategory, typlen, typbyval, typalign, typstorage, typnotnull, format_type(typbasetype, typtypmod), typndims, typcollation,
+    typinput, typoutput, typreceive, typsend, typanalyze, typsubscript, typelem::regtype, typdefault IS NULL, obj_description(oid, 'pg_type')
+    FROM pg_type WHERE typname ~ '^_?(small|code|pair|past|good|heir)$' ORDER BY 1;
+SELECT conname, contype, conrelid, conkey, convalidated, obj_description(oid, 'pg_constraint') FROM pg_constraint WHERE contypid = 'small'::regtype ORDER BY 1;
+SELECT pg_get_constraintdef(oid, true) FROM pg_constraint WHERE contypid = 'positive'::regtype;
+SELECT relname, attname, format_type(atttypid, atttypmod), attlen, attndims, attnotnull, attcollation FROM pg_attribute JOIN pg_class c ON c.oid = attrelid
+    WHERE relname IN ('t', 'copied', 'grown') AND attnum > 0 ORDER BY 1, attnum;
+SELECT concat_ws('|', table_name, column_name, data_type, udt_name, domain_name, is_nullable, character_maximum_length, numeric_scale)
+    FROM information_schema.columns WHERE table_name IN ('t', 'v') ORDER BY 1;
+SELECT concat_ws('|', domain_name, data_type, udt_name, character_maximum_length, numeric_precision, datetime_precision, collation_name)
+    FROM information_schema.domains WHERE domain_schema = 'public' ORDER BY 1;
+SELECT concat_ws('|', domain_name, constraint_name, udt_name) FROM information_schema.domain_constraints
+    JOIN information_schema.check_constraints USING (constraint_name) JOIN information_schema.domain_udt_usage USING (domain_name, domain_schema)
+    WHERE domain_schema = 'public' ORDER BY 1;
+SELECT concat_ws('|', table_name, column_name) FROM information_schema.column_domain_usage WHERE domain_name = 'code' ORDER BY 1;
+
+-- ALTER DOMAIN.
+ALTER DOMAIN small ADD CONSTRAINT odd CHECK (VALUE % 2 = 1);
+ALTER DOMAIN small ADD CONSTRAINT odd CHECK (VALUE % 2 = 1) NOT VALID;
+ALTER DOMAIN small ADD CONSTRAINT odd CHECK (true);
+INSERT INTO t (id, n) VALUES (3, 2);
+UPDATE t SET c = 'z';
+INSERT INTO t (id) VALUES (2) ON CONFLICT (id) DO UPDATE SET c = 'y';
+MERGE INTO t USING (VALUES (2)) s (id) ON t.id = s.id WHEN MATCHED THEN UPDATE SET c = 'x';
+SELECT checked FROM v;
+ALTER DOMAIN small VALIDATE CONSTRAINT odd;
+DELETE FROM copied;
+UPDATE t SET n = 9;
+ALTER DOMAIN small VALIDATE CONSTRAINT odd;
+ALTER DOMAIN small RENAME CONSTRAINT odd TO uneven;
+ALTER DOMAIN small DROP CONSTRAINT odd;
+ALTER DOMAIN small DROP CONSTRAINT IF EXISTS odd;
+ALTER DOMAIN small DROP CONSTRAINT uneven;
+INSERT INTO t (id, n) VALUES (3, 2);
+ALTER DOMAIN positive ADD CHECK (VALUE < 1000);
+ALTER DOMAIN price SET NOT NULL;
+ALTER DOMAIN heir SET NOT NULL;
+INSERT INTO t (id, n) VALUES (4, NULL);
+ALTER DOMAIN heir DROP NOT NULL;
+ALTER DOMAIN heir SET DEFAULT 0;
+INSERT INTO t (id) VALUES (4);
+ALTER DOMAIN heir DROP DEFAULT;
+ALTER DOMAIN price SET DEFAULT 2.5;
+INSERT INTO t (id) VALUES (4) RETURNING n, p;
+BEGIN;
+INSERT INTO series VALUES ('2020-01-02 00:00+00', 'a', 50);
+ALTER DOMAIN price ADD CHECK (VALUE < 60);
+INSERT INTO series VALUES ('2020-01-03 00:00+00', 'a', 55);
+COMMIT;
+BEGIN;
+INSERT INTO series VALUES ('2020-01-04 00:00+00', 'a', 59);
+ALTER DOMAIN price ADD CHECK (VALUE < 58);
+ROLLBACK;
+SELECT max(v), 59::price FROM series;
+ALTER DOMAIN mood SET NOT NULL;
+ALTER DOMAIN missing SET NOT NULL;
+ALTER TYPE good ADD VALUE 'x';
+ALTER TYPE mood RENAME VALUE 'ok' TO 'fine';
+CREATE DOMAIN checker AS text CHECK (VALUE::small > 1);
+CREATE SCHEMA app;
+ALTER DOMAIN small RENAME TO tiny;
+ALTER DOMAIN tiny SET SCHEMA app;
+ALTER DOMAIN plain RENAME TO simple;
+INSERT INTO t (id) VALUES (5) RETURNING g, pg_typeof(own), '2'::checker;
+SELECT *, pg_typeof(c) FROM v WHERE id = 1;
+
+-- Functions.
+CREATE FUNCTION less(a positive) RETURNS positive LANGUAGE sql IMMUTABLE AS 'SELECT a - 1';
+SELECT less(2), pg_typeof(less(2));
+SELECT less(1);
+SELECT less(0);
+CREATE FUNCTION kept(a int, b good DEFAULT 'happy') RETURNS code LANGUAGE plpgsql AS 'DECLARE x positive := 1; BEGIN x := a; RETURN nullif(left(b::text, x), ''h''); END';
+SELECT kept(2);
+SELECT kept(1);
+SELECT kept(0);
+SELECT kept(2, 'sad');
+DO 'DECLARE x required; BEGIN END';
+DO 'DECLARE x t.id%TYPE; BEGIN SELECT 0 INTO x; END';
+CREATE FUNCTION is_even(value int) RETURNS boolean LANGUAGE plpgsql IMMUTABLE AS 'BEGIN RETURN value % 2 = 0; END';
+CREATE DOMAIN even AS int CHECK (is_even(VALUE));
+CREATE TABLE evens (one even, many even[]);
+INSERT INTO evens VALUES (2, '{4}');
+INSERT INTO evens VALUES (1, '{4}');
+INSERT INTO evens VALUES (2, '{3}');
+ALTER FUNCTION is_even RENAME TO halves;
+SELECT 2::even;
+DROP FUNCTION halves;
+DROP FUNCTION halves CASCADE;
+SELECT 1::even;
+
+-- DROP DOMAIN.
+DROP DOMAIN mood;
+DROP DOMAIN missing;
+DROP DOMAIN IF EXISTS missing, flag;
+DROP DOMAIN pair;
+DROP DOMAIN simple;
+DROP TYPE mood;
+DROP TYPE mood CASCADE;
+DROP SCHEMA app CASCADE;
+SELECT '0'::checker, to_regtype('heir'), to_regtype('good'), to_regclass('v');
+SELECT t::text FROM t WHERE id = 2;
