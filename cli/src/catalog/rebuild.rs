@@ -28,7 +28,7 @@ use hypertide_storage::{ChunkState, Remains};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::{Args, local::LocalPlan};
-use crate::credentials::is_secured;
+use crate::{credentials::is_secured, format::count};
 
 /// Input and output directories of a rebuild.
 #[derive(Debug)]
