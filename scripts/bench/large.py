@@ -71,7 +71,7 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("--percent", type=page.positive, default=100, help="of 5 GB and 10 million rows (default: %(default)s)")
     parser.add_argument("--memory-mib", type=page.positive, default=128, help="of each node (default: %(default)s)")
     parser.add_argument("--loads", type=page.positive, default=1, help="COPYs that share the rows (default: %(default)s)")
-    parser.add_argument("--key", action="store_true", help="give the table a primary key")
+    parser.add_argument("--key", action="store_true", help="give the table a primary key, and also lock and upsert rows")
     return parser.parse_args()
 
 
@@ -103,6 +103,13 @@ def main() -> None:
             with measured(f"UPDATE of {updated:,} rows by {name}", server, options.memory_mib, excesses):
                 server.execute(f"UPDATE large SET version = version + 1 WHERE {condition}")
         server.expect("SELECT count(*), sum(version) FROM large", (rows, 2 * updated))
+        if options.key:
+            source = f"SELECT * FROM large WHERE time < {end}"
+            upsert = f"INSERT INTO large {source} ON CONFLICT (device, time) DO UPDATE SET version = large.version + 1 RETURNING *"
+            for name, step in ("FOR UPDATE", f"{source} FOR UPDATE"), ("upsert with RETURNING", upsert):
+                with measured(f"{name} of {updated:,} rows", server, options.memory_mib, excesses):
+                    server.expect(f"WITH step AS ({step}) SELECT count(*) FROM step", (updated,))
+            server.expect("SELECT count(*), sum(version) FROM large", (rows, 3 * updated))
     if excesses:
         sys.exit(f"more memory than documented: {', '.join(excesses)}")
 

@@ -2,9 +2,9 @@
 //!
 //! - A new replica gets their reservations from its source, as if their coordinators had sent them. Otherwise others could take the
 //!   rows of an idle holder once the source is gone.
-//! - A chunk that can still be written is *sealing* until they have ended. This costs four calls a second for each such chunk.
+//! - A chunk is *sealing* until they have ended, unless that would stop other writers. This costs four calls a second for each.
 //!
-//! Safety depends on neither: a holder that is overlooked gets 40001.
+//! Safety depends on neither: a holder that is overlooked fails.
 
 use std::{sync::Arc, time::Duration};
 
@@ -25,15 +25,14 @@ use super::{
     run::{is_leader, log_changed, propose},
 };
 use crate::{
-    catalog::{Catalog, Chunk, ChunkState, Command, DiskState, Table},
+    catalog::{Catalog, Chunk, ChunkState, Command, DataNode, DiskState},
     node::{CatalogWriter, Image, MetaNode},
 };
 
-/// Longest time that a move waits for reservations to reach the new replica, and the pause between two attempts.
-const MOVE_TIMEOUT: Duration = Duration::from_secs(60);
+/// Pause between two attempts of a handover.
 const HANDOVER_PAUSE: Duration = Duration::from_millis(50);
-/// The same limit if the source stays, or if only the holders themselves can send their reservations.
-const HANDOVER_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum number of sealing chunks whose holders are awaited at a time.
+const SEALING_TASKS_MAX: usize = 256;
 /// Pause before each look at the holders of a sealing chunk, and the looks of one task. The next plan starts another.
 const SEALING_PAUSE: Duration = Duration::from_millis(250);
 const SEALING_LOOKS: u32 = 2400;
@@ -46,7 +45,7 @@ pub(super) async fn hand_over(
     chunk: ChunkId,
     source: Rid,
     target: Rid,
-    is_move: bool,
+    within: Duration,
 ) -> Result<(), RpcError> {
     // Forwarded reservations would hide the bug, except when the forwarding fails.
     #[cfg(feature = "bug_epoch_rule_off")]
@@ -54,10 +53,6 @@ pub(super) async fn hand_over(
         return Ok(());
     }
     let can_forward = node.image().catalog.cluster_version() >= ClusterVersion::DATABASES;
-    if !is_move && !can_forward {
-        return Ok(());
-    }
-    let limit = if is_move && can_forward { MOVE_TIMEOUT } else { HANDOVER_TIMEOUT };
     let attempts = async {
         let mut behind = holders_at(node, source, chunk).await?;
         while !behind.is_empty() {
@@ -87,7 +82,7 @@ pub(super) async fn hand_over(
         }
         Ok(())
     };
-    tokio::time::timeout(limit, attempts).await.map_err(|_| too_late())?
+    tokio::time::timeout(within, attempts).await.map_err(|_| too_late())?
 }
 
 async fn forward_reservations(
@@ -143,10 +138,12 @@ pub(super) async fn advance_seal(
     let catalog = &image.catalog;
     let Some(row) = catalog.chunk(chunk) else { return };
     let spares_holders =
-        catalog.cluster_version() >= ClusterVersion::DATABASES && can_commit(catalog, row);
+        catalog.cluster_version() >= ClusterVersion::DATABASES && !would_block_keys(catalog, row);
     let command = match spares_holders {
         true if row.state == ChunkState::Sealing => {
-            if node.jobs().sealing.insert(chunk) {
+            let has_room = node.jobs().sealing.len() < SEALING_TASKS_MAX;
+            let is_reachable = live_nodes(catalog, row).next().is_some();
+            if has_room && is_reachable && node.jobs().sealing.insert(chunk) {
                 node.spawn(finish_seal(Arc::clone(node), chunk));
             }
             return;
@@ -167,7 +164,9 @@ async fn finish_seal(node: Arc<MetaNode>, chunk: ChunkId) {
         let image = node.image();
         let row = image.catalog.chunk(chunk).filter(|row| row.state == ChunkState::Sealing);
         let Some(row) = row.filter(|_| is_leader(&node)) else { break };
-        let oldest = *row.in_sync.first().expect("the chunk is not damaged");
+        let Some(oldest) = live_nodes(&image.catalog, row).next().map(|node| node.rid) else {
+            break;
+        };
         match holders_at(&node, oldest, chunk).await {
             Ok(holders) => {
                 awaited.get_or_insert_with(|| holders.clone()).retain(|txn| holders.contains(txn))
@@ -181,28 +180,43 @@ async fn finish_seal(node: Arc<MetaNode>, chunk: ChunkId) {
     node.jobs().sealing.remove(&chunk);
 }
 
-/// Returns true if enough replicas of a chunk take rows.
-fn can_commit(catalog: &Catalog, chunk: &Chunk) -> bool {
-    let needed = catalog
-        .table(chunk.table)
-        .and_then(Table::hypertable)
-        .map_or(1, |made| made.min_in_sync.max(1));
+/// Returns true if only a seal lets new keys be written in the range of a chunk. They are also reserved in a sealing chunk, whose
+/// commits need enough replicas. Without any replica, nobody can search for a key anyway.
+fn would_block_keys(catalog: &Catalog, chunk: &Chunk) -> bool {
+    let table = catalog.table(chunk.table).expect("every chunk has a table");
+    let needed = table.hypertable().map_or(1, |made| made.min_in_sync.max(1));
+    let writable = live_nodes(catalog, chunk).filter(|node| node.disk_state != DiskState::Full);
+    !table.columns.keys.is_empty()
+        && live_nodes(catalog, chunk).next().is_some()
+        && writable.count() < usize::from(needed)
+}
+
+/// Returns the nodes of the in-sync replicas, without those that are down.
+fn live_nodes<'a>(catalog: &'a Catalog, chunk: &'a Chunk) -> impl Iterator<Item = &'a DataNode> {
     let nodes = chunk.in_sync.iter().filter_map(|rid| catalog.data_node(rid.node));
-    nodes.filter(|node| !is_gone(node) && node.disk_state != DiskState::Full).count()
-        >= usize::from(needed)
+    nodes.filter(|node| !is_gone(node))
 }
 
 async fn holders_at(node: &MetaNode, rid: Rid, chunk: ChunkId) -> Result<Vec<TxnId>, RpcError> {
+    Ok(list_holders(node, rid, &[chunk], LOOK_TIMEOUT).await?.concat())
+}
+
+/// Returns the holders of each of these chunks at a disk.
+pub(super) async fn list_holders(
+    node: &MetaNode,
+    rid: Rid,
+    chunks: &[ChunkId],
+    within: Duration,
+) -> Result<Vec<Vec<TxnId>>, RpcError> {
     let request = PointsRequest {
         cluster: cluster_of(node),
         rid: Some(rid.into()),
-        wanted: vec![PointWanted { chunk: chunk.0, csn: 0 }],
+        wanted: chunks.iter().map(|chunk| PointWanted { chunk: chunk.0, csn: 0 }).collect(),
     };
     let mut client = node.config().channels.storage(&address_of(&node.image(), rid)?)?;
-    let reply = tokio::time::timeout(LOOK_TIMEOUT, client.points(request))
-        .await
-        .map_err(|_| too_late())??;
-    Ok(reply.into_inner().found.into_iter().flat_map(|found| found.holders).collect())
+    let reply =
+        tokio::time::timeout(within, client.points(request)).await.map_err(|_| too_late())??;
+    Ok(reply.into_inner().found.into_iter().map(|found| found.holders).collect())
 }
 
 fn cluster_of(node: &MetaNode) -> Bytes {

@@ -8,6 +8,7 @@
 
 pub mod chunk_index;
 mod compression;
+mod departures;
 pub mod detect;
 mod holders;
 mod job_queue;

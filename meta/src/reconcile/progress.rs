@@ -13,7 +13,7 @@ use hypertide_proto::{
 };
 use tokio::sync::Notify;
 
-use super::plan::Reason;
+use super::{departures::Departure, plan::Reason};
 use crate::catalog::Catalog;
 
 /// Pause after a first failure. Each further failure doubles it, up to the maximum.
@@ -77,6 +77,8 @@ pub(crate) struct Jobs {
     pub(super) advanced: Arc<Notify>,
     /// Sealing chunks whose holders a task awaits.
     pub(super) sealing: BTreeSet<ChunkId>,
+    /// Replicas that hand their reservations over before their removal; true once they may leave.
+    pub(super) departures: BTreeMap<Departure, bool>,
     copies_done: u64,
     moves_done: u64,
     bytes_copied: u64,
@@ -87,6 +89,7 @@ impl Jobs {
     /// locked: then it has the replicas of all copies that have ended.
     pub(super) fn states(&mut self, catalog: &Catalog, now: Instant) -> JobStates {
         self.forget_failed(now);
+        self.departures.retain(|departure, _| departure.find_chunk(catalog).is_some());
         self.leaving.retain(|chunk, node| {
             let chunk = catalog.chunk(*chunk);
             chunk.is_some_and(|chunk| chunk.in_sync.iter().any(|rid| rid.node == *node))

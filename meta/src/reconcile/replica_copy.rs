@@ -9,6 +9,7 @@ use bytes::Bytes;
 use hypertide_proto::{
     error::{Code, RpcError},
     ids::{ChunkId, Csn, Rid},
+    version::ClusterVersion,
     wire::storage::{CatchUpReply, CatchUpRequest, ChunkSpec, LostCommits},
 };
 use tonic::Request;
@@ -24,6 +25,8 @@ use crate::{
 const COPY_TIMEOUT: Duration = Duration::from_secs(600);
 /// Time limit for a joining replica to fetch what it missed. Commits may have to wait for it.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time limit for the reservations of open transactions to reach a new replica. The removal of its source waits longer.
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of bulk copies before a join. Each fetches what was committed during the previous one.
 const BULKS: usize = 3;
 /// After a bulk copy smaller than this, little is left for the join.
@@ -41,7 +44,10 @@ pub(super) async fn copy_replica(
     let copy = Copy { node: &node, target, source };
     match copy.run(chunk).await {
         Ok(()) => {
-            if let Err(error) = hand_over(&node, key.0, source, target, is_move).await {
+            let can_forward = node.image().catalog.cluster_version() >= ClusterVersion::DATABASES;
+            if (is_move || can_forward)
+                && let Err(error) = hand_over(&node, key.0, source, target, HANDOVER_TIMEOUT).await
+            {
                 tracing::info!(
                     "{target} lacks reservations of open transactions in chunk {}: {error}",
                     key.0

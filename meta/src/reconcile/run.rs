@@ -23,6 +23,7 @@ use hypertide_proto::{
 
 use super::{
     chunk_index::ChunkIndex,
+    departures::clear_departures,
     detect::{SUSPECT_AFTER, Sign, judge, judge_disk},
     holders::advance_seal,
     plan::{Action, CHUNKS_PER_COMMAND, Scene, SeenCompression, plan},
@@ -349,17 +350,7 @@ async fn perform(
             });
         }
         Action::Remove { chunk, rid, damaged } => {
-            let command =
-                match image.catalog.cluster_version() >= ClusterVersion::CONCURRENT_CLIENTS {
-                    true => Command::RemoveReplicas {
-                        rid,
-                        chunks: batch_removals(chunk, rid, damaged, later),
-                    },
-                    false => Command::RemoveReplica { chunk, rid },
-                };
-            if let Some(Outcome::Changed(chunks)) = propose(node, command).await {
-                note_removals(node, rid, &chunks, damaged);
-            }
+            remove_replicas(node, image, chunk, rid, damaged, later).await;
         }
         Action::MoveBuckets { moves, reason } => {
             let command = Command::MoveBuckets(moves);
@@ -396,6 +387,31 @@ async fn perform(
             let copying = copy_replica(Arc::clone(node), row, (target, source), reason);
             node.spawn(copying);
         }
+    }
+}
+
+/// Removes the replica of a chunk from a disk, with those of like removals among the `later` actions.
+async fn remove_replicas(
+    node: &Arc<MetaNode>,
+    image: &Image,
+    chunk: ChunkId,
+    rid: Rid,
+    damaged: bool,
+    later: &mut VecDeque<Action>,
+) {
+    let mut command = Command::RemoveReplica { chunk, rid };
+    if image.catalog.cluster_version() >= ClusterVersion::CONCURRENT_CLIENTS {
+        let mut chunks = batch_removals(chunk, rid, damaged, later);
+        if !damaged {
+            chunks = clear_departures(node, &image.catalog, rid, chunks).await;
+        }
+        if chunks.is_empty() {
+            return;
+        }
+        command = Command::RemoveReplicas { rid, chunks };
+    }
+    if let Some(Outcome::Changed(chunks)) = propose(node, command).await {
+        note_removals(node, rid, &chunks, damaged);
     }
 }
 

@@ -4,7 +4,7 @@ use std::{thread, time::Duration};
 
 use hypertide_meta::{
     Image,
-    catalog::{Command, LockChange, LockKey, LockMode, LockRequest},
+    catalog::{Command, Held, LockChange, LockKey, LockMode, LockRequest},
 };
 
 use crate::{Session, tests::cluster::Cluster};
@@ -140,6 +140,55 @@ fn an_owner_whose_locks_have_expired_commits_nothing() {
         }
     }
     assert_eq!(run(&cluster, &mut cluster.session(), "SELECT id FROM t"), "id\n1\nSELECT 1\n");
+}
+
+#[test]
+fn a_concurrent_index_does_not_wait_for_writers() {
+    let cluster = start();
+    let [mut writer, mut other] = [cluster.session(), cluster.session()];
+    run(&cluster, &mut writer, "BEGIN; INSERT INTO t VALUES (1, 20)");
+    for (option, expected) in [("", "ERROR 55P03"), ("CONCURRENTLY", "CREATE INDEX")] {
+        let create = format!("SET lock_timeout = 1; CREATE UNIQUE INDEX {option} ON t (id)");
+        let answer = run(&cluster, &mut other, &create);
+        assert!(answer.contains(expected), "{answer}");
+    }
+    assert!(run(&cluster, &mut writer, "COMMIT").starts_with("ERROR 40001"));
+}
+
+#[test]
+fn a_key_stays_held_if_an_earlier_leader_has_copied_its_chunk() {
+    let cluster = &Cluster::start(2);
+    let mut holder = cluster.session();
+    let setup = "CREATE TABLE k (t int PRIMARY KEY); \
+        SELECT create_distributed_hypertable('k', 't', chunk_time_interval => 10, data_nodes => '{dn1}'); \
+        BEGIN; INSERT INTO k VALUES (1)";
+    run(cluster, &mut holder, setup);
+    let catalog = &cluster.engine.catalog.image().catalog;
+    let chunk = catalog.chunks_of(catalog.table_named("public", "k").unwrap().id).next().unwrap();
+    let rid = catalog.data_nodes().find(|node| node.name == "dn2").unwrap().rid;
+    let chunks = run(
+        cluster,
+        &mut cluster.session(),
+        "SELECT attach_data_node('dn2', 'k'); SELECT show_chunks('k')",
+    );
+    let name = chunks.lines().nth(1).unwrap();
+    let call = format!("CALL timescaledb_experimental.move_chunk('{name}', 'dn1', 'dn2')");
+    thread::scope(|scope| {
+        let mover = scope.spawn(|| run(cluster, &mut cluster.session(), &call));
+        while !mover.is_finished()
+            && cluster.engine.catalog.image().catalog.orders().next().is_none()
+        {
+            thread::yield_now();
+        }
+        // The last command of a copy. A chunk without commits needs no other.
+        let held = vec![Held { chunk: chunk.id, csn: chunk.last_csn, chain: chunk.chain }];
+        cluster.block_on(cluster.session().propose(Command::Return { rid, held })).unwrap();
+        assert!(mover.join().unwrap().ends_with("CALL\n"));
+    });
+    let rival =
+        run(cluster, &mut cluster.session(), "SET lock_timeout = 1; INSERT INTO k VALUES (1)");
+    assert!(rival.starts_with("ERROR 55P03"), "{rival}");
+    assert_eq!(run(cluster, &mut holder, "COMMIT"), "COMMIT\n");
 }
 
 #[test]

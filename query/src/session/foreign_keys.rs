@@ -44,7 +44,7 @@ const FREE_REFUSALS_MAX: u32 = 8;
 
 impl Session {
     /// Checks the keys that a statement has noted, or keeps them for the commit. Its referential actions must have run.
-    pub(super) async fn check_statement_keys(&mut self, writer: &mut Writer) -> Result<(), Error> {
+    pub(crate) async fn check_statement_keys(&mut self, writer: &mut Writer) -> Result<(), Error> {
         let image = writer.context().catalog.image();
         let noted = &mut writer.references;
         let removed =
@@ -78,6 +78,7 @@ impl Session {
         writer: &mut Writer,
         tag: Option<WriteTag>,
     ) -> Result<Committed, Error> {
+        self.locks.await_overtaking_fences().await?;
         let mut refusals = 0;
         loop {
             if refusals > 0 || needs_commit_check(writer) {

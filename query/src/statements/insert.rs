@@ -101,7 +101,7 @@ impl<'a> InsertSink<'a> {
         // Both triggers of an upsert fire for one row before they do for the next.
         let alternates =
             firing.calls_before(TriggerEvent::Insert) && firing.calls_before(TriggerEvent::Update);
-        let step = if alternates { 1 } else { firing.step_rows() };
+        let step = if alternates { 1 } else { firing.step_rows(&rows) };
         for start in (0..rows.num_rows()).step_by(step) {
             let mut some =
                 RowVersions::inserted(rows.slice(start, step.min(rows.num_rows() - start)))?;

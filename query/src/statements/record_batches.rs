@@ -20,6 +20,7 @@ use xxhash_rust::xxh3::Xxh3;
 use super::{
     insert::fill,
     row_rules,
+    triggers::loaded_rows::LoadedRows,
     unique_keys::{Keyed, Policy, WrittenKeys},
 };
 use crate::{
@@ -65,19 +66,22 @@ pub(crate) async fn ingest(
     let deadline = session.deadline();
     let hashed =
         identified.is_some().then(|| repeatable_columns(&table, &rows.schema())).transpose()?;
+    let mut loaded = LoadedRows::new(session, &frame, &table).await?;
     while let Some(batch) = next_rows(&mut rows).await? {
         let batch = fitted(&frame, &table, &batch).await?;
         if let Some(hashed) = &hashed {
             content.update(&encode(&stored_rows(&batch.project(hashed)?)?)?.hash.to_be_bytes());
         }
         count += batch.num_rows() as u64;
-        if !identified.as_ref().is_some_and(IdentifiedWrites::is_repetition) {
+        if !identified.as_ref().is_some_and(IdentifiedWrites::is_repetition)
+            && let Some(batch) = loaded.pass(&frame, batch).await?
+        {
             let written = put(&frame, &table, &mut writer, (batch, deadline)).await;
             written.or_else(|error| excuse_repetition(&frame, identified.as_mut(), error))?;
         }
     }
     let identified = identified.map(|writes| writes.with_statement(content.digest128()));
-    session.end_write(writer, count, identified).await
+    loaded.end_write(session, writer, count, identified).await
 }
 
 /// Returns the positions of the columns that have the same values in a retry: all but those that a computed default fills.
@@ -122,9 +126,17 @@ async fn put_keyed(
     let mut frame = frame.clone();
     loop {
         let written = WrittenKeys::new(frame.ctx.task().memory_pool());
-        let mut keyed =
-            Keyed { frame: &frame, table, policy: &Policy::Refuse, values: &[], written };
-        let Err(error) = keyed.put(writer, rows.clone(), deadline).await else { return Ok(()) };
+        let mut keyed = Keyed {
+            frame: &frame,
+            table,
+            policy: &Policy::Refuse,
+            values: &[],
+            written,
+            bulk: None,
+        };
+        let Err(error) = keyed.put(writer, rows.clone(), deadline, None).await else {
+            return Ok(());
+        };
         attempts.retry_after(Some(writer), error).await?;
         let limit = deadline.min(Instant::now() + frame.engine.config.commit_deadline);
         frame = frame.at(frame.engine.catalog.barrier(limit).await?, deadline);
@@ -205,6 +217,7 @@ async fn fitted(
         columns.push(match batch.column_by_name(&column.name) {
             Some(array)
                 if table.columns.has_row_expressions()
+                    || !table.triggers.is_empty()
                     || column.column_type.enum_oid().is_some() =>
             {
                 let values = assign(array, column, frame.text_style())?;

@@ -12,6 +12,7 @@
 //! If an earlier one was closed only after the snapshot, rows may be missing: the statement then runs again. Open
 //! transactions can still add keys to a generation that is sealing, so new keys are reserved there as well.
 
+mod bulk_upsert;
 mod key_search;
 mod ordered_append;
 mod replica_lookup;
@@ -19,6 +20,7 @@ mod skipped_rows;
 mod table_keys;
 #[cfg(test)]
 mod tests;
+mod upsert_triggers;
 
 use std::{
     collections::{HashMap, HashSet},
@@ -42,6 +44,7 @@ use hypertide_storage::Tombstone;
 
 use super::{
     row_rules,
+    triggers::{RowVersions, TriggerFiring, differing_columns},
     update_delete::{
         matched_rows::Matched,
         tombstones::{reserving, share_keys, taking},
@@ -56,6 +59,7 @@ use crate::{
     },
     write::{deliver::contended, row_checks::check_rows, writer::Writer},
 };
+use bulk_upsert::BulkUpsert;
 use key_search::existing;
 use table_keys::{TableKeys, Values, identifying_positions};
 
@@ -93,6 +97,8 @@ pub(crate) struct Keyed<'a> {
     pub(crate) values: &'a [ScalarValue],
     /// Keys that the statement has written. DO UPDATE must not change the same row twice.
     pub(crate) written: WrittenKeys,
+    /// Takes the changes and the keys of an upsert that exceeds the memory.
+    pub(crate) bulk: Option<Box<BulkUpsert<'a>>>,
 }
 
 /// A set of encoded keys, whose memory is charged to that of all queries.
@@ -119,6 +125,11 @@ impl WrittenKeys {
         self.keys.insert(key);
     }
 
+    fn clear(&mut self) {
+        self.keys.clear();
+        self.bytes = 0;
+    }
+
     /// Charges the keys that were inserted since the last call.
     fn charge(&self) -> Result<(), Error> {
         Ok(self.memory.try_resize(self.bytes)?)
@@ -141,12 +152,16 @@ impl Keyed<'_> {
         writer: &mut Writer,
         rows: RecordBatch,
         deadline: Instant,
+        mut firing: Option<&mut TriggerFiring<'_>>,
     ) -> Result<RecordBatch, Error> {
         let rows = plain(self.table, &rows)?;
         check_rows(self.table, &rows)?;
         let keys = &TableKeys::new(self.frame, self.table).await?;
         if self.try_ordered_append(keys, writer, &rows, deadline).await? {
             writer.note_inserted(self.table, &rows)?;
+            if let Some(firing) = firing {
+                Box::pin(firing.note_rows(&RowVersions::inserted(rows.clone())?)).await?;
+            }
             return Ok(rows);
         }
         let old = existing(self.frame, keys, writer, &rows).await?;
@@ -158,13 +173,28 @@ impl Keyed<'_> {
             fates => fates?,
         };
         let inserted = take_record_batch(&rows, &UInt32Array::from(fates.inserted.clone()))?;
-        let UpdatedRows { gone, changed, excluded } =
-            self.changed(keys, &old, &rows, &fates.updated).await?;
+        let mut updated = self.changed(keys, &old, &rows, &fates.updated).await?;
+        let mut keeps_keys = matches!(self.policy, Policy::Update(update) if !sets_key(self.table, &update.clause.assigned));
+        let mut later_frame = None;
+        if let Some(firing) = &mut firing {
+            later_frame = Box::pin(self.fire_before_update(writer, firing, &mut updated)).await?;
+            keeps_keys &=
+                !sets_key(self.table, &differing_columns(&updated.gone, &updated.changed));
+        }
+        updated.changed = row_rules::enforce_changed(
+            self.frame,
+            self.table,
+            updated.gone.columns(),
+            updated.changed,
+        )
+        .await?;
+        if let Some(firing) = firing {
+            Box::pin(upsert_triggers::note_in_order(firing, &inserted, &fates.inserted, &updated))
+                .await?;
+        }
+        let UpdatedRows { gone, changed, excluded } = updated;
         self.written.charge()?;
-        if let Policy::Update(update) = self.policy
-            && sets_key(self.table, &update.clause.assigned)
-            && changed.num_rows() > 0
-        {
+        if !keeps_keys && changed.num_rows() > 0 {
             let beside = (std::slice::from_ref(&gone), &inserted);
             check_free(self.frame, self.table, writer, beside, &changed).await?;
         }
@@ -176,21 +206,21 @@ impl Keyed<'_> {
             // RETURNING has the order of the statement.
             _ => take_record_batch(&written, &order_of(fates.inserted.iter().chain(&excluded)))?,
         };
-        let mut tombstones = match self.policy {
-            Policy::Update(update) if gone.num_rows() > 0 => {
-                let key = self.table.columns.keys.get(update.key);
-                let by = key.map(|key| identifying_positions(self.table, key)).unwrap_or_default();
-                taking(self.frame, self.table, &Matched::by(&gone, by)).await?
-            }
-            _ => Vec::new(),
+        let locks = match excluded.len() < fates.updated.len() {
+            true => self.lock_skipped_rows(writer, &old, &fates.updated, &excluded)?,
+            false => Vec::new(),
         };
-        let keeps_keys = matches!(self.policy, Policy::Update(update) if !sets_key(self.table, &update.clause.assigned));
+        if let Some(bulk) = &mut self.bulk {
+            Box::pin(bulk.add_batch(keys, &mut self.written, &rows, &gone, &written)).await?;
+            writer.replace(self.table, locks, &[], deadline).await?;
+            return Ok(written);
+        }
+        let mut tombstones =
+            self.take_rows(later_frame.as_ref().unwrap_or(self.frame), &gone).await?;
         if keeps_keys {
             share_keys(self.frame, &mut tombstones);
         }
-        if excluded.len() < fates.updated.len() {
-            tombstones.extend(self.lock_skipped_rows(writer, &old, &fates.updated, &excluded)?);
-        }
+        tombstones.extend(locks);
         let new_keys = if keeps_keys { &inserted } else { &written };
         if self.try_uncontended(writer, &tombstones, &written, new_keys, deadline).await? {
             return Ok(written);
@@ -198,6 +228,26 @@ impl Keyed<'_> {
         tombstones.extend(free_places(self.frame, self.table, writer, (new_keys, deadline)).await?);
         writer.replace(self.table, tombstones, std::slice::from_ref(&written), deadline).await?;
         Ok(written)
+    }
+
+    /// Builds the tombstones for the rows that DO UPDATE replaces.
+    async fn take_rows(
+        &self,
+        frame: &Frame,
+        gone: &RecordBatch,
+    ) -> Result<Vec<(Chunk, Tombstone)>, Error> {
+        match self.policy {
+            Policy::Update(update) if gone.num_rows() > 0 => {
+                let key = self.table.columns.keys.get(update.key).expect("it is a key's position");
+                taking(
+                    frame,
+                    self.table,
+                    &Matched::by(gone, identifying_positions(self.table, key)),
+                )
+                .await
+            }
+            _ => Ok(Vec::new()),
+        }
     }
 
     /// Decides for each row of the batch.
@@ -348,7 +398,6 @@ impl Keyed<'_> {
             *place = in_column_type(values, column, self.frame.zone)?;
         }
         let changed = RecordBatch::try_new(new.schema(), columns)?;
-        let changed = row_rules::enforce(self.frame, self.table, changed).await?;
         Ok(UpdatedRows { gone, changed, excluded })
     }
 }

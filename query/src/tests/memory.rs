@@ -36,6 +36,21 @@ fn a_join_that_does_not_fit_spills_to_disk() {
 }
 
 #[test]
+fn returned_and_locked_rows_spill_to_disk() {
+    let cluster = Cluster::with_memory(1, 24 << 20);
+    answer(&cluster, "CREATE TABLE t (n int PRIMARY KEY)");
+    let wide = "repeat('x', 500) || n AS wide";
+    for step in [
+        format!("INSERT INTO t SELECT generate_series(1, 60000) RETURNING {wide}"),
+        format!("SELECT {wide} FROM t FOR UPDATE"),
+        format!("DELETE FROM t RETURNING {wide}"),
+    ] {
+        let sum = format!("WITH s AS ({step}) SELECT sum(octet_length(wide)) FROM s");
+        assert_eq!(answer(&cluster, &sum), "30288894", "{step}");
+    }
+}
+
+#[test]
 fn a_value_that_cannot_spill_gives_a_clear_error() {
     let cluster = Cluster::with_memory(1, MEMORY_BYTES);
     let error = answer(&cluster, &format!("SELECT length(string_agg(wide, ',')) FROM {ROWS} a"));
@@ -53,7 +68,7 @@ fn a_loop_over_subscripts_does_not_repeat_its_array() {
     ] {
         assert_eq!(answer(&cluster, &query), "7999");
         // The pool does not count batches on their way between operators.
-        let plan = cluster.run(&mut cluster.session(), &format!("EXPLAIN {query}"));
+        let plan = cluster.run(&mut cluster.session(), &format!("EXPLAIN VERBOSE {query}"));
         assert!(plan.contains("array_elements_at(") && !plan.contains("array_element("), "{plan}");
     }
 }
@@ -74,7 +89,7 @@ fn gaps_are_streamed_above_an_aggregate_on_the_data_nodes() {
     let gaps = "SELECT time_bucket_gapfill(1, t, 0, 1000000), locf(max(v)) FROM m GROUP BY 1";
     let last = format!("{gaps} ORDER BY 1 OFFSET 999999");
     assert_eq!(answer(&cluster, &last), format!("999999|{}", "y".repeat(500)));
-    let plan = cluster.run(&mut cluster.session(), &format!("EXPLAIN {last}"));
+    let plan = cluster.run(&mut cluster.session(), &format!("EXPLAIN VERBOSE {last}"));
     let (above, below) = plan.split_once("GapFillExec").unwrap();
     let (_, fragment) = below.split_once("fragment:").unwrap();
     assert!(!above.contains("Sort") && fragment.contains("AggregateExec"), "{plan}");

@@ -41,6 +41,42 @@ async fn holders_commit_into_a_chunk_that_is_sealed_after_a_lost_replica() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_commit_waits_for_missing_replicas_unless_new_keys_would_wait_too() {
+    let cluster = Cluster::start(1, 3);
+    let other = cluster.connect("a1").await;
+    let mut holders = Vec::new();
+    for (table, key, nodes, count) in [
+        ("lone", "PRIMARY KEY", "d1", 1),
+        ("plain", "", "d1,d2", 2),
+        ("keyed", "PRIMARY KEY", "d1,d2", 2),
+    ] {
+        let setup = format!(
+            "CREATE TABLE {table} (t bigint {key}, v int); SELECT create_distributed_hypertable('{table}', 't', \
+             chunk_time_interval => 100, replication_factor => {count}, data_nodes => '{{{nodes}}}'); \
+             SELECT set_min_in_sync('{table}', {count}); INSERT INTO {table} VALUES (1, 0); SELECT attach_data_node('d3', '{table}')"
+        );
+        for sql in setup.split("; ") {
+            run(&other, sql).await;
+        }
+        let holder = cluster.connect("a1").await;
+        run(&holder, &format!("BEGIN; UPDATE {table} SET v = 1")).await;
+        holders.push(holder);
+    }
+    cluster.verb("kill", &["d1"]);
+    await_row(&other, "(SELECT FROM hypertide.replicas HAVING bool_and(chunk_state <> 'open')) s")
+        .await;
+    run(&other, "INSERT INTO plain VALUES (2, 0); INSERT INTO keyed VALUES (2, 0)").await;
+    let commits = join_all(holders.iter().map(|holder| sqlstate(holder, "COMMIT")));
+    let restart = async { cluster.verb("restart", &["d1"]) };
+    assert_eq!(tokio::join!(commits, restart).0, [SUCCESS, SUCCESS, "53000"]);
+    assert_eq!(
+        count(&other, "(TABLE lone UNION ALL TABLE plain UNION ALL TABLE keyed) s WHERE v = 1")
+            .await,
+        2
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_idle_holder_survives_restarts_that_forget_the_commits_of_others() {
     let cluster = Cluster::start(1, 2);
     let holder = cluster.connect("a1").await;

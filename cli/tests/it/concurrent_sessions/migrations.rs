@@ -7,7 +7,7 @@ use futures::{SinkExt as _, future::join_all};
 use hypertide_proto::version::ClusterVersion;
 use tokio_postgres::Client;
 
-use super::{count, run, sqlstate};
+use super::{count, run, sqlstate, waiting_writers::await_row};
 use crate::cluster::{Cluster, LIMIT, POLL_INTERVAL, run_ok};
 
 const MIGRATIONS: [&str; 4] = [
@@ -105,18 +105,17 @@ async fn a_fence_passes_a_frozen_node_and_outlives_neither_its_own_node_nor_a_ba
     while sqlstate(&woken, "TABLE t").await == "57P03" {
         assert!(Instant::now() < deadline, "it does not catch up");
     }
-    assert_eq!(sqlstate(&frozen, "COMMIT").await, "40001");
 
     let root = tempfile::tempdir().unwrap();
     let backup = root.path().join("backup");
     let dir = cluster.dir().to_str().unwrap();
     run_ok(&["backup", "create", "--to", backup.to_str().unwrap(), "--dir", dir]);
-    tokio::join!(run(&other, "INSERT INTO t VALUES (2, 20)"), async {
-        await_waiter(&woken).await;
+    tokio::join!(run(&frozen, "COMMIT"), run(&other, "INSERT INTO t VALUES (2, 20)"), async {
+        await_row(&woken, "(SELECT FROM pg_locks WHERE NOT granted OFFSET 1) second").await;
         cluster.verb("kill", &["a1"]);
         cluster.verb("restart", &["a1"]);
     });
-    assert_eq!(count(&other, "t").await, 1);
+    assert_eq!(count(&other, "t").await, 2);
     run(&other, "DROP TABLE t").await;
     run_ok(&["backup", "restore", "--from", backup.to_str().unwrap(), "--dir", dir]);
     assert_eq!(count(&other, "pg_locks").await, 0);

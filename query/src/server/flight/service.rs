@@ -309,7 +309,7 @@ impl FlightSqlService for FlightService {
         }
         let role = Login::of_call().map_err(status)?.role;
         let messages = self.results.redeem_ticket(&role, ticket.value).map_err(status)?;
-        Ok(Response::new(stream::iter(messages).map(Ok).boxed()))
+        Ok(Response::new(statement::with_statuses(messages.into_stream())))
     }
 
     async fn do_get_prepared_statement(

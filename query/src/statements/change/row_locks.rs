@@ -5,7 +5,7 @@
 //! ```
 //!
 //! A lock is a reservation that deletes nothing. It waits and loses like that of an UPDATE, so the statement runs again if one
-//! of its rows has changed.
+//! of its rows has changed. A query with more rows than the memory has room for places locks their whole chunks.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,9 +14,10 @@ use std::{
 
 use arrow::{
     array::{AsArray as _, BooleanArray, RecordBatch, RecordBatchOptions},
-    compute::{cast, concat_batches, filter_record_batch},
+    compute::{cast, filter_record_batch},
     datatypes::{Int64Type, Schema},
 };
+use futures::TryStreamExt as _;
 use hypertide_meta::catalog::{Chunk, Table};
 use hypertide_proto::{
     ids::{ChunkId, Csn},
@@ -33,10 +34,11 @@ use super::{PartResult, RunningStatement, skip_locked::FreeRowSearch};
 use crate::{
     Error,
     locks::SessionLocks,
-    session::{Frame, resolve_table::find_lockable},
-    statements::update_delete::tombstones::has_common_places,
+    session::{Frame, kept_rows::KeptRows, resolve_table::find_lockable},
+    statements::update_delete::tombstones::{FEW_PLACES_MAX, has_common_places},
     write::{
         split_by_chunk::{Places, places, split},
+        spool::join_small_batches,
         writer::{Writer, compute},
     },
 };
@@ -46,6 +48,18 @@ const SPARE_ROWS: i64 = 128;
 const GROWTH_FACTOR: i64 = 8;
 /// Maximum number of places in one part.
 const PART_PLACES_MAX: usize = 65_536;
+/// Maximum number of rows that a query locks one by one, and the bytes of the node's memory that it needs for each.
+const LOCKED_ROWS_MAX: usize = 1 << 20;
+const MEMORY_BYTES_PER_ROW: usize = 128;
+
+/// The rows of one batch that a query locks.
+struct RowChoice {
+    mask: BooleanArray,
+    /// True if it locks their whole chunks.
+    locks_chunks: bool,
+    /// The places of the first batch. Those of later ones are computed twice, to save memory.
+    places: Option<Vec<RowPlaces>>,
+}
 
 /// The places that the rows of a query have in one of its tables.
 pub(super) struct RowPlaces {
@@ -92,31 +106,79 @@ impl RunningStatement<'_> {
         let needed = wanted.filter(|_| skips).map_or(usize::MAX, |wanted| wanted as usize);
         let mut read =
             wanted.map(|wanted| wanted.saturating_add(if skips { SPARE_ROWS } else { 0 }));
-        let (rows, tables, chosen) = loop {
-            let (schema, rows) = self.collect(query.first_candidates(read)).await?;
-            let rows = concat_batches(&schema, &rows)?;
-            let tables = find_places(self.frame, query, &rows).await?;
-            let search = FreeRowSearch { frame: self.frame, tables: &tables };
-            let chosen = search.claim_rows(writer, rows.num_rows(), needed).await?;
-            match read
-                .filter(|read| skips && chosen.len() < needed && rows.num_rows() as i64 == *read)
+        let (schema, candidates, choices) = loop {
+            let (schema, candidates) = self.collect(query.first_candidates(read)).await?;
+            let choices = self.choose_rows(writer, query, &candidates, needed).await?;
+            let chosen: usize = choices.iter().map(|choice| choice.mask.true_count()).sum();
+            match read.filter(|read| skips && chosen < needed && candidates.count() as i64 == *read)
             {
                 Some(too_few) => read = Some(too_few * GROWTH_FACTOR),
-                None => break (rows, tables, chosen),
+                None => break (schema, candidates, choices),
             }
         };
-        for table in &tables {
-            let locks = table.build_locks(&chosen, self.frame.snapshot.csn);
-            writer.replace(&table.table, locks, &[], self.deadline).await?;
+        let mut skip = skip as usize;
+        let mut returned = KeptRows::default();
+        let mut batches = join_small_batches(candidates.stream());
+        for RowChoice { mask, locks_chunks, places } in choices {
+            let rows = batches.try_next().await?.expect("each choice has its batch");
+            let tables = match places {
+                Some(tables) => tables,
+                None => find_places(self.frame, query, &rows).await?,
+            };
+            let chosen: Vec<u32> = mask.values().set_indices_u32().collect();
+            for mut table in tables {
+                table.places.take_if(|_| locks_chunks);
+                let locks = table.build_locks(&chosen, self.frame.snapshot.csn);
+                writer.replace(&table.table, locks, &[], self.deadline).await?;
+            }
+            let skipped = skip.min(chosen.len());
+            skip -= skipped;
+            let rows = filter_record_batch(&rows, &mask)?.slice(skipped, chosen.len() - skipped);
+            returned.push(&self.frame.engine, rows).await?;
         }
-        let mut returned = chosen.into_iter().skip(skip as usize).peekable();
-        let is_returned =
-            (0..rows.num_rows() as u32).map(|row| Some(returned.next_if_eq(&row).is_some()));
-        let rows = filter_record_batch(&rows, &is_returned.collect::<BooleanArray>())?;
-        Ok(PartResult {
-            count: rows.num_rows() as u64,
-            returned: Some((rows.schema(), vec![rows])),
-        })
+        Ok(PartResult { count: returned.count() as u64, returned: Some((schema, returned)) })
+    }
+
+    /// Chooses the first `needed` rows that the clause does not skip, batch by batch.
+    async fn choose_rows(
+        &self,
+        writer: &mut Writer,
+        query: &LockingQuery,
+        candidates: &KeptRows,
+        mut needed: usize,
+    ) -> Result<Vec<RowChoice>, Error> {
+        let frame = self.frame;
+        let most = match writer.has_many_tombstones() {
+            true => FEW_PLACES_MAX,
+            false => LOCKED_ROWS_MAX.min(frame.engine.config.memory_bytes / MEMORY_BYTES_PER_ROW),
+        };
+        let are_many = needed.min(candidates.count()) > most;
+        let mut choices = Vec::new();
+        let mut claimed = 0;
+        let mut batches = join_small_batches(candidates.stream());
+        while needed > 0
+            && let Some(rows) = batches.try_next().await?
+        {
+            let count = rows.num_rows();
+            let tables = find_places(frame, query, &rows).await?;
+            let locks_chunks = are_many && claim_chunks(frame, writer, &tables).await?;
+            let search = FreeRowSearch { frame, tables: &tables };
+            let chosen = match locks_chunks {
+                true => (0..).take(count.min(needed)).collect(),
+                false => search.claim_rows(writer, count, needed).await?,
+            };
+            claimed += if locks_chunks { 0 } else { chosen.len() };
+            if claimed > LOCKED_ROWS_MAX {
+                return Err(too_many_claims());
+            }
+            needed -= chosen.len();
+            let mut chosen = chosen.into_iter().peekable();
+            let mask =
+                (0..count as u32).map(|row| Some(chosen.next_if_eq(&row).is_some())).collect();
+            let places = choices.is_empty().then_some(tables);
+            choices.push(RowChoice { mask, locks_chunks, places });
+        }
+        Ok(choices)
     }
 
     /// Returns the values of OFFSET and LIMIT.
@@ -124,8 +186,8 @@ impl RunningStatement<'_> {
         let counts = match query.plain_counts(self.values) {
             Some(counts) => counts,
             None => {
-                let (schema, rows) = self.collect(query.counts.clone()).await?;
-                let row = concat_batches(&schema, &rows)?;
+                let (_, rows) = self.collect(query.counts.clone()).await?;
+                let row = rows.stream().try_next().await?.expect("the query has one row");
                 [0, 1].map(|at| {
                     row.column(at)
                         .as_primitive::<Int64Type>()
@@ -141,6 +203,40 @@ impl RunningStatement<'_> {
             _ => Ok(counts),
         }
     }
+}
+
+fn too_many_claims() -> Error {
+    let message = format_args!(
+        "cannot lock more than {LOCKED_ROWS_MAX} rows without waiting while other transactions use their chunks"
+    );
+    Error::of("54000", message).with_hint("Add a LIMIT, or leave out SKIP LOCKED and NOWAIT.")
+}
+
+/// Claims the whole chunks of some rows where the clause must not wait. Returns false if another transaction is in the way.
+async fn claim_chunks(
+    frame: &Frame,
+    writer: &mut Writer,
+    tables: &[RowPlaces],
+) -> Result<bool, Error> {
+    for rows in
+        tables.iter().filter(|rows| matches!(rows.policy, WaitPolicy::Skip | WaitPolicy::Fail))
+    {
+        let distinct: BTreeMap<ChunkId, &Chunk> =
+            rows.chunks.iter().flat_map(|all| all.iter()).map(|chunk| (chunk.id, chunk)).collect();
+        let count = distinct.len();
+        let whole = [RowPlaces {
+            table: Arc::clone(&rows.table),
+            strength: rows.strength,
+            policy: WaitPolicy::Skip,
+            places: None,
+            chunks: distinct.into_values().map(|chunk| Arc::from([chunk.clone()])).collect(),
+        }];
+        let search = FreeRowSearch { frame, tables: &whole };
+        if search.claim_rows(writer, count, count).await?.len() < count {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 /// Computes the places of rows in each locked table.

@@ -5,17 +5,17 @@
 
 use std::sync::Arc;
 
-use arrow::array::RecordBatch;
-use datafusion::{common::ScalarValue, execution::memory_pool::MemoryConsumer};
+use datafusion::common::ScalarValue;
+use futures::TryStreamExt as _;
 use hypertide_meta::Image;
-use hypertide_storage::batch::bytes_of;
 
-use super::{ChangedRows, PartResult, TableChange, finish};
+use super::{ChangedRows, PartResult, StatementTriggers, TableChange, finish};
 use crate::{
     Error, Prepared, Reply, Session, Snapshot,
     planner::compiled_expression::CompiledQuery,
     session::{
         compiled::{CompiledInsert, EvaluatedCells, ListedInsert},
+        kept_rows::KeptRows,
         write_id::IdentifiedWrites,
     },
     statements::{insert, row_rules::enforce_compiled},
@@ -114,7 +114,9 @@ impl<'a> UnplannedInsert<'a> {
             let rows = Box::pin(self.return_rows(session, query, &changed.rows)).await?;
             result.returned = Some((Arc::clone(&query.columns), rows));
         }
-        finish(session, self.prepared, writer, result, identified).await.map(Some)
+        finish(session, self.prepared, writer, result, StatementTriggers::default(), identified)
+            .await
+            .map(Some)
     }
 
     /// Returns the compiled form for the catalog of the snapshot; `None` also if it needs another kind of snapshot.
@@ -152,7 +154,7 @@ impl<'a> UnplannedInsert<'a> {
         };
         let mut sink =
             insert::InsertSink::new(&change, writer, policy.as_ref(), compiled.returning.is_some());
-        sink.put(cells.into_rows()?).await?;
+        sink.put(cells.into_rows()?, None).await?;
         Ok(sink.finish())
     }
 
@@ -161,15 +163,15 @@ impl<'a> UnplannedInsert<'a> {
         &self,
         session: &Session,
         query: &CompiledQuery,
-        changed: &[RecordBatch],
-    ) -> Result<Vec<RecordBatch>, Error> {
-        let mut returned = Vec::new();
-        for rows in changed {
-            returned.extend(query.run(rows, &session.execution(self.values)).await?);
+        changed: &KeptRows,
+    ) -> Result<KeptRows, Error> {
+        let mut returned = KeptRows::default();
+        let mut changed = changed.stream();
+        while let Some(rows) = changed.try_next().await? {
+            for batch in query.run(&rows, &session.execution(self.values)).await? {
+                returned.push(&session.engine, batch).await?;
+            }
         }
-        let memory = MemoryConsumer::new("rows that a changing statement returns");
-        let memory = memory.register(&session.engine.runtime.memory_pool);
-        memory.try_grow(returned.iter().map(bytes_of).sum())?;
         Ok(returned)
     }
 }

@@ -31,7 +31,7 @@ use sqlparser::ast::{
     TableConstraint,
 };
 
-pub(crate) use self::passes::{lock_mode, needs_fence};
+pub(crate) use self::passes::lock_mode;
 use super::{
     column_definition::{NewColumn, default_text, define_default},
     constraints::{add_check, add_column_checks, check_key_types, key_of, warn_of_deferrable_keys},
@@ -40,7 +40,9 @@ use super::{
     foreign_keys::{self, ForeignKeyClauses},
     materialized,
     new_constraints::NewConstraints,
-    objects, propose_change, sequence, view,
+    objects, propose_change,
+    routines::{column_changes::column_dependents, dependents::cascade_to_routines},
+    sequence, view,
 };
 use crate::{
     Error, Session,
@@ -71,6 +73,17 @@ pub(crate) async fn run(session: &mut Session, alter: &AlterTable) -> Result<(),
                 && !matches!(operations, [AlterTableOperation::RenameTable { .. }])
             {
                 return Err(Error::wrong_kind(&table.name, "table"));
+            }
+            let routines = column_dependents(&frame.snapshot.image.catalog, table, alter)?;
+            if !routines.is_empty() {
+                frame.rights.check_drops(&[table.id])?;
+                let statement = AtomicStatement::begin(session, true);
+                let mut result =
+                    cascade_to_routines(session, &|own| routines.contains(&own.id)).await;
+                if result.is_ok() {
+                    result = Box::pin(run(session, alter)).await;
+                }
+                return statement.end(session, result).await;
             }
             match needs_passes {
                 true => passes::run(session, table.id, alter).await?,
@@ -129,6 +142,11 @@ async fn alter_table(
     let cascading = cascading_columns(table, operations);
     let generated = generated_readers(table, &cascading);
     let mut changes = Vec::with_capacity(operations.len());
+    changes.extend(objects::trigger::drop_using(
+        session,
+        table,
+        &[&cascading[..], &generated].concat(),
+    ));
     for column in &generated {
         note_cascade(session, format_args!("column {} of table {}", column.name, table.name));
         changes.push(TableChange::DropColumn { column: column.name.clone(), if_exists: false });

@@ -95,6 +95,7 @@ impl Keyed<'_> {
 
     fn may_assume(&self, assumption: WriteAssumption, writer: &Writer, rows: &RecordBatch) -> bool {
         writer.is_unused()
+            && self.bulk.is_none()
             && rows.num_rows() > 0
             && bytes_of(rows) <= OPTIMISTIC_BYTES_MAX
             && may_ask_replicas(self.frame, self.table)

@@ -1,4 +1,4 @@
-//! An UPDATE, DELETE or MERGE whose rows exceed the memory.
+//! An UPDATE, DELETE, MERGE or upsert whose rows exceed the memory.
 //!
 //! ```text
 //! query --> spool --> all tombstones --> the unchanged rows that they delete --> the new rows
@@ -64,7 +64,7 @@ const LISTED_ROW_BYTES: usize = 64;
 const DENSE_SHARE: u64 = 4;
 
 /// The old and the new rows of a statement, in a temporary file.
-pub(super) struct BulkChange<'a> {
+pub(crate) struct BulkChange<'a> {
     change: &'a TableChange<'a>,
     file: Arc<SpoolFile>,
     /// Positions in the table of the columns that identify a row.
@@ -89,7 +89,7 @@ struct ChunkDeletes {
 
 impl<'a> BulkChange<'a> {
     /// Prepares for old rows with the columns of `matched`.
-    pub(super) async fn new(
+    pub(crate) async fn new(
         change: &'a TableChange<'a>,
         matched: &Matched,
         condition: Option<Exact>,
@@ -107,7 +107,7 @@ impl<'a> BulkChange<'a> {
         })
     }
 
-    pub(super) async fn add_old(&mut self, rows: &RecordBatch) -> Result<(), Error> {
+    pub(crate) async fn add_old(&mut self, rows: &RecordBatch) -> Result<(), Error> {
         if self.condition.is_some() || rows.num_rows() == 0 {
             return Ok(());
         }
@@ -135,12 +135,12 @@ impl<'a> BulkChange<'a> {
         Ok(())
     }
 
-    pub(super) async fn add_new(&mut self, rows: RecordBatch) -> Result<(), Error> {
+    pub(crate) async fn add_new(&mut self, rows: RecordBatch) -> Result<(), Error> {
         self.new.push(&self.file, rows).await
     }
 
     /// Deletes the old rows and writes the new ones. `checks_keys` is true if these may have other unique keys.
-    pub(super) async fn write(
+    pub(crate) async fn write(
         mut self,
         writer: &mut Writer,
         checks_keys: bool,

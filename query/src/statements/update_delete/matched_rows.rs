@@ -17,6 +17,7 @@ use hypertide_storage::batch::bytes_of;
 use super::row_ids;
 use crate::{
     Error,
+    session::Frame,
     statements::change::TableChange,
     write::spool::{RowStream, join_small_batches},
 };
@@ -48,11 +49,11 @@ pub(crate) struct Matched {
 }
 
 /// The rows of a query for a change.
-pub(super) struct MatchedStream {
+pub(crate) struct MatchedStream {
     /// No batch is empty.
-    pub(super) rows: RowStream,
+    pub(crate) rows: RowStream,
     /// True if the rows exceed their share of the memory.
-    pub(super) is_bulk: bool,
+    pub(crate) is_bulk: bool,
 }
 
 impl<'a> Reading<'a> {
@@ -98,7 +99,14 @@ pub(super) async fn read_rows(
 ) -> Result<MatchedStream, Error> {
     let frame = change.frame;
     let rows = change.plan(query).await?.execute(&frame.ctx).await?;
-    let mut rest = stream_in_types_of(&change.table, columns.to_vec(), rows);
+    measure_rows(frame, stream_in_types_of(&change.table, columns.to_vec(), rows)).await
+}
+
+/// Reads rows until they end or exceed their share of the memory.
+pub(crate) async fn measure_rows(
+    frame: &Frame,
+    mut rest: RowStream,
+) -> Result<MatchedStream, Error> {
     // A bulk change may write more rows than it changes, which older data nodes would have to keep in memory.
     let bytes_max = match frame.snapshot.image.catalog.cluster_version() >= ClusterVersion::LOCKS {
         true => BYTES_MAX.min(frame.engine.config.memory_bytes / MEMORY_SHARE),
@@ -161,6 +169,14 @@ fn in_types_of(
         arrays.push(Arc::clone(array));
     }
     Ok(RecordBatch::try_new(Arc::new(Schema::new(fields)), arrays)?)
+}
+
+/// Returns the positions of the columns that a DELETE without RETURNING reads.
+pub(crate) fn columns_to_delete_by(
+    table: &Table,
+    rows: &MatchingRows,
+) -> Result<Vec<usize>, Error> {
+    Ok(with_keys(table, &identifying_columns(table, &rows.deciding, rows.is_volatile)?))
 }
 
 /// Adds the columns from which the places of rows are computed; see [`places`](crate::write::split_by_chunk::places).

@@ -16,7 +16,7 @@ use crate::{
 
 /// A condition with the column names of the chunk files, and the chunks that may contain matching rows.
 #[derive(Debug)]
-pub(super) struct Exact {
+pub(crate) struct Exact {
     predicate: Predicate,
     chunks: Vec<ChunkId>,
 }

@@ -1,14 +1,12 @@
 //! Collects the old and the new rows of a statement, in memory or as a [bulk change](super::bulk_change), and writes them.
 
 use arrow::{array::RecordBatch, compute::concat_batches};
-use datafusion::execution::memory_pool::{MemoryConsumer, MemoryReservation};
-use hypertide_storage::batch::bytes_of;
 
 use super::{bulk_change::BulkChange, matched_rows::Matched, predicate_delete::Exact, tombstones};
 use crate::{
     Error,
     statements::{
-        change::{ChangedRows, RETURNED_ROWS_MAX, TableChange, too_many_returned},
+        change::{ChangedRows, TableChange},
         unique_keys,
     },
     write::{row_checks::check_rows, writer::Writer},
@@ -19,8 +17,8 @@ pub(super) struct RowReplacement<'a> {
     change: &'a TableChange<'a>,
     old: Matched,
     new: Vec<RecordBatch>,
-    /// Takes the old and the new rows instead, with the reservation for the returned ones.
-    bulk: Option<Box<(BulkChange<'a>, MemoryReservation)>>,
+    /// Takes the old and the new rows instead.
+    bulk: Option<Box<BulkChange<'a>>>,
     changed: ChangedRows,
 }
 
@@ -33,17 +31,15 @@ impl<'a> RowReplacement<'a> {
 
     /// Keeps the rows in a file. A `condition` must select exactly the old rows. Call this before the first row.
     pub(super) async fn use_spool(&mut self, condition: Option<Exact>) -> Result<(), Error> {
-        let pool = self.change.frame.ctx.task().memory_pool();
-        let memory = MemoryConsumer::new("rows for RETURNING").register(pool);
         let bulk = Box::pin(BulkChange::new(self.change, &self.old, condition)).await?;
-        self.bulk = Some(Box::new((bulk, memory)));
+        self.bulk = Some(Box::new(bulk));
         Ok(())
     }
 
     pub(super) async fn add_old(&mut self, rows: RecordBatch) -> Result<(), Error> {
         self.change.check_order(rows.num_rows() as u64)?;
         match self.bulk.as_deref_mut() {
-            Some((bulk, _)) => Box::pin(bulk.add_old(&rows)).await?,
+            Some(bulk) => Box::pin(bulk.add_old(&rows)).await?,
             None => self.old.batches.push(rows),
         }
         Ok(())
@@ -51,26 +47,23 @@ impl<'a> RowReplacement<'a> {
 
     pub(super) async fn add_new(&mut self, rows: RecordBatch) -> Result<(), Error> {
         match self.bulk.as_deref_mut() {
-            Some((bulk, _)) => Box::pin(bulk.add_new(rows)).await?,
+            Some(bulk) => Box::pin(bulk.add_new(rows)).await?,
             None => self.new.push(rows),
         }
         Ok(())
     }
 
     /// Counts changed rows, and keeps them if the statement is `returning` them.
-    pub(super) fn count_rows(&mut self, rows: &RecordBatch, returning: bool) -> Result<(), Error> {
+    pub(super) async fn count_rows(
+        &mut self,
+        rows: &RecordBatch,
+        returning: bool,
+    ) -> Result<(), Error> {
         self.changed.count += rows.num_rows() as u64;
         if !returning {
             return Ok(());
         }
-        if self.changed.count > RETURNED_ROWS_MAX as u64 {
-            return Err(too_many_returned());
-        }
-        if let Some((_, memory)) = self.bulk.as_deref() {
-            memory.try_grow(bytes_of(rows))?;
-        }
-        self.changed.rows.push(rows.clone());
-        Ok(())
+        self.changed.rows.push(&self.change.frame.engine, rows.clone()).await
     }
 
     /// Deletes the old rows and writes the new ones. `sets_key` is true if these may have other unique keys than the old ones.
@@ -83,7 +76,7 @@ impl<'a> RowReplacement<'a> {
         let TableChange { frame, table, deadline, .. } = change;
         let checks_keys = sets_key && !table.columns.keys.is_empty();
         if let Some(bulk) = bulk {
-            Box::pin(bulk.0.write(writer, checks_keys)).await?;
+            Box::pin(bulk.write(writer, checks_keys)).await?;
             return Ok(changed);
         }
         let mut tombstones = tombstones::taking(frame, table, &old).await?;

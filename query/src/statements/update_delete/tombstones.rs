@@ -40,7 +40,7 @@ const PLACES_MAX: usize = 8192;
 const NEW_PLACES_MAX: usize = 65_536;
 const SMALL_TRANSACTION_BYTES: usize = 2 << 20;
 /// The same once the places of the transaction fill their share of the memory.
-const FEW_PLACES_MAX: usize = 16;
+pub(crate) const FEW_PLACES_MAX: usize = 16;
 /// Maximum number of rows that one tombstone identifies.
 const NAMED_MAX: usize = 16_384;
 /// Approximate maximum size of the values that identify them, in bytes.

@@ -11,9 +11,7 @@ use hypertide_meta::{
 };
 use hypertide_proto::{decision::Decision, ids::ChunkId, time::TimeRange};
 
-use super::{
-    Committed, RETRY_DELAY, Share, WriteMark, WriteTag, Writer, closed_concurrently, repartitioned,
-};
+use super::{Committed, RETRY_DELAY, Share, WriteMark, WriteTag, Writer, repartitioned};
 use crate::{
     Error, metrics,
     write::{
@@ -59,7 +57,7 @@ impl Writer {
                     return Err(self.unknown(&MetaError::NoMajority));
                 }
                 _ if self.unsure => return self.settle(error).await,
-                Some(chunk) if !self.may_leave(chunk) => return Err(closed_concurrently(chunk)),
+                Some(chunk) if !self.may_leave(chunk) => return Err(self.closed_error(chunk)),
                 Some(chunk) if Instant::now() < deadline => self.leave(chunk, deadline).await?,
                 _ => return Err(error),
             }
@@ -85,7 +83,7 @@ impl Writer {
         loop {
             let Err(error) = self.flush_parts(deadline).await else { return Ok(()) };
             match self.closed.take() {
-                Some(chunk) if !self.may_leave(chunk) => return Err(closed_concurrently(chunk)),
+                Some(chunk) if !self.may_leave(chunk) => return Err(self.closed_error(chunk)),
                 Some(chunk) if !self.unsure && Instant::now() < deadline => {
                     self.leave(chunk, deadline).await?;
                 }
@@ -141,6 +139,11 @@ impl Writer {
     ) -> Result<Committed, Error> {
         loop {
             self.flush_statement(deadline).await?;
+            if self.shares.values().any(Share::has_renewed)
+                && Box::pin(self.pause_for_replicas(deadline)).await?
+            {
+                continue;
+            }
             #[cfg(feature = "bug_no_dedupe")]
             let write = write.filter(|_| !hypertide_proto::planted::shown("bug_no_dedupe"));
             let record = self.record(write);

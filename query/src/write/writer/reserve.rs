@@ -18,9 +18,7 @@ use hypertide_proto::version::ClusterVersion;
 use hypertide_storage::Tombstone;
 use tokio::task::JoinSet;
 
-use super::{
-    LoggedPart, Members, PartKind, Share, WriteMark, Writer, closed_concurrently, contended,
-};
+use super::{LoggedPart, Members, PartKind, Share, WriteMark, Writer, contended};
 use crate::Error;
 pub(crate) use attempts::WriteAttempts;
 use row_wait::{ChunkPlaces, add_places};
@@ -112,7 +110,9 @@ impl Writer {
         {
             let patience = if polls { POLLING_PATIENCE } else { patience };
             let covered = self.cover(members, patience, deadline).await;
-            covered.map_err(|error| self.closed.take().map_or(error, closed_concurrently))?;
+            covered.map_err(|error| {
+                self.closed.take().map_or(error, |chunk| self.closed_error(chunk))
+            })?;
         }
         Ok(())
     }

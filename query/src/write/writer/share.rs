@@ -168,6 +168,11 @@ impl Share {
         }
     }
 
+    /// Returns true if the chunk's replicas have changed while the transaction had reservations in it.
+    pub(super) const fn has_renewed(&self) -> bool {
+        self.renewed_below > 0
+    }
+
     /// Returns true if a replica has yet to accept parts from before the last change of the epoch.
     pub(super) fn is_renewing(&self) -> bool {
         self.needed()

@@ -22,7 +22,7 @@ use sqlparser::ast::{
 
 use super::{computed_index, note, propose, skip_existing};
 use crate::{
-    Error, Session,
+    Error, Session, TransactionStatus,
     session::{
         Frame, plan_query,
         resolve_table::{find_relation, volatile_function},
@@ -41,6 +41,8 @@ pub(crate) async fn run(
     let catalog = &frame.snapshot.image.catalog;
     let relation = find_relation(&frame.snapshot.image, &create.table_name, &frame.path)?;
     check_statement(catalog, relation, create)?;
+    session.ddl_fences.is_concurrent =
+        create.concurrently && session.status() == TransactionStatus::Idle;
     let name = index_name(catalog, relation, create)?;
     let is_taken = catalog.is_name_taken(relation.schema(), &name);
     let exists = Error::from(Reject::TableExists(name.clone()));
@@ -215,6 +217,11 @@ async fn define(
     };
     for expression in index.expressions_mut() {
         frame.user_types().qualify_expression(&mut expression.text)?;
+    }
+    if let Relation::Table(table) = relation
+        && !frame.user_routines().called_in(&Ast::CreateIndex(create.clone())).is_empty()
+    {
+        super::computed_index::define_expressions(frame, table, &mut index).await?;
     }
     match bind_expressions(frame, relation, &index).await {
         Err(error) if create.unique => return Err(error.without_position()),

@@ -111,6 +111,67 @@ fn an_ordinary_table_ends_with_the_same_rows() {
 }
 
 #[test]
+fn upserts_end_with_the_same_rows() {
+    let key = "ALTER TABLE t ADD PRIMARY KEY (time, id)";
+    let hypertable = "SELECT create_hypertable('t', 'time', chunk_time_interval => 500)";
+    for other in [hypertable, "CREATE UNIQUE INDEX ON t (device) WHERE device > 'x'"] {
+        let mut pair = SessionPair::start("bigint", "#", &format!("{key}; {other}"));
+        for (keys, action) in [
+            ("900, 1500", "v = t.v + excluded.v RETURNING id, v, a"),
+            ("1, 1800, 7", "device = 'sparse'"),
+            ("1, 2000, 2", "v = 0 WHERE t.v > 20"),
+            ("1, 600", "id = -t.id"),
+        ] {
+            pair.compare(&format!(
+                "BEGIN; UPDATE t SET v = 21 WHERE id IN (1001, 1002); INSERT INTO t (time, id, device, v) \
+                 SELECT g, g, 'new', g FROM generate_series({keys}) g ON CONFLICT (time, id) DO UPDATE SET {action}; COMMIT"
+            ));
+        }
+    }
+}
+
+#[test]
+fn an_upsert_compares_the_keys_of_all_its_batches() {
+    let mut pair = SessionPair::start("bigint", "#", "ALTER TABLE t ADD PRIMARY KEY (id)");
+    // The last row begins another batch, and repeats the key of the first. Those between them are skipped.
+    for (id, updating, expected) in
+        [(1, 1, "ERROR 21000"), (2000, 0, "ERROR 21000"), (1, 8193, "INSERT 0 1\n")]
+    {
+        let upsert = format!(
+            "INSERT INTO t (v, id, device) SELECT g, CASE g % 8192 WHEN 1 THEN {id} ELSE 2 END, repeat('x', 1100) \
+             FROM generate_series(1, 8193) g ON CONFLICT (id) DO UPDATE SET v = 0 WHERE excluded.v = {updating}"
+        );
+        let answer = pair.cluster.run(&mut pair.sessions[1], &upsert);
+        assert!(answer.starts_with(expected), "{upsert}: {answer}");
+    }
+}
+
+#[test]
+fn many_locked_rows_hold_their_chunk_unless_that_would_wait() {
+    let mut pair = SessionPair::start("bigint", "#", "ALTER TABLE t ADD PRIMARY KEY (id)");
+    pair.compare(
+        "SELECT * FROM t ORDER BY id DESC OFFSET 7 LIMIT 900 FOR SHARE; SELECT FROM t FOR UPDATE",
+    );
+    let SessionPair { sessions: [other, bulk], cluster } = &mut pair;
+    let count = |session: &mut Session, rows: &str| {
+        let answer =
+            cluster.run(session, &format!("SELECT count(*) FROM (SELECT id FROM bulk.t {rows}) s"));
+        answer.lines().nth(1).unwrap_or(&answer).to_owned()
+    };
+    for (held, clause, locked, free) in
+        [(0, "", "1000", "0"), (0, "NOWAIT", "1000", "0"), (5, "SKIP LOCKED", "999", "201")]
+    {
+        cluster.run(other, "BEGIN");
+        cluster.run(bulk, "BEGIN");
+        count(other, &format!("WHERE id = {held} FOR UPDATE"));
+        assert_eq!(count(bulk, &format!("WHERE id <= 1000 FOR UPDATE {clause}")), locked);
+        assert_eq!(count(other, "FOR UPDATE SKIP LOCKED"), free, "{clause}");
+        cluster.run(other, "ROLLBACK");
+        cluster.run(bulk, "ROLLBACK");
+    }
+}
+
+#[test]
 fn equal_rows_keep_their_number() {
     let mut pair = SessionPair::start("bigint", "#", "SELECT 1");
     pair.compare("INSERT INTO t SELECT * FROM t");

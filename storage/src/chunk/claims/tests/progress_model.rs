@@ -3,6 +3,8 @@
 //! Each session runs one statement after the other, each a transaction of its own. Claims also arrive after their release, and one
 //! session dies while it waits. The property is *progress*: every other statement commits within [`STATEMENT_TIME_MAX`].
 
+mod point_groups;
+
 use hypertide_proto::decision::{ChunkLink, Fate};
 use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
 
@@ -81,6 +83,11 @@ struct ClaimWorld {
 }
 
 impl ClaimWorld {
+    fn new(omitted: Option<ClaimRule>, seed: u64) -> Self {
+        let random = StdRng::seed_from_u64(seed);
+        Self { omitted, random, now: Instant::now(), node: Replicas::default(), last_number: 0 }
+    }
+
     fn keeps(&self, rule: ClaimRule) -> bool {
         self.omitted != Some(rule)
     }
@@ -226,14 +233,7 @@ fn sorted(places: &[u64]) -> Vec<u64> {
 
 /// Runs a history, and returns true if all statements commit in time.
 fn makes_progress(omitted: Option<ClaimRule>, sessions: &[StatementRows], seed: u64) -> bool {
-    let random = StdRng::seed_from_u64(seed);
-    let mut world = ClaimWorld {
-        omitted,
-        random,
-        now: Instant::now(),
-        node: Replicas::default(),
-        last_number: 0,
-    };
+    let mut world = ClaimWorld::new(omitted, seed);
     let mut statements: Vec<_> = sessions.iter().map(|rows| world.begin(rows)).collect();
     (0..TICKS).all(|_| {
         world.now += TICK;
