@@ -55,6 +55,18 @@ pub(crate) fn user_job_statements(catalog: &Catalog) -> Vec<String> {
     catalog.jobs().filter_map(|job| add_user_job(catalog, job, job.call.as_ref()?)).collect()
 }
 
+/// Like [`user_job_statements`], for a backup. Its restore has no session, so each statement turns the checks off by itself.
+pub(super) fn backup_statements(catalog: &Catalog) -> Vec<String> {
+    let unchecked = |statement: String| {
+        let body = format!(
+            "BEGIN SET LOCAL check_function_bodies = off; EXECUTE {}; END",
+            literal(&statement)
+        );
+        format!("DO {}", literal(&body))
+    };
+    user_job_statements(catalog).into_iter().map(unchecked).collect()
+}
+
 /// Returns a statement that does nothing if a partial restore lacks the routine, or if the target has the job already.
 /// A job of the routine's owner goes to the role that owns the restored routine.
 fn add_user_job(catalog: &Catalog, job: &Job, call: &JobCall) -> Option<String> {

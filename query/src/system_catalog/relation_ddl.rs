@@ -44,11 +44,7 @@ pub(super) fn other_definitions(catalog: &Catalog) -> Vec<String> {
     }
     statements.extend(views_and_routines(catalog, order.waiting.into_values().collect()));
     statements.extend(privileges::statements(catalog));
-    let jobs = super::job_ddl::user_job_statements(catalog);
-    if !jobs.is_empty() {
-        statements.push("SET check_function_bodies = off".to_owned());
-    }
-    statements.extend(jobs);
+    statements.extend(super::job_ddl::backup_statements(catalog));
     statements
 }
 
