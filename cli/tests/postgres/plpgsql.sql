@@ -291,3 +291,8 @@ INSERT INTO sensors VALUES (9, 'nine') RETURNING *;
 UPDATE sensors SET id = id WHERE id = 9;
 DELETE FROM sensors WHERE id = 9;
 SELECT * FROM notes;
+
+-- A subquery does not repeat the calls of its outer rows.
+SELECT n, (SELECT max(id) FROM sensors WHERE id < n) FROM (SELECT traced(3) AS n) s;
+SELECT (SELECT traced(b.id) FROM sensors b WHERE b.id = a.id) FROM sensors a WHERE id = 1;
+SELECT * FROM notes;

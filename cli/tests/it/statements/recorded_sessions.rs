@@ -242,6 +242,11 @@ async fn writers_behave_as_in_postgresql() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn triggers_behave_as_in_postgresql() {
+    replay_script("triggers").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn locks_behave_as_in_postgresql() {
     replay_script("locks").await;
 }
@@ -249,4 +254,9 @@ async fn locks_behave_as_in_postgresql() {
 #[tokio::test(flavor = "multi_thread")]
 async fn foreign_keys_behave_as_in_postgresql() {
     replay_script("foreign_keys").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn routines_behave_as_in_postgresql() {
+    replay_script("routines").await;
 }

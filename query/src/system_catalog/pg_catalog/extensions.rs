@@ -19,7 +19,7 @@ const ONLY_FOR_INDEXES: &str =
 
 #[rustfmt::skip]
 static EXTENSIONS: [AvailableExtension; 9] = [
-    extension("plpgsql", "1.0", "only its name exists; DO and CREATE FUNCTION are not supported"),
+    extension("plpgsql", "1.0", "PL/pgSQL for DO blocks, functions, procedures and triggers"),
     extension("timescaledb", "2.29.2", "hypertables, compression, continuous aggregates and policies"),
     extension("timescaledb_toolkit", "1.21.0", "has mergeable statistics such as stats_agg and percentile_agg"),
     extension("btree_gin", "1.3", ONLY_FOR_INDEXES),
