@@ -138,6 +138,8 @@ pub enum AclKind {
     Schema,
     /// A database.
     Database,
+    /// A function or a procedure.
+    Routine,
 }
 
 impl AclKind {
@@ -149,6 +151,7 @@ impl AclKind {
             Self::Sequence => "SEQUENCE",
             Self::Schema => "SCHEMA",
             Self::Database => "DATABASE",
+            Self::Routine => "ROUTINE",
         }
     }
 
@@ -169,6 +172,7 @@ impl AclKind {
             Self::Sequence => Mode::SELECT | Mode::UPDATE | Mode::USAGE,
             Self::Schema => Mode::USAGE | Mode::CREATE,
             Self::Database => Mode::CREATE | Mode::TEMPORARY | Mode::CONNECT,
+            Self::Routine => Mode::EXECUTE,
         }
     }
 
@@ -178,6 +182,7 @@ impl AclKind {
         let own = AclItem::new(owner, owner, self.all_privileges());
         match self {
             Self::Table | Self::Sequence | Self::Schema => vec![own],
+            Self::Routine => vec![AclItem::new(PUBLIC, owner, AclMode::EXECUTE), own],
             Self::Database => {
                 vec![AclItem::new(PUBLIC, owner, AclMode::TEMPORARY | AclMode::CONNECT), own]
             }

@@ -23,6 +23,7 @@ pub mod partition;
 #[cfg(feature = "planted_bugs")]
 pub mod planted;
 pub mod predicate;
+pub mod routine;
 pub mod row_lock;
 pub mod running_clock;
 pub mod schema;
@@ -30,5 +31,6 @@ pub mod scram;
 pub mod tail_file;
 pub mod time;
 pub mod tls;
+pub mod trigger;
 pub mod version;
 pub mod wire;

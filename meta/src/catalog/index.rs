@@ -40,6 +40,8 @@ pub(crate) struct Index {
     pub(crate) writes: OrdSet<(u64, WriteId)>,
     /// Roles by name.
     pub(crate) role_names: OrdMap<String, RoleId>,
+    /// Routines of all scopes and schemas by name.
+    pub(crate) routine_names: OrdMap<String, OrdSet<TableId>>,
 }
 
 impl Index {
@@ -61,6 +63,9 @@ impl Index {
         }
         for (id, write) in &catalog.writes {
             index.writes.insert((write.at_ms, *id));
+        }
+        for routine in catalog.all_routines() {
+            index.routine_names.entry(routine.header.name.clone()).or_default().insert(routine.id);
         }
         for role in catalog.roles.values() {
             index.role_names.insert(role.name.clone(), role.id);

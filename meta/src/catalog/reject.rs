@@ -233,6 +233,15 @@ pub enum Reject {
     /// Another transaction has altered the type since the statement read it.
     #[error("type \"{0}\" was changed by a concurrent transaction")]
     TypeChanged(String),
+    /// A routine of that name with the same input types exists.
+    #[error("function \"{0}\" already exists with same argument types")]
+    RoutineExists(String),
+    /// The name of a trigger is taken on a table.
+    #[error("trigger \"{0}\" for relation \"{1}\" already exists")]
+    TriggerExists(String, String),
+    /// Another transaction has altered the routine since the statement read it.
+    #[error("function \"{0}\" was changed by a concurrent transaction")]
+    RoutineChanged(String),
     /// The role does not exist.
     #[error("role \"{0}\" does not exist")]
     UnknownRole(String),

@@ -16,7 +16,7 @@ use super::{
     kept::DataNodeCopy::{Omitted, Reduced, Whole},
     objects::{
         CatalogScope, Database, DatabaseId, InstalledExtension, RecordedSchema, RelationIndexes,
-        TempSchemaId, UserType,
+        Routine, TempSchemaId, UserType,
     },
     row::{KeyPart, encode},
 };
@@ -214,4 +214,6 @@ catalog_rows! {
     31 => Grants(object: Digest), grants: ObjectGrants, Whole;
     /// Settings of roles, by the hash of their target.
     32 => LoginSettings(target: Digest), login_settings: LoginSettings, Whole;
+    /// Functions and procedures that users have defined.
+    33 => Routine(id: TableId), routines: Routine, Whole;
 }

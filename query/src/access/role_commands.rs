@@ -78,9 +78,10 @@ impl Rights {
                 check_grantor(acting_role)?;
                 objects.iter().try_for_each(|object| match object {
                     AclObject::Future(future) => self.check_member(&future.creator),
-                    AclObject::Database(_) | AclObject::Schema(..) | AclObject::Relation(_) => {
-                        Ok(())
-                    }
+                    AclObject::Database(_)
+                    | AclObject::Schema(..)
+                    | AclObject::Relation(_)
+                    | AclObject::Routine(_) => Ok(()),
                 })
             }
             AccessChange::Membership(change) => {

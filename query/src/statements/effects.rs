@@ -10,8 +10,10 @@ use hypertide_sql::parser::{
 use sqlparser::ast::{Expr, Function, ObjectName, TableFactor};
 
 use crate::{
-    Error, Prepared, Session, admin::registry,
-    planner::catalog_function::lock_calls::is_lock_function, system_catalog::view_query,
+    Error, Prepared, Session,
+    admin::registry,
+    planner::catalog_function::lock_calls::is_lock_function,
+    system_catalog::{user_routines::UserRoutines, view_query},
 };
 
 /// Functions that move a sequence.
@@ -29,19 +31,22 @@ impl Session {
 
     /// Returns true if a statement with a result changes something: itself, by a function, or by a function in a view.
     pub(crate) fn has_effects(&self, prepared: &Prepared) -> Result<bool, Error> {
+        let image = self.engine.catalog.image();
+        let path = self.search_path();
+        let routines = UserRoutines { image: &image, path: &path };
         let mut relations = Vec::new();
         if let Statement::Execute(_, arguments) = prepared.statement.as_ref()
-            && calls_with_effects(arguments, &mut relations)
+            && calls_with_effects(arguments, routines, &mut relations)
         {
             return Ok(true);
         }
         let statement = self.executed_statement(prepared);
         let (Statement::Query(tree) | Statement::Explain(tree)) = statement else {
-            return Ok(statement.properties().effect != StatementEffect::Reads);
+            return Ok(matches!(statement, Statement::Call(_))
+                || statement.properties().effect != StatementEffect::Reads);
         };
-        let mut has_effects = calls_with_effects(tree, &mut relations);
-        let image = self.engine.catalog.image();
-        let path = self.search_path();
+        let mut has_effects = statement.properties().effect != StatementEffect::Reads
+            || calls_with_effects(tree, routines, &mut relations);
         let mut seen = BTreeSet::new();
         while !has_effects && let Some((schema, name)) = relations.pop() {
             if let Some(schema) = schema.as_deref().or_else(|| path.schema_of(&image, &name))
@@ -49,7 +54,7 @@ impl Session {
                 && seen.insert(view.id)
             {
                 let query = view_query::definition(&image.catalog, view)?.query;
-                has_effects = calls_with_effects(&query, &mut relations);
+                has_effects = calls_with_effects(&query, routines, &mut relations);
             }
         }
         Ok(has_effects)
@@ -59,6 +64,7 @@ impl Session {
 /// Returns true if a tree calls a function that changes something. Otherwise adds the schemas and names of its relations.
 fn calls_with_effects(
     tree: &dyn SyntaxTree,
+    routines: UserRoutines<'_>,
     relations: &mut Vec<(Option<String>, String)>,
 ) -> bool {
     let found = walk(tree, |step| {
@@ -73,7 +79,7 @@ fn calls_with_effects(
             _ => ControlFlow::Continue(()),
         }
     });
-    found.is_break()
+    found.is_break() || routines.find_volatile(tree).is_some()
 }
 
 fn function_has_effects(name: &ObjectName) -> bool {

@@ -32,6 +32,8 @@ pub(super) mod settings;
 pub(super) mod tables;
 #[cfg(test)]
 mod tests;
+pub(super) mod triggers;
+pub(crate) mod user_routines;
 pub(crate) mod user_types;
 
 use std::sync::Arc;

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use hypertide_proto::{acl::AclKind, version::ClusterVersion};
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::{
@@ -34,6 +35,20 @@ pub enum AccessChange {
     },
     /// Removes the privileges of these roles on databases and within the present one, and their default privileges there.
     RevokeAll(Vec<String>),
+}
+
+impl AccessChange {
+    /// Returns the first cluster version that has the change.
+    pub(crate) fn since(&self) -> ClusterVersion {
+        let is_routine = |object: &AclObject| {
+            matches!(object, AclObject::Routine(_))
+                || matches!(object, AclObject::Future(future) if future.kind == AclKind::Routine)
+        };
+        match matches!(self, Self::Privileges { objects, .. } if objects.iter().any(is_routine)) {
+            true => ClusterVersion::ROUTINES,
+            false => ClusterVersion::DATABASES,
+        }
+    }
 }
 
 impl fmt::Display for AccessChange {

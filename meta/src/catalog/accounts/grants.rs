@@ -29,6 +29,8 @@ pub enum AclObject {
     Relation(TableId),
     /// The objects that a role creates in future.
     Future(FutureObjects),
+    /// A function or a procedure.
+    Routine(TableId),
 }
 
 /// The objects to which default privileges apply.
@@ -96,6 +98,9 @@ impl Catalog {
                 self.relation(*id).map(|found| (kind_of(found), found.owner().into()))?
             }
             AclObject::Future(future) => (future.kind, future.creator.clone().into()),
+            AclObject::Routine(id) => {
+                (AclKind::Routine, self.routine(*id)?.header.owner.as_str().into())
+            }
         };
         let row = (!self.grants.is_empty()).then(|| self.grants.get(&object.row_key())).flatten();
         let owner = match row {
@@ -149,6 +154,10 @@ impl Catalog {
                 |found| (found.kind(), found.name().to_owned()),
             ),
             AclObject::Future(future) => ("new objects of role", future.creator.clone()),
+            AclObject::Routine(id) => self.routine(*id).map_or_else(
+                || ("function", id.to_string()),
+                |found| (found.definition.kind.noun(), found.header.name.clone()),
+            ),
         }
     }
 
@@ -157,6 +166,9 @@ impl Catalog {
         match object {
             AclObject::Database(_) => true,
             AclObject::Relation(id) => self.is_visible(*id),
+            AclObject::Routine(id) => {
+                self.routine(*id).is_some_and(|found| self.scope.includes(found.scope))
+            }
             AclObject::Schema(database, _) | AclObject::Future(FutureObjects { database, .. }) => {
                 *database == self.database_id()
             }

@@ -6,7 +6,7 @@ use crate::catalog::{
 };
 
 impl Catalog {
-    /// Returns all databases, and the schemas with rows and the relations of the present one, each with its recorded owner.
+    /// Returns all databases, and the schemas with rows, relations and routines of the present one, each with its recorded owner.
     pub fn objects_with_owners(&self) -> impl Iterator<Item = (AclObject, &str)> {
         let databases = self
             .databases()
@@ -16,7 +16,10 @@ impl Catalog {
         });
         let relations =
             self.relations().map(|relation| (AclObject::Relation(relation.id()), relation.owner()));
-        databases.chain(schemas).chain(relations)
+        let routines = self
+            .routines()
+            .map(|found| (AclObject::Routine(found.id), found.header.owner.as_str()));
+        databases.chain(schemas).chain(relations).chain(routines)
     }
 
     /// Returns the objects of [`Self::objects_with_owners`] that belong to a role.
@@ -36,9 +39,13 @@ impl Catalog {
         let types =
             self.types.values().map(|found| (&*found.header.owner, "type", &*found.header.name));
         let databases = self.databases().map(|found| (&*found.owner, "database", &*found.name));
+        let routines = self
+            .all_routines()
+            .map(|found| (&*found.header.owner, found.definition.kind.noun(), &*found.header.name));
         let object = relations
             .chain(schemas)
             .chain(types)
+            .chain(routines)
             .chain(databases)
             .find(|(owner, ..)| *owner == name);
         let job =
@@ -96,6 +103,12 @@ impl Catalog {
         {
             to.clone_into(&mut found.header.owner);
             self.put_user_type(found, step);
+        }
+        for mut found in
+            before.routines().filter(|found| from.contains(&found.header.owner)).cloned()
+        {
+            to.clone_into(&mut found.header.owner);
+            self.put_routine(found, step);
         }
         for found in before
             .databases()

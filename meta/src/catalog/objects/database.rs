@@ -220,6 +220,7 @@ impl Catalog {
             || self.recorded_schemas().next().is_some()
             || self.extensions().next().is_some()
             || self.user_types().next().is_some()
+            || self.routines().next().is_some()
             || self.has_schema_grants()
     }
 
@@ -317,6 +318,7 @@ impl Catalog {
     fn remove_database_objects(&mut self, step: &mut Step) {
         let before = self.clone();
         self.remove_user_types(step);
+        self.remove_routines(|routine| routine.scope.database == before.database_id(), step);
         before.extensions().for_each(|extension| self.drop_extension(&extension.name, step));
         for schema in before.recorded_schemas() {
             let key = self.scoped_key(&schema.name);

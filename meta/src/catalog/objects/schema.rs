@@ -145,6 +145,8 @@ impl Catalog {
         dependents.extend(extensions.map(|extension| format!("extension {}", extension.name)));
         let types = self.user_types().filter(|own| own.header.schema == name);
         dependents.extend(types.map(|own| format!("type {}", own.header.name)));
+        let routines = self.routines().filter(|routine| routine.header.schema == name);
+        dependents.extend(routines.map(ToString::to_string));
         if !dependents.is_empty() {
             return Err(Reject::HasDependents { object: format!("schema {name}"), dependents });
         }

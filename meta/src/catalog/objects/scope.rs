@@ -135,6 +135,7 @@ impl Catalog {
         let chunks = ids.iter().flat_map(|id| self.chunks_of(*id));
         let chunks: Vec<_> = chunks.map(|chunk| chunk.id).collect();
         self.remove_chunks(&chunks, step);
+        self.remove_routines(|routine| ids.iter().any(|id| routine.uses_relation(*id)), step);
         // A continuous aggregate is younger than its source, and needs it while it is removed.
         let mut ids = ids.to_vec();
         ids.sort_unstable_by_key(|id| (self.views.contains_key(id), *id));

@@ -60,6 +60,10 @@ impl Catalog {
             scopes.filter(|(_, of)| of.temporary.is_some_and(|id| is_chosen(id, of.database)));
         let relations: Vec<_> = chosen.map(|(id, _)| *id).collect();
         self.remove_relations(&relations, step);
+        self.remove_routines(
+            |found| found.scope.temporary.is_some_and(|id| is_chosen(id, found.scope.database)),
+            step,
+        );
         for (id, database) in self.temp_schemas.clone() {
             if is_chosen(id, database) {
                 self.temp_schemas.remove(&id);
@@ -146,6 +150,6 @@ impl Catalog {
 
 fn not_temporary() -> Reject {
     Reject::NotSupported(format!(
-        "schema \"{TEMP_SCHEMA}\" can only receive tables, views and sequences"
+        "schema \"{TEMP_SCHEMA}\" can only receive tables, views, sequences and routines"
     ))
 }

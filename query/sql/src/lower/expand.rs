@@ -17,6 +17,7 @@ use super::{
 use crate::{
     Error,
     binder::{
+        routine::ROUTINE_ROWS,
         subscript_loop::is_elements_call,
         tree::{Expand, OutputColumn, Scalar, ScalarKind},
     },
@@ -116,6 +117,7 @@ fn with_columns(value: Expr, call: &Scalar, columns: &[OutputColumn]) -> (Expr, 
         (Expr::ScalarFunction(value), ScalarKind::Call(procedure, _))
             if call.pg_type.oid == PgType::RECORD.oid
                 && procedure.columns.is_empty()
+                && procedure.name != "enum_in"
                 && let Some(function) = find_function(procedure.kernel) =>
         {
             let record =
@@ -135,7 +137,9 @@ fn returns_set(call: &Scalar) -> bool {
 /// Returns the list that a call gives: for `unnest`, its argument.
 fn list_of(call: &Scalar) -> &Scalar {
     match &call.kind {
-        ScalarKind::Call(function, arguments) if function.kernel == "array_unnest" => {
+        ScalarKind::Call(function, arguments)
+            if function.kernel == "array_unnest" || function.name == ROUTINE_ROWS.name =>
+        {
             arguments.first().unwrap_or(call)
         }
         _ => call,

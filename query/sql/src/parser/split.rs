@@ -1,9 +1,10 @@
-//! Splits SQL text into statements, at semicolons outside of quotes and comments.
+//! Splits SQL text into statements, at semicolons outside of quotes, comments and `BEGIN ATOMIC … END`.
 
 /// Returns the statements of a text without their semicolons. Omits those that are empty or contain only comments.
 pub fn split(sql: &str) -> Vec<&str> {
     let bytes = sql.as_bytes();
     let (mut statements, mut start, mut at, mut filled) = (Vec::new(), 0, 0, false);
+    let mut head = CreateHead::Start;
     while let Some(&byte) = bytes.get(at) {
         let next = bytes.get(at + 1).copied();
         let end = match (byte, next) {
@@ -19,8 +20,17 @@ pub fn split(sql: &str) -> Vec<&str> {
             (b'/', Some(b'*')) => block_comment(bytes, at),
             (byte, _) if byte.is_ascii_whitespace() => at + 1,
             _ => {
+                let end = token(bytes, at);
+                if !filled {
+                    head = CreateHead::Start;
+                }
+                head = head.after(|word| is_keyword(bytes, at..end, word));
                 filled = true;
-                token(bytes, at)
+                match matches!(head, CreateHead::Routine(0)) && is_keyword(bytes, at..end, "begin")
+                {
+                    true => atomic_body(bytes, end),
+                    false => end,
+                }
             }
         };
         at = end;
@@ -29,6 +39,70 @@ pub fn split(sql: &str) -> Vec<&str> {
         statements.extend(sql.get(start..));
     }
     statements
+}
+
+/// Returns the end of the comment or token that starts at `at`, or of the text if it is not closed there.
+#[must_use]
+pub fn token_end(bytes: &[u8], at: usize) -> usize {
+    match bytes.get(at..at + 2) {
+        Some(b"--") => line_comment(bytes, at),
+        Some(b"/*") => block_comment(bytes, at),
+        _ => token(bytes, at),
+    }
+}
+
+/// Progress through `CREATE [OR REPLACE] FUNCTION`, the only statement that may have semicolons within.
+#[derive(Clone, Copy)]
+enum CreateHead {
+    Start,
+    Create,
+    /// Past FUNCTION or PROCEDURE, with the number of open parentheses.
+    Routine(isize),
+    Other,
+}
+
+impl CreateHead {
+    fn after(self, token_is: impl Fn(&str) -> bool) -> Self {
+        match self {
+            Self::Start if token_is("create") => Self::Create,
+            Self::Create if token_is("or") || token_is("replace") => self,
+            Self::Create if token_is("function") || token_is("procedure") => Self::Routine(0),
+            Self::Routine(open) => {
+                Self::Routine(open + isize::from(token_is("(")) - isize::from(token_is(")")))
+            }
+            Self::Start | Self::Create | Self::Other => Self::Other,
+        }
+    }
+}
+
+/// Returns the end of `ATOMIC … END` after a BEGIN that ends at `start`, or `start` if no ATOMIC follows.
+fn atomic_body(bytes: &[u8], start: usize) -> usize {
+    let mut at = start;
+    let all = std::iter::from_fn(|| {
+        let token = (at < bytes.len()).then(|| at..token_end(bytes, at))?;
+        at = token.end;
+        Some(token)
+    });
+    let mut tokens = all.filter(|token| {
+        let text = bytes.get(token.clone()).map(<[u8]>::trim_ascii);
+        !matches!(text, Some([] | [b'-', b'-', ..] | [b'/', b'*', ..]))
+    });
+    if !tokens.next().is_some_and(|token| is_keyword(bytes, token, "atomic")) {
+        return start;
+    }
+    // The END of a CASE never begins a statement.
+    let mut begins_statement = true;
+    for token in tokens {
+        if begins_statement && is_keyword(bytes, token.clone(), "end") {
+            return token.end;
+        }
+        begins_statement = is_keyword(bytes, token, ";");
+    }
+    bytes.len()
+}
+
+fn is_keyword(bytes: &[u8], token: std::ops::Range<usize>, word: &str) -> bool {
+    bytes.get(token).is_some_and(|text| text.eq_ignore_ascii_case(word.as_bytes()))
 }
 
 /// Returns the end of the token that starts at `at`: a quoted text, a name or a single byte.
@@ -125,6 +199,13 @@ mod tests {
         let sql = "select E'it''s \\'; x'; -- c\rselect 2";
         let statements: Vec<&str> = split(sql).into_iter().map(str::trim).collect();
         assert_eq!(statements, ["select E'it''s \\'; x'", "-- c\rselect 2"]);
+    }
+
+    #[test]
+    fn an_atomic_body_belongs_to_its_routine() {
+        let routine = "CREATE OR REPLACE FUNCTION f(begin atomic) BEGIN /**/ ATOMIC SELECT CASE WHEN a THEN 1 END; END";
+        let view = "CREATE VIEW v AS SELECT begin atomic FROM t";
+        assert_eq!(split(&format!("{routine};{view};END")), [routine, view, "END"]);
     }
 
     #[test]

@@ -34,9 +34,11 @@ impl Connection {
     pub(super) async fn copy_in(&mut self, mut copy: CopyIn) -> Result<(), Fault> {
         let ended = match self.copy_pieces(&mut copy).await {
             Ok(Ended::Done) => {
-                // Not cancellable: a commit in progress runs to its end, which its own deadline
-                // bounds.
-                let tag = self.session.finish_copy(copy).await?;
+                // Triggers may run for long. Once the commit has begun, it runs to its end.
+                let routines = std::sync::Arc::clone(&self.session.routines.shared);
+                let finishing =
+                    self.writer.forward_notices(&routines.notices, self.session.finish_copy(copy));
+                let tag = self.watch.over(&mut self.reader, finishing).await??;
                 self.notices()?;
                 return Ok(self.writer.complete(tag)?);
             }

@@ -5,7 +5,10 @@ use std::sync::Arc;
 use crate::{
     Error, Session,
     session::transaction_block::WriterSlot,
-    write::writer::{WriteAttempts, WriteMark},
+    write::{
+        staged_catalog::StagedDdl,
+        writer::{WriteAttempts, WriteMark},
+    },
 };
 
 /// The attempts of a statement. All of them use one writer, which keeps the places that they have won.
@@ -14,6 +17,8 @@ pub(crate) struct Attempts {
     slot: Arc<WriterSlot>,
     /// True if the transaction had a writer before the statement.
     has_earlier_writes: bool,
+    /// The DDL of the block before the statement, whose triggers and functions may add more.
+    earlier_ddl: Option<Box<StagedDdl>>,
 }
 
 impl Attempts {
@@ -24,7 +29,8 @@ impl Attempts {
             Some(writer) => writer.begin_attempts().await?,
             None => WriteAttempts::since(WriteMark::START),
         };
-        Ok(Self { writes, slot: session.block.writer_slot(), has_earlier_writes })
+        let earlier_ddl = session.engine.staged.as_ref().map(|staged| Box::new(staged.ddl()));
+        Ok(Self { writes, slot: session.block.writer_slot(), has_earlier_writes, earlier_ddl })
     }
 
     /// Undoes the statement if it should run again after this error; otherwise returns the error.
@@ -39,6 +45,11 @@ impl Attempts {
             true => Err(error),
             false => self.writes.retry_after(writer.as_deref_mut(), error).await,
         };
+        if let Some(staged) = session.engine.staged.as_ref().filter(|_| result.is_ok())
+            && session.engine.catalog.image().catalog.routines().next().is_some()
+        {
+            staged.restore(self.earlier_ddl.as_deref().cloned().unwrap_or_default());
+        }
         let Some(writer) = writer else { return result };
         if result.is_ok() {
             session.block.keep_undone_writer(writer.into_inner(), &self.slot);

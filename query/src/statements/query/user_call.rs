@@ -20,7 +20,11 @@ use crate::{
     statements::{ddl::routines::find_language, describe::Description, run::uncounted_rows},
 };
 
-pub(crate) async fn describe(session: &mut Session, call: &Function, hints: &[Option<PgType>]) -> Result<Description, Error> {
+pub(crate) async fn describe(
+    session: &mut Session,
+    call: &Function,
+    hints: &[Option<PgType>],
+) -> Result<Description, Error> {
     let frame = session.frame().await?;
     let (instance, inputs) = bind_call(&frame, call, hints.to_vec()).await?;
     let fields = instance.columns.iter().map(|(name, declared)| {
@@ -31,7 +35,12 @@ pub(crate) async fn describe(session: &mut Session, call: &Function, hints: &[Op
     Ok((inputs.parameters, (!fields.is_empty()).then(|| Arc::new(Schema::new(fields)))))
 }
 
-pub(crate) async fn run(session: &mut Session, call: &Function, prepared: &Prepared, values: &[ScalarValue]) -> Result<Reply, Error> {
+pub(crate) async fn run(
+    session: &mut Session,
+    call: &Function,
+    prepared: &Prepared,
+    values: &[ScalarValue],
+) -> Result<Reply, Error> {
     let (code, inputs) = evaluate_call(session, call, values).await?;
     Ok(match session.call_procedure(&Arc::new(code), inputs).await? {
         Some(outputs) => uncounted_rows(prepared, outputs),
@@ -40,7 +49,11 @@ pub(crate) async fn run(session: &mut Session, call: &Function, prepared: &Prepa
 }
 
 /// Returns the procedure and its inputs. The snapshot for them ends here, since a procedure may commit for hours.
-async fn evaluate_call(session: &mut Session, call: &Function, values: &[ScalarValue]) -> Result<(RoutineCode, Vec<ScalarValue>), Error> {
+async fn evaluate_call(
+    session: &mut Session,
+    call: &Function,
+    values: &[ScalarValue],
+) -> Result<(RoutineCode, Vec<ScalarValue>), Error> {
     let frame = session.frame().await?;
     let (instance, query) = bind_call(&frame, call, frame.declared_parameters()).await?;
     let code = RoutineCode::of_instance(&frame, frame.bound_routine(&instance.routine), &instance)?;
@@ -49,13 +62,16 @@ async fn evaluate_call(session: &mut Session, call: &Function, values: &[ScalarV
     }
     let evaluation = async { plan_bound(&frame, query, values).await?.collect(&frame.ctx).await };
     let batches = session.serve_calls(&frame, evaluation).await?;
-    let inputs = only_row(&batches)?.columns().iter().map(|column| ScalarValue::try_from_array(column, 0));
+    let inputs =
+        only_row(&batches)?.columns().iter().map(|column| ScalarValue::try_from_array(column, 0));
     Ok((code, inputs.collect::<Result<_, _>>()?))
 }
 
 pub(crate) async fn run_block(session: &mut Session, block: &DoBlock) -> Result<(), Error> {
     match block.language.as_deref().map_or(Ok(RoutineLanguage::PlPgSql), find_language)? {
         RoutineLanguage::PlPgSql => session.run_do(&block.body).await,
-        RoutineLanguage::Sql => Err(Error::of("0A000", "language \"sql\" does not support inline code execution")),
+        RoutineLanguage::Sql => {
+            Err(Error::of("0A000", "language \"sql\" does not support inline code execution"))
+        }
     }
 }

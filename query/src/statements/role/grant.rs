@@ -9,19 +9,26 @@ use hypertide_meta::{
         FutureObjects, Reject, Relation, TEMP_SCHEMA,
     },
 };
-use hypertide_proto::acl::{AclKind, AclMode, PUBLIC};
+use hypertide_proto::{
+    acl::{AclKind, AclMode, PUBLIC},
+    routine::RoutineKind,
+    version::ClusterVersion,
+};
 use hypertide_sql::parser::{
+    definition::routine::RoutineName,
     role::{GrantOnObjects, GrantTarget, RoleName},
     table_name,
 };
+use hypertide_sql::pg_types::catalog::catalog as built_in;
 use sqlparser::ast::ObjectName;
 
 use super::{access_command, propose, resolve, resolve_all};
 use crate::{
     Error, Session,
     access::{Object, Right},
+    admin::registry,
     session::resolve_table::{refuse_store, relation_named},
-    system_catalog::system_tables::is_system_schema,
+    system_catalog::{system_tables::is_system_schema, user_routines::UserRoutines},
 };
 
 const PRIVILEGE_NOT_GRANTED: &str = "01007";
@@ -97,6 +104,11 @@ impl ObjectSearch<'_> {
                     .map(|name| find_database(catalog, name).map(AclObject::Database))
                     .collect::<Result<_, _>>()?;
             }
+            GrantTarget::Future { kind: AclKind::Routine, .. }
+                if catalog.cluster_version() < ClusterVersion::ROUTINES =>
+            {
+                self.skip_fixed("functions")?
+            }
             GrantTarget::Future { kind, creators, schemas } => {
                 let named = self.user_schemas(schemas)?.into_iter().map(Some);
                 for schema in named.chain(schemas.is_empty().then_some(None)) {
@@ -114,8 +126,40 @@ impl ObjectSearch<'_> {
                     );
                 }
             }
-            GrantTarget::Functions => self.skip_fixed("functions")?,
+            GrantTarget::Routines(names) => {
+                names.iter().try_for_each(|name| self.add_routine(name))?
+            }
+            GrantTarget::RoutinesInSchemas(kind, names) => self.add_all_routines(*kind, names)?,
             GrantTarget::Types => self.skip_fixed("types")?,
+        }
+        Ok(())
+    }
+
+    fn add_routine(&mut self, name: &RoutineName) -> Result<(), Error> {
+        let path = self.session.search_path();
+        let is_built_in = registry::is_administrative(&name.name)
+            || !built_in().procedures(&table_name(&name.name)?.1).is_empty();
+        let routine = match (UserRoutines { image: self.image, path: &path }).find(name) {
+            Err(error) if is_built_in && error.state.0 != "42725" => {
+                return self.skip_fixed("built-in functions");
+            }
+            found => found?,
+        };
+        self.objects.push(AclObject::Routine(routine.id));
+        self.session.rights(self.image)?.check(Right::Usage, Object::Schema(&routine.header.schema))
+    }
+
+    fn add_all_routines(
+        &mut self,
+        kind: Option<RoutineKind>,
+        schemas: &[String],
+    ) -> Result<(), Error> {
+        for schema in self.user_schemas(schemas)? {
+            self.session.rights(self.image)?.check(Right::Usage, Object::Schema(&schema))?;
+            let routines = self.image.catalog.routines().filter(|own| {
+                own.header.schema == schema && kind.is_none_or(|kind| kind == own.definition.kind)
+            });
+            self.objects.extend(routines.map(|own| AclObject::Routine(own.id)));
         }
         Ok(())
     }

@@ -13,9 +13,11 @@ use super::{
     database, extensions,
     functions::{number, text},
     oid::{self, Relations},
-    roles, routines, tables,
+    roles, routines, tables, user_routines,
 };
-use crate::{Error, system_catalog::user_types::sql_name};
+use crate::{
+    Error, system_catalog::user_routines::routine_oid, system_catalog::user_types::sql_name,
+};
 
 /// Text of the OID 0.
 const NONE: &str = "-";
@@ -35,7 +37,10 @@ fn read(
 }
 
 /// Writes the name of an object, or its OID if there is none.
-fn write(values: &[ScalarValue], find: impl FnOnce(i64) -> Option<String>) -> Option<String> {
+pub(super) fn write(
+    values: &[ScalarValue],
+    find: impl FnOnce(i64) -> Option<String>,
+) -> Option<String> {
     Some(match number(values, 0)? {
         0 => NONE.to_owned(),
         oid => find(oid).unwrap_or_else(|| oid.to_string()),
@@ -115,6 +120,9 @@ pub(super) fn procedure_in(
     values: &[ScalarValue],
 ) -> Result<Option<i64>, Error> {
     let find = |text: &str| {
+        if let Some(own) = user_routines::find_signature(relations, text) {
+            return Some(routine_oid(own.id).into());
+        }
         let (name, types) = text.trim().strip_suffix(')')?.split_once('(')?;
         let (schema, name) = oid::split(name);
         let types: Vec<Oid> = types
@@ -134,7 +142,7 @@ pub(super) fn procedure_in(
 
 /// `regprocedureout(regprocedure)`.
 pub(super) fn procedure_out(relations: &Relations, values: &[ScalarValue]) -> Option<String> {
-    write(values, |oid| routines::procedure(relations, oid).map(routines::signature))
+    write(values, |oid| user_routines::signature(relations, oid))
 }
 
 /// `pg_describe_object(catalog, object, column)`.
@@ -151,8 +159,9 @@ pub(super) fn describe_object(
         Some("pg_rewrite") => {
             describe_relation(relations, object, 0).map(|view| format!("rule _RETURN on {view}"))
         }
-        Some("pg_proc") => routines::procedure(relations, object)
-            .map(|found| format!("function {}", routines::signature(found))),
+        Some("pg_proc") => {
+            user_routines::signature(relations, object).map(|name| format!("function {name}"))
+        }
         Some("pg_type") => object
             .try_into()
             .ok()

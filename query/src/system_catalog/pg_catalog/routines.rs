@@ -2,6 +2,7 @@
 //! include entries that are refused with 0A000. `pg_proc` also lists the administrative functions.
 
 use hypertide_meta::Image;
+use hypertide_proto::routine::RoutineLanguage;
 use hypertide_sql::pg_types::{
     catalog::{CastContext, CastMethod, Procedure, ProcedureKind, catalog, format_type},
     pg_type::{Oid, PgType},
@@ -11,13 +12,14 @@ use super::{
     PG_CATALOG,
     data::OperatorDetails,
     oid::{self, Relations},
+    user_routines::routine_row,
 };
 use crate::system_catalog::{
     row_source::SystemTableContext,
     typed_row::{signed, typed_row},
 };
 
-/// OID of the language `internal`, in which all functions are written.
+/// OID of the language `internal`, in which all built-in functions are written.
 const INTERNAL: i64 = 12;
 /// OID of the type `internal`, which the states of all aggregates have.
 const INTERNAL_TYPE: i64 = 2281;
@@ -38,19 +40,19 @@ typed_row! {
         oid: Oid,
         proname: Name,
         pronamespace: Oid,
-        proowner: Oid = oid::ROLE,
-        prolang: Oid = INTERNAL,
-        procost: Float4 = 1.0,
+        proowner: Oid,
+        prolang: Oid,
+        procost: Float4,
         prorows: Float4,
         provariadic: Oid,
         prosupport: RegProc = 0,
         prokind: Char,
-        prosecdef: Bool = false,
-        proleakproof: Bool = false,
+        prosecdef: Bool,
+        proleakproof: Bool,
         proisstrict: Bool,
         proretset: Bool,
         provolatile: Char,
-        proparallel: Char = 's',
+        proparallel: Char,
         pronargs: Int2,
         pronargdefaults: Int2,
         prorettype: Oid,
@@ -62,9 +64,9 @@ typed_row! {
         protrftypes: Option<OidArray> = None,
         prosrc: Text,
         probin: Option<Text> = None,
-        prosqlbody: Option<NodeTree> = None,
-        proconfig: Option<TextArray> = None,
-        proacl: Option<AclArray> = None,
+        prosqlbody: Option<NodeTree>,
+        proconfig: Option<TextArray>,
+        proacl: Option<AclArray>,
     }
 }
 
@@ -135,8 +137,8 @@ typed_row! {
         oid: Oid,
         lanname: Name,
         lanowner: Oid = oid::ROLE,
-        lanispl: Bool = false,
-        lanpltrusted: Bool = false,
+        lanispl: Bool,
+        lanpltrusted: Bool,
         lanplcallfoid: Oid = 0,
         laninline: Oid = 0,
         lanvalidator: Oid = 0,
@@ -146,7 +148,9 @@ typed_row! {
 
 /// Rows of `pg_proc`.
 pub(crate) fn procedures(context: &SystemTableContext<'_>) -> Vec<ProcedureRow> {
-    list_all(context.routines).map(procedure_row).collect()
+    let image = context.snapshot.defining();
+    let own = image.catalog.routines().map(|routine| routine_row(image, routine));
+    list_all(context.routines).map(procedure_row).chain(own).collect()
 }
 
 /// Returns the functions of the binder, followed by the administrative ones.
@@ -195,6 +199,15 @@ fn procedure_row(procedure: &Procedure) -> ProcedureRow {
         proargnames: (!names.is_empty()).then(|| names.into_iter().map(str::to_owned).collect()),
         proargdefaults: (!defaults.is_empty()).then(|| defaults.join(", ")),
         prosrc: source(procedure).into(),
+        proowner: oid::ROLE,
+        prolang: INTERNAL,
+        procost: 1.0,
+        prosecdef: false,
+        proleakproof: false,
+        proparallel: 's',
+        prosqlbody: None,
+        proconfig: None,
+        proacl: None,
     }
 }
 
@@ -271,7 +284,26 @@ pub(crate) fn casts(_image: &Image) -> Vec<CastRow> {
 
 /// Rows of `pg_language`.
 pub(crate) fn languages(_image: &Image) -> Vec<LanguageRow> {
-    vec![LanguageRow { oid: INTERNAL, lanname: "internal".into() }]
+    let internal = LanguageRow {
+        oid: INTERNAL,
+        lanname: "internal".into(),
+        lanispl: false,
+        lanpltrusted: false,
+    };
+    let own = [RoutineLanguage::Sql, RoutineLanguage::PlPgSql].map(|language| LanguageRow {
+        oid: language_oid(language),
+        lanname: language.name().into(),
+        lanispl: language == RoutineLanguage::PlPgSql,
+        lanpltrusted: true,
+    });
+    std::iter::once(internal).chain(own).collect()
+}
+
+pub(super) const fn language_oid(language: RoutineLanguage) -> i64 {
+    match language {
+        RoutineLanguage::Sql => 14,
+        RoutineLanguage::PlPgSql => 13_565,
+    }
 }
 
 /// Finds a function by its OID.

@@ -4,13 +4,14 @@ use hypertide_meta::catalog::{
     AclObject, Catalog, DATABASE_OWNER, DEFAULT_SCHEMA, Privilege, Role, SUPERUSER,
 };
 use hypertide_proto::{
-    acl::{AclItem, AclMode, PUBLIC},
+    acl::{AclItem, AclKind, AclMode, PUBLIC},
     version::ClusterVersion,
 };
 use hypertide_sql::functions::quote_literal;
 
 use super::name_of;
 use crate::system_catalog::{
+    routine_ddl::full_signature,
     search_path::split,
     table_ddl::{qualified, quoted},
 };
@@ -71,6 +72,14 @@ pub(super) fn statements(catalog: &Catalog) -> Vec<String> {
             owner,
         ));
     }
+    statements.extend(catalog.routines().flat_map(|own| {
+        object_statements(
+            catalog,
+            &AclObject::Routine(own.id),
+            &full_signature(catalog, own),
+            Some(SUPERUSER),
+        )
+    }));
     statements.extend(default_statements(catalog));
     statements.extend(setting_statements(catalog));
     statements
@@ -101,6 +110,24 @@ fn role_statements(catalog: &Catalog) -> Vec<String> {
         .filter(|role| role.name != SUPERUSER)
         .map(create_role)
         .chain(memberships)
+        .collect()
+}
+
+/// Returns the statements that give one object its owner and its grants, with the roles that they need.
+pub(in crate::system_catalog) fn owner_and_grants(
+    catalog: &Catalog,
+    object: &AclObject,
+    name: &str,
+) -> Vec<String> {
+    let list = catalog.access_list(object).expect("the object exists");
+    let is_named = |name: &str| {
+        list.owner == name
+            || list.items.iter().any(|item| item.grantee == name || item.grantor == name)
+    };
+    let roles = catalog.roles().filter(|role| role.name != SUPERUSER && is_named(&role.name));
+    roles
+        .map(|role| create_role(&role))
+        .chain(object_statements(catalog, object, name, Some(SUPERUSER)))
         .collect()
 }
 
@@ -190,6 +217,9 @@ fn default_statements(catalog: &Catalog) -> Vec<String> {
         let mut start = format!("ALTER DEFAULT PRIVILEGES FOR ROLE {creator}");
         match &future.schema {
             Some(schema) => start = format!("{start} IN SCHEMA {}", quoted(schema)),
+            None if future.kind == AclKind::Routine => {
+                statements.push(format!("{start} REVOKE ALL ON {target} FROM PUBLIC, {creator}"))
+            }
             None => statements.push(format!("{start} REVOKE ALL ON {target} FROM {creator}")),
         }
         statements.extend(

@@ -76,6 +76,7 @@ impl Catalog {
         let index = Index {
             names: own.names.clone(),
             caggs: own.caggs.clone(),
+            routine_names: own.routine_names.clone(),
             table_chunks: own.table_chunks.clone(),
             corners: own.corners.clone(),
             replicas: own.replicas.clone(),
@@ -96,6 +97,7 @@ impl Catalog {
             indexes: staged.indexes.clone(),
             schemas: staged.schemas.clone(),
             types: staged.types.clone(),
+            routines: staged.routines.clone(),
             extensions: staged.extensions.clone(),
             grants: staged.grants.clone(),
             login_settings: staged.login_settings.clone(),
@@ -142,6 +144,7 @@ impl Catalog {
             && self.indexes.ptr_eq(&other.indexes)
             && self.schemas.ptr_eq(&other.schemas)
             && self.types.ptr_eq(&other.types)
+            && self.routines.ptr_eq(&other.routines)
             && self.extensions.ptr_eq(&other.extensions)
             && self.grants.ptr_eq(&other.grants)
             && self.login_settings.ptr_eq(&other.login_settings)

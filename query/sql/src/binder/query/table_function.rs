@@ -9,6 +9,7 @@ use sqlparser::{
 };
 
 use super::{
+    ColumnRows,
     from::{Item, Source, rename_columns},
     function_order::ordinality_key,
     map,
@@ -17,14 +18,15 @@ use crate::{
     Error,
     binder::{
         Binder, Origin,
-        expression::CallValue,
+        expression::{CallValue, NamedCall},
         names::{function_name, name_parts, refuse, syntax_error},
         operand::{BindError, Bound},
         query_level::Clause,
+        routine::{RoutineCall, RowFields},
         tree::{Expand, OutputColumn, Relation, Scalar, ScalarKind},
     },
     parser::fold,
-    pg_types::{catalog::Procedure, pg_type::PgType, type_names::named_type},
+    pg_types::{catalog::Procedure, pg_type::PgType},
 };
 
 /// Name under which the parser hands over `ROWS FROM (...)`: the arguments are the functions. The blank keeps other functions
@@ -67,29 +69,110 @@ impl Binder<'_> {
         let mut calls = Vec::with_capacity(functions.len());
         for function in &functions {
             let call =
-                self.within(Clause::FromFunction, |binder| binder.bind_table_function(function))?;
+                self.within(Clause::FromFunction, |binder| binder.bind_named_call(function))?;
             let named = if functions.len() == 1 { name.clone() } else { function_name(function) };
+            let call = match call {
+                NamedCall::BuiltIn(call) => call,
+                NamedCall::Routine(mut call) => {
+                    let columns = self.routine_columns(&mut call, named, alias)?;
+                    let is_alone = functions.len() == 1 && !item.with_ordinality;
+                    if is_alone
+                        && call.instance.routine.definition.returns_set
+                        && let Some(mut rows) = self.inline_query(&call)
+                    {
+                        self.level_mut().scope.is_lateral = outer;
+                        rows.output
+                            .iter_mut()
+                            .zip(columns)
+                            .for_each(|(own, (name, _))| own.name = name);
+                        return self.add_function_rows(
+                            name,
+                            rows,
+                            call.instance.columns.is_empty(),
+                            alias,
+                        );
+                    }
+                    calls.push(self.routine_rows(*call, columns)?);
+                    continue;
+                }
+            };
             let mut types =
                 alias.iter().flat_map(|alias| &alias.columns).flat_map(|column| &column.data_type);
             if types.any(|own| self.find_type(own).is_ok_and(|own| own.enum_id().is_some())) {
                 let error = Error::unsupported("an enum in a column definition list");
                 return Err(error.with_hint("Declare the column as text, and cast it.").into());
             }
-            calls.push(function_columns(call, named, alias)?);
+            calls.push(function_columns(self, call, named, alias)?);
         }
         self.level_mut().scope.is_lateral = outer;
         // A function with several columns returns records, also if they are declared in the statement.
         let is_value = matches!(calls.as_slice(), [call] if !call.has_records);
-        let (relation, mut columns) = self.call_for_rows(calls, item.with_ordinality);
+        let (relation, output) = self.call_for_rows(calls, item.with_ordinality);
+        let order = match &relation {
+            Relation::Expand(expand) => Vec::from_iter(expand.ordinality.map(ordinality_key)),
+            _ => Vec::new(),
+        };
+        self.add_function_rows(name, ColumnRows { relation, output, order }, is_value, alias)
+    }
+
+    /// Returns the columns of a user's function, which takes them from the statement if it only says `record`.
+    fn routine_columns(
+        &self,
+        call: &mut RoutineCall,
+        name: String,
+        alias: Option<&TableAlias>,
+    ) -> Bound<RowFields> {
+        let RoutineCall { instance, start, .. } = call;
+        let definitions = alias.map(|alias| alias.columns.as_slice()).unwrap_or_default();
+        let is_defined = definitions.iter().any(|column| column.data_type.is_some());
+        match (instance.result == PgType::RECORD && instance.columns.is_empty(), is_defined) {
+            (true, true) => instance.columns = self.defined_columns(definitions)?,
+            (true, false) => return Err(missing_definition(*start)),
+            (false, true) => return Err(needless_definition(!instance.columns.is_empty(), *start)),
+            (false, false) => {}
+        }
+        if instance.result == PgType::RECORD {
+            return Ok(self.base_fields(&instance.columns));
+        }
+        let output = instance.routine.definition.outputs().find(|own| !own.name.is_empty());
+        Ok(vec![(output.map_or(name, |own| own.name.clone()), self.base_type(instance.result))])
+    }
+
+    fn defined_columns(&self, definitions: &[TableAliasColumnDef]) -> Bound<RowFields> {
+        let columns = definitions.iter().map(|column| {
+            let data_type = column.data_type.as_ref().ok_or_else(|| syntax_error(&column.name))?;
+            Ok((fold(&column.name), self.find_type(data_type)?))
+        });
+        columns.collect()
+    }
+
+    fn routine_rows(&mut self, call: RoutineCall, columns: RowFields) -> Bound<FunctionColumns> {
+        let (call, returns_set) = match self.call_routine(call)? {
+            CallValue::One(value) => (value.scalar, false),
+            CallValue::Set(set) => (set.call, true),
+        };
+        Ok(FunctionColumns {
+            has_records: call.pg_type == PgType::RECORD,
+            call,
+            returns_set,
+            columns,
+        })
+    }
+
+    /// Adds the rows of functions to the scope. If `is_value`, the name of the item stands for its only column.
+    fn add_function_rows(
+        &mut self,
+        name: String,
+        rows: ColumnRows,
+        is_value: bool,
+        alias: Option<&TableAlias>,
+    ) -> Bound<Source> {
+        let ColumnRows { relation, output: mut columns, order } = rows;
         let has_definitions = alias
             .is_some_and(|alias| alias.columns.iter().any(|column| column.data_type.is_some()));
         if let Some(alias) = alias.filter(|_| !has_definitions) {
             rename_columns("table", &name, &mut columns, &alias.columns)?;
         }
-        let order = match &relation {
-            Relation::Expand(expand) => Vec::from_iter(expand.ordinality.map(ordinality_key)),
-            _ => Vec::new(),
-        };
         let item = Item { name, definition: None, columns, relation, order };
         let source = self.add_named_item(item, alias.is_some());
         if let (true, [entry]) = (is_value, source.visible.as_slice()) {
@@ -129,8 +212,13 @@ impl Binder<'_> {
         let one_value = calls.len() == 1 && !with_ordinality && calls.iter().all(is_value);
         let mut bound = Vec::with_capacity(calls.len());
         for FunctionColumns { call, columns, .. } in calls {
-            let columns = columns.into_iter().map(|(name, pg_type)| {
+            let columns = columns.into_iter().enumerate().map(|(at, (name, pg_type))| {
                 let id = self.add_column(Origin::Input, None);
+                if pg_type == PgType::RECORD {
+                    let field =
+                        Scalar { kind: ScalarKind::Field(Box::new(call.clone()), at), pg_type };
+                    self.facts_mut(id).fields = self.fields_of(&field);
+                }
                 OutputColumn { id, name, pg_type }
             });
             let columns: Vec<OutputColumn> = columns.collect();
@@ -157,6 +245,7 @@ impl Binder<'_> {
 
 /// Returns names and types of the columns of a function in FROM. `name` is that of a single column.
 fn function_columns(
+    binder: &Binder<'_>,
     call: CallValue,
     name: String,
     alias: Option<&TableAlias>,
@@ -182,19 +271,8 @@ fn function_columns(
                 Error::unsupported("unnest of an array of records in FROM"),
             ));
         }
-        (PgType::RECORD, []) if is_defined => {
-            let column = |column: &TableAliasColumnDef| {
-                let Some(data_type) = &column.data_type else {
-                    return Err(syntax_error(&column.name));
-                };
-                Ok((fold(&column.name), named_type(data_type)?))
-            };
-            definitions.iter().map(column).collect::<Bound<_>>()?
-        }
-        (PgType::RECORD, []) => {
-            let message = "a column definition list is required for functions returning \"record\"";
-            return Err(BindError::new(start, Error::of("42601", message)));
-        }
+        (PgType::RECORD, []) if is_defined => binder.defined_columns(definitions)?,
+        (PgType::RECORD, []) => return Err(missing_definition(start)),
         _ if is_defined => return Err(needless_definition(declared.len() > 1, start)),
         // A single named result keeps its name.
         (pg_type, [(declared, _)]) => vec![((*declared).to_owned(), pg_type)],
@@ -209,6 +287,11 @@ fn function_columns(
 
 fn declared_columns(procedure: &Procedure) -> Vec<(&'static str, PgType)> {
     procedure.columns.iter().map(|(name, oid)| (*name, PgType::of(*oid))).collect()
+}
+
+fn missing_definition(start: Location) -> BindError {
+    let message = "a column definition list is required for functions returning \"record\"";
+    BindError::new(start, Error::of("42601", message))
 }
 
 fn needless_definition(has_columns: bool, start: Location) -> BindError {

@@ -1,12 +1,19 @@
 //! Parses GRANT, REVOKE and ALTER DEFAULT PRIVILEGES.
 
-use hypertide_proto::acl::{AclKind, AclMode};
+use hypertide_proto::{
+    acl::{AclKind, AclMode},
+    routine::RoutineKind,
+};
 use sqlparser::{ast::ObjectName, tokenizer::Token};
 
 use super::{Rest, RoleName, RoleStatement, is_next};
 use crate::{
     Error,
-    parser::{syntax::syntax_error, tokens::is_word},
+    parser::{
+        definition::routine::{KIND_WORDS, RoutineName},
+        syntax::syntax_error,
+        tokens::is_word,
+    },
 };
 
 const INVALID_GRANT_OPERATION: &str = "0LP01";
@@ -67,8 +74,10 @@ pub enum GrantTarget {
         /// Their schemas; empty for all.
         schemas: Vec<String>,
     },
-    /// Functions, which have no access control lists.
-    Functions,
+    /// Functions or procedures.
+    Routines(Vec<RoutineName>),
+    /// All routines of these schemas, or those of one kind.
+    RoutinesInSchemas(Option<RoutineKind>, Vec<String>),
     /// Types, which have no access control lists.
     Types,
 }
@@ -96,7 +105,9 @@ impl GrantTarget {
             }
             Self::Schemas(_) => of_kind(AclKind::Schema),
             Self::Databases(_) => of_kind(AclKind::Database),
-            Self::Functions => ("function".to_owned(), AclMode::EXECUTE),
+            Self::Routines(_) | Self::RoutinesInSchemas(..) => {
+                ("function".to_owned(), AclMode::EXECUTE)
+            }
             Self::Types => ("type".to_owned(), AclMode::USAGE),
         };
         (privileges - valid).iter().next().map_or(Ok(()), |invalid| {
@@ -224,12 +235,16 @@ impl Rest<'_, '_> {
                 return Ok(GrantTarget::AllInSchemas(kind, self.list(Self::name)?));
             }
         }
-        if ["functions", "procedures", "routines"]
-            .iter()
-            .any(|plural| self.words(&["all", plural, "in", "schema"]))
-            || ["function", "procedure", "routine"].iter().any(|noun| self.kind_word(noun))
-        {
-            return Ok(self.skip_names(GrantTarget::Functions));
+        for (noun, kind) in KIND_WORDS {
+            if self.words(&["all", &format!("{noun}s"), "in", "schema"]) {
+                return Ok(GrantTarget::RoutinesInSchemas(kind, self.list(Self::name)?));
+            } else if self.kind_word(noun) {
+                let mut names = vec![RoutineName::parse(self.parser, self.sql, kind)?];
+                while self.parser.consume_token(&Token::Comma) {
+                    names.push(RoutineName::parse(self.parser, self.sql, kind)?);
+                }
+                return Ok(GrantTarget::Routines(names));
+            }
         }
         for other in [
             "DOMAIN",
@@ -267,7 +282,7 @@ impl Rest<'_, '_> {
         schemas: Vec<String>,
     ) -> Result<GrantTarget, Error> {
         let kind = if self.word("functions") || self.word("routines") {
-            return Ok(GrantTarget::Functions);
+            AclKind::Routine
         } else if self.word("types") {
             return Ok(GrantTarget::Types);
         } else if self.word("tables") {

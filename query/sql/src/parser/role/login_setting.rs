@@ -51,13 +51,13 @@ impl Rest<'_, '_> {
             parse_reset(self.parser, self.sql)?
         } else if !is_next(self.parser, 0, "set") {
             return Err(self.unexpected());
-        } else if self.has_word_ahead("from") {
+        } else if [2, 4].into_iter().any(|at| is_next(self.parser, at, "from")) {
             self.expect("set")?;
             let name = setting_name(self.parser, self.sql)?;
             self.expect("from")?;
             self.expect("current")?;
             return Ok(SettingAction::FromCurrent(name));
-        } else if !self.has_word_ahead("default") && self.words(&["set", "search_path"]) {
+        } else if !is_next(self.parser, 3, "default") && self.words(&["set", "search_path"]) {
             if !self.parser.consume_token(&Token::Eq) {
                 self.expect("to")?;
             }
@@ -76,7 +76,7 @@ impl Rest<'_, '_> {
             Statement::Set(Set::Value(name, None, SettingScope::Session)) => {
                 Ok(SettingAction::Reset(Some(name)))
             }
-            _ => Err(Error::unsupported("this form of SET for a role or a database")),
+            _ => Err(Error::unsupported("this form of SET for a role, a database or a routine")),
         }
     }
 

@@ -20,7 +20,8 @@ const ANY_COMPATIBLE_ARRAY: Oid = 5078;
 const ANY_COMPATIBLE_NON_ARRAY: Oid = 5079;
 
 /// Returns true for a type that stands for other types.
-pub(super) const fn is_polymorphic(oid: Oid) -> bool {
+#[must_use]
+pub const fn is_polymorphic(oid: Oid) -> bool {
     matches!(
         oid,
         ANY_ARRAY
@@ -33,6 +34,25 @@ pub(super) const fn is_polymorphic(oid: Oid) -> bool {
             | ANY_COMPATIBLE_ARRAY
             | ANY_COMPATIBLE_NON_ARRAY
     )
+}
+
+/// Returns true if an input of this type tells what a polymorphic result stands for.
+#[must_use]
+pub fn determines_type(input: Oid, result: Oid) -> bool {
+    let is_range = |oid| matches!(oid, ANY_RANGE | ANY_MULTIRANGE);
+    is_polymorphic(input)
+        && (input >= ANY_COMPATIBLE) == (result >= ANY_COMPATIBLE)
+        && (is_range(input) || !is_range(result))
+}
+
+/// Returns the type of the arguments that a VARIADIC parameter collects; `None` if it is no array.
+#[must_use]
+pub fn variadic_element(array: Oid) -> Option<Oid> {
+    match array {
+        ANY_ARRAY => Some(ANY_ELEMENT),
+        ANY_COMPATIBLE_ARRAY => Some(ANY_COMPATIBLE),
+        other => element_of(other),
+    }
 }
 
 /// Types that the polymorphic parameters stand for in one call.

@@ -9,6 +9,7 @@ use std::borrow::Cow;
 use super::{
     ArgumentSource, CastContext, CastMethod, OperatorEntry, Procedure, Resolution, ResolvedCall,
     ResolvedFunction, cast, catalog,
+    overload::{ArgumentPlaces, CallSignature, GivenArguments},
     polymorphic::Bindings,
     selection::{Candidate, NoMatch, select},
 };
@@ -93,7 +94,9 @@ pub fn resolve_function(
     let mut candidates: Vec<Candidate<Match>> = catalog()
         .procedures(name)
         .iter()
-        .filter_map(|procedure| candidate(procedure, given.len(), names, variadic))
+        .filter_map(|procedure| {
+            candidate(procedure, GivenArguments { types: arguments, names, is_variadic: variadic })
+        })
         .collect();
     // A time of unknown type stays a timestamp: the forms for UUIDs would make the call ambiguous.
     if name == "time_bucket" && !given.contains(&PgType::UUID.oid) {
@@ -125,7 +128,12 @@ pub fn resolve_function(
     resolved_call(&item, &types, arguments).map(ResolvedFunction::Call)
 }
 
-fn no_function(reason: NoMatch, name: &str, arguments: &[PgType], names: &[&str]) -> Error {
+pub(super) fn no_function(
+    reason: NoMatch,
+    name: &str,
+    arguments: &[PgType],
+    names: &[&str],
+) -> Error {
     let positional = arguments.len().saturating_sub(names.len());
     let argument = |(at, argument): (usize, &PgType)| {
         let title = cast::title(argument.oid);
@@ -171,31 +179,10 @@ struct Match {
 }
 
 /// Returns a function with the type that it wants for each argument; `None` if it cannot take the arguments.
-fn candidate(
-    procedure: &'static Procedure,
-    given: usize,
-    names: &[&str],
-    variadic: bool,
-) -> Option<Candidate<Match>> {
-    let parameters = &procedure.arguments;
-    let expands = procedure.variadic != 0 && !variadic;
-    if !names.is_empty() {
-        let positions = named_positions(procedure, given, names).filter(|_| !expands)?;
-        let types: Option<Vec<Oid>> =
-            positions.iter().map(|position| parameters.get(*position).copied()).collect();
-        let item = Match { procedure, positions: Some(positions), expanded: false };
-        return Some(Candidate { item, types: types?.into() });
-    }
-    let matched = |expanded| Match { procedure, positions: None, expanded };
-    if expands && given >= parameters.len() {
-        let (_, fixed) = parameters.split_last()?;
-        let mut types = fixed.to_vec();
-        types.resize(given, procedure.variadic);
-        return Some(Candidate { item: matched(true), types: types.into() });
-    }
-    let fits = given <= parameters.len() && given + procedure.defaults.len() >= parameters.len();
-    let types = parameters.get(..given).filter(|_| fits)?;
-    Some(Candidate { item: matched(false), types: types.into() })
+fn candidate(procedure: &'static Procedure, given: GivenArguments<'_>) -> Option<Candidate<Match>> {
+    let (ArgumentPlaces { positions, expanded }, types) =
+        CallSignature::of(procedure).place(given)?;
+    Some(Candidate { item: Match { procedure, positions, expanded }, types })
 }
 
 /// Removes functions that take the arguments as elements of an array if another one takes arguments of the same types
@@ -207,21 +194,6 @@ fn prefer_plain(candidates: &mut Vec<Candidate<Match>>) {
     let plain = candidates.iter().filter(|candidate| !candidate.item.expanded);
     let plain: Vec<Cow<'static, [Oid]>> = plain.map(|candidate| candidate.types.clone()).collect();
     candidates.retain(|candidate| !candidate.item.expanded || !plain.contains(&candidate.types));
-}
-
-/// Returns the parameter for each argument of a call with names; `None` if a name is unknown, a parameter has two
-/// arguments, or one without default has none.
-fn named_positions(procedure: &Procedure, given: usize, names: &[&str]) -> Option<Vec<usize>> {
-    let mut positions: Vec<usize> = (0..given.checked_sub(names.len())?).collect();
-    for name in names {
-        let position = procedure.argument_names.iter().position(|parameter| parameter == name)?;
-        if positions.contains(&position) {
-            return None;
-        }
-        positions.push(position);
-    }
-    let needed = procedure.arguments.len() - procedure.defaults.len();
-    (0..needed).all(|position| positions.contains(&position)).then_some(positions)
 }
 
 /// Returns the type with this name if `name(argument)` is a cast: from an unknown literal, or where values stay the

@@ -17,7 +17,10 @@ use crate::{
     access::{Object, Right},
     session::Frame,
     statements::{
-        ddl::drop::{self, note_cascade},
+        ddl::{
+            drop::{self, note_cascade},
+            routines::dependents::cascade_to_routines,
+        },
         role,
         transaction::AtomicStatement,
     },
@@ -94,7 +97,7 @@ pub(super) async fn drop_all(session: &mut Session, dropped: &DropNames) -> Resu
 }
 
 /// Refuses a schema of the system.
-pub(super) fn check_changeable(name: &str) -> Result<(), Error> {
+pub(in crate::statements::ddl) fn check_changeable(name: &str) -> Result<(), Error> {
     match is_system_schema(name) || name == DEFAULT_CHUNK_SCHEMA {
         true => Err(Error::of("42501", format_args!("permission denied for schema {name}"))),
         false => Ok(()),
@@ -138,6 +141,7 @@ pub(super) async fn drop_contents(session: &mut Session, schema: &str) -> Result
             Box::pin(drop::run(session, kind, &relations)).await?;
         }
     }
+    cascade_to_routines(session, &|routine| routine.header.schema == schema).await?;
     let image = session.snapshot().await?.image;
     let types: Vec<_> =
         image.catalog.user_types().filter(|own| own.header.schema == schema).collect();

@@ -10,14 +10,25 @@ use hypertide_meta::{
     catalog::{Catalog, Command, Outcome, RelationChange, TEMP_SCHEMA},
 };
 use hypertide_proto::ids::{Csn, TableId};
-use hypertide_sql::parser::{Statement, definition::CreateView, table_name};
+use hypertide_proto::routine::RoutineType;
+use hypertide_sql::parser::{
+    Statement,
+    definition::{CreateView, routine::RoutineStatement},
+    table_name,
+};
 use sqlparser::ast::OnCommit;
 
 use super::note;
 use crate::{
     Error, Session,
     admin::chunks::tell_dropped,
-    statements::{ddl::drop::cascade, transaction::AtomicStatement},
+    statements::{
+        ddl::{
+            drop::cascade,
+            routines::dependents::{drop_command, needs_any},
+        },
+        transaction::AtomicStatement,
+    },
 };
 
 /// Prepares the temporary schema for a statement: runs the actions of the last commit, and creates it for a new relation.
@@ -33,6 +44,10 @@ pub(crate) async fn prepare_schema(
         Statement::CreateTableAs(create) => (&create.name, create.on_commit),
         Statement::CreateView(create) => (&create.name, None),
         Statement::CreateSequence(create) => (&create.name, None),
+        Statement::Routine(routine) => match routine.as_ref() {
+            RoutineStatement::Create(create) => (&create.name, None),
+            RoutineStatement::Alter(..) | RoutineStatement::Drop { .. } => return Ok(()),
+        },
         _ => return Ok(()),
     };
     let path = session.search_path();
@@ -81,7 +96,8 @@ fn due_commands(session: &mut Session, catalog: &Catalog) -> Result<Vec<Command>
     let mut commands = Vec::new();
     if !dropped.is_empty() {
         // As in PostgreSQL, dependent objects go without a notice.
-        commands = cascade(&mut session.reader(), catalog, &dropped)?;
+        commands.extend(drop_command(catalog, needs_any(catalog, &dropped)));
+        commands.extend(cascade(&mut session.reader(), catalog, &dropped)?);
         commands.push(Command::DropTables { tables: dropped });
     }
     if emptied.iter().flat_map(|id| catalog.chunks_of(*id)).any(|chunk| chunk.last_csn > Csn(0)) {
@@ -116,12 +132,18 @@ fn drop_commands(catalog: &Catalog) -> Vec<Command> {
     let change = |change| Command::ChangeRelation(Box::new(change));
     let unowned = catalog.sequences().filter(|sequence| sequence.owned_by.is_none());
     let commands = [
+        drop_command(catalog, |own| {
+            own.scope.temporary.is_some() && own.definition.result != RoutineType::TRIGGER
+        }),
         temporary(&mut catalog.views().map(|view| view.id))
             .map(|ids| change(RelationChange::DropViews(ids))),
         temporary(&mut catalog.tables().map(|table| table.id))
             .map(|tables| Command::DropTables { tables }),
         temporary(&mut unowned.map(|sequence| sequence.id))
             .map(|ids| change(RelationChange::DropSequences(ids))),
+        drop_command(catalog, |own| {
+            own.scope.temporary.is_some() && own.definition.result == RoutineType::TRIGGER
+        }),
     ];
     commands.into_iter().flatten().collect()
 }

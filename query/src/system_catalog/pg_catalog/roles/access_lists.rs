@@ -21,6 +21,7 @@ use crate::{
             oid::{self, Relations},
         },
         typed_row::typed_row,
+        user_routines::routine_oid,
     },
 };
 
@@ -54,7 +55,7 @@ pub(crate) fn of_schema(image: &Image, name: &str) -> ItemTexts {
     (!list.is_initial || name == DEFAULT_SCHEMA).then(|| texts(&list.items))
 }
 
-fn changed_list(image: &Image, object: &AclObject) -> ItemTexts {
+pub(crate) fn changed_list(image: &Image, object: &AclObject) -> ItemTexts {
     image.catalog.access_list(object).filter(|list| !list.is_initial).map(|list| texts(&list.items))
 }
 
@@ -77,7 +78,7 @@ pub(super) fn default_list(
         "n" => AclKind::Schema.default_acl(owner),
         "d" => AclKind::Database.default_acl(owner),
         "c" => Vec::new(),
-        "f" => common(AclMode::EXECUTE),
+        "f" => AclKind::Routine.default_acl(owner),
         "l" | "T" => common(AclMode::USAGE),
         "F" | "S" => vec![own(AclMode::USAGE)],
         "L" => vec![own(AclMode::SELECT | AclMode::UPDATE)],
@@ -135,6 +136,7 @@ pub(crate) fn defaults(image: &Image) -> Vec<DefaultAclRow> {
                 AclKind::Sequence => 'S',
                 AclKind::Schema => 'n',
                 AclKind::Database => 'd',
+                AclKind::Routine => 'f',
             },
             defaclacl: texts(items),
         },
@@ -164,6 +166,7 @@ pub(crate) fn dependencies(image: &Image) -> Vec<RoleDependencyRow> {
             AclObject::Database(id) => (0, PG_DATABASE, id.oid().into()),
             AclObject::Schema(_, name) => (database, oid::PG_NAMESPACE, oid::of_schema(name)),
             AclObject::Relation(id) => (database, oid::PG_CLASS, oid::of_relation(*id)),
+            AclObject::Routine(id) => (database, oid::PG_PROC, routine_oid(*id).into()),
             AclObject::Future(_) => unreachable!("future objects have no owners"),
         };
         let list = catalog.access_list(&object).expect("the object exists");

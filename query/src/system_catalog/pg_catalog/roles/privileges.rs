@@ -21,6 +21,7 @@ use crate::{
         pg_catalog::{
             database::schema_names,
             functions::{number, text},
+            object_names::procedure_in,
             oid::{self, Relations},
         },
     },
@@ -50,10 +51,7 @@ pub(in crate::system_catalog::pg_catalog) const FUNCTIONS: &[FunctionEntry<Relat
     function("has_sequence_privilege", asking!(2, |asked| asked.on_sequence())),
     function("has_schema_privilege", asking!(2, |asked| asked.on_schema())),
     function("has_database_privilege", asking!(2, |asked| asked.on_database())),
-    function(
-        "has_function_privilege",
-        asking!(2, |asked| asked.on_fixed(AclMode::EXECUTE, AclMode::EXECUTE)),
-    ),
+    function("has_function_privilege", asking!(2, |asked| asked.on_routine())),
     function(
         "has_type_privilege",
         asking!(2, |asked| asked.on_fixed(AclMode::USAGE, AclMode::USAGE)),
@@ -183,6 +181,17 @@ impl<'a> PrivilegeQuestion<'a> {
             }
             Some(other) => Err(Error::wrong_kind(other.name(), "sequence")),
             None => Ok(None),
+        }
+    }
+
+    fn on_routine(&self) -> Decision {
+        let oid = match &self.object {
+            NameOrNumber::Name(name) => procedure_in(self.relations, &[name.as_str().into()])?,
+            NameOrNumber::Number(oid) => Some(*oid),
+        };
+        match oid.and_then(|oid| self.relations.user_routine(oid)) {
+            Some(routine) => self.on_object(AclMode::EXECUTE, Object::Routine(routine)),
+            None => self.on_fixed(AclMode::EXECUTE, AclMode::EXECUTE),
         }
     }
 

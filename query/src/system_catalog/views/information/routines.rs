@@ -5,7 +5,7 @@ use hypertide_sql::pg_types::{
     pg_type::PgType,
 };
 
-use super::{types::TypeNames, yes_or_no};
+use super::{types::TypeNames, user_routines, yes_or_no};
 use crate::system_catalog::{
     pg_catalog::routines::{default_text, list_all, source},
     row_source::SystemTableContext,
@@ -20,20 +20,20 @@ typed_row! {
         routine_schema: Text,
         routine_name: Text,
         routine_type: Option<Text>,
-        data_type: Text,
-        type_udt_schema: Text,
-        type_udt_name: Text,
+        data_type: Option<Text>,
+        type_udt_schema: Option<Text>,
+        type_udt_name: Option<Text>,
         dtd_identifier: Text = "0".into(),
-        routine_body: Text = "EXTERNAL".into(),
-        routine_definition: Text,
-        external_language: Text = "INTERNAL".into(),
+        routine_body: Text,
+        routine_definition: Option<Text>,
+        external_language: Text,
         parameter_style: Text = "GENERAL".into(),
         is_deterministic: Text,
         sql_data_access: Text = "MODIFIES".into(),
-        is_null_call: Text,
+        is_null_call: Option<Text>,
         schema_level_routine: Text = "YES".into(),
         max_dynamic_result_sets: Int4 = 0,
-        security_type: Text = "INVOKER".into(),
+        security_type: Text,
         as_locator: Text = "NO".into(),
         is_udt_dependent: Text = "NO".into(),
     }
@@ -48,15 +48,18 @@ pub(crate) fn routines(context: &SystemTableContext<'_>) -> Vec<RoutineRow> {
             routine_schema: procedure.schema().into(),
             routine_name: procedure.name.into(),
             routine_type: (procedure.kind == ProcedureKind::Function).then(|| "FUNCTION".into()),
-            data_type: result.data_type,
-            type_udt_schema: result.udt_schema,
-            type_udt_name: result.udt_name,
-            routine_definition: source(procedure).into(),
+            data_type: Some(result.data_type),
+            type_udt_schema: Some(result.udt_schema),
+            type_udt_name: Some(result.udt_name),
+            routine_definition: Some(source(procedure).into()),
+            routine_body: "EXTERNAL".into(),
+            external_language: "INTERNAL".into(),
+            security_type: "INVOKER".into(),
             is_deterministic: yes_or_no(procedure.volatility == 'i'),
-            is_null_call: yes_or_no(procedure.strict),
+            is_null_call: Some(yes_or_no(procedure.strict)),
         }
     });
-    rows.collect()
+    rows.chain(user_routines::routine_rows(context)).collect()
 }
 
 typed_row! {
@@ -103,6 +106,7 @@ pub(crate) fn parameters(context: &SystemTableContext<'_>) -> Vec<RoutineParamet
             });
         }
     }
+    rows.extend(user_routines::parameter_rows(context));
     rows
 }
 
