@@ -2,7 +2,7 @@
 
 use std::slice;
 
-use hypertide_proto::{ids::TableId, version::ClusterVersion};
+use hypertide_proto::{ids::TableId, schema::Column, version::ClusterVersion};
 
 use super::Command;
 use crate::catalog::{
@@ -74,10 +74,8 @@ impl Command {
         use ValueEffect::{Discards, Keeps};
         match self {
             Self::CreateTable { columns, .. } => {
-                let versions = columns.columns.iter().map(|column| column.since());
-                let versions = versions.chain(columns.keys.iter().map(|key| key.since()));
-                staged(versions.fold(UNVERSIONED, Ord::max))
-                    .add_bytes(ITEM_BYTES * columns.columns.len())
+                let versions = columns.keys.iter().map(|key| key.since());
+                staged(versions.fold(UNVERSIONED, Ord::max)).add_columns(&columns.columns)
             }
             Self::CreateHypertable { table, spec, .. } if spec.skips_default_indexes => {
                 staged(ClusterVersion::TIMESCALE_API).on_table(table, Converts)
@@ -87,8 +85,9 @@ impl Command {
                 let changes = changes.iter().map(TableChange::properties);
                 let since = changes.clone().map(|change| change.since).fold(UNVERSIONED, Ord::max);
                 let values = changes.clone().map(|change| change.values).fold(Keeps, Ord::max);
+                let bytes: usize = changes.clone().map(|change| change.bytes).sum();
                 let constrains = changes.into_iter().any(|change| change.effect == Constrains);
-                CommandProperties { values, ..staged(since) }
+                CommandProperties { values, bytes, ..staged(since) }
                     .on_table(table, if constrains { Constrains } else { Alters })
             }
             Self::DropTables { tables } => {
@@ -295,6 +294,12 @@ impl<'a> CommandProperties<'a> {
         Self { tables: slice::from_ref(table), effect, ..self }
     }
 
+    /// Accounts for the size of new columns, and for the versions that their types need.
+    fn add_columns(self, columns: &[Column]) -> Self {
+        let since = columns.iter().map(Column::since).fold(self.since, Ord::max);
+        Self { since, ..self.add_bytes(ITEM_BYTES * columns.len()) }
+    }
+
     fn add_bytes(self, bytes: usize) -> Self {
         Self { bytes: self.bytes + bytes, ..self }
     }
@@ -345,10 +350,12 @@ impl TableChange {
             Self::AddCheck { check } if check.is_unvalidated => {
                 (ClusterVersion::DATABASES, Constrains, Keeps)
             }
-            Self::SetType { .. }
-            | Self::SetGeneration { .. }
-            | Self::SetTiming { .. }
-            | Self::ValidateCheck(_) => (ClusterVersion::DATABASES, Alters, Keeps),
+            Self::SetType { column_type, .. } => {
+                (column_type.since().max(ClusterVersion::DATABASES), Alters, Keeps)
+            }
+            Self::SetGeneration { .. } | Self::SetTiming { .. } | Self::ValidateCheck(_) => {
+                (ClusterVersion::DATABASES, Alters, Keeps)
+            }
             Self::AddKey { key } => (key.since(), Constrains, Keeps),
             Self::AddCheck { .. } | Self::SetNullable { nullable: false, .. } => {
                 (UNVERSIONED, Constrains, Keeps)
@@ -388,7 +395,11 @@ impl RelationChange {
                 Some(id) => staged(ClusterVersion::DATABASES).on_table(id, TableEffect::Alters),
                 None => staged(ClusterVersion::TIMESCALE_API),
             }
-            .add_bytes(new.query.text.len() + ITEM_BYTES * new.store_columns.columns.len()),
+            .add_bytes(new.query.text.len())
+            .add_columns(&new.store_columns.columns),
+            Self::Cagg(CaggChange::AddColumns { store_columns, .. }) => {
+                staged(ClusterVersion::TIMESCALE_API).add_columns(store_columns)
+            }
             Self::Cagg(_) => staged(ClusterVersion::TIMESCALE_API),
             Self::Materialized(view, change) => staged(ClusterVersion::TIMESCALE_API)
                 .on_table(view, TableEffect::Alters)

@@ -95,9 +95,9 @@ fn the_hash_covers_the_failure_of_a_job_but_not_its_wording() {
 }
 
 #[test]
-fn columns_of_summaries_need_their_version() {
+fn columns_of_newer_types_need_their_version() {
     use hypertide_proto::schema::{Column, ColumnType};
-    for (name, since) in [("inet", 0), ("uddsketch", 3), ("candlestick[]", 3)] {
+    for (name, since) in [("inet", 0), ("uddsketch", 3), ("candlestick[]", 3), ("interval(3)", 7)] {
         let column = Column::new("c", ColumnType::Catalog(name.parse().expect("it is a type")));
         let create = Command::CreateTable {
             schema: "public".to_owned(),
@@ -106,6 +106,13 @@ fn columns_of_summaries_need_their_version() {
             columns: TableSchema { columns: vec![column.clone()], ..TableSchema::default() },
             if_not_exists: false,
         };
+        let changes = vec![TableChange::SetType {
+            column: column.name.clone(),
+            column_type: column.column_type,
+            views: Vec::new(),
+        }];
+        let retype = Command::AlterTable { table: TableId(1), changes };
+        assert_eq!(retype.properties().since, ClusterVersion(u32::max(since, 6)), "{name}");
         let changes = vec![TableChange::AddColumn { column, if_not_exists: false }];
         for command in [create, Command::AlterTable { table: TableId(1), changes }] {
             assert_eq!(command.properties().since, ClusterVersion(since), "{name}");
