@@ -58,6 +58,7 @@ install_tool() {
     asyncpg) install_python python asyncpg==0.32.0 ;;
     dbt) install_python dbt dbt-core==1.10.23 dbt-postgres==1.11.0 'psycopg[binary]==3.3.11' ;;
     django) install_python python django==5.2.20 ;;
+    django_timescaledb) install_python python django==5.2.20 django-timescaledb==0.2.13 ;;
     jdbc) install_debian openjdk-17-jdk-headless libpostgresql-jdbc-java ;;
     knex | node_pg) npm install --silent --no-audit --prefer-offline --prefix "$installed/node" pg@8.23.1 knex@3.3.0 ;;
     pandas | polars) install_python python pandas==3.1.2 polars==2.2.0 connectorx==0.4.6 pyarrow==27.0.0 sqlalchemy==2.1.10 ;;
@@ -73,6 +74,7 @@ install_tool() {
         install_python python pyodbc==5.5.0
         ;;
     psycopg2) install_python python psycopg2-binary==2.9.13 ;;
+    sequelize) npm install --silent --no-audit --prefer-offline --prefix "$installed/node" pg@8.23.1 sequelize@6.37.8 ;;
     esac
 }
 
@@ -166,7 +168,7 @@ mkdir -p "$installed/logs"
 
 failures=0
 for tool in "${tools[@]}"; do
-    [ "$SERVER_KIND $tool" != 'postgresql flight_sql' ] || continue
+    [[ $SERVER_KIND = hypertide || ! $tool =~ ^(django_timescaledb|flight_sql)$ ]] || continue
     install_tool "$tool" >&2
     log=$installed/logs/$tool.log
     # In a condition, the function would go on after its errors.

@@ -17,7 +17,7 @@ use tokio::{
     sync::watch,
 };
 
-use crate::endpoints::Node;
+use crate::{endpoints::Node, systemd};
 
 /// Time between two checks of a process that is expected to end.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -113,6 +113,7 @@ pub(crate) fn on_stop_signal(stop: watch::Sender<bool>) -> anyhow::Result<()> {
             _ = interrupt.recv() => {}
         }
         tracing::info!("received a signal to stop, shutting down");
+        systemd::report_stopping();
         stop.send_replace(true);
         tokio::select! {
             _ = terminate.recv() => {}

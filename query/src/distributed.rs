@@ -15,6 +15,7 @@ mod explain;
 mod failover;
 mod fragment_stream;
 mod own_rows;
+mod plan_recorder;
 mod remote_fragment;
 mod request;
 pub(crate) mod route;
@@ -37,6 +38,7 @@ pub(crate) use failover::{
     rpc_error,
 };
 pub use own_rows::OwnRows;
+pub(crate) use plan_recorder::{ExplainedPart, PlanRecorder};
 pub(crate) use remote_fragment::{RemoteFragmentExec, Spread};
 pub(crate) use run_aggregate::RunAggregateExec;
 pub(crate) use scan::{

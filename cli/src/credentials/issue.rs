@@ -23,7 +23,7 @@ pub(crate) enum Verb {
     /// Revoke certificates of a role or of operators, for good.
     ///
     /// Sessions that logged in with them can run no further statement. For nodes, use `hypertide node remove`.
-    Revoke(RevokeArgs),
+    Revoke(Box<RevokeArgs>),
 }
 
 /// Options of `cert create`.
@@ -61,7 +61,7 @@ struct Owner {
 pub(crate) async fn run(verb: Verb) -> anyhow::Result<()> {
     match verb {
         Verb::Create(args) => create(args),
-        Verb::Revoke(args) => revoke::run(args).await,
+        Verb::Revoke(args) => revoke::run(*args).await,
     }
 }
 

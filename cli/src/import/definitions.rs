@@ -118,7 +118,13 @@ async fn with_supported_types(
                 let probe =
                     format!("CREATE TABLE hypertide_import.type_probe (value {})", column.sql_type);
                 let undo = "ROLLBACK TO probe; RELEASE probe";
-                let refusal = runner.attempt(["SAVEPOINT probe", &probe, undo], undo).await?;
+                let setup = "SAVEPOINT probe; CREATE SCHEMA hypertide_import";
+                runner.client.batch_execute(setup).await.map_err(in_words)?;
+                let refusal = runner.attempt([probe.as_str(), undo], undo).await?;
+                if let Some(error) = refusal.as_ref().filter(|error| error.code().code() == "42501")
+                {
+                    bail!("column {name}.{}: {}", column.name, error.message());
+                }
                 let is_summary = column
                     .sql_type
                     .rsplit('.')

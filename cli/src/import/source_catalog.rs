@@ -157,8 +157,7 @@ impl SourceCatalog {
     ) -> anyhow::Result<()> {
         for row in source.query(timescale_query!("queries/timescale_history.sql"), &[]).await? {
             let found =
-                source.client.query_opt(row.try_get::<_, &str>(2)?, &[]).await.map_err(in_words)?;
-            let Some(found) = found else { continue };
+                source.client.query_one(row.try_get::<_, &str>(2)?, &[]).await.map_err(in_words)?;
             let condition: &str = found.try_get(0)?;
             let oid: u32 = row.try_get(0)?;
             let mut table = views
@@ -168,6 +167,16 @@ impl SourceCatalog {
                 .clone();
             let view = std::mem::replace(&mut table.name, row.try_get(1)?);
             table.relation = format!("(SELECT * FROM {view} WHERE {condition}) AS history");
+            let query = format!(
+                "SELECT EXISTS (SELECT ROW(history.*)::text FROM {} EXCEPT SELECT ROW(computed.*)::text FROM {} WHERE {condition})",
+                table.relation,
+                row.try_get::<_, &str>(3)?
+            );
+            let has_history: bool =
+                source.client.query_one(&query, &[]).await.map_err(in_words)?.try_get(0)?;
+            if !has_history {
+                continue;
+            }
             let reason = format!(
                 "it is computed from the raw rows; the buckets that start before those go to the table {}",
                 table.name

@@ -233,7 +233,12 @@ impl CsvSample<'_> {
         let ReadOptions { header, no_header, columns, .. } = self.options;
         match self.table {
             _ if *no_header => None,
-            _ if *header && !columns.is_empty() => self.records.first(),
+            _ if *header && !columns.is_empty() => {
+                let named = self.table.and_then(|table| self.header_by_names(table));
+                let is_whole =
+                    |header: &&Record| self.named_columns(header) >= columns.len().max(2);
+                named.filter(is_whole).or(self.records.first())
+            }
             Some(table) => self.header_by_names(table),
             None => self.header_by_shape(),
         }
@@ -293,9 +298,11 @@ impl CsvSample<'_> {
         let header =
             self.records.iter().filter(|record| !record.text.starts_with("# ")).find(is_full)?;
         let is_first = self.records.first().is_some_and(|first| first.line == header.line);
-        let follows_row = wide().any(|record| {
-            record.line < header.line && record.filled_width() > 2 && has_values(record)
-        });
+        // A title fills one cell, or two of many.
+        let is_title = |record: &Record| {
+            is_comment(record) || record.filled_width() <= if filled > 3 { 2 } else { 1 }
+        };
+        let follows_row = wide().any(|record| record.line < header.line && !is_title(record));
         (self.options.header && is_first || !has_values(header) && !follows_row).then_some(header)
     }
 

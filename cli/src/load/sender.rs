@@ -75,7 +75,7 @@ impl CopySender {
                 self.has_failed.send_replace(true);
             })
         };
-        let outcomes = futures::future::join_all(clients.iter().map(|client| send(client))).await;
+        let outcomes = futures::future::join_all(clients.iter().map(send)).await;
         let mut rows = 0;
         let mut refusals = Vec::new();
         let mut failure = None;

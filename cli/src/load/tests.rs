@@ -7,7 +7,8 @@ use std::{
 
 use arrow::{
     array::{
-        ArrayRef, Float64Array, ListArray, RecordBatch, StringArray, TimestampMillisecondArray,
+        ArrayRef, DurationMillisecondArray, Float64Array, ListArray, RecordBatch, StringArray,
+        TimestampMillisecondArray,
     },
     datatypes::Int32Type,
 };
@@ -164,7 +165,8 @@ fn the_end_of_a_file_decides_for_its_start() {
 
 #[test]
 fn parquet_columns_are_matched_by_name() {
-    let columns: [(&str, ArrayRef); 4] = [
+    let columns: [(&str, ArrayRef); 5] = [
+        ("lag", Arc::new(DurationMillisecondArray::from(vec![Some(-1500), None]))),
         ("Level", Arc::new(Float64Array::from(vec![Some(12.0), None]))),
         ("at", Arc::new(TimestampMillisecondArray::from(vec![0, 1500]).with_timezone("UTC"))),
         ("site", Arc::new(StringArray::from(vec!["", "NA"]))),
@@ -182,8 +184,12 @@ fn parquet_columns_are_matched_by_name() {
     writer.write(&batch).unwrap();
     let file = writer.into_inner().unwrap();
     assert_eq!(
-        read("at timestamptz, site text, level integer, list integer[]", "", &[&file]),
-        "12,1970-01-01T00:00:00Z,\"\",\"{\"\"1\"\",NULL}\"\n,1970-01-01T00:00:01.500Z,NA,\n"
+        read(
+            "at timestamptz, site text, level integer, list integer[], lag interval",
+            "",
+            &[&file]
+        ),
+        "PT-1.5S,12,1970-01-01T00:00:00Z,\"\",\"{\"\"1\"\",NULL}\"\n,,1970-01-01T00:00:01.500Z,NA,\n"
     );
     assert!(
         read("", "--create", &[&file])

@@ -135,4 +135,14 @@ async fn the_source_is_verified_and_read_whole() {
         1,
         &["row-level security"],
     );
+    // The owner of the target's database needs no further rights.
+    let owner = "CREATE ROLE app LOGIN; ALTER DATABASE postgres OWNER TO app";
+    answer(&cluster.connect("a1").await, owner).await;
+    assert_output(
+        &cluster.run(&["import", &server.url(), "--role", "app", "--database", "postgres"]),
+        0,
+        &["imported 1 row"],
+    );
+    let target = connect_to(&cluster.endpoint("a1", "pg"), "postgres").await;
+    assert_eq!(answer(&target, "SELECT pg_typeof(n) FROM hidden").await, "integer");
 }

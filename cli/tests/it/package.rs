@@ -20,7 +20,9 @@ impl NotifyingNode {
         let socket = UnixDatagram::bind(&path).expect("the path is free");
         socket.set_read_timeout(Some(Duration::from_secs(60))).expect("it is not zero");
         let mut command = hypertide();
-        command.args([kind, "--config", &format!("{FILES}/{kind}.toml"), "--dir"]).arg(dir.join(kind));
+        command
+            .args([kind, "--config", &format!("{FILES}/{kind}.toml"), "--dir"])
+            .arg(dir.join(kind));
         command.args(["--rpc=127.0.0.1:0", "--http=127.0.0.1:0"]).args(options.split_whitespace());
         Self(command.env("NOTIFY_SOCKET", path).spawn().expect("the binary starts"), socket)
     }
@@ -45,7 +47,8 @@ fn nodes_report_that_they_serve_and_that_they_stop() {
         succeed(hypertide().args(words).arg("--dir").arg(dir.path().join("access")))
     };
     on_access(&["init"]);
-    let access = NotifyingNode::start("access", dir.path(), "--pg=127.0.0.1:0 --flight=127.0.0.1:0");
+    let access =
+        NotifyingNode::start("access", dir.path(), "--pg=127.0.0.1:0 --flight=127.0.0.1:0");
     access.expect_report("STATUS=opening");
     access.expect_report("READY=1");
     let token = on_access(&["token", "create"]);
@@ -65,7 +68,8 @@ fn the_configuration_has_exactly_the_options_of_the_help() {
         let settings: Vec<&str> = settings.map(|line| line.trim_start_matches('#')).collect();
         let settings: toml::Table = settings.join("\n").parse().expect("the examples are TOML");
         let help = run_ok(&[kind, "--help"]);
-        let options = help.lines().filter_map(|line| line.trim().strip_prefix("--")?.split(' ').next());
+        let options =
+            help.lines().filter_map(|line| line.trim().strip_prefix("--")?.split(' ').next());
         let mut options: Vec<&str> = options.filter(|option| *option != "config").collect();
         options.sort_unstable();
         assert_eq!(settings.keys().collect::<Vec<_>>(), options);
@@ -75,7 +79,8 @@ fn the_configuration_has_exactly_the_options_of_the_help() {
 #[test]
 fn alerts_use_metrics_that_exist() {
     let rules = fs::read_to_string(format!("{FILES}/alerts.yml")).expect("it exists");
-    let known = fs::read_to_string(format!("{FILES}/../../docs/reference.md")).expect("it exists");
+    let known = fs::read_to_string(Path::new(FILES).join("../..").join("docs/reference.md"))
+        .expect("it exists");
     let words = rules.split(|c: char| !c.is_ascii_lowercase() && c != '_');
     let metrics: Vec<&str> = words.filter(|word| word.starts_with("hypertide_")).collect();
     assert!(!metrics.is_empty());

@@ -87,7 +87,7 @@ async fn writers_at_all_access_nodes_log_each_version_once() {
             run(&client, "UPDATE m SET v = v + 1 WHERE t = 1").await;
         }
     };
-    join_all(["a1", "a2", "a3"].map(|node| write(node))).await;
+    join_all(["a1", "a2", "a3"].map(write)).await;
     assert_eq!(totals(&client, "m").await, (1, 31));
     assert_eq!(totals(&client, "log").await, (31, (1..=31).sum()));
 }
@@ -104,10 +104,10 @@ async fn the_rows_of_triggers_may_exceed_the_memory() {
     .await;
     run(
         &client,
-        "INSERT INTO m SELECT n, 0, repeat(md5(n::text), 400) FROM generate_series(99, 2098) n",
+        "INSERT INTO m SELECT n, 0, repeat(md5(n::text), 1600) FROM generate_series(99, 498) n",
     )
     .await;
     run(&client, "UPDATE m SET v = 2, t = CASE WHEN t % 2 = 0 THEN -t ELSE t END").await;
-    assert_eq!(totals(&client, "m").await, (2000, 3000));
+    assert_eq!(totals(&client, "m").await, (400, 600));
     assert_eq!(totals(&client, "log").await, (4, 6));
 }

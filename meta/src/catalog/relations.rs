@@ -18,6 +18,7 @@ mod materialized_view;
 mod sequence;
 mod set_schema;
 pub(super) mod table;
+pub(super) mod trigger;
 mod view;
 
 use std::fmt;

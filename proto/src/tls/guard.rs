@@ -125,7 +125,7 @@ fn judge(
         true if !holder.is_node() => Err(format!("this certificate of {holder} was revoked")),
         true if matches!(holder, Holder::Data(_)) => Err(String::from(
             "this data node was removed from the cluster; if another disk replaced it, start it with a new token \
-             (--join) to bring its rows back"
+             (--join) to bring its rows back",
         )),
         true => Err(format!("{holder} was removed from the cluster")),
         false => Ok(()),

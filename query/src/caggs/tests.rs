@@ -67,7 +67,7 @@ impl<'a> TestClient<'a> {
 
     /// Returns the lines of a plan that scan the store, and those that scan the source.
     fn scans(&mut self, query: &str) -> (Vec<String>, Vec<String>) {
-        let plan = self.run(&format!("EXPLAIN {query}"));
+        let plan = self.run(&format!("EXPLAIN VERBOSE {query}"));
         let scans = plan.lines().filter(|line| line.contains("ChunkScanExec")).map(str::to_owned);
         scans.partition(|line| line.contains("_materialized_"))
     }

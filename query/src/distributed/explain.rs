@@ -1,4 +1,4 @@
-//! EXPLAIN output: one operator per line, indented below its consumer. Below every [`RemoteFragmentExec`] follow its
+//! Output of EXPLAIN VERBOSE: one operator per line, indented below its consumer. Below every [`RemoteFragmentExec`] follow its
 //! data nodes and the fragment that they run.
 
 use std::fmt;

@@ -247,6 +247,11 @@ impl RemoteFragmentExec {
         &self.fragments
     }
 
+    /// Returns the number of chunks that the filters excluded.
+    pub(crate) fn excluded(&self) -> usize {
+        self.excluded
+    }
+
     /// Returns the name of a data node.
     pub(crate) fn node_name(&self, node: NodeId) -> &str {
         self.names.get(&node).map_or("?", String::as_str)

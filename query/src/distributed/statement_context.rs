@@ -10,7 +10,7 @@ use hypertide_meta::CatalogWriter;
 use hypertide_proto::client::Channels;
 use hypertide_storage::ScanShortcuts;
 
-use super::{LatencyTracker, PlanAttempt, SnapshotLease, Suspects, TableUses};
+use super::{LatencyTracker, PlanAttempt, PlanRecorder, SnapshotLease, Suspects, TableUses};
 use crate::{Snapshot, statistics::NodeStatistics, worker_pool::WorkerPool};
 
 /// Facts about the statement that its execution nodes need; an extension of the session configuration.
@@ -41,8 +41,8 @@ pub(crate) struct StatementContext {
     pub(crate) block_reads: Option<Arc<TableUses>>,
     /// Deadline of the statement.
     pub(crate) deadline: Instant,
-    /// True if data nodes report their plans with the metrics of each operator, for EXPLAIN.
-    pub(crate) reports_plans: bool,
+    /// Set by EXPLAIN ANALYZE. Data nodes then report their plans with the metrics of each operator.
+    pub(crate) recorder: Option<Arc<PlanRecorder>>,
     /// True if filters, aggregates and other operators may run on data nodes.
     pub(crate) pushdown: bool,
     /// True if scans may answer from zone maps and skip rows that cannot reach the result.

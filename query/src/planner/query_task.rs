@@ -145,6 +145,7 @@ pub(crate) async fn execute_physical(
     if plan.properties().partitioning.partition_count() > 1 || !only_forwards(&plan) {
         return start(ctx, Box::pin(async { Ok(plan) })).await;
     }
+    ctx.statement().recorder.iter().for_each(|recorder| recorder.add_plan(&plan));
     let mut rows = execute_stream(plan, Arc::clone(ctx.task()))?;
     let (schema, queries) = (rows.schema(), Arc::clone(&ctx.statement().queries));
     let beginning = async move {
@@ -182,7 +183,12 @@ async fn start(
     planning: Work<Arc<dyn ExecutionPlan>>,
 ) -> Result<SendableRecordBatchStream, Error> {
     let task = Arc::clone(ctx.task());
-    let starting = async move { Ok(in_own_task(execute_stream(planning.await?, task)?)) };
+    let recorder = ctx.statement().recorder.clone();
+    let starting = async move {
+        let plan = planning.await?;
+        recorder.iter().for_each(|recorder| recorder.add_plan(&plan));
+        Ok(in_own_task(execute_stream(plan, task)?))
+    };
     on_query_threads(ctx, Box::pin(starting)).await
 }
 

@@ -35,7 +35,7 @@ pub(crate) use partial_merge::merge_stored_partials;
 pub(crate) use prepare_expressions::{prepare_expression, prepare_expressions};
 pub(crate) use push_down::{aggregate::aggregate_in_one_step, text_filters::filter_texts_in_scans};
 pub(crate) use source_order::keep_source_order;
-pub(crate) use spilling_join::{JoinSpilling, spill_joins};
+pub(crate) use spilling_join::{JoinSpilling, find_hash_join, spill_joins};
 pub(crate) use yield_in_joins::yield_in_joins;
 
 use datafusion::{

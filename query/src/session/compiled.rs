@@ -12,6 +12,7 @@ mod cell_values;
 mod compiled_insert;
 mod listed_insert;
 mod table_rules;
+pub(crate) mod trigger_value;
 
 use std::sync::Arc;
 

@@ -139,7 +139,11 @@ fn membership_command(session: &Session, statement: &GrantMembership) -> Result<
 }
 
 /// Returns the name and the value of a setting that is stored with a `holder`, after checking them.
-pub(super) fn stored_setting(session: &Session, action: &SettingAction, holder: &str) -> Result<(Option<String>, Option<String>), Error> {
+pub(super) fn stored_setting(
+    session: &Session,
+    action: &SettingAction,
+    holder: &str,
+) -> Result<(Option<String>, Option<String>), Error> {
     let (name, value) = match action {
         SettingAction::Set(name, value) => (Some(name), Some(value.clone())),
         SettingAction::FromCurrent(name) => {

@@ -62,7 +62,9 @@ impl<'a> PlannedEvents<'a> {
     pub(super) fn of(action: &'a Action) -> Self {
         match action {
             Action::Insert(insertion) => Self::of_insert(insertion.conflict.as_ref()),
-            Action::Update(rows) => Self { assigned: &rows.assigned, ..Self::only(TriggerEvent::Update) },
+            Action::Update(rows) => {
+                Self { assigned: &rows.assigned, ..Self::only(TriggerEvent::Update) }
+            }
             Action::Delete(_) => Self::only(TriggerEvent::Delete),
             Action::Merge(rows) => {
                 let kinds = [MergeKind::Insert, MergeKind::Update, MergeKind::Delete].into_iter();
@@ -109,7 +111,11 @@ impl StatementTriggers {
     }
 
     /// Checks the foreign keys of the statement, whose actions have run, and fires its AFTER triggers.
-    pub(super) async fn finish(self, session: &mut Session, writer: &mut Writer) -> Result<(), Error> {
+    pub(super) async fn finish(
+        self,
+        session: &mut Session,
+        writer: &mut Writer,
+    ) -> Result<(), Error> {
         if writer.references.awaits_check() {
             Box::pin(session.check_statement_keys(writer)).await?;
         }

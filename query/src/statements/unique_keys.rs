@@ -62,6 +62,7 @@ use crate::{
 use bulk_upsert::BulkUpsert;
 use key_search::existing;
 use table_keys::{TableKeys, Values, identifying_positions};
+use upsert_triggers::note_in_order;
 
 /// Memory of a key in a set, apart from its length.
 const KEY_BYTES: usize = 64;
@@ -181,16 +182,11 @@ impl Keyed<'_> {
             keeps_keys &=
                 !sets_key(self.table, &differing_columns(&updated.gone, &updated.changed));
         }
-        updated.changed = row_rules::enforce_changed(
-            self.frame,
-            self.table,
-            updated.gone.columns(),
-            updated.changed,
-        )
-        .await?;
+        let before = updated.gone.columns();
+        updated.changed =
+            row_rules::enforce_changed(self.frame, self.table, before, updated.changed).await?;
         if let Some(firing) = firing {
-            Box::pin(upsert_triggers::note_in_order(firing, &inserted, &fates.inserted, &updated))
-                .await?;
+            Box::pin(note_in_order(firing, &inserted, &fates.inserted, &updated)).await?;
         }
         let UpdatedRows { gone, changed, excluded } = updated;
         self.written.charge()?;
@@ -200,20 +196,18 @@ impl Keyed<'_> {
         }
         writer.note_inserted(self.table, &inserted)?;
         writer.note_updated(self.table, &gone, &changed)?;
-        let written = concat_batches(&rows.schema(), [&inserted, &changed])?;
-        let written = match changed.num_rows() {
-            0 => written,
+        let mut written = concat_batches(&rows.schema(), [&inserted, &changed])?;
+        if changed.num_rows() > 0 {
             // RETURNING has the order of the statement.
-            _ => take_record_batch(&written, &order_of(fates.inserted.iter().chain(&excluded)))?,
-        };
+            written = take_record_batch(&written, &order_of(&fates.inserted, &excluded))?;
+        }
         let locks = match excluded.len() < fates.updated.len() {
             true => self.lock_skipped_rows(writer, &old, &fates.updated, &excluded)?,
             false => Vec::new(),
         };
         if let Some(bulk) = &mut self.bulk {
             Box::pin(bulk.add_batch(keys, &mut self.written, &rows, &gone, &written)).await?;
-            writer.replace(self.table, locks, &[], deadline).await?;
-            return Ok(written);
+            return writer.replace(self.table, locks, &[], deadline).await.map(|()| written);
         }
         let mut tombstones =
             self.take_rows(later_frame.as_ref().unwrap_or(self.frame), &gone).await?;
@@ -412,9 +406,9 @@ struct UpdatedRows {
     excluded: Vec<u32>,
 }
 
-/// Returns the order in which values ascend.
-fn order_of<'a>(values: impl Iterator<Item = &'a u32>) -> UInt32Array {
-    let mut order: Vec<(u32, u32)> = values.copied().zip(0..).collect();
+/// Returns the order in which the values of both lists ascend.
+fn order_of(first: &[u32], second: &[u32]) -> UInt32Array {
+    let mut order: Vec<(u32, u32)> = first.iter().chain(second).copied().zip(0..).collect();
     order.sort_unstable();
     order.into_iter().map(|(_, at)| at).collect::<Vec<u32>>().into()
 }

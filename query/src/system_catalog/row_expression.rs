@@ -10,7 +10,8 @@ use hypertide_sql::{
 };
 use sqlparser::{
     ast::{
-        ArrayElemTypeDef, DataType, Expr, Ident, ObjectName, ObjectNamePart, TypedString, Value,
+        ArrayElemTypeDef, DataType, Expr, FunctionArg, FunctionArguments, Ident, ObjectName,
+        ObjectNamePart, TypedString, Value,
     },
     tokenizer::Location,
 };
@@ -106,7 +107,7 @@ pub(crate) fn to_stored(
     Ok(RowExpression { text, columns: read })
 }
 
-/// Replaces the literals at these places in the text of a stored expression.
+/// Replaces the literals at these places in the text of a stored expression, and gives schemas to the calls there.
 pub(crate) fn replace_literals(
     stored: &mut String,
     literals: &[(Location, String)],
@@ -117,6 +118,11 @@ pub(crate) fn replace_literals(
             && let Some((_, text)) = literals.iter().find(|(start, _)| *start == literal.span.start)
         {
             literal.value = Value::SingleQuotedString(text.clone());
+        } else if let Expr::Function(call) = part
+            && let [ObjectNamePart::Identifier(name)] = call.name.0.as_slice()
+            && let Some((_, schema)) = literals.iter().find(|(start, _)| *start == name.span.start)
+        {
+            call.name.0.insert(0, ObjectNamePart::Identifier(Ident::new(schema)));
         }
         ControlFlow::<()>::Continue(())
     });
@@ -153,6 +159,10 @@ pub(crate) fn print_expression(mut expr: Expr) -> String {
     let _ = walk_expressions_mut(&mut expr, |part| {
         match part {
             Expr::Identifier(name) => escape_identifier(name),
+            Expr::Function(call) => {
+                escape_name(&mut call.name);
+                escape_argument_names(&mut call.args);
+            }
             Expr::Cast { data_type, .. } | Expr::TypedString(TypedString { data_type, .. }) => {
                 escape_type(data_type)
             }
@@ -167,6 +177,15 @@ pub(crate) fn print_expression(mut expr: Expr) -> String {
 pub(crate) fn print_name(mut name: ObjectName) -> String {
     escape_name(&mut name);
     name.to_string()
+}
+
+fn escape_argument_names(arguments: &mut FunctionArguments) {
+    let FunctionArguments::List(list) = arguments else { return };
+    for argument in &mut list.args {
+        if let FunctionArg::Named { name, .. } = argument {
+            escape_identifier(name);
+        }
+    }
 }
 
 fn escape_type(data_type: &mut DataType) {

@@ -190,7 +190,7 @@ impl<'a> UserRoutines<'a> {
             id: routine.id,
             schema: routine.header.schema.clone(),
             name: routine.header.name.clone(),
-            definition: routine.definition.clone(),
+            definition: std::sync::Arc::clone(&routine.definition),
             row_types: row_types.collect(),
         }
     }

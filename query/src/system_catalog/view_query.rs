@@ -220,7 +220,11 @@ pub(super) fn changed_item(
 }
 
 /// Returns the columns that a query may read of the relation that it calls `name`.
-pub(super) fn columns_read(text: &ViewText<'_>, name: &str, relation: Relation<'_>) -> Vec<ColumnReference> {
+pub(super) fn columns_read(
+    text: &ViewText<'_>,
+    name: &str,
+    relation: Relation<'_>,
+) -> Vec<ColumnReference> {
     relation.columns().into_iter().filter(|column| text.may_read(name, &column.name)).collect()
 }
 

@@ -210,8 +210,9 @@ fn the_first_rows_by_time_come_from_as_few_nodes_as_possible() {
             }
         }
         for (limit, nodes) in [(20, 1), (200, 3)] {
-            let explain =
-                format!("EXPLAIN ANALYZE SELECT * FROM steps ORDER BY {order} LIMIT {limit}");
+            let explain = format!(
+                "EXPLAIN ANALYZE VERBOSE SELECT * FROM steps ORDER BY {order} LIMIT {limit}"
+            );
             let plan = twins.cluster.run(&mut twins.cached, &explain);
             assert_eq!(plan.matches("(on node").count(), nodes, "{plan}");
         }

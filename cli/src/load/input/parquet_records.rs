@@ -82,6 +82,10 @@ impl ParquetRecords {
                     _ => formatter.value(row).write(&mut record.text).map_err(Into::into),
                 };
                 written.with_context(|| format!("row {}, column {name}", record.line))?;
+                // SQL has the sign of a duration at its number.
+                if sql_type == "interval" && record.text[start..].starts_with("-PT") {
+                    record.text.replace_range(start..start + 3, "PT-");
+                }
                 if sql_type == "uuid" {
                     let digits = record.text.split_off(start);
                     record.text += &uuid::Uuid::parse_str(&digits)?.to_string();

@@ -70,13 +70,8 @@ impl Shell {
                 self.include(&folder.join(to_path(file))).await?;
             }
             ("p" | "print", []) => {
-                say!(
-                    "{}",
-                    scanner
-                        .pending()
-                        .or(self.previous.as_deref())
-                        .unwrap_or("Query buffer is empty.")
-                );
+                let text = scanner.pending().or(self.previous.as_deref());
+                say!("{}", text.unwrap_or("Query buffer is empty."));
             }
             ("r" | "reset", []) => {
                 scanner.take();

@@ -11,3 +11,4 @@ INSERT INTO metrics SELECT * FROM readings;
 SELECT compress_chunk(chunk) FROM show_chunks('metrics', older_than => TIMESTAMPTZ '2024-01-04 00:00+00') AS chunk;
 SELECT add_compression_policy('metrics', INTERVAL '100 years');
 SELECT add_retention_policy('metrics', INTERVAL '200 years');
+CREATE TRIGGER bump BEFORE INSERT ON "it's $$" FOR EACH ROW EXECUTE FUNCTION "Odd schema".bump();

@@ -9,7 +9,7 @@ use hypertide_proto::{
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::{
-    Catalog, ConstraintTrial, ForeignKey, Hypertable, MaterializedQuery, Outcome, Reject,
+    Catalog, ConstraintTrial, ForeignKey, Hypertable, MaterializedQuery, Outcome, Reject, Trigger,
     apply::Step,
 };
 
@@ -55,6 +55,9 @@ pub struct Table {
     /// The last chunk whose rows ALTER TABLE has copied. A rebuilt catalog must revive neither it nor earlier ones.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replaced_up_to: Option<ChunkId>,
+    /// Triggers, ordered by name.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub triggers: Vec<Trigger>,
 }
 
 /// The two kinds of tables.
@@ -139,6 +142,7 @@ impl Catalog {
             foreign_keys: Vec::new(),
             referenced_by: Vec::new(),
             replaced_up_to: None,
+            triggers: Vec::new(),
             dropped: Vec::new(),
             kind: TableKind::Reference,
             created_ms: step.at_ms,

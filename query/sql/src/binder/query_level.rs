@@ -52,12 +52,15 @@ pub(super) enum Clause {
     Returning,
     /// Argument of EXECUTE.
     Execute,
+    /// Argument of CALL.
+    Call,
     /// Default value of a column.
     Default,
     /// CHECK constraint.
     Check,
     /// Expression of a generated column.
     Generation,
+    Trigger,
 }
 
 /// Kind of a function that is not allowed everywhere.
@@ -96,8 +99,10 @@ impl Clause {
             Self::MergeWhen => "MERGE WHEN conditions",
             Self::Returning => "RETURNING",
             Self::Execute => "EXECUTE parameters",
+            Self::Call => "CALL arguments",
             Self::Default => "DEFAULT expressions",
             Self::Check => "check constraints",
+            Self::Trigger => "trigger WHEN conditions",
             Self::Generation => "column generation expressions",
         }
     }

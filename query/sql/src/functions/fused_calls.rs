@@ -45,6 +45,27 @@ pub(crate) fn fuse_calls(expr: Expr) -> Expr {
     ScalarUDF::from(FusedCalls::new(steps).expect("they are those of a call")).call(arguments)
 }
 
+/// Applies `call` to a function and its arguments, or to each of the calls that are fused in it.
+pub fn fold_calls<T>(
+    function: &ScalarUDF,
+    arguments: Vec<T>,
+    call: &dyn Fn(&ScalarUDF, Vec<T>) -> T,
+) -> T {
+    let Some(fused) = FusedCalls::of(function) else { return call(function, arguments) };
+    let mut arguments = arguments.into_iter();
+    let mut stack = Vec::new();
+    for step in &fused.steps {
+        let value = match step {
+            FusedStep::Argument => arguments.next().expect("the call has one for each such step"),
+            FusedStep::Call { kernel, operands, .. } => {
+                call(kernel, stack.split_off(stack.len() - operands))
+            }
+        };
+        stack.push(value);
+    }
+    stack.pop().expect("the steps compute one value")
+}
+
 fn is_fusible(function: &ScalarUDF) -> bool {
     let kernel = function.name().strip_prefix(KERNEL_PREFIX).and_then(find_function);
     kernel.is_some_and(|kernel| !kernel.volatile)

@@ -75,7 +75,8 @@ pub fn innermost_type(sql_type: &SqlType) -> &SqlType {
 }
 
 /// Returns the parts of the name of a type or of its elements.
-pub(crate) fn written_name(sql_type: &SqlType) -> Vec<String> {
+#[must_use]
+pub fn written_name(sql_type: &SqlType) -> Vec<String> {
     let element = innermost_type(sql_type);
     let SqlType::Custom(name, _) = element else { return vec![lower(element)] };
     let parts = name.0.iter().filter_map(|part| part.as_ident());

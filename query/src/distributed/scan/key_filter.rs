@@ -33,7 +33,7 @@ const LISTED_KEYS_MAX: usize = 64;
 /// Conditions on one column of a scan, known once the build side of a join is read.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct KeyFilter {
-    pub(super) column: String,
+    pub(crate) column: String,
     tests: Arc<SetOnce<Vec<Test>>>,
 }
 

@@ -56,6 +56,7 @@ fn table() -> Table {
         foreign_keys: Vec::new(),
         referenced_by: Vec::new(),
         replaced_up_to: None,
+        triggers: Vec::new(),
         dropped: Vec::new(),
         kind: TableKind::Hypertable(Hypertable {
             attached_unasked: Vec::new(),

@@ -71,6 +71,11 @@ pub(crate) fn spill_joins(plan: &Plan, spilling: JoinSpilling) -> Result<Plan> {
     }
 }
 
+/// Returns the hash join that an operator computes, whether it can spill or not.
+pub(crate) fn find_hash_join(plan: &Plan) -> Option<&HashJoinExec> {
+    plan.downcast_ref::<SpillingJoinExec>().map(|spilling| &*spilling.join).or(plan.downcast_ref())
+}
+
 /// Operator with the inputs, properties and rows of a hash join.
 struct SpillingJoinExec {
     /// Describes the join, and never runs.

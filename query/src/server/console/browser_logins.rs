@@ -32,12 +32,14 @@ const IDLE_MAX: Duration = Duration::from_secs(12 * 3600);
 /// Greatest number of logins of one role. One more ends the least recently used.
 const LOGINS_OF_ROLE_MAX: usize = 64;
 
+/// Logins with the times of their last requests, by the hashes of their tokens.
+type KnownLogins = BTreeMap<[u8; 32], (Arc<BrowserLogin>, Instant)>;
+
 /// The logins at this access node.
 #[derive(Debug)]
 pub(super) struct BrowserLogins {
     rules: Logins,
-    /// Logins with the times of their last requests, by the hashes of their tokens.
-    known: Mutex<BTreeMap<[u8; 32], (Arc<BrowserLogin>, Instant)>>,
+    known: Mutex<KnownLogins>,
 }
 
 /// The login of one tab of a browser.

@@ -104,7 +104,7 @@ async fn start(
     let protocol = Protocol::Postgres { short_key: startup.minor() < MINOR_MAX };
     let seat = engine.backends.enter(&role, protocol, stranger.caller.address())?;
     let mut session = Session::connect(engine, user, startup.database(user))?;
-    seat.backend.set_encryption(&stranger.caller);
+    seat.backend.set_encryption(stranger.caller);
     session.certificate = stranger.caller.certificate().cloned();
     session.set_backend(Arc::clone(&seat.backend));
     startup.apply(&mut session).await?;

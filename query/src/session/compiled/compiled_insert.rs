@@ -4,6 +4,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use arrow::datatypes::SchemaRef;
 use hypertide_meta::catalog::Table;
+use hypertide_proto::trigger::TriggerEvent;
 use hypertide_proto::{ids::TableId, schema::Column};
 use hypertide_sql::{
     binder::label_results,
@@ -121,6 +122,11 @@ impl CompiledInsert {
         let table =
             find_named(&frame.snapshot.image, Some(&table.schema), &table.name, &frame.path);
         let table = for_writers(table?);
+        if table.triggers.iter().any(|one| {
+            conflict.is_some() || one.rule.clauses.events.contains(&TriggerEvent::Insert)
+        }) {
+            return Ok(None);
+        }
         let style = frame.text_style();
         let compile = |query: Option<&BoundQuery>| match query {
             None => Ok(Some(None)),

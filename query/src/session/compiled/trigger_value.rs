@@ -45,14 +45,19 @@ impl TriggerValue {
             let environment = &Environment { parameters: None, ..*environment };
             let binder = Binder::new(schema, environment);
             let (bound, literals) = binder.bind_trigger_value(&table, value, target)?;
-            let compiled = or_planned(CompiledQuery::new(&bound.query, owned.text_style(), &owned.ctx));
+            let compiled =
+                or_planned(CompiledQuery::new(&bound.query, owned.text_style(), &owned.ctx));
             Ok(Self { bound, compiled, literals: literal_texts(literals, owned.zone)? })
         })
         .await
     }
 
     /// Computes the values for at least one row.
-    pub(crate) async fn evaluate(&self, frame: &Frame, rows: RecordBatch) -> Result<ArrayRef, Error> {
+    pub(crate) async fn evaluate(
+        &self,
+        frame: &Frame,
+        rows: RecordBatch,
+    ) -> Result<ArrayRef, Error> {
         let results: Vec<RecordBatch> = match &self.compiled {
             Some(query) => query.run(&rows, &frame.execution(&[])).await?,
             None => {

@@ -35,6 +35,7 @@ const REGROUP_PATIENCE: Duration = Duration::from_millis(500);
 pub(super) fn may_join(ast: &Ast, table: &Table) -> bool {
     matches!(ast, Ast::Update(_) | Ast::Delete(_))
         && table.hypertable().is_none()
+        && table.triggers.is_empty()
         && !table.columns.has_row_expressions()
         && table.columns.keys.iter().any(|key| key.primary)
 }

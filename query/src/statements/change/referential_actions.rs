@@ -8,7 +8,7 @@ use datafusion::execution::memory_pool::MemoryConsumer;
 use hypertide_meta::catalog::{ForeignKeyId, ReferentialAction, Reject, Relation, TableLink};
 use hypertide_storage::batch::bytes_of;
 
-use super::RunningStatement;
+use super::{RunningStatement, StatementTriggers};
 use crate::{
     Error, Session, Snapshot,
     session::{
@@ -37,14 +37,18 @@ struct RemovedKeys {
 }
 
 /// Runs actions until they remove no more keys.
-pub(super) async fn run(session: &mut Session, writer: &mut Writer) -> Result<(), Error> {
+pub(super) async fn run(
+    session: &mut Session,
+    writer: &mut Writer,
+    triggers: &mut StatementTriggers,
+) -> Result<(), Error> {
     writer.references.has_run_actions = true;
     for _ in 0..CHAIN_LENGTH_MAX {
         if writer.references.removed.is_empty() {
             return Ok(());
         }
         for ((id, cause), log) in std::mem::take(&mut writer.references.removed) {
-            RemovedKeys { id, cause, log }.run_action(session, writer).await?;
+            RemovedKeys { id, cause, log }.run_action(session, writer, triggers).await?;
         }
     }
     Err(Error::of(
@@ -54,7 +58,12 @@ pub(super) async fn run(session: &mut Session, writer: &mut Writer) -> Result<()
 }
 
 impl RemovedKeys {
-    async fn run_action(&self, session: &mut Session, writer: &mut Writer) -> Result<(), Error> {
+    async fn run_action(
+        &self,
+        session: &mut Session,
+        writer: &mut Writer,
+        triggers: &mut StatementTriggers,
+    ) -> Result<(), Error> {
         let image = writer.context().catalog.image();
         // Another session may have dropped the key.
         let Some(link) = image.catalog.foreign_key(self.id) else { return Ok(()) };
@@ -70,14 +79,16 @@ impl RemovedKeys {
             }
             ReferentialAction::Restrict => return self.refuse_referenced(session, writer).await,
             ReferentialAction::Cascade if self.cause == RemovalCause::Update => {
-                self.pass_on_keys(session, writer).await?
+                self.pass_on_keys(session, writer, triggers).await?
             }
-            ReferentialAction::Cascade => self.change_children(session, writer, None).await?,
+            ReferentialAction::Cascade => {
+                self.change_children(session, writer, triggers, None).await?
+            }
             ReferentialAction::SetNull => {
-                self.change_children(session, writer, Some("NULL")).await?
+                self.change_children(session, writer, triggers, Some("NULL")).await?
             }
             ReferentialAction::SetDefault => {
-                self.change_children(session, writer, Some("DEFAULT")).await?
+                self.change_children(session, writer, triggers, Some("DEFAULT")).await?
             }
         }
         // A default may be the removed key, and REPEATABLE READ does not see all children.
@@ -125,6 +136,7 @@ impl RemovedKeys {
         &self,
         session: &mut Session,
         writer: &mut Writer,
+        triggers: &mut StatementTriggers,
         value: Option<&str>,
     ) -> Result<(), Error> {
         for rows in self.log.portions() {
@@ -147,13 +159,18 @@ impl RemovedKeys {
                     format!("UPDATE {table} AS t SET {} WHERE {condition}", set.join(", "))
                 }
             };
-            run_nested(&frame, writer, &statement, &sql).await?;
+            run_nested(session, &frame, writer, triggers, &statement, &sql).await?;
         }
         Ok(())
     }
 
     /// Gives the referencing rows the new keys. One statement does so, since the new key of a row may be the old one of another.
-    async fn pass_on_keys(&self, session: &mut Session, writer: &mut Writer) -> Result<(), Error> {
+    async fn pass_on_keys(
+        &self,
+        session: &mut Session,
+        writer: &mut Writer,
+        triggers: &mut StatementTriggers,
+    ) -> Result<(), Error> {
         let frame = self.begin_change(session, writer).await?;
         let link = self.link_in(&frame)?;
         let memory = MemoryConsumer::new("the keys of ON UPDATE CASCADE")
@@ -174,7 +191,7 @@ impl RemovedKeys {
             statement.table_name(),
             set.join(", ")
         );
-        run_nested(&frame, writer, &statement, &sql).await
+        run_nested(session, &frame, writer, triggers, &statement, &sql).await
     }
 
     async fn begin_change(
@@ -195,25 +212,30 @@ impl RemovedKeys {
 }
 
 async fn run_nested(
+    session: &mut Session,
     frame: &Frame,
     writer: &mut Writer,
+    triggers: &mut StatementTriggers,
     statement: &KeyStatement<'_>,
     sql: &str,
 ) -> Result<(), Error> {
     let (tree, mut nested) = statement.parse(frame, sql)?;
     // The owner of the table has written its defaults.
     nested.rights = frame.as_owner_of(Relation::Table(statement.table)).rights;
-    let bound = plan_query::bind_change(&nested, &tree, nested.declared_parameters())
+    let mut bound = plan_query::bind_change(&nested, &tree, nested.declared_parameters())
         .await
         .map_err(Error::without_position)?;
     // The rights of the session decide if an error shows the values of a row.
     nested.rights.clone_from(&frame.rights);
+    // The frame of an action sees what triggers have written.
+    writer.nested_writes.clear();
     let mut running = RunningStatement {
+        triggers,
         frame: &nested,
         values: &statement.values,
         deadline: frame.deadline,
         literals: None,
         written: BTreeSet::new(),
     };
-    Box::pin(running.run(writer, &bound.body)).await.map(drop)
+    Box::pin(running.run(session, writer, &mut bound.body)).await.map(drop)
 }

@@ -6,13 +6,23 @@ use arrow::datatypes::SchemaRef;
 use datafusion::{common::ScalarValue, execution::SendableRecordBatchStream};
 use futures::TryStreamExt as _;
 use hypertide_proto::{ids::TableId, trigger::TriggerEvent};
-use hypertide_sql::binder::{statement::{Action, BoundChange, Part}, tree::BoundQuery};
+use hypertide_sql::binder::{
+    statement::{Action, BoundChange, Part},
+    tree::BoundQuery,
+};
 use sqlparser::ast::Values;
 
 use super::{ChangedRows, TableChange, explained, table_of};
-use crate::{Error, Session, session::{Frame, kept_rows::KeptRows, plan_query},
-    statements::{insert, triggers::{PlannedEvents, StatementTriggers, TriggerFiring}, update_delete::{self, triggered_rows}},
-    write::writer::Writer};
+use crate::{
+    Error, Session,
+    session::{Frame, kept_rows::KeptRows, plan_query},
+    statements::{
+        insert,
+        triggers::{PlannedEvents, StatementTriggers, TriggerFiring},
+        update_delete::{self, triggered_rows},
+    },
+    write::writer::Writer,
+};
 
 /// A bound statement while it runs.
 pub(super) struct RunningStatement<'a> {
@@ -150,4 +160,3 @@ async fn change_rows(
         }
     }
 }
-

@@ -22,13 +22,14 @@ use crate::{
     Error, Reply, Session, Snapshot,
     session::{
         Frame,
-        resolve_table::{default_of, find_writable, volatile_function},
+        resolve_table::{default_of, find_writable},
         transaction_block::LentWriter,
         write_id::IdentifiedWrites,
     },
     statements::{
         insert::{fill, with_defaults},
         record_batches::{excuse_repetition, put},
+        triggers::loaded_rows::LoadedRows,
     },
     system_catalog::user_types::read_labels,
     write::writer::blocking,
@@ -54,6 +55,7 @@ pub struct CopyIn {
     /// Size of the data since rows were written last.
     unwritten_bytes: usize,
     writer: LentWriter,
+    loaded: LoadedRows,
     count: u64,
     identified: Option<IdentifiedWrites>,
     content: Xxh3,
@@ -146,6 +148,7 @@ pub(crate) async fn begin(session: &mut Session, copy: &Copy, sql: &str) -> Resu
     };
     let mut content = Xxh3::new();
     content.update(sql.as_bytes());
+    let loaded = LoadedRows::new(session, &frame, &table).await?;
     // The writer is taken last: an error before this point must not lose the earlier writes of the block.
     let writer = session.take_writer()?;
     let frame = match table.columns.keys.is_empty() {
@@ -167,6 +170,7 @@ pub(crate) async fn begin(session: &mut Session, copy: &Copy, sql: &str) -> Resu
         input: Some(input),
         unwritten_bytes: 0,
         writer,
+        loaded,
         count: 0,
         identified,
         content,
@@ -176,7 +180,7 @@ pub(crate) async fn begin(session: &mut Session, copy: &Copy, sql: &str) -> Resu
 /// Returns the text of the value that stands for the DEFAULT marker in a column.
 async fn default_text(frame: &Frame, column: &Column) -> Result<Option<String>, Error> {
     let Some(default) = default_of(column)? else { return Ok(None) };
-    if let Some(name) = volatile_function(&default) {
+    if let Some(name) = frame.volatile_function(&default) {
         return Err(Error::unsupported(format_args!(
             "the option DEFAULT for a column whose default calls {name}()"
         )));
@@ -227,6 +231,7 @@ impl CopyIn {
         if self.identified.as_mut().is_some_and(|writes| writes.detect_repetition(catalog)) {
             return Ok(());
         }
+        let Some(rows) = self.loaded.pass(&self.frame, rows).await? else { return Ok(()) };
         let written = put(&self.frame, &self.table, &mut self.writer, (rows, self.deadline)).await;
         written.or_else(|error| excuse_repetition(&self.frame, self.identified.as_mut(), error))
     }
@@ -255,7 +260,7 @@ impl CopyIn {
         self.read(true).await?;
         let hash = self.content.digest128();
         let identified = self.identified.map(|writes| writes.with_statement(hash));
-        session.end_write(self.writer, self.count, identified).await
+        self.loaded.end_write(session, self.writer, self.count, identified).await
     }
 }
 

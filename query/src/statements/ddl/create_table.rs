@@ -142,6 +142,7 @@ async fn define<'a>(
         foreign_keys: Vec::new(),
         referenced_by: Vec::new(),
         replaced_up_to: None,
+        triggers: Vec::new(),
         dropped: Vec::new(),
         kind,
         created_ms: 0,

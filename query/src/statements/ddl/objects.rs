@@ -42,7 +42,9 @@ pub(crate) async fn run(session: &mut Session, statement: &ObjectStatement) -> R
         ObjectStatement::Type(statement) => {
             Box::pin(user_type::run(session, frame, statement)).await
         }
-        ObjectStatement::Trigger(statement) => Box::pin(trigger::run(session, frame, statement)).await,
+        ObjectStatement::Trigger(statement) => {
+            Box::pin(trigger::run(session, frame, statement)).await
+        }
         ObjectStatement::CreateSchema(create) => schema::create(session, frame, create).await,
         ObjectStatement::SetSchemaOwner(name, owner) => {
             schema::check_changeable(name)?;
@@ -52,11 +54,8 @@ pub(crate) async fn run(session: &mut Session, statement: &ObjectStatement) -> R
         ObjectStatement::DropSchema(names) => Box::pin(schema::drop_all(session, names)).await,
         ObjectStatement::CommentOnSchema(name, text) => {
             schema::check_changeable(name)?;
-            propose(
-                session,
-                ObjectChange::SetSchemaComment { name: name.clone(), text: text.clone() },
-            )
-            .await
+            let change = ObjectChange::SetSchemaComment { name: name.clone(), text: text.clone() };
+            propose(session, change).await
         }
         ObjectStatement::CreateExtension { clauses, if_not_exists } => {
             extension::create(session, frame, clauses, *if_not_exists).await

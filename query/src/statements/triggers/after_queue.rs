@@ -44,13 +44,21 @@ impl AfterQueue {
     }
 
     /// Reads the rows of a table with these columns.
-    pub(super) fn portions(&self, columns: SchemaRef) -> impl Iterator<Item = Result<QueuedRows, Error>> {
+    pub(super) fn portions(
+        &self,
+        columns: SchemaRef,
+    ) -> impl Iterator<Item = Result<QueuedRows, Error>> {
         self.0.portions().map(move |rows| {
             let rows = rows?;
             let (triggers, sides) = rows.columns().split_last().expect("there is a list");
             let (new, old) = sides.split_at(columns.fields().len());
-            let side = |arrays: &[ArrayRef]| RecordBatch::try_new(Arc::clone(&columns), arrays.to_vec());
-            Ok(QueuedRows { old: side(old)?, new: side(new)?, triggers: triggers.as_list().clone() })
+            let side =
+                |arrays: &[ArrayRef]| RecordBatch::try_new(Arc::clone(&columns), arrays.to_vec());
+            Ok(QueuedRows {
+                old: side(old)?,
+                new: side(new)?,
+                triggers: triggers.as_list().clone(),
+            })
         })
     }
 }
@@ -59,6 +67,11 @@ impl QueuedRows {
     /// Returns the numbers of the triggers that fire for a row.
     pub(super) fn triggers_of(&self, row: usize) -> Vec<usize> {
         let numbers = self.triggers.value(row);
-        numbers.as_primitive::<UInt64Type>().values().iter().map(|number| *number as usize).collect()
+        numbers
+            .as_primitive::<UInt64Type>()
+            .values()
+            .iter()
+            .map(|number| *number as usize)
+            .collect()
     }
 }

@@ -25,10 +25,17 @@ use super::{
     PlannedEvents, RowVersions, after_queue::AfterQueue, prepared_trigger::PreparedTrigger,
     row_versions::null_rows,
 };
-use crate::{Error, Session, session::{Frame, kept_rows::KeptRows}, settings::REPLICATION_ROLE, write::{spool::RowStream, writer::Writer}};
+use crate::{
+    Error, Session,
+    session::{Frame, kept_rows::KeptRows},
+    settings::REPLICATION_ROLE,
+    write::{spool::RowStream, writer::Writer},
+};
 
 /// Number of rows whose results are joined into one batch. Until then, each is a batch of its own.
 const CALLED_ROWS_MAX: usize = 2048;
+/// Approximate maximum size of these rows.
+const CALLED_BYTES_MAX: usize = 1 << 20;
 
 /// The state of a table's triggers.
 #[derive(Debug)]
@@ -80,12 +87,14 @@ impl TableTriggers {
             for event in &planned.events {
                 if !trigger.mode.fires(self.is_replica)
                     || !trigger.rule.clauses.events.contains(event)
-                    || (*event == TriggerEvent::Update && !watches(&self.table, trigger, planned.assigned))
+                    || (*event == TriggerEvent::Update
+                        && !watches(&self.table, trigger, planned.assigned))
                 {
                     continue;
                 }
                 let mut all = self.prepared.iter();
-                let known = all.position(|one| one.event == *event && one.facts.name == trigger.name);
+                let known =
+                    all.position(|one| one.event == *event && one.facts.name == trigger.name);
                 self.chosen.push(known.unwrap_or(self.prepared.len()));
                 if known.is_none() {
                     let new = PreparedTrigger::new(&self.frame, &self.table, trigger, *event);
@@ -120,7 +129,9 @@ impl TableTriggers {
     }
 
     fn before_row(&self, event: TriggerEvent) -> Vec<&PreparedTrigger> {
-        let fits = |one: &&PreparedTrigger| one.event == event && one.clauses.is_before && one.clauses.is_for_row;
+        let fits = |one: &&PreparedTrigger| {
+            one.event == event && one.clauses.is_before && one.clauses.is_for_row
+        };
         self.chosen().filter(fits).collect()
     }
 
@@ -128,7 +139,9 @@ impl TableTriggers {
     fn fill_transition_tables(&mut self) -> Result<(), Error> {
         for trigger in &mut self.prepared {
             let changes = self.transitions.get(&trigger.event).map_or(&[][..], Vec::as_slice);
-            for (name, is_old) in [(&trigger.clauses.old_table, true), (&trigger.clauses.new_table, false)] {
+            for (name, is_old) in
+                [(&trigger.clauses.old_table, true), (&trigger.clauses.new_table, false)]
+            {
                 let Some(name) = name else { continue };
                 let columns = self.table.columns.to_arrow();
                 let rows = changes.iter().map(|rows| {
@@ -136,7 +149,10 @@ impl TableTriggers {
                     RecordBatch::try_new(Arc::clone(&columns), rows.columns().to_vec())
                 });
                 let rows = vec![rows.collect::<Result<_, _>>()?];
-                trigger.facts.transition_tables.push((name.clone(), Arc::new(MemTable::try_new(columns, rows)?)));
+                trigger
+                    .facts
+                    .transition_tables
+                    .push((name.clone(), Arc::new(MemTable::try_new(columns, rows)?)));
             }
         }
         Ok(())
@@ -147,7 +163,8 @@ impl TriggerFiring<'_> {
     /// Returns true if the statement must pass its rows through the triggers.
     pub(super) fn needs_rows(&self) -> bool {
         let mut all = self.triggers.chosen();
-        self.uses_table() || all.any(|one| one.clauses.is_for_row || one.clauses.has_transition_tables())
+        self.uses_table()
+            || all.any(|one| one.clauses.is_for_row || one.clauses.has_transition_tables())
     }
 
     /// Returns true if a BEFORE ROW trigger may use the table, or the rows that the statement changes may be outdated.
@@ -178,10 +195,11 @@ impl TriggerFiring<'_> {
     }
 
     /// Returns the number of rows that can pass the BEFORE triggers before the first of them is written.
-    pub(crate) fn step_rows(&self) -> usize {
+    pub(crate) fn step_rows(&self, rows: &RecordBatch) -> usize {
         match (self.uses_table(), self.calls_before_rows()) {
             (true, _) => 1,
-            (false, true) => CALLED_ROWS_MAX,
+            (false, true) => (CALLED_BYTES_MAX * rows.num_rows() / bytes_of(rows).max(1))
+                .clamp(1, CALLED_ROWS_MAX),
             (false, false) => usize::MAX,
         }
     }
@@ -197,8 +215,9 @@ impl TriggerFiring<'_> {
                 self.fire_for_statement(writer, *event, true).await?;
             }
         }
-        self.triggers.is_changed_by_trigger = writer.nested_writes.contains(&self.triggers.table.id)
-            && events != [TriggerEvent::Insert];
+        self.triggers.is_changed_by_trigger =
+            writer.nested_writes.contains(&self.triggers.table.id)
+                && events != [TriggerEvent::Insert];
         Ok(())
     }
 
@@ -300,7 +319,9 @@ impl TriggerFiring<'_> {
     ) -> Result<(), Error> {
         let TableTriggers { table, frame, prepared, .. } = &*self.triggers;
         let mut due: Vec<_> = prepared.iter().collect();
-        due.retain(|one| one.event == event && one.clauses.is_before == is_before && !one.clauses.is_for_row);
+        due.retain(|one| {
+            one.event == event && one.clauses.is_before == is_before && !one.clauses.is_for_row
+        });
         due.sort_by_key(|one| &one.facts.name);
         for trigger in due {
             // The condition reads no column.
@@ -320,9 +341,13 @@ fn watches(table: &Table, trigger: &Trigger, assigned: &[usize]) -> bool {
         other.is_before && other.is_for_row && other.events.contains(&TriggerEvent::Update)
     });
     let is_set = |watched: &String| {
-        let generated = table.columns.column_stored_as(watched).and_then(|own| own.generation_expression());
+        let generated =
+            table.columns.column_stored_as(watched).and_then(|own| own.generation_expression());
         let mut set = assigned.iter().filter_map(|at| table.columns.columns.get(*at));
-        set.any(|set| set.stored_name() == watched || generated.is_some_and(|value| may_set_any || value.reads(set.stored_name())))
+        set.any(|set| {
+            set.stored_name() == watched
+                || generated.is_some_and(|value| may_set_any || value.reads(set.stored_name()))
+        })
     };
     trigger.rule.columns.is_empty() || trigger.rule.columns.iter().any(is_set)
 }

@@ -33,8 +33,13 @@ pub(crate) struct LoadedRows {
 }
 
 impl LoadedRows {
-    pub(crate) async fn new(session: &Session, frame: &Frame, table: &Arc<Table>) -> Result<Self, Error> {
-        let mut triggers = (!table.triggers.is_empty()).then(|| Box::new(TableTriggers::new(session, frame, table)));
+    pub(crate) async fn new(
+        session: &Session,
+        frame: &Frame,
+        table: &Arc<Table>,
+    ) -> Result<Self, Error> {
+        let mut triggers = (!table.triggers.is_empty())
+            .then(|| Box::new(TableTriggers::new(session, frame, table)));
         if let Some(triggers) = &mut triggers {
             triggers.choose(&PlannedEvents::only(TriggerEvent::Insert)).await?;
         }
@@ -42,7 +47,11 @@ impl LoadedRows {
     }
 
     /// Returns the rows after their triggers; `None` if it keeps them for [`Self::end_write`].
-    pub(crate) async fn pass(&mut self, frame: &Frame, rows: RecordBatch) -> Result<Option<RecordBatch>, Error> {
+    pub(crate) async fn pass(
+        &mut self,
+        frame: &Frame,
+        rows: RecordBatch,
+    ) -> Result<Option<RecordBatch>, Error> {
         let Some(triggers) = &self.triggers else { return Ok(Some(rows)) };
         if triggers.has_calls() {
             return self.kept.push(&frame.engine, rows).await.map(|()| None);
@@ -70,7 +79,12 @@ impl LoadedRows {
             if let Some(writer) = writer.take() {
                 session.block.keep_writer(writer.into_inner());
             }
-            let load = KeptLoad { table: &triggers.table, rows: &self.kept, count, identified: identified.as_ref() };
+            let load = KeptLoad {
+                table: &triggers.table,
+                rows: &self.kept,
+                count,
+                identified: identified.as_ref(),
+            };
             let result = Box::pin(load.insert(session)).await;
             if let Some(count) = statement.end_attempt(session, result, &mut commits).await? {
                 return Ok(count);
@@ -115,7 +129,13 @@ impl KeptLoad<'_> {
         let events = PlannedEvents::only(TriggerEvent::Insert);
         let mut firing = triggers.begin(session, &mut writer, frame, &table, events).await?;
         let policy = (!table.columns.keys.is_empty()).then_some(Policy::Refuse);
-        let change = TableChange { frame, table, values: &[], deadline: frame.deadline, is_changed_already: false };
+        let change = TableChange {
+            frame,
+            table,
+            values: &[],
+            deadline: frame.deadline,
+            is_changed_already: false,
+        };
         let mut sink = InsertSink::new(&change, &mut writer, policy.as_ref(), false);
         let mut rows = self.rows.stream();
         while let Some(rows) = rows.try_next().await? {

@@ -51,7 +51,11 @@ impl RowVersions {
     }
 
     pub(crate) fn slice(&self, start: usize, count: usize) -> Self {
-        Self { event: self.event, old: self.old.slice(start, count), new: self.new.slice(start, count) }
+        Self {
+            event: self.event,
+            old: self.old.slice(start, count),
+            new: self.new.slice(start, count),
+        }
     }
 
     pub(super) fn filter(&self, kept: &BooleanArray) -> Result<Self, Error> {
@@ -61,12 +65,12 @@ impl RowVersions {
 
     /// Sets the generated columns of NEW to NULL. They get their values after the BEFORE triggers.
     pub(super) fn clear_generated(&mut self, table: &Table) -> Result<(), Error> {
-        let columns = table.columns.columns.iter().zip(self.new.columns()).map(|(column, values)| {
-            match column.generation_expression() {
+        let columns = table.columns.columns.iter().zip(self.new.columns()).map(
+            |(column, values)| match column.generation_expression() {
                 Some(_) => new_null_array(values.data_type(), values.len()),
                 None => Arc::clone(values),
-            }
-        });
+            },
+        );
         self.new = RecordBatch::try_new(self.new.schema(), columns.collect())?;
         Ok(())
     }

@@ -176,7 +176,8 @@ impl<'a> KeyProgram<'a> {
         for text in [texts.condition()].into_iter().chain(texts.guarded_elements()) {
             rules.push(RowRule::Indexed(parse_expression(&text)?));
         }
-        let mut query = plan_query::bind_row_rules(frame, table, rules).await?.query;
+        let mut query =
+            plan_query::bind_row_rules(&frame.with_stored_names(), table, rules).await?.query;
         if let Relation::Map { input, .. } = &mut query.relation {
             **input = Relation::Filter { input: input.clone(), conditions: Vec::new() };
         }

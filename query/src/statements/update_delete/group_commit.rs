@@ -75,7 +75,7 @@ pub(crate) fn plan(
     let names_key =
         !positions.is_empty() && positions.iter().all(|at| matching.deciding.contains(at));
     let is_plain = table.hypertable().is_none() && !table.columns.has_row_expressions();
-    if !names_key || !is_plain || change.returning.is_some() {
+    if !names_key || !is_plain || !table.triggers.is_empty() || change.returning.is_some() {
         return Ok(None);
     }
     let all: Vec<usize> = (0..table.columns.columns.len()).collect();

@@ -35,28 +35,38 @@ pub(crate) struct PresentRows {
 
 impl PresentRows {
     /// Fails if the table no longer has the row.
-    pub(crate) async fn find(frame: &Frame, table: &Arc<Table>, row: &RecordBatch) -> Result<Self, Error> {
+    pub(crate) async fn find(
+        frame: &Frame,
+        table: &Arc<Table>,
+        row: &RecordBatch,
+    ) -> Result<Self, Error> {
         let mut compared = BTreeSet::new();
         let mut terms = Vec::new();
         for (at, column) in table.columns.columns.iter().enumerate() {
             let value = ScalarValue::try_from_array(row.column(at), 0)?;
-            if terms.len() < COMPARED_MAX && value_of(&value).is_some() && !value.data_type().is_floating() {
+            if terms.len() < COMPARED_MAX
+                && value_of(&value).is_some()
+                && !value.data_type().is_floating()
+            {
                 compared.insert(at);
                 terms.push(ident(&column.name).eq(lit(value)));
             }
         }
         let source = Arc::clone(&StoredTable::definition(table).source);
-        let scan = LogicalPlanBuilder::scan(TableReference::bare(table.name.as_str()), source, None)?;
+        let scan =
+            LogicalPlanBuilder::scan(TableReference::bare(table.name.as_str()), source, None)?;
         let plan = scan.filter(conjunction(terms).unwrap_or_else(|| lit(true)))?.build()?;
         let found = query_task::execute(&frame.ctx, plan).await?;
         let mut found = stream_in_types_of(table, (0..row.num_columns()).collect(), found);
-        let memory = MemoryConsumer::new("the rows of a trigger").register(frame.ctx.task().memory_pool());
+        let memory =
+            MemoryConsumer::new("the rows of a trigger").register(frame.ctx.task().memory_pool());
         let mut others = Vec::new();
         let mut is_present = false;
         while let Some(rows) = found.try_next().await? {
             memory.try_grow(bytes_of(&rows))?;
             let count = rows.num_rows();
-            match (0..count).find(|at| !is_present && rows.slice(*at, 1).columns() == row.columns()) {
+            match (0..count).find(|at| !is_present && rows.slice(*at, 1).columns() == row.columns())
+            {
                 Some(at) => {
                     is_present = true;
                     others.extend([rows.slice(0, at), rows.slice(at + 1, count - at - 1)]);
@@ -76,7 +86,10 @@ impl PresentRows {
 
 impl Frame {
     /// Returns a frame with the same snapshot that also sees all that the transaction has written by now.
-    pub(in crate::statements) async fn with_writes_of(&self, writer: &mut Writer) -> Result<Self, Error> {
+    pub(in crate::statements) async fn with_writes_of(
+        &self,
+        writer: &mut Writer,
+    ) -> Result<Self, Error> {
         let image = writer.flush_for_reading(self.deadline).await?;
         let mut frame = self.clone();
         frame.ctx = self.ctx.with_written_rows(writer.written(), Arc::clone(&image));

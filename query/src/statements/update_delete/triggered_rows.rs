@@ -50,7 +50,10 @@ pub(crate) async fn change_matching(
         let old = own_columns(table, &batch)?;
         let others = batch.columns().split_at(old.num_columns() + rows.assigned.len()).1;
         let versions = match event == TriggerEvent::Update {
-            true => RowVersions::updated(old, new_versions(table, &batch, &rows.assigned, change.frame.zone)?),
+            true => RowVersions::updated(
+                old,
+                new_versions(table, &batch, &rows.assigned, change.frame.zone)?,
+            ),
             false => RowVersions::deleted(old)?,
         };
         sink.put(writer, &versions, others).await?;
@@ -70,9 +73,11 @@ pub(crate) async fn merge(
     let by = identifying_columns(table, &merged.deciding, merged.is_volatile)?;
     let matched = read_rows(change, merged.query.clone(), &all).await?;
     let mut sink = TriggeredRows::new(change, firing, &by, false);
-    let mut matched = sink.prepare_for(row_ids::refuse_repeats(change.frame, matched).await?).await?;
+    let mut matched =
+        sink.prepare_for(row_ids::refuse_repeats(change.frame, matched).await?).await?;
     while let Some(batch) = matched.try_next().await? {
-        let event = |clause: Option<i32>| event_of(*merged.actions.get(usize::try_from(clause?).ok()?)?);
+        let event =
+            |clause: Option<i32>| event_of(*merged.actions.get(usize::try_from(clause?).ok()?)?);
         let clauses = batch.column(2 * all.len()).as_primitive::<Int32Type>();
         let events: Vec<_> = clauses.iter().map(event).collect();
         let runs: Vec<_> = events.chunk_by(PartialEq::eq).collect();
@@ -83,7 +88,9 @@ pub(crate) async fn merge(
             let new = || new_versions(table, &rows, &all, change.frame.zone);
             let versions = match run.first().copied().flatten() {
                 Some(TriggerEvent::Insert) => RowVersions::inserted(new()?)?,
-                Some(TriggerEvent::Update) => RowVersions::updated(own_columns(table, &rows)?, new()?),
+                Some(TriggerEvent::Update) => {
+                    RowVersions::updated(own_columns(table, &rows)?, new()?)
+                }
                 Some(TriggerEvent::Delete) => RowVersions::deleted(own_columns(table, &rows)?)?,
                 Some(TriggerEvent::Truncate) | None => continue,
             };
@@ -104,7 +111,12 @@ struct TriggeredRows<'a, 'f> {
 }
 
 impl<'a, 'f> TriggeredRows<'a, 'f> {
-    fn new(change: &'a TableChange<'a>, firing: TriggerFiring<'f>, by: &[usize], returning: bool) -> Self {
+    fn new(
+        change: &'a TableChange<'a>,
+        firing: TriggerFiring<'f>,
+        by: &[usize],
+        returning: bool,
+    ) -> Self {
         let replacement = RowReplacement::new(change, &all_positions(&change.table), by);
         Self { change, firing, replacement, returning, sets_key: false }
     }
@@ -120,8 +132,13 @@ impl<'a, 'f> TriggeredRows<'a, 'f> {
     }
 
     /// Takes rows, with the columns of other tables that RETURNING reads.
-    async fn put(&mut self, writer: &mut Writer, rows: &RowVersions, others: &[ArrayRef]) -> Result<(), Error> {
-        let step = self.firing.step_rows();
+    async fn put(
+        &mut self,
+        writer: &mut Writer,
+        rows: &RowVersions,
+        others: &[ArrayRef],
+    ) -> Result<(), Error> {
+        let step = self.firing.step_rows(&rows.new);
         for start in (0..rows.count()).step_by(step) {
             let count = step.min(rows.count() - start);
             let others: Vec<_> = others.iter().map(|column| column.slice(start, count)).collect();
@@ -130,7 +147,12 @@ impl<'a, 'f> TriggeredRows<'a, 'f> {
         Ok(())
     }
 
-    async fn put_step(&mut self, writer: &mut Writer, mut rows: RowVersions, others: &[ArrayRef]) -> Result<(), Error> {
+    async fn put_step(
+        &mut self,
+        writer: &mut Writer,
+        mut rows: RowVersions,
+        others: &[ArrayRef],
+    ) -> Result<(), Error> {
         let TableChange { frame, table, .. } = self.change;
         let matched = rows.old_rows().cloned();
         let kept = self.firing.before_rows(writer, &mut rows).await?;
@@ -145,7 +167,8 @@ impl<'a, 'f> TriggeredRows<'a, 'f> {
         }
         self.sets_key |= rows.event != TriggerEvent::Update
             || sets_key(table, &differing_columns(&rows.old, &rows.new));
-        let others: Vec<_> = others.iter().map(|column| filter(column, &kept)).collect::<Result<_, _>>()?;
+        let others: Vec<_> =
+            others.iter().map(|column| filter(column, &kept)).collect::<Result<_, _>>()?;
         let returned = beside(rows.new_rows().unwrap_or(&rows.old), &others)?;
         self.replacement.count_rows(&returned, self.returning).await?;
         self.firing.note_rows(&rows).await?;

@@ -290,12 +290,13 @@ fn a_connection_limit_beyond_integer_leaves_the_roles_readable() {
 #[test]
 fn tools_get_plans_as_json_and_xml() {
     let mut client = Client::new();
-    let answer = client.run("EXPLAIN (FORMAT JSON, ANALYZE, SUMMARY) SELECT 1 WHERE random() < 2");
+    let answer =
+        client.run("EXPLAIN (FORMAT JSON, ANALYZE, SUMMARY, VERBOSE) SELECT 1 WHERE random() < 2");
     let document = &answer[answer.find('[').unwrap()..=answer.rfind(']').unwrap()];
     let document: serde_json::Value = serde_json::from_str(document).expect(document);
     assert_eq!(document[0]["Plan"]["Plans"][0]["Node Type"], "FilterExec");
     assert!(document[0]["Execution Time"].is_number());
-    let answer = client.run("EXPLAIN (FORMAT XML) SELECT 1 WHERE random() < 2");
+    let answer = client.run("EXPLAIN (FORMAT XML, VERBOSE) SELECT 1 WHERE random() < 2");
     assert!(
         answer.contains("<Node-Type>FilterExec</Node-Type>") && answer.contains("&lt; 2"),
         "{answer}"

@@ -174,7 +174,12 @@ fn in_parentheses(condition: String) -> String {
 fn nest_operation(value: &mut Expr) {
     let is_operation = matches!(
         value,
-        Expr::BinaryOp { .. } | Expr::UnaryOp { .. } | Expr::IsNull(_) | Expr::IsNotNull(_) | Expr::IsDistinctFrom(..) | Expr::IsNotDistinctFrom(..)
+        Expr::BinaryOp { .. }
+            | Expr::UnaryOp { .. }
+            | Expr::IsNull(_)
+            | Expr::IsNotNull(_)
+            | Expr::IsDistinctFrom(..)
+            | Expr::IsNotDistinctFrom(..)
     );
     if is_operation {
         *value = Expr::Nested(Box::new(value.clone()));

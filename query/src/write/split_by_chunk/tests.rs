@@ -50,6 +50,7 @@ fn table(buckets: usize) -> Table {
         foreign_keys: Vec::new(),
         referenced_by: Vec::new(),
         replaced_up_to: None,
+        triggers: Vec::new(),
         dropped: Vec::new(),
         kind: TableKind::Hypertable(Hypertable {
             attached_unasked: Vec::new(),

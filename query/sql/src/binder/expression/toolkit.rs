@@ -29,7 +29,7 @@ impl Binder<'_> {
         summary: Operand,
         accessor: &Function,
     ) -> Bound<Operand> {
-        let syntax = call_syntax(accessor, &name_parts(&accessor.name)?)?;
+        let syntax = call_syntax(accessor, &name_parts(&accessor.name)?, false)?;
         check_plain(&syntax).at(syntax.start)?;
         if !syntax.argument_names.is_empty() || syntax.is_variadic {
             return Err(Error::unsupported("a named or variadic argument after ->"))

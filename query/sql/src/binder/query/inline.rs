@@ -14,7 +14,7 @@ use crate::{
 impl Binder<'_> {
     /// Replaces each shared relation that has only one use by its definition. One that depends on an outer query is copied
     /// for each use, since it has other rows for each row of that query.
-    pub(super) fn inline_shared(&mut self, relation: &mut Relation) -> Bound<()> {
+    pub(in crate::binder) fn inline_shared(&mut self, relation: &mut Relation) -> Bound<()> {
         if matches!(relation, Relation::Shared { .. }) {
             let shared = std::mem::replace(relation, Relation::OneRow);
             *relation = self.resolve_shared(shared)?;

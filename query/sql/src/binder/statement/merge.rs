@@ -46,6 +46,8 @@ pub struct MergedRows {
     pub query: BoundQuery,
     /// Actions of the WHEN clauses.
     pub actions: Vec<MergeKind>,
+    /// Positions of the columns that any UPDATE clause sets.
+    pub assigned: Vec<usize>,
     /// Positions of the table's columns that decide if a row is changed.
     pub deciding: BTreeSet<usize>,
     /// True if something else than the values of a row may decide if it is changed.
@@ -114,8 +116,10 @@ impl Binder<'_> {
         let reads_rows =
             !deciding.is_empty() || values.any(|(_, value)| !columns_of(&table, value).is_empty());
         let actions = whens.iter().map(|when| when.kind).collect();
+        let updates = whens.iter().filter(|when| when.kind == MergeKind::Update);
+        let assigned = updates.flat_map(|when| &when.values).map(|(at, _)| *at).collect();
         let query = self.merged_rows(&table, (source, on), whens)?;
-        let action = Action::Merge(MergedRows { query, actions, deciding, is_volatile });
+        let action = Action::Merge(MergedRows { query, actions, assigned, deciding, is_volatile });
         Ok(BoundChange { table: definition, action, returning: None, reads_rows })
     }
 

@@ -28,7 +28,8 @@ impl Binder<'_> {
     ) -> Result<(Returning, Vec<TemporalLiteral>), Error> {
         self.temporal_literals = Some(RefCell::default());
         let bound = self.trigger_query(table, value, target);
-        let bound = bound.map_err(|error| error.without_place().into_error(self.environment.text))?;
+        let bound =
+            bound.map_err(|error| error.without_place().into_error(self.environment.text))?;
         Ok((bound, self.temporal_literals.map(RefCell::into_inner).unwrap_or_default()))
     }
 

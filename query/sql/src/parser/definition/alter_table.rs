@@ -1,5 +1,6 @@
 //! Parses ALTER TABLE. sqlparser reads the actions that it knows.
 
+use hypertide_proto::trigger::TriggerMode;
 use sqlparser::{
     ast::{
         self, AlterTableOperation, ConstraintCharacteristics, DeferrableInitial, ObjectName,
@@ -21,11 +22,8 @@ use crate::{
 };
 
 /// Actions that ask for the state which every table has.
-const FULFILLED: [&str; 8] = [
+const FULFILLED: [&str; 5] = [
     "DISABLE ROW LEVEL SECURITY",
-    "DISABLE TRIGGER USER",
-    "ENABLE TRIGGER ALL",
-    "ENABLE TRIGGER USER",
     "NO FORCE ROW LEVEL SECURITY",
     "SET ACCESS METHOD DEFAULT",
     "SET ACCESS METHOD heap",
@@ -72,8 +70,8 @@ pub enum TableAction {
     ClusterOn(Option<String>),
     /// OWNER TO.
     SetOwner(RoleName),
-    /// DISABLE TRIGGER ALL.
-    DisableTriggers,
+    /// ENABLE TRIGGER or DISABLE TRIGGER.
+    TriggerMode(super::trigger::TriggerChoice, TriggerMode),
     /// An action that asks for the state which every table has.
     Fulfilled,
 }
@@ -168,8 +166,8 @@ impl DefinitionReader<'_, '_> {
             TableAction::ClusterOn(None)
         } else if self.words(&["owner", "to"]) {
             TableAction::SetOwner(self.role_name()?)
-        } else if self.words(&["disable", "trigger", "all"]) {
-            TableAction::DisableTriggers
+        } else if let Some((choice, mode)) = self.trigger_mode()? {
+            TableAction::TriggerMode(choice, mode)
         } else if self.words(&["alter", "constraint"]) {
             TableAction::AlterConstraint(self.any_name()?, self.check_timing())
         } else if let Some(action) = self.column_action(others)? {

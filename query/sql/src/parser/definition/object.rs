@@ -26,11 +26,7 @@ pub const BUILT_IN_EXTENSIONS: [&str; 2] = ["plpgsql", "timescaledb"];
 const OWNER_TAGS: [&str; 4] =
     ["ALTER TABLE", "ALTER VIEW", "ALTER MATERIALIZED VIEW", "ALTER SEQUENCE"];
 /// Statements that drop objects which users cannot create.
-const ABSENT_TAGS: [&str; 3] = [
-    "DROP AGGREGATE",
-    "DROP POLICY",
-    "DROP RULE",
-];
+const ABSENT_TAGS: [&str; 3] = ["DROP AGGREGATE", "DROP POLICY", "DROP RULE"];
 
 /// The entry of a dump that turns a view into a continuous aggregate. pg_dump takes it for a trigger, and may drop it.
 pub const AGGREGATE_TRIGGER: &str = "hypertide_aggregate";

@@ -110,7 +110,8 @@ impl DefinitionReader<'_, '_> {
 
     /// Parses the action of ALTER TABLE that enables or disables triggers, if it comes next.
     pub(super) fn trigger_mode(&mut self) -> Result<Option<(TriggerChoice, TriggerMode)>, Error> {
-        let Some(mode) = TriggerMode::ALL.into_iter().find(|mode| self.phrase(mode.action())) else {
+        let Some(mode) = TriggerMode::ALL.into_iter().find(|mode| self.phrase(mode.action()))
+        else {
             return Ok(None);
         };
         let allows_many = matches!(mode, TriggerMode::Origin | TriggerMode::Disabled);
@@ -136,7 +137,8 @@ impl DefinitionReader<'_, '_> {
 
     fn create_trigger(&mut self, or_replace: bool) -> Result<TriggerStatement, Error> {
         let name = self.simple_name()?;
-        let mut clauses = TriggerClauses { is_before: self.words(&["before"]), ..Default::default() };
+        let mut clauses =
+            TriggerClauses { is_before: self.words(&["before"]), ..Default::default() };
         let is_instead = !clauses.is_before && self.words(&["instead", "of"]);
         if !clauses.is_before && !is_instead {
             expect(self.parser, "after", self.sql)?;
@@ -165,7 +167,8 @@ impl DefinitionReader<'_, '_> {
             clauses.arguments = self.comma_list(Self::trigger_argument)?;
             self.by_sqlparser(|parser| parser.expect_token(&Token::RParen))?;
         }
-        let create = CreateTrigger { or_replace, is_instead, clauses, columns, condition, function };
+        let create =
+            CreateTrigger { or_replace, is_instead, clauses, columns, condition, function };
         Ok(TriggerStatement { name, table, action: TriggerAction::Create(Box::new(create)) })
     }
 
@@ -198,7 +201,10 @@ impl DefinitionReader<'_, '_> {
                 return Err(Error::of("42P17", message));
             }
         }
-        clauses.has_transition_tables().then_some(()).ok_or_else(|| unexpected(self.parser, self.sql))
+        clauses
+            .has_transition_tables()
+            .then_some(())
+            .ok_or_else(|| unexpected(self.parser, self.sql))
     }
 
     fn trigger_condition(&mut self) -> Result<Expr, Error> {

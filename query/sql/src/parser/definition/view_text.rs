@@ -8,7 +8,7 @@ use std::{
 };
 
 use sqlparser::{
-    ast::{Expr, ObjectNamePart, Query, Select, SelectItem, TableFactor, TableWithJoins},
+    ast::{Expr, ObjectNamePart, Select, SelectItem, TableFactor, TableWithJoins},
     tokenizer::{Location, Token, TokenWithSpan},
 };
 
@@ -19,7 +19,7 @@ use crate::{
         syntax::lex,
         table_name,
         tokens::is_word,
-        tree_walk::{WalkStep, walk},
+        tree_walk::{SyntaxTree, WalkStep, walk},
     },
 };
 
@@ -60,7 +60,7 @@ pub struct NamedRelation {
 
 impl<'a> ViewText<'a> {
     /// Analyses a query that was parsed from these bytes of a text.
-    pub fn new(text: &'a str, bytes: Range<usize>, query: &Query) -> Result<Self, Error> {
+    pub fn new(text: &'a str, bytes: Range<usize>, query: &dyn SyntaxTree) -> Result<Self, Error> {
         let mut tokens = Vec::new();
         lex(text, &mut tokens)?;
         let mut found = FromItems {
@@ -90,17 +90,27 @@ impl<'a> ViewText<'a> {
         })
     }
 
-    /// Gives other values to the quoted literals at these places.
+    /// Gives other values to the quoted literals at these places, and schemas to the calls there that have none.
     pub fn with_literals(mut self, values: &[(Location, String)]) -> Result<Self, Error> {
         let values: BTreeMap<_, _> = values.iter().map(|(start, value)| (start, value)).collect();
         let mut tokens = Vec::new();
         lex(self.text, &mut tokens)?;
-        for TokenWithSpan { token, span } in tokens {
+        let mut tokens = tokens.into_iter().peekable();
+        while let Some(TokenWithSpan { token, span }) = tokens.next() {
             if let Some(value) = values.get(&span.start) {
+                let bytes = offset(self.text, span.start)..offset(self.text, span.end);
+                match (&token, tokens.peek().map(|next| &next.token)) {
+                    (Token::Word(_), Some(Token::Period)) => continue,
+                    (Token::Word(_), Some(Token::LParen)) => {
+                        let name = self.text.get(bytes.clone()).expect("it is a token");
+                        self.literals.push((bytes, format!("{value}.{name}")));
+                        continue;
+                    }
+                    _ => {}
+                }
                 if !is_quoted_literal(&token) {
                     return Err(Error::unsupported(format_args!("storing the literal at {token}")));
                 }
-                let bytes = offset(self.text, span.start)..offset(self.text, span.end);
                 self.literals.push((bytes, format!("'{}'", value.replace('\'', "''"))));
             }
         }
@@ -219,7 +229,7 @@ fn column_schemas(
     tokens.array_windows().enumerate().filter_map(schema_of).collect()
 }
 
-fn name_of(token: &TokenWithSpan) -> Option<String> {
+pub(super) fn name_of(token: &TokenWithSpan) -> Option<String> {
     match &token.token {
         Token::Word(word) => Some(fold(&word.to_ident(token.span))),
         _ => None,

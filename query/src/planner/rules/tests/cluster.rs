@@ -431,7 +431,8 @@ impl Cluster {
         let plan = plan_query(&frame, &ast, &[]).await.map_err(text)?;
         let plan = plan.physical(&frame.ctx).await.map_err(text)?;
         let rows =
-            collect(Arc::clone(&plan), Arc::clone(frame.ctx.with_plan_reports().task())).await;
+            collect(Arc::clone(&plan), Arc::clone(frame.ctx.with_recorder(Arc::default()).task()))
+                .await;
         Ok(Answer { plan, rows: rows.map_err(|error| Error::from(error).to_string())? })
     }
 }

@@ -57,6 +57,33 @@ fn a_failed_ingest_neither_creates_nor_replaces_its_table() {
 }
 
 #[test]
+fn triggers_fire_once_for_a_write_id() {
+    with_server(async |address| {
+        let mut client = connect(address);
+        let objects = "CREATE TABLE t (i bigint);
+            CREATE TABLE log (i bigint);
+            CREATE FUNCTION bump() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN NEW.i := NEW.i + 10; RETURN NEW; END';
+            CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO log VALUES (NEW.i); RETURN NULL; END';
+            CREATE TRIGGER bump BEFORE INSERT ON t FOR EACH ROW EXECUTE FUNCTION bump()";
+        for sql in objects.lines() {
+            update(&mut client, sql).await.unwrap();
+        }
+        assert_eq!(load(&mut client, Append, vec![numbers(2)]).await, Ok(2));
+        let after = "CREATE TRIGGER note AFTER INSERT ON t FOR EACH ROW EXECUTE FUNCTION note()";
+        update(&mut client, after).await.unwrap();
+        let [of_load, of_insert] = [Uuid::new_v4(), Uuid::new_v4()];
+        for _ in 0..2 {
+            client.set_header("x-write-id", of_load);
+            assert_eq!(load(&mut client, Append, vec![numbers(3)]).await, Ok(3));
+            client.set_header("x-write-id", of_insert);
+            assert_eq!(update(&mut client, "INSERT INTO t VALUES (5)").await, Ok(1));
+        }
+        assert_eq!(rows(&mut client, "SELECT i FROM t WHERE i >= 10").await, 6);
+        assert_eq!(rows(&mut client, "SELECT i FROM log WHERE i >= 10").await, 4);
+    });
+}
+
+#[test]
 fn a_write_id_covers_a_whole_call_or_transaction() {
     with_server(async |address| {
         let mut client = connect(address);

@@ -195,6 +195,7 @@ fn read_setting(session: &Session, action: &SettingAction) -> Result<DatabaseOpt
     if [ROLE, AUTHORIZATION, WRITE_ID].contains(&name.as_str()) || is_of_transaction(&name) {
         return Err(Error::unsupported(format_args!("parameter \"{name}\" for a database")));
     }
+    session.check_may_set(&name)?;
     let mut trial = session.settings.clone();
     match value {
         Some(value) => trial.set(&name, value, SettingScope::Session)?,

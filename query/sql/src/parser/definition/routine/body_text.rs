@@ -81,8 +81,8 @@ pub fn called_names(text: &str) -> Result<Vec<CalledName>, Error> {
 pub fn type_spans(text: &str, schema: &str, name: &str) -> Result<Vec<Span>, Error> {
     let tokens = tokens_of(text)?;
     let spans = tokens.array_windows().filter_map(|[first, period, last]| {
-        (period.token == Token::Period && name_of(first)? == schema && name_of(last)? == name)
-            .then(|| first.span.union(&last.span))
+        let is_named = name_of(first)? == schema && name_of(last)? == name;
+        (is_named && period.token == Token::Period).then(|| first.span.union(&last.span))
     });
     Ok(spans.collect())
 }
