@@ -162,6 +162,7 @@ proptest! {
     fn keys_agree_with_comparison(a in any_number(), b in any_number()) {
         let (a, b) = (number(&a), number(&b));
         prop_assert_eq!(a.key().cmp(&b.key()), a.cmp(&b));
+        prop_assert_eq!(Numeric::from_key(&a.key()).unwrap(), a.clone());
     }
 
     #[test]

@@ -132,6 +132,28 @@ impl Numeric {
             key
         })
     }
+
+    /// Returns the value of a [`Self::key`], without zeros at its end.
+    #[must_use]
+    pub fn from_key(key: &[u8]) -> Option<Self> {
+        let (kind, rest) = key.split_first()?;
+        let (sign, mask) = match *kind {
+            KEY_NEGATIVE_INFINITY => return Some(Self::NEGATIVE_INFINITY),
+            KEY_ZERO => return Some(Self::ZERO),
+            KEY_INFINITY => return Some(Self::INFINITY),
+            KEY_NAN => return Some(Self::NAN),
+            KEY_NEGATIVE => (NEGATIVE, u16::MAX),
+            _ => (POSITIVE, 0),
+        };
+        let mut words = rest.as_chunks::<2>().0.iter().map(|word| u16::from_be_bytes(*word) ^ mask);
+        let weight = i32::from(words.next()?) + i32::from(i16::MIN);
+        let digits: Vec<u16> = words.map_while(|raised: u16| raised.checked_sub(1)).collect();
+        let count = u16::try_from(digits.len()).ok()?;
+        let groups = u32::try_from(i32::from(count) - 1 - weight).unwrap_or(0);
+        let header = [count, weight as u16, sign, (groups * GROUP_DIGITS).min(SCALE_MAX) as u16];
+        let wire: Vec<u8> = header.into_iter().chain(digits).flat_map(u16::to_be_bytes).collect();
+        Self::from_wire(&wire).ok()?.trim_scale().ok()
+    }
 }
 
 impl Decimal {

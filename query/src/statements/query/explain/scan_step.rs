@@ -5,12 +5,15 @@ use hypertide_proto::{
     predicate::{Term, Test, Value},
     schema::Column,
 };
-use hypertide_sql::{functions::quote_identifier, pg_types::text_output::TextStyle};
+use hypertide_sql::{
+    functions::quote_identifier,
+    pg_types::{pg_type::PgType, text_output::TextStyle},
+};
 
 use super::{
     plan_node::{ChunkReads, PlanNode},
     plan_reader::DescribedStep,
-    sql_text::SqlText,
+    sql_text::{ComparisonKeys, SqlText},
 };
 use crate::distributed::{CHUNK_COLUMN, ChunkScanExec, ScanSpec, scalar::scalar_of};
 
@@ -23,12 +26,11 @@ pub(super) fn describe_scan(
 ) -> DescribedStep {
     let spec = scan.spec();
     let table = catalog.table(spec.table);
+    let find = |name: &str| table.and_then(|table| table.columns.column(name));
     let print_terms = |are_tested: bool| {
         let is_tested = |term: &Term| spec.tested.iter().any(|column| column.name == term.column);
         let terms = spec.predicate.terms.iter().filter(|term| is_tested(term) == are_tested);
-        let print = |term: &Term| {
-            print_term(term, table.and_then(|table| table.columns.column(&term.column)), style)
-        };
+        let print = |term: &Term| print_term(term, find(&term.column), catalog, style);
         terms.map(print).reduce(|all, next| all.binary("AND", &next))
     };
     let read = spec.columns.iter().filter(|_| !spec.rows_only);
@@ -47,7 +49,13 @@ pub(super) fn describe_scan(
         Some(alias) => SqlText::operand(format!("{}.{name}", quote_identifier(alias))),
         None => name,
     };
-    (node, names.into_iter().map(qualify).collect())
+    let keys = spec.columns.iter().map(|column| enum_keys(find(&column.name), catalog));
+    (node, names.into_iter().zip(keys).map(|(name, keys)| qualify(name).with_keys(keys)).collect())
+}
+
+fn enum_keys(column: Option<&Column>, catalog: &Catalog) -> Option<ComparisonKeys> {
+    let id = PgType::of_column(column?.column_type).enum_id()?;
+    Some(ComparisonKeys::Enum(catalog.user_type(id)?.labels().into()))
 }
 
 fn name_column(name: &str) -> SqlText {
@@ -59,12 +67,19 @@ fn name_column(name: &str) -> SqlText {
     })
 }
 
-fn print_term(term: &Term, column: Option<&Column>, style: TextStyle) -> SqlText {
-    let name = name_column(&term.column);
+fn print_term(
+    term: &Term,
+    column: Option<&Column>,
+    catalog: &Catalog,
+    style: TextStyle,
+) -> SqlText {
+    let name = name_column(&term.column).with_keys(enum_keys(column, catalog));
     let print = |value: &Value| match column
         .and_then(|column| scalar_of(value, &column.column_type.to_arrow()))
     {
-        Some(constant) => SqlText::constant(&constant, style),
+        Some(constant) => {
+            name.decode_key(&constant).unwrap_or_else(|| SqlText::constant(&constant, style))
+        }
         None => SqlText::operand(value.to_string()),
     };
     match &term.test {

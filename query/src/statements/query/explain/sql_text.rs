@@ -14,10 +14,12 @@ use datafusion::{
         },
     },
 };
+use hypertide_proto::schema::EnumLabel;
 use hypertide_sql::{
     functions::{KERNEL_PREFIX, find_function, fold_calls, quote_identifier, quote_literal},
     pg_types::{
         catalog::{catalog, format_type},
+        numeric::Numeric,
         pg_type::PgType,
         text_output::{TextStyle, write_text},
     },
@@ -27,13 +29,21 @@ use hypertide_sql::{
 const TEXT_BYTES_MAX: usize = 1000;
 /// Kernels that change only the representation of their first argument.
 const HIDDEN_KERNELS: &str = "array_key bpchar_key enum_in enum_out float_key interval_key jsonb_key \
-    network_key numeric_key record_key relabel timetz_key unify_nans";
+    network_key record_key relabel timetz_key unify_nans";
 
 /// An expression as SQL.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct SqlText {
     text: String,
     binding: BindingStrength,
+    keys: Option<ComparisonKeys>,
+}
+
+/// The keys that a plan has in place of an expression's values, and of the constants that it is compared with.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum ComparisonKeys {
+    Numeric,
+    Enum(Arc<[EnumLabel]>),
 }
 
 /// Precedence of the outermost operator of an expression.
@@ -52,7 +62,25 @@ impl SqlText {
             text.truncate(text.floor_char_boundary(TEXT_BYTES_MAX));
             text.push_str("...");
         }
-        Self { text, binding }
+        Self { text, binding, keys: None }
+    }
+
+    pub(super) fn with_keys(self, keys: Option<ComparisonKeys>) -> Self {
+        Self { keys, ..self }
+    }
+
+    /// Writes the value of a constant key that this expression is compared with.
+    pub(super) fn decode_key(&self, key: &ScalarValue) -> Option<Self> {
+        match (self.keys.as_ref()?, key) {
+            (ComparisonKeys::Numeric, ScalarValue::Binary(Some(key))) => {
+                Some(Self::operand(Numeric::from_key(key)?.to_string()))
+            }
+            (ComparisonKeys::Enum(labels), ScalarValue::Utf8(Some(key))) => {
+                let label = labels.iter().find(|label| label.key == *key)?;
+                Some(Self::operand(quote_literal(&label.text)))
+            }
+            _ => None,
+        }
     }
 
     /// Takes a text that never needs parentheses.
@@ -163,9 +191,18 @@ impl InputColumns<'_> {
         if let Some(case) = expr.downcast_ref::<CaseExpr>() {
             return self.print_case(case);
         }
-        let operands = self.print_all(expr.children());
+        let mut operands = self.print_all(expr.children());
         if let Some(call) = expr.downcast_ref::<ScalarFunctionExpr>() {
             return fold_calls(call.fun(), operands, &print_call);
+        }
+        if let Some(compared) = operands.iter().find(|text| text.keys.is_some()).cloned() {
+            for (text, child) in operands.iter_mut().zip(expr.children()) {
+                if let Some(literal) = child.downcast_ref::<Literal>()
+                    && let Some(value) = compared.decode_key(literal.value())
+                {
+                    *text = value;
+                }
+            }
         }
         print_operator(expr, &operands).unwrap_or_else(|| SqlText::operand(expr.to_string()))
     }
@@ -254,7 +291,10 @@ fn print_internal_call(kernel: &str, arguments: &[SqlText], result: DataType) ->
         ["stddev_", "var_", "covar_", "regr_", "corr"].iter().any(|start| name.starts_with(start))
     });
     Some(match (kernel, arguments) {
-        (_, [value, ..]) if HIDDEN_KERNELS.split(' ').any(|name| name == kernel) => value.clone(),
+        ("numeric_key", [value]) => value.clone().with_keys(Some(ComparisonKeys::Numeric)),
+        (_, [value, ..]) if HIDDEN_KERNELS.split(' ').any(|name| name == kernel) => {
+            value.clone().with_keys(None)
+        }
         ("average" | "average_float8" | "average_interval", [sum, _]) => finish("avg", sum)?,
         ("any_element" | "all_elements", [value, array, operator, ..]) => {
             let word = if kernel == "any_element" { "ANY" } else { "ALL" };
