@@ -363,6 +363,14 @@ impl PreparedLoad {
 async fn connect(address: &SqlAddress, options: &ReadOptions) -> anyhow::Result<Client> {
     let client = address.connect("hypertide load").await?;
     if let Some(zone) = options.time_zone.as_deref().filter(|zone| !zone.is_empty()) {
+        let name = zone.to_uppercase();
+        if let Some(offset) = name.strip_prefix("UTC").or(name.strip_prefix("GMT"))
+            && offset.bytes().any(|byte| matches!(byte, b'1'..=b'9'))
+        {
+            return Err(usage(
+                "--time-zone: in SQL, a zone such as UTC+2 lies west of Greenwich; write +02:00 for east, or -02:00 for west",
+            ));
+        }
         // As the name of a zone, `+01:00` would lie west of Greenwich.
         let zone = match zone.starts_with(['+', '-']) && zone.contains(':') {
             true => format!("INTERVAL {} HOUR TO MINUTE", quote_literal(zone)),

@@ -69,7 +69,8 @@ function tableList(tables, sizes) {
 async function loadSizes(oids, signal) {
   if (!oids) return new Map();
   const [rows] = await query([`SELECT oid, pg_total_relation_size(oid) AS size FROM pg_class WHERE oid IN (${oids})`], signal);
-  return new Map(rows.map(({ oid, size }) => [Number(oid), Number(size)]));
+  // A size is unknown while a data node does not answer.
+  return new Map(rows.filter(({ size }) => size !== null).map(({ oid, size }) => [Number(oid), Number(size)]));
 }
 
 export function overviewPage(left) {

@@ -89,7 +89,7 @@ impl SourceDatabase {
                 self.config.password(crate::login::terminal::ask("Password at the source: ")?);
                 self.connect().await
             }
-            connected => connected,
+            connected => connected.map_err(with_set_variables),
         }
     }
 
@@ -113,6 +113,20 @@ impl SourceDatabase {
             Some(Host::Unix(_)) | None => "connect to the source".to_owned(),
         })
     }
+}
+
+/// Adds the variables that may be meant for the target to the error of a connection.
+fn with_set_variables(error: anyhow::Error) -> anyhow::Error {
+    let parameters = TLS_PARAMETERS.into_iter().chain(["user", "password"]);
+    let set = parameters.filter(|name| variable(name).is_some());
+    let names: Vec<String> = set.map(|name| format!("PG{}", name.to_uppercase())).collect();
+    if names.is_empty() {
+        return error;
+    }
+    anyhow!(
+        "{error:#}\nthese variables apply to the source, unless its URL overrides them: {}",
+        names.join(", ")
+    )
 }
 
 fn variable(parameter: &str) -> Option<String> {

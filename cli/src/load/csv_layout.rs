@@ -10,7 +10,7 @@ use super::{
     },
     options::{ReadOptions, parse_delimiter},
     table::LoadTable,
-    values::{ValueKind, number::is_number},
+    values::{ValueKind, is_null_word, number::is_number},
 };
 
 const DELIMITERS: [u8; 4] = *b",;\t|";
@@ -240,7 +240,7 @@ impl CsvSample<'_> {
                 named.filter(is_whole).or(self.records.first())
             }
             Some(table) => self.header_by_names(table),
-            None => self.header_by_shape(),
+            None => self.header_above_times().or_else(|| self.header_by_shape()),
         }
     }
 
@@ -281,6 +281,28 @@ impl CsvSample<'_> {
             }
         };
         (is_evident && !above().any(is_row)).then_some(header)
+    }
+
+    /// Finds the line above rows that start with times. It may have numbers and gaps, but must not be a header's line of units.
+    fn header_above_times(&self) -> Option<&Record> {
+        let has_time = |record: &Record| {
+            let text = record.field(0).text;
+            starts_like_time(text) && text.contains([':', '-', '/', '.']) && !is_number(text)
+        };
+        let (above, rows) = self.records.split_at(self.records.iter().position(has_time)?);
+        let (header, titles) = above.split_last()?;
+        let name = header.field(0).text;
+        let is_second_line = titles.last().is_some_and(|title| {
+            title.line + 1 == header.line
+                && title.filled_width() >= header.filled_width()
+                && !is_comment(title)
+        });
+        let is_header = rows.iter().all(has_time)
+            && header.filled_width() >= rows.first()?.filled_width()
+            && !is_null_word(name)
+            && !name.contains(char::is_numeric)
+            && !is_second_line;
+        is_header.then_some(header)
     }
 
     /// Finds the first line that is as wide as the rows and has no gaps, unless it has numbers or times.

@@ -51,6 +51,7 @@ impl NewTable {
             profile.add_file(file).with_context(|| file.source.name.clone())?;
         }
         let columns = &profile.columns;
+        columns.iter().for_each(ColumnProfile::warn_of_words);
         let time = profile.find_time_column()?;
         let definitions = columns
             .iter()
@@ -99,7 +100,7 @@ impl TableProfile<'_> {
                 if let Some(column) =
                     column.filter(|_| !self.options.null.iter().any(|null| null == field.text))
                 {
-                    column.add(field, file.source.is_stream());
+                    column.add(field, file, record.line);
                 }
             }
             Ok(true)
@@ -148,6 +149,9 @@ impl TableProfile<'_> {
                 times: ValueReader::new(ValueKind::Time, self.options, true),
                 values: 0,
                 time_values: 0,
+                words: 0,
+                first_word: None,
+                has_long_integer: false,
                 earliest: i64::MAX,
                 latest: i64::MIN,
             });
@@ -198,12 +202,17 @@ struct ColumnProfile {
     /// Numbers of the values that are not NULL, and of the times among them.
     values: i64,
     time_values: i64,
+    /// Number of the values without a digit, and the first of them with its place.
+    words: i64,
+    first_word: Option<String>,
+    /// True if `double precision` could round one of its integers.
+    has_long_integer: bool,
     earliest: i64,
     latest: i64,
 }
 
 impl ColumnProfile {
-    fn add(&mut self, field: Field<'_>, is_partial: bool) {
+    fn add(&mut self, field: Field<'_>, file: &InputFile, line: u64) {
         use FoundType::{Date, Float, Integer, Json, Numeric, Text, Timestamp};
         if is_null_word(field.text) {
             return;
@@ -214,14 +223,40 @@ impl ColumnProfile {
             _ if self.found >= Some(Text) => Text,
             _ => self.type_of(field),
         };
+        self.has_long_integer |= found == Integer && field.text.len() > f64::DIGITS as usize;
+        if found == Text && !field.text.contains(char::is_numeric) {
+            self.words += 1;
+            self.first_word.get_or_insert_with(|| {
+                format!(
+                    "{} {line} of {} has {}",
+                    file.unit(),
+                    file.source.name,
+                    excerpt(field.text)
+                )
+            });
+        }
         // The rest of a stream may have decimals.
-        let found = if is_partial && found == Integer { Numeric } else { found };
+        let found = if file.source.is_stream() && found == Integer { Numeric } else { found };
         self.found = Some(match (self.found.unwrap_or(found), found) {
             (one, other) if one == other => one,
             (one @ (Integer | Float | Numeric), other @ (Integer | Float | Numeric))
             | (one @ (Date | Timestamp), other @ (Date | Timestamp)) => one.max(other),
             (one, other) => one.max(other).max(Text),
         });
+    }
+
+    /// Points at a line of units or totals, or at an unknown spelling of NULL.
+    fn warn_of_words(&self) {
+        if let Some(place) = &self.first_word
+            && self.declared.is_none()
+            && self.sql_type() == "text"
+            && self.words * 2 < self.values
+        {
+            note!(
+                "warning: column {} becomes text: most of its values have digits, but {place}; see --null and --skip",
+                self.name
+            );
+        }
     }
 
     fn type_of(&mut self, field: Field<'_>) -> FoundType {
@@ -253,7 +288,9 @@ impl ColumnProfile {
             return None;
         }
         let found = |text: &str| {
-            if text.contains([':', 'T']) { FoundType::Timestamp } else { FoundType::Date }
+            let has_mark =
+                text.as_bytes().windows(2).any(|pair| matches!(pair, [b'0'..=b'9', b'T']));
+            if has_mark || text.contains(':') { FoundType::Timestamp } else { FoundType::Date }
         };
         let text = match self.times.read(field, &mut rewritten) {
             Ok(Reading::Rewritten) => &rewritten,
@@ -277,8 +314,8 @@ impl ColumnProfile {
             (_, Some(declared)) => declared,
             (Some(FoundType::Timestamp), None) => "timestamptz",
             (Some(FoundType::Integer), None) => "bigint",
-            (Some(FoundType::Float), None) => "double precision",
-            (Some(FoundType::Numeric), None) => "numeric",
+            (Some(FoundType::Float), None) if !self.has_long_integer => "double precision",
+            (Some(FoundType::Float | FoundType::Numeric), None) => "numeric",
             (Some(FoundType::Boolean), None) => "boolean",
             (Some(FoundType::Uuid), None) => "uuid",
             (Some(FoundType::Json), None) => "jsonb",
@@ -305,6 +342,11 @@ fn number_type(text: &str) -> Option<FoundType> {
         return text.parse::<f64>().is_ok().then_some(FoundType::Float);
     };
     let digits = number.trim_matches(['-', '0', '.']).bytes().filter(u8::is_ascii_digit).count();
-    let is_float = digits <= FLOAT_DIGITS_MAX || number.contains(['e', 'E']);
+    let decimals = number.split_once('.').map_or(0, |(_, decimals)| decimals.len().min(400));
+    let is_kept =
+        |float: f64| float.to_string() == number || format!("{float:.decimals$}") == number;
+    let is_float = digits <= f64::DIGITS as usize
+        || number.contains(['e', 'E'])
+        || (digits <= FLOAT_DIGITS_MAX && number.parse::<f64>().is_ok_and(is_kept));
     Some(if is_float { FoundType::Float } else { FoundType::Numeric })
 }

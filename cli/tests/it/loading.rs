@@ -68,6 +68,9 @@ async fn a_spreadsheet_becomes_a_hypertable() {
         ],
     );
     assert_output(&load(&cluster, "--table a.b --time-zone -01:30", file), 0, &[]);
+    assert_output(&load(&cluster, "--table a.b --time-zone UTC+2", file), 2, &["+02:00 for east"]);
+    let output = load(&cluster, "--table sums --create --dry-run", "n,v\n1,2\n2,3\nTotal,5\n");
+    assert_output(&output, 0, &["column n becomes text", "line 4 of rows has \"Total\""]);
     let rows = "SELECT time::time, level_cm FROM \"a.b\" ORDER BY 1; SELECT hypertable_name FROM timescaledb_information.hypertables";
     assert_eq!(answer(&client, rows).await, "06:00:00|1200.5 09:30:00|1200.5 a.b");
 }

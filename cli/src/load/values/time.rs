@@ -169,10 +169,15 @@ impl TimeSpelling {
 
     #[inline]
     pub(super) fn is_plain(&self, text: &str) -> bool {
-        self.format.is_none() && is_iso(text) && text.as_bytes().get(19) != Some(&b',')
+        self.format.is_none()
+            && is_iso(text)
+            && text.as_bytes().get(19) != Some(&b',')
+            && !has_named_offset(text)
     }
 
     pub(super) fn read(&mut self, text: &str, out: &mut String) -> Result<Reading, ValueFault> {
+        let shortened = with_bare_offset(text).filter(|_| self.format.is_none());
+        let text = shortened.as_deref().unwrap_or(text);
         let rewritten = match &self.format {
             _ if self.is_plain(text) => None,
             Some(TimeFormat::Sql) => None,
@@ -188,7 +193,7 @@ impl TimeSpelling {
                 date => date,
             },
         };
-        let Some(rewritten) = rewritten else { return Ok(Reading::Unchanged) };
+        let Some(rewritten) = rewritten.or(shortened) else { return Ok(Reading::Unchanged) };
         *out = rewritten;
         Ok(Reading::Rewritten)
     }
@@ -283,6 +288,24 @@ impl<'a> NumericDate<'a> {
 #[inline]
 fn is_iso(text: &str) -> bool {
     matches!(text.as_bytes(), [b'0'..=b'9', b'0'..=b'9', b'0'..=b'9', b'0'..=b'9', b'-', ..])
+}
+
+/// Returns true if `GMT` or `UTC` with a sign may follow the date and the time.
+#[inline]
+fn has_named_offset(text: &str) -> bool {
+    const SHORTEST_TIME: usize = "1/1/26 0:00 GM".len();
+    let rest = text.as_bytes().get(SHORTEST_TIME..).unwrap_or_default();
+    rest.windows(2).any(|pair| matches!(pair, [b'T' | b'C', b'+' | b'-']))
+}
+
+/// Rewrites `10:00 GMT+2 (Berlin)` as `10:00 +2`. SQL would take that zone to lie west of Greenwich.
+fn with_bare_offset(text: &str) -> Option<String> {
+    if !has_named_offset(text) {
+        return None;
+    }
+    let (time, zone) = text.split_once(" GMT").or_else(|| text.split_once(" UTC"))?;
+    let offset = zone.split_once(" (").map_or(zone, |(offset, _)| offset);
+    offset.starts_with(['+', '-']).then(|| format!("{time} {offset}"))
 }
 
 fn parse_pattern(text: &str, items: &[Item<'static>]) -> Option<String> {
