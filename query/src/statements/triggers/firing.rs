@@ -19,7 +19,6 @@ use datafusion::{
 use futures::TryStreamExt as _;
 use hypertide_meta::catalog::{Table, Trigger};
 use hypertide_proto::trigger::TriggerEvent;
-use hypertide_storage::batch::bytes_of;
 
 use super::{
     PlannedEvents, RowVersions, after_queue::AfterQueue, prepared_trigger::PreparedTrigger,
@@ -198,7 +197,7 @@ impl TriggerFiring<'_> {
     pub(crate) fn step_rows(&self, rows: &RecordBatch) -> usize {
         match (self.uses_table(), self.calls_before_rows()) {
             (true, _) => 1,
-            (false, true) => (CALLED_BYTES_MAX * rows.num_rows() / bytes_of(rows).max(1))
+            (false, true) => (CALLED_BYTES_MAX * rows.num_rows() / size_of_rows(rows).max(1))
                 .clamp(1, CALLED_ROWS_MAX),
             (false, false) => usize::MAX,
         }
@@ -239,7 +238,7 @@ impl TriggerFiring<'_> {
         let mut results = Vec::new();
         for at in 0..rows.count() {
             let result = self.before_row(writer, rows.slice(at, 1)).await?;
-            memory.try_grow(result.as_ref().map_or(0, bytes_of))?;
+            memory.try_grow(result.as_ref().map_or(0, size_of_rows))?;
             kept.push(result.is_some());
             results.extend(result);
         }
@@ -282,7 +281,7 @@ impl TriggerFiring<'_> {
             }
         }
         if has_transitions {
-            triggers.memory.try_grow(bytes_of(&rows.old) + bytes_of(&rows.new))?;
+            triggers.memory.try_grow(size_of_rows(&rows.old) + size_of_rows(&rows.new))?;
             triggers.transitions.entry(rows.event).or_default().push(rows.clone());
         }
         if passed.is_empty() { Ok(()) } else { triggers.queue.push(&triggers.frame, rows, &passed) }
@@ -332,6 +331,11 @@ impl TriggerFiring<'_> {
         }
         Ok(())
     }
+}
+
+/// Returns the size of a slice of rows, without the array elements of the other rows of its batch.
+fn size_of_rows(rows: &RecordBatch) -> usize {
+    rows.columns().iter().map(size_of_values).sum()
 }
 
 /// Returns true if an UPDATE of the columns at these positions concerns a trigger. A generated column changes with its inputs,
