@@ -26,7 +26,7 @@ use super::{
 };
 use crate::{
     Error, Session,
-    session::{Frame, kept_rows::KeptRows},
+    session::{Frame, kept_rows::KeptRows, routines::value::size_of_values},
     settings::REPLICATION_ROLE,
     write::{spool::RowStream, writer::Writer},
 };
