@@ -17,7 +17,10 @@ use crate::{
         cagg_table::{BoundCagg, CaggTable},
         finer_cagg::{add_bucketed_tables, answer_from_caggs},
     },
-    system_catalog::view_query::{full_name, parse_query},
+    system_catalog::{
+        routine_ddl::reachable_objects,
+        view_query::{full_name, parse_query},
+    },
 };
 
 /// Setting that lets continuous aggregates answer queries on their hypertables.
@@ -54,7 +57,12 @@ pub(crate) async fn bind_usable_caggs(
         let views: Vec<TableId> = usable.map(|found| found.view.id).collect();
         for view in views {
             // The answer is that of the hypertable, whose rights were checked.
-            caggs.push(bind_cagg(&frame.for_server(), view).await?);
+            match bind_cagg(&frame.for_server(), view).await {
+                // Its functions may need another search path, or a right that its owner has lost.
+                Err(_)
+                    if !reachable_objects(&frame.snapshot.defining().catalog, view).is_empty() => {}
+                bound => caggs.push(bound?),
+            }
         }
     }
     Ok(caggs)

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use hypertide_meta::catalog::{AclObject, Catalog, Table, UserType};
+use hypertide_meta::catalog::{Catalog, CatalogScope, Table, UserType};
 use hypertide_proto::schema::TableSchema;
 use hypertide_sql::{
     binder::{Binder, statement::RowRule},
@@ -15,7 +15,10 @@ use crate::{
     Error,
     planner::{compiled_expression::CompiledQuery, stored_table::StoredTable},
     session::{Frame, plan_query::bind},
-    system_catalog::{routine_ddl::reachable_objects, row_expression, user_types::types_of_table},
+    system_catalog::{
+        routine_ddl::reachable_objects, row_expression, search_path::SearchPath,
+        user_types::types_of_table,
+    },
 };
 
 /// The rules of a table that are evaluated together.
@@ -35,10 +38,29 @@ pub(super) struct CompiledRules {
     columns: TableSchema,
     /// The enums whose labels they may hold, and the domains.
     types: Vec<UserType>,
-    /// The definitions of the catalog, if they call routines.
-    definitions: Option<Catalog>,
+    /// If they call routines: the definitions of the catalog, and the context in which their bodies were inlined.
+    definitions: Option<(Catalog, NameContext)>,
     /// `None` if they need a plan.
     query: Option<Arc<CompiledQuery>>,
+}
+
+/// The facts of a session that decide what the names in a quoted body mean.
+#[derive(Debug, PartialEq, Eq)]
+struct NameContext {
+    path: SearchPath,
+    /// The search skips the schemas that it may not use.
+    role: String,
+    scope: CatalogScope,
+}
+
+impl NameContext {
+    fn of(frame: &Frame) -> Self {
+        Self {
+            path: frame.path.clone(),
+            role: frame.rights.name().to_owned(),
+            scope: frame.engine.scope(),
+        }
+    }
 }
 
 impl RuleKind {
@@ -85,24 +107,20 @@ impl RuleKind {
         let catalog = &frame.snapshot.image.catalog;
         if let Some(known) = cache.get(&key).filter(|known| known.columns == table.columns)
             && known.types.iter().all(|own| catalog.user_type(own.id) == Some(own))
-            && known.definitions.as_ref().is_none_or(|known| known.has_definitions_of(catalog))
+            && known.definitions.as_ref().is_none_or(|(known, names)| {
+                known.has_definitions_of(catalog) && *names == NameContext::of(frame)
+            })
         {
             return known.query.clone();
         }
         let ids = types_of_table(catalog, table).map(|own| own.id).chain([table.id]);
         let called: Vec<_> = ids.flat_map(|id| reachable_objects(catalog, id)).collect();
-        // All roles share the query.
-        let is_public = called
-            .iter()
-            .filter_map(|id| catalog.access_list(&AclObject::Routine(*id)))
-            .all(|list| !list.privileges_of(&[]).is_empty());
-        let query = or_planned(Box::pin(self.bind_query(frame, table)).await)
-            .filter(|_| is_public)
-            .map(Arc::new);
+        let query = or_planned(Box::pin(self.bind_query(frame, table)).await).map(Arc::new);
         let rules = CompiledRules {
             columns: table.columns.clone(),
             types: types_of_table(catalog, table).cloned().collect(),
-            definitions: (!called.is_empty()).then(|| catalog.only_definitions()),
+            definitions: (!called.is_empty())
+                .then(|| (catalog.only_definitions(), NameContext::of(frame))),
             query: query.clone(),
         };
         cache.insert(key, Arc::new(rules));
