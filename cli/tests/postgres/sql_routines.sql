@@ -236,3 +236,14 @@ CREATE VIEW shown AS SELECT * FROM items(1);
 DROP TABLE item CASCADE;
 SELECT to_regclass('shown'), to_regproc('items'), to_regproc('names');
 SELECT names(1);
+
+-- The search path of one statement does not decide on the checks of the next.
+CREATE SCHEMA lax;
+CREATE DOMAIN public.allowed AS int CHECK (VALUE > 0);
+CREATE DOMAIN lax.allowed AS int;
+CREATE FUNCTION public.is_allowed(n int) RETURNS bool LANGUAGE sql IMMUTABLE AS 'SELECT n::allowed < 10';
+CREATE TABLE public.guarded (n int CHECK (public.is_allowed(n)));
+SET search_path = lax, public;
+INSERT INTO guarded VALUES (1);
+RESET search_path;
+INSERT INTO guarded VALUES (-1);
