@@ -273,7 +273,7 @@ impl Session {
     pub(crate) fn begin_statement(&mut self) -> Instant {
         self.running = true;
         self.tally.begin_statement(self.block.is_explicit());
-        self.ddl_fences.is_concurrent = false;
+        self.ddl_fences.is_in_block = self.block.status() != TransactionStatus::Idle;
         self.limit_waits();
         self.current = CurrentStatement::default();
         Instant::now()

@@ -32,4 +32,7 @@ fn a_dump_restores_hypertables_and_continuous_aggregates() {
     for report in ["contents.sql", "hypertable_settings.sql"] {
         assert_eq!(psql("postgres", report), psql("hypertide", report));
     }
+    // Outside a block, an aggregate is refreshed within the statement that creates it.
+    run("psql", "hypertide", &["-Xc", "CREATE DATABASE stepwise"]);
+    run("pg_restore", "stepwise", &["--exit-on-error", &file]);
 }

@@ -143,19 +143,6 @@ fn an_owner_whose_locks_have_expired_commits_nothing() {
 }
 
 #[test]
-fn a_concurrent_index_does_not_wait_for_writers() {
-    let cluster = start();
-    let [mut writer, mut other] = [cluster.session(), cluster.session()];
-    run(&cluster, &mut writer, "BEGIN; INSERT INTO t VALUES (1, 20)");
-    for (option, expected) in [("", "ERROR 55P03"), ("CONCURRENTLY", "CREATE INDEX")] {
-        let create = format!("SET lock_timeout = 1; CREATE UNIQUE INDEX {option} ON t (id)");
-        let answer = run(&cluster, &mut other, &create);
-        assert!(answer.contains(expected), "{answer}");
-    }
-    assert!(run(&cluster, &mut writer, "COMMIT").starts_with("ERROR 40001"));
-}
-
-#[test]
 fn a_key_stays_held_if_an_earlier_leader_has_copied_its_chunk() {
     let cluster = &Cluster::start(2);
     let mut holder = cluster.session();

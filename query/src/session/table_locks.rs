@@ -12,11 +12,11 @@ use crate::{Error, Session, TransactionStatus, locks::LockScope};
 /// Number of times that a statement follows a name to another table. Each time, a migration has committed while it waited.
 pub(crate) const REPLACEMENTS_MAX: usize = 1000;
 
-/// The exceptions to the rule that DDL waits for open writers, and makes new ones wait.
+/// The conditions under which DDL waits for open writers, and makes new ones wait.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct DdlFences {
-    /// True if the statement says CONCURRENTLY outside a block, so that writers go on beside it.
-    pub(crate) is_concurrent: bool,
+    /// True if the client's transaction has further statements. Otherwise DDL takes effect at once, and nobody need wait.
+    pub(crate) is_in_block: bool,
     /// True if the writers may belong to the session's own client, which waits for this session.
     pub(crate) are_forbidden: bool,
 }
@@ -84,8 +84,8 @@ impl Session {
         let has_writers = catalog.table(id).is_some_and(|table| table.materialized.is_none())
             && !catalog.is_temporary(id)
             && catalog.cagg_stored_in(id).is_none();
-        let DdlFences { is_concurrent, are_forbidden } = self.ddl_fences;
-        let needs_fence = !is_concurrent
+        let DdlFences { is_in_block, are_forbidden } = self.ddl_fences;
+        let needs_fence = (is_in_block || self.routines.scope.is_some())
             && !are_forbidden
             && has_writers
             && catalog.cluster_version() >= ClusterVersion::LOCKS;

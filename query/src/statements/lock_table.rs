@@ -25,6 +25,8 @@ pub(super) async fn lock_changed_tables(
 ) -> Result<(), Error> {
     use LockMode::{AccessExclusive, RowExclusive};
     session.check_locks()?;
+    session.ddl_fences.is_in_block |=
+        matches!(statement, Statement::AlterTable(alter) if alter_table::needs_fence(alter));
     let (names, mode): (Vec<&ObjectName>, _) = match statement {
         Statement::Change(change) => (change.changed_tables(), RowExclusive),
         Statement::CopyFrom(copy) => match &copy.source {

@@ -105,13 +105,6 @@ impl Cluster {
         runtime
     }
 
-    /// Opens a session whose DDL does not wait for writers, as if their access node were silent.
-    pub(crate) fn unfenced_session(&self) -> Session {
-        let mut session = self.session();
-        session.ddl_fences.are_forbidden = true;
-        session
-    }
-
     /// Opens a session.
     pub(crate) fn session(&self) -> Session {
         Session::new(Arc::clone(&self.engine), SCRIPT_ROLE)

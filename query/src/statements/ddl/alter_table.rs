@@ -31,7 +31,7 @@ use sqlparser::ast::{
     TableConstraint,
 };
 
-pub(crate) use self::passes::lock_mode;
+pub(crate) use self::passes::{lock_mode, needs_fence};
 use super::{
     column_definition::{NewColumn, default_text, define_default},
     constraints::{add_check, add_column_checks, check_key_types, key_of, warn_of_deferrable_keys},

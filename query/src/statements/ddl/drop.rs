@@ -146,6 +146,7 @@ async fn truncate_between_triggers(
     commands: Vec<Command>,
 ) -> Result<(), Error> {
     commands.iter().try_for_each(|command| frame.rights.check_command(command))?;
+    session.ddl_fences.is_in_block = true;
     let mut triggers = StatementTriggers::default();
     let mut writer = session.take_writer()?;
     for table in tables {

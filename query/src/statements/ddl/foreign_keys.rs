@@ -123,6 +123,8 @@ async fn add(
     }
     let mut key = definition::define(&frame, find_table(&frame, table)?, constraint)?;
     key.is_validated = !not_valid;
+    // Even a statement by itself needs fences, or steady writes would never let it commit.
+    session.ddl_fences.is_in_block = true;
     session.propose(alter(key.parent, TableChange::AddReferrer(table))).await?;
     session.propose(alter(table, TableChange::AddForeignKey(Box::new(key)))).await?;
     if not_valid {

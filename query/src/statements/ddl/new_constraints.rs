@@ -302,7 +302,7 @@ mod tests {
     #[test]
     fn an_unchecked_key_binds_only_writers_and_ends_with_its_access_node() {
         let cluster = Cluster::start(1);
-        let mut session = cluster.unfenced_session();
+        let mut session = cluster.session();
         let (table, changes) = with_duplicate(&cluster, &mut session);
         let trial = NewConstraints::of(&table, &changes).plan_trial(&session, &table, &changes);
         let (owner, trial) = trial.unwrap().unwrap();

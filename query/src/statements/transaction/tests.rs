@@ -273,7 +273,6 @@ fn table_changes_of_a_block_do_not_lift_its_rows_over_constraints_of_others() {
     let mut beside = Beside::start();
     beside.block("BEGIN");
     beside.block("INSERT INTO t VALUES (5, 1, NULL)");
-    beside.other = beside.cluster.unfenced_session();
     beside.other("ALTER TABLE t ALTER COLUMN v SET NOT NULL");
     beside.block("CREATE TABLE unrelated (i int)");
     let answer = beside.block("COMMIT");

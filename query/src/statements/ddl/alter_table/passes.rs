@@ -100,8 +100,8 @@ pub(crate) fn lock_mode(alter: &AlterTable) -> LockMode {
     }
 }
 
-/// Returns true if even a single action changes the table in several steps.
-fn has_several_steps(alter: &AlterTable) -> bool {
+/// Returns true if writers wait for the statement even outside a block. Steady writes would otherwise never let it commit.
+pub(crate) fn needs_fence(alter: &AlterTable) -> bool {
     needs_passes(alter) && lock_mode(alter) == LockMode::AccessExclusive
 }
 
@@ -152,8 +152,7 @@ pub(super) async fn run(
     if !has_only_hints(alter) {
         refuse_store(&session.engine.catalog.image().catalog, table)?;
     }
-    let statement =
-        AtomicStatement::begin(session, alter.actions.len() > 1 || has_several_steps(alter));
+    let statement = AtomicStatement::begin(session, alter.actions.len() > 1 || needs_fence(alter));
     let result = Box::pin(run_passes(session, table, alter)).await;
     statement.end(session, result).await
 }

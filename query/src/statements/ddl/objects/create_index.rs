@@ -22,7 +22,7 @@ use sqlparser::ast::{
 
 use super::{computed_index, note, propose, skip_existing};
 use crate::{
-    Error, Session, TransactionStatus,
+    Error, Session,
     session::{
         Frame, plan_query,
         resolve_table::{find_relation, volatile_function},
@@ -41,8 +41,6 @@ pub(crate) async fn run(
     let catalog = &frame.snapshot.image.catalog;
     let relation = find_relation(&frame.snapshot.image, &create.table_name, &frame.path)?;
     check_statement(catalog, relation, create)?;
-    session.ddl_fences.is_concurrent =
-        create.concurrently && session.status() == TransactionStatus::Idle;
     let name = index_name(catalog, relation, create)?;
     let is_taken = catalog.is_name_taken(relation.schema(), &name);
     let exists = Error::from(Reject::TableExists(name.clone()));

@@ -43,6 +43,8 @@ pub(super) async fn run(
     frame: &Frame,
     statement: &TriggerStatement,
 ) -> Result<(), Error> {
+    // Open writers would fail at their commits, since their rows have missed the trigger.
+    session.ddl_fences.is_in_block = true;
     let TriggerStatement { name, table, action } = statement;
     let change = match action {
         TriggerAction::Create(create) => {
@@ -98,6 +100,7 @@ pub(in crate::statements::ddl) async fn set_mode(
         }
     };
     if !changes.is_empty() {
+        session.ddl_fences.is_in_block = true;
         session.propose(Command::AlterTable { table: table.id, changes }).await?;
     }
     Ok(())

@@ -118,6 +118,8 @@ async fn alter(
     let labels = own.labels();
     let alteration = match action {
         TypeAction::Domain(action) => {
+            // Steady writes would otherwise never let it commit.
+            session.ddl_fences.is_in_block = true;
             return Box::pin(domain::alter(session, frame, own, action)).await;
         }
         TypeAction::AddValue { .. } | TypeAction::RenameValue(..) if own.domain().is_some() => {

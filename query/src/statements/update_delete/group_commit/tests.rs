@@ -136,10 +136,7 @@ fn a_row_that_a_transaction_block_holds_delays_only_the_statement_that_changes_i
 #[test]
 fn changes_of_rows_and_columns_while_a_statement_waits_are_kept() {
     let cluster = cluster_with_counters();
-    let run = |sql: &str| {
-        let mut session = cluster.unfenced_session();
-        assert!(!cluster.run(&mut session, sql).contains("ERROR"));
-    };
+    let run = |sql: &str| assert!(!cluster.run(&mut cluster.session(), sql).contains("ERROR"));
     let increment = ["UPDATE c SET n = n + 1 WHERE id = 1"];
     assert_eq!(run_as_group(&cluster, &increment, |_| run("UPDATE c SET n = 10")), ["UPDATE 1"]);
     let add_column = |_: &[CommitGuard]| {
