@@ -28,7 +28,7 @@ use super::{
     change::{ChangedRows, TableChange},
     row_rules,
     triggers::{RowVersions, TriggerFiring},
-    unique_keys::{Keyed, Policy, Update, WrittenKeys},
+    unique_keys::{Keyed, Policy, Update, WrittenKeys, sets_key},
     update_delete::matched_rows::{MatchedStream, measure_rows},
     values_list::{Cell, Inputs, build, cell},
 };
@@ -163,9 +163,10 @@ pub(crate) async fn insert(
             if let Some(firing) = &firing {
                 stream = Box::pin(firing.read_ahead(stream)).await?;
             }
-            // A bulk change would overwrite the rows of earlier parts of the statement, which it does not see.
+            // A bulk change would overwrite the rows of earlier parts of the statement, which it does not see. Nor does it see
+            // the keys that its own earlier batches have freed.
             if let Some(keyed) = &mut sink.keyed
-                && matches!(keyed.policy, Policy::Update(_))
+                && matches!(keyed.policy, Policy::Update(update) if !sets_key(table, &update.clause.assigned))
                 && !change.is_changed_already
                 && !firing.as_ref().is_some_and(TriggerFiring::uses_table)
             {

@@ -329,7 +329,12 @@ fn memory_runs_out_with_advice_before_the_process_takes_too_much() {
     // Random numbers cannot be compressed.
     let many = "INSERT INTO r SELECT random(), random() FROM generate_series(1, 200000)";
     assert_eq!(cluster.run(&mut session, many), "INSERT 0 200000\n");
-    let refused = cluster.run(&mut session, &format!("{many} RETURNING *"));
+    let returned = format!("WITH new AS ({many} RETURNING *) SELECT count(a) FROM new");
+    assert_eq!(cluster.run(&mut session, &returned), "count\n200000\nSELECT 1\n");
+    cluster.run(&mut session, "CREATE TABLE k (id int PRIMARY KEY)");
+    let upsert =
+        "INSERT INTO k SELECT generate_series(1, 50000) ON CONFLICT (id) DO UPDATE SET id = 0";
+    let refused = cluster.run(&mut session, upsert);
     assert!(refused.starts_with(limit), "{refused}");
     assert!(refused.contains("Divide the statement or the transaction"), "{refused}");
     assert_eq!(cluster.run(&mut session, "ROLLBACK"), "ROLLBACK\n");

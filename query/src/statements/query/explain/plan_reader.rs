@@ -41,6 +41,8 @@ pub(super) struct PlanReader<'a> {
     qualifies: bool,
     /// Number of scans of each table so far.
     scans: BTreeMap<String, usize>,
+    /// Texts of the columns that projections have named so far, for the scans of rows that are computed once.
+    computed: BTreeMap<String, SqlText>,
 }
 
 impl<'a> PlanReader<'a> {
@@ -51,7 +53,8 @@ impl<'a> PlanReader<'a> {
         shown: ShownFigures,
     ) -> DescribedStep {
         let qualifies = count_scans(plan) > 1;
-        Self { catalog, style, qualifies, scans: BTreeMap::new() }.read(plan, shown)
+        Self { catalog, style, qualifies, scans: BTreeMap::new(), computed: BTreeMap::new() }
+            .read(plan, shown)
     }
 
     fn read(&mut self, plan: &Arc<dyn ExecutionPlan>, shown: ShownFigures) -> DescribedStep {
@@ -70,7 +73,16 @@ impl<'a> PlanReader<'a> {
         }
         let (mut inputs, sides): (Vec<_>, Vec<_>) =
             plan.children().into_iter().map(|input| self.read(input, shown)).unzip();
-        let (mut node, columns) = self.describe_operator(plan, &sides);
+        let (mut node, mut columns) = self.describe_operator(plan, &sides);
+        for (field, text) in plan.schema().fields().iter().zip(&mut columns) {
+            if plan.is::<ProjectionExec>() {
+                self.computed.insert(field.name().clone(), text.clone());
+            } else if node.kind == "MaterializedCteScan"
+                && let Some(known) = self.computed.get(field.name())
+            {
+                text.clone_from(known);
+            }
+        }
         node.properties.extend(plan.fetch().map(|rows| ("Limit", rows.into())));
         if HIDDEN_OPERATORS.split(' ').any(|name| name == node.kind) {
             if node.properties.is_empty() && inputs.len() == 1 {
@@ -139,6 +151,8 @@ fn name_step(operator: &str) -> String {
         "Empty" => "No Rows",
         "GapFill" => "Gap Fill",
         "Interleave" | "Union" => "Append",
+        "MaterializedCte" => "Materialize",
+        "MaterializedCteScan" => "CTE Scan",
         "PartialMerge" => "Merge Partials",
         "PlaceholderRow" => "Result",
         "RecursiveQuery" => "Recursive Union",

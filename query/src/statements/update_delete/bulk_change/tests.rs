@@ -147,6 +147,15 @@ fn an_upsert_compares_the_keys_of_all_its_batches() {
 }
 
 #[test]
+fn an_upsert_takes_a_key_that_an_earlier_batch_has_freed() {
+    let mut pair = SessionPair::start("bigint", "#", "ALTER TABLE t ADD PRIMARY KEY (id)");
+    pair.compare(
+        "CREATE TABLE k (id int PRIMARY KEY, u int UNIQUE, p text); INSERT INTO k VALUES (1, 8193), (8193, 0); \
+         INSERT INTO k SELECT g, g, repeat('x', 1100) FROM generate_series(1, 8193) g ON CONFLICT (id) DO UPDATE SET u = excluded.u",
+    );
+}
+
+#[test]
 fn many_locked_rows_hold_their_chunk_unless_that_would_wait() {
     let mut pair = SessionPair::start("bigint", "#", "ALTER TABLE t ADD PRIMARY KEY (id)");
     pair.compare(
