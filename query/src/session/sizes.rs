@@ -16,6 +16,7 @@ use hypertide_meta::{
     Image,
     catalog::{Catalog, Chunk, Relation, Table},
 };
+use hypertide_proto::ids::ChunkId;
 
 use self::replica_reports::ReplicaReports;
 use super::{Frame, sequences::wait_for};
@@ -135,8 +136,22 @@ pub(crate) fn chunks_of(image: &Image, oid: i64) -> Option<Vec<&Chunk>> {
     )
 }
 
+/// The chunks that a role may measure, with the reports about them.
+struct MeasuredChunks {
+    ids: BTreeSet<ChunkId>,
+    reports: ReplicaReports,
+}
+
+impl MeasuredChunks {
+    /// Returns `None` if the role may not measure one of the chunks, or if a report is missing.
+    fn complete_bytes(&self, chunks: &[&Chunk]) -> Option<u64> {
+        let are_measured = chunks.iter().all(|chunk| self.ids.contains(&chunk.id));
+        self.reports.complete_bytes(chunks).filter(|_| are_measured)
+    }
+}
+
 /// Asks the data nodes about the chunks that the role may measure.
-fn measure_chunks(frame: &Frame, mut chunks: Vec<&Chunk>) -> Result<ReplicaReports, Error> {
+fn measure_chunks(frame: &Frame, mut chunks: Vec<&Chunk>) -> Result<MeasuredChunks, Error> {
     let catalog = &frame.snapshot.image.catalog;
     let may_measure = |chunk: &&Chunk| {
         catalog
@@ -146,7 +161,10 @@ fn measure_chunks(frame: &Frame, mut chunks: Vec<&Chunk>) -> Result<ReplicaRepor
     if !frame.rights.allows(Right::Measure, Object::Catalog) {
         chunks.retain(may_measure);
     }
-    wait_for(async { Ok(ReplicaReports::fetch(frame, &chunks).await) })
+    let ids = chunks.iter().map(|chunk| chunk.id).collect();
+    wait_for(async {
+        Ok(MeasuredChunks { ids, reports: ReplicaReports::fetch(frame, &chunks).await })
+    })
 }
 
 fn first_argument(arguments: &[ArrayRef], wanted: &DataType) -> Result<ArrayRef, Error> {
