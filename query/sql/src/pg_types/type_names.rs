@@ -383,7 +383,7 @@ mod tests {
             ("int[]", "integer[]"),
             ("char(3)", "character(3)"),
             ("interval", "interval"),
-            ("interval day to hour", "a column of type interval day to hour is not supported"),
+            ("interval day to hour", "interval day to hour"),
             ("point", "a column of type point is not supported"),
         ] {
             assert_eq!(column(text), expected, "{text}");

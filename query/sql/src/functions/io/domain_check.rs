@@ -14,7 +14,7 @@ use crate::{
 pub(crate) static DOMAIN_LABEL: Procedure = conversion(9001, "domain label", 'i');
 /// `(value, names, condition, …)`: the value, unless a condition is false. `names` are [`ConstraintNames`] in JSON.
 pub(crate) static DOMAIN_CHECK: Procedure = conversion(9002, "domain_check", 'i');
-/// `(value, check)`: the value, which is computed once. The check reads it, or each of its elements, as [`DOMAIN_VALUE`].
+/// `(value, check)`: the value, which is computed once. The check reads it, or each of its elements, as `DOMAIN_VALUE`.
 pub static DOMAIN_EACH: Procedure = conversion(9003, "domain each", 'i');
 /// `VALUE` in the check of the innermost [`DOMAIN_EACH`].
 pub(crate) static DOMAIN_VALUE: Procedure = conversion(9004, "domain value", 'i');
