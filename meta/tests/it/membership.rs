@@ -292,7 +292,8 @@ async fn lower_replication_factor(program_version: ClusterVersion) -> (Cluster, 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn surplus_replicas_are_removed_in_batches() {
-    let (mut cluster, one, two) = lower_replication_factor(ClusterVersion::CURRENT).await;
+    // Later versions first ask the replica for its reservations, and these data nodes only send heartbeats.
+    let (mut cluster, one, two) = lower_replication_factor(ClusterVersion::LOCKS).await;
     let meta = &cluster.node(1).meta;
     let start = meta.image().applied;
     until("each chunk has one replica", async || {
