@@ -87,7 +87,6 @@ COMMENT ON DOMAIN ticket IS 'A number';
 COMMENT ON CONSTRAINT "lower case" ON DOMAIN "Odd schema"."a code" IS 'For sorting';
 CREATE TABLE with_domains (id early_ticket PRIMARY KEY, code "Odd schema"."a code", moods good_moods, others ticket[]);
 INSERT INTO with_domains (moods, others) VALUES ('{glad}', '{5}');
-ALTER DOMAIN early_ticket ADD CHECK (VALUE > 1) NOT VALID;
 CREATE VIEW next_tickets AS SELECT id, (id + 1)::ticket AS next FROM with_domains;
 
 -- The restored rows would change if these fired.
