@@ -37,6 +37,9 @@ pg_restore --single-transaction --clean --if-exists --dbname "$target" custom
 compare "$target" --single-transaction
 
 target=$(new_database "$DATABASE_URL" dump_target)
+# A dump of tables has their triggers, but no functions.
+sql "$target" -c 'CREATE SCHEMA "Odd schema"' \
+    -c "CREATE FUNCTION \"Odd schema\".bump() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NEW; END'"
 pg_dump --table '"it'\''s $$"' --table every_type "$source" | sql "$target" >/dev/null
 [ "$(sql "$target" -c 'SELECT count(*) FROM every_type')" = 2 ]
 if [ "$SERVER_KIND" = hypertide ]; then
