@@ -37,7 +37,7 @@ ANSWER_ROWS_MAX = 100
 # Tags of the kinds of catalog row. Tokens and revoked certificates need TLS.
 # No row has the tag 29.
 SECURED_ROW_TAGS = {13, 14}
-OPEN_ROW_TAGS = set(range(1, 33)) - SECURED_ROW_TAGS - {29}
+OPEN_ROW_TAGS = set(range(1, 34)) - SECURED_ROW_TAGS - {29}
 # Raft commands, and changes inside them, that the logs must hold. SetDiskState,
 # AdvanceTime and DropJoin need a fault of a disk, a clock or a transfer.
 SECURED_COMMANDS = "SetFirstPassword AddToken UseToken DeleteDataNode RevokeCertificates"
@@ -54,6 +54,8 @@ OPEN_COMMANDS = """
     CreateRole AlterRole DropRole ReassignOwned
     RaiseVersion ChangeObject ChangeDimension RequireChunks AlterJob FinishJob
     ChangeLocks InScope ChangeDatabase SetSchema ChangeAccess ReplaceChunks
+    Routine Redefine SetDomain Trigger EnableForeignKeys AddRoutineJob ClaimJob
+    SetNowFunction
 """
 
 # The settings of whoever runs the script must not select another cluster.
@@ -300,6 +302,7 @@ def fill_cluster(cluster: LocalCluster, secured: bool) -> None:
         copy_under_writes(cluster)
         cluster.run_script("commands.sql")
         cluster.run_script("objects.sql")
+        cluster.run_script("routines.sql")
 
 
 def finish_cluster(cluster: LocalCluster, secured: bool) -> dict[str, str]:
@@ -316,6 +319,7 @@ def finish_cluster(cluster: LocalCluster, secured: bool) -> dict[str, str]:
     if not secured:
         answers |= record_answers(cluster, "commands.queries")
         answers |= record_answers(cluster, "objects.queries")
+        answers |= record_answers(cluster, "routines.queries")
         cluster.run("backup", "create", "--to", str(cluster.dir / "backup"))
     newest = list_chunk_files(cluster, "range_start > '2024-01-20'")
     require(not newest, "the last rows have left the journal")
