@@ -41,7 +41,7 @@ const SCENARIOS: [(&str, &str, &str); 38] = [
     ("small", "small", "kill,pause,move"),
     ("locks", "locks", "kill,pause,network,move"),
     ("queue", "queue", "kill,pause,move"),
-    ("schedule", "schedule", "kill,pause"),
+    ("schedule", "schedule", "kill,kill-all,pause"),
     ("family", "family", "kill,pause,network"),
     ("large", "large", "kill,power,move"),
     ("lone", "lone", "membership"),

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use super::{Verdict, clean::expected, evidence::Evidence, violation};
 use crate::{
-    history::{Action, Outcome},
+    history::{Action, Op, Outcome},
     nemesis::plan::{Kind, Status},
 };
 
@@ -35,8 +35,9 @@ pub(super) fn check(evidence: &Evidence) -> Verdict {
     let any =
         evidence.config.faults.is_empty() || kinds.values().any(|(_, effective)| *effective > 0);
     verdict.fact(any, || violation("no fault of the requested kinds had an effect", &[]));
-    let asked: Vec<_> =
-        evidence.ops.iter().filter(|op| op.outcome == Outcome::Ok || !expected(op)).collect();
+    let counts =
+        |op: &&Op| op.outcome == Outcome::Ok || !(expected(op) || meets_outage(evidence, op));
+    let asked: Vec<_> = evidence.ops.iter().filter(counts).collect();
     let (all, ok) =
         (asked.len() as u64, asked.iter().filter(|op| op.outcome == Outcome::Ok).count() as u64);
     verdict
@@ -49,6 +50,17 @@ pub(super) fn check(evidence: &Evidence) -> Verdict {
     let rows = evidence.ops.iter().any(|op| matches!(op.action, Action::Insert { .. }));
     verdict.fact(closing || !rows, || violation("no final read was answered", &[]));
     verdict
+}
+
+/// Returns true if a statement ran between a kill of all nodes and their return. The number of such failures depends only on
+/// the pace of the clients.
+fn meets_outage(evidence: &Evidence, op: &Op) -> bool {
+    evidence.faults.iter().any(|fault| {
+        fault.effective
+            && matches!(fault.event.kind, Kind::KillAll | Kind::PowerAll)
+            && fault.start_us <= op.end_us
+            && op.start_us <= fault.end_us
+    })
 }
 
 #[cfg(test)]
@@ -110,6 +122,22 @@ mod tests {
             plant.failed_insert(wid, 0, 1);
         }
         assert_eq!(plant.verdict("C20").found, 1);
+    }
+
+    #[test]
+    fn failures_count_unless_the_harness_has_stopped_all_nodes() {
+        for (kind, start, found) in
+            [(Kind::KillAll, 0, 0), (Kind::KillAll, 5, 1), (Kind::Kill, 0, 1)]
+        {
+            let mut plant = planted();
+            let mut fault = fault(true);
+            fault.event.kind = kind;
+            plant.evidence.faults.push(fault);
+            for wid in 100..160 {
+                plant.failed_insert(wid, start, start + 1);
+            }
+            assert_eq!(plant.verdict("C20").found, found, "{kind:?} {start}");
+        }
     }
 
     #[test]
