@@ -379,9 +379,9 @@ impl Session {
             Some("log") => notice.severity == "DEBUG",
             _ => false,
         };
-        match self.routines.scope {
+        match &self.routines.scope {
             _ if quiet => {}
-            Some(_) => self.routines.shared.notices.push(notice),
+            Some(scope) => self.routines.shared.notices.push(notice, scope.trigger_depth() > 0),
             None => self.notices.push(notice),
         }
     }

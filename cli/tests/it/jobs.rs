@@ -15,7 +15,7 @@ const TABLE: &str = "
     ALTER TABLE m SET (timescaledb.compress);
     INSERT INTO m VALUES ('2001-01-01');";
 
-async fn wait_until(client: &Client, condition: &str) {
+pub(crate) async fn wait_until(client: &Client, condition: &str) {
     let deadline = Instant::now() + LIMIT;
     while format_answer(client, &format!("SELECT {condition}")).await != "t\n" {
         assert!(Instant::now() < deadline, "never true: {condition}");

@@ -1,10 +1,15 @@
 //! Triggers in a cluster of real processes: COPY, concurrent writers, little memory, and backups.
 
+use std::process::Command;
+
 use bytes::Bytes;
 use futures::{SinkExt as _, future::join_all};
 use tokio_postgres::Client;
 
-use crate::cluster::{Cluster, run_ok};
+use crate::{
+    cluster::{Cluster, run_ok, succeed},
+    jobs::wait_until,
+};
 
 const OBJECTS: &str = "
     CREATE TABLE m (t int NOT NULL, v int, pad text);
@@ -23,6 +28,10 @@ const NOTE_BEFORE: &str =
 
 async fn run(client: &Client, sql: &str) {
     client.batch_execute(sql).await.expect(sql);
+}
+
+fn url(cluster: &Cluster) -> String {
+    format!("postgresql://hypertide@{}/hypertide", cluster.endpoint("a1", "pg"))
 }
 
 /// Returns the number of rows, or the SQLSTATE.
@@ -110,4 +119,43 @@ async fn the_rows_of_triggers_may_exceed_the_memory() {
     run(&client, "UPDATE m SET v = 2, t = CASE WHEN t % 2 = 0 THEN -t ELSE t END").await;
     assert_eq!(totals(&client, "m").await, (400, 600));
     assert_eq!(totals(&client, "log").await, (4, 6));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_statement_that_runs_again_sends_its_notices_once() {
+    let cluster = Cluster::start(1, 1);
+    let holder = cluster.connect("a1").await;
+    let objects = "CREATE TABLE m (t int PRIMARY KEY, v int); INSERT INTO m VALUES (1, 0);
+        CREATE FUNCTION say() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN RAISE NOTICE '% %', TG_NAME, NEW.v; RETURN NEW; END$$;
+        CREATE TRIGGER whole BEFORE UPDATE ON m EXECUTE FUNCTION say();
+        CREATE TRIGGER one BEFORE INSERT OR UPDATE ON m FOR EACH ROW EXECUTE FUNCTION say()";
+    run(&holder, objects).await;
+    run(&holder, "BEGIN; UPDATE m SET v = 10").await;
+    let upsert = "DO $$BEGIN RAISE NOTICE 'start'; INSERT INTO m VALUES (1, 5) ON CONFLICT (t) DO UPDATE SET v = m.v + 1; END$$";
+    let mut psql = Command::new("psql");
+    psql.args(["-Xc", upsert, &url(&cluster)]);
+    let waiter = tokio::task::spawn_blocking(move || psql.output());
+    wait_until(&cluster.connect("a1").await, "count(*) > 0 FROM pg_locks WHERE NOT granted").await;
+    run(&holder, "COMMIT").await;
+    let notices = String::from_utf8(waiter.await.unwrap().unwrap().stderr).unwrap();
+    assert_eq!(notices.replace("NOTICE:  ", ""), "start\nwhole <NULL>\none 5\none 11\n");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn pg_restore_loads_tables_that_reference_each_other() {
+    let cluster = Cluster::start(1, 1);
+    let client = cluster.connect("a1").await;
+    let objects = "CREATE TABLE a (v int PRIMARY KEY); CREATE TABLE b (v int PRIMARY KEY REFERENCES a);
+        INSERT INTO a VALUES (7); INSERT INTO b VALUES (7); ALTER TABLE a ADD FOREIGN KEY (v) REFERENCES b";
+    run(&client, objects).await;
+    let dump = cluster.dir().join("dump").display().to_string();
+    succeed(Command::new("pg_dump").args(["--format=custom", "--file", &dump, &url(&cluster)]));
+    for mode in ["--exit-on-error", "--single-transaction"] {
+        run(&client, "TRUNCATE a, b").await;
+        let options = [mode, "--data-only", "--disable-triggers", "-d", &url(&cluster), &dump];
+        succeed(Command::new("pg_restore").args(options));
+        assert_eq!(totals(&client, "a JOIN b USING (v)").await, (1, 7));
+        let refused = client.batch_execute("INSERT INTO b VALUES (8)").await.unwrap_err();
+        assert_eq!(refused.code().unwrap().code(), "23503");
+    }
 }

@@ -16,7 +16,9 @@ use std::mem::take;
 
 use hypertide_meta::{
     Image,
-    catalog::{Catalog, CheckedKeys, ForeignKeyId, KeyClasses, LockKey, LockMode, TableLink},
+    catalog::{
+        Catalog, CheckedKeys, ForeignKeyId, KeyClasses, LockKey, LockMode, Table, TableLink,
+    },
 };
 use hypertide_proto::ids::TableId;
 
@@ -28,6 +30,7 @@ use super::Frame;
 use crate::{
     Error, Session, Snapshot,
     locks::LockScope,
+    settings::REPLICATION_ROLE,
     write::{
         references::{ChangedSide, KeyDigest, KeyLog, KeyValues},
         writer::{Committed, WriteTag, Writer},
@@ -43,6 +46,16 @@ const REMOVAL_LOCKS_MAX: usize = 1000;
 const FREE_REFUSALS_MAX: u32 = 8;
 
 impl Session {
+    /// Returns true if `session_replication_role` turns off foreign keys and ordinary triggers.
+    pub(crate) fn is_replica(&self) -> bool {
+        self.settings.get(REPLICATION_ROLE) == Some("replica")
+    }
+
+    /// Returns true if changes of a table neither check one of its foreign keys nor run its actions.
+    pub(crate) fn ignores_key(&self, changed: &Table, id: ForeignKeyId) -> bool {
+        self.is_replica() || changed.disabled_keys.contains(&id)
+    }
+
     /// Checks the keys that a statement has noted, or keeps them for the commit. Its referential actions must have run.
     pub(crate) async fn check_statement_keys(&mut self, writer: &mut Writer) -> Result<(), Error> {
         let image = writer.context().catalog.image();
@@ -56,6 +69,9 @@ impl Session {
         for (id, side, log) in logs {
             // Another session may have dropped the key.
             let Some(link) = image.catalog.foreign_key(id) else { continue };
+            if side == ChangedSide::Child && self.ignores_key(link.child, id) {
+                continue;
+            }
             writer.references.first_steps.entry(id).or_insert(writer.step);
             if self.block.constraint_modes.is_deferred(link) {
                 let deferred = writer.references.deferred.entry((id, side)).or_default();
@@ -84,8 +100,7 @@ impl Session {
             if refusals > 0 || needs_commit_check(writer) {
                 Box::pin(self.check_commit_keys(writer, refusals)).await?;
             }
-            writer.locks = self.locks.claim();
-            let committed = writer.commit_in_group(tag, self.commit_deadline()).await;
+            let committed = self.commit_after_fences(writer, tag).await;
             refusals += 1;
             if !take(&mut writer.references.is_refused) || refusals > 2 * FREE_REFUSALS_MAX {
                 return committed;

@@ -117,6 +117,15 @@ impl SessionFacts {
     }
 }
 
+impl Frame {
+    /// Makes `current_user` the role whose rights the frame has.
+    pub(crate) fn with_user_of_rights(mut self, session: &Session) -> Self {
+        let current_user = self.rights.name().to_owned();
+        self.facts = Arc::new(SessionFacts { current_user, ..SessionFacts::of(session) });
+        self
+    }
+}
+
 /// Finds a function about the session.
 pub(super) fn find(name: &str, frame: &Frame) -> Option<FunctionInContext> {
     find_entry(FUNCTIONS, name, || frame.clone()).or_else(|| {

@@ -1,7 +1,7 @@
 //! Fires the triggers of a statement, in PostgreSQL's order.
 //!
 //! ```text
-//! BEFORE STATEMENT ── BEFORE ROW ── checks, keys, write ── RETURNING ── foreign keys ── AFTER ROW ── AFTER STATEMENT
+//! BEFORE STATEMENT ── lock ── BEFORE ROW ── checks, keys, write ── RETURNING ── foreign keys ── AFTER ROW ── AFTER STATEMENT
 //! ```
 //!
 //! Functions run at the access node and use the writer of the statement, so a statement that runs again undoes their writes
@@ -10,6 +10,7 @@
 mod after_queue;
 mod firing;
 pub(super) mod loaded_rows;
+pub(super) mod old_row_locks;
 mod prepared_trigger;
 mod row_versions;
 mod table_reach;
@@ -33,6 +34,8 @@ use crate::{Error, Session, session::Frame, write::writer::Writer};
 pub(super) struct StatementTriggers {
     /// In the order of their first changes.
     tables: Vec<TableTriggers>,
+    /// True once the actions of foreign keys have begun.
+    pub(super) is_in_action: bool,
 }
 
 /// The changes that a part of a statement may make to its table.
@@ -100,6 +103,9 @@ impl StatementTriggers {
         }
         let found = self.tables.iter_mut().find(|known| known.table.id == table.id);
         let triggers = found.expect("the table was added");
+        if self.is_in_action {
+            triggers.run_as_owner(session).await?;
+        }
         triggers.choose(&planned).await?;
         let mut firing = TriggerFiring { session, triggers };
         firing.before_statement(writer, &planned.events).await?;

@@ -1,6 +1,6 @@
 //! Generates the statements that create jobs again.
 
-use hypertide_meta::catalog::{Catalog, Job, JobCall, JobOptions, Policy, PolicyKind, Table};
+use hypertide_meta::catalog::{Catalog, Job, JobOptions, Policy, PolicyKind, Table};
 
 use super::{
     job_config::{
@@ -50,9 +50,9 @@ pub(crate) fn job_statements(catalog: &Catalog, table: &Table) -> Vec<String> {
     statements
 }
 
-/// Returns the statements for the users' jobs of the database.
-pub(crate) fn user_job_statements(catalog: &Catalog) -> Vec<String> {
-    catalog.jobs().filter_map(|job| add_user_job(catalog, job, job.call.as_ref()?)).collect()
+/// Returns the statements for the users' jobs of the database, or for those whose routines are in one schema.
+pub(crate) fn user_job_statements(catalog: &Catalog, schema: Option<&str>) -> Vec<String> {
+    catalog.jobs().filter_map(|job| add_user_job(catalog, job, schema)).collect()
 }
 
 /// Like [`user_job_statements`], for a backup. Its restore has no session, so each statement turns the checks off by itself.
@@ -64,13 +64,16 @@ pub(super) fn backup_statements(catalog: &Catalog) -> Vec<String> {
         );
         format!("DO {}", literal(&body))
     };
-    user_job_statements(catalog).into_iter().map(unchecked).collect()
+    user_job_statements(catalog, None).into_iter().map(unchecked).collect()
 }
 
 /// Returns a statement that does nothing if a partial restore lacks the routine, or if the target has the job already.
 /// A job of the routine's owner goes to the role that owns the restored routine.
-fn add_user_job(catalog: &Catalog, job: &Job, call: &JobCall) -> Option<String> {
-    let routine = catalog.routine(call.routine)?;
+fn add_user_job(catalog: &Catalog, job: &Job, schema: Option<&str>) -> Option<String> {
+    let call = job.call.as_ref()?;
+    let routine = catalog
+        .routine(call.routine)
+        .filter(|own| schema.is_none_or(|schema| own.header.schema == schema))?;
     let options = &job.schedule.options;
     let owner = match job.owner == routine.header.owner {
         true => "pg_get_userbyid(proowner)".to_owned(),

@@ -23,12 +23,7 @@ pub(crate) fn parse_condition(
 ) -> Result<Expr, Error> {
     let mut condition = parse_expression(&stored.text)?;
     let _ = walk_expressions_mut(&mut condition, |part| {
-        // The parser puts `old.*` in parentheses.
-        if let Expr::Nested(inner) = part
-            && matches!(**inner, Expr::QualifiedWildcard(..))
-        {
-            *part = Expr::clone(inner);
-        }
+        unnest_whole_row(part);
         if let Expr::CompoundIdentifier(names) = part
             && let [row, name] = names.as_mut_slice()
             && let Some(old) = stored.columns.iter().find(|column| column.name == fold(name))
@@ -47,6 +42,15 @@ pub(crate) fn parse_condition(
         ControlFlow::<()>::Continue(())
     });
     Ok(condition)
+}
+
+/// Removes the parentheses that the parser puts around `old.*`.
+pub(super) fn unnest_whole_row(part: &mut Expr) {
+    if let Expr::Nested(inner) = part
+        && matches!(**inner, Expr::QualifiedWildcard(..))
+    {
+        *part = Expr::clone(inner);
+    }
 }
 
 /// Returns the text of a stored condition with the current names of its columns.

@@ -99,3 +99,29 @@ async fn backups_and_dumps_keep_jobs_and_integer_time() {
     succeed(Command::new("pg_restore").args(["--clean", "--dbname", &url(&other), &dump]));
     assert_eq!(format_answer(&restored, state).await, before);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dump_without_tables_keeps_the_jobs_of_its_schemas() {
+    let cluster = Cluster::start(1, 1);
+    let client = cluster.connect("a1").await;
+    let jobs = "CREATE SCHEMA side; CREATE VIEW side.hypertide_jobs_1 AS SELECT 2 AS two;
+        CREATE PROCEDURE idle(int, jsonb) LANGUAGE sql AS 'SELECT 1';
+        CREATE PROCEDURE side.idle(int, jsonb) LANGUAGE sql AS 'SELECT 1';
+        SELECT add_job('idle', '1 day'), add_job('side.idle', '1 day')";
+    client.batch_execute(jobs).await.unwrap();
+    let url = format!("postgresql://hypertide@{}/hypertide", cluster.endpoint("a1", "pg"));
+    let dump = cluster.dir().join("dump").display().to_string();
+    let state = "SELECT string_agg(proc_schema, ' ' ORDER BY proc_schema),
+        (SELECT count(*) FROM pg_views WHERE viewname LIKE 'hypertide_jobs%') FROM timescaledb_information.jobs";
+    for (choice, kept) in
+        [("--exclude-schema=none", "public side|1\n"), ("--schema=side", "side|1\n")]
+    {
+        succeed(Command::new("pg_dump").args(["--format=custom", choice, "--file", &dump, &url]));
+        client
+            .batch_execute("DROP PROCEDURE idle CASCADE; DROP SCHEMA side CASCADE")
+            .await
+            .unwrap();
+        succeed(Command::new("pg_restore").args(["--jobs=2", "--dbname", &url, &dump]));
+        assert_eq!(format_answer(&client, state).await, kept);
+    }
+}

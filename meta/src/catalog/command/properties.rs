@@ -378,6 +378,7 @@ impl TableChange {
                 let staged = staged(ClusterVersion::ROUTINES).add_bytes(encode(change).len());
                 return CommandProperties { effect: Alters, ..staged };
             }
+            Self::EnableForeignKeys(_) => (ClusterVersion::ROUTINES, Alters, Keeps),
             Self::ValidateForeignKey(_) => (ClusterVersion::LOCKS, Alters, Keeps),
             Self::BeginTrial(_) | Self::EndTrial(_) => {
                 (ClusterVersion::CONCURRENT_CLIENTS, Alters, Keeps)

@@ -133,6 +133,8 @@ pub enum TableChange {
     },
     /// Creates, alters or drops the trigger with this name.
     Trigger(String, TriggerChange),
+    /// Turns the foreign keys from and to the table on or off, for changes of its own rows.
+    EnableForeignKeys(bool),
 }
 
 impl fmt::Display for TableChange {
@@ -154,6 +156,7 @@ impl fmt::Display for TableChange {
             Self::RenameConstraint { name, to } => write!(f, "rename constraint {name} to {to}"),
             Self::SetNullable { column, nullable } => write!(f, "nullable {column} {nullable}"),
             Self::Trigger(name, change) => write!(f, "trigger {name} {change}"),
+            Self::EnableForeignKeys(is_enabled) => write!(f, "enable foreign keys {is_enabled}"),
             Self::BeginTrial(trial) => write!(f, "begin trial {}", trial.owner),
             Self::EndTrial(owner) => write!(f, "end trial {owner}"),
             Self::AddReferrer(child) => write!(f, "add referrer {child}"),
@@ -260,6 +263,10 @@ impl Catalog {
             }
             TableChange::SetTiming { added_in, timing } => table.set_timing(*added_in, *timing),
             TableChange::Trigger(name, change) => self.change_trigger(table, name, change),
+            TableChange::EnableForeignKeys(is_enabled) => {
+                self.enable_foreign_keys(table, *is_enabled);
+                Ok(())
+            }
             TableChange::ValidateCheck(check) => table.validate_check(check),
             TableChange::AddKey { key } => table.add_key(key, self.cluster_version()),
             TableChange::AddCheck { check } => table.add_check(check),
@@ -424,6 +431,7 @@ impl Table {
             || self.columns.keys.iter().any(is_new)
             || self.has_stricter_domains(before)
             || self.has_new_triggers(before)
+            || (self.disabled_keys.is_empty() && !before.disabled_keys.is_empty())
             || self.foreign_key_added_in(self.version).is_some()
             || self.referenced_by.len() > before.referenced_by.len()
             || self.columns.checks.iter().any(|check| {

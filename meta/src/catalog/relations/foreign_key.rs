@@ -87,7 +87,8 @@ pub enum CheckTiming {
 }
 
 /// Identity of a foreign key, which renaming keeps.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct ForeignKeyId {
     /// The referencing table.
     pub child: TableId,
@@ -276,6 +277,11 @@ impl Catalog {
         }
         child.foreign_keys.push(ForeignKey { added_in: child.version, ..key.clone() });
         Ok(())
+    }
+
+    pub(super) fn enable_foreign_keys(&self, table: &mut Table, is_enabled: bool) {
+        let links = self.foreign_keys_of(table).chain(self.foreign_keys_into(&[table.id]));
+        table.disabled_keys = links.filter(|_| !is_enabled).map(TableLink::id).collect();
     }
 
     /// Refuses a changed table whose foreign keys have bad names, or which lacks a unique key that is referenced.

@@ -9,8 +9,8 @@ use hypertide_proto::{
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::{
-    Catalog, ConstraintTrial, ForeignKey, Hypertable, MaterializedQuery, Outcome, Reject, Trigger,
-    apply::Step,
+    Catalog, ConstraintTrial, ForeignKey, ForeignKeyId, Hypertable, MaterializedQuery, Outcome,
+    Reject, Trigger, apply::Step,
 };
 
 /// Schema of tables that are created without one.
@@ -58,6 +58,9 @@ pub struct Table {
     /// Triggers, ordered by name.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub triggers: Vec<Trigger>,
+    /// The foreign keys from and to the table that DISABLE TRIGGER ALL has found. Changes of its rows ignore them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub disabled_keys: Vec<ForeignKeyId>,
 }
 
 /// The two kinds of tables.
@@ -143,6 +146,7 @@ impl Catalog {
             referenced_by: Vec::new(),
             replaced_up_to: None,
             triggers: Vec::new(),
+            disabled_keys: Vec::new(),
             dropped: Vec::new(),
             kind: TableKind::Reference,
             created_ms: step.at_ms,

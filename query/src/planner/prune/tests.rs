@@ -57,6 +57,7 @@ fn table() -> Table {
         referenced_by: Vec::new(),
         replaced_up_to: None,
         triggers: Vec::new(),
+        disabled_keys: Vec::new(),
         dropped: Vec::new(),
         kind: TableKind::Hypertable(Hypertable {
             attached_unasked: Vec::new(),

@@ -170,7 +170,8 @@ impl Writer {
                 notices.added.notified().await;
                 // Those of a short statement share a packet with its result.
                 tokio::time::sleep(NOTICE_DELAY).await;
-                let buffered = notices.take().iter().try_for_each(|notice| self.notice(notice));
+                let buffered =
+                    notices.take_ready().iter().try_for_each(|notice| self.notice(notice));
                 if buffered.is_err() || self.flush().await.is_err() {
                     // The reply meets the same error.
                     return std::future::pending().await;

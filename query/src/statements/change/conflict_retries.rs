@@ -5,6 +5,7 @@ use std::sync::Arc;
 use crate::{
     Error, Session,
     session::transaction_block::WriterSlot,
+    statements::update_delete::chunk_rewrite::bound_block_lists,
     write::{
         staged_catalog::StagedDdl,
         writer::{WriteAttempts, WriteMark},
@@ -19,18 +20,32 @@ pub(crate) struct Attempts {
     has_earlier_writes: bool,
     /// The DDL of the block before the statement, whose triggers and functions may add more.
     earlier_ddl: Option<Box<StagedDdl>>,
+    /// Position of the first notice of its triggers and functions.
+    first_notice: usize,
 }
 
 impl Attempts {
     /// Prepares the first run.
     pub(crate) async fn begin(session: &mut Session) -> Result<Self, Error> {
+        bound_block_lists(session).await?;
+        Self::mark(session).await
+    }
+
+    /// Notes the state to which a failed attempt returns.
+    pub(crate) async fn mark(session: &mut Session) -> Result<Self, Error> {
         let has_earlier_writes = session.block.writer().is_some();
         let writes = match session.block.writer_mut() {
             Some(writer) => writer.begin_attempts().await?,
             None => WriteAttempts::since(WriteMark::START),
         };
         let earlier_ddl = session.engine.staged.as_ref().map(|staged| Box::new(staged.ddl()));
-        Ok(Self { writes, slot: session.block.writer_slot(), has_earlier_writes, earlier_ddl })
+        Ok(Self {
+            writes,
+            slot: session.block.writer_slot(),
+            has_earlier_writes,
+            earlier_ddl,
+            first_notice: session.routines.shared.notices.position(),
+        })
     }
 
     /// Undoes the statement if it should run again after this error; otherwise returns the error.
@@ -49,6 +64,9 @@ impl Attempts {
             && session.engine.catalog.image().catalog.routines().next().is_some()
         {
             staged.restore(self.earlier_ddl.as_deref().cloned().unwrap_or_default());
+        }
+        if result.is_ok() {
+            session.routines.shared.notices.withdraw_since(self.first_notice);
         }
         let Some(writer) = writer else { return result };
         if result.is_ok() {

@@ -21,7 +21,7 @@ use crate::{
     },
     system_catalog::table_ddl::quoted,
     write::{
-        references::{ChangedSide, KeyLog, KeyValues, RemovalCause},
+        references::{ChangedSide, DigestSet, KeyLog, KeyValues, RemovalCause},
         writer::Writer,
     },
 };
@@ -43,6 +43,7 @@ pub(super) async fn run(
     triggers: &mut StatementTriggers,
 ) -> Result<(), Error> {
     writer.references.has_run_actions = true;
+    triggers.is_in_action = true;
     for _ in 0..CHAIN_LENGTH_MAX {
         if writer.references.removed.is_empty() {
             return Ok(());
@@ -72,6 +73,10 @@ impl RemovedKeys {
             RemovalCause::Update => link.key.on_update,
         };
         session.lock_removed(writer, link, &self.log).await?;
+        // Even an ignored key needs the locks, which take its values out of the caches of all access nodes.
+        if session.ignores_key(link.parent, self.id) {
+            return self.forget_found(session, writer, link);
+        }
         match action {
             ReferentialAction::NoAction => {
                 writer.references.orphaning.push((self.id, self.old_keys(session, link)?));
@@ -103,6 +108,28 @@ impl RemovedKeys {
             }
             result => result,
         }
+    }
+
+    /// Lets the transaction commit although its earlier rows reference these keys.
+    fn forget_found(
+        &self,
+        session: &Session,
+        writer: &mut Writer,
+        link: TableLink<'_>,
+    ) -> Result<(), Error> {
+        let Some(found) = writer.references.found.get_mut(&self.id) else { return Ok(()) };
+        for rows in self.log.portions() {
+            let old = KeyValues { key: link.key, rows: rows? }.without_new_keys()?;
+            let removed: DigestSet = old.digests()?.into_iter().collect();
+            let mut kept = KeyLog::default();
+            for rows in found.portions() {
+                let keys = KeyValues { key: link.key, rows: rows? };
+                let keys = keys.filter_by(|digest| !removed.contains(&digest))?;
+                kept.push(keys.rows, &session.engine.runtime.disk_manager)?;
+            }
+            *found = kept;
+        }
+        Ok(())
     }
 
     fn old_keys(&self, session: &Session, link: TableLink<'_>) -> Result<KeyLog, Error> {

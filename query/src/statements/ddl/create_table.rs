@@ -143,6 +143,7 @@ async fn define<'a>(
         referenced_by: Vec::new(),
         replaced_up_to: None,
         triggers: Vec::new(),
+        disabled_keys: Vec::new(),
         dropped: Vec::new(),
         kind,
         created_ms: 0,
@@ -256,7 +257,7 @@ async fn propose(
 }
 
 /// Refuses clauses that are not supported.
-fn check(create: &CreateTable) -> Result<(), Error> {
+pub(crate) fn check(create: &CreateTable) -> Result<(), Error> {
     let refused = [
         (create.or_replace, "CREATE OR REPLACE TABLE"),
         (create.temporary, "TEMPORARY with another kind of table"),

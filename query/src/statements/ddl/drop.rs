@@ -42,12 +42,15 @@ pub(crate) async fn run(
         DroppedKind::MaterializedView => materialized::KIND,
         DroppedKind::Sequence => "sequence",
     };
-    // A dump takes a continuous aggregate for a plain view, and its partials for a table.
+    // A dump takes a continuous aggregate for a plain view, its partials for a table, and jobs for a view.
     let is_restoring = session.settings.is_restoring();
-    let is_partials =
-        |name| table_name(name).is_ok_and(|(_, name)| dump::store_in_name(&name).is_some());
+    let is_stand_in = |name| {
+        table_name(name).is_ok_and(|(_, name)| {
+            dump::store_in_name(&name).is_some() || dump::JobView::is_name(&name)
+        })
+    };
     let if_exists =
-        relations.if_exists || (is_restoring && relations.names.iter().all(is_partials));
+        relations.if_exists || (is_restoring && relations.names.iter().all(is_stand_in));
     let found = find_all(session, &frame, &relations.names, if_exists, word)?;
     let mut ids = found
         .into_iter()

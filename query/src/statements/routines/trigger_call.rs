@@ -39,6 +39,8 @@ pub(crate) struct TriggerFacts {
     pub(crate) table_oid: u32,
     pub(crate) arguments: Vec<String>,
     pub(crate) transition_tables: ComputedTables,
+    /// The role that calls the function, unless it is the current user.
+    pub(crate) role: Option<String>,
 }
 
 impl Session {
@@ -59,6 +61,7 @@ impl Session {
             [rows.to_record(new)?, rows.to_record(old)?].into_iter().chain(facts.to_values());
         let site = CallSite {
             transition_tables: facts.transition_tables.clone(),
+            role: facts.role.clone(),
             deadline: Some(self.waiter.deadline()),
             ..CallSite::default()
         };

@@ -17,7 +17,7 @@ use datafusion::{
     execution::memory_pool::{MemoryConsumer, MemoryReservation},
 };
 use futures::TryStreamExt as _;
-use hypertide_meta::catalog::{Table, Trigger};
+use hypertide_meta::catalog::{Relation, Table, Trigger};
 use hypertide_proto::trigger::TriggerEvent;
 
 use super::{
@@ -27,7 +27,6 @@ use super::{
 use crate::{
     Error, Session,
     session::{Frame, kept_rows::KeptRows, routines::value::size_of_values},
-    settings::REPLICATION_ROLE,
     write::{spool::RowStream, writer::Writer},
 };
 
@@ -42,6 +41,8 @@ pub(super) struct TableTriggers {
     pub(super) table: Arc<Table>,
     frame: Frame,
     is_replica: bool,
+    /// The role of BEFORE triggers, unless it is the current user.
+    role: Option<String>,
     /// The triggers of all parts of the statement so far. Their positions are their numbers.
     prepared: Vec<PreparedTrigger>,
     /// Numbers of the triggers of the running part, ordered by name.
@@ -68,7 +69,8 @@ impl TableTriggers {
         Self {
             table: Arc::clone(table),
             frame: frame.clone(),
-            is_replica: session.settings.get(REPLICATION_ROLE) == Some("replica"),
+            is_replica: session.is_replica(),
+            role: None,
             prepared: Vec::new(),
             chosen: Vec::new(),
             begun: Vec::new(),
@@ -96,12 +98,40 @@ impl TableTriggers {
                     all.position(|one| one.event == *event && one.facts.name == trigger.name);
                 self.chosen.push(known.unwrap_or(self.prepared.len()));
                 if known.is_none() {
-                    let new = PreparedTrigger::new(&self.frame, &self.table, trigger, *event);
-                    self.prepared.push(Box::pin(new).await?);
+                    let new = self.prepare(trigger, *event).await?;
+                    self.prepared.push(new);
                 }
             }
         }
         Ok(())
+    }
+
+    /// Lets the owner of the table run the BEFORE triggers and test the conditions from now on, as for the action of a foreign key.
+    pub(super) async fn run_as_owner(&mut self, session: &Session) -> Result<(), Error> {
+        if self.role.is_some() || self.table.owner == session.current_user() {
+            return Ok(());
+        }
+        self.frame =
+            self.frame.as_owner_of(Relation::Table(&self.table)).with_user_of_rights(session);
+        self.role = Some(self.frame.rights.name().to_owned());
+        for old in take(&mut self.prepared) {
+            let trigger =
+                self.table.trigger(&old.facts.name).expect("it was prepared for this table");
+            let new = self.prepare(trigger, old.event).await?;
+            self.prepared.push(new);
+        }
+        Ok(())
+    }
+
+    async fn prepare(
+        &self,
+        trigger: &Trigger,
+        event: TriggerEvent,
+    ) -> Result<PreparedTrigger, Error> {
+        let mut new =
+            Box::pin(PreparedTrigger::new(&self.frame, &self.table, trigger, event)).await?;
+        new.facts.role = self.role.clone().filter(|_| new.clauses.is_before);
+        Ok(new)
     }
 
     /// Returns true if any trigger needs the session.

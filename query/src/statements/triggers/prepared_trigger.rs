@@ -71,6 +71,7 @@ impl PreparedTrigger {
             table_oid: u32::try_from(oid::of_table(table)).expect("an OID has 32 bits"),
             arguments: clauses.arguments.clone(),
             transition_tables: Vec::new(),
+            role: None,
         };
         let uses_table = clauses.is_before
             && assignments.is_none()

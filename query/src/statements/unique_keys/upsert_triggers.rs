@@ -1,37 +1,44 @@
 //! The triggers of the rows that an upsert updates.
 
 use arrow::array::RecordBatch;
+use hypertide_proto::trigger::TriggerEvent;
 
-use super::{Keyed, UpdatedRows};
+use super::{Keyed, Policy, UpdatedRows, sets_key};
 use crate::{
     Error,
-    session::Frame,
     statements::{
-        triggers::{RowVersions, TriggerFiring},
+        triggers::{RowVersions, TriggerFiring, old_row_locks::OldRowLocks},
         update_delete::present_rows::PresentRows,
     },
     write::writer::Writer,
 };
 
 impl Keyed<'_> {
-    /// Fires the BEFORE UPDATE triggers. If these may write to the table, returns a frame that knows the chunks of their rows.
+    /// Fires the BEFORE UPDATE triggers. Fails if they change one of the rows themselves.
     pub(super) async fn fire_before_update(
         &self,
         writer: &mut Writer,
         firing: &mut TriggerFiring<'_>,
         updated: &mut UpdatedRows,
-    ) -> Result<Option<Frame>, Error> {
+    ) -> Result<(), Error> {
+        if let Policy::Update(update) = self.policy
+            && firing.calls_before(TriggerEvent::Update)
+        {
+            let mut locks = OldRowLocks::new(self.frame, self.table, writer);
+            locks.add(&updated.gone)?;
+            locks.acquire(writer, sets_key(self.table, &update.clause.assigned)).await?;
+        }
         let mut rows = RowVersions::updated(updated.gone.clone(), updated.changed.clone());
         let kept = firing.before_rows(writer, &mut rows).await?;
         let passed = updated.excluded.iter().zip(kept.values()).filter(|(_, is_kept)| *is_kept);
         let excluded = passed.map(|(row, _)| *row).collect();
         *updated = UpdatedRows { gone: rows.old, changed: rows.new, excluded };
         if !firing.uses_table() || updated.excluded.is_empty() {
-            return Ok(None);
+            return Ok(());
         }
         let frame = self.frame.with_writes_of(writer).await?;
         PresentRows::find(&frame, self.table, &updated.gone).await?;
-        Ok(Some(frame))
+        Ok(())
     }
 }
 

@@ -5,14 +5,14 @@
 use std::mem::take;
 
 use arrow::{
-    array::{ArrayRef, AsArray as _, RecordBatch},
+    array::{ArrayRef, AsArray as _, BooleanArray, RecordBatch},
     compute::{filter, filter_record_batch, not},
     datatypes::Int32Type,
 };
 use futures::TryStreamExt as _;
 use hypertide_meta::catalog::Table;
 use hypertide_proto::trigger::TriggerEvent;
-use hypertide_sql::binder::statement::{MatchingRows, MergedRows};
+use hypertide_sql::binder::statement::{MatchingRows, MergeKind, MergedRows};
 
 use super::{
     beside,
@@ -24,10 +24,13 @@ use super::{
 };
 use crate::{
     Error,
+    session::kept_rows::KeptRows,
     statements::{
         change::{ChangedRows, TableChange},
         row_rules,
-        triggers::{RowVersions, TriggerFiring, differing_columns, event_of},
+        triggers::{
+            RowVersions, TriggerFiring, differing_columns, event_of, old_row_locks::OldRowLocks,
+        },
         unique_keys::sets_key,
     },
     write::{spool::RowStream, writer::Writer},
@@ -45,7 +48,10 @@ pub(crate) async fn change_matching(
     let table = &change.table;
     let reading = Reading::new(change, rows, true)?;
     let mut sink = TriggeredRows::new(change, firing, &reading.by, returning);
-    let mut matched = sink.prepare_for(reading.rows().await?).await?;
+    let removes_keys = event == TriggerEvent::Delete || sets_key(table, &rows.assigned);
+    let old_rows = |batch: &RecordBatch| own_columns(table, batch);
+    let mut matched =
+        sink.prepare_for(writer, reading.rows().await?, &old_rows, removes_keys).await?;
     while let Some(batch) = matched.try_next().await? {
         let old = own_columns(table, &batch)?;
         let others = batch.columns().split_at(old.num_columns() + rows.assigned.len()).1;
@@ -73,13 +79,19 @@ pub(crate) async fn merge(
     let by = identifying_columns(table, &merged.deciding, merged.is_volatile)?;
     let matched = read_rows(change, merged.query.clone(), &all).await?;
     let mut sink = TriggeredRows::new(change, firing, &by, false);
-    let mut matched =
-        sink.prepare_for(row_ids::refuse_repeats(change.frame, matched).await?).await?;
+    let matched = row_ids::refuse_repeats(change.frame, matched).await?;
+    let removes_keys =
+        merged.actions.contains(&MergeKind::Delete) || sets_key(table, &merged.assigned);
+    let old_rows = |batch: &RecordBatch| {
+        let events = merge_events(table, merged, batch).into_iter();
+        let are_old: BooleanArray = events
+            .map(|event| Some(matches!(event, Some(TriggerEvent::Update | TriggerEvent::Delete))))
+            .collect();
+        own_columns(table, &filter_record_batch(batch, &are_old)?)
+    };
+    let mut matched = sink.prepare_for(writer, matched, &old_rows, removes_keys).await?;
     while let Some(batch) = matched.try_next().await? {
-        let event =
-            |clause: Option<i32>| event_of(*merged.actions.get(usize::try_from(clause?).ok()?)?);
-        let clauses = batch.column(2 * all.len()).as_primitive::<Int32Type>();
-        let events: Vec<_> = clauses.iter().map(event).collect();
+        let events = merge_events(table, merged, &batch);
         let runs: Vec<_> = events.chunk_by(PartialEq::eq).collect();
         let mut start = 0;
         for run in runs {
@@ -98,6 +110,18 @@ pub(crate) async fn merge(
         }
     }
     sink.replacement.write(writer, sink.sets_key).await
+}
+
+/// Returns the event for each row of a MERGE.
+fn merge_events(
+    table: &Table,
+    merged: &MergedRows,
+    rows: &RecordBatch,
+) -> Vec<Option<TriggerEvent>> {
+    let event =
+        |clause: Option<i32>| event_of(*merged.actions.get(usize::try_from(clause?).ok()?)?);
+    let clauses = rows.column(2 * table.columns.columns.len()).as_primitive::<Int32Type>();
+    clauses.iter().map(event).collect()
 }
 
 /// Passes the rows of a change through its triggers.
@@ -121,14 +145,32 @@ impl<'a, 'f> TriggeredRows<'a, 'f> {
         Self { change, firing, replacement, returning, sets_key: false }
     }
 
-    async fn prepare_for(&mut self, matched: MatchedStream) -> Result<RowStream, Error> {
-        if !matched.is_bulk {
-            return Ok(matched.rows);
-        }
-        if !self.firing.uses_table() {
+    /// Returns the matched rows. If functions will run before their changes, first locks the `old_rows` of all batches.
+    async fn prepare_for(
+        &mut self,
+        writer: &mut Writer,
+        matched: MatchedStream,
+        old_rows: &(dyn Fn(&RecordBatch) -> Result<RecordBatch, Error> + Sync),
+        removes_keys: bool,
+    ) -> Result<RowStream, Error> {
+        let MatchedStream { mut rows, is_bulk } = matched;
+        if is_bulk && !self.firing.uses_table() {
             self.replacement.use_spool(None).await?;
         }
-        self.firing.read_ahead(matched.rows).await
+        if !self.firing.calls_before(TriggerEvent::Update)
+            && !self.firing.calls_before(TriggerEvent::Delete)
+        {
+            return if is_bulk { self.firing.read_ahead(rows).await } else { Ok(rows) };
+        }
+        let TableChange { frame, table, .. } = self.change;
+        let mut locks = OldRowLocks::new(frame, table, writer);
+        let mut kept = KeptRows::default();
+        while let Some(batch) = rows.try_next().await? {
+            locks.add(&old_rows(&batch)?)?;
+            kept.push(&frame.engine, batch).await?;
+        }
+        locks.acquire(writer, removes_keys).await?;
+        Ok(kept.stream())
     }
 
     /// Takes rows, with the columns of other tables that RETURNING reads.

@@ -5,13 +5,14 @@
 //!
 //! ```text
 //! before the rows   options of a table's first column   types of sketches, create_hypertable, settings of compression
-//! after the rows    definitions of triggers             continuous aggregates, compressed chunks, policies
+//! after the rows    definitions of triggers             continuous aggregates, compressed chunks, policies, jobs
 //! ```
 //!
 //! A continuous aggregate is a plain view until its trigger runs. Its store is left out, unless it has partials of dropped
 //! chunks: these form a table beside the view. Other sessions see nothing of all this.
 
 pub(crate) mod dependencies;
+mod job_views;
 pub(super) mod portable_text;
 pub(crate) mod restore_steps;
 
@@ -30,8 +31,9 @@ use hypertide_meta::{
 use hypertide_proto::ids::TableId;
 use hypertide_sql::pg_types::pg_type::PgType;
 
-use self::restore_steps::{LateStep, column_options, is_dumped_as_text, job_carrier};
-use super::{descriptions::DescriptionRow, oid};
+pub(crate) use self::job_views::JobView;
+use self::restore_steps::{LateStep, column_options, is_dumped_as_text};
+use super::{descriptions::DescriptionRow, oid, tables::ClassRow};
 use crate::{
     Error, Settings,
     system_catalog::{
@@ -99,11 +101,9 @@ pub(crate) fn store_in_name(name: &str) -> Option<TableId> {
     name.rsplit_once(PARTIALS)?.1.parse().ok().map(TableId)
 }
 
-/// Returns a warning for each hypertable or job of which a dump lacks something.
+/// Returns a warning for each hypertable of which a dump lacks something.
 pub(crate) fn omissions(catalog: &Catalog) -> Vec<String> {
     let nodes = catalog.data_nodes().count();
-    let lost_jobs =
-        catalog.jobs().filter(|job| job.call.is_some() && job_carrier(catalog).is_none());
     let is_placed = |table: &&Table| {
         table
             .hypertable()
@@ -114,9 +114,6 @@ pub(crate) fn omissions(catalog: &Catalog) -> Vec<String> {
         .map(|table| {
             format!("a dump does not record the data nodes of {table}: a restore attaches all")
         })
-        .chain(lost_jobs.map(|job| {
-            format!("a dump of a database without tables does not record job {}", job.id.0)
-        }))
         .collect()
 }
 
@@ -153,6 +150,8 @@ fn adjust_classes(mut rows: RecordBatch, image: &Image) -> Result<RecordBatch, E
     for (column, cells) in changes {
         rows = replace_cells(&rows, column, oids.iter().map(|oid| cells.get(oid)))?;
     }
+    let views: Vec<_> = JobView::all(&image.catalog).map(|view| view.class_row(image)).collect();
+    let rows = concat_batches(rows.schema_ref(), [&rows, &ClassRow::batch(&views)?])?;
     keep_rows(&rows, "oid", |oid| !hidden.contains(&oid))
 }
 

@@ -7,7 +7,7 @@ use hypertide_sql::pg_types::pg_type::PgType;
 
 use super::{
     descriptions,
-    dump::portable_text,
+    dump::{JobView, portable_text},
     object_names,
     oid::{self, Relations},
     roles, sequences, triggers, user_routines, user_types,
@@ -91,7 +91,7 @@ const FUNCTIONS: &[FunctionEntry<Relations>] = &[
     output("regprocout", PgType::REGPROC, Text(user_routines::name_out)),
     function("pg_get_ruledef", CheckedText(rule_definition)),
     function("pg_get_triggerdef", CheckedText(triggers::definition)),
-    function("pg_get_functiondef", Text(user_routines::definition)),
+    function("pg_get_functiondef", CheckedText(user_routines::definition)),
     function("pg_get_partition_constraintdef", Text(|_, _| None)),
     function("pg_get_statisticsobjdef", Text(|_, _| None)),
     function("pg_char_to_encoding", Integer(encoding_number)),
@@ -147,7 +147,10 @@ fn constraint_definition(image: &Relations, values: Values<'_>) -> Option<String
 fn view_definition(image: &Relations, values: Values<'_>) -> Result<Option<String>, crate::Error> {
     let view = text(values, 0).and_then(|name| oid::relation_named(image, &name)?.as_view());
     let of_system = || oid::view(oid::of_name(image, &text(values, 0)?)?)?.definition();
-    Ok(view.map(|view| portable_text::of_view(image, view)).transpose()?.or_else(of_system))
+    let of_jobs =
+        || JobView::find(&image.catalog, number(values, 0)?).map(|_| JobView::QUERY.into());
+    let text = view.map(|view| portable_text::of_view(image, view)).transpose()?;
+    Ok(text.or_else(of_system).or_else(of_jobs))
 }
 
 fn rule_definition(image: &Relations, values: Values<'_>) -> Result<Option<String>, crate::Error> {
@@ -170,7 +173,7 @@ fn index_definition(image: &Relations, values: Values<'_>) -> Option<String> {
 }
 
 /// Finds a function by its name.
-pub(super) fn find(name: &str, relations: impl Fn() -> Relations) -> Option<FunctionInContext> {
+pub(crate) fn find(name: &str, relations: impl Fn() -> Relations) -> Option<FunctionInContext> {
     find_entry(FUNCTIONS, name, &relations)
         .or_else(|| find_entry(roles::privileges::FUNCTIONS, name, &relations))
 }

@@ -27,7 +27,7 @@ use crate::{
         row_expression::print_expression,
         row_source::SystemTableContext,
         search_path::SearchPath,
-        trigger_ddl::TriggerText,
+        trigger_ddl::{TriggerText, unnest_whole_row},
         typed_row::{signed, typed_row},
         user_routines::{UserRoutines, routine_oid},
     },
@@ -71,7 +71,7 @@ pub(crate) fn triggers(context: &SystemTableContext<'_>) -> Vec<TriggerRow> {
         rows.extend(restore_steps::stand_in_triggers(image).map(|(oid, relation, name)| {
             TriggerRow {
                 oid,
-                tgrelid: oid::of_relation(relation),
+                tgrelid: relation,
                 tgname: name.into(),
                 tgfoid: 0,
                 tgtype: 0,
@@ -158,6 +158,7 @@ fn shown_text<'a>(
 fn in_parentheses(condition: String) -> String {
     let Ok(mut parsed) = parse_expression(&condition) else { return condition };
     let _ = walk_expressions_mut(&mut parsed, |part| {
+        unnest_whole_row(part);
         if let Expr::BinaryOp { left, op, right } = part {
             // A chain of one operator stays flat, however long it is.
             if !matches!(&**left, Expr::BinaryOp { op: inner, .. } if inner == op) {

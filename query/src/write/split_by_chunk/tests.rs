@@ -51,6 +51,7 @@ fn table(buckets: usize) -> Table {
         referenced_by: Vec::new(),
         replaced_up_to: None,
         triggers: Vec::new(),
+        disabled_keys: Vec::new(),
         dropped: Vec::new(),
         kind: TableKind::Hypertable(Hypertable {
             attached_unasked: Vec::new(),

@@ -9,6 +9,7 @@ use hypertide_proto::{
     routine::RoutineType,
     schema::{Column, RowExpression},
     trigger::{TriggerClauses, TriggerEvent, TriggerMode},
+    version::ClusterVersion,
 };
 use hypertide_sql::parser::{
     definition::{
@@ -88,22 +89,51 @@ pub(in crate::statements::ddl) async fn set_mode(
     choice: &TriggerChoice,
     mode: TriggerMode,
 ) -> Result<(), Error> {
-    let has_keys = table.is_referenced() || !table.foreign_keys.is_empty();
-    if has_keys && *choice == TriggerChoice::All && mode == TriggerMode::Disabled {
-        session.notice("WARNING", "0A000", "DISABLE TRIGGER ALL does not turn off foreign keys");
-    }
     let change = |name: &String| TableChange::Trigger(name.clone(), TriggerChange::SetMode(mode));
-    let changes: Vec<_> = match choice {
+    let mut changes: Vec<_> = match choice {
         TriggerChoice::Named(name) => vec![change(name)],
         TriggerChoice::All | TriggerChoice::User => {
             table.triggers.iter().map(|one| change(&one.name)).collect()
         }
     };
+    if *choice == TriggerChoice::All {
+        changes.extend(switch_foreign_keys(session, table, mode != TriggerMode::Disabled)?);
+    }
     if !changes.is_empty() {
         session.ddl_fences.is_in_block = true;
         session.propose(Command::AlterTable { table: table.id, changes }).await?;
     }
     Ok(())
+}
+
+/// Returns the change for the foreign keys, which PostgreSQL enforces by triggers. Programs written for earlier releases rely
+/// on the statement's success, so keys that must stay on give only a warning.
+fn switch_foreign_keys(
+    session: &mut Session,
+    table: &Table,
+    is_enabled: bool,
+) -> Result<Option<TableChange>, Error> {
+    let change = Some(TableChange::EnableForeignKeys(is_enabled));
+    if is_enabled {
+        return Ok(change.filter(|_| !table.disabled_keys.is_empty()));
+    }
+    if !table.is_referenced() && table.foreign_keys.is_empty() {
+        return Ok(None);
+    }
+    let image = session.engine.catalog.image();
+    let (state, limit) = if image.catalog.cluster_version() < ClusterVersion::ROUTINES {
+        ("0A000", format!("from cluster version {}", ClusterVersion::ROUTINES))
+    } else if session.rights(&image)?.is_superuser() {
+        return Ok(change);
+    } else {
+        ("42501", "for a superuser".to_owned())
+    };
+    session.notice(
+        "WARNING",
+        state,
+        format_args!("DISABLE TRIGGER ALL turns off foreign keys only {limit}"),
+    );
+    Ok(None)
 }
 
 /// Returns the changes that drop the triggers which depend on columns, and adds a notice for each.

@@ -15,7 +15,7 @@ use hypertide_sql::{
     parser::definition::portable_text::grouped_columns, pg_types::catalog::catalog,
 };
 
-use super::restore_steps::LateStep;
+use super::{JobView, restore_steps::LateStep};
 use crate::system_catalog::{
     columns::ColumnDescription,
     indexes::{IndexOrigin, RelationIndex},
@@ -83,6 +83,7 @@ pub(crate) fn dependencies(context: &SystemTableContext<'_>) -> Vec<DependencyRo
     if context.settings.is_dumping() {
         image.catalog.views_of_any_kind().for_each(|view| list.add_grouped_keys(view));
         LateStep::all(image).for_each(|step| list.add_step(step));
+        JobView::all(&image.catalog).for_each(|view| list.add_job_view(view));
     }
     list.rows
 }
@@ -309,6 +310,16 @@ impl DependencyList<'_> {
                     self.add(rule(view.id), object(PG_CONSTRAINT, oid::of_key(table, at)), NORMAL);
                 }
             }
+        }
+    }
+
+    /// Lets jobs wait for the rows of all tables, also in a parallel restore.
+    fn add_job_view(&mut self, view: JobView<'_>) {
+        let trigger = object(PG_TRIGGER, view.oid());
+        self.add(object(PG_CLASS, view.oid()), schema(view.schema()), NORMAL);
+        self.add(trigger, object(PG_CLASS, view.oid()), AUTOMATIC);
+        for table in self.image.catalog.tables() {
+            self.add(trigger, relation(table.id), NORMAL);
         }
     }
 

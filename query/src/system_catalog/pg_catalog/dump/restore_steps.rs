@@ -11,11 +11,14 @@ use hypertide_sql::{
     pg_types::{catalog::catalog, pg_type::PgType},
 };
 
-use super::{RESTORE_SETTING, has_history, partials_name};
+use super::{RESTORE_SETTING, has_history, job_views::JobView, partials_name};
 use crate::system_catalog::{
     indexes::index_statements,
-    job_ddl::{job_statements, user_job_statements},
-    pg_catalog::{functions::number, oid::Relations},
+    job_ddl::job_statements,
+    pg_catalog::{
+        functions::number,
+        oid::{self, Relations},
+    },
     relation_ddl::materialized::{cagg_options, saved_table},
     table_ddl::{self, literal, qualified, quoted},
     typed_row::signed,
@@ -45,8 +48,7 @@ impl<'a> LateStep<'a> {
     fn of_table(catalog: &'a Catalog, table: &'a Table) -> impl Iterator<Item = Self> {
         let cagg = catalog.cagg_stored_in(table.id);
         let policies = Self::Policies(table, cagg.map_or(table.id, |cagg| cagg.view.id));
-        let has_jobs = table.hypertable().is_some() || job_carrier(catalog) == Some(table.id);
-        cagg.map(Self::Aggregate).into_iter().chain(has_jobs.then_some(policies))
+        cagg.map(Self::Aggregate).into_iter().chain(table.hypertable().map(|_| policies))
     }
 
     pub(super) fn oid(self) -> i64 {
@@ -69,10 +71,7 @@ impl<'a> LateStep<'a> {
             Self::Aggregate(cagg) => aggregate_statements(image, cagg),
             Self::Policies(table, _) => {
                 let table = saved_table(&image.catalog, table);
-                let mut jobs = job_statements(&image.catalog, &table);
-                if job_carrier(&image.catalog) == Some(table.id) {
-                    jobs.extend(user_job_statements(&image.catalog));
-                }
+                let jobs = job_statements(&image.catalog, &table);
                 [table_ddl::compressed(image, &table), jobs].concat()
             }
         }
@@ -80,16 +79,15 @@ impl<'a> LateStep<'a> {
 }
 
 /// Returns the OID, the relation and the name of the trigger that stands for each step.
-pub(crate) fn stand_in_triggers(
-    image: &Image,
-) -> impl Iterator<Item = (i64, TableId, &'static str)> {
-    LateStep::all(image).map(|step| {
+pub(crate) fn stand_in_triggers(image: &Image) -> impl Iterator<Item = (i64, i64, &'static str)> {
+    let steps = LateStep::all(image).map(|step| {
         let name = match step {
             LateStep::Aggregate(_) => AGGREGATE_TRIGGER,
             LateStep::Policies(..) => POLICIES_TRIGGER,
         };
-        (step.oid(), step.relation(), name)
-    })
+        (step.oid(), oid::of_relation(step.relation()), name)
+    });
+    steps.chain(JobView::all(&image.catalog).map(|view| (view.oid(), view.oid(), POLICIES_TRIGGER)))
 }
 
 /// `pg_get_triggerdef(trigger)`.
@@ -98,6 +96,9 @@ pub(in crate::system_catalog::pg_catalog) fn trigger_definition(
     values: &[ScalarValue],
 ) -> Option<String> {
     let oid = number(values, 0)?;
+    if let Some(view) = JobView::find(&image.catalog, oid) {
+        return Some(view.trigger_definition(&image.catalog));
+    }
     let id = TableId(u64::try_from(oid - FIRST_OID).ok()? / 2);
     let table = image.catalog.table(id).filter(|_| image.catalog.is_visible(id))?;
     let step = LateStep::of_table(&image.catalog, table).find(|step| step.oid() == oid)?;
@@ -145,21 +146,6 @@ pub(super) fn is_dumped_as_text(table: &Table, column: &Column) -> bool {
         && expressions.flat_map(|own| &own.columns).all(|read| read.stored != column.stored_name())
 }
 
-/// Returns the table whose step also adds the users' jobs, which have no relation of their own. It is in the schema of the first
-/// job's routine if possible, so that a dump of that schema has them.
-pub(super) fn job_carrier(catalog: &Catalog) -> Option<TableId> {
-    let routine = catalog.jobs().find_map(|job| catalog.routine(job.call.as_ref()?.routine))?;
-    let plain = || {
-        catalog.tables().filter(|table| {
-            table.materialized.is_none() && catalog.cagg_stored_in(table.id).is_none()
-        })
-    };
-    plain()
-        .find(|table| table.schema == routine.header.schema)
-        .or_else(|| plain().next())
-        .map(|table| table.id)
-}
-
 /// Returns a table under the name that it has in a dump.
 fn dumped_table(catalog: &Catalog, table: &Table) -> Table {
     let name = catalog.cagg_stored_in(table.id).map_or_else(|| table.name.clone(), partials_name);
@@ -190,7 +176,7 @@ fn aggregate_statements(image: &Image, cagg: CaggView<'_>) -> Vec<String> {
 }
 
 /// Wraps each statement in a SET. The last one has no semicolon.
-fn as_settings(statements: &[String]) -> String {
+pub(super) fn as_settings(statements: &[String]) -> String {
     let set = |statement: &String| match statement.contains('$') {
         true => format!("SET {RESTORE_SETTING} = {}", literal(statement)),
         false => format!("SET {RESTORE_SETTING} = $${statement}$$"),
