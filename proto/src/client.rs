@@ -8,6 +8,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use hyper_util::client::legacy::connect::HttpConnector;
 use tokio::runtime::Handle;
 use tonic::transport::{Channel, Endpoint};
 
@@ -22,8 +23,10 @@ use crate::{
     },
 };
 
+mod fresh_connector;
 mod link;
 
+use fresh_connector::FreshConnector;
 pub use link::{Link, RELAY_HEADER};
 use link::{Relays, Way};
 
@@ -161,14 +164,19 @@ impl Channels {
             .initial_connection_window_size(ANSWERS_WINDOW_BYTES)
             .max_frame_size(FRAME_BYTES_MAX)
             .http2_keep_alive_interval(KEEP_ALIVE_INTERVAL)
-            .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
-            .tcp_nodelay(true);
+            .keep_alive_timeout(KEEP_ALIVE_TIMEOUT);
         let _home = self.home.as_ref().map(Handle::enter);
         Ok(match &self.trust {
-            None => endpoint.connect_timeout(CONNECT_TIMEOUT).connect_lazy(),
+            None => {
+                let mut connector = HttpConnector::new();
+                connector.set_nodelay(true);
+                connector.set_connect_timeout(Some(CONNECT_TIMEOUT));
+                endpoint.connect_with_connector_lazy(FreshConnector(connector))
+            }
             // The connector has time limits of its own.
             Some(trust) => {
-                endpoint.connect_with_connector_lazy(Connector::new(trust.clone(), expected))
+                let connector = Connector::new(trust.clone(), expected);
+                endpoint.connect_with_connector_lazy(FreshConnector(connector))
             }
         })
     }
