@@ -9,6 +9,7 @@
 //! each file is one batch.
 
 mod batches;
+mod clean_line;
 mod csv_layout;
 mod error_place;
 mod file;

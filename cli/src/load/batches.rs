@@ -86,6 +86,16 @@ impl RowCursor {
         self.encoder.encode(&self.record, self.file.names(&*self.records), out)
     }
 
+    /// Appends the row after the one that was taken last, if its line is clean and in the buffer.
+    #[inline]
+    pub(super) fn take_clean(&mut self, out: &mut Vec<u8>) -> Option<RowPlace> {
+        let window = self.records.standard_csv()?;
+        let line = window.offer_line(|text| self.encoder.encode_clean_line(text, out))?;
+        self.place = (self.place.0, line, 0);
+        self.rows_taken += 1;
+        Some(self.place)
+    }
+
     /// Moves to the first row at or after a place.
     pub(super) fn seek(&mut self, wanted: RowPlace) -> anyhow::Result<()> {
         while self.peek()?.is_some_and(|place| place < wanted) {
@@ -106,13 +116,18 @@ impl RowCursor {
         let mut hash = Xxh3::new();
         loop {
             let mut piece = Vec::with_capacity(PIECE_BYTES + PIECE_BYTES / 8);
-            while piece.len() < PIECE_BYTES
-                && entry.rows < rows_max
-                && self.peek()?.is_some_and(|place| end.is_none_or(|end| place < end))
-            {
-                lines.add_row(self.record.line, self.take(&mut piece)?)?;
+            while piece.len() < PIECE_BYTES && entry.rows < rows_max {
+                let copy_lines =
+                    if entry.rows > 0 && end.is_none() && self.take_clean(&mut piece).is_some() {
+                        1
+                    } else if self.peek()?.is_some_and(|place| end.is_none_or(|end| place < end)) {
+                        self.take(&mut piece)?
+                    } else {
+                        break;
+                    };
+                (_, entry.last_line, _) = self.place;
+                lines.add_row(entry.last_line, copy_lines)?;
                 entry.rows += 1;
-                entry.last_line = self.record.line;
             }
             if piece.is_empty() {
                 return Ok((BatchEntry { hash: hash.digest(), ..entry }, lines));

@@ -325,7 +325,11 @@ impl CsvSample<'_> {
             is_comment(record) || record.filled_width() <= if filled > 3 { 2 } else { 1 }
         };
         let follows_row = wide().any(|record| record.line < header.line && !is_title(record));
-        (self.options.header && is_first || !has_values(header) && !follows_row).then_some(header)
+        let has_names = !has_values(header)
+            || lists_years(header)
+                && wide().filter(|record| lists_years(record)).count() == 1
+                && wide().count() > 1;
+        (self.options.header && is_first || has_names && !follows_row).then_some(header)
     }
 
     /// Returns the number of fields that the last records mostly have; titles may outnumber the rows.
@@ -364,6 +368,17 @@ fn headings(header: &Record) -> Vec<String> {
         inner.unwrap_or(field.text).trim().to_owned()
     });
     names.collect()
+}
+
+/// Returns true for words followed by successive years, as above a table of statistics.
+fn lists_years(record: &Record) -> bool {
+    let names = headings(record);
+    let numbers = names.iter().skip_while(|name| !name.contains(char::is_numeric));
+    let years: Option<Vec<u16>> = numbers.map(|name| name.parse().ok()).collect();
+    years.is_some_and(|years| {
+        (2..names.len()).contains(&years.len())
+            && years.is_sorted_by(|year, next| (1900..2100).contains(year) && year + 1 == *next)
+    })
 }
 
 fn is_comment(record: &Record) -> bool {

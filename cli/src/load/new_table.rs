@@ -26,6 +26,11 @@ use super::{
 /// Words in the name of a column whose numbers may be times.
 const TIME_WORDS: [&str; 9] =
     ["time", "timestamp", "datetime", "date", "day", "ts", "epoch", "unixtime", "at"];
+/// Words that make such a name one of a duration.
+const DURATION_WORDS: [&str; 7] = ["cpu", "duration", "elapsed", "idle", "latency", "per", "total"];
+/// Units in such a name, with the digits that an epoch time has in them.
+const UNIT_DIGITS: [(&str, usize); 6] =
+    [("ms", 13), ("millis", 13), ("us", 16), ("micros", 16), ("ns", 19), ("nanos", 19)];
 const DAY_MICROS: i64 = 86_400_000_000;
 /// The chunk interval grows beyond the default of a week until a file makes few chunks, or large ones.
 const CHUNK_DAYS_MIN: i64 = 7;
@@ -139,13 +144,16 @@ impl TableProfile<'_> {
                 continue;
             }
             let is_chosen = self.time_column.is_some_and(|chosen| plain_name(chosen) == *plain);
+            let has_word = |wanted: &&str| plain.split('_').any(|word| word == *wanted);
+            let unit = UNIT_DIGITS.iter().find(|(unit, _)| !is_chosen && has_word(unit));
             self.columns.push(ColumnProfile {
                 name: name.clone(),
                 declared: declared.cloned(),
                 found: None,
                 is_chosen,
                 may_count_time: is_chosen
-                    || plain.split('_').any(|word| TIME_WORDS.contains(&word)),
+                    || (TIME_WORDS.iter().any(has_word) && !DURATION_WORDS.iter().any(has_word)),
+                epoch_digits_min: unit.map_or(0, |(_, digits)| *digits),
                 times: ValueReader::new(ValueKind::Time, self.options, true),
                 values: 0,
                 time_values: 0,
@@ -198,6 +206,8 @@ struct ColumnProfile {
     /// True for `--time-column`.
     is_chosen: bool,
     may_count_time: bool,
+    /// Shorter numbers are durations in the unit that the name states.
+    epoch_digits_min: usize,
     times: ValueReader,
     /// Numbers of the values that are not NULL, and of the times among them.
     values: i64,
@@ -262,8 +272,10 @@ impl ColumnProfile {
     fn type_of(&mut self, field: Field<'_>) -> FoundType {
         let text = field.text.trim();
         let number = number_type(text);
+        let may_count_time = self.may_count_time
+            && text.bytes().take_while(u8::is_ascii_digit).count() >= self.epoch_digits_min;
         let may_be_time =
-            self.time_values + 1 == self.values && (number.is_none() || self.may_count_time);
+            self.time_values + 1 == self.values && (number.is_none() || may_count_time);
         let time = may_be_time.then(|| self.time_type(field, number.is_some())).flatten();
         self.time_values += i64::from(time.is_some());
         match number.or(time) {

@@ -8,6 +8,7 @@ use anyhow::{anyhow, bail};
 use hypertide_sql::functions::quote_identifier;
 
 use super::{
+    clean_line::{QUOTED_BYTES, copy_clean_line},
     file::InputFile,
     input::record::{Field, FieldForm, Record, excerpt},
     options::{FileFormat, ReadOptions},
@@ -223,11 +224,6 @@ impl RowEncoder {
         out: &mut Vec<u8>,
     ) -> anyhow::Result<usize> {
         self.check_fields(record, names)?;
-        if self.is_plain(record) {
-            out.extend_from_slice(record.text.as_bytes());
-            out.push(b'\n');
-            return Ok(1);
-        }
         let start = out.len();
         while !self.write_fields(record, out)? {
             out.truncate(start);
@@ -237,19 +233,16 @@ impl RowEncoder {
         Ok(memchr::memchr_iter(b'\n', out.split_at(start).1).count())
     }
 
-    /// Returns true if COPY can take the line as it is.
+    /// Appends the first line of a CSV text if it needs no rewriting, and returns its length.
     #[inline]
-    fn is_plain(&self, record: &Record) -> bool {
-        let is_plain = |(at, column): (usize, &EncodedColumn)| {
-            column.reader.keeps_all() || {
-                let text = record.field(at).text;
-                text.is_empty() || column.reader.is_plain(text)
-            }
-        };
-        record.is_plain_csv
-            && record.width() == self.columns.len()
-            && record.text != "\\."
-            && self.columns.iter().enumerate().all(is_plain)
+    pub(super) fn encode_clean_line(&self, text: &[u8], out: &mut Vec<u8>) -> Option<usize> {
+        self.file.layout.as_ref().filter(|layout| layout.names.len() == self.columns.len())?;
+        let start = out.len();
+        let length = copy_clean_line(text, self.columns.iter().map(|column| &column.reader), out);
+        if length.is_none() {
+            out.truncate(start);
+        }
+        length
     }
 
     /// Returns false at an ambiguous value.
@@ -337,8 +330,7 @@ fn unanimous<T: PartialEq>(mut votes: impl Iterator<Item = T>) -> Option<T> {
 }
 
 fn write_value(text: &str, out: &mut Vec<u8>) {
-    let is_special = |byte| matches!(byte, b',' | b'"' | b'\n' | b'\r' | b'\\');
-    if !text.is_empty() && !text.bytes().any(is_special) {
+    if !text.is_empty() && !text.bytes().any(|byte| QUOTED_BYTES.contains(&byte)) {
         return out.extend_from_slice(text.as_bytes());
     }
     for part in text.split('"') {

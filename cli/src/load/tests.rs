@@ -37,8 +37,7 @@ struct CommandLine {
     args: Args,
 }
 
-/// Returns the rows, the statements for `--create`, or the error after `!`.
-fn read(columns: &str, options: &str, files: &[&[u8]]) -> String {
+fn plan(columns: &str, options: &str, files: &[&[u8]]) -> anyhow::Result<LoadPlan> {
     let words = ["load", "--table", "t"].into_iter().chain(options.split_whitespace());
     let args = CommandLine::try_parse_from(words).unwrap().args;
     let columns = columns.split(", ").filter_map(|column| column.split_once(' '));
@@ -50,12 +49,18 @@ fn read(columns: &str, options: &str, files: &[&[u8]]) -> String {
     let table =
         (!args.create).then(|| LoadTable { name: "t".to_owned(), columns: columns.collect() });
     let sources = files.iter().map(|bytes| Source::spool("f", *bytes).unwrap()).collect();
-    let read = LoadPlan::new(sources, table, &args, DayOrder::Mdy).and_then(|plan| {
+    LoadPlan::new(sources, table, &args, DayOrder::Mdy)
+}
+
+/// Returns the rows, the statements for `--create`, or the error after `!`.
+fn read(columns: &str, options: &str, files: &[&[u8]]) -> String {
+    let read = plan(columns, options, files).and_then(|plan| {
         let mut out = Vec::new();
         for encoder in plan.encoders.iter() {
             let mut rows = RowCursor::new(0, encoder, encoder.file.source.read_all()?)?;
             while rows.peek()?.is_some() {
                 rows.take(&mut out)?;
+                while rows.take_clean(&mut out).is_some() {}
             }
         }
         let creation =
@@ -89,6 +94,42 @@ fn spellings_are_read_or_refused() {
         faults.extend((!is_right).then(|| format!("{line}\n    gives {found:?}")));
     }
     assert!(faults.is_empty(), "{}", faults.join("\n"));
+}
+
+#[test]
+fn clean_lines_give_the_rows_and_places_of_the_general_path() {
+    let choices = [
+        "|2031-05-06|\"2031-05-06 07:00\"|\u{feff}2031-05-06|2031-05-06 07:00 GMT+2|26.05.2031|NA",
+        "|Mühlgraben am Wehr|\"NA\"|\"\"|\"a,b\"|\"a\"\"b\"|\"a\" |\"a\nb\"|a\\b|1\" pipe| ",
+        "|-1.5|1234567.123456789|12345678.5|1e3| 1|NA|\"1,234.5\"",
+        "|7|12345678|12.0|123456789.0",
+        "|t|NA",
+    ];
+    let lines = choices.iter().fold(vec![String::new()], |lines, values| {
+        let longer = |line| values.split('|').map(move |value| format!("{line},{value}"));
+        lines.iter().flat_map(longer).collect()
+    });
+    let ends = ["\n", "\r\n", "\r", "\n\n"].into_iter().cycle();
+    let rows: String = lines.iter().zip(ends).flat_map(|(line, end)| [&line[1..], end]).collect();
+    let file = format!("at,site,level,n,ok\n2031-05-06,a,1.5,1,t\n{rows}");
+    let plan = plan(&format!("{TABLE}, n integer, ok boolean"), "", &[file.as_bytes()]).unwrap();
+    let encoder = &plan.encoders[0];
+    let [mut general, mut quick] = [0, 0]
+        .map(|at| RowCursor::new(at, encoder, encoder.file.source.read_all().unwrap()).unwrap());
+    let mut clean_lines = 0;
+    while let Some(place) = general.peek().unwrap() {
+        let (mut expected, mut found) = (Vec::new(), Vec::new());
+        general.take(&mut expected).unwrap();
+        if let Some(clean) = (place.1 > 2).then(|| quick.take_clean(&mut found)).flatten() {
+            assert_eq!(clean, place);
+            clean_lines += 1;
+        } else {
+            assert_eq!(quick.peek().unwrap(), Some(place));
+            quick.take(&mut found).unwrap();
+        }
+        assert_eq!(str::from_utf8(&found), str::from_utf8(&expected));
+    }
+    assert!(clean_lines > 250, "{clean_lines}");
 }
 
 fn zip_of(name: &str, bytes: &[u8]) -> Vec<u8> {

@@ -84,6 +84,13 @@ impl ValueReader {
         self.kind == ValueKind::Text && self.null_texts.is_empty()
     }
 
+    /// Returns the number of points that a plain number may have; `None` if the column has no plain numbers.
+    #[inline]
+    pub(crate) fn plain_points_max(&self) -> Option<usize> {
+        let is_number = matches!(self.kind, ValueKind::Integer | ValueKind::Fraction);
+        (is_number && self.null_texts.is_empty()).then(|| self.number.plain_points_max())
+    }
+
     /// Returns true if a field of CSV is certain to be [`Reading::Unchanged`], and to decide nothing.
     #[inline]
     pub(crate) fn is_plain(&self, text: &str) -> bool {

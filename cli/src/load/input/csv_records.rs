@@ -11,6 +11,7 @@ use super::{
     source::ByteReader,
     text_window::TextWindow,
 };
+use crate::load::clean_line::equal_bytes;
 
 /// The punctuation of a CSV file.
 #[derive(Clone, Copy, Debug)]
@@ -60,7 +61,6 @@ impl CsvRecords {
             return Ok(true);
         }
         record.text.push_str(as_text(line, record.line)?);
-        record.is_plain_csv = self.dialect.delimiter == b',';
         split_line(line, self.dialect.delimiter, record);
         self.window.advance_in_line(stop);
         Ok(true)
@@ -140,12 +140,19 @@ impl RecordReader for CsvRecords {
     fn names(&self) -> &[String] {
         &[]
     }
+
+    fn standard_csv(&mut self) -> Option<&mut TextWindow> {
+        let is_standard = matches!(
+            self.dialect,
+            CsvDialect { delimiter: b',', is_padded: false, has_quotes: true }
+        );
+        is_standard.then_some(&mut self.window)
+    }
 }
 
 /// Finds the fields of a line without quotes, eight bytes at a time: most fields are too short for a call of `memchr`.
 #[inline]
 fn split_line(line: &[u8], delimiter: u8, record: &mut Record) {
-    const LOW_BITS: u64 = u64::from_le_bytes([0x7f; 8]);
     let mut start = 0;
     let mut end_field = |end: usize| {
         record.spans.push((start..end, bare_form(end - start)));
@@ -153,9 +160,7 @@ fn split_line(line: &[u8], delimiter: u8, record: &mut Record) {
     };
     let (words, tail) = line.as_chunks::<8>();
     for (position, word) in words.iter().enumerate() {
-        let differences = u64::from_le_bytes(*word) ^ u64::from_le_bytes([delimiter; 8]);
-        // The high bit of each byte that is zero.
-        let mut matches = !(((differences & LOW_BITS) + LOW_BITS) | differences | LOW_BITS);
+        let mut matches = equal_bytes(u64::from_le_bytes(*word), delimiter);
         while matches != 0 {
             end_field(position * 8 + matches.trailing_zeros() as usize / 8);
             matches &= matches - 1;

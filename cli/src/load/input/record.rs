@@ -2,6 +2,8 @@
 
 use std::ops::Range;
 
+use super::text_window::TextWindow;
+
 /// Reader of one format.
 pub(crate) trait RecordReader {
     /// Replaces `record` by the next one; returns false at the end.
@@ -9,6 +11,11 @@ pub(crate) trait RecordReader {
 
     /// Returns the names of the fields so far, if the format has them in its records. Later names are appended.
     fn names(&self) -> &[String];
+
+    /// Returns the unread text, if it has the punctuation of `COPY … (FORMAT csv)`.
+    fn standard_csv(&mut self) -> Option<&mut TextWindow> {
+        None
+    }
 }
 
 /// The way in which a format has marked a value.
@@ -44,15 +51,12 @@ pub(crate) struct Record {
     pub(crate) line: u64,
     /// The values, possibly with other text between them.
     pub(crate) text: String,
-    /// True if `text` is the values with commas between them, and has neither quotes nor line ends.
-    pub(crate) is_plain_csv: bool,
     pub(super) spans: Vec<(Range<usize>, FieldForm)>,
 }
 
 impl Record {
     pub(super) fn start(&mut self, line: u64) {
         self.line = line;
-        self.is_plain_csv = false;
         self.text.clear();
         self.spans.clear();
     }

@@ -12,7 +12,7 @@ const RECORD_BYTES_MAX: usize = 64 << 20;
 const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
 /// The unread part of a text. `start <= end <= buffer.len()`.
-pub(super) struct TextWindow {
+pub(crate) struct TextWindow {
     input: ByteReader,
     buffer: Vec<u8>,
     start: usize,
@@ -64,6 +64,20 @@ impl TextWindow {
                 rest => return Ok(rest.first().copied()),
             }
         }
+    }
+
+    /// Offers the text from the next line on to `take`, without reading more. If that returns the line's length, moves past the line and
+    /// returns its number.
+    #[inline]
+    pub(crate) fn offer_line(&mut self, take: impl FnOnce(&[u8]) -> Option<usize>) -> Option<u64> {
+        while let [b'\n' | b'\r', ..] = self.unread() {
+            self.advance(1);
+        }
+        if self.unread().starts_with(BYTE_ORDER_MARK) {
+            return None;
+        }
+        self.advance_in_line(take(self.unread())?);
+        Some(self.line)
     }
 
     /// Reads more. A long record doubles the window, because its reader starts over each time.

@@ -58,8 +58,12 @@ impl NumberSpelling {
                 return false;
             }
         }
-        let allows_point = !self.is_integer && self.mark.decided == Some(DecimalMark::Point);
-        !text.is_empty() && points <= usize::from(allows_point)
+        !text.is_empty() && points <= self.plain_points_max()
+    }
+
+    #[inline]
+    pub(super) fn plain_points_max(&self) -> usize {
+        usize::from(!self.is_integer && self.mark.decided == Some(DecimalMark::Point))
     }
 
     pub(super) fn read(

@@ -173,6 +173,7 @@ impl TimeSpelling {
             && is_iso(text)
             && text.as_bytes().get(19) != Some(&b',')
             && !has_named_offset(text)
+            && without_zone_name(text).is_none()
     }
 
     pub(super) fn read(&mut self, text: &str, out: &mut String) -> Result<Reading, ValueFault> {
@@ -243,6 +244,7 @@ impl TimeSpelling {
         let day = day.ok_or_else(|| ValueFault::Invalid("is no date".into()))?;
         let after = date.rest.trim_start_matches([',', '.', ' ', 'T', '_']);
         let after = after.replace(',', ".").replace(['\u{202f}', '\u{a0}'], " ");
+        let after = with_colons(&after).unwrap_or(after);
         Ok(Some(format!("{day} {before}{after}").trim_end().to_owned()))
     }
 }
@@ -301,11 +303,29 @@ fn has_named_offset(text: &str) -> bool {
 /// Rewrites `10:00 GMT+2 (Berlin)` as `10:00 +2`. SQL would take that zone to lie west of Greenwich.
 fn with_bare_offset(text: &str) -> Option<String> {
     if !has_named_offset(text) {
-        return None;
+        return without_zone_name(text).map(str::to_owned);
     }
     let (time, zone) = text.split_once(" GMT").or_else(|| text.split_once(" UTC"))?;
     let offset = zone.split_once(" (").map_or(zone, |(offset, _)| offset);
     offset.starts_with(['+', '-']).then(|| format!("{time} {offset}"))
+}
+
+/// Cuts the name from `10:00:00 +0200 CEST`, as Go prints times. SQL takes only one zone.
+#[inline]
+fn without_zone_name(text: &str) -> Option<&str> {
+    let letters = text.bytes().rev().take_while(u8::is_ascii_uppercase).count();
+    let time = text.get(..text.len() - letters).filter(|_| letters >= 3)?.strip_suffix(' ')?;
+    let offset = time.rsplit_once(' ')?.1.strip_prefix(['+', '-'])?;
+    (offset.len() == 4 && is_digits(offset)).then_some(time)
+}
+
+/// Rewrites a time of day such as `7.30` or `07.30.15`, as in Finland and Denmark.
+fn with_colons(time: &str) -> Option<String> {
+    let (hours, rest) = time.split_once('.')?;
+    let is_time = matches!(hours.len(), 1 | 2)
+        && time.split('.').all(is_digits)
+        && rest.split('.').take(2).all(|part| part.len() == 2);
+    is_time.then(|| time.replacen('.', ":", 2))
 }
 
 fn parse_pattern(text: &str, items: &[Item<'static>]) -> Option<String> {
