@@ -6,7 +6,7 @@ pub(crate) mod chosen_chunks;
 pub(crate) mod compiled_expression;
 pub(crate) mod context;
 mod filtered_scan;
-mod gap_fill;
+pub(crate) mod gap_fill;
 mod plan_cache;
 mod plan_failover;
 pub(crate) mod prune;

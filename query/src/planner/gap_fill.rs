@@ -58,9 +58,9 @@ impl ExtensionPlanner for GapFillPlanner {
 }
 
 #[derive(Debug)]
-struct GapFillExec {
+pub(crate) struct GapFillExec {
     input: Arc<dyn ExecutionPlan>,
-    layout: Arc<GapFillLayout>,
+    pub(crate) layout: Arc<GapFillLayout>,
     /// Order of the input and of the result.
     order: LexOrdering,
     properties: Arc<PlanProperties>,

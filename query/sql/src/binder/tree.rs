@@ -16,6 +16,7 @@
 //! - A subquery may use columns of the queries around it: those that its relation uses but does not define.
 
 mod column_source;
+pub(crate) mod evaluation;
 mod gap_fill;
 
 use std::{collections::BTreeMap, sync::Arc};
@@ -367,6 +368,8 @@ pub struct Recursive {
     pub recursion: u32,
     /// Name of the common table expression.
     pub name: String,
+    /// Names of its columns, for EXPLAIN.
+    pub column_names: Vec<String>,
     /// First term.
     pub start: Relation,
     /// Recursive term.

@@ -41,6 +41,7 @@ mod relation;
 mod rows;
 mod scalar;
 mod set_operation;
+mod single_evaluation;
 mod subquery;
 mod template;
 #[cfg(test)]
@@ -60,6 +61,7 @@ pub use gap_fill::{GapColumn, GapFillLayout, GapFillNode};
 pub use open_expression::{ExpressionInput, OpenExpression};
 pub use optimizer::{only_projects, optimize};
 pub use per_row::{RowExpressions, lower_per_row};
+pub use recursive::recursion_columns;
 pub use template::{QueryTemplate, ScanConditions};
 
 use self::{domain::Domain, materialized::Materialized, recursive::WorkTable, rows::project};
@@ -100,6 +102,8 @@ pub struct LoweredQuery {
     /// True if the plan is eager and a strict one would differ. If it fails with an error of class 22, the statement must run
     /// again with the strict plan, whose error counts.
     pub strict_differs: bool,
+    /// True if a subquery that should run on demand may run although no row needs it.
+    pub ignores_demand: bool,
 }
 
 /// Plans a bound query.
@@ -119,7 +123,11 @@ fn lower_with(mut lowering: Lowering<'_>, query: &BoundQuery) -> Result<LoweredQ
     let outputs = query.output.iter().enumerate().map(output).collect::<Result<_, Error>>()?;
     let plan = project(rows.plan, outputs)?;
     let plan = lowering.materialized.wrap_statement(plan)?;
-    Ok(LoweredQuery { plan, strict_differs: lowering.strict_differs })
+    Ok(LoweredQuery {
+        plan,
+        strict_differs: lowering.strict_differs,
+        ignores_demand: lowering.ignores_demand,
+    })
 }
 
 /// State of the planner while it plans one statement.
@@ -132,6 +140,8 @@ struct Lowering<'a> {
     strictness: Strictness,
     /// True if a strict plan would differ from this one.
     strict_differs: bool,
+    /// See [`LoweredQuery::ignores_demand`].
+    ignores_demand: bool,
     /// Number of names given so far.
     names: u32,
     /// Relations that are computed once.
@@ -150,6 +160,7 @@ impl<'a> Lowering<'a> {
             statement_start: timestamp(environment.statement_start),
             strictness,
             strict_differs: false,
+            ignores_demand: false,
             names: 0,
             materialized: Materialized::default(),
             work_tables: Vec::new(),
@@ -180,6 +191,12 @@ impl<'a> Lowering<'a> {
             SessionValue::StatementStart => self.statement_start.clone(),
         }
     }
+}
+
+/// Returns true for a name such as plans give to their computed columns.
+#[must_use]
+pub fn is_computed_name(name: &str) -> bool {
+    name.strip_prefix('c').is_some_and(|number| number.parse::<u32>().is_ok())
 }
 
 /// Returns a constant of type timestamptz.

@@ -70,7 +70,7 @@ impl Lowering<'_> {
         let fields = fields.iter().map(|field| Field::clone(field).with_nullable(true));
         let table = WorkTable {
             recursion: recursive.recursion,
-            name: format!("{}_{}", recursive.name, recursive.recursion),
+            name: name_work_table(recursive),
             schema: Arc::new(Schema::new(fields.collect::<Vec<_>>())),
             domain: start.domain.clone(),
         };
@@ -149,6 +149,18 @@ fn check_same_types(start: &LogicalPlan, step: &LogicalPlan) -> Result<(), Error
             "WITH RECURSIVE over records whose fields differ or are unknown",
         )),
     }
+}
+
+/// Returns a name such as `tree_1["id","depth"]`. Nothing else takes the names of the columns into a physical plan.
+fn name_work_table(recursive: &Recursive) -> String {
+    let columns = serde_json::Value::from(recursive.column_names.as_slice());
+    format!("{}_{}{columns}", recursive.name, recursive.recursion)
+}
+
+/// Returns the user's names for the columns of a work table.
+pub fn recursion_columns(table: &str) -> impl Iterator<Item = String> {
+    let read = |(at, _): (usize, &str)| serde_json::from_str::<Vec<String>>(table.get(at..)?).ok();
+    table.match_indices('[').find_map(read).into_iter().flatten()
 }
 
 /// Refuses a recursive term that scans its work table twice. DataFusion gives the rows to the first scan only.

@@ -2,6 +2,7 @@
 
 mod grouping_steps;
 mod join_step;
+mod new_columns;
 mod plan_document;
 mod plan_node;
 mod plan_reader;

@@ -51,13 +51,13 @@ impl Binder<'_> {
         }
         self.common_tables.push(within("its non-recursive term"));
         let start = self.nested(|binder| binder.bind_body(left, Tail::default()))?;
-        let start = self.compute_outputs(start)?;
+        let mut start = self.compute_outputs(start)?;
         self.common_tables.pop();
-        let name_of = |(at, column): (usize, &OutputColumn)| {
-            let name = names.get(at).unwrap_or(&column.name);
-            (name.clone(), column.pg_type)
-        };
-        let columns = start.output.iter().enumerate().map(name_of).collect();
+        for (column, name) in start.output.iter_mut().zip(names) {
+            column.name.clone_from(name);
+        }
+        let columns = start.output.iter().map(|column| (column.name.clone(), column.pg_type));
+        let columns = columns.collect();
         self.recursions += 1;
         let recursion = self.recursions;
         let rows = CommonRows::LastStep { recursion, columns, uses: 0 };
@@ -113,6 +113,7 @@ impl Binder<'_> {
         let recursive = Recursive {
             recursion,
             name: name.to_owned(),
+            column_names: output.iter().map(|column| column.name.clone()).collect(),
             start: start.relation,
             step: map(step.relation, add),
             distinct,

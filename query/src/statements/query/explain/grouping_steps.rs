@@ -60,9 +60,14 @@ fn print_aggregate(
     input: InputColumns<'_>,
 ) -> SqlText {
     let name = name_aggregate(call.fun().name());
-    let arguments = print_arguments(name, &call.expressions(), input);
-    let distinct = if call.is_distinct() { "DISTINCT " } else { "" };
-    let order = print_clause("ORDER BY", &input.print_order(call.order_bys()));
+    let mut arguments = call.expressions();
+    let mut order = print_clause("ORDER BY", &input.print_order(call.order_bys()));
+    if name == "array_agg" && arguments.len() == 2 {
+        order = print_clause("ORDER BY", &input.print_all(&arguments.pop()));
+    }
+    let arguments = print_arguments(name, &arguments, input);
+    let is_distinct = call.is_distinct() || call.fun().name().ends_with("collect_distinct");
+    let distinct = if is_distinct { "DISTINCT " } else { "" };
     let mut text = format!("{name}({distinct}{arguments}{order})");
     text.extend(filter.map(|filter| format!(" FILTER (WHERE {})", input.print(filter))));
     SqlText::operand(text)

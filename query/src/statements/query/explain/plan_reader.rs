@@ -20,6 +20,7 @@ use hypertide_sql::{functions::quote_identifier, pg_types::text_output::TextStyl
 use super::{
     grouping_steps::{describe_aggregate, describe_window, merge_aggregates},
     join_step::describe_join,
+    new_columns::{name_new_columns, name_recursion},
     plan_node::{ChunkReads, DataNodeWork, PlanNode, ShownFigures},
     scan_step::describe_scan,
     sql_text::{InputColumns, SqlText},
@@ -41,7 +42,7 @@ pub(super) struct PlanReader<'a> {
     qualifies: bool,
     /// Number of scans of each table so far.
     scans: BTreeMap<String, usize>,
-    /// Texts of the columns that projections have named so far, for the scans of rows that are computed once.
+    /// Texts of the columns that projections and recursions have named so far, for the scans of their rows.
     computed: BTreeMap<String, SqlText>,
 }
 
@@ -71,13 +72,19 @@ impl<'a> PlanReader<'a> {
             let alias = self.qualifies.then(|| self.name_scan(&scan.spec().name));
             return describe_scan(scan, alias.as_deref(), self.catalog, self.style);
         }
+        let read_input = |input| {
+            let step = self.read(input, shown);
+            self.computed.extend(name_recursion(plan));
+            step
+        };
         let (mut inputs, sides): (Vec<_>, Vec<_>) =
-            plan.children().into_iter().map(|input| self.read(input, shown)).unzip();
+            plan.children().into_iter().map(read_input).unzip();
         let (mut node, mut columns) = self.describe_operator(plan, &sides);
+        name_new_columns(plan, &mut columns);
         for (field, text) in plan.schema().fields().iter().zip(&mut columns) {
             if plan.is::<ProjectionExec>() {
                 self.computed.insert(field.name().clone(), text.clone());
-            } else if node.kind == "MaterializedCteScan"
+            } else if matches!(&*node.kind, "MaterializedCteScan" | "RecursiveQuery" | "WorkTable")
                 && let Some(known) = self.computed.get(field.name())
             {
                 text.clone_from(known);

@@ -2,7 +2,10 @@
 
 use std::{fmt, sync::Arc};
 
-use arrow::datatypes::{DataType, Field};
+use arrow::{
+    compute::SortOptions,
+    datatypes::{DataType, Field},
+};
 use datafusion::{
     common::ScalarValue,
     logical_expr::{Operator, ScalarUDF},
@@ -215,16 +218,7 @@ impl InputColumns<'_> {
     }
 
     pub(super) fn print_order(self, keys: &[PhysicalSortExpr]) -> Vec<String> {
-        let print = |key: &PhysicalSortExpr| {
-            let direction = match (key.options.descending, key.options.nulls_first) {
-                (false, false) => "",
-                (false, true) => " NULLS FIRST",
-                (true, true) => " DESC",
-                (true, false) => " DESC NULLS LAST",
-            };
-            format!("{}{direction}", self.print(&key.expr))
-        };
-        keys.iter().map(print).collect()
+        keys.iter().map(|key| print_sort_key(&self.print(&key.expr), key.options)).collect()
     }
 
     fn print_case(self, case: &CaseExpr) -> SqlText {
@@ -236,6 +230,16 @@ impl InputColumns<'_> {
         parts.extend(case.else_expr().map(|result| format!("ELSE {}", self.print(result))));
         SqlText::operand(format!("CASE {} END", parts.join(" ")))
     }
+}
+
+fn print_sort_key(key: &SqlText, options: SortOptions) -> String {
+    let direction = match (options.descending, options.nulls_first) {
+        (false, false) => "",
+        (false, true) => " NULLS FIRST",
+        (true, true) => " DESC",
+        (true, false) => " DESC NULLS LAST",
+    };
+    format!("{key}{direction}")
 }
 
 /// Writes one of DataFusion's own operators.
@@ -301,7 +305,20 @@ fn print_internal_call(kernel: &str, arguments: &[SqlText], result: DataType) ->
             let elements = SqlText::operand(format!("{word} ({array})"));
             print_catalog_call(operator.text.trim_matches('\''), &[value.clone(), elements])?
         }
-        ("joined_values", _) => SqlText::operand(format!("string_agg({})", join_texts(arguments))),
+        ("joined_values", _) => {
+            SqlText::operand(format!("array_to_string({})", join_texts(arguments)))
+        }
+        ("sort_key", [directions, keys @ ..]) => {
+            let keys = keys.iter().zip(directions.text.chars().skip(1)).map(|(key, letter)| {
+                let descending = letter.eq_ignore_ascii_case(&'d');
+                print_sort_key(key, SortOptions::new(descending, letter.is_uppercase()))
+            });
+            SqlText::operand(join_texts(&keys.collect::<Vec<_>>()))
+        }
+        ("percentile_cont_of_values" | "percentile_disc_of_values" | "mode_of_values", _) => {
+            let name = kernel.trim_end_matches("_of_values");
+            SqlText::operand(format!("{name}({})", join_texts(arguments)))
+        }
         ("to_text" | "array_in" | "numeric", [value, ..]) => {
             value.cast(&format_type(PgType::of_arrow_field(&Field::new("", result, true))))
         }
@@ -348,6 +365,7 @@ fn print_catalog_call(kernel: &str, arguments: &[SqlText]) -> Option<SqlText> {
 pub(super) fn name_aggregate(name: &str) -> &str {
     match name.trim_start_matches(KERNEL_PREFIX) {
         sum if sum.starts_with("sum_") => "sum",
+        "collect" | "collect_distinct" => "array_agg",
         "float8_accum" | "float8_regr_accum" => "sums_of_squares",
         other => other,
     }
