@@ -14,19 +14,31 @@ pub(crate) enum Found {
     Broken { rule: String, trace: Vec<String> },
 }
 
-/// A serialised catalog. It needs far less memory than the maps, which share no structure after changes.
-type Rows = Vec<(Vec<u8>, Vec<u8>)>;
+/// States of a layer that keep their catalog as it is.
+const WHOLE_CATALOGS_MAX: usize = 10_000;
+
+/// The catalog of a state that waits for its visit.
+enum KeptCatalog {
+    Whole(Box<Catalog>),
+    /// Slow, but far smaller than the maps, which share no structure after changes.
+    Serialised(Vec<(Vec<u8>, Vec<u8>)>),
+}
 
 /// Visits every reachable state.
 pub(crate) fn explore(setting: Setting) -> Found {
     let (catalog, world) = World::founded();
     let mut seen = HashSet::from([world.key(&catalog, setting)]);
     let mut steps: Vec<(usize, String)> = vec![(0, String::new())];
-    let mut layer: Vec<(usize, Rows, World)> = vec![(0, catalog.rows().collect(), world)];
+    let mut layer = vec![(0, KeptCatalog::Whole(Box::new(catalog)), world)];
     while !layer.is_empty() {
         let mut next = Vec::new();
-        for (at, rows, world) in layer {
-            let catalog = Catalog::from_rows(rows).expect("rows of a catalog");
+        for (at, kept, world) in layer {
+            let catalog = match kept {
+                KeptCatalog::Whole(catalog) => *catalog,
+                KeptCatalog::Serialised(rows) => {
+                    Catalog::from_rows(rows).expect("rows of a catalog")
+                }
+            };
             for (label, catalog, world) in world.successors(&catalog, setting) {
                 if !seen.insert(world.key(&catalog, setting)) {
                     continue;
@@ -36,7 +48,11 @@ pub(crate) fn explore(setting: Setting) -> Found {
                 if let Err(rule) = world.check(&catalog, setting) {
                     return Found::Broken { rule, trace: trace(&steps, id) };
                 }
-                next.push((id, catalog.rows().collect(), world));
+                let kept = match next.len() < WHOLE_CATALOGS_MAX {
+                    true => KeptCatalog::Whole(Box::new(catalog)),
+                    false => KeptCatalog::Serialised(catalog.rows().collect()),
+                };
+                next.push((id, kept, world));
             }
         }
         layer = next;
