@@ -20,9 +20,9 @@ use super::{
 };
 
 /// Bytes sent as one message of a COPY.
-pub(super) const PIECE_BYTES: usize = 64 << 10;
+pub(super) const PIECE_BYTES: usize = 256 << 10;
 /// Pieces of a batch that wait for its connection.
-const PIECES_AHEAD: usize = 16;
+const PIECES_AHEAD: usize = 8;
 
 /// A part of a batch. Only [`BatchPiece::End`] commits, so a reader that dies commits nothing.
 pub(crate) enum BatchPiece {

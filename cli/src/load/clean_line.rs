@@ -68,11 +68,14 @@ fn number_length(text: &[u8], points_max: usize) -> Option<usize> {
 }
 
 /// Returns the bytes before the first one that would need quotes, if their column takes them as they are.
-#[inline]
+#[inline(always)]
 fn plain_value<'a>(text: &'a [u8], reader: &ValueReader) -> Option<&'a [u8]> {
     let length = text.as_chunks::<8>().0.iter().enumerate().find_map(|(position, word)| {
         let word = u64::from_le_bytes(*word);
-        let marks = QUOTED_BYTES.iter().fold(0, |marks, byte| marks | equal_bytes(word, *byte));
+        // A borrow may mark further bytes, but none before the first.
+        let mark = |byte| (word ^ repeated(byte)).wrapping_sub(repeated(1));
+        let marks =
+            QUOTED_BYTES.iter().fold(0, |marks, byte| marks | mark(*byte)) & !word & HIGH_BITS;
         (marks != 0).then(|| position * 8 + first_marked(marks))
     })?;
     let value = text.get(..length)?;

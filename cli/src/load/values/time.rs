@@ -171,9 +171,11 @@ impl TimeSpelling {
     pub(super) fn is_plain(&self, text: &str) -> bool {
         self.format.is_none()
             && is_iso(text)
-            && text.as_bytes().get(19) != Some(&b',')
-            && !has_named_offset(text)
-            && without_zone_name(text).is_none()
+            && match text.as_bytes().get(16..) {
+                Some([b':', _, _] | [b':', _, _, b'Z'] | [b':', _, _, b'+' | b'-', _, _]) => true,
+                Some([_, _, _, b',', ..]) => false,
+                _ => !has_named_offset(text) && without_zone_name(text).is_none(),
+            }
     }
 
     pub(super) fn read(&mut self, text: &str, out: &mut String) -> Result<Reading, ValueFault> {
