@@ -55,7 +55,7 @@ impl ChunkBuffer {
         Self { schema, columns, rows: 0, bytes: 0, part_bytes }
     }
 
-    /// Adds the rows at these ascending positions and returns the parts that are full.
+    /// Adds the rows at these positions and returns the parts that are full.
     pub(super) fn add(
         &mut self,
         batch: &RecordBatch,
@@ -135,10 +135,10 @@ fn row_bytes(batch: &RecordBatch) -> usize {
     (bytes_of(batch) / batch.num_rows().max(1)).max(1)
 }
 
-/// Returns the values at these ascending positions, without a copy if they are consecutive.
+/// Returns the values at these positions, without a copy if they are consecutive.
 fn pick(array: &ArrayRef, rows: &[u32]) -> Result<ArrayRef, ArrowError> {
-    match (rows.first(), rows.last()) {
-        (Some(first), Some(last)) if (last - first) as usize + 1 == rows.len() => {
+    match rows.first() {
+        Some(first) if rows.is_sorted_by(|row, next| row + 1 == *next) => {
             Ok(array.slice(*first as usize, rows.len()))
         }
         _ => take(array, &UInt32Array::from(rows.to_vec()), None),
@@ -192,6 +192,17 @@ mod tests {
         let part = gather.finish().expect("it fits").expect("there are rows");
         assert_eq!(values(&[part]), (0..100).filter(|row| row % 2 == 1).collect::<Vec<_>>());
         assert!(gather.finish().expect("it fits").is_none());
+    }
+
+    #[test]
+    fn positions_may_come_in_any_order() {
+        let all = batch(0..10, |row| format!("{row}/"));
+        for positions in [[0, 2, 1, 3], [4, 9, 0, 7], [3, 2, 1, 0]] {
+            let mut gather = ChunkBuffer::new(all.schema());
+            assert!(gather.add(&all, &positions).expect("it fits").is_empty());
+            let part = gather.finish().expect("it fits").expect("there are rows");
+            assert_eq!(values(&[part]), positions.map(|row| row as usize));
+        }
     }
 
     #[test]

@@ -43,7 +43,7 @@ struct BufferedAppend {
     table: Arc<Table>,
     /// Rows in the form of chunk stores.
     rows: RecordBatch,
-    /// Positions of the rows of each chunk.
+    /// Positions of the rows of each chunk. They need not ascend: after a change of the partitioning, several groups share a chunk.
     positions: Vec<(ChunkId, Vec<u32>)>,
     /// Memory of the append.
     bytes: usize,
