@@ -2,6 +2,7 @@
 
 use std::process::Command;
 
+use futures::SinkExt as _;
 use tokio_postgres::{Client, SimpleQueryMessage};
 
 use crate::cluster::{Cluster, run_ok, succeed};
@@ -81,4 +82,58 @@ async fn dumps_and_backups_restore_routines_in_order() {
         texts(&client, "ALTER TABLE station RENAME TO site; CALL add_site('yard')").await,
         ["2"]
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_continuous_aggregate_finds_nested_functions_without_a_search_path() {
+    let cluster = Cluster::start(1, 1);
+    let client = cluster.connect("a1").await;
+    let sql = "CREATE SCHEMA lib; SET search_path = lib, public;
+        CREATE FUNCTION doubled(int) RETURNS int IMMUTABLE RETURN $1 * 2;
+        CREATE FUNCTION scaled(int) RETURNS int LANGUAGE sql IMMUTABLE AS 'SELECT doubled($1) + 1';
+        CREATE TABLE m (time timestamptz NOT NULL, v int);
+        SELECT create_hypertable('m', 'time');
+        INSERT INTO m VALUES ('2020-01-01', 1);
+        CREATE MATERIALIZED VIEW daily WITH (timescaledb.continuous) AS
+            SELECT time_bucket('1 day', time), sum(scaled(v)) FROM m GROUP BY 1;
+        RESET search_path";
+    client.batch_execute(sql).await.unwrap();
+    let root = tempfile::tempdir().unwrap();
+    let backup = root.path().join("backup").display().to_string();
+    let dir = cluster.dir().to_str().unwrap();
+    run_ok(&["backup", "create", "--to", &backup, "--dir", dir]);
+    client.batch_execute("DROP SCHEMA lib CASCADE").await.unwrap();
+    run_ok(&["backup", "restore", "--from", &backup, "--dir", dir]);
+    let sql = "CREATE FUNCTION public.doubled(int) RETURNS int IMMUTABLE RETURN 0;
+        INSERT INTO lib.m VALUES ('2020-01-01', 2)";
+    client.batch_execute(sql).await.unwrap();
+    assert_eq!(texts(&client, "SELECT sum FROM lib.daily").await, ["8"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn functions_write_neither_for_unread_rows_of_a_portal_nor_as_defaults_of_copy() {
+    let cluster = Cluster::start(1, 1);
+    let mut client = cluster.connect("a1").await;
+    let sql = "CREATE TABLE log (n int);
+        CREATE FUNCTION logged(int) RETURNS int LANGUAGE sql AS 'INSERT INTO log VALUES ($1) RETURNING n'";
+    client.batch_execute(sql).await.unwrap();
+    for (portion, expected) in [(2, Err("0A000")), (3, Ok(3))] {
+        let block = client.transaction().await.unwrap();
+        let portal =
+            block.bind("SELECT logged(n) FROM generate_series(1, 3) n", &[]).await.unwrap();
+        let rows = block.query_portal(&portal, portion).await;
+        assert_eq!(
+            rows.as_ref().map(Vec::len).map_err(|error| error.code().unwrap().code()),
+            expected
+        );
+        block.commit().await.unwrap();
+    }
+    client.batch_execute("CREATE TABLE filled (x int, y int DEFAULT logged(1))").await.unwrap();
+    let copy = async {
+        let mut sink = Box::pin(client.copy_in("COPY filled (x) FROM STDIN").await?);
+        sink.send(b"1\n".as_slice()).await?;
+        sink.as_mut().finish().await
+    };
+    assert_eq!(copy.await.unwrap_err().code().unwrap().code(), "0A000");
+    assert_eq!(texts(&client, "SELECT count(*) FROM log").await, ["3"]);
 }

@@ -41,6 +41,10 @@ pub(crate) struct QueryPlan {
     lowered: LoweredQuery,
     /// True if the query calls functions of advisory locks.
     takes_locks: bool,
+    /// True if it may call a routine with effects more often than the statement says.
+    pub(crate) has_surplus_calls: bool,
+    /// The query as it was bound, if only its later rows need some of these calls.
+    unarranged: Option<Box<BoundQuery>>,
 }
 
 impl QueryPlan {
@@ -48,7 +52,14 @@ impl QueryPlan {
     pub(crate) fn new(query: BoundQuery, environment: Environment) -> Result<Self, Error> {
         check_columns(query.output.len())?;
         let lowered = lower_query(&query, &environment, Strictness::Eager)?;
-        Ok(Self { query, environment, lowered, takes_locks: false })
+        Ok(Self {
+            query,
+            environment,
+            lowered,
+            takes_locks: false,
+            has_surplus_calls: false,
+            unarranged: None,
+        })
     }
 
     /// Plans a bound query of a statement that calls routines or functions of advisory locks, which no eager plan may call.
@@ -58,9 +69,36 @@ impl QueryPlan {
     ) -> Result<Self, Error> {
         let takes_locks = lock_calls::calls_locks(&query.relation);
         check_columns(query.output.len())?;
-        lock_calls::arrange_calls(&mut query.relation)?;
+        let unarranged =
+            lock_calls::calls_for_later_rows(&query.relation).then(|| Box::new(query.clone()));
+        let is_inexact = lock_calls::arrange_calls(&mut query.relation)?;
         let lowered = lower_query(&query, &environment, Strictness::Strict)?;
-        Ok(Self { query, environment, lowered, takes_locks })
+        let has_surplus_calls = is_inexact || lowered.ignores_demand;
+        Ok(Self { query, environment, lowered, takes_locks, has_surplus_calls, unarranged })
+    }
+
+    /// Returns true if a reader that stops early would not need all calls with effects.
+    pub(crate) const fn calls_for_later_rows(&self) -> bool {
+        self.unarranged.is_some()
+    }
+
+    /// Returns a plan that makes only the calls of the first rows, or this one if there is none.
+    pub(crate) async fn for_first_rows(
+        self: &Arc<Self>,
+        ctx: &QueryContext,
+        count: u32,
+    ) -> Result<Arc<Self>, Error> {
+        let whole = Arc::clone(self);
+        let Some(mut query) = self.unarranged.clone() else { return Ok(whole) };
+        let planning = async move {
+            lock_calls::keep_first_rows(&mut query.relation, count.into());
+            match Self::with_lock_calls(*query, whole.environment.clone()) {
+                Ok(plan) if !plan.has_surplus_calls => Ok(Arc::new(plan)),
+                Err(error) if error.state.0 != "0A000" => Err(error.into()),
+                Ok(_) | Err(_) => Ok(whole),
+            }
+        };
+        query_task::on_query_threads(ctx, Box::pin(planning)).await
     }
 
     /// Returns the types of the parameters.

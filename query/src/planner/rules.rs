@@ -13,6 +13,7 @@ mod column_source;
 mod group_by_dictionary;
 mod group_by_runs;
 mod join_keys;
+mod lazy_coalesce;
 mod merge_by_time;
 mod nan_comparison;
 mod partial_merge;

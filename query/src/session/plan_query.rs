@@ -3,7 +3,7 @@
 pub(crate) mod routine_texts;
 pub(crate) mod stored_literals;
 
-use std::sync::Arc;
+use std::sync::{Arc, atomic::Ordering};
 
 use arrow::{
     array::{ArrayRef, RecordBatch},
@@ -308,7 +308,11 @@ pub(crate) async fn plan_bound(
     let work: Work<QueryPlan> = Box::pin(async move {
         plan(query, environment).map_err(|error| query_task::not_planned(error.into()))
     });
-    query_task::on_query_threads(&frame.ctx, work).await.map(Arc::new)
+    let plan = query_task::on_query_threads(&frame.ctx, work).await?;
+    if plan.has_surplus_calls {
+        frame.link.has_surplus_calls.store(true, Ordering::Relaxed);
+    }
+    Ok(Arc::new(plan))
 }
 
 /// Prepares a bound query to run over rows in memory; `None` unless it only filters one table and computes columns.

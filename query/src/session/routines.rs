@@ -9,15 +9,17 @@
 //! | `compiled_routine`, `simple_expression` | parsed bodies, and expressions that need no plan |
 
 pub(crate) mod compiled_routine;
+mod dependency_locks;
 pub(crate) mod notice_queue;
 pub(crate) mod plan_link;
 pub(crate) mod routine_scope;
+pub(crate) mod row_demand;
 pub(crate) mod simple_expression;
 pub(crate) mod value;
 pub(crate) mod variable_types;
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicU32, AtomicUsize},
@@ -29,6 +31,7 @@ use tokio_util::sync::CancellationToken;
 
 use self::{
     compiled_routine::CompiledRoutine, notice_queue::NoticeQueue, routine_scope::RoutineScope,
+    row_demand::RowDemand,
 };
 use super::routine_code::RoutineCode;
 use crate::generation_cache::GenerationCache;
@@ -47,6 +50,11 @@ pub(crate) struct SessionRoutines {
     pub(crate) last_procedure: Option<Arc<RoutineCode>>,
     /// True if the running DO or CALL has ended a transaction, so that it must not run again.
     pub(crate) has_ended_transaction: bool,
+    /// The call stack at which a cancellation has dropped the running statement.
+    pub(crate) interrupted_at: Option<String>,
+    pub(crate) demand: RowDemand,
+    /// True if the routines of the last query may have written for the rows after its first one.
+    pub(crate) has_written_ahead: bool,
 }
 
 /// The state that a session shares with its detached copies.
@@ -58,6 +66,10 @@ pub(crate) struct SharedRoutineState {
     pub(crate) value_bytes: AtomicUsize,
     /// Number of statements that the interpreter has run.
     pub(crate) steps: AtomicU32,
+    /// Number of those that write rows or the catalog.
+    pub(crate) writes: AtomicUsize,
+    /// Schemas and names of the routines that the new texts of the statement call, until it locks them.
+    pub(crate) stored_calls: Mutex<BTreeMap<TableId, (String, String)>>,
     /// Number of cursors for which it has made a name.
     pub(crate) unnamed_cursors: AtomicUsize,
     /// Cancelled when the session ends.
@@ -74,6 +86,9 @@ impl SessionRoutines {
             written: BTreeSet::new(),
             last_procedure: None,
             has_ended_transaction: false,
+            interrupted_at: None,
+            demand: RowDemand::All,
+            has_written_ahead: false,
         }
     }
 }

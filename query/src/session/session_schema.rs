@@ -35,6 +35,7 @@ use sqlparser::ast::{Expr, Function, ObjectName, SetExpr, TableFactor, TableFunc
 
 use super::{
     frame::{CatalogUse, Frame},
+    plan_query::routine_texts::deparse_body,
     resolve_table::{check_writable, default_of, find_changed, find_lockable},
     routine_bodies::QueryBodies,
     routine_code::RoutineCode,
@@ -304,14 +305,20 @@ impl Schema for SessionSchema<'_> {
             snapshot.image.catalog.routines().next()?;
         }
         let found = session_functions::find(name, self.frame).or_else(|| {
-            pg_catalog::find_function(
-                name,
-                snapshot.defining(),
-                path,
-                rights,
-                engine.routines,
-                &engine.sequences,
-            )
+            pg_catalog::find_function(name, || {
+                let frame = self.frame.clone();
+                pg_catalog::oid::Relations {
+                    image: Arc::clone(snapshot.defining()),
+                    path: path.clone(),
+                    rights: Arc::clone(rights),
+                    routines: engine.routines,
+                    sequences: Arc::clone(&engine.sequences),
+                    chunk_oids: Default::default(),
+                    deparse: Box::new(move |routine| {
+                        sequences::wait_for(deparse_body(&frame, routine))
+                    }),
+                }
+            })
         })?;
         let udf = Arc::new(found.udf);
         self.frame.note_catalog_use(CatalogUse::Content);
@@ -349,6 +356,17 @@ impl Schema for SessionSchema<'_> {
 
     fn is_for_stored_text(&self) -> bool {
         self.frame.has_stored_names
+    }
+
+    fn is_cagg(&self, schema: &str, name: &str) -> bool {
+        let catalog = &self.frame.snapshot.defining().catalog;
+        catalog.relation_named(schema, name).is_some_and(|view| catalog.cagg(view.id()).is_some())
+    }
+
+    fn note_stored_call(&self, routine: &UserRoutine) {
+        let name = (routine.schema.clone(), routine.name.clone());
+        super::routines::lock(&self.frame.link.routines.shared.stored_calls)
+            .insert(routine.id, name);
     }
 
     fn check_execute(

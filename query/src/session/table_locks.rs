@@ -7,10 +7,17 @@ use hypertide_meta::{
 use hypertide_proto::{ids::TableId, version::ClusterVersion};
 
 use super::resolve_table::relation_named;
-use crate::{Error, Session, TransactionStatus, locks::LockScope};
+use crate::{
+    Error, Session, TransactionStatus,
+    locks::LockScope,
+    write::writer::{Committed, WriteTag, Writer},
+};
 
 /// Number of times that a statement follows a name to another table. Each time, a migration has committed while it waited.
 pub(crate) const REPLACEMENTS_MAX: usize = 1000;
+
+/// Number of fences that a commit waits for. A table is locked after its first one, so few are needed.
+const FENCE_WAITS_MAX: usize = 64;
 
 /// The conditions under which DDL waits for open writers, and makes new ones wait.
 #[derive(Clone, Copy, Debug, Default)]
@@ -62,6 +69,7 @@ impl Session {
             return Ok(());
         }
         self.check_locks()?;
+        self.lock_called_routines().await?;
         let Some(mode) = command.lock_mode() else { return Ok(()) };
         let image = self.engine.catalog.image();
         for id in command.used_tables() {
@@ -96,6 +104,35 @@ impl Session {
             false => self.locks.lock_for_write(id).await?,
         };
         Ok(())
+    }
+
+    /// Commits a transaction. If a fence that was granted while this node was silent refuses it, waits and proposes it again.
+    pub(super) async fn commit_after_fences(
+        &mut self,
+        writer: &mut Writer,
+        tag: Option<WriteTag>,
+    ) -> Result<Committed, Error> {
+        let mut waits = 0;
+        loop {
+            writer.locks = self.locks.claim();
+            let refusal = match writer.commit_in_group(tag, self.commit_deadline()).await {
+                Err(error) if writer.is_locked_out => error,
+                // A client would retry as if it still had its locks.
+                Err(error) if error.state.0 == "40001" => {
+                    return self.locks.check_held().and(Err(error));
+                }
+                result => return result,
+            };
+            writer.is_locked_out = false;
+            waits += 1;
+            let waited = match waits > FENCE_WAITS_MAX {
+                true => Err(refusal),
+                false => self.locks.await_overtaking_fences().await,
+            };
+            if let Err(error) = waited {
+                return writer.give_up_commit(error).await;
+            }
+        }
     }
 
     /// Ends the session if its locks have expired: its client would go on as if it had them.

@@ -8,7 +8,7 @@ use arrow::{
 };
 use datafusion::common::ScalarValue;
 use hypertide_sql::parser::{
-    CheckedAt, Statement, StatementEffect,
+    CheckedAt, Statement, StatementEffect, current_of,
     set::{Set, SettingScope},
 };
 
@@ -43,6 +43,7 @@ pub(crate) async fn run(
     let Prepared { statement, sql, .. } = prepared;
     check_access(session, statement)?;
     session.note_running(prepared);
+    session.forget_called_routines();
     if !prepared.parameter_domains.is_empty() {
         Box::pin(prepared::apply_domains(session, prepared, &mut values)).await?;
     }
@@ -96,6 +97,16 @@ pub(crate) async fn run(
             return Box::pin(query::run(session, tree, prepared, values)).await;
         }
         Statement::Change(change) => {
+            if let Some(cursor) = current_of(&change.tree) {
+                return Box::pin(change::current_row::run(
+                    session,
+                    change.clone(),
+                    cursor,
+                    prepared,
+                    values,
+                ))
+                .await;
+            }
             return Box::pin(change::run(session, &change.tree, prepared, values)).await;
         }
         Statement::CopyFrom(copy) => return Box::pin(copy::from::begin(session, copy, sql)).await,

@@ -41,6 +41,8 @@ use super::{
 use crate::{Error, OwnRows, statistics::TableCounters, waits::LockWaiter};
 use append_buffer::AppendBuffer;
 pub(crate) use append_group::AppendQueues;
+use delete_lists::DeleteLists;
+pub(crate) use delete_lists::ListedParts;
 pub(crate) use lost_replicas::name_lost_replicas;
 pub(crate) use reserve::WriteAttempts;
 use reserve::{RowConflict, StatementPlaces};
@@ -53,6 +55,7 @@ mod append_buffer;
 mod append_group;
 mod commit;
 mod ddl;
+mod delete_lists;
 mod erases;
 mod find_chunks;
 mod lost_replicas;
@@ -147,6 +150,7 @@ pub(crate) struct Writer {
     /// Size of the parts in memory.
     kept_bytes: usize,
     spool: replicate::PartSpool,
+    lists: DeleteLists,
     /// Accounts for the kept parts and the buffer.
     memory: MemoryReservation,
     /// A chunk that was sealed or dropped before the commit.
@@ -155,6 +159,8 @@ pub(crate) struct Writer {
     unsure: bool,
     /// True if no majority of the access nodes responds, so that nobody can tell the outcome.
     hopeless: bool,
+    /// True if the fence of another session has refused the last commit record.
+    pub(crate) is_locked_out: bool,
     /// The latest refusal of a reservation.
     conflict: Option<RowConflict>,
     places: StatementPlaces,
@@ -205,6 +211,8 @@ impl Writer {
             full_since: None,
             kept_bytes: 0,
             spool: Default::default(),
+            lists: DeleteLists::default(),
+            is_locked_out: false,
             closed: None,
             unsure: false,
             hopeless: false,
@@ -234,8 +242,11 @@ impl Writer {
     /// number yet.
     pub(crate) fn written(&self) -> Option<OwnRows> {
         let parts = self.shares.iter().map(|(id, share)| (*id, share.readable_count()));
-        (!self.shares.is_empty() && !self.is_all_buffered())
-            .then(|| OwnRows::new(self.txn.id(), parts).with_erased(self.erased_times()))
+        (!self.shares.is_empty() && !self.is_all_buffered()).then(|| {
+            OwnRows::new(self.txn.id(), parts)
+                .with_erased(self.erased_times())
+                .with_pin(self.pin_parts(self.step.next()))
+        })
     }
 
     /// Accepts rows whose columns are exactly the table's.
@@ -245,6 +256,10 @@ impl Writer {
         rows: RecordBatch,
         deadline: Instant,
     ) -> Result<(), Error> {
+        if rows.num_columns() == 0 && rows.num_rows() > 0 {
+            let what = format_args!("a row in table \"{}\", which has no columns,", table.name);
+            return Err(Error::unsupported(what).with_hint("Add a column first."));
+        }
         // Statements may run long, but each of their steps has a limit.
         let deadline = deadline.min(Instant::now() + self.context.commit_deadline);
         let mut groups = self.group_rows(table, &rows, deadline).await?;

@@ -61,6 +61,14 @@ async fn an_endless_loop_sends_its_notices_and_can_be_cancelled() {
     {
         assert_eq!(sqlstate(&client, endless).await, "57014", "{endless}");
     }
+    run(&client, "RESET statement_timeout").await;
+    let cancel = async {
+        notices.recv().await.unwrap();
+        client.cancel_token().cancel_query(NoTls).await.unwrap();
+    };
+    let error = tokio::join!(client.batch_execute("SELECT stuck()"), cancel).0.unwrap_err();
+    let context = error.as_db_error().unwrap().where_().unwrap();
+    assert!(context.starts_with("PL/pgSQL function stuck() line "), "{context}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -114,4 +122,29 @@ async fn routines_stay_within_their_limits_and_rights() {
         run(&client, "DO $$ BEGIN ASSERT NOT EXISTS (TABLE t); PERFORM put(); END $$").await;
     }
     assert_eq!(count(&client, "t").await, 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_function_is_not_dropped_under_a_new_view() {
+    let cluster = Cluster::start(1, 1);
+    let block = cluster.connect("a1").await;
+    let other = cluster.connect("a1").await;
+    let create = "CREATE VIEW v AS SELECT f()";
+    for (first, second, expected) in [
+        (create, "DROP FUNCTION f", "2BP01"),
+        ("DROP FUNCTION f", create, "42883"),
+        ("DROP FUNCTION f", "CREATE TABLE t (n int CHECK (n = f()))", "42883"),
+        (create, "ALTER FUNCTION f RENAME TO g; TABLE v", super::SUCCESS),
+    ] {
+        run(&block, "DROP VIEW IF EXISTS v; CREATE OR REPLACE FUNCTION f() RETURNS int RETURN 1")
+            .await;
+        run(&block, &format!("BEGIN; {first}")).await;
+        let commit = async {
+            while count(&block, "pg_locks WHERE NOT granted").await == 0 {}
+            run(&block, "COMMIT").await;
+        };
+        let commit = tokio::time::timeout(std::time::Duration::from_secs(60), commit);
+        let (state, committed) = tokio::join!(sqlstate(&other, second), commit);
+        assert_eq!((state.as_str(), committed), (expected, Ok(())), "{second} after {first}");
+    }
 }

@@ -6,6 +6,7 @@
 //! ```
 
 mod body;
+pub mod deparse;
 mod inline;
 mod resolve;
 
@@ -29,7 +30,10 @@ use super::{
     operand::{BindError, Bound, Operand},
     query_level::{Clause, QueryLevel},
     statement::{TemporalLiteral, row_rules::is_mutable},
-    tree::{BoundQuery, OutputColumn, ProcedureRef, Relation, Scalar, ScalarKind},
+    tree::{
+        BoundQuery, OutputColumn, ProcedureRef, Relation, Scalar, ScalarKind,
+        evaluation::WITH_OPERANDS,
+    },
 };
 use crate::{
     Error,
@@ -114,6 +118,8 @@ pub(super) struct RoutineState {
     body: Option<BodyArguments>,
     /// That routine, after those that call it.
     callers: Vec<TableId>,
+    /// True if a continuous aggregate calls one of them.
+    is_in_cagg: bool,
     /// The functions of the session that run bodies.
     calls: Vec<(Arc<ScalarUDF>, RoutineInstance)>,
 }
@@ -312,6 +318,9 @@ impl Binder<'_> {
                     .map(|field| (field.name().clone(), PgType::of_field(field)))
                     .collect(),
             ),
+            ScalarKind::Call(function, arguments) if function.oid == WITH_OPERANDS.oid => {
+                Some(self.fields_of(arguments.first()?))
+            }
             ScalarKind::Parameter(_) => {
                 Some(self.facts(body::placeholder_of(record)?).fields.clone())
             }
@@ -330,10 +339,11 @@ impl Binder<'_> {
             return self.schema.check_execute(routine, self.binds_stored_text());
         };
         if !self.is_in_stored_text {
-            if routine.schema == "pg_temp"
-                && !self.routines.body.as_ref().is_some_and(|body| body.is_quoted)
-            {
-                return Err(Error::unsupported("a temporary function in a stored definition"));
+            if !self.routines.body.as_ref().is_some_and(|body| body.is_quoted) {
+                if routine.schema == "pg_temp" {
+                    return Err(Error::unsupported("a temporary function in a stored definition"));
+                }
+                self.schema.note_stored_call(routine);
             }
             let value = ScalarValue::from(quote_identifier(&routine.schema).as_ref());
             let routine = Some(routine.id);

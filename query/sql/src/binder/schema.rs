@@ -152,6 +152,14 @@ pub trait Schema {
         false
     }
 
+    /// Returns true if a view is a continuous aggregate.
+    fn is_cagg(&self, _schema: &str, _name: &str) -> bool {
+        false
+    }
+
+    /// Notes that a text which is about to be stored depends on a routine.
+    fn note_stored_call(&self, _routine: &UserRoutine) {}
+
     /// Refuses to call a routine. A stored text needs no right to its schema.
     fn check_execute(&self, _routine: &UserRoutine, _is_stored: bool) -> Result<(), Error> {
         Ok(())

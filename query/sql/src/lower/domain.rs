@@ -13,7 +13,8 @@
 //! domain {d.id, d.limit};  rows of m: d.id is r2.dev, open condition m.v > d.limit
 //! ```
 //!
-//! A subquery with a volatile function runs for each outer row, so its domain also has the number of that row.
+//! A subquery with a volatile function runs for each outer row, so its domain also has the number of that row. One that runs on
+//! demand, and reads no outer column, has a constant as its domain: one value if an outer row passes the guards, and else none.
 
 use std::{
     cell::Cell,
@@ -26,6 +27,7 @@ use datafusion::{
     common::Column,
     functions_window::expr_fn::row_number,
     logical_expr::{Distinct, Expr, JoinType, LogicalPlan},
+    prelude::lit,
 };
 
 use super::{
@@ -51,8 +53,8 @@ pub(super) struct Domain {
     source: Source,
     /// Conditions for outer rows whose values count.
     guards: Vec<Expr>,
-    /// True if one of the columns numbers the outer rows.
-    is_per_row: bool,
+    /// True if volatile functions run for each value of the domain, even if they read none.
+    guards_calls: bool,
     /// True once a plan reads the outer rows a second time, for their distinct values.
     pub(super) read: Cell<bool>,
 }
@@ -93,7 +95,7 @@ impl Domain {
             columns: Vec::new(),
             source: Source::None,
             guards: Vec::new(),
-            is_per_row: false,
+            guards_calls: false,
             read: Cell::new(false),
         }
     }
@@ -129,11 +131,19 @@ impl Lowering<'_> {
         let inline: Vec<_> = inline.collect();
         let mut rows = self.extend(rows, inline)?;
         rows.inline.retain(|id, _| !wanted.contains(id));
-        let is_per_row = subquery.any(&mut is_volatile) && !subquery.outer_columns().is_empty();
-        if is_per_row {
+        let mut guards_calls =
+            subquery.any(&mut is_volatile) && !subquery.outer_columns().is_empty();
+        if guards_calls {
             let number;
             (rows, number) = self.number_rows(rows)?;
             wanted.insert(number);
+        } else if rows.is_on_demand && wanted.is_empty() {
+            let constant = self.column_id();
+            rows = self.extend(rows, vec![(constant, lit(1_i64))])?;
+            wanted.insert(constant);
+            guards_calls = true;
+        } else {
+            self.ignores_demand |= rows.is_on_demand && subquery.any(&mut is_volatile);
         }
 
         let column = |id: &ColumnId| {
@@ -154,7 +164,7 @@ impl Lowering<'_> {
         };
         self.strict_differs |= rows.base.is_some() && !columns.is_empty();
         let guards = rows.guards.clone();
-        Ok((rows, Domain { columns, source, guards, is_per_row, read: Cell::new(false) }))
+        Ok((rows, Domain { columns, source, guards, guards_calls, read: Cell::new(false) }))
     }
 
     /// Adds a column that tells the rows apart.
@@ -234,6 +244,7 @@ impl Lowering<'_> {
         let exact = rows.domain.values().filter(|column| column.compared.is_none()).count();
         if exact < domain.columns.len() {
             let mut outer = self.domain_rows(domain)?;
+            outer.is_on_demand = rows.is_on_demand;
             outer.guards = std::mem::take(&mut rows.guards);
             let conditions = self.same_domain(&outer, &rows, domain)?;
             rows = outer.join(rows, JoinType::Inner, conditions)?;
@@ -258,7 +269,7 @@ impl Lowering<'_> {
         domain: &Domain,
     ) -> Result<Rows, Error> {
         let reached = scalars.iter().all(|scalar| self.reached(&rows, scalar, domain));
-        let is_per_row = domain.is_per_row && scalars.iter().any(|scalar| has_volatile(scalar));
+        let is_per_row = domain.guards_calls && scalars.iter().any(|scalar| has_volatile(scalar));
         if reached && !is_per_row { Ok(rows) } else { self.complete(rows, domain) }
     }
 

@@ -88,6 +88,8 @@ impl Lowering<'_> {
 
     /// Plans the groups of the rows that exist.
     pub(super) fn groups(&mut self, aggregate: &Aggregate, domain: &Domain) -> Result<Rows, Error> {
+        let computed = self.compute_below_groups(aggregate);
+        let aggregate = computed.as_ref().unwrap_or(aggregate);
         let rows = self.relation(&aggregate.input, domain)?;
         let rows = self.settle(rows, domain)?;
         let (rows, subqueries) = self.attach(rows, &expressions(aggregate), domain)?;

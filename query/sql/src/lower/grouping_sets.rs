@@ -35,6 +35,8 @@ impl Lowering<'_> {
         sets: &[Vec<usize>],
         domain: &Domain,
     ) -> Result<Rows, Error> {
+        let computed = self.compute_below_groups(aggregate);
+        let aggregate = computed.as_ref().unwrap_or(aggregate);
         let input = aggregate.input.outer_columns();
         if aggregate.keys.is_empty()
             || input.iter().any(|id| domain.position(*id).is_some())

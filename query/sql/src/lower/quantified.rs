@@ -130,7 +130,7 @@ impl Lowering<'_> {
 }
 
 /// Returns a value that is NULL, and is not computed, for the rows that a guard excludes.
-fn under_guards(rows: &Rows, value: Expr) -> Result<Expr, Error> {
+pub(super) fn under_guards(rows: &Rows, value: Expr) -> Result<Expr, Error> {
     if rows.guards.is_empty() || matches!(value, Expr::Column(_) | Expr::Literal(..)) {
         return Ok(value);
     }

@@ -36,6 +36,8 @@ pub(super) struct Rows {
     pub(super) pending: Vec<Column>,
     /// Conditions under which the subquery that is planned now is evaluated.
     pub(super) guards: Vec<Expr>,
+    /// True if that subquery must call no volatile function unless a row passes the guards.
+    pub(super) is_on_demand: bool,
     /// Cheap plan without the subqueries of these rows, which has at least their values in its columns.
     pub(super) base: Option<LogicalPlan>,
 }
@@ -51,6 +53,7 @@ impl Rows {
             inline: BTreeMap::new(),
             pending: Vec::new(),
             guards: Vec::new(),
+            is_on_demand: false,
             base: None,
         }
     }

@@ -87,6 +87,9 @@ impl Scope<'_> {
     /// Plans an expression.
     pub(super) fn expression(&self, scalar: &Scalar) -> Result<Expr, Error> {
         check_interrupt()?;
+        if let Some(planned) = self.without_repetition(scalar)? {
+            return Ok(planned);
+        }
         let pg_type = scalar.pg_type;
         Ok(fuse_calls(match &scalar.kind {
             ScalarKind::Column(id) => match self.domain.position(*id) {
@@ -155,9 +158,6 @@ impl Scope<'_> {
                 self.case(Some(value), compared, results, otherwise.as_deref(), pg_type)
             }
             ScalarKind::NullIf(value, other) => {
-                if has_volatile(value) {
-                    return Err(Error::unsupported("nullif with a volatile function"));
-                }
                 let (value, other) = (self.typed(value)?, self.typed(other)?);
                 let result = value.expr.clone();
                 let equal = self.lowering.compare(self.rows, Comparison::Equal, value, other)?;
@@ -475,6 +475,8 @@ impl Scope<'_> {
             results = self.lowering.one_type(self.rows, results, pg_type)?;
         }
         let otherwise = otherwise.and_then(|_| results.pop()).map(Box::new);
+        // DataFusion evaluates the conditions of a CASE without a value during planning, to learn whether it can be NULL.
+        let value = value.or_else(|| conditions.iter().any(Expr::is_volatile).then(|| lit(true)));
         let branches = conditions.into_iter().map(Box::new).zip(results.into_iter().map(Box::new));
         Ok(flat_case(Case::new(value.map(Box::new), branches.collect(), otherwise)))
     }

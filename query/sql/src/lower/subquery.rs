@@ -18,7 +18,7 @@ use datafusion::{
     functions::expr_fn::coalesce,
     functions_aggregate::expr_fn::{array_agg, count, first_value},
     logical_expr::{
-        Expr, ExprFunctionExt as _, JoinType, Limit, LogicalPlan, utils::conjunction, when,
+        Expr, ExprFunctionExt as _, JoinType, Limit, LogicalPlan, case, utils::conjunction, when,
     },
     prelude::lit,
 };
@@ -29,7 +29,7 @@ use super::{
     domain::Domain,
     materialized::is_cheap,
     rows::{Rows, join},
-    scalar::{Scope, SubqueryValues, is_volatile},
+    scalar::{Scope, SubqueryValues, has_volatile, is_volatile},
 };
 use crate::{
     Error,
@@ -68,15 +68,25 @@ impl Lowering<'_> {
             let subquery = used.subquery;
             rows = self.settle(rows, domain)?;
             let outer_guards = rows.guards.len();
-            if !outer_columns(subquery).is_empty() {
+            if used.is_on_demand
+                || has_volatile_left_side(subquery)
+                || !outer_columns(subquery).is_empty()
+            {
                 let scope = Scope { lowering: self, rows: &rows, domain, subqueries: &values };
                 for guard in used.plan_guards(&scope)? {
-                    rows.keep(&guard);
-                    rows.guards.push(guard);
+                    // A volatile condition cannot be computed a second time.
+                    if guard.is_volatile() {
+                        self.ignores_demand |= used.is_on_demand;
+                    } else {
+                        rows.keep(&guard);
+                        rows.guards.push(guard);
+                    }
                 }
             }
+            let was_on_demand = std::mem::replace(&mut rows.is_on_demand, used.is_on_demand);
             let (joined, value) = self.subquery_value(rows, subquery, domain)?;
             rows = joined;
+            rows.is_on_demand = was_on_demand;
             rows.guards.truncate(outer_guards);
             rows.keep(&value);
             values.insert(std::ptr::from_ref(subquery), value);
@@ -87,15 +97,26 @@ impl Lowering<'_> {
     /// Joins the value of a subquery to the rows, and returns it as an expression over them.
     fn subquery_value(
         &mut self,
-        rows: Rows,
+        mut rows: Rows,
         subquery: &Subquery,
         domain: &Domain,
     ) -> Result<(Rows, Expr), Error> {
+        let mut computed = None;
+        if has_volatile_left_side(subquery) {
+            let (extended, reading) = self.compute_left_side(rows, subquery, domain)?;
+            rows = extended;
+            computed = Some(reading);
+        }
+        let subquery = computed.as_ref().unwrap_or(subquery);
         match &subquery.kind {
             SubqueryKind::Value(id) if is_computed_row(subquery) => {
                 let (rows, conditions) = self.one_row(rows, &subquery.relation, domain)?;
                 let (rows, value) = self.column_value(rows, *id, domain)?;
                 let value = match conjunction(conditions) {
+                    // As in `Scope::case`: the optimizer may put the call back in the place of its column.
+                    Some(condition) if subquery.relation.any(&mut is_volatile) => {
+                        case(lit(true)).when(condition, value).end()?
+                    }
                     Some(condition) => when(condition, value).end()?,
                     None => value,
                 };
@@ -135,22 +156,21 @@ impl Lowering<'_> {
             Relation::Map { input, add } => {
                 let (rows, conditions) = self.one_row(rows, input, domain)?;
                 let values: Vec<_> = add.iter().map(|(_, value)| value).collect();
-                let (mut rows, values) = self.scalars(rows, &values, domain)?;
+                let (mut rows, values) =
+                    self.guarded_scalars(rows, &values, &conditions, domain)?;
                 for ((id, _), value) in add.iter().zip(values) {
-                    if value.is_volatile() {
-                        rows = self.extend(rows, vec![(*id, value)])?;
-                    } else {
-                        rows.define(*id, value);
-                    }
+                    rows.define(*id, value);
                 }
                 Ok((rows, conditions))
             }
             Relation::Filter { input, conditions } => {
-                let (rows, mut all) = self.one_row(rows, input, domain)?;
-                let conditions: Vec<_> = conditions.iter().collect();
-                let (mut rows, conditions) = self.scalars(rows, &conditions, domain)?;
-                conditions.iter().for_each(|condition| rows.keep(condition));
-                all.extend(conditions);
+                let (mut rows, mut all) = self.one_row(rows, input, domain)?;
+                for condition in conditions {
+                    let planned;
+                    (rows, planned) = self.guarded_scalars(rows, &[condition], &all, domain)?;
+                    planned.iter().for_each(|condition| rows.keep(condition));
+                    all.extend(planned);
+                }
                 Ok((rows, all))
             }
             Relation::Limit(limit) => self.one_row(rows, &limit.input, domain),
@@ -243,7 +263,7 @@ impl Lowering<'_> {
         subquery: &Subquery,
         domain: &Domain,
     ) -> Result<(Rows, Expr), Error> {
-        if is_one_row(&subquery.relation) {
+        if is_computed_row(subquery) {
             let (rows, conditions) = self.one_row(rows, &subquery.relation, domain)?;
             let exists = conjunction(conditions).map_or_else(|| lit(true), Expr::is_true);
             return Ok((rows, exists));
@@ -312,7 +332,9 @@ impl Lowering<'_> {
                 SubqueryKind::Exists if !is_one_row(&subquery.relation) => {
                     return self.semi_join(rows, subquery, None, anti, domain);
                 }
-                SubqueryKind::Quantified { condition, all: false } if !anti => {
+                SubqueryKind::Quantified { condition, all: false }
+                    if !anti && !has_volatile(condition) =>
+                {
                     return self.semi_join(rows, subquery, Some(condition), anti, domain);
                 }
                 _ => {}
@@ -417,6 +439,10 @@ fn outer_columns(subquery: &Subquery) -> BTreeSet<ColumnId> {
     }
     subquery.relation.each_definition(&mut |id| _ = columns.remove(&id));
     columns
+}
+
+fn has_volatile_left_side(subquery: &Subquery) -> bool {
+    matches!(&subquery.kind, SubqueryKind::Quantified { condition, .. } if has_volatile(condition))
 }
 
 /// Splits a condition at AND.

@@ -24,16 +24,15 @@ use std::{
 
 use arrow::{
     array::{ArrayRef, AsArray as _, BooleanArray},
-    compute::{is_not_null, kernels::zip::zip},
     datatypes::{DataType, Int64Type},
 };
 use datafusion::common::ScalarValue;
 use hypertide_sql::{
     binder::tree::{
-        ColumnId, Comparison, Limit, Relation, Scalar, ScalarKind, SharedRelation, SubqueryKind,
+        ColumnId, Comparison, JoinKind, Limit, Relation, Scalar, ScalarKind, SharedRelation,
+        SubqueryKind,
     },
-    functions::io::relabeled,
-    pg_types::{catalog::catalog, pg_type::PgType},
+    pg_types::pg_type::PgType,
 };
 
 use super::{ApplyToBatch, CallEffects, CatalogFunction, FunctionBody, effects_of_call};
@@ -55,17 +54,26 @@ pub(crate) fn calls_locks(relation: &Relation) -> bool {
     found
 }
 
-/// Arranges the calls of a query, whose plan may then run once. Refuses calls that would run twice, or lock rows beyond a LIMIT.
-pub(crate) fn arrange_calls(relation: &mut Relation) -> Result<(), Error> {
+/// Arranges the calls of a query, whose plan may then run once. Refuses calls that would lock rows beyond a LIMIT.
+///
+/// Returns true if a routine may still run more often than the statement says. It must then write nothing.
+pub(crate) fn arrange_calls(relation: &mut Relation) -> Result<bool, Error> {
     let certain = certain_call(relation);
     let mut arranger = CallArranger::default();
     arranger.arrange(relation, false);
     match certain.filter(|_| arranger.locks_too_much) {
-        None => Ok(()),
-        Some(what) => Err(Error::unsupported(format_args!("{what} in this place")).with_hint(
-            "It would be called too often. Make the call a whole column or condition of the query that has the LIMIT, if any.",
-        )),
+        None => Ok(arranger.locks_too_much
+            || arranger.has_surplus_calls
+            || arranger.needed.len() < arranger.shared.len()),
+        Some(what) => Err(misplaced_call(what)),
     }
+}
+
+/// Returns the error for a function that a plan would call too often.
+pub(crate) fn misplaced_call(what: impl std::fmt::Display) -> Error {
+    Error::unsupported(format_args!("{what} in this place")).with_hint(
+        "It would be called too often. Make the call a whole column or condition of the query that has the LIMIT, if any.",
+    )
 }
 
 /// Describes a function in the relation that certainly has effects.
@@ -99,7 +107,13 @@ fn certain_call(relation: &Relation) -> Option<String> {
 struct CallArranger {
     /// Common table expressions by their address: the original, which keeps the address taken, and the arranged one.
     shared: HashMap<*const SharedRelation, [Arc<SharedRelation>; 2]>,
+    /// Those of them that the query uses outside of skippable operands.
+    needed: BTreeSet<*const SharedRelation>,
     locks_too_much: bool,
+    /// True if calls may run for rows that nothing needs, in a place where only writes are refused.
+    has_surplus_calls: bool,
+    /// True within an operand that CASE, COALESCE, AND, OR or FILTER may skip.
+    is_skippable: bool,
 }
 
 /// Expressions that call lock functions or need their results.
@@ -127,19 +141,42 @@ impl CallArranger {
         if !calls_locks(relation) || self.lift_calls(relation, is_cut) {
             return;
         }
+        let is_skippable = self.is_skippable;
         match relation {
             Relation::Shared { definition, .. } => self.arrange_shared(definition, is_cut),
             Relation::Limit(limit) => is_cut |= limit.fetch.is_some(),
-            Relation::Aggregate(_) => is_cut = false,
+            Relation::Aggregate(groups) => {
+                is_cut = false;
+                self.is_skippable |=
+                    groups.aggregates.iter().any(|(_, call)| call.filter.is_some());
+            }
+            Relation::Window { calls, .. } => {
+                let filtered = calls.iter().filter(|(_, window)| window.call.filter.is_some());
+                for value in filtered.flat_map(|(_, window)| &window.call.arguments) {
+                    value.each_subquery(&mut |inner| {
+                        self.has_surplus_calls |= calls_locks(&inner.relation)
+                    });
+                }
+            }
+            // An outer join computes its keys for whole sides.
+            Relation::Join(join) if is_skippable && join.kind != JoinKind::Inner => {
+                self.has_surplus_calls |= join.conditions.iter().any(locks_for_each_row);
+            }
+            Relation::SetOperation(operation) => {
+                self.has_surplus_calls |= is_cut && operation.all && calls_locks(&operation.right);
+            }
+            // The conditions of WHERE have no order.
+            Relation::Filter { conditions, .. } => {
+                *conditions = conditions.drain(..).flat_map(conjuncts).collect();
+            }
             _ => {}
         }
-        let called_rows =
-            if let Relation::Expand(expand) = &*relation { &expand.input } else { &*relation };
-        let has_surplus_rows = is_cut && !is_single_row(called_rows);
+        let has_surplus_rows = is_cut && !is_single_row(called_rows(relation));
         relation.each_scalar_mut(&mut |scalar| {
             self.locks_too_much |= has_surplus_rows && locks_for_each_row(scalar);
             self.arrange_scalar(scalar);
         });
+        self.is_skippable = is_skippable;
         relation.each_input_mut(&mut |input| self.arrange(input, is_cut));
         if let Relation::Map { input, add } = relation {
             let step = LateStep::Columns(std::mem::take(add));
@@ -149,6 +186,7 @@ impl CallArranger {
 
     fn arrange_shared(&mut self, definition: &mut Arc<SharedRelation>, is_cut: bool) {
         let address = Arc::as_ptr(definition);
+        self.needed.extend((!self.is_skippable).then_some(address));
         if let Some([_, arranged]) = self.shared.get(&address) {
             *definition = Arc::clone(arranged);
             return;
@@ -164,14 +202,20 @@ impl CallArranger {
     }
 
     fn arrange_scalar(&mut self, scalar: &mut Scalar) {
-        if matches!(scalar.kind, ScalarKind::Case(..) | ScalarKind::Coalesce(_))
-            && locks_for_each_row(scalar)
-        {
-            match as_switch(scalar) {
-                Some(switch) => scalar.kind = switch,
-                None => self.locks_too_much = true,
-            }
-        }
+        let is_choice = matches!(
+            scalar.kind,
+            ScalarKind::Case(..)
+                | ScalarKind::Switch { .. }
+                | ScalarKind::Coalesce(_)
+                | ScalarKind::And(_)
+                | ScalarKind::Or(_)
+        );
+        let is_skippable = self.is_skippable;
+        scalar.each_operand_mut(&mut |operand| {
+            self.arrange_scalar(operand);
+            self.is_skippable |= is_choice;
+        });
+        self.is_skippable = is_skippable;
         if let ScalarKind::Subquery(subquery) = &mut scalar.kind {
             let is_exists = matches!(subquery.kind, SubqueryKind::Exists);
             if is_exists && calls_locks(&subquery.relation) && !is_single_row(&subquery.relation) {
@@ -179,8 +223,10 @@ impl CallArranger {
                 subquery.relation = barrier(Limit { fetch: Some(bigint(1)), ..all });
             }
             self.arrange(&mut subquery.relation, false);
+            if is_skippable && scalar.any(&mut has_effects) {
+                scalar.run_on_demand();
+            }
         }
-        scalar.each_operand_mut(&mut |operand| self.arrange_scalar(operand));
     }
 
     /// Moves the calls in the topmost filters and columns of a relation above its sort. Returns false if it changed nothing.
@@ -199,6 +245,7 @@ impl CallArranger {
         }
         let is_limited = limit.fetch.is_some();
         self.locks_too_much |= is_cut && !is_limited;
+        self.has_surplus_calls |= is_cut && !has_one_row(&limit);
         self.arrange(&mut limit.input, is_limited);
         for step in &mut steps {
             match step {
@@ -319,69 +366,6 @@ fn until_enough(apply: ApplyToBatch) -> ApplyToBatch {
     })
 }
 
-/// Writes CASE and COALESCE as `CASE value WHEN …`. The optimizer repeats the operands of the other forms.
-fn as_switch(choice: &Scalar) -> Option<ScalarKind> {
-    let boolean = |kind| Scalar { kind, pg_type: PgType::BOOL };
-    let constant = |value: bool| boolean(ScalarKind::Constant(value.into()));
-    match &choice.kind {
-        ScalarKind::Case(branches, otherwise) => Some(ScalarKind::Switch {
-            value: Box::new(constant(true)),
-            branches: branches.clone(),
-            otherwise: otherwise.clone(),
-        }),
-        ScalarKind::Coalesce(values) if choice.pg_type == PgType::BOOL => {
-            let (first, rest) = values.split_first()?;
-            Some(ScalarKind::Switch {
-                value: Box::new(first.clone()),
-                branches: [true, false].map(|value| (constant(value), constant(value))).into(),
-                otherwise: (!rest.is_empty())
-                    .then(|| Box::new(boolean(ScalarKind::Coalesce(rest.to_vec())))),
-            })
-        }
-        ScalarKind::Coalesce(values) => {
-            let (first, rest) = values.split_first()?;
-            let rest = match rest {
-                [] => return Some(first.kind.clone()),
-                [last] => last.clone(),
-                _ => Scalar { kind: ScalarKind::Coalesce(rest.to_vec()), pg_type: choice.pg_type },
-            };
-            if locks_for_each_row(first) {
-                return (!locks_for_each_row(&rest) && choice.pg_type != PgType::RECORD)
-                    .then(|| first_not_null(first.clone(), rest, choice.pg_type));
-            }
-            let is_plain = !first.any(&mut |part| matches!(part.kind, ScalarKind::Subquery(_)));
-            Some(match is_plain {
-                true => ScalarKind::Switch {
-                    value: Box::new(boolean(ScalarKind::IsNull(Box::new(first.clone())))),
-                    branches: vec![(constant(true), rest)],
-                    otherwise: Some(Box::new(first.clone())),
-                },
-                // A subquery cannot be copied, and the optimizer does not repeat the last operand.
-                false => ScalarKind::Coalesce(vec![first.clone(), rest]),
-            })
-        }
-        _ => None,
-    }
-}
-
-/// Returns a COALESCE that computes both operands once.
-fn first_not_null(first: Scalar, second: Scalar, pg_type: PgType) -> ScalarKind {
-    let data_type = catalog().arrow_type(pg_type);
-    let result = data_type.clone();
-    let apply: ApplyToBatch = Arc::new(move |arguments, _| {
-        let [first, second] = arguments else { unreachable!("it has two operands") };
-        Ok(zip(
-            &is_not_null(first)?,
-            &relabeled(first, &data_type)?,
-            &relabeled(second, &data_type)?,
-        )?)
-    });
-    ScalarKind::External(
-        Arc::new(CatalogFunction::volatile_udf("first_not_null", result, apply)),
-        vec![first, second],
-    )
-}
-
 /// Returns the `x` of `x = true` and `x IS TRUE`, or else the condition itself.
 fn tested_value(condition: &Scalar) -> &Scalar {
     match &condition.kind {
@@ -400,14 +384,55 @@ fn is_late(scalar: &Scalar, late: &BTreeSet<ColumnId>) -> bool {
 
 /// Returns true if an expression calls a lock function itself or in a correlated subquery.
 fn locks_for_each_row(scalar: &Scalar) -> bool {
-    let is_call = |part: &Scalar| matches!(&part.kind, ScalarKind::External(function, _) if effects_of_call(function) != CallEffects::None);
-    let mut found = is_call(scalar);
+    let mut found = has_effects(scalar);
     if let ScalarKind::Subquery(subquery) = &scalar.kind {
         found = !subquery.relation.outer_columns().is_empty()
-            && subquery.relation.any(&mut |part| is_call(part));
+            && subquery.relation.any(&mut has_effects);
     }
     scalar.each_operand(&mut |operand| found = found || locks_for_each_row(operand));
     found
+}
+
+fn has_effects(call: &Scalar) -> bool {
+    matches!(&call.kind, ScalarKind::External(function, _) if effects_of_call(function) != CallEffects::None)
+}
+
+/// Returns true if some calls of a relation are needed only by the rows after its first one.
+pub(crate) fn calls_for_later_rows(relation: &Relation) -> bool {
+    let mut found = match relation {
+        Relation::Aggregate(_) => return false,
+        Relation::Shared { definition, .. } => calls_for_later_rows(&definition.relation),
+        Relation::SetOperation(operation) => operation.all && calls_locks(&operation.right),
+        _ => false,
+    };
+    if !is_single_row(called_rows(relation)) {
+        relation.each_scalar(&mut |scalar| found |= locks_for_each_row(scalar));
+    }
+    relation.each_input(&mut |input| found |= calls_for_later_rows(input));
+    found
+}
+
+/// Keeps only the first rows of a query, with a limit that its calls can stop at.
+pub(crate) fn keep_first_rows(relation: &mut Relation, count: i64) {
+    match relation {
+        Relation::Map { input, add } if !add.iter().any(|(_, value)| locks_for_each_row(value)) => {
+            keep_first_rows(input, count);
+        }
+        Relation::Limit(limit) if limit.fetch.is_none() => limit.fetch = Some(bigint(count)),
+        _ => {
+            let all = unlimited(replace(relation, Relation::OneRow));
+            *relation = barrier(Limit { fetch: Some(bigint(count)), ..all });
+        }
+    }
+}
+
+/// Returns the rows for which the expressions of a relation run.
+fn called_rows(relation: &Relation) -> &Relation {
+    if let Relation::Expand(expand) = relation { &expand.input } else { relation }
+}
+
+fn has_one_row(limit: &Limit) -> bool {
+    !limit.with_ties && limit.fetch == Some(bigint(1))
 }
 
 fn is_single_row(relation: &Relation) -> bool {

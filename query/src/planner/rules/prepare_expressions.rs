@@ -27,6 +27,7 @@ use datafusion::{
 
 use super::{
     Plan,
+    lazy_coalesce::make_coalesce_lazy,
     nan_comparison::{unify_compared_nans, unify_operand_nans},
     push_down::aggregate::with_limit_of,
     short_circuit::guarded,
@@ -49,7 +50,9 @@ pub(crate) fn prepare_expression(
     expr: &PhysicalExprRef,
     input: &Schema,
 ) -> Result<Transformed<PhysicalExprRef>> {
-    unify_compared_nans(expr, input)?.transform_data(|expr| guarded(&expr))
+    unify_compared_nans(expr, input)?
+        .transform_data(|expr| guarded(&expr))?
+        .transform_data(|expr| make_coalesce_lazy(expr, input))
 }
 
 /// Returns an operator with prepared expressions; `None` if none of them changes.

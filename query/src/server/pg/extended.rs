@@ -21,7 +21,9 @@ use super::{
 };
 use crate::{
     Error, Prepared, Reply, SqlState, TransactionStatus,
-    session::{cursors::duplicate_cursor, transaction_block::failed_block},
+    session::{
+        cursors::duplicate_cursor, routines::row_demand::RowDemand, transaction_block::failed_block,
+    },
 };
 
 /// Greatest number of prepared statements, and of portals, per connection.
@@ -35,7 +37,10 @@ impl Connection {
     pub(super) async fn extended(&mut self, message: Frontend) -> Result<(), Failure> {
         match message {
             Frontend::Parse { name, sql, types } => {
-                self.parse(name, &sql, &types).await.map_err(|fault| (fault, Some(sql)))
+                let sql = self.session.with_standard_literals(&sql);
+                self.parse(name, &sql, &types)
+                    .await
+                    .map_err(|fault| (fault, Some(sql.into_owned())))
             }
             Frontend::Execute { portal, rows } => {
                 let sql = self.portals.get(&portal).map(|portal| Arc::clone(&portal.statement));
@@ -155,7 +160,8 @@ impl Connection {
                 if let Statement::Cursor(statement) = &*portal.statement.statement {
                     Box::pin(self.share_portal(statement)).await?;
                 }
-                let reply = self.start_portal(&portal.statement, values, rows > 0).await?;
+                let first_portion = (rows > 0).then_some(rows as u32);
+                let reply = self.start_portal(&portal.statement, values, first_portion).await?;
                 self.notices()?;
                 match self.cursor(&portal, reply)? {
                     Ok(cursor) => Box::new(cursor),
@@ -190,15 +196,18 @@ impl Connection {
         &mut self,
         statement: &Prepared,
         values: Vec<ScalarValue>,
-        in_parts: bool,
+        first_portion: Option<u32>,
     ) -> Result<Reply, Fault> {
         let executed = self.session.executed_statement(statement);
-        self.session.is_fetched_in_parts = in_parts && matches!(executed, Statement::Query(_));
+        let first_portion = first_portion.filter(|_| matches!(executed, Statement::Query(_)));
+        self.session.is_fetched_in_parts = first_portion.is_some();
+        self.session.routines.demand = first_portion.map_or(RowDemand::All, RowDemand::AtLeast);
         let routines = Arc::clone(&self.session.routines.shared);
         let executing =
             self.writer.forward_notices(&routines.notices, self.session.execute(statement, values));
         let reply = self.watch.over(&mut self.reader, executing).await;
         self.session.is_fetched_in_parts = false;
+        self.session.routines.demand = RowDemand::All;
         Ok(reply??)
     }
 

@@ -4,7 +4,7 @@
 //! write in its transaction. At other times, such as while rows stream to the client, calls run in a *detached* copy of the
 //! session, which reads the plan's snapshot and changes nothing.
 
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Mutex, Weak, atomic::AtomicBool};
 
 use arrow::array::ArrayRef;
 use datafusion::logical_expr::ScalarUDF;
@@ -31,6 +31,8 @@ pub(crate) struct PlanLink {
     pub(crate) server: Mutex<Option<CallServer>>,
     /// Cancelled when nobody needs the results any more. Dropping a plan does not stop a thread that waits for a call.
     pub(crate) abandoned: CancellationToken,
+    /// True if a plan may call a routine more often than the statement says.
+    pub(crate) has_surplus_calls: AtomicBool,
     user: String,
     user_id: Option<RoleId>,
     locks: SessionLocks,
@@ -72,6 +74,7 @@ impl PlanLink {
             bound: Mutex::default(),
             server: Mutex::default(),
             abandoned: CancellationToken::new(),
+            has_surplus_calls: AtomicBool::new(false),
             user: session.user.clone(),
             user_id: session.user_id,
             locks: session.locks.clone(),

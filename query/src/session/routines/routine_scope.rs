@@ -146,6 +146,7 @@ pub(crate) struct EnteredRoutine<'a> {
     statement: CurrentStatement,
     counted_calls: Arc<CountedCalls>,
     is_fetched_in_parts: bool,
+    demand: super::RowDemand,
     savepoints: usize,
     /// The local values that SET clauses have replaced.
     settings: Vec<(String, Option<String>)>,
@@ -158,6 +159,8 @@ impl Drop for EnteredRoutine<'_> {
         session.current.clone_from(&self.statement);
         session.counted_calls = Arc::clone(&self.counted_calls);
         session.is_fetched_in_parts = self.is_fetched_in_parts;
+        session.routines.demand = self.demand;
+        session.routines.has_written_ahead = false;
         session.release_savepoints(self.savepoints);
         for (name, value) in self.settings.drain(..).rev() {
             session.settings.restore_local(&name, value);
@@ -179,6 +182,7 @@ impl Session {
             statement: self.current.clone(),
             counted_calls: Arc::clone(&self.counted_calls),
             is_fetched_in_parts: take(&mut self.is_fetched_in_parts),
+            demand: take(&mut self.routines.demand),
             savepoints: self.block.savepoint_count(),
             settings: Vec::new(),
             session: self,
@@ -244,6 +248,7 @@ impl Session {
     /// Notes that a statement of a routine begins.
     pub(crate) fn begin_nested(&mut self, variables: Option<Arc<StatementVariables>>) {
         self.current.variables = variables;
+        self.routines.has_written_ahead = false;
         self.counted_calls = Arc::default();
         if !self.routines.is_detached {
             self.limit_waits();
@@ -273,7 +278,7 @@ impl Session {
     pub(crate) fn check_attached(&self, what: impl std::fmt::Display) -> Result<(), Error> {
         match self.routines.is_detached && self.routines.scope.is_some() {
             true => Err(Error::unsupported(format_args!("{what} by a function that is called in this place")).with_hint(
-                "Declare the function and its callers VOLATILE, and call it in a query or in the values of a change.",
+                "Declare the function and its callers VOLATILE, and call it in a query or in the values of a change. Checks, ON CONFLICT and the defaults of COPY cannot write.",
             )),
             false => Ok(()),
         }

@@ -7,7 +7,7 @@ use hypertide_sql::binder::{statement::Part, tree::BoundQuery};
 use super::{RunningStatement, table_of};
 use crate::{
     Error, Session,
-    session::{kept_rows::KeptRows, plan_query::plan_bound},
+    session::{kept_rows::KeptRows, plan_query::plan_bound, routines::row_demand::RowDemand},
     statements::{
         routines::plan_calls::{compute_ahead, run_to_end},
         triggers::writer_loan::WriterLoan,
@@ -52,9 +52,10 @@ impl RunningStatement<'_> {
         session: &mut Session,
         writer: &mut Writer,
         query: &BoundQuery,
+        demand: Option<RowDemand>,
     ) -> Result<(SchemaRef, KeptRows), Error> {
         let plan = plan_bound(self.frame, query.clone(), self.values).await?;
         let loan = WriterLoan::new(session, writer).await?;
-        run_to_end(loan.session, self.frame, &plan).await
+        run_to_end(loan.session, self.frame, &plan, demand).await
     }
 }

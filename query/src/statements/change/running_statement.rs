@@ -75,8 +75,11 @@ impl<'a> RunningStatement<'a> {
     ) -> Result<PartResult, Error> {
         let change = match part {
             Part::Query(query) => {
+                let demand = Some(session.routines.demand);
                 let returned = match self.frame.link.needs_session() {
-                    true => Box::pin(self.collect_with_calls(session, writer, query)).await?,
+                    true => {
+                        Box::pin(self.collect_with_calls(session, writer, query, demand)).await?
+                    }
                     false => self.collect(query.clone()).await?,
                 };
                 let count = returned.1.count() as u64;
@@ -104,7 +107,7 @@ impl<'a> RunningStatement<'a> {
                 changed.rows.fill_table(&returning.rows)?;
                 if self.frame.link.needs_session() {
                     Some(
-                        Box::pin(self.collect_with_calls(session, writer, &returning.query))
+                        Box::pin(self.collect_with_calls(session, writer, &returning.query, None))
                             .await?,
                     )
                 } else {

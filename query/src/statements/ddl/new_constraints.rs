@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use arrow::array::RecordBatch;
-use hypertide_meta::catalog::{Command, ConstraintTrial, Table, TableChange};
+use hypertide_meta::catalog::{Command, ConstraintTrial, Relation, Table, TableChange};
 use hypertide_proto::{
     ids::TxnId,
     schema::{CheckConstraint, Key},
@@ -177,7 +177,9 @@ async fn check_unique(session: &mut Session, table: &Table, key: &Key) -> Result
     let numbers: Vec<String> = (1..=elements.len()).map(|number| number.to_string()).collect();
     let clauses = format!("{clauses} GROUP BY {} HAVING count(*) > 1", numbers.join(", "));
     let columns = elements.join(", ");
-    let Some(row) = find_row(&frame, now, &columns, &clauses).await? else { return Ok(()) };
+    // The owner has chosen the functions of an index, so they must not get the rights of a superuser who builds it.
+    let owner = frame.as_owner_of(Relation::Table(now)).for_server();
+    let Some(row) = find_row(&owner, now, &columns, &clauses).await? else { return Ok(()) };
     let style = session.settings.text_style();
     let values = row.columns().iter().map(|array| {
         let mut out = Vec::new();

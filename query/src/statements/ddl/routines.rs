@@ -52,6 +52,7 @@ async fn create(session: &mut Session, new: &CreateRoutine) -> Result<(), Error>
     check_name(&header.schema, &header.name)?;
     let mut definition = definition::define(session, &frame, new)?;
     if !new.if_not_exists {
+        definition.body = session.with_standard_literals(&definition.body).into_owned();
         body::define_defaults(&frame, &mut definition).await?;
     }
     let definition = Arc::new(definition);
@@ -119,8 +120,8 @@ async fn alter(
         RoutineAction::Rename(to) if to == name => {
             return Err(Reject::RoutineExists(to.clone()).into());
         }
-        RoutineAction::Rename(to) => return rename(session, &frame, routine, schema, to).await,
-        RoutineAction::SetSchema(to) => return rename(session, &frame, routine, to, name).await,
+        RoutineAction::Rename(to) => return rename(session, routine, schema, to).await,
+        RoutineAction::SetSchema(to) => return rename(session, routine, to, name).await,
         RoutineAction::SetOwner(owner) => {
             RoutineAlteration::SetOwner(role::resolve(owner, session))
         }
@@ -131,12 +132,16 @@ async fn alter(
 
 async fn rename(
     session: &mut Session,
-    frame: &Frame,
     routine: &Routine,
     schema: &str,
     name: &str,
 ) -> Result<(), Error> {
     check_name(schema, name)?;
+    session.exclude_new_callers(routine.id).await?;
+    let frame = &super::new_constraints::newest_frame(session).await?;
+    if frame.snapshot.image.catalog.routine(routine.id) != Some(routine) {
+        return Err(Reject::RoutineChanged(routine.header.name.clone()).into());
+    }
     let mut calls =
         StoredCalls::of_name(frame, &routine.header.schema, &routine.header.name).await?;
     calls.extend(StoredCalls::of_name(frame, schema, name).await?);

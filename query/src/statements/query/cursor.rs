@@ -10,7 +10,10 @@ use hypertide_sql::{
 
 use crate::{
     Error, Prepared, Reply, Session, TransactionStatus,
-    session::cursors::{INVALID_CURSOR_NAME, OpenCursor, no_cursor},
+    session::{
+        cursors::{INVALID_CURSOR_NAME, OpenCursor, no_cursor},
+        routines::row_demand::RowDemand,
+    },
     statements::{self, describe::Description},
     system_catalog::views::cursors::CursorDeclaration,
 };
@@ -47,7 +50,7 @@ pub(crate) async fn run(
         CursorStatement::Declare(name, options, query) => {
             let query = Prepared { statement: Arc::clone(query), ..prepared.clone() };
             let declaration = CursorDeclaration::new(name, *options, &prepared.sql);
-            Box::pin(declare(session, declaration, &query, values)).await?;
+            Box::pin(declare(session, declaration, query, values)).await?;
         }
         CursorStatement::Fetch(name, direction) => {
             let (stream, _) = session.cursors.find_mut(name)?.fetch(*direction).await?;
@@ -66,7 +69,7 @@ pub(crate) async fn run(
 async fn declare(
     session: &mut Session,
     declaration: CursorDeclaration,
-    query: &Prepared,
+    mut query: Prepared,
     values: Vec<ScalarValue>,
 ) -> Result<(), Error> {
     let is_in_block = session.block.status() != TransactionStatus::Idle;
@@ -74,11 +77,16 @@ async fn declare(
         return Err(Error::of("25P01", "DECLARE CURSOR can only be used in transaction blocks"));
     }
     session.cursors.check_new(&declaration.name)?;
-    let rows = start_query(session, query, values).await?;
-    let mut cursor = OpenCursor::new(declaration, rows, 0, &session.engine);
+    let keys = match *query.statement {
+        _ if declaration.options.is_holdable => Some(Vec::new()),
+        Statement::Change(_) => Some(session.add_cursor_keys(&mut query).await?),
+        _ => None,
+    };
+    let rows = start_query(session, &query, values).await?;
+    let mut cursor = OpenCursor::new(declaration, rows, 0, &session.engine).with_keys(keys)?;
     if !is_in_block {
         cursor.read_all().await?;
-    } else if !session.has_effects(query)? {
+    } else if !session.has_effects(&query)? {
         cursor.read_in_pauses(&session.engine);
     }
     session.cursors.insert(cursor, is_in_block.then(|| session.block.savepoint_count()));
@@ -90,23 +98,28 @@ async fn start_query(
     query: &Prepared,
     values: Vec<ScalarValue>,
 ) -> Result<SendableRecordBatchStream, Error> {
+    // Outside of a block, the cursor reads all rows at once.
+    if session.block.status() != TransactionStatus::Idle {
+        session.routines.demand = RowDemand::AtLeast(0);
+    }
+    let partial = PartialFetch(session);
     let reply = if let Statement::Query(tree) = &*query.statement {
-        session.is_fetched_in_parts = true;
-        let partial = PartialFetch(session);
+        partial.0.is_fetched_in_parts = true;
         super::run_planned(partial.0, tree, query, values, false).await?
     } else {
-        Box::pin(statements::run::run(session, query, values)).await?
+        Box::pin(statements::run::run(partial.0, query, values)).await?
     };
     let Reply::Rows { stream, .. } = reply else { unreachable!("a query returns rows") };
     Ok(stream)
 }
 
-/// Resets [`Session::is_fetched_in_parts`], also if DECLARE is cancelled.
+/// Resets [`Session::is_fetched_in_parts`] and the demand for rows, also if DECLARE is cancelled.
 struct PartialFetch<'a>(&'a mut Session);
 
 impl Drop for PartialFetch<'_> {
     fn drop(&mut self) {
         self.0.is_fetched_in_parts = false;
+        self.0.routines.demand = RowDemand::All;
     }
 }
 

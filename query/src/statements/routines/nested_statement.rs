@@ -1,6 +1,6 @@
 //! The statements, subtransactions and commits of a routine in its caller's session.
 
-use std::sync::Arc;
+use std::sync::{Arc, atomic::Ordering};
 
 use datafusion::common::ScalarValue;
 use hypertide_sql::{
@@ -44,6 +44,9 @@ impl Session {
         }
         if !only_reads {
             self.check_attached(name)?;
+        }
+        if matches!(properties.effect, StatementEffect::Writes(_)) {
+            self.routines.shared.writes.fetch_add(1, Ordering::Relaxed);
         }
         self.begin_nested(variables);
         // A command that takes effect at once must not make the rest of the routine immune to cancellation.

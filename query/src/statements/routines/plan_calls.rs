@@ -4,7 +4,7 @@
 
 use std::{
     pin::pin,
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, atomic::Ordering},
 };
 
 use arrow::{
@@ -28,7 +28,10 @@ use super::{
 use crate::{
     Error, Session,
     planner::{
-        catalog_function::{CallEffects, CatalogFunction, lock_calls::calls_locks},
+        catalog_function::{
+            CallEffects, CatalogFunction,
+            lock_calls::{calls_locks, misplaced_call},
+        },
         query_plan::QueryPlan,
     },
     session::{
@@ -40,6 +43,7 @@ use crate::{
             lock,
             plan_link::{BoundRoutine, CallBatch, CallServer},
             routine_scope::CallSite,
+            row_demand::RowDemand,
             value::size_of_values,
         },
         sequences::wait_for,
@@ -193,6 +197,7 @@ impl Session {
         // After an error or a cancellation the server stays, and its closed channel refuses all further calls.
         *lock(&frame.link.server) = Some(CallServer { requests, task: tokio::task::try_id() });
         let mut work = pin!(work);
+        let writes = count_writes(frame);
         loop {
             let (batch, reply) = tokio::select! {
                 biased;
@@ -202,6 +207,15 @@ impl Session {
             match Box::pin(call_for_rows(self, &batch)).await {
                 // The plan might ignore the error, although the call has left a part of its writes.
                 Err(error) if batch.code.is_volatile => return Err(error),
+                Ok(_)
+                    if frame.link.has_surplus_calls.load(Ordering::Relaxed)
+                        && count_writes(frame) != writes =>
+                {
+                    return Err(misplaced_call(format_args!(
+                        "function {}, which changes something,",
+                        batch.code.name
+                    )));
+                }
                 results => drop(reply.send(results)),
             }
         }
@@ -218,7 +232,12 @@ pub(in crate::statements) async fn start_query(
         return plan.execute(&frame.ctx).await;
     }
     if frame.link.needs_session() {
-        let (columns, rows) = Box::pin(run_to_end(session, frame, plan)).await?;
+        let demand = session.routines.demand;
+        let plan = match demand {
+            RowDemand::First(count) => plan.for_first_rows(&frame.ctx, count).await?,
+            RowDemand::All | RowDemand::AtLeast(_) => Arc::clone(plan),
+        };
+        let (columns, rows) = Box::pin(run_to_end(session, frame, &plan, Some(demand))).await?;
         return Ok(rows.result_stream(&columns));
     }
     let abandon = frame.link.abandoned.clone().drop_guard();
@@ -230,21 +249,35 @@ pub(in crate::statements) async fn start_query(
     Ok(Box::pin(RecordBatchStreamAdapter::new(columns, guarded)))
 }
 
-/// Runs a query whose routines need the session, and returns its columns and rows.
+/// Runs a query whose routines need the session, and returns its columns and rows. `demand` is `None` for a query of a change, which
+/// computes all its rows whatever the reader takes.
 pub(in crate::statements) async fn run_to_end(
     session: &mut Session,
     frame: &Frame,
     plan: &Arc<QueryPlan>,
+    demand: Option<RowDemand>,
 ) -> Result<(SchemaRef, KeptRows), Error> {
+    let writes = count_writes(frame);
+    let reader_of_writes = || demand.filter(|_| count_writes(frame) != writes);
     let work = async {
         let mut rows = plan.execute_in_order(&frame.ctx).await?;
         let mut kept = KeptRows::default();
         while let Some(batch) = rows.try_next().await? {
             kept.push(&frame.engine, batch).await?;
         }
+        if let Some(demand) = reader_of_writes() {
+            demand.check_writes(kept.count(), plan.calls_for_later_rows())?;
+        }
         Ok((rows.schema(), kept))
     };
-    session.serve_calls(frame, work).await
+    let result = session.serve_calls(frame, work).await;
+    session.routines.has_written_ahead =
+        reader_of_writes().is_some() && plan.calls_for_later_rows();
+    result
+}
+
+fn count_writes(frame: &Frame) -> usize {
+    frame.link.routines.shared.writes.load(Ordering::Relaxed)
 }
 
 /// Runs a query now if its routines need the session, and lets it read the kept result from then on.
@@ -258,7 +291,7 @@ pub(in crate::statements) async fn compute_ahead(
         return Ok(());
     }
     let plan = plan_bound(frame, query.clone(), values).await?;
-    let (columns, rows) = Box::pin(run_to_end(session, frame, &plan)).await?;
+    let (columns, rows) = Box::pin(run_to_end(session, frame, &plan, None)).await?;
     rows.fill_table(&RowsTable::in_place_of(query, &columns))
 }
 

@@ -6,11 +6,11 @@ use sqlparser::{
     tokenizer::Location,
 };
 
-use super::comparison::compared_type;
+use super::{comparison::compared_type, shared_operands::SharedOperands};
 use crate::{
     Error,
     binder::{
-        Binder, is_volatile,
+        Binder,
         operand::{BindError, Bound, Operand, PointTo as _, first_start},
         tree::{Comparison, Scalar, ScalarKind},
     },
@@ -117,21 +117,7 @@ impl Binder<'_> {
                     let branches = compared.into_iter().zip(results).collect();
                     ScalarKind::Switch { value, branches, otherwise }
                 }
-                None => {
-                    if is_volatile(&value.scalar) {
-                        return Err(Error::unsupported(
-                            "CASE of a volatile expression with values of several types",
-                        ))
-                        .at(start);
-                    }
-                    let conditions = compared.into_iter().map(|other| {
-                        let value = binder.copy(&value);
-                        let test = binder.operate("=", value, other)?;
-                        Ok(binder.clause_argument(test, PgType::BOOL, "CASE/WHEN")?.scalar)
-                    });
-                    let conditions = conditions.collect::<Bound<Vec<_>>>()?;
-                    ScalarKind::Case(conditions.into_iter().zip(results).collect(), otherwise)
-                }
+                None => binder.switch_by_operators(value, compared, results, otherwise)?,
             };
             Ok(Operand::new(kind, pg_type, start))
         })
@@ -202,23 +188,24 @@ impl Binder<'_> {
         right: &Expr,
         start: Location,
     ) -> Bound<Operand> {
-        let (left, right) = (self.bind(left)?, self.bind(right)?);
+        let (left, mut right) = (self.bind(left)?, self.bind(right)?);
         let resolved = resolve_operator("=", Some(left.pg_type()), right.pg_type());
         let (_, call) = resolved.at(start)?;
         // The result has the type that the operator takes: numeric for `nullif(1, 2.5)`.
         let pg_type = call.arguments.first().copied().unwrap_or(left.pg_type());
-        let left = self.cast(left, pg_type, CastContext::Implicit)?;
+        let mut left = self.cast(left, pg_type, CastContext::Implicit)?;
         let pg_type = left.pg_type();
         if compared_type(&call).is_some_and(|compared| compared.oid == pg_type.oid) {
             let right = self.cast(right, PgType::of(pg_type.oid), CastContext::Implicit)?;
             let kind = ScalarKind::NullIf(Box::new(left.scalar), Box::new(right.scalar));
             return Ok(Operand::new(kind, pg_type, start));
         }
+        let shared = SharedOperands::take([&mut left, &mut right]);
         let copy = self.copy(&left);
         let equal = self.operate("=", copy, right)?.scalar;
         let null = self.cast(Operand::null(start), pg_type, CastContext::Implicit)?.scalar;
         let kind = ScalarKind::Case(vec![(equal, null)], Some(Box::new(left.scalar)));
-        Ok(Operand::new(kind, pg_type, start))
+        Ok(Operand::new(shared.pass_to(Scalar { kind, pg_type }).kind, pg_type, start))
     }
 
     /// Binds parts of a construct that computes only some of them, and refuses functions that return rows there.

@@ -11,6 +11,7 @@ pub(super) mod enums;
 mod literal;
 mod operator;
 mod reference;
+pub(super) mod shared_operands;
 mod subquery;
 mod syntax_function;
 mod toolkit;
@@ -20,7 +21,8 @@ mod window;
 pub(super) use call::{CallSyntax, CallValue, NamedCall, SetValue, call_syntax, check_plain};
 pub(super) use cast::title;
 pub(super) use comparison::is_ordered;
-pub(super) use operator::logic;
+pub(super) use literal::text_of;
+pub(super) use operator::{logic, operator_name};
 
 use sqlparser::ast::{CastKind, Expr, UnaryOperator};
 
@@ -36,7 +38,7 @@ use crate::Error;
 impl Binder<'_> {
     /// Binds an expression.
     pub(super) fn bind(&mut self, expr: &Expr) -> Bound<Operand> {
-        self.nested(|binder| match expr {
+        let bound = self.nested(|binder| match expr {
             Expr::Nested(inner) => binder.bind(inner),
             Expr::Identifier(name) => binder.bind_name(std::slice::from_ref(name)),
             Expr::CompoundIdentifier(names) => binder.bind_name(names),
@@ -65,7 +67,11 @@ impl Binder<'_> {
                 Ok(operand)
             }
             _ => binder.bind_condition(expr),
-        })
+        });
+        if let (Some(_), Ok(value)) = (&self.notes, &bound) {
+            self.note_expression(expr, &value.scalar);
+        }
+        bound
     }
 
     /// Binds the expressions that are true or false by their form, and CASE.

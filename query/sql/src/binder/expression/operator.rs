@@ -216,7 +216,12 @@ impl Binder<'_> {
         self.order_rows(name, pairs)
     }
 
-    fn compare_fields(&mut self, name: &str, left: Operand, right: Operand) -> Bound<Operand> {
+    pub(super) fn compare_fields(
+        &mut self,
+        name: &str,
+        left: Operand,
+        right: Operand,
+    ) -> Bound<Operand> {
         let start = right.start;
         let compared = self.operate(name, left, right)?;
         if compared.pg_type() == PgType::BOOL {
@@ -236,12 +241,7 @@ impl Binder<'_> {
         for (left, right) in pairs.into_iter().rev() {
             ordered = Some(match ordered {
                 None => self.compare_fields(name, left, right)?,
-                Some(rest) => {
-                    let (same_left, same_right) = (self.copy(&left), self.copy(&right));
-                    let before = self.compare_fields(strict, left, right)?;
-                    let same = self.compare_fields("=", same_left, same_right)?;
-                    logic(vec![before, logic(vec![same, rest], true)], false)
-                }
+                Some(rest) => self.order_fields(strict, left, right, rest)?,
             });
         }
         ordered.ok_or_else(|| Error::unsupported("a comparison of empty rows").into())
@@ -305,7 +305,7 @@ const fn is_comparison(op: &BinaryOperator) -> bool {
 }
 
 /// Returns the name of an operator in `pg_operator`.
-pub(super) fn operator_name(op: &BinaryOperator) -> Bound<String> {
+pub(in crate::binder) fn operator_name(op: &BinaryOperator) -> Bound<String> {
     match op {
         BinaryOperator::PGCustomBinaryOperator(parts) => match parts.as_slice() {
             [name] => Ok(name.clone()),

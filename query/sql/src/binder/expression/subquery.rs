@@ -1,16 +1,16 @@
 //! Subqueries in expressions.
 
-use sqlparser::ast::{Expr, Query, Spanned as _};
+use sqlparser::ast::{Expr, Query, SelectItem, SetExpr, Spanned as _};
 
 use super::operator::negate_if;
 use crate::{
     Error,
     binder::{
-        Binder, is_volatile_call,
+        Binder, is_volatile, is_volatile_call,
         names::subquery_key,
         operand::{Bound, NOWHERE, Operand, PointTo as _},
         query::{ColumnRows, ordered},
-        tree::{ScalarKind, Subquery, SubqueryKind},
+        tree::{Relation, ScalarKind, Subquery, SubqueryKind},
     },
     pg_types::{catalog::catalog, pg_type::PgType},
 };
@@ -99,7 +99,17 @@ impl Binder<'_> {
 
     /// Binds `EXISTS (SELECT ...)`.
     pub(super) fn bind_exists(&mut self, query: &Query, negated: bool) -> Bound<Operand> {
-        let relation = self.bind_inner_query(query)?.relation;
+        let relation = match self.bind_inner_query(query)?.relation {
+            // As in PostgreSQL, the select list is not computed.
+            Relation::Map { input, add }
+                if add.iter().any(|(_, value)| is_volatile(value))
+                    && selects_expression(query)
+                    && !matches!(*input, Relation::Aggregate(_) | Relation::Window { .. }) =>
+            {
+                *input
+            }
+            other => other,
+        };
         let exists = subquery(Subquery { relation, kind: SubqueryKind::Exists }, PgType::BOOL);
         Ok(negate_if(negated, exists))
     }
@@ -163,4 +173,13 @@ fn check_width(value: &Operand, columns: usize) -> Result<(), Error> {
 
 fn subquery(subquery: Subquery, pg_type: PgType) -> Operand {
     Operand::new(ScalarKind::Subquery(Box::new(subquery)), pg_type, NOWHERE)
+}
+
+/// Returns true if the select list of a query has more than names of columns.
+fn selects_expression(query: &Query) -> bool {
+    let SetExpr::Select(select) = &*query.body else { return false };
+    select.projection.iter().any(|item| {
+        matches!(item, SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. }
+            if !matches!(expr, Expr::Identifier(_) | Expr::CompoundIdentifier(_)))
+    })
 }

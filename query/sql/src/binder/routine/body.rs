@@ -44,8 +44,8 @@ pub(super) struct BodyArguments {
     /// True for a body after AS, on whose names nothing depends.
     pub(super) is_quoted: bool,
     /// Name of the routine, which may stand before that of a parameter.
-    routine: String,
-    values: Vec<(String, Scalar)>,
+    pub(super) routine: String,
+    pub(super) values: Vec<(String, Scalar)>,
 }
 
 impl BodyArguments {
@@ -75,13 +75,7 @@ impl Binder<'_> {
         statement: &Statement,
         is_last: bool,
     ) -> Result<(Vec<TemporalLiteral>, Vec<Location>), Error> {
-        let routine = &instance.routine;
-        let types: Vec<_> = routine.definition.input_types().collect();
-        let values = types.into_iter().map(|declared| {
-            let pg_type = self.base_type(super::value_type(declared));
-            self.add_placeholder(pg_type, routine.fields_of(declared))
-        });
-        self.routines.body = Some(BodyArguments::new(routine, values.collect()));
+        self.enter_body(&instance.routine);
         self.temporal_literals = Some(RefCell::default());
         let checked = self.bind_statement(statement).and_then(|(_, part)| {
             let output = match part {
@@ -99,6 +93,16 @@ impl Binder<'_> {
             self.temporal_literals.map(RefCell::into_inner).unwrap_or_default(),
             self.relation_starts,
         ))
+    }
+
+    /// Makes the parameters of a routine known, with their declared types.
+    pub(super) fn enter_body(&mut self, routine: &UserRoutine) {
+        let types: Vec<_> = routine.definition.input_types().collect();
+        let values = types.into_iter().map(|declared| {
+            let pg_type = self.base_type(super::value_type(declared));
+            self.add_placeholder(pg_type, routine.fields_of(declared))
+        });
+        self.routines.body = Some(BodyArguments::new(routine, values.collect()));
     }
 
     /// Binds the default of a new routine's parameter. Returns its literals and calls.
@@ -211,6 +215,11 @@ impl Binder<'_> {
             routines: RoutineState {
                 body: Some(arguments),
                 callers: [self.routines.callers.as_slice(), &[routine.id]].concat(),
+                is_in_cagg: self.routines.is_in_cagg
+                    || self
+                        .enclosing_view
+                        .iter()
+                        .any(|(schema, name)| self.schema.is_cagg(schema, name)),
                 calls: std::mem::take(&mut self.routines.calls),
             },
             recursions: self.recursions,

@@ -8,7 +8,10 @@ use crate::{
     Error,
     binder::{
         Binder,
-        expression::{CallSyntax, call_syntax, check_plain, title},
+        expression::{
+            CallSyntax, call_syntax, check_plain, shared_operands::SharedOperands, title,
+        },
+        is_volatile,
         names::name_parts,
         operand::{Bound, NOWHERE, Operand, PointTo as _, null_of},
         refuse_timescale_function,
@@ -93,7 +96,7 @@ impl Binder<'_> {
             Some(body)
                 if schema.is_none()
                     && !self.routines.callers.is_empty()
-                    && self.schema.is_for_stored_text() =>
+                    && (self.routines.is_in_cagg || self.schema.is_for_stored_text()) =>
             {
                 let mut path = vec![body.schema.as_str(), "public"];
                 path.dedup();
@@ -289,7 +292,7 @@ impl Binder<'_> {
     /// Converts a value to a type without a modifier, or to a row with these fields.
     fn convert_argument(
         &mut self,
-        value: Operand,
+        mut value: Operand,
         target: PgType,
         fields: &[(String, PgType)],
     ) -> Bound<Scalar> {
@@ -306,8 +309,16 @@ impl Binder<'_> {
         if self.fields_of(&value.scalar) == plain {
             return Ok(value.scalar);
         }
+        let mut shared = SharedOperands::default();
         let values = match value.field_starts {
             Some(_) => value.into_fields(),
+            None if is_volatile(&value.scalar) => {
+                let own = self.fields_of(&value.scalar).into_iter().enumerate();
+                shared = SharedOperands::take([&mut value]);
+                let field = |at| ScalarKind::Field(Box::new(value.scalar.clone()), at);
+                own.map(|(at, (_, pg_type))| Operand::new(field(at), pg_type, value.start))
+                    .collect()
+            }
             None => self.all_fields(value)?.into_iter().map(|(_, field)| field).collect(),
         };
         if values.len() != fields.len() {
@@ -319,7 +330,8 @@ impl Binder<'_> {
         let converted = values.into_iter().zip(fields).map(|(value, (name, pg_type))| {
             Ok((name.clone(), self.cast(value, *pg_type, CastContext::Implicit)?.scalar))
         });
-        Ok(Scalar { kind: ScalarKind::Row(converted.collect::<Bound<_>>()?), pg_type: target })
+        let kind = ScalarKind::Row(converted.collect::<Bound<_>>()?);
+        Ok(shared.pass_to(Scalar { kind, pg_type: target }))
     }
 }
 

@@ -146,7 +146,7 @@ fn no_definition() -> Error {
 }
 
 /// Returns the entry of a function that only the binder calls. The immutable ones see NULL.
-pub(super) const fn conversion(oid: Oid, name: &'static str, volatility: char) -> Procedure {
+pub(crate) const fn conversion(oid: Oid, name: &'static str, volatility: char) -> Procedure {
     Procedure {
         oid,
         name,

@@ -6,14 +6,14 @@ use datafusion::logical_expr::Expr;
 
 use crate::{
     Error,
-    binder::tree::{Comparison, Scalar, ScalarKind, Subquery},
-    lower::scalar::{Scope, has_subquery, has_volatile},
-    pg_types::pg_type::PgType,
+    binder::tree::{Comparison, Scalar, ScalarKind, Subquery, evaluation::ON_DEMAND},
+    lower::scalar::Scope,
 };
 
 /// A subquery in an expression, and what must hold for the operands before it so that PostgreSQL evaluates it.
 pub(super) struct SubqueryUse<'s> {
     pub(super) subquery: &'s Subquery,
+    pub(super) is_on_demand: bool,
     guards: Vec<Guard<'s>>,
 }
 
@@ -33,20 +33,6 @@ enum Guard<'s> {
 }
 
 impl Guard<'_> {
-    /// Returns true if the condition can be computed a second time, with the same result.
-    fn is_repeatable(self) -> bool {
-        match self {
-            Self::True(operand)
-            | Self::NotTrue(operand)
-            | Self::NotFalse(operand)
-            | Self::Null(operand) => !has_volatile(operand),
-            // The values of subqueries are found by their address, which a copy lacks.
-            Self::Branch { value, compared, .. } => {
-                ![value, compared].into_iter().any(|side| has_volatile(side) || has_subquery(side))
-            }
-        }
-    }
-
     fn plan(self, scope: &Scope<'_>) -> Result<Expr, Error> {
         Ok(match self {
             Self::True(operand) => scope.expression(operand)?.is_true(),
@@ -54,9 +40,12 @@ impl Guard<'_> {
             Self::NotFalse(operand) => scope.expression(operand)?.is_not_false(),
             Self::Null(operand) => scope.expression(operand)?.is_null(),
             Self::Branch { value, compared, is_taken } => {
-                let [value, compared] = [value, compared].map(|side| Box::new(side.clone()));
-                let kind = ScalarKind::Compare(Comparison::Equal, value, compared);
-                let equal = scope.expression(&Scalar { kind, pg_type: PgType::BOOL })?;
+                let equal = scope.lowering.compare(
+                    scope.rows,
+                    Comparison::Equal,
+                    scope.typed(value)?,
+                    scope.typed(compared)?,
+                )?;
                 if is_taken { equal.is_true() } else { equal.is_not_true() }
             }
         })
@@ -73,15 +62,19 @@ impl<'s> SubqueryUse<'s> {
 
     /// Plans the conditions under which the subquery runs. None of them is ever NULL.
     pub(super) fn plan_guards(&self, scope: &Scope<'_>) -> Result<Vec<Expr>, Error> {
-        let guards = self.guards.iter().filter(|guard| guard.is_repeatable());
-        guards.map(|guard| guard.plan(scope)).collect()
+        self.guards.iter().map(|guard| guard.plan(scope)).collect()
     }
 
     fn collect(scalar: &'s Scalar, guards: &mut Vec<Guard<'s>>, found: &mut Vec<Self>) {
         let before = guards.len();
         match &scalar.kind {
             ScalarKind::Subquery(subquery) => {
-                found.push(Self { subquery, guards: guards.clone() });
+                found.push(Self { subquery, is_on_demand: false, guards: guards.clone() });
+            }
+            ScalarKind::Call(function, subqueries) if function.oid == ON_DEMAND.oid => {
+                let known = found.len();
+                subqueries.iter().for_each(|subquery| Self::collect(subquery, guards, found));
+                found.iter_mut().skip(known).for_each(|used| used.is_on_demand = true);
             }
             ScalarKind::Case(branches, otherwise) => {
                 for (condition, result) in branches {

@@ -115,7 +115,7 @@ impl Connection {
         let (rows, position) = match state {
             PortalState::Running(running) => running.into_rest(),
             PortalState::Ready(values) => {
-                let reply = self.start_portal(&statement, values, true).await?;
+                let reply = self.start_portal(&statement, values, Some(0)).await?;
                 let Reply::Rows { schema, stream, .. } = reply else {
                     return Err(without_rows().into());
                 };

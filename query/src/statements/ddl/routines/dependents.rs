@@ -17,7 +17,9 @@ use sqlparser::tokenizer::Span;
 use crate::{
     Error, Session,
     session::{Frame, plan_query::stored_literals::resolve_calls},
-    statements::ddl::{dependent_object::DependentObject, drop::note_cascade},
+    statements::ddl::{
+        dependent_object::DependentObject, drop::note_cascade, new_constraints::newest_frame,
+    },
     system_catalog::{
         routine_ddl::reachable_objects,
         user_routines::{all_texts, named_routines},
@@ -155,12 +157,16 @@ pub(super) async fn drop_routines(
     mut ids: Vec<TableId>,
     cascade: CascadeScope<'_>,
 ) -> Result<(), Error> {
-    let frame = session.frame().await?;
-    let catalog = &frame.snapshot.image.catalog;
     let mut places = BTreeMap::new();
     let mut done = 0;
-    while let Some(routine) = ids.get(done).and_then(|id| catalog.routine(*id)) {
+    while let Some(id) = ids.get(done).copied() {
         done += 1;
+        session.exclude_new_callers(id).await?;
+        let frame = newest_frame(session).await?;
+        let catalog = &frame.snapshot.image.catalog;
+        let routine = catalog
+            .routine(id)
+            .ok_or_else(|| Reject::DroppedConcurrently("function".to_owned()))?;
         let mut own = dependent_places(&frame, routine).await?;
         own.retain(|(_, id), _| !ids.contains(id));
         let jobs = catalog.job_dependents(routine.id).into_iter().map(|(title, _)| title);

@@ -12,7 +12,7 @@ use crate::{
     Error, Reply,
     session::{
         cursors::{OpenCursor, no_cursor},
-        routines::{value::RoutineValue, variable_types::REFCURSOR},
+        routines::{row_demand::unread_writes, value::RoutineValue, variable_types::REFCURSOR},
     },
     system_catalog::views::cursors::CursorDeclaration,
 };
@@ -40,9 +40,12 @@ impl Interpreter<'_> {
         }
         let mut ready = self.ready_query(&opening.source).await?;
         let options = CursorOptions { scrolls: opening.scrolls, ..CursorOptions::default() };
+        let is_updatable = self.routine.program.changes_cursor_rows
+            || matches!(*ready.prepared.statement, Statement::Change(_));
         let query = &mut ready.prepared.statement;
         if matches!(**query, Statement::Query(_))
             && !is_for_loop
+            && !is_updatable
             && !self.session.routines.is_detached
         {
             *query = Arc::new(Statement::Cursor(CursorStatement::Declare(
@@ -53,8 +56,16 @@ impl Interpreter<'_> {
             self.start(ready).await?;
         } else {
             let declaration = CursorDeclaration::new(&name, options, &ready.prepared.sql);
+            let keys = match is_updatable {
+                true => Some(self.session.add_cursor_keys(&mut ready.prepared).await?),
+                false => None,
+            };
             let rows = rows_of(self.start(ready).await?)?;
-            let cursor = OpenCursor::new(declaration, rows, 0, &self.session.engine);
+            if self.session.routines.has_written_ahead {
+                return Err(unread_writes());
+            }
+            let cursor =
+                OpenCursor::new(declaration, rows, 0, &self.session.engine).with_keys(keys)?;
             cursor.read_all().await?;
             self.session
                 .cursors

@@ -21,7 +21,10 @@ use hypertide_sql::{
 use super::{DATATYPE_MISMATCH, Flow, Interpreter, NULL_VALUE_NOT_ALLOWED, assignment::as_record};
 use crate::{
     Error,
-    session::{kept_rows::KeptRows, routines::value::RoutineValue},
+    session::{
+        kept_rows::KeptRows,
+        routines::{row_demand::unread_writes, value::RoutineValue},
+    },
 };
 
 /// The statements of a loop.
@@ -118,6 +121,7 @@ impl<'a> Interpreter<'a> {
         body: LoopBody<'a>,
     ) -> LoopEnd {
         let mut rows = self.start_query(source).await?;
+        let has_written_ahead = self.session.routines.has_written_ahead;
         let mut kept = KeptRows::default();
         while let Some(batch) = rows.try_next().await? {
             kept.push(&self.session.engine, batch).await?;
@@ -129,13 +133,19 @@ impl<'a> Interpreter<'a> {
             return self.assign_row(targets, nulls).await.map(|()| None);
         }
         drop(rows);
+        let mut unread = kept.count();
         let mut batches = kept.stream();
         while let Some(batch) = batches.try_next().await? {
             for row in 0..batch.num_rows() {
                 let row = self.read_row(&batch, row).await?;
                 self.assign_row(targets, row).await?;
+                unread -= 1;
                 if let end @ Some(_) = self.run_pass(body).await? {
-                    return Ok(end);
+                    return if has_written_ahead && unread > 0 {
+                        Err(unread_writes())
+                    } else {
+                        Ok(end)
+                    };
                 }
             }
         }

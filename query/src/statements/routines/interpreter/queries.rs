@@ -25,6 +25,7 @@ use crate::{
     session::routines::{
         lock,
         routine_scope::RunningSql,
+        row_demand::RowDemand,
         value::{ParameterValues, RecordValue, RoutineValue, text_type_of_names},
     },
 };
@@ -63,6 +64,14 @@ impl Interpreter<'_> {
         self.start(self.ready_written(sql)?).await
     }
 
+    /// Starts a statement of whose rows the routine reads only this many.
+    pub(super) async fn run_for_rows(&mut self, sql: &Sql, count: u32) -> Result<Reply, Error> {
+        self.session.routines.demand = RowDemand::First(count);
+        let reply = self.run_written(sql).await;
+        self.session.routines.demand = RowDemand::All;
+        reply
+    }
+
     fn ready_written(&self, sql: &Sql) -> Result<ReadyStatement, Error> {
         let (form, values) = self.prepare(sql)?;
         let variables = (!form.is_positional).then(|| Arc::clone(&form.variables));
@@ -88,7 +97,7 @@ impl Interpreter<'_> {
         for value in using {
             values.push(self.evaluate(value).await?);
         }
-        Ok((text, values))
+        Ok((self.session.with_standard_literals(&text).into_owned(), values))
     }
 
     fn ready_dynamic(&self, text: &str, using: &[RoutineValue]) -> Result<ReadyStatement, Error> {
@@ -166,7 +175,10 @@ impl Interpreter<'_> {
             QuerySource::Written(sql) => sql,
             QuerySource::Dynamic(text, using) => return self.execute(text, using, into).await,
         };
-        let reply = self.run_written(sql).await?;
+        let reply = match into {
+            Some(into) => self.run_for_rows(sql, if into.is_strict { 2 } else { 1 }).await?,
+            None => self.run_written(sql).await?,
+        };
         let is_change = matches!(&reply, Reply::Rows { tag, .. } if *tag != "SELECT")
             && matches!(*sql.statement, Statement::Change(_));
         self.row_count = match into {

@@ -162,7 +162,7 @@ impl Interpreter<'_> {
                 (RecordValue { fields: vec![("f1".to_owned(), value)], is_null: false }, 1)
             }
             None => {
-                let reply = self.run_written(sql).await?;
+                let reply = self.run_for_rows(sql, 1).await?;
                 self.first_row(reply, 1).await?
             }
         };
