@@ -4,6 +4,7 @@ mod cluster;
 mod enroll;
 mod foreign_key_model;
 mod harness;
+mod idle_storage;
 mod lock_expiry;
 mod lock_model;
 mod membership;

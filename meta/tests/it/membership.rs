@@ -89,7 +89,7 @@ async fn the_last_access_node_and_strangers_are_refused() {
     cluster.stop().await;
 }
 
-/// A simulated data node that only registers and sends heartbeats.
+/// A simulated data node that registers, sends heartbeats and lists its holders. It fails all probes.
 struct Pulse {
     cluster: ClusterId,
     reply: RegisterReply,
@@ -105,8 +105,7 @@ impl Pulse {
             program_version: ClusterVersion::CURRENT.0,
             name: name.to_owned(),
             disk: vec![disk; 16].into(),
-            // Nothing listens at this address, so probes are not answered.
-            rpc: "127.0.0.1:1".to_owned(),
+            rpc: crate::idle_storage::serve().await,
             ..RegisterRequest::default()
         };
         let reply =
@@ -292,8 +291,7 @@ async fn lower_replication_factor(program_version: ClusterVersion) -> (Cluster, 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn surplus_replicas_are_removed_in_batches() {
-    // Later versions first ask the replica for its reservations, and these data nodes only send heartbeats.
-    let (mut cluster, one, two) = lower_replication_factor(ClusterVersion::LOCKS).await;
+    let (mut cluster, one, two) = lower_replication_factor(ClusterVersion::CURRENT).await;
     let meta = &cluster.node(1).meta;
     let start = meta.image().applied;
     until("each chunk has one replica", async || {

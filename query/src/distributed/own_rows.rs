@@ -12,19 +12,31 @@ use hypertide_storage::OwnParts;
 /// Rows of an open transaction that a statement sees.
 ///
 /// A transaction writes numbered parts to each chunk. A statement sees the parts that were there when it began.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub struct OwnRows {
     txn: TxnId,
     /// Number of visible parts in each chunk.
     parts: Arc<BTreeMap<ChunkId, u32>>,
     /// Bounds of the times of the deleted rows in each chunk. Only the access node knows them.
     erased: Arc<BTreeMap<ChunkId, TimeRange>>,
+    /// Keeps the writer from replacing the visible parts.
+    _pin: Option<Arc<dyn std::fmt::Debug + Send + Sync>>,
 }
 
 impl OwnRows {
     /// Creates the view of a transaction that has written this number of parts to each chunk.
     pub(crate) fn new(txn: TxnId, parts: impl IntoIterator<Item = (ChunkId, u32)>) -> Self {
-        Self { txn, parts: Arc::new(parts.into_iter().collect()), erased: Arc::default() }
+        Self {
+            txn,
+            parts: Arc::new(parts.into_iter().collect()),
+            erased: Arc::default(),
+            _pin: None,
+        }
+    }
+
+    /// Holds the writer's pin of the visible parts.
+    pub(crate) fn with_pin(self, pin: Arc<dyn std::fmt::Debug + Send + Sync>) -> Self {
+        Self { _pin: Some(pin), ..self }
     }
 
     /// Adds the times in which the transaction has deleted rows.

@@ -143,6 +143,54 @@ fn an_owner_whose_locks_have_expired_commits_nothing() {
 }
 
 #[test]
+fn an_aborted_owner_learns_that_its_locks_have_expired() {
+    let cluster = start();
+    let node = cluster.engine.locks.owner(0);
+    let mut owner = cluster.session();
+    owner.begin_together();
+    run(&cluster, &mut owner, "SELECT pg_advisory_lock(1); UPDATE t SET c = 0");
+    let txn = owner.block.writer().unwrap().written().unwrap().txn();
+    let abort = cluster
+        .engine
+        .catalog
+        .propose(Command::Abort { txn }, std::time::Instant::now() + PATIENCE);
+    cluster.block_on(abort).unwrap().1.unwrap();
+    change_locks(&cluster, LockChange::Expire(node.access, node.boot));
+    assert_eq!(cluster.block_on(owner.end_together()).unwrap_err().state.0, "57P01");
+}
+
+#[test]
+fn a_commit_waits_for_a_fence_that_its_node_has_not_seen() {
+    let cluster = &start();
+    let table = cluster.engine.catalog.image().catalog.table_named("public", "t").unwrap().id;
+    for (lock_timeout, expected) in [(0, Ok(())), (1, Err("55P03"))] {
+        let [mut writer, mut holder] = [cluster.session(), cluster.session()];
+        writer.begin_together();
+        run(
+            cluster,
+            &mut writer,
+            &format!("SET lock_timeout = {lock_timeout}; INSERT INTO t VALUES (2, 20)"),
+        );
+        // No fence waits for the writers of a silent node.
+        cluster.engine.locks.end_writer(table, writer.locks.session_number());
+        let mut commit = Box::pin(writer.end_together());
+        // The commit has looked for fences, and waits for its data node.
+        assert!(cluster.block_on(futures::future::poll_immediate(&mut commit)).is_none());
+        run(cluster, &mut holder, "BEGIN; LOCK t");
+        thread::scope(|scope| {
+            if expected.is_ok() {
+                scope.spawn(|| {
+                    await_entries(cluster, 2);
+                    run(cluster, &mut holder, "UPDATE t SET c = 11; COMMIT");
+                });
+            }
+            assert_eq!(cluster.block_on(commit).map_err(|error| error.state.0), expected);
+        });
+        assert_eq!(run(cluster, &mut holder, "SELECT sum(c) FROM t"), "sum\n31\nSELECT 1\n");
+    }
+}
+
+#[test]
 fn a_key_stays_held_if_an_earlier_leader_has_copied_its_chunk() {
     let cluster = &Cluster::start(2);
     let mut holder = cluster.session();

@@ -28,8 +28,11 @@ use super::{
     change::{ChangedRows, TableChange},
     row_rules,
     triggers::{RowVersions, TriggerFiring},
-    unique_keys::{Keyed, Policy, Update, WrittenKeys, sets_key},
-    update_delete::matched_rows::{MatchedStream, measure_rows},
+    unique_keys::{Keyed, Policy, Update, WrittenKeys},
+    update_delete::{
+        chunk_rewrite::bound_statement_lists,
+        matched_rows::{MatchedStream, measure_rows},
+    },
     values_list::{Cell, Inputs, build, cell},
 };
 use crate::{
@@ -119,6 +122,9 @@ impl<'a> InsertSink<'a> {
         firing: Option<&mut TriggerFiring<'_>>,
     ) -> Result<(), Error> {
         let rows = row_rules::enforce(self.frame, self.table, rows).await?;
+        if self.keyed.as_ref().is_some_and(|keyed| matches!(keyed.policy, Policy::Update(_))) {
+            bound_statement_lists(self.frame, self.writer).await?;
+        }
         let rows = match &mut self.keyed {
             Some(keyed) => Box::pin(keyed.put(self.writer, rows, self.deadline, firing)).await?,
             None => {
@@ -163,17 +169,16 @@ pub(crate) async fn insert(
             if let Some(firing) = &firing {
                 stream = Box::pin(firing.read_ahead(stream)).await?;
             }
-            // A bulk change would overwrite the rows of earlier parts of the statement, which it does not see. Nor does it see
-            // the keys that its own earlier batches have freed.
             if let Some(keyed) = &mut sink.keyed
-                && matches!(keyed.policy, Policy::Update(update) if !sets_key(table, &update.clause.assigned))
-                && !change.is_changed_already
-                && !firing.as_ref().is_some_and(TriggerFiring::uses_table)
+                && matches!(keyed.policy, Policy::Update(_))
             {
                 let MatchedStream { rows, is_bulk } = measure_rows(frame, stream).await?;
                 stream = rows;
                 if is_bulk {
-                    Box::pin(keyed.use_spool(change)).await?;
+                    // A bulk change would overwrite the rows that triggers and earlier parts of the statement write.
+                    let writes_at_once = change.is_changed_already
+                        || firing.as_ref().is_some_and(TriggerFiring::uses_table);
+                    Box::pin(keyed.use_spool(change, writes_at_once)).await?;
                 }
             }
             let whole = |rows: &RecordBatch| {

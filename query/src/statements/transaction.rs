@@ -3,7 +3,7 @@
 use hypertide_sql::parser::{fold, set::SettingScope};
 use sqlparser::ast::Ident;
 
-use super::ddl::materialized::create_cagg;
+use super::{ddl::materialized::create_cagg, update_delete::chunk_rewrite::bound_block_lists};
 use crate::{
     Error, Session, TransactionStatus,
     admin::compression,
@@ -205,6 +205,7 @@ pub(crate) async fn savepoint(session: &mut Session, name: &Ident) -> Result<(),
 
 /// Sets a savepoint in any kind of block.
 pub(super) async fn save(session: &mut Session, name: String) -> Result<(), Error> {
+    bound_block_lists(session).await?;
     let mark = match session.block.writer_mut() {
         Some(writer) => Some(writer.mark().await?),
         None => None,

@@ -166,19 +166,16 @@ impl Keyed<'_> {
             return Ok(rows);
         }
         let old = existing(self.frame, keys, writer, &rows).await?;
-        let fates = match self.fates(keys, &rows, &old) {
-            Err(error) if error.state.0 == "23505" => {
-                Box::pin(await_key_holders(self.frame, self.table, writer, &old)).await?;
-                return Err(error);
-            }
-            fates => fates?,
-        };
+        let fates = self.fates(keys, &rows, &old);
+        if fates.as_ref().is_err_and(|error| error.state.0 == "23505") {
+            Box::pin(await_key_holders(self.frame, self.table, writer, &old)).await?;
+        }
+        let fates = fates?;
         let inserted = take_record_batch(&rows, &UInt32Array::from(fates.inserted.clone()))?;
         let mut updated = self.changed(keys, &old, &rows, &fates.updated).await?;
         let mut keeps_keys = matches!(self.policy, Policy::Update(update) if !sets_key(self.table, &update.clause.assigned));
-        let mut later_frame = None;
         if let Some(firing) = &mut firing {
-            later_frame = Box::pin(self.fire_before_update(writer, firing, &mut updated)).await?;
+            Box::pin(self.fire_before_update(writer, firing, &mut updated)).await?;
             keeps_keys &=
                 !sets_key(self.table, &differing_columns(&updated.gone, &updated.changed));
         }
@@ -190,6 +187,10 @@ impl Keyed<'_> {
         }
         let UpdatedRows { gone, changed, excluded } = updated;
         self.written.charge()?;
+        if self.bulk.is_some() {
+            // ORMs assign each key its old value.
+            keeps_keys = !sets_key(self.table, &differing_columns(&gone, &changed));
+        }
         if !keeps_keys && changed.num_rows() > 0 {
             let beside = (std::slice::from_ref(&gone), &inserted);
             check_free(self.frame, self.table, writer, beside, &changed).await?;
@@ -206,11 +207,12 @@ impl Keyed<'_> {
             false => Vec::new(),
         };
         if let Some(bulk) = &mut self.bulk {
-            Box::pin(bulk.add_batch(keys, &mut self.written, &rows, &gone, &written)).await?;
-            return writer.replace(self.table, locks, &[], deadline).await.map(|()| written);
+            Box::pin(bulk.note_keys(keys, &mut self.written, &rows, &old)).await?;
+            if Box::pin(bulk.try_spool(writer, &gone, &written, keeps_keys)).await? {
+                return writer.replace(self.table, locks, &[], deadline).await.map(|()| written);
+            }
         }
-        let mut tombstones =
-            self.take_rows(later_frame.as_ref().unwrap_or(self.frame), &gone).await?;
+        let mut tombstones = self.take_rows(writer, &gone).await?;
         if keeps_keys {
             share_keys(self.frame, &mut tombstones);
         }
@@ -227,14 +229,19 @@ impl Keyed<'_> {
     /// Builds the tombstones for the rows that DO UPDATE replaces.
     async fn take_rows(
         &self,
-        frame: &Frame,
+        writer: &mut Writer,
         gone: &RecordBatch,
     ) -> Result<Vec<(Chunk, Tombstone)>, Error> {
         match self.policy {
             Policy::Update(update) if gone.num_rows() > 0 => {
                 let key = self.table.columns.keys.get(update.key).expect("it is a key's position");
+                // The rows may be in a chunk that the statement itself has created.
+                let later = match writer.has_rows_outside(&self.frame.snapshot.image) {
+                    true => Some(Box::pin(self.frame.with_writes_of(writer)).await?),
+                    false => None,
+                };
                 taking(
-                    frame,
+                    later.as_ref().unwrap_or(self.frame),
                     self.table,
                     &Matched::by(gone, identifying_positions(self.table, key)),
                 )

@@ -6,6 +6,7 @@
 //! for more rows than the memory holds.
 
 pub(super) mod bulk_change;
+pub(super) mod chunk_rewrite;
 pub(crate) mod group_commit;
 pub(crate) mod matched_rows;
 mod predicate_delete;

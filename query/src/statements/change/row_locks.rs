@@ -57,7 +57,7 @@ struct RowChoice {
     mask: BooleanArray,
     /// True if it locks their whole chunks.
     locks_chunks: bool,
-    /// The places of the first batch. Those of later ones are computed twice, to save memory.
+    /// The places that are not reserved yet; `None` if they are computed again, to save memory.
     places: Option<Vec<RowPlaces>>,
 }
 
@@ -106,6 +106,8 @@ impl RunningStatement<'_> {
         let needed = wanted.filter(|_| skips).map_or(usize::MAX, |wanted| wanted as usize);
         let mut read =
             wanted.map(|wanted| wanted.saturating_add(if skips { SPARE_ROWS } else { 0 }));
+        // A second choice could leave out rows that the first has locked.
+        read.take_if(|_| skips && needed > self.claimed_rows_max());
         let (schema, candidates, choices) = loop {
             let (schema, candidates) = self.collect(query.first_candidates(read)).await?;
             let choices = self.choose_rows(writer, query, &candidates, needed).await?;
@@ -126,17 +128,33 @@ impl RunningStatement<'_> {
                 None => find_places(self.frame, query, &rows).await?,
             };
             let chosen: Vec<u32> = mask.values().set_indices_u32().collect();
-            for mut table in tables {
-                table.places.take_if(|_| locks_chunks);
-                let locks = table.build_locks(&chosen, self.frame.snapshot.csn);
-                writer.replace(&table.table, locks, &[], self.deadline).await?;
-            }
+            self.reserve_rows(writer, tables, &chosen, locks_chunks).await?;
             let skipped = skip.min(chosen.len());
             skip -= skipped;
             let rows = filter_record_batch(&rows, &mask)?.slice(skipped, chosen.len() - skipped);
             returned.push(&self.frame.engine, rows).await?;
         }
         Ok(PartResult { count: returned.count() as u64, returned: Some((schema, returned)) })
+    }
+
+    async fn reserve_rows(
+        &self,
+        writer: &mut Writer,
+        tables: Vec<RowPlaces>,
+        chosen: &[u32],
+        locks_chunks: bool,
+    ) -> Result<(), Error> {
+        for mut table in tables {
+            table.places.take_if(|_| locks_chunks);
+            let locks = table.build_locks(chosen, self.frame.snapshot.csn);
+            writer.replace(&table.table, locks, &[], self.deadline).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the number of rows beyond which each batch is locked as soon as it is chosen, if possible with its whole chunks.
+    fn claimed_rows_max(&self) -> usize {
+        LOCKED_ROWS_MAX.min(self.frame.engine.config.memory_bytes / MEMORY_BYTES_PER_ROW)
     }
 
     /// Chooses the first `needed` rows that the clause does not skip, batch by batch.
@@ -150,32 +168,36 @@ impl RunningStatement<'_> {
         let frame = self.frame;
         let most = match writer.has_many_tombstones() {
             true => FEW_PLACES_MAX,
-            false => LOCKED_ROWS_MAX.min(frame.engine.config.memory_bytes / MEMORY_BYTES_PER_ROW),
+            false => self.claimed_rows_max(),
         };
         let are_many = needed.min(candidates.count()) > most;
         let mut choices = Vec::new();
-        let mut claimed = 0;
+        let locks_at_once = needed.min(candidates.count()) > self.claimed_rows_max();
         let mut batches = join_small_batches(candidates.stream());
         while needed > 0
             && let Some(rows) = batches.try_next().await?
         {
             let count = rows.num_rows();
-            let tables = find_places(frame, query, &rows).await?;
+            let mut tables = find_places(frame, query, &rows).await?;
             let locks_chunks = are_many && claim_chunks(frame, writer, &tables).await?;
             let search = FreeRowSearch { frame, tables: &tables };
             let chosen = match locks_chunks {
                 true => (0..).take(count.min(needed)).collect(),
                 false => search.claim_rows(writer, count, needed).await?,
             };
-            claimed += if locks_chunks { 0 } else { chosen.len() };
-            if claimed > LOCKED_ROWS_MAX {
-                return Err(too_many_claims());
+            if locks_at_once {
+                self.reserve_rows(writer, std::mem::take(&mut tables), &chosen, locks_chunks)
+                    .await?;
+                if !locks_chunks {
+                    // Data nodes neither limit the memory of claims, nor search many of them quickly.
+                    writer.claims().1.release().await;
+                }
             }
             needed -= chosen.len();
             let mut chosen = chosen.into_iter().peekable();
             let mask =
                 (0..count as u32).map(|row| Some(chosen.next_if_eq(&row).is_some())).collect();
-            let places = choices.is_empty().then_some(tables);
+            let places = (locks_at_once || choices.is_empty()).then_some(tables);
             choices.push(RowChoice { mask, locks_chunks, places });
         }
         Ok(choices)
@@ -203,13 +225,6 @@ impl RunningStatement<'_> {
             _ => Ok(counts),
         }
     }
-}
-
-fn too_many_claims() -> Error {
-    let message = format_args!(
-        "cannot lock more than {LOCKED_ROWS_MAX} rows without waiting while other transactions use their chunks"
-    );
-    Error::of("54000", message).with_hint("Add a LIMIT, or leave out SKIP LOCKED and NOWAIT.")
 }
 
 /// Claims the whole chunks of some rows where the clause must not wait. Returns false if another transaction is in the way.

@@ -32,10 +32,19 @@ impl Writer {
         write: Option<WriteTag>,
         deadline: Instant,
     ) -> Result<Committed, Error> {
-        self.try_commit(write, deadline).await
+        match self.try_commit(write, deadline).await {
+            Err(error) if self.is_locked_out => self.give_up_commit(error).await,
+            result => result,
+        }
     }
 
-    /// Like [`Writer::commit`], but the transaction can try again if its checks of foreign keys were refused.
+    /// Ends a transaction that a fence has refused. An earlier proposal whose answer was lost may still commit it.
+    pub(crate) async fn give_up_commit(&mut self, error: Error) -> Result<Committed, Error> {
+        if self.unsure { Box::pin(self.settle(error)).await } else { Err(error) }
+    }
+
+    /// Like [`Writer::commit`], but the transaction can try again if its checks of foreign keys were refused. If it is
+    /// locked out, it must try again or [give up](Writer::give_up_commit).
     pub(super) async fn try_commit(
         &mut self,
         write: Option<WriteTag>,
@@ -53,6 +62,7 @@ impl Writer {
             let result = self.propose(write, deadline).await;
             let Err(error) = result else { return result };
             match self.closed.take() {
+                _ if self.is_locked_out => return Err(error),
                 _ if self.unsure && self.hopeless => {
                     return Err(self.unknown(&MetaError::NoMajority));
                 }
@@ -165,7 +175,11 @@ impl Writer {
                     return Ok(self.committed(csn.index(), decision, deadline).await);
                 }
                 Ok((_, Ok(Outcome::Duplicate { rows, .. }))) => return Ok(Committed::Before(rows)),
-                Ok((_, Ok(_))) => return Err(Error::of("40001", "the transaction was aborted")),
+                Ok((index, Ok(_))) => {
+                    // The session looks whether its locks have expired, too. The abort is final in any case.
+                    self.context.catalog.applied(index, deadline).await.ok();
+                    return Err(Error::of("40001", "the transaction was aborted"));
+                }
                 Ok((_, Err(Reject::Uncovered(chunk)))) => self.learn(*chunk),
                 Ok((_, Err(Reject::ChunkClosed(chunk)))) => {
                     self.closed = Some(chunk);
@@ -175,6 +189,11 @@ impl Writer {
                     // An earlier proposal that is still on its way has the same checks, so it cannot commit either.
                     self.unsure = false;
                     self.references.is_refused = true;
+                    return Err(reject.into());
+                }
+                Ok((index, Err(reject @ Reject::TableLocked(_)))) => {
+                    self.context.catalog.applied(index, deadline).await?;
+                    self.is_locked_out = true;
                     return Err(reject.into());
                 }
                 Ok((_, Err(reject))) => return Err(reject.into()),

@@ -147,7 +147,9 @@ impl Writer {
             }
             share.has_deleted |= tombstone.takes_rows();
             let kind = PartKind::Tombstone(share.erased_by(tombstone));
-            share.push(LoggedPart::new(step, kind, part));
+            let listed_bytes = if tombstone.takes_rows() { part.decoded_bytes as usize } else { 0 };
+            share.push(LoggedPart { listed_bytes, ..LoggedPart::new(step, kind, part) });
+            self.lists.bytes += listed_bytes;
         }
         Ok(())
     }

@@ -61,11 +61,13 @@ pub(super) struct LoggedPart {
     pub(super) part: Arc<Encoded>,
     /// The payload, if it has moved from `part` to a file.
     pub(super) spooled: Option<SpoolPiece>,
+    /// Decoded size of a tombstone that deletes rows; 0 for other parts.
+    pub(super) listed_bytes: usize,
 }
 
 impl LoggedPart {
     pub(super) fn new(step: WriteMark, kind: PartKind, part: Encoded) -> Self {
-        Self { step, kind, part: Arc::new(part), spooled: None }
+        Self { step, kind, part: Arc::new(part), spooled: None, listed_bytes: 0 }
     }
 }
 
@@ -198,6 +200,12 @@ impl Share {
     /// Returns the parts that are not void, in order.
     pub(super) fn live_parts(&self) -> impl Iterator<Item = &Arc<Encoded>> {
         self.parts.values().map(|logged| &logged.part)
+    }
+
+    /// Returns the decoded size of the tombstones that have deleted rows since a mark.
+    pub(super) fn listed_bytes_since(&self, mark: WriteMark) -> usize {
+        let later = self.content().rev().take_while(|(_, logged)| logged.step >= mark);
+        later.map(|(_, logged)| logged.listed_bytes).sum()
     }
 
     fn content(&self) -> impl DoubleEndedIterator<Item = (u32, &LoggedPart)> {

@@ -96,10 +96,17 @@ impl Writer {
         for share in self.shares.values_mut() {
             has_voided |= !share.void_since(mark, has_unanswered).is_empty();
         }
+        self.recount_parts();
+        has_voided
+    }
+
+    /// Measures the parts after some have become void.
+    pub(super) fn recount_parts(&mut self) {
         let parts = self.all_shares().flat_map(Share::live_parts);
         self.kept_bytes = parts.map(|part| part.payload.len()).sum();
+        self.lists.bytes =
+            self.all_shares().map(|share| share.listed_bytes_since(WriteMark::START)).sum();
         self.charge_parts();
-        has_voided
     }
 
     /// Takes shares out of the commit. No rows may be buffered or collected for them.

@@ -60,6 +60,11 @@ impl SessionPair {
         Self { sessions, cluster }
     }
 
+    /// Returns the size of the lists of deleted rows in each open transaction.
+    fn listed_bytes(&self) -> [usize; 2] {
+        self.sessions.each_ref().map(|session| session.block.writer().unwrap().listed_bytes())
+    }
+
     /// Runs statements in both sessions. A comment names an expected error.
     fn compare(&mut self, script: &str) {
         for sql in script.split("; ").chain(["SELECT * FROM t ORDER BY id"]) {
@@ -167,9 +172,12 @@ fn many_locked_rows_hold_their_chunk_unless_that_would_wait() {
             cluster.run(session, &format!("SELECT count(*) FROM (SELECT id FROM bulk.t {rows}) s"));
         answer.lines().nth(1).unwrap_or(&answer).to_owned()
     };
-    for (held, clause, locked, free) in
-        [(0, "", "1000", "0"), (0, "NOWAIT", "1000", "0"), (5, "SKIP LOCKED", "999", "201")]
-    {
+    for (held, clause, locked, free) in [
+        (0, "", "1000", "0"),
+        (0, "NOWAIT", "1000", "0"),
+        (5, "SKIP LOCKED", "999", "201"),
+        (5, "SKIP LOCKED LIMIT 700", "700", "500"),
+    ] {
         cluster.run(other, "BEGIN");
         cluster.run(bulk, "BEGIN");
         count(other, &format!("WHERE id = {held} FOR UPDATE"));
@@ -185,4 +193,94 @@ fn equal_rows_keep_their_number() {
     let mut pair = SessionPair::start("bigint", "#", "SELECT 1");
     pair.compare("INSERT INTO t SELECT * FROM t");
     CHANGES.into_iter().for_each(|change| pair.compare(change));
+}
+
+/// Returns statements that each change a hundred rows all over the table.
+fn small_changes() -> String {
+    let change = |step: u32| {
+        let rows = format!("WHERE id % 12 = {step}");
+        match step % 4 {
+            0 => format!("DELETE FROM t {rows}"),
+            1 => format!("SAVEPOINT one; UPDATE t SET id = -id {rows}; RELEASE one"),
+            _ => format!("UPDATE t SET v = v + 1 {rows}"),
+        }
+    };
+    Vec::from_iter((0..12).map(change)).join("; ")
+}
+
+#[test]
+fn the_lists_of_small_statements_stay_within_their_share() {
+    let hypertable = "SELECT create_distributed_hypertable('t', 'time', chunk_time_interval => 700, replication_factor => 2)";
+    let changes = small_changes();
+    for setup in [hypertable, "ALTER TABLE t ADD PRIMARY KEY (id)"] {
+        let mut pair = SessionPair::start("bigint", "#", setup);
+        pair.compare(&format!("BEGIN; {changes}; SAVEPOINT s"));
+        let [unbounded, bounded] = pair.listed_bytes();
+        assert!(unbounded > 16 << 10 && bounded <= 4 << 10, "{unbounded}, {bounded}");
+        pair.compare(&format!("ALTER TABLE t ADD later int DEFAULT 5; {changes}"));
+        pair.compare("ROLLBACK TO s; UPDATE t SET v = 0 WHERE id = 2");
+        pair.compare(&format!(
+            "DECLARE c CURSOR FOR SELECT sum(v) FROM t; {changes}; FETCH c; COMMIT"
+        ));
+    }
+}
+
+#[test]
+fn a_rewritten_chunk_keeps_the_rows_of_other_transactions() {
+    let mut pair = SessionPair::start("bigint", "#", "SELECT 1");
+    let mut other = pair.cluster.session();
+    for script in ["BEGIN; DELETE FROM t WHERE id = 2", &small_changes(), "COMMIT"] {
+        pair.compare(script);
+        for schema in ["memory", "bulk"] {
+            let append = format!("INSERT INTO {schema}.t (id, device) VALUES (2, 'other')");
+            assert_eq!(pair.cluster.run(&mut other, &append), "INSERT 0 1\n");
+        }
+    }
+}
+
+#[test]
+fn an_upsert_that_keeps_its_keys_needs_no_lists() {
+    let setup = "ALTER TABLE t ADD PRIMARY KEY (id); CREATE FUNCTION pass() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NEW;END'; \
+        CREATE TRIGGER pass BEFORE UPDATE ON t FOR EACH ROW EXECUTE FUNCTION pass()";
+    let mut pair = SessionPair::start("bigint", "#", setup);
+    pair.compare("BEGIN; INSERT INTO t SELECT * FROM t ON CONFLICT (id) DO UPDATE SET id = excluded.id, v = 1");
+    assert!(pair.listed_bytes()[1] < 100);
+    pair.compare("COMMIT");
+}
+
+#[test]
+fn an_upsert_that_is_written_batch_by_batch_bounds_its_lists() {
+    let mut pair = SessionPair::start("bigint", "#", "ALTER TABLE t ADD PRIMARY KEY (id)");
+    let with = "WITH d AS (DELETE FROM t WHERE id = 7)";
+    // The last row begins another batch, and repeats the key of the first.
+    for (before, action) in [
+        ("", "id = -t.id WHERE excluded.v < 1200"),
+        ("", "id = -t.id WHERE excluded.v = 8193"),
+        (with, "v = 0 WHERE excluded.v BETWEEN 2 AND 1199"),
+        (with, "v = 0 WHERE excluded.v = 1 -- 21000"),
+    ] {
+        let upsert = format!(
+            "BEGIN; {before} INSERT INTO t (v, id, device) SELECT g, coalesce(nullif(least(g % 8192, 1200), 0), 1200), repeat('x', 1100) \
+             FROM generate_series(1, 8193) g ON CONFLICT (id) DO UPDATE SET {action}"
+        );
+        if action.contains("--") {
+            pair.compare(&format!("{upsert}; ROLLBACK"));
+            continue;
+        }
+        pair.compare(&upsert);
+        assert!(pair.listed_bytes()[1] <= 4 << 10, "{upsert}");
+        pair.compare("ROLLBACK");
+    }
+}
+
+#[test]
+fn an_upsert_replaces_a_row_in_a_chunk_that_its_statement_has_created() {
+    let setup = "ALTER TABLE t ADD PRIMARY KEY (time); SELECT create_hypertable('t', 'time', chunk_time_interval => 2000)";
+    let mut pair = SessionPair::start("bigint", "#", setup);
+    let insert = "INSERT INTO t VALUES (5000, 5000, 'new')";
+    pair.compare(&format!(
+        "WITH first AS ({insert}) {insert} ON CONFLICT (time) DO UPDATE SET v = 1"
+    ));
+    let found = pair.cluster.run(&mut pair.sessions[0], "SELECT v FROM t WHERE time = 5000");
+    assert_eq!(found, "v\n1\nSELECT 1\n");
 }

@@ -1,6 +1,9 @@
 //! Repetitions of a statement, or of one batch of a COPY, after it has lost a conflict.
 
-use std::time::{Duration, Instant};
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use crate::{
     Error,
@@ -25,6 +28,8 @@ const PAUSE_DOUBLINGS_MAX: u32 = 4;
 #[derive(Debug)]
 pub(crate) struct WriteAttempts {
     mark: WriteMark,
+    /// Keeps a rewrite from joining the parts on both sides of the mark.
+    _pin: Option<Arc<WriteMark>>,
     row_retries: u32,
     other_retries: u32,
 }
@@ -32,7 +37,7 @@ pub(crate) struct WriteAttempts {
 impl WriteAttempts {
     /// Creates the attempts of the work that follows a mark.
     pub(crate) const fn since(mark: WriteMark) -> Self {
-        Self { mark, row_retries: 0, other_retries: 0 }
+        Self { mark, _pin: None, row_retries: 0, other_retries: 0 }
     }
 
     /// Undoes a failed attempt if another one may succeed at a new snapshot; otherwise returns the error. There is no writer if
@@ -79,7 +84,8 @@ impl Writer {
     /// Begins work that may run again.
     pub(crate) async fn begin_attempts(&mut self) -> Result<WriteAttempts, Error> {
         self.places.won.clear();
-        Ok(WriteAttempts::since(self.mark().await?))
+        let mark = self.mark().await?;
+        Ok(WriteAttempts { _pin: Some(self.pin_parts(mark)), ..WriteAttempts::since(mark) })
     }
 
     /// Returns the error for rows that have changed since the snapshot. In READ COMMITTED, the statement then runs again.

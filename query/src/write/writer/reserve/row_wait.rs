@@ -166,7 +166,7 @@ impl Writer {
     }
 
     /// Claims the places that an attempt has reserved, before it is undone.
-    pub(super) async fn claim_won_places(&mut self) {
+    pub(in crate::write::writer) async fn claim_won_places(&mut self) {
         let won = std::mem::take(&mut self.places.won);
         if !self.has_undo_parts() {
             return;
