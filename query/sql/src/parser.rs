@@ -29,14 +29,15 @@ pub use filter_literals::FilterLiterals;
 pub use names::{fold, parse_name, regclass, table_name};
 pub use parsed_size::ParsedSize;
 pub use split::{split, token_end};
-pub(crate) use statement::row_change::change_in;
 pub use statement::{
     DropRelations, DroppedKind, PrepareStatement, Statement,
+    current_row::{current_of, plain_table},
     cursor::{CursorOptions, CursorStatement, FetchDirection},
     explain::{ExplainFormat, ExplainOptions, explained_change},
     parse::{one_statement, parse, parse_expression, select_in, select_of, unsupported_statement},
     properties::{CheckedAt, StatementEffect, StatementProperties},
     row_change::{RowChange, changed_table, first_change},
 };
-pub use syntax::parser;
+pub(crate) use statement::{current_row::cursor_in, row_change::change_in};
+pub use syntax::{backslash_literals::mark_escapes, parser};
 pub use tokens::byte_position;

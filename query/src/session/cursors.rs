@@ -5,6 +5,7 @@
 //! - No rollback moves a cursor back.
 
 mod cursor_rows;
+mod row_keys;
 mod row_store;
 
 use std::{collections::BTreeMap, fmt, ops::Range, sync::Arc};
@@ -14,11 +15,16 @@ use datafusion::{
     error::DataFusionError, execution::SendableRecordBatchStream,
     physical_plan::stream::RecordBatchStreamAdapter,
 };
-use futures::TryStreamExt as _;
+use futures::{StreamExt as _, TryStreamExt as _};
+use hypertide_meta::catalog::Table;
+use hypertide_proto::ids::TableId;
 use hypertide_sql::parser::FetchDirection;
 use tokio::task::JoinSet;
 
-use self::cursor_rows::CursorRows;
+use self::{
+    cursor_rows::CursorRows,
+    row_keys::{CursorKey, KeyChange, KeyValues},
+};
 use crate::{Engine, Error, system_catalog::views::cursors::CursorDeclaration};
 
 /// Greatest number of cursors of a session. Each may have a running query and a file.
@@ -40,6 +46,8 @@ pub(crate) struct OpenCursor {
     pub(crate) columns: SchemaRef,
     /// For each column, true if the Execute message returns it in binary format.
     pub(crate) binary_columns: Vec<bool>,
+    /// The hidden columns after `columns`; `None` if the cursor was not opened for changes.
+    keys: Option<Vec<CursorKey>>,
     rows: Arc<CursorRows>,
     /// The task that reads during pauses, which ends with the cursor.
     task: JoinSet<()>,
@@ -116,12 +124,18 @@ impl SessionCursors {
     pub(crate) fn release_to(&mut self, count: usize) {
         for cursor in self.by_name.values_mut() {
             cursor.savepoints = cursor.savepoints.min(Some(count));
+            for change in cursor.keys.iter_mut().flatten().flat_map(|key| &mut key.changes) {
+                change.savepoints = change.savepoints.min(count);
+            }
         }
     }
 
     /// Closes the cursors that were declared after the last of this many savepoints.
     pub(crate) fn roll_back_to(&mut self, count: usize) {
         self.by_name.retain(|_, cursor| cursor.savepoints < Some(count));
+        for key in self.by_name.values_mut().flat_map(|cursor| cursor.keys.iter_mut().flatten()) {
+            key.changes.retain(|change| change.savepoints < count);
+        }
     }
 }
 
@@ -137,12 +151,71 @@ impl OpenCursor {
         Self {
             binary_columns: vec![declaration.options.is_binary; columns.fields().len()],
             columns,
+            keys: None,
             rows: CursorRows::new(rows, position, declaration.options.scrolls, engine),
             declaration: Arc::new(declaration),
             task: JoinSet::new(),
             position,
             savepoints: None,
             is_moving: false,
+        }
+    }
+
+    /// Hides the last columns, which identify the rows.
+    pub(crate) fn with_keys(mut self, keys: Option<Vec<CursorKey>>) -> Result<Self, Error> {
+        let shown = self.columns.fields().len()
+            - keys.iter().flatten().map(CursorKey::width).sum::<usize>();
+        self.columns = Arc::new(self.columns.project(&Vec::from_iter(0..shown))?);
+        self.binary_columns.truncate(shown);
+        Ok(Self { keys, ..self })
+    }
+
+    /// Returns the key of a table, with its values in the current row; `None` if the cursor has deleted that row.
+    pub(crate) async fn current_key(
+        &self,
+        table: &Table,
+    ) -> Result<(CursorKey, Option<KeyValues>), Error> {
+        let invalid = |state: &str| {
+            Error::of("24000", format_args!("cursor \"{}\" is not {state}", self.declaration.name))
+        };
+        let keys = self.keys.as_ref().ok_or_else(|| {
+            Error::unsupported("WHERE CURRENT OF for a cursor without FOR UPDATE")
+        })?;
+        let own: Vec<_> = keys.iter().filter(|key| key.table == table.id).collect();
+        let [key] = *own.as_slice() else {
+            return Err(invalid(&format!("a simply updatable scan of table \"{}\"", table.name)));
+        };
+        let no_row = || invalid("positioned on a row");
+        let offset = self.position.checked_sub(1).filter(|_| !self.is_moving).ok_or_else(no_row)?;
+        if self.rows.read_to(self.position, offset).await? < self.position {
+            return Err(no_row());
+        }
+        if let Some(KeyChange { values, .. }) =
+            key.changes.last().filter(|last| last.position == self.position)
+        {
+            return Ok((key.clone(), values.clone()));
+        }
+        let row =
+            self.rows.select(offset..self.position, false).try_next().await?.ok_or_else(no_row)?;
+        let before: usize =
+            keys.iter().take_while(|key| key.table != table.id).map(CursorKey::width).sum();
+        Ok((key.clone(), Some(key.read_values(&row, self.columns.fields().len() + before)?)))
+    }
+
+    /// Notes the new key of the current row; `None` if it was deleted.
+    pub(crate) fn note_change(
+        &mut self,
+        table: TableId,
+        values: Option<&KeyValues>,
+        savepoints: usize,
+    ) {
+        for key in self.keys.iter_mut().flatten().filter(|key| key.table == table) {
+            key.changes.retain(|old| old.position == self.position && old.savepoints < savepoints);
+            key.changes.push(KeyChange {
+                position: self.position,
+                savepoints,
+                values: values.cloned(),
+            });
         }
     }
 
@@ -170,7 +243,8 @@ impl OpenCursor {
         let visited = self.visit(direction, true).await?;
         let count = visited.end - visited.start;
         let rows = self.rows.select(visited, matches!(direction, FetchDirection::Count(..0)));
-        let rows = rows.map_err(DataFusionError::from);
+        let shown = Vec::from_iter(0..self.columns.fields().len());
+        let rows = rows.map(move |batch| Ok::<_, DataFusionError>(batch?.project(&shown)?));
         Ok((Box::pin(RecordBatchStreamAdapter::new(Arc::clone(&self.columns), rows)), count))
     }
 
@@ -200,7 +274,11 @@ impl OpenCursor {
             Count(..0) => target.saturating_sub(1)..from.saturating_sub(1),
             Count(0) | Relative(_) | Absolute(_) => target.saturating_sub(1)..target,
         };
-        let kept_from = if needs_rows { wanted.start } else { target };
+        let kept_from = if needs_rows {
+            wanted.start
+        } else {
+            target.saturating_sub(self.keys.is_some().into())
+        };
         let count = self.rows.read_to(target, kept_from).await?;
         let visited = wanted.start.min(count)..wanted.end.min(count);
         let reads_again = target == from && needs_rows && !visited.is_empty();

@@ -100,7 +100,7 @@ const SETTINGS: &[Known] = &[
     Known("server_version_num", "150000", Kind::Fixed),
     Known("session_authorization", "", Kind::Text),
     Known(super::REPLICATION_ROLE, "origin", Kind::Enum(&["origin", "replica", "local"])),
-    Known("standard_conforming_strings", "on", Kind::Enum(&["on"])),
+    Known("standard_conforming_strings", "on", Kind::Enum(&["on", "off"])),
     Known("statement_timeout", "0", Kind::Millis),
     Known("synchronize_seqscans", "on", Kind::Bool),
     Known("superuser_reserved_connections", "3", Kind::Fixed),

@@ -46,6 +46,7 @@ macro_rules! frequent_values {
 frequent_values! {
     application: "application_name",
     authorization: "session_authorization",
+    conforming_strings: "standard_conforming_strings",
     deadlock_timeout: "deadlock_timeout",
     default_isolation: "default_transaction_isolation",
     default_read_only: "default_transaction_read_only",

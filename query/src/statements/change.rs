@@ -11,6 +11,7 @@
 //! new snapshot; in REPEATABLE READ it fails with SQLSTATE 40001.
 
 mod conflict_retries;
+pub(super) mod current_row;
 pub(super) mod explained;
 mod function_calls;
 mod in_group;

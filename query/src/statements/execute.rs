@@ -1,13 +1,13 @@
 //! The methods of [`Session`] that run statements.
 
-use std::sync::Arc;
+use std::{borrow::Cow, sync::Arc};
 
 use datafusion::{common::ScalarValue, execution::SendableRecordBatchStream};
 use futures::{TryStreamExt as _, future::BoxFuture};
 use hypertide_sql::{
     parser::{
-        ParsedSize, Statement, definition::object::ObjectStatement, parse, role::without_password,
-        split, value_list::ValueList,
+        ParsedSize, Statement, definition::object::ObjectStatement, mark_escapes, parse,
+        role::without_password, split, value_list::ValueList,
     },
     pg_types::pg_type::PgType,
 };
@@ -26,6 +26,16 @@ use crate::{
 };
 
 impl Session {
+    /// Applies `standard_conforming_strings` to a text of the user. Stored and generated texts never depend on that setting.
+    pub(crate) fn with_standard_literals<'a>(&mut self, sql: &'a str) -> Cow<'a, str> {
+        let marked =
+            (!self.settings.on("standard_conforming_strings")).then(|| mark_escapes(sql)).flatten();
+        if marked.is_some() && self.settings.on("escape_string_warning") {
+            self.notice("WARNING", "22P06", "nonstandard use of escape in a string literal");
+        }
+        marked.map_or(Cow::Borrowed(sql), Cow::Owned)
+    }
+
     /// Splits text into statements: a client of the simple query protocol may send several at once.
     pub fn split(&self, sql: &str) -> Result<Vec<String>, Error> {
         Ok(split(sql).into_iter().map(str::to_owned).collect())

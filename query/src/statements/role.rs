@@ -159,9 +159,19 @@ pub(super) fn stored_setting(
             )));
         }
         session.check_may_set(name)?;
-        Settings::default().set(name, value, SettingScope::Session)?;
+        check_default_value(name, value, holder)?;
     }
     Ok((name, value))
+}
+
+/// Refuses a value that a `holder` cannot give to a setting. Backups and dumps rely on standard literals in a new session.
+pub(super) fn check_default_value(name: &str, value: &str, holder: &str) -> Result<(), Error> {
+    let mut trial = Settings::default();
+    trial.set(name, value, SettingScope::Session)?;
+    match trial.on("standard_conforming_strings") {
+        true => Ok(()),
+        false => Err(Error::unsupported(format_args!("{name} = off as a default of a {holder}"))),
+    }
 }
 
 fn setting_command(session: &Session, setting: &LoginSetting) -> Result<Command, Error> {

@@ -14,6 +14,7 @@ mod interpreter;
 mod nested_statement;
 pub(super) mod plan_calls;
 mod routine_effects;
+mod support_check;
 mod trigger_call;
 
 pub(crate) use trigger_call::TriggerFacts;

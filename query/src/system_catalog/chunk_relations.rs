@@ -48,7 +48,7 @@ impl<'a> ChunkRelation<'a> {
 
 /// OIDs of all chunks of one catalog by schema and name, for queries that cast the name of each chunk.
 #[derive(Debug, Default)]
-pub(super) struct ChunkOidIndex(OnceLock<BTreeMap<(String, String), i64>>);
+pub(crate) struct ChunkOidIndex(OnceLock<BTreeMap<(String, String), i64>>);
 
 impl ChunkOidIndex {
     /// Returns the OID of a chunk. The first call for a chunk's name builds the index.

@@ -36,17 +36,9 @@ pub(super) mod triggers;
 pub(crate) mod user_routines;
 pub(crate) mod user_types;
 
-use std::sync::Arc;
-
 use hypertide_meta::{Image, catalog::Relation};
 
-use super::search_path::SearchPath;
-use crate::{
-    access::Rights, planner::catalog_function::entry::FunctionInContext,
-    write::sequence_reserves::SequenceReserves,
-};
-use oid::Relations;
-use routines::ListedRoutine;
+pub(crate) use functions::find as find_function;
 
 /// Name of the schema.
 pub(crate) const PG_CATALOG: &str = "pg_catalog";
@@ -54,23 +46,4 @@ pub(crate) const PG_CATALOG: &str = "pg_catalog";
 /// Returns the relation of the catalog with this OID.
 pub(crate) fn relation(image: &Image, oid: u32) -> Option<Relation<'_>> {
     oid::relation(image, oid.into())
-}
-
-/// Finds a function that reads the catalog.
-pub(crate) fn find_function(
-    name: &str,
-    image: &Arc<Image>,
-    path: &SearchPath,
-    rights: &Arc<Rights>,
-    routines: &'static [ListedRoutine],
-    sequences: &Arc<SequenceReserves>,
-) -> Option<FunctionInContext> {
-    functions::find(name, || Relations {
-        image: Arc::clone(image),
-        path: path.clone(),
-        rights: Arc::clone(rights),
-        routines,
-        sequences: Arc::clone(sequences),
-        chunk_oids: Default::default(),
-    })
 }

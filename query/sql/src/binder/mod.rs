@@ -160,6 +160,8 @@ pub struct Binder<'a> {
     /// True if a literal was read whose value may depend on the clock.
     reads_clock: Cell<bool>,
     routines: routine::RoutineState,
+    /// The meanings of expressions; `None` unless the statement is deparsed.
+    notes: Option<routine::deparse::ExpressionNotes>,
     depth: usize,
 }
 
@@ -193,6 +195,7 @@ impl<'a> Binder<'a> {
             temporal_literals: None,
             reads_clock: Cell::new(false),
             routines: routine::RoutineState::default(),
+            notes: None,
             depth: 0,
         }
     }

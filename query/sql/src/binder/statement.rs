@@ -304,7 +304,7 @@ impl Part {
     }
 
     /// Returns the queries of the part.
-    fn queries_mut(&mut self) -> Vec<&mut BoundQuery> {
+    pub fn queries_mut(&mut self) -> Vec<&mut BoundQuery> {
         let change = match self {
             Self::Query(query) => return vec![query],
             Self::Lock(query) => return vec![&mut query.counts, &mut query.candidates],

@@ -3,6 +3,7 @@
 //! A new variant does not compile until [`Statement::properties`] covers it, and the crate `hypertide-query` describes and
 //! runs it.
 
+pub(super) mod current_row;
 pub(super) mod cursor;
 pub(super) mod explain;
 mod feature_name;

@@ -7,6 +7,7 @@
 //! `lexer` reads tokens by PostgreSQL's rules. `rewrite` changes the few that sqlparser would read differently. `dialect`
 //! has the grammar of expressions; sqlparser has that of statements and clauses.
 
+pub(super) mod backslash_literals;
 mod dialect;
 mod keywords;
 mod lexer;
@@ -40,7 +41,7 @@ const UNSUPPORTED: [(&str, &[&str], &str); 22] = [
     ("alter", &["inherit"], "INHERIT"),
     ("alter", &["set", "generated"], "SET GENERATED"),
     ("create", &["like"], "CREATE TABLE … LIKE"),
-    ("current", &["of"], "WHERE CURRENT OF"),
+    ("current", &["of"], "WHERE CURRENT OF in this place"),
     ("create", &["of"], "a table of a composite type"),
     ("fetch", &["("], "an expression in FETCH WITH TIES"),
     ("using", &["as"], "an alias after USING"),

@@ -78,6 +78,7 @@ impl ScriptSession {
     /// Returns the results, the error that ended the script, and the state of the transaction.
     pub(super) async fn run(&mut self, script: &Script) -> String {
         let (Script::Statements(text) | Script::Plan(text)) = script;
+        let text = &*self.session.with_standard_literals(text);
         let mut results = Vec::new();
         let mut failure = Value::Null;
         for sql in split(text) {

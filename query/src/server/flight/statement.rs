@@ -143,7 +143,8 @@ async fn set(session: &mut Session, sql: &str) -> Result<(), Error> {
 
 /// Plans a statement. Without an open session, refuses one that only has an effect on later statements.
 pub(super) async fn plan(session: &mut CallSession, sql: &str) -> Result<Prepared, Error> {
-    let planned = session.prepare(sql, &[]).await?;
+    let sql = session.with_standard_literals(sql);
+    let planned = session.prepare(&sql, &[]).await?;
     match planned.statement.properties().effect {
         StatementEffect::Session(name) if !session.is_named() => {
             let message = format!("{name} is not supported over Flight SQL without a session");

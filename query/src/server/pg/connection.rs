@@ -317,7 +317,11 @@ impl Connection {
     /// Sends an error and marks the session's open transaction as failed.
     pub(super) fn fail(&mut self, error: &Error, sql: Option<&str>) -> Result<(), Stop> {
         let timeout = self.watch.deadline.and_then(|at| error.as_statement_timeout(at.into_std()));
-        let error = timeout.as_ref().unwrap_or(error);
+        let mut shown = timeout.unwrap_or_else(|| error.clone());
+        let interrupted_at =
+            self.session.routines.interrupted_at.take().filter(|_| shown.state.0 == "57014");
+        shown.context = error.context.clone().or(interrupted_at);
+        let error = &shown;
         metrics::statement_failed(error);
         if self.session.status() == TransactionStatus::Open {
             self.session.fail();

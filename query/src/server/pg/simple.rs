@@ -23,6 +23,7 @@ impl Connection {
         // A Query message closes the unnamed portal and the unnamed statement.
         self.portals.remove("");
         self.unnamed = None;
+        let sql = &*self.session.with_standard_literals(sql);
         let mut offset = 0;
         let done = match self.simple_statements(sql, &mut offset).await {
             Ok(()) => Ok(()),

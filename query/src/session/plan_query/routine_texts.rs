@@ -1,12 +1,20 @@
 //! Binds CALL, and the texts in the definition of a routine.
 
+use std::sync::Arc;
+
 use hypertide_meta::catalog::{Routine, StoredText, TextPlace};
 use hypertide_sql::{
     binder::{
-        Binder, label_results, routine::RoutineInstance, statement::TemporalLiteral,
+        Binder, StatementVariables, label_results,
+        routine::{RoutineInstance, deparse::ShownNames},
+        statement::{TemporalLiteral, bind_statement},
         tree::BoundQuery,
     },
-    parser::{definition::routine::body_statements, one_statement, parse_expression},
+    lower::{Strictness, lower_query},
+    parser::{
+        definition::routine::{body_statements, join_statements, marked_statements},
+        one_statement, parse_expression,
+    },
     pg_types::pg_type::PgType,
 };
 use sqlparser::{
@@ -14,11 +22,14 @@ use sqlparser::{
     tokenizer::Location,
 };
 
-use super::bind;
+use super::{bind, lowering_environment, nulls};
 use crate::{
     Error, planner::query_task, session::Frame,
     system_catalog::user_routines::standard_body::current_definition,
 };
+
+/// Greatest length of a statement that is deparsed. The work grows with the square of its depth.
+const DEPARSED_BYTES_MAX: usize = 16 << 10;
 
 /// Binds CALL. Returns the procedure, and the query for one row with its inputs.
 pub(crate) async fn bind_call(
@@ -83,4 +94,65 @@ pub(super) async fn bind_stored(
         parts.push((sql, literals));
     }
     Ok(parts)
+}
+
+/// Binds and lowers a statement of a routine for NULLs of these types. It leaves out the optimizer, which would call functions.
+pub(crate) async fn try_planning(
+    frame: &Frame,
+    statement: Ast,
+    types: Vec<PgType>,
+    variables: Option<StatementVariables>,
+) -> Result<(), Error> {
+    let values = lowering_environment(frame, &nulls(&types)?);
+    let mut frame = frame.clone();
+    frame.statement.parameters = types.into();
+    frame.statement.variables = variables.map(Arc::new);
+    query_task::charge_plans(&frame.ctx, &statement)?;
+    let planning = bind(
+        &frame,
+        statement,
+        frame.declared_parameters(),
+        move |statement, schema, environment| {
+            let mut bound = bind_statement(statement, schema, environment)?;
+            for part in bound.steps.iter_mut().map(|step| &mut step.part).chain([&mut bound.body]) {
+                for query in part.queries_mut() {
+                    lower_query(query, &values, Strictness::Eager)?;
+                }
+            }
+            Ok(())
+        },
+    );
+    planning.await
+}
+
+/// Returns a standard body in which each statement has its normal form, if the deparser knows that.
+pub(crate) async fn deparse_body(frame: &Frame, routine: &Routine) -> Result<String, Error> {
+    let definition = current_definition(&frame.snapshot.defining().catalog, routine);
+    let mut texts = Vec::new();
+    for (sql, is_return) in marked_statements(&definition)? {
+        if sql.len() > DEPARSED_BYTES_MAX {
+            texts.push(sql);
+            continue;
+        }
+        let instance = frame.user_routines().describe(routine).as_declared();
+        let own = frame.clone();
+        let normal = bind(
+            &frame.for_server(),
+            one_statement(&sql)?,
+            Vec::new(),
+            move |statement, schema, environment| {
+                let names = ShownNames {
+                    of_type: &|pg_type| own.user_types().shown_name(pg_type),
+                    is_visible: &|schema, name| {
+                        own.path.schema_of(own.snapshot.defining(), name) == Some(schema)
+                    },
+                };
+                Ok(Binder::new(schema, environment)
+                    .deparse_body_statement(&instance, statement, is_return, &names))
+            },
+        )
+        .await?;
+        texts.push(normal.unwrap_or(sql));
+    }
+    Ok(join_statements(&definition, &texts)?)
 }

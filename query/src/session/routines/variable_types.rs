@@ -49,14 +49,7 @@ pub(crate) async fn resolve_types(
             Some(given) => Ok(given.clone()),
             None => resolve_type(frame, variable, &types).await,
         };
-        let checked = found.and_then(|found| match found {
-            VariableType::Scalar(PgType::JSONB) if variable.is_subscripted => {
-                Err(Error::unsupported("an assignment to an element of jsonb")
-                    .with_hint("Use jsonb_set."))
-            }
-            found => Ok(found),
-        });
-        types.push(checked.map_err(|mut error| {
+        types.push(found.map_err(|mut error| {
             let name = &routine.code.name;
             error.context = Some(format!(
                 "compilation of PL/pgSQL function \"{name}\" near line {}",

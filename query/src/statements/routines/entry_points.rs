@@ -5,7 +5,10 @@ use std::sync::Arc;
 use arrow::array::{ArrayRef, AsArray as _, RecordBatch, new_null_array};
 use datafusion::common::ScalarValue;
 
-use super::interpreter::{result_arrow_type, run_routine};
+use super::{
+    interpreter::{result_arrow_type, run_routine},
+    support_check::{SupportCheck, keep_unsupported},
+};
 use crate::{
     Engine, Error, Session,
     admin::registry,
@@ -32,7 +35,14 @@ impl Session {
             CompiledRoutine::new(Arc::new(code.clone()), &self.engine, registry::has_effects)?;
         // Its SET clauses decide where the names of types are found.
         let entered = self.enter_routine(&routine, CallSite::default())?;
-        resolve_types(&entered.session.frame().await?, &routine).await.map(drop)
+        let frame = entered.session.frame().await?;
+        let types = resolve_types(&frame, &routine).await?;
+        Box::pin(SupportCheck { frame: &frame, routine: &routine, types: &types }.run()).await
+    }
+
+    /// Refuses a body in SQL with something that is not supported. The binder has reported its other errors.
+    pub(crate) async fn validate_sql_routine(&mut self, code: &RoutineCode) -> Result<(), Error> {
+        self.validate_routine(code).await.or_else(keep_unsupported)
     }
 
     /// Runs a DO block.
@@ -40,7 +50,7 @@ impl Session {
         let code = RoutineCode {
             name: DO_NAME.to_owned(),
             signature: DO_NAME.to_owned(),
-            body: body.to_owned(),
+            body: self.with_standard_literals(body).into_owned(),
             is_procedure: true,
             is_volatile: true,
             ..RoutineCode::default()

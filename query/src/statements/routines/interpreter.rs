@@ -10,6 +10,7 @@ mod loops;
 mod messages;
 mod queries;
 mod results;
+mod row_text;
 mod value_memory;
 
 use std::{
@@ -71,6 +72,8 @@ struct Interpreter<'a> {
     returned: ReturnedSet,
     /// The cursors of running loops, which outlast transactions.
     loop_cursors: Vec<String>,
+    /// True while the body runs, and so if a cancellation drops the call.
+    is_running: bool,
 }
 
 /// The way in which a statement has ended.
@@ -101,16 +104,22 @@ pub(super) fn run_routine<'a>(
             handled: None,
             returned: ReturnedSet::default(),
             loop_cursors: Vec::new(),
+            is_running: false,
             session: &mut *entered.session,
         };
         interpreter.find_types().await?;
+        interpreter.is_running = true;
         let result = interpreter.run(given).await;
+        interpreter.is_running = false;
         result.map_err(|error| interpreter.scope.locate(error))
     })
 }
 
 impl Drop for Interpreter<'_> {
     fn drop(&mut self) {
+        if self.is_running {
+            self.session.routines.interrupted_at.get_or_insert_with(|| self.scope.call_stack());
+        }
         for name in &self.loop_cursors {
             self.session.cursors.close(name);
         }

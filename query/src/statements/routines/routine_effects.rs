@@ -36,7 +36,7 @@ pub(super) fn effects_of(routine: &CompiledRoutine, catalog: &Catalog) -> CallEf
         _ if code.is_volatile => CallEffects::Certain,
         _ => CallEffects::None,
     });
-    let is_open = program.uses_cursors || (code.is_volatile && program.has_dynamic_sql);
+    let is_open = program.uses_cursors || (code.is_volatile && !program.executed.is_empty());
     of_statements.fold(if is_open { CallEffects::Possible } else { CallEffects::None }, Ord::max)
 }
 

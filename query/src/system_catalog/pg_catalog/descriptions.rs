@@ -2,6 +2,7 @@
 
 use datafusion::common::ScalarValue;
 use hypertide_meta::Image;
+use hypertide_proto::routine::RoutineLanguage;
 
 use super::{
     extensions,
@@ -16,6 +17,8 @@ use crate::system_catalog::{
 
 /// OID of the table of constraints.
 const PG_CONSTRAINT: i64 = 2606;
+/// OID of the table of languages.
+const PG_LANGUAGE: i64 = 2612;
 
 typed_row! {
     /// Row of `pg_description`.
@@ -83,6 +86,8 @@ pub(crate) fn descriptions(image: &Image) -> Vec<DescriptionRow> {
         extensions::numbered(image)
             .map(|(oid, extension, _)| row(oid, oid::PG_EXTENSION, extension.comment)),
     );
+    let language = super::routines::language_oid(RoutineLanguage::PlPgSql);
+    rows.push(row(language, PG_LANGUAGE, "PL/pgSQL procedural language"));
     rows
 }
 

@@ -69,16 +69,16 @@ const SCHEMAS: i64 = 1_500_000_000;
 const SCHEMAS_COUNT: u64 = 500_000_000;
 
 /// The relations of a catalog image, as a session names them.
-#[derive(Debug)]
-pub(super) struct Relations {
-    pub(super) image: Arc<Image>,
-    pub(super) path: SearchPath,
+pub(crate) struct Relations {
+    pub(crate) image: Arc<Image>,
+    pub(crate) path: SearchPath,
     /// Rights of the current user.
-    pub(super) rights: Arc<Rights>,
+    pub(crate) rights: Arc<Rights>,
     /// The administrative functions.
-    pub(super) routines: &'static [ListedRoutine],
-    pub(super) sequences: Arc<SequenceReserves>,
-    pub(super) chunk_oids: ChunkOidIndex,
+    pub(crate) routines: &'static [ListedRoutine],
+    pub(crate) sequences: Arc<SequenceReserves>,
+    pub(crate) chunk_oids: ChunkOidIndex,
+    pub(crate) deparse: super::user_routines::BodyDeparser,
 }
 
 impl Relations {

@@ -139,9 +139,9 @@ typed_row! {
         lanowner: Oid = oid::ROLE,
         lanispl: Bool,
         lanpltrusted: Bool,
-        lanplcallfoid: Oid = 0,
-        laninline: Oid = 0,
-        lanvalidator: Oid = 0,
+        lanplcallfoid: Oid,
+        laninline: Oid,
+        lanvalidator: Oid,
         lanacl: Option<AclArray> = None,
     }
 }
@@ -284,19 +284,26 @@ pub(crate) fn casts(_image: &Image) -> Vec<CastRow> {
 
 /// Rows of `pg_language`.
 pub(crate) fn languages(_image: &Image) -> Vec<LanguageRow> {
-    let internal = LanguageRow {
-        oid: INTERNAL,
-        lanname: "internal".into(),
-        lanispl: false,
-        lanpltrusted: false,
-    };
-    let own = [RoutineLanguage::Sql, RoutineLanguage::PlPgSql].map(|language| LanguageRow {
-        oid: language_oid(language),
-        lanname: language.name().into(),
-        lanispl: language == RoutineLanguage::PlPgSql,
-        lanpltrusted: true,
+    let function =
+        |name: String| catalog().procedures(&name).first().map_or(0, |own| i64::from(own.oid));
+    let own =
+        [RoutineLanguage::Sql, RoutineLanguage::PlPgSql].map(|own| (language_oid(own), own.name()));
+    let rows = [(INTERNAL, "internal")].into_iter().chain(own).map(|(oid, name)| {
+        let is_procedural = oid == language_oid(RoutineLanguage::PlPgSql);
+        LanguageRow {
+            oid,
+            lanname: name.into(),
+            lanispl: is_procedural,
+            lanpltrusted: oid != INTERNAL,
+            lanplcallfoid: function(format!("{name}_call_handler")),
+            laninline: function(format!("{name}_inline_handler")),
+            lanvalidator: function(format!(
+                "{}{name}_validator",
+                if is_procedural { "" } else { "fmgr_" }
+            )),
+        }
     });
-    std::iter::once(internal).chain(own).collect()
+    rows.collect()
 }
 
 pub(super) const fn language_oid(language: RoutineLanguage) -> i64 {

@@ -43,6 +43,8 @@ use crate::{
     },
 };
 
+/// Returns the standard body of a routine in its normal form, for which a session must bind it.
+pub(crate) type BodyDeparser = Box<dyn Fn(&Routine) -> Result<String, Error> + Send + Sync>;
 type Values<'a> = &'a [ScalarValue];
 
 /// Functions that take the place of their kernels in a database with routines of users.
@@ -198,29 +200,40 @@ pub(super) fn standard_body(
     relations: &Relations,
     values: Values<'_>,
 ) -> Result<Option<String>, Error> {
-    let body = describe(
-        relations,
-        values,
-        |_| None,
-        |_, RoutineWriter { definition, .. }| {
-            definition.has_standard_body.then(|| definition.body.clone())
-        },
-    );
-    portable_text::of_expression(relations, body)
+    let routine = number(values, 0).and_then(|oid| relations.user_routine(oid));
+    let Some(routine) = routine.filter(|own| own.definition.has_standard_body) else {
+        return Ok(None);
+    };
+    // A dump keeps the stored text.
+    if relations.path.is_empty() {
+        return portable_text::of_expression(
+            relations,
+            Some(current_definition(&relations.catalog, routine).body.clone()),
+        );
+    }
+    (relations.deparse)(routine).map(Some)
 }
 
 /// `pg_get_functiondef`.
-pub(super) fn definition(relations: &Relations, values: Values<'_>) -> Option<String> {
-    describe(
+pub(super) fn definition(
+    relations: &Relations,
+    values: Values<'_>,
+) -> Result<Option<String>, Error> {
+    let body = standard_body(relations, values)?;
+    Ok(describe(
         relations,
         values,
         |known| Some(routines::definition(known)),
         |routine, writer| {
-            let kind = routine.definition.kind.noun().to_ascii_uppercase();
+            let mut definition = writer.definition.clone();
+            definition.body = body.unwrap_or(definition.body);
+            let rest = RoutineWriter { definition: &definition, type_name: writer.type_name }
+                .write_definition();
+            let kind = definition.kind.noun().to_ascii_uppercase();
             let name = full_name(&routine.header.schema, &routine.header.name);
-            Some(format!("CREATE OR REPLACE {kind} {name}{}\n", writer.write_definition()))
+            Some(format!("CREATE OR REPLACE {kind} {name}{rest}\n"))
         },
-    )
+    ))
 }
 
 /// `pg_function_is_visible`.

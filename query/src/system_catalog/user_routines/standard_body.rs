@@ -44,9 +44,9 @@ pub(crate) fn current_definition(catalog: &Catalog, routine: &Routine) -> Arc<Ro
     if definition.has_standard_body
         && !routine.sources.is_empty()
         && let Ok(statements) = current_statements(catalog, routine)
+        && let Ok(body) = join_statements(&definition, &statements)
     {
-        Arc::make_mut(&mut definition).body =
-            join_statements(&routine.definition.body, &statements);
+        Arc::make_mut(&mut definition).body = body;
     }
     definition
 }

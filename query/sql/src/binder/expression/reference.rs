@@ -29,7 +29,13 @@ const SESSION_NAMES: [&str; 2] = ["current_role", "current_schema"];
 impl Binder<'_> {
     /// Binds the name of a column, or of a table for its whole row.
     pub(super) fn bind_name(&mut self, names: &[Ident]) -> Bound<Operand> {
-        self.bind_column_or_variable(names, |binder| binder.bind_column_or_argument(names))
+        let bound =
+            self.bind_column_or_variable(names, |binder| binder.bind_column_or_argument(names));
+        // The name before a subscript is not bound as an expression.
+        if let (Some(_), [name], Ok(value)) = (&self.notes, names, &bound) {
+            self.note_expression(&Expr::Identifier(name.clone()), &value.scalar);
+        }
+        bound
     }
 
     pub(in crate::binder) fn bind_scope_name(&mut self, names: &[Ident]) -> Bound<Operand> {

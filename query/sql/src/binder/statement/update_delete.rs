@@ -22,7 +22,7 @@ use crate::{
             ProcedureRef, Relation, Scalar, ScalarKind, TableScan,
         },
     },
-    parser::fold,
+    parser::{cursor_in, fold},
     pg_types::{catalog::catalog, pg_type::PgType},
 };
 
@@ -177,7 +177,10 @@ impl Binder<'_> {
         let (definition, alias) = self.bind_changed_table(&clauses.table.relation)?;
         let mut scope = ChangeScope::open(self, &definition, &alias);
         let from = scope.add_from(clauses.from)?;
-        let condition = clauses.selection.map(|condition| scope.bind_condition(condition));
+        // The row of a cursor is known only when the statement runs.
+        let no_row = Expr::value(ast::Value::Boolean(false));
+        let condition = clauses.selection.map(|own| cursor_in(own).map_or(own, |_| &no_row));
+        let condition = condition.map(|condition| scope.bind_condition(condition));
         let condition = condition.transpose()?;
         let returning = clauses.returning.map(|items| scope.bind_returning(items)).transpose()?;
         let values = clauses.assignments.map(|assignments| scope.bind_set(assignments));

@@ -8,8 +8,8 @@ use sqlparser::{ast::ObjectName, parser::Parser, tokenizer::Token};
 
 pub use self::{
     body_text::{
-        CalledName, body_statements, called_names, join_statements, may_read_column, prefix_spans,
-        type_spans,
+        CalledName, body_statements, called_names, join_statements, marked_statements,
+        may_read_column, prefix_spans, type_spans,
     },
     signature::{RoutineName, WrittenParameter, WrittenResult, WrittenType},
 };

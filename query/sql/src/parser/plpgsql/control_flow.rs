@@ -1,5 +1,7 @@
 //! Lists of statements, assignments, branches, loops and RETURN.
 
+use std::sync::Arc;
+
 use sqlparser::ast::DataType;
 
 use super::{
@@ -101,16 +103,15 @@ impl BodyParser<'_> {
             return Err(unsupported());
         }
         let subscript = self.parse_clause("[", &["]", ":"])?;
-        if subscript.is_some() {
-            if !self.tokens.take("]") || self.tokens.is_next(&["[", "."]) {
-                return Err(unsupported());
-            }
-            self.variable_mut(target.variable).is_subscripted |= target.field.is_none();
+        if subscript.is_some() && (!self.tokens.take("]") || self.tokens.is_next(&["[", "."])) {
+            return Err(unsupported());
         }
         if !self.tokens.take_assignment() {
             return Err(self.tokens.unexpected());
         }
-        Ok(StepKind::Assign(target, subscript, self.parse_expression(&[";"])?))
+        let value = self.parse_expression(&[";"])?;
+        self.program.assignments.push((target.clone(), subscript.clone(), Arc::clone(&value)));
+        Ok(StepKind::Assign(target, subscript, value))
     }
 
     fn parse_if(&mut self) -> Result<StepKind, Error> {

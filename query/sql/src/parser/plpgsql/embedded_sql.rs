@@ -20,7 +20,7 @@ use super::{
 use crate::{
     Error,
     parser::{
-        Statement, parse,
+        Statement, current_of, parse,
         role::without_password,
         tree_walk::{SyntaxTree, WalkStep, walk},
     },
@@ -79,6 +79,8 @@ impl BodyParser<'_> {
                 .map_err(|_| error)
         })?;
         check_nested(&statement)?;
+        self.program.changes_cursor_rows |=
+            matches!(&statement, Statement::Change(own) if current_of(&own.tree).is_some());
         let has_variables = takes_parameters(&statement);
         let text = if has_variables {
             self.shift_trigger_arguments(self.quote_parameters(original)?)?
@@ -108,6 +110,7 @@ impl BodyParser<'_> {
         };
         let sql = Arc::new(EmbeddedSql {
             id: self.program.embedded.len(),
+            line: self.tokens.last_line(),
             written: shown(expression.unwrap_or(original)),
             is_expression: expression.is_some(),
             with_parameters: is_listed.then(|| replace_parts(&text, parameters)),

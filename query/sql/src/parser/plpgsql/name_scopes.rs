@@ -102,10 +102,6 @@ impl BodyParser<'_> {
         self.program.variables.get(id).expect("ids are positions")
     }
 
-    pub(super) fn variable_mut(&mut self, id: VariableId) -> &mut Variable {
-        self.program.variables.get_mut(id).expect("ids are positions")
-    }
-
     /// Finds `variable` or `record.field`, either of which may follow a label.
     pub(super) fn find_variable(&self, names: &[String]) -> Option<VariablePath> {
         let find = |scope: &NameScope, names: &[String]| {

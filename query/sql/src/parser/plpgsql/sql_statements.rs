@@ -87,8 +87,8 @@ impl BodyParser<'_> {
     }
 
     pub(super) fn parse_execute(&mut self) -> Result<StepKind, Error> {
-        self.program.has_dynamic_sql = true;
         let text = self.parse_expression(&[";", "into", "using"])?;
+        self.program.executed.push(Sql::clone(&text));
         let mut into = self.parse_into()?;
         let values = self.parse_using(&[";", ",", "into"])?;
         if into.is_none() {
@@ -102,7 +102,7 @@ impl BodyParser<'_> {
         let Some(text) = self.parse_clause("execute", &[end, "using"])? else {
             return self.parse_query(end).map(QuerySource::Written);
         };
-        self.program.has_dynamic_sql = true;
+        self.program.executed.push(Sql::clone(&text));
         Ok(QuerySource::Dynamic(text, self.parse_using(&[end, ","])?))
     }
 

@@ -30,8 +30,12 @@ pub struct Program {
     pub prints_strict_parameters: Option<bool>,
     /// Greatest number of statements within each other.
     pub depth: usize,
-    /// True if it has EXECUTE in any form.
-    pub has_dynamic_sql: bool,
+    /// The expressions after EXECUTE, in any of its forms.
+    pub executed: Vec<Sql>,
+    /// The target, subscript and value of each assignment.
+    pub assignments: Vec<(VariablePath, Option<Sql>, Sql)>,
+    /// True if it has `WHERE CURRENT OF`.
+    pub changes_cursor_rows: bool,
     /// True if it has a statement on a cursor.
     pub uses_cursors: bool,
 }
@@ -61,8 +65,6 @@ pub struct Variable {
     pub is_constant: bool,
     /// True for NOT NULL.
     pub refuses_null: bool,
-    /// True if a statement assigns to an element of it.
-    pub is_subscripted: bool,
     /// Initial value.
     pub default: Option<Sql>,
     /// The query of a bound cursor.
@@ -104,6 +106,8 @@ pub struct VariablePath {
 pub struct EmbeddedSql {
     /// Position in [`Program::embedded`].
     pub id: usize,
+    /// Line in which it ends.
+    pub line: u64,
     /// Text for messages.
     pub written: String,
     /// True for an expression.

@@ -18,6 +18,7 @@
 //! | `INSERT INTO t (VALUES …)` | without the parentheses |
 //! | `FETCH FIRST (a + b) ROWS ONLY` | `LIMIT (a + b)` |
 //! | `FETCH FIRST (a + b) ROWS WITH TIES` | `LIMIT (a + b) FETCH FIRST '' ROWS WITH TIES` |
+//! | `WHERE CURRENT OF c` | `WHERE "" = c` |
 //! | `VACUUM (FULL, ANALYZE) t` | `VACUUM ANALYZE t`; the other options have no effect |
 
 mod locking_words;
@@ -145,6 +146,9 @@ impl Rewrite<'_> {
                 return self.insert(at);
             }
             Keyword::FOR => self.locking_words(at),
+            Keyword::CURRENT if self.is_current_of(at) => {
+                self.replace(at..at + 2, vec![Token::make_word("", Some('"')), Token::Eq]);
+            }
             Keyword::ONLY => self.only(at),
             Keyword::CONFLICT => self.conflict_target(at),
             Keyword::UNIQUE => return self.unique_column(at),
@@ -178,6 +182,16 @@ impl Rewrite<'_> {
             _ => self.optional_words(at, keyword),
         }
         Ok(())
+    }
+
+    /// Returns true for `CURRENT OF name` as the whole condition of an UPDATE or DELETE that is the whole statement.
+    fn is_current_of(&self, at: usize) -> bool {
+        matches!(self.word(0, 0), Some(Keyword::UPDATE | Keyword::DELETE))
+            && [self.word(at, -1), self.word(at, 1)] == [Some(Keyword::WHERE), Some(Keyword::OF)]
+            && self.begins_name(at + 2)
+            && self
+                .token(at, 3)
+                .is_none_or(|next| *next == Token::SemiColon || is_word(next, "returning"))
     }
 
     /// Returns true for a word after AS or a period, which can be every word.

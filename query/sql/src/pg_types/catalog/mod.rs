@@ -232,6 +232,12 @@ pub fn catalog() -> &'static Catalog {
     &CATALOG
 }
 
+/// Returns true for a type that no column can have, such as `anyelement`, `record` and `unknown`.
+#[must_use]
+pub fn is_pseudo(pg_type: PgType) -> bool {
+    catalog().type_entry(pg_type.oid).is_some_and(|entry| entry.kind == 'p')
+}
+
 impl Catalog {
     /// Returns all types, sorted by OID.
     #[must_use]

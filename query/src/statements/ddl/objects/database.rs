@@ -12,7 +12,6 @@ use hypertide_sql::{
             DatabaseAction, DatabaseAlteration, DatabaseStatement, GivenOption,
         },
         role::SettingAction,
-        set::SettingScope,
     },
     pg_types::boolean::parse_bool,
 };
@@ -196,10 +195,9 @@ fn read_setting(session: &Session, action: &SettingAction) -> Result<DatabaseOpt
         return Err(Error::unsupported(format_args!("parameter \"{name}\" for a database")));
     }
     session.check_may_set(&name)?;
-    let mut trial = session.settings.clone();
     match value {
-        Some(value) => trial.set(&name, value, SettingScope::Session)?,
-        None => trial.reset(&name)?,
+        Some(value) => role::check_default_value(&name, value, "database")?,
+        None => session.settings.clone().reset(&name)?,
     }
     Ok(DatabaseOption::Setting(Settings::shown_name(&name), value.map(str::to_owned)))
 }

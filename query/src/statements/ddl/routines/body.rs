@@ -104,8 +104,9 @@ pub(super) async fn define_body(
         })?;
         if definition.has_standard_body {
             Arc::make_mut(&mut routine.definition).body =
-                join_statements(&definition.body, &statements);
+                join_statements(&definition, &statements)?;
         }
+        session.validate_sql_routine(&RoutineCode::of_routine(frame, routine)?).await?;
     }
     if definition.has_standard_body {
         routine.sources.extend(find_sources(&frame.snapshot.image.catalog, &routine.definition)?);

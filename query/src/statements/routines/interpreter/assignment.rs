@@ -16,7 +16,7 @@ use hypertide_sql::{
     },
 };
 
-use super::{DATATYPE_MISMATCH, Interpreter, NULL_VALUE_NOT_ALLOWED};
+use super::{DATATYPE_MISMATCH, Interpreter, NULL_VALUE_NOT_ALLOWED, row_text::split_row};
 use crate::{
     Error,
     session::routines::{
@@ -228,10 +228,26 @@ impl Interpreter<'_> {
             VariableType::Row(_) if value.is_null() => return Ok(self.null_of(target)),
             VariableType::Row(columns) => columns,
         };
-        let mut given = as_record(value)?.fields.into_iter();
+        let given: Vec<_> = match value.pg_type() {
+            PgType::RECORD => {
+                as_record(value)?.fields.into_iter().map(|(_, field)| field).collect()
+            }
+            _ => {
+                let text = self.write_text(&value)?.expect("it is not NULL");
+                let texts = split_row(&text, columns.len())?.into_iter();
+                texts
+                    .map(|text| {
+                        text.map_or(RoutineValue::UNASSIGNED, |text| {
+                            RoutineValue::text(PgType::TEXT, &text)
+                        })
+                    })
+                    .collect()
+            }
+        };
+        let mut given = given.into_iter();
         let mut fields = Vec::with_capacity(columns.len());
         for (name, pg_type) in columns.iter() {
-            let value = given.next().map_or(RoutineValue::UNASSIGNED, |(_, value)| value);
+            let value = given.next().unwrap_or(RoutineValue::UNASSIGNED);
             fields.push((name.clone(), self.convert(value, *pg_type).await?));
         }
         Ok(RoutineValue::Record(RecordValue { fields, is_null: false }))
@@ -291,7 +307,7 @@ pub(super) fn as_record(value: RoutineValue) -> Result<RecordValue, Error> {
         RoutineValue::Record(record) => Ok(record),
         value if value.is_null() => Ok(RecordValue { fields: Vec::new(), is_null: true }),
         RoutineValue::Scalar(PgType::TEXT, _) => {
-            Err(Error::unsupported("reading a row from a text").with_hint("Write it as ROW(…)."))
+            Err(Error::of("0A000", "input of anonymous composite types is not implemented"))
         }
         RoutineValue::Scalar(..) => {
             Err(Error::of(DATATYPE_MISMATCH, "cannot use a non-composite value as a row"))

@@ -29,6 +29,11 @@ pub struct CalledName {
 
 /// Returns the statements of a body in SQL, without comments at their ends. `RETURN …` becomes a query.
 pub fn body_statements(definition: &RoutineDefinition) -> Result<Vec<String>, Error> {
+    Ok(marked_statements(definition)?.into_iter().map(|(sql, _)| sql).collect())
+}
+
+/// Like [`body_statements`], with true for each query that stands for `RETURN …`.
+pub fn marked_statements(definition: &RoutineDefinition) -> Result<Vec<(String, bool)>, Error> {
     let mut text = definition.body.as_str();
     if definition.has_standard_body
         && let [first, atomic, .., end] = tokens_of(text)?.as_slice()
@@ -42,25 +47,25 @@ pub fn body_statements(definition: &RoutineDefinition) -> Result<Vec<String>, Er
         Ok(match tokens_of(statement)?.first() {
             Some(first) if definition.has_standard_body && is_word(&first.token, "return") => {
                 let (_, value) = statement.split_at(offset(statement, first.span.end));
-                format!("{SELECT}{}", value.trim_start())
+                (format!("{SELECT}{}", value.trim_start()), true)
             }
-            _ => statement.to_owned(),
+            _ => (statement.to_owned(), false),
         })
     });
     statements.collect()
 }
 
 /// Returns a standard body with these statements, in the form that `old` has.
-#[must_use]
-pub fn join_statements(old: &str, statements: &[String]) -> String {
-    if let [only] = statements
-        && old.starts_with(['r', 'R'])
-        && let Some(value) = only.strip_prefix(SELECT)
-    {
-        return format!("RETURN {value}");
+pub fn join_statements(old: &RoutineDefinition, statements: &[String]) -> Result<String, Error> {
+    let texts = statements.iter().zip(marked_statements(old)?).map(|(sql, (_, is_return))| {
+        sql.strip_prefix(SELECT)
+            .filter(|_| is_return)
+            .map_or_else(|| sql.clone(), |value| format!("RETURN {value}"))
+    });
+    if old.body.starts_with(['r', 'R']) {
+        return Ok(texts.collect());
     }
-    let lines: String = statements.iter().flat_map(|statement| [" ", statement, ";\n"]).collect();
-    format!("BEGIN ATOMIC\n{lines}END")
+    Ok(texts.fold("BEGIN ATOMIC\n".to_owned(), |body, sql| body + " " + &sql + ";\n") + "END")
 }
 
 /// Returns the calls in a stored text that name a schema, as those of users' routines do.

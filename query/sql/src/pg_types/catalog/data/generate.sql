@@ -65,14 +65,14 @@ SELECT pg_temp.fields(p.oid::text, proname,
 FROM callable p LEFT JOIN pg_aggregate ON aggfnoid = p.oid
 ORDER BY proname COLLATE "C", p.oid;
 
--- The other functions that types and access methods refer to, with the first fields of procedures.tsv and no kernel.
+-- The other functions that types, access methods and languages refer to, with the first fields of procedures.tsv and no kernel.
 \o type_functions.tsv
 SELECT pg_temp.fields(oid::text, proname, '', prokind, pg_temp.type_names(proargtypes), pg_temp.type_name(prorettype),
     left(proretset::text, 1), left(proisstrict::text, 1), provolatile)
 FROM pg_proc
 WHERE oid NOT IN (SELECT oid FROM callable) AND (proname ~ '^enum_(in|out|recv)$' OR oid IN (
     SELECT unnest(ARRAY[typinput, typoutput, typreceive, typsend, typmodin, typmodout, typanalyze, typsubscript])
-    FROM pg_type UNION SELECT amhandler FROM pg_am))
+    FROM pg_type UNION SELECT amhandler FROM pg_am UNION SELECT unnest(ARRAY[lanplcallfoid, laninline]) FROM pg_language))
 ORDER BY proname COLLATE "C", oid;
 
 -- OID, name, left type (empty for a prefix operator), right type, result type, OID of the function.
