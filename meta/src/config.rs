@@ -42,7 +42,7 @@ pub struct Tuning {
     pub kept_entries: u64,
     /// Time after which the replicas of a dead data node are copied elsewhere.
     pub dead_after_ms: u64,
-    /// Silence of an access node after which its locks end, in milliseconds.
+    /// Silence of an access node after which its locks and transactions have ended, in milliseconds.
     pub lock_expiry_ms: u64,
     /// The newest cluster version that the node supports. With a greater one, it stands in for a later release.
     pub program_version: ClusterVersion,

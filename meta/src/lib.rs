@@ -30,6 +30,7 @@
 //!
 //! This crate knows nothing of SQL or of rows, and makes no decision that two nodes could make differently.
 
+mod abandoned;
 mod barrier;
 pub mod catalog;
 mod commit;

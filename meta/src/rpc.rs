@@ -1,7 +1,6 @@
 //! The `Meta` gRPC service, which other access nodes, data nodes and tools call.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -32,6 +31,7 @@ use tonic::{Request, Response, Status};
 
 use crate::{
     Error,
+    abandoned::CoordinatorWatch,
     catalog::{Catalog, Command, Outcome, Reject},
     commit::{Failure, Origin, UNIT_COMMANDS_MAX},
     definitions::HeldDefinitions,
@@ -49,11 +49,6 @@ const RESOLVE_TIMEOUT: Duration = Duration::from_secs(3);
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum deadline that another node may request for a proposal.
 const PROPOSE_TIMEOUT_MAX: Duration = Duration::from_secs(30);
-/// Age after which a pending transaction is aborted at the request of a data node, unless its access node still has it
-/// open.
-const OPEN_MAX: Duration = Duration::from_secs(30);
-/// Time limit for an access node to say which of its transactions are open.
-const OPEN_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum number of new nodes that enroll at the same time. Anybody may send such a request.
 const ENROLLING_MAX: usize = 8;
 
@@ -62,6 +57,7 @@ const ENROLLING_MAX: usize = 8;
 pub(crate) struct MetaService {
     node: Arc<MetaNode>,
     proposals: Once,
+    coordinators: Arc<CoordinatorWatch>,
     enrolling: Semaphore,
 }
 
@@ -81,7 +77,12 @@ impl From<Error> for RpcError {
 
 impl MetaService {
     pub(crate) fn new(node: Arc<MetaNode>) -> Self {
-        Self { node, proposals: Once::default(), enrolling: Semaphore::new(ENROLLING_MAX) }
+        Self {
+            coordinators: CoordinatorWatch::new(Arc::clone(&node)),
+            node,
+            proposals: Once::default(),
+            enrolling: Semaphore::new(ENROLLING_MAX),
+        }
     }
 
     /// Returns the node's membership, or an error if the message names another cluster.
@@ -309,59 +310,18 @@ impl MetaService {
         self.member(&request.cluster)?;
         let deadline = Instant::now() + RESOLVE_TIMEOUT;
         let image = self.node.barrier(deadline).await?;
-        let (mut decisions, mut overdue) = (Vec::new(), Vec::new());
+        let (mut decisions, mut undecided) = (Vec::new(), Vec::new());
         for pending in request.pending {
             let txn = TxnId::from(required(pending.txn, "pending.txn")?);
             match image.catalog.fate(txn) {
                 Some(decision) => decisions.push(types::Decision::from(decision)),
-                None if Duration::from_millis(pending.age_ms.into()) > OPEN_MAX => {
-                    overdue.push(txn)
-                }
-                None => {}
+                None => undecided.push((txn, Duration::from_millis(pending.age_ms.into()))),
             }
         }
-        let open = self.still_open(&request.cluster, &image, &overdue).await;
-        let dead = overdue.into_iter().filter(|txn| !open.contains(txn));
-        let aborts = dead.map(|txn| self.abort(txn, deadline));
+        let abandoned = self.coordinators.find_abandoned(&request.cluster, undecided).await;
+        let aborts = abandoned.into_iter().map(|txn| self.abort(txn, deadline));
         decisions.extend(futures::future::join_all(aborts).await.into_iter().flatten());
         Ok(ResolveReply { decisions })
-    }
-
-    /// Returns those of the transactions that their access nodes still have open. An access node that does not answer
-    /// counts as dead.
-    async fn still_open(&self, cluster: &Bytes, image: &Image, txns: &[TxnId]) -> BTreeSet<TxnId> {
-        let mut by_node: BTreeMap<AccessId, Vec<TxnId>> = BTreeMap::new();
-        for txn in txns {
-            by_node.entry(txn.access).or_default().push(*txn);
-        }
-        let asked = by_node.into_iter().map(async |(access, txns)| {
-            if access == self.node.id() {
-                return self.node.still_open(txns);
-            }
-            let Some(node) = image.catalog.access_node(access) else { return Vec::new() };
-            self.ask_open(&node.rpc, cluster.clone(), txns).await.unwrap_or_else(|error| {
-                tracing::info!(
-                    "could not ask access node {access} for its open transactions: {error}"
-                );
-                Vec::new()
-            })
-        });
-        futures::future::join_all(asked).await.into_iter().flatten().collect()
-    }
-
-    async fn ask_open(
-        &self,
-        rpc: &str,
-        cluster: Bytes,
-        txns: Vec<TxnId>,
-    ) -> Result<Vec<TxnId>, RpcError> {
-        let mut client = self.node.config().channels.meta(rpc)?;
-        let txns = txns.into_iter().map(types::TxnId::from).collect();
-        let asked = client.still_open(StillOpenRequest { cluster, txns });
-        let answer = tokio::time::timeout(OPEN_TIMEOUT, asked)
-            .await
-            .map_err(|_| RpcError::new(Code::DeadlineExceeded, "it did not answer in time"))?;
-        Ok(answer?.into_inner().open.into_iter().map(TxnId::from).collect())
     }
 
     /// Aborts an abandoned transaction, and returns the outcome that the log then has for it.

@@ -524,7 +524,7 @@ async fn overdue_transactions_that_nobody_goes_on_with_are_aborted_on_request() 
         ids::TxnId,
         wire::meta::{PendingTxn, ResolveRequest},
     };
-    let mut cluster = Cluster::start(3, fast()).await;
+    let mut cluster = Cluster::start(3, Tuning { lock_expiry_ms: 2_000, ..fast() }).await;
     let id = cluster.form().await;
     for node in 1..=3 {
         cluster.node(node).meta.ready().await.expect("it is registered");
@@ -553,7 +553,14 @@ async fn overdue_transactions_that_nobody_goes_on_with_are_aborted_on_request() 
     // The other node stops, so its open transaction is abandoned.
     let dead = there.id();
     cluster.halt(2).await;
-    let decisions = resolve(vec![pending(here.id(), 31_000), pending(dead, 31_000)]).await;
+    let both = vec![pending(here.id(), 31_000), pending(dead, 31_000)];
+    let mut decisions = resolve(both.clone()).await;
+    assert!(decisions.is_empty(), "one missed answer is no death");
+    until("the silence has lasted", async || {
+        decisions = resolve(both.clone()).await;
+        !decisions.is_empty()
+    })
+    .await;
     assert_eq!(decisions.len(), 1);
     assert_eq!((decisions[0].txn, decisions[0].csn), (Some(dead.into()), 0));
     cluster.stop().await;
