@@ -16,7 +16,7 @@ use hypertide_proto::{
     wire::meta::{IdentityRequest, ProposeRequest},
 };
 
-use crate::harness::{Cluster, Node, create_table, fast, soon, table_command, tables};
+use crate::harness::{Cluster, Node, create_table, fast, soon, table_command, tables, until};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn one_node_is_a_cluster() {
