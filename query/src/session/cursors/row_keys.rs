@@ -79,12 +79,15 @@ impl CursorKey {
 
     /// Returns the hidden columns for the table with this alias.
     pub(crate) fn select_items(&self, alias: &str) -> Result<Vec<SelectItem>, Error> {
-        let items = self.columns.iter().map(|(name, _)| {
-            let expr = parse_expression(&format!(
-                "{}.{}::text",
-                quote_identifier(alias),
-                quote_identifier(name)
-            ))?;
+        let items = self.columns.iter().map(|(name, pg_type)| {
+            let column = format!("{}.{}", quote_identifier(alias), quote_identifier(name));
+            // In some date styles, a text reads as another time. JSON always has ISO 8601.
+            let expr = parse_expression(&match PgType::of(pg_type.oid) {
+                PgType::DATE | PgType::TIMESTAMP | PgType::TIMESTAMPTZ => {
+                    format!("pg_catalog.to_json({column}) #>> '{{}}'")
+                }
+                _ => format!("{column}::text"),
+            })?;
             Ok(SelectItem::ExprWithAlias {
                 expr,
                 alias: Ident::with_quote('"', "key of the cursor"),
@@ -103,7 +106,7 @@ impl CursorKey {
     }
 
     /// Returns the condition for the row with these values.
-    pub(crate) fn condition(&self, alias: &str, values: &[Option<String>]) -> Result<Expr, Error> {
+    pub(crate) fn condition(&self, alias: &str, values: &[Option<String>]) -> String {
         let tests = self.columns.iter().zip(values).map(|((name, pg_type), value)| {
             let column = format!("{}.{}", quote_identifier(alias), quote_identifier(name));
             let element = catalog().element_of(*pg_type).unwrap_or(*pg_type);
@@ -115,7 +118,7 @@ impl CursorKey {
                 Some(text) => format!("{column}::text = {text}"),
             }
         });
-        Ok(parse_expression(&tests.collect::<Vec<_>>().join(" AND "))?)
+        tests.collect::<Vec<_>>().join(" AND ")
     }
 }
 

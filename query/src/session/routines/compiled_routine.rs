@@ -140,6 +140,19 @@ impl CompiledRoutine {
 }
 
 impl RoutineCode {
+    /// Returns the code of a DO block.
+    pub(crate) fn of_block(body: String) -> Self {
+        const NAME: &str = "inline_code_block";
+        Self {
+            name: NAME.to_owned(),
+            signature: NAME.to_owned(),
+            body,
+            is_procedure: true,
+            is_volatile: true,
+            ..Self::default()
+        }
+    }
+
     /// Returns the type of the result, or of one element of its set.
     pub(crate) fn result_type(&self) -> VariableType {
         match &self.result {

@@ -7,12 +7,18 @@ use std::sync::Arc;
 use arrow::{array::RecordBatch, compute::concat_batches};
 use datafusion::common::ScalarValue;
 use futures::TryStreamExt as _;
-use hypertide_sql::parser::{RowChange, Statement, fold, plain_table, table_name};
-use sqlparser::ast::{Expr, FromTable, Ident, Statement as Ast, Value};
+use hypertide_sql::{
+    functions::quote_identifier,
+    parser::{
+        RowChange, Statement, fold, one_statement, parse_expression, plain_table, table_name,
+    },
+};
+use sqlparser::ast::{FromTable, Ident, Statement as Ast};
 
 use crate::{
-    Error, Prepared, Reply, Session, planner::reusable_query::single_batch,
-    session::resolve_table::find_named,
+    Error, Prepared, Reply, Session,
+    planner::reusable_query::single_batch,
+    session::{plan_query::plan_query, resolve_table::find_named},
 };
 
 /// Changes the current row of a cursor. A cursor lives in a transaction block, so an error after the change undoes it.
@@ -41,19 +47,23 @@ pub(crate) async fn run(
     let (schema, name) = table_name(written)?;
     let image = session.snapshot().await?.image;
     let table = find_named(&image, schema.as_deref(), &name, &session.search_path())?;
+    let source = schema
+        .iter()
+        .chain([&name])
+        .map(|part| quote_identifier(part))
+        .collect::<Vec<_>>()
+        .join(".");
     let alias = alias.map_or(name, fold);
     let (key, old) = session.cursors.find_mut(&cursor)?.current_key(&table).await?;
-    *condition = Some(match &old {
-        Some(old) => key.condition(&alias, old)?,
-        None => Expr::value(Value::Boolean(false)),
-    });
+    let test = old.as_ref().map_or_else(|| "false".to_owned(), |old| key.condition(&alias, old));
+    *condition = Some(parse_expression(&test)?);
     returning.get_or_insert_default().extend(key.select_items(&alias)?);
     let keyed = Prepared {
         statement: Arc::new(Statement::Change(change.clone())),
         columns: None,
         ..prepared.clone()
     };
-    let rows = match Box::pin(super::run(session, &change.tree, &keyed, values)).await? {
+    let rows = match Box::pin(super::run(session, &change.tree, &keyed, values.clone())).await? {
         Reply::Rows { schema, stream, .. } => {
             concat_batches(&schema, &stream.try_collect::<Vec<_>>().await?)?
         }
@@ -61,8 +71,17 @@ pub(crate) async fn run(
     };
     let shown = rows.num_columns() - key.width();
     match rows.num_rows() {
-        0 if key.is_primary || old.is_none() || has_join || !table.triggers.is_empty() => {}
-        0 => return Err(unidentified("that another statement has changed")),
+        0 if key.is_primary || old.is_none() => {}
+        0 => {
+            let may_skip = has_join || !table.triggers.is_empty();
+            let query = format!(
+                "SELECT 1 FROM {source} AS {} WHERE {test} LIMIT 1",
+                quote_identifier(&alias)
+            );
+            if !may_skip || !Box::pin(has_rows(session, &query, &values)).await? {
+                return Err(unidentified("that another statement has changed"));
+            }
+        }
         1 => {
             let new = is_update.then(|| key.read_values(&rows, shown)).transpose()?;
             session.cursors.find_mut(&cursor)?.note_change(
@@ -74,6 +93,14 @@ pub(crate) async fn run(
         _ => return Err(unidentified("that equals another row")),
     }
     reply(prepared, &rows, shown)
+}
+
+async fn has_rows(session: &mut Session, sql: &str, values: &[ScalarValue]) -> Result<bool, Error> {
+    let query = one_statement(sql)?;
+    let frame = session.frame().await?;
+    let plan = plan_query(&frame, &query, values).await?;
+    let batches: Vec<RecordBatch> = plan.execute(&frame.ctx).await?.try_collect().await?;
+    Ok(batches.iter().any(|batch| batch.num_rows() > 0))
 }
 
 /// Returns the reply with the first `shown` columns.

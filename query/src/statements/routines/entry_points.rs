@@ -25,9 +25,6 @@ use crate::{
     statements::insert::content_hash,
 };
 
-/// Name of a DO block in messages.
-const DO_NAME: &str = "inline_code_block";
-
 impl Session {
     /// Refuses a body with an error of syntax, an unknown type, or something that is not supported.
     pub(crate) async fn validate_routine(&mut self, code: &RoutineCode) -> Result<(), Error> {
@@ -37,7 +34,8 @@ impl Session {
         let entered = self.enter_routine(&routine, CallSite::default())?;
         let frame = entered.session.frame().await?;
         let types = resolve_types(&frame, &routine).await?;
-        Box::pin(SupportCheck { frame: &frame, routine: &routine, types: &types }.run()).await
+        Box::pin(SupportCheck { frame: &frame, routine: &routine, types: &types, depth: 0 }.run())
+            .await
     }
 
     /// Refuses a body in SQL with something that is not supported. The binder has reported its other errors.
@@ -47,14 +45,7 @@ impl Session {
 
     /// Runs a DO block.
     pub(crate) async fn run_do(&mut self, body: &str) -> Result<(), Error> {
-        let code = RoutineCode {
-            name: DO_NAME.to_owned(),
-            signature: DO_NAME.to_owned(),
-            body: self.with_standard_literals(body).into_owned(),
-            is_procedure: true,
-            is_volatile: true,
-            ..RoutineCode::default()
-        };
+        let code = RoutineCode::of_block(self.with_standard_literals(body).into_owned());
         let routine = CompiledRoutine::new(Arc::new(code), &self.engine, registry::has_effects)?;
         self.call_atomically(&routine, &[]).await.map(drop)
     }

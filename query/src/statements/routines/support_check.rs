@@ -11,7 +11,7 @@ use hypertide_sql::{
     functions::{find_function, quote_identifier, quote_literal},
     parser::{
         CursorStatement, Statement, one_statement, parse,
-        plpgsql::tree::{Sql, VariablePath},
+        plpgsql::tree::{Block, ProgramStep, Sql, StepKind, VariablePath},
         split, table_name,
         tree_walk::{WalkStep, walk},
     },
@@ -31,8 +31,11 @@ use crate::{
     session::{
         Frame,
         plan_query::routine_texts::try_planning,
-        routine_code::CodeLanguage,
-        routines::{compiled_routine::CompiledRoutine, variable_types::VariableType},
+        routine_code::{CodeLanguage, RoutineCode},
+        routines::{
+            compiled_routine::CompiledRoutine,
+            variable_types::{VariableType, resolve_types},
+        },
     },
     statements::ddl::create_table,
 };
@@ -40,49 +43,96 @@ use crate::{
 /// A type and function that works only in the arguments of `counter_agg` and its like.
 const COUNTER_BOUNDS: &str = "tstzrange";
 
+/// Greatest number of DO blocks within each other that are checked. It bounds the stack.
+const DEPTH_MAX: usize = 8;
+
 /// The check of one routine.
 pub(super) struct SupportCheck<'a> {
     pub(super) frame: &'a Frame,
     pub(super) routine: &'a CompiledRoutine,
     /// The type of each variable.
     pub(super) types: &'a [VariableType],
+    /// Number of bodies around this one.
+    pub(super) depth: usize,
 }
 
 impl SupportCheck<'_> {
     pub(super) async fn run(&self) -> Result<(), Error> {
         let program = &self.routine.program;
         for sql in &program.embedded {
-            self.locate(sql, self.check_statement(&sql.statement, Some(sql)).await)?;
+            self.locate(sql.line, self.check_statement(&sql.statement, Some(sql)).await)?;
         }
         for sql in &program.executed {
-            self.locate(sql, self.check_executed(sql).await)?;
+            self.locate(sql.line, self.check_executed(sql).await)?;
         }
         for (target, subscript, value) in &program.assignments {
             let checked = match subscript {
                 Some(subscript) => self.check_element(target, subscript),
                 None => self.check_literal(target, value).await,
             };
-            self.locate(value, checked)?;
+            self.locate(value.line, checked)?;
         }
         for (variable, declared) in program.variables.iter().enumerate() {
             if let Some(value) = &declared.default {
                 self.locate(
-                    value,
+                    value.line,
                     self.check_literal(&VariablePath { variable, field: None }, value).await,
                 )?;
+            }
+        }
+        self.check_diagnostics()
+    }
+
+    /// Refuses a row as a target of GET DIAGNOSTICS.
+    fn check_diagnostics(&self) -> Result<(), Error> {
+        let program = &self.routine.program;
+        let mut steps: Vec<_> = steps_of(&program.body).collect();
+        while let Some(step) = steps.pop() {
+            match &step.kind {
+                StepKind::Block(block) => steps.extend(steps_of(block)),
+                StepKind::Loop(_, _, inner) => steps.extend(inner),
+                StepKind::Choose(choice) => {
+                    steps.extend(choice.branches.iter().flat_map(|(_, inner)| inner));
+                    steps.extend(choice.otherwise.iter().flatten());
+                }
+                StepKind::Diagnostics(items) => {
+                    let checked =
+                        items.iter().try_for_each(|(target, _)| self.check_scalar(target));
+                    self.locate(step.line, checked)?;
+                }
+                _ => {}
             }
         }
         Ok(())
     }
 
-    fn locate(&self, sql: &Sql, checked: Result<(), Error>) -> Result<(), Error> {
+    fn check_scalar(&self, target: &VariablePath) -> Result<(), Error> {
+        match (self.type_of(target), self.routine.program.variables.get(target.variable)) {
+            (VariableType::Record | VariableType::Row(_), Some(variable)) => Err(Error::of(
+                "42601",
+                format_args!("\"{}\" is not a scalar variable", variable.name),
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    /// Checks the body of a nested DO.
+    async fn check_block(&self, body: &str) -> Result<(), Error> {
+        let frame = self.frame;
+        let code = Arc::new(RoutineCode::of_block(body.to_owned()));
+        let routine = CompiledRoutine::new(code, &frame.engine, registry::has_effects)?;
+        let types = resolve_types(frame, &routine).await?;
+        let check = SupportCheck { frame, routine: &routine, types: &types, depth: self.depth + 1 };
+        Box::pin(check.run()).await
+    }
+
+    fn locate(&self, line: u64, checked: Result<(), Error>) -> Result<(), Error> {
         let code = &self.routine.code;
         checked.map_err(|mut error| {
             error.context = Some(match code.language {
-                CodeLanguage::Plpgsql => format!(
-                    "compilation of PL/pgSQL function \"{}\" near line {}",
-                    code.name, sql.line
-                ),
+                CodeLanguage::Plpgsql => {
+                    format!("compilation of PL/pgSQL function \"{}\" near line {line}", code.name)
+                }
                 CodeLanguage::Sql => format!("SQL function \"{}\"", code.name),
             });
             error.without_position()
@@ -106,6 +156,9 @@ impl SupportCheck<'_> {
             Statement::Unsupported(error) => return keep_unsupported((**error).clone().into()),
             Statement::Cursor(CursorStatement::Declare(_, _, query)) => {
                 return Box::pin(self.check_statement(query, sql)).await;
+            }
+            Statement::Do(block) if self.depth < DEPTH_MAX => {
+                return Box::pin(self.check_block(&block.body)).await.or_else(keep_unsupported);
             }
             Statement::Query(tree) | Statement::Explain(tree) => (**tree).clone(),
             Statement::Change(change) => (*change.tree).clone(),
@@ -334,6 +387,12 @@ pub(super) fn keep_unsupported(error: Error) -> Result<(), Error> {
         "57014" => Err(error),
         _ => Ok(()),
     }
+}
+
+/// Returns the statements of a block and of its handlers.
+fn steps_of(block: &Block) -> impl Iterator<Item = &ProgramStep> {
+    let handlers = block.exceptions.iter().flat_map(|section| &section.handlers);
+    block.steps.iter().chain(handlers.flat_map(|(_, steps)| steps))
 }
 
 /// Returns the value of an expression that is a quoted literal.
