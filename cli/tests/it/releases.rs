@@ -75,7 +75,9 @@ async fn check_directories(stored: StoredCluster) {
     cluster.wait_whole();
     // Each access node has reached its catalog in another way: see `scripts/store_release.py`.
     for node in cluster.access() {
-        stored.compare_answers(&cluster.connect(&node).await, |_| true).await;
+        stored
+            .compare_answers(&cluster.connect(&node).await, |sql| is_comparable(&cluster, sql))
+            .await;
     }
     if stored.variant == "secured" {
         check_reader(&cluster).await;
@@ -91,11 +93,17 @@ async fn check_directories(stored: StoredCluster) {
     let client = cluster.connect("a2").await;
     assert_eq!(format_answer(&client, WRITTEN).await, "6|t|5|7\n", "{stored:?}");
     execute_all(&stored, &client, &REVERTS).await;
-    stored.compare_answers(&client, |_| true).await;
     cluster.wait_whole();
+    stored.compare_answers(&client, |sql| is_comparable(&cluster, sql)).await;
     cluster.check_chunks();
     // A replica that cannot be read is copied from another one, so that only the log shows it.
     assert_eq!(cluster.complaints(&[" WARN "]), [""; 0], "{stored:?}");
+}
+
+/// Table `moved` has a copy beyond its replication factor. A data node that starts too late counts as down, and loses it for good.
+fn is_comparable(cluster: &Cluster, statement: &str) -> bool {
+    !statement.ends_with("chunks WHERE hypertable_name = 'moved'")
+        || !cluster.access().iter().any(|node| cluster.log_of(node).contains("from the write sets"))
 }
 
 /// Checks that the cluster version rises, and that the access nodes then have the same catalog. One of them has applied the
