@@ -100,9 +100,9 @@ async fn check_directories(stored: StoredCluster) {
     assert_eq!(cluster.complaints(&[" WARN "]), [""; 0], "{stored:?}");
 }
 
-/// Table `moved` has a copy beyond its replication factor. A data node that starts too late counts as down, and loses it for good.
+/// A data node that starts too late counts as down. That changes lists of chunks: some are sealed, and surplus copies go.
 fn is_comparable(cluster: &Cluster, statement: &str) -> bool {
-    !statement.ends_with("chunks WHERE hypertable_name = 'moved'")
+    !statement.contains("chunks")
         || !cluster.access().iter().any(|node| cluster.log_of(node).contains("from the write sets"))
 }
 
