@@ -14,6 +14,7 @@ use sqlparser::ast::{Function, SetExpr, Statement as Ast};
 use super::{
     routines::plan_calls::start_query, run::uncounted_rows,
     stale_snapshot_retry::StaleSnapshotRetry, transaction::AtomicStatement,
+    update_delete::chunk_rewrite::bound_block_lists,
 };
 use crate::{
     Error, Prepared, Reply, Session,
@@ -36,6 +37,10 @@ pub(crate) async fn run(
     prepared: &Prepared,
     values: Vec<ScalarValue>,
 ) -> Result<Reply, Error> {
+    if session.is_fetched_in_parts {
+        // An open portal pins the lists before it.
+        bound_block_lists(session).await?;
+    }
     let cached = cached_execution::run(session, prepared, &values).await?;
     prepared.count_plan(cached.is_some());
     if let Some(rows) = cached {

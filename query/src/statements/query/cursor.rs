@@ -14,7 +14,7 @@ use crate::{
         cursors::{INVALID_CURSOR_NAME, OpenCursor, no_cursor},
         routines::row_demand::RowDemand,
     },
-    statements::{self, describe::Description},
+    statements::{self, describe::Description, update_delete::chunk_rewrite::bound_block_lists},
     system_catalog::views::cursors::CursorDeclaration,
 };
 
@@ -77,6 +77,8 @@ async fn declare(
         return Err(Error::of("25P01", "DECLARE CURSOR can only be used in transaction blocks"));
     }
     session.cursors.check_new(&declaration.name)?;
+    // The cursor pins the lists before it.
+    bound_block_lists(session).await?;
     let keys = match *query.statement {
         _ if declaration.options.is_holdable => Some(Vec::new()),
         Statement::Change(_) => Some(session.add_cursor_keys(&mut query).await?),

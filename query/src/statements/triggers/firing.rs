@@ -59,7 +59,7 @@ pub(super) struct TableTriggers {
 
 /// The triggers of the running part of a statement, and the session that runs their functions.
 pub(crate) struct TriggerFiring<'a> {
-    pub(super) session: &'a mut Session,
+    pub(crate) session: &'a mut Session,
     pub(super) triggers: &'a mut TableTriggers,
 }
 

@@ -4,7 +4,7 @@
 //! reserve the whole chunk --> its rows to a spool --> undo the lists, delete all rows --> write the spool
 //! ```
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use datafusion::{common::TableReference, logical_expr::LogicalPlanBuilder};
 use futures::TryStreamExt as _;
@@ -16,7 +16,7 @@ use crate::{
     Error, Session,
     planner::{chosen_chunks::ChosenChunks, query_task},
     session::Frame,
-    statements::change::Attempts,
+    statements::{change::Attempts, triggers::writer_loan::WriterLoan},
     write::{
         deliver::contended,
         spool::{RowSpool, join_small_batches},
@@ -39,11 +39,26 @@ pub(crate) async fn bound_block_lists(session: &mut Session) -> Result<(), Error
 pub(crate) async fn bound_statement_lists(frame: &Frame, writer: &mut Writer) -> Result<(), Error> {
     // The attempts of the statement have pinned a mark behind all savepoints.
     for parts in writer.excess_lists(frame.engine.config.memory_bytes, None) {
-        if let Some(rewrite) = Box::pin(ChunkRewrite::read(frame, writer, parts)).await? {
-            Box::pin(rewrite.write(writer)).await?;
-        }
+        let rewrite = Box::pin(ChunkRewrite::read(frame, writer, parts)).await?;
+        Box::pin(rewrite.write(writer)).await?;
     }
     Ok(())
+}
+
+/// Like [`bound_block_lists`], between two rows of a change. It takes a new snapshot, since triggers may have deleted rows that
+/// the statement's own lacks.
+pub(super) async fn bound_triggered_lists(
+    session: &mut Session,
+    writer: &mut Writer,
+) -> Result<(), Error> {
+    if writer
+        .excess_lists(session.engine.config.memory_bytes, session.block.saved_mark())
+        .is_empty()
+    {
+        return Ok(());
+    }
+    let loan = Box::pin(WriterLoan::new(session, writer)).await?;
+    bound_block_lists(loan.session).await
 }
 
 async fn rewrite_in_block(session: &mut Session, parts: ListedParts) -> Result<(), Error> {
@@ -55,9 +70,7 @@ async fn rewrite_in_block(session: &mut Session, parts: ListedParts) -> Result<(
         match ChunkRewrite::read(&frame, &mut writer, parts).await {
             Ok(rewrite) => {
                 // No attempt can follow this step, which undoes earlier statements.
-                if let Some(rewrite) = rewrite {
-                    rewrite.write(&mut writer).await?;
-                }
+                rewrite.write(&mut writer).await?;
                 writer.end_statement().await;
                 session.block.keep_writer(writer.into_inner());
                 return Ok(());
@@ -80,12 +93,9 @@ struct ChunkRewrite {
 }
 
 impl ChunkRewrite {
-    /// Reserves and reads a chunk; `None` if its new rows would move to a generation in which their keys are not reserved.
-    async fn read(
-        frame: &Frame,
-        writer: &mut Writer,
-        parts: ListedParts,
-    ) -> Result<Option<Self>, Error> {
+    /// Reserves and reads a chunk. If new keys of the transaction will move to a later generation, it reserves that one too:
+    /// once the chunk is sealed, other writers no longer look there for reservations.
+    async fn read(frame: &Frame, writer: &mut Writer, parts: ListedParts) -> Result<Self, Error> {
         let frame = frame.with_writes_of(writer).await?;
         let catalog = &frame.snapshot.image.catalog;
         let chunk = catalog.chunk(parts.chunk).cloned();
@@ -94,7 +104,7 @@ impl ChunkRewrite {
         let table = catalog.table(chunk.table).expect("every chunk has a table");
         let table = Arc::new(table.clone().for_writers());
         let whole = Tombstone::reserving(frame.snapshot.csn, None);
-        writer.replace(&table, vec![(chunk.clone(), whole)], &[], frame.deadline).await?;
+        writer.replace(&table, vec![(chunk.clone(), whole.clone())], &[], frame.deadline).await?;
 
         let source =
             Arc::clone(&ChosenChunks::definition_of_chunk(&table, &table.schema, &chunk).source);
@@ -105,16 +115,17 @@ impl ChunkRewrite {
         let mut found = join_small_batches(stream_in_types_of(&table, columns, found));
         let file = create_spool(&frame).await?;
         let mut rows = RowSpool::default();
+        let mut later = BTreeMap::new();
         while let Some(batch) = found.try_next().await? {
             if parts.has_rows && !table.columns.keys.is_empty() {
                 let targets = writer.chunks_for(&table, &batch, frame.deadline).await?;
-                if targets.iter().any(|(target, _)| target.id != chunk.id) {
-                    return Ok(None);
-                }
+                let others = targets.into_iter().filter(|(target, _)| target.id != chunk.id);
+                later.extend(others.map(|(target, _)| (target.id, (target, whole.clone()))));
             }
             rows.push(&file, batch).await?;
         }
-        Ok(Some(Self { frame, table, chunk, parts, rows }))
+        writer.replace(&table, later.into_values().collect(), &[], frame.deadline).await?;
+        Ok(Self { frame, table, chunk, parts, rows })
     }
 
     async fn write(self, writer: &mut Writer) -> Result<(), Error> {

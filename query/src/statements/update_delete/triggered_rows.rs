@@ -16,6 +16,7 @@ use hypertide_sql::binder::statement::{MatchingRows, MergeKind, MergedRows};
 
 use super::{
     beside,
+    chunk_rewrite::bound_triggered_lists,
     matched_rows::{MatchedStream, Reading, identifying_columns, read_rows},
     new_versions,
     present_rows::PresentRows,
@@ -145,7 +146,7 @@ impl<'a, 'f> TriggeredRows<'a, 'f> {
         Self { change, firing, replacement, returning, sets_key: false }
     }
 
-    /// Returns the matched rows. If functions will run before their changes, first locks the `old_rows` of all batches.
+    /// Returns the matched rows. If functions or rewrites can precede their changes, first locks the `old_rows` of all batches.
     async fn prepare_for(
         &mut self,
         writer: &mut Writer,
@@ -157,7 +158,8 @@ impl<'a, 'f> TriggeredRows<'a, 'f> {
         if is_bulk && !self.firing.uses_table() {
             self.replacement.use_spool(None).await?;
         }
-        if !self.firing.calls_before(TriggerEvent::Update)
+        if !self.firing.uses_table()
+            && !self.firing.calls_before(TriggerEvent::Update)
             && !self.firing.calls_before(TriggerEvent::Delete)
         {
             return if is_bulk { self.firing.read_ahead(rows).await } else { Ok(rows) };
@@ -235,6 +237,7 @@ impl<'a, 'f> TriggeredRows<'a, 'f> {
         if row.count() == 0 {
             return Ok(());
         }
+        bound_triggered_lists(self.firing.session, writer).await?;
         let frame = &self.change.frame.with_writes_of(writer).await?;
         let change = TableChange { frame, ..self.change.clone() };
         let all = all_positions(&change.table);

@@ -8,6 +8,7 @@
 //! ```
 //!
 //! - Parts stay if they precede a *pinned* mark: a reader sees the transaction as it was there, or an undo may return to it.
+//!   Later lists get half of the room that pinned ones leave in two shares, so any number of pins keeps less than that.
 //! - The old reservations are valid up to the snapshot of the new one, so no conflict is overlooked. A claim keeps waiters out
 //!   between the undo and the delete.
 //! - After a failure, the caller must undo to a pinned mark or a savepoint, or abort.
@@ -30,7 +31,7 @@ use hypertide_storage::Tombstone;
 use super::{Share, WriteMark, Writer};
 use crate::Error;
 
-/// The lists of one transaction take at most one of this many bytes of the node's memory.
+/// The lists that are not pinned take at most one of this many bytes of the node's memory.
 const MEMORY_SHARE: usize = 8;
 /// Size of a chunk's lists up to which a rewrite saves nothing.
 const SHORT_LISTS_BYTES: usize = 1024;
@@ -84,10 +85,12 @@ impl Writer {
         };
         let mut lists: Vec<_> = self.shares.values().map(parts_of).collect();
         lists.sort_by_key(|parts| parts.bytes);
+        let pinned_bytes = self.lists.bytes - lists.iter().map(|parts| parts.bytes).sum::<usize>();
+        let room = most.saturating_sub(pinned_bytes / 2);
         let mut total = 0;
         lists.retain(|parts| {
             total += parts.bytes;
-            total > most && parts.bytes > SHORT_LISTS_BYTES
+            total > room && parts.bytes > SHORT_LISTS_BYTES
         });
         lists
     }

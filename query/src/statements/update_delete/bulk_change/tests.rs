@@ -1,6 +1,11 @@
 //! Bulk changes compared with the same statements in memory.
 
-use std::sync::Arc;
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use hypertide_meta::catalog::{ChunkState, Command};
 
 use crate::{Session, tests::cluster::Cluster};
 
@@ -223,6 +228,64 @@ fn the_lists_of_small_statements_stay_within_their_share() {
             "DECLARE c CURSOR FOR SELECT sum(v) FROM t; {changes}; FETCH c; COMMIT"
         ));
     }
+}
+
+#[test]
+fn open_savepoints_and_cursors_keep_no_more_than_a_second_share() {
+    for (open, finish) in [
+        ("SAVEPOINT p#", "ROLLBACK TO p9; SELECT sum(v) FROM t; ROLLBACK TO p4"),
+        ("DECLARE c# CURSOR FOR SELECT sum(v) FROM t", "FETCH c9; FETCH c4"),
+    ] {
+        let mut pair = SessionPair::start("bigint", "#", "ALTER TABLE t ADD PRIMARY KEY (id)");
+        pair.compare("BEGIN");
+        for step in 0..12 {
+            let open = open.replace('#', &step.to_string());
+            pair.compare(&format!("UPDATE t SET v = v + 1 WHERE id % 12 = {step}; {open}"));
+        }
+        let [unbounded, bounded] = pair.listed_bytes();
+        assert!(unbounded > 16 << 10 && bounded <= 9 << 10, "{open}: {unbounded}, {bounded}");
+        pair.compare(&format!("{finish}; UPDATE t SET v = 0 WHERE id = 2; COMMIT"));
+    }
+}
+
+#[test]
+fn a_change_whose_trigger_reads_its_table_bounds_its_lists() {
+    let trigger = "CREATE TABLE seen (n bigint); CREATE FUNCTION total() RETURNS trigger LANGUAGE plpgsql AS \
+        'BEGIN INSERT INTO seen SELECT count(*) FROM t WHERE f = 1;RETURN NEW;END'; \
+        CREATE TRIGGER total BEFORE UPDATE ON t FOR EACH ROW EXECUTE FUNCTION total()";
+    for key in ["ALTER TABLE t ADD PRIMARY KEY (id)", "SELECT 1"] {
+        let mut pair = SessionPair::start("bigint", "#", &format!("{key}; {trigger}"));
+        pair.compare("BEGIN; DELETE FROM t WHERE id = 99; UPDATE t SET f = 1 WHERE id <= 30; SELECT * FROM seen ORDER BY n");
+        let [unbounded, bounded] = pair.listed_bytes();
+        assert!(unbounded > 12 << 10 && bounded <= 6 << 10, "{key}: {unbounded}, {bounded}");
+        pair.compare("COMMIT");
+    }
+}
+
+#[test]
+fn a_sealing_chunk_is_rewritten_into_a_generation_that_holds_its_keys() {
+    let mut pair = SessionPair::start("bigint", "#", "ALTER TABLE t ADD PRIMARY KEY (id)");
+    pair.compare("BEGIN; INSERT INTO t (id, device) VALUES (5002, 'new')");
+    let catalog = Arc::clone(&pair.cluster.engine.catalog);
+    let image = catalog.image();
+    let table = image.catalog.table_named("bulk", "t").unwrap();
+    let chunk = image.catalog.chunks_of(table.id).next().unwrap();
+    let seal = Command::BeginSeal { chunk: chunk.id, epoch: chunk.epoch };
+    let deadline = Instant::now() + Duration::from_secs(60);
+    pair.cluster.block_on(catalog.propose(seal, deadline)).unwrap().1.unwrap();
+    // After an undo, a writer looks for the chunks of new rows again.
+    pair.compare("SAVEPOINT u; DELETE FROM t WHERE id = 1; ROLLBACK TO u; RELEASE u");
+    pair.compare(&format!("{}; SAVEPOINT s", small_changes()));
+    assert_eq!(catalog.image().catalog.chunks_of(table.id).count(), 2);
+    assert_eq!(catalog.image().catalog.chunk(chunk.id).unwrap().state, ChunkState::Sealing);
+    assert!(pair.listed_bytes()[1] <= 4 << 10, "{:?}", pair.listed_bytes());
+    let mut other = pair.cluster.session();
+    let insert = "INSERT INTO bulk.t (id, device) VALUES (5002, 'other')";
+    pair.cluster.run(&mut other, "SET lock_timeout = 100");
+    assert!(pair.cluster.run(&mut other, insert).contains("55P03"));
+    pair.compare("COMMIT");
+    pair.cluster.run(&mut other, "RESET lock_timeout");
+    assert!(pair.cluster.run(&mut other, insert).contains("23505"));
 }
 
 #[test]
