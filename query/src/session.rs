@@ -548,6 +548,7 @@ impl Session {
         writer.references.clear_statement();
         writer.changes.clear();
         writer.nested_writes.clear();
+        writer.watch_rows(&self.cursors.updatable_tables());
         writer.repeats_reads = self.repeats_reads();
         Ok(writer)
     }

@@ -10,7 +10,7 @@ mod row_store;
 
 use std::{collections::BTreeMap, fmt, ops::Range, sync::Arc};
 
-use arrow::datatypes::SchemaRef;
+use arrow::{array::ArrayRef, datatypes::SchemaRef};
 use datafusion::{
     error::DataFusionError, execution::SendableRecordBatchStream,
     physical_plan::stream::RecordBatchStreamAdapter,
@@ -21,10 +21,7 @@ use hypertide_proto::ids::TableId;
 use hypertide_sql::parser::FetchDirection;
 use tokio::task::JoinSet;
 
-use self::{
-    cursor_rows::CursorRows,
-    row_keys::{CursorKey, KeyChange, KeyValues},
-};
+use self::{cursor_rows::CursorRows, row_keys::CursorKey};
 use crate::{Engine, Error, system_catalog::views::cursors::CursorDeclaration};
 
 /// Greatest number of cursors of a session. Each may have a running query and a file.
@@ -97,6 +94,16 @@ impl SessionCursors {
         self.by_name.clear();
     }
 
+    /// Returns the tables that `WHERE CURRENT OF` can change, each with the first write that one of its cursors has not seen.
+    pub(super) fn updatable_tables(&self) -> BTreeMap<TableId, u64> {
+        let mut tables = BTreeMap::new();
+        for key in self.by_name.values().flat_map(|cursor| cursor.keys.iter().flatten()) {
+            let first = tables.entry(key.identity.table).or_insert(key.first_write);
+            *first = key.first_write.min(*first);
+        }
+        tables
+    }
+
     pub(super) fn declarations(&self) -> Vec<Arc<CursorDeclaration>> {
         self.by_name.values().map(|cursor| Arc::clone(&cursor.declaration)).collect()
     }
@@ -118,24 +125,22 @@ impl SessionCursors {
     /// Ends the transaction. [`Self::prepare_commit`] must precede a commit.
     pub(crate) fn end_transaction(&mut self, is_committed: bool) {
         self.by_name.retain(|_, cursor| cursor.savepoints.take().is_none() || is_committed);
+        // The cursor of a loop outlasts a COMMIT, but the moves of its rows end with the writer.
+        for cursor in self.by_name.values_mut() {
+            cursor.keys.iter_mut().for_each(Vec::clear);
+        }
     }
 
     /// Notes a RELEASE that left this many savepoints.
     pub(crate) fn release_to(&mut self, count: usize) {
         for cursor in self.by_name.values_mut() {
             cursor.savepoints = cursor.savepoints.min(Some(count));
-            for change in cursor.keys.iter_mut().flatten().flat_map(|key| &mut key.changes) {
-                change.savepoints = change.savepoints.min(count);
-            }
         }
     }
 
     /// Closes the cursors that were declared after the last of this many savepoints.
     pub(crate) fn roll_back_to(&mut self, count: usize) {
         self.by_name.retain(|_, cursor| cursor.savepoints < Some(count));
-        for key in self.by_name.values_mut().flat_map(|cursor| cursor.keys.iter_mut().flatten()) {
-            key.changes.retain(|change| change.savepoints < count);
-        }
     }
 }
 
@@ -170,18 +175,18 @@ impl OpenCursor {
         Ok(Self { keys, ..self })
     }
 
-    /// Returns the key of a table, with its values in the current row; `None` if the cursor has deleted that row.
+    /// Returns the key of a table, with the values that the query has returned for it in the current row.
     pub(crate) async fn current_key(
         &self,
         table: &Table,
-    ) -> Result<(CursorKey, Option<KeyValues>), Error> {
+    ) -> Result<(CursorKey, Vec<ArrayRef>), Error> {
         let invalid = |state: &str| {
             Error::of("24000", format_args!("cursor \"{}\" is not {state}", self.declaration.name))
         };
         let keys = self.keys.as_ref().ok_or_else(|| {
             Error::unsupported("WHERE CURRENT OF for a cursor without FOR UPDATE")
         })?;
-        let own: Vec<_> = keys.iter().filter(|key| key.table == table.id).collect();
+        let own: Vec<_> = keys.iter().filter(|key| key.identity.table == table.id).collect();
         let [key] = *own.as_slice() else {
             return Err(invalid(&format!("a simply updatable scan of table \"{}\"", table.name)));
         };
@@ -190,33 +195,15 @@ impl OpenCursor {
         if self.rows.read_to(self.position, offset).await? < self.position {
             return Err(no_row());
         }
-        if let Some(KeyChange { values, .. }) =
-            key.changes.last().filter(|last| last.position == self.position)
-        {
-            return Ok((key.clone(), values.clone()));
-        }
         let row =
             self.rows.select(offset..self.position, false).try_next().await?.ok_or_else(no_row)?;
-        let before: usize =
-            keys.iter().take_while(|key| key.table != table.id).map(CursorKey::width).sum();
-        Ok((key.clone(), Some(key.read_values(&row, self.columns.fields().len() + before)?)))
-    }
-
-    /// Notes the new key of the current row; `None` if it was deleted.
-    pub(crate) fn note_change(
-        &mut self,
-        table: TableId,
-        values: Option<&KeyValues>,
-        savepoints: usize,
-    ) {
-        for key in self.keys.iter_mut().flatten().filter(|key| key.table == table) {
-            key.changes.retain(|old| old.position == self.position && old.savepoints < savepoints);
-            key.changes.push(KeyChange {
-                position: self.position,
-                savepoints,
-                values: values.cloned(),
-            });
-        }
+        let before: usize = keys
+            .iter()
+            .take_while(|key| key.identity.table != table.id)
+            .map(CursorKey::width)
+            .sum();
+        let values = row.columns().iter().skip(self.columns.fields().len() + before);
+        Ok((key.clone(), values.take(key.width()).cloned().collect()))
     }
 
     /// Lets the query go on whenever the client pauses.

@@ -92,8 +92,8 @@ pub(crate) async fn delete(
     rows: &MatchingRows,
     returning: bool,
 ) -> Result<ChangedRows, Error> {
-    let reading = Reading::new(change, rows, returning)?;
-    let needs_rows = returning || change.table.is_referenced();
+    let reading = Reading::new(change, rows, returning || writer.row_moves.watches(&change.table))?;
+    let needs_rows = returning || writer.needs_old_rows(&change.table);
     if !rows.is_selective
         && !needs_rows
         && let Some(all) = predicate_delete::find(&reading).await?
@@ -167,7 +167,7 @@ pub(crate) async fn merge(
         let new = RecordBatch::try_new(table.columns.to_arrow(), values)?;
         let old = if is(&[MergeKind::Insert]).true_count() == 0 { added.columns() } else { &[] };
         let added = row_rules::enforce_changed(change.frame, table, old, new).await?;
-        if table.is_referenced() || !table.foreign_keys.is_empty() {
+        if writer.needs_old_rows(table) || !table.foreign_keys.is_empty() {
             let old = |kind| filter_record_batch(batch, &is(&[kind]));
             let are_added = is(&[MergeKind::Update, MergeKind::Insert]);
             let new =

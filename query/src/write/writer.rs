@@ -34,6 +34,7 @@ use super::{
     chunk_buffer::{ChunkBuffer, part_bytes_for},
     deliver::{Delivery, contended, decide},
     references::NotedKeys,
+    row_moves::RowMoves,
     split_by_chunk::{Edges, Group},
     stored_rows::stored_rows,
     write_context::WriteContext,
@@ -180,6 +181,8 @@ pub(crate) struct Writer {
     pub(crate) unconfirmed: Option<Arc<Image>>,
     /// The keys that foreign keys have to check.
     pub(crate) references: NotedKeys,
+    /// The keys that updatable cursors have to follow.
+    pub(crate) row_moves: RowMoves,
     /// Rows that the running statement has changed, for the statistics views.
     pub(crate) changes: Vec<(TableId, TableCounters)>,
     /// Tables that the triggers and functions of the running statement have changed.
@@ -226,6 +229,7 @@ impl Writer {
             locks: None,
             unconfirmed: None,
             references: NotedKeys::default(),
+            row_moves: RowMoves::default(),
             changes: Vec::new(),
             nested_writes: BTreeSet::new(),
             ended: false,

@@ -1,28 +1,14 @@
 //! The hidden columns by which `WHERE CURRENT OF` finds the row of a cursor.
 //!
-//! Rows have no addresses. So the query of an updatable cursor also returns the primary key of each table, or all its columns,
-//! as texts.
+//! Rows have no addresses. So the query of an updatable cursor also returns the primary key of each table, or all its columns.
 
 use std::{ops::ControlFlow, sync::Arc};
 
-use arrow::{
-    array::{AsArray as _, RecordBatch},
-    compute::cast,
-    datatypes::DataType,
-};
 use datafusion::common::ScalarValue;
-use hypertide_meta::catalog::Table;
-use hypertide_proto::ids::TableId;
 use hypertide_sql::{
     binder::VariableShape,
-    functions::{quote_identifier, quote_literal},
-    parser::{
-        Statement, fold, parse_expression, plain_table, table_name, tree_walk::walk_expressions,
-    },
-    pg_types::{
-        catalog::{ProcedureKind, catalog, resolve_operator},
-        pg_type::PgType,
-    },
+    parser::{Statement, fold, plain_table, table_name, tree_walk::walk_expressions},
+    pg_types::catalog::{ProcedureKind, catalog},
 };
 use sqlparser::ast::{
     Expr, GroupByExpr, Ident, JoinOperator, Query, SelectItem, SetExpr, Statement as Ast,
@@ -32,93 +18,29 @@ use sqlparser::ast::{
 use crate::{
     Error, Prepared, Session,
     session::{resolve_table::find_named, routines::variable_types::REFCURSOR},
+    write::row_moves::RowIdentity,
 };
 
-/// The texts of the columns that identify a row.
-pub(crate) type KeyValues = Vec<Option<String>>;
-
-/// The columns that identify the rows of one table of a cursor.
+/// The hidden columns of a cursor for one table.
 #[derive(Clone, Debug)]
 pub(crate) struct CursorKey {
-    pub(crate) table: TableId,
-    pub(crate) is_primary: bool,
-    columns: Vec<(String, PgType)>,
-    /// The changes of the row that the cursor changed last, at most one for each savepoint.
-    pub(super) changes: Vec<KeyChange>,
-}
-
-/// A change of a row through its cursor.
-#[derive(Clone, Debug)]
-pub(super) struct KeyChange {
-    pub(super) position: u64,
-    /// Number of savepoints before it that still exist.
-    pub(super) savepoints: usize,
-    /// The new key; `None` after DELETE.
-    pub(super) values: Option<KeyValues>,
+    pub(crate) identity: RowIdentity,
+    /// The first [write](crate::write::row_moves) of the table that the cursor does not see.
+    pub(crate) first_write: u64,
 }
 
 impl CursorKey {
-    fn of(table: &Table) -> Self {
-        let schema = &table.columns;
-        let primary =
-            schema.keys.iter().find(|key| key.primary).map(|key| schema.key_positions(key));
-        let columns = schema
-            .columns
-            .iter()
-            .enumerate()
-            .filter(|(at, _)| primary.as_ref().is_none_or(|key| key.contains(at)));
-        let columns = columns
-            .map(|(_, column)| (column.name.clone(), PgType::of_column(column.column_type)))
-            .collect();
-        Self { table: table.id, is_primary: primary.is_some(), columns, changes: Vec::new() }
-    }
-
     pub(crate) const fn width(&self) -> usize {
-        self.columns.len()
+        self.identity.columns.len()
     }
 
     /// Returns the hidden columns for the table with this alias.
-    pub(crate) fn select_items(&self, alias: &str) -> Result<Vec<SelectItem>, Error> {
-        let items = self.columns.iter().map(|(name, pg_type)| {
-            let column = format!("{}.{}", quote_identifier(alias), quote_identifier(name));
-            // In some date styles, a text reads as another time. JSON always has ISO 8601.
-            let expr = parse_expression(&match PgType::of(pg_type.oid) {
-                PgType::DATE | PgType::TIMESTAMP | PgType::TIMESTAMPTZ => {
-                    format!("pg_catalog.to_json({column}) #>> '{{}}'")
-                }
-                _ => format!("{column}::text"),
-            })?;
-            Ok(SelectItem::ExprWithAlias {
-                expr,
-                alias: Ident::with_quote('"', "key of the cursor"),
-            })
-        });
-        items.collect()
-    }
-
-    /// Reads the hidden columns, from the position `first`, in the first row of a batch.
-    pub(crate) fn read_values(&self, rows: &RecordBatch, first: usize) -> Result<KeyValues, Error> {
-        let values = rows.columns().iter().skip(first).take(self.width()).map(|column| {
-            let texts = cast(column, &DataType::Utf8)?;
-            Ok(texts.as_string::<i32>().iter().next().flatten().map(str::to_owned))
-        });
-        values.collect()
-    }
-
-    /// Returns the condition for the row with these values.
-    pub(crate) fn condition(&self, alias: &str, values: &[Option<String>]) -> String {
-        let tests = self.columns.iter().zip(values).map(|((name, pg_type), value)| {
-            let column = format!("{}.{}", quote_identifier(alias), quote_identifier(name));
-            let element = catalog().element_of(*pg_type).unwrap_or(*pg_type);
-            match value.as_deref().map(quote_literal) {
-                None => format!("{column} IS NULL"),
-                Some(text) if resolve_operator("=", Some(element), element).is_ok() => {
-                    format!("{column} = {text}")
-                }
-                Some(text) => format!("{column}::text = {text}"),
-            }
-        });
-        tests.collect::<Vec<_>>().join(" AND ")
+    fn select_items(&self, alias: &str) -> impl Iterator<Item = SelectItem> {
+        let quoted = |name: &str| Ident::with_quote('"', name);
+        self.identity.columns.iter().map(move |column| SelectItem::ExprWithAlias {
+            expr: Expr::CompoundIdentifier(vec![quoted(alias), quoted(&column.name)]),
+            alias: quoted("key of the cursor"),
+        })
     }
 }
 
@@ -144,15 +66,18 @@ impl Session {
             else {
                 continue;
             };
-            let key = CursorKey::of(&table);
-            items.extend(key.select_items(&alias.map_or(name, fold))?);
+            let first_write =
+                self.block.writer().map_or(0, |writer| writer.row_moves.next_write(table.id));
+            let key = CursorKey { identity: RowIdentity::of(&table), first_write };
+            items.extend(key.select_items(&alias.map_or(name, fold)));
             keys.push(key);
         }
         if let SetExpr::Select(select) = &mut *query.body {
             select.projection.extend(items);
         }
         // The statement cache knows a query by its text.
-        let columns = xxhash_rust::xxh3::xxh3_128(format!("{keys:?}").as_bytes());
+        let identities = Vec::from_iter(keys.iter().map(|key| &key.identity));
+        let columns = xxhash_rust::xxh3::xxh3_128(format!("{identities:?}").as_bytes());
         prepared.sql = format!("{} /* keys {columns:x} */", prepared.sql).into();
         Ok(keys)
     }

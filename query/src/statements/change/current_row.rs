@@ -1,24 +1,37 @@
 //! UPDATE and DELETE with `WHERE CURRENT OF`.
 //!
-//! The key of the cursor's row becomes the condition. The statement also returns the new key, so that the cursor follows its row.
+//! The present key of the cursor's row becomes the condition.
 
 use std::sync::Arc;
 
-use arrow::{array::RecordBatch, compute::concat_batches};
+use arrow::array::{ArrayRef, RecordBatch};
 use datafusion::common::ScalarValue;
 use futures::TryStreamExt as _;
+use hypertide_meta::catalog::Table;
+use hypertide_proto::schema::Column;
 use hypertide_sql::{
-    functions::quote_identifier,
+    functions::{quote_identifier, quote_literal},
     parser::{
         RowChange, Statement, fold, one_statement, parse_expression, plain_table, table_name,
+    },
+    pg_types::{
+        catalog::{catalog, resolve_operator},
+        pg_type::PgType,
+        text_output::TextStyle,
     },
 };
 use sqlparser::ast::{FromTable, Ident, Statement as Ast};
 
 use crate::{
     Error, Prepared, Reply, Session,
-    planner::reusable_query::single_batch,
-    session::{plan_query::plan_query, resolve_table::find_named},
+    session::{
+        Frame,
+        kept_rows::KeptRows,
+        plan_query::{in_column_type, plan_query},
+        resolve_table::find_named,
+        write_id::IdentifiedWrites,
+    },
+    write::row_moves::{RowIdentity, equal_rows},
 };
 
 /// Changes the current row of a cursor. A cursor lives in a transaction block, so an error after the change undoes it.
@@ -30,14 +43,11 @@ pub(crate) async fn run(
     values: Vec<ScalarValue>,
 ) -> Result<Reply, Error> {
     let cursor = session.cursor_named(cursor, &values)?;
-    let is_update = matches!(*change.tree, Ast::Update(_));
-    let (target, has_join, condition, returning) = match &mut *change.tree {
-        Ast::Update(own) => {
-            (Some(&own.table), own.from.is_some(), &mut own.selection, &mut own.returning)
-        }
+    let (target, has_join, condition) = match &mut *change.tree {
+        Ast::Update(own) => (Some(&own.table), own.from.is_some(), &mut own.selection),
         Ast::Delete(own) => {
             let (FromTable::WithFromKeyword(from) | FromTable::WithoutKeyword(from)) = &own.from;
-            (from.first(), own.using.is_some(), &mut own.selection, &mut own.returning)
+            (from.first(), own.using.is_some(), &mut own.selection)
         }
         _ => unreachable!("no other statement has the clause"),
     };
@@ -45,54 +55,109 @@ pub(crate) async fn run(
     let (written, alias) =
         target.ok_or_else(|| Error::of("42601", "WHERE CURRENT OF needs a table"))?;
     let (schema, name) = table_name(written)?;
-    let image = session.snapshot().await?.image;
-    let table = find_named(&image, schema.as_deref(), &name, &session.search_path())?;
-    let source = schema
-        .iter()
-        .chain([&name])
-        .map(|part| quote_identifier(part))
-        .collect::<Vec<_>>()
-        .join(".");
-    let alias = alias.map_or(name, fold);
-    let (key, old) = session.cursors.find_mut(&cursor)?.current_key(&table).await?;
-    let test = old.as_ref().map_or_else(|| "false".to_owned(), |old| key.condition(&alias, old));
-    *condition = Some(parse_expression(&test)?);
-    returning.get_or_insert_default().extend(key.select_items(&alias)?);
-    let keyed = Prepared {
-        statement: Arc::new(Statement::Change(change.clone())),
-        columns: None,
-        ..prepared.clone()
-    };
-    let rows = match Box::pin(super::run(session, &change.tree, &keyed, values.clone())).await? {
-        Reply::Rows { schema, stream, .. } => {
-            concat_batches(&schema, &stream.try_collect::<Vec<_>>().await?)?
-        }
-        repeated => return Ok(repeated),
-    };
-    let shown = rows.num_columns() - key.width();
-    match rows.num_rows() {
-        0 if key.is_primary || old.is_none() => {}
-        0 => {
-            let may_skip = has_join || !table.triggers.is_empty();
-            let query = format!(
-                "SELECT 1 FROM {source} AS {} WHERE {test} LIMIT 1",
-                quote_identifier(&alias)
-            );
-            if !may_skip || !Box::pin(has_rows(session, &query, &values)).await? {
-                return Err(unidentified("that another statement has changed"));
-            }
-        }
-        1 => {
-            let new = is_update.then(|| key.read_values(&rows, shown)).transpose()?;
-            session.cursors.find_mut(&cursor)?.note_change(
-                table.id,
-                new.as_ref(),
-                session.block.savepoint_count(),
-            );
-        }
-        _ => return Err(unidentified("that equals another row")),
+    let frame = session.frame().await?;
+    let table = find_named(&frame.snapshot.image, schema.as_deref(), &name, &frame.path)?;
+    let alias = quote_identifier(&alias.map_or(name, fold)).into_owned();
+    let test = Box::pin(identify_row(session, frame, &cursor, &table, &alias)).await?;
+    *condition = Some(parse_expression(test.as_deref().unwrap_or("false"))?);
+    let keyed =
+        Prepared { statement: Arc::new(Statement::Change(change.clone())), ..prepared.clone() };
+    let reply = Box::pin(super::run(session, &change.tree, &keyed, values.clone())).await?;
+    if session.block.identified.as_ref().is_some_and(IdentifiedWrites::is_repetition) {
+        return Ok(reply);
     }
-    reply(prepared, &rows, shown)
+    let (reply, count) = count_rows(session, reply).await?;
+    if count > 1 {
+        return Err(equal_rows());
+    }
+    if let Some(test) = test.filter(|_| count == 0) {
+        let may_skip = has_join || !table.triggers.is_empty();
+        let [schema, name] = [&table.schema, &table.name].map(|part| quote_identifier(part));
+        let query = format!("SELECT 1 FROM {schema}.{name} AS {alias} WHERE {test} LIMIT 1");
+        if !may_skip || !Box::pin(has_rows(session, &query, &values)).await? {
+            return Err(Error::of(
+                "40001",
+                format_args!(
+                    "the current row of cursor \"{cursor}\" was changed or deleted concurrently"
+                ),
+            )
+            .with_hint("Declare the cursor with FOR UPDATE."));
+        }
+    }
+    Ok(reply)
+}
+
+/// Returns the condition for the current row; `None` if the transaction has deleted that row.
+async fn identify_row(
+    session: &mut Session,
+    frame: Frame,
+    cursor: &str,
+    table: &Table,
+    alias: &str,
+) -> Result<Option<String>, Error> {
+    let (key, returned) = session.cursors.find_mut(cursor)?.current_key(table).await?;
+    let identity = RowIdentity::of(table);
+    if !identity.matches(&key.identity) {
+        return Err(Error::of(
+            "55006",
+            format_args!("table \"{}\" was altered while cursor \"{cursor}\" was open", table.name),
+        ));
+    }
+    let stored = identity.columns.iter().zip(returned).map(|(column, value)| {
+        let labels = frame.user_types().enum_definition(PgType::of_column(column.column_type));
+        let value = labels.map_or(Ok(Arc::clone(&value)), |labels| labels.to_keys(&value))?;
+        in_column_type(&value, column, frame.zone)
+    });
+    let stored = stored.collect::<Result<_, Error>>()?;
+    let present = match session.block.writer() {
+        Some(writer) => writer.row_moves.follow(&identity, stored, key.first_write)?,
+        None => Some(stored),
+    };
+    Ok(present.map(|values| {
+        let tests = identity.columns.iter().zip(&values);
+        Vec::from_iter(tests.map(|(column, value)| test_column(&frame, alias, column, value)))
+            .join(" AND ")
+    }))
+}
+
+/// Returns the condition that a column has a value. Texts of the default style mean the same in every session.
+fn test_column(frame: &Frame, alias: &str, column: &Column, value: &ArrayRef) -> String {
+    let name = format!("{alias}.{}", quote_identifier(&column.name));
+    let pg_type = PgType::of_column(column.column_type);
+    let element = catalog().element_of(pg_type).unwrap_or(pg_type);
+    match frame
+        .user_types()
+        .value_text(value, pg_type, TextStyle::default())
+        .as_deref()
+        .map(quote_literal)
+    {
+        None => format!("{name} IS NULL"),
+        Some(text) if resolve_operator("=", Some(element), element).is_ok() => {
+            format!("{name} = {text}")
+        }
+        Some(text) => format!("{name}::text = {text}"),
+    }
+}
+
+/// Returns the reply of a change with the number of its rows.
+async fn count_rows(session: &Session, reply: Reply) -> Result<(Reply, usize), Error> {
+    match reply {
+        Reply::Rows { schema, mut stream, tag, counted } => {
+            let mut rows = KeptRows::default();
+            while let Some(batch) = stream.try_next().await? {
+                rows.push(&session.engine, batch).await?;
+            }
+            let count = rows.count();
+            Ok((Reply::Rows { stream: rows.result_stream(&schema), schema, tag, counted }, count))
+        }
+        Reply::Done(tag) => {
+            let count = tag.rsplit(' ').next().and_then(|count| count.parse().ok());
+            Ok((Reply::Done(tag), count.expect("the tag of a change ends with its count")))
+        }
+        Reply::Empty | Reply::CopyIn(_) | Reply::CopyOut { .. } => {
+            unreachable!("a change has rows or a tag")
+        }
+    }
 }
 
 async fn has_rows(session: &mut Session, sql: &str, values: &[ScalarValue]) -> Result<bool, Error> {
@@ -101,22 +166,4 @@ async fn has_rows(session: &mut Session, sql: &str, values: &[ScalarValue]) -> R
     let plan = plan_query(&frame, &query, values).await?;
     let batches: Vec<RecordBatch> = plan.execute(&frame.ctx).await?.try_collect().await?;
     Ok(batches.iter().any(|batch| batch.num_rows() > 0))
-}
-
-/// Returns the reply with the first `shown` columns.
-fn reply(prepared: &Prepared, rows: &RecordBatch, shown: usize) -> Result<Reply, Error> {
-    let tag = prepared.statement.properties().tag;
-    if shown == 0 {
-        return Ok(Reply::Done(format!("{tag} {}", rows.num_rows())));
-    }
-    let rows = rows.project(&Vec::from_iter(0..shown))?;
-    if prepared.columns.is_some() {
-        prepared.check_result(&rows.schema())?;
-    }
-    Ok(Reply::Rows { schema: rows.schema(), stream: single_batch(rows), tag, counted: true })
-}
-
-fn unidentified(row: &str) -> Error {
-    Error::unsupported(format_args!("WHERE CURRENT OF for a row {row}"))
-        .with_hint("Give the table a primary key.")
 }

@@ -1,8 +1,11 @@
-//! Notes changed rows for their [foreign keys](crate::write::references). Costs nothing for a table without any.
-//! Also counts the rows.
+//! Notes changed rows for their [foreign keys](crate::write::references) and [cursors](crate::write::row_moves). Costs nothing
+//! for a table without any. Also counts the rows.
+
+use std::collections::BTreeMap;
 
 use arrow::array::RecordBatch;
 use hypertide_meta::catalog::Table;
+use hypertide_proto::ids::TableId;
 
 use super::Writer;
 use crate::{Error, statistics::TableCounters, write::write_context::WriteContext};
@@ -13,12 +16,22 @@ impl Writer {
         &self.context
     }
 
+    /// Notes the moves of rows in these tables from now on, and keeps those from the given writes on.
+    pub(crate) fn watch_rows(&mut self, tables: &BTreeMap<TableId, u64>) {
+        self.row_moves.watch(tables, &self.context);
+    }
+
+    /// Returns true if a table's deleted rows must be noted, and not only counted.
+    pub(crate) fn needs_old_rows(&self, table: &Table) -> bool {
+        table.is_referenced() || self.row_moves.watches(table)
+    }
+
     pub(crate) fn note_inserted(&mut self, table: &Table, rows: &RecordBatch) -> Result<(), Error> {
         self.changes_of(table).inserted += rows.num_rows() as u64;
         self.references.note_references(table, None, rows, &self.context.disk)
     }
 
-    /// Notes rows that have at least the columns of the unique keys.
+    /// Notes rows that have at least the columns of the unique keys, and all if a cursor watches the table.
     pub(crate) fn note_deleted(&mut self, table: &Table, rows: &RecordBatch) -> Result<(), Error> {
         self.changes_of(table).deleted += rows.num_rows() as u64;
         self.note_removals(table, rows, None)
@@ -50,6 +63,7 @@ impl Writer {
         old: &RecordBatch,
         new: Option<&RecordBatch>,
     ) -> Result<(), Error> {
+        self.row_moves.note(table, old, new, self.step)?;
         if !table.is_referenced() || old.num_rows() == 0 {
             return Ok(());
         }

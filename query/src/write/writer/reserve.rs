@@ -42,6 +42,7 @@ impl Writer {
         if tombstones.is_empty() {
             return self.write_batches(table, rows, deadline).await;
         }
+        self.row_moves.count_write(table);
         loop {
             let mark = self.store_earlier_parts(deadline).await?;
             self.conflict = None;

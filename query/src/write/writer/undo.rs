@@ -69,6 +69,7 @@ impl Writer {
         let returning = self.parked.extract_if(.., |_, parked| parked.since >= mark);
         self.shares.extend(returning.map(|(chunk, parked)| (chunk, parked.share)));
         let has_voided = self.void_parts(mark);
+        self.row_moves.undo(mark);
         for share in self.shares.values_mut() {
             while let Some((_, table)) = share.earlier_tables.pop_if(|(step, _)| *step >= mark) {
                 share.table = table;

@@ -1,0 +1,240 @@
+//! The keys that a transaction changes or deletes in the tables of its updatable cursors.
+//!
+//! Rows have no addresses, so `WHERE CURRENT OF` takes the key that its cursor has read through all later moves.
+//!
+//! - The *writes* of a table are numbered. The moves of one write take effect together, so two rows may swap their keys.
+//! - A move is noted before its write, and an undo removes it with that write.
+//! - Moves beyond a share of the memory are left out. That fails only a later `WHERE CURRENT OF`, not their statement.
+
+use std::collections::BTreeMap;
+
+use arrow::{
+    array::{ArrayRef, RecordBatch},
+    compute::cast,
+    row::{RowConverter, Rows, SortField},
+};
+use datafusion::execution::memory_pool::{MemoryConsumer, MemoryReservation};
+use hypertide_meta::catalog::Table;
+use hypertide_proto::{ids::TableId, schema::Column};
+
+use super::{write_context::WriteContext, writer::WriteMark};
+use crate::Error;
+
+/// The moves of one table take at most one of this many bytes of the node's memory.
+const MEMORY_SHARE: usize = 8;
+/// Approximate memory of a move beside its keys.
+const MOVE_BYTES: usize = 128;
+
+/// The values of an identity's columns in Arrow's row format.
+type EncodedKey = Box<[u8]>;
+
+/// The columns that identify the rows of a table: its primary key, or else all.
+#[derive(Clone, Debug)]
+pub(crate) struct RowIdentity {
+    pub(crate) table: TableId,
+    pub(crate) columns: Vec<Column>,
+}
+
+/// The moves in each table of an updatable cursor.
+#[derive(Debug, Default)]
+pub(crate) struct RowMoves(BTreeMap<TableId, TableMoves>);
+
+#[derive(Debug)]
+struct TableMoves {
+    /// Number of the next write.
+    write: u64,
+    /// The first write that a cursor has not seen.
+    oldest_write: u64,
+    /// No move has a later step.
+    last_step: WriteMark,
+    /// By the old key and the write.
+    moves: BTreeMap<(EncodedKey, u64), RowMove>,
+    /// The first step and the last write whose moves did not fit.
+    omitted: Option<(WriteMark, u64)>,
+    memory: MemoryReservation,
+    bytes_max: usize,
+}
+
+#[derive(Debug)]
+struct RowMove {
+    step: WriteMark,
+    /// `None` for a deleted row.
+    new: Option<EncodedKey>,
+    /// True if equal rows have come to differ.
+    is_ambiguous: bool,
+}
+
+impl RowIdentity {
+    pub(crate) fn of(table: &Table) -> Self {
+        let schema = &table.columns;
+        let primary =
+            schema.keys.iter().find(|key| key.primary).map(|key| schema.key_positions(key));
+        let columns = schema.columns.iter().enumerate();
+        let columns = columns.filter(|(at, _)| primary.as_ref().is_none_or(|key| key.contains(at)));
+        Self { table: table.id, columns: columns.map(|(_, column)| column.clone()).collect() }
+    }
+
+    /// Returns true if both have the same columns, whatever their present names are.
+    pub(crate) fn matches(&self, other: &Self) -> bool {
+        let [own, other] = [self, other]
+            .map(|one| one.columns.iter().map(|column| (column.stored_name(), column.column_type)));
+        own.eq(other)
+    }
+
+    fn converter(&self) -> Result<RowConverter, Error> {
+        let fields =
+            self.columns.iter().map(|column| SortField::new(column.column_type.to_arrow()));
+        Ok(RowConverter::new(fields.collect())?)
+    }
+
+    fn encode_keys(&self, rows: &RecordBatch) -> Result<Rows, Error> {
+        let values = self.columns.iter().map(|column| {
+            let values = rows.column_by_name(&column.name).expect("a watched table is read whole");
+            cast(values, &column.column_type.to_arrow())
+        });
+        Ok(self.converter()?.convert_columns(&values.collect::<Result<Vec<_>, _>>()?)?)
+    }
+}
+
+impl RowMoves {
+    /// Keeps the moves of these tables, each from a write on, and forgets all others.
+    pub(crate) fn watch(&mut self, tables: &BTreeMap<TableId, u64>, context: &WriteContext) {
+        self.0.retain(|table, _| tables.contains_key(table));
+        for (table, first_write) in tables {
+            self.0
+                .entry(*table)
+                .or_insert_with(|| TableMoves::new(context))
+                .forget_before(*first_write);
+        }
+    }
+
+    /// Returns true if the changes of a table must be noted with all their columns.
+    pub(crate) fn watches(&self, table: &Table) -> bool {
+        self.0.contains_key(&table.id)
+    }
+
+    /// Returns the number of the first write that a query which starts now does not see.
+    pub(crate) fn next_write(&self, table: TableId) -> u64 {
+        self.0.get(&table).map_or(0, |moves| moves.write)
+    }
+
+    /// Notes rows that the next write deletes, or replaces by `new` ones in the same order.
+    pub(super) fn note(
+        &mut self,
+        table: &Table,
+        old: &RecordBatch,
+        new: Option<&RecordBatch>,
+        step: WriteMark,
+    ) -> Result<(), Error> {
+        let Some(moves) = self.0.get_mut(&table.id).filter(|_| old.num_rows() > 0) else {
+            return Ok(());
+        };
+        let identity = RowIdentity::of(table);
+        let new = new.map(|new| identity.encode_keys(new)).transpose()?;
+        for (at, old) in identity.encode_keys(old)?.iter().enumerate() {
+            let new = new.as_ref().map(|new| new.row(at));
+            if new != Some(old) && !moves.try_add(old.data(), new.map(|new| new.data()), step) {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Begins the write of the moves that were noted for a table.
+    pub(super) fn count_write(&mut self, table: &Table) {
+        self.0.entry(table.id).and_modify(|moves| moves.write += 1);
+    }
+
+    /// Forgets the moves since a mark.
+    pub(super) fn undo(&mut self, mark: WriteMark) {
+        for moves in self.0.values_mut().filter(|moves| moves.last_step >= mark) {
+            moves.retain(|_, one| one.step < mark);
+            moves.omitted = moves.omitted.filter(|(step, _)| *step < mark);
+        }
+    }
+
+    /// Returns the key of the row that had `key` before a write; `None` if it was deleted since.
+    pub(crate) fn follow(
+        &self,
+        identity: &RowIdentity,
+        key: Vec<ArrayRef>,
+        mut write: u64,
+    ) -> Result<Option<Vec<ArrayRef>>, Error> {
+        let Some(table) = self.0.get(&identity.table) else { return Ok(Some(key)) };
+        if table.omitted.is_some_and(|(_, last)| last >= write) {
+            return Err(Error::of(
+                "53200",
+                "too many rows of the table have changed since the cursor was opened",
+            )
+            .with_hint("Change the row by its key instead of WHERE CURRENT OF."));
+        }
+        let converter = identity.converter()?;
+        let mut key: EncodedKey = converter.convert_columns(&key)?.row(0).data().into();
+        while let Some(((_, at), next)) =
+            table.moves.range((key.clone(), write)..=(key.clone(), u64::MAX)).next()
+        {
+            if next.is_ambiguous {
+                return Err(equal_rows());
+            }
+            let Some(new) = &next.new else { return Ok(None) };
+            key.clone_from(new);
+            write = at + 1;
+        }
+        Ok(Some(converter.convert_rows([converter.parser().parse(&key)])?))
+    }
+}
+
+impl TableMoves {
+    fn new(context: &WriteContext) -> Self {
+        Self {
+            write: 0,
+            oldest_write: 0,
+            last_step: WriteMark::START,
+            moves: BTreeMap::new(),
+            omitted: None,
+            memory: MemoryConsumer::new("the changed keys of a cursor")
+                .register(&context.memory_pool),
+            bytes_max: context.memory_bytes / MEMORY_SHARE,
+        }
+    }
+
+    /// Returns false if there is no memory for the move.
+    fn try_add(&mut self, old: &[u8], new: Option<&[u8]>, step: WriteMark) -> bool {
+        self.last_step = step;
+        let key = (old.into(), self.write);
+        if let Some(equal) = self.moves.get_mut(&key) {
+            equal.is_ambiguous |= equal.new.as_deref() != new;
+            return true;
+        }
+        let bytes = size_of_move(old, new);
+        if self.memory.size() + bytes > self.bytes_max || self.memory.try_grow(bytes).is_err() {
+            self.omitted = Some((self.omitted.map_or(step, |(first, _)| first), self.write));
+            return false;
+        }
+        self.moves.insert(key, RowMove { step, new: new.map(Into::into), is_ambiguous: false });
+        true
+    }
+
+    fn forget_before(&mut self, write: u64) {
+        if write > self.oldest_write {
+            self.oldest_write = write;
+            self.retain(|at, _| at >= write);
+        }
+    }
+
+    fn retain(&mut self, is_kept: impl Fn(u64, &RowMove) -> bool) {
+        let dropped = self.moves.extract_if(.., |(_, write), one| !is_kept(*write, one));
+        self.memory
+            .shrink(dropped.map(|((old, _), one)| size_of_move(&old, one.new.as_deref())).sum());
+    }
+}
+
+fn size_of_move(old: &[u8], new: Option<&[u8]>) -> usize {
+    MOVE_BYTES + old.len() + new.map_or(0, <[u8]>::len)
+}
+
+/// Returns the error for a cursor's row that no value tells from another.
+pub(crate) fn equal_rows() -> Error {
+    Error::unsupported("WHERE CURRENT OF for a row that equals another row")
+        .with_hint("Give the table a primary key.")
+}
