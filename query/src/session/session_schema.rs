@@ -12,7 +12,7 @@ use std::{
 use datafusion::{catalog::TableProvider, datasource::provider_as_source, logical_expr::ScalarUDF};
 use hypertide_meta::catalog::Relation;
 use hypertide_sql::{
-    binder::routine::{QueryBody, RoutineInstance, UserRoutine},
+    binder::routine::{QueryBody, RoutineInstance, RowFields, UserRoutine},
     binder::{
         schema::{
             ColumnDefinition, DomainRules, KeyDefinition, Schema, SessionFunction, TableDefinition,
@@ -236,6 +236,13 @@ impl Schema for SessionSchema<'_> {
 
     fn has_row_type(&self, schema: Option<&str>, name: &str) -> bool {
         self.frame.user_types().has_row_type(schema, name)
+    }
+
+    fn row_fields(&self, schema: Option<&str>, name: &str) -> Option<RowFields> {
+        self.frame.note_catalog_use(CatalogUse::Definitions);
+        let fields = self.frame.user_routines().row_fields(schema, name)?;
+        fields.iter().for_each(|(_, own)| self.note_type(self.base_type(*own)));
+        Some(fields)
     }
 
     fn base_type(&self, declared: PgType) -> PgType {

@@ -16,6 +16,7 @@ pub(crate) mod routines;
 mod sequence;
 pub(crate) mod table_options;
 mod view;
+pub(crate) mod written_clauses;
 
 use std::collections::BTreeSet;
 

@@ -11,7 +11,7 @@ use hypertide_proto::{
     routine::{ParameterMode, RoutineKind, RoutineType},
 };
 use hypertide_sql::{
-    binder::routine::UserRoutine,
+    binder::routine::{RowFields, UserRoutine},
     functions::quote_identifier,
     parser::{
         definition::routine::{RoutineName, WrittenType, called_names},
@@ -182,10 +182,8 @@ impl<'a> UserRoutines<'a> {
 
     /// Describes a routine for the binder.
     pub(crate) fn describe(self, routine: &Routine) -> UserRoutine {
-        let row_types = row_types(routine).map(|id| {
-            let columns = ColumnDescription::all(row_relation(&self.image.catalog, id));
-            (id, columns.into_iter().map(|own| (own.name.to_owned(), own.pg_type)).collect())
-        });
+        let row_types =
+            row_types(routine).map(|id| (id, fields_of(row_relation(&self.image.catalog, id))));
         UserRoutine {
             id: routine.id,
             schema: routine.header.schema.clone(),
@@ -193,6 +191,11 @@ impl<'a> UserRoutines<'a> {
             definition: std::sync::Arc::clone(&routine.definition),
             row_types: row_types.collect(),
         }
+    }
+
+    /// Returns the fields of the row type of a table or view.
+    pub(crate) fn row_fields(self, schema: Option<&str>, name: &str) -> Option<RowFields> {
+        self.find_relation(schema, name).map(fields_of)
     }
 
     /// Returns true if the path has the routine, and none with its name and input types before it.
@@ -264,4 +267,9 @@ pub(crate) fn named_routines<'a>(catalog: &'a Catalog, text: &str) -> Vec<&'a Ro
         catalog.routines_named(&called.name).filter(move |own| own.header.schema == called.schema)
     });
     named.collect()
+}
+
+fn fields_of(relation: Relation<'_>) -> RowFields {
+    let columns = ColumnDescription::all(relation);
+    columns.into_iter().map(|own| (own.name.to_owned(), own.pg_type)).collect()
 }

@@ -113,7 +113,8 @@ impl<'a> UserTypes<'a> {
         })
     }
 
-    fn names_relation(self, sql_type: &SqlType) -> bool {
+    /// Returns true if a type, or that of its elements, is the row type of a table or a view.
+    pub(crate) fn names_relation(self, sql_type: &SqlType) -> bool {
         let row_type = |schema: Option<&str>, name: &str| {
             self.has_row_type(schema, name).then_some(PgType::RECORD)
         };

@@ -208,11 +208,10 @@ impl Binder<'_> {
             );
         }
         if call.instance.result == PgType::RECORD && call.instance.columns.is_empty() {
-            let message =
-                "function returning record called in context that cannot accept type record";
-            let columns = self.infer_columns(&call);
+            let error = Error::unsupported("a result of type record without a list of columns")
+                .with_hint("Give the function OUT parameters, or call it as FROM f(…) AS t (name type, …).");
             call.instance.columns =
-                columns.ok_or_else(|| BindError::new(start, Error::of("0A000", message)))?;
+                self.infer_columns(&call).ok_or_else(|| BindError::new(start, error))?;
         }
         if let Some(value) = self.inline_expression(&call) {
             return Ok(CallValue::One(Operand::new(value.kind, value.pg_type, start)));
@@ -324,7 +323,10 @@ impl Binder<'_> {
             ScalarKind::Parameter(_) => {
                 Some(self.facts(body::placeholder_of(record)?).fields.clone())
             }
-            _ => Some(self.base_fields(&self.returning_instance(record)?.columns)),
+            _ => match self.returning_instance(record) {
+                Some(instance) => Some(self.base_fields(&instance.columns)),
+                None => self.populated_fields(record),
+            },
         }
     }
 
@@ -339,7 +341,7 @@ impl Binder<'_> {
             return self.schema.check_execute(routine, self.binds_stored_text());
         };
         if !self.is_in_stored_text {
-            if !self.routines.body.as_ref().is_some_and(|body| body.is_quoted) {
+            if self.keeps_dependencies() {
                 if routine.schema == "pg_temp" {
                     return Err(Error::unsupported("a temporary function in a stored definition"));
                 }
@@ -357,6 +359,12 @@ impl Binder<'_> {
         Ok(())
     }
 
+    /// Returns true in a text that is about to be stored, unless it is a quoted body, which depends on nothing that it names.
+    pub(super) fn keeps_dependencies(&self) -> bool {
+        self.temporal_literals.is_some()
+            && !self.routines.body.as_ref().is_some_and(|body| body.is_quoted)
+    }
+
     /// Returns true if the text names users' routines with their schemas, so that no search path can change its meaning.
     fn binds_stored_text(&self) -> bool {
         self.is_in_stored_text || (self.routines.body.is_none() && self.schema.is_for_stored_text())
@@ -364,7 +372,7 @@ impl Binder<'_> {
 }
 
 /// Returns the Arrow type of records with these fields.
-fn record_type(fields: &[(String, PgType)]) -> DataType {
+pub(super) fn record_type(fields: &[(String, PgType)]) -> DataType {
     let fields = fields.iter().map(|(name, own)| own.field(name, catalog().arrow_type(*own)));
     DataType::Struct(fields.collect())
 }

@@ -6,7 +6,7 @@ use datafusion::logical_expr::{ScalarUDF, TableSource};
 use sqlparser::ast::{Expr, Function, Query};
 
 use super::{
-    routine::{QueryBody, RoutineInstance, UserRoutine},
+    routine::{QueryBody, RoutineInstance, RowFields, UserRoutine},
     tree::{Relation, SortKey},
 };
 use crate::{
@@ -92,6 +92,11 @@ pub trait Schema {
     /// Returns true if a table or a view has this name, and so a row type in PostgreSQL.
     fn has_row_type(&self, _schema: Option<&str>, _name: &str) -> bool {
         false
+    }
+
+    /// Returns the columns of a user's table or view with this name. They need no right.
+    fn row_fields(&self, _schema: Option<&str>, _name: &str) -> Option<RowFields> {
+        None
     }
 
     /// Returns the type of the values of a declared type, which differs for a domain and for arrays of one.

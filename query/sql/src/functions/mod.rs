@@ -153,6 +153,11 @@ fn all() -> impl Iterator<Item = &'static Function> {
 static BY_NAME: LazyLock<HashMap<&'static str, &'static Function>> =
     LazyLock::new(|| all().map(|function| (function.name, function)).collect());
 
+/// Returns true for functions such as `jsonb_populate_record`, whose results have the fields of their first argument.
+pub(crate) fn populates_record(procedure: &crate::pg_types::catalog::Procedure) -> bool {
+    procedure.kernel.contains("_populate_record")
+}
+
 /// Finds the kernel for a `prosrc` of the catalog; `None` if Hypertide cannot compute the function.
 #[must_use]
 pub fn find_function(name: &str) -> Option<&'static Function> {

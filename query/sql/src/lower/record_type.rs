@@ -30,6 +30,27 @@ impl Lowering<'_> {
         values.into_iter().map(convert).collect()
     }
 
+    /// Gives the fields of a record the Arrow types in which input functions return them. Returns the type of the record.
+    pub(super) fn in_declared_form(
+        &self,
+        rows: &Rows,
+        record: &mut Expr,
+    ) -> Result<DataType, Error> {
+        let found = rows.data_type(record)?;
+        let DataType::Struct(fields) = &found else {
+            return Ok(catalog().arrow_type(PgType::RECORD));
+        };
+        let declared = fields.iter().map(|field| {
+            let pg_type = PgType::of_field(field);
+            pg_type.field(field.name(), catalog().arrow_type(pg_type))
+        });
+        let declared = DataType::Struct(declared.collect());
+        if declared != found {
+            *record = self.convert_record(std::mem::take(record), &declared)?;
+        }
+        Ok(declared)
+    }
+
     /// Gives records, or arrays of them, the type that [`common_type`] has found.
     pub(super) fn convert_record(&self, expr: Expr, target: &DataType) -> Result<Expr, Error> {
         self.calls.call(

@@ -24,7 +24,7 @@ use super::{
 use crate::{
     Error,
     binder::tree::{Cast, Comparison, ProcedureRef, Scalar, ScalarKind, Subquery},
-    functions::{call::TypedExpr, find_function, fused_calls::fuse_calls, io},
+    functions::{call::TypedExpr, find_function, fused_calls::fuse_calls, io, populates_record},
     interrupt::check_interrupt,
     pg_types::{
         catalog::{Procedure, catalog, format_type},
@@ -250,7 +250,7 @@ impl Scope<'_> {
         if let ("enum_in" | "enum_out", [value, _]) = (procedure.name, arguments) {
             return self.convert_labels(procedure, value, arguments);
         }
-        let arguments = self.typed_all(arguments)?;
+        let mut arguments = self.typed_all(arguments)?;
         if let Some(comparison) = comparison_of(&procedure)
             && let Ok(sides) = <[TypedExpr; 2]>::try_from(arguments.clone())
         {
@@ -268,6 +268,11 @@ impl Scope<'_> {
         let result = match procedure.columns.as_slice() {
             columns @ [_, ..] if result.oid == PgType::RECORD.oid => {
                 record_type(columns.iter().map(|(name, oid)| (*name, PgType::of(*oid))))
+            }
+            _ if populates_record(&procedure)
+                && let Some(base) = arguments.first_mut() =>
+            {
+                self.lowering.in_declared_form(self.rows, &mut base.expr)?
             }
             _ => catalog().arrow_type(result),
         };

@@ -54,6 +54,7 @@ pub(crate) enum ScalarBody<C> {
     CheckedFlag(CheckedBody<C, bool>),
     CheckedBigint(CheckedBody<C, i64>),
     CheckedOid(CheckedBody<C, i64>),
+    CheckedOids(CheckedBody<C, Vec<Option<i64>>>),
     /// Computes the results for this number of rows, with an effect for each of them.
     VolatileBigint(fn(&C, &[ArrayRef], usize) -> Result<Int64Array, Error>),
 }
@@ -69,7 +70,9 @@ pub(crate) const fn input<C>(
     result: PgType,
     body: ScalarBody<C>,
 ) -> FunctionEntry<C> {
-    let conversion = Some(ConversionTypes { argument: PgType::TEXT, result });
+    let is_array = matches!(body, ScalarBody::CheckedOids(_));
+    let argument = if is_array { PgType::TEXT_ARRAY } else { PgType::TEXT };
+    let conversion = Some(ConversionTypes { argument, result });
     FunctionEntry { name, conversion, body }
 }
 
@@ -118,6 +121,7 @@ impl<C: Send + Sync + 'static> ScalarBody<C> {
             Self::CheckedFlag(body) => stable_udf(name, Boolean, move |row| body(&context, row)),
             Self::CheckedBigint(body) => stable_udf(name, Int64, move |row| body(&context, row)),
             Self::CheckedOid(body) => stable_udf(name, oid, move |row| body(&context, row)),
+            Self::CheckedOids(body) => stable_udf(name, oid_array, move |row| body(&context, row)),
             Self::VolatileBigint(body) => {
                 let apply = move |arguments: &[ArrayRef], rows| {
                     Ok(Arc::new(body(&context, arguments, rows)?) as ArrayRef)
@@ -140,6 +144,14 @@ fn stable_udf<T: 'static>(
 
 fn oid(number: Option<i64>) -> ScalarValue {
     ScalarValue::UInt32(number.and_then(|number| number.try_into().ok()))
+}
+
+fn oid_array(numbers: Option<Vec<Option<i64>>>) -> ScalarValue {
+    let Some(numbers) = numbers else {
+        return ScalarValue::new_null_list(DataType::UInt32, true, 1);
+    };
+    let oids: Vec<ScalarValue> = numbers.into_iter().map(oid).collect();
+    ScalarValue::List(ScalarValue::new_list_nullable(&oids, &DataType::UInt32))
 }
 
 fn text_array<T: Into<Option<String>>>(texts: Option<Vec<T>>) -> ScalarValue {

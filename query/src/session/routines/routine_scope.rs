@@ -278,7 +278,7 @@ impl Session {
     pub(crate) fn check_attached(&self, what: impl std::fmt::Display) -> Result<(), Error> {
         match self.routines.is_detached && self.routines.scope.is_some() {
             true => Err(Error::unsupported(format_args!("{what} by a function that is called in this place")).with_hint(
-                "Declare the function and its callers VOLATILE, and call it in a query or in the values of a change. Checks, ON CONFLICT and the defaults of COPY cannot write.",
+                "Declare the function and its callers VOLATILE, and call it in a query or in the values of a change. Checks, ON CONFLICT and the defaults of COPY and of a list of literals cannot write; name the call in the INSERT.",
             )),
             false => Ok(()),
         }

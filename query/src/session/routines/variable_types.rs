@@ -112,6 +112,9 @@ async fn resolve_name(
                 name.0.iter().filter_map(|part| part.as_ident().map(fold)).collect();
             Ok(VariableType::Row(columns_of(frame, &names).await.map_err(|_| error)?.into()))
         }
+        (Err(_), _) if frame.user_types().names_relation(written) => {
+            Err(Error::unsupported("an array of a composite type"))
+        }
         (Err(error), _) => Err(error),
     }
 }

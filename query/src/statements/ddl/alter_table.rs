@@ -1,7 +1,7 @@
 //! ALTER TABLE for columns, constraints and names. Options are in [`crate::statements::ddl::table_options`].
 
 mod identity;
-mod index_constraint;
+pub(super) mod index_constraint;
 mod key_dependents;
 mod new_column;
 mod new_type;
@@ -415,6 +415,29 @@ async fn column_change(
         }
         other => return Err(unsupported(&format!("ALTER COLUMN {other}"))),
     })
+}
+
+/// Refuses an operation that neither [`changes_of`] nor the [`passes`] can run.
+pub(super) fn check_operation(operation: &AlterTableOperation) -> Result<(), Error> {
+    use AlterTableOperation as Operation;
+    match operation {
+        Operation::AlterColumn { op: op @ AlterColumnOperation::AddGenerated { .. }, .. } => {
+            Err(unsupported(&format!("ALTER COLUMN {op}")))
+        }
+        Operation::AddColumn { column_position: None, .. }
+        | Operation::DropColumn { .. }
+        | Operation::RenameColumn { .. }
+        | Operation::RenameTable { .. }
+        | Operation::AlterColumn { .. }
+        | Operation::AddConstraint { .. }
+        | Operation::ValidateConstraint { .. }
+        | Operation::RenameConstraint { .. }
+        | Operation::DropConstraint { .. }
+        | Operation::ReplicaIdentity { .. }
+        | Operation::SetLogged
+        | Operation::SetUnlogged => Ok(()),
+        other => Err(unsupported(&other.to_string())),
+    }
 }
 
 /// The error for an operation that is not supported. It names the first keywords of the operation.

@@ -175,10 +175,8 @@ pub(super) fn add_check(
     check: &ast::CheckConstraint,
 ) -> Result<(), Error> {
     // No table has children that could inherit the check.
-    let ast::CheckConstraint { name, expr, no_inherit: _, enforced } = check;
-    if enforced.is_some() {
-        return Err(Error::unsupported("ENFORCED"));
-    }
+    let ast::CheckConstraint { name, expr, no_inherit: _, enforced: _ } = check;
+    check_enforcement(check)?;
     let mut expr: &ast::Expr = expr;
     while let ast::Expr::Nested(inner) = expr {
         expr = inner;
@@ -197,4 +195,8 @@ pub(super) fn add_check(
     };
     columns.checks.push(CheckConstraint { name, condition, is_unvalidated: false });
     Ok(())
+}
+
+pub(super) fn check_enforcement(check: &ast::CheckConstraint) -> Result<(), Error> {
+    check.enforced.map_or(Ok(()), |_| Err(Error::unsupported("ENFORCED")))
 }

@@ -257,7 +257,7 @@ async fn propose(
 }
 
 /// Refuses clauses that are not supported.
-pub(crate) fn check(create: &CreateTable) -> Result<(), Error> {
+pub(super) fn check(create: &CreateTable) -> Result<(), Error> {
     let refused = [
         (create.or_replace, "CREATE OR REPLACE TABLE"),
         (create.temporary, "TEMPORARY with another kind of table"),

@@ -1,6 +1,6 @@
 //! The statements that add, validate and drop foreign keys.
 
-mod definition;
+pub(super) mod definition;
 mod suspended_links;
 
 use hypertide_meta::catalog::{Command, ForeignKeyId, Reject, Table, TableChange, TableLink};

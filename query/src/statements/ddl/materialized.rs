@@ -6,7 +6,7 @@
 mod alter_cagg;
 pub(crate) mod create_cagg;
 mod plain_view;
-mod view_options;
+pub(super) mod view_options;
 
 use hypertide_meta::catalog::{
     CaggChange, Command, MaterializedChange, Reject, Relation, RelationChange, Table, TableChange,

@@ -4,7 +4,7 @@ pub(super) mod computed_index;
 pub(super) mod create_index;
 pub(crate) mod database;
 pub(crate) mod drop_owned;
-mod extension;
+pub(super) mod extension;
 mod index;
 mod no_effect;
 pub(super) mod schema;

@@ -29,14 +29,16 @@ pub(super) fn create(
     Ok(RelationChange::CreateSequence { header, options, owned_by })
 }
 
+pub(super) fn check_new(clauses: &SequenceClauses) -> Result<(), Error> {
+    clauses.restart.map_or(Ok(()), |_| Err(Error::unsupported("RESTART for a new sequence")))
+}
+
 /// Returns the options of a new sequence of this type, with PostgreSQL's defaults.
 pub(super) fn new_options(
     data_type: ColumnType,
     clauses: &SequenceClauses,
 ) -> Result<SequenceOptions, Error> {
-    if clauses.restart.is_some() {
-        return Err(Error::unsupported("RESTART for a new sequence"));
-    }
+    check_new(clauses)?;
     let increment = clauses.increment.unwrap_or(1);
     let (min, max) = default_bounds(data_type, increment);
     let (min, max) = (clauses.min.flatten().unwrap_or(min), clauses.max.flatten().unwrap_or(max));

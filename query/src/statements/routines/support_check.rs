@@ -12,6 +12,7 @@ use hypertide_sql::{
     parser::{
         CursorStatement, Statement, one_statement, parse,
         plpgsql::tree::{Block, ProgramStep, Sql, StepKind, VariablePath},
+        set::Set,
         split, table_name,
         tree_walk::{WalkStep, walk},
     },
@@ -21,8 +22,8 @@ use hypertide_sql::{
     },
 };
 use sqlparser::ast::{
-    AlterTableOperation, DataType, Expr, FunctionArguments, ObjectName, SelectItem,
-    Statement as Ast, TableFactor, TypedString,
+    AlterColumnOperation, AlterTableOperation, ColumnDef, DataType, Expr, FunctionArguments,
+    ObjectName, SelectItem, Statement as Ast, TableFactor, TypedString,
 };
 
 use crate::{
@@ -37,13 +38,14 @@ use crate::{
             variable_types::{VariableType, resolve_types},
         },
     },
-    statements::ddl::create_table,
+    settings::Settings,
+    statements::ddl::{routines::find_language, written_clauses},
 };
 
 /// A type and function that works only in the arguments of `counter_agg` and its like.
 const COUNTER_BOUNDS: &str = "tstzrange";
 
-/// Greatest number of DO blocks within each other that are checked. It bounds the stack.
+/// Greatest number of DO blocks within each other in a routine. It bounds the stack of the check.
 const DEPTH_MAX: usize = 8;
 
 /// The check of one routine.
@@ -152,24 +154,36 @@ impl SupportCheck<'_> {
     }
 
     async fn check_statement(&self, statement: &Statement, sql: Option<&Sql>) -> Result<(), Error> {
+        written_clauses::check(statement).or_else(keep_missing_feature)?;
         let tree = match statement {
+            Statement::Set(set) => return check_setting(set).or_else(keep_missing_feature),
             Statement::Unsupported(error) => return keep_unsupported((**error).clone().into()),
             Statement::Cursor(CursorStatement::Declare(_, _, query)) => {
                 return Box::pin(self.check_statement(query, sql)).await;
             }
-            Statement::Do(block) if self.depth < DEPTH_MAX => {
-                return Box::pin(self.check_block(&block.body)).await.or_else(keep_unsupported);
+            Statement::Do(_) if self.depth == DEPTH_MAX => {
+                return Err(Error::unsupported(format_args!(
+                    "a DO block within {DEPTH_MAX} others"
+                )));
+            }
+            Statement::Do(block) => {
+                block
+                    .language
+                    .iter()
+                    .try_for_each(|name| find_language(name).map(drop))
+                    .or_else(keep_missing_feature)?;
+                return Box::pin(self.check_block(&block.body)).await.or_else(keep_missing_feature);
             }
             Statement::Query(tree) | Statement::Explain(tree) => (**tree).clone(),
             Statement::Change(change) => (*change.tree).clone(),
             Statement::CreateTableAs(create) => Ast::Query(create.query.clone()),
             Statement::CreateView(create) => Ast::Query(create.query.clone()),
+            Statement::CreateMaterialized(create) => Ast::Query(create.view.query.clone()),
             Statement::Call(call) => {
                 self.check_call(&call.name, 0).await?;
                 Ast::Call((**call).clone())
             }
             Statement::CreateTable(create) => {
-                create_table::check(create)?;
                 create
                     .columns
                     .iter()
@@ -178,8 +192,16 @@ impl SupportCheck<'_> {
             }
             Statement::AlterTable(alter) => {
                 for operation in alter.operations() {
-                    if let AlterTableOperation::AddColumn { column_def, .. } = operation {
-                        self.check_column(&column_def.data_type)?;
+                    if let AlterTableOperation::AddColumn {
+                        column_def: ColumnDef { data_type, .. },
+                        ..
+                    }
+                    | AlterTableOperation::AlterColumn {
+                        op: AlterColumnOperation::SetDataType { data_type, .. },
+                        ..
+                    } = operation
+                    {
+                        self.check_column(data_type)?;
                     }
                 }
                 alter.standard_tree()
@@ -386,6 +408,25 @@ pub(super) fn keep_unsupported(error: Error) -> Result<(), Error> {
         "0A000" if error.message.ends_with(" is not supported") => Err(error),
         "57014" => Err(error),
         _ => Ok(()),
+    }
+}
+
+/// Like [`keep_unsupported`], for checks whose errors with the state 0A000 always mean a missing feature.
+fn keep_missing_feature(error: Error) -> Result<(), Error> {
+    if error.state.0 == "0A000" { Err(error) } else { Ok(()) }
+}
+
+/// Tries the values of SET on settings of their own.
+fn check_setting(set: &Set) -> Result<(), Error> {
+    let mut trial = Settings::default();
+    match set {
+        Set::Value(name, Some(value), scope) => trial.set(name, value, *scope),
+        Set::Values(values, scope) => {
+            values.iter().try_for_each(|(name, value)| trial.set(name, value, *scope))
+        }
+        Set::Value(_, None, _) | Set::Snapshot(_) | Set::Constraints { .. } | Set::Nothing => {
+            Ok(())
+        }
     }
 }
 

@@ -16,7 +16,8 @@ use crate::{
     planner::catalog_function::entry::{
         FunctionEntry, FunctionInContext,
         ScalarBody::{
-            CheckedBigint, CheckedOid, CheckedText, Flag, Integer, Oid, Text, TextsWithNulls,
+            CheckedBigint, CheckedOid, CheckedOids, CheckedText, Flag, Integer, Oid, Text,
+            TextsWithNulls,
         },
         find_entry, function, input, output,
     },
@@ -111,6 +112,7 @@ const FUNCTIONS: &[FunctionEntry<Relations>] = &[
     function("to_regclass", Oid(regclass)),
     input("regclassin", PgType::REGCLASS, CheckedOid(object_names::relation_in)),
     output("regclassout", PgType::REGCLASS, Text(object_names::relation_out)),
+    input("_regclassin", PgType::REGCLASS_ARRAY, CheckedOids(object_names::relations_in)),
     output("_regclassout", PgType::REGCLASS_ARRAY, TextsWithNulls(object_names::relations_out)),
     input("regnamespacein", REGNAMESPACE, CheckedOid(object_names::schema_in)),
     output("regnamespaceout", REGNAMESPACE, Text(object_names::schema_out)),

@@ -67,6 +67,17 @@ pub(super) fn relation_out(relations: &Relations, values: &[ScalarValue]) -> Opt
     write(values, |oid| oid::name(relations, oid))
 }
 
+/// Reads the elements of a `regclass[]`.
+pub(super) fn relations_in(
+    relations: &Relations,
+    values: &[ScalarValue],
+) -> Result<Option<Vec<Option<i64>>>, Error> {
+    let [ScalarValue::List(list)] = values else { return Ok(None) };
+    let Some(names) = list.iter().next().flatten() else { return Ok(None) };
+    let oids = names.as_string::<i32>().iter().map(|name| relation_in(relations, &[name.into()]));
+    oids.collect::<Result<_, _>>().map(Some)
+}
+
 /// Writes the elements of a `regclass[]`.
 pub(super) fn relations_out(
     relations: &Relations,

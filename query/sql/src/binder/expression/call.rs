@@ -24,6 +24,7 @@ use crate::{
         routine::{ROUTINE_ROWS, RoutineCall},
         tree::{ColumnId, OutputColumn, ProcedureRef, Scalar, ScalarKind, SessionValue},
     },
+    functions::populates_record,
     parser::fold,
     pg_types::{
         catalog::{
@@ -322,6 +323,10 @@ impl Binder<'_> {
         let domain = operands.first().and_then(|first| self.domain_of(&first.scalar));
         let arguments = self.bind_arguments(call, operands)?;
         let procedure = procedure_for(call.procedure, &arguments);
+        let base = arguments.first().filter(|_| populates_record(procedure));
+        if let Some(fields) = base.map(|base| self.fields_of(base)).filter(|own| !own.is_empty()) {
+            return self.populate_rows(procedure, arguments, &fields, start);
+        }
         let kind = match (procedure.name, arguments.is_empty()) {
             ("now" | "transaction_timestamp", true) => {
                 ScalarKind::Session(SessionValue::TransactionStart)

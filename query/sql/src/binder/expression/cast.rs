@@ -42,7 +42,13 @@ impl Binder<'_> {
         expr: &Expr,
         data_type: &SqlType,
     ) -> Bound<Operand> {
-        let target = self.find_type(data_type).at(type_start(data_type))?;
+        let target = match self.find_type(data_type) {
+            Ok(target) => target,
+            Err(error) => match self.find_row_type(data_type) {
+                Some(fields) => return self.bind_row_cast(expr, &fields),
+                None => return Err(error).at(type_start(data_type)),
+            },
+        };
         // The elements of ARRAY[...] take the type of the cast, so that they need not agree with each other.
         let operand = match without_brackets(expr) {
             Expr::Array(array) => {
@@ -81,7 +87,11 @@ impl Binder<'_> {
         target: PgType,
         context: CastContext,
     ) -> Bound<Option<Operand>> {
-        let operand = self.finish_row(operand)?;
+        let mut operand = self.finish_row(operand)?;
+        let is_text = operand.pg_type() == PgType::TEXT && context == CastContext::Explicit;
+        if target == PgType::REGCLASS_ARRAY && (is_text || operand.unknown_text().is_some()) {
+            operand = self.cast(operand, PgType::TEXT_ARRAY, context)?;
+        }
         let source = operand.pg_type();
         if source == target {
             return Ok(Some(operand));
@@ -118,6 +128,9 @@ impl Binder<'_> {
             external(function, operand)
         } else {
             let Some(method) = cast_method(source, target, context) else { return Ok(None) };
+            if source == PgType::RECORD {
+                operand.scalar = self.with_object_names(operand.scalar);
+            }
             apply(self.write_labels(operand)?, target, method, context)
         };
         Ok(Some(Operand { start, ..fit(converted, target, context) }))
@@ -190,6 +203,8 @@ impl Binder<'_> {
             (target, "in")
         } else if NAMES_OF_OBJECTS.contains(&source.oid) && is_text(target.oid) {
             (source, "out")
+        } else if (source, target) == (PgType::TEXT_ARRAY, PgType::REGCLASS_ARRAY) {
+            return self.schema.function("_regclassin", &[source]);
         } else {
             return None;
         };

@@ -99,7 +99,7 @@ impl Binder<'_> {
             let mut types =
                 alias.iter().flat_map(|alias| &alias.columns).flat_map(|column| &column.data_type);
             if types.any(|own| self.find_type(own).is_ok_and(|own| own.enum_id().is_some())) {
-                let error = Error::unsupported("an enum in a column definition list");
+                let error = Error::unsupported("an enum or a domain in a column definition list");
                 return Err(error.with_hint("Declare the column as text, and cast it.").into());
             }
             calls.push(function_columns(self, call, named, alias)?);
@@ -263,6 +263,10 @@ fn function_columns(
     let definitions = alias.map(|alias| alias.columns.as_slice()).unwrap_or_default();
     let is_defined = definitions.iter().any(|column| column.data_type.is_some());
     let columns = match (call.pg_type, declared.as_slice()) {
+        _ if let Some(fields) = binder.populated_fields(&call) => match is_defined {
+            true => matching_columns(binder.defined_columns(definitions)?, &fields)?,
+            false => fields,
+        },
         (PgType::RECORD, [])
             if is_defined && procedure.is_some_and(|called| called.name == "unnest") =>
         {
@@ -283,6 +287,15 @@ fn function_columns(
     };
     let has_records = call.pg_type == PgType::RECORD;
     Ok(FunctionColumns { call, returns_set, has_records, columns })
+}
+
+/// Returns the columns of a definition list, which must have the types of the fields that the function returns.
+fn matching_columns(defined: RowFields, fields: &[(String, PgType)]) -> Result<RowFields, Error> {
+    if !defined.iter().map(|(_, own)| own.oid).eq(fields.iter().map(|(_, own)| own.oid)) {
+        let message = "function return row and query-specified return row do not match";
+        return Err(Error::of("42804", message));
+    }
+    Ok(defined.into_iter().zip(fields).map(|((name, _), (_, own))| (name, *own)).collect())
 }
 
 fn declared_columns(procedure: &Procedure) -> Vec<(&'static str, PgType)> {

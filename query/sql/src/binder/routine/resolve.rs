@@ -3,17 +3,14 @@
 use hypertide_proto::routine::{ARGUMENTS_MAX, ParameterMode, RoutineKind, RoutineParameter};
 use sqlparser::ast::{Function, Ident};
 
-use super::{RoutineCall, UserRoutine, record_type, value_type};
+use super::{RoutineCall, UserRoutine, value_type};
 use crate::{
     Error,
     binder::{
         Binder,
-        expression::{
-            CallSyntax, call_syntax, check_plain, shared_operands::SharedOperands, title,
-        },
-        is_volatile,
+        expression::{CallSyntax, call_syntax, check_plain, title},
         names::name_parts,
-        operand::{Bound, NOWHERE, Operand, PointTo as _, null_of},
+        operand::{Bound, NOWHERE, Operand, PointTo as _},
         refuse_timescale_function,
         tree::{Scalar, ScalarKind},
     },
@@ -292,46 +289,14 @@ impl Binder<'_> {
     /// Converts a value to a type without a modifier, or to a row with these fields.
     fn convert_argument(
         &mut self,
-        mut value: Operand,
+        value: Operand,
         target: PgType,
         fields: &[(String, PgType)],
     ) -> Bound<Scalar> {
         if fields.is_empty() || value.unknown_text().is_some() {
             return Ok(self.cast(value, target, CastContext::Assignment)?.scalar);
         }
-        let plain = self.base_fields(fields);
-        if matches!(&value.scalar.kind, ScalarKind::Constant(constant) if constant.is_null()) {
-            return Ok(Scalar {
-                kind: ScalarKind::Constant(null_of(&record_type(&plain))?),
-                pg_type: target,
-            });
-        }
-        if self.fields_of(&value.scalar) == plain {
-            return Ok(value.scalar);
-        }
-        let mut shared = SharedOperands::default();
-        let values = match value.field_starts {
-            Some(_) => value.into_fields(),
-            None if is_volatile(&value.scalar) => {
-                let own = self.fields_of(&value.scalar).into_iter().enumerate();
-                shared = SharedOperands::take([&mut value]);
-                let field = |at| ScalarKind::Field(Box::new(value.scalar.clone()), at);
-                own.map(|(at, (_, pg_type))| Operand::new(field(at), pg_type, value.start))
-                    .collect()
-            }
-            None => self.all_fields(value)?.into_iter().map(|(_, field)| field).collect(),
-        };
-        if values.len() != fields.len() {
-            let amount = if values.len() < fields.len() { "few" } else { "many" };
-            let error =
-                Error::of("42846", "cannot cast type record to the row type of a parameter");
-            return Err(error.with_detail(format_args!("Input has too {amount} columns.")).into());
-        }
-        let converted = values.into_iter().zip(fields).map(|(value, (name, pg_type))| {
-            Ok((name.clone(), self.cast(value, *pg_type, CastContext::Implicit)?.scalar))
-        });
-        let kind = ScalarKind::Row(converted.collect::<Bound<_>>()?);
-        Ok(shared.pass_to(Scalar { kind, pg_type: target }))
+        self.convert_row(value, fields, CastContext::Implicit)
     }
 }
 

@@ -114,6 +114,9 @@ impl<'a> RecordObjects<'a> {
                 return Err(Error::of("42804", message));
             }
         }
+        let is_null = |row: u64| base.is_some_and(|base| base.is_null(row as usize));
+        let rows: UInt64Array =
+            self.rows.iter().map(|row| (!is_null(*row)).then_some(*row)).collect();
         let mut columns = Vec::with_capacity(fields.len());
         for (at, field) in fields.iter().enumerate() {
             let members = self.members(field)?;
@@ -125,7 +128,7 @@ impl<'a> RecordObjects<'a> {
                         Some(_) => (0, at),
                         None => (1, at),
                     });
-                    let base = take(base, &UInt64Array::from(self.rows.clone()), None)?;
+                    let base = take(base, &rows, None)?;
                     interleave(&[&column, &base], &places.collect::<Vec<_>>())?
                 }
             });
@@ -133,7 +136,13 @@ impl<'a> RecordObjects<'a> {
         Ok(Arc::new(StructArray::try_new_with_length(
             fields.clone(),
             columns,
-            None,
+            Some(
+                self.values
+                    .iter()
+                    .zip(&rows)
+                    .map(|(value, row)| value.is_some() || row.is_some())
+                    .collect(),
+            ),
             self.values.len(),
         )?))
     }
@@ -191,6 +200,10 @@ impl<'a> RecordObjects<'a> {
     /// Reads texts by the input function of a type, and adjusts the values to the type's modifier.
     fn read(&self, texts: Vec<Option<Cow<'_, str>>>, pg_type: PgType) -> Result<ArrayRef, Error> {
         let texts: ArrayRef = Arc::new(texts.iter().map(Option::as_deref).collect::<StringArray>());
+        // The binder checks the labels of an enum.
+        if pg_type.enum_id().is_some() {
+            return Ok(texts);
+        }
         let [zone, now] = &self.session;
         let values = read_column(texts, pg_type, [Arc::clone(zone), Arc::clone(now)])?;
         let adjust = length_cast(pg_type).filter(|_| pg_type.modifier >= 0);

@@ -16,7 +16,7 @@ use crate::{
 };
 
 /// Returns the clause of such an operation, with true for a primary key.
-pub(super) fn clause_of(operation: &AlterTableOperation) -> Option<(&ConstraintUsingIndex, bool)> {
+pub(crate) fn clause_of(operation: &AlterTableOperation) -> Option<(&ConstraintUsingIndex, bool)> {
     let AlterTableOperation::AddConstraint { constraint, not_valid: false } = operation else {
         return None;
     };

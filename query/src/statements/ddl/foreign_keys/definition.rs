@@ -32,18 +32,24 @@ const TYPE_FAMILIES: [&[PgType]; 4] = [
     &[PgType::TIMESTAMP, PgType::DATE],
 ];
 
-/// Returns the key that a clause defines for a table.
-pub(super) fn define(
-    frame: &Frame,
-    child: &Table,
-    clause: &ForeignKeyConstraint,
-) -> Result<ForeignKey, Error> {
+/// Refuses the forms of a clause that no table can have.
+pub(crate) fn check_clause(clause: &ForeignKeyConstraint) -> Result<(), Error> {
     if let Some(name) = &clause.index_name {
         return Err(Error::of("42601", format_args!("syntax error at or near \"{name}\"")));
     }
     if clause.match_kind == Some(ConstraintReferenceMatchKind::Partial) {
         return Err(Error::of("0A000", "MATCH PARTIAL not yet implemented"));
     }
+    clause.characteristics.map(read_timing).transpose().map(drop)
+}
+
+/// Returns the key that a clause defines for a table.
+pub(super) fn define(
+    frame: &Frame,
+    child: &Table,
+    clause: &ForeignKeyConstraint,
+) -> Result<ForeignKey, Error> {
+    check_clause(clause)?;
     let (set_on_delete, parent) = split_target(&clause.foreign_table);
     let parent = find_parent(frame, &parent)?;
     let own = find_columns(child, &clause.columns)?;

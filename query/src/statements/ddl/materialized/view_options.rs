@@ -20,7 +20,7 @@ const INVALID_PARAMETER_VALUE: &str = "22023";
 
 /// The options of a new materialized view.
 #[derive(Debug)]
-pub(super) struct ViewOptions {
+pub(crate) struct ViewOptions {
     /// `None` for a plain materialized view.
     pub(super) cagg: Option<CaggOptions>,
     pub(super) is_prebuilt: bool,
@@ -45,7 +45,7 @@ pub(super) struct UnreadOptions(pub(super) Vec<NamedOption>);
 
 impl ViewOptions {
     /// Reads the options, and refuses unknown ones.
-    pub(super) fn read(create: &CreateMaterialized) -> Result<Self, Error> {
+    pub(crate) fn read(create: &CreateMaterialized) -> Result<Self, Error> {
         let mut unread = UnreadOptions(create.options.clone());
         unread.0.extend(create.tablespace.iter().map(|_| (TABLESPACE_OPTION.to_owned(), None)));
         let is_prebuilt = unread.take_flag("hypertide.prebuilt")? == Some(true);

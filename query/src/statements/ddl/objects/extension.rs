@@ -9,6 +9,13 @@ use crate::{
     system_catalog::pg_catalog::extensions::AvailableExtension,
 };
 
+pub(crate) fn find_available(name: &str) -> Result<&'static AvailableExtension, Error> {
+    AvailableExtension::find(name).ok_or_else(|| {
+        Error::of("0A000", format_args!("extension \"{name}\" is not available"))
+            .with_hint("The view pg_available_extensions lists the extensions.")
+    })
+}
+
 pub(super) async fn create(
     session: &mut Session,
     frame: &Frame,
@@ -17,10 +24,7 @@ pub(super) async fn create(
 ) -> Result<(), Error> {
     let ExtensionClauses { name, schema, version } = clauses;
     let image = &frame.snapshot.image;
-    let extension = AvailableExtension::find(name).ok_or_else(|| {
-        Error::of("0A000", format_args!("extension \"{name}\" is not available"))
-            .with_hint("The view pg_available_extensions lists the extensions.")
-    })?;
+    let extension = find_available(name)?;
     note_other_version(session, extension, version.as_deref());
     if extension.installed_schema(&image.catalog).is_some() {
         let error = Error::of("42710", format_args!("extension \"{name}\" already exists"));
