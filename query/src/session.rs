@@ -12,6 +12,7 @@
 pub(crate) mod append_snapshot;
 pub(crate) mod bound_caggs;
 pub(crate) mod change_setting;
+mod changes;
 pub(crate) mod compiled;
 pub(crate) mod cursors;
 pub(crate) mod database;
@@ -23,6 +24,7 @@ pub(crate) mod kept_rows;
 mod notice;
 pub(crate) mod plan_query;
 pub(crate) mod point_changes;
+mod prepared;
 mod refresh_queue;
 pub(crate) mod resolve_table;
 pub(crate) mod roles;
@@ -43,17 +45,16 @@ pub(crate) mod write_id;
 pub use engine::{Engine, EngineConfig};
 pub(crate) use frame::Frame;
 pub use notice::Notice;
+pub use prepared::Prepared;
 
 use std::{
     sync::{Arc, Weak},
     time::{Duration, Instant},
 };
 
-use arrow::datatypes::{FieldRef, SchemaRef};
-use datafusion::execution::memory_pool::MemoryReservation;
-use hypertide_meta::catalog::{Command, Outcome, RoleId};
+use hypertide_meta::catalog::RoleId;
 use hypertide_proto::tls::ClientCertificate;
-use hypertide_sql::{parser::Statement, pg_types::pg_type::PgType};
+use hypertide_sql::parser::Statement;
 
 use crate::{
     Error, OwnRows, Snapshot, SqlState, TransactionStatus,
@@ -62,62 +63,18 @@ use crate::{
     locks::SessionLocks,
     metrics,
     settings::Settings,
-    statistics::PlanCounts,
     system_catalog::search_path::SearchPath,
     waits::{LockWaiter, WaitLimits},
-    write::{commit_guard::CommitGuard, sequence_reserves::outlast_leases, writer::Committed},
 };
 use append_snapshot::BarrierCoverage;
 use frame::CurrentStatement;
 use sequences::TakenValues;
 use session_functions::advisory_locks::CountedCalls;
 use table_locks::DdlFences;
-use transaction_block::{LentWriter, TransactionBlock};
-use write_id::IdentifiedWrites;
+use transaction_block::TransactionBlock;
 
 /// Limit for a statement when `statement_timeout` is off.
 const STATEMENT_TIMEOUT_MAX: Duration = Duration::from_secs(24 * 3600);
-
-/// A parsed and planned statement.
-#[derive(Clone, Debug)]
-pub struct Prepared {
-    /// SQL text.
-    pub sql: Arc<str>,
-    /// Types of the parameters `$1`, `$2` and so on. Their values have the Arrow type of [`PgType::arrow_type`].
-    pub parameters: Vec<PgType>,
-    /// Columns of the result; `None` if the statement returns no rows.
-    pub columns: Option<SchemaRef>,
-    /// Parsed statement, or the template of `listed`.
-    pub(crate) statement: Arc<Statement>,
-    /// The values and the template of an INSERT that may run without a plan.
-    pub(crate) listed: Option<Arc<compiled::ListedInsert>>,
-    /// The parameters that were declared with a domain, by their positions.
-    pub(crate) parameter_domains: Vec<(usize, PgType)>,
-    /// Counts the executions of a statement that has a name.
-    pub(crate) plans: Option<Arc<PlanCounts>>,
-    /// Accounts for the memory of the parsed statement.
-    pub(crate) _memory: Arc<MemoryReservation>,
-}
-
-impl Prepared {
-    /// Message by which drivers recognise that they must prepare a statement again.
-    pub(crate) const RESULT_CHANGED: &str = "cached plan must not change result type";
-
-    /// Returns true if `statement` is only a template, so that a plan needs the syntax tree of the whole text.
-    pub(crate) fn has_template(&self) -> bool {
-        self.listed.as_ref().is_some_and(|listed| Arc::ptr_eq(listed.template(), &self.statement))
-    }
-
-    /// Refuses a result whose names or types differ from the announced ones, because the client would misread it.
-    pub(crate) fn check_result(&self, result: &SchemaRef) -> Result<(), Error> {
-        let column = |field: &FieldRef| (field.name().clone(), PgType::of_arrow_field(field).oid);
-        let announced = self.columns.iter().flat_map(|columns| columns.fields());
-        match announced.map(column).eq(result.fields().iter().map(column)) {
-            true => Ok(()),
-            false => Err(Error::of("0A000", Self::RESULT_CHANGED)),
-        }
-    }
-}
 
 /// One SQL session.
 #[derive(Debug)]
@@ -480,124 +437,5 @@ impl Session {
     ) -> Result<Frame, Error> {
         let snapshot = self.snapshot().await?;
         Frame::new(self, Snapshot { own, ..snapshot }, deadline)
-    }
-
-    /// Records that the log entry at `index` holds a change of this session.
-    pub(crate) fn changed_at(&mut self, index: u64) {
-        self.last_index = self.last_index.max(index);
-    }
-
-    /// Proposes a command to the Raft log, waits until this node has applied it, and returns the outcome. In a
-    /// transaction block, changes of tables take effect for this session only until COMMIT.
-    pub(crate) async fn propose(&mut self, command: Command) -> Result<Outcome, Error> {
-        self.rights(&self.engine.catalog.image())?.check_command(&command)?;
-        self.propose_implied(command).await
-    }
-
-    /// Like [`Self::propose`], for a command that needs no right because another change implies it, as CASCADE does.
-    pub(crate) async fn propose_implied(&mut self, command: Command) -> Result<Outcome, Error> {
-        self.temp_schema.iter().try_for_each(|schema| schema.check_command(&command))?;
-        Box::pin(self.lock_for_command(&command)).await?;
-        let mut deadline = self.commit_deadline();
-        let sequence = command.altered_sequence();
-        if let Some(sequence) = sequence {
-            Box::pin(self.engine.sequences.recall(sequence, deadline)).await?;
-        }
-        let staged = self.stages(&command).then(|| command.clone());
-        match &staged {
-            Some(command) => self.begin_staging(command).await?,
-            // If the block rolls back, it reverts the compression itself.
-            None if matches!(command, Command::AskCompression { .. }) => {}
-            None => self.block.note_ddl(),
-        }
-        // These only order background work, for which the statement then waits as long as its client likes.
-        let orders_work = matches!(command, Command::AskCompression { .. } | Command::OrderCopy(_));
-        if staged.is_none() && !orders_work {
-            CommitGuard::current().begin_commit()?;
-            deadline = Instant::now() + self.engine.config.commit_deadline;
-        }
-        let (index, answer) = self.engine.catalog.propose(command, deadline).await?;
-        let outcome = answer?;
-        if let Some(schema) = &mut self.temp_schema {
-            schema.note_outcome(&outcome);
-        }
-        let image = self.engine.catalog.applied(index, deadline).await?;
-        self.changed_at(index);
-        match staged {
-            Some(command) => self.follow_ddl(&command, &image, deadline).await?,
-            None => outlast_leases(&image.catalog, sequence.as_slice()).await,
-        }
-        Ok(outcome)
-    }
-
-    /// Refuses a statement or function that changes something in a read-only transaction.
-    pub(crate) fn check_writable(&self, what: impl std::fmt::Display) -> Result<(), Error> {
-        if self.is_read_only() { Err(Error::read_only(what)) } else { self.check_attached(what) }
-    }
-
-    fn is_read_only(&self) -> bool {
-        self.settings.on("transaction_read_only")
-            || (!self.block.is_explicit() && self.settings.on("default_transaction_read_only"))
-    }
-
-    /// Returns the writer for a statement that begins now: the block's writer, or a new one.
-    pub(crate) fn take_writer(&mut self) -> Result<LentWriter, Error> {
-        self.check_writable("a write")?;
-        let mut writer = self.block.lend_writer(&self.engine);
-        writer.set_waiter(&self.waiter);
-        writer.references.clear_statement();
-        writer.changes.clear();
-        writer.nested_writes.clear();
-        writer.watch_rows(&self.cursors.updatable_tables());
-        writer.repeats_reads = self.repeats_reads();
-        Ok(writer)
-    }
-
-    /// Ends the writes of a statement: commits them, or returns the writer to the block. Returns the row count to
-    /// report.
-    pub(crate) async fn end_write(
-        &mut self,
-        mut writer: LentWriter,
-        rows: u64,
-        identified: Option<IdentifiedWrites>,
-    ) -> Result<u64, Error> {
-        if writer.references.awaits_check()
-            && !identified.as_ref().is_some_and(IdentifiedWrites::is_repetition)
-        {
-            Box::pin(self.check_statement_keys(&mut writer)).await?;
-        }
-        let changes = std::mem::take(&mut writer.changes);
-        if self.routines.scope.is_some() {
-            self.routines.written.extend(changes.iter().map(|(table, _)| *table));
-        }
-        if self.block.status() != TransactionStatus::Open {
-            return Ok(
-                match Box::pin(self.commit_writes(Some(writer.into_inner()), identified)).await? {
-                    Committed::Now(_) | Committed::Empty => {
-                        self.count_changes(&changes);
-                        rows
-                    }
-                    Committed::Before(rows) => rows,
-                },
-            );
-        }
-        match identified.as_ref().filter(|writes| writes.is_repetition()) {
-            // Dropping the writer discards the rows of earlier statements.
-            Some(writes) => writes.check_repeatable()?,
-            None => {
-                if !writer.is_buffering() {
-                    let deadline = Instant::now() + self.engine.config.commit_deadline;
-                    Box::pin(writer.flush_statement(deadline)).await?;
-                }
-                writer.end_statement().await;
-                self.count_changes(&changes);
-                self.block.keep_writer(writer.into_inner());
-            }
-        }
-        if let Some(mut writes) = identified {
-            writes.reported_rows += rows;
-            self.block.identified = Some(writes);
-        }
-        Ok(rows)
     }
 }

@@ -7,7 +7,7 @@ use hypertide_proto::routine::RoutineLanguage;
 use super::{
     extensions,
     functions::{number, text},
-    oid::{self, Relations},
+    oid::{self, SessionCatalog},
     routines,
     triggers::{self, PG_TRIGGER, trigger_oid},
 };
@@ -108,7 +108,7 @@ fn constraint_comments(image: &Image) -> impl Iterator<Item = (i64, &str)> {
 }
 
 /// `obj_description(object [, catalog])`.
-pub(super) fn of_object(relations: &Relations, values: &[ScalarValue]) -> Option<String> {
+pub(super) fn of_object(relations: &SessionCatalog, values: &[ScalarValue]) -> Option<String> {
     let object = number(values, 0)?;
     // A key has the OID of its index.
     if values.len() > 1 && text(values, 1)? == "pg_constraint" {
@@ -146,7 +146,7 @@ pub(super) fn of_object(relations: &Relations, values: &[ScalarValue]) -> Option
 }
 
 /// `col_description(relation, column number)`.
-pub(super) fn of_column(relations: &Relations, values: &[ScalarValue]) -> Option<String> {
+pub(super) fn of_column(relations: &SessionCatalog, values: &[ScalarValue]) -> Option<String> {
     let relation = oid::relation(relations, number(values, 0)?)?;
     let comment = match usize::try_from(number(values, 1)?).ok()?.checked_sub(1) {
         Some(at) => {
@@ -175,7 +175,10 @@ pub(crate) fn shared_descriptions(image: &Image) -> Vec<SharedDescriptionRow> {
 }
 
 /// `shobj_description(object, catalog)`.
-pub(super) fn of_shared_object(relations: &Relations, values: &[ScalarValue]) -> Option<String> {
+pub(super) fn of_shared_object(
+    relations: &SessionCatalog,
+    values: &[ScalarValue],
+) -> Option<String> {
     let object = number(values, 0)?;
     let database =
         relations.catalog.databases().find(|known| i64::from(known.id.oid()) == object)?;

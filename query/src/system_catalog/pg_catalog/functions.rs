@@ -9,7 +9,7 @@ use super::{
     descriptions,
     dump::{JobView, portable_text},
     object_names,
-    oid::{self, Relations},
+    oid::{self, SessionCatalog},
     roles, sequences, triggers, user_routines, user_types,
 };
 use crate::{
@@ -34,7 +34,7 @@ const ENCODINGS: [(&str, i32); 5] =
     [("SQL_ASCII", 0), ("UTF8", 6), ("LATIN1", 8), ("LATIN9", 16), ("WIN1252", 24)];
 
 /// Functions by name.
-const FUNCTIONS: &[FunctionEntry<Relations>] = &[
+const FUNCTIONS: &[FunctionEntry<SessionCatalog>] = &[
     function("pg_table_is_visible", Flag(table_is_visible)),
     function("pg_type_is_visible", Flag(user_types::is_visible)),
     function("pg_collation_is_visible", Flag(|_, _| Some(true))),
@@ -123,7 +123,7 @@ const FUNCTIONS: &[FunctionEntry<Relations>] = &[
     output("regtypeout", PgType::REGTYPE, Text(user_types::type_out)),
 ];
 
-fn constraint_definition(image: &Relations, values: Values<'_>) -> Option<String> {
+fn constraint_definition(image: &SessionCatalog, values: Values<'_>) -> Option<String> {
     let wanted = number(values, 0)?;
     if let Some((_, table, check)) = oid::checks(image).find(|(oid, ..)| *oid == wanted) {
         return Some(format!(
@@ -146,7 +146,10 @@ fn constraint_definition(image: &Relations, values: Values<'_>) -> Option<String
     Some(format!("{kind}{} ({})", index.nulls_clause(), index.value_texts().join(", ")))
 }
 
-fn view_definition(image: &Relations, values: Values<'_>) -> Result<Option<String>, crate::Error> {
+fn view_definition(
+    image: &SessionCatalog,
+    values: Values<'_>,
+) -> Result<Option<String>, crate::Error> {
     let view = text(values, 0).and_then(|name| oid::relation_named(image, &name)?.as_view());
     let of_system = || oid::view(oid::of_name(image, &text(values, 0)?)?)?.definition();
     let of_jobs =
@@ -155,7 +158,10 @@ fn view_definition(image: &Relations, values: Values<'_>) -> Result<Option<Strin
     Ok(text.or_else(of_system).or_else(of_jobs))
 }
 
-fn rule_definition(image: &Relations, values: Values<'_>) -> Result<Option<String>, crate::Error> {
+fn rule_definition(
+    image: &SessionCatalog,
+    values: Values<'_>,
+) -> Result<Option<String>, crate::Error> {
     let name = number(values, 0).and_then(|view| oid::name(image, view));
     Ok(name.zip(view_definition(image, values)?).map(|(name, query)| {
         format!("CREATE RULE \"_RETURN\" AS\n    ON SELECT TO {name} DO INSTEAD {query}")
@@ -163,7 +169,7 @@ fn rule_definition(image: &Relations, values: Values<'_>) -> Result<Option<Strin
 }
 
 /// Returns the definition of an index, or of its column with the number in the second argument.
-fn index_definition(image: &Relations, values: Values<'_>) -> Option<String> {
+fn index_definition(image: &SessionCatalog, values: Values<'_>) -> Option<String> {
     let index = oid::index(image, number(values, 0)?)?;
     Some(match number(values, 1) {
         None | Some(0) => index.create_statement(),
@@ -175,7 +181,10 @@ fn index_definition(image: &Relations, values: Values<'_>) -> Option<String> {
 }
 
 /// Finds a function by its name.
-pub(crate) fn find(name: &str, relations: impl Fn() -> Relations) -> Option<FunctionInContext> {
+pub(crate) fn find(
+    name: &str,
+    relations: impl Fn() -> SessionCatalog,
+) -> Option<FunctionInContext> {
     find_entry(FUNCTIONS, name, &relations)
         .or_else(|| find_entry(roles::privileges::FUNCTIONS, name, &relations))
 }
@@ -195,7 +204,7 @@ pub(super) fn text(values: Values<'_>, at: usize) -> Option<String> {
 }
 
 /// Returns an empty text for an encoding that does not exist here.
-fn encoding_name(_: &Relations, values: Values<'_>) -> Option<String> {
+fn encoding_name(_: &SessionCatalog, values: Values<'_>) -> Option<String> {
     let wanted = number(values, 0)?;
     Some(
         ENCODINGS
@@ -206,20 +215,20 @@ fn encoding_name(_: &Relations, values: Values<'_>) -> Option<String> {
     )
 }
 
-fn encoding_number(_: &Relations, values: Values<'_>) -> Option<i32> {
+fn encoding_number(_: &SessionCatalog, values: Values<'_>) -> Option<i32> {
     let wanted = text(values, 0)?.to_ascii_uppercase().replace('-', "");
     Some(ENCODINGS.iter().find(|(name, _)| *name == wanted).map_or(-1, |(_, number)| *number))
 }
 
-fn table_is_visible(image: &Relations, values: Values<'_>) -> Option<bool> {
+fn table_is_visible(image: &SessionCatalog, values: Values<'_>) -> Option<bool> {
     image.sees(number(values, 0)?)
 }
 
-fn userbyid(image: &Relations, values: Values<'_>) -> Option<String> {
+fn userbyid(image: &SessionCatalog, values: Values<'_>) -> Option<String> {
     let oid = number(values, 0)?;
     Some(roles::name(image, oid).unwrap_or_else(|| format!("unknown (OID={oid})")))
 }
 
-fn regclass(image: &Relations, values: Values<'_>) -> Option<i64> {
+fn regclass(image: &SessionCatalog, values: Values<'_>) -> Option<i64> {
     oid::of_name(image, &text(values, 0)?)
 }

@@ -12,7 +12,7 @@ use hypertide_sql::{
 use super::{
     database, extensions,
     functions::{number, text},
-    oid::{self, Relations},
+    oid::{self, SessionCatalog},
     roles, routines, tables, user_routines,
 };
 use crate::{
@@ -49,7 +49,7 @@ pub(super) fn write(
 
 /// `regclassin(text)`.
 pub(super) fn relation_in(
-    relations: &Relations,
+    relations: &SessionCatalog,
     values: &[ScalarValue],
 ) -> Result<Option<i64>, Error> {
     read(
@@ -63,13 +63,13 @@ pub(super) fn relation_in(
 }
 
 /// `regclassout(regclass)`.
-pub(super) fn relation_out(relations: &Relations, values: &[ScalarValue]) -> Option<String> {
+pub(super) fn relation_out(relations: &SessionCatalog, values: &[ScalarValue]) -> Option<String> {
     write(values, |oid| oid::name(relations, oid))
 }
 
 /// Reads the elements of a `regclass[]`.
 pub(super) fn relations_in(
-    relations: &Relations,
+    relations: &SessionCatalog,
     values: &[ScalarValue],
 ) -> Result<Option<Vec<Option<i64>>>, Error> {
     let [ScalarValue::List(list)] = values else { return Ok(None) };
@@ -80,7 +80,7 @@ pub(super) fn relations_in(
 
 /// Writes the elements of a `regclass[]`.
 pub(super) fn relations_out(
-    relations: &Relations,
+    relations: &SessionCatalog,
     values: &[ScalarValue],
 ) -> Option<Vec<Option<String>>> {
     let [ScalarValue::List(list)] = values else { return None };
@@ -95,7 +95,7 @@ pub(super) fn relations_out(
 
 /// `regnamespacein(text)`.
 pub(super) fn schema_in(
-    relations: &Relations,
+    relations: &SessionCatalog,
     values: &[ScalarValue],
 ) -> Result<Option<i64>, Error> {
     let find = |name: &str| {
@@ -107,7 +107,7 @@ pub(super) fn schema_in(
 }
 
 /// `regnamespaceout(regnamespace)`.
-pub(super) fn schema_out(relations: &Relations, values: &[ScalarValue]) -> Option<String> {
+pub(super) fn schema_out(relations: &SessionCatalog, values: &[ScalarValue]) -> Option<String> {
     write(values, |oid| {
         let names = database::schema_names(relations);
         names.into_iter().find(|name| oid::of_schema(name) == oid).map(oid::quoted)
@@ -115,19 +115,22 @@ pub(super) fn schema_out(relations: &Relations, values: &[ScalarValue]) -> Optio
 }
 
 /// `regrolein(text)`.
-pub(super) fn role_in(relations: &Relations, values: &[ScalarValue]) -> Result<Option<i64>, Error> {
+pub(super) fn role_in(
+    relations: &SessionCatalog,
+    values: &[ScalarValue],
+) -> Result<Option<i64>, Error> {
     let find = |name: &str| roles::oid(relations, &oid::split(name).1);
     read(values, find, |name| Error::of("42704", format_args!("role \"{name}\" does not exist")))
 }
 
 /// `regroleout(regrole)`.
-pub(super) fn role_out(relations: &Relations, values: &[ScalarValue]) -> Option<String> {
+pub(super) fn role_out(relations: &SessionCatalog, values: &[ScalarValue]) -> Option<String> {
     write(values, |oid| roles::name(relations, oid).map(|name| oid::quoted(&name)))
 }
 
 /// `regprocedurein(text)`.
 pub(super) fn procedure_in(
-    relations: &Relations,
+    relations: &SessionCatalog,
     values: &[ScalarValue],
 ) -> Result<Option<i64>, Error> {
     let find = |text: &str| {
@@ -152,13 +155,13 @@ pub(super) fn procedure_in(
 }
 
 /// `regprocedureout(regprocedure)`.
-pub(super) fn procedure_out(relations: &Relations, values: &[ScalarValue]) -> Option<String> {
+pub(super) fn procedure_out(relations: &SessionCatalog, values: &[ScalarValue]) -> Option<String> {
     write(values, |oid| user_routines::signature(relations, oid))
 }
 
 /// `pg_describe_object(catalog, object, column)`.
 pub(super) fn describe_object(
-    relations: &Relations,
+    relations: &SessionCatalog,
     values: &[ScalarValue],
 ) -> Result<Option<String>, Error> {
     let [Some(class @ 1..), Some(object), Some(column)] = [0, 1, 2].map(|at| number(values, at))
@@ -210,7 +213,7 @@ pub(super) fn describe_object(
     })
 }
 
-fn describe_relation(relations: &Relations, object: i64, column: i64) -> Option<String> {
+fn describe_relation(relations: &SessionCatalog, object: i64, column: i64) -> Option<String> {
     let relation = oid::relation(relations, object);
     let kind = match relation {
         Some(Relation::Table(table)) if table.materialized.is_some() => "materialized view",

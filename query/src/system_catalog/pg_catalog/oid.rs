@@ -68,8 +68,8 @@ const SCHEMAS: i64 = 1_500_000_000;
 /// See [`SCHEMAS`].
 const SCHEMAS_COUNT: u64 = 500_000_000;
 
-/// The relations of a catalog image, as a session names them.
-pub(crate) struct Relations {
+/// A catalog image with the search path and the rights by which a session names its objects.
+pub(crate) struct SessionCatalog {
     pub(crate) image: Arc<Image>,
     pub(crate) path: SearchPath,
     /// Rights of the current user.
@@ -81,7 +81,7 @@ pub(crate) struct Relations {
     pub(crate) deparse: super::user_routines::BodyDeparser,
 }
 
-impl Relations {
+impl SessionCatalog {
     /// Returns true if the session finds the relation with this OID by its name alone. For an index, that of its table
     /// counts. Returns `None` if there is no such relation.
     pub(super) fn sees(&self, oid: i64) -> Option<bool> {
@@ -94,7 +94,7 @@ impl Relations {
     }
 }
 
-impl Deref for Relations {
+impl Deref for SessionCatalog {
     type Target = Image;
 
     fn deref(&self) -> &Image {
@@ -211,12 +211,15 @@ pub(super) fn relation(image: &Image, oid: i64) -> Option<Relation<'_>> {
 }
 
 /// Returns the table, view or sequence with this name in SQL syntax, or with this OID as a text.
-pub(super) fn relation_named<'a>(relations: &'a Relations, text: &str) -> Option<Relation<'a>> {
+pub(super) fn relation_named<'a>(
+    relations: &'a SessionCatalog,
+    text: &str,
+) -> Option<Relation<'a>> {
     relation(relations, of_name(relations, text)?)
 }
 
 /// Returns the OID of a relation, given its name in SQL syntax with or without a schema.
-pub(super) fn of_name(relations: &Relations, text: &str) -> Option<i64> {
+pub(super) fn of_name(relations: &SessionCatalog, text: &str) -> Option<i64> {
     if let Ok(oid) = text.parse() {
         return Some(oid);
     }
@@ -230,7 +233,7 @@ pub(super) fn of_name(relations: &Relations, text: &str) -> Option<i64> {
     of_relation_name(relations, schema.as_deref(), &name).or_else(|| Some(of_index(&index()?)))
 }
 
-fn of_relation_name(relations: &Relations, schema: Option<&str>, name: &str) -> Option<i64> {
+fn of_relation_name(relations: &SessionCatalog, schema: Option<&str>, name: &str) -> Option<i64> {
     let found = relations.path.schema_of(relations, name).unwrap_or(PG_CATALOG);
     let schema = schema.unwrap_or(found);
     let relation = relations.catalog.relation_named(schema, name);
@@ -286,7 +289,7 @@ fn push(parts: &mut [String], character: char) {
 }
 
 /// Returns the name of a relation in SQL syntax, qualified unless its schema is in the search path.
-pub(super) fn name(relations: &Relations, oid: i64) -> Option<String> {
+pub(super) fn name(relations: &SessionCatalog, oid: i64) -> Option<String> {
     if let Some(found) = ChunkRelation::with_oid(&relations.catalog, oid) {
         return Some(format!("{}.{}", quoted(found.schema), quoted(&found.chunk.name)));
     }

@@ -11,7 +11,7 @@ use hypertide_sql::pg_types::{
 use super::{
     PG_CATALOG,
     data::OperatorDetails,
-    oid::{self, Relations},
+    oid::{self, SessionCatalog},
     user_routines::routine_row,
 };
 use crate::system_catalog::{
@@ -314,13 +314,13 @@ pub(super) const fn language_oid(language: RoutineLanguage) -> i64 {
 }
 
 /// Finds a function by its OID.
-pub(super) fn procedure(relations: &Relations, oid: i64) -> Option<&'static Procedure> {
+pub(super) fn procedure(relations: &SessionCatalog, oid: i64) -> Option<&'static Procedure> {
     let built_in = catalog().procedure(oid.try_into().ok()?);
     built_in.or_else(|| Some(&find_listed(relations, oid)?.procedure))
 }
 
 /// Finds an administrative function by its OID.
-pub(super) fn find_listed(relations: &Relations, oid: i64) -> Option<&'static ListedRoutine> {
+pub(super) fn find_listed(relations: &SessionCatalog, oid: i64) -> Option<&'static ListedRoutine> {
     relations.routines.iter().find(|routine| i64::from(routine.procedure.oid) == oid)
 }
 

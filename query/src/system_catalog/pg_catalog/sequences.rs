@@ -8,7 +8,7 @@ use hypertide_meta::{
 
 use super::{
     functions::text,
-    oid::{self, Relations},
+    oid::{self, SessionCatalog},
 };
 use crate::{
     Error,
@@ -112,7 +112,7 @@ pub(crate) fn rules(image: &Image) -> Vec<RewriteRuleRow> {
 
 /// `pg_get_serial_sequence(table, column)`.
 pub(super) fn of_column(
-    relations: &Relations,
+    relations: &SessionCatalog,
     values: &[ScalarValue],
 ) -> Result<Option<String>, Error> {
     let Some((table, name)) = text(values, 0).zip(text(values, 1)) else { return Ok(None) };
@@ -129,7 +129,7 @@ pub(super) fn of_column(
 
 /// `pg_sequence_last_value(sequence)`.
 pub(super) fn last_value(
-    relations: &Relations,
+    relations: &SessionCatalog,
     values: &[ScalarValue],
 ) -> Result<Option<i64>, Error> {
     let Some(name) = text(values, 0) else { return Ok(None) };

@@ -18,7 +18,7 @@ use sqlparser::ast::Expr;
 use super::{
     dump::{portable_text, restore_steps},
     functions::number,
-    oid::{self, Relations},
+    oid::{self, SessionCatalog},
 };
 use crate::{
     Error,
@@ -127,7 +127,7 @@ pub(super) fn find(image: &Image, oid: i64) -> Option<(&Table, &Trigger)> {
 
 /// `pg_get_triggerdef(trigger [, pretty])`.
 pub(super) fn definition(
-    image: &Relations,
+    image: &SessionCatalog,
     values: &[ScalarValue],
 ) -> Result<Option<String>, Error> {
     let Some((table, trigger)) = number(values, 0).and_then(|oid| find(image, oid)) else {

@@ -26,7 +26,7 @@ use super::{
     database::{TypeRow, type_row},
     dump::portable_text,
     functions::{number, text},
-    oid::{self, Relations},
+    oid::{self, SessionCatalog},
     roles::{self, access_lists},
     routines::{self, ProcedureRow, language_oid},
 };
@@ -50,7 +50,7 @@ type Values<'a> = &'a [ScalarValue];
 /// Functions that take the place of their kernels in a database with routines of users.
 pub(crate) const ROUTINE_NAME_FUNCTIONS: [&str; 3] = ["regprocin", "regprocout", "to_regproc"];
 
-impl Relations {
+impl SessionCatalog {
     pub(super) fn user_routines(&self) -> UserRoutines<'_> {
         UserRoutines { image: &self.image, path: &self.path }
     }
@@ -141,7 +141,7 @@ pub(super) fn row_type_rows(image: &Image) -> impl Iterator<Item = TypeRow> {
 }
 
 /// Returns the name of a row type; `None` for other types.
-pub(super) fn row_type_name(relations: &Relations, oid: u32) -> Option<String> {
+pub(super) fn row_type_name(relations: &SessionCatalog, oid: u32) -> Option<String> {
     catalog().type_entry(oid).is_none().then_some(())?;
     let mut used = relations.catalog.routines().flat_map(row_types).map(RoutineType::Row);
     used.find(|own| type_oid(*own) == oid).map(|own| relations.user_routines().type_name(own))
@@ -149,7 +149,7 @@ pub(super) fn row_type_name(relations: &Relations, oid: u32) -> Option<String> {
 
 /// Describes the routine whose OID is the first value.
 fn describe(
-    relations: &Relations,
+    relations: &SessionCatalog,
     values: Values<'_>,
     built_in: impl FnOnce(&Procedure) -> Option<String>,
     own: impl FnOnce(&Routine, RoutineWriter<'_>) -> Option<String>,
@@ -167,7 +167,7 @@ fn describe(
 
 /// `pg_get_function_arguments` and `pg_get_function_identity_arguments`.
 pub(super) fn arguments<const WITH_DEFAULTS: bool>(
-    relations: &Relations,
+    relations: &SessionCatalog,
     values: Values<'_>,
 ) -> Option<String> {
     let built_in = |known: &Procedure| Some(routines::arguments(known, WITH_DEFAULTS));
@@ -175,7 +175,7 @@ pub(super) fn arguments<const WITH_DEFAULTS: bool>(
 }
 
 /// `pg_get_function_arg_default`.
-pub(super) fn argument_default(relations: &Relations, values: Values<'_>) -> Option<String> {
+pub(super) fn argument_default(relations: &SessionCatalog, values: Values<'_>) -> Option<String> {
     let at = usize::try_from(number(values, 1)? - 1).ok()?;
     describe(
         relations,
@@ -186,7 +186,7 @@ pub(super) fn argument_default(relations: &Relations, values: Values<'_>) -> Opt
 }
 
 /// `pg_get_function_result`.
-pub(super) fn result(relations: &Relations, values: Values<'_>) -> Option<String> {
+pub(super) fn result(relations: &SessionCatalog, values: Values<'_>) -> Option<String> {
     describe(
         relations,
         values,
@@ -197,7 +197,7 @@ pub(super) fn result(relations: &Relations, values: Values<'_>) -> Option<String
 
 /// `pg_get_function_sqlbody`.
 pub(super) fn standard_body(
-    relations: &Relations,
+    relations: &SessionCatalog,
     values: Values<'_>,
 ) -> Result<Option<String>, Error> {
     let routine = number(values, 0).and_then(|oid| relations.user_routine(oid));
@@ -216,7 +216,7 @@ pub(super) fn standard_body(
 
 /// `pg_get_functiondef`.
 pub(super) fn definition(
-    relations: &Relations,
+    relations: &SessionCatalog,
     values: Values<'_>,
 ) -> Result<Option<String>, Error> {
     let body = standard_body(relations, values)?;
@@ -237,27 +237,27 @@ pub(super) fn definition(
 }
 
 /// `pg_function_is_visible`.
-pub(super) fn is_visible(relations: &Relations, values: Values<'_>) -> Option<bool> {
+pub(super) fn is_visible(relations: &SessionCatalog, values: Values<'_>) -> Option<bool> {
     let oid = number(values, 0)?;
     let own = relations.user_routine(oid).map(|own| relations.user_routines().is_visible(own));
     own.or_else(|| routines::procedure(relations, oid).map(|_| true))
 }
 
 /// Returns any routine as a value of `regprocedure`.
-pub(super) fn signature(relations: &Relations, oid: i64) -> Option<String> {
+pub(super) fn signature(relations: &SessionCatalog, oid: i64) -> Option<String> {
     let own = relations.user_routine(oid).map(|own| relations.user_routines().signature(own));
     own.or_else(|| routines::procedure(relations, oid).map(routines::signature))
 }
 
 /// Finds a user's routine by a value of `regprocedure`.
-pub(super) fn find_signature<'a>(relations: &'a Relations, text: &str) -> Option<&'a Routine> {
+pub(super) fn find_signature<'a>(relations: &'a SessionCatalog, text: &str) -> Option<&'a Routine> {
     let mut name = RoutineName::of_text(text).ok()?;
     name.parameters.as_mut()?.iter_mut().for_each(|own| own.mode = Some(ParameterMode::In));
     relations.user_routines().find(&name).ok()
 }
 
 /// Returns the OIDs of all routines that a name finds.
-fn named_oids(relations: &Relations, schema: Option<&str>, name: &str) -> Vec<u32> {
+fn named_oids(relations: &SessionCatalog, schema: Option<&str>, name: &str) -> Vec<u32> {
     let own = relations.user_routines().named(schema, name).into_iter();
     let own = own.filter(|own| schema.is_some() || relations.user_routines().is_visible(own));
     let listed = relations
@@ -271,7 +271,10 @@ fn named_oids(relations: &Relations, schema: Option<&str>, name: &str) -> Vec<u3
 }
 
 /// `regprocin(text)`.
-pub(super) fn name_in(relations: &Relations, values: Values<'_>) -> Result<Option<i64>, Error> {
+pub(super) fn name_in(
+    relations: &SessionCatalog,
+    values: Values<'_>,
+) -> Result<Option<i64>, Error> {
     let Some(text) = text(values, 0) else { return Ok(None) };
     if let Some(oid) = text.parse::<u32>().ok().or((text == "-").then_some(0)) {
         return Ok(Some(oid.into()));
@@ -285,7 +288,7 @@ pub(super) fn name_in(relations: &Relations, values: Values<'_>) -> Result<Optio
 }
 
 /// `regprocout(regproc)`.
-pub(super) fn name_out(relations: &Relations, values: Values<'_>) -> Option<String> {
+pub(super) fn name_out(relations: &SessionCatalog, values: Values<'_>) -> Option<String> {
     super::object_names::write(values, |oid| {
         let (schema, name) = match relations.user_routine(oid) {
             Some(Routine { header, .. }) => (header.schema.as_str(), header.name.as_str()),

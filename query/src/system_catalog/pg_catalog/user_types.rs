@@ -19,7 +19,7 @@ use super::{
     data::column_collation,
     database::{TypeRow, type_row},
     functions::{number, text},
-    oid::{self, Relations},
+    oid::{self, SessionCatalog},
     roles,
 };
 use crate::{
@@ -130,14 +130,14 @@ pub(super) fn domain_collation(image: &Image, oid: i64, of_base: i64) -> i64 {
 }
 
 /// `pg_type_is_visible(oid)`.
-pub(super) fn is_visible(relations: &Relations, values: &[ScalarValue]) -> Option<bool> {
+pub(super) fn is_visible(relations: &SessionCatalog, values: &[ScalarValue]) -> Option<bool> {
     let pg_type = first_type(values)?;
     let types = types_of(relations);
     Some(pg_type.enum_id().is_none() || types.is_visible(types.of_oid(pg_type)?))
 }
 
 /// `format_type(oid, modifier)`.
-pub(super) fn format_type(relations: &Relations, values: &[ScalarValue]) -> Option<String> {
+pub(super) fn format_type(relations: &SessionCatalog, values: &[ScalarValue]) -> Option<String> {
     let pg_type = first_type(values)?;
     let types = types_of(relations);
     if let Some(name) = super::user_routines::row_type_name(relations, pg_type.oid) {
@@ -153,13 +153,16 @@ pub(super) fn format_type(relations: &Relations, values: &[ScalarValue]) -> Opti
 }
 
 /// `regtypeout(regtype)`.
-pub(super) fn type_out(relations: &Relations, values: &[ScalarValue]) -> Option<String> {
+pub(super) fn type_out(relations: &SessionCatalog, values: &[ScalarValue]) -> Option<String> {
     let name = format_type(relations, values).filter(|name| name != "???");
     name.or_else(|| number(values, 0).map(|oid| oid.to_string()))
 }
 
 /// `regtypein(text)`.
-pub(super) fn type_in(relations: &Relations, values: &[ScalarValue]) -> Result<Option<i64>, Error> {
+pub(super) fn type_in(
+    relations: &SessionCatalog,
+    values: &[ScalarValue],
+) -> Result<Option<i64>, Error> {
     match text(values, 0).as_deref() {
         Some("-") => Ok(Some(0)),
         Some(digits) if digits.starts_with(|first: char| first.is_ascii_digit()) => {
@@ -171,14 +174,14 @@ pub(super) fn type_in(relations: &Relations, values: &[ScalarValue]) -> Result<O
 
 /// `to_regtype(text)`.
 pub(super) fn to_regtype(
-    relations: &Relations,
+    relations: &SessionCatalog,
     values: &[ScalarValue],
 ) -> Result<Option<i64>, Error> {
     find_named(relations, values)
         .or_else(|error| if error.state.0 == "42704" { Ok(None) } else { Err(error) })
 }
 
-fn find_named(relations: &Relations, values: &[ScalarValue]) -> Result<Option<i64>, Error> {
+fn find_named(relations: &SessionCatalog, values: &[ScalarValue]) -> Result<Option<i64>, Error> {
     let Some(name) = text(values, 0) else { return Ok(None) };
     Ok(Some(types_of(relations).named_type(&parse_type_name(&name)?)?.oid.into()))
 }
@@ -187,6 +190,6 @@ fn first_type(values: &[ScalarValue]) -> Option<PgType> {
     number(values, 0)?.try_into().ok().map(PgType::of)
 }
 
-fn types_of(relations: &Relations) -> UserTypes<'_> {
+fn types_of(relations: &SessionCatalog) -> UserTypes<'_> {
     UserTypes { image: &relations.image, path: &relations.path }
 }

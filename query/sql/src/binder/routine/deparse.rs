@@ -53,7 +53,7 @@ pub(in crate::binder) enum NameMeaning {
     Parameter(String, String),
 }
 
-struct Deparser<'a> {
+struct BodyPrinter<'a> {
     binder: Binder<'a>,
     notes: ExpressionNotes,
     names: &'a ShownNames<'a>,
@@ -78,7 +78,7 @@ impl<'a> Binder<'a> {
         self.bind_statement(statement).ok()?;
         let notes = self.notes.take()?;
         let margin = (!is_return).then_some(1);
-        let mut deparser = Deparser { binder: self, notes, names, margin, has_tables: false };
+        let mut deparser = BodyPrinter { binder: self, notes, names, margin, has_tables: false };
         let text = deparser.write_statement(statement)?;
         let lines: Vec<_> = text.split(LINE_END).map(|line| line.trim_end_matches(' ')).collect();
         Some(lines.join("\n"))
@@ -130,7 +130,7 @@ impl<'a> Binder<'a> {
     }
 }
 
-impl Deparser<'_> {
+impl BodyPrinter<'_> {
     fn type_of(&self, expr: &Expr) -> Option<PgType> {
         self.notes.get(&key_of(expr)).map(|(pg_type, _)| *pg_type)
     }

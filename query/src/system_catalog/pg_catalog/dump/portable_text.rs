@@ -15,7 +15,7 @@ use crate::{
     system_catalog::{
         pg_catalog::{
             extensions::AvailableExtension,
-            oid::{self, Relations},
+            oid::{self, SessionCatalog},
         },
         view_query,
     },
@@ -23,7 +23,7 @@ use crate::{
 
 /// Returns the text of an expression, a constraint or an index for this session.
 pub(in crate::system_catalog::pg_catalog) fn of_expression(
-    relations: &Relations,
+    relations: &SessionCatalog,
     text: Option<String>,
 ) -> Result<Option<String>, Error> {
     match text {
@@ -36,7 +36,7 @@ pub(in crate::system_catalog::pg_catalog) fn of_expression(
 
 /// Returns the query of a view for this session, with a semicolon.
 pub(in crate::system_catalog::pg_catalog) fn of_view(
-    relations: &Relations,
+    relations: &SessionCatalog,
     view: AnyView<'_>,
 ) -> Result<String, Error> {
     let text = view_query::current_text(&relations.catalog, view);
@@ -58,7 +58,7 @@ pub(in crate::system_catalog::pg_catalog) fn of_view(
     Ok(format!("SELECT {list} FROM ({text}) AS named ({list});"))
 }
 
-fn schema_of(relations: &Relations, name: SearchedName<'_>) -> Option<String> {
+fn schema_of(relations: &SessionCatalog, name: SearchedName<'_>) -> Option<String> {
     let schema = match name {
         SearchedName::Function(name) => {
             let forms = catalog().procedures(name);

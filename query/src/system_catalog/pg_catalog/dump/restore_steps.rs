@@ -17,7 +17,7 @@ use crate::system_catalog::{
     job_ddl::job_statements,
     pg_catalog::{
         functions::number,
-        oid::{self, Relations},
+        oid::{self, SessionCatalog},
     },
     relation_ddl::materialized::{cagg_options, saved_table},
     table_ddl::{self, literal, qualified, quoted},
@@ -92,7 +92,7 @@ pub(crate) fn stand_in_triggers(image: &Image) -> impl Iterator<Item = (i64, i64
 
 /// `pg_get_triggerdef(trigger)`.
 pub(in crate::system_catalog::pg_catalog) fn trigger_definition(
-    image: &Relations,
+    image: &SessionCatalog,
     values: &[ScalarValue],
 ) -> Option<String> {
     let oid = number(values, 0)?;

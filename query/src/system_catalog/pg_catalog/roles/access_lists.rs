@@ -18,7 +18,7 @@ use crate::{
     system_catalog::{
         pg_catalog::{
             functions::{number, text},
-            oid::{self, Relations},
+            oid::{self, SessionCatalog},
         },
         typed_row::typed_row,
         user_routines::routine_oid,
@@ -65,7 +65,7 @@ fn texts(items: &[AclItem]) -> Vec<String> {
 
 /// `acldefault(kind, owner)`.
 pub(super) fn default_list(
-    relations: &Relations,
+    relations: &SessionCatalog,
     values: &[ScalarValue],
 ) -> Result<ItemTexts, Error> {
     let Some((kind, owner)) = text(values, 0).zip(number(values, 1)) else { return Ok(None) };
@@ -95,7 +95,7 @@ pub(super) fn default_list(
 
 /// Replaces the names in a list by OIDs, for `aclexplode`.
 pub(super) fn with_role_oids(
-    relations: &Relations,
+    relations: &SessionCatalog,
     values: &[ScalarValue],
 ) -> Result<ItemTexts, Error> {
     let [ScalarValue::List(lists)] = values else { return Ok(None) };

@@ -22,7 +22,7 @@ use crate::{
             database::schema_names,
             functions::{number, text},
             object_names::procedure_in,
-            oid::{self, Relations},
+            oid::{self, SessionCatalog},
         },
     },
 };
@@ -38,7 +38,7 @@ macro_rules! asking {
     };
 }
 
-pub(in crate::system_catalog::pg_catalog) const FUNCTIONS: &[FunctionEntry<Relations>] = &[
+pub(in crate::system_catalog::pg_catalog) const FUNCTIONS: &[FunctionEntry<SessionCatalog>] = &[
     function(
         "has_table_privilege",
         asking!(2, |asked| asked.on_relation(AclKind::Table.all_privileges())),
@@ -83,7 +83,7 @@ pub(in crate::system_catalog::pg_catalog) const FUNCTIONS: &[FunctionEntry<Relat
 
 /// The arguments of a call.
 struct PrivilegeQuestion<'a> {
-    relations: &'a Relations,
+    relations: &'a SessionCatalog,
     rights: Rights,
     object: NameOrNumber,
     column: Option<NameOrNumber>,
@@ -115,7 +115,7 @@ impl NameOrNumber {
 impl<'a> PrivilegeQuestion<'a> {
     /// Returns `None` if an argument is NULL.
     fn read(
-        relations: &'a Relations,
+        relations: &'a SessionCatalog,
         values: &[ScalarValue],
         count: usize,
     ) -> Result<Option<Self>, Error> {

@@ -6,7 +6,7 @@ use sqlparser::ast::{
     FunctionArgExpr, FunctionArguments, Subscript, UnaryOperator, Value,
 };
 
-use super::{Deparser, NameMeaning, join, quote};
+use super::{BodyPrinter, NameMeaning, join, quote};
 use crate::{
     binder::{
         expression::{operator_name, text_of},
@@ -26,7 +26,7 @@ use crate::{
     },
 };
 
-impl Deparser<'_> {
+impl BodyPrinter<'_> {
     /// Writes an expression with its conversion to a type.
     pub(super) fn write_as(&mut self, expr: &Expr, target: PgType) -> Option<String> {
         let text = self.write_assigned(expr, target)?;

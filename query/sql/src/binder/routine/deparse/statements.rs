@@ -7,7 +7,7 @@ use sqlparser::ast::{
     TableWithJoins, Update, UpdateTableFromKind, Value,
 };
 
-use super::{Deparser, LINE_END, NameMeaning, join, quote};
+use super::{BodyPrinter, LINE_END, NameMeaning, join, quote};
 use crate::{
     binder::{
         names::{NO_NAME, SubqueryNames, column_name, without_brackets},
@@ -31,7 +31,7 @@ struct OutputText {
     is_constant: bool,
 }
 
-impl Deparser<'_> {
+impl BodyPrinter<'_> {
     pub(super) fn write_statement(&mut self, statement: &Statement) -> Option<String> {
         if let Statement::Query(query) = statement {
             return match (self.margin, query.body.as_select()?.projection.as_slice()) {
