@@ -3,6 +3,7 @@
 pub(crate) mod cluster;
 mod compatibility;
 mod compiled_writes;
+mod current_row;
 mod functions;
 mod interrupt;
 mod memory;

@@ -62,6 +62,17 @@ def measured(name: str, server: servers.RunningServer, memory_mib: int, excesses
                     if peak > memory_mib * (1 if node.startswith("a") else 2) + OVERHEAD_MIB)
 
 
+def update_in_steps(server: servers.RunningServer, times: int, steps: int) -> None:
+    """Updates each row once, by conditions that data nodes cannot evaluate. Four savepoints stay open."""
+    server.execute("BEGIN")
+    for step in range(steps):
+        server.execute(f"UPDATE large SET version = -1 WHERE time >= {times * step // steps}"
+                       f" AND time < {times * (step + 1) // steps} AND length(trace) + version > 0")
+        if 5 * step // steps != 5 * (step + 1) // steps and step + 1 < steps:
+            server.execute(f"SAVEPOINT after_{step}")
+    server.execute("COMMIT")
+
+
 def peak_mib(pid: str) -> int:
     return int(Path(f"/proc/{pid}/status").read_text().split("VmHWM:")[1].split()[0]) >> 10
 
@@ -72,6 +83,7 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("--memory-mib", type=page.positive, default=128, help="of each node (default: %(default)s)")
     parser.add_argument("--loads", type=page.positive, default=1, help="COPYs that share the rows (default: %(default)s)")
     parser.add_argument("--key", action="store_true", help="give the table a primary key, and also lock and upsert rows")
+    parser.add_argument("--steps", type=page.positive, help="also update every row in one transaction of this many statements")
     return parser.parse_args()
 
 
@@ -110,6 +122,10 @@ def main() -> None:
                 with measured(f"{name} of {updated:,} rows", server, options.memory_mib, excesses):
                     server.expect(f"WITH step AS ({step}) SELECT count(*) FROM step", (updated,))
             server.expect("SELECT count(*), sum(version) FROM large", (rows, 3 * updated))
+        if options.steps:
+            with measured(f"{options.steps} UPDATEs of {rows // options.steps:,} rows", server, options.memory_mib, excesses):
+                update_in_steps(server, rows // DEVICES, options.steps)
+            server.expect("SELECT count(*), sum(version) FROM large", (rows, -rows))
     if excesses:
         sys.exit(f"more memory than documented: {', '.join(excesses)}")
 

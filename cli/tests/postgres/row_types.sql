@@ -10,9 +10,9 @@ SELECT * FROM jsonb_populate_record(NULL::item, '{"id": 2, "price": 3.456, "leve
 SELECT * FROM json_populate_recordset(NULL::item, '[{"id": 3, "tags": ["x"], "level": "high"}, {"weight": 0.10, "level": "low"}]') ORDER BY level;
 SELECT jsonb_populate_record(NULL::item, '{"name": "too long"}');
 SELECT jsonb_populate_record(NULL::item, '{"level": "none"}');
-SELECT jsonb_populate_record(NULL::item, NULL);
-SELECT jsonb_populate_record(item, NULL) FROM item;
-SELECT jsonb_populate_record(item, '{"name": null, "extra": {"b": 2}}') FROM item;
+SELECT jsonb_populate_record(NULL::item, NULL)::text;
+SELECT jsonb_populate_record(item, NULL)::text FROM item;
+SELECT jsonb_populate_record(item, '{"name": null, "extra": {"b": 2}}')::text FROM item;
 SELECT (jsonb_populate_record(item, '{"level": "high"}')).level > level FROM item;
 SELECT (jsonb_populate_recordset(item, '[{"id": 7}, {"id": 8}]')).* FROM item;
 SELECT r.id, r.level FROM item, jsonb_populate_record(item, '{"id": 9}') r;
@@ -25,9 +25,9 @@ INSERT INTO item (id, level, extra) VALUES (5, 'low', '{"level": "high", "price"
 SELECT * FROM item ORDER BY id;
 CREATE FUNCTION parse_item(j jsonb) RETURNS item LANGUAGE sql AS $$ SELECT * FROM jsonb_populate_record(NULL::item, j) $$;
 CREATE FUNCTION item_json(j jsonb) RETURNS jsonb LANGUAGE plpgsql AS $$ BEGIN RETURN to_jsonb(jsonb_populate_record(NULL::item, j)); END $$;
-SELECT parse_item('{"id": 1}'), item_json('{"level": "low", "added": 1}');
+SELECT parse_item('{"id": 1}')::text, item_json('{"level": "low", "added": 1}');
 ALTER TABLE item ADD added int;
-SELECT parse_item('{"added": 1}'), item_json('{"level": "low", "added": 1}');
+SELECT parse_item('{"added": 1}')::text, item_json('{"level": "low", "added": 1}');
 -- Arrays and rows of relations' names.
 CREATE FUNCTION first_table() RETURNS text LANGUAGE plpgsql AS $$ DECLARE a regclass[] := ARRAY['item']; b regclass[] := '{item,NULL}'; BEGIN RETURN a[1] || ' ' || b::text; END $$;
 SELECT first_table(), '{item}'::regclass[]::text, ROW('item'::regclass, 1)::text;
