@@ -74,3 +74,26 @@ CREATE TABLE counted (n int);
 INSERT INTO counted VALUES (1), (2), (3);
 DO $$ DECLARE c CURSOR FOR SELECT n FROM counted; BEGIN FOR r IN c LOOP UPDATE counted SET n = n + 1; IF r.n = 2 THEN DELETE FROM counted WHERE CURRENT OF c; END IF; END LOOP; END $$;
 SELECT * FROM counted;
+-- A statement that writes row by row moves each row once.
+CREATE TABLE shifted (v int);
+INSERT INTO shifted VALUES (1), (2), (3);
+CREATE FUNCTION read_shifted() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN PERFORM count(*) FROM shifted; RETURN NEW; END $$;
+CREATE TRIGGER read_shifted BEFORE UPDATE ON shifted FOR EACH ROW EXECUTE FUNCTION read_shifted();
+BEGIN;
+DECLARE c CURSOR FOR SELECT * FROM shifted ORDER BY v FOR UPDATE;
+FETCH c;
+UPDATE shifted SET v = v + 1;
+MERGE INTO shifted USING (VALUES (1)) s (n) ON true WHEN MATCHED THEN UPDATE SET v = v + n;
+DELETE FROM shifted WHERE CURRENT OF c RETURNING *;
+TRUNCATE shifted;
+ROLLBACK;
+-- A referential action moves the row of its statement again.
+CREATE TABLE tree (id int UNIQUE, parent int REFERENCES tree (id) ON UPDATE CASCADE);
+INSERT INTO tree VALUES (1, 1);
+BEGIN;
+DECLARE c CURSOR FOR SELECT * FROM tree FOR UPDATE;
+FETCH c;
+UPDATE tree SET id = 2;
+UPDATE tree SET parent = NULL WHERE CURRENT OF c RETURNING *;
+ALTER TABLE tree ALTER parent TYPE int USING parent + 1;
+ROLLBACK;

@@ -32,3 +32,8 @@ SELECT parse_item('{"added": 1}')::text, item_json('{"level": "low", "added": 1}
 CREATE FUNCTION first_table() RETURNS text LANGUAGE plpgsql AS $$ DECLARE a regclass[] := ARRAY['item']; b regclass[] := '{item,NULL}'; BEGIN RETURN a[1] || ' ' || b::text; END $$;
 SELECT first_table(), '{item}'::regclass[]::text, ROW('item'::regclass, 1)::text;
 SELECT '{missing}'::regclass[];
+SELECT '{item}'::varchar::regclass[]::text;
+-- Members fill the fields of the row, whatever the list of columns calls them.
+SELECT * FROM jsonb_populate_record(ROW(1, 2), '{"a": 5, "f2": 6}') AS t (a int, b int);
+SELECT * FROM jsonb_populate_record(NULL::item, NULL);
+CREATE FUNCTION copy_item() RETURNS void LANGUAGE plpgsql AS $$ BEGIN CREATE TEMP TABLE copied (LIKE item); END $$;

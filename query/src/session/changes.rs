@@ -26,6 +26,7 @@ impl Session {
     /// Like [`Self::propose`], for a command that needs no right because another change implies it, as CASCADE does.
     pub(crate) async fn propose_implied(&mut self, command: Command) -> Result<Outcome, Error> {
         self.temp_schema.iter().try_for_each(|schema| schema.check_command(&command))?;
+        self.cursors.check_command(&command)?;
         Box::pin(self.lock_for_command(&command)).await?;
         let mut deadline = self.commit_deadline();
         let sequence = command.altered_sequence();
@@ -78,6 +79,7 @@ impl Session {
         writer.changes.clear();
         writer.nested_writes.clear();
         writer.watch_rows(&self.cursors.updatable_tables());
+        writer.row_moves.begin_statement();
         writer.repeats_reads = self.repeats_reads();
         Ok(writer)
     }

@@ -16,7 +16,7 @@ use datafusion::{
     physical_plan::stream::RecordBatchStreamAdapter,
 };
 use futures::{StreamExt as _, TryStreamExt as _};
-use hypertide_meta::catalog::Table;
+use hypertide_meta::catalog::{Command, Table};
 use hypertide_proto::ids::TableId;
 use hypertide_sql::parser::FetchDirection;
 use tokio::task::JoinSet;
@@ -102,6 +102,28 @@ impl SessionCursors {
             *first = key.first_write.min(*first);
         }
         tables
+    }
+
+    /// Refuses a command that removes the rows of an updatable cursor, which would then take new rows for its own.
+    pub(super) fn check_command(&self, command: &Command) -> Result<(), Error> {
+        let emptied = match command {
+            Command::TruncateTables { tables } => tables.as_slice(),
+            Command::DropChunks { table, .. } | Command::ReplaceChunks { table, .. } => {
+                std::slice::from_ref(table)
+            }
+            _ => return Ok(()),
+        };
+        let is_using = |cursor: &OpenCursor| {
+            cursor.keys.iter().flatten().any(|key| emptied.contains(&key.identity.table))
+        };
+        match self.by_name.iter().find(|(_, cursor)| is_using(cursor)) {
+            Some((name, _)) => Err(Error::of(
+                "55006",
+                format_args!("cannot remove the rows of a table that cursor \"{name}\" uses"),
+            )
+            .with_hint("Close the cursor first.")),
+            None => Ok(()),
+        }
     }
 
     pub(super) fn declarations(&self) -> Vec<Arc<CursorDeclaration>> {

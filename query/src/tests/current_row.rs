@@ -66,3 +66,17 @@ fn a_cursor_that_has_lost_track_refuses_until_the_rollback_to_a_savepoint() {
     }
     assert_eq!(cluster.run(&mut session, CHANGE).trim(), "UPDATE 1");
 }
+
+#[test]
+fn a_loop_changes_more_wide_rows_than_its_share_of_the_memory_holds() {
+    let mut cluster = Cluster::start(1);
+    Arc::make_mut(&mut cluster.engine).config.memory_bytes = 1 << 20;
+    let mut session = cluster.session();
+    let script = [
+        "CREATE TABLE t AS SELECT id, repeat('x', 3000) AS body, 0 AS v FROM generate_series(1, 50) id",
+        "DO $$ DECLARE c CURSOR FOR SELECT id FROM t FOR UPDATE; BEGIN FOR r IN c LOOP \
+         UPDATE t SET v = 1 WHERE CURRENT OF c; UPDATE t SET v = v + 1 WHERE CURRENT OF c; END LOOP; END $$",
+    ];
+    run_all(&cluster, &mut session, &script);
+    assert_eq!(cluster.run(&mut session, "SELECT sum(v) FROM t").lines().nth(1), Some("100"));
+}

@@ -3,10 +3,15 @@
 //! Rows have no addresses, so `WHERE CURRENT OF` takes the key that its cursor has read through all later moves.
 //!
 //! - The *writes* of a table are numbered. The moves of one write take effect together, so two rows may swap their keys.
+//! - A statement moves a row at most once, even if it writes row by row and leaves equal rows in between.
 //! - A move is noted before its write, and an undo removes it with that write.
-//! - Moves beyond a share of the memory are left out. That fails only a later `WHERE CURRENT OF`, not their statement.
+//! - Beyond a share of the memory, old moves forget their new keys, and then moves are left out. That fails only a later
+//!   `WHERE CURRENT OF` that needs them, not their statement.
 
-use std::collections::BTreeMap;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    mem::replace,
+};
 
 use arrow::{
     array::{ArrayRef, RecordBatch},
@@ -16,17 +21,17 @@ use arrow::{
 use datafusion::execution::memory_pool::{MemoryConsumer, MemoryReservation};
 use hypertide_meta::catalog::Table;
 use hypertide_proto::{ids::TableId, schema::Column};
+use xxhash_rust::xxh3::xxh3_128;
 
 use super::{write_context::WriteContext, writer::WriteMark};
 use crate::Error;
 
 /// The moves of one table take at most one of this many bytes of the node's memory.
 const MEMORY_SHARE: usize = 8;
-/// Approximate memory of a move beside its keys.
+/// Approximate memory of a move beside its new key.
 const MOVE_BYTES: usize = 128;
-
-/// The values of an identity's columns in Arrow's row format.
-type EncodedKey = Box<[u8]>;
+/// Number of the last writes that keep their new keys, since a loop may change its row several times.
+const RECENT_WRITES: u64 = 16;
 
 /// The columns that identify the rows of a table: its primary key, or else all.
 #[derive(Clone, Debug)]
@@ -37,7 +42,13 @@ pub(crate) struct RowIdentity {
 
 /// The moves in each table of an updatable cursor.
 #[derive(Debug, Default)]
-pub(crate) struct RowMoves(BTreeMap<TableId, TableMoves>);
+pub(crate) struct RowMoves {
+    tables: BTreeMap<TableId, TableMoves>,
+    /// Number of the statements that have begun.
+    statements: u64,
+    /// Number of the one that runs.
+    pub(super) statement: u64,
+}
 
 #[derive(Debug)]
 struct TableMoves {
@@ -47,8 +58,10 @@ struct TableMoves {
     oldest_write: u64,
     /// No move has a later step.
     last_step: WriteMark,
-    /// By the old key and the write.
-    moves: BTreeMap<(EncodedKey, u64), RowMove>,
+    /// By the hash of the old key, and the write.
+    moves: BTreeMap<(u128, u64), RowMove>,
+    /// The write from which on there was no attempt to forget keys.
+    unswept_write: u64,
     /// The first step and the last write whose moves did not fit.
     omitted: Option<(WriteMark, u64)>,
     memory: MemoryReservation,
@@ -58,10 +71,19 @@ struct TableMoves {
 #[derive(Debug)]
 struct RowMove {
     step: WriteMark,
-    /// `None` for a deleted row.
-    new: Option<EncodedKey>,
-    /// True if equal rows have come to differ.
-    is_ambiguous: bool,
+    statement: u64,
+    end: MoveEnd,
+}
+
+/// The outcome of a move.
+#[derive(Debug, PartialEq, Eq)]
+enum MoveEnd {
+    /// The values of the identity's columns in Arrow's row format.
+    Key(Box<[u8]>),
+    Deleted,
+    /// Equal rows have come to differ.
+    Ambiguous,
+    Forgotten,
 }
 
 impl RowIdentity {
@@ -99,23 +121,29 @@ impl RowIdentity {
 impl RowMoves {
     /// Keeps the moves of these tables, each from a write on, and forgets all others.
     pub(crate) fn watch(&mut self, tables: &BTreeMap<TableId, u64>, context: &WriteContext) {
-        self.0.retain(|table, _| tables.contains_key(table));
+        self.tables.retain(|table, _| tables.contains_key(table));
         for (table, first_write) in tables {
-            self.0
+            self.tables
                 .entry(*table)
                 .or_insert_with(|| TableMoves::new(context))
                 .forget_before(*first_write);
         }
     }
 
+    /// Begins a statement or a referential action.
+    pub(crate) fn begin_statement(&mut self) {
+        self.statements += 1;
+        self.statement = self.statements;
+    }
+
     /// Returns true if the changes of a table must be noted with all their columns.
     pub(crate) fn watches(&self, table: &Table) -> bool {
-        self.0.contains_key(&table.id)
+        self.tables.contains_key(&table.id)
     }
 
     /// Returns the number of the first write that a query which starts now does not see.
     pub(crate) fn next_write(&self, table: TableId) -> u64 {
-        self.0.get(&table).map_or(0, |moves| moves.write)
+        self.tables.get(&table).map_or(0, |moves| moves.write)
     }
 
     /// Notes rows that the next write deletes, or replaces by `new` ones in the same order.
@@ -126,14 +154,18 @@ impl RowMoves {
         new: Option<&RecordBatch>,
         step: WriteMark,
     ) -> Result<(), Error> {
-        let Some(moves) = self.0.get_mut(&table.id).filter(|_| old.num_rows() > 0) else {
+        let Some(moves) = self.tables.get_mut(&table.id).filter(|_| old.num_rows() > 0) else {
             return Ok(());
         };
         let identity = RowIdentity::of(table);
         let new = new.map(|new| identity.encode_keys(new)).transpose()?;
         for (at, old) in identity.encode_keys(old)?.iter().enumerate() {
             let new = new.as_ref().map(|new| new.row(at));
-            if new != Some(old) && !moves.try_add(old.data(), new.map(|new| new.data()), step) {
+            if new == Some(old) {
+                continue;
+            }
+            let end = new.map_or(MoveEnd::Deleted, |new| MoveEnd::Key(new.data().into()));
+            if !moves.try_add(old.data(), RowMove { step, statement: self.statement, end }) {
                 break;
             }
         }
@@ -142,12 +174,12 @@ impl RowMoves {
 
     /// Begins the write of the moves that were noted for a table.
     pub(super) fn count_write(&mut self, table: &Table) {
-        self.0.entry(table.id).and_modify(|moves| moves.write += 1);
+        self.tables.entry(table.id).and_modify(|moves| moves.write += 1);
     }
 
     /// Forgets the moves since a mark.
     pub(super) fn undo(&mut self, mark: WriteMark) {
-        for moves in self.0.values_mut().filter(|moves| moves.last_step >= mark) {
+        for moves in self.tables.values_mut().filter(|moves| moves.last_step >= mark) {
             moves.retain(|_, one| one.step < mark);
             moves.omitted = moves.omitted.filter(|(step, _)| *step < mark);
         }
@@ -160,24 +192,28 @@ impl RowMoves {
         key: Vec<ArrayRef>,
         mut write: u64,
     ) -> Result<Option<Vec<ArrayRef>>, Error> {
-        let Some(table) = self.0.get(&identity.table) else { return Ok(Some(key)) };
+        let Some(table) = self.tables.get(&identity.table) else { return Ok(Some(key)) };
         if table.omitted.is_some_and(|(_, last)| last >= write) {
-            return Err(Error::of(
-                "53200",
-                "too many rows of the table have changed since the cursor was opened",
-            )
-            .with_hint("Change the row by its key instead of WHERE CURRENT OF."));
+            return Err(too_many_moves());
         }
         let converter = identity.converter()?;
-        let mut key: EncodedKey = converter.convert_columns(&key)?.row(0).data().into();
-        while let Some(((_, at), next)) =
-            table.moves.range((key.clone(), write)..=(key.clone(), u64::MAX)).next()
-        {
-            if next.is_ambiguous {
+        let mut key: Box<[u8]> = converter.convert_columns(&key)?.row(0).data().into();
+        let mut passed = BTreeSet::new();
+        loop {
+            let hash = xxh3_128(&key);
+            let later = table.moves.range((hash, write)..=(hash, u64::MAX));
+            let mut later = later.filter(|(_, one)| !passed.contains(&one.statement));
+            let Some(((_, at), next)) = later.next() else { break };
+            if later.any(|(_, one)| one.statement == next.statement && one.end != next.end) {
                 return Err(equal_rows());
             }
-            let Some(new) = &next.new else { return Ok(None) };
-            key.clone_from(new);
+            match &next.end {
+                MoveEnd::Key(new) => key.clone_from(new),
+                MoveEnd::Deleted => return Ok(None),
+                MoveEnd::Ambiguous => return Err(equal_rows()),
+                MoveEnd::Forgotten => return Err(too_many_moves()),
+            }
+            passed.insert(next.statement);
             write = at + 1;
         }
         Ok(Some(converter.convert_rows([converter.parser().parse(&key)])?))
@@ -191,6 +227,7 @@ impl TableMoves {
             oldest_write: 0,
             last_step: WriteMark::START,
             moves: BTreeMap::new(),
+            unswept_write: 0,
             omitted: None,
             memory: MemoryConsumer::new("the changed keys of a cursor")
                 .register(&context.memory_pool),
@@ -199,20 +236,38 @@ impl TableMoves {
     }
 
     /// Returns false if there is no memory for the move.
-    fn try_add(&mut self, old: &[u8], new: Option<&[u8]>, step: WriteMark) -> bool {
+    fn try_add(&mut self, old: &[u8], mut added: RowMove) -> bool {
+        let (step, key) = (added.step, (xxh3_128(old), self.write));
         self.last_step = step;
-        let key = (old.into(), self.write);
         if let Some(equal) = self.moves.get_mut(&key) {
-            equal.is_ambiguous |= equal.new.as_deref() != new;
+            if equal.end != added.end && equal.end != MoveEnd::Forgotten {
+                self.memory.shrink(replace(&mut equal.end, MoveEnd::Ambiguous).key_bytes());
+            }
             return true;
         }
-        let bytes = size_of_move(old, new);
-        if self.memory.size() + bytes > self.bytes_max || self.memory.try_grow(bytes).is_err() {
+        if !self.try_reserve(MOVE_BYTES) {
             self.omitted = Some((self.omitted.map_or(step, |(first, _)| first), self.write));
             return false;
         }
-        self.moves.insert(key, RowMove { step, new: new.map(Into::into), is_ambiguous: false });
+        if !self.try_reserve(added.end.key_bytes()) {
+            added.end = MoveEnd::Forgotten;
+        }
+        self.moves.insert(key, added);
         true
+    }
+
+    fn try_reserve(&mut self, bytes: usize) -> bool {
+        if self.memory.size() + bytes > self.bytes_max
+            && self.write >= self.unswept_write + RECENT_WRITES
+        {
+            self.unswept_write = self.write;
+            for ((_, write), one) in &mut self.moves {
+                if write + RECENT_WRITES <= self.write && one.end.key_bytes() > 0 {
+                    self.memory.shrink(replace(&mut one.end, MoveEnd::Forgotten).key_bytes());
+                }
+            }
+        }
+        self.memory.size() + bytes <= self.bytes_max && self.memory.try_grow(bytes).is_ok()
     }
 
     fn forget_before(&mut self, write: u64) {
@@ -224,13 +279,19 @@ impl TableMoves {
 
     fn retain(&mut self, is_kept: impl Fn(u64, &RowMove) -> bool) {
         let dropped = self.moves.extract_if(.., |(_, write), one| !is_kept(*write, one));
-        self.memory
-            .shrink(dropped.map(|((old, _), one)| size_of_move(&old, one.new.as_deref())).sum());
+        self.memory.shrink(dropped.map(|(_, one)| MOVE_BYTES + one.end.key_bytes()).sum());
     }
 }
 
-fn size_of_move(old: &[u8], new: Option<&[u8]>) -> usize {
-    MOVE_BYTES + old.len() + new.map_or(0, <[u8]>::len)
+impl MoveEnd {
+    fn key_bytes(&self) -> usize {
+        if let Self::Key(key) = self { key.len() } else { 0 }
+    }
+}
+
+fn too_many_moves() -> Error {
+    Error::of("53200", "too many rows of the table have changed since the cursor was opened")
+        .with_hint("Change the row by its key instead of WHERE CURRENT OF.")
 }
 
 /// Returns the error for a cursor's row that no value tells from another.

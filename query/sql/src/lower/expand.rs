@@ -33,7 +33,10 @@ impl Lowering<'_> {
         let calls: Vec<_> = expand.calls.iter().map(|(_, call)| list_of(call)).collect();
         let (mut rows, values) = self.scalars(rows, &calls, domain)?;
         let lists = expand.calls.iter().zip(values).map(|((columns, call), value)| {
-            let (value, declared) = with_columns(value, call, columns);
+            let has_fields =
+                matches!(rows.data_type(&value)?, DataType::Struct(own) if !own.is_empty());
+            let (value, declared) =
+                if has_fields { (value, false) } else { with_columns(value, call, columns) };
             let typed = TypedExpr { expr: value, pg_type: call.pg_type };
             match declared || returns_set(call) {
                 true => Ok(typed.expr),

@@ -145,6 +145,7 @@ async fn change_rows(
     firing: Option<TriggerFiring<'_>>,
 ) -> Result<ChangedRows, Error> {
     let returns = change.returning.is_some();
+    writer.row_moves.begin_statement();
     match (&change.action, firing) {
         (Action::Insert(rows), firing) => {
             insert::insert(target, writer, rows, (literals, returns), firing).await

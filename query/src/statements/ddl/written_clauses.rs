@@ -61,7 +61,8 @@ fn check_column(column: &ColumnDef) -> Result<(), Error> {
     column.options.iter().try_for_each(|given| match &given.option {
         Check(check) => check_enforcement(check),
         ForeignKey(key) => check_clause(key),
-        Collation(name) => Ok(read_collation(name).map(drop)?),
+        // The parser writes LIKE as a column without a name.
+        Collation(name) if !column.name.value.is_empty() => Ok(read_collation(name).map(drop)?),
         _ => Ok(()),
     })
 }

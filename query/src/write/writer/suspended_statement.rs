@@ -13,12 +13,15 @@ pub(crate) struct SuspendedStatement {
     keys: NotedKeys,
     changes: Vec<(TableId, TableCounters)>,
     nested_writes: BTreeSet<TableId>,
+    /// Its number for the moves of rows.
+    number: u64,
 }
 
 impl Writer {
     /// Suspends the running statement, and resumes the other one.
     pub(crate) fn swap_statement(&mut self, other: &mut SuspendedStatement) {
         swap(&mut self.places, &mut other.places);
+        swap(&mut self.row_moves.statement, &mut other.number);
         swap(&mut self.changes, &mut other.changes);
         swap(&mut self.nested_writes, &mut other.nested_writes);
         swap(&mut self.references.added, &mut other.keys.added);

@@ -88,7 +88,8 @@ impl Binder<'_> {
         context: CastContext,
     ) -> Bound<Option<Operand>> {
         let mut operand = self.finish_row(operand)?;
-        let is_text = operand.pg_type() == PgType::TEXT && context == CastContext::Explicit;
+        let is_text = matches!(PgType::of(operand.pg_type().oid), PgType::TEXT | PgType::VARCHAR)
+            && context == CastContext::Explicit;
         if target == PgType::REGCLASS_ARRAY && (is_text || operand.unknown_text().is_some()) {
             operand = self.cast(operand, PgType::TEXT_ARRAY, context)?;
         }
