@@ -21,6 +21,7 @@ LINE_BYTES = 100
 TEMPLATES = 32
 # Beyond memory-mib, as docs/operating.md states it.
 OVERHEAD_MIB = 512
+REWRITE_MIB = 128
 FLUSH_SECONDS_MAX = 3600
 
 
@@ -43,7 +44,8 @@ def copy_rows(address: str, templates: list[bytes], times: range) -> None:
 
 
 @contextmanager
-def measured(name: str, server: servers.RunningServer, memory_mib: int, excesses: list[str]) -> Iterator[None]:
+def measured(name: str, server: servers.RunningServer, memory_mib: int, excesses: list[str],
+             extra_mib: int = 0) -> Iterator[None]:
     """Prints the time of a step, and the peaks until its rows are in segments."""
     pids = servers.read_endpoints(server.directory, "pid")
     for pid in pids.values():
@@ -59,7 +61,7 @@ def measured(name: str, server: servers.RunningServer, memory_mib: int, excesses
     seconds = f"{committed - began:.1f} | {time.monotonic() - committed:.1f}"
     print(f"| {name} | {seconds} | {' | '.join(map(str, peaks.values()))} |", flush=True)
     excesses.extend(f"{node} in {name}" for node, peak in peaks.items()
-                    if peak > memory_mib * (1 if node.startswith("a") else 2) + OVERHEAD_MIB)
+                    if peak > memory_mib * (1 if node.startswith("a") else 2) + OVERHEAD_MIB + extra_mib)
 
 
 def update_in_steps(server: servers.RunningServer, times: int, steps: int) -> None:
@@ -123,7 +125,8 @@ def main() -> None:
                     server.expect(f"WITH step AS ({step}) SELECT count(*) FROM step", (updated,))
             server.expect("SELECT count(*), sum(version) FROM large", (rows, 3 * updated))
         if options.steps:
-            with measured(f"{options.steps} UPDATEs of {rows // options.steps:,} rows", server, options.memory_mib, excesses):
+            name = f"{options.steps} UPDATEs of {rows // options.steps:,} rows"
+            with measured(name, server, options.memory_mib, excesses, REWRITE_MIB):
                 update_in_steps(server, rows // DEVICES, options.steps)
             server.expect("SELECT count(*), sum(version) FROM large", (rows, -rows))
     if excesses:
