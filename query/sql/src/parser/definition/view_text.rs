@@ -317,7 +317,15 @@ impl FromItems<'_> {
             Ok(parts) => parts,
             Err(error) => return ControlFlow::Break(error),
         };
-        let spans = || written.0.iter().filter_map(ObjectNamePart::as_ident).map(|part| part.span);
+        let parts = || written.0.iter().filter_map(ObjectNamePart::as_ident);
+        // sqlparser takes a quoted literal for a name, and gives it no place.
+        if let Some(literal) = parts().find(|part| part.span.start == Location::empty()) {
+            return ControlFlow::Break(Error::of(
+                "42601",
+                format_args!("syntax error at or near \"{literal}\""),
+            ));
+        }
+        let spans = || parts().map(|part| part.span);
         let (first, last) = spans().next().zip(spans().next_back()).expect("a name has parts");
         let (start, is_query) = self.with_keywords(first.start);
         let bytes = offset(self.text, start)..offset(self.text, last.end);
@@ -363,6 +371,17 @@ mod tests {
                 text.with_items(|relation| Some(format!("new_{}", relation.name)))
             });
             assert_eq!(renamed, expected);
+        }
+    }
+
+    #[test]
+    fn a_literal_is_no_name_of_a_relation() {
+        for sql in ["CREATE VIEW v AS SELECT * FROM 'x'", "CREATE VIEW v AS SELECT * FROM s.'x'"] {
+            let Statement::CreateView(view) = parse(sql, |_| false).unwrap() else {
+                panic!("{sql}")
+            };
+            let error = ViewText::new(sql, view.query_bytes, &view.query).unwrap_err();
+            assert_eq!(error.state.0, "42601", "{sql}");
         }
     }
 
