@@ -67,7 +67,7 @@ pub(super) async fn look_up(
 }
 
 /// Finds computed rows, a relation of the system or one of the catalog. Relations of the system always need the right of the
-/// session, also within a view; [`Schema::check_read`] decides on the others.
+/// session, also within a view; the binder's `check_read` decides on the others.
 async fn find_table(frame: &Frame, schema: Option<&str>, name: &str) -> Found {
     let Frame { snapshot, rights, engine, .. } = frame;
     if let (None, Some(rows)) = (schema, frame.computed_table(name)) {
