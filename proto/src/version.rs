@@ -37,8 +37,10 @@ impl ClusterVersion {
     pub const DATABASES: Self = Self(6);
     /// Functions, procedures, triggers, domains, and jobs that run procedures.
     pub const ROUTINES: Self = Self(7);
+    /// A default replication factor, locks for all DDL and by unique key, and repairs of the history of aggregates.
+    pub const SAFE_DEFAULTS: Self = Self(8);
     /// The newest version that this program supports.
-    pub const CURRENT: Self = Self::ROUTINES;
+    pub const CURRENT: Self = Self::SAFE_DEFAULTS;
 
     /// Returns the version after this one.
     #[must_use]
