@@ -11,7 +11,7 @@ use hypertide_sql::{
 use sqlparser::{
     ast::{
         ArrayElemTypeDef, DataType, Expr, FunctionArg, FunctionArguments, Ident, ObjectName,
-        ObjectNamePart, TypedString, Value,
+        ObjectNamePart, TypedString, UnaryOperator, Value,
     },
     tokenizer::Location,
 };
@@ -165,6 +165,13 @@ pub(crate) fn print_expression(mut expr: Expr) -> String {
             }
             Expr::Cast { data_type, .. } | Expr::TypedString(TypedString { data_type, .. }) => {
                 escape_type(data_type)
+            }
+            // The printer would join two prefix operators to one, or to the start of a comment.
+            Expr::UnaryOp { op, expr: operand } if *op != UnaryOperator::Not => {
+                let text = operand.to_string();
+                if text.starts_with(['+', '-', '~', '@', '|', '!', '#', '?']) {
+                    **operand = Expr::Identifier(Ident::new(format!(" {text}")));
+                }
             }
             _ => {}
         }

@@ -161,12 +161,7 @@ pub(super) fn default_text(frame: &Frame, default: &Expr) -> Result<String, Erro
         }
         ControlFlow::Continue(())
     });
-    let mut text =
-        failed.break_value().map_or_else(|| Ok(print_expression(default.clone())), Err)?;
-    // Two signs are printed as the start of a comment, which would hide the rest of its line in a backup.
-    if text.contains("--") && parse_expression(&text).ok() != Some(default) {
-        return Err(Error::unsupported(format_args!("storing the expression {text}")));
-    }
+    let mut text = failed.break_value().map_or_else(|| Ok(print_expression(default)), Err)?;
     frame.user_types().qualify_expression(&mut text)?;
     Ok(text)
 }
