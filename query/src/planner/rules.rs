@@ -12,6 +12,7 @@
 mod column_source;
 mod group_by_dictionary;
 mod group_by_runs;
+mod guarded_projections;
 mod join_keys;
 mod lazy_coalesce;
 mod merge_by_time;
@@ -58,7 +59,10 @@ pub(crate) type PhysicalRule = Arc<dyn PhysicalOptimizerRule + Send + Sync>;
 
 /// Returns DataFusion's physical rules, followed by [`own_rules`].
 pub(crate) fn all_rules() -> Vec<PhysicalRule> {
+    let guarded: PhysicalRule = Arc::new(guarded_projections::GuardedProjections::default());
     let rules = PhysicalOptimizer::new().rules.into_iter();
+    let rules =
+        rules.map(|rule| if rule.name() == guarded.name() { Arc::clone(&guarded) } else { rule });
     rules.map(|rule| Arc::new(InterruptibleRule(rule)) as PhysicalRule).chain(own_rules()).collect()
 }
 

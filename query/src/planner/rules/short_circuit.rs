@@ -54,13 +54,13 @@ fn guard_outermost(
 type LogicalOperands<'a> = (&'a Arc<dyn PhysicalExpr>, Operator, &'a Arc<dyn PhysicalExpr>);
 
 /// Returns the operands of AND and OR.
-fn logical(expr: &Arc<dyn PhysicalExpr>) -> Option<LogicalOperands<'_>> {
+pub(super) fn logical(expr: &Arc<dyn PhysicalExpr>) -> Option<LogicalOperands<'_>> {
     let binary = expr.downcast_ref::<BinaryExpr>()?;
     let op = *binary.op();
     matches!(op, Operator::And | Operator::Or).then(|| (binary.left(), op, binary.right()))
 }
 
-fn may_fail(expr: &Arc<dyn PhysicalExpr>) -> bool {
+pub(super) fn may_fail(expr: &Arc<dyn PhysicalExpr>) -> bool {
     let arithmetic = expr
         .downcast_ref::<BinaryExpr>()
         .is_some_and(|binary| binary.op().is_numerical_operators());
