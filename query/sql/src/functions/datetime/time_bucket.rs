@@ -283,7 +283,9 @@ fn local_bucket(
     let span = zone.span_at(time);
     let bucket = find(width, time.saturating_add(span.offset))?;
     let start = zone.to_utc(bucket.start).ok_or_else(calendar::timestamp_out_of_range)?;
-    // If clocks show the start twice, the first time counts for the rows before the second. A start that clocks skip
+    let has_days = matches!(width, Width::Months(_) | Width::Micros(DAY_MICROS..));
+    let start = if has_days { zone.first_showing(start) } else { start };
+    // A shorter bucket whose start clocks show twice becomes two buckets. A start that clocks skip
     // stays as it is, so that the bucket has one value, although that is later than its first rows.
     let earlier = bucket.start.saturating_sub(span.offset);
     let shown_twice = start > time && zone.to_local(earlier) == Some(bucket.start);

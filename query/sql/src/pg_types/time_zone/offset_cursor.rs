@@ -35,6 +35,17 @@ impl OffsetCursor {
         instant.checked_add(self.offset_at(instant))
     }
 
+    /// Returns the first moment with the same local time, which is earlier if clocks show that time twice.
+    pub fn first_showing(&mut self, instant: i64) -> i64 {
+        let span = self.span_at(instant);
+        if instant.saturating_sub(span.start) > DAY_MICROS {
+            return instant;
+        }
+        let before = self.zone.span_at(span.start.saturating_sub(1));
+        let earlier = instant.saturating_sub(before.offset - span.offset);
+        if earlier < span.start { earlier } else { instant }
+    }
+
     /// Converts local time to UTC like [`Zone::to_utc`].
     pub fn to_utc(&mut self, local: i64) -> Option<i64> {
         let OffsetSpan { start, end, offset } = self.span;

@@ -51,8 +51,14 @@ impl Binder<'_> {
         };
         let mut bounds = Vec::new();
         for (is_start, argument) in [(true, start), (false, finish)] {
-            for (end, value) in search.choose_bounds(is_start, argument, time)? {
-                let value = self.copy(&operand(value));
+            for (mut end, value) in search.choose_bounds(is_start, argument, time)? {
+                let mut value = self.copy(&operand(value));
+                // The cast to a date rounds down, which is right only for `<=` and `>`.
+                let is_cut = bound_type == PgType::DATE && value.pg_type().oid != bound_type.oid;
+                if is_cut && end.is_start == end.is_inclusive {
+                    value = self.operate("+", value, Operand::text("-1 microsecond", NOWHERE))?;
+                    end.is_inclusive = !end.is_inclusive;
+                }
                 bounds.push((end, self.cast(value, bound_type, CastContext::Explicit)?.scalar));
             }
         }
