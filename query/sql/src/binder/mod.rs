@@ -123,6 +123,8 @@ struct ColumnFacts {
     source: Option<ColumnSource>,
     /// Its declared type, if that is a domain or an array of one.
     domain: Option<PgType>,
+    /// Zone, origin and offset of the `time_bucket` that computes it; empty for other columns.
+    bucket_alignment: Vec<Scalar>,
 }
 
 /// Binds the parts of one statement. After an error, it must not be used any more.

@@ -35,7 +35,8 @@ impl UsedZone {
         }
         let zone = match function.zone_argument.and_then(|at| arguments.get(at)).map(constant_text)
         {
-            Some(Some(name)) => Zone::find(name).ok()?,
+            // Without an optional zone, the settings of the session are in its place.
+            Some(Some(name)) => Zone::find(TextStyle::zone_name_in(name)).ok()?,
             Some(None) => return Some(Self::new(None)),
             None => session_zone(function, arguments)?,
         };

@@ -321,8 +321,14 @@ impl Binder<'_> {
         start: Location,
     ) -> Bound<CallValue> {
         let domain = operands.first().and_then(|first| self.domain_of(&first.scalar));
-        let arguments = self.bind_arguments(call, operands)?;
+        let mut arguments = self.bind_arguments(call, operands)?;
         let procedure = procedure_for(call.procedure, &arguments);
+        if let Some(bucket) =
+            arguments.get(1).filter(|_| procedure.name.starts_with("interpolated_"))
+        {
+            let alignment = self.bucket_alignment_of(bucket);
+            arguments.extend(alignment);
+        }
         let base = arguments.first().filter(|_| populates_record(procedure));
         if let Some(fields) = base.map(|base| self.fields_of(base)).filter(|own| !own.is_empty()) {
             return self.populate_rows(procedure, arguments, &fields, start);

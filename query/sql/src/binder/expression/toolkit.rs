@@ -1,4 +1,4 @@
-//! Notations of the Toolkit: `summary -> accessor()`, and ranges as the bounds of counters.
+//! Notations of the Toolkit: `summary -> accessor()`, ranges as the bounds of counters, and the buckets of `interpolated_…`.
 
 use datafusion::common::ScalarValue;
 use hypertide_proto::schema::SummaryType;
@@ -8,7 +8,7 @@ use super::call::{call_syntax, check_plain};
 use crate::{
     Error,
     binder::{
-        Binder,
+        Binder, is_volatile_call,
         names::name_parts,
         operand::{Bound, Operand, PointTo as _, null_of},
         tree::{Scalar, ScalarKind},
@@ -53,6 +53,51 @@ impl Binder<'_> {
         operands.insert(position.min(operands.len()), summary);
         self.call_named(name, operands, syntax.start)
     }
+
+    /// Returns zone, origin and offset of the `time_bucket` behind a value; nothing if they are unknown or vary.
+    pub(in crate::binder) fn bucket_alignment_of(&self, value: &Scalar) -> Vec<Scalar> {
+        match &value.kind {
+            _ if value.pg_type.oid != PgType::TIMESTAMPTZ.oid => Vec::new(),
+            ScalarKind::Column(id) => self.facts(*id).bucket_alignment.clone(),
+            ScalarKind::Coalesce(values) => match values.as_slice() {
+                [left, right] => self.common_alignment(left, right),
+                _ => Vec::new(),
+            },
+            ScalarKind::Call(function, arguments) => match (function.name, arguments.as_slice()) {
+                ("time_bucket", [_, _, given @ ..])
+                | ("time_bucket_gapfill", [_, _, given @ .., _, _]) => complete_alignment(given),
+                ("date_trunc", [_, _, zone]) => complete_alignment(std::slice::from_ref(zone)),
+                _ => Vec::new(),
+            },
+            _ => Vec::new(),
+        }
+    }
+
+    /// Like [`Self::bucket_alignment_of`], for a value that is one of two.
+    pub(in crate::binder) fn common_alignment(&self, left: &Scalar, right: &Scalar) -> Vec<Scalar> {
+        let alignment = self.bucket_alignment_of(left);
+        if alignment == self.bucket_alignment_of(right) { alignment } else { Vec::new() }
+    }
+}
+
+/// Adds the defaults to the arguments that follow the time in `time_bucket`.
+fn complete_alignment(given: &[Scalar]) -> Vec<Scalar> {
+    let mut varies = |part: &Scalar| {
+        matches!(part.kind, ScalarKind::Column(_) | ScalarKind::Subquery(_))
+            || is_volatile_call(part)
+    };
+    if given.iter().any(|argument| argument.any(&mut varies)) {
+        return Vec::new();
+    }
+    let find = |pg_type: PgType| {
+        let default = match pg_type {
+            PgType::TEXT => ScalarValue::from("UTC"),
+            _ => null_of(&catalog().arrow_type(pg_type)).expect("times and intervals have a NULL"),
+        };
+        let argument = given.iter().find(|argument| argument.pg_type.oid == pg_type.oid);
+        argument.cloned().unwrap_or(Scalar { kind: ScalarKind::Constant(default), pg_type })
+    };
+    [PgType::TEXT, PgType::TIMESTAMPTZ, PgType::INTERVAL].map(find).into()
 }
 
 /// Returns true if an argument of this type holds the bounds of a counter.

@@ -246,6 +246,7 @@ impl Binder<'_> {
                 ScalarKind::Column(id) if self.facts(*id).level == level => *id,
                 _ => self.add_column(Origin::Input, None),
             };
+            self.facts_mut(id).bucket_alignment = self.bucket_alignment_of(&scalar);
             keys.push((id, scalar));
         }
         (keys, self.expand_used_sets(relation, used))

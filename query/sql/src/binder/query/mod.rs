@@ -220,6 +220,7 @@ impl Binder<'_> {
         self.facts_mut(id).fields = fields;
         self.facts_mut(id).source = self.source_of(&scalar);
         self.facts_mut(id).domain = self.domain_of(&scalar);
+        self.facts_mut(id).bucket_alignment = self.bucket_alignment_of(&scalar);
         add.push((id, scalar));
         id
     }

@@ -117,6 +117,8 @@ impl Binder<'_> {
             }
             let (left, right) = (self.agree(left, common)?, self.agree(right, common)?);
             let id = self.add_column_at(level, Origin::Input, None);
+            self.facts_mut(id).bucket_alignment =
+                self.common_alignment(&left.scalar, &right.scalar);
             columns.push(SetColumn {
                 id,
                 left: self.column_for(left.scalar, level, &mut left_add),

@@ -218,6 +218,7 @@ impl Binder<'_> {
         let copy = self.add_column(Origin::Input, None);
         self.facts_mut(copy).fields = fields;
         self.facts_mut(copy).source = self.facts(id).source;
+        self.facts_mut(copy).bucket_alignment = self.facts(id).bucket_alignment.clone();
         self.facts_mut(copy).domain = self.facts(id).domain;
         self.facts_mut(copy).is_hidden_ordinality = self.facts(id).is_hidden_ordinality;
         copy

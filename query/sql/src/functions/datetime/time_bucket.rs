@@ -273,6 +273,32 @@ fn in_zone(args: &Arguments) -> Result<ArrayRef, Error> {
     })
 }
 
+/// Returns the end of the bucket that begins at a moment, or else the moment plus the width.
+pub(in crate::functions) fn bucket_end(
+    start: i64,
+    interval: Interval,
+    zone: &mut OffsetCursor,
+    origin: Option<i64>,
+    offset: Interval,
+) -> Result<i64, Error> {
+    let sum = interval.added_to_instant(start, zone)?;
+    let Ok(width) = Width::new(interval) else { return Ok(sum) };
+    let origin = origin.map_or(ORIGIN, |origin| origin.saturating_add(zone.offset_at(origin)));
+    let find = |width, local| shifted_bucket(width, local, offset, origin);
+    let mut probe = start;
+    // Each step passes a change of clocks or the end of the bucket.
+    loop {
+        let bucket = local_bucket(width, probe, zone, find)?;
+        if bucket.valid.end <= probe || (probe == start && bucket.start != start) {
+            return Ok(sum);
+        }
+        if bucket.start > start {
+            return Ok(probe);
+        }
+        probe = bucket.valid.end;
+    }
+}
+
 /// Finds the bucket of a moment by its local time.
 fn local_bucket(
     width: Width,

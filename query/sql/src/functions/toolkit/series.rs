@@ -10,16 +10,16 @@ use arrow::{
 use super::{float, integer};
 use crate::{
     Error,
-    functions::{Arguments, Function, array::positions_of},
+    functions::{Arguments, Function, array::positions_of, datetime::time_bucket::bucket_end},
     pg_types::{
-        calendar::check_timestamp,
+        calendar::{DAY_MICROS, check_timestamp, from_days},
         datetime_parse::DateTimeUnit,
         interval::Interval,
         summary::{
             CounterSummary, EncodedSummary as _, SeriesSummary, TimeWeightSummary, TimedValue,
             invalid_argument,
         },
-        time_zone::OffsetCursor,
+        time_zone::{OffsetCursor, Zone},
     },
 };
 
@@ -44,6 +44,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
         interpolated(args, TimeWeightSummary::bucket_edges, &|own, _| Ok(own.average()))
     })
     .zoned()
+    .names_zone(5)
     .takes_null(),
     Function::new("time_weight_interpolated_integral", |args| {
         let units = args.reader::<Option<&str>>(5)?;
@@ -52,6 +53,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
         })
     })
     .zoned()
+    .names_zone(6)
     .takes_null(),
     Function::new("counter_first_val", |args| {
         float::<CounterSummary>(args, |own| Some(own.first().value))
@@ -106,11 +108,13 @@ pub(super) const FUNCTIONS: &[Function] = &[
         interpolated(args, CounterSummary::bucket_edges, &|own, _| Ok(Some(own.delta())))
     })
     .zoned()
+    .names_zone(5)
     .takes_null(),
     Function::new("counter_interpolated_rate", |args| {
         interpolated(args, CounterSummary::bucket_edges, &|own, _| Ok(own.rate()))
     })
     .zoned()
+    .names_zone(5)
     .takes_null(),
 ];
 
@@ -182,7 +186,7 @@ fn integral(summary: &TimeWeightSummary, unit: &str) -> Result<f64, Error> {
 }
 
 /// Extends summaries to the ends of their buckets, and computes a value from each. The arguments are the summary, start and
-/// width of its bucket, and the summaries before and after it.
+/// width of its bucket, and the summaries before and after it. The binder appends zone, origin and offset of the buckets if it knows them.
 fn interpolated<S: SeriesSummary>(
     args: &Arguments,
     find_edges: fn(&S, &Range<i64>, OuterPoints) -> OuterPoints,
@@ -193,13 +197,31 @@ fn interpolated<S: SeriesSummary>(
     let starts = args.reader::<Option<i64>>(1)?;
     let widths = args.reader::<Option<Interval>>(2)?;
     let mut zone = OffsetCursor::new(args.text_style(args.count() - 1)?.zone);
+    let grid = match args.count() {
+        count @ 9.. => Some((
+            texts(count - 4)?,
+            args.reader::<Option<i64>>(count - 3)?,
+            args.reader::<Option<Interval>>(count - 2)?,
+        )),
+        _ => None,
+    };
     args.each_row(&mut |row| {
         let [own, before, after] =
             summaries.each_ref().map(|texts| texts.value(row).map(S::from_text).transpose());
         let Some(((own, start), width)) = own?.zip(starts.value(row)).zip(widths.value(row)) else {
             return Ok(None);
         };
-        let bucket = check_timestamp(start)?..width.added_to_instant(start, &mut zone)?;
+        let start = check_timestamp(start)?;
+        let end = match &grid {
+            Some((zones, origins, offsets)) => {
+                let Some(name) = zones.value(row) else { return Ok(None) };
+                let mut zone = OffsetCursor::new(Zone::find(name)?);
+                let offset = offsets.value(row).unwrap_or_default();
+                bucket_end(start, width, &mut zone, origins.value(row), offset)?
+            }
+            None => end_in_session(start, width, &mut zone)?,
+        };
+        let bucket = start..end;
         let outer = [before?.map(|before| before.last()), after?.map(|after| after.first())];
         check_bucket(&own, &bucket, outer)?;
         let edges = find_edges(&own, &bucket, outer);
@@ -207,18 +229,32 @@ fn interpolated<S: SeriesSummary>(
     })
 }
 
+/// Returns the end of a bucket of an unknown zone. Months that begin within the last day of a month are those of a zone further
+/// east, so they also end within a last day.
+fn end_in_session(start: i64, width: Interval, zone: &mut OffsetCursor) -> Result<i64, Error> {
+    let local = start.saturating_add(zone.offset_at(start));
+    let (_, _, next_day) = from_days(local.div_euclid(DAY_MICROS) + 1);
+    let is_eastern = width.months > 0 && next_day == 1 && local % DAY_MICROS != 0;
+    let lead = if is_eastern { DAY_MICROS } else { 0 };
+    Ok(width.added_to_instant(start.saturating_add(lead), zone)? - lead)
+}
+
 fn check_bucket(
     own: &impl SeriesSummary,
     bucket: &Range<i64>,
     [before, after]: OuterPoints,
 ) -> Result<(), Error> {
+    let refuse = |message: &str| {
+        let hint = "If the buckets are stored in a table, set the session's time zone to theirs.";
+        Err(invalid_argument(message).with_hint(hint))
+    };
     if own.first().time < bucket.start || own.last().time > bucket.end {
-        return Err(invalid_argument("the interval must contain all points of the summary"));
+        return refuse("the interval must contain all points of the summary");
     }
     let is_inside = before.is_some_and(|before| before.time > bucket.start)
         || after.is_some_and(|after| after.time < bucket.end);
     match is_inside {
-        true => Err(invalid_argument("prev must end before the interval, and next begin after it")),
+        true => refuse("prev must end before the interval, and next begin after it"),
         false => Ok(()),
     }
 }
