@@ -2,10 +2,11 @@
 
 use std::{
     ffi::OsString,
-    fs::{self, File},
+    fs::{self, File, TryLockError},
     os::unix::process::CommandExt,
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
+    time::{Duration, Instant},
 };
 
 use anyhow::{Context, bail};
@@ -20,6 +21,9 @@ use crate::{
 const LOG_NAME: &str = "log";
 /// Last lines of a log to show if a node does not start.
 const TAIL_LINES: usize = 20;
+/// Time limit for the lock of the cluster's `endpoints.json`, and the pause between two attempts.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(30);
+const LOCK_PAUSE: Duration = Duration::from_millis(5);
 
 /// The directory of a local cluster.
 #[derive(Clone, Debug)]
@@ -96,9 +100,7 @@ impl Local {
         let mut free = numbered.filter(|path| !path.exists());
         let to = free.next().context("no free name for the directory")?;
         fs::rename(&from, &to).with_context(|| format!("rename {}", from.display()))?;
-        let mut nodes = self.nodes()?;
-        nodes.retain(|node| node.name != name);
-        Endpoints { nodes }.write(&self.dir)?;
+        self.publish_where(|node| node.name != name)?;
         Ok(to)
     }
 
@@ -131,7 +133,28 @@ impl Local {
 
     /// Writes the cluster's `endpoints.json`.
     pub(crate) fn publish(&self) -> anyhow::Result<()> {
-        Endpoints { nodes: self.nodes()? }.write(&self.dir)
+        self.publish_where(|_| true)
+    }
+
+    /// Lists the nodes under a lock. Otherwise a command could replace another's file by a list that it read earlier.
+    fn publish_where(&self, is_listed: impl Fn(&Node) -> bool) -> anyhow::Result<()> {
+        let _lock = self.lock().with_context(|| format!("lock {}", self.dir.display()))?;
+        let mut nodes = self.nodes()?;
+        nodes.retain(is_listed);
+        Endpoints { nodes }.write(&self.dir)
+    }
+
+    fn lock(&self) -> anyhow::Result<File> {
+        let dir = File::open(&self.dir)?;
+        let deadline = Instant::now() + LOCK_TIMEOUT;
+        loop {
+            match dir.try_lock() {
+                Ok(()) => return Ok(dir),
+                Err(TryLockError::Error(error)) => return Err(error.into()),
+                Err(_) if Instant::now() < deadline => std::thread::sleep(LOCK_PAUSE),
+                Err(_) => bail!("another command has held it for {LOCK_TIMEOUT:?}"),
+            }
+        }
     }
 
     /// Starts a node's process, detached from this one; its output goes to the log in its directory.
@@ -258,6 +281,21 @@ impl Launch {
 mod tests {
     use super::*;
 
+    fn write_node(cluster: &Path, name: &str, pid: u32) {
+        let dir = make_dir(&cluster.join(name)).expect("there is room");
+        let node = Node {
+            name: name.to_owned(),
+            role: Role::Data,
+            pid,
+            pg: None,
+            flight: None,
+            rpc: format!("{name}:1"),
+            http: String::new(),
+            dir: dir.clone(),
+        };
+        Endpoints { nodes: vec![node] }.write(&dir).expect("it is writable");
+    }
+
     #[test]
     fn names_say_role_and_number() {
         assert_eq!(parse_name("a1"), Some((Role::Access, 1)));
@@ -270,20 +308,8 @@ mod tests {
     #[test]
     fn a_node_whose_directory_was_lost_is_known_and_a_removed_one_is_not() {
         let dir = tempfile::tempdir().expect("a temporary directory");
-        let node = |name: &str| Node {
-            name: name.to_owned(),
-            role: Role::Data,
-            pid: 1,
-            pg: None,
-            flight: None,
-            rpc: format!("{name}:1"),
-            http: String::new(),
-            dir: dir.path().join(name),
-        };
         for name in ["d1", "d2", "d3"] {
-            fs::create_dir(dir.path().join(name)).expect("it is new");
-            let endpoints = Endpoints { nodes: vec![node(name)] };
-            endpoints.write(&dir.path().join(name)).expect("it is writable");
+            write_node(dir.path(), name, 1);
         }
         let local = Local::open(dir.path()).expect("it has nodes");
         local.publish().expect("it is writable");
@@ -300,6 +326,24 @@ mod tests {
     }
 
     #[test]
+    fn commands_that_publish_at_once_lose_no_process_id() {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let local = &Local::open_or_make(dir.path()).expect("it exists");
+        for pid in 1..=30 {
+            std::thread::scope(|scope| {
+                for name in ["d1", "d2", "d3", "d4", "d5", "d6"] {
+                    scope.spawn(move || {
+                        write_node(&local.dir, name, pid);
+                        local.publish().expect("it is writable");
+                    });
+                }
+            });
+            let listed = Endpoints::read(&local.dir).expect("it is valid").expect("it exists");
+            assert_eq!(listed.nodes.iter().map(|node| node.pid).collect::<Vec<_>>(), [pid; 6]);
+        }
+    }
+
+    #[test]
     fn a_directory_without_nodes_is_no_cluster() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let error = Local::open(dir.path()).expect_err("it is empty");
@@ -310,18 +354,7 @@ mod tests {
     fn nodes_come_in_the_order_of_their_numbers() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         for name in ["d10", "d2", "a1", "other"] {
-            let node = Node {
-                name: name.to_owned(),
-                role: Role::Data,
-                pid: 1,
-                pg: None,
-                flight: None,
-                rpc: String::new(),
-                http: String::new(),
-                dir: dir.path().join(name),
-            };
-            fs::create_dir(&node.dir).expect("it is new");
-            Endpoints { nodes: vec![node.clone()] }.write(&node.dir).expect("it is writable");
+            write_node(dir.path(), name, 1);
         }
         let local = Local::open(dir.path()).expect("it has nodes");
         let names: Vec<String> =
