@@ -1,12 +1,12 @@
 //! The HTTP port of a node: health, metrics, and on an access node the web console.
 
+mod connections;
 pub(crate) mod console;
 mod origin;
 
 use std::{
     convert::Infallible,
-    fmt, io,
-    net::SocketAddr,
+    fmt,
     sync::{
         Arc, OnceLock,
         atomic::{AtomicBool, Ordering},
@@ -14,21 +14,15 @@ use std::{
     time::Duration,
 };
 
-use anyhow::Context;
-use axum::{
-    Json, Router,
-    extract::{State, connect_info::Connected},
-    http::StatusCode,
-    routing::get,
-    serve::IncomingStream,
-};
+use axum::{Json, Router, extract::State, http::StatusCode, routing::get};
 use futures::future::BoxFuture;
-use hypertide_proto::tls::{Caller, Incoming, ServerStream};
+use hypertide_proto::tls::Incoming;
 use metrics_exporter_prometheus::{BuildError, PrometheusBuilder, PrometheusHandle};
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
-use crate::{gauges, serve::stopping};
+use self::connections::{ConnectionLimits, serve_connections};
+use crate::gauges;
 
 /// Time limit for reading the state of a node, which a stalled disk can block.
 const GAUGES_TIMEOUT: Duration = Duration::from_secs(5);
@@ -92,38 +86,6 @@ pub(crate) struct HttpContent {
     pub(crate) console: Router,
 }
 
-/// The client of a connection.
-#[derive(Clone)]
-struct HttpCaller(Caller);
-
-impl Connected<IncomingStream<'_, Listener>> for HttpCaller {
-    fn connect_info(stream: IncomingStream<'_, Listener>) -> Self {
-        Self(stream.io().caller().clone())
-    }
-}
-
-/// Accepts the connections for axum.
-struct Listener(Incoming);
-
-impl axum::serve::Listener for Listener {
-    type Io = ServerStream;
-    type Addr = SocketAddr;
-
-    async fn accept(&mut self) -> (ServerStream, SocketAddr) {
-        loop {
-            let stream = self.0.accept().await;
-            // A client without an address has left already.
-            if let Some(address) = stream.caller().address() {
-                return (stream, address);
-            }
-        }
-    }
-
-    fn local_addr(&self) -> io::Result<SocketAddr> {
-        self.0.local_addr()
-    }
-}
-
 /// Serves `/health` (200 if the node can answer statements, else 503), `/metrics` and the console until `shutdown` turns true.
 pub(crate) async fn serve(
     incoming: Incoming,
@@ -147,10 +109,9 @@ pub(crate) async fn serve(
             }
         }),
     );
-    let router = router.merge(console).into_make_service_with_connect_info::<HttpCaller>();
-    let server = axum::serve(Listener(incoming), router).with_graceful_shutdown(stopping(shutdown));
+    let router = router.merge(console);
     tokio::select! {
-        ended = server.into_future() => ended.context("serve HTTP"),
+        () = serve_connections(incoming, router, ConnectionLimits::OF_NODE, shutdown) => Ok(()),
         never = upkeep => match never {},
     }
 }

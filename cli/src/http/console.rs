@@ -6,17 +6,18 @@ use std::{
 };
 
 use axum::{
-    Router,
+    Extension, Router,
     body::to_bytes,
-    extract::{ConnectInfo, Request, State},
+    extract::{Request, State},
     http::{HeaderValue, StatusCode, header},
     middleware::{self, Next},
     response::{IntoResponse, Response},
     routing::{get, post},
 };
+use hypertide_proto::tls::Caller;
 use hypertide_query::{Error, SqlState, server::Console};
 
-use super::{HttpCaller, origin::check_origin};
+use super::origin::check_origin;
 
 const REQUEST_BYTES_MAX: usize = 2 << 20;
 /// Time limit for receiving a request.
@@ -103,7 +104,7 @@ async fn guard(State(site): State<Arc<ConsoleSite>>, request: Request, next: Nex
 
 async fn answer(
     State(site): State<Arc<ConsoleSite>>,
-    ConnectInfo(HttpCaller(caller)): ConnectInfo<HttpCaller>,
+    Extension(caller): Extension<Caller>,
     request: Request,
 ) -> Response {
     let (head, body) = request.into_parts();
