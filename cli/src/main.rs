@@ -180,7 +180,11 @@ fn main() -> ExitCode {
         Err(error) => {
             note!("hypertide: {error:#}");
             let usage = error.downcast_ref::<UsageError>().is_some();
-            ExitCode::from(if usage { 2 } else { 1 })
+            ExitCode::from(if usage {
+                2
+            } else {
+                systemd::exit_code_of_refusal(&error).unwrap_or(1)
+            })
         }
     }
 }

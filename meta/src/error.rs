@@ -17,9 +17,13 @@ pub enum Error {
     /// The command was sent, but no answer arrived. It may or may not have been applied.
     #[error("outcome unknown: {0}")]
     Unknown(String),
-    /// The directory belongs to another node or cluster, has a newer format, or is in use.
+    /// The directory belongs to another node or cluster or has a newer format, or the cluster refuses the node. Another
+    /// start fails in the same way.
     #[error("{0}")]
     Identity(String),
+    /// Another process uses the directory.
+    #[error("{0}")]
+    InUse(String),
     /// The disk failed. The node must stop.
     #[error("{0}")]
     Storage(String),
@@ -34,9 +38,11 @@ impl Error {
     pub const fn retry(&self) -> Retry {
         match self {
             Self::Unavailable(_) | Self::NoMajority => Retry::OtherNode,
-            Self::Undecided | Self::Unknown(_) | Self::Identity(_) | Self::Storage(_) => {
-                Retry::Never
-            }
+            Self::Undecided
+            | Self::Unknown(_)
+            | Self::Identity(_)
+            | Self::InUse(_)
+            | Self::Storage(_) => Retry::Never,
             Self::Rpc(error) => error.retry(),
         }
     }

@@ -326,7 +326,7 @@ pub(crate) async fn keep(node: Weak<MetaNode>) {
         if round.is_multiple_of(ROUNDS_PER_DOUBT)
             && let Some(reason) = reason_to_stop(&node, group, &mut applied).await
         {
-            node.fail(reason);
+            node.fail_as_refused(reason);
             return;
         }
     }

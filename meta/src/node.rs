@@ -2,7 +2,10 @@
 
 use std::{
     fmt,
-    sync::{Arc, Mutex, OnceLock, PoisonError},
+    sync::{
+        Arc, Mutex, OnceLock, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
     time::{Duration, Instant},
 };
 
@@ -124,6 +127,8 @@ pub struct MetaNode {
     open: OpenTxns,
     pub(crate) session_handler: OnceLock<SessionHandler>,
     failure: watch::Sender<Option<String>>,
+    /// True if the failure is a refusal by the other access nodes.
+    is_refused: AtomicBool,
     fleet: Fleet,
     definitions: DefinitionsCache,
     jobs: Mutex<Jobs>,
@@ -175,6 +180,7 @@ impl MetaNode {
             open: OpenTxns::default(),
             session_handler: OnceLock::new(),
             failure: watch::Sender::new(None),
+            is_refused: AtomicBool::new(false),
             fleet: Fleet::default(),
             definitions: DefinitionsCache::default(),
             jobs: Mutex::default(),
@@ -256,6 +262,7 @@ impl MetaNode {
         let mut failure = self.failure.subscribe();
         let reason = failure.wait_for(Option::is_some).await.map(|reason| reason.clone());
         match reason {
+            Ok(Some(reason)) if self.is_refused.load(Ordering::Acquire) => Error::Identity(reason),
             Ok(reason) => Error::Storage(reason.unwrap_or_default()),
             // The sender is part of `self`.
             Err(_) => std::future::pending().await,
@@ -300,6 +307,12 @@ impl MetaNode {
     /// Marks the node as failed for good. Its process reports the reason and ends.
     pub(crate) fn fail(&self, why: String) {
         self.failure.send_replace(Some(why));
+    }
+
+    /// Stops the node because the other access nodes refuse it.
+    pub(crate) fn fail_as_refused(&self, why: String) {
+        self.is_refused.store(true, Ordering::Release);
+        self.fail(why);
     }
 
     pub(crate) fn id(&self) -> AccessId {

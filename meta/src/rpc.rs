@@ -68,7 +68,7 @@ impl From<Error> for RpcError {
             Error::NoMajority => Self::new(Code::Unavailable, Error::NoMajority),
             Error::Undecided => Self::new(Code::DeadlineExceeded, Error::Undecided),
             Error::Unknown(message) => Self::new(Code::DeadlineExceeded, message),
-            Error::Identity(message) => Self::new(Code::WrongNode, message),
+            Error::Identity(message) | Error::InUse(message) => Self::new(Code::WrongNode, message),
             Error::Storage(message) => Self::new(Code::Internal, message),
             Error::Rpc(error) => error,
         }

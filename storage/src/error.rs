@@ -109,9 +109,13 @@ pub enum Error {
     /// The disk is full.
     #[error("{0}")]
     DiskFull(String),
-    /// The directory belongs to another node or cluster, has a newer format, or is in use.
+    /// The directory belongs to another node or cluster or has a newer format, or the cluster refuses the node. Another
+    /// start fails in the same way.
     #[error("{0}")]
     Identity(String),
+    /// The start failed for a reason that may pass, such as another process that uses the directory.
+    #[error("{0}")]
+    StartFailed(String),
     /// The store was closed, or poisoned by a failed fsync.
     #[error("chunk store is closed: {0}")]
     Closed(String),
@@ -136,7 +140,7 @@ impl From<Error> for RpcError {
             Error::TransactionTooLarge { .. } => Code::TooLarge,
             Error::DiskFull(_) => Code::DiskFull,
             Error::Identity(_) => Code::WrongNode,
-            Error::Closed(_) => Code::Unavailable,
+            Error::Closed(_) | Error::StartFailed(_) => Code::Unavailable,
             Error::Rpc(error) => return error.clone(),
         };
         Self::new(code, error)

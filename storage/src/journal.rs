@@ -460,7 +460,7 @@ fn make(disk: &dyn Disk, dir: &Path, disk_id: DiskId) -> Result<Held, Error> {
 fn refusal(path: &Path, error: OpenError) -> Error {
     let shown = path.display();
     match error {
-        OpenError::InUse => Error::Identity(format!("{shown} is in use by another process")),
+        OpenError::InUse => Error::StartFailed(format!("{shown} is in use by another process")),
         OpenError::Damaged(what) => {
             Error::Disk { action: format!("open {shown}"), cause: what.into() }
         }

@@ -27,6 +27,7 @@ use hypertide_proto::{
 };
 use tokio::{sync::watch, task::JoinHandle};
 
+use self::registration::FailedRegistration;
 use crate::{
     ChunkStore, Disk, Error, FileDisk, StoreConfig, rpc,
     tables::{Member, Revoked},
@@ -94,8 +95,8 @@ enum Phase {
     /// The node resolves pending transactions.
     Resolving,
     Serving,
-    /// The cluster refused the node. Holds the reason.
-    Refused(String),
+    /// The node could not register.
+    Refused(FailedRegistration),
 }
 
 /// A running data node.
@@ -210,7 +211,7 @@ impl DataNode {
         let over = |phase: &Phase| matches!(phase, Phase::Serving | Phase::Refused(_));
         let reached = phase.wait_for(over).await.map(|phase| phase.clone());
         match reached {
-            Ok(Phase::Refused(why)) => Err(Error::Identity(why)),
+            Ok(Phase::Refused(why)) => Err(why.into()),
             Ok(_) => Ok(()),
             Err(_) => Err(Error::Closed("it was shut down".into())),
         }
@@ -232,7 +233,7 @@ impl DataNode {
             error = self.store.failed() => error,
             error = self.store.hung() => error,
             phase = refused => match phase {
-                Phase::Refused(why) => Error::Identity(why),
+                Phase::Refused(why) => why.into(),
                 _ => Error::Closed("it was shut down".into()),
             },
         }
@@ -295,7 +296,7 @@ impl DataNode {
         if let Ok(Ok(phase)) = &settled
             && let Phase::Refused(why) = &**phase
         {
-            return Err(RpcError::new(Code::WrongNode, why));
+            return Err(RpcError::new(Code::WrongNode, &why.reason));
         }
         drop(settled);
         let member = self.membership().ok_or_else(|| {
@@ -324,7 +325,7 @@ impl DataNode {
         loop {
             if let Err(error) = self.register(adopter, &name).await {
                 tracing::error!("this data node cannot join the cluster: {error}");
-                self.phase.send_replace(Phase::Refused(error.to_string()));
+                self.phase.send_replace(Phase::Refused(FailedRegistration::new(&error)));
                 return;
             }
             self.phase.send_replace(Phase::Resolving);

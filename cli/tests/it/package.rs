@@ -41,7 +41,7 @@ impl Drop for NotifyingNode {
 }
 
 #[test]
-fn nodes_report_that_they_serve_and_that_they_stop() {
+fn nodes_report_that_they_serve_stop_or_are_refused_for_good() {
     let dir = tempfile::tempdir().expect("there is room");
     let on_access = |words: &[&str]| {
         succeed(hypertide().args(words).arg("--dir").arg(dir.path().join("access")))
@@ -58,6 +58,18 @@ fn nodes_report_that_they_serve_and_that_they_stop() {
     on_access(&["sql", "-c", "CREATE TABLE t AS SELECT 1"]);
     kill(Pid::from_raw(data.0.id().cast_signed()), Signal::SIGTERM).expect("it runs");
     data.expect_report("STOPPING=1");
+    drop(data);
+
+    on_access(&["sql", "-c", "DROP TABLE t"]);
+    on_access(&["sql", "-c", "SELECT delete_data_node('d1')"]);
+    let exit_code = |kind: &str, options| {
+        fs::remove_file(dir.path().join(format!("{kind}.socket"))).expect("it was bound");
+        NotifyingNode::start(kind, dir.path(), options).0.wait().expect("it is a child").code()
+    };
+    assert_eq!(exit_code("data", ""), Some(78));
+    assert_eq!(exit_code("access", "--pg=127.0.0.1:0 --flight=127.0.0.1:0"), Some(1), "in use");
+    drop(access);
+    assert_eq!(exit_code("access", "--pg=127.0.0.1:0 --flight=127.0.0.1:0 --id=2"), Some(78));
 }
 
 #[test]

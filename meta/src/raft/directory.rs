@@ -156,9 +156,9 @@ pub(super) fn open_database(dir: &Path, name: &str) -> Result<Database, Error> {
     });
     match opened.join() {
         Ok(Ok(database)) => Ok(database),
-        Ok(Err(DatabaseError::DatabaseAlreadyOpen | DatabaseError::LockProtocolMismatch)) => Err(
-            Error::Identity(format!("directory {} is in use by another process", dir.display())),
-        ),
+        Ok(Err(DatabaseError::DatabaseAlreadyOpen | DatabaseError::LockProtocolMismatch)) => {
+            Err(Error::InUse(format!("directory {} is in use by another process", dir.display())))
+        }
         Ok(Err(error)) => Err(Error::Storage(format!("open {}: {error}", path.display()))),
         Err(_) => Err(Error::Storage(format!("file {} is damaged", path.display()))),
     }

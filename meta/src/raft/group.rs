@@ -135,7 +135,7 @@ impl Group {
         let machine = opening.await.map_err(|error| storage(&error))?;
         let machine = machine.map_err(|error| match error.downcast::<Error>() {
             // The directory is in use by another process; the disk works.
-            Ok(error @ Error::Identity(_)) => error,
+            Ok(error @ Error::InUse(_)) => error,
             Ok(error) => storage(&error),
             Err(error) => storage(&error),
         })?;

@@ -6,6 +6,8 @@ RUN --mount=type=cache,target=/source/target --mount=type=cache,target=/usr/loca
     scripts/package.sh /package
 
 FROM debian:bookworm-slim
+# For the health check.
+RUN apt-get update && apt-get install --yes --no-install-recommends curl && rm -r /var/lib/apt/lists
 RUN --mount=from=build,source=/package,target=/package dpkg --install /package/*.deb \
     && install -d -o hypertide -m 700 /tokens
 COPY scripts/package/container/start-node.sh /usr/local/bin/start-node

@@ -8,6 +8,12 @@ x-node: &node
   restart: unless-stopped
   environment:
     HYPERTIDE_DIR: /var/lib/hypertide/node
+  healthcheck:
+    # An access node answers on the first port, a data node on the second. Their certificates need not name localhost.
+    test: curl -fsk https://127.0.0.1:5480/health || curl -fsk https://127.0.0.1:5481/health
+    interval: 10s
+    timeout: 5s
+    start_period: 2m
 
 services:
   a1:

@@ -188,6 +188,30 @@ impl DataNode {
     }
 }
 
+/// The error that ended a registration, in a form that every waiter can copy.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct FailedRegistration {
+    pub(super) reason: String,
+    /// True if the cluster refuses this node. Errors of the disk may pass, and so may those of versions during an upgrade.
+    is_lasting: bool,
+}
+
+impl FailedRegistration {
+    pub(super) fn new(error: &Error) -> Self {
+        let is_lasting = match error {
+            Error::Rpc(error) => matches!(error.code, Code::WrongNode | Code::Denied),
+            other => matches!(other, Error::Identity(_)),
+        };
+        Self { reason: error.to_string(), is_lasting }
+    }
+}
+
+impl From<FailedRegistration> for Error {
+    fn from(FailedRegistration { reason, is_lasting }: FailedRegistration) -> Self {
+        if is_lasting { Self::Identity(reason) } else { Self::StartFailed(reason) }
+    }
+}
+
 /// Returns true if a registration error is final, so that a retry cannot succeed.
 fn refuses(code: Code) -> bool {
     matches!(code, Code::Invalid | Code::WrongNode | Code::NotFound | Code::Version)

@@ -315,7 +315,7 @@ fn refusal(dir: &Path, error: OpenError) -> Error {
     let shown = dir.display();
     match error {
         OpenError::InUse => {
-            Error::Identity(format!("data directory {shown} is in use by another process"))
+            Error::StartFailed(format!("data directory {shown} is in use by another process"))
         }
         OpenError::Damaged(what) => Error::Disk {
             action: format!("open node.redb of data directory {shown}"),

@@ -232,7 +232,10 @@ async fn wrong_directories_are_refused_in_words() {
         other => panic!("{other:?}"),
     };
     let store = ChunkStore::open(config(dir.path())).unwrap();
-    assert!(refusal(dir.path()).contains("is in use by another process"));
+    let second = ChunkStore::open(config(dir.path()));
+    assert!(
+        matches!(second, Err(Error::StartFailed(text)) if text.contains("is in use by another process"))
+    );
     drop(store);
     let other = tempfile::tempdir().unwrap();
     prepared(other.path()).await;
