@@ -16,7 +16,11 @@ use super::count_rows::{count_table, plan_unseen};
 use crate::{
     Error, Session,
     access::{Object, Right},
-    session::{Frame, resolve_table::find_relation},
+    session::{
+        Frame,
+        resolve_table::{find_relation, split_name},
+        search_path::is_system,
+    },
     statistics::column_samples::{TableSample, ValueDistribution},
     system_catalog::{user_types::value_text, view_query::full_name},
     write::writer::blocking,
@@ -42,6 +46,8 @@ impl Session {
         for name in names {
             match find_relation(image, name, &frame.path) {
                 Ok(relation) => tables.extend(image.catalog.table(relation.id())),
+                // `vacuumdb` names every system table. They store no rows.
+                Err(_) if is_system_table(&frame, name) => {}
                 Err(error) => self.warn_of_skipping(&name.to_string(), &error),
             }
         }
@@ -66,6 +72,14 @@ impl Session {
     fn warn_of_skipping(&mut self, name: &str, error: &Error) {
         self.notice("WARNING", "01000", format_args!("skipping \"{name}\": {}", error.message));
     }
+}
+
+fn is_system_table(frame: &Frame, name: &ObjectName) -> bool {
+    let image = &frame.snapshot.image;
+    split_name(image, name).is_ok_and(|(schema, name)| {
+        let schema = schema.as_deref().or_else(|| frame.path.schema_of(image, &name));
+        schema.is_some_and(|schema| is_system(schema, &name))
+    })
 }
 
 async fn analyze_table(frame: &Frame, table: &Table) -> Result<(), Error> {

@@ -52,6 +52,13 @@ pub(super) async fn run(
     let mut search = ObjectSearch { session, image, change: &change, objects: Vec::new() };
     search.add_target(&statement.target)?;
     let objects = search.objects;
+    if statement.names_maintain && is_grant {
+        let message = "privilege MAINTAIN was not granted: only owners maintain their tables";
+        session.notice("WARNING", PRIVILEGE_NOT_GRANTED, message);
+    }
+    if privileges == Some(AclMode::NONE) {
+        return Ok(());
+    }
     let command = access_command(AccessChange::Privileges { objects, acting_role, change });
     propose(session, command, if is_grant { PRIVILEGE_NOT_GRANTED } else { PRIVILEGE_NOT_REVOKED })
         .await

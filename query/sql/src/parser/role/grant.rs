@@ -42,6 +42,8 @@ pub struct GrantOnObjects {
     pub target: GrantTarget,
     /// The privileges; `None` for ALL.
     pub privileges: Option<AclMode>,
+    /// True if the list also has MAINTAIN, which dumps have from PostgreSQL 17 on.
+    pub names_maintain: bool,
     /// The roles that get or lose them.
     pub grantees: Vec<RoleName>,
     /// True for GRANT.
@@ -184,10 +186,10 @@ impl Rest<'_, '_> {
         objects: impl FnOnce(&mut Self) -> Result<GrantTarget, Error>,
     ) -> Result<RoleStatement, Error> {
         let mut grant_option = !is_grant && self.words(&["grant", "option", "for"]);
-        let privileges = match self.words(&["all", "privileges"]) || self.word("all") {
-            true => None,
-            false => Some(self.list(Self::privilege)?.into_iter().collect::<AclMode>()),
-        };
+        let is_all = self.words(&["all", "privileges"]) || self.word("all");
+        let named = if is_all { Vec::new() } else { self.list(Self::privilege)? };
+        let names_maintain = named.contains(&None);
+        let privileges = (!is_all).then(|| named.into_iter().flatten().collect::<AclMode>());
         if self.parser.consume_token(&Token::LParen) {
             return Err(Error::unsupported(format_args!("{tag} on columns"))
                 .with_hint("Create a view with these columns, and grant SELECT on the view."));
@@ -207,6 +209,7 @@ impl Rest<'_, '_> {
             tag,
             target,
             privileges,
+            names_maintain,
             grantees,
             is_grant,
             grant_option,
@@ -219,12 +222,16 @@ impl Rest<'_, '_> {
         self.words(&["granted", "by"]).then(|| self.role()).transpose()
     }
 
-    fn privilege(&mut self) -> Result<AclMode, Error> {
+    /// Parses a privilege; `None` for MAINTAIN.
+    fn privilege(&mut self) -> Result<Option<AclMode>, Error> {
+        if self.word("maintain") {
+            return Ok(None);
+        }
         if self.words(&["alter", "system"]) {
-            return Ok(AclMode::ALTER_SYSTEM);
+            return Ok(Some(AclMode::ALTER_SYSTEM));
         }
         let name = self.name()?;
-        AclMode::named(&name).ok_or_else(|| {
+        AclMode::named(&name).map(Some).ok_or_else(|| {
             Error::of("42601", format_args!("unrecognized privilege type \"{name}\""))
         })
     }
