@@ -19,10 +19,9 @@ use crate::{
     session::{
         Frame,
         resolve_table::{find_relation, split_name},
-        search_path::is_system,
     },
     statistics::column_samples::{TableSample, ValueDistribution},
-    system_catalog::{user_types::value_text, view_query::full_name},
+    system_catalog::{search_path::is_system, user_types::value_text, view_query::full_name},
     write::writer::blocking,
 };
 
