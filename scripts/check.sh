@@ -119,6 +119,8 @@ run_tests() {
 step need npm npm
 step need "$(command -v initdb || echo '/usr/lib/postgresql/*/bin/initdb')" postgresql
 step need "${CHROMIUM:-chromium}" chromium
+step need promtool promtool
+step promtool test rules scripts/package/alerts.test.yml
 step cargo fmt --all --check
 step check_python
 step scripts/console.sh lint

@@ -1,7 +1,10 @@
 //! Gauges and counters for the state of a node, updated for each request to `/metrics`. Statements and fragments are
 //! counted where they run.
 
-use std::time::{Duration, SystemTime};
+use std::{
+    path::Path,
+    time::{Duration, SystemTime},
+};
 
 use hypertide_meta::{CatalogWriter, MetaNode};
 use hypertide_proto::{tls::Identity, version::ClusterVersion};
@@ -79,6 +82,15 @@ pub(crate) fn of_access(name: &str, node: &MetaNode) {
     set("hypertide_chunks_under_replicated", chunks.under_replicated as f64);
     set("hypertide_chunks_unavailable", chunks.unavailable as f64);
     set("hypertide_chunks_joining", chunks.joining as f64);
+}
+
+/// Updates the gauge for the disk of an access node, which holds the Raft log and the rows of large transactions.
+pub(crate) fn of_disk(name: &str, dir: &Path) {
+    match nix::sys::statvfs::statvfs(dir) {
+        Ok(disk) => gauge!("hypertide_disk_free_bytes", "node" => name.to_owned())
+            .set(disk.blocks_available() as f64 * disk.fragment_size() as f64),
+        Err(error) => tracing::warn!(%error, "cannot read the free space of the disk"),
+    }
 }
 
 /// Updates the gauge for the certificate of a secured node.

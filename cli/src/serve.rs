@@ -180,10 +180,11 @@ impl BoundAccess {
         know_removed(identity.as_ref(), &node, MetaNode::is_revoked, MetaNode::is_client_revoked);
         publish(&endpoint)?;
         let gauges: ReadGauges = {
-            let (name, node, identity) =
-                (endpoint.name.clone(), Arc::clone(&node), identity.clone());
+            let Node { name, dir, .. } = endpoint.clone();
+            let (node, identity) = (Arc::clone(&node), identity.clone());
             Arc::new(move || {
                 gauges::of_access(&name, &node);
+                gauges::of_disk(&name, &dir);
                 gauges::of_certificate(&name, identity.as_deref());
             })
         };

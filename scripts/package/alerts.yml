@@ -9,8 +9,16 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} does not answer"
           description: Check the machine and the journal of the service.
+      - alert: HypertideNotScraped
+        expr: absent(up{job=~"hypertide.*"})
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "Prometheus scrapes no node, so that no other rule can fire"
+          description: Check the targets, and that the name of their job starts with "hypertide".
       - alert: HypertideNoLeader
-        expr: max by (job) (hypertide_raft_leader) == 0
+        # Without any access node, the metric has no series.
+        expr: count by (job) (up{job=~"hypertide.*"}) unless max by (job) (hypertide_raft_leader) == 1
         for: 30s
         labels: { severity: critical }
         annotations:
@@ -92,14 +100,14 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "the disk of {{ $labels.instance }} is full within three days at this rate"
-          description: Add a data node or a retention policy.
+          description: Enlarge the disk. For a data node, a further node or a retention policy helps, too.
       - alert: HypertideDiskAlmostFull
         expr: hypertide_disk_free_bytes < 2 * 1024 ^ 3
         for: 1m
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} has less than 2 GiB of free disk"
-          description: Free some space. Below 512 MiB the node refuses rows.
+          description: Free some space. Below 512 MiB a data node refuses rows.
       - alert: HypertideReplicasDamaged
         expr: hypertide_replicas_damaged > 0
         for: 30m

@@ -46,6 +46,7 @@ async fn nodes_tell_what_they_do() {
     let access = measures(&cluster, "a1");
     assert_eq!(access["hypertide_rows_written_total"], 3.0);
     assert_eq!(access["hypertide_raft_leader{node=\"a1\"}"], 1.0);
+    assert!(access["hypertide_disk_free_bytes{node=\"a1\"}"] > 0.0);
     assert_eq!(access["hypertide_sessions"], 1.0);
     assert_eq!(access["hypertide_chunks_under_replicated{node=\"a1\"}"], 0.0);
     assert!(access["hypertide_chunks_total{node=\"a1\"}"] >= 1.0);

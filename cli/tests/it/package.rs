@@ -102,6 +102,16 @@ fn alerts_use_metrics_that_exist() {
 }
 
 #[test]
+fn each_alert_has_a_test_with_its_fault() {
+    let read = |name| fs::read_to_string(format!("{FILES}/{name}")).expect("it exists");
+    let tests = read("alerts.test.yml");
+    for alert in read("alerts.yml").lines().filter_map(|line| line.trim().strip_prefix("- alert: "))
+    {
+        assert!(tests.contains(&format!("alertname=\"{alert}\"")), "{alert}");
+    }
+}
+
+#[test]
 fn manual_pages_and_completions_know_nested_commands() {
     let dir = tempfile::tempdir().expect("there is room");
     succeed(hypertide().arg("man").arg(dir.path()));
