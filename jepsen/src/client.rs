@@ -5,6 +5,7 @@
 //! lost connection.
 
 mod bulk_load;
+mod housekeeping;
 mod locking;
 mod open_blocks;
 pub(crate) mod paused_read;
@@ -196,6 +197,7 @@ impl Client {
             }
             Action::Claim { wid, key, .. } => self.claim_late(*key, *wid, action.held()).await,
             Action::Locking(action) => self.run_locking(action).await,
+            Action::Housekeeping(action) => self.keep_house(*action).await,
             Action::Entries(EntryTable::Jobs) => self.read_jobs().await,
             Action::Entries(table) => {
                 self.pairs(table.name(), "coalesce(value, -1)", "key >= 0").await

@@ -11,11 +11,12 @@ use crate::{
     },
     cluster::{Cluster, Node, Role, STOP_LIMIT},
     config::Config,
-    history::{Action, EntryTable, Filter, LockAction, RollupView},
+    history::{Action, EntryTable, Filter, HousekeepingAction, LockAction, RollupView},
     load::Load,
     run::data_names,
     workload::{
         Kind, Workload,
+        housekeeping::HousekeepingKind,
         locking::{LockKind, plan_lock_search},
         rows::{BASE_US, CHUNK_US, DAYS, Times},
         schedule::{PAUSE_JOB, READ_TICKS},
@@ -102,6 +103,9 @@ impl View<'_> {
             }
             self.read(node, Action::Aggregate(everything)).await;
             self.read_changed(node, workload).await;
+            if workload.does(Kind::Housekeeping(HousekeepingKind::RotateLog)) {
+                self.read(node, Action::Housekeeping(HousekeepingAction::RotateLog)).await;
+            }
         }
     }
 
@@ -117,6 +121,8 @@ impl View<'_> {
             (Kind::Rollup, Action::Rollup(RollupView::Fine)),
             (Kind::Rollup, Action::Rollup(RollupView::Stacked)),
             (Kind::Rollup, Action::Rollup(RollupView::Recomputed)),
+            (Kind::Housekeeping(HousekeepingKind::Expire), Action::Rollup(RollupView::Retained)),
+            (Kind::Housekeeping(HousekeepingKind::Expire), Action::Rollup(RollupView::Frozen)),
             (Kind::Locking(LockKind::Turns), Action::Locking(LockAction::Turns)),
             (Kind::Locking(LockKind::Family), Action::Locking(LockAction::Family)),
             (Kind::Locking(LockKind::Loads), Action::Locking(LockAction::Loads)),

@@ -6,13 +6,19 @@
 //! the harness. Rows that were read as they were written are recorded by number, to keep histories small; other rows
 //! are recorded in full.
 
+mod housekeeping_action;
 mod lock_action;
+mod rollup_view;
 
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::lock_action::{BulkLoad, LockAction, TurnLock};
+pub(crate) use self::{
+    housekeeping_action::HousekeepingAction,
+    lock_action::{BulkLoad, LockAction, TurnLock},
+    rollup_view::RollupView,
+};
 use crate::workload::rows::Row;
 
 /// One statement with its result.
@@ -97,6 +103,8 @@ pub(crate) enum EntryTable {
     Claims,
     /// The queue together with the log of the jobs that have run.
     Jobs,
+    /// The archive of the rotated log.
+    Archive,
 }
 
 impl EntryTable {
@@ -106,32 +114,7 @@ impl EntryTable {
             Self::Ledger => "ledger",
             Self::Claims => "claims",
             Self::Jobs => "jobs",
-        }
-    }
-}
-
-/// A continuous aggregate.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub(crate) enum RollupView {
-    /// One whose aggregates all have partials.
-    Fine,
-    /// One that reads the first.
-    Stacked,
-    /// One with an aggregate that has no partial.
-    Recomputed,
-}
-
-impl RollupView {
-    /// All views, in the order of their creation.
-    pub(crate) const ALL: [Self; 3] = [Self::Fine, Self::Stacked, Self::Recomputed];
-
-    /// Returns the name of the view.
-    pub(crate) const fn name(self) -> &'static str {
-        match self {
-            Self::Fine => "fine",
-            Self::Stacked => "stacked",
-            Self::Recomputed => "recomputed",
+            Self::Archive => "archive",
         }
     }
 }
@@ -347,6 +330,8 @@ pub(crate) enum Action {
     },
     /// Works with locks, foreign keys or a large transaction.
     Locking(LockAction),
+    /// Keeps house, or writes beside that.
+    Housekeeping(HousekeepingAction),
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde gives a reference")]
@@ -387,6 +372,7 @@ impl Action {
             | Self::Claim { held_ms: Some(held_ms), .. } => Duration::from_millis(*held_ms),
             Self::Sweep { held_ms } => Duration::from_millis(2 * *held_ms),
             Self::Locking(action) => action.held(),
+            Self::Housekeeping(action) => action.held(),
             _ => Duration::ZERO,
         }
     }
@@ -424,6 +410,7 @@ impl Action {
             Self::Rollup(_) => "rollup",
             Self::Entries(table) => table.name(),
             Self::Locking(action) => action.name(),
+            Self::Housekeeping(action) => action.name(),
         }
     }
 }

@@ -9,7 +9,7 @@ use crate::{SharedArgs, results::Results, run::Run, tidy_up};
 /// Scenario that also makes backups.
 const BACKUP: &str = "backup";
 /// Name, workload and faults of each scenario.
-const SCENARIOS: [(&str, &str, &str); 38] = [
+const SCENARIOS: [(&str, &str, &str); 42] = [
     ("none", "mixed", "none"),
     ("kill", "mixed", "kill,kill-all,terminate,roll,power,power-all"),
     ("pause", "retry", "pause,freeze,throttle,memory,crowd"),
@@ -44,6 +44,10 @@ const SCENARIOS: [(&str, &str, &str); 38] = [
     ("schedule", "schedule", "kill,kill-all,pause"),
     ("family", "family", "kill,pause,network"),
     ("large", "large", "kill,power,move"),
+    ("rotate", "rotate", "kill,pause"),
+    ("devices", "devices", "kill,pause,move"),
+    ("expire", "expire", "kill,pause,move"),
+    ("bystander", "bystander", "none"),
     ("lone", "lone", "membership"),
     ("all", "all", "everything"),
     (BACKUP, "mixed", "kill,pause,network"),

@@ -3,7 +3,7 @@
 //! ([`usage`]).
 
 use super::{Verdict, evidence::Evidence, usage, violation};
-use crate::history::{Action, LockAction, Op, Outcome, Path};
+use crate::history::{Action, HousekeepingAction, LockAction, Op, Outcome, Path};
 
 /// Seconds after a fault in which statements may still fail.
 pub(super) const GRACE_SECONDS: u64 = 10;
@@ -40,16 +40,18 @@ pub(super) fn check(evidence: &Evidence) -> Verdict {
     verdict
 }
 
+/// Returns true for a statement of the load that ran while no fault was active.
+pub(super) fn is_quiet(evidence: &Evidence, op: &Op) -> bool {
+    let grace = evidence.config.limit_us(GRACE_SECONDS);
+    let mut faults = evidence.faults.iter();
+    !op.closing
+        && faults.all(|fault| op.end_us < fault.start_us || op.start_us > fault.end_us + grace)
+}
+
 /// Checks the statements that ran while no fault was active.
 fn quiet_times(evidence: &Evidence, verdict: &mut Verdict) {
-    let grace = evidence.config.limit_us(GRACE_SECONDS);
-    let quiet = |op: &&Op| {
-        let mut faults = evidence.faults.iter();
-        !op.closing
-            && faults.all(|fault| op.end_us < fault.start_us || op.start_us > fault.end_us + grace)
-    };
     let (mut all, mut failed) = (0, Vec::new());
-    for op in evidence.ops.iter().filter(quiet) {
+    for op in evidence.ops.iter().filter(|op| is_quiet(evidence, op)) {
         all += 1;
         if op.outcome != Outcome::Ok && !expected(op) {
             failed.push(op);
@@ -81,6 +83,13 @@ pub(super) fn expected(op: &Op) -> bool {
         Action::Locking(LockAction::AddChild { .. } | LockAction::ReplaceParent { .. }) => {
             is_conflict || op.state == "23503"
         }
+        // There is no log between its RENAME and the next CREATE.
+        Action::Housekeeping(HousekeepingAction::AppendLog { .. }) => {
+            is_conflict || op.state == "42P01"
+        }
+        Action::Housekeeping(
+            HousekeepingAction::RotateLog | HousekeepingAction::Advance { .. },
+        ) => is_conflict,
         Action::Refresh { .. } => op.state == "55P03",
         Action::Create(_) => op.state == "42P07",
         Action::Drop(_) => op.state == "42P01",

@@ -45,7 +45,10 @@ pub(super) fn check(evidence: &Evidence) -> Verdict {
     verdict.fact(ok * 100 >= all * OK_PERCENT, || {
         violation(format_args!("only {ok} of {all} statements were acknowledged"), &[])
     });
-    let mut reads = evidence.ops.iter().filter(|op| !matches!(op.action, Action::Locking(_)));
+    let mut reads = evidence
+        .ops
+        .iter()
+        .filter(|op| !matches!(op.action, Action::Locking(_) | Action::Housekeeping(_)));
     let closing = reads.any(|op| op.closing && op.outcome == Outcome::Ok);
     let rows = evidence.ops.iter().any(|op| matches!(op.action, Action::Insert { .. }));
     verdict.fact(closing || !rows, || violation("no final read was answered", &[]));

@@ -1,5 +1,5 @@
-//! C22 and C23: each key is inserted once, and then keeps its one row and its value. C22 checks this for the table that
-//! migrations rewrite, C23 for the keys that clients also insert under old snapshots.
+//! C22, C23 and C35: each key is inserted once, and then keeps its one row and its value. C22 checks this for the table that
+//! migrations rewrite, C23 for the keys that clients also insert under old snapshots, C35 for the log that is rotated.
 //!
 //! A row is certain once its statement was acknowledged or a read has returned it. A failed statement leaves no row.
 
@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use super::{Verdict, evidence::Evidence, violation};
 use crate::{
     client::signed,
-    history::{Action, Answer, EntryTable, LockAction, Op, Outcome},
+    history::{Action, Answer, EntryTable, HousekeepingAction, LockAction, Op, Outcome},
 };
 
 /// Operations by the key and the value of a row.
@@ -22,16 +22,24 @@ pub(super) fn check_claims(evidence: &Evidence) -> Verdict {
     check(evidence, EntryTable::Claims, Verdict::new("C23", "keys stay unique in REPEATABLE READ"))
 }
 
+pub(super) fn check_archive(evidence: &Evidence) -> Verdict {
+    check(evidence, EntryTable::Archive, Verdict::new("C35", "DDL outside blocks loses no row"))
+}
+
 pub(super) fn check(evidence: &Evidence, table: EntryTable, mut verdict: Verdict) -> Verdict {
     let possible = evidence.ops.iter().filter(|op| op.outcome != Outcome::Fail);
     let writers: OpsByRow<'_> =
         possible.filter_map(|op| Some((written_row(op, table)?, op))).collect();
+    let read = match table {
+        EntryTable::Archive => Action::Housekeeping(HousekeepingAction::RotateLog),
+        EntryTable::Ledger | EntryTable::Claims | EntryTable::Jobs => Action::Entries(table),
+    };
     // The first operation that proved each row.
     let mut certain = OpsByRow::new();
     for op in evidence.ops.iter().filter(|op| op.outcome == Outcome::Ok) {
         if let Some(row) = written_row(op, table) {
             certain.entry(row).or_insert(op);
-        } else if op.action == Action::Entries(table)
+        } else if op.action == read
             && let Answer::Pairs { pairs, .. } = &op.answer
         {
             check_read(op, pairs, &writers, &certain, &mut verdict);
@@ -52,6 +60,7 @@ pub(super) fn check(evidence: &Evidence, table: EntryTable, mut verdict: Verdict
 fn written_row(op: &Op, table: EntryTable) -> Option<(u64, i64)> {
     match (&op.action, table) {
         (Action::Enter { wid } | Action::Migrate { wid, .. }, EntryTable::Ledger)
+        | (Action::Housekeeping(HousekeepingAction::AppendLog { wid, .. }), EntryTable::Archive)
         | (Action::Locking(LockAction::Enqueue { wid }), EntryTable::Jobs) => {
             Some((*wid, signed(*wid)))
         }
@@ -126,6 +135,19 @@ mod tests {
         assert_eq!(after_migration(Outcome::Fail, &[&[(1, 1), (2, 2)]]), 1);
         assert_eq!(after_migration(Outcome::Info, &[&[(1, 1)], &[(1, 1), (2, 2)]]), 0);
         assert_eq!(after_migration(Outcome::Info, &[&[(1, 1), (2, 2)], &[(1, 1)]]), 1);
+    }
+
+    #[test]
+    fn a_row_that_a_rotation_loses_is_found() {
+        for (archive, found) in [(&[(4, 4)][..], 0), (&[], 1)] {
+            let mut plant = Plant::default();
+            plant.append(
+                Action::Housekeeping(HousekeepingAction::AppendLog { wid: 4, held_ms: 0 }),
+                Ok(&[]),
+            );
+            plant.append(Action::Housekeeping(HousekeepingAction::RotateLog), Ok(archive));
+            assert_eq!(plant.verdict("C35").found, found, "{archive:?}");
+        }
     }
 
     #[test]

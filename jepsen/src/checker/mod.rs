@@ -1,10 +1,11 @@
 //! Properties that the history of a run must have. Each is a pure function of the evidence, in a file of its own.
 //!
-//! The names C1 to C34 are explained in `docs/fault-testing.md`.
+//! The names C1 to C36 are explained in `docs/fault-testing.md`.
 
 mod acked;
 mod atomic;
 mod availability;
+mod bystanders;
 mod catalog;
 mod clean;
 mod conservation;
@@ -133,5 +134,7 @@ pub(crate) fn check(evidence: &Evidence) -> Vec<Verdict> {
         locking::bulk_loads::check(evidence),
         locking::leftover_locks::check(evidence),
         locking::scheduled_job::check(evidence),
+        entries::check_archive(evidence),
+        bystanders::check(evidence),
     ]
 }

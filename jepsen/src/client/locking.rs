@@ -59,7 +59,7 @@ impl Client {
         found.ok_or_else(|| Failure::never("empty", format_args!("{sql} returned no number")))
     }
 
-    async fn query_pairs(&self, query: &str) -> Result<Answer, Failure> {
+    pub(super) async fn query_pairs(&self, query: &str) -> Result<Answer, Failure> {
         let sql = format!("SELECT hypertide_snapshot(), key, value FROM ({query}) AS pairs");
         let rows = self.query(&sql).await?;
         let pair = |row| Some((u64::try_from(number(row, 1)?).ok()?, number(row, 2)?));

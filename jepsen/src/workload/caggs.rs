@@ -1,6 +1,10 @@
 //! Continuous aggregates that clients refresh and read while others write late rows, update and delete.
 
-use super::{ClientConduct, Kind, Workload, rows::Times, tables::define_hypertable};
+use super::{
+    ClientConduct, Kind, Workload,
+    rows::Times,
+    tables::{KEYED_COLUMNS, define_hypertable},
+};
 use crate::{history::RollupView, seed::Rng};
 
 /// The workload.
@@ -20,20 +24,35 @@ const KEYS: u64 = 3;
 impl RollupView {
     /// Returns the query over the rows whose result the view must show. Its buckets cross the edges of chunks.
     pub(crate) fn over_rows(self) -> String {
-        let (hours, counted) = match self {
-            Self::Fine => (5, "*"),
-            Self::Stacked => (10, "*"),
-            Self::Recomputed => (7, "DISTINCT value % 5"),
+        self.over_table(if Self::RETAINED.contains(&self) { "unexpired" } else { "samples" })
+    }
+
+    pub(super) fn create_statement(self) -> String {
+        format!(
+            "CREATE MATERIALIZED VIEW {} WITH (timescaledb.continuous) AS {} WITH NO DATA",
+            self.name(),
+            self.definition()
+        )
+    }
+
+    fn over_table(self, table: &str) -> String {
+        let (width, counted) = match self {
+            Self::Fine => ("'5 hours'", "*"),
+            Self::Stacked => ("'10 hours'", "*"),
+            Self::Recomputed => ("'7 hours'", "DISTINCT value % 5"),
+            Self::Retained => ("15", "*"),
+            Self::Frozen => ("10", "DISTINCT value % 5"),
         };
         format!(
-            "SELECT time_bucket('{hours} hours', time) AS bucket, key, count({counted}) AS n, \
-             sum(value) AS total, max(value) AS peak FROM samples GROUP BY 1, 2"
+            "SELECT time_bucket({width}, time) AS bucket, key, count({counted}) AS n, \
+             sum(value) AS total, max(value) AS peak FROM {table} GROUP BY 1, 2"
         )
     }
 
     fn definition(self) -> String {
         match self {
             Self::Fine | Self::Recomputed => self.over_rows(),
+            Self::Retained | Self::Frozen => self.over_table("expiring"),
             Self::Stacked => "SELECT time_bucket('10 hours', bucket) AS bucket, key, sum(n) AS n, \
                               sum(total) AS total, max(peak) AS peak FROM fine GROUP BY 1, 2"
                 .to_owned(),
@@ -43,15 +62,8 @@ impl RollupView {
 
 /// Returns the statements that create the table, its views and a policy.
 pub(super) fn define_views(replication: u8) -> Vec<String> {
-    let columns = "key bigint NOT NULL, value bigint, PRIMARY KEY (time, key)";
-    let mut script = define_hypertable("samples", columns, "key", replication).to_vec();
-    script.extend(RollupView::ALL.map(|view| {
-        format!(
-            "CREATE MATERIALIZED VIEW {} WITH (timescaledb.continuous) AS {} WITH NO DATA",
-            view.name(),
-            view.definition()
-        )
-    }));
+    let mut script = define_hypertable("samples", KEYED_COLUMNS, "key", replication).to_vec();
+    script.extend(RollupView::REVISED.map(RollupView::create_statement));
     script.push(
         "SELECT add_continuous_aggregate_policy('fine', NULL, NULL, INTERVAL '5 seconds')"
             .to_owned(),

@@ -1,6 +1,8 @@
 //! Workloads in which clients interfere with each other, or meet the background work of the cluster.
 
-use super::{ClientConduct, Kind, Workload, locking::LockKind, rows::Times};
+use super::{
+    ClientConduct, Kind, Workload, housekeeping::HousekeepingKind, locking::LockKind, rows::Times,
+};
 
 /// Readers that stop in the middle of a large result.
 pub(super) const STALL: Workload = Workload {
@@ -92,11 +94,11 @@ pub(super) const LONE: Workload = Workload {
     ],
 };
 
-/// All competing clients but two: `retire` exempts half of the rows from checks, and `hold` stops other writers for
-/// longer than a failover may.
+/// All competing clients but three: `retire` exempts half of the rows from checks, `hold` stops other writers for
+/// longer than a failover may, and `bystander` needs an otherwise idle cluster.
 pub(super) const ALL: Workload = Workload {
     name: "all",
-    about: "all workloads at once, except edges, retire, hold and lone",
+    about: "all workloads at once, except edges, retire, hold, bystander and lone",
     times: Times::Spread,
     conduct: ClientConduct::Cancelling,
     mix: &[
@@ -147,6 +149,11 @@ pub(super) const ALL: Workload = Workload {
         (Kind::Locking(LockKind::Family), 3),
         (Kind::Locking(LockKind::Load), 3),
         (Kind::Locking(LockKind::Loads), 1),
+        (Kind::Housekeeping(HousekeepingKind::AppendLog), 4),
+        (Kind::Housekeeping(HousekeepingKind::RotateLog), 6),
+        (Kind::Housekeeping(HousekeepingKind::Report), 8),
+        (Kind::Housekeeping(HousekeepingKind::Advance), 6),
+        (Kind::Housekeeping(HousekeepingKind::Expire), 8),
         (Kind::Stall, 1),
     ],
 };

@@ -22,6 +22,7 @@
 //! | [`mixed`] | all of the above that need neither unique keys nor UPDATE |
 //! | [`caggs`] | continuous aggregates beside refreshes, late rows, updates and deletes |
 //! | [`locking`] | locks, a queue, foreign keys, large transactions |
+//! | [`housekeeping`] | DDL outside blocks, keys without a space column, retention below aggregates, a bystander |
 //! | [`schedule`] | a user's job that logs its runs |
 //! | [`interference`] | paused readers, cancels, migrations, old snapshots, batches, a lone client, and all at once |
 
@@ -33,6 +34,7 @@ mod counter;
 mod ddl;
 mod edges;
 mod hold;
+pub(crate) mod housekeeping;
 mod insert;
 mod interference;
 mod keys;
@@ -141,6 +143,8 @@ pub(crate) enum Kind {
     Rollup,
     /// Work with locks, foreign keys or a large transaction.
     Locking(locking::LockKind),
+    /// Housekeeping, or a write beside it.
+    Housekeeping(housekeeping::HousekeepingKind),
 }
 
 /// Behaviour of the clients, apart from their statements.
@@ -198,7 +202,7 @@ pub(crate) struct Workload {
 }
 
 /// All workloads.
-pub(crate) const WORKLOADS: [Workload; 30] = [
+pub(crate) const WORKLOADS: [Workload; 34] = [
     insert::WORKLOAD,
     retry::WORKLOAD,
     append::WORKLOAD,
@@ -221,6 +225,10 @@ pub(crate) const WORKLOADS: [Workload; 30] = [
     locking::QUEUE,
     locking::FAMILY,
     locking::LARGE,
+    housekeeping::ROTATE,
+    housekeeping::DEVICES,
+    housekeeping::EXPIRE,
+    housekeeping::BYSTANDER,
     schedule::WORKLOAD,
     interference::STALL,
     interference::CANCEL,

@@ -136,6 +136,7 @@ impl Next {
             Kind::Refresh => Action::Refresh { view: self.view(), salt: self.rng.next() },
             Kind::Rollup => Action::Rollup(self.view()),
             Kind::Locking(kind) => kind.draw_action(wid, self.is_loader, &mut self.rng),
+            Kind::Housekeeping(kind) => kind.draw_action(wid, self.is_loader, &mut self.rng),
             Kind::Sweep => Action::Sweep { held_ms: self.rng.range(0, OPEN_MS_MAX) },
         }
     }
@@ -178,7 +179,7 @@ impl Next {
     }
 
     fn view(&mut self) -> RollupView {
-        *self.rng.pick(&RollupView::ALL).expect("there are views")
+        *self.rng.pick(&RollupView::REVISED).expect("there are views")
     }
 
     fn table(&mut self) -> String {

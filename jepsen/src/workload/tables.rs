@@ -2,6 +2,7 @@
 
 use super::{
     Kind, Workload,
+    housekeeping::HousekeepingKind,
     rows::{ACCOUNTS, BALANCE, COUNTERS, REGISTERS},
 };
 use crate::{
@@ -20,18 +21,21 @@ pub(crate) const SKEWED_CHUNKS: u64 = 8;
 const SKEWED_ROWS: u64 = 80_000;
 /// Columns of a table of keys and values, beside the time.
 pub(crate) const PAIR_COLUMNS: &str = "key bigint, value bigint";
+/// The same with a unique key.
+pub(crate) const KEYED_COLUMNS: &str = "key bigint NOT NULL, value bigint, PRIMARY KEY (time, key)";
 
-/// Returns the statements that create a hypertable with chunks of one day.
+/// Returns the statements that create a hypertable with chunks of one day. `space` is empty if it is cut only by time.
 pub(crate) fn define_hypertable(
     table: &str,
     columns: &str,
     space: &str,
     replication: u8,
 ) -> [String; 2] {
+    let space = if space.is_empty() { String::new() } else { format!("'{space}', ") };
     [
         format!("CREATE TABLE {table} (time timestamptz NOT NULL, {columns})"),
         format!(
-            "SELECT create_distributed_hypertable('{table}', 'time', '{space}', \
+            "SELECT create_distributed_hypertable('{table}', 'time', {space}\
              chunk_time_interval => INTERVAL '1 day', replication_factor => {replication})"
         ),
     ]
@@ -40,7 +44,8 @@ pub(crate) fn define_hypertable(
 /// Returns the statements that create the tables of a run.
 pub(crate) fn define_tables(config: &Config, workload: &Workload) -> Vec<String> {
     let locking = super::locking::define_tables(workload, config.replication());
-    [small_tables(config, workload), locking, large_tables(config, workload)].concat()
+    let housekeeping = super::housekeeping::define_tables(workload, config.replication());
+    [small_tables(config, workload), locking, housekeeping, large_tables(config, workload)].concat()
 }
 
 fn small_tables(config: &Config, workload: &Workload) -> Vec<String> {
@@ -61,14 +66,14 @@ fn small_tables(config: &Config, workload: &Workload) -> Vec<String> {
         script.extend(super::caggs::define_views(config.replication()));
     }
     script.extend(define("lists", PAIR_COLUMNS, "key"));
-    let keyed = "key bigint NOT NULL, value bigint, PRIMARY KEY (time, key)";
-    for (kind, table, columns) in [
-        (Kind::Put, "keyed", keyed),
-        (Kind::Claim, "claims", keyed),
-        (Kind::Enter, "ledger", PAIR_COLUMNS),
+    let has_devices = workload.does(Kind::Housekeeping(HousekeepingKind::Report));
+    for (kind, table, columns, space) in [
+        (Kind::Put, "keyed", KEYED_COLUMNS, "key"),
+        (Kind::Claim, "claims", KEYED_COLUMNS, if has_devices { "" } else { "key" }),
+        (Kind::Enter, "ledger", PAIR_COLUMNS, "key"),
     ] {
         if workload.does(kind) {
-            script.extend(define(table, columns, "key"));
+            script.extend(define(table, columns, space));
         }
     }
     for (kind, table, count, value) in [
