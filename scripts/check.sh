@@ -29,14 +29,27 @@ step() {
     printf -v step_times '%s%5d s  %s\n' "$step_times" $((SECONDS - began)) "$*"
 }
 
+apt=(env DEBIAN_FRONTEND=noninteractive apt-get -qq -o DPkg::Lock::Timeout=300)
+[ "$(id -u)" = 0 ] || apt=(sudo --non-interactive "${apt[@]}")
+
 # Installs the Debian package $2, unless the command or the file pattern $1 exists.
 need() {
     if command -v "$1" >/dev/null || compgen -G "$1" >/dev/null; then return; fi
-    local apt=(env DEBIAN_FRONTEND=noninteractive apt-get -qq -o DPkg::Lock::Timeout=300)
-    [ "$(id -u)" = 0 ] || apt=(sudo --non-interactive "${apt[@]}")
     "${apt[@]}" update && "${apt[@]}" install --no-install-recommends "$2" >/dev/null && return
     echo "the check needs $1: install the package $2" >&2
     return 1
+}
+
+# Tests the alert rules. Up to Debian 12, promtool is a part of the server's package, whose installation would start a service.
+test_alerts() {
+    local tools=$target/check-promtool
+    local PATH=$PATH:$tools/usr/bin
+    if ! command -v promtool >/dev/null; then
+        rm -rf "$tools" && mkdir -p "$tools"
+        "${apt[@]}" update || echo 'using the present lists of packages' >&2
+        (cd "$tools" && { apt-get -qq download promtool 2>/dev/null || apt-get -qq download prometheus; } && dpkg-deb -x ./*.deb .)
+    fi
+    promtool test rules scripts/package/alerts.test.yml
 }
 
 # Lints the Python files, except for the three of the benchmark, and checks the types of those that are not tests.
@@ -119,8 +132,7 @@ run_tests() {
 step need npm npm
 step need "$(command -v initdb || echo '/usr/lib/postgresql/*/bin/initdb')" postgresql
 step need "${CHROMIUM:-chromium}" chromium
-step need promtool promtool
-step promtool test rules scripts/package/alerts.test.yml
+step test_alerts
 step cargo fmt --all --check
 step check_python
 step scripts/console.sh lint
