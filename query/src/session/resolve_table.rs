@@ -34,13 +34,15 @@ use crate::{
 };
 
 /// Functions that may return another value at every call.
-const VOLATILE: [&str; 11] = [
+const VOLATILE: [&str; 13] = [
     "generate_uuidv7",
     "to_uuidv7",
     "random",
     "gen_random_uuid",
     "uuid",
     "uuid_generate_v4",
+    "uuidv4",
+    "uuidv7",
     "clock_timestamp",
     "nextval",
     "setval",

@@ -96,6 +96,7 @@ impl CallSplitter<'_> {
                 let time = self.extreme(if name == "first" { "min" } else { "max" }, time);
                 self.add(call.clone(), call.procedure, Some(time))
             }
+            ("any_value", _) => self.add(call.clone(), call.procedure, None),
             ("histogram", _) => self.add(call.clone(), planned("pg.sum_buckets"), None),
             ("stddev", [value]) => self.variance("stddev_samp", value),
             ("variance", [value]) => self.variance("var_samp", value),

@@ -22,7 +22,8 @@ use crate::{
 /// `"any"`, the type of parameters that take all values.
 const ANY: Oid = 2276;
 /// Aggregate functions whose result depends on the order of the rows.
-const ORDERED: [&str; 7] = [
+const ORDERED: [&str; 8] = [
+    "any_value",
     "array_agg",
     "json_agg",
     "json_object_agg",

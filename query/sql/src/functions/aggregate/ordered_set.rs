@@ -31,6 +31,7 @@ impl CallPlanner<'_> {
                 let key = self.collection_key()?;
                 Ok(self.collected(value, key, None)?.expr)
             }
+            "any_value" => self.any_value(),
             "string_agg" => self.string_agg(),
             "json_agg" => self.json_agg("to_json", "json_agg_text"),
             "jsonb_agg" => self.json_agg("to_jsonb", "jsonb_agg_text"),
@@ -40,6 +41,16 @@ impl CallPlanner<'_> {
             "rank" | "dense_rank" | "percent_rank" | "cume_dist" => self.hypothetical_set(),
             _ => Err(self.unsupported()),
         }
+    }
+
+    /// Plans `any_value` as the first value that is not NULL. Without an order all rows tie, so it is the least one.
+    fn any_value(&mut self) -> Result<Expr, Error> {
+        let value = self.value()?.expr;
+        let key = match self.request.order.as_slice() {
+            [] => lit(0_i64),
+            keys => self.row_key(keys, keys.iter().map(|key| key.value.clone()).collect())?,
+        };
+        self.own_filtered("first", vec![value.clone(), key], Some(value.is_not_null()))
     }
 
     /// Returns the key by which collected rows are ordered; `None` if they keep their order. With DISTINCT, it covers all

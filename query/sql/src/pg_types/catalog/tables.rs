@@ -15,7 +15,8 @@ use crate::pg_types::pg_type::Oid;
 const TYPES: &str = concat!(include_str!("data/types.tsv"), include_str!("data/toolkit_types.tsv"));
 const CASTS: &str = include_str!("data/casts.tsv");
 const OPERATORS: &str = include_str!("data/operators.tsv");
-/// Functions of PostgreSQL, and those of TimescaleDB, which are written by hand.
+/// Functions of PostgreSQL, and those of TimescaleDB, which are written by hand. Functions of PostgreSQL after version 15 stand
+/// among the latter: in `pg_catalog`, they would hide the substitutes that users have defined.
 const PROCEDURES: [&str; 4] = [
     include_str!("data/procedures.tsv"),
     include_str!("data/type_functions.tsv"),
