@@ -11,6 +11,7 @@ use super::{
     draft::Draft,
     manifest::{MANIFEST_FILE, Manifest, SavedDatabase, Schema, Stored, Table as Listed, hex},
     read::{Files, read},
+    roles::{can_save_roles, read_roles},
     snapshot::{Snapshot, Table, qualified},
 };
 use crate::format::count;
@@ -49,6 +50,11 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
     }
     let files = tables.iter().flat_map(|table| &table.files);
     let bytes: u64 = files.map(|file| file.file.bytes).sum();
+    if args.table.is_empty() && !can_save_roles(&snapshot.holder).await? {
+        note!(
+            "left out, since that needs a superuser and a server of this release: passwords, and roles without objects or grants"
+        );
+    }
     draft.publish(&manifest)?;
     say!(
         "{}, {}, {} at snapshot {} in {:.1} s: {}",
@@ -95,6 +101,12 @@ async fn save_tables(
     let file = draft.write_schema(&text)?;
     let schema = Schema { file, statements_before_rows };
     let mut manifest = Manifest::new(snapshot.cluster.clone(), snapshot.index, schema);
+    if args.table.is_empty()
+        && can_save_roles(&snapshot.holder).await?
+        && let Some(text) = read_roles(&snapshot.holder).await?
+    {
+        manifest.set_roles(draft.write_roles(&text)?);
+    }
     let files: Vec<Files> = (1..=tables.len())
         .map(|number| Ok((draft.dir().to_owned(), draft.table_dir(number)?)))
         .collect::<anyhow::Result<_>>()?;

@@ -3,13 +3,14 @@
 use std::{
     fs::{self, File},
     io::{self, Write},
+    os::unix::fs::OpenOptionsExt,
     path::{Path, PathBuf},
 };
 
 use anyhow::{Context, bail};
 use tempfile::TempDir;
 
-use super::manifest::{MANIFEST_FILE, Manifest, SCHEMA_FILE, Stored};
+use super::manifest::{MANIFEST_FILE, Manifest, ROLES_FILE, SCHEMA_FILE, Stored};
 
 /// Directory of the data files.
 const DATA_DIR: &str = "data";
@@ -58,6 +59,15 @@ impl Draft {
     pub(super) fn write_schema(&self, text: &str) -> anyhow::Result<Stored> {
         write(&self.dir().join(SCHEMA_FILE), text.as_bytes())?;
         Ok(Stored::of(SCHEMA_FILE.to_owned(), text.as_bytes()))
+    }
+
+    /// Writes `roles.sql`. Only its owner can read it, since it has the verifiers of passwords.
+    pub(super) fn write_roles(&self, text: &str) -> anyhow::Result<Stored> {
+        let path = self.dir().join(ROLES_FILE);
+        let created = File::options().write(true).create_new(true).mode(0o600).open(&path);
+        created.with_context(|| format!("create {}", path.display()))?;
+        write(&path, text.as_bytes())?;
+        Ok(Stored::of(ROLES_FILE.to_owned(), text.as_bytes()))
     }
 
     /// Writes the manifest, and renames the directory to its final name.

@@ -3,6 +3,7 @@
 //! ```text
 //! DIR/manifest.json                   written last
 //!     schema.sql                      creates the tables
+//!     roles.sql                       creates the roles with their passwords; only in a superuser's backup
 //!     data/<table>/<part>-<file>.arrow.zst
 //!     databases/<number>/             the backup of another database, in the same layout
 //! ```
@@ -25,10 +26,14 @@ use super::content::Content;
 pub(super) const MANIFEST_FILE: &str = "manifest.json";
 /// Name of the file that creates the tables.
 pub(super) const SCHEMA_FILE: &str = "schema.sql";
+/// Name of the file that creates the roles.
+pub(super) const ROLES_FILE: &str = "roles.sql";
 /// Version of the backup format.
 const FORMAT: u32 = 1;
 /// Version of a backup with [`Manifest::databases`], which older programs must not skip.
 const DATABASES_FORMAT: u32 = 2;
+/// Version of a backup with [`Manifest::roles`].
+const ROLES_FORMAT: u32 = 3;
 
 /// Description of a backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,6 +55,9 @@ pub(super) struct Manifest {
     /// The databases that differ from those of a new cluster in more than these tables.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) databases: Vec<SavedDatabase>,
+    /// The statements that create all roles of the cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) roles: Option<Stored>,
 }
 
 /// A database of a backup.
@@ -164,12 +172,18 @@ impl Manifest {
             schema,
             tables: Vec::new(),
             databases: Vec::new(),
+            roles: None,
         }
     }
 
     pub(super) fn add_database(&mut self, database: SavedDatabase) {
-        self.format = DATABASES_FORMAT;
+        self.format = self.format.max(DATABASES_FORMAT);
         self.databases.push(database);
+    }
+
+    pub(super) fn set_roles(&mut self, file: Stored) {
+        self.format = ROLES_FORMAT;
+        self.roles = Some(file);
     }
 
     /// Returns the content of `manifest.json`.
@@ -194,12 +208,14 @@ impl Manifest {
         let sealed: Sealed<serde_json::Value> =
             serde_json::from_slice(bytes).context("not a backup manifest")?;
         let format = sealed.backup.get("format").and_then(serde_json::Value::as_u64);
-        if format != Some(FORMAT.into()) && format != Some(DATABASES_FORMAT.into()) {
+        if !format
+            .is_some_and(|format| (u64::from(FORMAT)..=u64::from(ROLES_FORMAT)).contains(&format))
+        {
             let found = format.map_or("none".to_owned(), |format| format.to_string());
             let written = sealed.backup.get("version").and_then(|version| version.as_str());
             let written = written.unwrap_or("of unknown version");
             bail!(
-                "the backup has format {found}, written by hypertide {written}, but this program reads formats up to {DATABASES_FORMAT}"
+                "the backup has format {found}, written by hypertide {written}, but this program reads formats up to {ROLES_FORMAT}"
             );
         }
         let manifest: Self =
@@ -224,7 +240,10 @@ impl Manifest {
     fn files(&self) -> impl Iterator<Item = &Stored> {
         let data = self.tables.iter().flat_map(|table| &table.files);
         let manifests = self.databases.iter().flat_map(|database| &database.manifest);
-        std::iter::once(&self.schema.file).chain(manifests).chain(data.map(|data| &data.file))
+        std::iter::once(&self.schema.file)
+            .chain(&self.roles)
+            .chain(manifests)
+            .chain(data.map(|data| &data.file))
     }
 }
 
@@ -286,9 +305,9 @@ pub(super) mod tests {
 
     #[test]
     fn another_format_is_named() {
-        let later = r#"{"checksum":"x","backup":{"format":3,"version":"9.9","what":"else"}}"#;
+        let later = r#"{"checksum":"x","backup":{"format":4,"version":"9.9","what":"else"}}"#;
         let error = refused(later.as_bytes());
-        assert!(error.contains("format 3") && error.contains("9.9"), "{error}");
+        assert!(error.contains("format 4") && error.contains("9.9"), "{error}");
         let none = refused(br#"{"checksum":"x","backup":{}}"#);
         assert!(none.contains("format none"), "{none}");
     }

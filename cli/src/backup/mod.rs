@@ -26,6 +26,7 @@ mod read;
 mod rejected_rows;
 mod restore;
 mod restored_table;
+mod roles;
 mod row_loader;
 mod schema_file;
 mod snapshot;
@@ -45,7 +46,8 @@ pub(crate) enum Verb {
     /// The directory gets its name when all files are on disk. A backup that was killed leaves a hidden directory
     /// `.NAME.partial-...` next to it, which can be deleted. The backup consists of `manifest.json`, `schema.sql`,
     /// which creates the tables, and the rows as zstd-compressed Arrow streams. Each database
-    /// other than hypertide is a backup of its own below `databases/`.
+    /// other than hypertide is a backup of its own below `databases/`. A superuser's backup also has `roles.sql`, with all
+    /// roles and the verifiers of their passwords.
     ///
     /// The cluster keeps the snapshot while the backup runs: rows, chunks and tables that are deleted, dropped or
     /// changed meanwhile remain readable for it, however long it takes, and data nodes may fail and return. The backup

@@ -19,6 +19,7 @@ use super::{
     present_form::expected_content,
     read::read,
     restored_table::RestoredTable,
+    roles::restore_roles,
     row_loader::load_rows,
     schema_file::{check_syntax, read_statements, without_comments},
     snapshot::{Snapshot, Table as Source, qualified},
@@ -76,6 +77,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
         }
         planned.push((backup, args, missing));
     }
+    restore_roles(&client, &outer).await?;
     let mut role_settings = Vec::new();
     for (backup, args, missing) in planned {
         if let Some(name) = &backup.name {

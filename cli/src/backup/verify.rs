@@ -80,7 +80,7 @@ async fn verify(dir: &Path) -> anyhow::Result<Manifest> {
 async fn problems(dir: &Path, manifest: &Manifest) -> anyhow::Result<Vec<String>> {
     let mut problems = Vec::new();
     let manifests = manifest.databases.iter().flat_map(|database| &database.manifest);
-    for file in manifests.chain([&manifest.schema.file]) {
+    for file in manifests.chain([&manifest.schema.file]).chain(&manifest.roles) {
         if let Err(error) = check_bytes(dir, file) {
             problems.push(format!("{}: {error:#}", file.path));
         }

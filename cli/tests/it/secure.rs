@@ -21,6 +21,7 @@ use crate::cluster::{
     load::{Load, make_table},
     log_in, run, run_ok, text, wait_for_file,
 };
+use crate::loading::{answer, assert_output};
 
 fn path(path: &Path) -> &str {
     path.to_str().expect("temporary directories have plain names")
@@ -454,4 +455,35 @@ async fn certificates_are_replaced_under_load() {
     load.end(&client).await;
     cluster.wait_whole();
     cluster.check_chunks();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_brings_back_all_roles_with_their_logins() {
+    let cluster = Cluster::start_secured(1, 1);
+    let client = cluster.connect("a1").await;
+    let roles = "CREATE ROLE chief SUPERUSER LOGIN PASSWORD 'saved'; CREATE ROLE plain LOGIN PASSWORD 'saved' CONNECTION LIMIT 3;
+        CREATE ROLE watcher LOGIN PASSWORD 'saved' IN ROLE pg_monitor, pg_read_all_data; CREATE ROLE kept LOGIN PASSWORD 'saved';
+        ALTER ROLE hypertide PASSWORD 'saved'; CREATE TABLE t (n int); ALTER TABLE t OWNER TO plain";
+    client.batch_execute(roles).await.expect("a superuser may");
+    let backup = cluster.dir().join("backup");
+    assert_output(&cluster.run(&["backup", "create", "--to", path(&backup)]), 0, &[]);
+    let changes = "DROP TABLE t; DROP ROLE chief, plain, watcher; ALTER ROLE kept PASSWORD 'newer'; ALTER ROLE hypertide PASSWORD NULL";
+    client.batch_execute(changes).await.expect("a superuser may");
+    assert_output(&cluster.run(&["backup", "restore", "--from", path(&backup)]), 0, &[]);
+
+    let address = cluster.endpoint("a1", "pg");
+    let state = "SELECT rolsuper, rolconnlimit, pg_has_role('pg_monitor', 'member') FROM pg_roles WHERE rolname = current_user";
+    for (role, password, expected) in [
+        ("hypertide", "saved", "t|-1|t"),
+        ("chief", "saved", "t|-1|t"),
+        ("plain", "saved", "f|3|f"),
+        ("watcher", "saved", "f|-1|t"),
+        ("kept", "newer", "f|-1|f"),
+    ] {
+        let session = log_in(&address, cluster.dir(), (role, password)).await.expect(role);
+        assert_eq!(answer(&session, state).await, expected, "{role}");
+        let verifiers = session.batch_execute("TABLE hypertide.role_definitions").await;
+        assert_eq!(verifiers.is_ok(), expected.starts_with('t'), "{role}");
+    }
+    assert!(!cluster.log_of("a1").contains("SCRAM-SHA-256$"));
 }

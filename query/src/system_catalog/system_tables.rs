@@ -215,6 +215,7 @@ static DECLARED_TABLES: &[DeclaredTable] = &[
     table(HYPERTIDE, "parts", Some(14_022), Read, &FromSnapshot(definitions::parts)),
     table(HYPERTIDE, "rebalancing", Some(14_023), Monitor, &FromCluster(cluster::rebalancing)),
     table(HYPERTIDE, "replicas", Some(14_024), Monitor, &FromCluster(cluster::replicas)),
+    table(HYPERTIDE, "role_definitions", Some(14_097), Define, &FromSnapshot(definitions::role_definitions)),
 ];
 
 const fn table(

@@ -1,4 +1,4 @@
-//! Owners, grants and the roles that they need in backups. A backup has no passwords, since any reader of all tables can make one.
+//! Owners, grants and the roles that they need in backups. Any reader of all tables can make a backup, so the passwords stand apart.
 
 use hypertide_meta::catalog::{
     AclObject, Catalog, DATABASE_OWNER, DEFAULT_SCHEMA, Privilege, Role, SUPERUSER,
@@ -98,12 +98,7 @@ fn role_statements(catalog: &Catalog) -> Vec<String> {
             || catalog.check_owns_nothing(&role.name).is_err()
     };
     let needed: Vec<&Role> = all.iter().filter(is_needed).collect();
-    let memberships = needed.iter().flat_map(|role| {
-        role.memberships().map(|(group, terms)| {
-            let option = if terms.is_admin { " WITH ADMIN OPTION" } else { "" };
-            format!("GRANT {} TO {}{option}", quoted(group), quoted(&role.name))
-        })
-    });
+    let memberships = needed.iter().copied().flat_map(membership_statements);
     needed
         .iter()
         .copied()
@@ -111,6 +106,34 @@ fn role_statements(catalog: &Catalog) -> Vec<String> {
         .map(create_role)
         .chain(memberships)
         .collect()
+}
+
+/// Returns the statements that create all missing roles, with the verifiers of their passwords. Only superusers may see them.
+pub(in crate::system_catalog) fn login_statements(catalog: &Catalog) -> Vec<String> {
+    let roles: Vec<Role> = catalog.roles().collect();
+    let creations = roles.iter().filter_map(|role| {
+        let verifier = role.password.as_ref().map(|verifier| quote_literal(verifier.as_str()));
+        let password = verifier.map(|verifier| format!(" PASSWORD {verifier}"));
+        if role.name != SUPERUSER {
+            return Some(create_role(role) + password.as_deref().unwrap_or_default());
+        }
+        // Every cluster has this role. A password with which the restore logs in must stay.
+        let body = format!(
+            "BEGIN IF (SELECT rolpassword IS NULL FROM pg_catalog.pg_authid WHERE rolname = '{SUPERUSER}') \
+             THEN ALTER ROLE {SUPERUSER}{}; END IF; END",
+            password?
+        );
+        Some(format!("DO {}", quote_literal(&body)))
+    });
+    creations.chain(roles.iter().flat_map(membership_statements)).collect()
+}
+
+fn membership_statements(role: &Role) -> Vec<String> {
+    let grants = role.memberships().map(|(group, terms)| {
+        let option = if terms.is_admin { " WITH ADMIN OPTION" } else { "" };
+        format!("GRANT {} TO {}{option}", quoted(group), quoted(&role.name))
+    });
+    grants.collect()
 }
 
 /// Returns the statements that give one object its owner and its grants, with the roles that they need.

@@ -58,8 +58,17 @@ typed_row! {
 }
 
 pub(crate) fn other_definitions(image: &Image) -> Vec<OtherDefinitionRow> {
+    number_statements(relation_ddl::other_definitions(&image.catalog))
+}
+
+/// Returns the rows of `hypertide.role_definitions`: the statements that recreate all roles with their passwords.
+pub(crate) fn role_definitions(image: &Image) -> Vec<OtherDefinitionRow> {
+    number_statements(relation_ddl::privileges::login_statements(&image.catalog))
+}
+
+fn number_statements(statements: Vec<String>) -> Vec<OtherDefinitionRow> {
     let mut rows = Vec::new();
-    for (at, statement) in relation_ddl::other_definitions(&image.catalog).into_iter().enumerate() {
+    for (at, statement) in statements.into_iter().enumerate() {
         rows.push(OtherDefinitionRow { position: signed(at + 1), statement });
     }
     rows
