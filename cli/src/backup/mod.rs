@@ -60,7 +60,7 @@ pub(crate) enum Verb {
     ///
     /// The backup is verified first. If a table of the same name exists in the cluster, nothing is changed. A restore
     /// that fails later leaves tables with some of their rows; it prints their names: drop them and run it again.
-    /// Compression and policies come last, so that a retention policy drops old rows only after they were compared.
+    /// Policies and jobs come last. A retention policy that would drop restored rows is paused, and the command says so.
     ///
     /// Rows that a table refuses, such as a second row with the same key, go to a new table NAME_rejected without
     /// constraints. The command prints their number.

@@ -1,5 +1,6 @@
 //! `hypertide backup restore`: creates the tables of a backup, loads their rows and compares them with the backup.
 
+mod jobs;
 mod temp_schema;
 
 use std::{
@@ -43,6 +44,9 @@ pub(crate) struct Args {
     /// The number of statements, the names and the columns must not change.
     #[arg(long, value_name = "FILE")]
     schema: Option<PathBuf>,
+    /// Restore all policies and jobs as paused [default: only retention policies that would drop restored rows].
+    #[arg(long)]
+    pause_jobs: bool,
     #[command(flatten)]
     cluster: Place,
 }
@@ -104,6 +108,7 @@ impl Args {
         Ok(Self {
             from: backup.dir.clone(),
             schema: None,
+            pause_jobs: self.pause_jobs,
             cluster: self.cluster.in_database(name)?,
         })
     }
@@ -205,7 +210,11 @@ async fn fill(
     load_rows((args.from.clone(), args.cluster.clone()), tables, &bar).await?;
     bar.finish_and_clear();
     compare(args, tables).await?;
-    execute(&mut client, after, done).await
+    let (jobs, others): (Vec<String>, Vec<String>) =
+        after.iter().cloned().partition(|statement| jobs::defines_job(statement));
+    execute(&mut client, &others, done).await?;
+    let session = args.cluster.access().await?.pg.connect_untimed("hypertide backup").await?;
+    jobs::restore_jobs(&session, &jobs, args.pause_jobs).await
 }
 
 async fn execute(

@@ -8,6 +8,7 @@ use hypertide_proto::version::ClusterVersion;
 use tokio_postgres::Client;
 
 use crate::cluster::{Cluster, LIMIT, POLL_INTERVAL, http_get, run_ok, stored::format_answer};
+use crate::loading::{answer, assert_output};
 
 const TABLE: &str = "
     CREATE TABLE m (t timestamptz NOT NULL);
@@ -99,6 +100,44 @@ async fn a_backup_keeps_every_setting_of_a_job() {
     client.batch_execute("DROP TABLE m").await.unwrap();
     run_ok(&["backup", "restore", "--from", backup.to_str().unwrap(), "--dir", dir]);
     assert_eq!(format_answer(&client, state).await, before);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_pauses_the_policies_that_would_drop_its_rows() {
+    let cluster = Cluster::start(1, 1);
+    let client = cluster.connect("a1").await;
+    let jobs = "
+        CREATE TABLE ticks (n int NOT NULL);
+        SELECT create_hypertable('ticks', 'n', chunk_time_interval => 10);
+        CREATE FUNCTION clock() RETURNS int STABLE RETURN 1000;
+        SELECT set_integer_now_func('ticks', 'clock');
+        INSERT INTO ticks VALUES (1);
+        CREATE MATERIALIZED VIEW tens WITH (timescaledb.continuous) AS SELECT time_bucket(10, n), count(*) FROM ticks GROUP BY 1 WITH NO DATA;
+        CREATE PROCEDURE idle(int, jsonb) LANGUAGE sql AS 'SELECT 1';
+        SELECT add_job('idle', '1 day'), add_retention_policy('ticks', 5000), add_retention_policy('tens', 50, initial_start => '2200-01-01');
+        SELECT alter_job(add_retention_policy('m', INTERVAL '30 days'), max_retries => 3)";
+    answer(&client, &[TABLE, jobs].concat()).await;
+    wait_until(&client, "count(*) = 0 FROM m").await;
+    answer(&client, "INSERT INTO m VALUES ('2001-01-01')").await;
+    let backup = cluster.dir().join("backup").display().to_string();
+    assert_output(&cluster.run(&["backup", "create", "--to", &backup]), 0, &[]);
+    let state = "SELECT coalesce(hypertable_name, proc_name), scheduled FROM timescaledb_information.jobs ORDER BY 1; SELECT count(*) FROM m";
+    for (option, phrase, expected) in [
+        (
+            "--clients=1",
+            r#"would drop restored rows of "public"."tens""#,
+            "idle|t m|f tens|f ticks|t 1",
+        ),
+        ("--pause-jobs", "(idle) is paused", "idle|f m|f tens|f ticks|f 1"),
+    ] {
+        answer(&client, "DROP TABLE m, ticks CASCADE; DROP PROCEDURE idle CASCADE").await;
+        assert_output(
+            &cluster.run(&["backup", "restore", "--from", &backup, option]),
+            0,
+            &[phrase],
+        );
+        assert_eq!(answer(&client, state).await, expected);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
