@@ -84,7 +84,7 @@ readings() {
 load() {
     sql -c "CREATE TABLE IF NOT EXISTS conditions (
         time timestamptz NOT NULL, location text NOT NULL, temperature double precision)" >/dev/null
-    sql -c "SELECT create_distributed_hypertable('conditions', 'time', 'location', replication_factor => 2,
+    sql -c "SELECT create_distributed_hypertable('conditions', 'time', 'location',
         chunk_time_interval => INTERVAL '365 days', if_not_exists => true)" >/dev/null
     local rows
     rows=$(sql --format csv -c 'SELECT count(*) FROM conditions' | tail -n 1)

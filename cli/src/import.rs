@@ -55,7 +55,7 @@ pub(crate) struct Args {
     /// Store this column as text, for values that its type cannot hold here; can be repeated.
     #[arg(long, value_name = "TABLE.COLUMN")]
     as_text: Vec<String>,
-    /// Replicas of each chunk [default: as at the source].
+    /// Replicas of each chunk [default: as at the source, else the default of the cluster].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(i32).range(1..))]
     replication_factor: Option<i32>,
     /// Leave out roles, owners and grants: everything belongs to the role that imports.

@@ -34,6 +34,8 @@ use crate::{Error, SqlState};
 
 /// Setting that chooses the triggers that fire.
 pub(crate) const REPLICATION_ROLE: &str = "session_replication_role";
+/// Setting with the replication factor of new hypertables. Until a client sets it, it shows the default of the cluster.
+pub(crate) const DEFAULT_FACTOR: &str = "timescaledb.hypertable_replication_factor_default";
 
 /// Server version reported to clients: the PostgreSQL version whose behaviour Hypertide follows.
 pub(crate) const SERVER_VERSION: &str = concat!("15.0 (Hypertide ", env!("CARGO_PKG_VERSION"), ")");
@@ -55,6 +57,8 @@ pub struct Settings {
     saved: Option<BTreeMap<String, String>>,
     /// True if the current user is not a superuser.
     ordinary: bool,
+    /// Default replication factor of the cluster.
+    cluster_factor: Option<Arc<str>>,
     /// Derived from `changed` and `local`; each change of them empties it.
     frequent: OnceLock<Arc<FrequentValues>>,
 }
@@ -89,6 +93,18 @@ impl Settings {
         self.ordinary = !superuser;
     }
 
+    /// Sets the default of [`DEFAULT_FACTOR`].
+    pub(crate) fn set_cluster_factor(&mut self, factor: u16) {
+        if self.cluster_factor.as_ref().is_none_or(|text| text.parse::<u16>() != Ok(factor)) {
+            self.cluster_factor = Some(factor.to_string().into());
+        }
+    }
+
+    fn default_value(&self, lower: &str) -> Option<&str> {
+        let of_cluster = self.cluster_factor.as_deref().filter(|_| lower == DEFAULT_FACTOR);
+        of_cluster.or_else(|| known(lower).map(Known::default_value))
+    }
+
     /// Returns the current value, or `None` if there is no such setting. Names are case-insensitive.
     #[must_use]
     #[inline]
@@ -108,7 +124,7 @@ impl Settings {
             return Some("off");
         }
         let set = self.local.get(lower).or_else(|| self.changed.get(lower));
-        set.map(String::as_str).or_else(|| known(lower).map(Known::default_value))
+        set.map(String::as_str).or_else(|| self.default_value(lower))
     }
 
     /// Returns true if the client has given a value to the setting with this name in lower case.
@@ -158,8 +174,7 @@ impl Settings {
 
     /// Returns the value to which RESET returns.
     fn initial(&self, lower: &str) -> Option<&str> {
-        let default = || known(lower).map(Known::default_value);
-        self.initial.get(lower).map(String::as_str).or_else(default)
+        self.initial.get(lower).map(String::as_str).or_else(|| self.default_value(lower))
     }
 
     /// Sets a setting to its initial value until the transaction block ends.

@@ -46,7 +46,7 @@ class Server:
 class Hypertide(Server):
     def __init__(self, csv, directory, cleanup, nodes, binary=None):
         self.connect(start_hypertide(binary or os.environ["HYPERTIDE_BIN"], cleanup, nodes))
-        self.execute("SELECT create_distributed_hypertable('cpu', 'time', 'hostname', chunk_time_interval => interval '12 hours')")
+        self.execute("SELECT create_distributed_hypertable('cpu', 'time', 'hostname', chunk_time_interval => interval '12 hours', replication_factor => 1)")
         self.copy(csv)
         self.execute("ALTER TABLE cpu SET (timescaledb.compress, timescaledb.compress_segmentby = 'hostname')",
                      "SELECT compress_chunk(chunk) FROM show_chunks('cpu') chunk")

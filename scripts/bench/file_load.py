@@ -50,7 +50,7 @@ def main() -> None:
             with ExitStack() as cleanup:
                 server = servers.start_hypertide(args.binary, cleanup, nodes=1)
                 server.execute(f"CREATE TABLE t (time timestamptz NOT NULL, device text, {' float8, '.join(METRICS)} float8)",
-                               "SELECT create_hypertable('t', by_range('time', INTERVAL '1 day'))")
+                               "SELECT create_hypertable('t', by_range('time', INTERVAL '1 day'), replication_factor => 1)")
                 command = [client, "load", "--pg", server.address, "--table", "t", "--header", *args.options.split(), str(path)]
                 seconds, busy, peak_kib = measure(command)
                 server.expect("SELECT count(*) FROM t", (rows,))

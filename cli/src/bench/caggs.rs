@@ -200,7 +200,7 @@ impl CaggBench {
     async fn create_table(&self, name: &str) -> anyhow::Result<()> {
         let sql = format!(
             "CREATE TABLE {name} (time timestamptz NOT NULL, series int NOT NULL, value float8); \
-             SELECT create_distributed_hypertable('{name}', 'time', 'series')"
+             SELECT create_distributed_hypertable('{name}', 'time', 'series', replication_factor => 1)"
         );
         self.time_sql(&sql).await.map(drop)
     }

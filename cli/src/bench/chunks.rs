@@ -45,7 +45,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
     let client = args.target.pg(args.pg.clone()).await?.connect("hypertide bench").await?;
     let create = format!(
         "CREATE TABLE {table} (time bigint NOT NULL, value int); \
-         SELECT create_distributed_hypertable('{table}', 'time', chunk_time_interval => 1)"
+         SELECT create_distributed_hypertable('{table}', 'time', chunk_time_interval => 1, replication_factor => 1)"
     );
     client.batch_execute(&create).await.context("create the table")?;
     let (start, mut chunks) = (Instant::now(), 0);

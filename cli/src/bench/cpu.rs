@@ -142,8 +142,8 @@ impl Generator {
     }
 }
 
-/// Returns the statements that create the table, with this replication factor if one is given.
-pub(crate) fn create_table(table: &str, replicas: Option<u8>) -> [String; 2] {
+/// Returns the statements that create the table, with this replication factor.
+pub(crate) fn create_table(table: &str, replicas: u8) -> [String; 2] {
     let tags: Vec<String> = TAGS.iter().map(|tag| format!("{tag} text")).collect();
     let metrics: Vec<String> =
         METRICS.iter().map(|metric| format!("{metric} double precision")).collect();
@@ -152,11 +152,9 @@ pub(crate) fn create_table(table: &str, replicas: Option<u8>) -> [String; 2] {
         tags.join(", "),
         metrics.join(", ")
     );
-    let replicas =
-        replicas.map_or_else(String::new, |count| format!(", replication_factor => {count}"));
     let distribute = format!(
         "SELECT * FROM create_distributed_hypertable('{table}', 'time', 'hostname', \
-         chunk_time_interval => INTERVAL '12 hours', if_not_exists => true{replicas})"
+         chunk_time_interval => INTERVAL '12 hours', if_not_exists => true, replication_factor => {replicas})"
     );
     [create, distribute]
 }

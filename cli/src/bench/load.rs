@@ -75,8 +75,8 @@ pub(crate) struct Args {
     #[arg(long, default_value = "cpu")]
     table: String,
     /// Replication factor of a newly created table.
-    #[arg(long, value_parser = clap::value_parser!(u8).range(1..))]
-    replication_factor: Option<u8>,
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..))]
+    replication_factor: u8,
     /// Do not create the table; required for servers other than Hypertide.
     #[arg(long)]
     existing: bool,

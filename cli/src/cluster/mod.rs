@@ -21,7 +21,7 @@ pub(crate) use self::{
 
 use clap::Subcommand;
 
-use crate::{format::Format, locate::Target, status};
+use crate::{format::Format, locate::Target, sql::Remote, status};
 
 /// Option that selects the directory of a cluster.
 #[derive(Clone, Debug, clap::Args)]
@@ -56,6 +56,14 @@ pub(crate) enum Verb {
         #[arg(long, value_enum, default_value_t)]
         format: Format,
     },
+    /// Set the default replication factor. All hypertables that name no factor follow it, also the existing ones.
+    SetReplicationFactor {
+        /// Number of replicas of each chunk, as far as there are data nodes.
+        #[arg(value_parser = clap::value_parser!(u16).range(1..=32_767))]
+        factor: u16,
+        #[command(flatten)]
+        remote: Box<Remote>,
+    },
     /// Stop all nodes with SIGTERM; a node that is still running after 15 seconds is killed.
     Stop(Dir),
     /// Kill a node's process with SIGKILL, as in a crash.
@@ -80,6 +88,14 @@ pub(crate) async fn run(verb: Verb) -> anyhow::Result<()> {
             Some(dir) => signal::status(dir, format).await,
             None => status::print(&target.status().await?, format),
         },
+        Verb::SetReplicationFactor { factor, remote } => {
+            let statement = format!("SELECT set_default_replication_factor({factor})");
+            remote.connect().await?.run(&statement).await?;
+            say!(
+                "the default replication factor is {factor}; existing chunks follow in the background"
+            );
+            Ok(())
+        }
         Verb::Stop(dir) => signal::stop(&dir.dir).await,
         Verb::Kill(node) => signal::kill(&node.dir.dir, &node.name).await,
         Verb::Pause(node) => signal::pause(&node.dir.dir, &node.name),

@@ -95,7 +95,7 @@ async fn a_key_stays_unique_across_generations_of_a_chunk_in_repeatable_read() {
     let block = cluster.connect("a1").await;
     let other = cluster.connect("a1").await;
     run(&other, "CREATE TABLE k (t bigint PRIMARY KEY)").await;
-    run(&other, "SELECT create_distributed_hypertable('k', 't', chunk_time_interval => 100)").await;
+    run(&other, "SELECT create_distributed_hypertable('k', 't', chunk_time_interval => 100, replication_factor => 1)").await;
     run(&other, "INSERT INTO k VALUES (1)").await;
     run(&block, "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT count(*) FROM k").await;
     run(&other, "INSERT INTO k VALUES (5)").await;

@@ -112,6 +112,7 @@ async fn check_upgrade(cluster: &Cluster) {
     cluster.wait_for("the version rises", |status| {
         status["cluster_version"] == ClusterVersion::CURRENT.0
     });
+    assert_eq!(cluster.status()["default_replication_factor"], 1);
     let deadline = Instant::now() + LIMIT;
     loop {
         let mut hashes = Vec::new();
@@ -150,6 +151,8 @@ async fn check_backup(stored: StoredCluster) {
     let backup = dir.path().join("backup");
     run_ok(&["backup", "verify", plain(&backup)]);
     let cluster = Cluster::start(1, 3);
+    // The recorded answers show the default factor of the release.
+    cluster.verb("set-replication-factor", &["1"]);
     let output = cluster.run(&["backup", "restore", "--from", plain(&backup)]);
     assert!(output.status.success(), "{stored:?}: {}", text(&output.stderr));
     let is_saved = |statement: &str| !NOT_IN_BACKUPS.iter().any(|word| statement.contains(word));

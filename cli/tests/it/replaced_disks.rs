@@ -36,7 +36,7 @@ async fn replace_and_return(cluster: Cluster) {
     let client = cluster.connect("a1").await;
     let execute = async |sql: &str| client.batch_execute(sql).await.expect(sql);
     execute("CREATE TABLE t (time bigint NOT NULL, v int)").await;
-    execute("SELECT create_distributed_hypertable('t', 'time', chunk_time_interval => 100)").await;
+    execute("SELECT create_distributed_hypertable('t', 'time', chunk_time_interval => 100, replication_factor => 1)").await;
     execute("CREATE TABLE k (v int PRIMARY KEY)").await;
     let disks = tempfile::tempdir().expect("a temporary directory");
     let [old_disk, new_disk] = [cluster.dir().join("d1"), disks.path().join("new")];

@@ -12,7 +12,7 @@ use crate::cluster::{Cluster, Observation, observations, weather_csv};
 const CREATE: &str = "CREATE TABLE conditions (time timestamptz NOT NULL, location text NOT NULL, \
     temperature double precision, precipitation double precision)";
 const DISTRIBUTE: &str = "SELECT * FROM create_distributed_hypertable('conditions', 'time', 'location', \
-    number_partitions => 3, chunk_time_interval => INTERVAL '365 days')";
+    number_partitions => 3, chunk_time_interval => INTERVAL '365 days', replication_factor => 1)";
 const AVERAGES: &str = "SELECT time_bucket('1 hour', time) AS hour, location, avg(temperature) \
     FROM conditions GROUP BY hour, location ORDER BY hour, location LIMIT 100";
 const SEATTLE: &str = "SELECT time_bucket('1 hour', time) AS hour, avg(temperature) \

@@ -286,6 +286,8 @@ pub enum Command {
         /// Number of replicas of a chunk.
         factor: u16,
     },
+    /// Sets the replication factor of the hypertables that name none.
+    SetDefaultReplicationFactor(u16),
     /// Sets the number of in-sync replicas that a commit to a hypertable requires.
     SetMinInSync {
         /// The hypertable.
@@ -528,7 +530,7 @@ pub struct HypertableSpec {
     pub interval: i64,
     /// Column and number of partitions of the hash dimension. Without a number, there is one partition per data node.
     pub space: Option<(String, Option<u16>)>,
-    /// Number of replicas of a chunk.
+    /// Number of replicas of a chunk, or [`Self::DEFAULT_FACTOR`].
     pub replication_factor: u16,
     /// Names of the data nodes to attach; `None` for all.
     pub data_nodes: Option<Vec<String>>,
@@ -539,4 +541,9 @@ pub struct HypertableSpec {
     /// True to add no indexes on the partitioning columns.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub skips_default_indexes: bool,
+}
+
+impl HypertableSpec {
+    /// The replication factor that stands for the default of the cluster.
+    pub const DEFAULT_FACTOR: u16 = 0;
 }

@@ -81,6 +81,7 @@ impl fmt::Display for Command {
             Self::DeleteDataNode { node, how, .. } => {
                 write!(f, "delete {node} force={}", how.force)
             }
+            Self::SetDefaultReplicationFactor(factor) => write!(f, "default factor {factor}"),
             Self::SetReplicationFactor { table, factor } => write!(f, "factor {table} {factor}"),
             Self::ChangeDimension { table, change } => write!(f, "dimension {table} {change}"),
             Self::ReplaceChunks { table, snapshot } => write!(f, "replace {table} at {snapshot}"),

@@ -136,6 +136,9 @@ pub(crate) struct Counters {
     /// Clock readings of access nodes that found log time too far behind.
     pub(crate) clocks: BTreeMap<AccessId, u64>,
     pub(crate) rebalancing: Rebalancing,
+    /// See [`Catalog::default_replication_factor`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) default_replication_factor: Option<u16>,
     /// Chunk ids that open transactions reserved, each with its transaction.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) reserved: BTreeMap<ChunkId, TxnId>,

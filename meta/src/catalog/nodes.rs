@@ -4,3 +4,4 @@ pub(super) mod access;
 pub(super) mod attach;
 pub(super) mod block;
 pub(super) mod data;
+mod replication_factor;

@@ -38,6 +38,9 @@ impl Catalog {
             if to == ClusterVersion::DATABASES {
                 self.withhold_owner_rights(step);
             }
+            if to == ClusterVersion::SAFE_DEFAULTS {
+                self.begin_inherited_factors(step);
+            }
         }
         Outcome::Done
     }

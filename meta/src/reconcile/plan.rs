@@ -424,7 +424,7 @@ impl Planner<'_> {
             return remove(rid);
         }
         if sound <= wanted || sound < 2 {
-            return None;
+            return self.find_stranded(chunk, table).and_then(remove);
         }
         let made = table.hypertable();
         let hash = chunk.slices.get(1).map(|slice| slice.start().max(0));
@@ -439,6 +439,23 @@ impl Planner<'_> {
             (leaves, strays, moved, load(rid), !bucket.contains(&rid.node), rid.node)
         });
         worst.and_then(remove)
+    }
+
+    /// Returns a replica on a draining node that no other node can take, if the chunk may do without it: a default
+    /// replication factor never blocks a drain.
+    fn find_stranded(&self, chunk: &Chunk, table: &Table) -> Option<Rid> {
+        let leaving = self.sound(chunk).find(|rid| self.draining(rid.node))?;
+        let made = table.hypertable().filter(|_| self.scene.catalog.has_default_factor(table))?;
+        let may_take = |node: &DataNode| {
+            let is_blocked = node.block_new_chunks || made.blocked.contains(&node.id());
+            let is_away = node.unavailable || self.scene.lost.contains(&node.id());
+            !(node.draining || is_blocked || is_away)
+                && self.sound(chunk).all(|rid| rid != node.rid)
+        };
+        let has_target = made.data_nodes.iter().filter_map(|id| self.node(*id)).any(may_take);
+        let stays = |rid: &Rid| !self.draining(rid.node) && self.takes_rows(rid.node);
+        let can_commit = self.sound(chunk).filter(stays).count() >= self.min_in_sync(chunk);
+        (can_commit && !has_target).then_some(leaving)
     }
 
     /// Adds the next step of an order.

@@ -4,6 +4,7 @@
 mod balance;
 mod bench;
 mod buckets;
+mod default_factor;
 mod incremental;
 
 use std::{

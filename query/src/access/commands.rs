@@ -112,6 +112,7 @@ impl Rights {
             | Command::OrderCopy(_)
             | Command::CancelOrder { .. }
             | Command::SetRebalancing(_)
+            | Command::SetDefaultReplicationFactor(_)
             | Command::AdvanceTime { .. }
             | Command::RemoveAccess { .. }
             | Command::ReserveIds { .. }

@@ -133,6 +133,15 @@ pub(super) const SET_REPLICATION_FACTOR: AdminFunction = AdminFunction {
     body: returning!(EmptyText, set_replication_factor),
 };
 
+pub(super) const SET_DEFAULT_REPLICATION_FACTOR: AdminFunction = AdminFunction {
+    name: "set_default_replication_factor",
+    summary: "Sets the number of replicas for all hypertables that name none, and counts those that change.",
+    parameters: &[required("replication_factor", Type::Integer)],
+    right: Right::Define,
+    effect: FunctionEffect::Writes,
+    body: returning!(OneValue<Int4>, set_default_factor),
+};
+
 pub(super) const SET_MIN_IN_SYNC: AdminFunction = AdminFunction {
     name: "set_min_in_sync",
     summary: "Sets the number of in-sync replicas that a hypertable needs to accept writes.",
@@ -214,7 +223,7 @@ async fn attach(
     arguments: &Arguments,
 ) -> Result<AttachedNodeRow, Error> {
     let node = node_name(arguments, "node_name")?;
-    let table = distributed(session, frame, arguments)?;
+    let table = named_hypertable(session, frame, arguments)?;
     let table = table.ok_or_else(|| Error::of("22023", "hypertable cannot be NULL"))?;
     let command = Command::AttachDataNode {
         node: node.clone(),
@@ -230,7 +239,7 @@ async fn attach(
 /// `detach_data_node`.
 async fn detach(session: &mut Session, frame: &Frame, arguments: &Arguments) -> Result<i64, Error> {
     let node = node_name(arguments, "node_name")?;
-    let table = distributed(session, frame, arguments)?.map(|table| table.id);
+    let table = named_hypertable(session, frame, arguments)?.map(|table| table.id);
     let how = Detach {
         if_attached: arguments.flag("if_attached")?,
         force: arguments.flag("force")?,
@@ -301,7 +310,7 @@ async fn block(
     block: bool,
 ) -> Result<i64, Error> {
     let name = node_name(arguments, "data_node_name")?;
-    let table = distributed(session, frame, arguments)?.map(|table| table.id);
+    let table = named_hypertable(session, frame, arguments)?.map(|table| table.id);
     let force = block && arguments.flag("force")?;
     let node = existing(frame, &name)?.id();
     let command = Command::BlockNewChunks(Block { node, table, block, force });
@@ -314,17 +323,45 @@ async fn set_replication_factor(
     frame: &Frame,
     arguments: &Arguments,
 ) -> Result<(), Error> {
-    let table = distributed(session, frame, arguments)?;
+    let table = named_hypertable(session, frame, arguments)?;
     let table = table.ok_or_else(|| Error::of("22023", "hypertable cannot be NULL"))?;
-    let factor = arguments.int("replication_factor")?;
-    let factor = factor.filter(|factor| (1..=FACTOR_MAX).contains(factor)).ok_or_else(|| {
+    let factor = check_factor(arguments.int("replication_factor")?)?;
+    let factor = fit_restored_factor(session, &table, factor);
+    nodes(session, Command::SetReplicationFactor { table: table.id, factor }).await?;
+    Ok(())
+}
+
+/// `set_default_replication_factor`.
+async fn set_default_factor(
+    session: &mut Session,
+    _frame: &Frame,
+    arguments: &Arguments,
+) -> Result<i64, Error> {
+    let factor = check_factor(arguments.int("replication_factor")?)?;
+    Ok(signed(nodes(session, Command::SetDefaultReplicationFactor(factor)).await?))
+}
+
+/// Refuses a replication factor that is NULL or out of range.
+pub(super) fn check_factor(factor: Option<i64>) -> Result<u16, Error> {
+    let factor = factor.filter(|factor| (1..=FACTOR_MAX).contains(factor));
+    factor.and_then(|factor| u16::try_from(factor).ok()).ok_or_else(|| {
         Error::of("22023", "invalid replication factor").with_hint(format_args!(
             "A hypertable's replication factor must be between 1 and {FACTOR_MAX}."
         ))
-    })?;
-    let factor = u16::try_from(factor).unwrap_or(u16::MAX);
-    nodes(session, Command::SetReplicationFactor { table: table.id, factor }).await?;
-    Ok(())
+    })
+}
+
+/// Lowers a factor to the number of data nodes, with a warning, while the session restores a dump.
+pub(super) fn fit_restored_factor(session: &mut Session, table: &Table, factor: u16) -> u16 {
+    let nodes = session.engine.catalog.image().catalog.data_nodes().count();
+    let fewer = u16::try_from(nodes).ok().filter(|nodes| (1..factor).contains(nodes));
+    let Some(nodes) = fewer.filter(|_| session.settings.is_restoring()) else { return factor };
+    let name = &table.name;
+    let message = format_args!(
+        "hypertable \"{name}\" gets the replication factor {nodes} instead of {factor}: there are no more data nodes"
+    );
+    session.notice("WARNING", "01000", message);
+    nodes
 }
 
 /// `drain_data_node`: starts or stops moving the chunks of a node to other nodes. Returns false if nothing changed.
@@ -353,15 +390,15 @@ fn check_drain(frame: &Frame, node: &DataNode) -> Result<(), Error> {
         let Some(made) = table.hypertable() else { continue };
         let held = catalog.replicas(table.id, node.id()) > 0;
         let stay = made.data_nodes.iter().filter(|other| stays(other)).count();
-        if held && stay < usize::from(made.replication_factor) {
+        let required = catalog.nodes_required(table);
+        if held && stay < required {
             let name = &table.name;
             let message = format_args!(
                 "insufficient number of data nodes for distributed hypertable \"{name}\""
             );
             return Err(Error::of("TS160", message)
                 .with_detail(format_args!(
-                    "{stay} data nodes would be left for {} replicas.",
-                    made.replication_factor
+                    "{stay} data nodes would be left for {required} replicas."
                 ))
                 .with_hint("Attach another data node or lower the replication factor."));
         }
@@ -375,7 +412,7 @@ async fn set_min_in_sync(
     frame: &Frame,
     arguments: &Arguments,
 ) -> Result<(), Error> {
-    let table = distributed(session, frame, arguments)?;
+    let table = named_hypertable(session, frame, arguments)?;
     let table = table.ok_or_else(|| Error::of("22023", "hypertable cannot be NULL"))?;
     let replicas = arguments.int("replicas")?;
     let replicas = replicas.and_then(|replicas| u16::try_from(replicas).ok());
@@ -412,8 +449,8 @@ fn existing<'a>(frame: &'a Frame, name: &str) -> Result<&'a DataNode, Error> {
     node.ok_or_else(|| Error::of("42704", format_args!("data node \"{name}\" does not exist")))
 }
 
-/// Returns the distributed hypertable that the arguments name, if any.
-fn distributed(
+/// Returns the hypertable that the arguments name, if any.
+fn named_hypertable(
     session: &Session,
     frame: &Frame,
     arguments: &Arguments,
@@ -423,10 +460,7 @@ fn distributed(
     let path = &session.search_path();
     let table = find_with_chunks(&frame.snapshot.image, schema.as_deref(), &name, path)?;
     match &table.kind {
-        TableKind::Hypertable(made) if made.distributed => Ok(Some(table)),
-        TableKind::Hypertable(_) => {
-            Err(Error::of("0A000", format_args!("hypertable \"{name}\" is not distributed")))
-        }
+        TableKind::Hypertable(_) => Ok(Some(table)),
         TableKind::Reference => {
             Err(Error::of("TS001", format_args!("table \"{name}\" is not a hypertable")))
         }

@@ -108,6 +108,7 @@ pub(crate) static FUNCTIONS: &[&AdminFunction] = &[
     &refresh_cagg::REFRESH_CONTINUOUS_AGGREGATE,
     &jobs::user_job::ADD_JOB,
     &jobs::integer_time::SET_INTEGER_NOW_FUNC,
+    &data_nodes::SET_DEFAULT_REPLICATION_FACTOR,
 ];
 
 /// Entries for `pg_proc`. Functions of PostgreSQL, such as `set_config`, have theirs in its catalog.

@@ -258,7 +258,7 @@ async fn hypertable_detailed_size(
     Ok(rows.collect())
 }
 
-/// `chunks_detailed_size`: one row for each replica.
+/// `chunks_detailed_size`: one row for each replica of a distributed hypertable, else their sum for each chunk.
 async fn chunks_detailed_size(
     session: &mut Session,
     frame: &Frame,
@@ -268,12 +268,17 @@ async fn chunks_detailed_size(
     let sizes = table_reports(session, frame, &table).await;
     let names = node_names(frame);
     let catalog = &frame.snapshot.image.catalog;
-    let rows = sizes.iter().map(|((chunk, rid), report)| ReplicaSizeRow {
+    let mut by_row: BTreeMap<(ChunkId, Option<NodeId>), (NodeId, u64)> = BTreeMap::new();
+    for ((chunk, rid), report) in &sizes {
+        let row = by_row.entry((*chunk, shown_node(&table, rid.node))).or_insert((rid.node, 0));
+        row.1 += stored_bytes(report);
+    }
+    let rows = by_row.into_iter().map(|((chunk, _), (node, bytes))| ReplicaSizeRow {
         chunk_schema: chunk_schema(&table),
-        chunk_name: catalog.chunk(*chunk).map(|chunk| chunk.name.clone()),
-        table_bytes: signed(stored_bytes(report)),
-        total_bytes: signed(stored_bytes(report)),
-        node_name: names.get(&rid.node).cloned(),
+        chunk_name: catalog.chunk(chunk).map(|chunk| chunk.name.clone()),
+        table_bytes: signed(bytes),
+        total_bytes: signed(bytes),
+        node_name: names.get(&node).cloned(),
     });
     Ok(rows.collect())
 }
@@ -288,7 +293,7 @@ async fn approximate_row_count(
     Ok(chunks.map(|chunks| signed(chunks.iter().map(|chunk| chunk.rows).sum::<u64>())))
 }
 
-/// `chunk_compression_stats`: one row for each replica.
+/// `chunk_compression_stats`: one row for each replica of a distributed hypertable, else for each chunk.
 async fn chunk_compression_stats(
     session: &mut Session,
     frame: &Frame,
@@ -298,7 +303,9 @@ async fn chunk_compression_stats(
     let found = table_reports(session, frame, &table).await;
     let names = node_names(frame);
     let chunks = frame.snapshot.image.catalog.chunks_of(table.id);
-    let replicas = chunks.flat_map(|chunk| chunk.in_sync.iter().map(move |rid| (chunk, *rid)));
+    let shown = if is_distributed(&table) { usize::MAX } else { 1 };
+    let replicas =
+        chunks.flat_map(|chunk| chunk.in_sync.iter().take(shown).map(move |rid| (chunk, *rid)));
     let rows = replicas.map(|(chunk, rid)| {
         let (before, after) = compressed(chunk, found.get(&(chunk.id, rid))).unzip();
         let status = if after.is_some() { "Compressed" } else { "Uncompressed" };

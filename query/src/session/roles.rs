@@ -88,9 +88,11 @@ impl Session {
         }
     }
 
-    /// Updates the setting `is_superuser`, which clients are told of.
+    /// Updates the setting `is_superuser`, which clients are told of, and the default that the settings take from the catalog.
     pub(crate) fn note_superuser(&mut self) {
-        let rights = self.rights(&self.engine.catalog.image());
+        let image = self.engine.catalog.image();
+        self.settings.set_cluster_factor(image.catalog.default_replication_factor());
+        let rights = self.rights(&image);
         self.settings.set_superuser(rights.is_ok_and(|rights| rights.is_superuser()));
     }
 

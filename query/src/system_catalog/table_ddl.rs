@@ -71,11 +71,21 @@ pub(super) fn hypertable_statements(image: &Image, table: &Table) -> Vec<String>
     let Some(made) = table.hypertable() else { return Vec::new() };
     let mut all = vec![create_hypertable(image, table, made)];
     all.extend(added_dimensions(table, made));
+    // As an argument of `create_hypertable`, the factor would make the table a distributed one.
+    if !made.distributed && names_factor(image, table, made) {
+        let factor = made.replication_factor;
+        all.push(format!("SELECT set_replication_factor({}, {factor})", relation(table)));
+    }
     if made.min_in_sync != default_min_in_sync(made.replication_factor) {
         all.push(format!("SELECT set_min_in_sync({}, {})", relation(table), made.min_in_sync));
     }
     all.extend(made.compression.iter().map(|how| compression(table, made, how)));
     all
+}
+
+/// Returns false if the restored table is to follow the default replication factor of its new cluster.
+fn names_factor(image: &Image, table: &Table, made: &Hypertable) -> bool {
+    !image.catalog.has_default_factor(table) || made.factor_floor() > 1
 }
 
 /// Puts a name in quotes, even if it does not need them.
@@ -209,8 +219,7 @@ fn create_hypertable(image: &Image, table: &Table, made: &Hypertable) -> String 
             }
         }
     }
-    let distributed = made.distributed || made.replication_factor != 1;
-    if distributed {
+    if made.distributed && names_factor(image, table, made) {
         arguments.push(format!("replication_factor => {}", made.replication_factor));
     }
     if made.chunk_schema != DEFAULT_CHUNK_SCHEMA {
@@ -223,7 +232,8 @@ fn create_hypertable(image: &Image, table: &Table, made: &Hypertable) -> String 
     }
     // Each index has a statement of its own.
     arguments.push("create_default_indexes => false".to_owned());
-    let function = if distributed { "create_distributed_hypertable" } else { "create_hypertable" };
+    let function =
+        if made.distributed { "create_distributed_hypertable" } else { "create_hypertable" };
     format!("{}SELECT {function}({})", placement(image, made), arguments.join(", "))
 }
 

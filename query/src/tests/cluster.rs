@@ -246,6 +246,11 @@ async fn access_node(
     let deadline = Instant::now() + PATIENCE;
     init_cluster(channels, std::slice::from_ref(&rpc), deadline).await.expect("it forms a cluster");
     tokio::time::timeout(PATIENCE, meta.ready()).await.expect("soon").expect("ready");
+    // The scripts record the nodes of chunks and fragments, so they ask for a second replica where they need one.
+    let (index, answer) =
+        meta.propose(Command::SetDefaultReplicationFactor(1), deadline).await.expect("soon");
+    answer.expect("a new cluster has the current version");
+    meta.applied(index, deadline).await.expect("soon");
     (meta, server, rpc)
 }
 

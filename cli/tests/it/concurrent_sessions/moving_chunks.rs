@@ -12,7 +12,7 @@ async fn one_chunk() -> (Cluster, Client, Client) {
     let block = cluster.connect("a1").await;
     let other = cluster.connect("a1").await;
     run(&other, "CREATE TABLE k (t bigint PRIMARY KEY, v int)").await;
-    run(&other, "SELECT create_distributed_hypertable('k', 't', chunk_time_interval => 1000000)")
+    run(&other, "SELECT create_distributed_hypertable('k', 't', chunk_time_interval => 1000000, replication_factor => 1)")
         .await;
     run(&other, "INSERT INTO k SELECT generate_series(1, 3), 0").await;
     (cluster, block, other)

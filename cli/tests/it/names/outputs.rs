@@ -23,7 +23,7 @@ const WORKLOAD: [&str; 7] = [
     "INSERT INTO keyed VALUES (1, 1)",
     "UPDATE keyed SET n = 2 WHERE id = 1",
     "CREATE TABLE copied (t int NOT NULL); \
-     SELECT create_distributed_hypertable('copied', 't', chunk_time_interval => 9, data_nodes => '{d1}')",
+     SELECT create_distributed_hypertable('copied', 't', chunk_time_interval => 9, data_nodes => '{d1}', replication_factor => 1)",
     "INSERT INTO copied VALUES (1); SELECT sum(t) FROM copied",
     "SELECT attach_data_node('d2', 'copied')",
     "SELECT copy_chunk(c, 'd1', 'd2') FROM show_chunks('copied') c",

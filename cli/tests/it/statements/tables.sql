@@ -5,7 +5,7 @@ CREATE TABLE spread (id int NOT NULL, t timestamptz NOT NULL, s text, i int, b b
 CREATE TABLE copied (id int NOT NULL, t timestamptz NOT NULL, s text, i int, b bigint, n numeric(8,2), f float8, d date, ok bool, j jsonb, a int[]);
 CREATE TABLE plain (id int NOT NULL, t timestamptz NOT NULL, s text, i int, b bigint, n numeric(8,2), f float8, d date, ok bool, j jsonb, a int[]);
 CREATE TABLE nothing (id int NOT NULL, t timestamptz NOT NULL, s text, i int, b bigint, n numeric(8,2), f float8, d date, ok bool, j jsonb, a int[]);
-SELECT create_distributed_hypertable('spread', 't', 's', 3, chunk_time_interval => interval '2 days');
+SELECT create_distributed_hypertable('spread', 't', 's', 3, chunk_time_interval => interval '2 days', replication_factor => 1);
 SELECT create_distributed_hypertable('copied', 't', 's', 3, replication_factor => 2);
 INSERT INTO spread
 SELECT g, timestamptz '2024-03-29 00:00:00.25' + g / 2 * interval '7 hours 13 minutes', (ARRAY['a', 'b', 'Ab c', '', 'é', 'a%', NULL])[g % 7 + 1],

@@ -261,6 +261,7 @@ impl Catalog {
         // Nobody has recorded the deletes before this command, so no fold may have an older snapshot.
         self.uncover(view.id, TimeRange::ALL, step);
         self.put_view(View { cagg: Some(cagg), ..view }, step);
+        self.inherit_replication(store, restored.is_some(), step);
         Ok(())
     }
 

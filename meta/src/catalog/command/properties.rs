@@ -4,7 +4,7 @@ use std::slice;
 
 use hypertide_proto::{ids::TableId, schema::Column, version::ClusterVersion};
 
-use super::Command;
+use super::{Command, HypertableSpec};
 use crate::catalog::{
     CaggChange, CommitRecord, DatabaseChange, DimensionChange, IndexChange, LockMode, ObjectChange,
     RelationChange, SequenceMove, StagedChange, TableChange, TypeAlteration, TypeChange, TypeKind,
@@ -76,6 +76,11 @@ impl Command {
             Self::CreateTable { columns, .. } => {
                 let versions = columns.keys.iter().map(|key| key.since());
                 staged(versions.fold(UNVERSIONED, Ord::max)).add_columns(&columns.columns)
+            }
+            Self::CreateHypertable { table, spec, .. }
+                if spec.replication_factor == HypertableSpec::DEFAULT_FACTOR =>
+            {
+                staged(ClusterVersion::SAFE_DEFAULTS).on_table(table, Converts)
             }
             Self::CreateHypertable { table, spec, .. } if spec.skips_default_indexes => {
                 staged(ClusterVersion::TIMESCALE_API).on_table(table, Converts)
@@ -185,6 +190,7 @@ impl Command {
             Self::ChangeLocks(change) => {
                 repeatable(ClusterVersion::LOCKS).add_bytes(encode(change).len())
             }
+            Self::SetDefaultReplicationFactor(_) => immediate(ClusterVersion::SAFE_DEFAULTS),
             Self::RevokeCertificates(_) => immediate(ClusterVersion::CONCURRENT_CLIENTS),
             // Versions rise one at a time, so that every conversion runs.
             Self::RaiseVersion { to } => repeatable(ClusterVersion(to.0.saturating_sub(1))),

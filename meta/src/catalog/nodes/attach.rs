@@ -1,4 +1,4 @@
-//! Assignment of data nodes to hypertables: attach, detach, delete, and the replication factor.
+//! Assignment of data nodes to hypertables: attach, detach and delete. Continuous aggregates follow their source.
 //!
 //! The buckets of the placing dimension keep their nodes when other nodes are added or removed, except for the fewest
 //! changes that balance the nodes ([`placement::rebucket`]). Only new chunks follow the new assignment; the leader
@@ -13,10 +13,8 @@ use hypertide_proto::{
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::{
-    Catalog, Chunk, ChunkState, Hypertable, Outcome, Reject, RowKey, Rule, Table,
-    apply::Step,
+    Catalog, Chunk, ChunkState, Hypertable, Outcome, Reject, RowKey, Rule, Table, apply::Step,
     relations::compression::hypertable_of,
-    relations::hypertable::{check_factor, default_min_in_sync},
 };
 use crate::placement;
 
@@ -99,7 +97,12 @@ impl Catalog {
             let spread = Spread { table, made, nodes, repartition };
             next = self.spread(&spread, &mut notices);
         }
+        let id = next.id;
         self.put_table(next, step);
+        for store in self.following_stores(id) {
+            self.attach_unasked(store, &[node], repartition, step);
+        }
+        self.align_factors(id, step);
         Ok(Outcome::Nodes { changed: 1, notices: notices.0 })
     }
 
@@ -111,14 +114,29 @@ impl Catalog {
         };
         let tables: Vec<Table> = self.tables.values().filter(everywhere).cloned().collect();
         for table in tables {
-            let Some(made) = table.hypertable() else { continue };
-            let nodes = made.data_nodes.iter().copied().chain([node]).collect();
-            let spread = Spread { table: &table, made, nodes, repartition: true };
-            // This happens without a user's statement, so nobody would read the notices.
-            let mut next = self.spread(&spread, &mut Notices::default());
-            hypertable_mut(&mut next).attached_unasked.push(node);
-            self.put_table(next, step);
+            self.attach_unasked(table, &[node], true, step);
         }
+        self.align_all_factors(step);
+    }
+
+    /// Writes a hypertable with the nodes that it lacks. No statement names the table, so nobody would read notices.
+    pub(super) fn attach_unasked(
+        &mut self,
+        mut table: Table,
+        nodes: &[NodeId],
+        repartition: bool,
+        step: &mut Step,
+    ) {
+        for &node in nodes {
+            let made = table.hypertable().expect("the table was seen to be a hypertable");
+            if !made.data_nodes.contains(&node) {
+                let nodes = made.data_nodes.iter().copied().chain([node]).collect();
+                let spread = Spread { table: &table, made, nodes, repartition };
+                table = self.spread(&spread, &mut Notices::default());
+                hypertable_mut(&mut table).attached_unasked.push(node);
+            }
+        }
+        self.put_table(table, step);
     }
 
     /// Detaches a node from one hypertable or from all.
@@ -149,12 +167,23 @@ impl Catalog {
                 }
             }
         };
-        let plans = self.plan_detach((name, rid), &tables, how, &mut notices)?;
+        let mut plans = self.plan_detach((name, rid), &tables, how, &mut notices)?;
         let changed = plans.len() as u64;
+        let stores = table.map_or_else(Vec::new, |id| self.following_stores(id));
+        for store in stores.iter().filter(attached) {
+            match self.plan_detach((name, rid), &[store.id], how, &mut notices) {
+                Ok(plan) => plans.extend(plan),
+                Err(reject) => {
+                    let store = self.describe_hypertable(store);
+                    notices.warning(format!("{store} keeps data node \"{name}\": {reject}"));
+                }
+            }
+        }
         for next in plans {
             self.take_chunks_off(rid, next.id, step);
             self.put_table(next, step);
         }
+        self.align_all_factors(step);
         Ok(Outcome::Nodes { changed, notices: notices.0 })
     }
 
@@ -192,6 +221,7 @@ impl Catalog {
         orders.into_iter().for_each(|key| self.remove_order(key, step));
         self.data_nodes.remove(&rid.node);
         step.changes.touch(RowKey::Data(rid.node));
+        self.align_all_factors(step);
         certificate.into_iter().for_each(|certificate| self.revoke(certificate, step));
         Ok(Outcome::Nodes { changed: 1, notices: notices.0 })
     }
@@ -227,7 +257,7 @@ impl Catalog {
                     )));
                 }
                 notices.warning(under_replicated);
-            } else if left.len() < usize::from(made.replication_factor) {
+            } else if left.len() < self.nodes_required(table) {
                 if !how.force {
                     return Err(self.insufficient(table.id));
                 }
@@ -255,53 +285,11 @@ impl Catalog {
         }
     }
 
-    /// Sets the replication factor for new chunks. The leader adds or removes replicas of existing chunks.
-    pub(crate) fn set_replication_factor(
-        &mut self,
-        table: TableId,
-        factor: u16,
-        step: &mut Step,
-    ) -> Result<Outcome, Reject> {
-        let table = self.existing(table)?;
-        let made = hypertable_of(table)?;
-        check_factor(&table.name, factor, made.data_nodes.len())?;
-        let mut notices = Notices::default();
-        if self.chunks_of(table.id).any(|chunk| chunk.in_sync.len() < usize::from(factor)) {
-            notices.warning(format!("hypertable \"{}\" is under-replicated", table.name));
-        }
-        let mut next = table.clone();
-        let made = hypertable_mut(&mut next);
-        // A value that an operator chose is kept, but never above the replication factor.
-        let chosen = made.min_in_sync != default_min_in_sync(made.replication_factor);
-        let wanted = if chosen { made.min_in_sync } else { default_min_in_sync(factor) };
-        (made.replication_factor, made.min_in_sync) = (factor, wanted.min(factor));
-        let nodes = made.data_nodes.clone();
-        let made = made.clone();
-        let spread = Spread { table: &next, made: &made, nodes, repartition: false };
-        let next = self.spread(&spread, &mut Notices::default());
-        self.put_table(next, step);
-        Ok(Outcome::Nodes { changed: 1, notices: notices.0 })
-    }
-
-    /// Sets the number of in-sync replicas that a commit requires.
-    pub(crate) fn set_min_in_sync(
-        &mut self,
-        table: TableId,
-        wanted: u16,
-        step: &mut Step,
-    ) -> Result<Outcome, Reject> {
-        let table = self.existing(table)?;
-        let factor = hypertable_of(table)?.replication_factor;
-        if !(1..=factor).contains(&wanted) {
-            return Err(Reject::InvalidDimension(format!(
-                "invalid number of in-sync replicas {wanted}: hypertable \"{}\" has {factor}",
-                table.name
-            )));
-        }
-        let mut next = table.clone();
-        hypertable_mut(&mut next).min_in_sync = wanted;
-        self.put_table(next.clone(), step);
-        Ok(Outcome::Table(Box::new(next), true))
+    /// Returns the hypertable with buckets that fit its replication factor.
+    pub(super) fn rebucket(&self, table: &Table) -> Table {
+        let made = table.hypertable().expect("the table was seen to be a hypertable");
+        let spread = Spread { table, made, nodes: made.data_nodes.clone(), repartition: false };
+        self.spread(&spread, &mut Notices::default())
     }
 
     /// Returns the table with the new assignment of nodes, and adds notices about the number of partitions.
@@ -347,7 +335,7 @@ impl Catalog {
     }
 }
 
-fn hypertable_mut(table: &mut Table) -> &mut Hypertable {
+pub(super) fn hypertable_mut(table: &mut Table) -> &mut Hypertable {
     table.hypertable_mut().expect("the table was seen to be a hypertable")
 }
 

@@ -3,7 +3,7 @@
 //! Hash buckets keep their nodes while a node is blocked; placement skips it. When it is allowed again, the earlier
 //! placement resumes.
 
-use std::fmt;
+use std::{fmt, slice};
 
 use hypertide_proto::ids::{NodeId, TableId};
 use serde::{Deserialize, Serialize};
@@ -77,8 +77,13 @@ impl Catalog {
             self.put_data(DataNode { block_new_chunks, ..node }, step);
         }
         let all: Vec<Table> = self.attached_to(wish.node).cloned().collect();
+        let stores = wish.table.map_or_else(Vec::new, |id| self.following_stores(id));
         for mut table in all {
-            let meant = whole || wish.table == Some(table.id);
+            // A store with fewer nodes than its source must keep enough of them.
+            let follows = stores.iter().any(|store| store.id == table.id)
+                && (!wish.block
+                    || self.check_block(slice::from_ref(&table), wish, &mut Vec::new()).is_ok());
+            let meant = whole || follows || wish.table == Some(table.id);
             let Some(made) = table.hypertable_mut() else { continue };
             let before = made.blocked.clone();
             made.blocked.retain(|other| *other != wish.node || !meant);
@@ -113,7 +118,8 @@ impl Catalog {
         Ok(vec![table.clone()])
     }
 
-    /// Refuses to leave a hypertable with fewer available nodes than replicas, unless the request is forced.
+    /// Refuses to leave a hypertable with fewer available nodes than replicas, unless the request is forced or the
+    /// factor is the default one.
     fn check_block(
         &self,
         tables: &[Table],
@@ -127,14 +133,16 @@ impl Catalog {
                 let whole = node.is_some_and(|node| node.block_new_chunks);
                 **id != wish.node && !whole && !made.blocked.contains(id)
             };
-            if made.data_nodes.iter().filter(free).count() >= usize::from(made.replication_factor) {
+            let left = made.data_nodes.iter().filter(free).count();
+            if left >= usize::from(made.replication_factor) {
                 continue;
             }
             let text = format!(
                 "insufficient number of data nodes for distributed hypertable \"{}\"",
                 table.name
             );
-            if !wish.force {
+            let yields = self.has_default_factor(table) && left >= usize::from(made.min_in_sync);
+            if !wish.force && !yields {
                 return Err(Reject::InsufficientNodes(text));
             }
             notices.push(Notice { warning: true, text });

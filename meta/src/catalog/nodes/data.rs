@@ -330,6 +330,7 @@ impl Catalog {
         let mut node = self.named_node(name)?.clone();
         node.draining = draining;
         self.put_data(node.clone(), step);
+        self.align_all_factors(step);
         Ok(Outcome::Data(node))
     }
 

@@ -41,6 +41,10 @@ pub struct Hypertable {
     pub dimensions: Vec<Dimension>,
     /// Number of replicas of a new chunk.
     pub replication_factor: u16,
+    /// True if nobody has named the factor. It then follows the default of the cluster, or in the store of a continuous
+    /// aggregate the source.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub inherits_factor: bool,
     /// Minimum size of the in-sync set. Commits are refused while it is smaller.
     pub min_in_sync: u16,
     /// Data nodes that the table is attached to, ordered by id.
@@ -71,6 +75,7 @@ impl fmt::Display for Hypertable {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(if self.distributed { "distributed" } else { "hypertable" })?;
         write!(f, " rf={} min_in_sync={}", self.replication_factor, self.min_in_sync)?;
+        f.write_str(if self.inherits_factor { " inherited" } else { "" })?;
         write!(f, " chunks={}.{}_{}", self.chunk_schema, self.chunk_prefix, self.next_chunk)?;
         write!(f, " nodes={}", crate::catalog::display::list(&self.data_nodes))?;
         if !self.blocked.is_empty() {
@@ -108,6 +113,10 @@ impl Catalog {
         }
         check_dimensions(table, spec, self.cluster_version())?;
         let nodes = self.assigned(table, spec)?;
+        let inherits_factor = spec.replication_factor == HypertableSpec::DEFAULT_FACTOR;
+        let factor =
+            if inherits_factor { self.default_factor_on(&nodes) } else { spec.replication_factor };
+        check_factor(&table.name, factor, nodes.len())?;
         let (chunk_schema, chunk_prefix) = self.chunk_names(table, spec)?;
 
         let mut table = table.clone();
@@ -117,9 +126,10 @@ impl Catalog {
         table.oldest = table.version;
         table.kind = TableKind::Hypertable(Hypertable {
             distributed: spec.distributed,
-            dimensions: self.new_dimensions(spec, &nodes),
-            replication_factor: spec.replication_factor,
-            min_in_sync: default_min_in_sync(spec.replication_factor),
+            dimensions: self.new_dimensions(spec, &nodes, factor),
+            replication_factor: factor,
+            inherits_factor,
+            min_in_sync: default_min_in_sync(factor),
             data_nodes: nodes.into_iter().collect::<BTreeSet<_>>().into_iter().collect(),
             attached_unasked: Vec::new(),
             blocked: Vec::new(),
@@ -157,7 +167,6 @@ impl Catalog {
                 table.name
             )));
         }
-        check_factor(&table.name, spec.replication_factor, nodes.len())?;
         Ok(nodes.iter().map(|node| node.id()).collect())
     }
 
@@ -188,11 +197,16 @@ impl Catalog {
     }
 
     /// Creates the dimensions of a checked spec, with new ids.
-    fn new_dimensions(&mut self, spec: &HypertableSpec, nodes: &[NodeId]) -> Vec<Dimension> {
+    fn new_dimensions(
+        &mut self,
+        spec: &HypertableSpec,
+        nodes: &[NodeId],
+        factor: u16,
+    ) -> Vec<Dimension> {
         let time = Rule::Time { interval: spec.interval, now_function: None };
         let hash = spec.space.as_ref().map(|(column, partitions)| {
             let partitions = partitions.unwrap_or_else(|| default_partitions(nodes.len()));
-            let buckets = self.new_buckets(nodes, partitions, spec.replication_factor);
+            let buckets = self.new_buckets(nodes, partitions, factor);
             (column.clone(), Rule::Hash { buckets })
         });
         let rules = std::iter::once((spec.time_column.clone(), time)).chain(hash);
@@ -216,13 +230,19 @@ fn default_partitions(nodes: usize) -> u16 {
     u16::try_from(nodes).unwrap_or(PARTITIONS_MAX).clamp(1, PARTITIONS_MAX)
 }
 
-/// Refuses a replication factor that is out of range or exceeds the number of nodes.
-pub(crate) fn check_factor(table: &str, factor: u16, nodes: usize) -> Result<(), Reject> {
+/// Refuses a replication factor that is out of range.
+pub(crate) fn check_factor_range(factor: u16) -> Result<(), Reject> {
     if !(1..=REPLICATION_FACTOR_MAX).contains(&factor) {
         return Err(Reject::InvalidDimension(format!(
             "invalid replication factor {factor}: it must be between 1 and {REPLICATION_FACTOR_MAX}"
         )));
     }
+    Ok(())
+}
+
+/// Refuses a replication factor that is out of range or exceeds the number of nodes.
+pub(crate) fn check_factor(table: &str, factor: u16, nodes: usize) -> Result<(), Reject> {
+    check_factor_range(factor)?;
     if usize::from(factor) > nodes {
         let nodes = u16::try_from(nodes).expect("fewer nodes than the factor, which is a u16");
         return Err(Reject::ReplicationFactor { table: table.to_owned(), nodes, factor });

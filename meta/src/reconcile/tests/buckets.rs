@@ -13,14 +13,14 @@ const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 type ReplicaMove = (ChunkId, NodeId, NodeId);
 
 impl Bench {
-    fn with_nodes(nodes: u64) -> Self {
+    pub(super) fn with_nodes(nodes: u64) -> Self {
         let mut bench = Self::new(nodes, 0, 1);
         bench.raise_version();
         bench
     }
 
     /// Creates a table with one bucket for each size, and in each bucket `slices` chunks of that many KiB.
-    fn add_table(&mut self, replicas: u16, slices: i64, sizes: &[u64]) -> TableId {
+    pub(super) fn add_table(&mut self, replicas: u16, slices: i64, sizes: &[u64]) -> TableId {
         let columns = ["time", "device"].map(|name| Column::new(name, ColumnType::BigInt));
         let created = self.apply(&Command::CreateTable {
             schema: "public".to_owned(),

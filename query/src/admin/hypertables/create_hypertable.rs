@@ -14,6 +14,7 @@ use super::{
 use crate::{
     Error, Notice, Session, SqlState,
     access::Right,
+    admin::data_nodes::{check_factor, fit_restored_factor},
     admin::descriptor::{
         AdminFunction, FunctionEffect,
         parameters::{
@@ -23,10 +24,9 @@ use crate::{
         returning,
     },
     session::{Frame, resolve_table::find_named},
+    settings::DEFAULT_FACTOR,
     system_catalog::typed_row::{signed, typed_row},
 };
-
-const REPLICATION_MAX: i64 = 32_767;
 
 pub(in crate::admin) const CREATE_HYPERTABLE: AdminFunction = AdminFunction {
     name: "create_hypertable",
@@ -108,16 +108,20 @@ impl HypertableRequest {
             None => default_width(session, time.column_type)?,
         };
         let version = session.engine.catalog.image().catalog.cluster_version();
-        let factor = session.settings.get("timescaledb.hypertable_replication_factor_default");
+        let settings = &session.settings;
+        let replication_factor =
+            if settings.is_set(DEFAULT_FACTOR) || version < ClusterVersion::SAFE_DEFAULTS {
+                check_factor(settings.get(DEFAULT_FACTOR).and_then(|text| text.parse().ok()))?
+            } else {
+                HypertableSpec::DEFAULT_FACTOR
+            };
         Ok(HypertableSpec {
             distributed: session.settings.get("timescaledb.hypertable_distributed_default")
                 == Some("distributed"),
             time_column: self.time_column,
             interval,
             space: None,
-            replication_factor: check_factor(
-                factor.and_then(|text| text.parse().ok()).unwrap_or(1),
-            )?,
+            replication_factor,
             data_nodes: None,
             chunk_schema: self.chunk_schema,
             chunk_prefix: self.chunk_prefix,
@@ -224,21 +228,10 @@ fn read_spec(
         }
     }
     let mut spec = read_request(session, table, arguments)?.into_spec(session, table)?;
-    match arguments.int("replication_factor")? {
-        Some(factor) => spec.replication_factor = check_factor(factor)?,
-        None if arguments.given("replication_factor") && distributed => spec.replication_factor = 1,
-        None => {}
+    if let Some(factor) = arguments.int("replication_factor")? {
+        spec.replication_factor = check_factor(Some(factor))?;
     }
-    let nodes = session.engine.catalog.image().catalog.data_nodes().count();
-    if session.settings.is_restoring() && (1..usize::from(spec.replication_factor)).contains(&nodes)
-    {
-        let (name, factor) = (&table.name, spec.replication_factor);
-        let message = format_args!(
-            "hypertable \"{name}\" gets the replication factor {nodes} instead of {factor}: there are no more data nodes"
-        );
-        session.notice("WARNING", "01000", message);
-        spec.replication_factor = check_factor(nodes as i64)?;
-    }
+    spec.replication_factor = fit_restored_factor(session, table, spec.replication_factor);
     spec.distributed |= distributed
         || arguments.get("replication_factor").is_some()
         || arguments.flag("distributed")?;
@@ -341,16 +334,6 @@ fn keep_usable_space(
     };
     warn_of_ignored(session, "partitioning_column", &reason);
     None
-}
-
-fn check_factor(factor: i64) -> Result<u16, Error> {
-    u16::try_from(factor).ok().filter(|_| (1..=REPLICATION_MAX).contains(&factor)).ok_or_else(
-        || {
-            Error::of("22023", "invalid replication factor").with_hint(format_args!(
-                "A hypertable's replication factor must be between 1 and {REPLICATION_MAX}."
-            ))
-        },
-    )
 }
 
 fn warn_of_ignored(session: &mut Session, argument: &str, reason: &str) {

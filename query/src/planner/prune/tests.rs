@@ -69,6 +69,7 @@ fn table() -> Table {
                 dimension(2, "location", Rule::Hash { buckets }),
             ],
             replication_factor: 1,
+            inherits_factor: false,
             min_in_sync: 1,
             data_nodes: vec![NodeId(1)],
             chunk_schema: "s".to_owned(),

@@ -63,6 +63,7 @@ fn table(buckets: usize) -> Table {
                 dimension(2, "place", Rule::Hash { buckets: vec![vec![NodeId(1)]; buckets] }),
             ],
             replication_factor: 1,
+            inherits_factor: false,
             min_in_sync: 1,
             data_nodes: vec![NodeId(1)],
             chunk_schema: "c".into(),
