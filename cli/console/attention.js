@@ -5,6 +5,7 @@ import { bytes, count } from './format.js';
 const FREE_SHARE_MIN = 0.2;
 const FREE_BYTES_MIN = 2 ** 31;
 const CERTIFICATE_DAYS_MIN = 30;
+const NAMED_TABLES_MAX = 10;
 
 const problem = (tone, title, advice, command) => ({ tone, title, advice, command });
 
@@ -28,7 +29,15 @@ function* nodeProblems({ name, role, state, failures, ...disk }) {
   }
 }
 
-function* clusterProblems({ leader, version, nodes, chunks, copies }) {
+function unreplicatedProblem({ count: all, names }, dataNodes, isRepairing) {
+  const title = `The failure of one data node would break ${count(all, 'table')}`;
+  const listed = names.slice(0, NAMED_TABLES_MAX).join(', ') + (all > NAMED_TABLES_MAX ? ' and others' : '');
+  if (dataNodes < 2) return problem('warn', title, `${listed}. Add a second data node.`);
+  if (isRepairing) return problem('warn', title, `${listed}. Stop no data node until the missing replicas are back.`);
+  return problem('warn', title, `${listed}. Give each a second replica:`, "SELECT set_replication_factor('NAME', 2)");
+}
+
+function* clusterProblems({ leader, version, nodes, chunks, copies, unreplicated }) {
   const access = nodes.filter((node) => node.role === 'access');
   if (!leader || 2 * access.filter((node) => node.state === 'up').length <= access.length) {
     yield problem('bad', 'The cluster has no leader with a majority', 'Nothing can commit. Start more than half of the access nodes.');
@@ -48,6 +57,10 @@ function* clusterProblems({ leader, version, nodes, chunks, copies }) {
     yield problem('warn', `${count(chunks.under_replicated, 'chunk')} with too few replicas`,
       failed ? `A copy failed: ${failed.error}. All copies:` : 'The cluster repairs this once enough data nodes are up. Its copies:',
       'SELECT * FROM hypertide.joins');
+  }
+  if (unreplicated.count > 0) {
+    const active = nodes.filter((node) => node.membership === 'active');
+    yield unreplicatedProblem(unreplicated, active.length, chunks.under_replicated > 0);
   }
   if (nodes.some((node) => node.version > version)) {
     yield problem('warn', 'An upgrade is incomplete', 'Restart the remaining nodes with the new program. See', 'hypertide cluster status');

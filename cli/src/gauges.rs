@@ -10,6 +10,7 @@ use hypertide_meta::{CatalogWriter, MetaNode};
 use hypertide_proto::{tls::Identity, version::ClusterVersion};
 use hypertide_storage::{ChunkReport, DataNode};
 use metrics::{counter, describe_counter, describe_gauge, gauge};
+use metrics_exporter_prometheus::PrometheusBuilder;
 
 /// Names and descriptions of the gauges.
 const GAUGES: [(&str, &str); 24] = [
@@ -61,6 +62,10 @@ pub(crate) fn describe() {
     for (name, meaning) in GAUGES {
         describe_gauge!(name, meaning);
     }
+    describe_gauge!(
+        "hypertide_table_unreplicated",
+        "1 for each of the first 100 tables that the failure of one data node would break"
+    );
     for (name, meaning) in COUNTERS {
         describe_counter!(name, meaning);
     }
@@ -91,6 +96,21 @@ pub(crate) fn of_disk(name: &str, dir: &Path) {
             .set(disk.blocks_available() as f64 * disk.fragment_size() as f64),
         Err(error) => tracing::warn!(%error, "cannot read the free space of the disk"),
     }
+}
+
+/// Returns the lines for the tables that one failure would break. They need a recorder of their own, because that of the
+/// process would keep the name of a table for ever.
+pub(crate) fn render_unreplicated_tables(name: &str, node: &MetaNode) -> String {
+    let recorder = PrometheusBuilder::new().build_recorder();
+    metrics::with_local_recorder(&recorder, || {
+        describe();
+        let (_, tables) = node.image().catalog.unreplicated_tables();
+        for table in tables {
+            gauge!("hypertide_table_unreplicated", "node" => name.to_owned(), "table" => table)
+                .set(1.0);
+        }
+    });
+    recorder.handle().render()
 }
 
 /// Updates the gauge for the certificate of a secured node.

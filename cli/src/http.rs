@@ -75,8 +75,8 @@ impl Health {
     }
 }
 
-/// Callback that updates the gauges of a node, called before each response to `/metrics`.
-pub(crate) type ReadGauges = Arc<dyn Fn() + Send + Sync>;
+/// Callback that updates the gauges of a node, called before each response to `/metrics`. It returns further lines for the response.
+pub(crate) type ReadGauges = Arc<dyn Fn() -> String + Send + Sync>;
 
 /// The things that a node serves over HTTP.
 pub(crate) struct HttpContent {
@@ -100,7 +100,7 @@ pub(crate) async fn serve(
             // The callback may wait for locks that writers hold, so it needs a thread that may block.
             let read = tokio::task::spawn_blocking(move || gauges());
             match tokio::time::timeout(GAUGES_TIMEOUT, read).await {
-                Ok(Ok(())) => Ok(metrics.render()),
+                Ok(Ok(lines)) => Ok(metrics.render() + lines.as_str()),
                 Ok(Err(error)) => Err((StatusCode::INTERNAL_SERVER_ERROR, error.to_string())),
                 Err(_) => {
                     let message = "timed out reading the state of the node".to_owned();

@@ -186,6 +186,7 @@ impl BoundAccess {
                 gauges::of_access(&name, &node);
                 gauges::of_disk(&name, &dir);
                 gauges::of_certificate(&name, identity.as_deref());
+                gauges::render_unreplicated_tables(&name, &node)
             })
         };
         let advertised = listen::split(&endpoint.http)?.0.to_owned();
@@ -366,7 +367,10 @@ impl BoundData {
         let routes = merged(node.routes(), fragments.routes());
         let gauges: ReadGauges = {
             let (node, identity) = (Arc::clone(&node), identity.clone());
-            Arc::new(move || gauges::of_data(&node, identity.as_deref()))
+            Arc::new(move || {
+                gauges::of_data(&node, identity.as_deref());
+                String::new()
+            })
         };
         let state =
             HttpContent { health: Arc::clone(&health), gauges, console: axum::Router::new() };

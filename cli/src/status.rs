@@ -61,6 +61,7 @@ pub(crate) fn print(status: &StatusReply, format: Format) -> anyhow::Result<()> 
             wide(status).print(format)?;
             say!("{}", describe_versions(status));
             say!("{}", sentence(&status.chunks.unwrap_or_default()));
+            say!("{}", describe_replication(status));
             failures(status).for_each(|line| say!("{line}"));
         }
     }
@@ -76,6 +77,9 @@ struct Report<'a> {
     chunks: Chunks,
     cluster_version: u32,
     program_versions: Vec<NodeProgram<'a>>,
+    default_replication_factor: u32,
+    unreplicated_tables: &'a [String],
+    unreplicated_table_count: u64,
 }
 
 /// The newest cluster version that a node supports; null while the node does not answer.
@@ -118,6 +122,9 @@ impl<'a> Report<'a> {
             chunks,
             cluster_version: status.cluster_version,
             program_versions,
+            default_replication_factor: default_factor(status),
+            unreplicated_tables: &status.unreplicated_tables,
+            unreplicated_table_count: status.unreplicated_table_count,
         }
     }
 }
@@ -136,6 +143,25 @@ fn describe_versions(status: &StatusReply) -> String {
         return format!("cluster version: {current}");
     }
     format!("cluster version: {current}; version {newest} waits for {}", obstacles.join(", "))
+}
+
+/// Returns the default replication factor. A leader with an older program sends none, and uses 1.
+fn default_factor(status: &StatusReply) -> u32 {
+    status.default_replication_factor.max(1)
+}
+
+/// Formats the default replication factor, and the tables that have a chunk on only one data node.
+fn describe_replication(status: &StatusReply) -> String {
+    let mut text = format!("default replication factor: {}", default_factor(status));
+    let names = &status.unreplicated_tables;
+    if !names.is_empty() {
+        let listed = names.join(", ").replace(char::is_control, " ");
+        text += &format!("\nthe failure of one data node would break: {listed}");
+    }
+    match status.unreplicated_table_count.saturating_sub(names.len() as u64) {
+        0 => text,
+        others => format!("{text} and {others} more"),
+    }
 }
 
 /// Formats the numbers of chunks as a line of text.
@@ -228,8 +254,10 @@ mod tests {
             r#"{"name":"d1","role":"data","state":"up","pid":1236,"chunks":18,"bytes":10485760}"#;
         let chunks = r#"{"total":9,"in_sync":8,"under_replicated":1,"joining":1,"damaged":0,"unavailable":0}"#;
         let versions = r#""cluster_version":0,"program_versions":[{"name":"d1","version":null}]"#;
-        let expected =
-            format!(r#"{{"leader":"a1","term":3,"nodes":[{node}],"chunks":{chunks},{versions}}}"#);
+        let replication = r#""default_replication_factor":1,"unreplicated_tables":[],"unreplicated_table_count":0"#;
+        let expected = format!(
+            r#"{{"leader":"a1","term":3,"nodes":[{node}],"chunks":{chunks},{versions},{replication}}}"#
+        );
         let report = serde_json::to_string(&Report::new(&status())).expect("it is plain");
         assert_eq!(report, expected);
     }

@@ -93,6 +93,7 @@ pub(crate) async fn own(node: &MetaNode) -> StatusReply {
     let mentioned = failed.chain(transfers.iter().map(|transfer| transfer.chunk));
     let chunk_name = |id: u64| Some((id, image.catalog.chunk(ChunkId(id))?.name.clone()));
     let chunk_names = mentioned.filter_map(chunk_name).collect();
+    let (unreplicated_table_count, unreplicated_tables) = image.catalog.unreplicated_tables();
     StatusReply {
         cluster: Bytes::copy_from_slice(&member.leader.group().cluster().0),
         leader: view.leader.map(|id| id.to_string()).unwrap_or_default(),
@@ -109,6 +110,9 @@ pub(crate) async fn own(node: &MetaNode) -> StatusReply {
         damaged,
         chunk_names,
         cluster_version: image.catalog.cluster_version().0,
+        default_replication_factor: image.catalog.default_replication_factor().into(),
+        unreplicated_tables,
+        unreplicated_table_count,
     }
 }
 

@@ -129,3 +129,10 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} holds rows of a transaction that is over an hour old"
           description: Find its session in pg_stat_activity.
+      - alert: HypertideTableUnreplicated
+        expr: max by (job, table) (hypertide_table_unreplicated) > 0
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: "the failure of one data node would break {{ $labels.table }}"
+          description: Start or add a data node, or see Replication factor in operating.md.

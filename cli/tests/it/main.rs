@@ -32,6 +32,7 @@ mod rebuild;
 mod refusals;
 mod releases;
 mod replaced_disks;
+mod replication_factor;
 mod revocation;
 mod routines;
 mod secure;

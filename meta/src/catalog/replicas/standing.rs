@@ -2,7 +2,10 @@
 
 use hypertide_proto::ids::ChunkId;
 
-use crate::catalog::{Catalog, Chunk, ChunkState, DataNode, Table, TableKind};
+use crate::catalog::{Catalog, Chunk, ChunkState, DataNode, Relation, Table, TableKind};
+
+/// Maximum number of unreplicated tables that are named.
+const NAMED_TABLES_MAX: usize = 100;
 
 /// Number of chunks by replication status.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -44,6 +47,25 @@ impl Catalog {
         let of_hypertables =
             |table: &Table| table.hypertable().is_some() && self.replicas(table.id, node.id()) > 0;
         !node.draining || self.all_tables().any(of_hypertables)
+    }
+
+    /// Returns the number of tables that the failure of one data node would break, and the first of them as
+    /// `database.schema.name`. Temporary tables do not count. Visits all chunks.
+    #[must_use]
+    pub fn unreplicated_tables(&self) -> (u64, Vec<String>) {
+        let is_unreplicated = |table: &&Table| {
+            self.scope_of(table.id).temporary.is_none()
+                && (self.replicas_wanted(table) < 2
+                    || self.chunks_of(table.id).any(|chunk| chunk.in_sync.len() < 2))
+        };
+        let name = |table: &&Table| {
+            let cagg = self.cagg_stored_in(table.id);
+            let shown = cagg.map_or(Relation::Table(table), |cagg| Relation::View(cagg.view));
+            let scoped = self.with_scope(self.scope_of(table.id));
+            format!("{}.{}.{}", scoped.database_name(), shown.schema(), shown.name())
+        };
+        let tables: Vec<&Table> = self.all_tables().filter(is_unreplicated).collect();
+        (tables.len() as u64, tables.iter().take(NAMED_TABLES_MAX).map(name).collect())
     }
 
     /// Counts all chunks by status. `wrong` returns true for chunks with a replica that has corrupt data.

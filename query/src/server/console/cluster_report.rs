@@ -80,6 +80,7 @@ fn describe_cluster(catalog: &Catalog, status: &StatusReply) -> Value {
             "damaged": chunks.damaged,
             "unavailable": chunks.unavailable,
         },
+        "unreplicated": { "count": status.unreplicated_table_count, "names": status.unreplicated_tables },
         "copies": status.transfers.iter().map(copy).collect::<Value>(),
     })
 }
