@@ -76,6 +76,7 @@ struct Heard {
     disk: DiskReport,
     unlisted: Unlisted,
     failed_tasks: Vec<FailedTask>,
+    copied_bytes: BTreeMap<u64, u64>,
 }
 
 /// The latest report of a data node, summed over its chunks.
@@ -120,6 +121,7 @@ impl Fleet {
             disk: DiskReport::default(),
             unlisted: Unlisted::default(),
             failed_tasks: Vec::new(),
+            copied_bytes: BTreeMap::new(),
         };
         if !known {
             nodes.remove(&rid.node);
@@ -139,6 +141,7 @@ impl Fleet {
             slow: heartbeat.disk_slow,
         };
         heard.failed_tasks = heartbeat.failed_tasks;
+        heard.copied_bytes = heartbeat.copied_bytes;
         heard.damaged = heartbeat.damaged.into_iter().map(ChunkId).collect();
         for progress in heartbeat.progress {
             heard.chunks.insert(ChunkId(progress.chunk), seen_chunk(&progress));
@@ -226,6 +229,16 @@ impl Fleet {
             rows: chunks.values().map(|at| at.rows).sum(),
             free_bytes: disk.free_bytes,
         }
+    }
+
+    /// Returns the bytes that a running copy of the chunk has brought to a disk.
+    pub(crate) fn copied_bytes(&self, rid: Rid, chunk: ChunkId) -> Option<u64> {
+        self.with_heard(rid, |heard| heard.copied_bytes.get(&chunk.0).copied())?
+    }
+
+    /// Returns the size that a disk has reported for its replica of the chunk.
+    pub(crate) fn replica_bytes(&self, rid: Rid, chunk: ChunkId) -> Option<u64> {
+        self.with_heard(rid, |heard| heard.chunks.get(&chunk).map(|at| at.bytes + at.recent_bytes))?
     }
 
     /// Returns the background tasks that fail on a disk.

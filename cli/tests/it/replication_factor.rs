@@ -1,9 +1,11 @@
 //! Tables that name no replication factor, and their continuous aggregates.
 
+use std::time::Instant;
+
 use serde_json::json;
 use tokio_postgres::Client;
 
-use crate::cluster::{Cluster, http_get, stored::format_answer, text};
+use crate::cluster::{Cluster, LIMIT, POLL_INTERVAL, http_get, stored::format_answer, text};
 
 const TABLES: &str = "CREATE TABLE m (t int NOT NULL, v int);
     SELECT create_hypertable('m', 't', chunk_time_interval => 50);
@@ -99,4 +101,30 @@ async fn aggregates_follow_the_nodes_and_the_factor_of_a_plain_hypertable() {
     .await;
     wait_for_unreplicated(&cluster, &["fifties"]);
     assert_eq!(format_answer(&client, SUMS).await, "100|100|100\n");
+}
+
+async fn wait_for_copy(client: &Client, condition: &str) {
+    let deadline = Instant::now() + LIMIT;
+    let query = format!("SELECT 1 FROM hypertide.joins WHERE {condition}");
+    while client.query(&query, &[]).await.expect(condition).is_empty() {
+        assert!(Instant::now() < deadline, "no copy with {condition}");
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_slow_copy_shows_its_progress_and_its_last_error_and_takes_a_higher_rate() {
+    let cluster = Cluster::start(1, 2);
+    let client = cluster.connect("a1").await;
+    let statements = "SELECT set_rebalancing(false, 65536);
+        CREATE TABLE m (t int NOT NULL, a float8, b float8, c float8, d float8);
+        SELECT create_hypertable('m', 't', chunk_time_interval => 1000000, replication_factor => 1);
+        INSERT INTO m SELECT t, random(), random(), random(), random() FROM generate_series(1, 150000) t;
+        SELECT set_replication_factor('m', 2)";
+    run_all(&client, statements).await;
+    wait_for_copy(&client, "phase = 'copying' AND bytes BETWEEN 1 AND 2000000").await;
+    run_all(&client, "SELECT set_rebalancing(false, 200000)").await;
+    wait_for_copy(&client, "phase = 'copying' AND error LIKE '%higher rate%'").await;
+    run_all(&client, "SELECT set_rebalancing(false, 100000000)").await;
+    wait_for_copy(&client, "phase = 'done' AND error IS NULL").await;
 }

@@ -13,6 +13,7 @@ pub mod detect;
 mod holders;
 mod job_queue;
 pub(crate) mod lock_expiry;
+mod long_call;
 pub mod plan;
 mod progress;
 mod rebalance;

@@ -50,8 +50,12 @@ struct Job {
     bytes: u64,
     whole: bool,
     failures: u32,
-    /// Time of the next attempt, and the error of the last one.
-    failed: Option<(Instant, String)>,
+    /// Bytes of the running call, which `bytes` does not count yet.
+    call_bytes: u64,
+    /// Time of the next attempt; `None` while one runs.
+    failed: Option<Instant>,
+    /// Error of the last failed attempt, until one succeeds.
+    error: String,
 }
 
 /// The copies and rewrites that the planner has to take into account. The fields are those of [`super::plan::Scene`].
@@ -95,7 +99,7 @@ impl Jobs {
             chunk.is_some_and(|chunk| chunk.in_sync.iter().any(|rid| rid.node == *node))
         });
         let running = self.jobs.iter().filter(|(_, job)| job.failed.is_none());
-        let waits = |job: &Job| job.failed.as_ref().is_some_and(|(until, _)| *until > now);
+        let waits = |job: &Job| job.failed.is_some_and(|until| until > now);
         let failed = self.jobs.iter().filter(|(_, job)| waits(job));
         JobStates {
             running: running.map(|(key, job)| (*key, job.source.node)).collect(),
@@ -120,7 +124,8 @@ impl Jobs {
     /// Records the start of a copy.
     pub(crate) fn begin(&mut self, chunk: ChunkId, target: Rid, source: Rid, reason: Reason) {
         let key = (chunk, target.node);
-        let failures = self.jobs.get(&key).map_or(0, |job| job.failures);
+        let (failures, error) =
+            self.jobs.remove(&key).map(|job| (job.failures, job.error)).unwrap_or_default();
         let (phase, begun) = (Phase::Copying, Instant::now());
         let job = Job {
             target,
@@ -131,12 +136,21 @@ impl Jobs {
             bytes: 0,
             whole: false,
             failures,
+            call_bytes: 0,
             failed: None,
+            error,
         };
         self.jobs.insert(key, job);
     }
 
-    /// Records the progress of a copy.
+    /// Records the bytes that the running call of a copy has fetched so far.
+    pub(super) fn note_call_bytes(&mut self, key: (ChunkId, NodeId), bytes: u64) {
+        if let Some(job) = self.jobs.get_mut(&key) {
+            job.call_bytes = bytes;
+        }
+    }
+
+    /// Records the progress of a copy at the end of a call.
     pub(crate) fn advance(
         &mut self,
         key: (ChunkId, NodeId),
@@ -147,6 +161,7 @@ impl Jobs {
         if let Some(job) = self.jobs.get_mut(&key) {
             job.phase = phase;
             job.bytes += bytes;
+            job.call_bytes = 0;
             job.whole |= whole;
             self.bytes_copied += bytes;
         }
@@ -156,6 +171,7 @@ impl Jobs {
     pub(crate) fn end(&mut self, key: (ChunkId, NodeId)) -> Option<(u64, Duration)> {
         let mut job = self.jobs.remove(&key)?;
         job.phase = Phase::Done;
+        job.error.clear();
         self.copies_done += 1;
         if job.reason == Reason::Rebalance {
             self.moves_done += 1;
@@ -175,15 +191,14 @@ impl Jobs {
         let doubled = RETRY_PAUSE_MIN.saturating_mul(1 << job.failures.min(6));
         job.failures += 1;
         job.phase = Phase::Failed;
-        job.failed = Some((Instant::now() + doubled.min(RETRY_PAUSE_MAX), why));
+        job.failed = Some(Instant::now() + doubled.min(RETRY_PAUSE_MAX));
+        job.error = why;
         job.failures
     }
 
     /// Forgets old failures of copies that are no longer planned.
     fn forget_failed(&mut self, now: Instant) {
-        let old = |job: &Job| {
-            job.failed.as_ref().is_some_and(|(until, _)| *until + RETRY_PAUSE_MAX * 2 < now)
-        };
+        let old = |job: &Job| job.failed.is_some_and(|until| until + RETRY_PAUSE_MAX * 2 < now);
         self.jobs.retain(|_, job| !old(job));
     }
 
@@ -243,11 +258,11 @@ fn transfer(chunk: ChunkId, job: &Job) -> Transfer {
         target: Some(job.target.into()),
         reason: reason.to_owned(),
         phase: phase.to_owned(),
-        bytes: job.bytes,
+        bytes: job.bytes + job.call_bytes,
         whole: job.whole,
         elapsed_ms: u64::try_from(job.begun.elapsed().as_millis()).unwrap_or(u64::MAX),
         failures: job.failures,
-        error: job.failed.as_ref().map(|(_, why)| why.clone()).unwrap_or_default(),
+        error: job.error.clone(),
     }
 }
 

@@ -14,15 +14,19 @@ use hypertide_proto::{
 };
 use tonic::Request;
 
-use super::{holders::hand_over, plan::Reason, progress::Phase, run::PROPOSE_TIMEOUT};
+use super::{
+    holders::{advance_seal, hand_over},
+    long_call::watch_call,
+    plan::Reason,
+    progress::Phase,
+    run::PROPOSE_TIMEOUT,
+};
 use crate::{
     Error,
-    catalog::{Chunk, ChunkOrigin, Command, Held, Joiner, Loss, Outcome},
+    catalog::{Catalog, Chunk, ChunkOrigin, ChunkState, Command, Held, Joiner, Loss, Outcome},
     node::{CatalogWriter, Image, MetaNode},
 };
 
-/// Time limit for one bulk copy. The next attempt continues where it ended.
-const COPY_TIMEOUT: Duration = Duration::from_secs(600);
 /// Time limit for a joining replica to fetch what it missed. Commits may have to wait for it.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time limit for the reservations of open transactions to reach a new replica. The removal of its source waits longer.
@@ -41,7 +45,7 @@ pub(super) async fn copy_replica(
 ) {
     let key = (chunk.id, target.node);
     let is_move = matches!(reason, Reason::Order | Reason::Drain | Reason::Rebalance);
-    let copy = Copy { node: &node, target, source };
+    let copy = Copy { node: &node, target, source, reason };
     match copy.run(chunk).await {
         Ok(()) => {
             let can_forward = node.image().catalog.cluster_version() >= ClusterVersion::DATABASES;
@@ -70,9 +74,10 @@ pub(super) async fn copy_replica(
 }
 
 struct Copy<'a> {
-    node: &'a MetaNode,
+    node: &'a Arc<MetaNode>,
     target: Rid,
     source: Rid,
+    reason: Reason,
 }
 
 impl Copy<'_> {
@@ -81,14 +86,17 @@ impl Copy<'_> {
             // An earlier leader started this join. Drop it first, so that commits do not wait for a whole copy.
             self.change(Command::DropJoin { chunk: chunk.id, rid: self.target }).await?;
         }
-        for _ in 0..BULKS {
-            let reply = self.catch_up(&chunk, None, COPY_TIMEOUT).await?;
+        for bulk in 0..BULKS {
+            let reply = self.copy_bulk(&chunk).await?;
             self.note(&chunk, Phase::Copying, &reply);
             if self.returns(&chunk, &reply).await? {
                 return Ok(());
             }
             if reply.bytes < BULK_SMALL_BYTES {
                 break;
+            }
+            if bulk > 0 && reply.whole {
+                self.seal(chunk.id).await;
             }
         }
         let joiner = self.start(&chunk).await?;
@@ -99,6 +107,48 @@ impl Copy<'_> {
             self.change(drop).await?;
         }
         finished
+    }
+
+    /// Copies what the source has, for as long as that makes progress.
+    async fn copy_bulk(&self, chunk: &Chunk) -> Result<CatchUpReply, RpcError> {
+        let rate = self.node.image().catalog.rebalancing().bytes_per_second;
+        let call = self.catch_up(chunk, None, rate);
+        let check = |catalog: &Catalog| self.check_bulk(catalog, chunk.id, rate);
+        watch_call(self.node, chunk.id, &[self.target, self.source], call, check).await
+    }
+
+    /// Records the progress of a bulk copy at this rate, and fails if the copy should not go on.
+    fn check_bulk(&self, catalog: &Catalog, chunk: ChunkId, rate: u64) -> Result<(), RpcError> {
+        if self.reason == Reason::Order && !catalog.has_order(chunk) {
+            return Err(RpcError::new(Code::Cancelled, "the operation was cancelled"));
+        }
+        let fleet = self.node.fleet();
+        let Some(copied) = fleet.copied_bytes(self.target, chunk) else { return Ok(()) };
+        self.node.jobs().note_call_bytes((chunk, self.target.node), copied);
+        let new_rate = catalog.rebalancing().bytes_per_second;
+        let ends_sooner = |bytes: u64| {
+            u128::from(bytes) * u128::from(rate)
+                < u128::from(bytes.saturating_sub(copied)) * u128::from(new_rate)
+        };
+        if fleet.replica_bytes(self.source, chunk).is_some_and(ends_sooner) {
+            return Err(RpcError::new(Code::Cancelled, "the copy begins again at the higher rate"));
+        }
+        Ok(())
+    }
+
+    /// Seals a chunk that changes more during a whole copy than a delta can carry. No copy would ever reach its end.
+    async fn seal(&self, id: ChunkId) {
+        let image = self.node.image();
+        let catalog = &image.catalog;
+        let Some(chunk) = catalog.chunk(id) else { return };
+        let Some(made) = catalog.table(chunk.table).and_then(|table| table.hypertable()) else {
+            return;
+        };
+        let takers =
+            catalog.data_nodes().filter(|node| catalog.takes_chunks_of(made, node)).count();
+        if chunk.state == ChunkState::Open && takers >= usize::from(made.min_in_sync) {
+            advance_seal(self.node, &image, id, chunk.epoch).await;
+        }
     }
 
     /// Tries to return the replica to the in-sync set. This works if no commit has followed its last one.
@@ -129,7 +179,10 @@ impl Copy<'_> {
 
     async fn finish(&self, chunk: &Chunk, joiner: Joiner) -> Result<(), RpcError> {
         let place = Some((joiner.csn, joiner.chain));
-        let reply = self.catch_up(chunk, place, JOIN_TIMEOUT).await?;
+        // Commits wait for the end of a join, so its copy has no rate limit.
+        let asked = tokio::time::timeout(JOIN_TIMEOUT, self.catch_up(chunk, place, 0)).await;
+        let late = |_| RpcError::new(Code::DeadlineExceeded, "the join took too long");
+        let reply = asked.map_err(late)??;
         self.note(chunk, Phase::Joining, &reply);
         let held = held(chunk.id, reply.applied_csn, &reply.chain)?;
         self.change(Command::FinishJoin { rid: self.target, held }).await?;
@@ -146,7 +199,7 @@ impl Copy<'_> {
         &self,
         chunk: &Chunk,
         place: Option<(Csn, u128)>,
-        within: Duration,
+        bytes_per_second: u64,
     ) -> Result<CatchUpReply, RpcError> {
         let image = self.node.image();
         let now = image.catalog.chunk(chunk.id);
@@ -155,7 +208,7 @@ impl Copy<'_> {
         let now = now.ok_or_else(gone)?;
         let cluster = self.node.cluster().unwrap_or(hypertide_proto::ids::ClusterId([0; 16]));
         let chain = place.map(|(_, chain)| Bytes::copy_from_slice(&chain.to_be_bytes()));
-        let mut request = Request::new(CatchUpRequest {
+        let request = Request::new(CatchUpRequest {
             cluster: Bytes::copy_from_slice(&cluster.0),
             rid: Some(self.target.into()),
             spec: Some(spec(&image, now)),
@@ -164,19 +217,13 @@ impl Copy<'_> {
             source_rid: Some(self.source.into()),
             to_csn: place.map_or(0, |(csn, _)| csn.0),
             chain: chain.unwrap_or_default(),
-            deadline_ms: u32::try_from(within.as_millis()).unwrap_or(u32::MAX),
-            bytes_per_second: match place {
-                // Commits wait for the end of a join, so its copy has no rate limit.
-                Some(_) => 0,
-                None => image.catalog.rebalancing().bytes_per_second,
-            },
+            deadline_ms: 0,
+            bytes_per_second,
             lost: now.lost.iter().map(lost_commits).collect(),
         });
-        request.set_timeout(within);
         let mut client = self.node.config().channels.storage(&address_of(&image, self.target)?)?;
-        let asked = tokio::time::timeout(within, client.catch_up(request)).await;
-        let late = |_| RpcError::new(Code::DeadlineExceeded, "the copy took too long");
-        Ok(asked.map_err(late)??.into_inner())
+        drop(image);
+        Ok(client.catch_up(request).await?.into_inner())
     }
 
     /// Proposes a command and waits until this node has applied it.

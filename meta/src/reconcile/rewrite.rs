@@ -1,6 +1,6 @@
 //! Compresses or decompresses a replica on a data node, as requested in the catalog.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use hypertide_proto::{
@@ -9,19 +9,15 @@ use hypertide_proto::{
     wire::storage::{CompressRequest, DecompressRequest, OrderBy},
 };
 
+use super::long_call::watch_call;
 use crate::{
     catalog::{Catalog, Chunk, Compression},
     node::{CatalogWriter, MetaNode},
 };
 
-/// Time limit for rewriting one replica.
-const REWRITE_TIMEOUT: Duration = Duration::from_secs(3600);
-
 /// Rewrites the replica and records the result.
 pub(super) async fn run(node: Arc<MetaNode>, chunk: ChunkId, rid: Rid) {
-    let done = tokio::time::timeout(REWRITE_TIMEOUT, ask(&node, chunk, rid)).await;
-    let late = |_| RpcError::new(Code::DeadlineExceeded, "the rewrite took too long");
-    let done = done.map_err(late).and_then(|done| done);
+    let done = watch_call(&node, chunk, &[rid], ask(&node, chunk, rid), |_| Ok(())).await;
     node.jobs().end_rewrite((chunk, rid.node), done.is_ok());
     match done {
         Ok(what) => tracing::info!("chunk {chunk} is {what} on {rid}"),

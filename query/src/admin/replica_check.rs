@@ -52,8 +52,6 @@ const APPLY_TIMEOUT: Duration = Duration::from_secs(10);
 const APPLY_PAUSE: Duration = Duration::from_millis(50);
 /// Maximum wait for a reply that requires little work.
 const ASK_TIMEOUT: Duration = Duration::from_secs(5);
-/// Maximum time to read and decode a whole replica.
-const READ_TIMEOUT: Duration = Duration::from_secs(300);
 /// SQLSTATE for damaged data.
 const DATA_CORRUPTED: &str = "XX001";
 /// Number of data nodes checked at the same time.
@@ -233,7 +231,8 @@ impl Visit {
         if seen.wrong.is_some() {
             return seen;
         }
-        let limit = READ_TIMEOUT.min(self.deadline.saturating_duration_since(Instant::now()));
+        // The work grows with the replica, so only the deadline of the statement limits it.
+        let limit = self.deadline.saturating_duration_since(Instant::now());
         let counted = count_rows(&self.task, &self.image, chunk, self.node);
         match tokio::time::timeout(limit, counted).await {
             Ok(Ok(rows)) => seen.rows = Some(rows),

@@ -113,6 +113,7 @@ fn common(
         incoming_hash,
         incoming_bytes,
         failed_tasks: node.store.failed_tasks().into_iter().take(TASKS_MAX).map(failed).collect(),
+        copied_bytes: node.transfers.received().clone(),
         revocations_version: 0,
         program_version: ClusterVersion::CURRENT.0,
     }

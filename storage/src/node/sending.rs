@@ -13,7 +13,7 @@ use tokio::sync::{mpsc, watch};
 
 use super::{
     DataNode,
-    transfers::{Counters, LIMIT, OUTGOING_MAX, PIECES_QUEUED},
+    transfers::{Counters, OUTGOING_MAX, PIECES_QUEUED, STALL_LIMIT, time_at_rate},
 };
 use crate::{
     ChunkStore, Error,
@@ -28,14 +28,16 @@ const BEHIND_POLL: Duration = Duration::from_millis(20);
 const PACE_MAX: Duration = Duration::from_millis(200);
 
 impl DataNode {
-    /// Starts to send a replica to another node. The pieces arrive through the returned receiver.
+    /// Starts to send a replica to another node. The pieces arrive through the returned receiver. `limit` is the longest time
+    /// without progress.
     pub(crate) async fn send_out(
         &self,
         wanted: Wanted,
         limit: Duration,
         bytes_per_second: u64,
     ) -> Result<mpsc::Receiver<Result<FetchPiece, tonic::Status>>, RpcError> {
-        let deadline = Instant::now() + if limit.is_zero() { LIMIT } else { limit.min(LIMIT) };
+        let limit = if limit.is_zero() { STALL_LIMIT } else { limit.min(STALL_LIMIT) };
+        let deadline = Instant::now() + limit;
         let slot = Arc::clone(&self.transfers.outgoing).acquire_owned();
         let slot = tokio::time::timeout_at(deadline.into(), slot).await;
         let slot = slot.map_err(|_| {
@@ -49,7 +51,7 @@ impl DataNode {
         let (send, receive) = mpsc::channel(PIECES_QUEUED);
         let counters = Arc::clone(&self.transfers.counters);
         let (pace, stop) = (Pace::new(bytes_per_second), self.stop.subscribe());
-        let out = Out { send, deadline, pace, counters, stop };
+        let out = Out { send, limit, pace, counters, stop };
         tokio::task::spawn_blocking(move || {
             out.run(outgoing);
             drop(slot);
@@ -81,7 +83,8 @@ impl DataNode {
 /// An outgoing transfer.
 struct Out {
     send: mpsc::Sender<Result<FetchPiece, tonic::Status>>,
-    deadline: Instant,
+    /// Longest time that the receiver may take for one piece.
+    limit: Duration,
     pace: Pace,
     counters: Arc<Counters>,
     stop: watch::Receiver<bool>,
@@ -110,7 +113,7 @@ impl Out {
             return Err(gone("this data node is shutting down"));
         }
         let handle = tokio::runtime::Handle::current();
-        let sent = tokio::time::timeout_at(self.deadline.into(), self.send.send(piece));
+        let sent = tokio::time::timeout(self.limit, self.send.send(piece));
         match handle.block_on(sent) {
             Ok(Ok(())) => Ok(()),
             Ok(Err(_)) => Err(gone("the receiver of a copy disconnected")),
@@ -124,7 +127,7 @@ impl Out {
         loop {
             let pause = self.pace.pause(Instant::now());
             let over = self.send.is_closed() || *self.stop.borrow();
-            if pause.is_zero() || over || Instant::now() >= self.deadline {
+            if pause.is_zero() || over {
                 return Ok(());
             }
             std::thread::sleep(pause.min(PACE_MAX));
@@ -152,11 +155,7 @@ impl Pace {
 
     /// Returns the pause after which the bytes sent so far comply with the rate.
     fn pause(&self, now: Instant) -> Duration {
-        if self.bytes_per_second == 0 {
-            return Duration::ZERO;
-        }
-        let nanos = u128::from(self.sent) * 1_000_000_000 / u128::from(self.bytes_per_second);
-        let due = Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX));
+        let due = time_at_rate(self.sent, self.bytes_per_second);
         due.saturating_sub(now.saturating_duration_since(self.since))
     }
 }

@@ -5,6 +5,7 @@
 //!   done.
 //! - At most [`INCOMING_MAX`] transfers are received and [`OUTGOING_MAX`] sent at once. A further incoming one is
 //!   refused; a further outgoing one waits.
+//! - A transfer may take any time, but fails if it makes no progress.
 //! - If the requester disconnects, the transfer is abandoned and the replica stays unchanged.
 
 use std::{
@@ -42,8 +43,8 @@ pub(super) const OUTGOING_MAX: usize = 2;
 pub(super) const PIECES_QUEUED: usize = 8;
 /// Number of attempts if the replica advances on its own during a transfer.
 const ATTEMPTS: usize = 4;
-/// Maximum duration of a transfer, also if the request has no deadline.
-pub(super) const LIMIT: Duration = Duration::from_secs(600);
+/// Longest time without progress. It is generous, because a dead peer or a hanging disk ends the connection.
+pub(super) const STALL_LIMIT: Duration = Duration::from_secs(600);
 /// Number of chunks whose last transfer is remembered. Recent transfers are always remembered.
 const GATES_MAX: usize = 4096;
 /// Time for which a chunk is not removed after a transfer, even if a heartbeat reply asks for it: the catalog adds the
@@ -61,7 +62,7 @@ pub(crate) struct CatchUp {
     pub(crate) to: Csn,
     /// The chain at `to`, if known.
     pub(crate) chain: Option<u128>,
-    /// Maximum duration; `None` for the default.
+    /// Longest time without progress; `None` for the default.
     pub(crate) limit: Option<Duration>,
     /// Maximum rate; 0 for unlimited.
     pub(crate) bytes_per_second: u64,
@@ -121,6 +122,8 @@ pub(super) struct Transfers {
     incoming: Semaphore,
     pub(super) outgoing: Arc<Semaphore>,
     gates: Mutex<BTreeMap<ChunkId, Arc<Gate>>>,
+    /// Bytes that each running transfer has received, by the number of its chunk.
+    received: Mutex<BTreeMap<u64, u64>>,
     pub(super) counters: Arc<Counters>,
 }
 
@@ -130,12 +133,30 @@ impl Default for Transfers {
             incoming: Semaphore::new(INCOMING_MAX),
             outgoing: Arc::new(Semaphore::new(OUTGOING_MAX)),
             gates: Mutex::default(),
+            received: Mutex::default(),
             counters: Arc::default(),
         }
     }
 }
 
+/// A running incoming transfer. Dropping it records the end, also if the requester has disconnected.
+struct RunningTransfer<'a> {
+    transfers: &'a Transfers,
+    chunk: ChunkId,
+}
+
+impl Drop for RunningTransfer<'_> {
+    fn drop(&mut self) {
+        self.transfers.received().remove(&self.chunk.0);
+        self.transfers.gate(self.chunk).leave();
+    }
+}
+
 impl Transfers {
+    pub(super) fn received(&self) -> MutexGuard<'_, BTreeMap<u64, u64>> {
+        self.received.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn gate(&self, chunk: ChunkId) -> Arc<Gate> {
         let mut gates = self.gates.lock().unwrap_or_else(PoisonError::into_inner);
         if gates.len() >= GATES_MAX {
@@ -238,7 +259,7 @@ impl DataNode {
     pub(crate) async fn catch_up(&self, request: CatchUp) -> Result<CaughtUp, RpcError> {
         let started = Instant::now();
         let (chunk, source) = (request.spec.chunk, request.source.1);
-        let limit = request.limit.unwrap_or(LIMIT).min(LIMIT);
+        let limit = request.limit.unwrap_or(STALL_LIMIT).min(STALL_LIMIT);
         let gate = self.transfers.gate(chunk);
         let work = async {
             let _turn = gate.turn.lock().await;
@@ -249,14 +270,10 @@ impl DataNode {
                 );
                 RpcError::new(Code::Overloaded, message)
             })?;
-            let copied = self.copy_in(&request, started + limit).await;
-            gate.leave();
-            copied
+            let _running = RunningTransfer { transfers: &self.transfers, chunk };
+            self.copy_in(&request, limit).await
         };
-        let done = tokio::time::timeout(limit, work).await.unwrap_or_else(|_| {
-            let message = format_args!("chunk {chunk} was not copied within {limit:?}");
-            Err(RpcError::new(Code::DeadlineExceeded, message))
-        });
+        let done = work.await;
         self.transfers.count(&done);
         let seconds = started.elapsed().as_secs_f64();
         match &done {
@@ -277,7 +294,7 @@ impl DataNode {
         done
     }
 
-    async fn copy_in(&self, request: &CatchUp, deadline: Instant) -> Result<CaughtUp, RpcError> {
+    async fn copy_in(&self, request: &CatchUp, limit: Duration) -> Result<CaughtUp, RpcError> {
         let chunk = request.spec.chunk;
         let (store, lost) = (Arc::clone(self.store()), request.lost.clone());
         let back = tokio::task::spawn_blocking(move || {
@@ -306,7 +323,7 @@ impl DataNode {
                 to: request.to,
                 chain: request.chain,
             };
-            let (bytes, installed) = self.fetch(request, (wanted, from), deadline).await?;
+            let (bytes, installed) = self.fetch(request, (wanted, from), limit).await?;
             sum.bytes += bytes;
             if let Some(Installed { whole, received, .. }) = installed {
                 sum.whole |= whole && received.rows > 0;
@@ -336,12 +353,11 @@ impl DataNode {
         &self,
         request: &CatchUp,
         (wanted, from): (Wanted, Option<Point>),
-        deadline: Instant,
+        limit: Duration,
     ) -> Result<(u64, Option<Installed>), RpcError> {
         let Some(member) = self.membership() else {
             return Err(RpcError::new(Code::Unavailable, "this data node belongs to no cluster"));
         };
-        let left = deadline.saturating_duration_since(Instant::now());
         let asked = FetchRequest {
             cluster: member.cluster.0.to_vec().into(),
             rid: Some(request.source.1.into()),
@@ -353,12 +369,13 @@ impl DataNode {
             }),
             to_csn: wanted.to.0,
             chain: wanted.chain.map(pieces::hash_bytes).unwrap_or_default(),
-            deadline_ms: u32::try_from(left.as_millis()).unwrap_or(u32::MAX),
+            deadline_ms: u32::try_from(limit.as_millis()).unwrap_or(u32::MAX),
             bytes_per_second: request.bytes_per_second,
         };
         let mut client = self.channels.storage(&request.source.0)?;
-        let mut stream = client.fetch(asked).await.map_err(broken)?.into_inner();
-        let Some(Piece::Start(start)) = next_piece(&mut stream).await? else {
+        let answer = tokio::time::timeout(limit, client.fetch(asked)).await;
+        let mut stream = answer.map_err(|_| stalled(limit))?.map_err(broken)?.into_inner();
+        let Some(Piece::Start(start)) = next_piece(&mut stream, limit).await? else {
             return Err(RpcError::new(
                 Code::Invalid,
                 "the first piece of a transfer is not its start",
@@ -367,10 +384,14 @@ impl DataNode {
         let (send, receive) = mpsc::channel(PIECES_QUEUED);
         let taking = self.take_in((request.spec.clone(), wanted, start), receive);
         let mut bytes = 0;
+        // The rate limit makes the sender pause after each piece.
+        let mut pause = Duration::ZERO;
         let passed = loop {
-            match next_piece(&mut stream).await {
+            match next_piece(&mut stream, limit + pause).await {
                 Ok(Some(piece)) => {
                     bytes += piece.bytes();
+                    pause = time_at_rate(piece.bytes(), request.bytes_per_second);
+                    *self.transfers.received().entry(wanted.chunk.0).or_default() += piece.bytes();
                     // The installing task has failed; its result has the reason.
                     if send.send(piece).await.is_err() {
                         break Ok(());
@@ -434,8 +455,25 @@ impl DataNode {
     }
 }
 
-async fn next_piece(stream: &mut tonic::Streaming<FetchPiece>) -> Result<Option<Piece>, RpcError> {
-    stream.message().await.map_err(broken)?.map(pieces::from_wire).transpose()
+async fn next_piece(
+    stream: &mut tonic::Streaming<FetchPiece>,
+    limit: Duration,
+) -> Result<Option<Piece>, RpcError> {
+    let message = tokio::time::timeout(limit, stream.message()).await;
+    message.map_err(|_| stalled(limit))?.map_err(broken)?.map(pieces::from_wire).transpose()
+}
+
+fn stalled(limit: Duration) -> RpcError {
+    RpcError::new(
+        Code::DeadlineExceeded,
+        format_args!("the sender made no progress for {limit:.0?}"),
+    )
+}
+
+/// Returns the time that these bytes take at a rate, of which 0 is unlimited.
+pub(super) fn time_at_rate(bytes: u64, bytes_per_second: u64) -> Duration {
+    let nanos = (u128::from(bytes) * 1_000_000_000).checked_div(u128::from(bytes_per_second));
+    Duration::from_nanos(nanos.map_or(0, |nanos| u64::try_from(nanos).unwrap_or(u64::MAX)))
 }
 
 /// Converts a gRPC status. Unless it comes from the sender itself, the connection was lost.

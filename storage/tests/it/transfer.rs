@@ -284,6 +284,28 @@ async fn fill(node: &Node) {
 const SLOW: u64 = 50_000;
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_copy_outlasts_its_time_limit_while_it_makes_progress() {
+    let access = access_node().await;
+    let (source, target) = (Node::start(&access).await, Node::start(&access).await);
+    fill(&source).await;
+    let bytes_per_second = source.report().segment_bytes / 5;
+    let slow = CatchUpRequest { bytes_per_second, deadline_ms: 3_000, ..target.request(&source) };
+    assert!(target.catch_up(slow).await.unwrap().whole);
+    same(&source, &target);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_from_a_silent_source_fails() {
+    let access = access_node().await;
+    let target = Node::start(&access).await;
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let source = silent.local_addr().unwrap().to_string();
+    let request = CatchUpRequest { source, deadline_ms: 100, ..target.request(&target) };
+    let failed = target.catch_up(request).await.unwrap_err();
+    assert_eq!(failed.code, Code::DeadlineExceeded, "{failed}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_source_that_dies_leaves_the_target_as_it_was() {
     let access = access_node().await;
     let (for_source, target) = (access.clone(), Node::start(&access).await);
