@@ -61,7 +61,7 @@ pub(crate) fn print(status: &StatusReply, format: Format) -> anyhow::Result<()> 
             wide(status).print(format)?;
             say!("{}", describe_versions(status));
             say!("{}", sentence(&status.chunks.unwrap_or_default()));
-            say!("{}", describe_replication(status));
+            describe_replication(status).into_iter().for_each(|text| say!("{text}"));
             failures(status).for_each(|line| say!("{line}"));
         }
     }
@@ -77,7 +77,7 @@ struct Report<'a> {
     chunks: Chunks,
     cluster_version: u32,
     program_versions: Vec<NodeProgram<'a>>,
-    default_replication_factor: u32,
+    default_replication_factor: Option<u32>,
     unreplicated_tables: &'a [String],
     unreplicated_table_count: u64,
 }
@@ -145,22 +145,22 @@ fn describe_versions(status: &StatusReply) -> String {
     format!("cluster version: {current}; version {newest} waits for {}", obstacles.join(", "))
 }
 
-/// Returns the default replication factor. A leader with an older program sends none, and uses 1.
-fn default_factor(status: &StatusReply) -> u32 {
-    status.default_replication_factor.max(1)
+/// Returns the default replication factor; `None` if no access node answers, or one with an older program.
+fn default_factor(status: &StatusReply) -> Option<u32> {
+    Some(status.default_replication_factor).filter(|factor| *factor > 0)
 }
 
 /// Formats the default replication factor, and the tables that have a chunk on only one data node.
-fn describe_replication(status: &StatusReply) -> String {
-    let mut text = format!("default replication factor: {}", default_factor(status));
+fn describe_replication(status: &StatusReply) -> Option<String> {
+    let mut text = format!("default replication factor: {}", default_factor(status)?);
     let names = &status.unreplicated_tables;
     if !names.is_empty() {
         let listed = names.join(", ").replace(char::is_control, " ");
         text += &format!("\nthe failure of one data node would break: {listed}");
     }
     match status.unreplicated_table_count.saturating_sub(names.len() as u64) {
-        0 => text,
-        others => format!("{text} and {others} more"),
+        0 => Some(text),
+        others => Some(format!("{text} and {others} more")),
     }
 }
 
@@ -254,7 +254,7 @@ mod tests {
             r#"{"name":"d1","role":"data","state":"up","pid":1236,"chunks":18,"bytes":10485760}"#;
         let chunks = r#"{"total":9,"in_sync":8,"under_replicated":1,"joining":1,"damaged":0,"unavailable":0}"#;
         let versions = r#""cluster_version":0,"program_versions":[{"name":"d1","version":null}]"#;
-        let replication = r#""default_replication_factor":1,"unreplicated_tables":[],"unreplicated_table_count":0"#;
+        let replication = r#""default_replication_factor":null,"unreplicated_tables":[],"unreplicated_table_count":0"#;
         let expected = format!(
             r#"{{"leader":"a1","term":3,"nodes":[{node}],"chunks":{chunks},{versions},{replication}}}"#
         );
