@@ -210,7 +210,7 @@ impl FragmentRunner {
         let answer = meta.resolve(question).await?.into_inner();
         let decisions = answer.decisions.into_iter().map(Decision::try_from);
         let decisions: Vec<Decision> = decisions.collect::<Result<_, _>>()?;
-        Ok(self.node.store().decide(&decisions)?)
+        Ok(store.apply_decisions(decisions).await?)
     }
 
     /// Runs a plan and sends its rows. Returns their number.

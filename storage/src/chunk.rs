@@ -109,6 +109,8 @@ struct Pending {
     /// Number of a chunk's parts when the deletes among them were applied to the others (`chunk/own_deletes.rs`).
     own_applied: BTreeMap<ChunkId, usize>,
     own_views: OwnViews,
+    /// Held while the decision of a large transaction is applied.
+    deciding: Arc<tokio::sync::Mutex<()>>,
     /// Reservations that may not have been compared with all commits.
     doubtful: BTreeSet<(ChunkId, u32)>,
 }
@@ -315,6 +317,7 @@ impl Replicas {
             since: now,
             own_applied: BTreeMap::new(),
             own_views: OwnViews::default(),
+            deciding: Arc::default(),
             doubtful: BTreeSet::new(),
         });
         pending.parts.insert((key.chunk, key.number), rows);
@@ -700,11 +703,7 @@ impl Commit {
                 .flat_map(|rows| &rows.spilled)
                 .map(SpilledRows::decoded_bytes)
                 .sum(),
-            deletes_cost: parts
-                .iter()
-                .filter_map(|rows| rows.tombstone.as_ref())
-                .map(Tombstone::cost)
-                .sum(),
+            deletes_cost: Tombstone::cost_of_commit(parts.iter().flat_map(|rows| &rows.tombstone)),
             parts,
             durable: false,
             since,

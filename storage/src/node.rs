@@ -395,7 +395,8 @@ impl DataNode {
                 async move { client.resolve(request).await.map(tonic::Response::into_inner) }
             });
             let decisions = reply.await?.decisions.into_iter().map(Decision::try_from);
-            self.store.decide(&decisions.collect::<Result<Vec<_>, _>>()?)?;
+            let decisions = decisions.collect::<Result<Vec<_>, _>>()?;
+            self.store.apply_decisions(decisions).await?;
         }
         Ok(())
     }

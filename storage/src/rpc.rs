@@ -99,10 +99,10 @@ impl Service {
         }
     }
 
-    fn apply_decisions(&self, decisions: Vec<types::Decision>) -> Result<(), RpcError> {
+    async fn apply_decisions(&self, decisions: Vec<types::Decision>) -> Result<(), RpcError> {
         let decisions: Result<Vec<Decision>, RpcError> =
             decisions.into_iter().map(Decision::try_from).collect();
-        Ok(self.node.store().decide(&decisions?)?)
+        Ok(self.node.store().apply_decisions(decisions?).await?)
     }
 
     /// Runs blocking work on a thread for it.
@@ -135,7 +135,7 @@ impl Storage for Service {
         } = request.into_inner();
         let member = self.member(&cluster)?;
         if !decisions.is_empty() {
-            self.apply_decisions(decisions)?;
+            self.apply_decisions(decisions).await?;
         }
         let txn: TxnId = required(txn, "txn")?.into();
         let rid = self.addressed(&member, rid)?;
@@ -163,7 +163,7 @@ impl Storage for Service {
     ) -> Result<Response<messages::DecideReply>, Status> {
         let messages::DecideRequest { cluster, decisions } = request.into_inner();
         self.member(&cluster)?;
-        self.apply_decisions(decisions)?;
+        self.apply_decisions(decisions).await?;
         Ok(Response::new(messages::DecideReply {}))
     }
 

@@ -187,8 +187,6 @@ pub(crate) struct Inner {
     replicas: Arc<Mutex<Replicas>>,
     memory: Arc<Memory>,
     spills: spill::SpillFiles,
-    /// Held while deletes are applied to the spilled rows of their own transaction.
-    deleting_spilled: Mutex<()>,
     pub(crate) poison: Arc<Poison>,
     /// Held while a thread writes to chunk files: one writer at a time.
     pub(crate) writing: Mutex<()>,
@@ -275,7 +273,7 @@ impl ChunkStore {
     }
 
     /// Applies commits and aborts decided by the Raft log, and ignores unknown transactions. The rows are visible to
-    /// scans on return.
+    /// scans on return. Blocking for a large transaction.
     pub fn decide(&self, decisions: &[Decision]) -> Result<(), Error> {
         self.inner.check_open()?;
         let now = Instant::now();
@@ -289,6 +287,32 @@ impl ChunkStore {
         // Submitted under the lock, so that the journal receives the changes of a part in the order in which they
         // happened.
         self.inner.journal.submit_lazily(changes);
+        Ok(())
+    }
+
+    /// Like [`ChunkStore::decide`], for a thread that serves requests. A large transaction comes last, on a blocking thread,
+    /// and further callers with its decision wait for the first one.
+    pub async fn apply_decisions(self: &Arc<Self>, decisions: Vec<Decision>) -> Result<(), Error> {
+        let mut quick = Vec::with_capacity(decisions.len());
+        let mut slow = Vec::new();
+        for decision in decisions {
+            let turn = self.inner.replicas().slow_decision_lock(decision.txn);
+            match turn {
+                Some(turn) => slow.push((decision, turn)),
+                None => quick.push(decision),
+            }
+        }
+        self.decide(&quick)?;
+        for (decision, turn) in slow {
+            let turn = turn.lock_owned().await;
+            let store = Arc::clone(self);
+            let work = tokio::task::spawn_blocking(move || {
+                // The work continues after the caller's timeout.
+                let _turn = turn;
+                store.decide(&[decision])
+            });
+            work.await.map_err(|error| Error::Rpc(RpcError::new(Code::Internal, error)))??;
+        }
         Ok(())
     }
 
@@ -635,10 +659,6 @@ impl Inner {
                 return replicas;
             }
             drop(replicas);
-            if own.iter().any(OwnDeletes::has_spilled) {
-                self.delete_own_spilled(decisions);
-                continue;
-            }
             let applied = own.into_iter().map(OwnDeletes::apply).collect();
             self.replicas().keep_remaining(applied);
         }

@@ -224,6 +224,22 @@ impl Tombstone {
         self.listed.as_ref().map_or(log::PREDICATE_COST, |listed| listed.rows().into())
     }
 
+    /// Returns the cost of the tombstones of one commit.
+    pub(crate) fn cost_of_commit<'a>(tombstones: impl Iterator<Item = &'a Self>) -> u64 {
+        let mut predicates = Vec::new();
+        let mut cost = 0;
+        for tombstone in tombstones {
+            if tombstone.listed.is_none() {
+                if predicates.contains(&&tombstone.predicate) {
+                    continue;
+                }
+                predicates.push(&tombstone.predicate);
+            }
+            cost += tombstone.cost();
+        }
+        cost
+    }
+
     /// Returns a copy without the list of rows and without the reservation.
     fn without_rows(&self) -> Self {
         let Self { snapshot, predicate, .. } = self;

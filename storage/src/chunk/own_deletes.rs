@@ -12,14 +12,19 @@ use std::{collections::BTreeMap, sync::Arc};
 use arrow::array::RecordBatch;
 use hypertide_proto::{
     decision::{Decision, Fate},
-    ids::{ChunkId, Csn},
+    ids::{ChunkId, Csn, TxnId},
 };
+use tokio::sync::Mutex;
 
 use super::{Replicas, Rows};
 use crate::{
     Error, Tombstone,
     tombstone::{DeleteLog, Deletes},
 };
+
+/// Number and size of the parts up to which a decision takes about as long as waking a blocking thread.
+const QUICK_PARTS_MAX: usize = 64;
+const QUICK_BYTES_MAX: usize = 64 << 10;
 
 /// All parts of a transaction in one chunk, where a delete follows rows.
 #[derive(Debug)]
@@ -32,11 +37,6 @@ pub(crate) struct OwnDeletes {
 }
 
 impl OwnDeletes {
-    /// Returns true if [`OwnDeletes::apply`] may have to read files.
-    pub(crate) fn has_spilled(&self) -> bool {
-        self.parts.iter().any(|rows| rows.spilled.is_some())
-    }
-
     /// Removes the deleted rows.
     pub(crate) fn apply(self) -> Self {
         match without_own(self.parts.clone()) {
@@ -47,6 +47,16 @@ impl OwnDeletes {
 }
 
 impl Replicas {
+    /// Returns the lock for the decision of a transaction, if its tombstones can make that slow.
+    pub(crate) fn slow_decision_lock(&self, txn: TxnId) -> Option<Arc<Mutex<()>>> {
+        let pending = self.pending.get(&txn)?;
+        let is_large = pending.parts.len() > QUICK_PARTS_MAX
+            || self.pending_bytes(txn) > QUICK_BYTES_MAX
+            || pending.parts.values().any(|rows| rows.spilled.is_some());
+        (is_large && pending.parts.values().any(|rows| rows.tombstone.is_some()))
+            .then(|| Arc::clone(&pending.deciding))
+    }
+
     /// Returns the pending parts of committed transactions whose own deletes are not applied to them yet.
     pub(crate) fn own_deletes(&self, decisions: &[Decision]) -> Vec<OwnDeletes> {
         let committed = |decision: &&Decision| matches!(decision.fate, Fate::Committed { .. });

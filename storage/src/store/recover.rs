@@ -121,7 +121,6 @@ pub(super) fn open(
         replicas,
         memory,
         spills,
-        deleting_spilled: Mutex::default(),
         poison,
         writing: Mutex::default(),
         rewriting: Rewriting::default(),

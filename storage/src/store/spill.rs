@@ -17,8 +17,7 @@ mod spilled_rows;
 
 use std::sync::Arc;
 
-use hypertide_proto::{decision::Decision, ids::TxnId, version::ClusterVersion};
-use tokio::runtime::{Handle, RuntimeFlavor};
+use hypertide_proto::{ids::TxnId, version::ClusterVersion};
 
 pub(crate) use self::spilled_rows::SpilledRows;
 pub(super) use self::{
@@ -26,7 +25,7 @@ pub(super) use self::{
     spill_file::{SpillFiles, SpillOwner},
 };
 use super::{Inner, Part, admit::Decoded, directory_format::format_of, lock};
-use crate::{Error, chunk::OwnDeletes};
+use crate::Error;
 
 /// One transaction keeps at most one of this many bytes of the memory for rows, and all together twice as much.
 const TRANSACTION_SHARE: usize = 8;
@@ -92,21 +91,6 @@ impl Inner {
             part.rows = SpilledRows::part(part.rows.key, &part.header, payload);
         }
         Ok(())
-    }
-
-    /// Applies the deletes of committed transactions to their own spilled rows. That can take long, so the runtime's other tasks
-    /// move to another thread, and callers with the same decision wait for the first one.
-    pub(super) fn delete_own_spilled(&self, decisions: &[Decision]) {
-        let apply = || {
-            let _turn = lock(&self.deleting_spilled);
-            let own = self.replicas().own_deletes(decisions);
-            let applied = own.into_iter().map(OwnDeletes::apply).collect();
-            self.replicas().keep_remaining(applied);
-        };
-        match Handle::try_current().map(|runtime| runtime.runtime_flavor()) {
-            Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(apply),
-            _ => apply(),
-        }
     }
 
     /// Deletes the files whose parts were all flushed or dropped. Blocking.

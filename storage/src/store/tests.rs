@@ -25,6 +25,11 @@ fn numbers(numbers: impl IntoIterator<Item = i64>) -> RecordBatch {
 
 /// Commits these parts to a chunk as number `seq`, after the commit `seq - 1`.
 fn write(store: &ChunkStore, chunk: ChunkId, seq: u64, parts: Vec<Encoded>) {
+    store.decide(&[prepare_commit(store, chunk, seq, parts)]).expect("it is decided");
+}
+
+/// Like [`write`], but returns the decision instead of applying it.
+fn prepare_commit(store: &ChunkStore, chunk: ChunkId, seq: u64, parts: Vec<Encoded>) -> Decision {
     let txn = TxnId { access: AccessId(1), boot: Boot(1), seq };
     let part = |(number, encoded): (u32, Encoded)| {
         let Encoded { rows, hash, payload, decoded_bytes } = encoded;
@@ -43,7 +48,7 @@ fn write(store: &ChunkStore, chunk: ChunkId, seq: u64, parts: Vec<Encoded>) {
     prepared.expect("it is journaled");
     let links = vec![hypertide_proto::decision::ChunkLink { chunk, prev: Csn(seq - 1) }];
     let fate = Fate::Committed { csn: Csn(seq), links };
-    store.decide(&[Decision { txn, fate }]).expect("it is decided");
+    Decision { txn, fate }
 }
 
 fn rows(numbers_of: std::ops::Range<i64>) -> Vec<Encoded> {
@@ -349,4 +354,33 @@ fn files_of_another_version_are_refused_and_not_taken_for_damaged() {
     change_row(&node, tables::IDENTITY, tables::IDENTITY_KEY, |body| set_format(body, 99));
     let refused = open().map(|_| ()).expect_err("it refuses to start");
     assert!(refused.to_string().contains("unsupported format version 99"), "{refused}");
+}
+
+#[test]
+fn a_long_transaction_is_decided_beside_others_and_its_equal_deletes_count_once() {
+    let dir = directory();
+    let store = ChunkStore::open(config(dir.path())).expect("it opens");
+    write(&store, CHUNK, 1, rows(0..10));
+    write(&store, CHUNK, 2, rows(10..20));
+    write(&store, CHUNK, 3, rows(20..23));
+    let clear = |snapshot| Tombstone::passing(Csn(snapshot), Predicate::default());
+    let round = |at: u64| [clear(1 + at / 50).encode().expect("it encodes"), rows(0..1).remove(0)];
+    let long = prepare_commit(&store, CHUNK, 4, (0..100).flat_map(round).collect());
+    let short = prepare_commit(&store, ChunkId(2), 5, rows(0..1));
+    let runtime = tokio::runtime::Builder::new_current_thread().max_blocking_threads(1).build();
+    runtime.expect("it builds").block_on(async {
+        // While the only blocking thread is busy, the long transaction cannot be decided.
+        let (release, released) = std::sync::mpsc::channel::<()>();
+        let _busy = tokio::task::spawn_blocking(move || released.recv());
+        let mut deciding = Box::pin(store.apply_decisions(vec![long.clone(), short]));
+        assert!(futures::FutureExt::now_or_never(&mut deciding).is_none());
+        assert_eq!(Vec::from_iter(store.pending(&[]).iter().map(|(txn, _)| txn.seq)), [4]);
+        drop(release);
+        store.apply_decisions(vec![long]).await.expect("the first caller has applied it");
+    });
+    for _ in 0..2 {
+        assert_eq!(scan(&store, CHUNK, 4).expect("it is read"), 4);
+        assert_eq!(store.inner.replicas().deletes_cost(CHUNK), clear(0).cost());
+        store.flush(&[CHUNK]).expect("it is flushed");
+    }
 }

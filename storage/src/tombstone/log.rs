@@ -10,7 +10,7 @@
 //! - Deletes are never removed from a log, because a scan may still read the segments that they concern. A purge
 //!   makes a new log of the remaining ones.
 //! - The cost of a delete is the number of rows that it lists. A predicate costs as much as [`PREDICATE_COST`] rows,
-//!   because each scan evaluates it for all rows.
+//!   because each scan evaluates it for all rows. Of equal predicates in one commit, only that with the latest snapshot counts.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -160,6 +160,15 @@ impl Log {
         }
         let bare = || Arc::new(Delete { csn, tombstone: tombstone.without_rows() });
         let Some(listed) = &tombstone.listed else {
+            let mut of_commit = self.passing.iter_mut().rev().take_while(|other| other.csn == csn);
+            if let Some(same) =
+                of_commit.find(|other| other.tombstone.predicate == tombstone.predicate)
+            {
+                if same.tombstone.snapshot < tombstone.snapshot {
+                    *same = bare();
+                }
+                return Ok(());
+            }
             *self.commits.entry(csn).or_default() += PREDICATE_COST;
             self.added_cost += PREDICATE_COST;
             self.passing.push(bare());
