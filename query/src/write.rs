@@ -27,6 +27,7 @@ pub(crate) mod references;
 pub(crate) mod refusal_backoff;
 pub(crate) mod row_checks;
 pub(crate) mod row_moves;
+pub(crate) mod row_places;
 pub(crate) mod sequence_reserves;
 pub(crate) mod split_by_chunk;
 pub(crate) mod spool;

@@ -165,6 +165,8 @@ struct Replica {
     /// Reservations of the commits after `known`. Those of `known` and earlier commits are no longer held in detail.
     reserved: BTreeMap<Csn, reserved::CommittedPlaces>,
     reserved_places: usize,
+    /// The last commit whose places have given way to their range of time.
+    widened: Csn,
     known: Csn,
     /// The latest epoch among the commits, and a commit before which it had begun.
     epoch_start: Option<(Epoch, Csn)>,

@@ -59,4 +59,4 @@ pub use store::{
     scrub::IntegrityStats,
 };
 pub use summary::{ChunkSummary, ColumnSummary};
-pub use tombstone::{Listed, TOMBSTONE_BYTES_MAX, Tombstone, TombstoneRole};
+pub use tombstone::{Listed, PlaceScope, TOMBSTONE_BYTES_MAX, Tombstone, TombstoneRole};

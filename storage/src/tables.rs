@@ -190,8 +190,11 @@ pub(crate) struct Heritage {
 pub(crate) struct RecentReservations {
     /// The last commit whose places are not listed.
     pub(crate) after: Csn,
-    /// Each commit with its sorted places; `None` for the whole chunk.
+    /// Each commit with its sorted places; `None` for all in its scope.
     pub(crate) commits: Vec<(Csn, Option<Vec<u64>>)>,
+    /// The scopes of the commits that are not unbounded. Empty below cluster version 8.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) scopes: Vec<(Csn, crate::PlaceScope)>,
 }
 
 /// A position in the sequence of a chunk's commits.

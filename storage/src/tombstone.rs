@@ -11,15 +11,15 @@
 //!
 //! ```text
 //! payload  0  "HTdl"     4    never the start of a payload of rows: those are zstd frames
-//!          4  version    1    2 for a change, 3 for other roles
+//!          4  version    1    2 for a change, 3 for other roles, 4 with a scope
 //!          5  tombstone       MessagePack; the values of listed rows are encoded as a payload of rows.
-//!                             In version 3, a pair of the role and the tombstone.
+//!                             In version 3 the role precedes it, in version 4 the role and the scope.
 //! ```
 //!
 //! - In its own transaction, a tombstone deletes rows of parts with smaller numbers. They disappear at the commit.
 //! - If rows lack a column, a list compares the default that the column has for older rows, and a predicate compares
 //!   NULL. A test whose value does not fit the column's type matches no row, so that nothing is deleted by mistake.
-//! - A tombstone also reserves the places that its transaction has read, given as hashes, or the whole chunk. If two
+//! - A tombstone also reserves the places that its transaction has read, given as hashes, or a range of time. If two
 //!   transactions reserve a common place and neither sees the other, one of them is refused at prepare (see
 //!   `Replicas`). A tombstone that only reserves deletes no row.
 
@@ -50,13 +50,18 @@ use crate::{
 mod dead_blocks;
 mod list;
 mod log;
+mod place_scope;
 
-pub use self::list::Listed;
-pub(crate) use self::log::{DeleteLog, DeleteRun, Deletes};
+pub use self::{list::Listed, place_scope::PlaceScope};
+pub(crate) use self::{
+    log::{DeleteLog, DeleteRun, Deletes},
+    place_scope::ScopedPlaces,
+};
 
 const MAGIC: [u8; 4] = *b"HTdl";
 const VERSION: u8 = 2;
 const VERSION_WITH_ROLE: u8 = 3;
+const VERSION_WITH_SCOPE: u8 = 4;
 /// Maximum size of an encoded tombstone, in bytes.
 pub const TOMBSTONE_BYTES_MAX: usize = 4 << 20;
 
@@ -65,7 +70,7 @@ pub const TOMBSTONE_BYTES_MAX: usize = 4 << 20;
 pub struct Tombstone {
     /// Rows committed after this snapshot are not deleted.
     pub snapshot: Csn,
-    /// Sorted hashes of the reserved places; `None` reserves the whole chunk.
+    /// Sorted hashes of the reserved places; `None` reserves all rows within the times of the scope.
     pub touched: Option<Vec<u64>>,
     /// The predicate. It is evaluated exactly for every row, not only to exclude blocks.
     pub predicate: Predicate,
@@ -74,6 +79,9 @@ pub struct Tombstone {
     /// The purpose. Chunk files do not store it, since only changes delete rows.
     #[serde(skip)]
     pub role: TombstoneRole,
+    /// The rule and the times of the places. Any but [`PlaceScope::UNBOUNDED`] needs cluster version 8.
+    #[serde(skip)]
+    pub scope: PlaceScope,
 }
 
 /// The purpose of a part without rows. All but a change need cluster version 5.
@@ -115,7 +123,14 @@ impl Tombstone {
     /// Creates a delete of all rows that pass a predicate. It reserves the whole chunk.
     #[must_use]
     pub fn passing(snapshot: Csn, predicate: Predicate) -> Self {
-        Self { snapshot, touched: None, predicate, listed: None, role: TombstoneRole::Change }
+        Self {
+            snapshot,
+            touched: None,
+            predicate,
+            listed: None,
+            role: TombstoneRole::Change,
+            scope: PlaceScope::UNBOUNDED,
+        }
     }
 
     /// Creates a reservation that deletes no row.
@@ -150,7 +165,10 @@ impl Tombstone {
     /// Encodes the tombstone as the payload of a part without rows.
     pub fn encode(&self) -> Result<Encoded, Error> {
         let mut payload = MAGIC.to_vec();
-        let written = if self.role == TombstoneRole::Change {
+        let written = if self.scope != PlaceScope::UNBOUNDED {
+            payload.push(VERSION_WITH_SCOPE);
+            rmp_serde::encode::write(&mut payload, &(self.role, self.scope, self))
+        } else if self.role == TombstoneRole::Change {
             payload.push(VERSION);
             rmp_serde::encode::write(&mut payload, self)
         } else {
@@ -177,26 +195,33 @@ impl Tombstone {
     pub(crate) fn decode(payload: &[u8]) -> Option<Result<Self, Error>> {
         let rest = payload.strip_prefix(&MAGIC)?;
         let wrong = |what: &str| Error::Invalid(format!("cannot decode a delete: {what}"));
-        Some(match rest.split_first() {
-            _ if payload.len() > TOMBSTONE_BYTES_MAX => Err(wrong("it is too large")),
-            Some((&VERSION, body)) => match rmp_serde::from_slice::<Self>(body) {
-                Ok(tombstone) => tombstone.checked(),
-                Err(error) => Err(wrong(&error.to_string())),
-            },
+        let decoded = match rest.split_first() {
+            _ if payload.len() > TOMBSTONE_BYTES_MAX => return Some(Err(wrong("it is too large"))),
+            Some((&VERSION, body)) => rmp_serde::from_slice::<Self>(body),
             Some((&VERSION_WITH_ROLE, body)) => {
-                match rmp_serde::from_slice::<(TombstoneRole, Self)>(body) {
-                    Ok((role, tombstone))
-                        if role != TombstoneRole::NoKeyChange && tombstone.takes_rows() =>
-                    {
-                        Err(wrong("its role deletes no rows"))
-                    }
-                    Ok((role, tombstone)) => Self { role, ..tombstone }.checked(),
-                    Err(error) => Err(wrong(&error.to_string())),
-                }
+                rmp_serde::from_slice::<(TombstoneRole, Self)>(body)
+                    .map(|(role, tombstone)| Self { role, ..tombstone })
             }
-            Some((version, _)) => Err(wrong(&format!("unknown version {version}"))),
-            None => Err(wrong("it ends early")),
+            Some((&VERSION_WITH_SCOPE, body)) => {
+                rmp_serde::from_slice::<(TombstoneRole, PlaceScope, Self)>(body)
+                    .map(|(role, scope, tombstone)| Self { role, scope, ..tombstone })
+            }
+            Some((version, _)) => return Some(Err(wrong(&format!("unknown version {version}")))),
+            None => return Some(Err(wrong("it ends early"))),
+        };
+        Some(match decoded {
+            Ok(one) if !one.role.is_change() && one.takes_rows() => {
+                Err(wrong("its role deletes no rows"))
+            }
+            Ok(one) if one.scope.last < one.scope.first => Err(wrong("its times are not in order")),
+            Ok(one) => one.checked(),
+            Err(error) => Err(wrong(&error.to_string())),
         })
+    }
+
+    /// Returns the reservation.
+    pub(crate) fn places(&self) -> ScopedPlaces<'_> {
+        ScopedPlaces { hashes: self.touched.as_deref(), scope: self.scope }
     }
 
     /// Validates the parts of a decoded tombstone that would otherwise fail only on use.
@@ -242,21 +267,16 @@ impl Tombstone {
 
     /// Returns a copy without the list of rows and without the reservation.
     fn without_rows(&self) -> Self {
-        let Self { snapshot, predicate, .. } = self;
-        let (touched, listed) = (Some(Vec::new()), None);
-        Self { snapshot: *snapshot, touched, predicate: predicate.clone(), listed, role: self.role }
+        Self {
+            touched: Some(Vec::new()),
+            role: self.role,
+            ..Self::passing(self.snapshot, self.predicate.clone())
+        }
     }
 
     /// Returns a copy without the reservation, which is not needed after the commit.
     pub(crate) fn without_places(&self) -> Self {
-        let Self { snapshot, predicate, listed, .. } = self;
-        Self {
-            snapshot: *snapshot,
-            touched: Some(Vec::new()),
-            predicate: predicate.clone(),
-            listed: listed.clone(),
-            role: self.role,
-        }
+        Self { listed: self.listed.clone(), ..self.without_rows() }
     }
 
     /// Returns true if it may delete rows of this segment.

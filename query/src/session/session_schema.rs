@@ -54,6 +54,7 @@ use crate::{
         system_tables,
         user_types::call_as_cast,
     },
+    write::row_places::place_columns,
 };
 
 /// SQLSTATE of a table that does not exist.
@@ -184,15 +185,7 @@ impl Schema for SessionSchema<'_> {
 
     fn lock_columns(&self, table: &TableDefinition) -> Result<Vec<usize>, hypertide_sql::Error> {
         let table = find_lockable(self.frame, table).map_err(Error::into_inner)?;
-        let columns = &table.columns;
-        Ok(match table.hypertable() {
-            Some(hypertable) => hypertable
-                .dimensions
-                .iter()
-                .filter_map(|dimension| columns.position(&dimension.column))
-                .collect(),
-            None => columns.keys.iter().flat_map(|key| columns.key_positions(key)).collect(),
-        })
+        Ok(place_columns(&table))
     }
 
     fn user_type(&self, schema: Option<&str>, name: &str) -> Option<PgType> {

@@ -528,11 +528,8 @@ pub(crate) async fn free_places(
         sealing.extend(earlier.into_iter().map(|earlier| (earlier.clone(), positions.clone())));
     }
     chunks.extend(sealing);
-    let computed = match table.hypertable() {
-        Some(_) => Vec::new(),
-        None => TableKeys::new(frame, table).await?.computed_places(rows)?,
-    };
-    reserving(frame, table, rows, &computed, chunks, writer)
+    let computed = TableKeys::new(frame, table).await?.computed_places(rows)?;
+    reserving(frame, table, rows, computed, chunks, writer)
 }
 
 /// Casts rows to the types of the table, which also removes dictionaries.

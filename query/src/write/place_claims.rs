@@ -42,12 +42,19 @@ pub(crate) struct PlaceClaims {
     asked: BTreeMap<(ChunkId, Rid, TxnId), u64>,
     /// For each of their disks, a task that keeps granted claims alive during a long statement.
     renewals: BTreeMap<(Rid, TxnId), AbortHandle>,
+    /// True if [`PlaceClaims::claim_free`] has skipped a row that may be free.
+    pub(super) has_skipped_range: bool,
 }
 
 impl PlaceClaims {
     /// Creates an empty set of claims.
     pub(crate) fn new(context: &Arc<WriteContext>) -> Self {
-        Self { context: Arc::clone(context), asked: BTreeMap::new(), renewals: BTreeMap::new() }
+        Self {
+            context: Arc::clone(context),
+            asked: BTreeMap::new(),
+            renewals: BTreeMap::new(),
+            has_skipped_range: false,
+        }
     }
 
     /// Queues for places, and waits up to `wait` for them. Another call within two seconds keeps the position in the queue.
@@ -65,6 +72,7 @@ impl PlaceClaims {
             owner: Some(self.note_request(txn, rid, wanted.chunk).into()),
             wanted: Some(wanted.into()),
             wait_ms: wait.as_millis().try_into().expect("a call waits for a moment only"),
+            is_probe: false,
         };
         let mut client = self.context.channels.linked_storage(&address)?;
         Ok(call_within(wait + CALL_TIMEOUT, client.claim(request)).await?.into_inner().into())
@@ -91,7 +99,9 @@ impl PlaceClaims {
             skips_changed,
         };
         let mut client = self.context.channels.linked_storage(&address)?;
-        Ok(call_within(CALL_TIMEOUT, client.claim_free(request)).await?.into_inner().rows)
+        let reply = call_within(CALL_TIMEOUT, client.claim_free(request)).await?.into_inner();
+        self.has_skipped_range |= reply.has_skipped_range;
+        Ok(reply.rows)
     }
 
     /// Ends all claims.

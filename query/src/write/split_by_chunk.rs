@@ -25,7 +25,6 @@ use hypertide_sql::{
     functions::call::comparison_keys,
     pg_types::{pg_type::PgType, stored_form::to_stored, uuid_v7::UuidTime},
 };
-use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
 use super::row_checks::null_in;
 use crate::Error;
@@ -121,83 +120,6 @@ pub(crate) fn split(table: &Table, edges: &Edges, rows: &RecordBatch) -> Result<
     Ok(group(count, &keys, &coordinates))
 }
 
-/// The places that rows reserve. A row and its later versions have a place in common, and so do rows with an equal
-/// unique key.
-#[derive(Clone, Debug)]
-pub(crate) struct Places {
-    all: Vec<u64>,
-    /// Number of places of each row.
-    of_row: usize,
-}
-
-impl Places {
-    /// Returns the places of the row at this position.
-    pub(crate) fn of(&self, row: u32) -> &[u64] {
-        let start = row as usize * self.of_row;
-        self.all.get(start..start + self.of_row).expect("each row has its places")
-    }
-}
-
-/// Returns the places of rows, or `None` if they reserve the whole chunk.
-///
-/// In a hypertable, the place of a row is the hash of its partitioning columns, which every unique key contains. In an
-/// ordinary table, each unique key of a row is a place.
-pub(crate) fn places(table: &Table, rows: &RecordBatch) -> Result<Option<Places>, Error> {
-    let TableKind::Hypertable(hypertable) = &table.kind else { return key_places(table, rows) };
-    let mut columns = Vec::with_capacity(hypertable.dimensions.len());
-    for dimension in &hypertable.dimensions {
-        let array = rows
-            .column_by_name(&dimension.column)
-            .ok_or_else(|| Error::no_column(&dimension.column, &table.name))?;
-        let coordinates = match &dimension.rule {
-            Rule::Time { .. } => times(table, &dimension.column, array.as_ref())?,
-            Rule::Hash { .. } => column_hashes(table, &dimension.column, array)?,
-        };
-        columns.push(coordinates.into_iter());
-    }
-    let mut point = Vec::new();
-    let next_place = |_| {
-        point.clear();
-        point.extend(columns.iter_mut().filter_map(Iterator::next).flat_map(i64::to_be_bytes));
-        xxh3_64(&point)
-    };
-    Ok(Some(Places { all: (0..rows.num_rows()).map(next_place).collect(), of_row: 1 }))
-}
-
-/// Returns the hashes of the total keys of rows; `None` if no such key identifies a row.
-///
-/// All keys count, also for rows that are deleted: if a key is dropped meanwhile, another one still tells that two
-/// transactions change the same row.
-fn key_places(table: &Table, rows: &RecordBatch) -> Result<Option<Places>, Error> {
-    let mut keys = Vec::with_capacity(table.columns.keys.len());
-    for key in table.columns.keys.iter().filter(|key| key.is_total()) {
-        let mut places = vec![Some(Xxh3::new()); rows.num_rows()];
-        for position in table.columns.key_positions(key) {
-            let column = table.columns.columns.get(position).expect("it is a column's position");
-            let array = rows.column_by_name(&column.name);
-            let array = array.ok_or_else(|| Error::no_column(&column.name, &table.name))?;
-            let hashes = column_hashes(table, &column.name, array)?;
-            for (row, (place, at)) in places.iter_mut().zip(hashes).enumerate() {
-                if array.is_null(row) && !key.nulls_not_distinct {
-                    *place = None;
-                } else if let Some(place) = place {
-                    place.update(column.stored_name().as_bytes());
-                    place.update(&at.to_be_bytes());
-                }
-            }
-        }
-        keys.push(places.into_iter().map(|place| place.map(|place| place.digest())));
-    }
-    let of_row = keys.len();
-    let mut all = Vec::with_capacity(rows.num_rows() * of_row);
-    for _ in 0..rows.num_rows() {
-        let places: Vec<Option<u64>> = keys.iter_mut().filter_map(Iterator::next).collect();
-        let Some(any) = places.iter().copied().flatten().next() else { return Ok(None) };
-        all.extend(places.into_iter().map(|place| place.unwrap_or(any)));
-    }
-    Ok(Some(Places { all, of_row }))
-}
-
 /// Returns the slice number of each time. The previous slice is tried first, as consecutive times mostly share one.
 fn slices(times: &[i64], interval: i64) -> Vec<i64> {
     let (mut slice, mut start) = (0, 0i64);
@@ -213,7 +135,7 @@ fn slices(times: &[i64], interval: i64) -> Vec<i64> {
 }
 
 /// Returns the points of a time column; refuses NULL, infinity and UUIDs without a time.
-fn times(table: &Table, column: &str, array: &dyn Array) -> Result<Vec<i64>, Error> {
+pub(super) fn times(table: &Table, column: &str, array: &dyn Array) -> Result<Vec<i64>, Error> {
     if array.null_count() > 0 {
         return Err(null_in(table, column));
     }
@@ -280,7 +202,7 @@ pub(crate) fn value_hashes(array: &ArrayRef, pg_type: PgType) -> Result<Vec<i64>
 }
 
 /// Returns the hash of each value.
-fn hashes(array: &dyn Array) -> Result<Vec<i64>, Error> {
+pub(super) fn hashes(array: &dyn Array) -> Result<Vec<i64>, Error> {
     fn each<T, A: Iterator<Item = Option<T>>>(values: A, key: impl Fn(&T) -> i64) -> Vec<i64> {
         let null = hash(HashKey::Null);
         values.map(|value| value.map_or(null, |value| key(&value))).collect()

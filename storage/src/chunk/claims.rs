@@ -28,6 +28,7 @@ use hypertide_proto::{
 use tokio::sync::Notify;
 
 use super::{Replicas, contention::PlaceRequest};
+use crate::{PlaceScope, tombstone::ScopedPlaces};
 
 /// Lifetime of a claim whose owner does not know it as granted. A waiting owner asks at least every second.
 const WAITING_LEASE: Duration = Duration::from_secs(3);
@@ -56,8 +57,10 @@ pub struct WantedPlaces {
     pub epoch: Epoch,
     /// The snapshot at which the statement read the rows.
     pub snapshot: Csn,
-    /// In ascending order; `None` for the whole chunk.
+    /// In ascending order; `None` for all in the scope.
     pub places: Option<Vec<u64>>,
+    /// The rule and the times of the places.
+    pub scope: PlaceScope,
     /// Strength of the reservation.
     pub strength: LockStrength,
 }
@@ -271,6 +274,7 @@ impl ClaimQueues {
             claim.owner == owner
                 && claim.wanted.strength == wanted.strength
                 && claim.wanted.places == wanted.places
+                && claim.wanted.scope == wanted.scope
         };
         self.of_chunk(wanted.chunk).find(|(_, claim)| is_same(claim)).map(|(position, _)| *position)
     }
@@ -319,18 +323,18 @@ impl ClaimState {
 }
 
 impl WantedPlaces {
-    fn request_of(&self, txn: TxnId) -> PlaceRequest<'_> {
+    fn scoped(&self) -> ScopedPlaces<'_> {
+        ScopedPlaces { hashes: self.places.as_deref(), scope: self.scope }
+    }
+
+    pub(super) fn request_of(&self, txn: TxnId) -> PlaceRequest<'_> {
         let Self { chunk, epoch, snapshot, strength, .. } = *self;
-        PlaceRequest { txn, chunk, epoch, snapshot, places: self.places.as_deref(), strength }
+        PlaceRequest { txn, chunk, epoch, snapshot, places: self.scoped(), strength }
     }
 
     /// Joins the places of one or more rows of a chunk.
     fn merge(rows: &[&Self]) -> Self {
-        let lists: Option<Vec<&[u64]>> = rows.iter().map(|row| row.places.as_deref()).collect();
-        let mut places = lists.map(|lists| lists.concat());
-        if let Some(places) = &mut places {
-            places.sort_unstable();
-        }
-        Self { places, ..**rows.first().expect("there is a row") }
+        let (places, scope) = ScopedPlaces::merge(rows.iter().map(|row| row.scoped()));
+        Self { places, scope, ..**rows.first().expect("there is a row") }
     }
 }

@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use hypertide_proto::{
-    ids::{ChunkId, Csn, Epoch, TxnId},
+    ids::{AccessId, Boot, ChunkId, Csn, Epoch, TxnId},
     row_lock::LockStrength,
 };
 
@@ -11,7 +11,10 @@ use super::{
     Replicas, Rows, of_chunk,
     reserved::{ChangedPlaces, CommittedPlaces},
 };
-use crate::{Error, Tombstone};
+use crate::{ClaimAnswer, Error, Tombstone, WantedPlaces, tombstone::ScopedPlaces};
+
+/// Stands for a transaction that has no number yet. No access node reaches this counter.
+const UNNUMBERED: TxnId = TxnId { access: AccessId(0), boot: Boot(0), seq: u64::MAX };
 
 /// The places that a transaction asks for, by a part or by a claim.
 #[derive(Clone, Copy, Debug)]
@@ -20,8 +23,7 @@ pub(super) struct PlaceRequest<'a> {
     pub(super) chunk: ChunkId,
     pub(super) epoch: Epoch,
     pub(super) snapshot: Csn,
-    /// In ascending order; `None` for the whole chunk.
-    pub(super) places: Option<&'a [u64]>,
+    pub(super) places: ScopedPlaces<'a>,
     pub(super) strength: LockStrength,
 }
 
@@ -30,13 +32,7 @@ impl PlaceRequest<'_> {
     pub(super) fn conflicts_with(&self, other: &PlaceRequest<'_>) -> bool {
         self.txn != other.txn
             && self.strength.conflicts_with(other.strength)
-            && self.overlaps(other.places)
-    }
-
-    fn overlaps(&self, other: Option<&[u64]>) -> bool {
-        let (Some(own), Some(other)) = (self.places, other) else { return true };
-        let (few, many) = if own.len() < other.len() { (own, other) } else { (other, own) };
-        few.iter().any(|place| many.binary_search(place).is_ok())
+            && self.places.overlaps(other.places)
     }
 }
 
@@ -52,7 +48,7 @@ impl Rows {
             chunk: self.key.chunk,
             epoch: self.epoch,
             snapshot: tombstone.snapshot,
-            places: tombstone.touched.as_deref(),
+            places: tombstone.places(),
             strength: tombstone.strength(),
         })
     }
@@ -103,11 +99,14 @@ impl Replicas {
             .is_some_and(|(epoch, csn)| epoch == request.epoch && csn <= request.snapshot);
         let is_change = |commit: &CommittedPlaces| match &commit.changed {
             ChangedPlaces::Listed(changed) if ignores_locks => {
-                !changed.is_empty() && request.overlaps(Some(changed))
+                !changed.is_empty()
+                    && request
+                        .places
+                        .overlaps(ScopedPlaces { hashes: Some(changed), scope: commit.scope })
             }
-            ChangedPlaces::Listed(_) | ChangedPlaces::All => {
-                request.overlaps(commit.all.as_deref())
-            }
+            ChangedPlaces::Listed(_) | ChangedPlaces::All => request
+                .places
+                .overlaps(ScopedPlaces { hashes: commit.all.as_deref(), scope: commit.scope }),
         };
         let mut later = replica.reserved.range(request.snapshot.next()..);
         later
@@ -131,12 +130,39 @@ impl Replicas {
         request: PlaceRequest<'_>,
         now: Instant,
     ) -> impl Iterator<Item = TxnId> {
-        let others = self.pending.iter().filter(move |(txn, _)| **txn != request.txn);
-        others
-            .flat_map(move |(_, pending)| pending.parts.range(of_chunk(request.chunk)))
-            .filter_map(|(_, rows)| rows.place_request())
+        self.parts_of_others(request.txn, request.chunk)
+            .filter_map(Rows::place_request)
             .chain(self.claims.granted(request.chunk, now))
             .filter(move |held| request.conflicts_with(held))
             .map(|held| held.txn)
+    }
+
+    /// Answers like a claim for which only pending deletes count as holders, but claims nothing.
+    pub(crate) fn probe_places(&self, txn: Option<TxnId>, wanted: &WantedPlaces) -> ClaimAnswer {
+        let request = wanted.request_of(txn.unwrap_or(UNNUMBERED));
+        let deletes = |one: &Tombstone| one.takes_rows() && one.places().overlaps(request.places);
+        let mut parts = self.parts_of_others(request.txn, request.chunk);
+        match parts.find(|rows| rows.reservation().is_some_and(deletes)) {
+            Some(rows) => ClaimAnswer::Blocked(vec![rows.key.txn]),
+            None => ClaimAnswer::Granted { changed: self.possible_change(request).is_some() },
+        }
+    }
+
+    /// Returns true if another transaction holds a single row only as a part of a range of time.
+    pub(crate) fn is_held_by_range(&self, txn: TxnId, row: &WantedPlaces) -> bool {
+        let request = row.request_of(txn);
+        let mut held = self.parts_of_others(txn, row.chunk).filter_map(Rows::place_request);
+        row.places.is_some()
+            && held.any(|held| {
+                (held.places.hashes.is_none() || held.places.scope.rule != row.scope.rule)
+                    && request.conflicts_with(&held)
+            })
+    }
+
+    fn parts_of_others(&self, own: TxnId, chunk: ChunkId) -> impl Iterator<Item = &Rows> {
+        let others = self.pending.iter().filter(move |(txn, _)| **txn != own);
+        others
+            .flat_map(move |(_, pending)| pending.parts.range(of_chunk(chunk)))
+            .map(|(_, rows)| &**rows)
     }
 }

@@ -5,6 +5,7 @@
 //! A copy of the chunk inherits them, so that a move refuses no transaction that its source would accept.
 
 use std::{
+    collections::BTreeMap,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -15,7 +16,10 @@ use hypertide_proto::{
 };
 
 use super::{Commit, Replica, Replicas, Rows};
-use crate::{Tombstone, store::DELETES_COST_MAX, tables::RecentReservations};
+use crate::{
+    PlaceScope, Tombstone, store::DELETES_COST_MAX, tables::RecentReservations,
+    tombstone::ScopedPlaces,
+};
 
 /// Maximum number of commits of a chunk whose reservations are kept, and of reserved places in all of them.
 const RESERVED_MAX: usize = 1 << 15;
@@ -23,10 +27,11 @@ const RESERVED_PLACES_MAX: usize = 1 << 20;
 /// If a chunk has many deletes, a purge is worthwhile once it removes one of this many.
 const PURGED_SHARE: usize = 8;
 
-/// The places that a commit reserved. `None` stands for the whole chunk.
+/// The places that a commit reserved. `None` stands for all in the scope.
 #[derive(Debug)]
 pub(super) struct CommittedPlaces {
     pub(super) all: Option<Vec<u64>>,
+    pub(super) scope: PlaceScope,
     pub(super) changed: ChangedPlaces,
     /// The greatest strength with which it held one of them.
     pub(super) strength: LockStrength,
@@ -48,7 +53,13 @@ impl Replicas {
     ) -> Option<RecentReservations> {
         let replica = self.chunks.get(&chunk)?;
         let commits = replica.reserved.range(..=to).map(|(csn, places)| (*csn, places.all.clone()));
-        Some(RecentReservations { after: replica.known.min(to), commits: commits.collect() })
+        let scopes = replica.reserved.range(..=to).map(|(csn, places)| (*csn, places.scope));
+        let scopes = scopes.filter(|(_, scope)| *scope != PlaceScope::UNBOUNDED).collect();
+        Some(RecentReservations {
+            after: replica.known.min(to),
+            commits: commits.collect(),
+            scopes,
+        })
     }
 
     /// Returns the cost of the deletes whose rows have not been purged yet.
@@ -121,16 +132,17 @@ impl Replica {
         }
         let tombstones = parts.iter().filter_map(|rows| rows.reservation());
         let Some(strength) = tombstones.clone().map(Tombstone::strength).max() else { return };
-        let is_change = |tombstone: &Tombstone| tombstone.role.is_change();
-        let changed = match tombstones.clone().all(is_change) {
-            true => ChangedPlaces::All,
-            false => merge_places(tombstones.clone().filter(|one| is_change(one)))
-                .map_or(ChangedPlaces::All, ChangedPlaces::Listed),
-        };
-        self.keep_reserved(
-            csn,
-            CommittedPlaces { all: merge_places(tombstones), changed, strength },
-        );
+        let (all, scope) = ScopedPlaces::merge(tombstones.clone().map(Tombstone::places));
+        let mut changed = ChangedPlaces::All;
+        if !tombstones.clone().all(|one| one.role.is_change()) {
+            let changes = tombstones.filter(|one| one.role.is_change());
+            if let (Some(hashes), own) = ScopedPlaces::merge(changes.map(Tombstone::places))
+                && (hashes.is_empty() || own.rule == scope.rule)
+            {
+                changed = ChangedPlaces::Listed(hashes);
+            }
+        }
+        self.keep_reserved(csn, CommittedPlaces { all, scope, changed, strength });
     }
 
     /// Replaces the reservations of the commits up to `to` by those of the replica from which they were copied.
@@ -140,11 +152,14 @@ impl Replica {
         }
         self.forget_reserved(to);
         self.known = inherited.after;
+        self.widened = Csn(0);
+        let scopes = BTreeMap::from_iter(inherited.scopes);
         for (csn, all) in inherited.commits {
             self.keep_reserved(
                 csn,
                 CommittedPlaces {
                     all,
+                    scope: scopes.get(&csn).copied().unwrap_or(PlaceScope::UNBOUNDED),
                     changed: ChangedPlaces::All,
                     strength: LockStrength::Update,
                 },
@@ -158,6 +173,16 @@ impl Replica {
         }
         self.reserved_places += places(&reserved);
         self.reserved.insert(csn, reserved);
+        // The times of a commit suffice to tell it from changes of older rows.
+        for (older, commit) in self.reserved.range_mut(self.widened.next()..) {
+            if self.reserved_places <= RESERVED_PLACES_MAX {
+                break;
+            }
+            self.reserved_places -= places(commit);
+            commit.all = None;
+            commit.changed = ChangedPlaces::All;
+            self.widened = *older;
+        }
         while (self.reserved.len() > RESERVED_MAX || self.reserved_places > RESERVED_PLACES_MAX)
             && let Some((oldest, gone)) = self.reserved.pop_first()
         {
@@ -182,14 +207,6 @@ fn places(reserved: &CommittedPlaces) -> usize {
         ChangedPlaces::Listed(changed) => changed.len(),
     };
     reserved.all.as_ref().map_or(0, Vec::len) + changed
-}
-
-/// Returns the places of all these tombstones in ascending order; `None` if one reserves the whole chunk.
-fn merge_places<'a>(tombstones: impl Iterator<Item = &'a Tombstone>) -> Option<Vec<u64>> {
-    let lists: Option<Vec<&[u64]>> = tombstones.map(|one| one.touched.as_deref()).collect();
-    let mut places = lists?.concat();
-    places.sort_unstable();
-    Some(places)
 }
 
 #[cfg(test)]

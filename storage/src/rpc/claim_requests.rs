@@ -10,18 +10,23 @@ use hypertide_proto::{
 };
 
 use super::Service;
-use crate::{ClaimAnswer, ClaimOwner, WantedPlaces};
+use crate::{ClaimAnswer, ClaimOwner, PlaceScope, WantedPlaces};
 
 impl Service {
     pub(super) async fn answer_claim(
         &self,
         request: messages::ClaimRequest,
     ) -> Result<messages::ClaimReply, RpcError> {
-        let messages::ClaimRequest { cluster, rid, owner, wanted, wait_ms } = request;
+        let messages::ClaimRequest { cluster, rid, owner, wanted, wait_ms, is_probe } = request;
         self.addressed(&self.member(&cluster)?, rid)?;
         let wanted = decode_places(required(wanted, "wanted")?)?;
         let wait = Duration::from_millis(wait_ms.into());
-        Ok(match self.node.store().claim(decode_owner(owner)?, &wanted, wait).await? {
+        let store = self.node.store();
+        let answer = match is_probe {
+            true => store.probe_places(owner.and_then(|owner| owner.txn).map(Into::into), &wanted),
+            false => store.claim(decode_owner(owner)?, &wanted, wait).await?,
+        };
+        Ok(match answer {
             ClaimAnswer::Granted { changed } => {
                 messages::ClaimReply { is_granted: true, is_changed: changed, holders: Vec::new() }
             }
@@ -41,8 +46,12 @@ impl Service {
         self.addressed(&self.member(&cluster)?, rid)?;
         let owner = decode_owner(owner)?;
         let rows = rows.into_iter().map(decode_places).collect::<Result<Vec<_>, _>>()?;
-        let rows = self.node.store().claim_free(owner, &rows, count as usize, skips_changed)?;
-        Ok(messages::ClaimFreeReply { rows })
+        let store = self.node.store();
+        let claimed = store.claim_free(owner, &rows, count as usize, skips_changed)?;
+        let last = claimed.last().filter(|_| claimed.len() == count as usize);
+        let examined = rows.iter().take(last.map_or(rows.len(), |last| *last as usize));
+        let has_skipped_range = store.has_range_holder(owner.txn, examined);
+        Ok(messages::ClaimFreeReply { rows: claimed, has_skipped_range })
     }
 }
 
@@ -52,7 +61,7 @@ pub(super) fn decode_owner(owner: Option<messages::ClaimOwner>) -> Result<ClaimO
 }
 
 fn decode_places(wanted: messages::WantedPlaces) -> Result<WantedPlaces, RpcError> {
-    let messages::WantedPlaces { chunk, epoch, snapshot, places, is_whole_chunk, strength } =
+    let messages::WantedPlaces { chunk, epoch, snapshot, places, is_whole_chunk, strength, scope } =
         wanted;
     if !places.is_sorted() {
         return Err(RpcError::new(Code::Invalid, "the places of a claim are not in order"));
@@ -63,6 +72,9 @@ fn decode_places(wanted: messages::WantedPlaces) -> Result<WantedPlaces, RpcErro
         epoch: Epoch(epoch),
         snapshot: Csn(snapshot),
         places: (!is_whole_chunk).then_some(places),
+        scope: scope.map_or(PlaceScope::UNBOUNDED, |messages::PlaceScope { rule, first, last }| {
+            PlaceScope { rule, first, last }
+        }),
         strength: *LockStrength::ALL.get(strength as usize).ok_or_else(unknown)?,
     })
 }
@@ -75,6 +87,7 @@ impl From<ClaimOwner> for messages::ClaimOwner {
 
 impl From<&WantedPlaces> for messages::WantedPlaces {
     fn from(wanted: &WantedPlaces) -> Self {
+        let PlaceScope { rule, first, last } = wanted.scope;
         Self {
             chunk: wanted.chunk.0,
             epoch: wanted.epoch.0,
@@ -82,6 +95,7 @@ impl From<&WantedPlaces> for messages::WantedPlaces {
             places: wanted.places.clone().unwrap_or_default(),
             is_whole_chunk: wanted.places.is_none(),
             strength: wanted.strength as u32,
+            scope: Some(messages::PlaceScope { rule, first, last }),
         }
     }
 }

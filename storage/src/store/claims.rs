@@ -49,6 +49,21 @@ impl ChunkStore {
         Ok(self.inner.replicas().claim_free(owner, rows, count, skips_changed, Instant::now()))
     }
 
+    /// Finds out whether another transaction is deleting rows, or has changed them. Claims nothing.
+    pub(crate) fn probe_places(&self, txn: Option<TxnId>, wanted: &WantedPlaces) -> ClaimAnswer {
+        self.inner.replicas().probe_places(txn, wanted)
+    }
+
+    /// Returns true if another transaction holds one of these rows as a part of a range of time.
+    pub(crate) fn has_range_holder<'a>(
+        &self,
+        txn: TxnId,
+        mut rows: impl Iterator<Item = &'a WantedPlaces>,
+    ) -> bool {
+        let replicas = self.inner.replicas();
+        rows.any(|row| replicas.is_held_by_range(txn, row))
+    }
+
     /// Returns the pending transactions with reservations in a chunk.
     pub(crate) fn chunk_holders(&self, chunk: ChunkId) -> Vec<TxnId> {
         self.inner.replicas().chunk_holders(chunk)

@@ -221,6 +221,7 @@ async fn a_commit_an_abort_and_an_undo_each_pass_the_place_to_the_waiter() {
         epoch: Epoch(1),
         snapshot: Csn(10),
         places: Some(vec![7]),
+        scope: hypertide_storage::PlaceScope::UNBOUNDED,
         strength: LockStrength::Update,
     };
     for (end, changed) in

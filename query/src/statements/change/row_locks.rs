@@ -5,12 +5,9 @@
 //! ```
 //!
 //! A lock is a reservation that deletes nothing. It waits and loses like that of an UPDATE, so the statement runs again if one
-//! of its rows has changed. A query with more rows than the memory has room for places locks their whole chunks.
+//! of its rows has changed. A query with more rows than the memory has room for places locks their ranges of time.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::{collections::BTreeMap, sync::Arc};
 
 use arrow::{
     array::{AsArray as _, BooleanArray, RecordBatch, RecordBatchOptions},
@@ -35,9 +32,10 @@ use crate::{
     Error,
     locks::SessionLocks,
     session::{Frame, kept_rows::KeptRows, resolve_table::find_lockable},
-    statements::update_delete::tombstones::{FEW_PLACES_MAX, has_common_places},
+    statements::update_delete::tombstones::{FEW_PLACES_MAX, place_rule},
     write::{
-        split_by_chunk::{Places, places, split},
+        row_places::{PlaceSet, Places},
+        split_by_chunk::split,
         spool::join_small_batches,
         writer::{Writer, compute},
     },
@@ -55,7 +53,7 @@ const MEMORY_BYTES_PER_ROW: usize = 128;
 /// The rows of one batch that a query locks.
 struct RowChoice {
     mask: BooleanArray,
-    /// True if it locks their whole chunks.
+    /// True if it locks their range of time in each chunk.
     locks_chunks: bool,
     /// The places that are not reserved yet; `None` if they are computed again, to save memory.
     places: Option<Vec<RowPlaces>>,
@@ -66,8 +64,7 @@ pub(super) struct RowPlaces {
     pub(super) table: Arc<Table>,
     pub(super) strength: LockStrength,
     pub(super) policy: WaitPolicy,
-    /// `None` if each row locks its whole chunk.
-    places: Option<Places>,
+    places: Places,
     /// For each row, all generations of its chunk.
     chunks: Vec<Arc<[Chunk]>>,
 }
@@ -145,7 +142,9 @@ impl RunningStatement<'_> {
         locks_chunks: bool,
     ) -> Result<(), Error> {
         for mut table in tables {
-            table.places.take_if(|_| locks_chunks);
+            if locks_chunks {
+                table.places.widen();
+            }
             let locks = table.build_locks(chosen, self.frame.snapshot.csn);
             writer.replace(&table.table, locks, &[], self.deadline).await?;
         }
@@ -243,7 +242,7 @@ async fn claim_chunks(
             table: Arc::clone(&rows.table),
             strength: rows.strength,
             policy: WaitPolicy::Skip,
-            places: None,
+            places: Places::default(),
             chunks: distinct.into_values().map(|chunk| Arc::from([chunk.clone()])).collect(),
         }];
         let search = FreeRowSearch { frame, tables: &whole };
@@ -270,7 +269,7 @@ async fn find_places(
         start += keys.num_columns();
         let image = Arc::clone(&frame.snapshot.image);
         let edges = frame.engine.edges.get(&table, &image.catalog);
-        let has_places = has_common_places(frame, &table);
+        let rule = place_rule(frame, &table);
         let found = compute(bytes_of(&keys), move || {
             let mut chunks = Vec::with_capacity(keys.num_rows());
             for group in split(&table, &edges, &keys)? {
@@ -280,7 +279,11 @@ async fn find_places(
             }
             chunks.sort_by_key(|(row, _)| *row);
             let chunks = chunks.into_iter().map(|(_, chunks)| chunks).collect();
-            let places = places(&table, &keys)?.filter(|_| has_places);
+            let mut places = Places::of_existing(rule, &table, &keys)?;
+            if strength == LockStrength::KeyShare && places.depends_on_values {
+                // The lock admits updates, and must also hold the versions that they write.
+                places.widen();
+            }
             Ok(RowPlaces { table, strength, policy, places, chunks })
         });
         tables.push(found.await?);
@@ -309,9 +312,11 @@ fn take_keys(
 }
 
 impl RowPlaces {
-    /// Returns the places of a row; `None` for its whole chunk.
-    pub(super) fn places_of(&self, row: u32) -> Option<&[u64]> {
-        self.places.as_ref().map(|places| places.of(row))
+    /// Returns the lock of one row.
+    pub(super) fn lock_of(&self, row: u32, snapshot: Csn) -> Tombstone {
+        let mut places = PlaceSet::default();
+        places.add(&self.places, &[row], usize::MAX);
+        places.into_lock(snapshot, self.strength)
     }
 
     /// Returns the chunks that may have a row.
@@ -320,26 +325,19 @@ impl RowPlaces {
     }
 
     fn build_locks(&self, rows: &[u32], snapshot: Csn) -> Vec<(Chunk, Tombstone)> {
-        let mut chunks: BTreeMap<ChunkId, (&Chunk, BTreeSet<u64>)> = BTreeMap::new();
+        let mut chunks: BTreeMap<ChunkId, (&Chunk, PlaceSet)> = BTreeMap::new();
+        let mut full = Vec::new();
         for row in rows {
             for chunk in self.chunks_of(*row) {
-                let (_, places) = chunks.entry(chunk.id).or_insert((chunk, BTreeSet::new()));
-                places.extend(self.places_of(*row).into_iter().flatten());
+                let (_, places) = chunks.entry(chunk.id).or_insert((chunk, PlaceSet::default()));
+                places.add(&self.places, &[*row], usize::MAX);
+                if places.count() >= PART_PLACES_MAX {
+                    full.extend(chunks.remove(&chunk.id));
+                }
             }
         }
-        let mut locks = Vec::new();
-        for (chunk, places) in chunks.into_values() {
-            let lock =
-                |places| (chunk.clone(), Tombstone::locking(snapshot, places, self.strength));
-            match self.places {
-                Some(_) => locks.extend(
-                    Vec::from_iter(places)
-                        .chunks(PART_PLACES_MAX)
-                        .map(|part| lock(Some(part.to_vec()))),
-                ),
-                None => locks.push(lock(None)),
-            }
-        }
-        locks
+        let all = full.into_iter().chain(chunks.into_values());
+        all.map(|(chunk, places)| (chunk.clone(), places.into_lock(snapshot, self.strength)))
+            .collect()
     }
 }

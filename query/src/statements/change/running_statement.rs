@@ -85,7 +85,14 @@ impl<'a> RunningStatement<'a> {
                 let count = returned.1.count() as u64;
                 return Ok(PartResult { count, returned: Some(returned) });
             }
-            Part::Lock(query) => return Box::pin(self.lock_rows(writer, query)).await,
+            Part::Lock(query) => {
+                let locked = Box::pin(self.lock_rows(writer, query)).await?;
+                if writer.take_skipped_range() {
+                    let message = "SKIP LOCKED may have skipped free rows, because another transaction holds a whole range";
+                    session.notice("WARNING", "01000", message);
+                }
+                return Ok(locked);
+            }
             Part::Change(change) => change,
         };
         self.written.extend(&writer.nested_writes);

@@ -168,18 +168,16 @@ impl ClaimAttempt<'_> {
             Some((table, chunk, chunk.write_set().next()?))
         });
         let (table, chunk, rid) = replicas.nth(number)?;
-        let mut places = table.places_of(row).map(<[u64]>::to_vec);
-        if let Some(places) = &mut places {
-            places.sort_unstable();
-        }
         let snapshot = self.frame.snapshot.csn;
+        let lock = table.lock_of(row, snapshot);
         Some((
             rid,
             WantedPlaces {
                 chunk: chunk.id,
                 epoch: chunk.epoch,
                 snapshot,
-                places,
+                places: lock.touched,
+                scope: lock.scope,
                 strength: table.strength,
             },
         ))

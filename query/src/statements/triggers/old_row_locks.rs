@@ -3,10 +3,7 @@
 //! Otherwise a function could take other rows and then wait for its own, whose holder needs those. One request locks all rows, so
 //! that two statements do not deadlock by reading them in different orders.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::{collections::BTreeMap, sync::Arc};
 
 use arrow::array::RecordBatch;
 use hypertide_meta::catalog::{Chunk, Table};
@@ -16,22 +13,22 @@ use hypertide_storage::Tombstone;
 use crate::{
     Error,
     session::Frame,
-    statements::update_delete::tombstones::{FEW_PLACES_MAX, has_common_places},
+    statements::update_delete::tombstones::{FEW_PLACES_MAX, place_rule},
     write::{
-        split_by_chunk::{places, split},
+        row_places::{PlaceSet, Places},
+        split_by_chunk::split,
         writer::Writer,
     },
 };
 
-/// Maximum number of places in all chunks. The chunk that exceeds it is locked whole.
+/// Maximum number of places in all chunks. The chunk that exceeds it locks a range of time.
 const PLACES_MAX: usize = 65_536;
 
 /// The places of rows that were read at the snapshot of a frame.
 pub(crate) struct OldRowLocks<'a> {
     frame: &'a Frame,
     table: &'a Arc<Table>,
-    /// `None` stands for the whole chunk.
-    chunks: BTreeMap<ChunkId, (Chunk, Option<BTreeSet<u64>>)>,
+    chunks: BTreeMap<ChunkId, (Chunk, PlaceSet)>,
     /// Number of places that may still be added.
     room: usize,
 }
@@ -46,18 +43,14 @@ impl<'a> OldRowLocks<'a> {
     pub(crate) fn add(&mut self, rows: &RecordBatch) -> Result<(), Error> {
         let Self { frame, table, .. } = *self;
         let catalog = &frame.snapshot.image.catalog;
-        let all = places(table, rows)?.filter(|_| has_common_places(frame, table));
+        let all = Places::of_existing(place_rule(frame, table), table, rows)?;
         for group in split(table, &frame.engine.edges.get(table, catalog), rows)? {
             for chunk in catalog.chunks_at(table.id, &group.point) {
                 let entry = self.chunks.entry(chunk.id);
-                let (_, locked) = entry.or_insert_with(|| (chunk.clone(), Some(BTreeSet::new())));
-                let Some((mut known, all)) = locked.take().zip(all.as_ref()) else { continue };
-                self.room += known.len();
-                known.extend(group.rows.iter().flat_map(|row| all.of(*row)));
-                if let Some(room) = self.room.checked_sub(known.len()) {
-                    self.room = room;
-                    *locked = Some(known);
-                }
+                let (_, locked) = entry.or_insert_with(|| (chunk.clone(), PlaceSet::default()));
+                self.room += locked.count();
+                locked.add(&all, &group.rows, self.room);
+                self.room -= locked.count();
             }
         }
         Ok(())
@@ -69,13 +62,17 @@ impl<'a> OldRowLocks<'a> {
         writer: &mut Writer,
         removes_keys: bool,
     ) -> Result<(), Error> {
-        let Self { frame, table, chunks, .. } = self;
+        let Self { frame, table, .. } = self;
         let strength = if removes_keys { LockStrength::Update } else { LockStrength::NoKeyUpdate };
-        let mut locks = Vec::with_capacity(chunks.len());
-        for (chunk, places) in chunks.into_values() {
-            let places = places.map(Vec::from_iter);
-            locks.push((chunk, Tombstone::locking(frame.snapshot.csn, places, strength)));
-        }
-        Box::pin(writer.replace(table, locks, &[], frame.deadline)).await
+        Box::pin(writer.replace(table, self.into_locks(strength), &[], frame.deadline)).await
+    }
+
+    /// Returns one lock for each chunk.
+    pub(crate) fn into_locks(self, strength: LockStrength) -> Vec<(Chunk, Tombstone)> {
+        let snapshot = self.frame.snapshot.csn;
+        self.chunks
+            .into_values()
+            .map(|(chunk, places)| (chunk, places.into_lock(snapshot, strength)))
+            .collect()
     }
 }

@@ -10,14 +10,10 @@ use arrow::{
 };
 use hypertide_meta::catalog::Chunk;
 use hypertide_proto::{row_lock::LockStrength, version::ClusterVersion};
-use hypertide_storage::{Tombstone, TombstoneRole};
+use hypertide_storage::Tombstone;
 
 use super::{Keyed, Policy, sets_key};
-use crate::{
-    Error,
-    statements::update_delete::tombstones::reserving,
-    write::{split_by_chunk::split, writer::Writer},
-};
+use crate::{Error, statements::triggers::old_row_locks::OldRowLocks, write::writer::Writer};
 
 impl Keyed<'_> {
     /// Builds the locks. `pairs` has the positions of the `old` rows and of the new ones that conflict with them, and `passed` those
@@ -41,14 +37,8 @@ impl Keyed<'_> {
         let passed: HashSet<&u32> = passed.iter().collect();
         let skipped = pairs.iter().filter(|(_, new)| !passed.contains(new)).map(|(old, _)| *old);
         let rows = take_record_batch(old, &UInt32Array::from_iter_values(skipped))?;
-        let catalog = &self.frame.snapshot.image.catalog;
-        let mut chunks = Vec::new();
-        for group in split(self.table, &self.frame.engine.edges.get(self.table, catalog), &rows)? {
-            let generations = catalog.chunks_at(self.table.id, &group.point);
-            chunks.extend(generations.map(|chunk| (chunk.clone(), group.rows.clone())));
-        }
-        let mut locks = reserving(self.frame, self.table, &rows, &[], chunks, writer)?;
-        locks.iter_mut().for_each(|(_, lock)| lock.role = TombstoneRole::Lock(strength));
-        Ok(locks)
+        let mut locks = OldRowLocks::new(self.frame, self.table, writer);
+        locks.add(&rows)?;
+        Ok(locks.into_locks(strength))
     }
 }

@@ -27,7 +27,7 @@ use crate::{
     planner::row_program::RowProgram,
     session::{Frame, plan_query},
     system_catalog::row_expression::KeyTexts,
-    write::split_by_chunk::value_hashes,
+    write::{row_places::KeyPlaces, split_by_chunk::value_hashes},
 };
 
 /// Encoded values of a key, one for each row; `None` if the row can conflict with no other.
@@ -116,10 +116,10 @@ impl<'a> TableKeys<'a> {
             .collect())
     }
 
-    /// Returns the places that new rows of an ordinary table reserve for its computed keys.
+    /// Returns the places that new rows reserve for the computed keys.
     ///
     /// A row that loses such a key reserves none: a writer of the key finds that row, and waits for its other places.
-    pub(super) fn computed_places(&self, rows: &RecordBatch) -> Result<Vec<u64>, Error> {
+    pub(super) fn computed_places(&self, rows: &RecordBatch) -> Result<Vec<KeyPlaces>, Error> {
         let mut all = Vec::new();
         for KeyProgram { key, .. } in &self.programs {
             let elements = self.elements_of(key, rows)?;
@@ -133,8 +133,8 @@ impl<'a> TableKeys<'a> {
                 }
             }
             let places = places.into_iter().enumerate();
-            all.extend(
-                places.filter(|(row, _)| elements.may_conflict(*row)).map(|(_, place)| place),
+            all.push(
+                places.map(|(row, place)| elements.may_conflict(row).then_some(place)).collect(),
             );
         }
         Ok(all)

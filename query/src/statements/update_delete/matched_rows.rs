@@ -19,7 +19,10 @@ use crate::{
     Error,
     session::Frame,
     statements::change::TableChange,
-    write::spool::{RowStream, join_small_batches},
+    write::{
+        row_places::place_columns,
+        spool::{RowStream, join_small_batches},
+    },
 };
 
 /// Maximum number of rows that a statement changes in memory.
@@ -67,7 +70,7 @@ impl<'a> Reading<'a> {
         let by = identifying_columns(table, &matching.deciding, matching.is_volatile)?;
         let columns = match whole {
             true => (0..table.columns.columns.len()).collect(),
-            false => with_keys(table, &by),
+            false => columns_to_delete_by(table, matching)?,
         };
         Ok(Self { change, matching, columns, by })
     }
@@ -176,16 +179,16 @@ pub(crate) fn columns_to_delete_by(
     table: &Table,
     rows: &MatchingRows,
 ) -> Result<Vec<usize>, Error> {
-    Ok(with_keys(table, &identifying_columns(table, &rows.deciding, rows.is_volatile)?))
+    let by = identifying_columns(table, &rows.deciding, rows.is_volatile)?;
+    let columns: BTreeSet<usize> = by.into_iter().chain(place_columns(table)).collect();
+    Ok(columns.into_iter().collect())
 }
 
-/// Adds the columns from which the places of rows are computed; see [`places`](crate::write::split_by_chunk::places).
+/// Adds the columns of the keys that are places of existing rows.
 pub(super) fn with_keys(table: &Table, by: &[usize]) -> Vec<usize> {
     let mut columns: BTreeSet<usize> = by.iter().copied().collect();
-    if table.hypertable().is_none() {
-        let keys = table.columns.keys.iter();
-        columns.extend(keys.flat_map(|key| table.columns.key_positions(key)));
-    }
+    let keys = table.columns.keys.iter().filter(|key| key.is_total());
+    columns.extend(keys.flat_map(|key| table.columns.key_positions(key)));
     columns.into_iter().collect()
 }
 

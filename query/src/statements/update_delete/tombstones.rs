@@ -15,7 +15,7 @@ use hypertide_meta::catalog::{Chunk, Table};
 use hypertide_proto::{
     ids::ChunkId,
     predicate::{Predicate, Term, Test, Value},
-    schema::{Column, Key},
+    schema::Column,
     version::ClusterVersion,
 };
 use hypertide_sql::pg_types::stored_form::with_precision_of;
@@ -27,17 +27,19 @@ use crate::{
     distributed::scalar::value_of,
     session::Frame,
     write::{
-        split_by_chunk::{places, split},
+        row_places::{KeyPlaces, PlaceRule, PlaceSet, Places},
+        split_by_chunk::split,
         stored_rows::stored_rows,
         writer::{Writer, compute},
     },
 };
 
-/// Maximum number of places that are reserved one by one in a chunk; beyond it the whole chunk is reserved.
+/// Maximum number of places that are reserved one by one in a chunk; beyond it their range of time is reserved.
 const PLACES_MAX: usize = 8192;
-/// The same for new rows while their transaction is smaller than [`SMALL_TRANSACTION_BYTES`]. Places do not compress, and
-/// would take most of the room of a large transaction.
-const NEW_PLACES_MAX: usize = 65_536;
+/// The same for new rows while their transaction is smaller than [`SMALL_TRANSACTION_BYTES`], and for deleted rows if the node has
+/// [`MEMORY_BYTES_PER_PLACE`] for each. Places do not compress, and would take most of the room of a large transaction.
+const MANY_PLACES_MAX: usize = 65_536;
+const MEMORY_BYTES_PER_PLACE: usize = 4096;
 const SMALL_TRANSACTION_BYTES: usize = 2 << 20;
 /// The same once the places of the transaction fill their share of the memory.
 pub(crate) const FEW_PLACES_MAX: usize = 16;
@@ -61,23 +63,23 @@ pub(crate) async fn taking(
     let place = |position: &usize| rows.columns.iter().position(|at| at == position);
     let places_of: Vec<usize> = columns.iter().filter_map(place).collect();
     let edges = frame.engine.edges.get(table, &image.catalog);
-    let has_places = has_common_places(frame, table);
+    let rule = place_rule(frame, table);
+    let most = (frame.engine.config.memory_bytes / MEMORY_BYTES_PER_PLACE)
+        .clamp(PLACES_MAX, MANY_PLACES_MAX);
     compute(batches.iter().map(bytes_of).sum(), move || {
         let mut chunks: BTreeMap<ChunkId, (Chunk, Taking)> = BTreeMap::new();
         for batch in &batches {
-            let all = places(&of, batch)?.filter(|_| has_places);
+            let all = Places::of_existing(rule, &of, batch)?;
             let batch = batch.project(&places_of)?;
             for group in split(&of, &edges, &batch)? {
                 let positions = UInt32Array::from(group.rows.clone());
                 let part = stored_rows(&take_record_batch(&batch, &positions)?)?;
-                let touched = all.as_ref().map(|all| {
-                    group.rows.iter().flat_map(|row| all.of(*row)).copied().collect::<Vec<u64>>()
-                });
                 for chunk in image.catalog.chunks_at(of.id, &group.point) {
                     let (_, taking) = chunks
                         .entry(chunk.id)
                         .or_insert_with(|| (chunk.clone(), Taking::default()));
-                    taking.add(part.clone(), touched.as_deref());
+                    taking.parts.push(part.clone());
+                    taking.places.add(&all, &group.rows, most);
                 }
             }
         }
@@ -93,32 +95,25 @@ pub(crate) async fn taking(
 }
 
 /// Builds tombstones that delete nothing but reserve the places of rows that are about to be written to these chunks.
-/// `computed` are their places in the computed keys of an ordinary table.
+/// `computed` are their places in the computed keys.
 pub(crate) fn reserving(
     frame: &Frame,
     table: &Table,
     rows: &RecordBatch,
-    computed: &[u64],
+    computed: Vec<KeyPlaces>,
     chunks: Vec<(Chunk, Vec<u32>)>,
     writer: &Writer,
 ) -> Result<Vec<(Chunk, Tombstone)>, Error> {
     let most = match writer.kept_bytes() {
         _ if writer.has_many_tombstones() => FEW_PLACES_MAX,
-        ..SMALL_TRANSACTION_BYTES => NEW_PLACES_MAX,
+        ..SMALL_TRANSACTION_BYTES => MANY_PLACES_MAX,
         _ => PLACES_MAX,
     };
-    let all = places(table, rows)?.filter(|_| has_common_places(frame, table));
-    let csn = frame.snapshot.csn;
-    let has_only_computed =
-        table.hypertable().is_none() && !table.columns.keys.iter().any(Key::is_total);
+    let all = Places::of_new(place_rule(frame, table), table, rows, computed)?;
     let reserving = |(chunk, positions): (Chunk, Vec<u32>)| {
-        let touched = match &all {
-            Some(all) => Some(
-                positions.iter().flat_map(|row| all.of(*row)).chain(computed).copied().collect(),
-            ),
-            None => has_only_computed.then(|| computed.iter().copied().collect()),
-        };
-        (chunk, Tombstone::reserving(csn, bounded(touched, most)))
+        let mut places = PlaceSet::default();
+        places.add(&all, &positions, most);
+        (chunk, places.into_reservation(frame.snapshot.csn))
     };
     Ok(chunks.into_iter().map(reserving).collect())
 }
@@ -130,40 +125,29 @@ pub(crate) fn share_keys(frame: &Frame, tombstones: &mut [(Chunk, Tombstone)]) {
     }
 }
 
-/// Returns false if a transaction that the snapshot does not see may have computed its places from fewer dimensions. Only a
-/// reservation of the whole chunk conflicts with those.
-pub(crate) fn has_common_places(frame: &Frame, table: &Table) -> bool {
+/// Returns the rule for the places of a statement.
+pub(crate) fn place_rule(frame: &Frame, table: &Table) -> PlaceRule {
     let committed = frame.engine.staged.as_ref().map(|staged| staged.replicated().image());
     let images = frame.snapshot.view.iter().chain(&committed);
-    images
-        .filter_map(|image| image.catalog.table(table.id))
-        .all(|seen| seen.arity() == table.arity())
-}
-
-/// The distinct places in ascending order; `None` if there are more than `most`.
-fn bounded(touched: Option<BTreeSet<u64>>, most: usize) -> Option<Vec<u64>> {
-    let touched = touched.filter(|touched| touched.len() <= most)?;
-    Some(touched.into_iter().collect())
+    let mut seen = images.filter_map(|image| image.catalog.table(table.id));
+    if seen.any(|seen| seen.arity() != table.arity()) {
+        // A transaction that the snapshot does not see may have computed its places from fewer dimensions.
+        PlaceRule::WholeChunks
+    } else if frame.snapshot.image.catalog.cluster_version() < ClusterVersion::SAFE_DEFAULTS {
+        PlaceRule::Partitioning
+    } else {
+        PlaceRule::Rows
+    }
 }
 
 /// Rows of one chunk to be deleted, in the form of the chunk store.
 #[derive(Debug, Default)]
 struct Taking {
     parts: Vec<RecordBatch>,
-    touched: BTreeSet<u64>,
-    /// True if the whole chunk is reserved.
-    whole: bool,
+    places: PlaceSet,
 }
 
 impl Taking {
-    fn add(&mut self, part: RecordBatch, touched: Option<&[u64]>) {
-        self.parts.push(part);
-        match touched {
-            Some(touched) => self.touched.extend(touched),
-            None => self.whole = true,
-        }
-    }
-
     fn tombstones(
         self,
         table: &Table,
@@ -172,7 +156,7 @@ impl Taking {
     ) -> Result<Vec<Tombstone>, Error> {
         let known: Vec<&Column> =
             columns.iter().filter_map(|at| table.columns.columns.get(*at)).collect();
-        let mut touched = bounded(Some(self.touched).filter(|_| !self.whole), PLACES_MAX);
+        let Tombstone { mut touched, scope, .. } = self.places.into_reservation(snapshot);
         let mut tombstones = Vec::new();
         for rows in different(&self.parts)? {
             let predicate = bounds(table, &known, &rows)?;
@@ -184,7 +168,7 @@ impl Taking {
             let stored = RecordBatch::try_new(Arc::new(Schema::new(stored)), values)?;
             let listed = Some(Listed::of(&stored)?);
             let passing = Tombstone::passing(snapshot, predicate);
-            tombstones.push(Tombstone { touched: touched.clone(), listed, ..passing });
+            tombstones.push(Tombstone { touched: touched.clone(), listed, scope, ..passing });
             // The first tombstone reserves the places for all of them.
             touched = touched.map(|_| Vec::new());
         }

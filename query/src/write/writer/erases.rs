@@ -5,13 +5,14 @@
 
 use std::collections::BTreeMap;
 
+use hypertide_meta::catalog::Table;
 use hypertide_proto::{
     ids::ChunkId,
     predicate::{Predicate, Test, Value},
     schema::{Column, ColumnType},
     time::{DAY_MICROS, TimeRange},
 };
-use hypertide_storage::Tombstone;
+use hypertide_storage::{PlaceScope, Tombstone};
 
 use super::{Share, Writer};
 
@@ -38,6 +39,19 @@ impl Share {
         let column =
             self.table.columns.column(&dimension.column).expect("a dimension has a column");
         passing_times(&tombstone.predicate, column, self.chunk.time())
+    }
+}
+
+/// Makes a delete by condition reserve only the times that can pass it.
+pub(super) fn bound_by_predicate(table: &Table, tombstone: &mut Tombstone) {
+    if tombstone.listed.is_none()
+        && tombstone.touched.is_none()
+        && let Some(dimension) = table.hypertable().and_then(|made| made.dimensions.first())
+        && let Some(time) = table.columns.column(&dimension.column)
+        && let Some(times) = passing_times(&tombstone.predicate, time, TimeRange::ALL)
+    {
+        let last = if times.end() == i64::MAX { i64::MAX } else { times.end() - 1 };
+        tombstone.scope = PlaceScope { first: times.start(), last, ..tombstone.scope };
     }
 }
 

@@ -15,11 +15,13 @@ use std::{
 use arrow::array::RecordBatch;
 use hypertide_meta::catalog::{Chunk, Table};
 use hypertide_proto::version::ClusterVersion;
-use hypertide_storage::Tombstone;
+use hypertide_storage::{Tombstone, TombstoneRole};
 use tokio::task::JoinSet;
 
-use super::{LoggedPart, Members, PartKind, Share, WriteMark, Writer, contended};
-use crate::Error;
+use super::{
+    LoggedPart, Members, PartKind, Share, WriteMark, Writer, contended, erases::bound_by_predicate,
+};
+use crate::{Error, write::row_places::has_keyless_rows};
 pub(crate) use attempts::WriteAttempts;
 use row_wait::{ChunkPlaces, add_places};
 pub(super) use row_wait::{RowConflict, StatementPlaces};
@@ -35,7 +37,7 @@ impl Writer {
     pub(crate) async fn replace(
         &mut self,
         table: &Arc<Table>,
-        tombstones: Vec<(Chunk, Tombstone)>,
+        mut tombstones: Vec<(Chunk, Tombstone)>,
         rows: &[RecordBatch],
         deadline: Instant,
     ) -> Result<(), Error> {
@@ -43,6 +45,9 @@ impl Writer {
             return self.write_batches(table, rows, deadline).await;
         }
         self.row_moves.count_write(table);
+        if self.has_scopes() {
+            tombstones.iter_mut().for_each(|(_, one)| bound_by_predicate(table, one));
+        }
         loop {
             let mark = self.store_earlier_parts(deadline).await?;
             self.conflict = None;
@@ -62,18 +67,28 @@ impl Writer {
             self.void_parts(mark);
             let mut wanted = ChunkPlaces::new();
             add_places(&mut wanted, &tombstones);
+            if self.has_scopes()
+                && has_keyless_rows(table)
+                && tombstones.iter().any(|(_, one)| is_of_existing(one))
+            {
+                Box::pin(self.follow_keyless_rows(&mut wanted)).await;
+            }
             let has_changed = Box::pin(self.claim_in_order(table.id, wanted, holding_disk)).await?;
             if has_changed || holding_disk.is_none() {
                 #[cfg(feature = "bug_wait_skips_rerun")]
                 if hypertide_proto::planted::shown("bug_wait_skips_rerun") {
                     let snapshot = self.context.catalog.barrier(deadline).await?.snapshot();
-                    let mut tombstones = tombstones;
                     tombstones.iter_mut().for_each(|(_, one)| one.snapshot = snapshot);
                     return self.reserve_and_write(table, &tombstones, rows, deadline).await;
                 }
                 return Err(self.run_again());
             }
         }
+    }
+
+    /// Returns true if all data nodes understand the scopes of places, and probes.
+    fn has_scopes(&self) -> bool {
+        self.context.catalog.image().catalog.cluster_version() >= ClusterVersion::SAFE_DEFAULTS
     }
 
     /// Stores all rows and tombstones so far, so that the next refusal concerns only later ones. Returns a mark behind them.
@@ -211,4 +226,9 @@ impl Writer {
         }
         Ok(())
     }
+}
+
+/// Returns true if a tombstone deletes or locks rows, and false if it reserves new keys.
+fn is_of_existing(tombstone: &Tombstone) -> bool {
+    tombstone.takes_rows() || matches!(tombstone.role, TombstoneRole::Lock(_))
 }

@@ -1,6 +1,7 @@
 //! Order, expiry and late requests of claims, under a clock that the tests set.
 
 mod model_parts;
+mod place_model;
 mod progress_model;
 mod reservation_model;
 
@@ -29,6 +30,7 @@ fn wanted(places: &[u64]) -> WantedPlaces {
         epoch: Epoch(1),
         snapshot: Csn(1),
         places: Some(places.to_vec()),
+        scope: PlaceScope::UNBOUNDED,
         strength: LockStrength::Update,
     }
 }

@@ -29,8 +29,10 @@ use crate::{
     },
 };
 
-/// Maximum number of places of a claim; beyond it the whole chunk is claimed.
+/// Maximum number of places of a claim; beyond it their range of time is claimed.
 const CLAIMED_PLACES_MAX: usize = 65_536;
+/// Number of waits for rows without a key after which a statement claims their range of time.
+const KEYLESS_WAITS_MAX: u32 = 3;
 /// Pause between two attempts to reserve rows at a replica where the statement has no claim.
 const RESERVED_DELAY: Duration = Duration::from_millis(4);
 
@@ -47,6 +49,7 @@ pub(crate) struct StatementPlaces {
     pub(super) won: ChunkPlaces,
     /// True if the current attempt has read rows that have changed since.
     pub(super) has_lost_rows: bool,
+    keyless_waits: u32,
     /// The wait of [`Writer::pause_for_holder`], which lasts through several attempts.
     pub(crate) polling: Option<LockWait>,
 }
@@ -78,6 +81,26 @@ impl Writer {
     /// Like [`Writer::end_statement`], in the background.
     pub(crate) fn abandon_statement(&mut self) {
         self.places = StatementPlaces::default();
+    }
+
+    /// Returns true once after SKIP LOCKED has skipped rows that may be free.
+    pub(crate) fn take_skipped_range(&mut self) -> bool {
+        self.places
+            .claims
+            .as_mut()
+            .is_some_and(|claims| std::mem::take(&mut claims.has_skipped_range))
+    }
+
+    /// Prepares a wait for rows without a key. Each update gives such a row another place, so the earlier claims are of no use,
+    /// and only that of a range keeps newcomers from overtaking the statement for ever.
+    pub(super) async fn follow_keyless_rows(&mut self, wanted: &mut ChunkPlaces) {
+        let mut outdated = self.places.granted.clone();
+        outdated.retain(|(chunk, _)| wanted.contains_key(chunk));
+        self.release_claims(outdated).await;
+        self.places.keyless_waits += 1;
+        if self.places.keyless_waits > KEYLESS_WAITS_MAX {
+            wanted.values_mut().for_each(|one| one.places = None);
+        }
     }
 
     /// Waits for pending changes of the rows of these tombstones. Fails with 40001 if one has committed since their snapshot.
@@ -213,11 +236,15 @@ pub(super) fn add_places(all: &mut ChunkPlaces, tombstones: &[(Chunk, Tombstone)
             epoch: chunk.epoch,
             snapshot: tombstone.snapshot,
             places: Some(Vec::new()),
+            scope: tombstone.scope,
             strength: tombstone.strength(),
         });
         wanted.strength = wanted.strength.max(tombstone.strength());
+        let is_comparable = wanted.scope.include(tombstone.scope);
         match (&mut wanted.places, &tombstone.touched) {
-            (Some(places), Some(more)) if places.len() + more.len() <= CLAIMED_PLACES_MAX => {
+            (Some(places), Some(more))
+                if is_comparable && places.len() + more.len() <= CLAIMED_PLACES_MAX =>
+            {
                 places.extend(more);
             }
             (places, _) => *places = None,
