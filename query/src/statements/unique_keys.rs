@@ -13,6 +13,7 @@
 //! transactions can still add keys to a generation that is sealing, so new keys are reserved there as well.
 
 mod bulk_upsert;
+mod key_holders;
 mod key_search;
 mod ordered_append;
 mod replica_lookup;
@@ -60,7 +61,7 @@ use crate::{
     write::{deliver::contended, row_checks::check_rows, writer::Writer},
 };
 use bulk_upsert::BulkUpsert;
-use key_search::existing;
+use key_holders::{await_key_holders, find_visible};
 use table_keys::{TableKeys, Values, identifying_positions};
 use upsert_triggers::note_in_order;
 
@@ -165,10 +166,11 @@ impl Keyed<'_> {
             }
             return Ok(rows);
         }
-        let old = existing(self.frame, keys, writer, &rows).await?;
+        let (old, newest) = self.find_conflicts(keys, writer, &rows).await?;
         let fates = self.fates(keys, &rows, &old);
-        if fates.as_ref().is_err_and(|error| error.state.0 == "23505") {
-            Box::pin(await_key_holders(self.frame, self.table, writer, &old)).await?;
+        if matches!((self.policy, &fates), (Policy::Update(_), Err(error)) if error.state.0 == "23505")
+        {
+            Box::pin(await_key_holders(self.frame, self.table, writer, &old, &rows)).await?;
         }
         let fates = fates?;
         let inserted = take_record_batch(&rows, &UInt32Array::from(fates.inserted.clone()))?;
@@ -221,7 +223,8 @@ impl Keyed<'_> {
         if self.try_uncontended(writer, &tombstones, &written, new_keys, deadline).await? {
             return Ok(written);
         }
-        tombstones.extend(free_places(self.frame, self.table, writer, (new_keys, deadline)).await?);
+        let frame = newest.as_deref().unwrap_or(self.frame);
+        tombstones.extend(free_places(frame, self.table, writer, (new_keys, deadline)).await?);
         writer.replace(self.table, tombstones, std::slice::from_ref(&written), deadline).await?;
         Ok(written)
     }
@@ -473,7 +476,7 @@ pub(crate) async fn check_free(
     rows: &RecordBatch,
 ) -> Result<(), Error> {
     let keys = &TableKeys::new(frame, table).await?;
-    let there = existing(frame, keys, writer, rows).await?;
+    let there = find_visible(frame, keys, writer, rows).await?;
     for key in &table.columns.keys {
         let mut taken: HashSet<Box<[u8]>> =
             keys.values_of(key, &there)?.into_iter().flatten().collect();
@@ -485,26 +488,12 @@ pub(crate) async fn check_free(
         taken.extend(keys.values_of(key, beside)?.into_iter().flatten());
         for (row, value) in keys.values_of(key, rows)?.into_iter().enumerate() {
             if value.is_some_and(|value| !taken.insert(value)) {
-                Box::pin(await_key_holders(frame, table, writer, &there)).await?;
+                Box::pin(await_key_holders(frame, table, writer, &there, rows)).await?;
                 return Err(keys.duplicate(frame, key, &rows.slice(row, 1))?);
             }
         }
     }
     Ok(())
-}
-
-/// Waits for transactions that are changing these rows, since their commits may free the keys.
-async fn await_key_holders(
-    frame: &Frame,
-    table: &Arc<Table>,
-    writer: &mut Writer,
-    rows: &RecordBatch,
-) -> Result<(), Error> {
-    let Some(key) = table.columns.keys.first().filter(|_| rows.num_rows() > 0) else {
-        return Ok(());
-    };
-    let rows = Matched::by(rows, identifying_positions(table, key));
-    writer.await_holders(table, &taking(frame, table, &rows).await?).await
 }
 
 /// Builds tombstones that reserve the places of rows that are about to be written.

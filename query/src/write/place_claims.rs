@@ -154,6 +154,26 @@ impl Drop for PlaceClaims {
     }
 }
 
+/// Asks a replica whether other transactions are deleting rows, or have changed them. Claims nothing.
+pub(super) async fn probe_places(
+    context: &WriteContext,
+    txn: Option<TxnId>,
+    rid: Rid,
+    wanted: &WantedPlaces,
+) -> Result<ClaimAnswer, RpcError> {
+    let (cluster, address) = find_disk(context, rid)?;
+    let request = ClaimRequest {
+        cluster,
+        rid: Some(rid.into()),
+        owner: txn.map(|txn| ClaimOwner { txn, statement: 0 }.into()),
+        wanted: Some(wanted.into()),
+        wait_ms: 0,
+        is_probe: true,
+    };
+    let mut client = context.channels.linked_storage(&address)?;
+    Ok(call_within(CALL_TIMEOUT, client.claim(request)).await?.into_inner().into())
+}
+
 async fn keep_renewing(context: Arc<WriteContext>, rid: Rid, owner: ClaimOwner) {
     loop {
         tokio::time::sleep(RENEWAL_INTERVAL).await;

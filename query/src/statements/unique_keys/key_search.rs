@@ -59,10 +59,8 @@ pub(super) async fn existing(
     }
     metrics::keys_checked("query");
     let mut filter: Option<Logical> = None;
-    let mut wanted = Vec::with_capacity(table.columns.keys.len());
+    let wanted = WantedKeys::of(keys, rows)?;
     for key in &table.columns.keys {
-        let found = keys.values_of(key, rows)?.into_iter().flatten();
-        wanted.push(found.collect::<HashSet<Box<[u8]>>>());
         let near = near(keys, key, rows)?;
         filter = Some(match filter {
             Some(filter) => filter.or(near),
@@ -76,26 +74,46 @@ pub(super) async fn existing(
     let mut stream = query_task::execute(&ctx, plan).await?;
     let (mut kept, mut count) = (Vec::new(), 0);
     while let Some(batch) = stream.try_next().await? {
-        let batch = plain(table, &batch)?;
-        let mut alike = vec![false; batch.num_rows()];
-        for (key, wanted) in table.columns.keys.iter().zip(&wanted) {
-            let values = keys.values_of(key, &batch)?;
-            for (alike, value) in alike.iter_mut().zip(values) {
-                *alike |= value.is_some_and(|value| wanted.contains(&value));
-            }
-        }
-        let positions = (0..).zip(alike).filter_map(|(at, alike)| alike.then_some(at));
-        let positions: Vec<u32> = positions.collect();
-        count += positions.len();
+        let batch = wanted.select_rows(keys, &plain(table, &batch)?)?;
+        count += batch.num_rows();
         if count > EXISTING_ROWS_MAX {
             let what = "rows of the statement conflict with too many existing rows";
             return Err(Error::of("54000", what));
         }
-        if !positions.is_empty() {
-            kept.push(take_record_batch(&batch, &UInt32Array::from(positions))?);
+        if batch.num_rows() > 0 {
+            kept.push(batch);
         }
     }
     Ok(concat_batches(&schema, &kept)?)
+}
+
+/// The values that some rows have in each key of their table.
+pub(super) struct WantedKeys(Vec<HashSet<Box<[u8]>>>);
+
+impl WantedKeys {
+    pub(super) fn of(keys: &TableKeys<'_>, rows: &RecordBatch) -> Result<Self, Error> {
+        let mut wanted = Vec::with_capacity(keys.table.columns.keys.len());
+        for key in &keys.table.columns.keys {
+            wanted.push(keys.values_of(key, rows)?.into_iter().flatten().collect());
+        }
+        Ok(Self(wanted))
+    }
+
+    /// Returns the rows that have one of the values.
+    pub(super) fn select_rows(
+        &self,
+        keys: &TableKeys<'_>,
+        rows: &RecordBatch,
+    ) -> Result<RecordBatch, Error> {
+        let mut alike = vec![false; rows.num_rows()];
+        for (key, wanted) in keys.table.columns.keys.iter().zip(&self.0) {
+            for (alike, value) in alike.iter_mut().zip(keys.values_of(key, rows)?) {
+                *alike |= value.is_some_and(|value| wanted.contains(&value));
+            }
+        }
+        let positions = (0..).zip(alike).filter_map(|(at, alike)| alike.then_some(at));
+        Ok(take_record_batch(rows, &UInt32Array::from(positions.collect::<Vec<u32>>()))?)
+    }
 }
 
 /// Returns a column and values for it in a form in which they can be compared with each other.

@@ -13,6 +13,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use futures::future::join_all;
 use hypertide_meta::catalog::{Chunk, Table};
 use hypertide_proto::{
     ids::{ChunkId, Rid, TableId, TxnId},
@@ -24,7 +25,7 @@ use crate::{
     Error,
     waits::{Blocker, LOOK_INTERVAL, LockTarget, LockWait},
     write::{
-        place_claims::PlaceClaims,
+        place_claims::{PlaceClaims, probe_places},
         writer::{RETRY_DELAY, Writer},
     },
 };
@@ -103,21 +104,47 @@ impl Writer {
         }
     }
 
-    /// Waits for pending changes of the rows of these tombstones. Fails with 40001 if one has committed since their snapshot.
+    /// Waits for pending changes of the rows of these locks. If one has committed since their snapshot, fails so that the
+    /// statement runs again, or returns true in REPEATABLE READ.
     pub(crate) async fn await_holders(
         &mut self,
         table: &Table,
-        tombstones: &[(Chunk, Tombstone)],
-    ) -> Result<(), Error> {
-        if self.repeats_reads || !self.has_undo_parts() {
-            return Ok(());
+        locks: &[(Chunk, Tombstone)],
+    ) -> Result<bool, Error> {
+        if !self.has_undo_parts() {
+            return Ok(false);
         }
         let mut wanted = ChunkPlaces::new();
-        add_places(&mut wanted, tombstones);
-        wanted.values_mut().for_each(|places| places.strength = LockStrength::Share);
+        add_places(&mut wanted, locks);
+        if self.has_scopes() {
+            self.drop_undisturbed(&mut wanted).await;
+        }
         match self.claim_in_order(table.id, wanted, None).await? {
-            true => Err(self.run_again()),
-            false => Ok(()),
+            true if !self.repeats_reads => Err(self.run_again()),
+            has_changed => Ok(has_changed),
+        }
+    }
+
+    /// Removes the chunks in which nobody changes the rows. A claim would also wait for mere locks, and need a record in the log.
+    async fn drop_undisturbed(&mut self, wanted: &mut ChunkPlaces) {
+        let txn = self.reserves().then(|| self.txn.id());
+        // In READ COMMITTED, a committed update that has kept the keys makes no difference.
+        let strength =
+            if self.repeats_reads { LockStrength::Share } else { LockStrength::KeyShare };
+        let mut probes = Vec::with_capacity(wanted.len());
+        for places in wanted.values() {
+            let Some(rid) = self.replica_of(places.chunk, None) else { continue };
+            let places = sorted(WantedPlaces { strength, ..places.clone() });
+            let context = &self.context;
+            probes.push(
+                async move { (places.chunk, probe_places(context, txn, rid, &places).await) },
+            );
+        }
+        for (chunk, answer) in join_all(probes).await {
+            // After an error, the claim tries again and reports it.
+            if matches!(answer, Ok(ClaimAnswer::Granted { changed: false })) {
+                wanted.remove(&chunk);
+            }
         }
     }
 
