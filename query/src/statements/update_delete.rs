@@ -127,6 +127,10 @@ async fn delete_by_condition(
 ) -> Result<ChangedRows, Error> {
     let change = reading.change;
     let count = reading.count().await?;
+    if count == 0 {
+        // A tombstone would delete the rows that earlier parts of the statement have inserted.
+        return Ok(ChangedRows::default());
+    }
     change.check_order(count)?;
     writer.changes_of(&change.table).deleted += count;
     writer.replace(&change.table, exact.tombstones(change.frame), &[], change.deadline).await?;
