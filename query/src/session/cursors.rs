@@ -33,6 +33,8 @@ const WRONG_STATE: &str = "55000";
 #[derive(Debug, Default)]
 pub(crate) struct SessionCursors {
     by_name: BTreeMap<String, OpenCursor>,
+    /// Number of cursors that the session has opened.
+    pub(crate) opened: u64,
     /// True once the session has had a cursor.
     pub(crate) is_used: bool,
 }
@@ -52,6 +54,8 @@ pub(crate) struct OpenCursor {
     position: u64,
     /// Number of savepoints before DECLARE that still exist; `None` once its transaction has committed.
     savepoints: Option<usize>,
+    /// Number of the session's cursors before it.
+    number: u64,
     /// True during a move, and so after one that failed or was cancelled: it may have discarded rows.
     is_moving: bool,
 }
@@ -74,7 +78,11 @@ impl SessionCursors {
     /// Adds a cursor. `savepoints` is their number in its transaction block, or `None` outside of one.
     pub(crate) fn insert(&mut self, cursor: OpenCursor, savepoints: Option<usize>) {
         self.is_used = true;
-        self.by_name.insert(cursor.declaration.name.clone(), OpenCursor { savepoints, ..cursor });
+        self.by_name.insert(
+            cursor.declaration.name.clone(),
+            OpenCursor { savepoints, number: self.opened, ..cursor },
+        );
+        self.opened += 1;
     }
 
     pub(crate) fn get(&self, name: &str) -> Option<&OpenCursor> {
@@ -153,6 +161,11 @@ impl SessionCursors {
         }
     }
 
+    /// Closes the cursors after the first `opened` ones of the session.
+    pub(crate) fn close_since(&mut self, opened: u64) {
+        self.by_name.retain(|_, cursor| cursor.number < opened);
+    }
+
     /// Notes a RELEASE that left this many savepoints.
     pub(crate) fn release_to(&mut self, count: usize) {
         for cursor in self.by_name.values_mut() {
@@ -184,6 +197,7 @@ impl OpenCursor {
             task: JoinSet::new(),
             position,
             savepoints: None,
+            number: 0,
             is_moving: false,
         }
     }

@@ -94,6 +94,12 @@ struct Savepoint {
     name: String,
     /// `None` if the block had no writer yet.
     rows: Option<(WriteMark, Arc<WriterSlot>)>,
+    state: Arc<SavedState>,
+}
+
+/// The state beside rows to which a savepoint, or a statement that runs again, returns.
+#[derive(Debug)]
+pub(crate) struct SavedState {
     identified: Option<IdentifiedWrites>,
     settings: Settings,
     constraint_modes: ConstraintModes,
@@ -325,19 +331,35 @@ impl TransactionBlock {
         engine: &Engine,
     ) {
         let rows = mark.map(|mark| (mark, self.writer_slot()));
-        let (settings, ddl, rewritten) = (settings.clone(), self.ddl, self.rewritten.len());
-        let staged = engine.staged.as_ref().map(|staged| staged.ddl()).unwrap_or_default();
-        let identified = self.identified.clone();
-        self.savepoints.push(Savepoint {
-            name,
-            rows,
-            identified,
-            settings,
+        let state = Arc::new(self.save_state(settings, engine));
+        self.savepoints.push(Savepoint { name, rows, state });
+    }
+
+    /// Returns the state for [`Self::restore_state`].
+    pub(crate) fn save_state(&self, settings: &Settings, engine: &Engine) -> SavedState {
+        SavedState {
+            identified: self.identified.clone(),
+            settings: settings.clone(),
             constraint_modes: self.constraint_modes.clone(),
-            staged,
-            ddl,
-            rewritten,
-        });
+            staged: engine.staged.as_ref().map(|staged| staged.ddl()).unwrap_or_default(),
+            ddl: self.ddl,
+            rewritten: self.rewritten.len(),
+        }
+    }
+
+    /// Returns to an earlier state of the block, whose later rows are undone.
+    pub(crate) fn restore_state(&mut self, saved: &SavedState, engine: &Engine) -> Back {
+        if let Some(staged) = &engine.staged {
+            staged.restore(saved.staged.clone());
+        }
+        self.constraint_modes.clone_from(&saved.constraint_modes);
+        self.identified.clone_from(&saved.identified);
+        Back {
+            settings: saved.settings.clone(),
+            ddl: self.ddl && !saved.ddl,
+            rewritten: self.rewritten.drain(saved.rewritten..).rev().collect(),
+            discarded: None,
+        }
     }
 
     pub(crate) fn savepoint_count(&self) -> usize {
@@ -364,17 +386,11 @@ impl TransactionBlock {
         if savepoint.rows.is_some() && self.writer.is_none() {
             return Err(Error::of("55000", "cannot roll back to a savepoint during a COPY"));
         }
-        if let Some(staged) = &engine.staged {
-            staged.restore(savepoint.staged.clone());
-        }
+        let saved = Arc::clone(&savepoint.state);
         if let State::Failed(kind) = self.state {
             self.state = State::Open(kind);
         }
-        self.constraint_modes.clone_from(&savepoint.constraint_modes);
-        self.identified.clone_from(&savepoint.identified);
-        let rewritten = self.rewritten.drain(savepoint.rewritten..).rev().collect();
-        let (settings, ddl) = (savepoint.settings.clone(), self.ddl && !savepoint.ddl);
-        Ok(Back { settings, ddl, rewritten, discarded })
+        Ok(Back { discarded, ..self.restore_state(&saved, engine) })
     }
 
     fn find(&self, name: &str) -> Result<usize, Error> {

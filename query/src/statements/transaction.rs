@@ -230,11 +230,22 @@ pub(crate) async fn rollback_to(session: &mut Session, name: &Ident) -> Result<(
 
 /// Undoes all since a savepoint, in any kind of block.
 pub(super) async fn go_back(session: &mut Session, name: &str) -> Result<(), Error> {
-    let Back { settings, ddl, rewritten, discarded } =
-        session.block.go_back(name, &session.engine)?;
-    session.settings = settings;
+    let back = session.block.go_back(name, &session.engine)?;
     session.cursors.roll_back_to(session.block.savepoint_count());
     session.locks.roll_back_to(session.block.savepoint_count());
+    revert_session(session, back).await;
+    let deadline = session.commit_deadline();
+    if let Some(writer) = session.block.writer_mut() {
+        writer.flush_statement(deadline).await?;
+        writer.await_releases().await;
+    }
+    Ok(())
+}
+
+/// Reverts the changes outside the block, after that has returned to an earlier state.
+pub(super) async fn revert_session(session: &mut Session, back: Back) {
+    let Back { settings, ddl, rewritten, discarded } = back;
+    session.settings = settings;
     if ddl {
         warn_of_ddl(session);
     }
@@ -242,12 +253,6 @@ pub(super) async fn go_back(session: &mut Session, name: &str) -> Result<(), Err
     if let Some(writer) = discarded {
         writer.roll_back().await;
     }
-    let deadline = session.commit_deadline();
-    if let Some(writer) = session.block.writer_mut() {
-        writer.flush_statement(deadline).await?;
-        writer.await_releases().await;
-    }
-    Ok(())
 }
 
 fn in_block(session: &Session, what: &str) -> Result<(), Error> {

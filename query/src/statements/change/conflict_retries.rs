@@ -3,13 +3,10 @@
 use std::sync::Arc;
 
 use crate::{
-    Error, Session,
-    session::transaction_block::WriterSlot,
-    statements::update_delete::chunk_rewrite::bound_block_lists,
-    write::{
-        staged_catalog::StagedDdl,
-        writer::{WriteAttempts, WriteMark},
-    },
+    Error, Session, TransactionStatus,
+    session::transaction_block::{SavedState, WriterSlot},
+    statements::{transaction::revert_session, update_delete::chunk_rewrite::bound_block_lists},
+    write::writer::{WriteAttempts, WriteMark},
 };
 
 /// The attempts of a statement. All of them use one writer, which keeps the places that they have won.
@@ -18,8 +15,10 @@ pub(crate) struct Attempts {
     slot: Arc<WriterSlot>,
     /// True if the transaction had a writer before the statement.
     has_earlier_writes: bool,
-    /// The DDL of the block before the statement, whose triggers and functions may add more.
-    earlier_ddl: Option<Box<StagedDdl>>,
+    /// The state before the statement, which its triggers and functions may change.
+    earlier: Box<SavedState>,
+    earlier_status: TransactionStatus,
+    earlier_cursors: u64,
     /// Position of the first notice of its triggers and functions.
     first_notice: usize,
 }
@@ -38,12 +37,13 @@ impl Attempts {
             Some(writer) => writer.begin_attempts().await?,
             None => WriteAttempts::since(WriteMark::START),
         };
-        let earlier_ddl = session.engine.staged.as_ref().map(|staged| Box::new(staged.ddl()));
         Ok(Self {
             writes,
             slot: session.block.writer_slot(),
             has_earlier_writes,
-            earlier_ddl,
+            earlier: Box::new(session.block.save_state(&session.settings, &session.engine)),
+            earlier_status: session.status(),
+            earlier_cursors: session.cursors.opened,
             first_notice: session.routines.shared.notices.position(),
         })
     }
@@ -60,20 +60,23 @@ impl Attempts {
             true => Err(error),
             false => self.writes.retry_after(writer.as_deref_mut(), error).await,
         };
-        if let Some(staged) = session.engine.staged.as_ref().filter(|_| result.is_ok())
-            && session.engine.catalog.image().catalog.routines().next().is_some()
-        {
-            staged.restore(self.earlier_ddl.as_deref().cloned().unwrap_or_default());
+        if let Some(writer) = writer {
+            if result.is_ok() {
+                session.block.keep_undone_writer(writer.into_inner(), &self.slot);
+            } else if session.block.saved_mark().is_none() {
+                writer.into_inner().roll_back().await;
+            }
         }
-        if result.is_ok() {
-            session.routines.shared.notices.withdraw_since(self.first_notice);
+        result?;
+        // Unlike a rollback to a savepoint, the statement keeps its locks, and so its turn.
+        session.routines.shared.notices.withdraw_since(self.first_notice);
+        session.cursors.close_since(self.earlier_cursors);
+        let mut back = session.block.restore_state(&self.earlier, &session.engine);
+        if self.earlier_status == TransactionStatus::Idle && session.block.is_implicit() {
+            // The block that the statement has opened for its triggers stays open.
+            back.settings.begin();
         }
-        let Some(writer) = writer else { return result };
-        if result.is_ok() {
-            session.block.keep_undone_writer(writer.into_inner(), &self.slot);
-        } else if session.block.saved_mark().is_none() {
-            writer.into_inner().roll_back().await;
-        }
-        result
+        Box::pin(revert_session(session, back)).await;
+        Ok(())
     }
 }

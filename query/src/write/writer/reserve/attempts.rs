@@ -67,6 +67,7 @@ impl WriteAttempts {
             has_turn = has_lost_rows && writer.has_undo_parts();
             writer.claim_won_places().await;
             writer.undo(self.mark);
+            writer.references.forget_since(self.mark);
             if !has_lost_rows {
                 Box::pin(writer.leave_sealed_chunks()).await?;
             }
