@@ -1,7 +1,8 @@
 //! Write ids: a transaction that a client sends again under the same id takes effect once.
 //!
 //! The first write of a transaction takes the id from the setting. The commit stores it with a hash of all writing
-//! statements; for a single statement, that is the statement's own hash.
+//! statements and, from cluster version 8 on, of their *targets*: the databases and tables that the texts stand for. A retry also
+//! recognises a hash without targets, since its first attempt may precede the upgrade.
 //!
 //! Once a statement finds the id in the catalog, the transaction is a repetition. Its statements then only add to the hash,
 //! since they would meet the keys and rows of the first attempt, and its end compares the hashes and commits nothing. If the
@@ -10,8 +11,8 @@
 //! A transaction that truncates or drops tables, but writes no rows, leaves the id to the next write. It commits under an id
 //! that is derived from that one and from all such statements since the SET.
 
-use hypertide_meta::catalog::{Catalog, Write};
-use hypertide_proto::ids::WriteId;
+use hypertide_meta::catalog::{Catalog, Reject, Write};
+use hypertide_proto::{ids::WriteId, version::ClusterVersion};
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::{
@@ -28,6 +29,8 @@ pub(crate) struct IdentifiedWrites {
     pub(crate) id: WriteId,
     /// Hash of the statements so far; `None` before the first.
     hash: Option<u128>,
+    /// Hash of their targets; `None` before the first.
+    targets: Option<u128>,
     /// Sum of the row counts that the client received.
     pub(super) reported_rows: u64,
     /// True if a statement returns rows, which only the attempt that commits may do.
@@ -43,13 +46,25 @@ impl IdentifiedWrites {
     }
 
     const fn new(id: WriteId) -> Self {
-        Self { id, hash: None, reported_rows: 0, returns_rows: false, earlier: None }
+        Self { id, hash: None, targets: None, reported_rows: 0, returns_rows: false, earlier: None }
     }
 
     /// Adds a statement with this hash of its text and data.
     pub(crate) fn with_statement(self, hash: u128) -> Self {
-        let chain = |before: u128| xxh3_128([before, hash].map(u128::to_be_bytes).as_flattened());
-        Self { hash: Some(self.hash.map_or(hash, chain)), ..self }
+        Self { hash: Some(chain_hashes(self.hash, hash)), ..self }
+    }
+
+    /// Adds a table that a statement changes. Ids would differ in a retry that creates the table again.
+    pub(crate) fn add_target(&mut self, catalog: &Catalog, schema: &str, table: &str) {
+        let name = format!("{}\0{schema}\0{table}", catalog.database_id().0);
+        self.targets = Some(chain_hashes(self.targets, xxh3_128(name.as_bytes())));
+    }
+
+    /// Adds the database and the search path, for a statement whose tables are unknown until it has run.
+    pub(crate) fn add_search_path(&mut self, session: &Session) {
+        let path = session.settings.get("search_path").expect("it is a setting");
+        let user = if path.contains("$user") { session.current_user() } else { "" };
+        self.add_target(&session.engine.catalog.image().catalog, path, user);
     }
 
     /// Returns true if a transaction with the id has committed, so that this one must write nothing. `catalog` must be at
@@ -73,7 +88,7 @@ impl IdentifiedWrites {
     /// Returns the row count for a repeated statement that cannot count its rows. The catalog knows only the sum for the
     /// transaction, so the last statement reports the rest of it, and the others none.
     pub(crate) fn unreported_rows(&self) -> u64 {
-        let complete = self.earlier.as_ref().filter(|earlier| Some(earlier.hash) == self.hash);
+        let complete = self.earlier.as_ref().filter(|earlier| self.repeats(earlier));
         complete.map_or(0, |earlier| earlier.rows.saturating_sub(self.reported_rows))
     }
 
@@ -86,9 +101,30 @@ impl IdentifiedWrites {
         }
     }
 
-    fn tag(&self) -> WriteTag {
-        (self.id, self.hash.expect("a statement adds its hash before it ends"))
+    fn repeats(&self, earlier: &Write) -> bool {
+        self.hash
+            .is_some_and(|hash| [hash, chain_hashes(self.targets, hash)].contains(&earlier.hash))
     }
+
+    fn tag(&self, version: ClusterVersion) -> WriteTag {
+        let targets = self.targets.filter(|_| version >= ClusterVersion::SAFE_DEFAULTS);
+        (
+            self.id,
+            chain_hashes(targets, self.hash.expect("a statement adds its hash before it ends")),
+        )
+    }
+
+    /// Returns the outcome of a repetition; `None` unless one was detected.
+    fn earlier_outcome(&self) -> Option<Result<Committed, Error>> {
+        self.earlier.as_ref().map(|earlier| match self.repeats(earlier) {
+            true => Ok(Committed::Before(earlier.rows)),
+            false => Err(Reject::WriteIdReused(self.id).into()),
+        })
+    }
+}
+
+fn chain_hashes(before: Option<u128>, hash: u128) -> u128 {
+    before.map_or(hash, |before| xxh3_128([before, hash].map(u128::to_be_bytes).as_flattened()))
 }
 
 impl Session {
@@ -132,14 +168,28 @@ impl Session {
     pub(crate) async fn commit_writes(
         &mut self,
         writer: Option<Writer>,
-        identified: Option<IdentifiedWrites>,
+        mut identified: Option<IdentifiedWrites>,
     ) -> Result<Committed, Error> {
-        let tag = identified.as_ref().map(IdentifiedWrites::tag);
-        let earlier = identified.as_ref().and_then(|writes| writes.earlier.as_ref());
-        let committed = match (earlier.zip(tag), writer) {
-            (Some((earlier, tag)), _) => Committed::Before(earlier.repeated_by(tag)?),
+        if let Some(writes) = identified.as_mut().filter(|writes| writes.targets.is_none()) {
+            writes.add_search_path(self);
+        }
+        let tag = identified
+            .as_ref()
+            .map(|writes| writes.tag(self.engine.catalog.image().catalog.cluster_version()));
+        let earlier = identified.as_ref().and_then(IdentifiedWrites::earlier_outcome);
+        let committed = match (earlier, writer) {
+            (Some(outcome), _) => outcome?,
             (None, Some(mut writer)) => {
-                let committed = self.commit_checked(&mut writer, tag).await;
+                let mut committed = self.commit_checked(&mut writer, tag).await;
+                if let Some(writes) = &mut identified
+                    && committed.as_ref().is_err_and(|error| error.state.0 == "22023")
+                {
+                    // The catalog compares only one hash, and the cluster version may have risen between the attempts.
+                    let deadline = self.commit_deadline();
+                    let image = self.engine.catalog.barrier(deadline).await?;
+                    writes.detect_repetition(&image.catalog);
+                    committed = writes.earlier_outcome().unwrap_or(committed);
+                }
                 committed.inspect_err(|error| self.end_if_expired(error))?
             }
             (None, None) => Committed::Empty,

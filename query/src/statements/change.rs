@@ -259,6 +259,13 @@ async fn run_planned(
         if let Part::Change(change) = part {
             check_rights(&frame, change)?;
             check_migration(session, &frame, change)?;
+            if let Some(writes) = &mut identified {
+                writes.add_target(
+                    &frame.snapshot.image.catalog,
+                    &change.table.schema,
+                    &change.table.name,
+                );
+            }
         } else if let Part::Lock(query) = part
             && row_locks::lock_tables(&session.locks, &frame, query).await?
             && !session.repeats_reads()

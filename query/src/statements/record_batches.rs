@@ -61,6 +61,7 @@ pub(crate) async fn ingest(
     let (mut count, mut content) = (0, Xxh3::new());
     let catalog = &frame.snapshot.image.catalog;
     if let Some(writes) = &mut identified {
+        writes.add_target(catalog, &table.schema, &table.name);
         writes.detect_repetition(catalog);
     }
     let deadline = session.deadline();

@@ -85,6 +85,9 @@ impl<'a> UnplannedInsert<'a> {
         {
             return Ok(None);
         }
+        if let Some(writes) = &mut identified {
+            writes.add_target(catalog, &compiled.table.schema, &compiled.table.name);
+        }
         let execution = session.execution(self.values);
         let Some(mut cells) = EvaluatedCells::new(&compiled, self.listed, &execution).await else {
             return Ok(None);

@@ -114,9 +114,12 @@ pub(crate) async fn begin(session: &mut Session, copy: &Copy, sql: &str) -> Resu
     let Source::Table(name, columns) = &copy.source else {
         return Err(Error::of("42601", "COPY FROM requires a table"));
     };
-    let identified = session.take_write_id()?;
+    let mut identified = session.take_write_id()?;
     let frame = session.frame().await?;
     let table = find_writable(&frame, name)?;
+    if let Some(writes) = &mut identified {
+        writes.add_target(&frame.snapshot.image.catalog, &table.schema, &table.name);
+    }
     let positions = copied_columns(&table, columns)?;
     let columns = positions.iter().filter_map(|position| table.columns.columns.get(*position));
     let encoding = session.settings.client_encoding();

@@ -89,6 +89,7 @@ impl Session {
         }
         let mut identified = self.take_write_id()?.map(|mut writes| {
             writes.returns_rows |= routine.code.result != CodeResult::Void;
+            writes.add_search_path(self);
             writes.with_statement(content_hash(&routine.code.body, inputs))
         });
         let site = CallSite { deadline: Some(self.deadline()), ..CallSite::default() };
