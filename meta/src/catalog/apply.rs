@@ -50,7 +50,9 @@ impl Catalog {
         let clock_ms = time.clock_ms.min(at_ms);
         let wall_ms = time.clock_ms;
         let mut step = Step { csn, at_ms, clock_ms, wall_ms, changes: Changes::default() };
+        let fenced = self.find_fenced_alterations(command);
         let outcome = self.run(command, &mut step)?;
+        self.refuse_overtaken_writes(&fenced, &mut step);
         self.counters.time_ms = step.at_ms;
         step.changes.touch(RowKey::Counters);
         self.sweep(&mut step);

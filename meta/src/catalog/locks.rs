@@ -17,7 +17,10 @@ mod queue;
 
 use std::fmt;
 
-use hypertide_proto::ids::{AccessId, Boot, Csn, JobId, TableId};
+use hypertide_proto::{
+    ids::{AccessId, Boot, Csn, JobId, TableId},
+    version::ClusterVersion,
+};
 use imbl::ordmap::DiffItem;
 use serde::{Deserialize, Serialize};
 
@@ -26,7 +29,9 @@ pub use self::{
     mode::LockMode,
     queue::{LockEntry, LockQueue},
 };
-use super::{Catalog, CommitRecord, DatabaseId, Reject};
+use super::{
+    Catalog, Command, CommitRecord, DatabaseId, Reject, RowKey, StagedChange, apply::Step,
+};
 
 /// A session, as the owner of locks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -109,6 +114,12 @@ impl Catalog {
         entries.filter(move |entry| entry.mode.excludes_writers() && Some(entry.owner) != own)
     }
 
+    /// Returns true if a session holds a fence of the table.
+    #[must_use]
+    pub fn is_fenced(&self, table: TableId) -> bool {
+        self.foreign_fences(table, None).any(|fence| fence.is_granted)
+    }
+
     /// Returns true if the lock is granted and has not ended.
     #[must_use]
     pub fn is_lock_held(&self, id: LockId) -> bool {
@@ -159,6 +170,33 @@ impl Catalog {
         {
             Some(chunk) => Err(Reject::TableLocked(self.existing(chunk.table)?.name.clone())),
             None => Ok(()),
+        }
+    }
+
+    /// Returns the tables that a command alters behind a fence, with their versions.
+    pub(super) fn find_fenced_alterations(&self, command: &Command) -> Vec<(TableId, u32)> {
+        if self.locks.is_empty() || self.cluster_version() < ClusterVersion::SAFE_DEFAULTS {
+            return Vec::new();
+        }
+        if let Command::InScope { command, .. } = command {
+            return self.find_fenced_alterations(command);
+        }
+        let mut altered = command.altered_tables().to_vec();
+        if let Command::CommitStaged(commit) = command {
+            altered.extend(commit.changes.iter().flat_map(StagedChange::altered_tables));
+        }
+        altered.retain(|id| self.is_fenced(*id));
+        altered.into_iter().filter_map(|id| Some((id, self.tables.get(&id)?.version))).collect()
+    }
+
+    /// Refuses the open writes to those of the tables that have a new version. They belong to silent nodes, and the next statement
+    /// of the migration would miss their rows.
+    pub(super) fn refuse_overtaken_writes(&mut self, fenced: &[(TableId, u32)], step: &mut Step) {
+        for (id, before) in fenced {
+            if let Some(table) = self.tables.get_mut(id).filter(|table| table.version != *before) {
+                table.oldest = table.version;
+                step.changes.touch(RowKey::Table(*id));
+            }
         }
     }
 

@@ -4,6 +4,7 @@
 //! nodes are also skipped, expire while they run, and restart. The properties:
 //!
 //! - *exclusion*: nobody commits to the table between the grant of a fence and the commit of its holder;
+//! - *no straddling*: no write that began before an ALTER TABLE outside a block commits after it;
 //! - *no refusal*: without faults, no commit is refused;
 //! - *progress*: once all messages arrive, every session ends, and the lock table becomes empty.
 
@@ -11,7 +12,7 @@
 
 use hypertide_meta::catalog::{
     Command, CommitRecord, LockChange, LockClaim, LockId, LockKey, LockMode, LockOwner, LockReport,
-    LockRequest, Reject,
+    LockRequest, Reject, TableChange,
 };
 use hypertide_proto::ids::{AccessId, TableId, TxnId};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -43,6 +44,8 @@ enum OmittedRule {
     WriterQueuesBehindFence,
     KeeperEndsLateEntries,
     WriterPassesItsWaiters,
+    LoneDdlTakesFence,
+    AlterRefusesOvertakenWrites,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -255,7 +258,8 @@ impl LockWorld {
                 self.commits += 1;
                 self.fenced_commits += u64::from(sender.fence.is_some());
             }
-            Err(Reject::TableLocked(_) | Reject::LockLost) if self.has_faults => {}
+            Err(Reject::TableLocked(_) | Reject::LockLost | Reject::StaleSchema(_))
+                if self.has_faults => {}
             Err(_) => return Err("no refusal"),
         }
         Ok(())
@@ -354,6 +358,50 @@ fn each_rule_of_the_lock_table_is_needed() {
         let found =
             (0..4 * SEEDS).find_map(|seed| LockWorld::new(Some(rule), has_faults).run(seed).err());
         assert_eq!(found, Some(property), "without {rule:?}");
+    }
+}
+
+/// Renames the table by a statement outside a block, while a writer at another node is open.
+fn rename_beside_writer(omitted: Option<OmittedRule>, is_silent: bool) -> Result<(), &'static str> {
+    let [migration, writer] = [0, 3];
+    let mut world = LockWorld::new(omitted, is_silent);
+    let settle = |world: &mut LockWorld| (0..3).try_for_each(|_| world.exchange_messages());
+    world.advance(writer, true);
+    world.commit(writer);
+    let mut record = world.network.pop().expect("it was sent");
+    if world.keeps(OmittedRule::LoneDdlTakesFence) {
+        world.advance(migration, true);
+        settle(&mut world)?;
+        assert!(!world.catalog.is_fenced(TABLE), "the writer is open");
+        let LockOwner { access, boot, .. } = world.owner(writer);
+        match is_silent {
+            true => world.send(LockChange::Expire(access, boot)),
+            false => world.network.push(record.clone()),
+        }
+        settle(&mut world)?;
+        assert!(world.catalog.is_fenced(TABLE));
+    }
+    let changes = vec![TableChange::Rename { to: "old".into() }];
+    world.catalog.run(&Command::AlterTable { table: TABLE, changes });
+    let copied = world.commits;
+    world.sessions[migration] = ModelSession::default();
+    settle(&mut world)?;
+    if let Command::Commit(record) = &mut record.command
+        && !world.keeps(OmittedRule::AlterRefusesOvertakenWrites)
+    {
+        record.parts[0].table_version += 1;
+    }
+    world.deliver(record)?;
+    if world.commits == copied { Ok(()) } else { Err("no straddling") }
+}
+
+#[test]
+fn no_write_straddles_ddl_outside_a_block() {
+    for (rule, is_silent) in
+        [(OmittedRule::LoneDdlTakesFence, false), (OmittedRule::AlterRefusesOvertakenWrites, true)]
+    {
+        assert_eq!(rename_beside_writer(None, is_silent), Ok(()));
+        assert_eq!(rename_beside_writer(Some(rule), is_silent), Err("no straddling"));
     }
 }
 

@@ -22,7 +22,7 @@ const FENCE_WAITS_MAX: usize = 64;
 /// The conditions under which DDL waits for open writers, and makes new ones wait.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct DdlFences {
-    /// True if the client's transaction has further statements. Otherwise DDL takes effect at once, and nobody need wait.
+    /// True if the client's transaction has further statements. Below cluster version 8, other DDL takes no fence.
     pub(crate) is_in_block: bool,
     /// True if the writers may belong to the session's own client, which waits for this session.
     pub(crate) are_forbidden: bool,
@@ -93,10 +93,11 @@ impl Session {
             && !catalog.is_temporary(id)
             && catalog.cagg_stored_in(id).is_none();
         let DdlFences { is_in_block, are_forbidden } = self.ddl_fences;
-        let needs_fence = (is_in_block || self.routines.scope.is_some())
-            && !are_forbidden
-            && has_writers
-            && catalog.cluster_version() >= ClusterVersion::LOCKS;
+        let since = match is_in_block || self.routines.scope.is_some() {
+            true => ClusterVersion::LOCKS,
+            false => ClusterVersion::SAFE_DEFAULTS,
+        };
+        let needs_fence = !are_forbidden && has_writers && catalog.cluster_version() >= since;
         let has_rivals =
             !catalog.lock_queue(key).entries().is_empty() && !self.locks.is_writer_of(id);
         match mode != LockMode::RowExclusive && (needs_fence || has_rivals) {

@@ -258,9 +258,11 @@ impl Command {
         {
             return Some(LockMode::ShareUpdateExclusive);
         }
-        let CommandProperties { effect, values, .. } = self.properties();
+        let CommandProperties { effect, values, is_staged, .. } = self.properties();
         match values {
-            ValueEffect::Keeps => effect.changes_version().then_some(LockMode::AccessExclusive),
+            ValueEffect::Keeps if effect.changes_version() => Some(LockMode::AccessExclusive),
+            // A setting disturbs no writer, but would make the commit of a migration fail.
+            ValueEffect::Keeps => is_staged.then_some(LockMode::RowExclusive),
             ValueEffect::DiscardsChunks => Some(LockMode::RowExclusive),
             ValueEffect::Renames | ValueEffect::Discards => Some(LockMode::AccessExclusive),
         }

@@ -180,6 +180,12 @@ impl StagedChange {
         properties.effect.replaces_chunks() && properties.tables.contains(&table)
     }
 
+    /// Returns the tables that get a new version.
+    pub(crate) fn altered_tables(&self) -> &[TableId] {
+        let StagedAction::Run(command) = &self.action else { return &[] };
+        command.altered_tables()
+    }
+
     /// Returns true if the change gives new chunks of the table other boxes than the replicated catalog would.
     #[must_use]
     pub fn repartitions(&self, id: TableId) -> bool {

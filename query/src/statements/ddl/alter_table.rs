@@ -45,7 +45,7 @@ use super::{
     sequence, view,
 };
 use crate::{
-    Error, Session,
+    Error, Session, TransactionStatus,
     session::{Frame, plan_query, resolve_table},
     statements::{row_rules, transaction::AtomicStatement},
     system_catalog::indexes::{constraint_name, find_index},
@@ -281,9 +281,22 @@ pub(super) async fn change(
     table: &Table,
     changes: Vec<TableChange>,
 ) -> Result<(), Error> {
+    change_beside_writers(session, table, changes, false).await
+}
+
+/// Like [`change`]. If the statement `is_concurrent` and outside a block, writers go on while it reads the rows.
+pub(super) async fn change_beside_writers(
+    session: &mut Session,
+    table: &Table,
+    changes: Vec<TableChange>,
+    is_concurrent: bool,
+) -> Result<(), Error> {
     resolve_table::refuse_store(&session.engine.catalog.image().catalog, table.id)?;
-    session.lock_table(table.id, LockMode::AccessExclusive).await?;
-    let added = NewConstraints::of(table, &changes);
+    let mut added = NewConstraints::of(table, &changes);
+    added.admits_writers = is_concurrent && session.block.status() == TransactionStatus::Idle;
+    if !added.admits_writers {
+        session.lock_table(table.id, LockMode::AccessExclusive).await?;
+    }
     check_key_types(&added.keys, &table.columns.columns)?;
     added.check_rows(session, table).await?;
     added.apply(session, table, changes).await

@@ -29,6 +29,8 @@ pub(super) struct NewConstraints {
     not_null: Vec<String>,
     pub(super) keys: Vec<Key>,
     checks: Vec<CheckConstraint>,
+    /// True if the statement gives up its fence during the trial.
+    pub(super) admits_writers: bool,
 }
 
 impl NewConstraints {
@@ -37,6 +39,7 @@ impl NewConstraints {
             not_null: newly_forbidden(table, changes),
             keys: Vec::new(),
             checks: Vec::new(),
+            admits_writers: false,
         };
         for change in changes {
             match change {
@@ -86,6 +89,9 @@ impl NewConstraints {
         let end = vec![TableChange::EndTrial(owner)];
         let tried = async {
             session.propose(alter(vec![TableChange::BeginTrial(Box::new(trial))])).await?;
+            if self.admits_writers {
+                session.release_unused_locks().await;
+            }
             self.check_rows(session, table).await?;
             session.propose(alter([end.clone(), changes].concat())).await
         };

@@ -68,7 +68,9 @@ pub(crate) async fn run(
         if table.columns.keys.iter().any(|key| key.name == name) {
             return skip_existing(session, exists, create.if_not_exists);
         }
-        Box::pin(alter_table::change(session, table, vec![TableChange::AddKey { key }])).await?;
+        let changes = vec![TableChange::AddKey { key }];
+        Box::pin(alter_table::change_beside_writers(session, table, changes, create.concurrently))
+            .await?;
     } else if is_taken && create.if_not_exists {
         return skip_existing(session, exists, true);
     }
