@@ -14,7 +14,9 @@ mod node_locks;
 mod session_locks;
 #[cfg(test)]
 mod tests;
+mod used_parts;
 
 pub(crate) use lock_keeper::LockKeeper;
 pub(crate) use node_locks::NodeLocks;
-pub(crate) use session_locks::{LockScope, SessionLocks};
+pub(crate) use session_locks::{LockPatience, LockScope, SessionLocks};
+pub(crate) use used_parts::TablePart;

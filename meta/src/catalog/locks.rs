@@ -7,6 +7,7 @@
 //!
 //! Writers are usually not in the table: each access node knows its own. A *fence* is a table lock that excludes writers.
 //! Its request waits until each access node has reported that its writers of the table have ended.
+//! The removal of a parent key or of chunks waits in the same way, but only for the writers that use this *part* of the table.
 //!
 //! Safety does not depend on these reports, nor on any time limit. A commit record is refused if another owner holds a fence
 //! of one of its tables, or if a lock that it names is gone.
@@ -19,6 +20,7 @@ use std::fmt;
 
 use hypertide_proto::{
     ids::{AccessId, Boot, Csn, JobId, TableId},
+    time::TimeRange,
     version::ClusterVersion,
 };
 use imbl::ordmap::DiffItem;
@@ -62,8 +64,34 @@ pub enum LockKey {
         database: DatabaseId,
     },
     /// A key that foreign keys may reference, by its table and hash; `None` for all keys of the table. Transactions that rely on
-    /// the key use SHARE mode, and those that remove it ROW EXCLUSIVE.
+    /// the key use SHARE mode, those that remove it ROW EXCLUSIVE, and FOR UPDATE uses SHARE UPDATE EXCLUSIVE.
     ParentKey(TableId, Option<u64>),
+    /// The chunks of a hypertable in a range of time. Their writers use ROW EXCLUSIVE mode, and a drop uses SHARE.
+    Chunks(TableId, TimeRange),
+}
+
+impl LockKey {
+    /// Returns the mode in which writers hold the object at their access nodes, without an entry.
+    #[must_use]
+    pub const fn writer_mode(self) -> Option<LockMode> {
+        match self {
+            Self::Table(_) | Self::Chunks(..) => Some(LockMode::RowExclusive),
+            Self::ParentKey(..) => Some(LockMode::Share),
+            Self::Advisory { .. } => None,
+        }
+    }
+
+    /// Returns true if a request waits for the open writers that access nodes report. ROW SHARE on a part of a table does so
+    /// without stopping new ones.
+    fn awaits_writers(self, mode: LockMode, version: ClusterVersion) -> bool {
+        match self {
+            Self::Table(_) => mode.excludes_writers(),
+            Self::ParentKey(..) | Self::Chunks(..) => {
+                version >= ClusterVersion::SAFE_DEFAULTS && Some(mode) != self.writer_mode()
+            }
+            Self::Advisory { .. } => false,
+        }
+    }
 }
 
 /// The name of one entry of the lock table. It is never used again.
@@ -112,6 +140,16 @@ impl Catalog {
     ) -> impl Iterator<Item = &LockEntry> {
         let entries = self.lock_queue(LockKey::Table(table)).entries().iter();
         entries.filter(move |entry| entry.mode.excludes_writers() && Some(entry.owner) != own)
+    }
+
+    /// Returns the queues of a table's parent keys and chunks.
+    pub fn part_locks(&self, table: TableId) -> impl Iterator<Item = (LockKey, &LockQueue)> {
+        let keys = LockKey::ParentKey(table, None)..=LockKey::ParentKey(table, Some(u64::MAX));
+        let [first, last] = [i64::MIN, i64::MAX - 1].map(|time| {
+            LockKey::Chunks(table, TimeRange::new(time, time + 1).expect("it has one point"))
+        });
+        let queues = self.locks.range(keys).chain(self.locks.range(first..=last));
+        queues.map(|(key, queue)| (*key, queue))
     }
 
     /// Returns true if a session holds a fence of the table.
@@ -219,6 +257,9 @@ impl fmt::Display for LockKey {
             Self::Advisory { key, is_pair: true, .. } => write!(f, "pair{key}"),
             Self::ParentKey(table, Some(hash)) => write!(f, "{table}key{hash:x}"),
             Self::ParentKey(table, None) => write!(f, "{table}keys"),
+            Self::Chunks(table, times) => {
+                write!(f, "{table}times{}..{}", times.start(), times.end())
+            }
         }
     }
 }

@@ -10,8 +10,9 @@
 
 use std::{collections::BTreeSet, io};
 
-use hypertide_proto::ids::{
-    AccessId, Boot, CertificateId, ChunkId, JobId, NodeId, TableId, TxnId, WriteId,
+use hypertide_proto::{
+    ids::{AccessId, Boot, CertificateId, ChunkId, JobId, NodeId, TableId, TxnId, WriteId},
+    time::TimeRange,
 };
 use serde::Serialize;
 use xxhash_rust::xxh3::Xxh3;
@@ -139,12 +140,17 @@ impl KeyPart for LockKey {
             Self::Table(id) => (0, id.0, false),
             Self::Advisory { key, is_pair, .. } => (1, (key ^ i64::MIN).cast_unsigned(), is_pair),
             Self::ParentKey(table, hash) => (2, table.0, hash.is_some()),
+            Self::Chunks(table, _) => (3, table.0, false),
         };
         bytes.push(kind);
         number.write_to(bytes);
         bytes.push(u8::from(flag));
         if let Self::ParentKey(_, Some(hash)) = self {
             hash.write_to(bytes);
+        } else if let Self::Chunks(_, times) = self {
+            for time in [times.start(), times.end()] {
+                (time ^ i64::MIN).cast_unsigned().write_to(bytes);
+            }
         } else if let Self::Advisory { database, .. } = self
             && !database.is_default()
         {
@@ -159,6 +165,10 @@ impl KeyPart for LockKey {
             (0, [0]) => Some(Self::Table(TableId(number))),
             (2, [0]) => Some(Self::ParentKey(TableId(number), None)),
             (2, [1]) => Some(Self::ParentKey(TableId(number), Some(u64::read_from(bytes)?))),
+            (3, [0]) => {
+                let mut time = || u64::read_from(bytes).map(|time| time.cast_signed() ^ i64::MIN);
+                Some(Self::Chunks(TableId(number), TimeRange::new(time()?, time()?)?))
+            }
             (1, [pair @ (0 | 1)]) => {
                 let database = match bytes.is_empty() {
                     true => DatabaseId::DEFAULT,
@@ -232,6 +242,10 @@ mod tests {
                 is_pair: b < 150,
                 database: DatabaseId(c as u32 % 3),
             }),
+            19 if b % 2 == 1 => RowKey::Lock(LockKey::Chunks(
+                TableId(a),
+                TimeRange::aligned(c.cast_signed() / 2 - 50, 7),
+            )),
             19 => RowKey::Lock(LockKey::ParentKey(TableId(a), (b < 150).then_some(c))),
             20 => RowKey::KeyRemovals(TableId(a)),
             _ => RowKey::Write(WriteId([a as u8; 16])),

@@ -221,7 +221,10 @@ impl ModelState {
             is_writer: false,
         };
         self.catalog.run(&Command::ChangeLocks(LockChange::Request(request)));
-        self.lock = Some(LockId { key, ticket: self.catalog.csn });
+        let id = LockId { key, ticket: self.catalog.csn };
+        // No orphan may commit even if the node of the child does not report it.
+        self.catalog.run(&Command::ChangeLocks(LockChange::SkipSilent(id)));
+        self.lock = Some(id);
         next
     }
 

@@ -10,6 +10,7 @@ mod lock_model;
 mod membership;
 mod model;
 mod model_catalog;
+mod part_lock_model;
 mod restarted_leader;
 mod sealing_model;
 mod sim;

@@ -95,6 +95,13 @@ async fn drop(
         return Err(Error::of("22023", "invalid time range for dropping chunks")
             .with_hint("At least one of older_than, newer_than, created_before and created_after must be given."));
     }
+    // A migration may replace the chunks during the first wait, and their writers may add some during the second.
+    session.locks.lock_for_write(table.id).await?;
+    let unlocked = session.frame().await?;
+    let ids: Vec<_> =
+        chosen(session, &unlocked, &table, arguments)?.iter().map(|chunk| chunk.id).collect();
+    Box::pin(session.lock_chunks(table.id, &ids)).await?;
+    let frame = &session.frame().await?;
     let chunks = chosen(session, frame, &table, arguments)?;
     if chunks.is_empty() {
         return Ok(names(&table, &[]));

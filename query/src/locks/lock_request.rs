@@ -42,10 +42,19 @@ pub(super) struct EndedRequests {
 }
 
 impl WantedLock {
-    /// Proposes the request and waits until it is granted; `None` if it would have to wait for a session, but must not.
-    pub(super) async fn obtain(&self, waiter: &LockWaiter) -> Result<Option<LockId>, Error> {
+    /// Proposes the request.
+    pub(super) async fn send(&self) -> Result<(), Error> {
+        self.propose(LockChange::Request(self.request)).await
+    }
+
+    /// Waits until the request is granted; `None` if it would have to wait for a session but must not, or for an open writer
+    /// beyond `gives_way_at`.
+    pub(super) async fn await_grant(
+        &self,
+        waiter: &LockWaiter,
+        gives_way_at: Option<Instant>,
+    ) -> Result<Option<LockId>, Error> {
         let LockRequest { key, mode, waits, .. } = self.request;
-        self.propose(LockChange::Request(self.request)).await?;
         let mut changes = self.node.changes.subscribe();
         let mut wait = None;
         let began = Instant::now();
@@ -66,7 +75,9 @@ impl WantedLock {
             let blockers: BTreeSet<_> = image.catalog.lock_queue(key).blockers(entry).collect();
             let next_look =
                 async { drop(tokio::time::timeout(LOOK_INTERVAL, changes.changed()).await) };
-            if !waits && !blockers.is_empty() {
+            let gives_way = gives_way_at.is_some_and(|at| at <= Instant::now())
+                && entry.open_writers().next().is_some();
+            if gives_way || (!waits && !blockers.is_empty()) {
                 return Ok(None);
             } else if self.are_reports_overdue(entry, began, &mut own_report)? {
                 self.propose(LockChange::SkipSilent(id)).await?;

@@ -13,6 +13,8 @@ use hypertide_meta::{
 use hypertide_proto::ids::TableId;
 use tokio::sync::{Notify, watch};
 
+use super::used_parts::SharedParts;
+
 /// Greatest number of objects in one report.
 const REPORTED_KEYS_MAX: usize = 4096;
 
@@ -34,8 +36,10 @@ pub(crate) struct NodeLocks {
 struct NodeLockState {
     /// Sessions that hold a table in ROW EXCLUSIVE mode without an entry, each with its process id.
     writers: BTreeMap<(TableId, u64), i32>,
-    /// Tables whose writers a fence awaits.
-    draining: BTreeSet<TableId>,
+    /// The parts of tables that each session holds, from its first one until the session ends.
+    parts: BTreeMap<u64, SharedParts>,
+    /// Objects whose writers an entry awaits.
+    draining: BTreeSet<LockKey>,
     last_serial: u64,
     /// Serial numbers of the requests that a session holds or awaits.
     wanted: BTreeSet<u64>,
@@ -97,9 +101,26 @@ impl NodeLocks {
     pub(super) fn end_writer(&self, table: TableId, session: u64) {
         let mut state = self.state();
         state.writers.remove(&(table, session));
-        if state.draining.contains(&table) {
+        if state.draining.contains(&LockKey::Table(table)) {
             drop(state);
             self.note_changed([LockKey::Table(table)]);
+        }
+    }
+
+    /// Returns the place for a session's parts of tables. Reports read it until [`Self::forget_parts`].
+    pub(super) fn watch_parts(&self, session: u64) -> SharedParts {
+        self.state().parts.entry(session).or_default().clone()
+    }
+
+    pub(super) fn forget_parts(&self, session: u64) {
+        self.state().parts.remove(&session);
+    }
+
+    /// Makes the keeper look at the waiting entries, after a session has given up parts.
+    pub(super) fn note_freed_parts(&self) {
+        let awaited = self.state().draining.clone();
+        if !awaited.is_empty() {
+            self.note_changed(awaited);
         }
     }
 
@@ -154,6 +175,16 @@ impl NodeLocks {
 }
 
 impl NodeLockState {
+    /// Returns the sessions that hold an object without an entry.
+    fn writers_of(&self, key: LockKey) -> Vec<u64> {
+        if let LockKey::Table(table) = key {
+            let open = self.writers.range((table, 0)..=(table, u64::MAX));
+            return open.map(|(&(_, session), _)| session).collect();
+        }
+        let users = self.parts.iter().filter(|(_, parts)| parts.lock().uses(key));
+        users.map(|(session, _)| *session).collect()
+    }
+
     fn add_to_report(&mut self, key: LockKey, catalog: &Catalog, report: &mut LockReport) {
         let LockReport { access, boot, .. } = *report;
         let entries = catalog.lock_queue(key).entries();
@@ -162,13 +193,12 @@ impl NodeLockState {
         let ended = own.filter(|entry| !self.wanted.contains(&entry.serial));
         report.ended.extend(ended.map(|entry| LockId { key, ticket: entry.ticket }));
 
-        let LockKey::Table(table) = key else { return };
-        self.draining.remove(&table);
+        self.draining.remove(&key);
         for fence in entries {
             let Some(known) = fence.writers.get(&access) else { continue };
-            self.draining.insert(table);
-            let open = self.writers.range((table, 0)..=(table, u64::MAX));
-            let open = open.map(|(&(_, session), _)| LockOwner { access, boot, session });
+            self.draining.insert(key);
+            let open =
+                self.writers_of(key).into_iter().map(|session| LockOwner { access, boot, session });
             let open: BTreeSet<_> = open.filter(|writer| *writer != fence.owner).collect();
             if !known.as_ref().is_some_and(|known| known.is_subset(&open)) {
                 report.writers.push((LockId { key, ticket: fence.ticket }, open));

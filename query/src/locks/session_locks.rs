@@ -1,16 +1,21 @@
 //! The locks that one session holds, and their ends.
 
+mod part_locks;
+
 use std::{
     collections::{BTreeMap, btree_map::Entry},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Instant,
 };
 
 use hypertide_meta::catalog::{LockClaim, LockId, LockKey, LockMode, LockRequest, Reject};
 use hypertide_proto::ids::{Csn, JobId, TableId};
 
+pub(crate) use self::part_locks::LockPatience;
 use super::{
     NodeLocks,
     lock_request::{EndedRequests, WantedLock},
+    used_parts::SharedParts,
 };
 use crate::{Error, waits::LockWaiter};
 
@@ -45,6 +50,13 @@ struct LockHolder {
 struct HeldLocks {
     /// Tables that [`NodeLocks`] lists the session as a writer of, each with the number of savepoints before that.
     written: BTreeMap<TableId, usize>,
+    /// Its parent keys and chunks; `None` before the first.
+    parts: Option<SharedParts>,
+    /// The object to whose writers the last request has given way, and the number of such requests in the transaction.
+    given_way: Option<LockKey>,
+    times_given_way: u32,
+    /// Serial number of the last request.
+    last_serial: u64,
     of_transaction: HeldEntries,
     of_session: HeldEntries,
     savepoints: usize,
@@ -91,8 +103,21 @@ impl SessionLocks {
             return Ok(true);
         }
         let wanted = self.new_request(key, mode, waits)?;
-        let Some(id) = Box::pin(wanted.obtain(&self.0.waiter)).await? else { return Ok(false) };
+        Box::pin(wanted.send()).await?;
+        Box::pin(self.keep_once_granted(wanted, scope, None)).await
+    }
+
+    async fn keep_once_granted(
+        &self,
+        wanted: WantedLock,
+        scope: LockScope,
+        gives_way_at: Option<Instant>,
+    ) -> Result<bool, Error> {
+        let Some(id) = wanted.await_grant(&self.0.waiter, gives_way_at).await? else {
+            return Ok(false);
+        };
         self.check_held()?;
+        let LockRequest { key, mode, .. } = wanted.request;
         let mut held = self.held();
         let entry = HeldEntry { id, wanted, count: 1, savepoints: held.savepoints };
         held.entries(scope).insert((key, mode), entry);
@@ -206,6 +231,7 @@ impl SessionLocks {
             entries
                 .chain(held.written.values_mut())
                 .for_each(|before| *before = count.min(*before));
+            held.parts.iter().for_each(|parts| parts.lock().release_to(count));
         }
     }
 
@@ -282,12 +308,12 @@ impl SessionLocks {
             || held.of_transaction.keys().any(|(key, _)| matches!(key, LockKey::Table(_)))
     }
 
-    /// Returns true if the transaction keeps the writers of others out of a table.
+    /// Returns true if the transaction keeps the writers of others out of a table, or out of some of its chunks.
     pub(crate) fn holds_fence(&self, table: TableId) -> bool {
-        self.held()
-            .of_transaction
-            .keys()
-            .any(|(key, mode)| *key == LockKey::Table(table) && mode.excludes_writers())
+        self.held().of_transaction.keys().any(|(key, mode)| {
+            matches!(*key, LockKey::Table(id) | LockKey::Chunks(id, _) if id == table)
+                && mode.excludes_writers()
+        })
     }
 
     /// Returns true if the transaction holds a table in ROW EXCLUSIVE mode at its node.
@@ -297,7 +323,7 @@ impl SessionLocks {
 
     fn new_request(&self, key: LockKey, mode: LockMode, waits: bool) -> Result<WantedLock, Error> {
         let LockHolder { node, waiter, ended, .. } = &*self.0;
-        let held = self.held();
+        let mut held = self.held();
         if held.of_session.len() + held.of_transaction.len() >= LOCKS_MAX {
             return Err(Error::of(
                 "53200",
@@ -313,6 +339,7 @@ impl SessionLocks {
             waits,
             is_writer: matches!(key, LockKey::Table(table) if held.written.contains_key(&table)),
         };
+        held.last_serial = request.serial;
         Ok(WantedLock { node: Arc::clone(node), request, ended: Arc::clone(ended) })
     }
 
@@ -332,6 +359,11 @@ impl LockHolder {
             }
             *before < savepoints
         });
+        held.given_way = None;
+        held.times_given_way = 0;
+        if held.parts.as_ref().is_some_and(|parts| parts.lock().roll_back_to(savepoints)) {
+            self.node.note_freed_parts();
+        }
     }
 
     fn held(&self) -> MutexGuard<'_, HeldLocks> {
@@ -342,6 +374,9 @@ impl LockHolder {
 impl Drop for LockHolder {
     fn drop(&mut self) {
         self.roll_back_to(0);
+        if self.held().parts.is_some() {
+            self.node.forget_parts(self.waiter.session_number());
+        }
     }
 }
 

@@ -75,6 +75,7 @@ impl Session {
         self.check_writable("a write")?;
         let mut writer = self.block.lend_writer(&self.engine);
         writer.set_waiter(&self.waiter);
+        writer.session_locks = Some(self.locks.clone());
         writer.references.clear_statement();
         writer.changes.clear();
         writer.nested_writes.clear();

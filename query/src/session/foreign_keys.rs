@@ -1,7 +1,7 @@
 //! Checks of foreign keys at the end of a statement and at the commit. `docs/locks.md` has the rules.
 //!
 //! ```text
-//! noted keys ── cache of the access node ── query of the parent ── wait for a remover ── search of the child ── 23503
+//! noted keys ── wait for a remover, hold ── cache of the access node ── query of the parent ── search of the child ── 23503
 //! ```
 //!
 //! Each step passes on only the keys that it cannot settle. Steady ingest ends at the cache, and sends no message.
@@ -12,7 +12,7 @@ pub(crate) mod key_queries;
 mod parent_cache;
 pub(crate) mod violation;
 
-use std::mem::take;
+use std::{collections::BTreeSet, mem::take};
 
 use hypertide_meta::{
     Image,
@@ -20,7 +20,7 @@ use hypertide_meta::{
         Catalog, CheckedKeys, ForeignKeyId, KeyClasses, LockKey, LockMode, Table, TableLink,
     },
 };
-use hypertide_proto::ids::TableId;
+use hypertide_proto::{ids::TableId, version::ClusterVersion};
 
 use self::key_check::KeyCheck;
 pub(crate) use self::{
@@ -29,7 +29,7 @@ pub(crate) use self::{
 use super::Frame;
 use crate::{
     Error, Session, Snapshot,
-    locks::LockScope,
+    locks::{LockPatience, LockScope, TablePart},
     settings::REPLICATION_ROLE,
     write::{
         references::{ChangedSide, KeyDigest, KeyLog, KeyValues},
@@ -37,11 +37,9 @@ use crate::{
     },
 };
 
-/// Maximum number of keys of one foreign key that a statement locks one by one. Each takes a round of Raft.
+/// Numbers of keys of a statement, and of its transaction, up to which [`Session::lock_referenced`] locks them.
 const STATEMENT_LOCKS_MAX: usize = 16;
-/// Number of locks of a transaction after which it locks no more keys that it references, or no more single keys that it removes.
 const SHARED_LOCKS_MAX: usize = 32;
-const REMOVAL_LOCKS_MAX: usize = 1000;
 /// Refusals of a commit after which it makes the writers of its parents wait.
 const FREE_REFUSALS_MAX: u32 = 8;
 
@@ -174,6 +172,14 @@ impl Session {
         };
         for rows in log.portions() {
             let keys = KeyValues { key, rows: rows? };
+            if check.side == ChangedSide::Child {
+                self.hold_referenced(&keys).await?;
+            }
+            // Only a catalog from after the hold has the marks of all earlier removers.
+            let image = writer.context().catalog.image();
+            if image.catalog.foreign_key(check.id).is_none() {
+                break;
+            }
             check.run(self, writer, &image, &keys).await?;
             if check.side == ChangedSide::Child {
                 let classes = KeyClasses::of(keys.digests()?.into_iter().map(KeyDigest::short));
@@ -202,8 +208,7 @@ impl Session {
             .await
     }
 
-    /// Makes removers of a few keys wait for the transaction, as in PostgreSQL. This only spares it an error at COMMIT, so
-    /// tables for ingest do without it.
+    /// Makes removers of a few keys wait for the transaction, while the cluster is too old for reports of held keys.
     async fn lock_referenced(
         &mut self,
         writer: &mut Writer,
@@ -211,10 +216,14 @@ impl Session {
         log: &KeyLog,
     ) -> Result<(), Error> {
         if link.child.hypertable().is_none()
+            && self.engine.locks.image().catalog.cluster_version() < ClusterVersion::SAFE_DEFAULTS
             && log.count() <= STATEMENT_LOCKS_MAX
             && writer.references.lock_count < SHARED_LOCKS_MAX
         {
-            self.lock_each(writer, link, log, LockMode::Share).await?;
+            writer.references.lock_count += log.count();
+            self.locks
+                .acquire_all(key_locks(link, log)?, LockMode::Share, LockPatience::Waits)
+                .await?;
         }
         Ok(())
     }
@@ -226,36 +235,22 @@ impl Session {
         link: TableLink<'_>,
         log: &KeyLog,
     ) -> Result<(), Error> {
-        match log.count() <= STATEMENT_LOCKS_MAX && writer.references.lock_count < REMOVAL_LOCKS_MAX
-        {
-            true => self.lock_each(writer, link, log, LockMode::RowExclusive).await,
-            false => {
-                self.lock_until_end(
-                    LockKey::ParentKey(link.parent.id, None),
-                    LockMode::RowExclusive,
-                )
-                .await
-            }
-        }
+        let keys = match self.locks.has_room_for(log.count()) {
+            true => key_locks(link, log)?,
+            false => [LockKey::ParentKey(link.parent.id, None)].into(),
+        };
+        writer.lock_parent_keys(keys, LockMode::RowExclusive).await
     }
 
-    async fn lock_each(
-        &mut self,
-        writer: &mut Writer,
-        link: TableLink<'_>,
-        log: &KeyLog,
-        mode: LockMode,
-    ) -> Result<(), Error> {
-        writer.references.lock_count += log.count();
-        for rows in log.portions() {
-            let mut digests = KeyValues { key: link.key, rows: rows? }.digests()?;
-            digests.sort_unstable_by_key(|digest| digest.short());
-            for digest in digests {
-                self.lock_until_end(LockKey::ParentKey(link.parent.id, Some(digest.short())), mode)
-                    .await?;
-            }
-        }
-        Ok(())
+    /// Waits for those who remove or lock one of the keys, and makes later ones wait for the transaction.
+    async fn hold_referenced(&mut self, keys: &KeyValues<'_>) -> Result<(), Error> {
+        let parent = keys.key.parent;
+        let parts = keys
+            .digests()?
+            .into_iter()
+            .map(|digest| TablePart::Key(parent, Some(digest.short())))
+            .collect();
+        self.locks.hold_parts(parent, parts).await.map(drop)
     }
 
     async fn lock_until_end(&mut self, key: LockKey, mode: LockMode) -> Result<(), Error> {
@@ -276,6 +271,16 @@ impl Session {
         }
         self.frame_of(Snapshot { own, ..Snapshot::newest_of(image) })
     }
+}
+
+fn key_locks(link: TableLink<'_>, log: &KeyLog) -> Result<BTreeSet<LockKey>, Error> {
+    let mut locks = BTreeSet::new();
+    for rows in log.portions() {
+        for digest in (KeyValues { key: link.key, rows: rows? }).digests()? {
+            locks.insert(LockKey::ParentKey(link.parent.id, Some(digest.short())));
+        }
+    }
+    Ok(locks)
 }
 
 /// Returns true if [`Session::check_commit_keys`] has work to do before the first attempt to commit.

@@ -1,15 +1,20 @@
 //! The table locks that the statements of a session take by themselves, and the ends of a transaction's locks.
 
+use std::collections::BTreeSet;
+
 use hypertide_meta::{
     Image,
-    catalog::{Command, LockKey, LockMode, Reject, Relation, TableChange},
+    catalog::{Catalog, Command, LockKey, LockMode, Reject, Relation, TableChange},
 };
-use hypertide_proto::{ids::TableId, version::ClusterVersion};
+use hypertide_proto::{
+    ids::{ChunkId, TableId},
+    version::ClusterVersion,
+};
 
 use super::resolve_table::relation_named;
 use crate::{
     Error, Session, TransactionStatus,
-    locks::LockScope,
+    locks::{LockPatience, LockScope},
     write::writer::{Committed, WriteTag, Writer},
 };
 
@@ -107,6 +112,24 @@ impl Session {
         Ok(())
     }
 
+    /// Waits for the writers of chunks that the transaction is about to drop, and makes new ones wait. Other chunks stay free.
+    pub(crate) async fn lock_chunks(&self, table: TableId, ids: &[ChunkId]) -> Result<(), Error> {
+        let keys = chunk_locks(&self.engine.locks.image().catalog, table, ids);
+        if keys.is_empty() || self.ddl_fences.are_forbidden {
+            return Ok(());
+        }
+        let locks = &self.locks;
+        let mark = locks.last_request();
+        while !locks
+            .acquire_all(keys.clone(), LockMode::Share, LockPatience::GivesWay)
+            .await?
+            .is_empty()
+        {
+            locks.give_way(mark).await?;
+        }
+        Ok(())
+    }
+
     /// Commits a transaction. If a fence that was granted while this node was silent refuses it, waits and proposes it again.
     pub(super) async fn commit_after_fences(
         &mut self,
@@ -166,6 +189,21 @@ impl Session {
         self.end_unused_locks();
         self.locks.await_releases().await;
     }
+}
+
+/// Returns a lock for each run of these chunks that no other chunk interrupts.
+fn chunk_locks(catalog: &Catalog, table: TableId, ids: &[ChunkId]) -> BTreeSet<LockKey> {
+    if catalog.cluster_version() < ClusterVersion::SAFE_DEFAULTS {
+        return BTreeSet::new();
+    }
+    let ids: BTreeSet<_> = ids.iter().copied().collect();
+    let mut slices: Vec<_> =
+        catalog.chunks_of(table).map(|chunk| (chunk.time(), ids.contains(&chunk.id))).collect();
+    slices.sort_unstable();
+    let runs = slices.split(|(_, is_dropped)| !is_dropped);
+    runs.filter_map(|run| run.iter().map(|(times, _)| *times).reduce(|all, next| all.hull(&next)))
+        .map(|times| LockKey::Chunks(table, times))
+        .collect()
 }
 
 /// Returns the error after [`REPLACEMENTS_MAX`].

@@ -15,6 +15,7 @@ pub(super) mod current_row;
 pub(super) mod explained;
 mod function_calls;
 mod in_group;
+mod parent_keys;
 mod referential_actions;
 mod row_locks;
 mod running_statement;
@@ -172,10 +173,12 @@ async fn run_attempts(
         return Ok(Reply::Done(format!("{} {rows}", prepared.statement.properties().tag)));
     }
     let mut attempts = Box::pin(Attempts::begin(session)).await?;
+    let last_request = session.locks.last_request();
     loop {
         match Box::pin(once(session, unplanned, prepared, values, identified.cloned())).await {
             Err(error) => {
                 Box::pin(attempts.retry_after(session, error)).await?;
+                Box::pin(session.locks.give_way(last_request)).await?;
                 Box::pin(session.locks.await_overtaking_fences()).await?;
             }
             result => return result,

@@ -83,6 +83,7 @@ fn describe_lock(target: LockTarget, catalog: &Catalog) -> String {
         LockTarget::Row(table) | LockTarget::Key(LockKey::ParentKey(table, _), _) => {
             format!("a row of {}", relation(table))
         }
+        LockTarget::Key(LockKey::Chunks(table, _), _) => format!("chunks of {}", relation(table)),
         LockTarget::Key(LockKey::Table(table), mode) => {
             format!("{} on {}", mode.name(), relation(table))
         }

@@ -35,7 +35,7 @@ impl LockTarget {
     pub(crate) fn lock_type(self) -> &'static str {
         match self {
             Self::Row(_) => "transactionid",
-            Self::Key(LockKey::Table(_), _) => "relation",
+            Self::Key(LockKey::Table(_) | LockKey::Chunks(..), _) => "relation",
             Self::Key(LockKey::ParentKey(..), _) => "tuple",
             Self::Key(LockKey::Advisory { .. }, _) => "advisory",
         }

@@ -43,7 +43,7 @@ pub(crate) struct NotedKeys {
     pub(crate) first_steps: BTreeMap<ForeignKeyId, WriteMark>,
     /// Summary of `found` for the commit record, by parent.
     pub(crate) checked: BTreeMap<TableId, CheckedKeys>,
-    /// Number of single keys that the transaction has locked.
+    /// Number of referenced keys that the transaction has locked in the catalog.
     pub(crate) lock_count: usize,
     /// True if the catalog has refused the commit until `found` is checked again.
     pub(crate) is_refused: bool,

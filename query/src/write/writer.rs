@@ -39,7 +39,7 @@ use super::{
     stored_rows::stored_rows,
     write_context::WriteContext,
 };
-use crate::{Error, OwnRows, statistics::TableCounters, waits::LockWaiter};
+use crate::{Error, OwnRows, locks::SessionLocks, statistics::TableCounters, waits::LockWaiter};
 use append_buffer::AppendBuffer;
 pub(crate) use append_group::AppendQueues;
 use delete_lists::DeleteLists;
@@ -62,6 +62,7 @@ mod find_chunks;
 mod lost_replicas;
 mod note_keys;
 mod one_round;
+mod part_locks;
 mod read_back;
 mod replicate;
 mod reserve;
@@ -167,6 +168,8 @@ pub(crate) struct Writer {
     places: StatementPlaces,
     /// The session on whose behalf the writer waits.
     pub(crate) waiter: LockWaiter,
+    /// The locks of that session; `None` for folds and groups.
+    pub(crate) session_locks: Option<SessionLocks>,
     /// False if rows that another transaction holds give 40001 at once.
     pub(crate) waits: bool,
     /// True if the transaction has one snapshot, so that no statement can run again.
@@ -222,6 +225,7 @@ impl Writer {
             conflict: None,
             places: StatementPlaces::default(),
             waiter: LockWaiter::default(),
+            session_locks: None,
             waits: true,
             repeats_reads: false,
             fold: None,
@@ -264,9 +268,9 @@ impl Writer {
             let what = format_args!("a row in table \"{}\", which has no columns,", table.name);
             return Err(Error::unsupported(what).with_hint("Add a column first."));
         }
+        let mut groups = self.group_rows(table, &rows, deadline).await?;
         // Statements may run long, but each of their steps has a limit.
         let deadline = deadline.min(Instant::now() + self.context.commit_deadline);
-        let mut groups = self.group_rows(table, &rows, deadline).await?;
         if self.buffer_rows(table, &rows, &mut groups)? {
             return Ok(());
         }

@@ -187,9 +187,7 @@ impl Command {
                     ..inner
                 }
             }
-            Self::ChangeLocks(change) => {
-                repeatable(ClusterVersion::LOCKS).add_bytes(encode(change).len())
-            }
+            Self::ChangeLocks(change) => repeatable(change.since()).add_bytes(encode(change).len()),
             Self::SetDefaultReplicationFactor(_) => immediate(ClusterVersion::SAFE_DEFAULTS),
             Self::RevokeCertificates(_) => immediate(ClusterVersion::CONCURRENT_CLIENTS),
             // Versions rise one at a time, so that every conversion runs.

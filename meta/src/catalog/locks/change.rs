@@ -2,7 +2,10 @@
 
 use std::{collections::BTreeSet, fmt};
 
-use hypertide_proto::ids::{AccessId, Boot};
+use hypertide_proto::{
+    ids::{AccessId, Boot},
+    version::ClusterVersion,
+};
 use serde::{Deserialize, Serialize};
 
 use super::{LockEntry, LockId, LockKey, LockMode, LockOwner, LockQueue};
@@ -56,6 +59,16 @@ pub struct LockReport {
     pub writers: Vec<(LockId, BTreeSet<LockOwner>)>,
 }
 
+impl LockChange {
+    /// Returns the first cluster version that has the change.
+    pub(in crate::catalog) const fn since(&self) -> ClusterVersion {
+        match matches!(self, Self::Request(LockRequest { key: LockKey::Chunks(..), .. })) {
+            true => ClusterVersion::SAFE_DEFAULTS,
+            false => ClusterVersion::LOCKS,
+        }
+    }
+}
+
 impl Catalog {
     /// Changes the lock table, and grants the locks that become free.
     pub(in crate::catalog) fn change_locks(
@@ -107,7 +120,7 @@ impl Catalog {
             return Ok(());
         }
         self.counters.silent.remove(&owner.access);
-        let is_fence = matches!(key, LockKey::Table(_)) && mode.excludes_writers();
+        let is_fence = key.awaits_writers(mode, self.cluster_version());
         let asked = self.access_nodes().filter(|node| is_fence && !self.is_silent(node.id));
         let writers = asked.map(|node| (node.id, None)).collect();
         let entry =

@@ -67,7 +67,7 @@ impl LockQueue {
         let ahead = self.0.iter().take_while(|other| other.ticket != entry.ticket);
         let others = ahead.chain(self.0.iter().filter(|other| other.is_granted));
         let rivals = others.filter(|other| other.conflicts_with(entry)).map(|other| other.owner);
-        rivals.chain(entry.writers.values().flatten().flatten().copied())
+        rivals.chain(entry.open_writers())
     }
 
     /// Adds a waiter at the end, or before the first one that waits for its owner: behind that one it would deadlock.
@@ -107,6 +107,11 @@ impl LockQueue {
 }
 
 impl LockEntry {
+    /// Returns the reported writers for which the entry still waits.
+    pub fn open_writers(&self) -> impl Iterator<Item = LockOwner> {
+        self.writers.values().flatten().flatten().copied()
+    }
+
     /// Returns the access nodes that have not reported their writers yet.
     pub fn unreported_nodes(&self) -> impl Iterator<Item = AccessId> {
         self.writers.iter().filter(|(_, writers)| writers.is_none()).map(|(access, _)| *access)

@@ -141,6 +141,7 @@ async fn prepare_policy(
                 clock_ms(),
                 integer_now,
             );
+            Box::pin(session.lock_chunks(table, &expired)).await?;
             caggs::fold_before_drop(session, &expired).await
         }
         PolicyKind::Compression => Ok(()),

@@ -12,7 +12,10 @@ use sqlparser::ast::ObjectName;
 use super::key_check::KeyCheck;
 use crate::{
     Error, Session, TransactionStatus,
-    write::{references::KeyValues, writer::Writer},
+    write::{
+        references::{ChangedSide, KeyValues},
+        writer::Writer,
+    },
 };
 
 /// The choices of a transaction block; true stands for DEFERRED.
@@ -86,6 +89,13 @@ impl Session {
                     break;
                 };
                 let keys = KeyValues { key: link.key, rows: rows? };
+                if side == ChangedSide::Child {
+                    self.hold_referenced(&keys).await?;
+                }
+                let image = writer.context().catalog.image();
+                if image.catalog.foreign_key(id).is_none() {
+                    break;
+                }
                 KeyCheck { id, side, may_be_unused: true }.run(self, writer, &image, &keys).await?;
             }
         }

@@ -27,7 +27,7 @@ use hypertide_sql::{
 };
 use hypertide_storage::{Tombstone, batch::bytes_of};
 
-use super::{PartResult, RunningStatement, skip_locked::FreeRowSearch};
+use super::{PartResult, RunningStatement, parent_keys::ParentKeys, skip_locked::FreeRowSearch};
 use crate::{
     Error,
     locks::SessionLocks,
@@ -64,6 +64,7 @@ pub(super) struct RowPlaces {
     pub(super) table: Arc<Table>,
     pub(super) strength: LockStrength,
     pub(super) policy: WaitPolicy,
+    pub(super) parent_keys: ParentKeys,
     places: Places,
     /// For each row, all generations of its chunk.
     chunks: Vec<Arc<[Chunk]>>,
@@ -147,6 +148,7 @@ impl RunningStatement<'_> {
             }
             let locks = table.build_locks(chosen, self.frame.snapshot.csn);
             writer.replace(&table.table, locks, &[], self.deadline).await?;
+            table.parent_keys.lock(writer, &table.table, chosen, table.policy).await?;
         }
         Ok(())
     }
@@ -242,6 +244,7 @@ async fn claim_chunks(
             table: Arc::clone(&rows.table),
             strength: rows.strength,
             policy: WaitPolicy::Skip,
+            parent_keys: ParentKeys::default(),
             places: Places::default(),
             chunks: distinct.into_values().map(|chunk| Arc::from([chunk.clone()])).collect(),
         }];
@@ -284,7 +287,8 @@ async fn find_places(
                 // The lock admits updates, and must also hold the versions that they write.
                 places.widen();
             }
-            Ok(RowPlaces { table, strength, policy, places, chunks })
+            let parent_keys = ParentKeys::of(&image.catalog, &table, strength, &keys)?;
+            Ok(RowPlaces { table, strength, policy, parent_keys, places, chunks })
         });
         tables.push(found.await?);
     }

@@ -50,20 +50,41 @@ impl FreeRowSearch<'_> {
         let skipping: Vec<_> =
             self.tables.iter().filter(|table| table.policy == WaitPolicy::Skip).collect();
         if !skipping.is_empty() {
-            rows = self.claim_in(writer, &skipping, &rows, needed).await?;
+            rows = self.claim_childless(writer, &skipping, rows, needed).await?;
         }
         for table in self.tables {
             if table.policy == WaitPolicy::Fail
                 && self.claim_in(writer, &[table], &rows, rows.len()).await? != rows
             {
-                let name = &table.table.name;
-                return Err(Error::of(
-                    "55P03",
-                    format_args!("could not obtain lock on row in relation \"{name}\""),
-                ));
+                return Err(row_not_available(&table.table.name));
             }
         }
         Ok(rows)
+    }
+
+    /// Like [`Self::claim_in`], but also skips the rows that open transactions have given a child.
+    async fn claim_childless(
+        &self,
+        writer: &mut Writer,
+        tables: &[&RowPlaces],
+        mut rows: Vec<u32>,
+        needed: usize,
+    ) -> Result<Vec<u32>, Error> {
+        let locks = writer.statement_locks();
+        let mut free = Vec::new();
+        loop {
+            let mut claimed = self.claim_in(writer, tables, &rows, needed - free.len()).await?;
+            let count = claimed.len();
+            rows.retain(|row| Some(row) > claimed.last());
+            for table in tables {
+                let held = table.parent_keys.lock_free(&locks, &claimed).await?;
+                claimed.retain(|row| !held.contains(row));
+            }
+            free.extend_from_slice(&claimed);
+            if claimed.len() == count {
+                return Ok(free);
+            }
+        }
     }
 
     /// Claims rows in some tables. If a data node fails, tries until it is back or the leader has replaced it.
@@ -182,4 +203,9 @@ impl ClaimAttempt<'_> {
             },
         ))
     }
+}
+
+/// Returns the error of NOWAIT.
+pub(super) fn row_not_available(table: &str) -> Error {
+    Error::of("55P03", format_args!("could not obtain lock on row in relation \"{table}\""))
 }

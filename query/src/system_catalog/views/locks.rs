@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use hypertide_meta::catalog::{Catalog, LockKey, LockMode};
+use hypertide_meta::catalog::{Catalog, LockEntry, LockKey, LockMode};
 use hypertide_proto::ids::TxnId;
 
 use crate::{
@@ -106,6 +106,11 @@ pub(crate) fn blocking_pids(survey: &SessionSurvey, catalog: &Catalog, pid: i32)
             let writers = survey.reports.values().flat_map(|report| &report.writers);
             let writers = writers.filter(|(table, ..)| LockKey::Table(*table) == wanted);
             owners.extend(writers.map(|(_, owner, _)| *owner));
+            if !matches!(wanted, LockKey::Table(_)) {
+                owners.extend(
+                    catalog.lock_queue(wanted).entries().iter().flat_map(LockEntry::open_writers),
+                );
+            }
             blockers.retain(
                 |blocker| !matches!(blocker, Blocker::Session(owner) if !owners.contains(owner)),
             );
@@ -136,7 +141,7 @@ fn key_row(
         ..transaction_row(session, pid, None, mode)
     };
     match key {
-        LockKey::Table(table) | LockKey::ParentKey(table, _) => {
+        LockKey::Table(table) | LockKey::ParentKey(table, _) | LockKey::Chunks(table, _) => {
             let database = Some(catalog.scope_of(table).database.oid().into());
             LockRow { database, relation: Some(oid::of_relation(table)), ..row }
         }

@@ -24,8 +24,10 @@ impl Writer {
         &mut self,
         table: &Arc<Table>,
         rows: &RecordBatch,
-        deadline: Instant,
+        statement_deadline: Instant,
     ) -> Result<Vec<Group>, Error> {
+        let step_limit = self.context.commit_deadline;
+        let mut deadline = statement_deadline.min(Instant::now() + step_limit);
         loop {
             let edges = self.edges(table);
             let definition = Arc::clone(table);
@@ -38,6 +40,9 @@ impl Writer {
                 split(&definition, &edges, &batch)
             })
             .await?;
+            if self.hold_new_chunks(table, &groups).await? {
+                deadline = statement_deadline.min(Instant::now() + step_limit);
+            }
             self.find_chunks(table, &groups, deadline).await?;
             if table.hypertable().is_none()
                 || groups.iter().all(|group| self.fits_chunk(table, group))

@@ -44,6 +44,7 @@ impl Writer {
         if tombstones.is_empty() {
             return self.write_batches(table, rows, deadline).await;
         }
+        self.hold_changed_chunks(table, &tombstones).await?;
         self.row_moves.count_write(table);
         if self.has_scopes() {
             tombstones.iter_mut().for_each(|(_, one)| bound_by_predicate(table, one));
@@ -183,7 +184,6 @@ impl Writer {
         rows: &RecordBatch,
         deadline: Instant,
     ) -> Result<Vec<(Chunk, Vec<u32>)>, Error> {
-        let deadline = deadline.min(Instant::now() + self.context.commit_deadline);
         let groups = self.group_rows(table, rows, deadline).await?;
         let found = groups.into_iter().filter_map(|group| {
             let chunk = self.found.get(&(table.id, group.key))?;
