@@ -17,6 +17,11 @@ struct FirstUses {
     snapshots: BTreeMap<TableId, Csn>,
     /// The table that was first read under each schema and name.
     names: BTreeMap<(String, String), TableId>,
+    /// The last read of each table: its number among all reads, and its snapshot.
+    last_reads: BTreeMap<TableId, (u64, Csn)>,
+    read_count: u64,
+    /// The first snapshot at which a statement read each table and stored what it found.
+    copies: BTreeMap<TableId, Csn>,
 }
 
 impl TableUses {
@@ -26,7 +31,38 @@ impl TableUses {
 
     pub(crate) fn note_read(&self, table: &Table, snapshot: Csn) {
         self.note_use(table.id, snapshot);
-        self.lock().names.entry(name_of(table)).or_insert(table.id);
+        let uses = &mut *self.lock();
+        uses.names.entry(name_of(table)).or_insert(table.id);
+        uses.read_count += 1;
+        uses.last_reads.insert(table.id, (uses.read_count, snapshot));
+    }
+
+    /// Returns a mark between the reads so far and later ones.
+    pub(crate) fn read_count(&self) -> u64 {
+        self.lock().read_count
+    }
+
+    /// Notes that a statement with this snapshot may have stored rows of the chosen tables among those that it read since `mark`.
+    pub(crate) fn note_copies(
+        &self,
+        mark: u64,
+        snapshot: Csn,
+        is_chosen: impl Fn(TableId) -> bool,
+    ) {
+        let FirstUses { last_reads, copies, .. } = &mut *self.lock();
+        for (table, (number, _)) in &*last_reads {
+            if *number > mark && is_chosen(*table) {
+                copies.entry(*table).or_insert(snapshot);
+            }
+        }
+    }
+
+    pub(crate) fn first_copy(&self, table: TableId) -> Option<Csn> {
+        self.lock().copies.get(&table).copied()
+    }
+
+    pub(crate) fn last_read(&self, table: TableId) -> Option<Csn> {
+        self.lock().last_reads.get(&table).map(|(_, snapshot)| *snapshot)
     }
 
     /// Returns true if the block has read another table under the name of this one.
@@ -58,6 +94,8 @@ impl TableUses {
             && written(after) == written(before) + rows
         {
             *first = commit.max(*first);
+            uses.copies.entry(table).and_modify(|first| *first = commit.max(*first));
+            uses.last_reads.entry(table).and_modify(|(_, last)| *last = commit.max(*last));
         }
     }
 

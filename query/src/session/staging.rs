@@ -50,6 +50,13 @@ impl Session {
             writer.encode_buffered().await?;
             writer.check_ddl(command)?;
         }
+        let losses = self.engine.staged.as_ref().map(|staged| staged.find_unseen_losses(command));
+        for table in losses.into_iter().flatten() {
+            let message = format!(
+                "this statement also discards values that others have written to table \"{table}\" since the transaction read it"
+            );
+            self.notice("WARNING", "01000", message);
+        }
         Ok(())
     }
 

@@ -11,6 +11,7 @@
 //! new snapshot; in REPEATABLE READ it fails with SQLSTATE 40001.
 
 mod conflict_retries;
+mod copied_tables;
 pub(super) mod current_row;
 pub(super) mod explained;
 mod function_calls;
@@ -60,6 +61,7 @@ use crate::{
     system_catalog::search_path::SearchPath,
 };
 pub(crate) use conflict_retries::Attempts;
+use copied_tables::CopiedTables;
 use running_statement::{PartResult, RunningStatement};
 use unplanned::UnplannedInsert;
 
@@ -257,6 +259,7 @@ async fn run_planned(
     let parameters = frame.declared_parameters();
     let mut bound = plan_query::bind_change(&frame, ast, parameters).await?;
     let _abandon_calls = frame.link.abandoned.drop_guard_ref();
+    let mut copies = CopiedTables::watch(&frame);
     let parts = bound.steps.iter().map(|step| &step.part).chain([&bound.body]);
     for part in parts {
         if let Part::Change(change) = part {
@@ -269,6 +272,7 @@ async fn run_planned(
                     &change.table.name,
                 );
             }
+            copies.add_target(change)?;
         } else if let Part::Lock(query) = part
             && row_locks::lock_tables(&session.locks, &frame, query).await?
             && !session.repeats_reads()
@@ -304,6 +308,7 @@ async fn run_planned(
         }
     }
     let result = statement.run(session, &mut writer, &mut bound.body).await?;
+    copies.note();
     finish(session, prepared, writer, result, triggers, identified).await
 }
 

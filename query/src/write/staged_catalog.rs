@@ -5,7 +5,7 @@
 //! COMMIT proposes the changes together with the rows ([`hypertide_meta::catalog::StagedCommit`]); until then nothing
 //! has to be undone.
 //!
-//! The block holds no locks, so others go on writing to its tables. If it may have copied the values that it then discards,
+//! Others write to its tables until the block has their fences. If it may have copied the values that it then discards,
 //! or that it moves out of the way by renaming them, its commit expects that nobody has written to the table meanwhile.
 
 use std::{
@@ -25,7 +25,7 @@ use hypertide_meta::{
 };
 use hypertide_proto::{
     error::{Code, RpcError},
-    ids::{ChunkId, ClusterId, TableId},
+    ids::{ChunkId, ClusterId, Csn, TableId},
     version::ClusterVersion,
     wire::meta::StatusReply,
 };
@@ -170,12 +170,34 @@ impl StagedCatalog {
     /// Refuses to delete from a table that the block has altered and read, if `visible` shows later commits to it. In
     /// PostgreSQL their writers would wait, so the block expects to delete only rows that it may have copied.
     pub(crate) fn check_delete(&self, table: &Table, visible: &Catalog) -> Result<(), Reject> {
-        match self.alterations.first_use(table.id).and(self.reads.first_use(table.id)) {
+        match self.alterations.first_use(table.id).and(self.first_copy(table.id)) {
             Some(read) if visible.chunks_of(table.id).any(|chunk| chunk.last_csn > read) => {
                 Err(Reject::ChangedConcurrently(table.name.clone()))
             }
             Some(_) | None => Ok(()),
         }
+    }
+
+    /// Returns the first snapshot at which the block may have copied a table that it changes. Behind a fence, a mere query does not
+    /// count: PostgreSQL would not have stopped later writers either.
+    fn first_copy(&self, table: TableId) -> Option<Csn> {
+        let catalog = &self.replicated.image().catalog;
+        match catalog.cluster_version() >= ClusterVersion::SAFE_DEFAULTS && catalog.is_fenced(table)
+        {
+            true => self.reads.first_copy(table),
+            false => self.reads.first_use(table),
+        }
+    }
+
+    /// Returns the names of the tables from which a command discards values that the block's last query of them did not see.
+    pub(crate) fn find_unseen_losses(&self, command: &Command) -> Vec<String> {
+        let catalog = &self.image().catalog;
+        let has_unseen = |id: &&TableId| {
+            let read = self.reads.last_read(**id).filter(|_| self.first_copy(**id).is_none());
+            read.is_some_and(|read| catalog.chunks_of(**id).any(|chunk| chunk.last_csn > read))
+        };
+        let tables = command.discarding_tables().iter().filter(has_unseen);
+        tables.filter_map(|id| Some(catalog.table(*id)?.name.clone())).collect()
     }
 
     /// Returns the changes, for a savepoint.
@@ -231,7 +253,7 @@ impl StagedCatalog {
         let mut image = Image::clone(&seen.staged);
         let (outcome, changes) = image.catalog.stage(command, ids, counts)?;
         let first_use = |table| {
-            self.reads.first_use(table).into_iter().chain(self.alterations.first_use(table)).min()
+            self.first_copy(table).into_iter().chain(self.alterations.first_use(table)).min()
         };
         for mut change in changes {
             change.expect_unwritten(ValueEffect::Discards, first_use);
@@ -306,7 +328,7 @@ impl StagedCatalog {
         let mut changes = self.lock().ddl.changes.clone();
         // Renamed values can still be copied, so reads after the change count, too.
         for change in &mut changes {
-            change.expect_unwritten(ValueEffect::Renames, |table| self.reads.first_use(table));
+            change.expect_unwritten(ValueEffect::Renames, |table| self.first_copy(table));
         }
         if changes.is_empty() {
             return self.replicated.propose(Command::Commit(record), deadline).await;

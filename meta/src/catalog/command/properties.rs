@@ -266,6 +266,13 @@ impl Command {
         }
     }
 
+    /// Returns the tables that lose all rows or a column.
+    #[must_use]
+    pub fn discarding_tables(&self) -> &[TableId] {
+        let CommandProperties { tables, values, .. } = self.properties();
+        if values == ValueEffect::Discards { tables } else { &[] }
+    }
+
     /// Returns the tables whose columns or kind the command changes, which gives them a new version.
     #[must_use]
     pub fn altered_tables(&self) -> &[TableId] {

@@ -113,7 +113,11 @@ pub(super) async fn fill_table(
         deadline: frame.deadline,
         is_changed_already: false,
     };
+    let reads = session.block.reads().map(|reads| (reads.read_count(), reads));
     let mut writer = session.take_writer()?;
     let inserted = insert::insert(&change, &mut writer, &insertion, (None, false), None).await?;
+    if let Some((mark, reads)) = reads {
+        reads.note_copies(mark, frame.snapshot.csn, |_| true);
+    }
     session.end_write(writer, inserted.count, None).await
 }
