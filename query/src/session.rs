@@ -216,13 +216,18 @@ impl Session {
     }
 
     /// Notes the text of a statement that is prepared now.
-    pub(crate) fn note_text(&mut self, text: &Arc<str>) {
-        self.current = CurrentStatement { text: Arc::clone(text), ..CurrentStatement::default() };
+    pub(crate) fn note_text(&mut self, statement: &Prepared) {
+        self.current = CurrentStatement {
+            text: Arc::clone(&statement.sql),
+            is_query: statement.is_query(),
+            ..CurrentStatement::default()
+        };
     }
 
     /// Notes which statement runs now. Its queries read their parameters, and errors point to its text.
     pub(crate) fn note_running(&mut self, statement: &Prepared) {
         self.current.text = Arc::clone(&statement.sql);
+        self.current.is_query = statement.is_query();
         self.current.parameters = Arc::from(statement.parameters.as_slice());
     }
 

@@ -21,12 +21,22 @@ pub struct Snapshot {
     /// True in a REPEATABLE READ transaction that changes nothing: tables are then read as they were in `view`,
     /// including chunks dropped since, which data nodes keep for a while.
     pub dropped_too: bool,
+    /// True for a query of such a transaction that has changed nothing yet. It reads the dropped chunks of tables that still have
+    /// the columns of `view`.
+    pub is_before_writes: bool,
 }
 
 impl Snapshot {
     /// Creates the snapshot of all commits that an image has, for a statement outside of a transaction block.
     pub(crate) fn newest_of(image: Arc<Image>) -> Self {
-        Self { csn: image.snapshot(), image, own: None, view: None, dropped_too: false }
+        Self {
+            csn: image.snapshot(),
+            image,
+            own: None,
+            view: None,
+            dropped_too: false,
+            is_before_writes: false,
+        }
     }
 
     /// Image that defines the tables of a query: the newest, or that of the view if dropped chunks are readable.

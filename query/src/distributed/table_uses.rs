@@ -65,6 +65,16 @@ impl TableUses {
         self.lock().last_reads.get(&table).map(|(_, snapshot)| *snapshot)
     }
 
+    /// Returns true if a table that the block has read has another name or other columns `now` than in its `view`.
+    pub(crate) fn has_read_redefined(&self, view: &Catalog, now: &Catalog) -> bool {
+        !view.shares_definitions(now)
+            && self.lock().snapshots.keys().filter_map(|id| view.table(*id)).any(|old| {
+                now.table(old.id).is_none_or(|new| {
+                    name_of(new) != name_of(old) || new.columns.columns != old.columns.columns
+                })
+            })
+    }
+
     /// Returns true if the block has read another table under the name of this one.
     pub(crate) fn has_read_namesake(&self, table: &Table) -> bool {
         self.lock().names.get(&name_of(table)).is_some_and(|read| *read != table.id)

@@ -11,7 +11,7 @@ use datafusion::{
     logical_expr::{Expr, TableProviderFilterPushDown, TableScan, TableSource, TableType},
     physical_plan::ExecutionPlan,
 };
-use hypertide_meta::catalog::{Chunk, ChunkState, Table};
+use hypertide_meta::catalog::{Chunk, ChunkState, Reject, Table};
 use hypertide_proto::{
     error::{Code, RpcError},
     ids::ChunkId,
@@ -121,15 +121,19 @@ impl StoredTable {
         }
         if let Some(reads) = &statement.block_reads {
             reads.note_read(&self.table, statement.snapshot.csn);
+            if self.is_newer_than(&statement.snapshot) && reads.has_read_namesake(&self.table) {
+                return Err(
+                    Error::from(Reject::ChangedConcurrently(self.table.name.clone())).into()
+                );
+            }
         }
         let condition = prune::condition(&self.table, filters);
-        let dropped = self.dropped(&statement.snapshot, is_chosen)?;
+        let is_needed = |chunk: &Chunk| is_chosen(chunk.id) && condition.may_hold(&chunk.slices);
+        let dropped = self.dropped(&statement.snapshot, &is_needed)?;
         let total = catalog.chunk_count(self.table.id) + dropped.len();
         let span = condition.time_span();
         let within = span.iter().flat_map(|span| catalog.chunks_overlapping(self.table.id, span));
-        let kept = within
-            .chain(dropped)
-            .filter(|chunk| is_chosen(chunk.id) && condition.may_hold(&chunk.slices));
+        let kept = within.chain(dropped).filter(|chunk| is_needed(chunk));
         let mut chunks: Vec<_> = kept.map(|chunk| ScanChunk::new(&self.table, chunk)).collect();
         chunks.sort_by_key(|chunk| chunk.id);
         let plan = ScanPlan {
@@ -141,6 +145,16 @@ impl StoredTable {
             summaries: statement.summaries,
         };
         Ok(ScanRows { predicate: prune::predicate(&self.table, filters), plan: Arc::new(plan) })
+    }
+
+    /// Returns true if another transaction has created and filled the table after the snapshot, to which it looks empty.
+    fn is_newer_than(&self, snapshot: &Snapshot) -> bool {
+        snapshot.view.as_ref().is_some_and(|view| view.catalog.table(self.table.id).is_none())
+            && snapshot
+                .image
+                .catalog
+                .chunks_of(self.table.id)
+                .any(|chunk| chunk.last_csn > snapshot.csn)
     }
 
     /// Assigns the chunks to nodes, if possible without those that failed recently or that the leader calls silent.
@@ -167,19 +181,29 @@ impl StoredTable {
         })
     }
 
-    /// Returns the chosen chunks of the snapshot that have been dropped since. Statements that cannot read them get an error,
+    /// Returns the needed chunks of the snapshot that have been dropped since. Statements that cannot read them get an error,
     /// because they would otherwise miss rows.
     fn dropped<'a>(
         &self,
         snapshot: &'a Snapshot,
-        is_chosen: &dyn Fn(ChunkId) -> bool,
+        is_needed: &dyn Fn(&Chunk) -> bool,
     ) -> Result<Vec<&'a Chunk>> {
+        let old = snapshot.view.as_ref().and_then(|view| view.catalog.table(self.table.id));
+        let has_same_form = || {
+            old.is_some_and(|old| {
+                old.columns.columns == self.table.columns.columns
+                    && old.arity() == self.table.arity()
+            })
+        };
+        let is_readable = snapshot.dropped_too || (snapshot.is_before_writes && has_same_form());
+        // Filters say nothing about the slices of other columns.
+        let may_have_rows = |chunk: &Chunk| is_needed(chunk) || !(is_readable || has_same_form());
         let before = snapshot.view.iter().flat_map(|view| view.catalog.chunks_of(self.table.id));
         let gone = before.filter(|chunk| {
-            is_chosen(chunk.id) && snapshot.image.catalog.chunk(chunk.id).is_none()
+            snapshot.image.catalog.chunk(chunk.id).is_none() && may_have_rows(chunk)
         });
         let gone: Vec<&Chunk> = gone.collect();
-        match gone.first().filter(|_| !snapshot.dropped_too) {
+        match gone.first().filter(|_| !is_readable) {
             None => Ok(gone),
             Some(first) => {
                 let (table, chunk) = (&self.table.name, first.id);

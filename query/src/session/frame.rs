@@ -235,6 +235,7 @@ impl Frame {
             parameters: parameters.into(),
             began: self.statement.began,
             variables: None,
+            is_query: false,
         };
         Self {
             rights: Arc::new(self.rights.for_server()),
@@ -277,12 +278,20 @@ pub(super) struct CurrentStatement {
     /// Types of its parameters.
     pub(super) parameters: Arc<[PgType]>,
     pub(super) began: DateTime<Utc>,
+    /// True if it only reads rows.
+    pub(super) is_query: bool,
     /// The variables of the routine that runs it.
     pub(super) variables: Option<Arc<StatementVariables>>,
 }
 
 impl Default for CurrentStatement {
     fn default() -> Self {
-        Self { text: Arc::from(""), parameters: Arc::from([]), began: Utc::now(), variables: None }
+        Self {
+            text: Arc::from(""),
+            parameters: Arc::from([]),
+            began: Utc::now(),
+            variables: None,
+            is_query: false,
+        }
     }
 }

@@ -31,6 +31,11 @@ pub struct Prepared {
 }
 
 impl Prepared {
+    /// Returns true for a query, also within COPY or a cursor.
+    pub(super) fn is_query(&self) -> bool {
+        matches!(*self.statement, Statement::Query(_) | Statement::CopyTo(_) | Statement::Cursor(_))
+    }
+
     /// Message by which drivers recognise that they must prepare a statement again.
     pub(crate) const RESULT_CHANGED: &str = "cached plan must not change result type";
 

@@ -131,7 +131,7 @@ impl Session {
             if self.status() == TransactionStatus::Failed && !properties.runs_in_failed_block {
                 return Err(failed_block());
             }
-            self.note_text(&prepared.sql);
+            self.note_text(&prepared);
             Ok(prepared)
         });
         self.end_preparing(sql, result)

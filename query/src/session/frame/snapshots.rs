@@ -34,6 +34,8 @@ impl Session {
     /// Returns the newest snapshot, which statements that change rows need at every setting of
     /// `hypertide.read_consistency`.
     pub(crate) async fn fresh_snapshot(&mut self) -> Result<Snapshot, Error> {
+        // The query of a cursor may lock rows.
+        self.current.is_query = false;
         let image = self.engine.catalog.barrier(self.commit_deadline()).await?;
         self.snapshot_with_own_rows(image).await
     }
@@ -78,8 +80,18 @@ impl Session {
         let csn = view.as_ref().unwrap_or(&image).snapshot();
         let changed = staged.is_some() || self.block.has_ddl();
         let read_only = self.settings.on("transaction_read_only") && !changed;
-        let dropped_too = view.is_some() && read_only;
-        Snapshot { image, csn, own, view, dropped_too }
+        let is_before_writes =
+            view.is_some() && self.current.is_query && !changed && !self.locks.holds_tables();
+        // In PostgreSQL, such DDL would have waited for the block.
+        let is_overtaken = |view: &Image| {
+            self.block
+                .reads()
+                .is_some_and(|reads| reads.has_read_redefined(&view.catalog, &image.catalog))
+        };
+        let dropped_too = view
+            .as_deref()
+            .is_some_and(|view| read_only || (is_before_writes && is_overtaken(view)));
+        Snapshot { image, csn, own, view, dropped_too, is_before_writes }
     }
 
     /// Returns true if all statements of the transaction read one snapshot (REPEATABLE READ).
