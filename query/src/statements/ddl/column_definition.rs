@@ -19,7 +19,7 @@ use crate::{
     Error,
     session::{
         Frame, plan_query,
-        resolve_table::{default_of, relation_named, sequence_name, volatile_function},
+        resolve_table::{default_of, relation_named, sequence_name},
     },
     system_catalog::row_expression::{print_expression, replace_literals},
 };
@@ -179,7 +179,7 @@ pub(super) async fn define_default(frame: &Frame, column: &mut Column) -> Result
     Ok(())
 }
 
-/// Refuses a default that cannot be evaluated, or not assigned to the column.
+/// Refuses a default that cannot be assigned to the column. Only writers evaluate it: it may need their settings.
 async fn check_default(frame: &Frame, column: &Column) -> Result<(), Error> {
     let Some(default) = default_of(column)? else { return Ok(()) };
     // A subquery would read with the rights of each writer.
@@ -190,13 +190,7 @@ async fn check_default(frame: &Frame, column: &Column) -> Result<(), Error> {
     if !frame.rights.is_superuser() && walk(&default, find_query).is_break() {
         return Err(Error::of("0A000", "cannot use subquery in DEFAULT expression"));
     }
-    let checked = match volatile_function(&default).is_some()
-        || !frame.user_routines().called_in(&default).is_empty()
-    {
-        // Evaluating it could take a value of a sequence, or read a table that a restore creates later.
-        true => plan_query::check_for(frame, column, &default).await,
-        false => plan_query::evaluate_for(frame, column, &[default], &[]).await.map(drop),
-    };
+    let checked = plan_query::check_for(frame, column, &default).await;
     checked.map_err(|error| match error.state.0 {
         "42703" => Error::of("0A000", "cannot use column reference in DEFAULT expression"),
         _ => error,
