@@ -16,6 +16,7 @@ mod changes;
 pub(crate) mod compiled;
 pub(crate) mod cursors;
 pub(crate) mod database;
+mod emptied_tables;
 mod engine;
 pub(crate) mod exported_snapshots;
 pub(crate) mod foreign_keys;

@@ -111,8 +111,10 @@ async fn run_calls(
 ) -> Result<ComputedTables, Error> {
     let mut attempts = 0;
     loop {
+        let before = session.block.status();
         let statement = AtomicStatement::begin(session, calls.iter().any(TakenCalls::needs_block));
         let result = call::run_all(session, calls, values).await;
+        let statement = AtomicStatement::opened_since(session, before).unwrap_or(statement);
         if let Some(tables) = statement.end_attempt(session, result, &mut attempts).await? {
             return Ok(tables);
         }

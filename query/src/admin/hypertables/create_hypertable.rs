@@ -9,7 +9,7 @@ use super::{
     chunk_interval::{default_width, slice_width},
     dimension_builders::{HashBuilder, RangeBuilder, null_argument},
     dimensions::{check_partitions, find_column, warn_of_few_partitions},
-    migrate_data::convert_with_rows,
+    migrate_data::{convert_empty, convert_with_rows},
 };
 use crate::{
     Error, Notice, Session, SqlState,
@@ -152,7 +152,9 @@ async fn create(
     let command = Command::CreateHypertable { table: table.id, spec, if_not_exists };
     let outcome = match arguments.flag("migrate_data")? {
         true => Box::pin(convert_with_rows(session, table.id, command)).await?,
-        false => session.propose(command).await.map_err(|error| not_empty(error, &table))?,
+        false => Box::pin(convert_empty(session, table.id, command))
+            .await
+            .map_err(|error| not_empty(error, &table))?,
     };
     let (made, created) = changed_table(outcome)?;
     if !created {

@@ -1,7 +1,7 @@
 //! `create_hypertable(…, migrate_data => true)`: moves the rows of a table into chunks.
 //!
 //! One transaction reads the rows, empties and converts the table, and writes them again. Other sessions use the old table
-//! until it commits. It holds no lock: if one of them writes to the table meanwhile, its commit is refused.
+//! until it commits. Writers wait for it.
 
 use std::sync::Arc;
 
@@ -21,6 +21,22 @@ use crate::{
         spool::{RowSpool, RowStream, SpoolFile, join_small_batches},
     },
 };
+
+/// Runs the command that converts a table without rows. If it has deleted ones, this opens a block, which the statement ends.
+pub(super) async fn convert_empty(
+    session: &mut Session,
+    id: TableId,
+    conversion: Command,
+) -> Result<Outcome, Error> {
+    let is_emptied = session.is_emptied(id).await?;
+    let image = session.engine.catalog.image();
+    let is_convertible = |table: &Table| table.hypertable().is_none() && !table.is_referenced();
+    if is_emptied && image.catalog.table(id).is_some_and(is_convertible) {
+        session.begin_together();
+        session.propose_implied(Command::TruncateTables { tables: vec![id] }).await?;
+    }
+    session.propose(conversion).await
+}
 
 /// Runs the command that converts a table, and keeps its rows. The session must have an open block.
 pub(super) async fn convert_with_rows(

@@ -155,6 +155,8 @@ async fn alter_table(
         changes.extend(changes_of(session, (frame, table), operation).await?);
     }
     forbid_null_in_new_columns(&mut changes);
+    let is_emptied =
+        Box::pin(new_column::pass_deleted_rows(session, table.id, &mut changes)).await?;
     let after = frame.snapshot.image.catalog.altered_table(table.id, &changes)?;
     let clauses = ForeignKeyClauses::of_alter(table, &after, operations);
     let mut broken = frame.snapshot.image.catalog.foreign_keys_broken_by(&after);
@@ -171,7 +173,8 @@ async fn alter_table(
         grouping,
     ));
     // A check that fails after the change is dropped again, but the other changes would stay.
-    let has_parts = !drops.is_empty()
+    let has_parts = is_emptied
+        || !drops.is_empty()
         || clauses.command_count() + checks.len().min(1) + changes.len().min(1) > 1;
     changes.extend(checks.into_iter().map(|check| TableChange::AddCheck { check }));
     let statement = AtomicStatement::begin(session, has_parts);

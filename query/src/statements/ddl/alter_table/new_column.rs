@@ -108,12 +108,9 @@ pub(super) async fn add(
         new.column = added(frame, column_def).await?;
     }
     let sequence = identity::name_sequence(frame, table, &mut new)?;
-    propose_changes(
-        session,
-        id,
-        vec![TableChange::AddColumn { column: new.column, if_not_exists: false }],
-    )
-    .await?;
+    let mut changes = vec![TableChange::AddColumn { column: new.column, if_not_exists: false }];
+    Box::pin(pass_deleted_rows(session, id, &mut changes)).await?;
+    propose_changes(session, id, changes).await?;
     if let Some(sequence) = sequence {
         let frame = newest_frame(session).await?;
         sequence.create(session, table_in(&frame, id)?).await?;
@@ -123,6 +120,40 @@ pub(super) async fn add(
     let operations = constraints
         .map(|constraint| AlterTableOperation::AddConstraint { constraint, not_valid: false });
     Ok(operations.map(Box::new).map(TableAction::Standard).collect())
+}
+
+/// Returns true if the changes add NOT NULL columns without a value to a table that has only deleted rows. The catalog would count
+/// these, so each such column is then added first and made NOT NULL afterwards. Only the commit of a block verifies the fence.
+pub(super) async fn pass_deleted_rows(
+    session: &mut Session,
+    id: TableId,
+    changes: &mut Vec<TableChange>,
+) -> Result<bool, Error> {
+    let image = session.engine.catalog.image();
+    let mut lacking = Vec::new();
+    for change in changes.iter_mut() {
+        if let TableChange::AddColumn { column, if_not_exists } = change
+            && !column.nullable
+            && column.older.is_none()
+            && !(*if_not_exists
+                && image
+                    .catalog
+                    .table(id)
+                    .is_some_and(|table| table.columns.column(&column.name).is_some()))
+        {
+            lacking.push(column);
+        }
+    }
+    if lacking.is_empty() || !session.is_emptied(id).await? {
+        return Ok(false);
+    }
+    let mut later = Vec::new();
+    for column in lacking {
+        column.nullable = true;
+        later.push(TableChange::SetNullable { column: column.name.clone(), nullable: false });
+    }
+    changes.extend(later);
+    Ok(true)
 }
 
 /// Returns the default of a column for this many rows.
