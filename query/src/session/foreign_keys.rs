@@ -182,6 +182,9 @@ impl Session {
             }
             check.run(self, writer, &image, &keys).await?;
             if check.side == ChangedSide::Child {
+                if self.block.settled_view().is_some() {
+                    Box::pin(key_check::warn_of_newer_keys(self, writer, check.id, &keys)).await?;
+                }
                 let classes = KeyClasses::of(keys.digests()?.into_iter().map(KeyDigest::short));
                 writer
                     .references

@@ -120,6 +120,34 @@ impl KeyCheck {
     }
 }
 
+/// Warns of a key that the parent has only after the snapshot of a REPEATABLE READ transaction. PostgreSQL refuses such a row.
+pub(super) async fn warn_of_newer_keys(
+    session: &mut Session,
+    writer: &mut Writer,
+    id: ForeignKeyId,
+    keys: &KeyValues<'_>,
+) -> Result<(), Error> {
+    let Some(view) = session.block.settled_view().map(Arc::clone) else { return Ok(()) };
+    let parent = keys.key.parent;
+    let csn = view.snapshot();
+    if writer.context().catalog.image().catalog.chunks_of(parent).all(|chunk| chunk.last_csn <= csn)
+    {
+        return Ok(());
+    }
+    let newest = session.frame_for_keys(writer, &[parent]).await?;
+    let Some(link) = newest.snapshot.image.catalog.foreign_key(id) else { return Ok(()) };
+    let older = session.frame_of(Snapshot { csn, ..newest.snapshot.clone() })?;
+    let seen = find_parent_keys(&older, link, Some(keys)).await?;
+    if keys.digests()?.iter().any(|digest| !seen.contains(digest)) {
+        let message = format!(
+            "a new row of table \"{}\" references a key of table \"{}\" that the snapshot of the transaction lacks",
+            link.child.name, link.parent.name
+        );
+        session.notice("WARNING", "01000", message);
+    }
+    Ok(())
+}
+
 /// Returns the locks under which open transactions may have removed those of the keys that were `found`.
 fn removal_locks(
     image: &Image,
