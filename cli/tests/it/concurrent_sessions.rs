@@ -6,6 +6,7 @@ mod lock_waits;
 mod migrations;
 mod moving_chunks;
 mod row_locks;
+mod row_places;
 mod running_routines;
 mod statistics_views;
 mod type_changes;

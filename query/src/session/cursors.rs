@@ -7,6 +7,7 @@
 mod cursor_rows;
 mod row_keys;
 mod row_store;
+mod stale_rows;
 
 use std::{collections::BTreeMap, fmt, ops::Range, sync::Arc};
 
@@ -58,6 +59,7 @@ pub(crate) struct OpenCursor {
     number: u64,
     /// True during a move, and so after one that failed or was cancelled: it may have discarded rows.
     is_moving: bool,
+    has_warned: bool,
 }
 
 impl SessionCursors {
@@ -199,6 +201,7 @@ impl OpenCursor {
             savepoints: None,
             number: 0,
             is_moving: false,
+            has_warned: false,
         }
     }
 

@@ -60,6 +60,8 @@ struct TableMoves {
     last_step: WriteMark,
     /// By the hash of the old key, and the write.
     moves: BTreeMap<(u128, u64), RowMove>,
+    /// The last write of each changed row with its step, by the hash of the old key; `None` once they are too many.
+    changed: Option<BTreeMap<u128, (u64, WriteMark)>>,
     /// The write from which on there was no attempt to forget keys.
     unswept_write: u64,
     /// The first step and the last write whose moves did not fit.
@@ -159,7 +161,9 @@ impl RowMoves {
         };
         let identity = RowIdentity::of(table);
         let new = new.map(|new| identity.encode_keys(new)).transpose()?;
-        for (at, old) in identity.encode_keys(old)?.iter().enumerate() {
+        let old = identity.encode_keys(old)?;
+        moves.note_changed(&old, step);
+        for (at, old) in old.iter().enumerate() {
             let new = new.as_ref().map(|new| new.row(at));
             if new == Some(old) {
                 continue;
@@ -181,8 +185,24 @@ impl RowMoves {
     pub(super) fn undo(&mut self, mark: WriteMark) {
         for moves in self.tables.values_mut().filter(|moves| moves.last_step >= mark) {
             moves.retain(|_, one| one.step < mark);
+            moves.changed.iter_mut().for_each(|rows| rows.retain(|_, (_, step)| *step < mark));
             moves.omitted = moves.omitted.filter(|(step, _)| *step < mark);
         }
+    }
+
+    /// Returns true if a row with one of these keys may have been updated or deleted by a write, or by a later one.
+    pub(crate) fn may_have_changed(
+        &self,
+        identity: &RowIdentity,
+        keys: &[ArrayRef],
+        write: u64,
+    ) -> Result<bool, Error> {
+        let Some(table) = self.tables.get(&identity.table) else { return Ok(false) };
+        let Some(changed) = &table.changed else { return Ok(true) };
+        let keys = identity.converter()?.convert_columns(keys)?;
+        Ok(keys
+            .iter()
+            .any(|key| changed.get(&xxh3_128(key.data())).is_some_and(|(last, _)| *last >= write)))
     }
 
     /// Returns the key of the row that had `key` before a write; `None` if it was deleted since.
@@ -227,11 +247,20 @@ impl TableMoves {
             oldest_write: 0,
             last_step: WriteMark::START,
             moves: BTreeMap::new(),
+            changed: Some(BTreeMap::new()),
             unswept_write: 0,
             omitted: None,
             memory: MemoryConsumer::new("the changed keys of a cursor")
                 .register(&context.memory_pool),
             bytes_max: context.memory_bytes / MEMORY_SHARE,
+        }
+    }
+
+    fn note_changed(&mut self, keys: &Rows, step: WriteMark) {
+        self.last_step = step;
+        self.changed.take_if(|rows| rows.len() + keys.num_rows() > self.bytes_max / MOVE_BYTES);
+        if let Some(rows) = &mut self.changed {
+            rows.extend(keys.iter().map(|key| (xxh3_128(key.data()), (self.write, step))));
         }
     }
 

@@ -242,6 +242,11 @@ async fn writers_behave_as_in_postgresql() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn keys_behave_as_in_postgresql() {
+    replay_script("keys").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn triggers_behave_as_in_postgresql() {
     replay_script("triggers").await;
 }

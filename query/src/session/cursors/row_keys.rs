@@ -5,6 +5,7 @@
 use std::{ops::ControlFlow, sync::Arc};
 
 use datafusion::common::ScalarValue;
+use hypertide_proto::ids::Csn;
 use hypertide_sql::{
     binder::VariableShape,
     parser::{Statement, fold, plain_table, table_name, tree_walk::walk_expressions},
@@ -27,6 +28,8 @@ pub(crate) struct CursorKey {
     pub(crate) identity: RowIdentity,
     /// The first [write](crate::write::row_moves) of the table that the cursor does not see.
     pub(crate) first_write: u64,
+    /// The snapshot of a cursor without a locking clause.
+    pub(super) unlocked_since: Option<Csn>,
 }
 
 impl CursorKey {
@@ -51,6 +54,7 @@ impl Session {
         prepared: &mut Prepared,
     ) -> Result<Vec<CursorKey>, Error> {
         let mut keys = Vec::new();
+        let is_locking = matches!(*prepared.statement, Statement::Change(_));
         let tree = match Arc::make_mut(&mut prepared.statement) {
             Statement::Query(tree) => tree,
             Statement::Change(change) => &mut change.tree,
@@ -68,7 +72,11 @@ impl Session {
             };
             let first_write =
                 self.block.writer().map_or(0, |writer| writer.row_moves.next_write(table.id));
-            let key = CursorKey { identity: RowIdentity::of(&table), first_write };
+            let key = CursorKey {
+                identity: RowIdentity::of(&table),
+                first_write,
+                unlocked_since: (!is_locking).then(|| image.snapshot()),
+            };
             items.extend(key.select_items(&alias.map_or(name, fold)));
             keys.push(key);
         }

@@ -25,10 +25,7 @@ use sqlparser::ast::{FromTable, Ident, Statement as Ast};
 use crate::{
     Error, Prepared, Reply, Session,
     session::{
-        Frame,
-        kept_rows::KeptRows,
-        plan_query::{in_column_type, plan_query},
-        resolve_table::find_named,
+        Frame, kept_rows::KeptRows, plan_query::plan_query, resolve_table::find_named,
         write_id::IdentifiedWrites,
     },
     write::row_moves::{RowIdentity, equal_rows},
@@ -103,12 +100,8 @@ async fn identify_row(
             format_args!("table \"{}\" was altered while cursor \"{cursor}\" was open", table.name),
         ));
     }
-    let stored = identity.columns.iter().zip(returned).map(|(column, value)| {
-        let labels = frame.user_types().enum_definition(PgType::of_column(column.column_type));
-        let value = labels.map_or(Ok(Arc::clone(&value)), |labels| labels.to_keys(&value))?;
-        in_column_type(&value, column, frame.zone)
-    });
-    let stored = stored.collect::<Result<_, Error>>()?;
+    session.warn_of_unlocked_row(cursor, &key, &frame)?;
+    let stored = key.stored_values(&frame, &returned)?;
     let present = match session.block.writer() {
         Some(writer) => writer.row_moves.follow(&identity, stored, key.first_write)?,
         None => Some(stored),

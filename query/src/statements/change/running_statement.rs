@@ -62,9 +62,34 @@ impl<'a> RunningStatement<'a> {
         if self.frame.link.needs_session() {
             Box::pin(self.compute_source(session, writer, part)).await?;
         }
-        let result = self.run_part(session, writer, part).await?;
+        let result = self.run_part(session, writer, part).await;
+        self.warn_of_gained_rows(session, writer, part, result.is_ok());
+        let result = result?;
         recorder.iter().for_each(|recorder| recorder.end_part(result.count));
         Ok(result)
+    }
+
+    /// Warns if a change that ran again has found more rows. PostgreSQL checks only those again that it had found at first.
+    fn warn_of_gained_rows(
+        &self,
+        session: &mut Session,
+        writer: &mut Writer,
+        part: &Part,
+        is_done: bool,
+    ) {
+        let catalog = &self.frame.snapshot.image.catalog;
+        if let Part::Change(change) = part
+            && !matches!(change.action, Action::Insert(_))
+            && !self.triggers.is_in_action
+            && let Some(table) = catalog.table_named(&change.table.schema, &change.table.name)
+            && writer.has_gained_rows(table.id, is_done)
+        {
+            let message = format!(
+                "the statement has also changed rows of \"{}\" that other transactions wrote while it waited",
+                table.name
+            );
+            session.notice("WARNING", "01000", message);
+        }
     }
 
     async fn run_part(

@@ -53,7 +53,7 @@ pub(crate) async fn run(
             Box::pin(declare(session, declaration, query, values)).await?;
         }
         CursorStatement::Fetch(name, direction) => {
-            let (stream, _) = session.cursors.find_mut(name)?.fetch(*direction).await?;
+            let (stream, _) = session.fetch_from(name, *direction).await?;
             return Ok(Reply::Rows { schema: stream.schema(), stream, tag, counted: true });
         }
         CursorStatement::Move(name, direction) => {

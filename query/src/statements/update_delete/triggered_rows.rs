@@ -171,7 +171,8 @@ impl<'a, 'f> TriggeredRows<'a, 'f> {
             locks.add(&old_rows(&batch)?)?;
             kept.push(&frame.engine, batch).await?;
         }
-        locks.acquire(writer, removes_keys).await?;
+        let locked = locks.acquire(writer, removes_keys).await;
+        locked.inspect_err(|_| writer.note_matches(table.id, kept.count() as u64))?;
         Ok(kept.stream())
     }
 

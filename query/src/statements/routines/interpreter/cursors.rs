@@ -108,7 +108,7 @@ impl Interpreter<'_> {
         direction: FetchDirection,
         targets: &[VariablePath],
     ) -> Result<u64, Error> {
-        let (stream, _) = self.session.cursors.find_mut(cursor)?.fetch(direction).await?;
+        let (stream, _) = self.session.fetch_from(cursor, direction).await?;
         let (row, count) = self
             .first_row(
                 Reply::Rows { schema: stream.schema(), stream, tag: "FETCH", counted: true },

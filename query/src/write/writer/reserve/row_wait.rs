@@ -51,6 +51,8 @@ pub(crate) struct StatementPlaces {
     /// True if the current attempt has read rows that have changed since.
     pub(super) has_lost_rows: bool,
     keyless_waits: u32,
+    /// For each table, the number of rows that the first attempt which lost one of them had matched.
+    first_matches: BTreeMap<TableId, u64>,
     /// The wait of [`Writer::pause_for_holder`], which lasts through several attempts.
     pub(crate) polling: Option<LockWait>,
 }
@@ -90,6 +92,25 @@ impl Writer {
             .claims
             .as_mut()
             .is_some_and(|claims| std::mem::take(&mut claims.has_skipped_range))
+    }
+
+    /// Notes the end of an attempt to update or delete rows of a table. Returns true if it `is_done`, and has changed more rows
+    /// than an earlier one had matched.
+    pub(crate) fn has_gained_rows(&mut self, table: TableId, is_done: bool) -> bool {
+        let changes = self.changes.iter().filter(|(id, _)| *id == table);
+        let matched: u64 = changes.map(|(_, rows)| rows.updated + rows.deleted).sum();
+        if is_done {
+            return self.places.first_matches.remove(&table).is_some_and(|first| first < matched);
+        }
+        self.note_matches(table, matched);
+        false
+    }
+
+    /// Keeps the number of rows that an attempt had matched, if it is the first to lose one of them.
+    pub(crate) fn note_matches(&mut self, table: TableId, matched: u64) {
+        if self.places.has_lost_rows {
+            self.places.first_matches.entry(table).or_insert(matched);
+        }
     }
 
     /// Prepares a wait for rows without a key. Each update gives such a row another place, so the earlier claims are of no use,

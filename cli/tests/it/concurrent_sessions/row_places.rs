@@ -1,0 +1,131 @@
+//! The size of row locks, warnings about other rows than PostgreSQL's, and writes that must not pass for done.
+
+use futures::{StreamExt as _, future::join_all};
+use tokio::sync::mpsc;
+use tokio_postgres::{AsyncMessage, Client, NoTls};
+
+use super::{SUCCESS, count, run, sqlstate, waiting_writers::while_blocked};
+use crate::cluster::{Cluster, connect_to};
+
+/// Connects, and returns a function that takes the notices so far.
+async fn connect_with_notices(cluster: &Cluster) -> (Client, impl FnMut() -> String) {
+    let url = format!("postgresql://hypertide@{}/hypertide", cluster.endpoint("a1", "pg"));
+    let (client, mut connection) = tokio_postgres::connect(&url, NoTls).await.expect("it answers");
+    let (notices, mut received) = mpsc::channel(16);
+    tokio::spawn(async move {
+        let mut messages = futures::stream::poll_fn(move |cx| connection.poll_message(cx));
+        while let Some(Ok(AsyncMessage::Notice(notice))) = messages.next().await {
+            notices.try_send(notice.message().to_owned()).expect("there are few");
+        }
+    });
+    (client, move || std::iter::from_fn(|| received.try_recv().ok()).collect::<String>())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn many_rows_hold_their_range_of_time_and_other_rows_give_a_warning() {
+    let cluster = Cluster::start_with_memory(1, 1, 32);
+    let holder = cluster.connect("a1").await;
+    let (other, mut warnings) = connect_with_notices(&cluster).await;
+    run(&holder, "CREATE TABLE m (t int, d int, v int, PRIMARY KEY (d, t))").await;
+    run(&holder, "SELECT create_hypertable('m', 't', chunk_time_interval => 100000)").await;
+    run(
+        &holder,
+        "INSERT INTO m SELECT t, 1, 0 FROM generate_series(1, 9000) t UNION ALL VALUES (5, 2, 0)",
+    )
+    .await;
+    run(&holder, "BEGIN; UPDATE m SET v = 1 WHERE d = 1").await;
+    run(&other, "SET lock_timeout = '20s'; INSERT INTO m VALUES (0, 1, 0), (0, 2, 0)").await;
+    run(&other, "INSERT INTO m VALUES (9001, 1, 0)").await;
+    for time in [1, 9000] {
+        let lock = format!("SELECT FROM m WHERE t = {time} FOR UPDATE NOWAIT");
+        assert_eq!(sqlstate(&other, &lock).await, "55P03");
+    }
+    run(&other, "SELECT FROM m WHERE t = 0 FOR UPDATE SKIP LOCKED").await;
+    assert_eq!(warnings(), "");
+    run(&other, "SELECT FROM m WHERE d = 2 FOR UPDATE SKIP LOCKED").await;
+    assert!(warnings().contains("may have skipped free rows"));
+    run(&holder, "ROLLBACK").await;
+
+    for (more, warns) in [("", false), ("INSERT INTO m VALUES (6, 2, 0)", true)] {
+        run(&holder, &format!("BEGIN; UPDATE m SET v = 2 WHERE d = 2; {more}")).await;
+        let update = run(&other, "UPDATE m SET v = v + 1 WHERE d = 2");
+        while_blocked(&holder, update, run(&holder, "COMMIT")).await;
+        assert_eq!(warnings().contains("while it waited"), warns);
+    }
+
+    run(&other, "BEGIN; DECLARE c CURSOR FOR SELECT t FROM m WHERE d = 2 ORDER BY t FOR UPDATE")
+        .await;
+    run(&other, "FETCH c; UPDATE m SET v = 9 WHERE d = 2 AND t <> 5; FETCH c").await;
+    assert_eq!(warnings(), "");
+    run(&other, "FETCH c; COMMIT").await;
+    assert!(warnings().contains("which PostgreSQL skips"));
+
+    let each = "DO $$ DECLARE c CURSOR FOR SELECT * FROM m WHERE d = 2 ORDER BY t; \
+        BEGIN FOR r IN c LOOP UPDATE m SET v = 0 WHERE CURRENT OF c; END LOOP; END $$";
+    run(&other, each).await;
+    assert_eq!(warnings(), "");
+    run(&holder, "BEGIN; UPDATE m SET v = 2 WHERE d = 2").await;
+    while_blocked(&holder, run(&other, each), run(&holder, "COMMIT")).await;
+    assert_eq!(warnings().matches("has no FOR UPDATE").count(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_table_without_a_key_loses_no_update_and_takes_any_number_of_deletes() {
+    let cluster = Cluster::start(1, 2);
+    let client = cluster.connect("a1").await;
+    run(&client, "CREATE TABLE t (n int, j json, a numeric[], i interval)").await;
+    run(&client, "INSERT INTO t VALUES (0, '{}', '{1.0,NULL}', '1 day')").await;
+    let add = async |sql: &str| {
+        let client = cluster.connect("a1").await;
+        for _ in 0..10 {
+            run(&client, sql).await;
+        }
+    };
+    let statements = [
+        "UPDATE t SET n = n + 1",
+        "SELECT FROM t FOR UPDATE; UPDATE t SET n = n + 1",
+        "MERGE INTO t USING (VALUES (1)) s ON true WHEN MATCHED THEN UPDATE SET n = n + 1",
+        "WITH d AS (DELETE FROM t RETURNING *) INSERT INTO t SELECT n + 1, j, a, i FROM d",
+    ];
+    join_all(statements.map(&add)).await;
+    assert_eq!([count(&client, "t").await, count(&client, "t WHERE n = 40").await], [1, 1]);
+    run(&client, "DO $$ BEGIN FOR k IN 1..40 LOOP DELETE FROM t; INSERT INTO t VALUES (-k); END LOOP; END $$").await;
+    assert_eq!([count(&client, "t").await, count(&client, "t WHERE n = -40").await], [1, 1]);
+    cluster.check_chunks();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn neither_a_write_id_nor_a_new_key_hides_another_write() {
+    let cluster = Cluster::start(1, 1);
+    let first = cluster.connect("a1").await;
+    run(&first, "CREATE DATABASE second").await;
+    let second = connect_to(&cluster.endpoint("a1", "pg"), "second").await;
+    let tenant = cluster.connect("a1").await;
+    run(&tenant, "CREATE SCHEMA s; SET search_path = s").await;
+    for client in [&first, &second, &tenant] {
+        run(client, "CREATE TABLE t (i int)").await;
+    }
+    let writes = [
+        "TRUNCATE t",
+        "INSERT INTO t VALUES (1)",
+        "INSERT INTO t SELECT 2",
+        "DO $$ BEGIN INSERT INTO t VALUES (3); END $$",
+    ];
+    for (number, write) in writes.into_iter().enumerate() {
+        let sql = format!(
+            "SET hypertide.write_id = 'a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a0{number}'; {write}"
+        );
+        for (client, state) in
+            [(&first, SUCCESS), (&second, "22023"), (&tenant, "22023"), (&first, SUCCESS)]
+        {
+            assert_eq!(sqlstate(client, &sql).await, state, "{write}");
+        }
+    }
+    assert_eq!(count(&first, "t").await, 3);
+
+    run(&first, "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT FROM s.t").await;
+    run(&tenant, "INSERT INTO public.t VALUES (4)").await;
+    run(&tenant, "ALTER TABLE public.t ADD PRIMARY KEY (i)").await;
+    run(&first, "INSERT INTO t VALUES (5)").await;
+    assert_eq!(sqlstate(&first, "INSERT INTO t VALUES (4); COMMIT").await, "40001");
+}
