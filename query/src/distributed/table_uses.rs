@@ -22,6 +22,8 @@ struct FirstUses {
     read_count: u64,
     /// The first snapshot at which a statement read each table and stored what it found.
     copies: BTreeMap<TableId, Csn>,
+    /// The first snapshot at which the client got whole rows of each table, unless a statement has copied the table since.
+    exports: BTreeMap<TableId, Csn>,
 }
 
 impl TableUses {
@@ -49,12 +51,27 @@ impl TableUses {
         snapshot: Csn,
         is_chosen: impl Fn(TableId) -> bool,
     ) {
-        let FirstUses { last_reads, copies, .. } = &mut *self.lock();
+        let FirstUses { last_reads, copies, exports, .. } = &mut *self.lock();
         for (table, (number, _)) in &*last_reads {
             if *number > mark && is_chosen(*table) {
                 copies.entry(*table).or_insert(snapshot);
+                exports.remove(table);
             }
         }
+    }
+
+    /// Notes that the client has got whole rows of the chosen tables among those that were read since `mark`.
+    pub(crate) fn note_exports(&self, mark: u64, is_chosen: impl Fn(TableId) -> bool) {
+        let FirstUses { last_reads, exports, .. } = &mut *self.lock();
+        for (table, (number, snapshot)) in &*last_reads {
+            if *number > mark && is_chosen(*table) {
+                exports.entry(*table).or_insert(*snapshot);
+            }
+        }
+    }
+
+    pub(crate) fn first_export(&self, table: TableId) -> Option<Csn> {
+        self.lock().exports.get(&table).copied()
     }
 
     pub(crate) fn first_copy(&self, table: TableId) -> Option<Csn> {
@@ -105,6 +122,7 @@ impl TableUses {
         {
             *first = commit.max(*first);
             uses.copies.entry(table).and_modify(|first| *first = commit.max(*first));
+            uses.exports.entry(table).and_modify(|first| *first = commit.max(*first));
             uses.last_reads.entry(table).and_modify(|(_, last)| *last = commit.max(*last));
         }
     }

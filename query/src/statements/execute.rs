@@ -202,7 +202,11 @@ impl Session {
             let removal = removes.then(|| self.note_removal(&statement.sql)).flatten();
             let atomic = transaction::AtomicStatement::begin(self, removal.is_some());
             self.block.removal = removal.or(self.block.removal);
+            let first_read = self.block.reads().map(|reads| reads.read_count());
             let result = run::run(self, statement, values).await;
+            if let (Some(mark), Ok(reply)) = (first_read, &result) {
+                self.note_exports(mark, &statement.statement, reply);
+            }
             let result = result.map_err(|error| self.name_types_in(error));
             let reply = atomic.end(self, result).await?;
             transaction::split_at_write_id(self).await.map(|()| reply)
@@ -210,6 +214,25 @@ impl Session {
         let result = Box::pin(running).await;
         let result = self.end_statement(began, result).await;
         result.map_err(|error| error.at(&statement.sql))
+    }
+
+    /// Notes the tables of which a statement of a block gives all columns to its client.
+    fn note_exports(&self, mark: u64, statement: &Statement, reply: &Reply) {
+        let Some(reads) = self.block.reads() else { return };
+        if matches!(statement, Statement::CopyTo(_) | Statement::Cursor(_)) {
+            reads.note_exports(mark, |_| true);
+        } else if let Reply::Rows { schema, .. } = reply {
+            let image = self.engine.catalog.image();
+            reads.note_exports(mark, |id| {
+                image.catalog.table(id).is_some_and(|table| {
+                    table
+                        .columns
+                        .columns
+                        .iter()
+                        .all(|own| schema.column_with_name(&own.name).is_some())
+                })
+            });
+        }
     }
 
     pub(super) fn name_types_in(&self, error: Error) -> Error {

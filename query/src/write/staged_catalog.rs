@@ -257,6 +257,12 @@ impl StagedCatalog {
         };
         for mut change in changes {
             change.expect_unwritten(ValueEffect::Discards, first_use);
+            // A client that replaces a table may write back the rows that it has read.
+            if command.altered_tables().is_empty() {
+                change.expect_unwritten(ValueEffect::Discards, |table| {
+                    self.reads.first_export(table)
+                });
+            }
             // Older programs would test all chunks of the table.
             if image.catalog.cluster_version() >= ClusterVersion::CONCURRENT_CLIENTS {
                 change.expect_unwritten(ValueEffect::DiscardsChunks, |table| {
