@@ -233,16 +233,20 @@ async fn drop_chunks_beside_a_transaction_hides_and_loses_no_row() {
     let other = cluster.connect("a1").await;
     run(&other, "CREATE TABLE t (time bigint NOT NULL); CREATE TABLE archive (time bigint)").await;
     run(&other, "SELECT create_hypertable('t', 'time', chunk_time_interval => 10)").await;
+    let observer = cluster.connect("a1").await;
     let drop_old = "SELECT drop_chunks('t', older_than => 20)";
     // Without a read, the rows are still buffered.
     let cases = [drop_old, "TRUNCATE t"].map(|removal| [(removal, ""), (removal, "TABLE t")]);
     for (removal, read) in cases.concat() {
         run(&block, &format!("BEGIN; INSERT INTO t VALUES (1), (11); {read}")).await;
-        run(&other, removal).await;
-        assert_eq!(count(&block, "t").await, 2, "{removal}");
-        run(&block, "DELETE FROM t WHERE time = 1; COMMIT").await;
-        assert_eq!(count(&other, "t").await, 1, "{removal}");
+        tokio::join!(run(&other, removal), async {
+            waiting_writers::await_row(&observer, "pg_locks WHERE NOT granted").await;
+            assert_eq!(count(&block, "t").await, 2, "{removal}");
+            run(&block, "DELETE FROM t WHERE time = 1; COMMIT").await;
+        });
+        assert_eq!(count(&other, "t").await, 0, "{removal}");
     }
+    run(&other, "INSERT INTO t VALUES (11)").await;
     // Only a row in a chunk that the block drops is in its way.
     for (time, expected) in [(12, "40001"), (25, SUCCESS)] {
         run(&block, "BEGIN; INSERT INTO archive SELECT * FROM t WHERE time < 20").await;

@@ -164,7 +164,7 @@ async fn a_statement_that_runs_again_counts_its_advisory_lock_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn retention_waits_for_a_fence() {
+async fn retention_waits_for_a_fence_and_for_the_writers_of_its_chunks() {
     let (cluster, holder) = start(1).await;
     let other = cluster.connect("a1").await;
     run(&other, "CREATE TABLE m (t timestamptz NOT NULL); SELECT create_hypertable('m', 't')")
@@ -176,6 +176,21 @@ async fn retention_waits_for_a_fence() {
     assert_eq!(count(&holder, "m").await, 1);
     run(&holder, "COMMIT").await;
     await_count(&other, "m", 0).await;
+
+    run(
+        &other,
+        "SELECT remove_retention_policy('m'); INSERT INTO m VALUES ('2001-01-01'), (now())",
+    )
+    .await;
+    run(&holder, "BEGIN; UPDATE m SET t = t").await;
+    run(&other, "SELECT add_retention_policy('m', INTERVAL '1 day')").await;
+    await_count(&other, "pg_locks WHERE NOT granted", 1).await;
+    run(&other, "INSERT INTO m VALUES ('2001-01-01')").await;
+    run(&other, "BEGIN; INSERT INTO m VALUES (now())").await;
+    run(&holder, "COMMIT").await;
+    await_count(&holder, "m", 1).await;
+    run(&other, "COMMIT").await;
+    assert_eq!(count(&holder, "m").await, 2);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -102,11 +102,13 @@ fn repeatable_read_changes_nothing_that_others_changed() {
 }
 
 #[test]
-fn repeatable_read_says_when_a_chunk_of_its_snapshot_went() {
+fn repeatable_read_misses_a_dropped_chunk_only_if_it_needs_it_after_a_write() {
     let mut beside = Beside::start();
     beside.block("BEGIN ISOLATION LEVEL REPEATABLE READ");
     assert_eq!(beside.sums(), ["30|2", "30|2"]);
     beside.other("SELECT drop_chunks('t', older_than => 100)");
+    assert_eq!(beside.sums(), ["30|2", "20|1"]);
+    assert_eq!(beside.block("UPDATE t SET v = 0 WHERE time > 200"), "UPDATE 1\n");
     let refused = beside.block("SELECT sum(v) FROM t");
     assert!(refused.contains("ERROR 72000: snapshot too old: chunk"), "{refused}");
     beside.block("ROLLBACK");
@@ -273,6 +275,7 @@ fn table_changes_of_a_block_do_not_lift_its_rows_over_constraints_of_others() {
     let mut beside = Beside::start();
     beside.block("BEGIN");
     beside.block("INSERT INTO t VALUES (5, 1, NULL)");
+    beside.other.ddl_fences.are_forbidden = true;
     beside.other("ALTER TABLE t ALTER COLUMN v SET NOT NULL");
     beside.block("CREATE TABLE unrelated (i int)");
     let answer = beside.block("COMMIT");

@@ -140,7 +140,12 @@ fn changes_of_rows_and_columns_while_a_statement_waits_are_kept() {
     let increment = ["UPDATE c SET n = n + 1 WHERE id = 1"];
     assert_eq!(run_as_group(&cluster, &increment, |_| run("UPDATE c SET n = 10")), ["UPDATE 1"]);
     let add_column = |_: &[CommitGuard]| {
-        run("ALTER TABLE c ADD COLUMN note text");
+        let mut unfenced = cluster.session();
+        unfenced.ddl_fences.are_forbidden = true;
+        assert_eq!(
+            cluster.run(&mut unfenced, "ALTER TABLE c ADD COLUMN note text"),
+            "ALTER TABLE\n"
+        );
         run("UPDATE c SET note = 'kept'");
     };
     assert_eq!(run_as_group(&cluster, &increment, add_column), ["UPDATE 1"]);

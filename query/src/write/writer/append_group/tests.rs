@@ -21,6 +21,13 @@ fn run(cluster: &Cluster, session: &mut Session, script: &str) {
     }
 }
 
+/// Runs DDL that waits for no writer, as if their node were silent.
+fn run_unfenced(cluster: &Cluster, script: &str) {
+    let mut session = cluster.session();
+    session.ddl_fences.are_forbidden = true;
+    run(cluster, &mut session, script);
+}
+
 fn numbers(cluster: &Cluster) -> String {
     let sql = "SELECT string_agg(n::text, ' ' ORDER BY n) FROM h";
     cluster.run(&mut cluster.session(), sql).lines().nth(1).unwrap().to_owned()
@@ -158,7 +165,7 @@ fn changes_of_the_table_concern_only_the_rows_that_were_built_before() {
         let scripts =
             ["BEGIN; INSERT INTO h VALUES (1); COMMIT", "BEGIN; INSERT INTO h VALUES (11); COMMIT"];
         let group = WaitingGroup::of(&cluster, &scripts);
-        run(&cluster, &mut cluster.session(), change);
+        run_unfenced(&cluster, change);
         assert_eq!(group.commit(&cluster).0, [outcome; 2], "{change}");
         assert_eq!(numbers(&cluster), rows, "{change}");
     }
@@ -174,7 +181,7 @@ fn a_statement_without_a_barrier_obeys_the_definitions_that_its_group_finds() {
         let scripts = values.map(|n| format!("INSERT INTO h VALUES ({n})"));
         let group = WaitingGroup::of(&cluster, &scripts.each_ref().map(String::as_str));
         assert!(group.members.iter().all(|member| member.unconfirmed.is_some()));
-        run(&cluster, &mut cluster.session(), change);
+        run_unfenced(&cluster, change);
         assert_eq!(group.commit(&cluster).0, outcomes, "{change}");
         assert_eq!(numbers(&cluster), rows, "{change}");
     }
@@ -255,7 +262,7 @@ fn buffered_rows_keep_their_columns_while_others_alter_the_table() {
     let cluster = cluster_with_table();
     let mut session = cluster.session();
     run(&cluster, &mut session, "BEGIN; INSERT INTO h VALUES (1, 'a')");
-    run(&cluster, &mut cluster.session(), "ALTER TABLE h ADD COLUMN more int");
+    run_unfenced(&cluster, "ALTER TABLE h ADD COLUMN more int");
     run(&cluster, &mut session, "INSERT INTO h VALUES (2, 'b', 7), (12, 'c', 8); COMMIT");
     let rows = cluster.run(&mut session, "SELECT * FROM h ORDER BY n");
     assert_eq!(rows, "n|note|more\n1|a|NULL\n2|b|7\n12|c|8\nSELECT 3\n");
