@@ -3,8 +3,9 @@
 //! 1. [`snapshot`] and [`source_catalog`] read the definitions as [`steps`].
 //! 2. [`definitions`] rehearses them at the target, and then creates the tables together with the [`progress_tables`].
 //! 3. [`rows`] copies the rows and compares both sides.
-//! 4. [`definitions`] adds keys, views, triggers and jobs.
+//! 4. [`definitions`] adds keys, views, triggers and jobs. Before the jobs, [`view_rows`] fills and compares the views.
 
+mod bucket_comparison;
 mod checksum;
 mod definitions;
 mod progress_tables;
@@ -14,7 +15,9 @@ mod snapshot;
 mod source;
 mod source_catalog;
 mod source_table;
+mod source_view;
 mod steps;
+mod view_rows;
 
 use std::{path::PathBuf, time::Instant};
 
@@ -217,7 +220,7 @@ impl Import {
         } else {
             drop(self.readers);
         }
-        let rows = report::print_checksums(&progress.pieces);
+        let rows = report::print_checksums(&progress.pieces, &self.catalog.views);
         definitions::create_rest(&self.target, &self.catalog, progress).await?;
         ImportProgress::remove(&self.target).await?;
         Ok(rows)

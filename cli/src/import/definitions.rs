@@ -12,6 +12,7 @@ use super::{
     source_catalog::SourceCatalog,
     source_table::SourceTable,
     steps::{Remark, Stage, Step, StepRunner},
+    view_rows::fill_views,
 };
 use crate::load::in_words;
 
@@ -92,6 +93,7 @@ pub(super) async fn create_tables(
     runner: &mut StepRunner<'_>,
     catalog: &SourceCatalog,
 ) -> anyhow::Result<Vec<Step>> {
+    runner.client.batch_execute("CREATE SCHEMA hypertide_import").await.map_err(in_words)?;
     let of_stages = |first, last| {
         catalog.steps.iter().filter(move |step| (first..=last).contains(&step.stage)).cloned()
     };
@@ -112,14 +114,14 @@ async fn with_supported_types(
 ) -> anyhow::Result<Vec<SourceTable>> {
     let mut tables = tables.to_vec();
     let mut is_lacking = BTreeMap::new();
-    for SourceTable { name, columns, .. } in &mut tables {
-        for column in columns {
+    for table in &mut tables {
+        let name = table.source_name().to_owned();
+        for column in &mut table.columns {
             if !is_lacking.contains_key(&column.sql_type) {
                 let probe =
                     format!("CREATE TABLE hypertide_import.type_probe (value {})", column.sql_type);
                 let undo = "ROLLBACK TO probe; RELEASE probe";
-                let setup = "SAVEPOINT probe; CREATE SCHEMA hypertide_import";
-                runner.client.batch_execute(setup).await.map_err(in_words)?;
+                runner.client.batch_execute("SAVEPOINT probe").await.map_err(in_words)?;
                 let refusal = runner.attempt([probe.as_str(), undo], undo).await?;
                 if let Some(error) = refusal.as_ref().filter(|error| error.code().code() == "42501")
                 {
@@ -134,6 +136,10 @@ async fn with_supported_types(
             }
             if is_lacking.get(&column.sql_type) == Some(&true) {
                 let reason = format!("it becomes text instead of {}", column.sql_type);
+                let reason = match table.view {
+                    Some(_) => format!("where the source's rows are kept, {reason}"),
+                    None => reason,
+                };
                 runner
                     .remarks
                     .push(Remark::changed(format!("column {name}.{}", column.name), reason));
@@ -169,17 +175,19 @@ pub(super) async fn create_rest(
         .collect();
     let mut failures = Vec::new();
     // A job starts at once, and a retention policy drops rows, so all else must be tried before.
-    for last in [Stage::Details, Stage::Refresh, Stage::Compression, Stage::Jobs] {
+    for last in [Stage::Details, Stage::Compression, Stage::Jobs] {
         let due = steps.extract_if(.., |step| step.stage <= last).collect();
-        failures.extend(
-            runner
-                .run(due)
-                .await?
-                .iter()
-                .filter_map(Step::omission)
-                .map(|remark| remark.to_string()),
-        );
+        failures.extend(runner.run(due).await?.iter().filter_map(Step::omission));
+        if last == Stage::Details {
+            failures.extend(fill_views(&runner, &catalog.views, &progress.pieces).await?);
+        }
     }
+    for remark in runner.remarks.iter().map(Remark::to_string) {
+        if !progress.remarks.contains(&remark) {
+            say!("also carried over with a change:\n{remark}");
+        }
+    }
+    let failures: Vec<String> = failures.iter().map(Remark::to_string).collect();
     if !failures.is_empty() {
         bail!(
             "all rows are imported, but these failed:\n{}\nto do without them, run DROP SCHEMA hypertide_import CASCADE",

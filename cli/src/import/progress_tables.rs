@@ -10,7 +10,7 @@ use tokio_postgres::Client;
 use super::{checksum::RowChecksum, source_catalog::SourceCatalog};
 use crate::load::in_words;
 
-const CREATION: &str = "CREATE SCHEMA hypertide_import;
+const CREATION: &str = "
     CREATE TABLE hypertide_import.source (name text, fingerprint text, remarks text, verified_at text);
     CREATE TABLE hypertide_import.steps (label text PRIMARY KEY, is_done boolean);
     CREATE TABLE hypertide_import.pieces (id bigint, relation text, condition text);
@@ -81,7 +81,7 @@ impl ImportProgress {
             .collect()
     }
 
-    /// Creates the tables in the caller's transaction.
+    /// Creates the tables in the caller's transaction, which has created their schema.
     pub(super) async fn store(&self, target: &Client) -> Result<(), tokio_postgres::Error> {
         target.batch_execute(CREATION).await?;
         let insert = "INSERT INTO hypertide_import.source VALUES ($1, $2, $3, NULL)";

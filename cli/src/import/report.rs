@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{checksum::RowChecksum, progress_tables::Piece, steps::Remark};
+use super::{
+    checksum::RowChecksum, progress_tables::Piece, source_view::SourceView, steps::Remark,
+};
 use crate::format::count;
 
 /// The starts of the labels that are counted.
@@ -45,9 +47,9 @@ pub(super) fn list_remarks(remarks: &[Remark]) -> String {
 }
 
 /// Prints the checksum of each table; returns the number of all rows.
-pub(super) fn print_checksums(pieces: &[Piece]) -> u64 {
+pub(super) fn print_checksums(pieces: &[Piece], views: &[SourceView]) -> u64 {
     let mut tables = BTreeMap::<&str, RowChecksum>::new();
-    for piece in pieces {
+    for piece in pieces.iter().filter(|piece| views.iter().all(|view| view.copy != piece.table)) {
         *tables.entry(&piece.table).or_default() += piece.copied.expect("all pieces are copied");
     }
     say!("equal at the source and the target:");

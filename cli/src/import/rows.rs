@@ -47,7 +47,7 @@ impl<'a> RowCopier<'a> {
         let mut tables = BTreeMap::new();
         for table in sources {
             let mut names: Vec<&str> = table.columns.iter().map(|column| &*column.name).collect();
-            if table.creation().fallback.is_some() {
+            if !table.creation().fallbacks.is_empty() {
                 let query = format!(
                     "SELECT attgenerated = '' FROM pg_catalog.pg_attribute WHERE attrelid = {}::regclass AND attnum > 0 ORDER BY attnum",
                     quote_literal(&table.name)
@@ -97,7 +97,8 @@ impl<'a> RowCopier<'a> {
         let missing = pieces.iter_mut().filter(|piece| piece.copied.is_none()).collect();
         let copy = async |pair: &ConnectionPair, piece: &mut Piece, progress: &RowProgress| {
             let checksum = self.copy_piece(pair, piece, progress).await;
-            piece.copied = Some(checksum.with_context(|| format!("copy {}", piece.table))?);
+            let name = self.table(&piece.table)?.0.source_name();
+            piece.copied = Some(checksum.with_context(|| format!("copy {name}"))?);
             Ok(None::<()>)
         };
         self.in_parallel("copying", missing, copy).await?;

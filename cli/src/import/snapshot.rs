@@ -95,10 +95,19 @@ impl SourceSnapshot {
 
     /// Locks first and takes the snapshot then, so that nothing can happen in between.
     async fn begin(&mut self) -> anyhow::Result<()> {
-        let query =
-            "SELECT format('LOCK TABLE %s IN ACCESS SHARE MODE;', name) FROM tables ORDER BY oid";
+        let aggregates = match self.has_timescale {
+            true => {
+                "OR (nspname, relname) IN (SELECT view_schema, view_name FROM timescaledb_information.continuous_aggregates)"
+            }
+            false => "",
+        };
+        // Only a query can lock a materialized view. It takes the snapshot, so these come last.
+        let query = format!(
+            "SELECT format(CASE relkind WHEN 'm' THEN 'TABLE %s LIMIT 0;' ELSE 'LOCK TABLE %s IN ACCESS SHARE MODE;' END, name) \
+             FROM relations WHERE kind = 'table' OR relkind = 'm' AND relispopulated {aggregates} ORDER BY relkind = 'm', oid"
+        );
         self.lock = self
-            .query(query, &[])
+            .query(&query, &[])
             .await?
             .iter()
             .map(|row| row.try_get::<_, &str>(0))

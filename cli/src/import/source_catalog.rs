@@ -8,6 +8,7 @@ use super::{
     Args,
     snapshot::SourceSnapshot,
     source_table::{SourceColumn, SourceTable},
+    source_view::SourceView,
     steps::{Remark, Stage, Step},
 };
 use crate::load::in_words;
@@ -26,6 +27,8 @@ macro_rules! timescale_query {
 #[derive(Debug, Default)]
 pub(super) struct SourceCatalog {
     pub(super) tables: Vec<SourceTable>,
+    /// In the order of their creation. [`Self::tables`] has their copies.
+    pub(super) views: Vec<SourceView>,
     /// All steps but those that create the tables, whose types depend on the target.
     pub(super) steps: Vec<Step>,
     pub(super) remarks: Vec<Remark>,
@@ -49,14 +52,16 @@ impl SourceCatalog {
                 .collect::<Result<_, _>>()?;
         }
         let mut catalog = Self::default();
-        for row in source.query(include_str!("queries/tables.sql"), &[&aggregates]).await? {
+        for row in source.query(include_str!("queries/views.sql"), &[&aggregates]).await? {
+            catalog.views.push(serde_json::from_str(row.try_get(0)?)?);
+        }
+        let views: Vec<u32> = catalog.views.iter().map(|view| view.oid).collect();
+        for row in source.query(include_str!("queries/tables.sql"), &[&views]).await? {
             catalog.tables.push(serde_json::from_str(row.try_get(0)?)?);
         }
         if source.has_timescale {
-            let views: Vec<_> =
-                catalog.tables.extract_if(.., |table| aggregates.contains(&table.oid)).collect();
             catalog.read_timescale(source, args, data_nodes).await?;
-            catalog.keep_history(source, &views).await?;
+            catalog.read_buckets(source).await?;
         }
         catalog.add_steps(
             &source.query(include_str!("queries/definitions.sql"), &[&aggregates]).await?,
@@ -68,6 +73,7 @@ impl SourceCatalog {
         }
         catalog.add_remarks(&source.query(include_str!("queries/remarks.sql"), &[]).await?)?;
         catalog.read_sequences(source).await?;
+        catalog.copy_views();
         catalog.apply_options(args)?;
         catalog.steps.sort_by_key(|step| step.stage);
         Ok(catalog)
@@ -149,23 +155,29 @@ impl SourceCatalog {
         Ok(())
     }
 
-    /// Adds a table for the buckets of each continuous aggregate that no refresh can compute again.
-    async fn keep_history(
-        &mut self,
-        source: &SourceSnapshot,
-        views: &[SourceTable],
-    ) -> anyhow::Result<()> {
+    /// Sends the rows of each view to its copy.
+    fn copy_views(&mut self) {
+        for view in &self.views {
+            let table = self.tables.iter_mut().find(|table| table.name == view.name);
+            let table = table.expect("both queries have one scope");
+            table.view = Some(std::mem::replace(&mut table.name, view.copy.clone()));
+            let creation = self.steps.iter_mut().find(|step| step.label == view.label);
+            view.keep_rows_in(creation.expect("each view has a step"));
+        }
+    }
+
+    /// Reads the buckets of the continuous aggregates, and adds a table of history for those before the first raw row.
+    async fn read_buckets(&mut self, source: &SourceSnapshot) -> anyhow::Result<()> {
         for row in source.query(timescale_query!("queries/timescale_history.sql"), &[]).await? {
             let found =
                 source.client.query_one(row.try_get::<_, &str>(2)?, &[]).await.map_err(in_words)?;
             let condition: &str = found.try_get(0)?;
             let oid: u32 = row.try_get(0)?;
-            let mut table = views
-                .iter()
-                .find(|view| view.oid == oid)
-                .expect("both queries have one scope")
-                .clone();
-            let view = std::mem::replace(&mut table.name, row.try_get(1)?);
+            let view = self.views.iter_mut().find(|view| view.oid == oid);
+            let table = self.tables.iter().find(|table| table.oid == oid).cloned();
+            let (view, mut table) = view.zip(table).expect("all queries have one scope");
+            view.buckets = Some(serde_json::from_str(row.try_get(1)?)?);
+            let view = std::mem::replace(&mut table.name, view.history.clone());
             table.relation = format!("(SELECT * FROM {view} WHERE {condition}) AS history");
             let query = format!(
                 "SELECT EXISTS (SELECT ROW(history.*)::text FROM {} EXCEPT SELECT ROW(computed.*)::text FROM {} WHERE {condition})",
@@ -178,7 +190,7 @@ impl SourceCatalog {
                 continue;
             }
             let reason = format!(
-                "it is computed from the raw rows; the buckets that start before those go to the table {}",
+                "the buckets that start before its raw rows are also kept in the table {}",
                 table.name
             );
             self.remarks.push(Remark::changed(format!("view {view}"), reason));
@@ -223,11 +235,11 @@ impl SourceCatalog {
             ));
             converted.push(table);
         }
-        for table in self
-            .tables
-            .iter()
-            .filter(|table| table.bytes > LARGE_TABLE_BYTES && !converted.contains(&table.name))
-        {
+        for table in self.tables.iter().filter(|table| {
+            table.view.is_none()
+                && table.bytes > LARGE_TABLE_BYTES
+                && !converted.contains(&table.name)
+        }) {
             let reason =
                 "every data node stores all its rows, unless you pass --hypertable".to_owned();
             self.remarks.push(Remark::changed(format!("table {}", table.name), reason));
@@ -239,12 +251,14 @@ impl SourceCatalog {
     fn find_column(&mut self, given: &str) -> anyhow::Result<(String, &mut SourceColumn)> {
         let wanted =
             [given.to_owned(), format!("public.{given}")].map(|name| name.replace('"', ""));
-        let found = self.tables.iter_mut().find_map(|SourceTable { name, columns, .. }| {
-            let column = columns.iter_mut().find(|column| {
-                wanted.contains(&format!("{name}.{}", column.name).replace('"', ""))
-            })?;
-            Some((name.clone(), column))
-        });
+        let found =
+            self.tables.iter_mut().find_map(|SourceTable { name, columns, view, .. }| {
+                let shown = view.as_deref().unwrap_or(name.as_str());
+                let column = columns.iter_mut().find(|column| {
+                    wanted.contains(&format!("{shown}.{}", column.name).replace('"', ""))
+                })?;
+                Some((name.clone(), column))
+            });
         found.with_context(|| {
             format!(
                 "the source has no column {given}; expected TABLE.COLUMN or SCHEMA.TABLE.COLUMN"

@@ -23,6 +23,9 @@ pub(super) struct SourceTable {
     /// True if its rows are on data nodes of TimescaleDB, which the snapshot does not reach.
     #[serde(skip)]
     pub(super) is_distributed: bool,
+    /// The view whose rows it holds until the target has that view.
+    #[serde(skip)]
+    pub(super) view: Option<String>,
 }
 
 #[derive(Clone, Debug, Deserialize)]
@@ -34,6 +37,11 @@ pub(super) struct SourceColumn {
 }
 
 impl SourceTable {
+    /// Returns the name by which the user knows these rows.
+    pub(super) fn source_name(&self) -> &str {
+        self.view.as_deref().unwrap_or(&self.name)
+    }
+
     /// Returns the step that creates the table, without anything that could reject or change a row.
     pub(super) fn creation(&self) -> Step {
         let statement = |generates: bool| {
@@ -51,10 +59,15 @@ impl SourceTable {
             });
             format!("CREATE TABLE {} ({})", self.name, columns.collect::<Vec<_>>().join(", "))
         };
-        let mut step =
-            Step::new(Stage::Tables, format!("table {}", self.name), None, statement(true));
+        let kind = if self.view.is_some() { "copy of" } else { "table" };
+        let mut step = Step::new(
+            Stage::Tables,
+            format!("{kind} {}", self.source_name()),
+            None,
+            statement(true),
+        );
         if self.columns.iter().any(|column| column.generated.is_some()) {
-            step.fallback = Some((statement(false), "its generated columns become ordinary ones"));
+            step.fallbacks.push((statement(false), "its generated columns become ordinary ones"));
         }
         step
     }

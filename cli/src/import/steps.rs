@@ -24,7 +24,6 @@ pub(super) enum Stage {
     Keys,
     Dependents,
     Details,
-    Refresh,
     Compression,
     Jobs,
 }
@@ -32,7 +31,7 @@ pub(super) enum Stage {
 impl Stage {
     /// Returns true for steps that work on rows. They run outside a transaction, and can run twice.
     pub(super) const fn processes_rows(self) -> bool {
-        matches!(self, Self::Refresh | Self::Compression)
+        matches!(self, Self::Compression)
     }
 }
 
@@ -45,15 +44,15 @@ pub(super) struct Step {
     /// Label of the object that it belongs to.
     pub(super) needs: Option<String>,
     pub(super) sql: String,
-    /// Statements to try last, and what they change.
-    pub(super) fallback: Option<(String, &'static str)>,
+    /// Statements to try last, in this order, and what they change.
+    pub(super) fallbacks: Vec<(String, &'static str)>,
     /// Error of the last attempt; `None` while it waits for the object that it belongs to.
     pub(super) error: Option<DbError>,
 }
 
 impl Step {
     pub(super) fn new(stage: Stage, label: String, needs: Option<String>, sql: String) -> Self {
-        Self { stage, label, needs, sql, fallback: None, error: None }
+        Self { stage, label, needs, sql, fallbacks: Vec::new(), error: None }
     }
 
     /// Returns the remark for a step that has failed by itself.
@@ -118,11 +117,10 @@ impl<'a> StepRunner<'a> {
         loop {
             let before = steps.len();
             for mut step in std::mem::take(&mut steps) {
-                if !self
-                    .run_step(&mut step, falls_back)
-                    .await
-                    .with_context(|| step.label.clone())?
-                {
+                if self.run_step(&mut step, falls_back).await.with_context(|| step.label.clone())? {
+                    // The next steps may have failed only for lack of this one.
+                    falls_back = false;
+                } else {
                     steps.push(step);
                 }
             }
@@ -141,21 +139,22 @@ impl<'a> StepRunner<'a> {
             return Ok(false);
         }
         self.progress.set_message(crate::output::escape_to_one_line(&step.label));
-        let remark =
-            step.fallback.as_ref().zip(step.error.as_ref()).map(|((sql, effect), error)| {
-                (
-                    sql,
-                    Remark::changed(
-                        step.label.clone(),
-                        format!("{effect}: {}", server_message(error)),
-                    ),
-                )
-            });
-        let (sql, remark) = match remark {
-            _ if !falls_back => (&step.sql, None),
-            Some((sql, remark)) => (sql, Some(remark)),
-            None => return Ok(false),
-        };
+        if !falls_back {
+            let sql = step.sql.clone();
+            return self.try_statements(step, &sql).await;
+        }
+        for (sql, effect) in step.fallbacks.clone() {
+            let Some(reason) = step.error.as_ref().map(server_message) else { break };
+            if self.try_statements(step, &sql).await? {
+                self.remarks
+                    .push(Remark::changed(step.label.clone(), format!("{effect}: {reason}")));
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    async fn try_statements(&mut self, step: &mut Step, sql: &str) -> anyhow::Result<bool> {
         let record = record_steps([&step.label], true);
         step.error = match (self.is_in_transaction, step.stage.processes_rows()) {
             (true, _) => {
@@ -170,12 +169,11 @@ impl<'a> StepRunner<'a> {
         };
         if step.error.is_none() {
             self.done.insert(step.label.clone());
-            self.remarks.extend(remark);
         }
         Ok(step.error.is_none())
     }
 
-    /// Returns the error with which the target refuses the statements. Trouble of the cluster is no refusal.
+    /// Returns the error with which the target refuses the statements.
     pub(super) async fn attempt<const N: usize>(
         &self,
         statements: [&str; N],
@@ -183,17 +181,19 @@ impl<'a> StepRunner<'a> {
     ) -> anyhow::Result<Option<DbError>> {
         for statement in statements {
             let Err(error) = self.client.batch_execute(statement).await else { continue };
-            let is_trouble = |code: &str| {
-                ["08", "25P", "40", "53", "55P03", "57", "58"]
-                    .iter()
-                    .any(|class| code.starts_with(class))
-            };
-            let refusal =
-                error.as_db_error().filter(|error| !is_trouble(error.code().code())).cloned();
-            let refusal = refusal.ok_or_else(|| in_words(error))?;
+            let refusal = refusal_of(error).map_err(in_words)?;
             self.client.batch_execute(undo).await.map_err(in_words)?;
             return Ok(Some(refusal));
         }
         Ok(None)
     }
+}
+
+/// Returns the refusal that an error stands for. Trouble of the cluster is no refusal, and stays an error.
+pub(super) fn refusal_of(error: tokio_postgres::Error) -> Result<DbError, tokio_postgres::Error> {
+    let is_trouble = |code: &str| {
+        ["08", "25P", "40", "53", "55P03", "57", "58"].iter().any(|class| code.starts_with(class))
+    };
+    let refusal = error.as_db_error().filter(|error| !is_trouble(error.code().code())).cloned();
+    refusal.ok_or(error)
 }

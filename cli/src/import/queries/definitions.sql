@@ -82,7 +82,5 @@
         UNION ALL SELECT 'pg_constraint', oid, 0, label, label FROM constraints
         UNION ALL SELECT 'pg_trigger', oid, 0, label, label FROM triggers
     ) AS o (catalog, oid, part, label, needs) JOIN pg_description ON (classoid, objoid, objsubid) = (catalog::regclass, oid, part)
-    UNION ALL
-    SELECT 'refresh', oid, 'rows of ' || label, label, 'REFRESH MATERIALIZED VIEW ' || name FROM relations WHERE relkind = 'm' AND relispopulated
 )
 SELECT stage, label, needs, sql FROM steps ORDER BY rank, label

@@ -4,7 +4,8 @@
     SELECT label, CASE WHEN nspname <> 'public' THEN label END, label, nspowner, nspacl FROM schemas
     UNION ALL
     SELECT label,
-        CASE WHEN oid = ANY ($3::oid[]) THEN 'materialized ' || label
+        -- This also finds a materialized view that has become a table.
+        CASE WHEN oid = ANY ($3::oid[]) OR relkind = 'm' THEN 'table ' || name
             -- The sequence of a column follows its table.
             WHEN NOT EXISTS (SELECT FROM pg_depend WHERE relkind = 'S' AND (classid, objid) = ('pg_class'::regclass, r.oid) AND deptype IN ('a', 'i'))
             THEN label END,

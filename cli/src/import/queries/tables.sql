@@ -1,4 +1,4 @@
--- The tables, and the continuous aggregates in $3, as JSON for `SourceTable`.
+-- The tables, and the views in $3, as JSON for `SourceTable`.
 SELECT json_build_object(
     'oid', r.oid::int8, 'name', r.name, 'relation', CASE relkind WHEN 'r' THEN 'ONLY ' ELSE '' END || r.name,
     'columns', coalesce(c.list, '[]'), 'bytes', size.bytes, 'key', key.name, 'bounds', coalesce(key.bounds, '{}'),

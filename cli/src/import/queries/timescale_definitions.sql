@@ -54,8 +54,6 @@
     FROM stores LEFT JOIN timescaledb_information.compression_settings USING (hypertable_schema, hypertable_name)
     WHERE compression_enabled GROUP BY name, needs, kind
     UNION ALL
-    SELECT 'refresh', oid::int8, 'rows of ' || label, label, format('CALL refresh_continuous_aggregate(%L, NULL, NULL)', name) FROM aggregates
-    UNION ALL
     SELECT 'compression', 0, 'compressed chunks of ' || name, 'compression of ' || name,
         format('SELECT compress_chunk(chunk) FROM show_chunks(%L, older_than => %s) AS chunk', name,
             coalesce('timestamptz ' || quote_literal(max(range_end)), max(range_end_integer)::text))

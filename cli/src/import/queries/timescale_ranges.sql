@@ -1,4 +1,4 @@
--- The times at which to cut each hypertable: the starts of its chunks, and more within those of over $3 bytes.
+-- The times at which to cut each hypertable and continuous aggregate: the starts of its chunks, and more within those of over $3 bytes.
 , slices AS (
     SELECT hypertable_schema, hypertable_name, range_start, range_end, range_start_integer, range_end_integer,
         least(64, 1 + sum(pg_relation_size(chunk))::int8 / $3) AS parts
@@ -16,4 +16,5 @@ SELECT oid, quote_ident(column_name), coalesce(replicas > 0, false),
                 AND coalesce(isfinite(range_start) AND isfinite(range_end), range_end_integer < 9223372036854775807 AND range_start_integer > -9223372036854775807)
         ) AS starts ORDER BY time, number OFFSET 1
     )
-FROM hypertables h JOIN times USING (hypertable_schema, hypertable_name)
+FROM stores h JOIN times USING (hypertable_schema, hypertable_name)
+WHERE (oid, column_name) IN (SELECT attrelid, attname FROM columns)

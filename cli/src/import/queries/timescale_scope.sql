@@ -17,7 +17,7 @@
 ), times AS (
     SELECT * FROM dimensions WHERE dimension_number = 1
 ), stores AS (
-    SELECT name, label, 'hyper' || label AS needs, 'TABLE' AS kind, hypertable_schema, hypertable_name, compression_enabled FROM hypertables
+    SELECT oid, replicas, name, label, 'hyper' || label AS needs, 'TABLE' AS kind, hypertable_schema, hypertable_name, compression_enabled FROM hypertables
     UNION ALL
-    SELECT name, label, label, 'MATERIALIZED VIEW', hypertable_schema, hypertable_name, compression_enabled FROM aggregates
+    SELECT oid, NULL, name, label, label, 'MATERIALIZED VIEW', hypertable_schema, hypertable_name, compression_enabled FROM aggregates
 )
