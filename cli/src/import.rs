@@ -8,6 +8,7 @@
 mod bucket_comparison;
 mod checksum;
 mod definitions;
+mod extension_names;
 mod progress_tables;
 mod report;
 mod rows;
@@ -64,6 +65,9 @@ pub(crate) struct Args {
     /// Leave out roles, owners and grants: everything belongs to the role that imports.
     #[arg(long)]
     no_owner: bool,
+    /// Import all policies and jobs as paused.
+    #[arg(long)]
+    pause_jobs: bool,
     /// Number of connections to each side that copy rows.
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u16).range(1..=64))]
     clients: u16,
@@ -87,6 +91,7 @@ impl Args {
 /// Imports the database, or continues an interrupted import of it.
 pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
     let start = Instant::now();
+    let pauses_jobs = args.pause_jobs;
     let import = Import::connect(args).await?;
     let found = ImportProgress::find(&import.target).await.map_err(in_words)?;
     let progress = match found {
@@ -98,6 +103,11 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
     let rows = completed.map_err(|error| {
         anyhow!("{error:#}\nthe import is incomplete; the same command continues it")
     })?;
+    if pauses_jobs {
+        say!(
+            "the imported jobs are paused; to resume one: SELECT alter_job(ID, scheduled => true)"
+        );
+    }
     let moment = progress.verified_at.expect("the rows were compared");
     say!(
         "imported {} as of {moment}, in {:.1} s",

@@ -82,11 +82,31 @@ impl SourceSnapshot {
         self.exclude_chunks().await
     }
 
-    /// Chunks can lie in the schemas of users.
+    /// Returns the name of a relation that only some versions have, or else the substitute.
+    pub(super) async fn find_relation(
+        &self,
+        name: &str,
+        substitute: &str,
+    ) -> anyhow::Result<String> {
+        let query = "SELECT coalesce(to_regclass($1::text)::text, $2::text)";
+        Ok(self
+            .client
+            .query_one(query, &[&name, &substitute])
+            .await
+            .map_err(in_words)?
+            .try_get(0)?)
+    }
+
+    /// Chunks, and the tables with their compressed rows, can lie in the schemas of users.
     async fn exclude_chunks(&mut self) -> anyhow::Result<()> {
         if self.has_timescale {
-            let query = "SELECT oid FROM relations JOIN timescaledb_information.chunks ON (nspname, relname) = (chunk_schema, chunk_name)";
-            for row in self.query(query, &[]).await? {
+            let settings =
+                self.find_relation("_timescaledb_catalog.compression_settings", "(SELECT)").await?;
+            let query = format!(
+                "SELECT oid FROM relations JOIN timescaledb_information.chunks ON (nspname, relname) = (chunk_schema, chunk_name) \
+                 UNION SELECT oid FROM relations JOIN {settings} AS settings ON name = to_jsonb(settings) ->> 'compress_relid'"
+            );
+            for row in self.query(&query, &[]).await? {
                 self.excluded.push(row.try_get(0)?);
             }
         }

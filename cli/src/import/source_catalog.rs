@@ -6,6 +6,7 @@ use tokio_postgres::Row;
 
 use super::{
     Args,
+    extension_names::ExtensionNames,
     snapshot::SourceSnapshot,
     source_table::{SourceColumn, SourceTable},
     source_view::SourceView,
@@ -15,6 +16,15 @@ use crate::load::in_words;
 
 /// Size from which a table that is no hypertable deserves a word.
 const LARGE_TABLE_BYTES: u64 = 1 << 30;
+
+/// Relations that older versions of TimescaleDB lack, each with its substitute.
+const NEWER_RELATIONS: [(&str, &str); 2] = [
+    ("_timescaledb_catalog.bgw_job", "_timescaledb_config.bgw_job"),
+    (
+        "timescaledb_information.chunk_columnstore_settings",
+        "(SELECT NULL::regclass AS hypertable, NULL::text AS segmentby)",
+    ),
+];
 
 /// Joins a query about TimescaleDB with the start that those share.
 macro_rules! timescale_query {
@@ -74,6 +84,7 @@ impl SourceCatalog {
         catalog.add_remarks(&source.query(include_str!("queries/remarks.sql"), &[]).await?)?;
         catalog.read_sequences(source).await?;
         catalog.copy_views();
+        catalog.unqualify(&ExtensionNames::read(source).await?);
         catalog.apply_options(args)?;
         catalog.steps.sort_by_key(|step| step.stage);
         Ok(catalog)
@@ -120,14 +131,16 @@ impl SourceCatalog {
         args: &Args,
         data_nodes: i32,
     ) -> anyhow::Result<()> {
-        // The table of the jobs has moved between schemas.
-        let query = "SELECT coalesce(to_regclass('_timescaledb_catalog.bgw_job')::text, '_timescaledb_config.bgw_job')";
-        let jobs: String =
-            source.client.query_one(query, &[]).await.map_err(in_words)?.try_get(0)?;
-        let query = timescale_query!("queries/timescale_definitions.sql")
-            .replace("_timescaledb_catalog.bgw_job", &jobs);
+        let mut query = timescale_query!("queries/timescale_definitions.sql").to_owned();
+        for (name, substitute) in NEWER_RELATIONS {
+            query = query.replace(name, &source.find_relation(name, substitute).await?);
+        }
         let replicas = &args.replication_factor;
-        self.add_steps(&source.query(&query, &[replicas, &data_nodes, &!args.no_owner]).await?)?;
+        self.add_steps(
+            &source
+                .query(&query, &[replicas, &data_nodes, &!args.no_owner, &args.pause_jobs])
+                .await?,
+        )?;
         self.add_remarks(
             &source
                 .query(timescale_query!("queries/timescale_remarks.sql"), &[replicas, &data_nodes])
@@ -197,6 +210,16 @@ impl SourceCatalog {
             self.tables.push(table);
         }
         Ok(())
+    }
+
+    fn unqualify(&mut self, names: &ExtensionNames) {
+        let statements = self.steps.iter_mut().flat_map(|Step { sql, fallbacks, .. }| {
+            fallbacks.iter_mut().map(|(sql, _)| sql).chain([sql])
+        });
+        let columns = self.tables.iter_mut().flat_map(|table| &mut table.columns);
+        for sql in statements.chain(columns.filter_map(|column| column.generated.as_mut())) {
+            *sql = names.unqualify(sql);
+        }
     }
 
     fn apply_options(&mut self, args: &Args) -> anyhow::Result<()> {

@@ -33,7 +33,7 @@ pub(super) struct SourceColumn {
     pub(super) name: String,
     pub(super) sql_type: String,
     is_required: bool,
-    generated: Option<String>,
+    pub(super) generated: Option<String>,
 }
 
 impl SourceTable {

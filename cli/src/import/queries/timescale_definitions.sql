@@ -1,5 +1,5 @@
--- Steps for TimescaleDB's objects. $3 is the replication factor that the user wants, $4 the number of data nodes, and $5 is
--- true if jobs keep their owners.
+-- Steps for TimescaleDB's objects. $3 is the replication factor that the user wants, $4 the number of data nodes, $5 is
+-- true if jobs keep their owners, and $6 if they are paused.
 , jobs AS (
     SELECT j.job_id, j.proc_name, j.config, j.schedule_interval, j.max_runtime, j.max_retries, j.retry_period, j.scheduled, s.name, s.needs,
         format('%I.%I', j.proc_schema, j.proc_name) AS routine, j.proc_schema ~ '^_timescaledb_' AS is_policy, to_jsonb(b) AS extra,
@@ -26,6 +26,10 @@
                 'check_config => ' || quote_literal(quote_ident(extra ->> 'check_schema') || '.' || quote_ident(extra ->> 'check_name'))), '') END
         ) AS arguments
     FROM jobs j
+), chosen AS (
+    -- Without a segmentby of the user, TimescaleDB chooses one for each chunk.
+    SELECT hypertable, string_to_array(mode() WITHIN GROUP (ORDER BY segmentby), ',') AS segmentby
+    FROM timescaledb_information.chunk_columnstore_settings AS settings GROUP BY hypertable
 ), steps (stage, rank, label, needs, sql) AS (
     SELECT 'hypertables', 0::int8, 'hyper' || label, label, format('SELECT create_hypertable(%L, %L, chunk_time_interval => %s, create_default_indexes => false%s)',
         name, column_name, width, ', replication_factor => ' || coalesce($3::int, CASE WHEN replicas > 0 THEN least(replicas, $4::int) END))
@@ -46,13 +50,15 @@
     FROM aggregates JOIN times USING (hypertable_schema, hypertable_name)
     UNION ALL
     SELECT 'details', 0, 'compression of ' || name, needs, format('ALTER %s %s SET (%s)', kind, name, concat_ws(', ', 'timescaledb.compress',
-        'timescaledb.compress_segmentby = ' || quote_literal(
-            string_agg(quote_ident(attname), ', ' ORDER BY segmentby_column_index) FILTER (WHERE segmentby_column_index > 0)),
+        'timescaledb.compress_segmentby = ' || quote_literal(coalesce(
+            string_agg(quote_ident(attname), ', ' ORDER BY segmentby_column_index) FILTER (WHERE segmentby_column_index > 0),
+            (SELECT string_agg(quote_ident(part), ', ') FROM chosen, unnest(segmentby) AS part
+                WHERE hypertable = stores.oid AND array_position(array_agg(attname::text), part) IS NULL))),
         'timescaledb.compress_orderby = ' || quote_literal(string_agg(
             quote_ident(attname) || CASE WHEN orderby_asc THEN ' ASC' ELSE ' DESC' END || CASE WHEN orderby_nullsfirst THEN ' NULLS FIRST' ELSE ' NULLS LAST' END,
             ', ' ORDER BY orderby_column_index) FILTER (WHERE orderby_column_index > 0))))
     FROM stores LEFT JOIN timescaledb_information.compression_settings USING (hypertable_schema, hypertable_name)
-    WHERE compression_enabled GROUP BY name, needs, kind
+    WHERE compression_enabled GROUP BY oid, name, needs, kind
     UNION ALL
     SELECT 'compression', 0, 'compressed chunks of ' || name, 'compression of ' || name,
         format('SELECT compress_chunk(chunk) FROM show_chunks(%L, older_than => %s) AS chunk', name,
@@ -61,7 +67,7 @@
     UNION ALL
     SELECT 'jobs', job_id, format('job %s (%s)', job_id, CASE WHEN is_policy THEN proc_name || ' on ' || name ELSE routine END), needs,
         format('SELECT alter_job(%s(%s), scheduled => %s, max_runtime => INTERVAL %L, max_retries => %s, retry_period => INTERVAL %L, fixed_schedule => %s%s)',
-            function, arguments, scheduled::text, max_runtime, max_retries, retry_period, coalesce(extra ->> 'fixed_schedule', 'false'),
+            function, arguments, (scheduled AND NOT $6)::text, max_runtime, max_retries, retry_period, coalesce(extra ->> 'fixed_schedule', 'false'),
             ', next_start => timestamptz ' || quote_literal(next_start))
     FROM calls WHERE function IS NOT NULL
 )

@@ -7,7 +7,8 @@
 SELECT oid, quote_ident(column_name), coalesce(replicas > 0, false),
     ARRAY(
         SELECT coalesce(number::text, CASE column_type WHEN 'date'::regtype THEN time::date::text
-            WHEN 'uuid'::regtype THEN rpad(lpad(to_hex((extract(epoch FROM time) * 1000)::int8), 12, '0'), 32, '0') ELSE time::text END)
+            -- The source refuses a bound without the bits of version 7 and of its variant.
+            WHEN 'uuid'::regtype THEN rpad(lpad(to_hex(greatest(0, extract(epoch FROM time) * 1000)::int8), 12, '0') || '70008', 32, '0') ELSE time::text END)
         FROM (
             SELECT DISTINCT range_start + (range_end - range_start) / parts * part AS time,
                 range_start_integer + div(range_end_integer::numeric - range_start_integer, parts) * part AS number
