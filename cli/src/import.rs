@@ -143,7 +143,9 @@ impl Import {
             (0..if args.dry_run { 0 } else { args.clients }).map(|_| snapshot.join(&source));
         let readers = futures::future::try_join_all(joining).await?;
         let catalog =
-            SourceCatalog::read(&snapshot, &args, data_nodes).await.context("read the source")?;
+            SourceCatalog::read(&snapshot, &args, data_nodes, address.login.database_name())
+                .await
+                .context("read the source")?;
         // The readers hold the snapshot from here on.
         snapshot.client.batch_execute("ROLLBACK").await.map_err(in_words)?;
         say!("source: database {} of {}", snapshot.database, snapshot.product);

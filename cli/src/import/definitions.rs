@@ -45,8 +45,13 @@ impl Rehearsal {
         let late = late_steps(catalog).filter(|step| !step.stage.processes_rows());
         failed.extend(runner.run(late.collect()).await?);
         target.batch_execute("ROLLBACK").await.map_err(in_words)?;
+        // Roles and schemas are shared with the target.
         let is_taken = |step: &&Step| {
-            step.error.as_ref().is_some_and(|error| NAME_TAKEN.contains(&error.code().code()))
+            step.stage != Stage::Schemas
+                && step
+                    .error
+                    .as_ref()
+                    .is_some_and(|error| NAME_TAKEN.contains(&error.code().code()))
         };
         let taken: Vec<&str> = failed.iter().filter(is_taken).map(|step| &*step.label).collect();
         if !taken.is_empty() {

@@ -49,6 +49,7 @@ impl SourceCatalog {
         source: &SourceSnapshot,
         args: &Args,
         data_nodes: i32,
+        target_database: &str,
     ) -> anyhow::Result<Self> {
         let mut aggregates: Vec<u32> = Vec::new();
         if source.has_timescale {
@@ -77,10 +78,17 @@ impl SourceCatalog {
             &source.query(include_str!("queries/definitions.sql"), &[&aggregates]).await?,
         )?;
         if !args.no_owner {
-            catalog.add_steps(
-                &source.query(include_str!("queries/rights.sql"), &[&aggregates]).await?,
-            )?;
+            let query = concat!(
+                include_str!("queries/rights_scope.sql"),
+                include_str!("queries/rights.sql")
+            );
+            catalog.add_steps(&source.query(query, &[&aggregates, &target_database]).await?)?;
         }
+        let query = concat!(
+            include_str!("queries/rights_scope.sql"),
+            include_str!("queries/rights_remarks.sql")
+        );
+        catalog.add_remarks(&source.query(query, &[&aggregates, &!args.no_owner]).await?)?;
         catalog.add_remarks(&source.query(include_str!("queries/remarks.sql"), &[]).await?)?;
         catalog.read_sequences(source).await?;
         catalog.copy_views();

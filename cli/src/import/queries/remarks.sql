@@ -11,10 +11,6 @@ SELECT true, 'privileges on column ' || name, 'grant a view instead' FROM column
 UNION ALL
 SELECT true, 'large objects', 'they are not supported' WHERE EXISTS (TABLE pg_largeobject_metadata)
 UNION ALL
-SELECT true, concat('setting ', split_part(setting, '=', 1), ' of ', CASE setrole WHEN 0 THEN 'the database' ELSE 'role ' || setrole::regrole END),
-    'set it with ALTER DATABASE or ALTER ROLE'
-FROM pg_db_role_setting JOIN pg_database d ON d.oid = setdatabase, unnest(setconfig) AS setting WHERE datname = current_database()
-UNION ALL
 SELECT true, pg_describe_object(tableoid, oid, 0), 'objects of this kind are not supported'
 FROM (
     SELECT tableoid, oid FROM pg_rewrite WHERE rulename <> '_RETURN' AND ev_class IN (SELECT oid FROM relations)

@@ -1,43 +1,44 @@
 -- Steps for roles, owners and grants. The role that imports stands in for the source's superusers, and no new role gets a
--- password or a special attribute. $3 has the OIDs of continuous aggregates.
-, objects (label, altered, granted, owner, acl) AS (
-    SELECT label, CASE WHEN nspname <> 'public' THEN label END, label, nspowner, nspacl FROM schemas
+-- password or a special attribute. $4 is the name of the target's database.
+, database_changes (label, change, grantee, privilege, is_held) AS (
+    SELECT format('revocation of %s on the database from PUBLIC', privilege), format('REVOKE %s ON DATABASE %I FROM PUBLIC', privilege, $4::text),
+        'public'::name, privilege, false
+    FROM unnest('{CONNECT, TEMPORARY}'::text[]) AS privilege WHERE NOT has_database_privilege('public', current_database(), privilege)
     UNION ALL
-    SELECT label,
-        -- This also finds a materialized view that has become a table.
-        CASE WHEN oid = ANY ($3::oid[]) OR relkind = 'm' THEN 'table ' || name
-            -- The sequence of a column follows its table.
-            WHEN NOT EXISTS (SELECT FROM pg_depend WHERE relkind = 'S' AND (classid, objid) = ('pg_class'::regclass, r.oid) AND deptype IN ('a', 'i'))
-            THEN label END,
-        CASE relkind WHEN 'S' THEN label ELSE 'table ' || name END, relowner,
-        -- Without its policies, these grants would show all rows.
-        CASE WHEN NOT relrowsecurity THEN relacl END
-    FROM relations r
-    UNION ALL
-    SELECT label, label, label, typowner, NULL FROM types
-    UNION ALL
-    SELECT label, label, label, proowner, proacl FROM routines
-), default_grants AS (
-    SELECT defaclrole, defaclobjtype, nspname, a.*
-    FROM pg_default_acl LEFT JOIN schemas n ON n.oid = defaclnamespace, aclexplode(defaclacl) a
-    WHERE (defaclnamespace = 0 OR n.oid IS NOT NULL) AND grantee <> defaclrole AND privilege_type <> 'MAINTAIN'
-), grants AS (
-    SELECT label, granted, a.* FROM objects, aclexplode(acl) a
-    WHERE grantee <> owner AND privilege_type <> 'MAINTAIN' AND (label, grantee, privilege_type) <> ('schema public', 0, 'USAGE')
-), used (oid) AS (
-    (SELECT owner FROM objects UNION SELECT grantee FROM grants UNION SELECT unnest(ARRAY[defaclrole, grantee]) FROM default_grants)
-    UNION SELECT member FROM pg_auth_members JOIN used ON roleid = used.oid
-), roles AS (
-    SELECT oid, quote_ident(rolname) AS name, format('role %I', rolname) AS label, rolcanlogin, rolinherit
-    FROM pg_roles JOIN used USING (oid) WHERE NOT rolsuper AND rolname !~ '^pg_'
-), grantees AS (
-    SELECT oid, name FROM roles UNION ALL SELECT 0, 'PUBLIC'
+    SELECT format('privilege %s of %s on the database', privilege_type, name),
+        format('GRANT %s ON DATABASE %I TO %s %s', privilege_type, $4, name, CASE WHEN bool_or(is_grantable) THEN 'WITH GRANT OPTION' END),
+        CASE grantee WHEN 0 THEN 'public' ELSE pg_get_userbyid(grantee) END, privilege_type, true
+    FROM database_grants JOIN grantees g ON g.oid = grantee WHERE grantee <> 0 OR privilege_type = 'CREATE' GROUP BY grantee, name, privilege_type
 ), steps (stage, label, needs, sql) AS (
     SELECT 'schemas', label, NULL, format('CREATE ROLE IF NOT EXISTS %s %s %s', name, CASE WHEN rolcanlogin THEN 'LOGIN' END, CASE WHEN NOT rolinherit THEN 'NOINHERIT' END)
     FROM roles
     UNION
-    SELECT 'details', format('membership of %s in %s', m.name, r.name), r.label, format('GRANT %s TO %s', r.name, m.name)
-    FROM pg_auth_members JOIN roles r ON r.oid = roleid JOIN roles m ON m.oid = member
+    -- These properties apply to all databases. A role that the target already has fails this step, and so keeps its own.
+    SELECT 'schemas', properties, NULL, concat_ws(' ', 'CREATE ROLE', name, CASE WHEN rolcanlogin THEN 'LOGIN' END, CASE WHEN NOT rolinherit THEN 'NOINHERIT' END,
+        'CONNECTION LIMIT ' || rolconnlimit, 'VALID UNTIL ' || quote_literal(rolvaliduntil))
+    FROM roles WHERE rolconnlimit >= 0 OR rolvaliduntil IS NOT NULL OR rolconfig IS NOT NULL OR oid IN (SELECT member FROM memberships WHERE is_predefined)
+    UNION
+    SELECT 'details', label, CASE WHEN is_predefined THEN properties ELSE 'role ' || parent END,
+        format('GRANT %s TO %s %s', parent, name, CASE WHEN is_admin THEN 'WITH ADMIN OPTION' END)
+    FROM memberships WHERE parent IN (SELECT oid FROM grantees) AND (inherits OR can_set AND NOT rolinherit)
+    UNION
+    -- Settings come last, so that they reach no session of the import.
+    SELECT 'jobs', concat('setting ', key, ' of ', label, CASE WHEN setdatabase <> 0 THEN ' in the database' END), CASE setdatabase WHEN 0 THEN properties ELSE label END,
+        format('ALTER ROLE %s %s SET %I TO %s', name, CASE WHEN setdatabase <> 0 THEN format('IN DATABASE %I', $4) END, key, coalesce((
+            SELECT string_agg(quote_literal(coalesce(replace(part[1], '""', '"'), lower(part[2]))), ', ')
+            FROM regexp_matches(value, '"((?:[^"]|"")*)"|([^", ]+)', 'g') AS part WHERE key = 'search_path'
+        ), quote_literal(value)))
+    FROM settings JOIN roles r ON r.oid = setrole
+    UNION
+    -- A role that does not own the database gets only a warning, which the check turns into an error.
+    SELECT 'details', label, NULL, format('%s; DO %L', change, format(
+        'BEGIN IF has_database_privilege(%L, current_database(), %L) <> %L THEN RAISE ''only the owner of the database can change that''; END IF; END',
+        grantee, privilege, is_held))
+    FROM database_changes
+    UNION
+    SELECT 'details', 'revocation of USAGE on schema public from PUBLIC', NULL, 'REVOKE USAGE ON SCHEMA public FROM PUBLIC; '
+        'DO $$ BEGIN IF has_schema_privilege(''public'', ''public'', ''USAGE'') THEN RAISE ''only its owner can change that''; END IF; END $$'
+    FROM schemas WHERE nspname = 'public' AND NOT has_schema_privilege('public', oid, 'USAGE')
     UNION
     SELECT 'details', 'owner of ' || o.label, o.label, format('ALTER %s OWNER TO %s', altered, r.name)
     FROM objects o JOIN roles r ON r.oid = owner WHERE altered IS NOT NULL
@@ -56,4 +57,4 @@
             CASE defaclobjtype WHEN 'r' THEN 'TABLES' WHEN 'S' THEN 'SEQUENCES' WHEN 'f' THEN 'FUNCTIONS' WHEN 'n' THEN 'SCHEMAS' ELSE 'TYPES' END,
             'TO', g.name, CASE WHEN is_grantable THEN 'WITH GRANT OPTION' END) AS clause
 )
-SELECT * FROM steps ORDER BY label !~ '^owner of schema', label
+SELECT * FROM steps ORDER BY label !~ '^(owner of schema|revocation)', label
