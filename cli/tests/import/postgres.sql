@@ -66,3 +66,10 @@ ALTER DOMAIN depth OWNER TO keeper;
 ALTER PROCEDURE add_site OWNER TO keeper;
 GRANT SELECT ON levels, secret_notes TO readers;
 ALTER DEFAULT PRIVILEGES FOR ROLE keeper IN SCHEMA "Water works" GRANT SELECT ON TABLES TO readers;
+
+REVOKE CONNECT ON DATABASE postgres FROM PUBLIC;
+GRANT CONNECT ON DATABASE postgres TO readers;
+ALTER ROLE visitor CREATEDB CONNECTION LIMIT 3 VALID UNTIL '2200-01-01 00:00+00';
+ALTER ROLE visitor SET search_path = "Water works", public;
+CREATE ROLE auditor IN ROLE pg_read_all_data;
+CREATE ROLE namesake IN ROLE pg_read_all_data;

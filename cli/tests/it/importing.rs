@@ -28,7 +28,10 @@ async fn objects_of_postgres_work_as_before() {
         "view public.words",
         "row security of",
         "place: it becomes text",
+        "attribute CREATEDB of role visitor",
+        "predefined roles of namesake",
     ];
+    answer(&target, "CREATE ROLE namesake").await;
     assert_output(&cluster.run(&command), 0, &remarks);
     let traces = "SELECT nspname FROM pg_namespace WHERE nspname ~ 'import|Water' UNION SELECT rolname FROM pg_roles WHERE rolname = 'keeper' ORDER BY 1";
     assert_eq!(answer(&target, traces).await, "");
@@ -42,8 +45,8 @@ async fn objects_of_postgres_work_as_before() {
         );
     }
     assert_eq!(
-        answer(&target, "SELECT has_table_privilege('visitor', 'secret_notes', 'SELECT')").await,
-        "f"
+        answer(&target, "SELECT has_table_privilege('visitor', 'secret_notes', 'SELECT'), has_table_privilege('namesake', 'rain', 'SELECT')").await,
+        "f|f"
     );
     assert_output(
         &cluster.run(&command[..4]),
@@ -77,6 +80,52 @@ async fn objects_of_timescale_keep_their_settings() {
             let (query, expected) = line.split_once("; -- ").expect("it has an answer");
             assert_eq!(answer(&target, query).await, expected, "{query}");
         }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn views_answer_as_at_the_source_whatever_became_of_their_raw_rows() {
+    let server = PostgresServer::start();
+    let source = server.connect().await;
+    for name in ["timescale", "timescale_upgrade", "timescale_history"] {
+        answer(&source, &script(name)).await;
+    }
+    let cluster = Cluster::start(1, 1);
+    let phrases = [
+        "view public.scaled: it becomes a table",
+        "public.days: equal but for 1 bucket",
+        "6 buckets from '2021-04-28 00:00:00+00' to '2021-05-05 00:00:00+00'",
+        "public.totals: equal",
+    ];
+    assert_output(&cluster.run(&["import", &server.url(), "--pause-jobs"]), 0, &phrases);
+    let target = cluster.connect("a1").await;
+    let alike = "SELECT b, \"Meter\", count, avg::numeric(9, 6) FROM days WHERE b < now() ORDER BY 1, 2; \
+                 SELECT * FROM months WHERE b < now() ORDER BY 1; TABLE scaled ORDER BY 1; TABLE totals; TABLE peak; \
+                 SELECT id::text FROM events ORDER BY 1; SELECT day_of('2021-05-06 07:00+00')";
+    assert_eq!(answer(&target, alike).await, answer(&source, alike).await);
+
+    // The bucket that has not ended takes further rows, and a refresh loses no history.
+    answer(&target, "INSERT INTO power VALUES ('2200-01-01', 1, 1)").await;
+    answer(&target, "CALL refresh_continuous_aggregate('days', '2000-01-01', NULL, force => true)")
+        .await;
+    assert_eq!(answer(&target, alike).await, answer(&source, alike).await);
+    for (query, expected) in [
+        ("SELECT count FROM days WHERE b > now()", "3"),
+        ("SELECT count(*) FROM days_history", "13"),
+        (
+            "SELECT matviewname FROM pg_matviews WHERE matviewname IN ('peak', 'totals') ORDER BY 1",
+            "peak totals",
+        ),
+        (
+            "SELECT count(*), bool_or(scheduled), to_regclass('_hyper_4_1_chunk_compressed') FROM timescaledb_information.jobs",
+            "5|f|",
+        ),
+        (
+            "SELECT attname FROM timescaledb_information.compression_settings WHERE segmentby_column_index = 1 ORDER BY 1",
+            "Meter Site",
+        ),
+    ] {
+        assert_eq!(answer(&target, query).await, expected, "{query}");
     }
 }
 
