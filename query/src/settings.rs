@@ -10,8 +10,8 @@ mod timescale;
 mod values;
 
 use std::{
-    collections::BTreeMap,
-    sync::{Arc, OnceLock},
+    collections::{BTreeMap, BTreeSet},
+    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
 };
 
 use hypertide_sql::{
@@ -55,6 +55,9 @@ pub struct Settings {
     local: BTreeMap<String, String>,
     /// Values from before the open transaction block.
     saved: Option<BTreeMap<String, String>>,
+    /// Names such as `myapp.user` that the session has set or reset. As in PostgreSQL, they are empty while they have no value.
+    /// No rollback forgets them, so all copies share the set.
+    placeholders: Arc<Mutex<BTreeSet<String>>>,
     /// True if the current user is not a superuser.
     ordinary: bool,
     /// Default replication factor of the cluster.
@@ -124,7 +127,19 @@ impl Settings {
             return Some("off");
         }
         let set = self.local.get(lower).or_else(|| self.changed.get(lower));
-        set.map(String::as_str).or_else(|| self.default_value(lower))
+        let value = set.map(String::as_str).or_else(|| self.default_value(lower));
+        value.or_else(|| self.lock_placeholders().contains(lower).then_some(""))
+    }
+
+    fn lock_placeholders(&self) -> MutexGuard<'_, BTreeSet<String>> {
+        self.placeholders.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Makes a custom setting known for the rest of the session. Returns false if the name cannot be that of one.
+    fn add_placeholder(&self, lower: &str) -> bool {
+        let is_valid = is_custom(lower);
+        self.lock_placeholders().extend(is_valid.then(|| lower.to_owned()));
+        is_valid
     }
 
     /// Returns true if the client has given a value to the setting with this name in lower case.
@@ -137,7 +152,7 @@ impl Settings {
         let lower = name.to_ascii_lowercase();
         let value = match known(name) {
             Some(known) => check(known, value, self)?,
-            None if is_custom(&lower) => value.to_owned(),
+            None if self.add_placeholder(&lower) => value.to_owned(),
             None => return Err(unknown(name)),
         };
         self.frequent.take();
@@ -179,8 +194,7 @@ impl Settings {
 
     /// Sets a setting to its initial value until the transaction block ends.
     pub(crate) fn reset_local(&mut self, name: &str) -> Result<(), Error> {
-        let value = self.initial(&name.to_ascii_lowercase()).map(str::to_owned);
-        let value = value.ok_or_else(|| unknown(name))?;
+        let value = self.initial(&name.to_ascii_lowercase()).unwrap_or("").to_owned();
         self.set(name, &value, SettingScope::Local)
     }
 
@@ -188,7 +202,7 @@ impl Settings {
     pub fn reset(&mut self, name: &str) -> Result<(), Error> {
         let lower = name.to_ascii_lowercase();
         match known(name) {
-            None if !is_custom(&lower) => Err(unknown(name)),
+            None if !self.add_placeholder(&lower) => Err(unknown(name)),
             Some(Known(name, _, Kind::Fixed | Kind::OfNode(_))) => Err(fixed(name)),
             _ => {
                 self.frequent.take();
