@@ -330,6 +330,25 @@ impl Binder<'_> {
         relation
     }
 
+    /// Takes the functions that return rows if they run after DISTINCT ON. As in PostgreSQL, they do if the query has ORDER BY,
+    /// and no key reads one of them.
+    fn take_late_sets(
+        &mut self,
+        distinct: &Distinctness,
+        sort: &[SortTarget],
+        targets: &Targets,
+    ) -> Vec<SetCall> {
+        if sort.is_empty() || !matches!(distinct, Distinctness::On(_)) {
+            return Vec::new();
+        }
+        let keys = targets.iter().enumerate().filter(|(at, _)| is_key(distinct, sort, *at));
+        let read: BTreeSet<ColumnId> =
+            keys.flat_map(|(_, key)| key.value.scalar.outer_columns()).collect();
+        let calls = &mut self.level_mut().set_calls;
+        let is_read = calls.iter().flat_map(|call| &call.columns).any(|own| read.contains(&own.id));
+        if is_read { Vec::new() } else { std::mem::take(calls) }
+    }
+
     /// Applies DISTINCT, ORDER BY and LIMIT, and computes the values that they need.
     pub(super) fn arrange(
         &mut self,
@@ -338,6 +357,7 @@ impl Binder<'_> {
         arrangement: Arrangement,
     ) -> Bound<Rows> {
         let Arrangement { distinct, sort, limits } = arrangement;
+        let late_calls = self.take_late_sets(&distinct, &sort, &targets);
         let calls = std::mem::take(&mut self.level_mut().set_calls);
         let mut row_order = Vec::new();
         let is_one_row = matches!(relation, Relation::OneRow);
@@ -345,13 +365,8 @@ impl Binder<'_> {
         let mut targets = targets;
         let mut add = Vec::new();
         let level = self.levels.len() - 1;
-        let is_needed = |at: usize| match &distinct {
-            Distinctness::All => sort.iter().any(|key| key.target == at),
-            Distinctness::Rows => true,
-            Distinctness::On(keys) => keys.contains(&at) || sort.iter().any(|key| key.target == at),
-        };
         for (at, target) in targets.iter_mut().enumerate() {
-            if is_needed(at) {
+            if is_key(&distinct, &sort, at) {
                 let (pg_type, start) = (target.value.pg_type(), target.value.start);
                 let value = std::mem::replace(&mut target.value, Operand::null(start));
                 let id = self.column_for(value.scalar, level, &mut add);
@@ -377,7 +392,7 @@ impl Binder<'_> {
         }
         let relation = match distinct {
             Distinctness::All => {
-                if !order.is_empty() || is_one_row {
+                if (!order.is_empty() || is_one_row) && !limits.with_ties {
                     order.extend(row_order);
                 }
                 relation
@@ -391,13 +406,26 @@ impl Binder<'_> {
             Distinctness::On(keys) => {
                 let keys = keys.iter().filter_map(|at| targets.get(*at));
                 let keys = keys.map(|target| target.value.scalar.clone()).collect();
-                let input = Box::new(relation);
-                Relation::FirstOfEach { input, keys, order: order.clone() }
+                let within = [order.as_slice(), &row_order].concat();
+                let first =
+                    Relation::FirstOfEach { input: Box::new(relation), keys, order: within };
+                // The results of a function for one row are ties.
+                let order = if limits.with_ties { &mut row_order } else { &mut order };
+                self.expand(first, late_calls, order)
             }
         };
         let outputs = targets.into_iter().filter(|target| !target.is_hidden);
         let outputs = outputs.map(|target| (target.name, target.value)).collect();
         Ok(Rows { relation: limited(relation, &order, limits), outputs, order })
+    }
+}
+
+/// Returns true if DISTINCT or ORDER BY compares the value at this position.
+fn is_key(distinct: &Distinctness, sort: &[SortTarget], at: usize) -> bool {
+    match distinct {
+        Distinctness::Rows => true,
+        Distinctness::On(keys) if keys.contains(&at) => true,
+        Distinctness::All | Distinctness::On(_) => sort.iter().any(|key| key.target == at),
     }
 }
 
