@@ -383,6 +383,7 @@ fn add_table(binder: &mut Binder<'_>, definition: &Arc<TableDefinition>, alias: 
         columns,
         marker: None,
         is_value: false,
+        field_names: Vec::new(),
     };
     let scope = &mut binder.level_mut().scope;
     let table = scope.add(table);

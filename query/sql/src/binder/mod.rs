@@ -143,6 +143,8 @@ pub struct Binder<'a> {
     /// Uses of columns outside of aggregate functions, for errors about ungrouped ones.
     uses: Vec<(ColumnId, Location)>,
     subquery_names: SubqueryNames,
+    /// Aliases of the columns of whole rows, each with the name of its field.
+    field_aliases: BTreeSet<(String, String)>,
     /// State of the WITH clause of a statement that changes rows.
     with: StatementWith,
     /// Number of recursions so far.
@@ -187,6 +189,7 @@ impl<'a> Binder<'a> {
             later_tables: BTreeSet::new(),
             uses: Vec::new(),
             subquery_names: SubqueryNames::new(),
+            field_aliases: BTreeSet::new(),
             with: StatementWith::default(),
             recursions: 0,
             relation_starts: Vec::new(),

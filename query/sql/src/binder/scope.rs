@@ -39,6 +39,8 @@ pub(super) struct ScopeTable {
     pub(super) marker: Option<ColumnId>,
     /// True for a function that returns no records: its row is the value.
     pub(super) is_value: bool,
+    /// Names of the fields of its row type, if an alias gives the columns other names; else empty.
+    pub(super) field_names: Vec<String>,
 }
 
 /// The facts about a table or a view that names and GROUP BY depend on.

@@ -153,6 +153,7 @@ impl Binder<'_> {
             columns,
             marker: None,
             is_value: false,
+            field_names: Vec::new(),
         });
         scope.visible.push(Visible {
             table,

@@ -183,9 +183,11 @@ impl Binder<'_> {
         if let ([value], true) = (table.columns.as_slice(), table.is_value) {
             return self.use_column(value, start);
         }
-        let fields = table.columns.iter().map(|column| {
+        let aliases = table.columns.iter().map(|column| column.name.clone());
+        self.field_aliases.extend(aliases.zip(table.field_names.iter().cloned()));
+        let fields = table.columns.iter().enumerate().map(|(at, column)| {
             let value = self.use_column(column, start).scalar;
-            (column.name.clone(), value)
+            (table.field_names.get(at).unwrap_or(&column.name).clone(), value)
         });
         let row = ScalarKind::Row(fields.collect());
         where_present(table, Operand::new(row, PgType::RECORD, start))
@@ -294,8 +296,12 @@ impl Binder<'_> {
             );
             return Err(BindError::new(start, Error::of("42809", message)));
         }
-        let fields = self.fields_of(&record.scalar);
-        let Some(at) = fields.iter().position(|(field, _)| field == name) else {
+        let fields = self.selectable_fields(&record);
+        let position = |name: &str| fields.iter().position(|(field, _)| field == name);
+        // Unlike in PostgreSQL, an alias also finds its field outside of its query: stored views may rely on that.
+        let aliased = self.field_aliases.iter().filter(|(alias, _)| alias == name);
+        let mut names = std::iter::once(name).chain(aliased.map(|(_, field)| field.as_str()));
+        let Some(at) = names.find_map(position) else {
             let message = match self.table_of(&record) {
                 Some(table) => format!("column {table}.{name} does not exist"),
                 None => format!("could not identify column \"{name}\" in record data type"),
@@ -303,6 +309,26 @@ impl Binder<'_> {
             return Err(BindError::new(start, Error::of("42703", message)));
         };
         self.field_at(record, at)
+    }
+
+    /// Returns the fields of a record by the names that select them: `(t).a` means `t.a`, also if `a` is an alias.
+    fn selectable_fields(&self, record: &Operand) -> Vec<(String, PgType)> {
+        let is_its_row = |table: &&ScopeTable| {
+            let values = table
+                .columns
+                .iter()
+                .map(|own| Operand::column(own.id, own.pg_type, NOWHERE).scalar);
+            let row = ScalarKind::Row(table.field_names.iter().cloned().zip(values).collect());
+            where_present(table, Operand::new(row, PgType::RECORD, NOWHERE)).scalar == record.scalar
+        };
+        let tables = self.scopes().flat_map(|scope| &scope.tables);
+        let table = tables.filter(|table| !table.field_names.is_empty()).find(is_its_row);
+        match table {
+            Some(table) => {
+                table.columns.iter().map(|own| (own.name.clone(), own.pg_type)).collect()
+            }
+            None => self.fields_of(&record.scalar),
+        }
     }
 
     /// Returns the name of the table whose row a record is.
@@ -319,7 +345,7 @@ impl Binder<'_> {
         &mut self,
         record: Operand,
     ) -> Bound<Vec<(String, Operand)>> {
-        let fields = self.fields_of(&record.scalar);
+        let fields = self.selectable_fields(&record);
         let start = record.start;
         if fields.is_empty() {
             let pg_type = title(record.pg_type());

@@ -187,7 +187,20 @@ impl Binder<'_> {
             }
         };
         let item = self.find_item(schema.as_deref(), &name, start)?;
-        self.add_item(item, alias)
+        let is_renamed =
+            item.definition.is_some() && alias.is_some_and(|own| !own.columns.is_empty());
+        let fields =
+            item.columns.iter().filter(|_| is_renamed).map(|own| own.name.clone()).collect();
+        let source = self.add_item(item, alias)?;
+        Ok(self.with_field_names(source, fields))
+    }
+
+    /// Gives the whole row of an item the names of its row type, which no alias changes.
+    pub(super) fn with_field_names(&mut self, source: Source, names: Vec<String>) -> Source {
+        if let [entry] = source.visible.as_slice() {
+            self.level_mut().scope.table_mut(entry.table).field_names = names;
+        }
+        source
     }
 
     /// Finds a common table expression, a view or a table.
@@ -357,6 +370,7 @@ impl Binder<'_> {
             columns: columns.into_iter().map(column).collect(),
             marker: None,
             is_value: false,
+            field_names: Vec::new(),
         };
         let table = self.level_mut().scope.add(table);
         let visible = Visible { table, by_name: true, by_column: true, reach: Reach::Everywhere };

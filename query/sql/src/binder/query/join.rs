@@ -188,6 +188,7 @@ impl Binder<'_> {
             columns,
             marker: None,
             is_value: false,
+            field_names: Vec::new(),
         };
         let table = self.level_mut().scope.add(table);
         let hide = |entry: Visible| Visible { by_column: false, ..entry };

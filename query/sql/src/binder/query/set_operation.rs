@@ -182,6 +182,7 @@ impl Binder<'_> {
             columns: targets.iter().filter_map(column).collect(),
             marker: None,
             is_value: false,
+            field_names: Vec::new(),
         };
         let scope = &mut self.level_mut().scope;
         let table = scope.add(table);

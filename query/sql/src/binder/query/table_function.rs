@@ -67,6 +67,7 @@ impl Binder<'_> {
         }
         let outer = std::mem::replace(&mut self.level_mut().scope.is_lateral, true);
         let mut calls = Vec::with_capacity(functions.len());
+        let mut fields: Vec<String> = Vec::new();
         for function in &functions {
             let call =
                 self.within(Clause::FromFunction, |binder| binder.bind_named_call(function))?;
@@ -76,6 +77,9 @@ impl Binder<'_> {
                 NamedCall::Routine(mut call) => {
                     let columns = self.routine_columns(&mut call, named, alias)?;
                     let is_alone = functions.len() == 1 && !item.with_ordinality;
+                    let routine = &call.instance.routine;
+                    let declared = routine.fields_of(routine.definition.result).iter();
+                    fields.extend(declared.filter(|_| is_alone).map(|(name, _)| name.clone()));
                     if is_alone
                         && call.instance.routine.definition.returns_set
                         && let Some(mut rows) = self.inline_query(&call)
@@ -85,12 +89,8 @@ impl Binder<'_> {
                             .iter_mut()
                             .zip(columns)
                             .for_each(|(own, (name, _))| own.name = name);
-                        return self.add_function_rows(
-                            name,
-                            rows,
-                            call.instance.columns.is_empty(),
-                            alias,
-                        );
+                        let is_value = call.instance.columns.is_empty();
+                        return self.add_function_rows(name, rows, is_value, alias, fields);
                     }
                     calls.push(self.routine_rows(*call, columns)?);
                     continue;
@@ -112,7 +112,13 @@ impl Binder<'_> {
             Relation::Expand(expand) => Vec::from_iter(expand.ordinality.map(ordinality_key)),
             _ => Vec::new(),
         };
-        self.add_function_rows(name, ColumnRows { relation, output, order }, is_value, alias)
+        self.add_function_rows(
+            name,
+            ColumnRows { relation, output, order },
+            is_value,
+            alias,
+            fields,
+        )
     }
 
     /// Returns the columns of a user's function, which takes them from the statement if it only says `record`.
@@ -166,6 +172,7 @@ impl Binder<'_> {
         rows: ColumnRows,
         is_value: bool,
         alias: Option<&TableAlias>,
+        field_names: Vec<String>,
     ) -> Bound<Source> {
         let ColumnRows { relation, output: mut columns, order } = rows;
         let has_definitions = alias
@@ -178,7 +185,7 @@ impl Binder<'_> {
         if let (true, [entry]) = (is_value, source.visible.as_slice()) {
             self.level_mut().scope.table_mut(entry.table).is_value = true;
         }
-        Ok(source)
+        Ok(self.with_field_names(source, field_names))
     }
 
     /// Finds the rows of a function that the session provides as a table.
