@@ -62,6 +62,9 @@ impl Binder<'_> {
         };
         if syntax.is_distinct {
             order_by_arguments(&mut order, &written, &arguments, syntax)?;
+            if order.is_empty() {
+                order = order_of_enums(written, &arguments);
+            }
         }
         let mut aggregate = AggregateCall {
             procedure: ProcedureRef(call.procedure),
@@ -239,6 +242,17 @@ fn order_by_arguments(
         }
     }
     Ok(())
+}
+
+/// Returns the order of an aggregate with DISTINCT that gets the labels of an enum, which would sort as texts; else none.
+fn order_of_enums(written: Vec<Scalar>, arguments: &[Scalar]) -> Vec<SortKey> {
+    let is_enum = |value: &Scalar| value.pg_type.enum_id().is_some();
+    if !written.iter().zip(arguments).any(|(own, passed)| is_enum(own) && !is_enum(passed)) {
+        return Vec::new();
+    }
+    let keys = written.into_iter().zip(arguments);
+    let keys = keys.map(|(own, passed)| if is_enum(&own) { own } else { passed.clone() });
+    keys.map(|expression| SortKey { expression, descending: false, nulls_first: false }).collect()
 }
 
 /// Returns the error for a hypothetical row with another number of fields than there are sort keys.
