@@ -7,6 +7,7 @@ use hypertide_meta::catalog::{Command, Outcome};
 use super::{Session, transaction_block::LentWriter, write_id::IdentifiedWrites};
 use crate::{
     Error, TransactionStatus,
+    system_catalog::view_query::warnings::find_outdated_literals,
     write::{commit_guard::CommitGuard, sequence_reserves::outlast_leases, writer::Committed},
 };
 
@@ -20,7 +21,10 @@ impl Session {
     /// transaction block, changes of tables take effect for this session only until COMMIT.
     pub(crate) async fn propose(&mut self, command: Command) -> Result<Outcome, Error> {
         self.rights(&self.engine.catalog.image())?.check_command(&command)?;
-        self.propose_implied(command).await
+        let warnings = find_outdated_literals(&self.engine.catalog.image().catalog, &command);
+        let outcome = self.propose_implied(command).await?;
+        warnings.into_iter().for_each(|message| self.waiter.warn_once(message));
+        Ok(outcome)
     }
 
     /// Like [`Self::propose`], for a command that needs no right because another change implies it, as CASCADE does.

@@ -188,6 +188,12 @@ impl Frame {
         *known = new.max(*known);
     }
 
+    /// Warns the client, once for the statement. No cache keeps its bound query, since a hit would skip the warning.
+    pub(crate) fn warn(&self, message: String) {
+        self.note_catalog_use(CatalogUse::Content);
+        self.facts.waiter.warn_once(message);
+    }
+
     /// Returns the types that users have defined.
     pub(crate) fn user_types(&self) -> UserTypes<'_> {
         UserTypes { image: self.snapshot.defining(), path: &self.path }

@@ -53,6 +53,7 @@ use crate::{
         row_expression::KeyTexts,
         system_tables,
         user_types::call_as_cast,
+        view_query::warnings::find_outdated_row,
     },
     write::row_places::place_columns,
 };
@@ -137,10 +138,14 @@ impl Schema for SessionSchema<'_> {
     }
 
     fn view(&self, schema: Option<&str>, name: &str) -> Option<Arc<ViewDefinition>> {
-        match self.tables.get(&(schema.map(str::to_owned), name.to_owned())) {
-            Some(Ok(Some(FoundRelation::View(view)))) => Some(Arc::clone(view)),
-            _ => None,
+        let found = self.tables.get(&(schema.map(str::to_owned), name.to_owned()))?;
+        let Ok(Some(FoundRelation::View(view))) = found else { return None };
+        let catalog = &self.frame.snapshot.defining().catalog;
+        let stored = catalog.relation_named(&view.schema, name).and_then(Relation::as_view);
+        if let Some(message) = stored.and_then(|stored| find_outdated_row(catalog, stored)) {
+            self.frame.warn(message);
         }
+        Some(Arc::clone(view))
     }
 
     fn relation_oid(&self, schema: &str, name: &str) -> Option<u32> {

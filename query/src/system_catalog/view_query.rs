@@ -9,6 +9,8 @@
 //! a is renamed to b, c added    SELECT * FROM (SELECT b AS a FROM public.u) AS t
 //! ```
 
+pub(crate) mod warnings;
+
 use hypertide_meta::{
     Image,
     catalog::{AnyView, Catalog, Relation, TEMP_SCHEMA, ViewSource},
@@ -81,34 +83,38 @@ pub(crate) fn current_text<'a>(catalog: &Catalog, view: impl Into<AnyView<'a>>) 
     }
     let find = |schema: Option<&str>, name: &str| {
         let mut sources = view.query.sources.iter();
-        catalog.relation(
-            sources.find(|own| Some(own.schema.as_str()) == schema && own.name == name)?.relation,
-        )
+        catalog
+            .relation(
+                sources
+                    .find(|own| Some(own.schema.as_str()) == schema && own.name == name)?
+                    .relation,
+            )
+            .filter(|own| matches!(own, Relation::Sequence(_)))
     };
-    write_sequences(&text, &find).unwrap_or(text)
+    write_literals(&text, &find).unwrap_or(text)
 }
 
-/// Adds their schemas to the sequences in the literals of a new view, as in `nextval('s')`.
-pub(crate) fn qualify_sequences(
+/// Adds their schemas to the relations in the literals of a new view, as in `nextval('s')` and `'t'::regclass`.
+pub(crate) fn qualify_literals(
     image: &Image,
     path: &SearchPath,
     text: &str,
 ) -> Result<String, Error> {
-    write_sequences(text, &|schema, name| {
+    write_literals(text, &|schema, name| {
         image.catalog.relation_named(schema.or_else(|| path.schema_of(image, name))?, name)
     })
 }
 
-/// Gives each literal that names a sequence the present full name of that.
-fn write_sequences(text: &str, find: &RelationLookup<'_, '_>) -> Result<String, Error> {
-    let edits = named_sequences(text, find)?
+/// Gives each literal that names a relation the present full name of that.
+fn write_literals(text: &str, find: &RelationLookup<'_, '_>) -> Result<String, Error> {
+    let edits = quoted_relations(text, find)?
         .into_iter()
         .map(|(span, own)| (span, literal(&full_name(own.schema(), own.name()))));
     Ok(replace_spans(text, edits.collect()))
 }
 
-/// Returns the permanent sequences that the literals of a text name, with their places.
-fn named_sequences<'a>(
+/// Returns the permanent relations that the literals of a text name, with their places.
+fn quoted_relations<'a>(
     text: &str,
     find: &RelationLookup<'a, '_>,
 ) -> Result<Vec<(Span, Relation<'a>)>, Error> {
@@ -116,9 +122,7 @@ fn named_sequences<'a>(
         let (schema, name) = regclass(&name).ok()?;
         Some((span, find(schema.as_deref(), &name)?))
     });
-    Ok(named
-        .filter(|(_, own)| matches!(own, Relation::Sequence(_)) && own.schema() != TEMP_SCHEMA)
-        .collect())
+    Ok(named.filter(|(_, own)| own.schema() != TEMP_SCHEMA).collect())
 }
 
 /// Returns the query of a view as if a table had one of its columns twice, so that each reference to that is ambiguous.
@@ -144,7 +148,9 @@ pub(crate) fn with_ambiguous_column(
 
 /// Returns the relations that the text of a new view names. All its relations must have schemas.
 pub(crate) fn sources(catalog: &Catalog, text: &str) -> Result<Vec<ViewSource>, Error> {
-    let sequences = named_sequences(text, &|schema, name| catalog.relation_named(schema?, name))?;
+    let mut sequences =
+        quoted_relations(text, &|schema, name| catalog.relation_named(schema?, name))?;
+    sequences.retain(|(_, own)| matches!(own, Relation::Sequence(_)));
     let text = analyse(text)?;
     // A policy may drop a chunk at any time, and a restore gives it another name.
     let mut names = text.relations.iter();

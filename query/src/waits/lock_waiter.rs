@@ -145,7 +145,7 @@ impl LockWaiter {
     }
 
     /// Adds a warning unless it is there already: a query may be bound more than once.
-    pub(super) fn warn_once(&self, message: String) {
+    pub(crate) fn warn_once(&self, message: String) {
         if !self.lock().warnings.contains(&message) {
             self.warn(message);
         }

@@ -53,7 +53,7 @@ pub(super) async fn define_query(
         relation_starts.contains(&named.start).then(|| view_query::full_name(schema, &named.name))
     });
     let text = frame.user_types().qualify(&text, &view_query::parse_query(&text)?)?;
-    let text = view_query::qualify_sequences(image, &frame.path, &text)?;
+    let text = view_query::qualify_literals(image, &frame.path, &text)?;
     match_catalog_columns(&view_query::parse_query(&text)?, columns, &mut bound.output);
     let columns = column_names(&bound.output, columns)?.into_iter().zip(&bound.output);
     let columns = columns.enumerate().map(|(at, (name, column))| {

@@ -18,6 +18,10 @@ use crate::{
     },
 };
 
+/// Functions that return the size of a `regclass`.
+const SIZE_FUNCTIONS: [&str; 4] =
+    ["pg_relation_size", "pg_table_size", "pg_total_relation_size", "pg_indexes_size"];
+
 /// A name whose meaning may depend on the search path.
 #[derive(Clone, Copy, Debug)]
 pub enum SearchedName<'a> {
@@ -65,7 +69,9 @@ pub fn add_schemas(
 
 /// Returns the places and values of the literals that name relations, as in `nextval('s')` and `'s'::regclass`.
 pub fn relation_literals(text: &str) -> Result<Vec<(Span, String)>, Error> {
-    let tokens = padded_tokens(text)?;
+    let mut tokens = padded_tokens(text)?;
+    // The type may be `pg_catalog.regclass`.
+    tokens.retain(|own| own.token != Token::Period && !is_word(&own.token, "pg_catalog"));
     let found = tokens.array_windows().filter_map(|window @ [_, _, literal, _, _]| {
         Some((literal.span, relation_literal(window)?.to_owned()))
     });
@@ -90,8 +96,12 @@ fn relation_literal(window: &[TokenWithSpan; 5]) -> Option<&str> {
     let is_argument = *before == Token::LParen
         && matches!(next, Token::RParen | Token::Comma | Token::DoubleColon)
         && ["nextval", "currval", "setval"].iter().any(|name| is_word(outer, name));
-    (is_argument || (*next == Token::DoubleColon && is_word(last, "regclass")))
-        .then_some(name.as_str())
+    let is_measured = *before == Token::LParen
+        && matches!(next, Token::RParen | Token::Comma)
+        && SIZE_FUNCTIONS.iter().any(|name| is_word(outer, name));
+    let is_cast = *next == Token::DoubleColon || (is_word(outer, "cast") && is_word(next, "as"));
+    let is_typed = is_word(before, "regclass") || (is_cast && is_word(last, "regclass"));
+    (is_argument || is_measured || is_typed).then_some(name.as_str())
 }
 
 /// Returns true if a query certainly gives its columns these names. `columns_of` returns those of a relation.

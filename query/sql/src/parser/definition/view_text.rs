@@ -8,7 +8,10 @@ use std::{
 };
 
 use sqlparser::{
-    ast::{Expr, ObjectNamePart, Select, SelectItem, TableFactor, TableWithJoins},
+    ast::{
+        Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments, ObjectName,
+        ObjectNamePart, Select, SelectItem, TableFactor, TableWithJoins,
+    },
     tokenizer::{Location, Token, TokenWithSpan},
 };
 
@@ -39,6 +42,10 @@ pub struct ViewText<'a> {
     names: BTreeSet<String>,
     /// Names of the relations of which the query reads columns without naming them.
     read_whole: BTreeSet<String>,
+    /// Names that stand alone as values: columns, or whole rows.
+    pub lone_names: BTreeSet<String>,
+    /// Names whose whole rows are values, as in `to_json(t.*)` and `t.*::text`.
+    pub starred_rows: BTreeSet<String>,
 }
 
 /// A name in a FROM clause.
@@ -69,6 +76,7 @@ impl<'a> ViewText<'a> {
             relations: Vec::new(),
             expanded: BTreeSet::new(),
             values: BTreeSet::new(),
+            starred_rows: BTreeSet::new(),
             has_named_join: false,
         };
         if let ControlFlow::Break(error) = walk(query, |step| found.note_step(step)) {
@@ -87,6 +95,8 @@ impl<'a> ViewText<'a> {
             literals: Vec::new(),
             names: names.collect(),
             read_whole,
+            lone_names: found.values,
+            starred_rows: found.starred_rows,
         })
     }
 
@@ -236,6 +246,28 @@ pub(super) fn name_of(token: &TokenWithSpan) -> Option<String> {
     }
 }
 
+/// Returns the relations whose whole rows a call or a cast takes as `t.*`.
+fn starred_operands(expr: &Expr) -> Vec<String> {
+    let last = |name: &ObjectName| name.0.last().and_then(ObjectNamePart::as_ident).map(fold);
+    match expr {
+        // ROW takes the columns, and `count` reads none.
+        Expr::Function(Function { name, args: FunctionArguments::List(list), .. })
+            if !matches!(last(name).as_deref(), Some("row" | "count")) =>
+        {
+            let starred = |argument: &FunctionArg| match argument {
+                FunctionArg::Unnamed(FunctionArgExpr::QualifiedWildcard(name)) => last(name),
+                _ => None,
+            };
+            list.args.iter().filter_map(starred).collect()
+        }
+        Expr::Cast { expr, .. } | Expr::Nested(expr) => match expr.as_ref() {
+            Expr::QualifiedWildcard(name, _) => Vec::from_iter(last(name)),
+            _ => Vec::new(),
+        },
+        _ => Vec::new(),
+    }
+}
+
 /// Collects the items of FROM clauses.
 struct FromItems<'a> {
     text: &'a str,
@@ -245,6 +277,7 @@ struct FromItems<'a> {
     expanded: BTreeSet<String>,
     /// Names that stand alone as values: columns, or whole rows.
     values: BTreeSet<String>,
+    starred_rows: BTreeSet<String>,
     /// True if a join has an alias, by which the query may read all columns of its relations.
     has_named_join: bool,
 }
@@ -303,6 +336,7 @@ impl FromItems<'_> {
             WalkStep::Expr(Expr::Identifier(name)) => {
                 self.values.insert(fold(name));
             }
+            WalkStep::Expr(expr) => self.starred_rows.extend(starred_operands(expr)),
             _ => {}
         }
         ControlFlow::Continue(())

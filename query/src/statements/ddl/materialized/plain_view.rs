@@ -145,6 +145,9 @@ async fn fill_view(session: &mut Session, id: TableId) -> Result<u64, Error> {
     let table = catalog.table(id).ok_or(Reject::UnknownTable(id))?;
     let view = Relation::Table(table).as_view().expect("a materialized view keeps its query");
     let stored = view_query::definition(catalog, view)?;
+    if let Some(message) = view_query::warnings::find_outdated_row(catalog, view) {
+        frame.warn(message);
+    }
     let frame = frame.as_owner_of(view.relation);
     let (mut bound, _) = bind_defining_query(&frame, &stored.query, Vec::new()).await?;
     match_catalog_columns(&stored.query, &stored.columns, &mut bound.output);
