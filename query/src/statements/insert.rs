@@ -28,7 +28,7 @@ use super::{
     change::{ChangedRows, TableChange},
     row_rules,
     triggers::{RowVersions, TriggerFiring},
-    unique_keys::{Keyed, Policy, Update, WrittenKeys},
+    unique_keys::{Keyed, Policy, Update, WrittenKeys, warn_of_changed_keys},
     update_delete::{
         chunk_rewrite::bound_statement_lists,
         matched_rows::{MatchedStream, measure_rows},
@@ -57,6 +57,8 @@ pub(super) struct InsertSink<'a> {
     deadline: Instant,
     table: &'a Arc<Table>,
     keyed: Option<Keyed<'a>>,
+    /// True if ON CONFLICT may meet the changes of an earlier part of the statement.
+    follows_changes: bool,
     /// Rows kept for RETURNING.
     kept: Option<KeptRows>,
     rows: usize,
@@ -77,7 +79,10 @@ impl<'a> InsertSink<'a> {
             Keyed { frame, table, policy, values, written, bulk: None }
         });
         let kept = returning.then(KeptRows::default);
-        Self { frame, writer, deadline: *deadline, table, keyed, kept, rows: 0 }
+        let follows_changes = change.is_changed_already
+            && !table.columns.keys.is_empty()
+            && matches!(policy, Some(Policy::Skip(_) | Policy::Update(_)));
+        Self { frame, writer, deadline: *deadline, table, keyed, follows_changes, kept, rows: 0 }
     }
 
     pub(super) fn finish(self) -> ChangedRows {
@@ -124,6 +129,9 @@ impl<'a> InsertSink<'a> {
         let rows = row_rules::enforce(self.frame, self.table, rows).await?;
         if self.keyed.as_ref().is_some_and(|keyed| matches!(keyed.policy, Policy::Update(_))) {
             bound_statement_lists(self.frame, self.writer).await?;
+        }
+        if self.follows_changes && rows.num_rows() > 0 {
+            Box::pin(warn_of_changed_keys(self.frame, self.table, self.writer, &rows)).await?;
         }
         let rows = match &mut self.keyed {
             Some(keyed) => Box::pin(keyed.put(self.writer, rows, self.deadline, firing)).await?,

@@ -62,6 +62,7 @@ use crate::{
 };
 use bulk_upsert::BulkUpsert;
 use key_holders::{await_key_holders, find_visible};
+pub(crate) use key_search::warn_of_changed_keys;
 use table_keys::{TableKeys, Values, identifying_positions};
 use upsert_triggers::note_in_order;
 

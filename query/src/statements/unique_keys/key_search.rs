@@ -11,7 +11,7 @@ use datafusion::{
     logical_expr::{Expr as Logical, LogicalPlanBuilder, lit},
 };
 use futures::TryStreamExt as _;
-use hypertide_meta::catalog::Rule;
+use hypertide_meta::catalog::{Rule, Table};
 use hypertide_proto::schema::Key;
 use hypertide_sql::{
     functions::call::{KernelCalls, TypedExpr, comparison_keys, key_kernel},
@@ -25,8 +25,9 @@ use super::{
 };
 use crate::{
     Error, metrics,
-    planner::{query_task, stored_table::StoredTable},
+    planner::{context::QueryContext, query_task, stored_table::StoredTable},
     session::Frame,
+    statements::update_delete::row_hashes::RowHasher,
     write::writer::Writer,
 };
 
@@ -58,6 +59,42 @@ pub(super) async fn existing(
         return Ok(found);
     }
     metrics::keys_checked("query");
+    scan_for_keys(&frame.ctx.with_written_rows(writer.written(), image), keys, rows).await
+}
+
+/// Warns if the running statement has already inserted, changed or deleted a row with the key of one of these. PostgreSQL runs the
+/// parts of a statement in another order, and refuses to update such a row.
+pub(crate) async fn warn_of_changed_keys(
+    frame: &Frame,
+    table: &Arc<Table>,
+    writer: &mut Writer,
+    rows: &RecordBatch,
+) -> Result<(), Error> {
+    let keys = &TableKeys::new(frame, table).await?;
+    let rows = &plain(table, rows)?;
+    let image = writer.flush_for_reading(frame.deadline).await?;
+    let present = frame.ctx.with_written_rows(writer.written(), image);
+    let before = scan_for_keys(&frame.ctx, keys, rows).await?;
+    let after = scan_for_keys(&present, keys, rows).await?;
+    let hasher = RowHasher::new((0..rows.num_columns()).collect());
+    let hashes = |rows: &RecordBatch| hasher.hash_rows(rows).map(HashSet::<u128>::from_iter);
+    if hashes(&before)? != hashes(&after)? {
+        frame.warn(format!(
+            "ON CONFLICT sees what another part of the statement did to the same key of table \"{}\"; the parts run in the order of their text",
+            table.name
+        ));
+    }
+    Ok(())
+}
+
+/// Reads exactly the rows that a context sees with a key of these rows.
+async fn scan_for_keys(
+    ctx: &QueryContext,
+    keys: &TableKeys<'_>,
+    rows: &RecordBatch,
+) -> Result<RecordBatch, Error> {
+    let table = keys.table;
+    let schema = table.columns.to_arrow();
     let mut filter: Option<Logical> = None;
     let wanted = WantedKeys::of(keys, rows)?;
     for key in &table.columns.keys {
@@ -70,8 +107,7 @@ pub(super) async fn existing(
     let source = Arc::clone(&StoredTable::definition(table).source);
     let scan = LogicalPlanBuilder::scan(TableReference::bare(table.name.as_str()), source, None)?;
     let plan = scan.filter(filter.unwrap_or_else(|| lit(true)))?.build()?;
-    let ctx = frame.ctx.with_written_rows(writer.written(), image);
-    let mut stream = query_task::execute(&ctx, plan).await?;
+    let mut stream = query_task::execute(ctx, plan).await?;
     let (mut kept, mut count) = (Vec::new(), 0);
     while let Some(batch) = stream.try_next().await? {
         let batch = wanted.select_rows(keys, &plain(table, &batch)?)?;
