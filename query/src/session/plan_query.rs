@@ -1,5 +1,6 @@
 //! Plans queries of a session, and evaluates expressions.
 
+pub(crate) mod prepared_literals;
 pub(crate) mod routine_texts;
 pub(crate) mod stored_literals;
 

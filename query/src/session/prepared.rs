@@ -6,7 +6,7 @@ use arrow::datatypes::{FieldRef, SchemaRef};
 use datafusion::execution::memory_pool::MemoryReservation;
 use hypertide_sql::{parser::Statement, pg_types::pg_type::PgType};
 
-use super::compiled;
+use super::{compiled, plan_query::prepared_literals::PreparedLiterals};
 use crate::{Error, statistics::PlanCounts};
 
 /// A parsed and planned statement.
@@ -26,6 +26,8 @@ pub struct Prepared {
     pub(crate) parameter_domains: Vec<(usize, PgType)>,
     /// Counts the executions of a statement that has a name.
     pub(crate) plans: Option<Arc<PlanCounts>>,
+    /// The conditions under which the literals of a statement with a name were first read.
+    pub(crate) literals: Option<Arc<PreparedLiterals>>,
     /// Accounts for the memory of the parsed statement.
     pub(crate) _memory: Arc<MemoryReservation>,
 }

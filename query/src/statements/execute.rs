@@ -20,7 +20,11 @@ use super::{
 use crate::{
     Error, Prepared, Reply, Session, TransactionStatus,
     admin::registry,
-    session::{compiled::ListedInsert, plan_query, transaction_block::failed_block},
+    session::{
+        compiled::ListedInsert,
+        plan_query::{self, prepared_literals::PreparedLiterals},
+        transaction_block::failed_block,
+    },
     system_catalog::user_types::UserTypes,
     write::writer::name_lost_replicas,
 };
@@ -62,6 +66,17 @@ impl Session {
         prepared.listed = self.list_described(&prepared, false);
         prepared.parameter_domains = parameter_domains;
         Ok(prepared)
+    }
+
+    /// Keeps a statement that was just prepared under a name.
+    pub(crate) fn keep_prepared(
+        &mut self,
+        name: String,
+        mut prepared: Prepared,
+        is_from_sql: bool,
+    ) {
+        prepared.literals = PreparedLiterals::of(self, &prepared);
+        self.named.insert(name, prepared, is_from_sql);
     }
 
     /// Describes an INSERT by its compiled template; `None` if the binder has to see the whole statement.
@@ -108,6 +123,7 @@ impl Session {
             listed: Some(listed),
             parameter_domains: Vec::new(),
             plans: None,
+            literals: None,
             _memory: Arc::new(memory),
         })
     }
@@ -175,6 +191,7 @@ impl Session {
             listed: None,
             parameter_domains: Vec::new(),
             plans: None,
+            literals: None,
             _memory: memory,
         })
     }

@@ -12,7 +12,10 @@ use sqlparser::ast::{DataType as SqlType, Expr, ObjectName, Value};
 use super::{describe, run};
 use crate::{
     Error, Prepared, Reply, Session,
-    session::{plan_query, statement_cache::mentions_password},
+    session::{
+        plan_query::{self, prepared_literals::PreparedLiterals},
+        statement_cache::mentions_password,
+    },
     system_catalog::user_types::domains::base_type,
 };
 
@@ -55,13 +58,26 @@ pub(crate) async fn prepare(
         listed: None,
         parameter_domains,
         plans: None,
+        literals: None,
         _memory: memory,
     };
     if !mentions_password(text) {
         prepared.listed = session.list_described(&prepared, true);
     }
-    session.named.insert(name, prepared, true);
+    session.keep_prepared(name, prepared, true);
     Ok(())
+}
+
+/// Warns if a literal of the running statement has changed its value since the statement was prepared.
+pub(super) async fn check_literals(
+    session: &mut Session,
+    prepared: &Prepared,
+    literals: &PreparedLiterals,
+) -> Result<(), Error> {
+    let whole = prepared.has_template().then(|| session.parse_whole(&prepared.sql)).transpose()?;
+    let snapshot = session.near_snapshot();
+    let frame = session.frame_of(snapshot)?;
+    literals.warn_of_change(&frame, &whole.as_ref().unwrap_or(prepared).statement).await
 }
 
 /// Replaces the domains among the declared types of parameters by their base types, and returns them with their positions.

@@ -43,6 +43,9 @@ pub(crate) async fn run(
     let Prepared { statement, sql, .. } = prepared;
     check_access(session, statement)?;
     session.note_running(prepared);
+    if let Some(literals) = prepared.literals.as_ref().filter(|own| own.may_differ(session)) {
+        Box::pin(prepared::check_literals(session, prepared, literals)).await?;
+    }
     session.forget_called_routines();
     if !prepared.parameter_domains.is_empty() {
         Box::pin(prepared::apply_domains(session, prepared, &mut values)).await?;

@@ -74,7 +74,7 @@ impl Connection {
         self.notices()?;
         match name.is_empty() {
             true => self.unnamed = Some(Arc::new(prepared)),
-            false => self.session.named.insert(name, prepared, false),
+            false => self.session.keep_prepared(name, prepared, false),
         }
         Ok(self.writer.put(&Message::ParseComplete(ParseComplete::new()))?)
     }

@@ -5,7 +5,7 @@ use std::{cell::RefCell, sync::Arc};
 use datafusion::common::ScalarValue;
 use hypertide_proto::ids::TableId;
 use sqlparser::{
-    ast::{Expr, Query},
+    ast::{Expr, Query, Statement},
     tokenizer::Location,
 };
 
@@ -85,6 +85,21 @@ impl Binder<'_> {
     ) -> Result<Vec<TemporalLiteral>, Error> {
         self.temporal_literals = Some(RefCell::default());
         self.bind_insert_query(query, targets)?;
+        Ok(self.temporal_literals.map(RefCell::into_inner).unwrap_or_default())
+    }
+
+    /// Binds a query or a change of rows, and returns its literals of dates and times.
+    pub fn statement_literals(
+        mut self,
+        statement: &Statement,
+    ) -> Result<Vec<TemporalLiteral>, Error> {
+        self.temporal_literals = Some(RefCell::default());
+        self.with.allows_locks = true;
+        let bound = match statement {
+            Statement::Query(_) => self.bind_statement(statement).map(drop),
+            change => self.bind_change(change, false).map(drop),
+        };
+        bound.map_err(|error| error.into_error(self.environment.text))?;
         Ok(self.temporal_literals.map(RefCell::into_inner).unwrap_or_default())
     }
 

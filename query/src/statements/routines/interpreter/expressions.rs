@@ -145,6 +145,7 @@ impl Interpreter<'_> {
                 columns: None,
                 parameter_domains: Vec::new(),
                 plans: None,
+                literals: None,
                 statement: Arc::clone(&sql.statement),
                 listed: None,
                 _memory: Arc::new(self.session.engine.reserve_for_parsing(0)?),
