@@ -28,6 +28,7 @@ pub(crate) fn set_one(
             check_becoming(session, name, value)?;
             changed.set(name, value, scope)?;
             warn_of_posix_sign(session, name, value);
+            warn_of_locale(session, name, value);
             if is_without_effect(name) {
                 session.notice(
                     "NOTICE",
@@ -59,6 +60,22 @@ fn warn_of_posix_sign(session: &mut Session, name: &str, value: &str) {
         );
         session.notice("WARNING", "01000", message);
     }
+}
+
+/// Warns of a locale in which PostgreSQL would read or write other texts than in `C`.
+pub(super) fn warn_of_locale(session: &Session, name: &str, value: &str) {
+    let locale = value.split_once('.').map_or(value, |(locale, _)| locale);
+    let is_english = matches!(locale, "en_US" | "en_GB");
+    let patterns = match name.to_ascii_lowercase().as_str() {
+        _ if matches!(locale, "" | "C" | "POSIX") => return,
+        "lc_time" if !is_english => "the prefix TM",
+        "lc_numeric" if !is_english => "the patterns D and G",
+        "lc_monetary" => "the pattern L",
+        _ => return,
+    };
+    session.waiter.warn_once(format!(
+        "{name} \"{value}\" has no effect: formatting functions use the locale \"C\" for {patterns}"
+    ));
 }
 
 /// Refuses to change the isolation level after the first query of a transaction, which has fixed the snapshot.

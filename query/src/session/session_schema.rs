@@ -26,6 +26,7 @@ use hypertide_sql::{
     pg_types::{
         catalog::{ResolvedFunction, catalog, enums::EnumDefinition, resolve_function},
         pg_type::PgType,
+        time_zone::Zone,
     },
 };
 use sqlparser::ast::{Expr, Function};
@@ -390,6 +391,16 @@ impl Schema for SessionSchema<'_> {
             _ => return None,
         };
         Some((value.try_into().ok()?, pg_type))
+    }
+
+    /// Warns of a zone such as `GMT+2`, of which plans know only the offset.
+    fn note_zone_abbreviation(&self) {
+        let zone @ Zone::Fixed(_) = self.frame.zone else { return };
+        let Some(setting) = self.frame.facts.settings.get("timezone") else { return };
+        let shown = zone.abbreviation_at(0);
+        if !setting.trim_start_matches('<').starts_with(&shown) {
+            self.frame.warn(format!("to_char abbreviates time zone \"{setting}\" as \"{shown}\""));
+        }
     }
 
     fn variables(&self) -> Option<&hypertide_sql::binder::StatementVariables> {

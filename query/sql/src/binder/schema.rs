@@ -185,6 +185,9 @@ pub trait Schema {
         None
     }
 
+    /// Notes that the statement may write the abbreviation of the session's time zone.
+    fn note_zone_abbreviation(&self) {}
+
     /// Returns the variables of the routine that runs the statement.
     fn variables(&self) -> Option<&super::StatementVariables> {
         None

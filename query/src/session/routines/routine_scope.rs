@@ -195,6 +195,7 @@ impl Session {
                     "parameter \"{name}\" in the SET clause of a routine"
                 )));
             }
+            crate::session::change_setting::warn_of_locale(entered.session, name, value);
             let settings = &mut entered.session.settings;
             entered.settings.push((name.clone(), settings.local_value(name)));
             settings.set(name, value, SettingScope::Local)?;

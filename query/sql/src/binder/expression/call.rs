@@ -310,6 +310,11 @@ impl Binder<'_> {
             };
             arguments.push(argument);
         }
+        if call.procedure.kernel == "timestamptz_to_char"
+            && arguments.last().is_some_and(may_name_zone)
+        {
+            self.schema.note_zone_abbreviation();
+        }
         self.label_arguments(call.procedure, arguments)
     }
 
@@ -606,4 +611,12 @@ fn function_name(parts: &[&Ident]) -> Bound<String> {
             Err(Error::of("42883", message).into())
         }
     }
+}
+
+/// Returns true unless a template of `to_char` certainly lacks the pattern `TZ`.
+fn may_name_zone(template: &Scalar) -> bool {
+    let ScalarKind::Constant(value) = &template.kind else { return true };
+    value.try_as_str().flatten().is_some_and(|text| {
+        text.to_ascii_uppercase().split("TZ").skip(1).any(|rest| !rest.starts_with(['H', 'M']))
+    })
 }
