@@ -65,6 +65,10 @@ async fn run_job(
         return Err(Error::unsupported("run_job in the transaction that adds or changes its job")
             .with_hint("Commit first."));
     }
+    if session.block.is_explicit() {
+        let message = "run_job runs outside the transaction block: it does not see its changes, and ROLLBACK does not undo it";
+        session.notice("WARNING", "01000", message);
+    }
     // The claim is that of a scheduled run beside this one.
     let job = Job { claim: None, ..job };
     let (outcome, error) = run::run_once(session, &job, None).await?;

@@ -7,7 +7,8 @@ use hypertide_sql::parser::{
     tree_walk::{SyntaxTree, WalkStep, walk, walk_expressions, walk_expressions_mut},
 };
 use sqlparser::ast::{
-    Expr, Query, Select, SelectItem, SetExpr, Statement as Ast, TableFactor, TableWithJoins, With,
+    Expr, Query, Select, SelectItem, SetExpr, Statement as Ast, TableFactor, TableWithJoins, Value,
+    With,
 };
 
 use super::{
@@ -15,7 +16,8 @@ use super::{
     bound_call::{BoundCall, function_of, functions_in},
     lateral_call::{LateralCall, reads_columns},
     query_split::{
-        call_in_item, has_effects, is_limited, query_of, quoted_name, select_in, split_query,
+        call_in_item, conjuncts, has_effects, is_limited, query_of, quoted_name, select_in,
+        split_query,
     },
     row_calls::RowCalls,
     table_factor,
@@ -94,10 +96,8 @@ impl CallExtraction {
 
     fn take_select(&mut self, query: &mut Query) -> Result<(), Error> {
         let has_clauses = query.with.is_some() || is_limited(query);
+        self.take_inner_calls(query)?;
         let select = select_in(query);
-        self.take_subqueries(&mut select.projection)?;
-        self.take_subqueries(&mut select.selection)?;
-        self.take_from(select)?;
         let is_conditional = has_clauses || select.selection.is_some();
         if !select.from.is_empty()
             || has_nested_calls(&select.projection)
@@ -115,6 +115,28 @@ impl CallExtraction {
             return Ok(());
         }
         self.take_values(&mut select.projection)
+    }
+
+    /// Takes the calls out of the subqueries and the FROM clause of a SELECT, and marks those that its clauses should restrict.
+    fn take_inner_calls(&mut self, query: &mut Query) -> Result<(), Error> {
+        let has_limit = is_limited(query);
+        let is_empty =
+            query.limit_clause.as_ref().is_some_and(|limit| limit.to_string().trim() == "LIMIT 0");
+        let select = select_in(query);
+        let known = self.calls.len();
+        self.take_subqueries(&mut select.projection)?;
+        for taken in self.calls.iter_mut().skip(known) {
+            taken.ignores_clause |= is_empty || select.selection.is_some();
+        }
+        self.take_subqueries(&mut select.selection)?;
+        let known = self.calls.len();
+        self.take_from(select)?;
+        for taken in self.calls.iter_mut().skip(known) {
+            taken.ignores_clause |= is_empty
+                || (has_limit && matches!(taken.form, CallForm::PerRow(_)))
+                || conjuncts(select.selection.clone()).iter().any(may_precede_rows);
+        }
+        Ok(())
     }
 
     /// Takes the calls that run for each row of a query, after those that give their rows and arguments.
@@ -145,7 +167,11 @@ impl CallExtraction {
             }
             calls.query.with = Some(with.clone());
         }
-        self.calls.push(TakenCalls { table, form: CallForm::PerRow(Box::new(calls)) });
+        self.calls.push(TakenCalls {
+            table,
+            form: CallForm::PerRow(Box::new(calls)),
+            ignores_clause: false,
+        });
         Ok(())
     }
 
@@ -185,7 +211,7 @@ impl CallExtraction {
     fn add_call(&mut self, call: BoundCall) -> TableFactor {
         let table = self.next_table();
         let factor = table_factor(&table, call.admin.name);
-        self.calls.push(TakenCalls { table, form: CallForm::Once(call) });
+        self.calls.push(TakenCalls { table, form: CallForm::Once(call), ignores_clause: false });
         factor
     }
 
@@ -247,6 +273,20 @@ impl CallExtraction {
         self.tables += 1;
         format!("__call_{}", self.tables - 1)
     }
+}
+
+/// Returns true if a condition names no column outside of subqueries, so that PostgreSQL may test it before it reads any row.
+fn may_precede_rows(condition: &Expr) -> bool {
+    let mut outer = condition.clone();
+    let _: ControlFlow<()> = walk_expressions_mut(&mut outer, |expr| {
+        match expr {
+            Expr::Subquery(_) | Expr::Exists { .. } => *expr = Expr::value(Value::Null),
+            Expr::InSubquery { expr: tested, .. } => *expr = Expr::clone(tested),
+            _ => {}
+        }
+        ControlFlow::Continue(())
+    });
+    !reads_columns(&outer)
 }
 
 fn has_calls(tree: &dyn SyntaxTree) -> bool {
