@@ -7,7 +7,7 @@ use hypertide_sql::{
     functions::quote_identifier,
     parser::{definition::SequenceClauses, fold},
     pg_types::{
-        catalog::{CastContext, cast_method},
+        catalog::{CastContext, cast_method, catalog},
         pg_type::PgType,
     },
 };
@@ -133,7 +133,27 @@ impl NewType {
         if self.column.is_identity() {
             check_identity_type(&self.column)?;
         }
+        self.warn_of_new_order(frame, table);
         Ok(())
+    }
+
+    /// Warns of checks such as `level >= 'info'`, whose literals get a type with another order. PostgreSQL refuses the change.
+    fn warn_of_new_order(&self, frame: &Frame, table: &Table) {
+        let [old, new] = [self.old_type, self.column.column_type].map(|own| {
+            let own = PgType::of_column(own);
+            (own.enum_id(), catalog().type_entry(own.oid).map(|entry| entry.category))
+        });
+        for check in &table.columns.checks {
+            let text = check.condition.text.replace("<>", "").to_ascii_lowercase();
+            let compares =
+                text.contains('\'') && (text.contains(['<', '>']) || text.contains("between"));
+            if old != new && compares && check.condition.reads(self.column.stored_name()) {
+                frame.warn(format!(
+                    "check constraint \"{}\" now compares column \"{}\" in the order of its new type",
+                    check.name, self.column.name
+                ));
+            }
+        }
     }
 
     /// Refuses an expression that does not compute one value of the new type from one row.
