@@ -18,6 +18,8 @@ pub(super) fn is_reusable(cluster: &Cluster, session: &mut Session, sql: &str) -
     let Statement::Query(ast) = &*prepared.statement else { return false };
     let Ast::Query(query) = &**ast else { return false };
     cluster.block_on(session.admit_statement(&prepared, query, &[])).expect("it is admitted");
+    // Binding has repeated the warnings of the statement.
+    session.take_notices();
     session.cached_statement(&prepared).is_some()
 }
 
