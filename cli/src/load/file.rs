@@ -10,7 +10,7 @@ use super::{
     input::{
         compression::{Compression, unzip},
         csv_records::CsvRecords,
-        encoding::{KnownEncoding, Utf8Reader, encoding_of_head},
+        encoding::{FileEncoding, KnownEncoding, Utf8Reader, encoding_of_head},
         json_records::{JsonRecords, starts_like_json},
         parquet_records::ParquetRecords,
         record::{Record, RecordReader},
@@ -57,8 +57,8 @@ impl InputFile {
         if let Some((.., message)) = REFUSED.iter().find(|(at, bytes, _)| has(*at, bytes)) {
             bail!(*message);
         }
-        let encoding = encoding_of_head(&head).or(options.encoding);
-        let text = encoding.unwrap_or(UTF_8).decode(&head).0;
+        let encoding = encoding_of_head(&head).map(FileEncoding::Web).or(options.encoding);
+        let text = encoding.map_or(UTF_8, FileEncoding::for_ascii).decode(&head).0;
         let format = match options.format {
             Some(format) => format,
             None if has(0, b"PAR1") && text.contains(['\0', '\u{15}']) => FileFormat::Parquet,

@@ -1,9 +1,10 @@
 //! Options that replace what `load` would detect.
 
-use encoding_rs::Encoding;
-
 use super::{
-    input::{compression::Compression, encoding::parse_encoding},
+    input::{
+        compression::Compression,
+        encoding::{FileEncoding, parse_encoding},
+    },
     values::{
         number::DecimalMark,
         time::{DayOrder, TimeFormat},
@@ -43,9 +44,9 @@ pub(crate) struct ReadOptions {
     /// Compression of the files [default: detected].
     #[arg(long)]
     pub(crate) compression: Option<Compression>,
-    /// Encoding of the text, such as utf-8, latin1 or shift_jis [default: detected].
+    /// Encoding of the text, such as utf-8, latin1, cp850 or shift_jis [default: detected].
     #[arg(long, value_parser = parse_encoding)]
-    pub(crate) encoding: Option<&'static Encoding>,
+    pub(crate) encoding: Option<FileEncoding>,
     /// Character between the fields, or `tab` [default: detected].
     #[arg(long, value_name = "CHAR", value_parser = parse_delimiter)]
     pub(crate) delimiter: Option<u8>,

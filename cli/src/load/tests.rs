@@ -13,6 +13,7 @@ use arrow::{
     datatypes::Int32Type,
 };
 use clap::Parser;
+use zip::CompressionMethod::{self, Bzip2, Deflated};
 
 use super::{
     Args, Source,
@@ -132,9 +133,11 @@ fn clean_lines_give_the_rows_and_places_of_the_general_path() {
     assert!(clean_lines > 250, "{clean_lines}");
 }
 
-fn zip_of(name: &str, bytes: &[u8]) -> Vec<u8> {
+fn zip_of(name: &str, bytes: &[u8], method: CompressionMethod) -> Vec<u8> {
     let mut archive = zip::ZipWriter::new(Cursor::new(Vec::new()));
-    archive.start_file(name, zip::write::SimpleFileOptions::default()).unwrap();
+    archive
+        .start_file(name, zip::write::SimpleFileOptions::default().compression_method(method))
+        .unwrap();
     archive.write_all(bytes).unwrap();
     archive.finish().unwrap().into_inner()
 }
@@ -148,7 +151,7 @@ fn compressed_files_must_be_whole() {
         ("bzip2", Box::new(bzip2::read::BzEncoder::new(bytes, bzip2::Compression::fast()))),
         ("xz", Box::new(liblzma::read::XzEncoder::new(bytes, 0))),
         ("zstd", Box::new(Cursor::new(zstd::encode_all(bytes, 1).unwrap()))),
-        ("zip", Box::new(Cursor::new(zip_of("rows.csv", bytes)))),
+        ("zip", Box::new(Cursor::new(zip_of("rows.csv", bytes, Deflated)))),
     ];
     for (name, mut encoder) in encoders {
         let mut file = Vec::new();
@@ -158,7 +161,9 @@ fn compressed_files_must_be_whole() {
         let error = read(TABLE, "", &[&file[..file.len() - 3]]);
         assert!(error.contains(&format!("the {name} data is cut off")), "{error}");
     }
-    assert!(read(TABLE, "", &[&zip_of("xl/workbook.xml", b"")]).contains("Excel workbook"));
+    assert!(
+        read(TABLE, "", &[&zip_of("xl/workbook.xml", b"", Deflated)]).contains("Excel workbook")
+    );
 }
 
 #[test]
@@ -183,6 +188,44 @@ fn encodings_are_detected() {
     let bytes = encoding_rs::WINDOWS_1251.encode(russian).0;
     assert!(read(TABLE, "", &[&bytes]).contains("--encoding"));
     assert_eq!(read(TABLE, "--encoding WIN1251", &[&bytes]), russian);
+}
+
+#[test]
+fn code_pages_are_named_or_refused() {
+    for site in ["Köln", "München", "Orléans", "20 °C"] {
+        let text = format!("2031-05-06,{site},1.5\n");
+        let bytes = yore::code_pages::CP850.encode(&text).unwrap();
+        assert!(read(TABLE, "", &[&bytes]).contains("--encoding"), "{site}");
+        assert_eq!(read(TABLE, "--encoding cp850", &[&bytes]), text);
+    }
+    assert!(read(TABLE, "--encoding win1252", &[b",M\x81nchen,1"]).contains("line 1 is not valid"));
+    let text = "2031-05-06,плотина,1.5\n";
+    for (name, encoding) in [
+        ("WIN866", encoding_rs::IBM866),
+        ("KOI8R", encoding_rs::KOI8_R),
+        ("EUC_JP", encoding_rs::EUC_JP),
+        ("ISO_8859_5", encoding_rs::ISO_8859_5),
+    ] {
+        assert_eq!(read(TABLE, &format!("--encoding {name}"), &[&encoding.encode(text).0]), text);
+    }
+}
+
+#[test]
+fn rare_methods_of_compression_are_read() {
+    let text = "2031-05-06,weir,1.5\n";
+    let mut long = zstd::Encoder::new(Vec::new(), 1).unwrap();
+    long.write_all(text.as_bytes()).and_then(|()| long.flush()).unwrap();
+    let mut long = long.finish().unwrap();
+    // The exponent of the window.
+    long[5] = (31 - 10) << 3;
+    // Without long matches, Deflate64 differs from Deflate only in its number.
+    let mut deflate64 = zip_of("f", text.as_bytes(), Deflated);
+    let directory = memchr::memmem::find(&deflate64, b"PK\x01\x02").unwrap();
+    deflate64[8] = 9;
+    deflate64[directory + 10] = 9;
+    for file in [long, deflate64, zip_of("f", text.as_bytes(), Bzip2)] {
+        assert_eq!(read(TABLE, "", &[&file]), text);
+    }
 }
 
 #[test]

@@ -6,6 +6,9 @@ use anyhow::{Context, bail};
 
 use super::source::{ByteReader, Source};
 
+/// The window of `zstd --long=31`, which is the largest.
+const ZSTD_WINDOW_LOG_MAX: u32 = 31;
+
 /// Compression of a whole file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Compression {
@@ -46,7 +49,11 @@ impl Compression {
         let decoder: ByteReader = match self {
             Self::None | Self::Zip => return Ok(bytes),
             Self::Gzip => Box::new(flate2::read::MultiGzDecoder::new(bytes)),
-            Self::Zstd => Box::new(zstd::Decoder::new(bytes)?),
+            Self::Zstd => {
+                let mut decoder = zstd::Decoder::new(bytes)?;
+                decoder.window_log_max(ZSTD_WINDOW_LOG_MAX)?;
+                Box::new(decoder)
+            }
             Self::Bzip2 => Box::new(bzip2::read::MultiBzDecoder::new(bytes)),
             Self::Xz => Box::new(liblzma::read::XzDecoder::new_multi_decoder(bytes)),
         };
@@ -75,7 +82,10 @@ pub(crate) fn unzip(source: Source) -> anyhow::Result<Source> {
     let [position] = files.as_slice() else {
         bail!("the zip archive has {} files; unpack it, and name those to load", files.len());
     };
-    Source::spool(&source.name, archive.by_index(*position).context("open the zip archive")?)
+    Source::spool(
+        &source.name,
+        archive.by_index(*position).context("cannot read this zip archive; unpack it")?,
+    )
 }
 
 /// Decoder whose errors name the compression.
