@@ -5,6 +5,7 @@ pub(super) mod csv_records;
 pub(super) mod encoding;
 pub(super) mod json_records;
 pub(super) mod parquet_records;
+mod parquet_schema;
 pub(super) mod record;
 pub(super) mod source;
 mod text_window;

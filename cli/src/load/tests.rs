@@ -13,6 +13,11 @@ use arrow::{
     datatypes::Int32Type,
 };
 use clap::Parser;
+use parquet::{
+    data_type::{FixedLenByteArrayType, Int64Type, Int96Type},
+    file::writer::SerializedFileWriter,
+    schema::parser::parse_message_type,
+};
 use zip::CompressionMethod::{self, Bzip2, Deflated};
 
 use super::{
@@ -280,6 +285,38 @@ fn parquet_columns_are_matched_by_name() {
             .contains("level double precision, at timestamptz, site text, list integer[]")
     );
     assert!(read(TABLE, "", &[&file[..file.len() - 9]]).contains("Parquet data is cut off"));
+}
+
+/// Writes a file of one column, as other programs than Arrow do.
+fn parquet_of<T: parquet::data_type::DataType>(column: &str, values: &[T::T]) -> Vec<u8> {
+    let schema = parse_message_type(&format!("message m {{ required {column}; }}")).unwrap();
+    let mut writer = SerializedFileWriter::new(Vec::new(), schema.into(), Arc::default()).unwrap();
+    let mut group = writer.next_row_group().unwrap();
+    let mut column = group.next_column().unwrap().unwrap();
+    column.typed::<T>().write_batch(values, None, None).unwrap();
+    column.close().unwrap();
+    group.close().unwrap();
+    writer.into_inner().unwrap()
+}
+
+#[test]
+fn parquet_values_are_exact_at_their_extremes() {
+    let no_end = parquet_of::<Int96Type>("int96 at", &[vec![0, 0, 5_373_484].into()]);
+    assert_eq!(read(TABLE, "", &[&no_end]), "9999-12-31 00:00:00\n");
+    let parts = [14_u32, 3, 3_000_000_000].map(u32::to_le_bytes).concat();
+    let lag = parquet_of::<FixedLenByteArrayType>(
+        "fixed_len_byte_array(12) lag (INTERVAL)",
+        &[parts.into()],
+    );
+    assert_eq!(read("lag interval", "", &[&lag]), "14 mons +3 days +3000000000 milliseconds\n");
+    let times = [i64::MAX, -i64::MAX, -62_167_219_200_000];
+    let mut file = parquet_of::<Int64Type>("int64 at (TIMESTAMP_MILLIS)", &times);
+    let rows = "infinity\n-infinity\n0001-01-01 00:00:00+00 BC\n";
+    assert_eq!(read(TABLE, "", &[&file]), rows);
+    // The footer's count of rows precedes the list of row groups.
+    let count = memchr::memmem::find(&file, b"\x16\x06\x19\x1c").unwrap();
+    file[count + 1] = 0;
+    assert_eq!(read(TABLE, "", &[&file]), rows);
 }
 
 const COMMAS: CsvDialect = CsvDialect { delimiter: b',', is_padded: false, has_quotes: true };
