@@ -10,6 +10,7 @@
 
 mod batches;
 mod clean_line;
+mod column_profile;
 mod csv_layout;
 mod error_place;
 mod file;
@@ -23,6 +24,7 @@ mod sender;
 mod table;
 #[cfg(test)]
 mod tests;
+mod time_fields;
 mod values;
 
 use std::{
@@ -33,7 +35,7 @@ use std::{
 };
 
 use anyhow::{Context, anyhow, bail};
-use hypertide_sql::functions::quote_literal;
+use hypertide_sql::{functions::quote_literal, pg_types::time_zone::Zone};
 use indicatif::{HumanCount, ProgressBar, ProgressDrawTarget, ProgressStyle};
 use tokio_postgres::Client;
 
@@ -61,8 +63,9 @@ pub(crate) struct Args {
     /// Create the table from the files unless it exists, as a hypertable if it has a time column.
     #[arg(long)]
     create: bool,
-    /// Time column of the new hypertable [default: the first one without gaps].
-    #[arg(long, requires = "create", value_name = "COLUMN")]
+    /// Time column of the new hypertable, or for any table the columns to join to its time, as in date,time [default: the
+    /// first one without gaps].
+    #[arg(long, value_name = "COLUMN")]
     time_column: Option<String>,
     /// Print what is detected and would be created, and load nothing.
     #[arg(long, conflicts_with = "resume")]
@@ -121,6 +124,9 @@ impl Sending {
 /// Loads the files and prints the number of rows and the time.
 pub(crate) async fn run(mut args: Args) -> anyhow::Result<()> {
     args.sending.check()?;
+    if !args.create && args.time_column.as_ref().is_some_and(|name| !name.contains(',')) {
+        return Err(usage("--time-column with one column requires --create"));
+    }
     let start = Instant::now();
     if args.files.is_empty() {
         args.files.push("-".into());
@@ -215,11 +221,13 @@ impl PreparedLoad {
         let session = client.query_one(query, &[]).await.map_err(in_words)?;
         drop(client);
         let time_zone = args.reading.time_zone.clone().unwrap_or(session.try_get(0)?);
+        let zone = Zone::of_setting(session.try_get(0)?)
+            .with_context(|| format!("this machine's time zone data lacks {time_zone}"))?;
         let usual_order = if session.try_get(1)? { DayOrder::Dmy } else { DayOrder::Mdy };
         let started =
             ClusterMoment { epoch_seconds: session.try_get(2)?, log_position: session.try_get(3)? };
         let planning = tokio::task::spawn_blocking(move || {
-            let plan = LoadPlan::new(open()?, table, &args, usual_order);
+            let plan = LoadPlan::new(open()?, table, &args, usual_order, zone);
             let by_whom = if args.resume { " by this run" } else { "" };
             let plan = plan.map_err(|error| anyhow!("{error:#}\nno row was loaded{by_whom}"))?;
             Ok(Self { args, address, plan, time_zone, started })

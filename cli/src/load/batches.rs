@@ -83,7 +83,7 @@ impl RowCursor {
     pub(super) fn take(&mut self, out: &mut Vec<u8>) -> anyhow::Result<usize> {
         self.is_record_taken = true;
         self.rows_taken += 1;
-        self.encoder.encode(&self.record, self.file.names(&*self.records), out)
+        self.encoder.encode(&self.record, self.rows_taken, self.file.names(&*self.records), out)
     }
 
     /// Appends the row after the one that was taken last, if its line is clean and in the buffer.

@@ -1,5 +1,7 @@
 //! Detects the delimiter and the header of a CSV file: reads its first records with each delimiter, and takes the best fit.
 
+use std::ops::Range;
+
 use anyhow::bail;
 
 use super::{
@@ -17,6 +19,8 @@ const DELIMITERS: [u8; 4] = *b",;\t|";
 /// Bounds of the records that are compared.
 const SAMPLE_RECORDS: usize = 200;
 const SAMPLE_BYTES: usize = 256 << 10;
+/// Most lines of units that are detected.
+const UNIT_LINES_MAX: usize = 4;
 
 /// The arrangement of a CSV file.
 #[derive(Clone, Debug)]
@@ -25,6 +29,8 @@ pub(super) struct CsvLayout {
     /// Line of the header, or else of the first row.
     pub(super) first_line: u64,
     pub(super) has_header: bool,
+    /// Lines between the header and the rows.
+    pub(super) unit_lines: Range<u64>,
     /// Names of the fields that each row must have.
     pub(super) names: Vec<String>,
     /// Most fields of a row; those without a name must be empty.
@@ -49,6 +55,11 @@ impl CsvLayout {
             rest.bytes().all(|byte| byte == delimiter).then_some((delimiter, record.line))
         });
         first_line = announced.map_or(first_line, |(_, line)| line + 1);
+        // The first line of Campbell's loggers describes the station, and may be as wide as the rows.
+        let first = read_sample(file, dialect(b','), first_line)?.into_iter().next();
+        first_line += u64::from(
+            !options.no_header && first.is_some_and(|first| first.field(0).text == "TOA5"),
+        );
         let given = options.delimiter.or(announced.map(|(delimiter, _)| delimiter));
         let mut fits = Vec::new();
         for delimiter in given.map_or(DELIMITERS.to_vec(), |given| vec![given]) {
@@ -81,6 +92,16 @@ impl CsvLayout {
                 excerpt(&first.text)
             );
         }
+        if !layout.has_header && options.skip_after_header.is_some_and(|lines| lines > 0) {
+            bail!("found no header for --skip-after-header; see --header and --skip");
+        }
+        if !layout.unit_lines.is_empty() && options.skip_after_header.is_none() {
+            note!(
+                "warning: {}: the rows start in line {}; the lines between the header and that one have no values and are skipped as units, unless you pass --skip-after-header 0",
+                file.source.name,
+                layout.unit_lines.end
+            );
+        }
         Ok(layout)
     }
 
@@ -102,13 +123,14 @@ impl CsvLayout {
     pub(super) fn width_error(&self, record: &Record) -> anyhow::Error {
         let (line, named) = (record.line, self.names.len());
         let counts = format!("expected {named} fields, found {}", record.width());
+        let advice = "if it is no row, see --skip, --skip-after-header and --skip-footer";
         match self.names.get(record.width()) {
             Some(name) => anyhow::anyhow!(
-                "line {line}, column {name}: the value is missing; {counts} in {}",
+                "line {line}, column {name}: the value is missing; {counts} in {}; {advice}",
                 excerpt(&record.text)
             ),
             None => anyhow::anyhow!(
-                "line {line}, column {}: extra data after the last named column; {counts}",
+                "line {line}, column {}: extra data after the last named column; {counts}; {advice}",
                 named + 1
             ),
         }
@@ -172,8 +194,9 @@ struct CsvSample<'a> {
 impl CsvSample<'_> {
     fn fit(&self, mut dialect: CsvDialect, first_line: u64) -> (LayoutScore, CsvLayout) {
         let header = self.find_header();
-        let rows =
-            self.records.iter().filter(|row| header.is_none_or(|header| row.line > header.line));
+        let unit_lines = header.map_or(0..0, |header| self.find_unit_lines(header));
+        let rows_line = unit_lines.end;
+        let rows = self.records.iter().filter(|row| row.line >= rows_line);
         dialect.is_padded = header.is_some_and(|header| {
             let named = header.filled_width();
             named > 1
@@ -190,6 +213,7 @@ impl CsvSample<'_> {
             dialect,
             first_line: header.map_or(first_line, |header| header.line),
             has_header: header.is_some(),
+            unit_lines,
             width_max: header.map(Record::width).max(common_width).unwrap_or(0),
             has_index: names.first().is_some_and(String::is_empty)
                 && rows.clone().all(|row| {
@@ -208,6 +232,42 @@ impl CsvSample<'_> {
             width: if fitting.is_empty() || self.table.is_none() { self.usual_width() } else { 0 },
         };
         (score, layout)
+    }
+
+    /// Finds the lines below the header that have no value at all, but words above numbers or times.
+    fn find_unit_lines(&self, header: &Record) -> Range<u64> {
+        let start = header.last_line() + 1;
+        if let Some(lines) = self.options.skip_after_header {
+            return start..start + u64::from(lines);
+        }
+        let is_value = |text: &str| {
+            is_number(text) || starts_like_time(text) || text.trim().parse::<f64>().is_ok()
+        };
+        let has_values = |record: &Record| record.fields().any(|field| is_value(field.text));
+        let (_, below) =
+            self.records.split_at(self.records.partition_point(|row| row.line < start));
+        let count = below.iter().take(UNIT_LINES_MAX + 1).position(has_values).unwrap_or(0);
+        let (units, rows) = below.split_at(count);
+        let kinds = self.kinds(&self.field_names(Some(header)));
+        let holds = |at: usize, test: &dyn Fn(&str) -> bool| {
+            let mut texts =
+                rows.iter().map(|row| row.field(at).text).filter(|text| !is_null_word(text));
+            texts.next().is_some_and(test)
+                && texts.all(test)
+                && (self.table.is_none() || kinds.get(at).is_some_and(is_typed))
+        };
+        let is_units = |record: &&Record| {
+            let has_times = (0..kinds.len()).any(|at| holds(at, &is_written_time));
+            let words = (0..kinds.len()).filter(|at| !is_null_word(record.field(*at).text));
+            // Without a time that it lacks, one word may be a bad value of a row.
+            words.filter(|at| holds(*at, &is_value)).count() > usize::from(!has_times)
+        };
+        // The sample lacks malformed lines, which must not be skipped.
+        let adjacent = units
+            .iter()
+            .zip(start..)
+            .take_while(|(record, line)| record.last_line() == *line && is_units(record));
+        start..start + adjacent.count() as u64
     }
 
     fn field_names(&self, header: Option<&Record>) -> Vec<String> {
@@ -273,7 +333,14 @@ impl CsvSample<'_> {
         let is_evident = match named {
             0 => false,
             _ if self.options.header => true,
-            1 => header.width() == 1 && above().next().is_none(),
+            // A data frame has no name for its index.
+            1 => {
+                (header.width() == 1
+                    || header.width() == 2
+                        && header.field(0).text.is_empty()
+                        && kinds.iter().any(is_typed))
+                    && above().next().is_none()
+            }
             _ => {
                 named == header.filled_width()
                     || named >= expected
@@ -285,10 +352,7 @@ impl CsvSample<'_> {
 
     /// Finds the line above rows that start with times. It may have numbers and gaps, but must not be a header's line of units.
     fn header_above_times(&self) -> Option<&Record> {
-        let has_time = |record: &Record| {
-            let text = record.field(0).text;
-            starts_like_time(text) && text.contains([':', '-', '/', '.']) && !is_number(text)
-        };
+        let has_time = |record: &Record| is_written_time(record.field(0).text);
         let (above, rows) = self.records.split_at(self.records.iter().position(has_time)?);
         let (header, titles) = above.split_last()?;
         let name = header.field(0).text;
@@ -299,7 +363,7 @@ impl CsvSample<'_> {
         });
         let is_header = rows.iter().all(has_time)
             && header.filled_width() >= rows.first()?.filled_width()
-            && !is_null_word(name)
+            && (!is_null_word(name) || name.is_empty() && numbers_columns(header))
             && !name.contains(char::is_numeric)
             && !is_second_line;
         is_header.then_some(header)
@@ -379,6 +443,17 @@ fn lists_years(record: &Record) -> bool {
         (2..names.len()).contains(&years.len())
             && years.is_sorted_by(|year, next| (1900..2100).contains(year) && year + 1 == *next)
     })
+}
+
+/// Returns true for `,0,1,2`, the header of a data frame without names.
+fn numbers_columns(record: &Record) -> bool {
+    record.width() > 2
+        && record.fields().skip(1).enumerate().all(|(at, field)| field.text == at.to_string())
+}
+
+/// Returns true if a text looks like a date or a time, and is no number.
+pub(super) fn is_written_time(text: &str) -> bool {
+    starts_like_time(text) && text.contains([':', '-', '/', '.']) && !is_number(text)
 }
 
 fn is_comment(record: &Record) -> bool {

@@ -4,6 +4,7 @@ use std::{io::Read, sync::Arc};
 
 use anyhow::bail;
 use encoding_rs::UTF_8;
+use percent_encoding::percent_decode_str;
 
 use super::{
     csv_layout::CsvLayout,
@@ -11,12 +12,14 @@ use super::{
         compression::{Compression, unzip},
         csv_records::CsvRecords,
         encoding::{FileEncoding, KnownEncoding, Utf8Reader, encoding_of_head},
+        footer::FooterCutter,
         json_records::{JsonRecords, starts_like_json},
         parquet_records::ParquetRecords,
-        record::{Record, RecordReader},
+        record::{Field, FieldForm, Record, RecordReader},
         source::{ByteReader, Source},
     },
     options::{FileFormat, ReadOptions},
+    time_fields::TimeFields,
 };
 
 /// Bytes by which a format is recognized.
@@ -41,6 +44,26 @@ pub(super) struct InputFile {
     pub(super) encoding: KnownEncoding,
     /// For CSV, once it is detected.
     pub(super) layout: Option<CsvLayout>,
+    pub(super) time_fields: Option<TimeFields>,
+    /// True for a long stream, also if a resumed load has copied it to a file.
+    pub(super) was_stream: bool,
+    footer_lines: u32,
+}
+
+/// A folder such as `site=north`, whose name has the value of a column for all rows below it.
+#[derive(Clone)]
+pub(super) struct FolderValue {
+    pub(super) name: String,
+    text: String,
+}
+
+impl FolderValue {
+    pub(super) fn field(&self) -> Field<'_> {
+        match self.text.as_str() {
+            "__HIVE_DEFAULT_PARTITION__" | "NULL" => Field { text: "", form: FieldForm::Null },
+            text => Field { text, form: FieldForm::Quoted },
+        }
+    }
 }
 
 impl InputFile {
@@ -76,13 +99,67 @@ impl InputFile {
             };
         }
         let encoding = Arc::new(encoding.map(Into::into).unwrap_or_default());
-        Ok(Self { source, format, compression, encoding, layout: None })
+        let footer_lines = options.skip_footer;
+        Ok(Self {
+            source,
+            format,
+            compression,
+            encoding,
+            layout: None,
+            time_fields: None,
+            was_stream: false,
+            footer_lines,
+        })
+    }
+
+    /// Returns the values in the file's path as it was given, but for those of `--ignore-columns`.
+    pub(super) fn folder_values(&self, options: &ReadOptions) -> anyhow::Result<Vec<FolderValue>> {
+        let (folders, _) = self.source.name.rsplit_once('/').unwrap_or_default();
+        let decode = |text| percent_decode_str(text).decode_utf8().map(String::from);
+        let mut values: Vec<FolderValue> = Vec::new();
+        for (name, text) in folders.split('/').filter_map(|folder| folder.split_once('=')) {
+            let name = decode(name)?;
+            values.retain(|outer| outer.name != name);
+            if !name.is_empty()
+                && !options.ignore_columns.iter().any(|word| word.eq_ignore_ascii_case(&name))
+            {
+                values.push(FolderValue { name, text: decode(text)? });
+            }
+        }
+        Ok(values)
+    }
+
+    /// Returns the name of the column for a field with this heading.
+    pub(super) fn column_name<'a>(&'a self, field: usize, heading: &'a str) -> &'a str {
+        self.time_fields
+            .as_ref()
+            .filter(|time| time.last == field)
+            .map_or(heading, |time| time.column.as_str())
+    }
+
+    /// Returns the name of the column whose time begins with a field.
+    pub(super) fn joined_column(&self, field: usize) -> Option<&str> {
+        self.time_fields
+            .as_ref()
+            .filter(|time| time.leading.contains(&field))
+            .map(|time| time.column.as_str())
+    }
+
+    /// Returns the fields of the time, if it has several.
+    #[inline]
+    pub(super) fn joined_time(&self) -> Option<&TimeFields> {
+        self.time_fields.as_ref().filter(|time| !time.leading.is_empty())
     }
 
     /// Returns the text in the bytes of the source.
     pub(super) fn text(&self, bytes: ByteReader) -> anyhow::Result<ByteReader> {
         let bytes = self.compression.decompress(bytes)?;
-        Ok(Box::new(Utf8Reader::new(bytes, Arc::clone(&self.encoding))))
+        let text: ByteReader = Box::new(Utf8Reader::new(bytes, Arc::clone(&self.encoding)));
+        Ok(if self.footer_lines == 0 {
+            text
+        } else {
+            Box::new(FooterCutter::new(text, self.footer_lines))
+        })
     }
 
     /// Returns the rows in the bytes of the source, without titles and header.
@@ -96,6 +173,7 @@ impl InputFile {
                     CsvRecords::new(self.text(bytes)?, layout.dialect, layout.first_line);
                 if layout.has_header {
                     records.read(&mut Record::default())?;
+                    records.skip_to(layout.unit_lines.end);
                 }
                 Box::new(records)
             }
@@ -131,6 +209,11 @@ impl InputFile {
     ) -> anyhow::Result<bool> {
         while records.read(record)? {
             if !self.layout.as_ref().is_some_and(|layout| layout.is_blank(record)) {
+                if let Some(time) = self.joined_time()
+                    && self.layout.as_ref().is_none_or(|layout| layout.fits(record))
+                {
+                    time.join(record, self.unit())?;
+                }
                 return Ok(true);
             }
         }

@@ -3,6 +3,7 @@
 pub(super) mod compression;
 pub(super) mod csv_records;
 pub(super) mod encoding;
+pub(super) mod footer;
 pub(super) mod json_records;
 pub(super) mod parquet_records;
 mod parquet_schema;

@@ -38,6 +38,12 @@ pub(crate) struct ReadOptions {
     /// Lines to skip at the start of each CSV file.
     #[arg(long, value_name = "LINES", default_value_t = 0)]
     pub(crate) skip: u32,
+    /// Lines to skip between the header and the rows, such as those of units [default: detected].
+    #[arg(long, value_name = "LINES", conflicts_with = "no_header")]
+    pub(crate) skip_after_header: Option<u32>,
+    /// Lines to skip at the end of each CSV file, such as those of totals; empty ones do not count.
+    #[arg(long, value_name = "LINES", default_value_t = 0)]
+    pub(crate) skip_footer: u32,
     /// Format of the files [default: detected].
     #[arg(long)]
     pub(crate) format: Option<FileFormat>,
@@ -84,6 +90,8 @@ impl ReadOptions {
         let options = [
             ("--columns", !self.columns.is_empty()),
             ("--skip", self.skip > 0),
+            ("--skip-after-header", self.skip_after_header.is_some()),
+            ("--skip-footer", self.skip_footer > 0),
             ("--delimiter", self.delimiter.is_some()),
             ("--no-quotes", self.no_quotes),
         ];

@@ -3,16 +3,18 @@
 use std::sync::Arc;
 
 use anyhow::Context;
+use hypertide_sql::pg_types::time_zone::Zone;
 
 use super::{
     Args,
     csv_layout::CsvLayout,
     file::InputFile,
     input::source::Source,
-    new_table::NewTable,
-    options::{FileFormat, ReadOptions},
+    new_table::{GuessedTimes, NewTable},
+    options::FileFormat,
     row_encoder::{LoadRules, RowEncoder},
     table::{LoadTable, sql_name},
+    time_fields::TimeFields,
     values::time::DayOrder,
 };
 
@@ -23,6 +25,7 @@ pub(super) struct LoadPlan {
     pub(super) table: String,
     /// The statements that create it, unless it exists.
     pub(super) creation: Option<String>,
+    guessed: Vec<GuessedTimes>,
 }
 
 impl LoadPlan {
@@ -31,17 +34,16 @@ impl LoadPlan {
         table: Option<LoadTable>,
         args: &Args,
         usual_order: DayOrder,
+        zone: Zone,
     ) -> anyhow::Result<Self> {
         let options = &args.reading;
         let mut files = Vec::new();
         for source in sources {
             let name = source.name.clone();
-            // A resumed load reads its input twice.
-            let source = if args.resume { source.into_seekable()? } else { source };
-            files.push(examine(source, table.as_ref(), options).context(name)?);
+            files.push(examine(source, table.as_ref(), args).context(name)?);
         }
-        let (table, creation) = match table {
-            Some(table) => (table, None),
+        let (table, creation, guessed) = match table {
+            Some(table) => (table, None, Vec::new()),
             None => {
                 let new = NewTable::infer(
                     sql_name(&args.table),
@@ -49,10 +51,10 @@ impl LoadPlan {
                     options,
                     args.time_column.as_deref(),
                 )?;
-                (new.table, Some(new.statements))
+                (new.table, Some(new.statements), new.guessed)
             }
         };
-        let rules = Arc::new(LoadRules { table, options: options.clone(), usual_order });
+        let rules = Arc::new(LoadRules { table, options: options.clone(), usual_order, zone });
         let mut encoders = Vec::new();
         for file in files {
             let name = file.source.name.clone();
@@ -61,8 +63,9 @@ impl LoadPlan {
         RowEncoder::share_decisions(&mut encoders);
         for encoder in &mut encoders {
             encoder.settle_doubts().with_context(|| encoder.file.source.name.clone())?;
+            encoder.warn_of_short_years();
         }
-        Ok(Self { encoders: encoders.into(), table: rules.table.name.clone(), creation })
+        Ok(Self { encoders: encoders.into(), table: rules.table.name.clone(), creation, guessed })
     }
 
     /// Prints what was detected.
@@ -74,17 +77,27 @@ impl LoadPlan {
             );
             note!("{}: {}", encoder.file.source.name, facts.join(", "));
         }
+        for GuessedTimes { column, ends } in &self.guessed {
+            let shown = ends
+                .each_ref()
+                .map(|(file, text)| self.encoders.get(*file)?.show_time(column, text));
+            if let [Some(first), Some(last)] = shown {
+                note!("column {column}: the first time is {first}, the last one seen {last}");
+            }
+        }
     }
 }
 
-fn examine(
-    source: Source,
-    table: Option<&LoadTable>,
-    options: &ReadOptions,
-) -> anyhow::Result<InputFile> {
+fn examine(source: Source, table: Option<&LoadTable>, args: &Args) -> anyhow::Result<InputFile> {
+    let options = &args.reading;
+    let was_stream = source.is_stream();
+    // A resumed load reads its input twice.
+    let source = if args.resume { source.into_seekable()? } else { source };
     let mut file = InputFile::identify(source, options)?;
+    file.was_stream = was_stream && file.format != FileFormat::Parquet;
     if file.format == FileFormat::Csv {
         file.layout = Some(CsvLayout::detect(&file, table, options)?);
     }
+    file.time_fields = TimeFields::find(&file, table, args.time_column.as_deref(), options)?;
     Ok(file)
 }

@@ -2,21 +2,28 @@
 //!
 //! The first records usually decide. Only an ambiguous value makes it read ahead, up to the end of the file.
 
-use std::sync::Arc;
+use std::sync::{Arc, Once, OnceLock};
 
 use anyhow::{anyhow, bail};
-use hypertide_sql::functions::quote_identifier;
+use hypertide_sql::{
+    functions::quote_identifier,
+    pg_types::{datetime_parse::parse_timestamp, time_zone::Zone},
+};
 
 use super::{
     clean_line::{QUOTED_BYTES, copy_clean_line},
-    file::InputFile,
+    file::{FolderValue, InputFile},
     input::record::{Field, FieldForm, Record, excerpt},
     options::{FileFormat, ReadOptions},
-    table::LoadTable,
+    table::{LoadColumn, LoadTable},
+    time_fields::PANDAS_INDEX,
     values::{
-        Reading, ValueKind, ValueReader,
+        ValueKind, ValueReader,
         choice::{Alternative, ValueFault},
-        time::DayOrder,
+        local_clock::{ClockCase, EqualTimes, LocalClock, RepeatedHours},
+        number::is_number,
+        time::{DayOrder, TimeFormat},
+        time_shape::TimeShape,
     },
 };
 
@@ -30,6 +37,8 @@ pub(super) struct LoadRules {
     pub(super) options: ReadOptions,
     /// The session's order, for dates with slashes that allow several.
     pub(super) usual_order: DayOrder,
+    /// The session's zone.
+    pub(super) zone: Zone,
 }
 
 /// Encoder for one file.
@@ -43,6 +52,8 @@ pub(super) struct RowEncoder {
     matched_fields: usize,
     /// True once the statement is fixed, so that no column can be added.
     is_sealed: bool,
+    /// True if the columns are the fields of a CSV file, one for one.
+    copies_fields: bool,
     rewritten: String,
 }
 
@@ -54,6 +65,17 @@ struct EncodedColumn {
     reader: ValueReader,
     /// The first ambiguous value with its line, until that is decided.
     doubt: Option<(u64, String)>,
+    /// The value of a column without a field.
+    folder: Option<FolderValue>,
+    findings: Arc<TimeFindings>,
+}
+
+/// Findings about the times of a column, which all passes over the file share.
+struct TimeFindings {
+    repeated: OnceLock<RepeatedHours>,
+    skipped_warning: Once,
+    foreign_warning: Once,
+    shape_check: Once,
 }
 
 impl RowEncoder {
@@ -66,16 +88,24 @@ impl RowEncoder {
             columns: Vec::new(),
             matched_fields: 0,
             is_sealed: false,
+            copies_fields: false,
             rewritten: String::new(),
         };
         encoder.match_fields(file.names(&*file.records(file.source.preview()?)?))?;
         if file.format == FileFormat::Jsonl {
             for column in rules.table.columns.iter().filter(|column| !column.has_default) {
-                encoder.add_column(&column.name, &column.kind, None);
+                encoder.add_column(column, None);
             }
         }
+        encoder.copies_fields = file.joined_time().is_none()
+            && file
+                .layout
+                .as_ref()
+                .is_some_and(|layout| layout.names.len() == encoder.columns.len());
+        encoder.add_folder_values()?;
         encoder.survey()?;
         encoder.is_sealed = true;
+        encoder.columns.iter_mut().for_each(|column| column.reader.time.is_sealed = true);
         if encoder.columns.is_empty() {
             bail!("no column is left to load");
         }
@@ -88,17 +118,61 @@ impl RowEncoder {
         format!("COPY {} ({}) FROM STDIN (FORMAT csv)", self.rules.table.name, names.join(", "))
     }
 
-    fn add_column(&mut self, name: &str, kind: &ValueKind, field: Option<usize>) {
-        let reader = ValueReader::new(kind.clone(), &self.rules.options, self.file.expects_point());
-        self.columns.push(EncodedColumn { name: name.to_owned(), field, reader, doubt: None });
+    fn add_column(&mut self, column: &LoadColumn, field: Option<usize>) {
+        let options = &self.rules.options;
+        let mut reader = ValueReader::new(column.kind.clone(), options, self.file.expects_point());
+        if matches!(column.sql_type.as_str(), "timestamptz" | "timestamp with time zone")
+            && !matches!(options.time_format, Some(TimeFormat::Sql))
+        {
+            reader.clock = Some(LocalClock::new(self.rules.zone));
+        }
+        let findings = Arc::new(TimeFindings {
+            repeated: OnceLock::new(),
+            skipped_warning: Once::new(),
+            foreign_warning: Once::new(),
+            shape_check: Once::new(),
+        });
+        let name = column.name.clone();
+        self.columns.push(EncodedColumn {
+            name,
+            field,
+            reader,
+            doubt: None,
+            folder: None,
+            findings,
+        });
+    }
+
+    /// Gives the values in the path to the columns that the table has for them.
+    fn add_folder_values(&mut self) -> anyhow::Result<()> {
+        let rules = Arc::clone(&self.rules);
+        for value in self.file.folder_values(&rules.options)? {
+            let position = rules.table.position(&value.name);
+            let Some(column) = position.and_then(|at| rules.table.columns.get(at)) else {
+                continue;
+            };
+            if self.columns.iter().all(|known| known.name != column.name) {
+                self.add_column(column, None);
+                self.copies_fields = false;
+            }
+            let known = self.columns.iter_mut().find(|known| known.name == column.name);
+            known.expect("it was added").folder = Some(value);
+        }
+        Ok(())
     }
 
     fn match_fields(&mut self, names: &[String]) -> anyhow::Result<()> {
         let rules = Arc::clone(&self.rules);
         let table = &rules.table;
         for (field, name) in names.iter().enumerate().skip(self.matched_fields) {
-            let column = table.position(name).and_then(|position| table.columns.get(position));
-            let column = match column {
+            let position = table.position(self.file.column_name(field, name));
+            let joined = self.file.joined_column(field);
+            let column = match position.and_then(|position| table.columns.get(position)) {
+                _ if joined
+                    .is_some_and(|time| position.is_none() || position == table.position(time)) =>
+                {
+                    continue;
+                }
                 _ if rules.options.ignores(name, field) => continue,
                 Some(column) => column,
                 None if is_index(&self.file, name, field) => continue,
@@ -124,7 +198,7 @@ impl RowEncoder {
                         excerpt(name)
                     )
                 }
-                None => self.add_column(&column.name, &column.kind, Some(field)),
+                None => self.add_column(column, Some(field)),
             }
         }
         self.matched_fields = names.len();
@@ -150,8 +224,11 @@ impl RowEncoder {
         file.preview(|record, names| {
             self.check_fields(record, names)?;
             for column in &mut self.columns {
-                let field = column.field_of(record);
-                match column.reader.read(field, &mut self.rewritten) {
+                let field = field_of(record, column.field, column.folder.as_ref());
+                match column.reader.spell(field, &mut self.rewritten) {
+                    Ok(Some(text)) if field.form != FieldForm::Typed => {
+                        column.check_shape(&file, record.line, text)
+                    }
                     Ok(_) => {}
                     Err(ValueFault::Ambiguous(_)) => {
                         column.doubt.get_or_insert_with(|| (record.line, field.text.to_owned()));
@@ -178,16 +255,19 @@ impl RowEncoder {
             let columns: Vec<_> = all.filter(|column| column.name == *name).collect();
             let order =
                 unanimous(columns.iter().filter_map(|column| column.reader.time.order.decided));
+            let unit =
+                unanimous(columns.iter().filter_map(|column| column.reader.time.unit.decided));
             let mark =
                 unanimous(columns.iter().filter_map(|column| column.reader.number.mark.decided));
             for column in columns.into_iter().filter(|column| column.is_in_doubt()) {
                 column.reader.time.order.prefer(order);
+                column.reader.time.unit.prefer(unit);
                 column.reader.number.mark.prefer(mark);
             }
         }
     }
 
-    /// Refuses what is still ambiguous, except for dates with slashes, which get a warning.
+    /// Refuses what is still ambiguous, except for dates with slashes and hours without separators, which get a warning.
     pub(super) fn settle_doubts(&mut self) -> anyhow::Result<()> {
         for column in &mut self.columns {
             let was_in_doubt = column.is_in_doubt();
@@ -197,12 +277,22 @@ impl RowEncoder {
                 .any(|word| word.starts_with(char::is_numeric) && word.contains('/'));
             if was_in_doubt && has_slashes {
                 column.reader.time.order.prefer(Some(self.rules.usual_order));
+            } else if was_in_doubt && text.trim().parse::<f64>().is_ok() {
+                column.reader.time.assume_unit(&text);
             }
             let read = column
                 .reader
                 .read(Field { text: &text, form: FieldForm::Quoted }, &mut self.rewritten);
             read.map_err(|fault| column.error(&self.file, line, &text, &fault))?;
-            if was_in_doubt {
+            if let Some(unit) = column.reader.time.unit.decided.filter(|_| was_in_doubt) {
+                note!(
+                    "warning: {}: {} in column {} has two readings; the column is read as {}, unless you pass --time-format epoch-s or %Y%m%d%H",
+                    self.file.source.name,
+                    excerpt(&text),
+                    column.name,
+                    unit.describe()
+                );
+            } else if was_in_doubt {
                 note!(
                     "warning: {}: day and month are ambiguous in column {}; {} is read with {}, unless you pass --date-order",
                     self.file.source.name,
@@ -215,17 +305,39 @@ impl RowEncoder {
         Ok(())
     }
 
-    /// Appends a record as a row; returns the number of its lines.
+    /// Warns of dates such as `24/05/13`.
+    pub(super) fn warn_of_short_years(&self) {
+        for EncodedColumn { name, reader, .. } in &self.columns {
+            if reader.time.has_loose_year == Some(true) {
+                let place = if reader.time.unit.decided.is_some() { "first" } else { "last" };
+                note!(
+                    "warning: {}: the year may be first or last in column {name}; it is read as {place}, unless you pass --date-order",
+                    self.file.source.name
+                );
+            }
+        }
+    }
+
+    /// Returns a value of a time column as the clocks of the session show it.
+    pub(super) fn show_time(&self, name: &str, text: &str) -> Option<String> {
+        let mut reader = self.columns.iter().find(|column| column.name == name)?.reader.clone();
+        let mut buffer = String::new();
+        let text = reader.spell(Field { text, form: FieldForm::Quoted }, &mut buffer).ok()??;
+        LocalClock::new(self.rules.zone).show(text)
+    }
+
+    /// Appends a record as the row with this number, from 1; returns the number of its lines.
     #[inline]
     pub(super) fn encode(
         &mut self,
         record: &Record,
+        row: u64,
         names: &[String],
         out: &mut Vec<u8>,
     ) -> anyhow::Result<usize> {
         self.check_fields(record, names)?;
         let start = out.len();
-        while !self.write_fields(record, out)? {
+        while !self.write_fields(record, row, out)? {
             out.truncate(start);
             self.survey()?;
             self.settle_doubts()?;
@@ -236,7 +348,9 @@ impl RowEncoder {
     /// Appends the first line of a CSV text if it needs no rewriting, and returns its length.
     #[inline]
     pub(super) fn encode_clean_line(&self, text: &[u8], out: &mut Vec<u8>) -> Option<usize> {
-        self.file.layout.as_ref().filter(|layout| layout.names.len() == self.columns.len())?;
+        if !self.copies_fields {
+            return None;
+        }
         let start = out.len();
         let length = copy_clean_line(text, self.columns.iter().map(|column| &column.reader), out);
         if length.is_none() {
@@ -246,13 +360,20 @@ impl RowEncoder {
     }
 
     /// Returns false at an ambiguous value.
-    fn write_fields(&mut self, record: &Record, out: &mut Vec<u8>) -> anyhow::Result<bool> {
+    fn write_fields(
+        &mut self,
+        record: &Record,
+        row: u64,
+        out: &mut Vec<u8>,
+    ) -> anyhow::Result<bool> {
         for column in &mut self.columns {
-            let field = column.field_of(record);
-            match column.reader.read(field, &mut self.rewritten) {
-                Ok(Reading::Null) => {}
-                Ok(Reading::Unchanged) => write_value(field.text, out),
-                Ok(Reading::Rewritten) => write_value(&self.rewritten, out),
+            let field = field_of(record, column.field, column.folder.as_ref());
+            match column.reader.spell(field, &mut self.rewritten) {
+                Ok(None) => {}
+                Ok(Some(text)) => {
+                    let exact = column.with_offset(&self.file, record.line, row, text);
+                    write_value(exact.as_deref().unwrap_or(text), out);
+                }
                 Err(ValueFault::Ambiguous(_)) => {
                     column.doubt = Some((record.line, field.text.to_owned()));
                     return Ok(false);
@@ -275,7 +396,13 @@ impl RowEncoder {
     /// Lists what was detected.
     pub(super) fn describe(&self) -> Vec<String> {
         let mut spellings = std::collections::BTreeMap::<&str, Vec<&str>>::new();
-        for EncodedColumn { name, reader, .. } in &self.columns {
+        for EncodedColumn { name, reader, field, folder, .. } in &self.columns {
+            if reader.time.has_ranges {
+                spellings.entry("the starts of ranges").or_default().push(name);
+            }
+            if field.is_none() && folder.is_some() {
+                spellings.entry("the folder's value").or_default().push(name);
+            }
             let spelling = match reader.kind {
                 ValueKind::Time => reader.time.unit.decided.map(Alternative::describe).or(reader
                     .time
@@ -298,14 +425,114 @@ impl RowEncoder {
 }
 
 impl EncodedColumn {
-    fn field_of<'a>(&self, record: &'a Record) -> Field<'a> {
-        record.field(self.field.unwrap_or(record.width()))
+    /// Warns if the first time has an unknown shape, to which SQL gives a meaning all the same.
+    fn check_shape(&self, file: &InputFile, line: u64, text: &str) {
+        let Some(clock) = self.reader.clock else { return };
+        self.findings.shape_check.call_once(|| {
+            let is_unusual =
+                text.contains(char::is_numeric) && TimeShape::of(text.trim()).is_none();
+            if let Some(time) = clock.show(text).filter(|_| is_unusual) {
+                self.warn(
+                    file,
+                    line,
+                    &format!("{} is read as {time}; see --time-format", excerpt(text)),
+                );
+            }
+        });
+    }
+
+    /// Returns a local time with its offset, if SQL would give it another one.
+    #[inline]
+    fn with_offset(&self, file: &InputFile, line: u64, row: u64, text: &str) -> Option<String> {
+        let clock = self.reader.clock?;
+        let (once, warning) = match clock.examine(text.trim_ascii())? {
+            ClockCase::Abbreviated(moment) => return Some(clock.spell(moment)),
+            ClockCase::Repeated(first) => {
+                let hours =
+                    self.findings.repeated.get_or_init(|| self.order_hours(file, line, clock));
+                return hours.is_in_first_hour(row).then(|| clock.spell(first));
+            }
+            ClockCase::Skipped => {
+                (&self.findings.skipped_warning, "does not exist, since clocks skip it")
+            }
+            ClockCase::Foreign => {
+                (&self.findings.foreign_warning, "has an abbreviation of several zones")
+            }
+        };
+        if !once.is_completed() {
+            let warning = format!(
+                "{} {warning}; it is read as {}; see --time-zone",
+                excerpt(text),
+                clock.show(text)?
+            );
+            once.call_once(|| self.warn(file, line, &warning));
+        }
+        None
+    }
+
+    /// Reads the whole file for the order of its times, at the first line that needs it.
+    fn order_hours(&self, file: &InputFile, line: u64, clock: LocalClock) -> RepeatedHours {
+        let warn = |line, reason: &str| {
+            self.warn(
+                file,
+                line,
+                &format!("clocks show this time twice, and {reason}; it is read as the later one"),
+            );
+        };
+        let mut hours = RepeatedHours::default();
+        if file.was_stream {
+            warn(line, "the order of the rows decides only in a file");
+            return hours;
+        }
+        let mut reader = self.reader.clone();
+        let mut buffer = String::new();
+        let mut row = 0;
+        let read = file.preview(|record, _| {
+            row += 1;
+            let field = field_of(record, self.field, self.folder.as_ref());
+            // The load reports a bad value when it reaches its line.
+            if let Ok(Some(text)) = reader.spell(field, &mut buffer)
+                && let Ok(local) = parse_timestamp(text, Zone::UTC)
+            {
+                let is_repeated =
+                    matches!(clock.examine(text.trim_ascii()), Some(ClockCase::Repeated(_)));
+                hours.add(EqualTimes { local, is_repeated, rows: row..row + 1, line: record.line });
+            }
+            Ok(true)
+        });
+        hours.finish();
+        if let Err(error) = read {
+            self.warn(
+                file,
+                line,
+                &format!("the order of the times is known only up to an error: {error:#}"),
+            );
+        }
+        if let Some(line) = hours.undecided_line {
+            warn(line, "the order of the rows leaves it ambiguous");
+        }
+        hours
+    }
+
+    fn warn(&self, file: &InputFile, line: u64, warning: &str) {
+        note!(
+            "warning: {}: {} {line}, column {}: {warning}",
+            file.source.name,
+            file.unit(),
+            self.name
+        );
     }
 
     fn is_in_doubt(&self) -> bool {
         self.doubt.is_some()
             && match self.reader.kind {
-                ValueKind::Time => self.reader.time.order.decided.is_none(),
+                ValueKind::Time => {
+                    if self.doubt.as_ref().is_some_and(|(_, text)| is_number(text)) {
+                        self.reader.time.unit.decided.is_none()
+                    } else {
+                        self.reader.time.order.decided.is_none()
+                    }
+                }
                 _ => self.reader.number.mark.decided.is_none(),
             }
     }
@@ -319,9 +546,21 @@ impl EncodedColumn {
     }
 }
 
+#[inline]
+fn field_of<'a>(
+    record: &'a Record,
+    field: Option<usize>,
+    folder: Option<&'a FolderValue>,
+) -> Field<'a> {
+    match (field, folder) {
+        (None, Some(folder)) => folder.field(),
+        _ => record.field(field.unwrap_or(record.width())),
+    }
+}
+
 /// Returns true for the row numbers of a data frame.
 pub(super) fn is_index(file: &InputFile, name: &str, field: usize) -> bool {
-    name == "__index_level_0__"
+    name == PANDAS_INDEX
         || (field == 0 && file.layout.as_ref().is_some_and(|layout| layout.has_index))
 }
 

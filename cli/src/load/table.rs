@@ -19,6 +19,8 @@ pub(super) struct LoadTable {
 pub(super) struct LoadColumn {
     pub(super) name: String,
     pub(super) kind: ValueKind,
+    /// The name of its type; for a domain, of the base type.
+    pub(super) sql_type: String,
     pub(super) has_default: bool,
 }
 
@@ -112,6 +114,7 @@ async fn read_columns(client: &Client, table: u32) -> anyhow::Result<Vec<LoadCol
         let mut column = LoadColumn {
             name: row.try_get(0)?,
             kind: ValueKind::of_type(row.try_get(2)?),
+            sql_type: row.try_get(2)?,
             has_default: row.try_get(3)?,
         };
         let mut oid: u32 = row.try_get(1)?;
@@ -125,6 +128,7 @@ async fn read_columns(client: &Client, table: u32) -> anyhow::Result<Vec<LoadCol
             oid = row.try_get(0)?;
             if oid != 0 {
                 column.kind = ValueKind::of_type(row.try_get(1)?);
+                column.sql_type = row.try_get(1)?;
             } else if !labels.is_empty() {
                 column.kind = ValueKind::Enum(labels);
             }

@@ -7,12 +7,13 @@ use std::{
 
 use arrow::{
     array::{
-        ArrayRef, DurationMillisecondArray, Float64Array, ListArray, RecordBatch, StringArray,
-        TimestampMillisecondArray,
+        ArrayRef, DurationMillisecondArray, Float64Array, Int64Array, ListArray, RecordBatch,
+        StringArray, TimestampMillisecondArray,
     },
-    datatypes::Int32Type,
+    datatypes::{DurationSecondType, Int32Type},
 };
 use clap::Parser;
+use hypertide_sql::pg_types::time_zone::Zone;
 use parquet::{
     data_type::{FixedLenByteArrayType, Int64Type, Int96Type},
     file::writer::SerializedFileWriter,
@@ -50,12 +51,14 @@ fn plan(columns: &str, options: &str, files: &[&[u8]]) -> anyhow::Result<LoadPla
     let columns = columns.map(|(name, sql_type)| LoadColumn {
         name: name.to_owned(),
         kind: ValueKind::of_type(sql_type),
+        sql_type: sql_type.to_owned(),
         has_default: name == "id",
     });
     let table =
         (!args.create).then(|| LoadTable { name: "t".to_owned(), columns: columns.collect() });
     let sources = files.iter().map(|bytes| Source::spool("f", *bytes).unwrap()).collect();
-    LoadPlan::new(sources, table, &args, DayOrder::Mdy)
+    let zone = args.reading.time_zone.as_deref().and_then(Zone::parse).unwrap_or(Zone::UTC);
+    LoadPlan::new(sources, table, &args, DayOrder::Mdy, zone)
 }
 
 /// Returns the rows, the statements for `--create`, or the error after `!`.
@@ -317,6 +320,26 @@ fn parquet_values_are_exact_at_their_extremes() {
     let count = memchr::memmem::find(&file, b"\x16\x06\x19\x1c").unwrap();
     file[count + 1] = 0;
     assert_eq!(read(TABLE, "", &[&file]), rows);
+}
+
+#[test]
+fn parquet_keeps_its_types_but_for_the_time_column() {
+    let numbers = || Arc::new(Int64Array::from(vec![1_250_000_000])) as ArrayRef;
+    let lags = ListArray::from_iter_primitive::<DurationSecondType, _, _>([Some([Some(-2)])]);
+    let columns: [(&str, ArrayRef); 4] = [
+        ("render_time", numbers()),
+        ("label", Arc::new(StringArray::from(vec!["2024-10-02"]))),
+        ("ts", numbers()),
+        ("lags", Arc::new(lags)),
+    ];
+    let batch = RecordBatch::try_from_iter(columns).unwrap();
+    let mut writer =
+        parquet::arrow::ArrowWriter::try_new(Vec::new(), batch.schema(), None).unwrap();
+    writer.write(&batch).unwrap();
+    let file = writer.into_inner().unwrap();
+    let created = read("", "--create", &[&file]);
+    assert!(created.contains("render_time bigint, label text, ts timestamptz"), "{created}");
+    assert!(read("lags interval[]", "--ignore-columns 1,2,3", &[&file]).contains("PT-2S"));
 }
 
 const COMMAS: CsvDialect = CsvDialect { delimiter: b',', is_padded: false, has_quotes: true };

@@ -1,12 +1,16 @@
 //! Rewrites values from the spelling of a file to that of SQL. Whatever has no known spelling goes to the server as it is.
 
 pub(super) mod choice;
+pub(super) mod local_clock;
 pub(super) mod number;
 pub(super) mod time;
+pub(super) mod time_shape;
 
 use serde_json::value::RawValue;
 
-use self::{choice::ValueFault, number::NumberSpelling, time::TimeSpelling};
+use self::{
+    choice::ValueFault, local_clock::LocalClock, number::NumberSpelling, time::TimeSpelling,
+};
 use super::{
     input::record::{Field, FieldForm},
     options::ReadOptions,
@@ -61,6 +65,8 @@ pub(crate) struct ValueReader {
     pub(crate) kind: ValueKind,
     pub(crate) number: NumberSpelling,
     pub(crate) time: TimeSpelling,
+    /// For `timestamptz`, unless the server is to read all times.
+    pub(crate) clock: Option<LocalClock>,
     null_texts: Vec<String>,
 }
 
@@ -75,6 +81,7 @@ impl ValueReader {
             ),
             time: TimeSpelling::new(options.date_order, options.time_format.clone()),
             kind,
+            clock: None,
             null_texts: options.null.clone(),
         }
     }
@@ -97,7 +104,12 @@ impl ValueReader {
         self.null_texts.is_empty()
             && match self.kind {
                 ValueKind::Integer | ValueKind::Fraction => self.number.is_plain(text),
-                ValueKind::Time => self.time.is_plain(text),
+                ValueKind::Time => {
+                    self.time.is_plain(text)
+                        && self
+                            .clock
+                            .is_none_or(|clock| clock.examine(text.trim_ascii_end()).is_none())
+                }
                 ValueKind::Text | ValueKind::Bytes => true,
                 ValueKind::Json | ValueKind::Array | ValueKind::Enum(_) | ValueKind::Other => {
                     !is_null_word(text)
@@ -130,9 +142,24 @@ impl ValueReader {
         Ok(Reading::Rewritten)
     }
 
+    /// Returns the text that the server would get; `None` for NULL.
+    #[inline]
+    pub(crate) fn spell<'a>(
+        &mut self,
+        field: Field<'a>,
+        buffer: &'a mut String,
+    ) -> Result<Option<&'a str>, ValueFault> {
+        Ok(match self.read(field, buffer)? {
+            Reading::Null => None,
+            Reading::Unchanged => Some(field.text),
+            Reading::Rewritten => Some(buffer.as_str()),
+        })
+    }
+
     fn is_null(&self, Field { text, form }: Field<'_>) -> bool {
         let is_named = |text: &str| self.null_texts.iter().any(|null| null == text);
         match &self.kind {
+            kind if form == FieldForm::NotANumber && *kind != ValueKind::Fraction => true,
             ValueKind::Text | ValueKind::Bytes => form != FieldForm::Quoted && is_named(text),
             ValueKind::Json if form == FieldForm::JsonString || text == "null" => is_named(text),
             ValueKind::Enum(labels) if is_null_word(text) => {

@@ -76,6 +76,44 @@ async fn a_spreadsheet_becomes_a_hypertable() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn guesses_are_shown_and_folders_give_columns() {
+    let cluster = Cluster::start(1, 1);
+    let client = cluster.connect("a1").await;
+    for (file, words) in [
+        ("date,n\n24/05/13,1\n24/05/14,2", "the year may be first"),
+        ("date,n\n2071070122,1\n2071070123,2", "the first time is 2071-07-01 22:00:00"),
+        ("day,clock\n2031-05-06,07:00", "--time-column day,clock"),
+        ("1700000000,1\n1700000060,2", "for a hypertable, pass --time-column"),
+        ("a,b\n1,2\n2,#DIV/0!\n3,4", "column b becomes text"),
+        ("a,b\n1,(3.75)\n2,3.75-\n3,4", "column b becomes text"),
+    ] {
+        assert_output(&load(&cluster, "--table t --create --dry-run", file), 0, &[words]);
+    }
+    for (folder, times, words) in [
+        (
+            "site=a%2Fb",
+            "2022-03-27 02:30,1\n2022-10-30 02:30,2",
+            &["clocks skip it", "time twice"][..],
+        ),
+        (
+            "site=c",
+            "2022-10-30 01:00,3\n2022-10-30 02:00,4\n2022-10-30 02:00,5",
+            &["folder's value"][..],
+        ),
+    ] {
+        fs::create_dir(cluster.dir().join(folder)).expect("it is new");
+        fs::write(cluster.dir().join(folder).join("f"), format!("at,n\n{times}"))
+            .expect("it is written");
+        let options = format!("--table t --create --time-zone Europe/Berlin {folder}/f");
+        assert_output(&load_command(&cluster, &options).output().expect("it runs"), 0, words);
+    }
+    assert_eq!(
+        answer(&client, "SELECT site, at::time FROM t ORDER BY n").await,
+        "a/b|01:30:00 a/b|01:30:00 c|23:00:00 c|00:00:00 c|01:00:00"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn errors_of_the_server_name_the_line_of_the_file() {
     let cluster = Cluster::start(1, 1);
     let client = cluster.connect("a1").await;

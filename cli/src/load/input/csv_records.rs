@@ -42,6 +42,11 @@ impl CsvRecords {
         self.first_line = self.window.line + 1;
     }
 
+    /// Leaves out the lines before this one.
+    pub(crate) fn skip_to(&mut self, line: u64) {
+        self.first_line = line;
+    }
+
     /// Reads the record at the start of the window; returns false if the window must grow first.
     #[inline]
     fn parse(&mut self, record: &mut Record) -> anyhow::Result<bool> {

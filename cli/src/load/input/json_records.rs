@@ -17,6 +17,12 @@ use super::{
 
 /// Most different keys in a file.
 const KEYS_MAX: usize = 10_000;
+/// Python's words that are no JSON, and the strings that replace them. A needless escape tells those from the file's strings.
+const NON_FINITE: [(&str, &str, FieldForm); 3] = [
+    ("NaN", r#""\u004eaN""#, FieldForm::NotANumber),
+    ("Infinity", r#""\u0049nfinity""#, FieldForm::Typed),
+    ("-Infinity", r#""-\u0049nfinity""#, FieldForm::Typed),
+];
 
 /// Returns true if a text starts with an object that has a key, alone or in an array.
 pub(crate) fn starts_like_json(text: &str) -> bool {
@@ -45,9 +51,30 @@ impl JsonRecords {
             Ok(JsonMembers(members)) => self.keys.fill(&members, record)?,
             // The end of the window within a number is a syntax error, at the last byte.
             Err(error) if !self.window.is_last && self.is_at_end(&error) => return Ok(false),
-            Err(error) => return Err(invalid_json(record.line, &error)),
+            Err(error) => return self.parse_non_finite(record, &error),
         }
         let length = objects.byte_offset();
+        self.window.advance(length);
+        Ok(true)
+    }
+
+    /// Like [`Self::parse`], for an object that has failed as JSON.
+    fn parse_non_finite(
+        &mut self,
+        record: &mut Record,
+        error: &serde_json::Error,
+    ) -> anyhow::Result<bool> {
+        let (json, length) = match quote_non_finite(self.window.unread()) {
+            Some(object) => object,
+            // A word may be cut off. An object that is not closed must not fill the window, though.
+            None if !self.window.is_last && self.window.unread().len() < 16 << 20 => {
+                return Ok(false);
+            }
+            None => return Err(invalid_json(record.line, error)),
+        };
+        let members = serde_json::from_slice::<JsonMembers<'_>>(&json);
+        let JsonMembers(members) = members.map_err(|error| invalid_json(record.line, &error))?;
+        self.keys.fill(&members, record)?;
         self.window.advance(length);
         Ok(true)
     }
@@ -80,6 +107,31 @@ impl RecordReader for JsonRecords {
 
     fn names(&self) -> &[String] {
         &self.keys.names
+    }
+}
+
+/// Returns the first object with strings for the words of [`NON_FINITE`], and its length in `text`; `None` if it does not end.
+fn quote_non_finite(text: &[u8]) -> Option<(Vec<u8>, usize)> {
+    let mut json = Vec::new();
+    let mut rest = text;
+    let mut depth = 0;
+    let mut is_in_string = false;
+    loop {
+        let word =
+            NON_FINITE.iter().find(|(word, ..)| !is_in_string && rest.starts_with(word.as_bytes()));
+        let length = word.map_or(1 + usize::from(rest.starts_with(b"\\")), |(word, ..)| word.len());
+        let (token, after) = rest.split_at_checked(length)?;
+        json.extend_from_slice(word.map_or(token, |(_, quoted, _)| quoted.as_bytes()));
+        rest = after;
+        match token {
+            b"\"" => is_in_string = !is_in_string,
+            b"{" if !is_in_string => depth += 1,
+            b"}" if !is_in_string => depth -= 1,
+            _ => {}
+        }
+        if depth == 0 {
+            return Some((json, text.len() - rest.len()));
+        }
     }
 }
 
@@ -126,7 +178,9 @@ impl KeyPositions {
                 Some(b'[' | b'{') => (value.get().into(), FieldForm::Nested),
                 Some(b'"') => {
                     let text = serde_json::from_str::<JsonText<'_>>(value.get());
-                    (text.map_err(|error| invalid_json(line, &error))?.0, FieldForm::JsonString)
+                    let word = NON_FINITE.iter().find(|(_, quoted, _)| *quoted == value.get());
+                    let form = word.map_or(FieldForm::JsonString, |(.., form)| *form);
+                    (text.map_err(|error| invalid_json(line, &error))?.0, form)
                 }
                 _ => (value.get().into(), FieldForm::Typed),
             };

@@ -33,6 +33,8 @@ pub(crate) enum FieldForm {
     Nested,
     /// A number, time or boolean of a format with types, which needs no guess about its spelling.
     Typed,
+    /// `NaN` in JSON, which Python also writes for a missing text or time.
+    NotANumber,
     /// Bytes in PostgreSQL's hexadecimal form.
     Binary,
 }
@@ -64,6 +66,19 @@ impl Record {
     /// Makes the text from `start` on the next field.
     pub(super) fn end_field(&mut self, start: usize, form: FieldForm) {
         self.spans.push((start..self.text.len(), form));
+    }
+
+    /// Returns the line of a CSV file in which the record ends.
+    pub(crate) fn last_line(&self) -> u64 {
+        self.line + self.text.matches('\n').count() as u64
+    }
+
+    /// Gives a field another text, if the record has that field.
+    pub(crate) fn replace_field(&mut self, position: usize, text: &str) {
+        if let Some(span) = self.spans.get_mut(position) {
+            *span = (self.text.len()..self.text.len() + text.len(), FieldForm::Bare);
+            self.text.push_str(text);
+        }
     }
 
     /// Returns the number of fields.

@@ -1,9 +1,9 @@
 //! Times with the day or the month first, as numbers, or by a pattern.
 
-use std::str::FromStr;
+use std::{ops::Range, str::FromStr};
 
 use chrono::{
-    DateTime, NaiveDate,
+    DateTime, NaiveDate, Utc,
     format::{Item, Parsed, StrftimeItems},
 };
 
@@ -11,6 +11,7 @@ use super::{
     Reading,
     choice::{Alternative, Choice, ValueFault},
     number::{is_digits, whole_number},
+    time_shape::DashedTime,
 };
 
 const SECOND_NANOS: i128 = 1_000_000_000;
@@ -47,8 +48,12 @@ pub(crate) enum TimeNumber {
     Milliseconds,
     Microseconds,
     Nanoseconds,
-    /// `20260113` or `20260113080000`.
+    /// `260113`, `20260113`, `202601130800` or `20260113080000`.
     CompactDate,
+    /// `2026011308`.
+    CompactHour,
+    /// `202601`.
+    CompactMonth,
     ExcelDays,
 }
 
@@ -59,8 +64,10 @@ impl Alternative for TimeNumber {
         Self::Microseconds,
         Self::Nanoseconds,
         Self::CompactDate,
+        Self::CompactHour,
+        Self::CompactMonth,
     ];
-    const AMBIGUITY: &'static str = "is a number whose unit is unknown; pass --time-format epoch-s, epoch-ms, epoch-us, epoch-ns or a pattern";
+    const AMBIGUITY: &'static str = "is a number whose unit is unknown; pass --time-format epoch-s, epoch-ms, epoch-us, epoch-ns or a pattern such as %Y%m or %y%m%d";
     const OPTION: &'static str = "--time-format";
 
     fn describe(self) -> &'static str {
@@ -70,20 +77,37 @@ impl Alternative for TimeNumber {
             Self::Microseconds => "epoch microseconds",
             Self::Nanoseconds => "epoch nanoseconds",
             Self::CompactDate => "dates without separators",
+            Self::CompactHour => "dates and hours without separators",
+            Self::CompactMonth => "years and months without separators",
             Self::ExcelDays => "Excel's day numbers",
         }
     }
 }
 
 impl TimeNumber {
-    /// Returns true if a time of our age has so many digits before the point.
-    const fn fits(self, digits: usize) -> bool {
+    /// Returns true if a time of our age can have these digits before the point.
+    fn fits(self, whole: &str) -> bool {
+        let digits = whole.len();
+        let has = |at: Range<usize>, valid: Range<u32>| {
+            whole
+                .get(at)
+                .and_then(|part| part.parse::<u32>().ok())
+                .is_some_and(|number| valid.contains(&number))
+        };
+        let has_month = |first_year| has(0..4, first_year..2100) && has(4..6, 1..13);
+        let has_hour = || has_month(1850) && has(6..8, 1..32) && has(8..10, 0..25);
         match self {
             Self::Seconds => matches!(digits, 9 | 10),
             Self::Milliseconds => digits == 13,
             Self::Microseconds => digits == 16,
             Self::Nanoseconds => digits == 19,
-            Self::CompactDate => matches!(digits, 6 | 8 | 14),
+            Self::CompactDate => match digits {
+                6 => has(2..4, 1..13) || !has_month(1600),
+                12 => has_hour() && has(10..12, 0..60),
+                _ => matches!(digits, 8 | 14),
+            },
+            Self::CompactHour => digits == 10 && has_hour(),
+            Self::CompactMonth => digits == 6 && has_month(1600),
             Self::ExcelDays => digits == 5,
         }
     }
@@ -98,8 +122,13 @@ impl TimeNumber {
                 let (date, time) = whole.split_at(8);
                 return Some(format!("{date}T{time}.{decimals:0<1}"));
             }
-            Self::CompactDate => {
-                return decimals.bytes().all(|digit| digit == b'0').then(|| whole.to_owned());
+            Self::CompactDate | Self::CompactHour | Self::CompactMonth => {
+                let text = match whole.split_at_checked(8) {
+                    Some((date, time)) if !time.is_empty() => format!("{date}T{time:0<6}"),
+                    _ if self == Self::CompactMonth => format!("{whole}01"),
+                    _ => whole.to_owned(),
+                };
+                return decimals.bytes().all(|digit| digit == b'0').then_some(text);
             }
             Self::ExcelDays => {
                 // Excel counts a February 29 in 1900, and shows no more than milliseconds.
@@ -160,11 +189,55 @@ pub(crate) struct TimeSpelling {
     pub(crate) order: Choice<DayOrder>,
     pub(crate) unit: Choice<TimeNumber>,
     format: Option<TimeFormat>,
+    /// True if all dates have a year of two digits that could also stand at their other end; `None` before the first.
+    pub(crate) has_loose_year: Option<bool>,
+    /// True if the values are ranges, which stand for their starts.
+    pub(crate) has_ranges: bool,
+    /// True once rows may have been sent, so that offsets can no longer turn out to be ends of ranges.
+    pub(crate) is_sealed: bool,
+    /// The times of day in the last value such as `07:00-08:00`.
+    last_clocks: Option<[u32; 2]>,
 }
 
 impl TimeSpelling {
     pub(super) fn new(order: Option<DayOrder>, format: Option<TimeFormat>) -> Self {
-        Self { order: Choice::new(order), unit: Choice::new(None), format }
+        Self {
+            order: Choice::new(order),
+            unit: Choice::new(None),
+            format,
+            has_loose_year: order.map(|_| false),
+            has_ranges: false,
+            is_sealed: false,
+            last_clocks: None,
+        }
+    }
+
+    /// Decides between hours and epoch seconds for a column that allows both. Few measurements lie in the future.
+    pub(crate) fn assume_unit(&mut self, text: &str) {
+        let is_past = text
+            .trim()
+            .parse::<f64>()
+            .is_ok_and(|seconds| seconds as i64 <= Utc::now().timestamp());
+        self.unit.prefer(Some(if is_past { TimeNumber::Seconds } else { TimeNumber::CompactHour }));
+    }
+
+    /// Returns the start of a range. SQL would read its end as an offset.
+    fn range_start(&mut self, text: &str) -> Result<Option<String>, ValueFault> {
+        let Some(dashed) = DashedTime::find(text).filter(|_| self.format.is_none()) else {
+            return Ok(None);
+        };
+        let [start, end] = dashed.clocks;
+        let last = self.last_clocks.replace(dashed.clocks);
+        // An offset stays, whereas the end of a range moves with its start.
+        let moves_along =
+            last.is_some_and(|[from, to]| from < to && from != start && end + from == to + start);
+        if self.is_sealed && !self.has_ranges && !dashed.may_be_offset {
+            return Err(ValueFault::Invalid("is a range of times, unlike the first values".into()));
+        }
+        let is_standard = dashed.start.contains('T');
+        self.has_ranges |=
+            !dashed.may_be_offset || (moves_along && !is_standard && !self.is_sealed);
+        Ok(self.has_ranges.then(|| [dashed.start, dashed.rest].concat()))
     }
 
     #[inline]
@@ -174,12 +247,22 @@ impl TimeSpelling {
             && match text.as_bytes().get(16..) {
                 Some([b':', _, _] | [b':', _, _, b'Z'] | [b':', _, _, b'+' | b'-', _, _]) => true,
                 Some([_, _, _, b',', ..]) => false,
-                _ => !has_named_offset(text) && without_zone_name(text).is_none(),
+                _ => {
+                    !has_named_offset(text)
+                        && without_zone_name(text).is_none()
+                        && (text.as_bytes().get(19) == Some(&b'.')
+                            || DashedTime::find(text).is_none())
+                }
             }
     }
 
     pub(super) fn read(&mut self, text: &str, out: &mut String) -> Result<Reading, ValueFault> {
-        let shortened = with_bare_offset(text).filter(|_| self.format.is_none());
+        if self.is_plain(text) {
+            return Ok(Reading::Unchanged);
+        }
+        let start = self.range_start(text)?;
+        let bare = with_bare_offset(start.as_deref().unwrap_or(text));
+        let shortened = bare.filter(|_| self.format.is_none()).or(start);
         let text = shortened.as_deref().unwrap_or(text);
         let rewritten = match &self.format {
             _ if self.is_plain(text) => None,
@@ -212,19 +295,37 @@ impl TimeSpelling {
         let invalid = |reason: &str| ValueFault::Invalid(reason.to_owned());
         let unit = match self.format {
             Some(TimeFormat::Number(unit)) => unit,
-            _ if TimeNumber::ExcelDays.fits(digits.len()) => {
+            _ if TimeNumber::ExcelDays.fits(digits) => {
                 return Err(invalid(
                     "looks like one of Excel's day numbers; if it is, pass --time-format excel",
                 ));
             }
             // A spreadsheet saves 1.76829E+12, which has lost its minutes.
             _ if expanded.is_some() => return Err(invalid(TimeNumber::AMBIGUITY)),
+            _ if let Some(day) =
+                self.order.decided.and_then(|order| ordered_digits(text, order)) =>
+            {
+                return Ok(Some(day.to_string()));
+            }
             _ => {
-                let unit = self.unit.read(|unit| unit.fits(digits.len()).then_some(unit))?;
+                let is_whole = decimals.bytes().all(|digit| digit == b'0') && digits == whole;
+                let fits = |unit: TimeNumber| {
+                    unit.fits(digits) && (is_whole || unit != TimeNumber::CompactHour)
+                };
+                let unit = self.unit.read(|unit| fits(unit).then_some(unit))?;
+                if unit == Some(TimeNumber::CompactDate) {
+                    self.note_year(
+                        digits.len() == 6 && ordered_digits(digits, DayOrder::Dmy).is_some(),
+                    );
+                }
                 unit.ok_or_else(|| invalid(TimeNumber::AMBIGUITY))?
             }
         };
         unit.to_sql(whole, decimals).map(Some).ok_or_else(|| invalid("is out of range for a time"))
+    }
+
+    fn note_year(&mut self, is_loose: bool) {
+        *self.has_loose_year.get_or_insert(true) &= is_loose;
     }
 
     /// Rewrites a date of three numbers, and keeps the weekday and the time around it.
@@ -234,6 +335,8 @@ impl TimeSpelling {
             starts.find_map(|at| Some((text.get(..at)?, NumericDate::find(text.get(at..)?)?)));
         let Some((before, date)) = found else { return Ok(None) };
         let expects_year_first = self.order.decided == Some(DayOrder::Ymd);
+        let is_short = date.parts.iter().all(|part| part.len() <= 2) && date.separator != '-';
+        self.note_year(is_short && date.in_order(DayOrder::Ymd).is_some());
         let day = match date.parts {
             [year, ..] if year.len() == 4 => date.in_order(DayOrder::Ymd),
             // Unless the user says so, only dashes follow a year of two digits.
@@ -245,6 +348,8 @@ impl TimeSpelling {
         };
         let day = day.ok_or_else(|| ValueFault::Invalid("is no date".into()))?;
         let after = date.rest.trim_start_matches([',', '.', ' ', 'T', '_']);
+        // Without a time of day before it, a dash starts no offset.
+        let after = if before.contains(':') { after } else { after.trim_start_matches(['-', ' ']) };
         let after = after.replace(',', ".").replace(['\u{202f}', '\u{a0}'], " ");
         let after = with_colons(&after).unwrap_or(after);
         Ok(Some(format!("{day} {before}{after}").trim_end().to_owned()))
@@ -287,6 +392,12 @@ impl<'a> NumericDate<'a> {
         };
         NaiveDate::from_ymd_opt(year, month.parse().ok()?, day.parse().ok()?)
     }
+}
+
+/// Reads a date of six digits in the order of `--date-order`.
+fn ordered_digits(text: &str, order: DayOrder) -> Option<NaiveDate> {
+    let parts = [text.get(..2)?, text.get(2..4)?, text.get(4..)?];
+    NumericDate { parts, separator: ' ', rest: "" }.in_order(order).filter(|_| text.len() == 6)
 }
 
 #[inline]
