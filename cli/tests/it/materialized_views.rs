@@ -29,8 +29,16 @@ const SCHEMA: &str = r#"
     CREATE TABLE timed (time timestamptz NOT NULL, v float8);
     SELECT create_distributed_hypertable('timed', 'time', replication_factor => 2);
     CREATE MATERIALIZED VIEW daily WITH (timescaledb.continuous) AS SELECT time_bucket('1 day', time), stddev(v) FROM timed GROUP BY 1;
+    CREATE MATERIALIZED VIEW kept WITH (tsdb.continuous, tsdb.materialized_only) AS SELECT time_bucket('1 day', time), sum(v) FROM timed GROUP BY 1;
+    INSERT INTO timed VALUES ('2023-01-01', 5), ('2024-01-01', 7);
+    CALL refresh_continuous_aggregate('kept', NULL, NULL);
+    TRUNCATE timed;
+    CREATE TEMP TABLE given AS SELECT timestamptz '2024-03-01', 1.5;
+    SELECT close_buckets('daily', 'given');
+    DROP TABLE given;
     INSERT INTO timed VALUES ('2024-01-01', 1), ('2024-01-01', 3), ('2024-03-01', 2);
     SELECT drop_chunks('timed', TIMESTAMPTZ '2024-02-01');
+    CALL refresh_continuous_aggregate('kept', NULL, NULL);
     SELECT add_continuous_aggregate_policy('daily', INTERVAL '3 days', NULL, INTERVAL '1 hour');
     SELECT add_retention_policy('daily', INTERVAL '100 years')
 "#;
@@ -43,7 +51,7 @@ const CHANGES: &str = "
 ";
 const ANSWERS: &str = r#"
     SELECT sum(total) FROM c10; TABLE c10 ORDER BY 1, 2; TABLE c50 ORDER BY 1; TABLE "Med'ian" ORDER BY 1;
-    TABLE recent ORDER BY 1; TABLE totals ORDER BY 1; TABLE stale ORDER BY 1; TABLE daily ORDER BY 1;
+    TABLE recent ORDER BY 1; TABLE totals ORDER BY 1; TABLE stale ORDER BY 1; TABLE daily ORDER BY 1; TABLE kept ORDER BY 1;
     SELECT matviewname, ispopulated, hasindexes FROM pg_matviews ORDER BY 1;
     SELECT view_name, materialized_only, compression_enabled FROM timescaledb_information.continuous_aggregates ORDER BY 1;
     SELECT proc_name, schedule_interval, config - 'mat_hypertable_id' - 'hypertable_id' FROM timescaledb_information.jobs ORDER BY 1;

@@ -17,6 +17,7 @@ mod coverage;
 mod definition;
 mod drops;
 mod fold;
+mod history;
 mod range_log;
 #[cfg(test)]
 mod tests;
@@ -25,5 +26,6 @@ pub use self::{
     coverage::{BucketRead, Coverage, OwnChanges},
     definition::{Cagg, CaggChange, CaggView, NewCagg, StoreHistory},
     fold::Fold,
+    history::{CaggAmendment, CaggHistory, DropSurvey, HistoryRevision},
     range_log::RangeLog,
 };

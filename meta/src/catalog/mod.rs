@@ -48,8 +48,8 @@ pub use accounts::{
     token::{Digest, Token},
 };
 pub use caggs::{
-    BucketRead, Cagg, CaggChange, CaggView, Coverage, Fold, NewCagg, OwnChanges, RangeLog,
-    StoreHistory,
+    BucketRead, Cagg, CaggAmendment, CaggChange, CaggHistory, CaggView, Coverage, DropSurvey, Fold,
+    HistoryRevision, NewCagg, OwnChanges, RangeLog, StoreHistory,
 };
 pub use check::Broken;
 pub use clock::JUMP_MAX_MS;

@@ -196,6 +196,7 @@ impl Rights {
             | RelationChange::Cagg(
                 CaggChange::SetMaterializedOnly { view: id, .. }
                 | CaggChange::RaiseFloor { view: id, .. }
+                | CaggChange::Amend { view: id, .. }
                 | CaggChange::AddColumns { view: id, .. }
                 | CaggChange::RenameColumn { view: id, .. },
             ) => self.check_owner(*id),

@@ -1,13 +1,15 @@
 //! Upkeep of continuous aggregates: their policies, and the folds that precede a drop of chunks.
 
+pub(super) mod close_buckets;
 mod folding_drop;
 pub(super) mod policy_sets;
 pub(super) mod refresh_policy;
+pub(super) mod retention;
 
 use hypertide_meta::catalog::{CaggView, Table};
 
 pub(super) use self::{
-    folding_drop::{ChunkDrop, fold_before_drop},
+    folding_drop::ChunkDrop,
     refresh_policy::{check_refresh_window, run_refresh_policy},
 };
 use super::descriptor::parameters::Arguments;
@@ -19,8 +21,9 @@ use crate::{
 const INVALID_PARAMETER_VALUE: &str = "22023";
 const UNDEFINED_OBJECT: &str = "42704";
 
-/// Functions that may change several jobs, and so run in a transaction block.
-pub(super) const COMPOUND_FUNCTIONS: [&str; 5] = [
+/// Functions that may change several jobs, or rows with the catalog, and so run in a transaction block.
+pub(super) const COMPOUND_FUNCTIONS: [&str; 6] = [
+    close_buckets::CLOSE_BUCKETS.name,
     refresh_policy::REMOVE_CONTINUOUS_AGGREGATE_POLICY.name,
     policy_sets::ADD_POLICIES.name,
     policy_sets::ALTER_POLICIES.name,

@@ -85,6 +85,7 @@ async fn run(session: &mut Session, frame: &Frame, arguments: &Arguments) -> Res
         buckets_per_batch: options.buckets_per_batch,
         batches_max: options.max_batches_per_execution,
         newest_first: options.refresh_newest_first.unwrap_or(true),
+        precedes_drop: false,
     };
     if !refresh(session, relation.id(), &request).await?.changed {
         session.notice(

@@ -16,7 +16,7 @@ use sqlparser::ast::ObjectName;
 
 use super::{
     accept_loss, add_data_node, backend_signals,
-    caggs::{policy_sets, refresh_policy},
+    caggs::{close_buckets, policy_sets, refresh_policy},
     chunks, compression, data_nodes,
     descriptor::{AdminFunction, FunctionEffect},
     health,
@@ -109,6 +109,7 @@ pub(crate) static FUNCTIONS: &[&AdminFunction] = &[
     &jobs::user_job::ADD_JOB,
     &jobs::integer_time::SET_INTEGER_NOW_FUNC,
     &data_nodes::SET_DEFAULT_REPLICATION_FACTOR,
+    &close_buckets::CLOSE_BUCKETS,
 ];
 
 /// Entries for `pg_proc`. Functions of PostgreSQL, such as `set_config`, have theirs in its catalog.

@@ -8,7 +8,7 @@ use hypertide_proto::{
     schema::{Column, TableSchema},
 };
 use hypertide_sql::{
-    binder::tree::{ColumnId, Relation},
+    binder::tree::ColumnId,
     parser::tree_walk::{WalkStep, walk},
     pg_types::catalog::format_type,
 };
@@ -20,6 +20,7 @@ use crate::{
     planner::cagg::{
         bucketed_query::{BucketedQuery, below_row_operators, invalid_query, invalid_view},
         cagg_table::{BUCKET_COLUMN, BoundCagg},
+        closed_rows::expands_groups,
         tree_builder::fixed_environment,
     },
     session::{Frame, plan_query::bind_defining_query},
@@ -135,14 +136,6 @@ pub(crate) async fn define(frame: &Frame, view: &ViewQuery) -> Result<CaggLayout
         bucket_width: query.grid.nominal_width().try_into().map_err(too_wide)?,
         key_columns,
     })
-}
-
-fn expands_groups(relation: &Relation) -> bool {
-    let mut expands = matches!(relation, Relation::Expand(_));
-    if !matches!(relation, Relation::Aggregate(_)) {
-        relation.each_input(&mut |input| expands |= expands_groups(input));
-    }
-    expands
 }
 
 fn store_schema(query: &BucketedQuery, keys: &[String]) -> Result<TableSchema, Error> {

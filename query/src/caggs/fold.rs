@@ -3,16 +3,19 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use arrow::{
-    array::{AsArray as _, RecordBatch, UInt32Array},
+    array::{AsArray as _, RecordBatch, UInt32Array, new_null_array},
     compute::{sort, take_record_batch},
     datatypes::Int64Type,
 };
 use datafusion::common::ScalarValue;
 use futures::TryStreamExt as _;
-use hypertide_meta::catalog::{Chunk, Fold, Table};
+use hypertide_meta::catalog::{
+    CaggAmendment, CaggChange, Chunk, Command, Fold, RelationChange, Table,
+};
 use hypertide_proto::{
     ids::{ChunkId, Csn, TableId},
     predicate::{Predicate, Term, Test},
+    version::ClusterVersion,
 };
 use hypertide_storage::{Listed, Tombstone};
 
@@ -21,8 +24,8 @@ use crate::{
     distributed::scalar::value_of,
     planner::{
         cagg::{
-            cagg_state::CaggState, cagg_table::BUCKET_COLUMN, fold_plan::FoldTask,
-            group_sample::GroupSample, range_set::RangeSet,
+            cagg_state::CaggState, cagg_table::BUCKET_COLUMN, closed_rows::stored_order,
+            fold_plan::FoldTask, group_sample::GroupSample, range_set::RangeSet,
         },
         query_plan::QueryPlan,
     },
@@ -40,18 +43,44 @@ use crate::{
 pub(super) struct FoldOutcome {
     pub(super) partials_written: u64,
     pub(super) has_removed: bool,
-    pub(super) has_frozen_changes: bool,
+    /// Buckets that keep their values although their rows have changed.
+    pub(super) ignored: RangeSet,
     /// Buckets that now have too many rows for a group.
     pub(super) crowded: RangeSet,
 }
 
 /// Returns a frame that sees all commits, and nothing of the session's open transaction.
-pub(super) async fn newest_frame(session: &mut Session) -> Result<Frame, Error> {
+pub(crate) async fn newest_frame(session: &mut Session) -> Result<Frame, Error> {
     let mut apart = session.reader();
     apart.block = TransactionBlock::default();
     apart.end_staging();
     let snapshot = apart.fresh_snapshot().await?;
     apart.frame_of(snapshot)
+}
+
+/// Amends a continuous aggregate at once. `frame` is one of [`newest_frame`].
+pub(crate) async fn amend_apart(
+    session: &mut Session,
+    frame: &Frame,
+    view: TableId,
+    amendment: CaggAmendment,
+) -> Result<(), Error> {
+    let catalog = &frame.engine.catalog;
+    let deadline = session.commit_deadline();
+    let (index, answer) = catalog.propose(amend_command(view, amendment), deadline).await?;
+    answer?;
+    catalog.applied(index, deadline).await?;
+    session.changed_at(index);
+    Ok(())
+}
+
+pub(super) fn amend_command(view: TableId, amendment: CaggAmendment) -> Command {
+    Command::ChangeRelation(Box::new(RelationChange::Cagg(CaggChange::Amend { view, amendment })))
+}
+
+/// Returns true if all nodes understand amendments, and the marks of stored rows.
+pub(super) fn can_amend(frame: &Frame) -> bool {
+    frame.snapshot.image.catalog.cluster_version() >= ClusterVersion::SAFE_DEFAULTS
 }
 
 /// Folds buckets at the newest snapshot.
@@ -72,8 +101,11 @@ pub(super) async fn fold(
     let Some(plan) = state.plan_fold(task, &others).await? else {
         return Ok(FoldOutcome::default());
     };
-    let mut outcome =
-        FoldOutcome { has_frozen_changes: plan.has_frozen_changes, ..FoldOutcome::default() };
+    // After the commit, nobody could find these changes again.
+    if can_amend(frame) && !plan.ignored.is_empty() {
+        amend_apart(session, frame, view, CaggAmendment::Ignore(plan.ignored.to_vec())).await?;
+    }
+    let mut outcome = FoldOutcome { ignored: plan.ignored.clone(), ..FoldOutcome::default() };
     let mut writer = Writer::new(&frame.engine.write_context());
     writer.set_waiter(&session.waiter);
     // Tombstones come first, since they would also delete the earlier rows of their own transaction.
@@ -108,18 +140,26 @@ pub(super) async fn fold(
     Ok(FoldOutcome { crowded: crowded?, ..outcome })
 }
 
+/// Converts rows whose columns are in [`stored_order`] for the writer. Missing columns at the end become NULL.
 pub(super) fn store_rows(
     frame: &Frame,
     store: &Table,
     batch: &RecordBatch,
 ) -> Result<RecordBatch, Error> {
-    let columns = batch.columns().iter().zip(&store.columns.columns);
-    let columns = columns.map(|(values, column)| in_column_type(values, column, frame.zone));
-    Ok(RecordBatch::try_new(store.columns.to_arrow(), columns.collect::<Result<_, _>>()?)?)
+    let mut given = batch.columns().iter();
+    let mut columns = BTreeMap::new();
+    for (at, column) in stored_order(store) {
+        let values = match given.next() {
+            Some(values) => in_column_type(values, column, frame.zone)?,
+            None => new_null_array(&column.column_type.to_arrow(), batch.num_rows()),
+        };
+        columns.insert(at, values);
+    }
+    Ok(RecordBatch::try_new(store.columns.to_arrow(), columns.into_values().collect())?)
 }
 
 /// Runs the query for the rows to remove, and returns tombstones that list their values of `bucket` and `chunk`.
-async fn find_tombstones(
+pub(super) async fn find_tombstones(
     frame: &Frame,
     store: &Table,
     removed: &Arc<QueryPlan>,

@@ -7,8 +7,9 @@ use hypertide_meta::catalog::CaggView;
 use hypertide_proto::{ids::TableId, time::TimeRange};
 
 use super::{
-    fold::{FoldOutcome, fold, newest_frame},
+    fold::{FoldOutcome, can_amend, fold, newest_frame},
     fold_batches::{halve, split_window},
+    history::lower_floor,
 };
 use crate::{
     Error, Session,
@@ -16,6 +17,7 @@ use crate::{
         bucket_grid::BucketGrid, cagg_state::CaggState, fold_plan::FoldTask, range_set::RangeSet,
     },
     session::bound_caggs::bind_cagg,
+    system_catalog::views::caggs::describe_ignored,
 };
 
 /// SQLSTATEs after which a fold starts again: another fold came first, chunks have changed, or the snapshot is too old.
@@ -42,6 +44,8 @@ pub(crate) struct RefreshRequest {
     /// Number of batches after which the refresh ends; 0 for no limit.
     pub(crate) batches_max: Option<u32>,
     pub(crate) newest_first: bool,
+    /// True if a drop of chunks needs the refresh. A view with `materialized_only` then loses no group.
+    pub(crate) precedes_drop: bool,
 }
 
 /// The way from a window to whole buckets.
@@ -56,12 +60,12 @@ pub(crate) enum WindowRounding {
 }
 
 /// The result of a refresh.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct RefreshOutcome {
     pub(crate) partials_written: u64,
     /// False if the store was up to date.
     pub(crate) changed: bool,
-    has_frozen_changes: bool,
+    ignored: RangeSet,
 }
 
 impl RefreshRequest {
@@ -74,6 +78,7 @@ impl RefreshRequest {
             buckets_per_batch: None,
             batches_max: None,
             newest_first: true,
+            precedes_drop: false,
         }
     }
 
@@ -100,6 +105,9 @@ pub(crate) fn refresh<'a>(
     request: &'a RefreshRequest,
 ) -> BoxFuture<'a, Result<RefreshOutcome, Error>> {
     Box::pin(async move {
+        if request.force {
+            lower_floor(session, view, request.window).await?;
+        }
         let mut frame = newest_frame(session).await?;
         let cagg = bind_cagg(&frame, view).await?;
         let Some(window) = request.whole_buckets(&cagg.query.grid)? else {
@@ -108,25 +116,38 @@ pub(crate) fn refresh<'a>(
         // Folds read the store of the lower view, which must hold what that view shows.
         if let Some(lower) = cagg.query.lower.as_ref().filter(|lower| !lower.materialized_only) {
             drop(frame);
-            refresh(session, lower.view, &RefreshRequest::of(window, WindowRounding::Outward))
-                .await?;
+            let below = RefreshRequest {
+                precedes_drop: request.precedes_drop,
+                ..RefreshRequest::of(window, WindowRounding::Outward)
+            };
+            refresh(session, lower.view, &below).await?;
             frame = newest_frame(session).await?;
         }
         let state = CaggState::new(&cagg, &frame.ctx)?;
         let batches = split_window(&state, window, request).await?.into_iter();
+        let keeps_groups = request.precedes_drop && cagg.materialized_only && can_amend(&frame);
+        let fragments = fragmented_ranges(state.entry, window).filter(|_| !request.precedes_drop);
+        let ignored = RangeSet::of(&state.entry.cagg.history.ignored)
+            .intersection(&state.above_floor(&window.into()));
         let tasks = batches
             .map(|buckets| (buckets, request.force))
-            .chain(fragmented_ranges(state.entry, window).map(|buckets| (buckets, false)));
+            .chain(fragments.map(|buckets| (buckets, false)));
         let tasks = tasks
-            .map(|(buckets, force)| FoldTask { buckets, force, tidied: RangeSet::default() })
+            .map(|(buckets, force)| FoldTask {
+                buckets,
+                force,
+                keeps_groups,
+                tidied: RangeSet::default(),
+            })
             .collect();
         // Releases the snapshot.
         drop(frame);
         let outcome = run_folds(session, view, tasks).await?;
         tracing::debug!(cagg = cagg.name, %window, partials = outcome.partials_written, "refreshed a continuous aggregate");
-        if outcome.has_frozen_changes {
-            let name = &cagg.name;
-            session.notice("WARNING", "01000", format!("continuous aggregate \"{name}\" ignores changes in buckets of which chunks were dropped"));
+        if let Some(message) =
+            describe_ignored(&cagg.name, &cagg.store, &ignored.union(&outcome.ignored))
+        {
+            session.notice("WARNING", "01000", message);
         }
         Ok(outcome)
     })
@@ -151,9 +172,14 @@ async fn run_folds(
             Ok(done) => {
                 outcome.partials_written += done.partials_written;
                 outcome.changed |= done.partials_written > 0 || done.has_removed;
-                outcome.has_frozen_changes |= done.has_frozen_changes;
+                outcome.ignored = outcome.ignored.union(&done.ignored);
                 if let Some(buckets) = done.crowded.hull() {
-                    tasks.push_front(FoldTask { buckets, force: false, tidied: done.crowded });
+                    tasks.push_front(FoldTask {
+                        buckets,
+                        force: false,
+                        keeps_groups: task.keeps_groups,
+                        tidied: done.crowded,
+                    });
                 }
             }
             Err(error) if TOO_LARGE_STATES.contains(&error.state.0) => {

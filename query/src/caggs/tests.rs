@@ -183,7 +183,8 @@ fn a_fold_that_exceeds_the_memory_commits_and_can_be_halved() {
     let state = CaggState::new(&cagg, &frame.ctx).unwrap();
     let range = |start, end| TimeRange::new(start, end).unwrap();
     let halves = |buckets| {
-        let task = FoldTask { buckets, force: true, tidied: RangeSet::default() };
+        let task =
+            FoldTask { buckets, force: true, keeps_groups: false, tidied: RangeSet::default() };
         cluster.block_on(halve(&state, &task)).unwrap()
     };
     assert_eq!(halves(range(0, 101)), Some(vec![range(0, 51), range(51, 101)]));

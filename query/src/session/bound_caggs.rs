@@ -4,11 +4,14 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use datafusion::common::ScalarValue;
 use hypertide_proto::ids::TableId;
-use hypertide_sql::binder::tree::{BoundQuery, Relation};
+use hypertide_sql::binder::{
+    Binder,
+    tree::{BoundQuery, Relation},
+};
 
 use super::{
     Frame,
-    plan_query::{bind_defining_query, lowering_environment},
+    plan_query::{bind, bind_defining_query, lowering_environment},
 };
 use crate::{
     Error,
@@ -42,6 +45,22 @@ pub(crate) async fn bind_cagg(frame: &Frame, view: TableId) -> Result<Arc<BoundC
         unreachable!("a table has replaced the GROUP BY")
     };
     Ok(CaggTable::cagg_of(&scan.table).expect("the view is a continuous aggregate"))
+}
+
+/// Returns the hashes of the functions that a view reaches through quoted bodies, as far as it can be bound.
+pub(crate) async fn find_named_calls(frame: &Frame, view: TableId) -> Result<BTreeSet<u64>, Error> {
+    let Some(found) = frame.snapshot.defining().catalog.cagg(view) else {
+        return Ok(BTreeSet::new());
+    };
+    let header = &found.view.header;
+    let query = parse_query(&format!("SELECT 1 FROM {}", full_name(&header.schema, &header.name)))?;
+    let frame = frame.as_owner_of(hypertide_meta::catalog::Relation::View(found.view)).for_server();
+    bind(&frame, query, Vec::new(), |query, schema, environment| {
+        // The readers of the view get the error. It must not stop the DDL that mends it.
+        drop(Binder::new(schema, environment).bind_query(query));
+        Ok(schema.named_calls())
+    })
+    .await
 }
 
 /// Binds the continuous aggregates that may stand in for the rows of a hypertable.

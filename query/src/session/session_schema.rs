@@ -12,13 +12,14 @@ use std::{
 
 use datafusion::logical_expr::ScalarUDF;
 use hypertide_meta::catalog::Relation;
+use hypertide_proto::ids::TableId;
 use hypertide_sql::{
     binder::{
         routine::{QueryBody, RoutineInstance, RowFields, UserRoutine},
         schema::{
             DomainRules, KeyDefinition, Schema, SessionFunction, TableDefinition, ViewDefinition,
         },
-        tree::{Relation as BoundRelation, SortKey},
+        tree::{OutputColumn, Relation as BoundRelation, SortKey},
     },
     functions::find_function,
     nearest_name,
@@ -30,6 +31,7 @@ use hypertide_sql::{
     },
 };
 use sqlparser::ast::{Expr, Function};
+use xxhash_rust::xxh3::xxh3_64;
 
 use self::named_tables::{Found, FoundRelation, Name, look_up};
 use super::{
@@ -69,13 +71,40 @@ pub(crate) struct SessionSchema<'a> {
     /// The enums that the binder has met so far.
     enums: Mutex<BTreeSet<PgType>>,
     bodies: QueryBodies,
+    /// The routines whose names the binder has resolved outside of stored texts.
+    called: Mutex<BTreeSet<TableId>>,
 }
 
 impl<'a> SessionSchema<'a> {
     /// Looks up the tables of a statement and of its views. References to computed rows become plain names of tables.
     pub(crate) async fn load(frame: &'a Frame, query: &mut (dyn SyntaxTree + Send)) -> Self {
         let (tables, bodies) = look_up(frame, query).await;
-        Self { frame, tables, enums: Mutex::default(), bodies }
+        Self { frame, tables, enums: Mutex::default(), bodies, called: Mutex::default() }
+    }
+
+    /// Returns a hash of each routine that was called by name. The catalog stores them, so they must not change.
+    pub(super) fn named_calls(&self) -> BTreeSet<u64> {
+        let catalog = &self.frame.snapshot.defining().catalog;
+        let called = self.called.lock().unwrap_or_else(PoisonError::into_inner);
+        let hashes = called.iter().filter_map(|id| catalog.routine(*id)).map(|routine| {
+            let own = &routine.definition;
+            // The text of a standard body follows the renaming of other objects.
+            let body =
+                if own.has_standard_body { routine.id.0.to_string() } else { own.body.clone() };
+            let parameters: Vec<_> =
+                own.parameters.iter().map(|one| (&one.name, &one.default)).collect();
+            let types: Vec<_> = own.input_types().collect();
+            let facts = serde_json::json!([
+                routine.header.name,
+                parameters,
+                types,
+                own.result,
+                own.attributes.is_strict,
+                body
+            ]);
+            xxh3_64(facts.to_string().as_bytes())
+        });
+        hashes.collect()
     }
 
     fn note_type(&self, pg_type: PgType) {
@@ -164,12 +193,20 @@ impl Schema for SessionSchema<'_> {
         name: &str,
         relation: &mut BoundRelation,
         order: &[SortKey],
+        output: &[OutputColumn],
     ) -> Result<(), hypertide_sql::Error> {
         let catalog = &self.frame.snapshot.defining().catalog;
         match catalog.relation_named(schema, name).and_then(|view| catalog.cagg(view.id())) {
-            Some(cagg) => {
-                CaggTable::replace_groups(catalog, cagg, relation, order).map_err(Error::into_inner)
+            Some(found) if !found.cagg.calls.is_subset(&self.named_calls()) => {
+                let message = format!(
+                    "a function that continuous aggregate \"{name}\" uses was dropped or renamed"
+                );
+                Err(Error::of("42883", message)
+                    .with_hint("Restore the function as it was, or create the view again.")
+                    .into_inner())
             }
+            Some(cagg) => CaggTable::replace_groups(catalog, cagg, relation, order, output)
+                .map_err(Error::into_inner),
             None => Ok(()),
         }
     }
@@ -353,6 +390,9 @@ impl Schema for SessionSchema<'_> {
         is_stored: bool,
     ) -> Result<(), hypertide_sql::Error> {
         let routine = self.frame.bound_routine(routine);
+        if !is_stored {
+            self.called.lock().unwrap_or_else(PoisonError::into_inner).insert(routine.id);
+        }
         let checked = match is_stored {
             true => self.frame.rights.check(Right::Execute, Object::Routine(routine)),
             false => self.frame.rights.check_execute(routine),

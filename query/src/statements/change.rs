@@ -10,6 +10,7 @@
 //! A statement waits for rows that another transaction holds. If that one commits, the statement is undone and runs again at a
 //! new snapshot; in REPEATABLE READ it fails with SQLSTATE 40001.
 
+mod cagg_delete;
 mod conflict_retries;
 mod copied_tables;
 pub(super) mod current_row;
@@ -60,6 +61,7 @@ use crate::{
     },
     system_catalog::search_path::SearchPath,
 };
+use cagg_delete::CaggDelete;
 pub(crate) use conflict_retries::Attempts;
 use copied_tables::CopiedTables;
 use running_statement::{PartResult, RunningStatement};
@@ -115,6 +117,12 @@ pub(crate) async fn run(
         writes.returns_rows |= prepared.statement.properties().returns_rows;
         writes.with_statement(content_hash(&prepared.sql, &values))
     });
+    if matches!(ast, Ast::Delete(_))
+        && let Some(delete) =
+            CaggDelete::of(ast, &session.engine.catalog.image(), &session.search_path())?
+    {
+        return Box::pin(delete.run(session, &values, identified)).await;
+    }
     let before = session.status();
     let mut commits = 0;
     loop {
@@ -378,6 +386,11 @@ pub(crate) async fn describe(
     ast: &Ast,
     hints: &[Option<PgType>],
 ) -> Result<Description, Error> {
+    if let Some(delete) = CaggDelete::of(ast, &frame.snapshot.image, &frame.path)? {
+        let (query, _) =
+            plan_query::bind_defining_query(frame, &delete.query, hints.to_vec()).await?;
+        return Ok((query.parameters, None));
+    }
     let bound = plan_query::bind_change(frame, ast, hints.to_vec()).await?;
     let query = match bound.body {
         Part::Query(query) => Some(query),

@@ -335,7 +335,7 @@ pub(super) fn moment(micros: i64, zoned: bool) -> String {
 
 /// Formats a point of the time dimension as a literal of the column's type; `None` if it is outside of
 /// [`PLAIN_MICROS`]. For a date column, this is the first day at or after the point.
-fn point(column_type: ColumnType, point: i64) -> Option<String> {
+pub(super) fn point(column_type: ColumnType, point: i64) -> Option<String> {
     if column_type.integer() {
         return Some(point.to_string());
     }

@@ -5,7 +5,7 @@
 //! of TimescaleDB 2.13 and PostgreSQL; the schema `hypertide` has its own.
 
 pub(crate) mod activity;
-pub(super) mod caggs;
+pub(crate) mod caggs;
 pub(super) mod cluster;
 pub(super) mod columnstore;
 pub(crate) mod cursors;

@@ -19,7 +19,7 @@ use arrow::{
 use hypertide_meta::catalog::{Chunk, Rule, Table, TableKind};
 use hypertide_proto::{
     partition::{HashKey, bucket, hash},
-    time::DAY_MICROS,
+    time::{DAY_MICROS, TimeRange},
 };
 use hypertide_sql::{
     functions::call::comparison_keys,
@@ -46,6 +46,13 @@ pub(crate) struct Group {
 }
 
 impl Group {
+    /// Returns true if rows of a hypertable may have these times.
+    pub(crate) fn overlaps(&self, times: &TimeRange) -> bool {
+        self.extents
+            .first()
+            .is_some_and(|(least, greatest)| *least < times.end() && *greatest >= times.start())
+    }
+
     /// Returns true if all rows lie within the chunk's box.
     pub(crate) fn lies_in(&self, chunk: &Chunk) -> bool {
         chunk.slices.len() == self.point.len()

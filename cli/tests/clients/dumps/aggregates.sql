@@ -8,6 +8,9 @@ CREATE MATERIALIZED VIEW variety WITH (timescaledb.continuous) AS
 CREATE MATERIALIZED VIEW coarse WITH (timescaledb.continuous, timescaledb.materialized_only) AS
     SELECT time_bucket('1 week', day) AS week, sum(total) FROM daily GROUP BY 1;
 SELECT drop_chunks('metrics', older_than => TIMESTAMPTZ '2024-01-02 00:00+00');
+CREATE VIEW given AS SELECT TIMESTAMPTZ '2023-06-01 00:00+00', 7;
+SELECT close_buckets('variety', 'given');
+DROP VIEW given;
 CREATE VIEW best_days AS SELECT site, last(day, mean) FROM daily GROUP BY site;
 CREATE MATERIALIZED VIEW day_count AS SELECT count(*) FROM daily;
 CREATE INDEX daily_site ON daily (site);

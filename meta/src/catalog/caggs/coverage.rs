@@ -67,13 +67,19 @@ impl Coverage {
 
     /// Covers a range up to `csn`.
     pub(super) fn cover(&mut self, range: TimeRange, csn: Csn) {
+        self.uncover(range);
+        self.covered.push((range, csn));
+        self.covered.sort_unstable();
+    }
+
+    /// Ends the coverage of whole buckets.
+    pub(super) fn uncover(&mut self, range: TimeRange) {
         let outside = self.covered.iter().flat_map(|(old, csn)| {
             let before = TimeRange::new(old.start(), old.end().min(range.start()));
             let after = TimeRange::new(old.start().max(range.end()), old.end());
             before.into_iter().chain(after).map(|rest| (rest, *csn))
         });
-        self.covered = outside.chain([(range, csn)]).collect();
-        self.covered.sort_unstable();
+        self.covered = outside.collect();
     }
 
     pub(crate) fn is_valid(&self) -> bool {

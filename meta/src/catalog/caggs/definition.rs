@@ -1,18 +1,19 @@
 //! Definitions of continuous aggregates: their rows, and the commands that create, alter and drop them.
 
-use std::fmt;
+use std::{collections::BTreeSet, fmt};
 
 use hypertide_proto::{
     ids::{ChunkId, TableId},
     schema::{Column, TableSchema},
     time::TimeRange,
+    version::ClusterVersion,
 };
 use serde::{Deserialize, Serialize};
 
-use super::{Coverage, coverage::NO_COVERAGE};
+use super::{CaggAmendment, CaggHistory, Coverage, DropSurvey, coverage::NO_COVERAGE};
 use crate::catalog::{
     Catalog, Changes, DEFAULT_CHUNK_SCHEMA, HypertableSpec, Reject, Relation, RelationHeader,
-    RowKey, Table, TableChange, View, ViewQuery,
+    RowKey, Table, View, ViewQuery,
     apply::Step,
     relations::table::{NewTable, check_name},
 };
@@ -44,6 +45,15 @@ pub struct Cagg {
     /// lack rows of the chunk, which a rebuilt catalog must not fold again.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub dropped_ids: Vec<(ChunkId, ChunkId)>,
+    /// The buckets that no longer follow the source.
+    #[serde(default, skip_serializing_if = "CaggHistory::is_empty")]
+    pub history: CaggHistory,
+    /// The buckets that lose rows in the next drop of chunks.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub survey: Option<DropSurvey>,
+    /// Hashes of the functions that the definition reaches by name, through the quoted bodies of others.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub calls: BTreeSet<u64>,
 }
 
 /// A continuous aggregate with its view and its coverage, all of one catalog.
@@ -82,6 +92,15 @@ pub struct NewCagg {
 }
 
 impl NewCagg {
+    /// Returns the first cluster version that has all fields in use.
+    pub(crate) fn since(&self) -> ClusterVersion {
+        match &self.history {
+            Some(history) if !history.details.is_empty() => ClusterVersion::SAFE_DEFAULTS,
+            Some(history) if history.partials.is_some() => ClusterVersion::DATABASES,
+            Some(_) | None => ClusterVersion::TIMESCALE_API,
+        }
+    }
+
     /// Returns [`StoreHistory::partials`].
     pub(crate) fn partials(&self) -> Option<&TableId> {
         self.history.as_ref()?.partials.as_ref()
@@ -100,6 +119,9 @@ pub struct StoreHistory {
     /// that name then becomes the continuous aggregate, and keeps its readers, owner and grants.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub partials: Option<TableId>,
+    /// See [`Cagg::history`].
+    #[serde(default, skip_serializing_if = "CaggHistory::is_empty")]
+    pub details: CaggHistory,
 }
 
 /// A change of a continuous aggregate. It is renamed and dropped as a view, and truncated through its store.
@@ -140,6 +162,13 @@ pub enum CaggChange {
         /// The new name.
         to: String,
     },
+    /// Changes what the catalog knows about the stored rows.
+    Amend {
+        /// The view.
+        view: TableId,
+        /// The change.
+        amendment: CaggAmendment,
+    },
 }
 
 impl fmt::Display for CaggChange {
@@ -150,6 +179,7 @@ impl fmt::Display for CaggChange {
                 write!(f, "alter cagg {view} materialized_only={value}")
             }
             Self::RaiseFloor { view, floor } => write!(f, "alter cagg {view} floor={floor}"),
+            Self::Amend { view, .. } => write!(f, "amend cagg {view}"),
             Self::AddColumns { view, .. } => write!(f, "alter cagg {view} add columns"),
             Self::RenameColumn { view, from, to } => {
                 write!(f, "alter cagg {view} rename {from} to {to}")
@@ -218,7 +248,12 @@ impl Catalog {
             }
             &CaggChange::SetMaterializedOnly { view, value } => {
                 self.existing_cagg(view)?;
-                self.update_cagg(view, step, |cagg| cagg.materialized_only = value);
+                let keeps_history = self.cluster_version() >= ClusterVersion::SAFE_DEFAULTS;
+                self.update_cagg(view, step, |cagg| {
+                    cagg.history.was_materialized_only |=
+                        keeps_history && cagg.materialized_only && !value;
+                    cagg.materialized_only = value;
+                });
             }
             &CaggChange::RaiseFloor { view, floor } => {
                 self.existing_cagg(view)?;
@@ -227,6 +262,7 @@ impl Catalog {
             CaggChange::AddColumns { view, query, store_columns } => {
                 self.add_cagg_columns(*view, query, store_columns, step)?;
             }
+            CaggChange::Amend { view, amendment } => self.amend_cagg(*view, amendment, step)?,
             CaggChange::RenameColumn { view, from, to } => {
                 self.rename_cagg_column(*view, from, to, step)?;
             }
@@ -240,7 +276,8 @@ impl Catalog {
             return Err(Reject::NotHypertable(source.name.clone()));
         }
         let restored = new.history.as_ref().map(|_| self.adopt_store(new, step)).transpose()?;
-        let StoreHistory { floor, dropped, partials } = new.history.clone().unwrap_or_default();
+        let StoreHistory { floor, dropped, partials, details } =
+            new.history.clone().unwrap_or_default();
         self.create_view(&new.header, &new.query, partials.is_some(), step)?;
         let view = self.relation_named(&new.header.schema, &new.header.name);
         let view =
@@ -257,6 +294,9 @@ impl Catalog {
             dropped,
             last_dropped: ChunkId(0),
             dropped_ids: Vec::new(),
+            history: details,
+            survey: None,
+            calls: BTreeSet::new(),
         };
         // Nobody has recorded the deletes before this command, so no fold may have an older snapshot.
         self.uncover(view.id, TimeRange::ALL, step);
@@ -326,10 +366,13 @@ impl Catalog {
             return Err(Reject::ChangedConcurrently(old.view.header.name.clone()));
         }
         let view = View { query: query.clone(), ..old.view.clone() };
-        let add = |column| TableChange::AddColumn { column, if_not_exists: false };
-        let changes: Vec<_> = store_columns.iter().cloned().map(add).collect();
-        self.alter_table(old.cagg.store, &changes, step)?;
+        self.add_store_columns(old.cagg.store, store_columns, step)?;
         self.put_view(view, step);
+        if self.cluster_version() >= ClusterVersion::SAFE_DEFAULTS && !store_columns.is_empty() {
+            self.update_cagg(id, step, |cagg| {
+                cagg.history.has_late_columns |= !cagg.dropped.is_empty()
+            });
+        }
         self.uncover(id, TimeRange::ALL, step);
         Ok(())
     }

@@ -3,7 +3,7 @@
 //! | Event | Of the source | Of the store |
 //! |---|---|---|
 //! | dropped chunk | must be folded; its partials stay | its buckets are no longer covered, unless they lie below the floor |
-//! | TRUNCATE | truncates the store | ends all coverage, and removes the floor |
+//! | TRUNCATE | truncates the store, unless the view is `materialized_only` | ends all coverage, and removes the floor |
 //! | replaced chunks | ends all coverage; their partials pass to the new chunks | refused |
 //! | accepted loss | erases the whole slice | its buckets are no longer covered |
 
@@ -15,7 +15,7 @@ use hypertide_proto::{
     version::ClusterVersion,
 };
 
-use super::{Cagg, CaggView};
+use super::{Cagg, CaggHistory, CaggView};
 use crate::catalog::{Catalog, Chunk, ChunkState, Reject, apply::Step};
 
 impl Catalog {
@@ -81,12 +81,14 @@ impl Catalog {
         step: &mut Step,
     ) {
         let written = ids.iter().filter_map(|id| self.chunk(*id)).filter(|chunk| chunk.rows > 0);
-        let slices: Vec<_> = written.map(|chunk| (chunk.id, chunk.time())).collect();
-        for cagg in self.caggs_of(table).map(|cagg| cagg.view.id).collect::<Vec<_>>() {
-            self.update_cagg(cagg, step, |cagg| cagg.add_dropped(&slices));
-        }
+        let written: Vec<Chunk> = written.cloned().collect();
+        let slices: Vec<_> = written.iter().map(|chunk| (chunk.id, chunk.time())).collect();
         ids.iter().for_each(|id| self.uncover_stored(*id, step));
         self.remove_chunks(ids, step);
+        for cagg in self.caggs_of(table).map(|cagg| cagg.view.id).collect::<Vec<_>>() {
+            let live = TimeRange::union(self.chunks_of(table).map(|chunk| chunk.time()).collect());
+            self.update_cagg(cagg, step, |cagg| cagg.add_dropped(&written, &live));
+        }
         if self.cluster_version() >= ClusterVersion::LOCKS && !slices.is_empty() {
             for cagg in self.caggs_of(table).map(|cagg| cagg.view.id).collect::<Vec<_>>() {
                 let live = self.chunks_of(table).map(|chunk| chunk.id).collect();
@@ -107,6 +109,7 @@ impl Catalog {
             self.update_cagg(new.view.id, step, |cagg| {
                 cagg.floor = new.cagg.floor;
                 cagg.dropped.clone_from(&new.cagg.dropped);
+                cagg.history.clone_from(&new.cagg.history);
             });
             if Some(chunk) <= staged.table(new.cagg.source).and_then(|of| of.replaced_up_to) {
                 self.uncover(new.view.id, TimeRange::ALL, step);
@@ -139,16 +142,50 @@ impl Catalog {
         self.put_coverage(cagg, coverage, step);
     }
 
-    /// Returns these tables, and the stores of all continuous aggregates that are computed from them.
+    /// Returns these tables, and the stores that TRUNCATE empties with them.
     #[must_use]
     pub fn with_derived_stores(&self, tables: &[TableId]) -> Vec<TableId> {
+        let keeps_history = self.cluster_version() >= ClusterVersion::SAFE_DEFAULTS;
         let mut all = tables.to_vec();
         let mut visited = 0;
         while let Some(&table) = all.get(visited) {
-            all.extend(self.caggs_of(table).map(|found| found.cagg.store));
+            let emptied = self
+                .caggs_of(table)
+                .filter(|found| !(keeps_history && found.cagg.materialized_only));
+            all.extend(emptied.map(|found| found.cagg.store));
             visited += 1;
         }
         all
+    }
+
+    /// Returns the continuous aggregates that keep their stores while these tables, with their sources, are emptied.
+    #[must_use]
+    pub fn caggs_outliving(&self, emptied: &[TableId]) -> Vec<CaggView<'_>> {
+        let sources: BTreeSet<TableId> = emptied.iter().copied().collect();
+        let readers = sources.into_iter().flat_map(|table| self.caggs_of(table));
+        readers.filter(|found| !emptied.contains(&found.cagg.store)).collect()
+    }
+
+    /// Prepares [`Self::caggs_outliving`] for a TRUNCATE. The same transaction marks their stored rows, which new rows of the
+    /// source then replace, so no bucket stays frozen.
+    pub(crate) fn keep_outliving_caggs(&mut self, emptied: &[TableId], step: &mut Step) {
+        let kept = self
+            .caggs_outliving(emptied)
+            .into_iter()
+            .map(|found| (found.view.id, found.cagg.source));
+        for (view, source) in kept.collect::<Vec<_>>() {
+            let written: Vec<Chunk> =
+                self.chunks_of(source).filter(|chunk| chunk.rows > 0).cloned().collect();
+            let slices: Vec<_> = written.iter().map(|chunk| (chunk.id, chunk.time())).collect();
+            self.update_cagg(view, step, |cagg| {
+                cagg.add_dropped(&written, &[]);
+                cagg.add_dropped_ids(&slices, &BTreeSet::new());
+                cagg.history.lost = Some(Vec::new());
+                cagg.history.ignored.clear();
+                cagg.history.source_floor = None;
+            });
+            self.uncover(view, TimeRange::ALL, step);
+        }
     }
 
     /// Resets the continuous aggregate of a truncated table, if that is a store.
@@ -158,6 +195,7 @@ impl Catalog {
                 cagg.floor = None;
                 cagg.dropped.clear();
                 cagg.dropped_ids.clear();
+                cagg.history = CaggHistory::default();
             });
             self.uncover(cagg, TimeRange::ALL, step);
         }
@@ -181,11 +219,5 @@ impl Cagg {
             }
             joins
         });
-    }
-
-    fn add_dropped(&mut self, chunks: &[(ChunkId, TimeRange)]) {
-        self.last_dropped = chunks.iter().map(|(id, _)| *id).fold(self.last_dropped, Ord::max);
-        let slices = chunks.iter().map(|(_, slice)| slice);
-        self.dropped = TimeRange::union(slices.chain(&self.dropped).copied().collect());
     }
 }

@@ -145,6 +145,11 @@ impl Command {
             Self::AlterJob { changes, .. } => {
                 staged(ClusterVersion::TIMESCALE_API).add_bytes(encode(changes).len())
             }
+            Self::FinishJob { report, .. }
+                if report.droppable.is_some() || report.warning.is_some() =>
+            {
+                immediate(ClusterVersion::SAFE_DEFAULTS).add_bytes(encode(report).len())
+            }
             Self::FinishJob { .. } => immediate(ClusterVersion::TIMESCALE_API),
             Self::ChangeAccess(change) => staged(change.since()).add_bytes(encode(change).len()),
             Self::CreateRole { changes, .. } | Self::AlterRole { changes, .. } => {
@@ -406,13 +411,16 @@ impl RelationChange {
         match self {
             Self::CreateView { query, .. } => staged(UNVERSIONED).add_bytes(query.text.len()),
             Self::Cagg(CaggChange::Create(new)) => match new.partials() {
-                Some(id) => staged(ClusterVersion::DATABASES).on_table(id, TableEffect::Alters),
-                None => staged(ClusterVersion::TIMESCALE_API),
+                Some(id) => staged(new.since()).on_table(id, TableEffect::Alters),
+                None => staged(new.since()),
             }
             .add_bytes(new.query.text.len())
             .add_columns(&new.store_columns.columns),
             Self::Cagg(CaggChange::AddColumns { store_columns, .. }) => {
                 staged(ClusterVersion::TIMESCALE_API).add_columns(store_columns)
+            }
+            Self::Cagg(CaggChange::Amend { amendment, .. }) => {
+                staged(ClusterVersion::SAFE_DEFAULTS).add_bytes(encode(amendment).len())
             }
             Self::Cagg(_) => staged(ClusterVersion::TIMESCALE_API),
             Self::Materialized(view, change) => staged(ClusterVersion::TIMESCALE_API)

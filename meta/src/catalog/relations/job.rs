@@ -228,6 +228,7 @@ impl Job {
             policy: self.policy,
             error,
             replaced_call: report.replaced_call.clone(),
+            warning: report.warning.clone(),
         });
     }
 
@@ -390,7 +391,8 @@ impl Catalog {
         if !job.is_due(now) && !at_once {
             return Ok(Outcome::Job(Box::new(job), false));
         }
-        let failed = self.perform(&job, None, step).err().map(|reject| reject.to_string());
+        let failed =
+            self.perform(&job, &RunReport::default(), step).err().map(|reject| reject.to_string());
         job.count_run(now, now, failed);
         job.next_ms = job.start_after(now);
         self.put_job(job.clone(), step);
@@ -412,10 +414,11 @@ impl Catalog {
         if report.due_ms.is_some_and(|due_ms| due_ms != job.next_ms || !job.is_due(finished_ms)) {
             return Ok(Outcome::Job(Box::new(job), false));
         }
-        let error = report.error.clone().or_else(|| {
-            let reject = self.perform(&job, report.integer_now, step).err()?;
-            Some(RunError::new(NOT_IN_PREREQUISITE_STATE, &reject.to_string()))
-        });
+        let performs = report.error.is_none() || report.droppable.is_some();
+        let reject = performs.then(|| self.perform(&job, report, step).err()).flatten();
+        let refusal =
+            reject.map(|reject| RunError::new(NOT_IN_PREREQUISITE_STATE, &reject.to_string()));
+        let error = report.error.clone().or(refusal);
         job.record_run(finished_ms.saturating_sub(report.took_ms), error, report, step);
         if job.is_due(finished_ms) {
             job.schedule_regular(finished_ms, report.calendar_next_ms);
@@ -438,16 +441,12 @@ impl Catalog {
         self.jobs = self.jobs.iter().map(next).collect();
     }
 
-    fn perform(
-        &mut self,
-        job: &Job,
-        integer_now: Option<i64>,
-        step: &mut Step,
-    ) -> Result<(), Reject> {
+    fn perform(&mut self, job: &Job, report: &RunReport, step: &mut Step) -> Result<(), Reject> {
         let JobAction::Policy(table, policy) = job.action() else { return Ok(()) };
-        let mut old = self.expired_chunks(table, policy, step.clock_ms, integer_now);
+        let mut old = self.expired_chunks(table, policy, step.clock_ms, report.integer_now);
         match policy.kind() {
             PolicyKind::Retention => {
+                old.retain(|id| report.droppable.as_ref().is_none_or(|ids| ids.contains(id)));
                 self.expire_chunks(table, &old, step);
             }
             PolicyKind::Compression => {

@@ -179,6 +179,7 @@ impl Catalog {
         self.check_truncated_links(tables)?;
         let tables = self.with_derived_stores(tables);
         let dropped = self.chunks_of_all(&tables)?;
+        self.keep_outliving_caggs(&tables, step);
         self.remove_chunks(&dropped, step);
         tables.iter().for_each(|id| self.reset_stored_cagg(*id, step));
         Ok(Outcome::Dropped(dropped))

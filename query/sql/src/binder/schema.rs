@@ -7,7 +7,7 @@ use sqlparser::ast::{Expr, Function, Query};
 
 use super::{
     routine::{QueryBody, RoutineInstance, RowFields, UserRoutine},
-    tree::{Relation, SortKey},
+    tree::{OutputColumn, Relation, SortKey},
 };
 use crate::{
     Error,
@@ -56,6 +56,7 @@ pub trait Schema {
         _name: &str,
         _relation: &mut Relation,
         _order: &[SortKey],
+        _output: &[OutputColumn],
     ) -> Result<(), Error> {
         Ok(())
     }

@@ -1,21 +1,31 @@
 //! Drops of chunks that keep the history of continuous aggregates: what they lack is folded first.
 
-use std::collections::BTreeMap;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
-use hypertide_meta::catalog::{CaggChange, Catalog, ChunkState, Command, Outcome, RelationChange};
+use hypertide_meta::catalog::{
+    CaggAmendment, CaggChange, Catalog, ChunkState, Command, DropSurvey, Outcome, RelationChange,
+};
 use hypertide_proto::{
     ids::{ChunkId, TableId},
     time::TimeRange,
+    version::ClusterVersion,
 };
 
 use crate::{
     Error, Session,
-    caggs::{RefreshRequest, WindowRounding, refresh},
-    session::Frame,
+    caggs::{RefreshRequest, WindowRounding, amend_apart, newest_frame, refresh},
+    planner::cagg::{cagg_state::CaggState, cagg_table::BoundCagg, range_set::RangeSet},
+    session::{Frame, bound_caggs::bind_cagg},
+    system_catalog::views::caggs::describe_buckets,
 };
 
 /// Number of times that a drop folds the rows which others keep writing to its chunks.
 const ATTEMPTS_MAX: u32 = 8;
+/// Number of ranges of buckets beyond which a drop also freezes the empty buckets between the oldest.
+const SURVEYED_RANGES_MAX: usize = 256;
 const ACTIVE_SQL_TRANSACTION: &str = "25001";
 const SERIALIZATION_FAILURE: &str = "40001";
 
@@ -45,13 +55,20 @@ impl ChunkDrop {
                 false => fold_before_drop(session, &self.chunks).await?,
             }
             self.check_snapshot(frame)?;
+            let frozen = match has_caggs {
+                true => Box::pin(survey_drop(session, self.table, &self.chunks, force)).await?,
+                false => Vec::new(),
+            };
             self.raise_floor(session, &image.catalog).await?;
             let may_retry = has_caggs && !force && attempts < ATTEMPTS_MAX;
             match session.propose(command.clone()).await {
                 Err(error) if may_retry && error.state.0 == SERIALIZATION_FAILURE => {
                     session.engine.catalog.barrier(session.commit_deadline()).await?;
                 }
-                result => return result,
+                result => {
+                    return result
+                        .inspect(|_| self.warn_of_frozen(session, &image.catalog, &frozen));
+                }
             }
         }
     }
@@ -82,6 +99,29 @@ impl ChunkDrop {
         Ok(())
     }
 
+    /// Names the frozen buckets that may still get rows: all but those that have expired whole.
+    fn warn_of_frozen(
+        &self,
+        session: &mut Session,
+        catalog: &Catalog,
+        frozen: &[(Arc<BoundCagg>, RangeSet)],
+    ) {
+        let expired = end_of(catalog, &self.chunks).filter(|_| self.drops_oldest);
+        for (cagg, buckets) in frozen {
+            let start = expired.map_or(i64::MIN, |end| cagg.query.grid.edge_before(end));
+            if let Some(buckets) = describe_buckets(
+                &cagg.store,
+                &buckets.intersection(&RangeSet::between(start, i64::MAX)),
+            ) {
+                let message = format!(
+                    "continuous aggregate \"{}\" freezes the buckets in {buckets}, and will ignore changes of their rows",
+                    cagg.name
+                );
+                session.notice("WARNING", "01000", message);
+            }
+        }
+    }
+
     fn warn_of_losses(&self, session: &mut Session, catalog: &Catalog) {
         for chunk in self.chunks.iter().filter_map(|id| catalog.chunk(*id)) {
             for cagg in catalog.caggs_lacking(chunk) {
@@ -97,7 +137,7 @@ impl ChunkDrop {
 
 /// Folds chunks of one table for all continuous aggregates that lack some of their rows. The folds commit by themselves, also
 /// in a transaction block.
-pub(crate) async fn fold_before_drop(
+pub(super) async fn fold_before_drop(
     session: &mut Session,
     chunks: &[ChunkId],
 ) -> Result<(), Error> {
@@ -108,13 +148,82 @@ pub(crate) async fn fold_before_drop(
             let message = "cannot drop chunks in the transaction block that created a continuous aggregate on them";
             return Err(Error::of(ACTIVE_SQL_TRANSACTION, message));
         }
-        refresh(session, view, &RefreshRequest::of(times, WindowRounding::Outward)).await?;
+        let request = RefreshRequest {
+            precedes_drop: true,
+            ..RefreshRequest::of(times, WindowRounding::Outward)
+        };
+        refresh(session, view, &request).await?;
     }
     Ok(())
 }
 
+/// Returns the buckets that a drop of chunks freezes, and tells the catalog. Unless the chunks can be read, these are all
+/// buckets that their slices touch.
+pub(super) async fn survey_drop(
+    session: &mut Session,
+    table: TableId,
+    ids: &[ChunkId],
+    force: bool,
+) -> Result<Vec<(Arc<BoundCagg>, RangeSet)>, Error> {
+    let frame = &newest_frame(session).await?;
+    let catalog = &frame.snapshot.image.catalog;
+    let written: Vec<_> =
+        ids.iter().filter_map(|id| catalog.chunk(*id)).filter(|chunk| chunk.rows > 0).collect();
+    let chunks: BTreeSet<ChunkId> = written.iter().map(|chunk| chunk.id).collect();
+    let slices: RangeSet = written.iter().map(|chunk| chunk.time()).collect();
+    let reads_rows = !force
+        && !written.is_empty()
+        && catalog.cluster_version() >= ClusterVersion::SAFE_DEFAULTS
+        && written.iter().all(|chunk| chunk.state != ChunkState::Damaged);
+    let views = match bind_freezing(frame, table).await {
+        // A forced drop is the way past a broken view.
+        Err(error) if force => {
+            session.notice("WARNING", error.state.0, &error.message);
+            Vec::new()
+        }
+        views => views?,
+    };
+    let mut frozen = Vec::new();
+    for cagg in views {
+        let mut buckets = cagg.query.grid.widen_all(&slices);
+        if reads_rows && cagg.query.lower.is_none() {
+            buckets = CaggState::new(&cagg, &frame.ctx)?
+                .find_occupied(&chunks, &slices)
+                .await?
+                .coarsened(SURVEYED_RANGES_MAX);
+            let survey = DropSurvey {
+                chunks: chunks.clone(),
+                snapshot: frame.snapshot.csn,
+                buckets: buckets.to_vec(),
+            };
+            amend_apart(session, frame, cagg.view, CaggAmendment::Survey(survey)).await?;
+        }
+        frozen.push((cagg, buckets));
+    }
+    Ok(frozen)
+}
+
+/// Binds the continuous aggregates of a table that have no partials.
+pub(super) async fn bind_freezing(
+    frame: &Frame,
+    table: TableId,
+) -> Result<Vec<Arc<BoundCagg>>, Error> {
+    let catalog = &frame.snapshot.image.catalog;
+    let views: Vec<_> = catalog
+        .caggs_of(table)
+        .filter(|found| !found.cagg.incremental)
+        .map(|found| found.view.id)
+        .collect();
+    let mut caggs = Vec::new();
+    for view in views {
+        caggs.push(bind_cagg(frame, view).await?);
+    }
+    caggs.retain(|cagg| cagg.query.partials.is_none());
+    Ok(caggs)
+}
+
 /// Returns the continuous aggregates and times to fold before chunks of one table are dropped, in order.
-fn needed_folds(catalog: &Catalog, ids: &[ChunkId]) -> Vec<(TableId, TimeRange)> {
+pub(super) fn needed_folds(catalog: &Catalog, ids: &[ChunkId]) -> Vec<(TableId, TimeRange)> {
     let chunks = || ids.iter().filter_map(|id| catalog.chunk(*id));
     // The floor of a store also hides the older rows that it has not folded yet. Its readers need them all.
     if let Some(stored) = chunks().next().and_then(|chunk| catalog.cagg_stored_in(chunk.table))

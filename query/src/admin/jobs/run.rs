@@ -13,7 +13,12 @@ use super::{
     schedule::{clock_ms, next_regular_start},
     user_job::call_statement,
 };
-use crate::{Error, Session, admin::caggs, metrics, system_catalog::job_config::config_literal};
+use crate::{
+    Error, Session,
+    admin::caggs::{self, retention},
+    metrics,
+    system_catalog::job_config::config_literal,
+};
 
 const QUERY_CANCELED: &str = "57014";
 
@@ -47,7 +52,8 @@ pub(super) async fn run_once(
     }
     let began = Instant::now();
     let limit_ms = job.schedule.options.max_runtime_ms;
-    let work = Box::pin(do_work(session, job));
+    let mut report = RunReport { due_ms, ..RunReport::default() };
+    let work = Box::pin(do_work(session, job, &mut report));
     let done = match due_ms.is_some() && limit_ms > 0 {
         true => {
             tokio::time::timeout(Duration::from_millis(limit_ms), work).await.unwrap_or_else(|_| {
@@ -59,12 +65,7 @@ pub(super) async fn run_once(
         }
         false => work.await,
     };
-    let report = RunReport {
-        due_ms,
-        took_ms: began.elapsed().as_millis() as u64,
-        integer_now: done.as_ref().ok().copied().flatten(),
-        ..RunReport::default()
-    };
+    report.took_ms = began.elapsed().as_millis() as u64;
     Ok((finish_run(session, job, report, done.as_ref().err()).await?, done.err()))
 }
 
@@ -103,8 +104,8 @@ fn count_failure(outcome: &Outcome) {
     }
 }
 
-/// Does the work of a run, and returns the integer time that a policy has used.
-async fn do_work(session: &mut Session, job: &Job) -> Result<Option<i64>, Error> {
+/// Does the work of a run, and notes in the report what the catalog needs for its part.
+async fn do_work(session: &mut Session, job: &Job, report: &mut RunReport) -> Result<(), Error> {
     match job.action() {
         JobAction::Call(call) => {
             let arguments = format!("{}, {}", job.id.0, config_literal(call));
@@ -115,35 +116,48 @@ async fn do_work(session: &mut Session, job: &Job) -> Result<Option<i64>, Error>
                 .catalog
                 .routine(call.routine)
                 .map(|routine| call_statement(routine, &arguments));
-            run_as_owner(session, job, sql.ok_or(Reject::UnknownJob(job.id))?).await.map(|_| None)
+            run_as_owner(session, job, sql.ok_or(Reject::UnknownJob(job.id))?).await.map(drop)
         }
         JobAction::Policy(table, policy) => {
-            let integer_now = read_clock(session, job).await?;
-            prepare_policy(session, table, policy, integer_now).await.map(|()| integer_now)
+            report.integer_now = read_clock(session, job).await?;
+            // The catalog drops chunks and requests their compression itself.
+            match policy.kind() {
+                PolicyKind::Refresh => {
+                    caggs::run_refresh_policy(session, table, policy, report.integer_now).await?
+                }
+                PolicyKind::Retention => prepare_retention(session, table, policy, report).await?,
+                PolicyKind::Compression => {}
+            }
+            let warning =
+                retention::warn_of_ignored(&session.engine.catalog.image().catalog, table, policy);
+            report.warning = warning.map(|message| Box::new(RunError::new("01000", &message)));
+            Ok(())
         }
     }
 }
 
-/// Does the work that needs rows. The catalog drops chunks and requests their compression itself.
-async fn prepare_policy(
+/// Chooses the chunks that a retention policy drops, waits for their writers, and folds them.
+async fn prepare_retention(
     session: &mut Session,
     table: TableId,
     policy: Policy,
-    integer_now: Option<i64>,
+    report: &mut RunReport,
 ) -> Result<(), Error> {
-    match policy.kind() {
-        PolicyKind::Refresh => caggs::run_refresh_policy(session, table, policy, integer_now).await,
-        PolicyKind::Retention => {
-            session.locks.lock_for_write(table).await?;
-            let expired = session.engine.catalog.image().catalog.expired_chunks(
-                table,
-                policy,
-                clock_ms(),
-                integer_now,
-            );
-            Box::pin(session.lock_chunks(table, &expired)).await?;
-            caggs::fold_before_drop(session, &expired).await
-        }
-        PolicyKind::Compression => Ok(()),
+    session.locks.lock_for_write(table).await?;
+    let image = session.engine.catalog.image();
+    let can_choose = image.catalog.cluster_version() >= ClusterVersion::SAFE_DEFAULTS;
+    let has_caggs = image.catalog.caggs_of(table).next().is_some();
+    let mut expired = image.catalog.expired_chunks(table, policy, clock_ms(), report.integer_now);
+    if has_caggs && can_choose {
+        expired =
+            retention::without_running_buckets(session, table, policy, report.integer_now, expired)
+                .await?;
     }
+    Box::pin(session.lock_chunks(table, &expired)).await?;
+    if !has_caggs {
+        return Ok(());
+    }
+    let (folded, error) = retention::fold_expired(session, table, expired).await?;
+    report.droppable = can_choose.then(|| folded.into_iter().collect());
+    error.map_or(Ok(()), Err)
 }

@@ -186,7 +186,7 @@ impl BucketGrid {
     }
 
     /// Extends a set to whole buckets.
-    pub(super) fn widen_all(&self, times: &RangeSet) -> RangeSet {
+    pub(crate) fn widen_all(&self, times: &RangeSet) -> RangeSet {
         times.ranges().map(|range| self.widen(range)).collect()
     }
 

@@ -20,6 +20,7 @@ use super::{
     bucket_grid::BucketGrid,
     cagg_table::{BoundCagg, CaggTable},
     partials::PartialSet,
+    range_set::RangeSet,
     tree_builder::{ORIGIN, TypedId, boolean, compare, filter, group, map, negate},
 };
 use crate::{Error, planner::stored_table::StoredTable};
@@ -186,6 +187,24 @@ impl BucketedQuery {
     /// Returns the bucket and the keys of the store, as expressions over the source.
     pub(super) fn source_keys(&self) -> Vec<(ColumnId, Scalar)> {
         [&self.bucket].into_iter().chain(&self.keys).cloned().collect()
+    }
+
+    /// Returns the bucket and the keys of the store.
+    pub(super) fn key_columns(&self) -> Vec<TypedId> {
+        columns_of(&self.source_keys(), &[])
+    }
+
+    /// Returns the bucket and the keys of the GROUP BY.
+    pub(super) fn result_key_columns(&self) -> Vec<TypedId> {
+        columns_of(&self.result_keys, &[])
+    }
+
+    /// Returns the condition that the bucket starts at one of these times.
+    pub(super) fn starts_in(&self, times: &RangeSet) -> Scalar {
+        let within = times.ranges().map(|range| self.lies_in(self.bucket_column(), range));
+        boolean(ScalarKind::Or(
+            within.chain([boolean(ScalarKind::Constant(false.into()))]).collect(),
+        ))
     }
 
     /// Returns the calls that compute the store's values from the source.

@@ -13,15 +13,17 @@ use hypertide_proto::{
     ids::{ChunkId, Csn, TableId},
     time::TimeRange,
 };
-use hypertide_sql::binder::tree::{Relation, Scalar, ScalarKind, TableScan};
+use hypertide_sql::binder::tree::{Comparison, Relation, Scalar, ScalarKind, TableScan};
 use hypertide_storage::RowsSince;
 
 use super::{
     bucket_grid::point_of,
     bucketed_query::{BucketedQuery, dimension_position, scan_below},
     cagg_table::BoundCagg,
+    closed_rows::{closed_position, stored_order},
+    kept_history::PINNED,
     range_set::RangeSet,
-    tree_builder::{ORIGIN, STORE_CHUNK, bigint, boolean, group, plan, scan},
+    tree_builder::{ORIGIN, STORE_CHUNK, bigint, boolean, compare, filter, group, negate, plan},
 };
 use crate::{
     Error,
@@ -34,7 +36,7 @@ use crate::{
 static NOT_COVERED: LazyLock<Coverage> = LazyLock::new(Coverage::default);
 
 /// A continuous aggregate at the snapshot of a statement.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct CaggState<'a> {
     pub(super) cagg: &'a BoundCagg,
     pub(crate) query: &'a BucketedQuery,
@@ -42,6 +44,8 @@ pub(crate) struct CaggState<'a> {
     /// The catalog of the snapshot, which in REPEATABLE READ is not the newest.
     catalog: &'a Catalog,
     pub(crate) entry: CaggView<'a>,
+    /// The condition for the kept rows that rows of the source replace. Scans of the store leave them out.
+    pub(super) superseded: Option<Scalar>,
 }
 
 /// Rows to read of a chunk.
@@ -51,15 +55,6 @@ pub(crate) struct ChunkRead<'a> {
     pub(crate) times: TimeRange,
     /// The rows committed after this CSN add to the chunk's partials. With `None`, all rows replace them.
     pub(crate) since: Option<Csn>,
-}
-
-/// Buckets of a continuous aggregate that is not incremental, whose stored rows do not follow from its source.
-#[derive(Debug)]
-pub(super) struct StaleBuckets {
-    /// The buckets to compute from the source.
-    pub(super) computed: RangeSet,
-    /// True if rows have changed in buckets that keep their values, because a part of their rows was dropped.
-    pub(super) has_frozen_changes: bool,
 }
 
 impl<'a> CaggState<'a> {
@@ -72,7 +67,9 @@ impl<'a> CaggState<'a> {
         let catalog = &snapshot.view.as_ref().unwrap_or(&snapshot.image).catalog;
         let has_columns = |catalog: &Catalog| {
             catalog.table(cagg.store.id).is_some_and(|store| {
-                store.columns.columns.len() >= cagg.store.columns.columns.len()
+                let folded =
+                    store.columns.columns.iter().filter(|column| closed_position(column).is_none());
+                folded.count() >= cagg.query.store_columns().len()
             })
         };
         // A view that was created or extended after the snapshot has folded nothing that the snapshot sees.
@@ -85,11 +82,11 @@ impl<'a> CaggState<'a> {
         };
         let entry = catalog.cagg(cagg.view).filter(|_| has_columns(catalog)).or_else(newer);
         let entry = entry.ok_or_else(|| Error::no_relation(&cagg.name))?;
-        Ok(Self { cagg, query: &cagg.query, ctx, catalog, entry })
+        Ok(Self { cagg, query: &cagg.query, ctx, catalog, entry, superseded: None })
     }
 
     /// Leaves out the buckets that were dropped from the continuous aggregate.
-    pub(super) fn above_floor(&self, window: &RangeSet) -> RangeSet {
+    pub(crate) fn above_floor(&self, window: &RangeSet) -> RangeSet {
         let start =
             self.entry.cagg.floor.map_or(i64::MIN, |floor| self.query.grid.edge_after(floor));
         window.intersection(&RangeSet::between(start, i64::MAX))
@@ -159,7 +156,7 @@ impl<'a> CaggState<'a> {
         reads
     }
 
-    /// Scans the store. The rows have its columns and [`STORE_CHUNK`]; `None` if it has no chunk in the window.
+    /// Scans the store, without closed and pinned rows. The rows have its columns and [`STORE_CHUNK`]; `None` if it has no chunk in the window.
     pub(super) fn scan_store(&self, window: &RangeSet) -> Option<Relation> {
         self.scan_groups(window, false)
     }
@@ -170,12 +167,22 @@ impl<'a> CaggState<'a> {
         window: &RangeSet,
         has_single_groups: bool,
     ) -> Option<Relation> {
+        let is_folded = (!self.fixed_buckets(window).is_empty())
+            .then(|| compare(ORIGIN, Comparison::Less, PINNED.into()));
+        let conditions = is_folded.into_iter().chain(self.superseded.clone().map(negate));
+        Some(filter(self.scan_all(window, has_single_groups)?, conditions))
+    }
+
+    /// Like [`Self::scan_groups`], with all rows.
+    pub(super) fn scan_all(&self, window: &RangeSet, has_single_groups: bool) -> Option<Relation> {
         let rows = choose_rows(&self.whole_reads(self.cagg.store.id, window))?;
         let mut chosen = ChosenChunks::new(&self.cagg.store, rows);
         chosen.has_single_groups = has_single_groups;
-        let mut columns = self.query.store_columns();
-        columns.push(STORE_CHUNK);
-        Some(scan(chosen.into_definition(), &columns))
+        let ids = self.cagg.stored_columns().into_iter().map(|column| column.id);
+        let mut columns: Vec<_> =
+            ids.zip(stored_order(&self.cagg.store).map(|(at, _)| at)).collect();
+        columns.push((STORE_CHUNK.id, columns.len()));
+        Some(Relation::Table(TableScan { table: chosen.into_definition(), columns }))
     }
 
     /// Returns the number of rows in the chunks of the store that a window touches.
@@ -253,33 +260,29 @@ impl<'a> CaggState<'a> {
         Ok(grown.union(&times_of(&erased)))
     }
 
-    /// Finds the buckets of a window whose rows have changed since their folds, beside those of `assumed`.
+    /// Finds the buckets of a window whose rows have changed since their folds, beside those of `assumed`. Frozen ones
+    /// are left out.
     pub(super) async fn find_stale(
         &self,
         window: &RangeSet,
         assumed: &RangeSet,
-    ) -> Result<StaleBuckets, Error> {
-        let uncovered = self.uncovered(window);
-        let frozen = self.frozen();
-        let known = uncovered.union(&assumed.difference(&frozen));
+    ) -> Result<RangeSet, Error> {
+        let known = self.uncovered(window).union(assumed);
         let reads = self.unfolded_reads(&window.difference(&known), false);
-        let changed = self.find_changed(&reads).await?;
-        Ok(StaleBuckets {
-            has_frozen_changes: !changed.intersection(&frozen).is_empty(),
-            computed: changed.union(&known).intersection(window).difference(&frozen),
-        })
+        let stale = self.find_changed(&reads).await?.union(&known).intersection(window);
+        Ok(stale.difference(&self.frozen(&stale)))
     }
 
-    /// Returns the buckets whose results cannot be computed again.
-    fn frozen(&self) -> RangeSet {
+    /// Returns the buckets of a window whose results cannot be computed again.
+    pub(crate) fn frozen(&self, window: &RangeSet) -> RangeSet {
         if self.query.partials.is_some() {
             return RangeSet::default();
         }
         let grid = &self.query.grid;
         // The floor of a lower view also hides the chunks that the fold before its drop has created.
         let hidden_end = self.lower_floor().map_or(i64::MIN, |floor| grid.edge_before(floor));
-        let dropped = grid.widen_all(&self.entry.cagg.dropped.iter().copied().collect());
-        dropped.union(&RangeSet::between(i64::MIN, hidden_end))
+        let lost = grid.widen_all(&RangeSet::of(self.entry.cagg.lost()).intersection(window));
+        lost.union(&RangeSet::between(i64::MIN, hidden_end)).intersection(window)
     }
 
     /// Returns the buckets in which a lower continuous aggregate may show other rows than its store has.
@@ -296,7 +299,11 @@ impl<'a> CaggState<'a> {
 
     /// Returns the time below which the lower continuous aggregate has dropped its buckets.
     pub(super) fn lower_floor(&self) -> Option<i64> {
-        self.catalog.cagg(self.query.lower.as_ref()?.view)?.cagg.floor
+        self.catalog
+            .cagg(self.query.lower.as_ref()?.view)?
+            .cagg
+            .floor
+            .max(self.entry.cagg.history.source_floor)
     }
 }
 

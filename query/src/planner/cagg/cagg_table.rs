@@ -20,7 +20,7 @@ use hypertide_proto::{ids::TableId, time::TimeRange};
 use hypertide_sql::{
     binder::{
         schema::{ColumnDefinition, TableDefinition},
-        tree::{Relation, SortKey},
+        tree::{OutputColumn, Relation, SortKey},
     },
     lower::{Strictness, lower_query},
     pg_types::catalog::catalog,
@@ -29,6 +29,7 @@ use hypertide_sql::{
 use super::{
     bucketed_query::{BucketedQuery, below_row_operators},
     cagg_state::CaggState,
+    closed_rows::{ClosedColumns, stored_order},
     range_set::RangeSet,
     tree_builder::{TypedId, fixed_environment, scan, select},
 };
@@ -51,6 +52,7 @@ pub(crate) struct BoundCagg {
     pub(crate) store: Arc<Table>,
     pub(crate) materialized_only: bool,
     pub(crate) query: BucketedQuery,
+    pub(crate) closed: ClosedColumns,
 }
 
 /// The rows of a [`CaggTable`].
@@ -84,12 +86,19 @@ impl CaggTable {
         found: CaggView<'_>,
         relation: &mut Relation,
         order: &[SortKey],
+        output: &[OutputColumn],
     ) -> Result<(), Error> {
         let query = BucketedQuery::of_view(relation, order, &fixed_environment())?;
         let store = catalog.table(found.cagg.store).expect("a continuous aggregate has its store");
         let name = found.view.header.name.clone();
-        let stored_types = store.columns.columns.iter().map(|column| Some(column.column_type));
-        if !stored_types.eq(query.store_columns().iter().map(|column| column.pg_type.to_column())) {
+        let closed = ClosedColumns::bind(found.cagg, store, &query, relation, output);
+        let stored_types = stored_order(store).map(|(_, column)| Some(column.column_type));
+        if !stored_types.eq(query
+            .store_columns()
+            .iter()
+            .chain(&closed.stored)
+            .map(|column| column.pg_type.to_column()))
+        {
             let message = format_args!(
                 "the stored columns of continuous aggregate \"{name}\" do not fit its definition"
             );
@@ -102,9 +111,10 @@ impl CaggTable {
             store: Arc::new(store.clone()),
             materialized_only,
             query,
+            closed,
         });
         let table = Self::definition(&cagg, cagg.view_reading(), TimeRange::ALL.into());
-        *below_row_operators(relation) = scan(table, &cagg.query.result_columns());
+        *below_row_operators(relation) = scan(table, &cagg.shown_columns());
         Ok(())
     }
 
@@ -115,7 +125,7 @@ impl CaggTable {
         window: RangeSet,
     ) -> Arc<TableDefinition> {
         let columns = match reading {
-            CaggReading::Exact | CaggReading::Stored => cagg.query.result_columns(),
+            CaggReading::Exact | CaggReading::Stored => cagg.shown_columns(),
             CaggReading::LivePartials | CaggReading::LiveGroups => cagg.query.store_columns(),
         };
         let defined = columns.iter().enumerate().map(|(at, column)| ColumnDefinition {
@@ -173,8 +183,14 @@ impl CaggTable {
             .flat_map(Expr::column_refs)
             .all(|column| self.schema.index_of(&column.name).is_ok_and(|at| !keys.contains(&at)));
         match self.reading {
-            CaggReading::Exact => state.exact_groups(&window, has_all_keys).await,
-            CaggReading::Stored => Ok(state.stored_groups(&window)),
+            CaggReading::Exact => {
+                let groups = state.exact_groups(&state.open_buckets(&window), has_all_keys).await?;
+                Ok(state.with_fixed_rows(groups, &window))
+            }
+            CaggReading::Stored => {
+                Ok(state
+                    .with_fixed_rows(state.stored_groups(&state.open_buckets(&window)), &window))
+            }
             CaggReading::LivePartials => Ok(state.live_partials(&window)),
             CaggReading::LiveGroups => state.live_groups(&window, has_all_keys).await,
         }

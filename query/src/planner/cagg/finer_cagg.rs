@@ -70,7 +70,10 @@ fn derive_groups(
     let mut window = RangeSet::from(TimeRange::ALL);
     let mut others = Vec::new();
     for condition in conditions {
-        match time_bound(condition, query.time, environment) {
+        // One instant is no work for a continuous aggregate.
+        let is_span =
+            |times: &RangeSet| times.hull().is_none_or(|hull| hull.end() - 1 > hull.start());
+        match time_bound(condition, query.time, environment).filter(is_span) {
             Some(times) => window = window.intersection(&times),
             None => others.push(condition.clone()),
         }
@@ -200,7 +203,7 @@ fn filtered_scan(rows: &Relation) -> Option<(&TableScan, Vec<&Scalar>)> {
     }
 }
 
-fn conjuncts(condition: &Scalar) -> Vec<&Scalar> {
+pub(super) fn conjuncts(condition: &Scalar) -> Vec<&Scalar> {
     match &condition.kind {
         ScalarKind::And(parts) => parts.iter().flat_map(conjuncts).collect(),
         _ => vec![condition],
@@ -208,7 +211,11 @@ fn conjuncts(condition: &Scalar) -> Vec<&Scalar> {
 }
 
 /// Returns exactly the times that pass a comparison of the time column with a constant; `None` for other conditions.
-fn time_bound(condition: &Scalar, time: TypedId, environment: &Environment) -> Option<RangeSet> {
+pub(super) fn time_bound(
+    condition: &Scalar,
+    time: TypedId,
+    environment: &Environment,
+) -> Option<RangeSet> {
     let is_integer =
         |side: &Scalar| [PgType::INT2, PgType::INT4, PgType::INT8].contains(&side.pg_type);
     let (comparison, left, right) = match &condition.kind {
@@ -240,12 +247,7 @@ fn time_bound(condition: &Scalar, time: TypedId, environment: &Environment) -> O
         (Comparison::GreaterOrEqual, false) | (Comparison::LessOrEqual, true) => {
             RangeSet::between(point, i64::MAX)
         }
-        (
-            Comparison::Equal
-            | Comparison::NotEqual
-            | Comparison::Distinct
-            | Comparison::NotDistinct,
-            _,
-        ) => return None,
+        (Comparison::Equal, _) => RangeSet::between(point, next),
+        (Comparison::NotEqual | Comparison::Distinct | Comparison::NotDistinct, _) => return None,
     })
 }

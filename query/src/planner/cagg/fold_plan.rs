@@ -9,10 +9,11 @@ use hypertide_sql::{
 };
 
 use super::{
-    cagg_state::{CaggState, times_of},
+    cagg_state::{CaggState, ChunkRead, times_of},
     cagg_table::{BoundCagg, CaggReading},
     finer_cagg::derive_partials,
     group_sample::GroupSample,
+    kept_history::REPLACEABLE,
     partials::aggregate,
     range_set::RangeSet,
     tree_builder::{
@@ -34,6 +35,8 @@ pub(crate) struct FoldTask {
     pub(crate) buckets: TimeRange,
     /// True to compute the buckets again from the chunks that the source has.
     pub(crate) force: bool,
+    /// True to keep the stored groups whose rows were all deleted.
+    pub(crate) keeps_groups: bool,
     /// Buckets whose stored rows are merged.
     pub(crate) tidied: RangeSet,
 }
@@ -45,8 +48,8 @@ pub(crate) struct FoldPlan {
     pub(crate) removed: Option<Arc<QueryPlan>>,
     /// Rows to add, with the columns of the store.
     pub(crate) added: Option<Arc<QueryPlan>>,
-    /// True if rows have changed in buckets that keep their values.
-    pub(crate) has_frozen_changes: bool,
+    /// Buckets that keep their values although their rows have changed.
+    pub(crate) ignored: RangeSet,
 }
 
 impl CaggState<'_> {
@@ -64,33 +67,47 @@ impl CaggState<'_> {
         {
             return Ok(None);
         }
-        if self.query.is_incremental() {
-            return self.plan_increment(task, &window, others).map(Some);
-        }
-        let forced = if task.force { window.clone() } else { RangeSet::default() };
-        let stale = self.find_stale(&window, &forced).await?;
-        let removed = self
-            .scan_store(&stale.computed)
-            .map(|rows| filter(rows, self.is_history().map(negate)));
-        let added = self.source_rows(&stale.computed, CaggReading::Stored).map(|rows| {
-            match self.query.partials {
-                Some(_) => self.group_source(rows, Some(self.slice_start(&stale.computed))),
-                None => map(self.group_source(rows, None), vec![(ORIGIN.id, bigint(0))]),
-            }
-        });
-        Ok(Some(FoldPlan {
-            has_frozen_changes: stale.has_frozen_changes,
-            ..self.plan_queries(removed, added)?
-        }))
+        let plan = if self.query.is_incremental() {
+            let reads = self.unfolded_reads(&window, task.force);
+            self.superseding_reads(&window, &reads)
+                .await?
+                .plan_increment(task, &window, reads, others)?
+        } else {
+            let forced = if task.force { window.clone() } else { RangeSet::default() };
+            let stale = self.find_stale(&window, &forced).await?;
+            let state =
+                self.superseding(&stale, || self.source_rows(&stale, CaggReading::Stored)).await?;
+            state.plan_whole_buckets(task, &stale)?
+        };
+        Ok(Some(FoldPlan { ignored: self.find_ignored(&window).await?, ..plan }))
+    }
+
+    fn plan_whole_buckets(&self, task: &FoldTask, stale: &RangeSet) -> Result<FoldPlan, Error> {
+        let replaced =
+            self.scan_store(stale).map(|rows| filter(rows, self.is_history().map(negate)));
+        let outdated = [replaced, self.superseded_rows(stale)];
+        let kept =
+            task.keeps_groups.then(|| self.vanished_groups(outdated.clone(), stale)).flatten();
+        let added = union([self.computed_rows(stale), kept], &self.query.store_columns());
+        self.plan_queries(union(outdated, &self.naming_columns()), added)
+    }
+
+    /// Computes the stored rows of whole buckets, for a view that is not incremental.
+    pub(super) fn computed_rows(&self, buckets: &RangeSet) -> Option<Relation> {
+        let rows = self.source_rows(buckets, CaggReading::Stored)?;
+        Some(match self.query.partials {
+            Some(_) => self.group_source(rows, Some(self.slice_start(buckets))),
+            None => map(self.group_source(rows, None), vec![(ORIGIN.id, bigint(0))]),
+        })
     }
 
     fn plan_increment(
         &self,
         task: &FoldTask,
         window: &RangeSet,
+        mut reads: Vec<ChunkRead<'_>>,
         others: &[Arc<BoundCagg>],
     ) -> Result<FoldPlan, Error> {
-        let mut reads = self.unfolded_reads(window, task.force);
         let is_first = !task.force && !reads.is_empty() && self.uncovered(window) == *window;
         let derived =
             is_first.then(|| derive_partials(self.query, others, window, Some(ORIGIN))).flatten();
@@ -106,8 +123,12 @@ impl CaggState<'_> {
         let merged = self
             .valid_partials(&tidied, &reads)
             .map(|rows| group(rows, self.tidy_keys(&tidied), merges));
-        let removed = union([replaced, self.scan_store(&tidied)], &self.naming_columns());
-        self.plan_queries(removed, union([new, merged], &self.query.store_columns()))
+        let outdated = [replaced, self.superseded_rows(window)];
+        let kept =
+            task.keeps_groups.then(|| self.vanished_groups(outdated.clone(), window)).flatten();
+        let removed =
+            union(outdated.into_iter().chain([self.scan_store(&tidied)]), &self.naming_columns());
+        self.plan_queries(removed, union([new, merged, kept], &self.query.store_columns()))
     }
 
     fn plan_queries(
@@ -115,15 +136,19 @@ impl CaggState<'_> {
         removed: Option<Relation>,
         added: Option<Relation>,
     ) -> Result<FoldPlan, Error> {
-        let names = self.naming_columns();
-        let removed = removed
-            .map(|rows| plan(group(rows, names.map(TypedId::key).into(), Vec::new()), &names));
+        let removed = removed.map(|rows| self.plan_removal(rows));
         let added = added.map(|rows| plan(rows, &self.query.store_columns()));
         Ok(FoldPlan {
             removed: removed.transpose()?,
             added: added.transpose()?,
-            has_frozen_changes: false,
+            ignored: RangeSet::default(),
         })
+    }
+
+    /// Plans [`FoldPlan::removed`] for rows of the store.
+    pub(crate) fn plan_removal(&self, rows: Relation) -> Result<Arc<QueryPlan>, Error> {
+        let names = self.naming_columns();
+        plan(group(rows, names.map(TypedId::key).into(), Vec::new()), &names)
     }
 
     const fn naming_columns(&self) -> [TypedId; 3] {
@@ -148,7 +173,10 @@ impl CaggState<'_> {
     /// Returns the keys by which stored rows are merged. Those of all dropped chunks gather under chunk 0.
     fn tidy_keys(&self, buckets: &RangeSet) -> Vec<(ColumnId, Scalar)> {
         let kind = ScalarKind::Case(
-            vec![(self.has_live_origin(buckets), ORIGIN.value())],
+            vec![
+                (self.has_live_origin(buckets), ORIGIN.value()),
+                (compare(ORIGIN, Comparison::Equal, REPLACEABLE.into()), ORIGIN.value()),
+            ],
             Some(Box::new(bigint(0))),
         );
         let keys = self.query.source_keys().into_iter().map(|key| TypedId::of_key(&key).key());

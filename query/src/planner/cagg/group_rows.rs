@@ -6,6 +6,7 @@ use super::{
     bucketed_query::scan_below,
     cagg_state::{CaggState, ChunkRead, times_of},
     cagg_table::{CaggReading, CaggTable},
+    kept_history::REPLACEABLE,
     range_set::RangeSet,
     tree_builder::{ORIGIN, TypedId, bigint, boolean, compare, filter, group, map, negate, union},
 };
@@ -35,15 +36,17 @@ impl CaggState<'_> {
         if self.query.is_incremental() {
             let reads = self.unfolded_reads(&window, false);
             let mixed = self.mixed_buckets(&window, &reads, has_all_keys).await?;
-            return Ok(self.merged_groups(&window, &reads, &mixed));
+            let state = self.superseding_reads(&window, &reads).await?;
+            return Ok(state.merged_groups(&window, &reads, &mixed));
         }
-        let stale = self.find_stale(&window, &self.unfolded_below(&window)?).await?.computed;
+        let stale = self.find_stale(&window, &self.unfolded_below(&window)?).await?;
         let reading =
             self.query.lower.as_ref().map_or(CaggReading::Exact, |lower| lower.view_reading());
         let computed = self.source_rows(&stale, reading).map(|rows| self.group_source(rows, None));
+        let state = self.superseding(&stale, || self.source_rows(&stale, reading)).await?;
         let history = self
             .is_history()
-            .and_then(|condition| Some(filter(self.scan_store(&stale)?, [condition])));
+            .and_then(|condition| Some(filter(state.scan_store(&stale)?, [condition])));
         let sides = [self.scan_store(&window.difference(&stale)), history, computed];
         Ok(union(sides, &self.query.value_columns()).map(|rows| self.query.finish(rows)))
     }
@@ -144,6 +147,8 @@ impl CaggState<'_> {
         let Some(lower) = &query.lower else {
             return self.scan_source(&self.whole_reads(query.source.id, window));
         };
+        let start = self.entry.cagg.history.source_floor.unwrap_or(i64::MIN);
+        let window = &window.intersection(&RangeSet::between(start, i64::MAX));
         // The edges of both grids differ if their time zones do.
         let widened = lower.query.grid.widen_all(window);
         let within = window.ranges().map(|range| query.lies_in(query.time, range));
@@ -153,9 +158,16 @@ impl CaggState<'_> {
         (!window.is_empty()).then(|| filter(rows, within))
     }
 
-    /// Returns the condition for the partials of buckets that the lower continuous aggregate has dropped.
+    /// Returns the condition for the stored rows that stay when their bucket is computed again: replaceable ones, and the
+    /// partials of buckets that the lower continuous aggregate has dropped.
     pub(super) fn is_history(&self) -> Option<Scalar> {
-        let floor = self.lower_floor().filter(|_| self.query.partials.is_some())?;
-        Some(compare(ORIGIN, Comparison::Less, floor.into()))
+        let floor = self.lower_floor().filter(|_| self.query.partials.is_some());
+        let is_dropped = floor.map(|floor| compare(ORIGIN, Comparison::Less, floor.into()));
+        let is_kept =
+            self.may_keep_rows().then(|| compare(ORIGIN, Comparison::Equal, REPLACEABLE.into()));
+        is_dropped
+            .into_iter()
+            .chain(is_kept)
+            .reduce(|one, other| boolean(ScalarKind::Or(vec![one, other])))
     }
 }

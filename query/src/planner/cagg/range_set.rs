@@ -12,6 +12,20 @@ impl RangeSet {
         Self(TimeRange::new(start, end).into_iter().collect())
     }
 
+    pub(crate) fn of(ranges: &[TimeRange]) -> Self {
+        ranges.iter().copied().collect()
+    }
+
+    /// Returns a superset with at most `count` ranges, in which the oldest are joined.
+    pub(crate) fn coarsened(&self, count: usize) -> Self {
+        let oldest = self.ranges().take((self.0.len() + 1).saturating_sub(count));
+        self.ranges().chain(oldest.reduce(|one, next| one.hull(&next))).collect()
+    }
+
+    pub(crate) fn to_vec(&self) -> Vec<TimeRange> {
+        self.0.clone()
+    }
+
     pub(crate) fn ranges(&self) -> impl Iterator<Item = TimeRange> {
         self.0.iter().copied()
     }

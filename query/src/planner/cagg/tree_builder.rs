@@ -1,18 +1,19 @@
 //! Builds the relations and expressions of bound queries that have no SQL text.
 
-use std::sync::Arc;
+use std::{collections::HashMap, sync::Arc};
 
 use datafusion::common::ScalarValue;
 use hypertide_sql::{
     binder::{
         schema::TableDefinition,
         tree::{
-            Aggregate, AggregateCall, BoundQuery, Cast, ColumnId, Comparison, OutputColumn,
-            Relation, Scalar, ScalarKind, SetColumn, SetKind, SetOperation, TableScan,
+            Aggregate, AggregateCall, BoundQuery, Cast, ColumnId, Comparison, Join, JoinKind,
+            OutputColumn, Relation, Scalar, ScalarKind, SetColumn, SetKind, SetOperation,
+            TableScan,
         },
     },
     lower::Environment,
-    pg_types::{pg_type::PgType, text_output::TextStyle},
+    pg_types::{catalog::catalog, pg_type::PgType, text_output::TextStyle},
 };
 
 use crate::{Error, planner::query_plan::QueryPlan};
@@ -29,6 +30,8 @@ pub(super) const STORE_CHUNK: TypedId =
     TypedId { id: ColumnId(FIRST_ID + 1), pg_type: PgType::INT8 };
 /// The number of rows in a group.
 pub(super) const ROW_COUNT: TypedId = TypedId { id: ColumnId(FIRST_ID + 2), pg_type: PgType::INT8 };
+/// True for a row of a closed bucket.
+pub(super) const IS_CLOSED: TypedId = TypedId { id: ColumnId(FIRST_ID + 3), pg_type: PgType::BOOL };
 
 /// A column with its type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,6 +44,18 @@ impl TypedId {
     /// Returns the column of the partial at this position.
     pub(super) fn of_partial(at: usize, pg_type: PgType) -> Self {
         Self { id: ColumnId(FIRST_ID + IDS_OF_KIND + at as u32), pg_type }
+    }
+
+    /// Returns the column with the final values of the view's column at this position.
+    pub(super) fn of_closed(at: usize, pg_type: PgType) -> Self {
+        Self { id: ColumnId(FIRST_ID + 3 * IDS_OF_KIND + at as u32), pg_type }
+    }
+
+    /// Defines the column as NULL.
+    pub(super) fn null(self) -> (ColumnId, Scalar) {
+        let null = ScalarValue::try_from(&catalog().arrow_type(self.pg_type))
+            .expect("each type has a NULL");
+        (self.id, Scalar { kind: ScalarKind::Constant(null), pg_type: self.pg_type })
     }
 
     pub(super) const fn of_key((id, value): &(ColumnId, Scalar)) -> Self {
@@ -111,6 +126,54 @@ pub(super) fn union(
             columns,
         }))
     })
+}
+
+/// Returns the rows whose keys no row of `others` has. The first key is the bucket.
+pub(super) fn without_groups(
+    rows: Relation,
+    others: Option<Relation>,
+    keys: &[TypedId],
+) -> Relation {
+    let Some(others) = others else { return rows };
+    let mut right = group(others, keys.iter().map(|key| key.key()).collect(), Vec::new());
+    let mut last = last_id(&rows).max(last_id(&right));
+    let mut names = HashMap::new();
+    right.each_definition(&mut |id| {
+        last += 1;
+        names.insert(id, ColumnId(last));
+    });
+    right.rename(&names);
+    let renamed = |key: &TypedId| {
+        let mut value = key.value();
+        value.rename(&names);
+        Box::new(value)
+    };
+    let is_same = |key: &TypedId| {
+        boolean(ScalarKind::Compare(Comparison::NotDistinct, Box::new(key.value()), renamed(key)))
+    };
+    let conditions = keys.iter().map(is_same).collect();
+    let joined =
+        Relation::Join(Box::new(Join { left: rows, right, kind: JoinKind::Left, conditions }));
+    filter(joined, keys.first().map(|bucket| boolean(ScalarKind::IsNull(renamed(bucket)))))
+}
+
+/// Like [`map`], for columns that the rows may have already.
+pub(super) fn redefine(mut rows: Relation, columns: Vec<(ColumnId, Scalar)>) -> Relation {
+    let unused = (last_id(&rows) + 1..).map(ColumnId);
+    rows.rename(&columns.iter().map(|(id, _)| *id).zip(unused).collect());
+    map(rows, columns)
+}
+
+/// Replaces the column `chunk` of stored rows.
+pub(super) fn with_origin(rows: Relation, origin: i64) -> Relation {
+    redefine(rows, vec![(ORIGIN.id, bigint(origin))])
+}
+
+/// Returns an id after which a relation has none.
+fn last_id(rows: &Relation) -> u32 {
+    let mut last = FIRST_ID + 4 * IDS_OF_KIND;
+    rows.each_definition(&mut |id| last = last.max(id.0));
+    last
 }
 
 pub(super) const fn boolean(kind: ScalarKind) -> Scalar {

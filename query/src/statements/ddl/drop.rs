@@ -12,12 +12,14 @@ use sqlparser::ast::{CascadeOption, ObjectName, Truncate, TruncateIdentityOption
 
 use super::{
     foreign_keys, materialized,
+    new_constraints::newest_frame,
     objects::user_type::domain::redefine_command,
     routines::dependents::{cascade_to_routines, needs_any},
 };
 use crate::{
     Error, Session,
     admin::chunks::tell_dropped,
+    caggs,
     session::{
         Frame,
         resolve_table::{find_relation, refuse_store},
@@ -133,19 +135,54 @@ pub(crate) async fn truncate(session: &mut Session, truncate: &Truncate) -> Resu
     };
     let all = tables.iter().filter_map(|id| frame.snapshot.image.catalog.table(*id));
     let triggered: Vec<_> = all.filter(fires).cloned().map(Arc::new).collect();
-    commands.push(Command::TruncateTables { tables });
+    commands.push(Command::TruncateTables { tables: tables.clone() });
     if triggered.is_empty() {
-        return propose_together(session, commands).await;
+        return Box::pin(empty_tables(session, &tables, commands)).await;
     }
     let statement = session.begin_calling_statement();
-    let result = Box::pin(truncate_between_triggers(session, &frame, &triggered, commands)).await;
+    let result =
+        Box::pin(truncate_between_triggers(session, &frame, &triggered, &tables, commands)).await;
     statement.end(session, result).await
+}
+
+/// Proposes the commands of a TRUNCATE, and keeps the history of the views with `materialized_only` on its tables.
+async fn empty_tables(
+    session: &mut Session,
+    named: &[TableId],
+    commands: Vec<Command>,
+) -> Result<(), Error> {
+    let image = session.engine.catalog.image();
+    let catalog = &image.catalog;
+    let emptied = catalog.with_derived_stores(named);
+    let kept = catalog.caggs_outliving(&emptied);
+    let statement = AtomicStatement::begin(session, !kept.is_empty());
+    let result = async {
+        propose_together(session, commands).await?;
+        for found in kept {
+            caggs::lock_stores(session, catalog, found.cagg.source).await?;
+            let frame = newest_frame(session).await?;
+            caggs::mark_replaceable(session, &frame, found.cagg.store).await?;
+        }
+        Ok(())
+    };
+    let result = result.await;
+    statement.end(session, result).await?;
+    let implied = emptied.iter().filter(|id| !named.contains(id) && catalog.chunk_count(**id) > 0);
+    for found in implied
+        .filter_map(|id| catalog.cagg_stored_in(*id))
+        .filter(|found| found.cagg.has_only_copy())
+    {
+        let name = &found.view.header.name;
+        session.notice("WARNING", "01000", format!("continuous aggregate \"{name}\" loses the only copy of the history of dropped chunks"));
+    }
+    Ok(())
 }
 
 async fn truncate_between_triggers(
     session: &mut Session,
     frame: &Frame,
     tables: &[Arc<Table>],
+    named: &[TableId],
     commands: Vec<Command>,
 ) -> Result<(), Error> {
     commands.iter().try_for_each(|command| frame.rights.check_command(command))?;
@@ -158,7 +195,7 @@ async fn truncate_between_triggers(
             .await?;
     }
     session.end_write(writer, 0, None).await?;
-    propose_together(session, commands).await?;
+    empty_tables(session, named, commands).await?;
     let mut writer = session.take_writer()?;
     triggers.finish(session, &mut writer).await?;
     session.end_write(writer, 0, None).await.map(drop)

@@ -23,6 +23,7 @@ use crate::{
     Error, Session,
     access::{Object, Right},
     admin::registry,
+    caggs::called_functions::{check_calls, record_calls},
     session::{Frame, resolve_table::new_header},
     statements::{role, transaction::AtomicStatement},
 };
@@ -32,17 +33,25 @@ pub(crate) async fn run(session: &mut Session, statement: &RoutineStatement) -> 
     let mut attempts = 0;
     loop {
         let atomic = AtomicStatement::begin(session, true);
-        let result = match statement {
-            RoutineStatement::Create(new) => Box::pin(create(session, new)).await,
-            RoutineStatement::Alter(name, action) => Box::pin(alter(session, name, action)).await,
-            RoutineStatement::Drop { names, if_exists, cascade } => {
-                Box::pin(drop_named(session, names, *if_exists, *cascade)).await
-            }
-        };
+        let result = Box::pin(run_once(session, statement)).await;
         if atomic.end_attempt(session, result, &mut attempts).await?.is_some() {
             return Ok(());
         }
     }
+}
+
+async fn run_once(session: &mut Session, statement: &RoutineStatement) -> Result<(), Error> {
+    // The views of an earlier release have no record of their calls.
+    record_calls(session).await?;
+    let before = session.frame().await?;
+    match statement {
+        RoutineStatement::Create(new) => Box::pin(create(session, new)).await?,
+        RoutineStatement::Alter(name, action) => Box::pin(alter(session, name, action)).await?,
+        RoutineStatement::Drop { names, if_exists, cascade } => {
+            Box::pin(drop_named(session, names, *if_exists, *cascade)).await?
+        }
+    }
+    check_calls(session, &before).await
 }
 
 async fn create(session: &mut Session, new: &CreateRoutine) -> Result<(), Error> {

@@ -125,7 +125,7 @@ fn partials_name(cagg: CaggView<'_>) -> String {
 
 /// Returns true if a refresh cannot compute all rows of the store again.
 fn has_history(cagg: CaggView<'_>) -> bool {
-    !cagg.cagg.dropped.is_empty()
+    !cagg.cagg.dropped.is_empty() || cagg.cagg.has_only_copy()
 }
 
 fn adjust_classes(mut rows: RecordBatch, image: &Image) -> Result<RecordBatch, Error> {

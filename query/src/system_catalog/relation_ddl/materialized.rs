@@ -2,14 +2,17 @@
 //!
 //! Each is saved as a table under the name of the view, which `hypertide.prebuilt` turns into the view after its rows are
 //! restored. Of a continuous aggregate, that table is the store. Restored chunks have new ids, so it keeps only the partials of
-//! dropped chunks, under chunk 0, and a refresh computes the others again.
+//! dropped chunks, under chunk 0, and the marked rows. A refresh computes the others again.
 
 use hypertide_meta::catalog::{AnyView, Cagg, Catalog, Table};
 use hypertide_proto::schema::Column;
 use hypertide_sql::functions::quote_literal;
 
 use super::name_of;
-use crate::system_catalog::table_ddl::{qualified, quoted};
+use crate::{
+    planner::cagg::kept_history::ORPHANED,
+    system_catalog::table_ddl::{qualified, quoted},
+};
 
 /// Returns a table in the form in which a restore first creates it.
 pub(crate) fn saved_table(catalog: &Catalog, table: &Table) -> Table {
@@ -36,7 +39,7 @@ pub(crate) fn saved_rows(catalog: &Catalog, table: &Table) -> Option<String> {
         return Some(name);
     }
     let item = |column: &Column| match column.name.as_str() {
-        "chunk" => "0::bigint AS chunk".to_owned(),
+        "chunk" => format!("CASE WHEN chunk >= {ORPHANED} THEN chunk ELSE 0 END AS chunk"),
         other => quoted(other),
     };
     let items: Vec<String> = table.columns.columns.iter().map(item).collect();
@@ -78,5 +81,8 @@ pub(crate) fn cagg_options(cagg: &Cagg) -> String {
         dropped.join(", ")
     );
     options.extend(cagg.floor.map(|floor| format!(", hypertide.floor = '{floor}'")));
+    if !cagg.history.is_empty() {
+        options += &format!(", hypertide.history = '{}'", serde_json::json!(cagg.history));
+    }
     options
 }

@@ -1,12 +1,20 @@
 //! Views of continuous aggregates: TimescaleDB's, `hypertide.caggs` and `hypertide.cagg_chunks`.
 
-use hypertide_meta::{Image, catalog::Table};
+use hypertide_meta::{
+    Image,
+    catalog::{Cagg, Table},
+};
 use hypertide_proto::{ids::TableId, time::TimeRange};
 
+use crate::planner::cagg::range_set::RangeSet;
 use crate::system_catalog::{
+    table_ddl::point,
     typed_row::{signed, typed_row},
     view_query,
 };
+
+/// Number of ranges that a text about buckets shows.
+const SHOWN_RANGES_MAX: usize = 4;
 
 typed_row! {
     /// Row of `timescaledb_information.continuous_aggregates`.
@@ -59,6 +67,8 @@ typed_row! {
         covered_ranges: Int8,
         /// Buckets below this time were dropped: an integer, or microseconds since the Unix epoch.
         floor: Option<Int8>,
+/// Frozen or closed buckets in which a refresh has found changes that the view does not show.
+ignored_changes: Option<Text>,
     }
 }
 
@@ -78,6 +88,10 @@ pub(crate) fn states(image: &Image) -> Vec<CaggStateRow> {
             unfolded_chunks: signed(unfolded.count()),
             covered_ranges: signed(found.coverage.ranges().len()),
             floor: found.cagg.floor,
+            ignored_changes: describe_buckets(
+                table_of(image, found.cagg.store),
+                &ignoring_buckets(found.cagg),
+            ),
         }
     });
     rows.collect()
@@ -110,4 +124,30 @@ pub(crate) fn source_chunks(image: &Image) -> Vec<CaggChunkRow> {
 
 fn table_of(image: &Image, id: TableId) -> &Table {
     image.catalog.table(id).expect("a continuous aggregate has its source and its store")
+}
+
+/// Returns the buckets of a view that have ignored changes.
+pub(crate) fn ignoring_buckets(cagg: &Cagg) -> RangeSet {
+    RangeSet::of(&cagg.history.ignored)
+        .intersection(&RangeSet::between(cagg.floor.unwrap_or(i64::MIN), i64::MAX))
+}
+
+/// Returns the warning about such buckets; `None` if there are none.
+pub(crate) fn describe_ignored(view: &str, store: &Table, buckets: &RangeSet) -> Option<String> {
+    let buckets = describe_buckets(store, buckets)?;
+    Some(format!(
+        "continuous aggregate \"{view}\" ignores changes in buckets of which chunks were dropped: {buckets}"
+    ))
+}
+
+/// Shows buckets as ranges of literals, such as `[0, 20), [40, 50)`; `None` if there are none.
+pub(crate) fn describe_buckets(store: &Table, buckets: &RangeSet) -> Option<String> {
+    let bucket = store.columns.columns.first().expect("a store begins with the bucket");
+    let show = |time| point(bucket.column_type, time).unwrap_or_default();
+    let ranges = buckets.coarsened(SHOWN_RANGES_MAX);
+    let texts: Vec<_> = ranges
+        .ranges()
+        .map(|range| format!("[{}, {})", show(range.start()), show(range.end())))
+        .collect();
+    (!texts.is_empty()).then(|| texts.join(", "))
 }

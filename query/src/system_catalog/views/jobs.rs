@@ -182,6 +182,7 @@ pub(crate) fn job_history(context: &SystemTableContext<'_>) -> Vec<JobHistoryRow
             let policy =
                 job.table.zip(run.policy).map(|(table, policy)| JobAction::Policy(table, policy));
             let action = show_action(catalog, policy.unwrap_or(job.action()));
+            let remark = run.error.as_ref().or(run.warning.as_deref());
             JobHistoryRow {
                 id: signed(run.csn.0),
                 job_id: signed(job.id.0),
@@ -195,8 +196,8 @@ pub(crate) fn job_history(context: &SystemTableContext<'_>) -> Vec<JobHistoryRow
                 } else {
                     job.config_of(run).map(str::to_owned)
                 },
-                sqlerrcode: run.error.as_ref().map(|error| error.state.clone()),
-                err_message: run.error.as_ref().map(|error| error.message.clone()),
+                sqlerrcode: remark.map(|error| error.state.clone()),
+                err_message: remark.map(|error| error.message.clone()),
             }
         }));
     }
@@ -218,7 +219,7 @@ typed_row! {
 }
 
 pub(crate) fn job_errors(context: &SystemTableContext<'_>) -> Vec<JobErrorRow> {
-    let failed = job_history(context).into_iter().filter_map(|run| {
+    let failed = job_history(context).into_iter().filter(|run| !run.succeeded).filter_map(|run| {
         Some(JobErrorRow {
             job_id: run.job_id,
             proc_schema: run.proc_schema,

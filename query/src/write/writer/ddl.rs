@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use hypertide_meta::{
     Image,
-    catalog::{Command, Reject, RelationChange, TableChange},
+    catalog::{Command, DEFAULT_CHUNK_SCHEMA, Reject, RelationChange, Table, TableChange},
 };
 use hypertide_proto::ids::TableId;
 
@@ -80,7 +80,20 @@ impl Writer {
             Command::CreateHypertable { table, .. } => share.table.id == *table,
             _ => false,
         };
-        self.park_shares(dropped);
+        // A store goes with its view or its source, and no command names it.
+        let emptied = match command {
+            Command::TruncateTables { tables } => image.catalog.with_derived_stores(tables),
+            _ => Vec::new(),
+        };
+        let drops_views = matches!(command, Command::ChangeRelation(change) if matches!(**change, RelationChange::DropViews(_)));
+        self.park_shares(|share: &Share| {
+            let Table { id, schema, .. } = share.table.as_ref();
+            dropped(share)
+                || emptied.contains(id)
+                || (drops_views
+                    && schema == DEFAULT_CHUNK_SCHEMA
+                    && image.catalog.table(*id).is_none())
+        });
         self.edges.clear();
         // The statement has checked the rows against its own new constraints, so they count as rows for the new columns.
         // If others changed the table before, nobody has checked the rows against that: they keep their version, and

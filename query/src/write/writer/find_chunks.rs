@@ -47,6 +47,7 @@ impl Writer {
             if table.hypertable().is_none()
                 || groups.iter().all(|group| self.fits_chunk(table, group))
             {
+                self.warn_of_dropped_keys(table, &groups);
                 return Ok(groups);
             }
             if Instant::now() >= deadline {
@@ -64,6 +65,21 @@ impl Writer {
                 return Err(repartitioned(table));
             }
             tokio::task::yield_now().await;
+        }
+    }
+
+    /// Warns of rows whose keys may be those of dropped rows that a continuous aggregate still counts.
+    fn warn_of_dropped_keys(&self, table: &Table, groups: &[Group]) {
+        if table.columns.keys.is_empty() || table.hypertable().is_none() {
+            return;
+        }
+        let image = self.context.catalog.image();
+        for found in image.catalog.caggs_of(table.id) {
+            let mut lost =
+                found.cagg.lost().iter().filter(|times| Some(times.end()) > found.cagg.floor);
+            if lost.any(|times| groups.iter().any(|group| group.overlaps(times))) {
+                self.waiter.warn_once(format!("the keys of \"{}\" are not checked against its dropped rows, which continuous aggregate \"{}\" still counts", table.name, found.view.header.name));
+            }
         }
     }
 

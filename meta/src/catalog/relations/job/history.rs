@@ -1,6 +1,8 @@
 //! Reports of the runs of a job, and its bounded history.
 
-use hypertide_proto::ids::Csn;
+use std::collections::BTreeSet;
+
+use hypertide_proto::ids::{ChunkId, Csn};
 use serde::{Deserialize, Serialize};
 
 use super::{JobCall, Policy};
@@ -28,9 +30,15 @@ pub struct RunReport {
     /// The present time of a table with integer time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub integer_now: Option<i64>,
+    /// The only chunks that a retention policy may drop. It drops them even if others have caused an error.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub droppable: Option<BTreeSet<ChunkId>>,
     /// The call that the run made, if the job was changed meanwhile.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replaced_call: Option<Box<JobCall>>,
+    /// A warning for the history of the job.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub warning: Option<Box<RunError>>,
 }
 
 /// The error of a run.
@@ -60,6 +68,9 @@ pub struct JobRun {
     /// The call of this run and earlier ones, if its configuration was changed before the next.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replaced_call: Option<Box<JobCall>>,
+    /// A warning for the history of the job.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub warning: Option<Box<RunError>>,
 }
 
 /// The latest runs of a job.

@@ -265,7 +265,7 @@ impl Binder<'_> {
         self.relation_starts.truncate(known);
         let ColumnRows { mut relation, mut output, order } =
             rows.map_err(BindError::without_place)?;
-        self.schema.rewrite_view(&view.schema, name, &mut relation, &order)?;
+        self.schema.rewrite_view(&view.schema, name, &mut relation, &order, &output)?;
         crate::binder::match_catalog_columns(&view.query, &view.columns, &mut output);
         for (column, name) in output.iter_mut().zip(&view.columns) {
             column.name.clone_from(name);

@@ -1,19 +1,25 @@
 //! Changes the options of a continuous aggregate, and adds columns to it.
 
+use std::ops::ControlFlow;
+
 use hypertide_meta::catalog::{
     CaggChange, CaggView, OrderBy, Reject, RelationChange, Table, ViewQuery,
 };
 use hypertide_proto::schema::{Column, ColumnType, TableSchema};
 use hypertide_sql::parser::{
     definition::{CreateView, materialized_view::AddedAggregate, view_text::with_select_item},
+    parse_expression, table_name,
     table_options::NamedOption,
+    tree_walk::walk_expressions_mut,
 };
-use sqlparser::ast::Ident;
+use hypertide_sql::pg_types::catalog::{ProcedureKind, catalog};
+use sqlparser::ast::{BinaryOperator, Expr, Ident};
 
 use super::view_options::UnreadOptions;
 use crate::{
     Error, Session,
     caggs::{self, CaggLayout},
+    planner::cagg::closed_rows::closed_position,
     session::Frame,
     statements::{
         ddl::{
@@ -28,6 +34,7 @@ use crate::{
         transaction::AtomicStatement,
     },
     system_catalog::{
+        row_expression::print_expression,
         table_ddl::quoted,
         view_query::{current_text, parse_query},
     },
@@ -147,32 +154,79 @@ pub(super) async fn add_column(
         session.notice("NOTICE", error.state.0, format_args!("{}, skipping", error.message));
         return Ok(());
     }
-    let query = extend_query(frame, cagg, added, sql).await.map_err(Error::without_position)?;
+    let expression =
+        sql.get(added.expression_bytes.clone()).expect("the parser has found these bytes");
+    let (mut query, mut store_columns) = define_column(frame, cagg, added, expression).await?;
+    // Partials that hold dropped chunks must not meet others that lack them.
+    let may_mix = !cagg.cagg.dropped.is_empty()
+        && (!store_columns.is_empty() || cagg.cagg.history.has_late_columns);
+    if may_mix && let Some(apart) = with_own_partials(expression, query.columns.len())? {
+        (query, store_columns) = define_column(frame, cagg, added, &apart).await?;
+    }
+    let change = CaggChange::AddColumns { view: cagg.view.id, query, store_columns };
+    propose_change(session, RelationChange::Cagg(change)).await?;
+    Box::pin(caggs::called_functions::record_calls(session)).await
+}
+
+/// Gives the aggregates of an expression a filter that all rows pass and no other column has; `None` if it has only one.
+fn with_own_partials(expression: &str, number: usize) -> Result<Option<String>, Error> {
+    let always = parse_expression(&format!("{number} = {number}"))?;
+    let mut expression = parse_expression(expression)?;
+    let mut count = 0;
+    let _ = walk_expressions_mut(&mut expression, |part| {
+        if let Expr::Function(call) = part
+            && let Ok((_, name)) = table_name(&call.name)
+            && catalog().procedures(&name).iter().any(|own| own.kind == ProcedureKind::Aggregate)
+        {
+            count += 1;
+            let right = Box::new(always.clone());
+            call.filter = Some(match call.filter.take() {
+                Some(own) => Box::new(Expr::BinaryOp {
+                    left: Box::new(Expr::Nested(own)),
+                    op: BinaryOperator::And,
+                    right,
+                }),
+                None => right,
+            });
+        }
+        ControlFlow::<()>::Continue(())
+    });
+    Ok((count > 1).then(|| print_expression(expression)))
+}
+
+/// Returns the query with a further column, and the columns that the store needs for it.
+async fn define_column(
+    frame: &Frame,
+    cagg: CaggView<'_>,
+    added: &AddedAggregate,
+    expression: &str,
+) -> Result<(ViewQuery, Vec<Column>), Error> {
+    let query =
+        extend_query(frame, cagg, added, expression).await.map_err(Error::without_position)?;
     let layout = caggs::define(frame, &query).await.map_err(Error::without_position)?;
     // The continuous aggregates above have folded the rows as they were.
     if layout.returns_sets {
         return Err(cannot_add("would then have a set-returning function"));
     }
-    let new = layout.columns.columns.strip_prefix(store_of(frame, cagg).columns.columns.as_slice());
+    let mut old = store_of(frame, cagg).columns.columns.clone();
+    old.retain(|column| closed_position(column).is_none());
+    let new = layout.columns.columns.strip_prefix(old.as_slice());
     let new = new.filter(|_| layout.incremental == cagg.cagg.incremental);
     let store_columns =
         new.ok_or_else(|| cannot_add("would then be stored in another form"))?.to_vec();
-    let change = CaggChange::AddColumns { view: cagg.view.id, query, store_columns };
-    propose_change(session, RelationChange::Cagg(change)).await
+    Ok((query, store_columns))
 }
 
 async fn extend_query(
     frame: &Frame,
     cagg: CaggView<'_>,
     added: &AddedAggregate,
-    sql: &str,
+    expression: &str,
 ) -> Result<ViewQuery, Error> {
     let old_text = current_text(&frame.snapshot.image.catalog, cagg.view);
     let old_query = parse_query(&old_text)?;
     // The text then reads its source through a subquery with the old names, in which the new expression would be misread.
     caggs::check_syntax(&old_query).map_err(|_| cannot_add("reads renamed columns"))?;
-    let expression =
-        sql.get(added.expression_bytes.clone()).expect("the parser has found these bytes");
     let item = format!("CAST({expression} AS {}) AS {}", added.data_type, quoted(&added.name));
     let text = with_select_item(&old_text, &item)?;
     let view = CreateView {

@@ -1,11 +1,12 @@
 //! Creates a continuous aggregate with its store, and runs its first refresh.
 
 use hypertide_meta::catalog::{
-    CaggChange, Catalog, HypertableSpec, NewCagg, RelationChange, RelationHeader, Rule,
-    StoreHistory,
+    CaggChange, CaggHistory, Catalog, HypertableSpec, NewCagg, RelationChange, RelationHeader,
+    Rule, StoreHistory,
 };
 use hypertide_proto::{
     ids::{NodeId, TableId},
+    schema::Column,
     time::TimeRange,
 };
 use hypertide_sql::parser::definition::materialized_view::CreateMaterialized;
@@ -16,6 +17,7 @@ use crate::{
     access::{Object, Right},
     admin::hypertables::chunk_interval::slice_width,
     caggs::{self, CaggLayout, RefreshRequest, WindowRounding},
+    planner::cagg::closed_rows::closed_position,
     session::Frame,
     statements::ddl::{propose_change, view::define_query},
 };
@@ -41,10 +43,10 @@ pub(super) async fn run(
         caggs::check_syntax(&create.view.query)?;
     }
     let query = define_query(&frame, &create.view, sql).await?;
-    let layout = caggs::define(&frame, &query).await?;
+    let mut layout = caggs::define(&frame, &query).await?;
     let catalog = &frame.snapshot.image.catalog;
     if let Some(history) = &mut options.history {
-        check_history(&frame, &header, &layout, options.partials.as_ref(), history)?;
+        check_history(&frame, &header, &mut layout, options.partials.as_ref(), history)?;
     }
     let new = NewCagg {
         header: header.clone(),
@@ -60,6 +62,7 @@ pub(super) async fn run(
     // Releases the snapshot, since the refresh may take long.
     drop(frame);
     propose_change(session, RelationChange::Cagg(CaggChange::Create(Box::new(new)))).await?;
+    Box::pin(caggs::called_functions::record_calls(session)).await?;
     if !create.with_data {
         return Ok(());
     }
@@ -87,7 +90,7 @@ pub(super) async fn run(
 fn check_history(
     frame: &Frame,
     header: &RelationHeader,
-    layout: &CaggLayout,
+    layout: &mut CaggLayout,
     partials: Option<&String>,
     history: &mut StoreHistory,
 ) -> Result<(), Error> {
@@ -105,6 +108,19 @@ fn check_history(
     {
         history.floor = None;
         history.dropped.clear();
+        history.details = CaggHistory::default();
+    }
+    let needed = &mut layout.columns.columns;
+    for (at, column) in table.columns.columns.iter().enumerate().skip(2 + layout.key_columns.len())
+    {
+        if closed_position(column).is_some_and(|position| position < layout.stored_as.len())
+            && at <= needed.len()
+        {
+            needed.insert(
+                at,
+                Column { nullable: true, ..Column::new(&column.name, column.column_type) },
+            );
+        }
     }
     check_prebuilt(table, &layout.columns)
 }

@@ -1,6 +1,6 @@
 //! The options of CREATE MATERIALIZED VIEW.
 
-use hypertide_meta::catalog::StoreHistory;
+use hypertide_meta::catalog::{CaggHistory, StoreHistory};
 use hypertide_proto::time::TimeRange;
 use hypertide_sql::parser::{
     definition::materialized_view::CreateMaterialized,
@@ -115,7 +115,7 @@ impl UnreadOptions {
         }
     }
 
-    /// Removes `hypertide.floor`, a number, and `hypertide.dropped`, a list such as `[[0, 20], [40, 60]]`.
+    /// Removes `hypertide.floor`, a number, `hypertide.history`, an object, and `hypertide.dropped`, a list such as `[[0, 20], [40, 60]]`.
     fn take_history(&mut self) -> Result<StoreHistory, Error> {
         let pairs: Option<Vec<(i64, i64)>> = self.take_json("hypertide.dropped")?;
         let ranges = pairs.into_iter().flatten().map(|(start, end)| TimeRange::new(start, end));
@@ -125,7 +125,19 @@ impl UnreadOptions {
         let dropped = dropped.ok_or_else(|| {
             Error::of(INVALID_PARAMETER_VALUE, "the bounds in hypertide.dropped must ascend")
         })?;
-        Ok(StoreHistory { floor: self.take_json("hypertide.floor")?, dropped, partials: None })
+        let details: CaggHistory = self.take_json("hypertide.history")?.unwrap_or_default();
+        if !details.is_valid() {
+            return Err(Error::of(
+                INVALID_PARAMETER_VALUE,
+                "the bounds in hypertide.history must ascend",
+            ));
+        }
+        Ok(StoreHistory {
+            floor: self.take_json("hypertide.floor")?,
+            dropped,
+            partials: None,
+            details,
+        })
     }
 
     fn take_json<T: DeserializeOwned>(&mut self, name: &str) -> Result<Option<T>, Error> {
