@@ -36,7 +36,7 @@ use self::{
     query_split::has_effects,
     row_calls::RowCalls,
 };
-use super::registry;
+use super::{registry, set_config::SET_CONFIG};
 use crate::{
     Error, Session,
     session::{Frame, frame::ComputedTables, plan_query},
@@ -79,6 +79,15 @@ impl TakenCalls {
                 "{} runs before the WHERE and LIMIT of the query around it; to make it depend on them, call it in that select list",
                 call.admin.name
             ));
+        }
+    }
+
+    /// Returns true if it only calls `set_config`.
+    pub(crate) fn only_sets_config(&self) -> bool {
+        let is_setting = |call: &BoundCall| call.admin.name == SET_CONFIG.name;
+        match &self.form {
+            CallForm::Once(call) => is_setting(call),
+            CallForm::PerRow(rows) => rows.calls.iter().all(is_setting),
         }
     }
 

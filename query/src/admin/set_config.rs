@@ -1,6 +1,4 @@
-//! `set_config`: SET as a function.
-
-use hypertide_sql::parser::set::SettingScope;
+//! `set_config`: SET as a function, for calls that precede the rest of their query. A plan runs the others.
 
 use super::descriptor::{
     AdminFunction, FunctionEffect,
@@ -11,7 +9,7 @@ use super::descriptor::{
 use crate::{
     Error, Session,
     access::Right,
-    session::{Frame, change_setting::set_one},
+    session::{Frame, change_setting::call_set_config},
     system_catalog::typed_row::cell_types::Text,
 };
 
@@ -35,13 +33,7 @@ async fn set_config(
     _frame: &Frame,
     arguments: &Arguments,
 ) -> Result<String, Error> {
-    let name = arguments
-        .text("setting_name")?
-        .ok_or_else(|| Error::of("22004", "SET requires parameter name"))?;
-    let scope = match arguments.bool("is_local")? {
-        Some(true) => SettingScope::Local,
-        _ => SettingScope::Session,
-    };
+    let name = arguments.text("setting_name")?;
     let value = arguments.text("new_value")?;
-    set_one(session, (&name, value.as_deref()), scope)
+    call_set_config(session, name.as_deref(), value.as_deref(), arguments.bool("is_local")?)
 }

@@ -1,8 +1,11 @@
 //! Scalar functions that read the catalog image or the session. Data nodes have neither, so these functions stay where
 //! the statement was planned.
 
+pub(crate) mod call_order;
 pub(crate) mod entry;
 pub(crate) mod lock_calls;
+pub(crate) mod state_use;
+pub(crate) mod subplan;
 
 use std::{
     fmt,
@@ -25,7 +28,12 @@ use datafusion::{
         TypeSignature, Volatility,
     },
 };
-use hypertide_sql::lower::CheckedValue;
+use hypertide_sql::{
+    binder::tree::{Scalar, ScalarKind},
+    lower::CheckedValue,
+};
+
+use self::state_use::StateUse;
 
 /// Computes the result for one row.
 type Apply = Arc<dyn Fn(&[ScalarValue]) -> Result<ScalarValue> + Send + Sync>;
@@ -52,12 +60,17 @@ pub(crate) fn calls_catalog_function(plan: &LogicalPlan) -> bool {
 }
 
 /// A function over a catalog image or a session.
+#[derive(Clone)]
 pub(crate) struct CatalogFunction {
     name: String,
     return_type: DataType,
     body: Arc<FunctionBody>,
     signature: Signature,
     effects: CallEffects,
+    /// `None` for a built-in function, whose name tells its use.
+    state: Option<StateUse>,
+    /// True if it must run row by row; see [`call_order`].
+    is_marked: bool,
 }
 
 /// The need of a function to run in its caller's session, exactly as often as the statement says.
@@ -108,13 +121,34 @@ impl CatalogFunction {
         apply: ApplyToBatch,
         is_foldable: bool,
         effects: CallEffects,
+        state: Option<StateUse>,
     ) -> ScalarUDF {
         let volatility = if is_foldable { Volatility::Stable } else { Volatility::Volatile };
         Self {
             effects,
+            state,
             ..Self::with_body(name, return_type, FunctionBody::Volatile(apply), volatility)
         }
         .into()
+    }
+
+    fn subplan_udf(return_type: DataType, apply: ApplyToBatch, state: StateUse) -> Arc<ScalarUDF> {
+        let body = FunctionBody::Volatile(apply);
+        let function = Self::with_body("subplan", return_type, body, Volatility::Volatile);
+        Self { state: Some(state), ..function }.to_marked()
+    }
+
+    fn called_by(call: &Scalar) -> Option<&Self> {
+        let ScalarKind::External(function, _) = &call.kind else { return None };
+        function.inner().downcast_ref::<Self>()
+    }
+
+    /// Returns a copy that runs row by row.
+    fn to_marked(&self) -> Arc<ScalarUDF> {
+        let effects = self.effects.max(CallEffects::Possible);
+        let mut marked = Self { effects, is_marked: true, ..self.clone() };
+        marked.signature.volatility = Volatility::Volatile;
+        Arc::new(ScalarUDF::from(marked))
     }
 
     fn with_body(
@@ -131,6 +165,8 @@ impl CatalogFunction {
             body: Arc::new(body),
             signature,
             effects: CallEffects::None,
+            state: None,
+            is_marked: false,
         }
     }
 }

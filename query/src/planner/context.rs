@@ -213,9 +213,13 @@ impl QueryContext {
     }
 
     /// Returns the context for a plan whose functions have effects: a single stream of rows stays one, and no column is
-    /// computed below a filter or a limit.
-    pub(super) fn with_rows_in_order(&self) -> Self {
+    /// computed below a filter or a limit. If it runs row by row, no rows are spread, and a join reads its left side first.
+    pub(super) fn with_rows_in_order(&self, is_row_by_row: bool) -> Self {
         let mut setup = PlannerSetup::clone(&self.setup);
+        if is_row_by_row {
+            setup.config = setup.config.with_target_partitions(1);
+            setup.config.options_mut().optimizer.join_reordering = false;
+        }
         let options = &mut setup.config.options_mut().optimizer;
         options.enable_round_robin_repartition = false;
         options.enable_topk_aggregation = false;

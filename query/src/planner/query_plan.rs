@@ -12,7 +12,7 @@ use datafusion::{
     logical_expr::LogicalPlan,
     physical_plan::{ExecutionPlan, stream::RecordBatchStreamAdapter},
 };
-use futures::{StreamExt as _, TryStreamExt as _};
+use futures::{StreamExt as _, TryStreamExt as _, stream::BoxStream};
 use hypertide_sql::{
     binder::tree::{BoundQuery, ColumnSource, OutputColumn},
     lower::{Environment, LoweredQuery, Strictness, lower_query},
@@ -22,8 +22,16 @@ use hypertide_sql::{
 use hypertide_storage::batch::bytes_of;
 
 use super::{
-    catalog_function::lock_calls, context::QueryContext, query_task,
+    catalog_function::{
+        call_order::{RowFlow, order_rows},
+        lock_calls,
+        state_use::CallCensus,
+        subplan::SubplanRunner,
+    },
+    context::QueryContext,
+    query_task,
     retry_stream::retry_before_rows,
+    rules::pass_single_rows,
 };
 use crate::Error;
 
@@ -44,14 +52,29 @@ pub(crate) struct QueryPlan {
     /// True if it may call a routine with effects more often than the statement says.
     pub(crate) has_surplus_calls: bool,
     /// The query as it was bound, if only its later rows need some of these calls.
-    unarranged: Option<Box<BoundQuery>>,
+    unarranged: Option<(Box<BoundQuery>, SubplanRunner)>,
+    flow: RowFlow,
 }
 
 impl QueryPlan {
     /// Plans a bound query.
     pub(crate) fn new(query: BoundQuery, environment: Environment) -> Result<Self, Error> {
+        Self::lower(query, environment, Strictness::Eager, RowFlow::Any)
+    }
+
+    /// Plans a subplan, whose calls are arranged already.
+    pub(crate) fn of_subplan(query: BoundQuery, environment: Environment) -> Result<Self, Error> {
+        Self::lower(query, environment, Strictness::Strict, RowFlow::RowByRow)
+    }
+
+    fn lower(
+        query: BoundQuery,
+        environment: Environment,
+        strictness: Strictness,
+        flow: RowFlow,
+    ) -> Result<Self, Error> {
         check_columns(query.output.len())?;
-        let lowered = lower_query(&query, &environment, Strictness::Eager)?;
+        let lowered = lower_query(&query, &environment, strictness)?;
         Ok(Self {
             query,
             environment,
@@ -59,22 +82,25 @@ impl QueryPlan {
             takes_locks: false,
             has_surplus_calls: false,
             unarranged: None,
+            flow,
         })
     }
 
-    /// Plans a bound query of a statement that calls routines or functions of advisory locks, which no eager plan may call.
+    /// Plans a bound query of a statement that calls routines or functions with side effects, which no eager plan may call.
     pub(crate) fn with_lock_calls(
         mut query: BoundQuery,
         environment: Environment,
+        runner: &SubplanRunner,
     ) -> Result<Self, Error> {
         let takes_locks = lock_calls::calls_locks(&query.relation);
-        check_columns(query.output.len())?;
-        let unarranged =
-            lock_calls::calls_for_later_rows(&query.relation).then(|| Box::new(query.clone()));
+        let has_marks = CallCensus::of(&query.relation).has_marks;
+        let unarranged = lock_calls::calls_for_later_rows(&query.relation)
+            .then(|| (Box::new(query.clone()), runner.clone()));
         let is_inexact = lock_calls::arrange_calls(&mut query.relation)?;
-        let lowered = lower_query(&query, &environment, Strictness::Strict)?;
-        let has_surplus_calls = is_inexact || lowered.ignores_demand;
-        Ok(Self { query, environment, lowered, takes_locks, has_surplus_calls, unarranged })
+        let flow = order_rows(&mut query.relation, has_marks, runner);
+        let plan = Self::lower(query, environment, Strictness::Strict, flow)?;
+        let has_surplus_calls = is_inexact || plan.lowered.ignores_demand;
+        Ok(Self { takes_locks, has_surplus_calls, unarranged, ..plan })
     }
 
     /// Returns true if a reader that stops early would not need all calls with effects.
@@ -89,10 +115,10 @@ impl QueryPlan {
         count: u32,
     ) -> Result<Arc<Self>, Error> {
         let whole = Arc::clone(self);
-        let Some(mut query) = self.unarranged.clone() else { return Ok(whole) };
+        let Some((mut query, runner)) = self.unarranged.clone() else { return Ok(whole) };
         let planning = async move {
             lock_calls::keep_first_rows(&mut query.relation, count.into());
-            match Self::with_lock_calls(*query, whole.environment.clone()) {
+            match Self::with_lock_calls(*query, whole.environment.clone(), &runner) {
                 Ok(plan) if !plan.has_surplus_calls => Ok(Arc::new(plan)),
                 Err(error) if error.state.0 != "0A000" => Err(error.into()),
                 Ok(_) | Err(_) => Ok(whole),
@@ -116,8 +142,27 @@ impl QueryPlan {
         &self,
         ctx: &QueryContext,
     ) -> Result<Arc<dyn ExecutionPlan>, Error> {
-        let in_order = self.takes_locks.then(|| ctx.with_rows_in_order());
-        query_task::physical_plan(in_order.as_ref().unwrap_or(ctx), self.lowered.plan.clone()).await
+        let is_row_by_row = self.flow == RowFlow::RowByRow;
+        let in_order = self.keeps_order().then(|| ctx.with_rows_in_order(is_row_by_row));
+        let plan =
+            query_task::physical_plan(in_order.as_ref().unwrap_or(ctx), self.lowered.plan.clone())
+                .await?;
+        if !is_row_by_row {
+            return Ok(plan);
+        }
+        query_task::on_query_threads(ctx, Box::pin(async move { pass_single_rows(&plan) })).await
+    }
+
+    fn keeps_order(&self) -> bool {
+        self.takes_locks || self.flow != RowFlow::Any
+    }
+
+    /// Runs the query no further than its reader has asked.
+    pub(crate) async fn execute_on_demand(
+        &self,
+        ctx: &QueryContext,
+    ) -> Result<BoxStream<'static, Result<RecordBatch, Error>>, Error> {
+        query_task::execute_on_demand(ctx, self.physical(ctx).await?).await
     }
 
     /// Runs the query and returns its rows as they are computed.
@@ -127,6 +172,9 @@ impl QueryPlan {
     ) -> Result<SendableRecordBatchStream, Error> {
         if self.takes_locks {
             return Ok(named(Box::pin(self.execute_at_once(ctx)).await?, self.columns()));
+        }
+        if self.keeps_order() {
+            return Box::pin(self.execute_in_order(ctx)).await;
         }
         let rows = match query_task::execute(ctx, self.lowered.plan.clone()).await {
             Ok(rows) if self.lowered.strict_differs => {
@@ -148,7 +196,7 @@ impl QueryPlan {
         self: &Arc<Self>,
         ctx: &QueryContext,
     ) -> Result<SendableRecordBatchStream, Error> {
-        if self.takes_locks {
+        if self.keeps_order() {
             return query_task::execute_physical(ctx, self.physical(ctx).await?).await;
         }
         query_task::execute_in_source_order(ctx, self.strict_plan(ctx).await?).await

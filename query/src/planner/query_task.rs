@@ -6,6 +6,7 @@
 
 use std::{future::poll_fn, sync::Arc};
 
+use arrow::array::RecordBatch;
 use datafusion::{
     error::DataFusionError,
     execution::SendableRecordBatchStream,
@@ -21,7 +22,11 @@ use datafusion::{
         stream::{RecordBatchReceiverStreamBuilder, RecordBatchStreamAdapter},
     },
 };
-use futures::{StreamExt, TryStreamExt as _, future::BoxFuture, stream};
+use futures::{
+    StreamExt, TryStreamExt as _,
+    future::BoxFuture,
+    stream::{self, BoxStream},
+};
 use hypertide_sql::{
     interrupt::InterruptFlag,
     parser::limits::{EXPRESSION_BYTES, check_expressions},
@@ -161,6 +166,31 @@ pub(crate) async fn execute_physical(
         Ok(stream::iter(first).chain(in_own_task(rows)).boxed())
     };
     Ok(Box::pin(RecordBatchStreamAdapter::new(schema, stream::once(beginning).try_flatten())))
+}
+
+/// Runs a plan that computes each batch only when its reader asks for it.
+pub(super) async fn execute_on_demand(
+    ctx: &QueryContext,
+    plan: Arc<dyn ExecutionPlan>,
+) -> Result<BoxStream<'static, Result<RecordBatch, Error>>, Error> {
+    ctx.statement().recorder.iter().for_each(|recorder| recorder.add_plan(&plan));
+    let task = Arc::clone(ctx.task());
+    let rows = on_query_threads(ctx, Box::pin(async move { execute_stream(plan, task) })).await?;
+    let ctx = ctx.clone();
+    Ok(stream::try_unfold(OpenRows(rows), move |rows| rows.read_next(ctx.clone())).boxed())
+}
+
+/// The rows of a plan between two requests.
+struct OpenRows(SendableRecordBatchStream);
+
+impl OpenRows {
+    async fn read_next(mut self, ctx: QueryContext) -> Result<Option<(RecordBatch, Self)>, Error> {
+        let work: Work<Option<(RecordBatch, Self)>> = Box::pin(async move {
+            let batch = self.0.try_next().await?;
+            Ok(batch.map(|batch| (batch, self)))
+        });
+        on_query_threads(&ctx, work).await
+    }
 }
 
 /// Returns true if the access node only merges, cuts and renames the rows that data nodes send.

@@ -22,6 +22,7 @@ mod prepare_expressions;
 mod push_down;
 mod remote_scan;
 mod short_circuit;
+mod single_rows;
 mod source_order;
 mod spilling_join;
 #[cfg(test)]
@@ -36,6 +37,7 @@ pub(crate) use join_keys::filter_by_join_keys;
 pub(crate) use partial_merge::merge_stored_partials;
 pub(crate) use prepare_expressions::{prepare_expression, prepare_expressions};
 pub(crate) use push_down::{aggregate::aggregate_in_one_step, text_filters::filter_texts_in_scans};
+pub(crate) use single_rows::{copy_row, pass_single_rows};
 pub(crate) use source_order::keep_source_order;
 pub(crate) use spilling_join::{JoinSpilling, find_hash_join, spill_joins};
 pub(crate) use yield_in_joins::yield_in_joins;

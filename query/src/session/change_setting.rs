@@ -51,6 +51,18 @@ pub(crate) fn set_one(
     Ok(shown)
 }
 
+/// Runs `set_config`.
+pub(crate) fn call_set_config(
+    session: &mut Session,
+    name: Option<&str>,
+    value: Option<&str>,
+    is_local: Option<bool>,
+) -> Result<String, Error> {
+    let name = name.ok_or_else(|| Error::of("22004", "SET requires parameter name"))?;
+    let scope = if is_local == Some(true) { SettingScope::Local } else { SettingScope::Session };
+    set_one(session, (name, value), scope)
+}
+
 /// Warns of a time zone such as `+02:00`, whose sign means the opposite of that in a timestamp.
 fn warn_of_posix_sign(session: &mut Session, name: &str, value: &str) {
     let is_offset = || value.contains(':') && parse_offset(value).is_ok_and(|seconds| seconds != 0);

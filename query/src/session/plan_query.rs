@@ -1,5 +1,6 @@
 //! Plans queries of a session, and evaluates expressions.
 
+mod ordered_calls;
 pub(crate) mod prepared_literals;
 pub(crate) mod routine_texts;
 pub(crate) mod stored_literals;
@@ -41,10 +42,11 @@ use sqlparser::{
     tokenizer::Location,
 };
 
-use super::{Frame, bound_caggs::use_caggs, session_schema::SessionSchema};
+use super::{Frame, bound_caggs::use_caggs, frame::CatalogUse, session_schema::SessionSchema};
 use crate::{
     Error,
     planner::{
+        catalog_function::state_use::StateUse,
         query_plan::QueryPlan,
         query_task::{self, Work},
         row_program::RowProgram,
@@ -298,16 +300,24 @@ pub(super) async fn bind<S: SyntaxTree + Send + 'static, T: Send + 'static>(
 /// Plans a bound query with the values of the statement's parameters.
 pub(crate) async fn plan_bound(
     frame: &Frame,
-    query: BoundQuery,
+    mut query: BoundQuery,
     values: &[ScalarValue],
 ) -> Result<Arc<QueryPlan>, Error> {
     let environment = lowering_environment(frame, values);
-    let plan = match frame.facts.advisory.is_bound() || frame.link.has_calls() {
-        true => QueryPlan::with_lock_calls,
-        false => QueryPlan::new,
-    };
+    let calling = (frame.catalog_use() == CatalogUse::Content).then(|| frame.clone());
     let work: Work<QueryPlan> = Box::pin(async move {
-        plan(query, environment).map_err(|error| query_task::not_planned(error.into()))
+        let values = &environment.parameters;
+        let calling = calling.filter(|frame| {
+            frame.mark_calls(&mut query.relation, values, &StateUse::default()).needs_order()
+                || frame.facts.advisory.is_bound()
+                || frame.link.has_calls()
+        });
+        let runner = calling.map(|frame| frame.subplan_runner(values));
+        let plan = match runner {
+            Some(runner) => QueryPlan::with_lock_calls(query, environment, &runner),
+            None => QueryPlan::new(query, environment),
+        };
+        plan.map_err(|error| query_task::not_planned(error.into()))
     });
     let plan = query_task::on_query_threads(&frame.ctx, work).await?;
     if plan.has_surplus_calls {

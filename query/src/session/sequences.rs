@@ -5,7 +5,10 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Instant,
 };
 
@@ -49,13 +52,14 @@ struct TakenState {
 
 /// Numbers of a statement's calls for each sequence; `None` stands for that of `lastval`.
 ///
-/// PostgreSQL alternates between `nextval` and `currval` row by row. Here each is called for many rows at once, so a statement
-/// that repeats both would get other values.
+/// PostgreSQL alternates between `nextval` and `currval` row by row. A statement that repeats both, and cannot run
+/// row by row, would get other values.
 #[derive(Debug, Default)]
 pub(super) struct SequenceCalls {
     counts: Mutex<BTreeMap<Option<TableId>, CallCounts>>,
     /// Texts of the defaults that the statement uses.
     defaults: Mutex<BTreeSet<String>>,
+    is_row_by_row: AtomicBool,
 }
 
 #[derive(Debug, Default)]
@@ -75,13 +79,20 @@ impl SequenceCalls {
         let CallCounts { taken, read } = all.entry(sequence).or_default();
         *taken += calls.taken;
         *read += calls.read;
-        match *taken > 1 && *read > 1 {
+        match *taken > 1 && *read > 1 && !self.is_row_by_row.load(Ordering::Relaxed) {
             true => Err(Error::unsupported(
                 "repeating currval or lastval in a statement that repeats nextval",
             )
             .with_hint("Call nextval in a subquery, and use its column twice.")),
             false => Ok(()),
         }
+    }
+}
+
+impl Frame {
+    /// Records that the calls of the statement run row by row.
+    pub(crate) fn note_ordered_calls(&self) {
+        self.facts.sequence_calls.is_row_by_row.store(true, Ordering::Relaxed);
     }
 }
 

@@ -4,7 +4,7 @@ pub(super) mod advisory_locks;
 mod blocking_pids;
 mod monitoring;
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use datafusion::common::ScalarValue;
 use hypertide_meta::Image;
@@ -13,6 +13,7 @@ use tokio::sync::OnceCell;
 use self::advisory_locks::AdvisoryCalls;
 use super::{
     Frame, exported_snapshots,
+    routines::lock,
     sequences::{self, SequenceCalls, TakenValues},
     sizes,
 };
@@ -78,6 +79,8 @@ const FUNCTIONS: &[FunctionEntry<Frame>] = &[
 #[derive(Debug)]
 pub(super) struct SessionFacts {
     pub(super) settings: Settings,
+    /// The settings and the current user after a function of the statement has changed them.
+    changed: Mutex<Option<(Settings, String)>>,
     /// Snapshot of a REPEATABLE READ transaction.
     pub(super) fixed_view: Option<Arc<Image>>,
     pub(super) cursors: Vec<Arc<CursorDeclaration>>,
@@ -100,6 +103,7 @@ impl SessionFacts {
     pub(super) fn of(session: &Session) -> Self {
         Self {
             settings: session.settings.clone(),
+            changed: Mutex::default(),
             fixed_view: session.block.settled_view().filter(|_| session.repeats_reads()).cloned(),
             cursors: session.cursors.declarations(),
             is_read_only: session.is_read_only(),
@@ -115,9 +119,34 @@ impl SessionFacts {
             last_index: session.last_index,
         }
     }
+
+    /// Reads the settings as the calls of the statement have left them.
+    pub(super) fn read_settings<T>(&self, read: impl FnOnce(&Settings) -> T) -> T {
+        read(lock(&self.changed).as_ref().map_or(&self.settings, |(settings, _)| settings))
+    }
+
+    fn latest_user(&self) -> String {
+        lock(&self.changed).as_ref().map_or(&self.current_user, |(_, user)| user).clone()
+    }
 }
 
 impl Frame {
+    /// Lets the rest of the statement see the settings that its calls have changed.
+    pub(crate) fn follow_settings(&self, session: &Session) {
+        if self.facts.read_settings(Settings::revision) != session.settings.revision() {
+            *lock(&self.facts.changed) =
+                Some((session.settings.clone(), session.current_user().to_owned()));
+        }
+    }
+
+    /// Returns the role with whose rights the next call runs.
+    pub(crate) fn calling_role(&self) -> String {
+        match self.rights.name() {
+            name if name == self.facts.current_user => self.facts.latest_user(),
+            owner => owner.to_owned(),
+        }
+    }
+
     /// Makes `current_user` the role whose rights the frame has.
     pub(crate) fn with_user_of_rights(mut self, session: &Session) -> Self {
         let current_user = self.rights.name().to_owned();
@@ -130,6 +159,7 @@ impl Frame {
 pub(super) fn find(name: &str, frame: &Frame) -> Option<FunctionInContext> {
     find_entry(FUNCTIONS, name, || frame.clone()).or_else(|| {
         let udf = advisory_locks::find(name, frame)
+            .or_else(|| (name == "set_config").then(|| frame.set_config_udf()))
             .or_else(|| blocking_pids::find(name, frame))
             .or_else(|| monitoring::find(name, frame))?;
         Some(FunctionInContext { udf, conversion: None })
@@ -145,7 +175,7 @@ fn current_database(frame: &Frame, _: &[ScalarValue]) -> Option<String> {
 }
 
 fn current_user(frame: &Frame, _: &[ScalarValue]) -> Option<String> {
-    Some(frame.facts.current_user.clone())
+    Some(frame.facts.latest_user())
 }
 
 fn current_query(frame: &Frame, _: &[ScalarValue]) -> Option<String> {
@@ -172,10 +202,10 @@ fn cluster_id(frame: &Frame, _: &[ScalarValue]) -> Option<String> {
 fn current_setting(frame: &Frame, values: &[ScalarValue]) -> Result<Option<String>, Error> {
     let name = values.first().and_then(|name| name.try_as_str().flatten());
     let missing_ok = values.get(1) == Some(&true.into());
-    match name.map(|name| frame.facts.settings.show(name)).transpose() {
+    frame.facts.read_settings(|settings| match name.map(|name| settings.show(name)).transpose() {
         Err(_) if missing_ok => Ok(None),
         value => Ok(value?.map(str::to_owned)),
-    }
+    })
 }
 
 fn current_schema(frame: &Frame, _: &[ScalarValue]) -> Option<String> {

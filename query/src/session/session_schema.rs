@@ -19,7 +19,7 @@ use hypertide_sql::{
         schema::{
             DomainRules, KeyDefinition, Schema, SessionFunction, TableDefinition, ViewDefinition,
         },
-        tree::{OutputColumn, Relation as BoundRelation, SortKey},
+        tree::{OutputColumn, Relation as BoundRelation, Scalar, SortKey},
     },
     functions::find_function,
     nearest_name,
@@ -46,7 +46,8 @@ use crate::{
     Error,
     access::{Object, Right},
     planner::{
-        cagg::cagg_table::CaggTable, catalog_function::entry::ConversionTypes,
+        cagg::cagg_table::CaggTable,
+        catalog_function::{entry::ConversionTypes, state_use::StateUse},
         stored_table::StoredTable,
     },
     system_catalog::{
@@ -371,6 +372,15 @@ impl Schema for SessionSchema<'_> {
 
     fn is_for_stored_text(&self) -> bool {
         self.frame.has_stored_names
+    }
+
+    fn has_side_effects(&self, call: &Scalar) -> bool {
+        !StateUse::of_call(call).changes.is_empty()
+    }
+
+    fn has_row_triggers(&self, table: &TableDefinition) -> bool {
+        let table = self.frame.snapshot.image.catalog.table_named(&table.schema, &table.name);
+        table.is_some_and(|table| table.triggers.iter().any(|own| own.rule.clauses.is_for_row))
     }
 
     fn is_cagg(&self, schema: &str, name: &str) -> bool {

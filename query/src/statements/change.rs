@@ -19,6 +19,7 @@ mod function_calls;
 mod in_group;
 mod parent_keys;
 mod referential_actions;
+pub(super) mod row_by_row;
 mod row_locks;
 mod running_statement;
 mod skip_locked;
@@ -312,6 +313,9 @@ async fn run_planned(
     for step in &mut bound.steps {
         let done = statement.run(session, &mut writer, &mut step.part).await?;
         if let (Some(table), Some((_, rows))) = (&step.rows, done.returned) {
+            if rows.count() > 1 {
+                row_by_row::warn_of_finished_step(&frame, &mut step.part, &mut bound.body)?;
+            }
             rows.fill_table(table)?;
         }
     }

@@ -25,7 +25,7 @@ use sqlparser::ast::{Expr, SetExpr, Statement as Ast, Values};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::{
-    change::{ChangedRows, TableChange},
+    change::{ChangedRows, TableChange, row_by_row::RowStepper},
     row_rules,
     triggers::{RowVersions, TriggerFiring},
     unique_keys::{Keyed, Policy, Update, WrittenKeys, warn_of_changed_keys},
@@ -99,6 +99,21 @@ impl<'a> InsertSink<'a> {
             None => self.write(rows, None).await,
             Some(firing) => Box::pin(self.put_in_steps(rows, firing)).await,
         }
+    }
+
+    /// Finishes each row before the next is computed.
+    pub(super) async fn put_each(
+        &mut self,
+        steps: &mut RowStepper<'_>,
+        firing: &mut TriggerFiring<'_>,
+    ) -> Result<(), Error> {
+        while let Some(row) = steps.next_row(firing, self.writer).await? {
+            let row = in_column_types(self.frame, self.table, &row)?;
+            self.put(row, Some(&mut *firing)).await?;
+            let changed = self.kept.as_mut().map(std::mem::take).unwrap_or_default();
+            steps.finish_row(firing, self.writer, changed).await?;
+        }
+        Ok(())
     }
 
     async fn put_in_steps(
@@ -189,14 +204,8 @@ pub(crate) async fn insert(
                     Box::pin(keyed.use_spool(change, writes_at_once)).await?;
                 }
             }
-            let whole = |rows: &RecordBatch| {
-                let arrays = rows.columns().iter().zip(&table.columns.columns);
-                let arrays = arrays
-                    .map(|(values, column)| plan_query::in_column_type(values, column, frame.zone));
-                rows_of(table, rows.num_rows(), arrays.collect::<Result<_, _>>()?)
-            };
             while let Some(rows) = stream.try_next().await? {
-                sink.put(whole(&rows)?, firing.as_mut()).await?;
+                sink.put(in_column_types(frame, table, &rows)?, firing.as_mut()).await?;
             }
             if let Some(keyed) = sink.keyed.as_mut().filter(|keyed| keyed.bulk.is_some()) {
                 Box::pin(keyed.write_spooled(sink.writer)).await?;
@@ -206,13 +215,23 @@ pub(crate) async fn insert(
     Ok(sink.finish())
 }
 
+fn in_column_types(frame: &Frame, table: &Table, rows: &RecordBatch) -> Result<RecordBatch, Error> {
+    let arrays = rows.columns().iter().zip(&table.columns.columns);
+    let arrays =
+        arrays.map(|(values, column)| plan_query::in_column_type(values, column, frame.zone));
+    rows_of(table, rows.num_rows(), arrays.collect::<Result<_, _>>()?)
+}
+
 fn rows_of(table: &Table, count: usize, columns: Vec<ArrayRef>) -> Result<RecordBatch, Error> {
     let options = RecordBatchOptions::new().with_row_count(Some(count));
     Ok(RecordBatch::try_new_with_options(table.columns.to_arrow(), columns, &options)?)
 }
 
 /// Returns the action for rows whose keys already exist; `None` for a table without unique keys.
-fn policy_of(table: &Table, conflict: Option<&Conflict>) -> Result<Option<Policy>, Error> {
+pub(super) fn policy_of(
+    table: &Table,
+    conflict: Option<&Conflict>,
+) -> Result<Option<Policy>, Error> {
     let keys = &table.columns.keys;
     let Some(Conflict { arbiter, update }) = conflict else {
         return Ok((!keys.is_empty()).then_some(Policy::Refuse));
@@ -274,7 +293,7 @@ pub(crate) fn literals_of(ast: &Ast) -> Option<&Values> {
 }
 
 /// Reads a VALUES list for the columns at these positions; the result has all columns of the table.
-async fn literal_rows(
+pub(super) async fn literal_rows(
     change: &TableChange<'_>,
     positions: &[usize],
     list: &Values,

@@ -72,23 +72,40 @@ async fn run_planned(
     if may_repeat && calls.is_empty() && explain.is_none() {
         return run_plain(session, ast, prepared, values).await;
     }
+    // A local setting lasts for the rest of the statement.
+    let sets_config = !calls.is_empty() && calls.iter().all(TakenCalls::only_sets_config);
+    let statement = AtomicStatement::begin(session, sets_config);
+    let result =
+        Box::pin(run_after_calls(session, &query, prepared, &values, &calls, explain)).await;
+    statement.end(session, result).await
+}
+
+/// Runs the calls that were taken out of a query, and starts the rest.
+async fn run_after_calls(
+    session: &mut Session,
+    query: &Ast,
+    prepared: &Prepared,
+    values: &[ScalarValue],
+    calls: &[TakenCalls],
+    explain: Option<Explain>,
+) -> Result<Reply, Error> {
     let mut frame = session.frame().await?;
-    call::register_empty(&frame, &calls, &frame.declared_parameters()).await?;
+    call::register_empty(&frame, calls, &frame.declared_parameters()).await?;
     if !calls.is_empty() && explain.as_ref().is_none_or(|explain| explain.0.analyze) {
         // A query that cannot be planned must have no effects.
-        plan_query(&frame, &query, &values).await?;
-        let tables = run_calls(session, &calls, &values).await?;
+        plan_query(&frame, query, values).await?;
+        let tables = run_calls(session, calls, values).await?;
         frame = session.frame().await?;
         frame.add_computed(tables);
     }
     match explain {
         Some(explain) => {
             let plan =
-                session.serve_calls(&frame, Box::pin(explain.run(&frame, &query, &values))).await?;
+                session.serve_calls(&frame, Box::pin(explain.run(&frame, query, values))).await?;
             Ok(uncounted_rows(prepared, plan))
         }
         None => {
-            let plan = plan_query(&frame, &query, &values).await?;
+            let plan = plan_query(&frame, query, values).await?;
             Ok(reply(prepared, start_query(session, &frame, &plan).await?))
         }
     }

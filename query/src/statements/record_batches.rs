@@ -67,9 +67,15 @@ pub(crate) async fn ingest(
     let deadline = session.deadline();
     let hashed =
         identified.is_some().then(|| repeatable_columns(&table, &rows.schema())).transpose()?;
-    let mut loaded = LoadedRows::new(session, &frame, &table).await?;
+    let given: Vec<usize> = rows
+        .schema()
+        .fields()
+        .iter()
+        .filter_map(|field| table.columns.position(field.name()))
+        .collect();
+    let mut loaded = LoadedRows::new(session, &frame, &table, &given).await?;
     while let Some(batch) = next_rows(&mut rows).await? {
-        let batch = fitted(&frame, &table, &batch).await?;
+        let batch = fitted(&frame, &table, &loaded, &batch).await?;
         if let Some(hashed) = &hashed {
             content.update(&encode(&stored_rows(&batch.project(hashed)?)?)?.hash.to_be_bytes());
         }
@@ -205,6 +211,7 @@ async fn next_rows(rows: &mut SendableRecordBatchStream) -> Result<Option<Record
 async fn fitted(
     frame: &Frame,
     table: &Arc<Table>,
+    loaded: &LoadedRows,
     batch: &RecordBatch,
 ) -> Result<RecordBatch, Error> {
     let schema = batch.schema();
@@ -214,11 +221,12 @@ async fn fitted(
         }
     }
     let mut columns = Vec::with_capacity(table.columns.columns.len());
-    for column in &table.columns.columns {
+    for (at, column) in table.columns.columns.iter().enumerate() {
         columns.push(match batch.column_by_name(&column.name) {
             Some(array)
                 if table.columns.has_row_expressions()
                     || !table.triggers.is_empty()
+                    || loaded.is_row_by_row()
                     || column.column_type.enum_oid().is_some() =>
             {
                 let values = assign(array, column, frame.text_style())?;
@@ -228,7 +236,10 @@ async fn fitted(
                 Some(texts) => texts,
                 None => assign(array, column, frame.text_style())?,
             },
-            None => fill(frame, column, batch.num_rows()).await?,
+            None => match loaded.late_default(table, at, batch.num_rows()) {
+                Some(nulls) => nulls,
+                None => fill(frame, column, batch.num_rows()).await?,
+            },
         });
     }
     let schema = table.columns.to_arrow();

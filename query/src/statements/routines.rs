@@ -11,6 +11,7 @@
 
 mod entry_points;
 mod interpreter;
+pub(super) mod name_reach;
 mod nested_statement;
 pub(super) mod plan_calls;
 mod routine_effects;

@@ -12,8 +12,8 @@ mod firing;
 pub(super) mod loaded_rows;
 pub(super) mod old_row_locks;
 mod prepared_trigger;
+pub(super) mod row_stages;
 mod row_versions;
-mod table_reach;
 pub(super) mod writer_loan;
 
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use hypertide_meta::catalog::Table;
 use hypertide_proto::trigger::TriggerEvent;
 use hypertide_sql::binder::statement::{Action, Conflict, MergeKind};
 
-use self::firing::TableTriggers;
+use self::{firing::TableTriggers, row_stages::RowStages};
 pub(super) use self::{
     firing::TriggerFiring,
     row_versions::{RowVersions, differing_columns},
@@ -45,11 +45,17 @@ pub(super) struct PlannedEvents<'a> {
     events: Vec<TriggerEvent>,
     /// Positions of the columns in SET.
     assigned: &'a [usize],
+    /// `None` unless the part runs row by row.
+    stages: Option<RowStages>,
 }
 
 impl<'a> PlannedEvents<'a> {
     pub(super) fn only(event: TriggerEvent) -> Self {
-        Self { events: vec![event], assigned: &[] }
+        Self { events: vec![event], assigned: &[], stages: None }
+    }
+
+    pub(super) fn with_stages(self, stages: Option<RowStages>) -> Self {
+        Self { stages, ..self }
     }
 
     pub(super) fn of_insert(conflict: Option<&'a Conflict>) -> Self {
@@ -57,6 +63,7 @@ impl<'a> PlannedEvents<'a> {
             Some(update) => Self {
                 events: vec![TriggerEvent::Insert, TriggerEvent::Update],
                 assigned: &update.assigned,
+                stages: None,
             },
             None => Self::only(TriggerEvent::Insert),
         }
@@ -72,7 +79,7 @@ impl<'a> PlannedEvents<'a> {
             Action::Merge(rows) => {
                 let kinds = [MergeKind::Insert, MergeKind::Update, MergeKind::Delete].into_iter();
                 let events = kinds.filter(|kind| rows.actions.contains(kind)).filter_map(event_of);
-                Self { events: events.collect(), assigned: &rows.assigned }
+                Self { events: events.collect(), assigned: &rows.assigned, stages: None }
             }
         }
     }
@@ -107,6 +114,10 @@ impl StatementTriggers {
             triggers.run_as_owner(session).await?;
         }
         triggers.choose(&planned).await?;
+        triggers.stages = planned.stages.map(|stages| (stages, frame.clone()));
+        if triggers.stages.is_some() {
+            frame.note_ordered_calls();
+        }
         let mut firing = TriggerFiring { session, triggers };
         firing.before_statement(writer, &planned.events).await?;
         Ok(firing.needs_rows().then_some(firing))

@@ -158,6 +158,16 @@ pub trait Schema {
         false
     }
 
+    /// Returns true for a call that changes state, so that the order of its rows can be observed. Its arguments are not tested.
+    fn has_side_effects(&self, _call: &super::tree::Scalar) -> bool {
+        false
+    }
+
+    /// Returns true if a table has triggers for each row.
+    fn has_row_triggers(&self, _table: &TableDefinition) -> bool {
+        false
+    }
+
     /// Returns true if a view is a continuous aggregate.
     fn is_cagg(&self, _schema: &str, _name: &str) -> bool {
         false

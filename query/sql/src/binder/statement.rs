@@ -292,6 +292,18 @@ impl Binder<'_> {
     }
 }
 
+impl Action {
+    /// Returns the query for the rows that it writes or deletes.
+    #[must_use]
+    pub const fn source(&self) -> Option<&BoundQuery> {
+        match self {
+            Self::Insert(insertion) => insertion.rows.as_ref(),
+            Self::Update(rows) | Self::Delete(rows) => Some(&rows.query),
+            Self::Merge(rows) => Some(&rows.query),
+        }
+    }
+}
+
 impl Part {
     /// Returns the query for the rows that a change writes or deletes.
     pub fn source_mut(&mut self) -> Option<&mut BoundQuery> {

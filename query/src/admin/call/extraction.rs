@@ -7,13 +7,13 @@ use hypertide_sql::parser::{
     tree_walk::{SyntaxTree, WalkStep, walk, walk_expressions, walk_expressions_mut},
 };
 use sqlparser::ast::{
-    Expr, Query, Select, SelectItem, SetExpr, Statement as Ast, TableFactor, TableWithJoins, Value,
-    With,
+    Expr, FunctionArg, Query, Select, SelectItem, SetExpr, Statement as Ast, TableFactor,
+    TableWithJoins, Value, With,
 };
 
 use super::{
     CallForm, TakenCalls,
-    bound_call::{BoundCall, function_of, functions_in},
+    bound_call::{BoundCall, arguments_of, function_of, functions_in},
     lateral_call::{LateralCall, reads_columns},
     query_split::{
         call_in_item, conjuncts, has_effects, is_limited, query_of, quoted_name, select_in,
@@ -22,18 +22,42 @@ use super::{
     row_calls::RowCalls,
     table_factor,
 };
-use crate::{Error, admin::registry};
+use crate::{
+    Error,
+    admin::{registry, set_config::SET_CONFIG},
+};
 
 /// Greatest number of calls within each other's arguments. Each level copies the query.
 const CALL_DEPTH_MAX: usize = 16;
 
-/// Takes the calls out of a query, in the order in which they must run.
+/// Takes the calls out of a query, in the order in which they must run. Leaves `set_config` to the plan unless it
+/// precedes all that could read the setting; only then can it also affect the names in the query.
 pub(crate) fn take(ast: &mut Ast) -> Result<Vec<TakenCalls>, Error> {
     let mut extraction = CallExtraction::default();
     if let Ast::Query(query) = ast
         && has_calls(&**query)
     {
-        extraction.take_query(query)?;
+        let written = can_plan_calls(query).then(|| query.clone());
+        // Without FROM, a name is the variable of a routine.
+        let has_from = walk(&**query, |step| match step {
+            WalkStep::TableFactor(_) => ControlFlow::Break(()),
+            _ => ControlFlow::Continue(()),
+        })
+        .is_break();
+        let taken = extraction.take_query(query);
+        let is_per_row = extraction.calls.iter().any(|own| match &own.form {
+            CallForm::Once(call) => {
+                own.ignores_clause || (has_from && call.expressions.iter().any(reads_columns))
+            }
+            CallForm::PerRow(_) => true,
+        });
+        if let Some(written) = written
+            && (extraction.has_late_call || is_per_row || taken.is_err() || has_calls(&**query))
+        {
+            *query = written;
+            return Ok(Vec::new());
+        }
+        taken?;
     }
     Ok(extraction.calls)
 }
@@ -47,6 +71,8 @@ struct CallExtraction {
     outer_clauses: Vec<With>,
     /// True within a subquery of an expression.
     in_expression: bool,
+    /// True if a call follows something that may observe it, or that decides if it runs.
+    has_late_call: bool,
 }
 
 impl CallExtraction {
@@ -55,6 +81,8 @@ impl CallExtraction {
         if let Some(with) = &mut query.with {
             let tables = std::mem::take(&mut with.cte_tables);
             self.outer_clauses.push(with.clone());
+            let queries: Vec<_> = tables.iter().map(|table| table.query.clone()).collect();
+            self.has_late_call |= has_late_call(&queries);
             for mut table in tables {
                 self.take_query(&mut table.query)?;
                 self.outer_clauses
@@ -68,6 +96,7 @@ impl CallExtraction {
         if matches!(*query.body, SetExpr::Select(_)) {
             self.take_select(query)?;
         } else {
+            self.has_late_call |= has_late_call(&query.body);
             self.take_operands(&mut query.body)?;
         }
         self.outer_clauses.truncate(depth);
@@ -124,6 +153,7 @@ impl CallExtraction {
             query.limit_clause.as_ref().is_some_and(|limit| limit.to_string().trim() == "LIMIT 0");
         let select = select_in(query);
         let known = self.calls.len();
+        self.has_late_call |= has_late_call(&select.projection);
         self.take_subqueries(&mut select.projection)?;
         for taken in self.calls.iter_mut().skip(known) {
             taken.ignores_clause |= is_empty || select.selection.is_some();
@@ -299,6 +329,49 @@ fn has_calls(tree: &dyn SyntaxTree) -> bool {
             _ => None,
         };
         admin.map_or(ControlFlow::Continue(()), ControlFlow::Break)
+    });
+    found.is_break()
+}
+
+/// Returns true if all calls are those of `set_config` without names of arguments, which the binder knows, too.
+fn can_plan_calls(query: &Query) -> bool {
+    let other = walk(query, |step| {
+        let (name, arguments) = match step {
+            WalkStep::Expr(Expr::Function(call)) => (&call.name, arguments_of(call)),
+            WalkStep::TableFactor(TableFactor::Table { name, args: Some(list), .. }) => {
+                (name, list.args.as_slice())
+            }
+            WalkStep::TableFactor(TableFactor::Function { name, args, .. }) => {
+                (name, args.as_slice())
+            }
+            _ => return ControlFlow::Continue(()),
+        };
+        let is_positional = arguments.iter().all(|own| matches!(own, FunctionArg::Unnamed(_)));
+        match registry::find(name) {
+            Some(admin) if admin.name != SET_CONFIG.name || !is_positional => {
+                ControlFlow::Break(())
+            }
+            _ => ControlFlow::Continue(()),
+        }
+    });
+    other.is_continue()
+}
+
+/// Returns true if a call follows anything but other calls and constants.
+fn has_late_call(tree: &dyn SyntaxTree) -> bool {
+    let mut is_late = false;
+    let found = walk(tree, |step| {
+        match step {
+            WalkStep::Expr(expr) if function_of(expr).is_some() => {
+                if is_late {
+                    return ControlFlow::Break(());
+                }
+            }
+            WalkStep::Expr(Expr::Value(_) | Expr::Cast { .. } | Expr::Nested(_)) => {}
+            WalkStep::Expr(_) | WalkStep::TableFactor(_) => is_late = true,
+            _ => {}
+        }
+        ControlFlow::Continue(())
     });
     found.is_break()
 }

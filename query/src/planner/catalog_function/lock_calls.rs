@@ -35,8 +35,14 @@ use hypertide_sql::{
     pg_types::pg_type::PgType,
 };
 
-use super::{ApplyToBatch, CallEffects, CatalogFunction, FunctionBody, effects_of_call};
+use super::{
+    ApplyToBatch, CallEffects, CatalogFunction, FunctionBody, effects_of_call,
+    state_use::CallCensus,
+};
 use crate::Error;
+
+/// Start of the name of a function that stops once a limit has enough rows.
+pub(super) const LIMITED_PREFIX: &str = "limited_";
 
 /// Returns true for the name of a function that takes or releases advisory locks.
 pub(crate) fn is_lock_function(name: &str) -> bool {
@@ -202,14 +208,7 @@ impl CallArranger {
     }
 
     fn arrange_scalar(&mut self, scalar: &mut Scalar) {
-        let is_choice = matches!(
-            scalar.kind,
-            ScalarKind::Case(..)
-                | ScalarKind::Switch { .. }
-                | ScalarKind::Coalesce(_)
-                | ScalarKind::And(_)
-                | ScalarKind::Or(_)
-        );
+        let is_choice = is_choice(scalar);
         let is_skippable = self.is_skippable;
         scalar.each_operand_mut(&mut |operand| {
             self.arrange_scalar(operand);
@@ -278,7 +277,11 @@ fn take_steps(relation: &mut Relation, late: &mut BTreeSet<ColumnId>) -> Vec<Lat
     let (input, steps, is_empty) = match relation {
         Relation::Map { input, add } if !is_single_row(input) => {
             let mut steps = take_steps(input, late);
-            let taken: Vec<_> = add.extract_if(.., |(_, value)| is_late(value, late)).collect();
+            let taken: Vec<_> = add
+                .extract_if(.., |(_, value)| {
+                    is_late(value, late) || CallCensus::of_scalar(value).has_marks
+                })
+                .collect();
             late.extend(taken.iter().map(|(id, _)| *id));
             steps.extend((!taken.is_empty()).then_some(LateStep::Columns(taken)));
             (input, steps, add.is_empty())
@@ -340,7 +343,7 @@ fn stop_at_limit(deciding: &mut [LateStep], limit: &Limit) -> Option<()> {
     let bounds = [limit.skip.clone().unwrap_or_else(|| bigint(0)), limit.fetch.clone()?];
     let arguments = bounds.into_iter().chain(keys.iter().cloned()).collect();
     *call = volatile_condition(
-        &format!("limited_{}", function.name),
+        &format!("{LIMITED_PREFIX}{}", function.name),
         until_enough(Arc::clone(apply)),
         arguments,
     );
@@ -431,11 +434,23 @@ fn called_rows(relation: &Relation) -> &Relation {
     if let Relation::Expand(expand) = relation { &expand.input } else { relation }
 }
 
+/// Returns true for an expression that may skip its operands after the first.
+pub(super) fn is_choice(scalar: &Scalar) -> bool {
+    matches!(
+        scalar.kind,
+        ScalarKind::Case(..)
+            | ScalarKind::Switch { .. }
+            | ScalarKind::Coalesce(_)
+            | ScalarKind::And(_)
+            | ScalarKind::Or(_)
+    )
+}
+
 fn has_one_row(limit: &Limit) -> bool {
     !limit.with_ties && limit.fetch == Some(bigint(1))
 }
 
-fn is_single_row(relation: &Relation) -> bool {
+pub(super) fn is_single_row(relation: &Relation) -> bool {
     match relation {
         Relation::OneRow => true,
         Relation::Map { input, .. } | Relation::Filter { input, .. } => is_single_row(input),
@@ -454,12 +469,12 @@ fn conjuncts(condition: Scalar) -> Vec<Scalar> {
     }
 }
 
-fn unlimited(input: Relation) -> Limit {
+pub(super) fn unlimited(input: Relation) -> Limit {
     Limit { input, order: Vec::new(), skip: None, fetch: None, with_ties: false }
 }
 
 /// Gives a limit a bound if it has none. It then keeps its sort, merges its input into one stream, and lets no filter pass.
-fn barrier(mut limit: Limit) -> Relation {
+pub(super) fn barrier(mut limit: Limit) -> Relation {
     limit.fetch.get_or_insert_with(|| bigint(i64::MAX));
     Relation::Limit(Box::new(limit))
 }

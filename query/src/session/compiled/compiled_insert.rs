@@ -1,6 +1,9 @@
 //! Binds the template of an INSERT, and compiles its cells, the defaults, DO UPDATE and RETURNING.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use arrow::datatypes::SchemaRef;
 use hypertide_meta::catalog::Table;
@@ -209,7 +212,14 @@ fn compile_columns(
         }
         columns.push(CompiledColumn { listed, cells, labels: frame.user_types().enum_of(column)? });
     }
-    Ok(Some(columns))
+    // Two columns take the values of one sequence in turns.
+    let mut first_columns = BTreeMap::new();
+    let shares_sequence = columns.iter().enumerate().any(|(at, column)| {
+        column.cells.iter().any(|cell| {
+matches!(cell, CompiledCell::Sequence(id) if *first_columns.entry(*id).or_insert(at) != at)
+})
+    });
+    Ok((!shares_sequence).then_some(columns))
 }
 
 /// Returns true for `clock_timestamp()`. Computed for a whole group at once, its rows would share a microsecond.

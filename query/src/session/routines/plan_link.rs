@@ -4,7 +4,10 @@
 //! write in its transaction. At other times, such as while rows stream to the client, calls run in a *detached* copy of the
 //! session, which reads the plan's snapshot and changes nothing.
 
-use std::sync::{Arc, Mutex, Weak, atomic::AtomicBool};
+use std::sync::{
+    Arc, Mutex, Weak,
+    atomic::{AtomicBool, Ordering},
+};
 
 use arrow::array::ArrayRef;
 use datafusion::logical_expr::ScalarUDF;
@@ -14,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{SessionRoutines, lock, routine_scope::CallSite};
 use crate::{
-    Error, Session,
+    Error, Session, Settings, Snapshot,
     backends::Backend,
     locks::SessionLocks,
     planner::catalog_function::CallEffects,
@@ -33,6 +36,10 @@ pub(crate) struct PlanLink {
     pub(crate) abandoned: CancellationToken,
     /// True if a plan may call a routine more often than the statement says.
     pub(crate) has_surplus_calls: AtomicBool,
+    /// True if a plan calls `set_config`.
+    pub(crate) sets_config: AtomicBool,
+    /// The snapshot for volatile routines in a detached session, while the statement writes row by row.
+    pub(crate) written_rows: Mutex<Option<Snapshot>>,
     user: String,
     user_id: Option<RoleId>,
     locks: SessionLocks,
@@ -61,7 +68,8 @@ pub(crate) type CallReply = oneshot::Sender<Result<ArrayRef, Error>>;
 
 /// The calls of one routine for some rows.
 pub(crate) struct CallBatch {
-    pub(crate) code: Arc<RoutineCode>,
+    /// `None` for `set_config`.
+    pub(crate) code: Option<Arc<RoutineCode>>,
     pub(crate) site: CallSite,
     pub(crate) arguments: Vec<ArrayRef>,
     pub(crate) rows: usize,
@@ -75,6 +83,8 @@ impl PlanLink {
             server: Mutex::default(),
             abandoned: CancellationToken::new(),
             has_surplus_calls: AtomicBool::new(false),
+            sets_config: AtomicBool::new(false),
+            written_rows: Mutex::default(),
             user: session.user.clone(),
             user_id: session.user_id,
             locks: session.locks.clone(),
@@ -92,12 +102,13 @@ impl PlanLink {
     }
 
     pub(crate) fn has_calls(&self) -> bool {
-        !lock(&self.bound).is_empty()
+        self.sets_config.load(Ordering::Relaxed) || !lock(&self.bound).is_empty()
     }
 
     /// Returns true if the statement calls a routine for which a detached session does not suffice.
     pub(crate) fn needs_session(&self) -> bool {
-        lock(&self.bound).iter().any(|bound| bound.effects != CallEffects::None)
+        self.sets_config.load(Ordering::Relaxed)
+            || lock(&self.bound).iter().any(|bound| bound.effects != CallEffects::None)
     }
 }
 
@@ -114,7 +125,7 @@ impl Frame {
         let mut session = Session::with_settings(
             Arc::clone(engine),
             &link.user,
-            facts.settings.clone(),
+            facts.read_settings(Settings::clone),
             facts.waiter.clone(),
         );
         session.routines = link.routines.share();

@@ -20,7 +20,11 @@ use super::value::is_record_array;
 use crate::{
     Error,
     planner::{
-        catalog_function::lock_calls::is_lock_function, compiled_expression::CompiledExpression,
+        catalog_function::{
+            lock_calls::is_lock_function,
+            state_use::{CallCensus, StateUse},
+        },
+        compiled_expression::CompiledExpression,
     },
     session::{Frame, plan_query::bind, routine_code::RoutineCode},
 };
@@ -70,7 +74,9 @@ impl SimpleExpression {
                 let [column] = bound.output.as_slice() else { return Ok(None) };
                 let Some(scalar) = only_value(bound.relation, column.id) else { return Ok(None) };
                 let compiler = NodeCompiler(&owned);
-                if scalar.any(&mut |part| compiler.needs_plan(part)) {
+                if scalar.any(&mut |part| compiler.needs_plan(part))
+                    || compiler.reorders_calls(&scalar)
+                {
                     return Ok(None);
                 }
                 let is_reusable = !binder.reads_clock()
@@ -130,6 +136,16 @@ impl NodeCompiler<'_> {
         }
     }
 
+    /// Returns true if a built-in function could tell that the routines of an expression run before it.
+    fn reorders_calls(&self, scalar: &Scalar) -> bool {
+        self.has_calls(scalar) && {
+            let census = CallCensus::of_scalar(scalar);
+            scalar.any(&mut |part| {
+                self.code_of(part).is_none() && census.has_conflict(&StateUse::of_call(part))
+            })
+        }
+    }
+
     fn needs_plan(&self, part: &Scalar) -> bool {
         // The Arrow type of a parameter follows from its type in SQL, which does not tell the fields of a record.
         let mut takes_record = false;
@@ -140,7 +156,9 @@ impl NodeCompiler<'_> {
         (takes_record && !self.is_node(part))
             || match &part.kind {
                 ScalarKind::Subquery(_) | ScalarKind::RowSerial | ScalarKind::Column(_) => true,
-                ScalarKind::External(udf, _) => is_lock_function(udf.name()),
+                ScalarKind::External(udf, _) => {
+                    is_lock_function(udf.name()) || udf.name() == "set_config"
+                }
                 ScalarKind::Call(procedure, _) => {
                     procedure.returns_set
                         || (procedure.oid == DOMAIN_EACH.oid && self.has_calls(part))

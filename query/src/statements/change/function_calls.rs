@@ -1,13 +1,16 @@
 //! The queries of a change whose functions may write. These use the statement's writer, so such a query runs to its end before
-//! the statement writes any of its rows.
+//! the statement writes any of its rows, unless it runs [row by row](super::row_by_row).
 
 use arrow::datatypes::SchemaRef;
+use hypertide_meta::catalog::Table;
 use hypertide_sql::binder::{statement::Part, tree::BoundQuery};
 
 use super::{RunningStatement, table_of};
 use crate::{
     Error, Session,
-    session::{kept_rows::KeptRows, plan_query::plan_bound, routines::row_demand::RowDemand},
+    session::{
+        Frame, kept_rows::KeptRows, plan_query::plan_bound, routines::row_demand::RowDemand,
+    },
     statements::{
         routines::plan_calls::{compute_ahead, run_to_end},
         triggers::writer_loan::WriterLoan,
@@ -28,22 +31,7 @@ impl RunningStatement<'_> {
         let Some(query) = part.source_mut() else { return Ok(()) };
         let loan = WriterLoan::new(session, writer).await?;
         compute_ahead(loan.session, self.frame, query, self.values).await?;
-        // The statement finds rows and keys at its own snapshot, which lacks such changes.
-        let image = loan.session.engine.catalog.image();
-        let is_altered = image.catalog.table(table.id).map(|now| &now.columns)
-            != self.frame.snapshot.image.catalog.table(table.id).map(|then| &then.columns);
-        if loan.session.routines.written.contains(&table.id)
-            || (is_altered && loan.session.engine.has_staged_ddl())
-        {
-            let what = format_args!(
-                "changing table \"{}\" in a function of a statement that changes it",
-                table.name
-            );
-            return Err(
-                Error::unsupported(what).with_hint("Call the function in a statement of its own.")
-            );
-        }
-        Ok(())
+        check_target(loan.session, self.frame, &table)
     }
 
     /// Runs a query of WITH or RETURNING, and returns its columns and rows.
@@ -58,4 +46,24 @@ impl RunningStatement<'_> {
         let loan = WriterLoan::new(session, writer).await?;
         run_to_end(loan.session, self.frame, &plan, demand).await
     }
+}
+
+/// Fails if a function has changed the table of its statement since the session borrowed the writer.
+pub(super) fn check_target(session: &Session, frame: &Frame, table: &Table) -> Result<(), Error> {
+    // The statement finds rows and keys at its own snapshot, which lacks such changes.
+    let image = session.engine.catalog.image();
+    let is_altered = image.catalog.table(table.id).map(|now| &now.columns)
+        != frame.snapshot.image.catalog.table(table.id).map(|then| &then.columns);
+    if session.routines.written.contains(&table.id)
+        || (is_altered && session.engine.has_staged_ddl())
+    {
+        let what = format_args!(
+            "changing table \"{}\" in a function of a statement that changes it",
+            table.name
+        );
+        return Err(
+            Error::unsupported(what).with_hint("Call the function in a statement of its own.")
+        );
+    }
+    Ok(())
 }

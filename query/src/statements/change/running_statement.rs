@@ -59,10 +59,17 @@ impl<'a> RunningStatement<'a> {
     ) -> Result<PartResult, Error> {
         let recorder = &self.frame.ctx.statement().recorder;
         recorder.iter().for_each(|recorder| recorder.begin_part(explained::name_part(part)));
-        if self.frame.link.needs_session() {
-            Box::pin(self.compute_source(session, writer, part)).await?;
-        }
-        let result = self.run_part(session, writer, part).await;
+        let stages = self.find_stages(session, part)?;
+        let result = if let Some(stages) = stages
+            && let Part::Change(change) = &*part
+        {
+            Box::pin(self.run_row_by_row(session, writer, change, stages)).await
+        } else {
+            if self.frame.link.needs_session() {
+                Box::pin(self.compute_source(session, writer, part)).await?;
+            }
+            self.run_part(session, writer, part).await
+        };
         self.warn_of_gained_rows(session, writer, part, result.is_ok());
         let result = result?;
         recorder.iter().for_each(|recorder| recorder.end_part(result.count));

@@ -151,7 +151,7 @@ pub(crate) async fn begin(session: &mut Session, copy: &Copy, sql: &str) -> Resu
     };
     let mut content = Xxh3::new();
     content.update(sql.as_bytes());
-    let loaded = LoadedRows::new(session, &frame, &table).await?;
+    let loaded = LoadedRows::new(session, &frame, &table, &positions).await?;
     // The writer is taken last: an error before this point must not lose the earlier writes of the block.
     let writer = session.take_writer()?;
     let frame = match table.columns.keys.is_empty() {
@@ -241,7 +241,9 @@ impl CopyIn {
 
     /// Arranges the columns in the table's order and fills the others with their defaults.
     async fn complete(&self, rows: usize, columns: Vec<ArrayRef>) -> Result<RecordBatch, Error> {
-        let mut placed: Vec<Option<ArrayRef>> = vec![None; self.table.columns.columns.len()];
+        let mut placed: Vec<Option<ArrayRef>> = (0..self.table.columns.columns.len())
+            .map(|at| self.loaded.late_default(&self.table, at, rows))
+            .collect();
         for (position, array) in self.positions.iter().zip(columns) {
             if let Some((place, column)) =
                 placed.get_mut(*position).zip(self.table.columns.columns.get(*position))

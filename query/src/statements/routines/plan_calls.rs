@@ -8,8 +8,8 @@ use std::{
 };
 
 use arrow::{
-    array::{ArrayRef, new_empty_array},
-    compute::concat,
+    array::{ArrayRef, AsArray as _, StringArray, new_empty_array},
+    compute::{cast, concat},
     datatypes::{DataType, Fields, SchemaRef},
 };
 use datafusion::{
@@ -23,6 +23,7 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 use super::{
     entry_points::{call_for_row, compile},
     interpreter::{ValueMemory, result_arrow_type, unknown_record},
+    name_reach::use_of_body,
     routine_effects::effects_of,
 };
 use crate::{
@@ -36,6 +37,7 @@ use crate::{
     },
     session::{
         Frame,
+        change_setting::call_set_config,
         kept_rows::KeptRows,
         plan_query::plan_bound,
         routine_code::RoutineCode,
@@ -109,10 +111,9 @@ impl Frame {
         let apply = move |arguments: &[ArrayRef], rows: usize| match &result {
             None => Err(DataFusionError::from(unknown_record())),
             Some(result) if rows == 0 => Ok(new_empty_array(result)),
-            Some(_) if is_foldable && rows == 1 => {
-                Ok(failure.or_call(arguments, || frame.call_from_plan(&called, arguments, rows))?)
-            }
-            Some(_) => Ok(frame.call_from_plan(&called, arguments, rows)?),
+            Some(_) if is_foldable && rows == 1 => Ok(failure
+                .or_call(arguments, || frame.call_from_plan(Some(&called), arguments, rows))?),
+            Some(_) => Ok(frame.call_from_plan(Some(&called), arguments, rows)?),
         };
         let udf = Arc::new(CatalogFunction::routine_udf(
             &code.name,
@@ -120,15 +121,33 @@ impl Frame {
             Arc::new(apply),
             is_foldable,
             effects,
+            Some(use_of_body(&self.snapshot.image.catalog, &code.body, code.is_volatile)),
         ));
         self.note_bound_routine(BoundRoutine { code, role, udf: Arc::downgrade(&udf), effects });
         udf
     }
 
-    /// Blocks the plan's thread until a session has called a routine for each row.
+    /// Returns the function by which the plans of this statement call `set_config`.
+    pub(crate) fn set_config_udf(&self) -> ScalarUDF {
+        self.link.sets_config.store(true, Ordering::Relaxed);
+        let frame = self.clone();
+        let apply = move |arguments: &[ArrayRef], rows: usize| {
+            frame.call_from_plan(None, arguments, rows).map_err(DataFusionError::from)
+        };
+        CatalogFunction::routine_udf(
+            "set_config",
+            DataType::Utf8,
+            Arc::new(apply),
+            false,
+            CallEffects::Possible,
+            None,
+        )
+    }
+
+    /// Blocks the plan's thread until a session has called a routine, or else `set_config`, for each row.
     fn call_from_plan(
         &self,
-        code: &Arc<RoutineCode>,
+        code: Option<&Arc<RoutineCode>>,
         arguments: &[ArrayRef],
         rows: usize,
     ) -> Result<ArrayRef, Error> {
@@ -136,13 +155,15 @@ impl Frame {
         let _permit = permit.transpose().map_err(|_| {
             Error::of("54001", "too many queries of this node call functions within functions")
         })?;
+        let written = lock(&self.link.written_rows).clone();
+        let written = written.filter(|_| code.is_some_and(|code| code.is_volatile));
         let site = CallSite {
-            role: Some(self.rights.name().to_owned()),
-            snapshot: Some(self.snapshot.clone()),
+            role: Some(self.calling_role()),
+            snapshot: Some(written.unwrap_or_else(|| self.snapshot.clone())),
             deadline: Some(self.deadline),
             ..CallSite::default()
         };
-        let batch = CallBatch { code: Arc::clone(code), site, arguments: arguments.to_vec(), rows };
+        let batch = CallBatch { code: code.cloned(), site, arguments: arguments.to_vec(), rows };
         let server =
             lock(&self.link.server).clone().filter(|server| server.task != tokio::task::try_id());
         let Some(server) = server else { return wait_for(self.call_detached(batch)) };
@@ -204,16 +225,22 @@ impl Session {
                 done = &mut work => return done.inspect(|_| *lock(&frame.link.server) = None),
                 Some(request) = received.recv() => request,
             };
-            match Box::pin(call_for_rows(self, &batch)).await {
+            let results = Box::pin(call_for_rows(self, &batch)).await;
+            frame.follow_settings(self);
+            let Some(code) = &batch.code else {
+                drop(reply.send(Ok(results?)));
+                continue;
+            };
+            match results {
                 // The plan might ignore the error, although the call has left a part of its writes.
-                Err(error) if batch.code.is_volatile => return Err(error),
+                Err(error) if code.is_volatile => return Err(error),
                 Ok(_)
                     if frame.link.has_surplus_calls.load(Ordering::Relaxed)
                         && count_writes(frame) != writes =>
                 {
                     return Err(misplaced_call(format_args!(
                         "function {}, which changes something,",
-                        batch.code.name
+                        code.name
                     )));
                 }
                 results => drop(reply.send(results)),
@@ -296,7 +323,8 @@ pub(in crate::statements) async fn compute_ahead(
 }
 
 async fn call_for_rows(session: &mut Session, batch: &CallBatch) -> Result<ArrayRef, Error> {
-    let routine = compile(&session.routines.shared, &session.engine, &batch.code)?;
+    let Some(code) = &batch.code else { return set_for_rows(session, &batch.arguments) };
+    let routine = compile(&session.routines.shared, &session.engine, code)?;
     let mut memory = ValueMemory::new(session);
     let mut results = Vec::with_capacity(batch.rows);
     for row in 0..batch.rows {
@@ -306,6 +334,25 @@ async fn call_for_rows(session: &mut Session, batch: &CallBatch) -> Result<Array
         results.push(result);
     }
     Ok(concat(&results.iter().map(AsRef::as_ref).collect::<Vec<_>>())?)
+}
+
+fn set_for_rows(session: &mut Session, arguments: &[ArrayRef]) -> Result<ArrayRef, Error> {
+    if session.routines.is_detached {
+        return Err(Error::unsupported("set_config in this place"));
+    }
+    let [names, values, are_local] = arguments else {
+        unreachable!("the binder has resolved the call")
+    };
+    let names = cast(names, &DataType::Utf8)?;
+    let values = cast(values, &DataType::Utf8)?;
+    let are_local = cast(are_local, &DataType::Boolean)?;
+    let calls =
+        names.as_string::<i32>().iter().zip(values.as_string::<i32>()).zip(are_local.as_boolean());
+    let mut results = Vec::new();
+    for ((name, value), is_local) in calls {
+        results.push(call_set_config(session, name, value, is_local)?);
+    }
+    Ok(Arc::new(StringArray::from(results)))
 }
 
 fn abandoned() -> Error {

@@ -22,11 +22,15 @@ use hypertide_proto::trigger::TriggerEvent;
 
 use super::{
     PlannedEvents, RowVersions, after_queue::AfterQueue, prepared_trigger::PreparedTrigger,
-    row_versions::null_rows,
+    row_stages::RowStages, row_versions::null_rows,
 };
 use crate::{
     Error, Session,
-    session::{Frame, kept_rows::KeptRows, routines::value::size_of_values},
+    session::{
+        Frame,
+        kept_rows::KeptRows,
+        routines::{lock, value::size_of_values},
+    },
     write::{spool::RowStream, writer::Writer},
 };
 
@@ -51,6 +55,10 @@ pub(super) struct TableTriggers {
     begun: Vec<TriggerEvent>,
     /// True if a BEFORE STATEMENT trigger has written to the table, and the running part changes existing rows.
     is_changed_by_trigger: bool,
+    /// The stages and the frame of the running part, if it runs row by row.
+    pub(super) stages: Option<(RowStages, Frame)>,
+    /// Its current row, for which the conditions of AFTER triggers wait until it is written.
+    unwritten: Vec<RowVersions>,
     queue: AfterQueue,
     /// The rows of transition tables, with their memory.
     transitions: BTreeMap<TriggerEvent, Vec<RowVersions>>,
@@ -75,6 +83,8 @@ impl TableTriggers {
             chosen: Vec::new(),
             begun: Vec::new(),
             is_changed_by_trigger: false,
+            stages: None,
+            unwritten: Vec::new(),
             queue: AfterQueue::default(),
             transitions: BTreeMap::new(),
             memory: memory.register(frame.ctx.task().memory_pool()),
@@ -149,6 +159,18 @@ impl TableTriggers {
         Ok(())
     }
 
+    /// Lets the checks and conditions of a part that runs row by row see the rows and settings as they are now.
+    async fn publish_changes(&self, session: &Session, writer: &mut Writer) -> Result<(), Error> {
+        let Some((stages, frame)) = &self.stages else { return Ok(()) };
+        frame.follow_settings(session);
+        if stages.needs_snapshots {
+            let snapshot = Box::pin(frame.with_writes_of(writer)).await?.snapshot;
+            *lock(&self.frame.link.written_rows) = Some(snapshot.clone());
+            *lock(&frame.link.written_rows) = Some(snapshot);
+        }
+        Ok(())
+    }
+
     fn get(&self, number: usize) -> &PreparedTrigger {
         self.prepared.get(number).expect("it is the number of a trigger")
     }
@@ -193,12 +215,14 @@ impl TriggerFiring<'_> {
     pub(super) fn needs_rows(&self) -> bool {
         let mut all = self.triggers.chosen();
         self.uses_table()
+            || self.triggers.stages.is_some()
             || all.any(|one| one.clauses.is_for_row || one.clauses.has_transition_tables())
     }
 
-    /// Returns true if a BEFORE ROW trigger may use the table, or the rows that the statement changes may be outdated.
+    /// Returns true if a BEFORE ROW trigger or a function may use the table, or the rows that the statement changes may be outdated.
     pub(crate) fn uses_table(&self) -> bool {
         self.triggers.is_changed_by_trigger
+            || self.triggers.stages.as_ref().is_some_and(|(stages, _)| stages.uses_table)
             || self.triggers.chosen().any(|one| one.uses_table && one.clauses.is_for_row)
     }
 
@@ -259,6 +283,7 @@ impl TriggerFiring<'_> {
         if rows.event == TriggerEvent::Update {
             rows.clear_generated(&self.triggers.table)?;
         }
+        self.triggers.publish_changes(self.session, writer).await?;
         if !self.calls_before(rows.event) {
             self.triggers.assign(rows).await?;
             return Ok(vec![true; rows.count()].into());
@@ -291,6 +316,7 @@ impl TriggerFiring<'_> {
                     Some(_) if row.event == TriggerEvent::Delete => {}
                     Some(new) => row.new = new,
                 }
+                self.triggers.publish_changes(self.session, writer).await?;
             }
         }
         Ok(Some(row.new))
@@ -298,6 +324,23 @@ impl TriggerFiring<'_> {
 
     /// Keeps changed rows for the AFTER triggers.
     pub(crate) async fn note_rows(&mut self, rows: &RowVersions) -> Result<(), Error> {
+        if self.triggers.stages.is_none() {
+            return self.queue_rows(rows).await;
+        }
+        self.triggers.unwritten.push(rows.clone());
+        Ok(())
+    }
+
+    /// Completes [`Self::note_rows`] for a part that runs row by row.
+    pub(crate) async fn note_written_rows(&mut self, writer: &mut Writer) -> Result<(), Error> {
+        self.triggers.publish_changes(self.session, writer).await?;
+        for rows in take(&mut self.triggers.unwritten) {
+            self.queue_rows(&rows).await?;
+        }
+        Ok(())
+    }
+
+    async fn queue_rows(&mut self, rows: &RowVersions) -> Result<(), Error> {
         let triggers = &mut *self.triggers;
         let mut passed = Vec::new();
         let mut has_transitions = false;

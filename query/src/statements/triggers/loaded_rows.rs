@@ -5,12 +5,15 @@
 
 use std::sync::Arc;
 
-use arrow::array::RecordBatch;
+use arrow::array::{ArrayRef, RecordBatch, new_null_array};
 use futures::TryStreamExt as _;
 use hypertide_meta::catalog::{Reject, Table};
 use hypertide_proto::trigger::TriggerEvent;
 
-use super::{PlannedEvents, RowVersions, StatementTriggers, TableTriggers};
+use super::{
+    PlannedEvents, RowVersions, StatementTriggers, TableTriggers,
+    row_stages::{RowStages, WrittenStages},
+};
 use crate::{
     Error, Session, Snapshot,
     session::{
@@ -18,7 +21,7 @@ use crate::{
         write_id::IdentifiedWrites,
     },
     statements::{
-        change::{Attempts, TableChange},
+        change::{Attempts, TableChange, row_by_row::RowStepper},
         insert::InsertSink,
         unique_keys::Policy,
     },
@@ -27,23 +30,40 @@ use crate::{
 /// The triggers of a load, with the rows that wait for their functions.
 #[derive(Debug)]
 pub(crate) struct LoadedRows {
-    /// `None` for a table without triggers.
+    /// `None` for a table without triggers, unless the load runs row by row.
     triggers: Option<Box<TableTriggers>>,
+    stages: Option<RowStages>,
     kept: KeptRows,
 }
 
 impl LoadedRows {
+    /// Prepares for rows that have the columns at the positions `given`.
     pub(crate) async fn new(
         session: &Session,
         frame: &Frame,
         table: &Arc<Table>,
+        given: &[usize],
     ) -> Result<Self, Error> {
-        let mut triggers = (!table.triggers.is_empty())
+        let defaults = (0..table.columns.columns.len()).filter(|at| !given.contains(at)).collect();
+        let written = WrittenStages { defaults, ..WrittenStages::default() };
+        let planned = PlannedEvents::only(TriggerEvent::Insert);
+        let stages = RowStages::find(session, frame, table, &planned, written);
+        let mut triggers = (!table.triggers.is_empty() || stages.is_some())
             .then(|| Box::new(TableTriggers::new(session, frame, table)));
         if let Some(triggers) = &mut triggers {
-            triggers.choose(&PlannedEvents::only(TriggerEvent::Insert)).await?;
+            triggers.choose(&planned).await?;
         }
-        Ok(Self { triggers, kept: KeptRows::default() })
+        Ok(Self { triggers, stages, kept: KeptRows::default() })
+    }
+
+    pub(crate) const fn is_row_by_row(&self) -> bool {
+        self.stages.is_some()
+    }
+
+    /// Returns NULLs for the column at a position if its default must wait until the earlier rows are written.
+    pub(crate) fn late_default(&self, table: &Table, at: usize, rows: usize) -> Option<ArrayRef> {
+        self.stages.as_ref()?.defaults.contains(&at).then_some(())?;
+        Some(new_null_array(&table.columns.columns.get(at)?.column_type.to_arrow(), rows))
     }
 
     /// Returns the rows after their triggers; `None` if it keeps them for [`Self::end_write`].
@@ -53,7 +73,7 @@ impl LoadedRows {
         rows: RecordBatch,
     ) -> Result<Option<RecordBatch>, Error> {
         let Some(triggers) = &self.triggers else { return Ok(Some(rows)) };
-        if triggers.has_calls() {
+        if triggers.has_calls() || self.is_row_by_row() {
             return self.kept.push(&frame.engine, rows).await.map(|()| None);
         }
         let mut rows = RowVersions::inserted(rows)?;
@@ -69,7 +89,9 @@ impl LoadedRows {
         count: u64,
         identified: Option<IdentifiedWrites>,
     ) -> Result<u64, Error> {
-        let Some(triggers) = self.triggers.filter(|triggers| triggers.has_calls()) else {
+        let Some(triggers) =
+            self.triggers.filter(|triggers| triggers.has_calls() || self.stages.is_some())
+        else {
             return session.end_write(writer, count, identified).await;
         };
         let mut writer = Some(writer);
@@ -82,6 +104,7 @@ impl LoadedRows {
             let load = KeptLoad {
                 table: &triggers.table,
                 rows: &self.kept,
+                stages: self.stages.as_ref(),
                 count,
                 identified: identified.as_ref(),
             };
@@ -97,6 +120,7 @@ impl LoadedRows {
 struct KeptLoad<'a> {
     table: &'a Table,
     rows: &'a KeptRows,
+    stages: Option<&'a RowStages>,
     /// Number of rows that the client sent. Those of a repetition are not kept.
     count: u64,
     identified: Option<&'a IdentifiedWrites>,
@@ -126,7 +150,7 @@ impl KeptLoad<'_> {
         let table = table.filter(|table| table.columns.columns == self.table.columns.columns);
         let table = table.ok_or(Reject::StaleSchema(self.table.id))?;
         let mut triggers = StatementTriggers::default();
-        let events = PlannedEvents::only(TriggerEvent::Insert);
+        let events = PlannedEvents::only(TriggerEvent::Insert).with_stages(self.stages.cloned());
         let mut firing = triggers.begin(session, &mut writer, frame, &table, events).await?;
         let policy = (!table.columns.keys.is_empty()).then_some(Policy::Refuse);
         let change = TableChange {
@@ -138,8 +162,15 @@ impl KeptLoad<'_> {
         };
         let mut sink = InsertSink::new(&change, &mut writer, policy.as_ref(), false);
         let mut rows = self.rows.stream();
-        while let Some(rows) = rows.try_next().await? {
-            sink.put(rows, firing.as_mut()).await?;
+        if let (Some(stages), Some(firing)) = (self.stages, &mut firing) {
+            let mut steps = RowStepper::new(&change, None);
+            steps.rows = rows;
+            steps.defaults.clone_from(&stages.defaults);
+            Box::pin(sink.put_each(&mut steps, firing)).await?;
+        } else {
+            while let Some(rows) = rows.try_next().await? {
+                sink.put(rows, firing.as_mut()).await?;
+            }
         }
         let count = sink.finish().count;
         triggers.finish(session, &mut writer).await?;

@@ -11,21 +11,22 @@ use hypertide_meta::catalog::{Routine, Table, Trigger};
 use hypertide_proto::trigger::{TriggerClauses, TriggerEvent};
 use hypertide_sql::parser::plpgsql::new_assignments;
 
-use super::{RowVersions, table_reach, writer_loan::WriterLoan};
+use super::{RowVersions, writer_loan::WriterLoan};
 use crate::{
     Error, Session,
+    planner::catalog_function::state_use::SharedState,
     session::{
         Frame, compiled::trigger_value::TriggerValue, plan_query::in_column_type,
         routine_code::RoutineCode,
     },
-    statements::routines::TriggerFacts,
+    statements::routines::{TriggerFacts, name_reach},
     system_catalog::{pg_catalog::oid, trigger_ddl},
     write::writer::Writer,
 };
 
 /// Words with which an assigned value may depend on other rows, or on the call of the trigger.
-const CALLED_WORDS: [&str; 7] =
-    ["select", "table", "values", "currval", "lastval", "setval", "pg_trigger_depth"];
+const CALLED_WORDS: [&str; 8] =
+    ["select", "table", "values", "currval", "lastval", "setval", "set_config", "pg_trigger_depth"];
 
 /// A trigger for one event.
 #[derive(Debug)]
@@ -75,7 +76,7 @@ impl PreparedTrigger {
         };
         let uses_table = clauses.is_before
             && assignments.is_none()
-            && table_reach::may_use(catalog, function.id, table.id);
+            && name_reach::may_use(catalog, function, table.id);
         let code = Arc::new(RoutineCode::of_routine(frame, function)?);
         Ok(Self { event, clauses, facts, code, condition, assignments, uses_table })
     }
@@ -168,7 +169,13 @@ async fn bind_assignments(
     let needs_call = |name: &String| {
         CALLED_WORDS.contains(&name.as_str()) || catalog.routines_named(name).next().is_some()
     };
-    if table_reach::names_in(&function.definition.body)?.iter().any(needs_call) {
+    if name_reach::names_in(&function.definition.body)?.iter().any(needs_call) {
+        return None;
+    }
+    // Two calls for one sequence take its values in turns.
+    let used = name_reach::use_of_expression(catalog, &function.definition.body);
+    let sequences = used.reads.iter().filter(|own| matches!(own, SharedState::Sequence(_))).count();
+    if function.definition.body.to_lowercase().matches("nextval").count() > sequences.max(1) {
         return None;
     }
     let mut bound = Vec::with_capacity(assignments.len());

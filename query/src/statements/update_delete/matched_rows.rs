@@ -149,7 +149,7 @@ impl Matched {
 }
 
 /// Casts the first columns to the names and types of the table. Computed columns follow as they are.
-fn in_types_of(
+pub(super) fn in_types_of(
     table: &Table,
     columns: &[usize],
     batch: &RecordBatch,

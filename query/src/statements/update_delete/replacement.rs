@@ -19,7 +19,7 @@ pub(super) struct RowReplacement<'a> {
     new: Vec<RecordBatch>,
     /// Takes the old and the new rows instead.
     bulk: Option<Box<BulkChange<'a>>>,
-    changed: ChangedRows,
+    pub(super) changed: ChangedRows,
 }
 
 impl<'a> RowReplacement<'a> {

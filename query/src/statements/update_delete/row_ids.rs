@@ -55,9 +55,13 @@ pub(super) async fn refuse_repeats(
     let is_bulk = matched.is_bulk;
     match compare_ids(frame, matched).await? {
         JoinedRows { rows, has_repeats: false, .. } => Ok(MatchedStream { rows, is_bulk }),
-        _ => Err(Error::of("21000", "MERGE command cannot affect row a second time")
-            .with_hint("Ensure that not more than one source row matches any one target row.")),
+        _ => Err(second_change()),
     }
+}
+
+pub(super) fn second_change() -> Error {
+    Error::of("21000", "MERGE command cannot affect row a second time")
+        .with_hint("Ensure that not more than one source row matches any one target row.")
 }
 
 async fn compare_ids(frame: &Frame, mut matched: MatchedStream) -> Result<JoinedRows, Error> {

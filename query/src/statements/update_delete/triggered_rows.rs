@@ -2,22 +2,28 @@
 //!
 //! A row that a trigger skips is replaced by itself, since the tombstone of another row may cover it.
 
-use std::mem::take;
+use std::{collections::HashSet, mem::take};
 
 use arrow::{
     array::{ArrayRef, AsArray as _, BooleanArray, RecordBatch},
-    compute::{filter, filter_record_batch, not},
+    compute::{filter, filter_record_batch, is_not_null, not},
     datatypes::Int32Type,
 };
+use datafusion::common::ScalarValue;
 use futures::TryStreamExt as _;
 use hypertide_meta::catalog::Table;
 use hypertide_proto::trigger::TriggerEvent;
-use hypertide_sql::binder::statement::{MatchingRows, MergeKind, MergedRows};
+use hypertide_sql::binder::{
+    statement::{Action, MatchingRows, MergeKind, MergedRows},
+    tree::BoundQuery,
+};
 
 use super::{
     beside,
     chunk_rewrite::bound_triggered_lists,
-    matched_rows::{MatchedStream, Reading, identifying_columns, read_rows},
+    matched_rows::{
+        MatchedStream, Reading, identifying_columns, in_types_of, measure_rows, read_rows,
+    },
     new_versions,
     present_rows::PresentRows,
     replacement::RowReplacement,
@@ -27,7 +33,10 @@ use crate::{
     Error,
     session::kept_rows::KeptRows,
     statements::{
-        change::{ChangedRows, TableChange},
+        change::{
+            ChangedRows, TableChange,
+            row_by_row::{RowStepper, SplitQuery},
+        },
         row_rules,
         triggers::{
             RowVersions, TriggerFiring, differing_columns, event_of, old_row_locks::OldRowLocks,
@@ -54,16 +63,7 @@ pub(crate) async fn change_matching(
     let mut matched =
         sink.prepare_for(writer, reading.rows().await?, &old_rows, removes_keys).await?;
     while let Some(batch) = matched.try_next().await? {
-        let old = own_columns(table, &batch)?;
-        let others = batch.columns().split_at(old.num_columns() + rows.assigned.len()).1;
-        let versions = match event == TriggerEvent::Update {
-            true => RowVersions::updated(
-                old,
-                new_versions(table, &batch, &rows.assigned, change.frame.zone)?,
-            ),
-            false => RowVersions::deleted(old)?,
-        };
-        sink.put(writer, &versions, others).await?;
+        sink.put_matched(writer, event, rows, &batch).await?;
     }
     sink.replacement.write(writer, sink.sets_key).await
 }
@@ -92,25 +92,72 @@ pub(crate) async fn merge(
     };
     let mut matched = sink.prepare_for(writer, matched, &old_rows, removes_keys).await?;
     while let Some(batch) = matched.try_next().await? {
-        let events = merge_events(table, merged, &batch);
-        let runs: Vec<_> = events.chunk_by(PartialEq::eq).collect();
-        let mut start = 0;
-        for run in runs {
-            let rows = batch.slice(start, run.len());
-            start += run.len();
-            let new = || new_versions(table, &rows, &all, change.frame.zone);
-            let versions = match run.first().copied().flatten() {
-                Some(TriggerEvent::Insert) => RowVersions::inserted(new()?)?,
-                Some(TriggerEvent::Update) => {
-                    RowVersions::updated(own_columns(table, &rows)?, new()?)
-                }
-                Some(TriggerEvent::Delete) => RowVersions::deleted(own_columns(table, &rows)?)?,
-                Some(TriggerEvent::Truncate) | None => continue,
-            };
-            sink.put(writer, &versions, &[]).await?;
-        }
+        sink.put_merged(writer, merged, &batch).await?;
     }
     sink.replacement.write(writer, sink.sets_key).await
+}
+
+/// Runs an UPDATE, DELETE or MERGE row by row, and returns the number of changed rows. `query` is its source with marked calls.
+pub(crate) async fn change_each(
+    change: &TableChange<'_>,
+    writer: &mut Writer,
+    firing: TriggerFiring<'_>,
+    action: &Action,
+    query: BoundQuery,
+    steps: &mut RowStepper<'_>,
+) -> Result<u64, Error> {
+    let table = &change.table;
+    let all = all_positions(table);
+    let (by, has_ids, removes_keys) = match action {
+        Action::Update(rows) | Action::Delete(rows) => (
+            identifying_columns(table, &rows.deciding, rows.is_volatile)?,
+            rows.has_row_ids,
+            matches!(action, Action::Delete(_)) || sets_key(table, &rows.assigned),
+        ),
+        Action::Merge(rows) => (
+            identifying_columns(table, &rows.deciding, rows.is_volatile)?,
+            true,
+            rows.actions.contains(&MergeKind::Delete) || sets_key(table, &rows.assigned),
+        ),
+        Action::Insert(_) => unreachable!("an INSERT has a sink of its own"),
+    };
+    let mut sink = TriggeredRows::new(change, firing, &by, steps.has_returning());
+    let query = SplitQuery::new(query, table);
+    let candidates = steps.collect(&mut sink.firing, writer, query.candidates.clone()).await?;
+    let Some(first) = candidates.stream().try_next().await? else { return Ok(0) };
+    let old_rows = |batch: &RecordBatch| -> Result<RecordBatch, Error> {
+        let old = own_columns(table, &in_types_of(table, &all, batch)?)?;
+        match batch.columns().last().filter(|_| has_ids) {
+            Some(ids) => Ok(filter_record_batch(&old, &is_not_null(ids)?)?),
+            None => Ok(old),
+        }
+    };
+    let matched = measure_rows(change.frame, candidates.stream()).await?;
+    drop(sink.prepare_for(writer, matched, &old_rows, removes_keys).await?);
+    steps.start(query.join(candidates, first.schema_ref())?).await?;
+    let mut ids = HashSet::new();
+    while let Some(row) = steps.next_row(&mut sink.firing, writer).await? {
+        let mut row = in_types_of(table, &all, &row)?;
+        let is_repeated = has_ids && {
+            let id = ScalarValue::try_from_array(&row.remove_column(row.num_columns() - 1), 0)?;
+            !id.is_null() && !ids.insert(id)
+        };
+        match action {
+            Action::Merge(_) if is_repeated => return Err(row_ids::second_change()),
+            Action::Merge(rows) => sink.put_merged(writer, rows, &row).await?,
+            _ if is_repeated => {}
+            Action::Update(rows) => {
+                sink.put_matched(writer, TriggerEvent::Update, rows, &row).await?
+            }
+            Action::Delete(rows) => {
+                sink.put_matched(writer, TriggerEvent::Delete, rows, &row).await?
+            }
+            Action::Insert(_) => unreachable!("an INSERT has a sink of its own"),
+        }
+        let changed = take(&mut sink.replacement.changed.rows);
+        steps.finish_row(&mut sink.firing, writer, changed).await?;
+    }
+    Ok(sink.replacement.write(writer, sink.sets_key).await?.count)
 }
 
 /// Returns the event for each row of a MERGE.
@@ -174,6 +221,56 @@ impl<'a, 'f> TriggeredRows<'a, 'f> {
         let locked = locks.acquire(writer, removes_keys).await;
         locked.inspect_err(|_| writer.note_matches(table.id, kept.count() as u64))?;
         Ok(kept.stream())
+    }
+
+    /// Takes rows of the query of an UPDATE or DELETE.
+    async fn put_matched(
+        &mut self,
+        writer: &mut Writer,
+        event: TriggerEvent,
+        rows: &MatchingRows,
+        batch: &RecordBatch,
+    ) -> Result<(), Error> {
+        let table = &self.change.table;
+        let old = own_columns(table, batch)?;
+        let others = batch.columns().split_at(old.num_columns() + rows.assigned.len()).1;
+        let versions = match event == TriggerEvent::Update {
+            true => RowVersions::updated(
+                old,
+                new_versions(table, batch, &rows.assigned, self.change.frame.zone)?,
+            ),
+            false => RowVersions::deleted(old)?,
+        };
+        self.put(writer, &versions, others).await
+    }
+
+    /// Takes rows of the query of a MERGE.
+    async fn put_merged(
+        &mut self,
+        writer: &mut Writer,
+        merged: &MergedRows,
+        batch: &RecordBatch,
+    ) -> Result<(), Error> {
+        let TableChange { frame, table, .. } = self.change;
+        let all = all_positions(table);
+        let events = merge_events(table, merged, batch);
+        let runs: Vec<_> = events.chunk_by(PartialEq::eq).collect();
+        let mut start = 0;
+        for run in runs {
+            let rows = batch.slice(start, run.len());
+            start += run.len();
+            let new = || new_versions(table, &rows, &all, frame.zone);
+            let versions = match run.first().copied().flatten() {
+                Some(TriggerEvent::Insert) => RowVersions::inserted(new()?)?,
+                Some(TriggerEvent::Update) => {
+                    RowVersions::updated(own_columns(table, &rows)?, new()?)
+                }
+                Some(TriggerEvent::Delete) => RowVersions::deleted(own_columns(table, &rows)?)?,
+                Some(TriggerEvent::Truncate) | None => continue,
+            };
+            self.put(writer, &versions, &[]).await?;
+        }
+        Ok(())
     }
 
     /// Takes rows, with the columns of other tables that RETURNING reads.

@@ -3,7 +3,7 @@
 //! Statements rely on it without ORDER BY, as in `ARRAY(SELECT x FROM unnest(a) x LIMIT 3)`. So the rows get their ordinality
 //! as a sort key, which is dropped where nothing uses it or nothing can reorder the rows.
 
-use super::{from::Source, has_subquery, map};
+use super::{from::Source, has_subquery, map, ordered};
 use crate::{
     binder::{
         Binder, Origin,
@@ -27,6 +27,25 @@ impl Binder<'_> {
         })
     }
 
+    /// Returns true if a part of an expression changes state.
+    pub(in crate::binder) fn has_side_effects(&self, value: &Scalar) -> bool {
+        value.any(&mut |part| self.schema.has_side_effects(part))
+    }
+
+    /// Sorts rows for expressions with side effects. The rows of a function have their order already.
+    pub(super) fn sort_for_calls<'s>(
+        &self,
+        relation: Relation,
+        order: &[SortKey],
+        mut values: impl Iterator<Item = &'s Scalar>,
+    ) -> Relation {
+        let is_sorted = !order.is_empty() && !self.is_function_order(order);
+        match is_sorted && values.any(|value| self.has_side_effects(value)) {
+            true => ordered(relation, order.to_vec()),
+            false => relation,
+        }
+    }
+
     /// Returns the order of a join with a function, which is that of a nested loop. If the function reads the rows to its
     /// left, they get numbers that keep the results of each call together.
     pub(super) fn join_order(
@@ -37,6 +56,13 @@ impl Binder<'_> {
     ) -> Vec<SortKey> {
         if matches!(kind, JoinKind::Right | JoinKind::Full) {
             return Vec::new();
+        }
+        if !left.order.is_empty()
+            && !self.is_function_order(&left.order)
+            && right.relation.any(&mut |part| self.schema.has_side_effects(part))
+        {
+            let rows = std::mem::replace(&mut left.relation, Relation::OneRow);
+            left.relation = ordered(rows, std::mem::take(&mut left.order));
         }
         let is_function =
             self.is_function_order(&right.order) || matches!(right.relation, Relation::Expand(_));

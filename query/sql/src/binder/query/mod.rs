@@ -186,6 +186,7 @@ impl Binder<'_> {
             let id = self.column_for(value.scalar, self.levels.len(), &mut add);
             output.push(OutputColumn { id, name, pg_type });
         }
+        let relation = self.sort_for_calls(relation, &order, add.iter().map(|(_, value)| value));
         Ok(ColumnRows { relation: map(relation, add), output, order })
     }
 

@@ -82,7 +82,7 @@ impl Binder<'_> {
         let condition = select.selection.as_ref().map(|condition| {
             self.within(Clause::Where, |binder| binder.bind_boolean(condition, "WHERE"))
         });
-        let relation = filter(relation, condition.transpose()?);
+        let condition = condition.transpose()?;
         self.forget_uses(last_use, level);
         let having = select.having.as_ref().map(|condition| {
             self.within(Clause::Having, |binder| binder.bind_boolean(condition, "HAVING"))
@@ -93,6 +93,11 @@ impl Binder<'_> {
         let distinct = self.bind_distinct(select.distinct.as_ref(), &mut targets, &sort)?;
         let limits = self.bind_limits(tail)?;
         let has_group_by = grouping.is_given;
+        let relation = match tail.locks.is_empty() {
+            true => self.sort_source(relation, condition.as_ref(), &targets),
+            false => relation,
+        };
+        let relation = filter(relation, condition);
         let locked = self.find_locked_tables(select, has_group_by, &relation, tail)?;
         let relation = match self.group(relation, grouping, &mut targets, &mut having)? {
             Relation::Aggregate(groups) if has_group_by => {
@@ -109,6 +114,23 @@ impl Binder<'_> {
         self.levels.pop();
         self.forget_uses(first_use, level);
         Ok(rows)
+    }
+
+    /// Keeps the order of the FROM clause if a clause of the current query has side effects.
+    fn sort_source(
+        &self,
+        rows: Relation,
+        condition: Option<&Scalar>,
+        targets: &Targets,
+    ) -> Relation {
+        let level = self.level();
+        let mut values = Vec::from_iter(condition);
+        for (_, call) in &level.aggregates {
+            call.each_scalar(&mut |value| values.push(value));
+        }
+        values.extend(level.set_calls.iter().map(|set| &set.call));
+        values.extend(targets.iter().map(|target| &target.value.scalar));
+        self.sort_for_calls(rows, &level.source_order, values.into_iter())
     }
 
     pub(in crate::binder) fn bind_select_list(&mut self, items: &[SelectItem]) -> Bound<Targets> {

@@ -129,9 +129,13 @@ impl Binder<'_> {
             targets.push(Target { name: output, value, is_hidden: false });
         }
         // The rows of UNION ALL keep the orders of both sides.
-        let side = |relation, add, order| match (kind, all) {
-            (SetKind::Union, true) => ordered(map(relation, add), order),
-            _ => map(relation, add),
+        let side = |relation, add: Vec<(_, Scalar)>, order: Vec<SortKey>| {
+            let relation =
+                self.sort_for_calls(relation, &order, add.iter().map(|(_, value)| value));
+            match (kind, all) {
+                (SetKind::Union, true) => ordered(map(relation, add), order),
+                _ => map(relation, add),
+            }
         };
         let operation = SetOperation {
             kind,

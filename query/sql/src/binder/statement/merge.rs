@@ -28,11 +28,11 @@ use crate::{
         Binder, ChangeScope, Origin, is_volatile,
         names::{refuse, syntax_error},
         operand::{Bound, null_of},
-        query::filter,
+        query::{filter, ordered},
         query_level::Clause,
         tree::{
             BoundQuery, ColumnId, Comparison, Join, JoinKind, OutputColumn, Relation, Scalar,
-            ScalarKind, TableScan,
+            ScalarKind, SortKey, TableScan,
         },
     },
     pg_types::{catalog::catalog, pg_type::PgType},
@@ -93,7 +93,8 @@ impl Binder<'_> {
         }
         let (definition, alias) = self.bind_changed_table(table)?;
         let mut scope = ChangeScope::open(self, &definition, &alias);
-        let source = bind_source(&mut scope, source)?;
+        let mut source = bind_source(&mut scope, source)?;
+        let order = scope.binder.level().source_order.clone();
         let on = scope.binder.within(Clause::Join, |binder| binder.bind_boolean(on, "JOIN/ON"))?;
         let mut whens: Vec<When> = Vec::with_capacity(clauses.len());
         for clause in clauses {
@@ -118,15 +119,50 @@ impl Binder<'_> {
         let actions = whens.iter().map(|when| when.kind).collect();
         let updates = whens.iter().filter(|when| when.kind == MergeKind::Update);
         let assigned = updates.flat_map(|when| &when.values).map(|(at, _)| *at).collect();
-        let query = self.merged_rows(&table, (source, on), whens)?;
+        let order = self.order_of_actions(&table, &mut source, order, &whens);
+        let query = self.merged_rows(&table, (source, on), order, whens)?;
         let action = Action::Merge(MergedRows { query, actions, assigned, deciding, is_volatile });
         Ok(BoundChange { table: definition, action, returning: None, reads_rows })
+    }
+
+    /// Returns the keys that restore the order of the source after the join; none if no trigger or function can observe it.
+    fn order_of_actions(
+        &mut self,
+        table: &TableScan,
+        source: &mut Relation,
+        mut order: Vec<SortKey>,
+        whens: &[When],
+    ) -> Vec<SortKey> {
+        // Unsorted rows may get their serial numbers in any order.
+        let is_sorted = !order.is_empty();
+        let mut observes = |part: &Scalar| {
+            let is_serial =
+                matches!(&part.kind, ScalarKind::External(own, _) if own.name() == "nextval");
+            matches!(part.kind, ScalarKind::External(..))
+                && is_volatile(part)
+                && (is_sorted || !is_serial)
+        };
+        let mut values = whens
+            .iter()
+            .flat_map(|when| when.values.iter().map(|(_, value)| value).chain(&when.predicate));
+        if !self.schema.has_row_triggers(&table.table) && !values.any(|own| own.any(&mut observes))
+        {
+            return Vec::new();
+        }
+        let id = self.add_column(Origin::Input, None);
+        let serial = Scalar { kind: ScalarKind::RowSerial, pg_type: PgType::INT8 };
+        let input = Box::new(std::mem::replace(source, Relation::OneRow));
+        *source = Relation::Map { input, add: vec![(id, serial)] };
+        let expression = column(id, PgType::INT8);
+        order.push(SortKey { expression, descending: false, nulls_first: false });
+        order
     }
 
     fn merged_rows(
         &mut self,
         table: &TableScan,
         (source, on): (Relation, Scalar),
+        order: Vec<SortKey>,
         whens: Vec<When>,
     ) -> Bound<BoundQuery> {
         let mut target = Relation::Table(table.clone());
@@ -160,7 +196,8 @@ impl Binder<'_> {
             }
         }
         let numbers = Scalar { kind: ScalarKind::Case(branches, None), pg_type: PgType::INT4 };
-        let numbered = Relation::Map { input: Box::new(join), add: vec![(number, numbers)] };
+        let numbered =
+            Relation::Map { input: Box::new(ordered(join, order)), add: vec![(number, numbers)] };
         let is_changed = boolean(ScalarKind::IsNotNull(Box::new(column(number, PgType::INT4))));
         let input = Box::new(filter(numbered, Some(is_changed)));
         let mut output = outputs_of(table);

@@ -284,7 +284,12 @@ impl Binder<'_> {
         let mut output: Vec<OutputColumn> = outputs_of(table);
         let width = output.len();
         let (mut assigned, mut add) = (Vec::new(), Vec::new());
-        for (at, value) in values.into_iter().flatten() {
+        let mut values = values.unwrap_or_default();
+        // PostgreSQL computes the values in the order of the columns.
+        if values.iter().any(|(_, value)| self.has_side_effects(value)) {
+            values.sort_by_key(|(at, _)| *at);
+        }
+        for (at, value) in values {
             let id = self.add_column(Origin::Input, None);
             output.push(OutputColumn { id, name: String::new(), pg_type: value.pg_type });
             assigned.push(at);

@@ -29,7 +29,7 @@ use crate::distributed::{ChunkScanExec, RemoteFragmentExec, TimeMergeExec};
 
 /// Operators with one input that get a step only for their limit.
 const HIDDEN_OPERATORS: &str = "Buffer CoalesceBatches CoalescePartitions Cooperative GlobalLimit \
-    JoinKeys LocalLimit Projection Repartition Yield";
+    JoinKeys LocalLimit Projection Repartition SingleRows Yield";
 
 /// A step with the texts of its result columns.
 pub(super) type DescribedStep = (PlanNode, Vec<SqlText>);
