@@ -378,6 +378,24 @@ impl Schema for SessionSchema<'_> {
         !StateUse::of_call(call).changes.is_empty()
     }
 
+    fn warn(&self, message: String) {
+        self.frame.warn(message);
+    }
+
+    fn precedes_catalog(&self, schema: &str) -> bool {
+        let path = self.frame.path.existing(&self.frame.snapshot.image, true);
+        path.into_iter().take_while(|own| *own != "pg_catalog").any(|own| own == schema)
+    }
+
+    fn has_domain_rules(&self, fields: &[(String, PgType)]) -> bool {
+        let catalog = &self.frame.snapshot.defining().catalog;
+        catalog.domains().next().is_some()
+            && catalog.tables().map(|table| &table.columns.columns).any(|columns| {
+                columns.iter().map(|own| &own.name).eq(fields.iter().map(|(name, _)| name))
+                    && columns.iter().any(|own| own.has_domain_rules())
+            })
+    }
+
     fn has_row_triggers(&self, table: &TableDefinition) -> bool {
         let table = self.frame.snapshot.image.catalog.table_named(&table.schema, &table.name);
         table.is_some_and(|table| table.triggers.iter().any(|own| own.rule.clauses.is_for_row))

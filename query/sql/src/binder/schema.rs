@@ -163,6 +163,19 @@ pub trait Schema {
         false
     }
 
+    /// Sends a warning with the result of the statement.
+    fn warn(&self, _message: String) {}
+
+    /// Returns true if the search path has a schema before `pg_catalog`.
+    fn precedes_catalog(&self, _schema: &str) -> bool {
+        false
+    }
+
+    /// Returns true if a table with these columns has a domain that may refuse values.
+    fn has_domain_rules(&self, _fields: &[(String, PgType)]) -> bool {
+        false
+    }
+
     /// Returns true if a table has triggers for each row.
     fn has_row_triggers(&self, _table: &TableDefinition) -> bool {
         false

@@ -10,6 +10,10 @@ use arrow::{
 use hypertide_meta::catalog::{Routine, Table, Trigger};
 use hypertide_proto::trigger::{TriggerClauses, TriggerEvent};
 use hypertide_sql::parser::plpgsql::new_assignments;
+use sqlparser::{
+    dialect::PostgreSqlDialect,
+    tokenizer::{Token, Tokenizer},
+};
 
 use super::{RowVersions, writer_loan::WriterLoan};
 use crate::{
@@ -27,6 +31,10 @@ use crate::{
 /// Words with which an assigned value may depend on other rows, or on the call of the trigger.
 const CALLED_WORDS: [&str; 8] =
     ["select", "table", "values", "currval", "lastval", "setval", "set_config", "pg_trigger_depth"];
+
+/// Words and operators after which the subscripts of an array do not matter, or are those of `TG_ARGV`.
+const WHOLE_ARRAY_WORDS: &str = "- ?| ?& #> #>> @> <@ && all any array array_length array_lower \
+    array_to_string array_upper cardinality to_json to_jsonb unnest variadic";
 
 /// A trigger for one event.
 #[derive(Debug)]
@@ -53,6 +61,9 @@ impl PreparedTrigger {
         let clauses = trigger.rule.clauses.clone();
         let function = catalog.routine(trigger.rule.function);
         let function = function.ok_or(hypertide_meta::catalog::Reject::StaleSchema(table.id))?;
+        if !clauses.arguments.is_empty() && copies_arguments(&function.definition.body) {
+            frame.warn(format!("function {} uses TG_ARGV as a whole array, whose subscripts then begin at 1 instead of 0; write TG_ARGV[0:]", function.header.name));
+        }
         let mut condition = None;
         if let Some(stored) = &trigger.rule.condition {
             let value = trigger_ddl::parse_condition(&table.columns, stored)?;
@@ -184,6 +195,18 @@ async fn bind_assignments(
         bound.push((at, TriggerValue::bind(frame, table, value, Some(at)).await.ok()?));
     }
     Some(bound)
+}
+
+/// Returns true if a body passes on `TG_ARGV` in a way that loses its lower bound.
+fn copies_arguments(body: &str) -> bool {
+    let tokens = Tokenizer::new(&PostgreSqlDialect {}, body).tokenize().into_iter().flatten();
+    let tokens = tokens.filter(|token| !matches!(token, Token::Whitespace(_) | Token::LParen));
+    let words: Vec<String> = tokens.map(|token| token.to_string().to_lowercase()).collect();
+    words.windows(3).any(|near| {
+        matches!(near, [before, name, after] if name == "tg_argv"
+            && !["[", "is"].contains(&after.as_str())
+            && !WHOLE_ARRAY_WORDS.split(' ').any(|word| word == before.as_str()))
+    })
 }
 
 fn with_column(rows: &RecordBatch, at: usize, values: ArrayRef) -> Result<RecordBatch, Error> {

@@ -105,6 +105,9 @@ impl Binder<'_> {
         fields: &[(String, PgType)],
         start: Location,
     ) -> Bound<CallValue> {
+        if self.schema.has_domain_rules(fields) {
+            self.schema.warn(format!("{} does not check the domains of fields", procedure.name));
+        }
         let types: Vec<PgType> = fields.iter().map(|(_, own)| *own).collect();
         let base = arguments.remove(0);
         arguments

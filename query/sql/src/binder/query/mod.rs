@@ -38,7 +38,10 @@ use super::{
         BoundQuery, ColumnId, Limit, OutputColumn, Relation, Scalar, ScalarKind, SortKey, TableScan,
     },
 };
-use crate::{Error, pg_types::pg_type::PgType};
+use crate::{
+    Error,
+    pg_types::{catalog::catalog, pg_type::PgType},
+};
 
 /// Rows of a query with the expressions of its output columns.
 #[derive(Debug)]
@@ -116,6 +119,7 @@ impl Binder<'_> {
         {
             *value = self.finish_result_row(value.clone())?;
         }
+        rows.outputs.iter().for_each(|(_, value)| self.warn_of_numbered_fields(&value.scalar));
         if rows.order.is_empty() {
             rows.order = attribute_order(&rows.relation).unwrap_or_default();
         }
@@ -131,6 +135,18 @@ impl Binder<'_> {
             .filter_map(|(at, column)| Some((at, self.facts(column.id).domain?)))
             .collect();
         Ok(BoundQuery { sources, domains, ..BoundQuery::new(ordered(relation, order), output) })
+    }
+
+    /// Warns of a record for a client that has a field of a type such as `regclass`.
+    fn warn_of_numbered_fields(&self, value: &Scalar) {
+        if value.pg_type != PgType::RECORD || self.schema.variables().is_some() {
+            return;
+        }
+        for (name, pg_type) in self.fields_of(value) {
+            if catalog().type_entry(pg_type.oid).is_some_and(|own| own.name.starts_with("reg")) {
+                self.schema.warn(format!("field \"{name}\" of a record shows an OID instead of a name; cast the field to text"));
+            }
+        }
     }
 
     /// Puts common table expressions in their places, and removes columns that nothing uses.

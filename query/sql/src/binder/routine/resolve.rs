@@ -97,9 +97,11 @@ impl Binder<'_> {
             {
                 let mut path = vec![body.schema.as_str(), "public"];
                 path.dedup();
-                path.into_iter()
-                    .flat_map(|schema| self.schema.routines(Some(schema), &name))
-                    .collect()
+let found: Vec<UserRoutine> = path.into_iter().flat_map(|schema| self.schema.routines(Some(schema), &name)).collect();
+if let (Some(used), Some(on_path)) = (found.first(), self.schema.routines(None, &name).first()) && used.schema != on_path.schema {
+self.schema.warn(format!("a stored definition calls function {name} of schema {}, although the search path finds it in {}", used.schema, on_path.schema));
+}
+found
             }
             _ => self.schema.routines(schema.as_deref(), &name),
         });
@@ -184,7 +186,14 @@ impl Binder<'_> {
         let given =
             GivenArguments { types: &types, names: &names, is_variadic: syntax.is_variadic };
         let schemas = routines.chunk_by(|one, next| one.routine.schema == next.routine.schema);
-        let own = (1..).zip(schemas).flat_map(|(position, alike)| {
+        let follows_path = !self.routines.is_in_cagg && !self.schema.is_for_stored_text();
+        let hiding = routines
+            .chunk_by(|one, next| one.routine.schema == next.routine.schema)
+            .filter_map(<[_]>::first)
+            .filter(|own| follows_path && self.schema.precedes_catalog(&own.routine.schema))
+            .count();
+        let positions = (0_usize..).filter(|position| *position != hiding);
+        let own = positions.zip(schemas).flat_map(|(position, alike)| {
             alike.iter().map(move |own| RankedSignature {
                 signature: own.signature(),
                 rank: (self.count_inexact(own, given, operands), position),
@@ -195,7 +204,7 @@ impl Binder<'_> {
             .filter(|known| search.schema.as_deref().is_none_or(|schema| schema == known.schema()))
             .map(|known| RankedSignature {
                 signature: CallSignature::of(known),
-                rank: (0, if known.schema() == "pg_catalog" { 0 } else { usize::MAX }),
+                rank: (0, if known.schema() == "pg_catalog" { hiding } else { usize::MAX }),
             });
         let signatures: Vec<_> = own.chain(built_in).collect();
         let schema = search.schema.iter().flat_map(|schema| [schema, "."]);

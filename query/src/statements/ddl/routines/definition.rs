@@ -15,7 +15,7 @@ use hypertide_sql::{
 
 use crate::{
     Error, Session, session::Frame, statements::role::stored_setting,
-    system_catalog::user_routines::type_oid,
+    statements::routines::name_reach::names_in, system_catalog::user_routines::type_oid,
 };
 
 pub(crate) fn find_language(name: &str) -> Result<RoutineLanguage, Error> {
@@ -53,6 +53,13 @@ pub(super) fn define(
             default: default.clone(),
         };
         check_parameter(new.kind, &parameters, &parameter)?;
+        if default
+            .as_deref()
+            .and_then(names_in)
+            .is_some_and(|names| names.contains("nextval") || names.contains("currval"))
+        {
+            frame.warn("the default of a parameter finds its sequence by name at each call, and does not follow RENAME".to_owned());
+        }
         parameters.push(parameter);
     }
     let mut definition = RoutineDefinition {

@@ -18,14 +18,21 @@ use hypertide_sql::{
     },
 };
 
-use super::{DATATYPE_MISMATCH, Flow, Interpreter, NULL_VALUE_NOT_ALLOWED, assignment::as_record};
+use super::{
+    DATATYPE_MISMATCH, Flow, Interpreter, NULL_VALUE_NOT_ALLOWED, assignment::as_record,
+    queries::rows_of,
+};
 use crate::{
     Error,
     session::{
         kept_rows::KeptRows,
         routines::{row_demand::unread_writes, value::RoutineValue},
     },
+    statements::routines::name_reach::{use_of_body, use_of_expression},
 };
+
+/// Rows of a FOR loop that PostgreSQL, too, computes before the first pass.
+const PREFETCHED_ROWS: usize = 10;
 
 /// The statements of a loop.
 #[derive(Clone, Copy)]
@@ -120,7 +127,9 @@ impl<'a> Interpreter<'a> {
         source: &QuerySource,
         body: LoopBody<'a>,
     ) -> LoopEnd {
-        let mut rows = self.start_query(source).await?;
+        let ready = self.ready_query(source).await?;
+        let text = Arc::clone(&ready.prepared.sql);
+        let mut rows = rows_of(self.start(ready).await?)?;
         let has_written_ahead = self.session.routines.has_written_ahead;
         let mut kept = KeptRows::default();
         while let Some(batch) = rows.try_next().await? {
@@ -133,6 +142,9 @@ impl<'a> Interpreter<'a> {
             return self.assign_row(targets, nulls).await.map(|()| None);
         }
         drop(rows);
+        if kept.count() > PREFETCHED_ROWS {
+            self.warn_of_early_calls(source, &text);
+        }
         let mut unread = kept.count();
         let mut batches = kept.stream();
         while let Some(batch) = batches.try_next().await? {
@@ -150,6 +162,24 @@ impl<'a> Interpreter<'a> {
             }
         }
         Ok(Some(Flow::Next))
+    }
+
+    /// Warns if the later statements of the routine and the functions in the query of a loop can observe each other.
+    fn warn_of_early_calls(&self, source: &QuerySource, query: &str) {
+        let image = self.session.engine.catalog.image();
+        let called = use_of_expression(&image.catalog, query);
+        if called.is_empty() {
+            return;
+        }
+        let (QuerySource::Written(sql) | QuerySource::Dynamic(sql, _)) = source;
+        let later: Vec<&str> =
+            self.routine.program.embedded.iter().skip(sql.id + 1).map(|own| &*own.text).collect();
+        if called.conflicts_with(&use_of_body(&image.catalog, &later.join("\n;"), true)) {
+            self.session.waiter.warn_once(
+                "the query of a FOR loop calls its functions for all rows before the first pass"
+                    .to_owned(),
+            );
+        }
     }
 
     async fn for_cursor(
