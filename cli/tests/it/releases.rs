@@ -35,21 +35,31 @@ const REVERTS: [&str; 5] = [
     "DROP TABLE added",
 ];
 
-// The clusters of a variant run side by side, because they wait for much of the time. Each blocks a thread while a command
-// runs, so there must be more threads than releases.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn directories_open_and_take_writes() {
-    for variant in ["open", "secured"] {
-        let chosen =
-            StoredCluster::list_all().into_iter().filter(|stored| stored.variant == variant);
-        chosen.map(check_directories).collect::<JoinSet<()>>().join_all().await;
-    }
+    check_releases("open", check_directories).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn secured_directories_open_and_take_writes() {
+    check_releases("secured", check_directories).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn backups_are_restored() {
-    let open = StoredCluster::list_all().into_iter().filter(|stored| stored.variant == "open");
-    open.map(check_backup).collect::<JoinSet<()>>().join_all().await;
+    check_releases("open", check_backup).await;
+}
+
+/// Checks two releases at a time, because they wait for much of it. Each blocks a thread while a command runs.
+async fn check_releases<F>(variant: &str, check: fn(StoredCluster) -> F)
+where
+    F: Future<Output = ()> + Send + 'static,
+{
+    let mut chosen =
+        StoredCluster::list_all().into_iter().filter(|stored| stored.variant == variant).peekable();
+    while chosen.peek().is_some() {
+        chosen.by_ref().take(2).map(check).collect::<JoinSet<()>>().join_all().await;
+    }
 }
 
 /// The edited schema rounds a `numeric`, which is compared in another form than the backup has.
