@@ -125,6 +125,7 @@ test('the map zooms by keyboard, and shows a killed node and its return', async 
   await map.locator('.offline').nth(2).waitFor();
   await visit(page, 'Overview');
   await see(page, 'Data node d2 is down');
+  await see(page, /hypertide\.public\.readings.*Stop no data node/);
   await open.run('cluster', 'restart', 'd2');
   await visit(page, 'Chunks');
   await map.locator('.healthy').nth(2).waitFor();

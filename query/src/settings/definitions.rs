@@ -112,7 +112,7 @@ const SETTINGS: &[Known] = &[
         "auto",
         Kind::Enum(&["auto", "local", "distributed"]),
     ),
-    Known("timescaledb.hypertable_replication_factor_default", "1", Kind::Int(1, 32_767)),
+    Known("timescaledb.hypertable_replication_factor_default", "2", Kind::Int(1, 32_767)),
     Known("track_activities", "on", Kind::Fixed),
     Known("track_counts", "on", Kind::Fixed),
     Known("track_io_timing", "off", Kind::Fixed),

@@ -9,9 +9,9 @@ const SUMMARIES: &[(&str, &[(&str, &str)])] = &[
         ("idle_session_timeout", "Time for which a session may be idle outside of a transaction."),
         ("search_path", "Schemas in which names without a schema are looked up."),
         ("statement_timeout", "Time limit of a statement."),
-        ("timescaledb.default_chunk_time_interval", "Chunk interval of a new hypertable that names none. Unless it is set, the default of the cluster applies."),
+        ("timescaledb.default_chunk_time_interval", "Chunk interval of a new hypertable that names none."),
         ("timescaledb.hypertable_distributed_default", "Decides whether create_hypertable distributes a table."),
-        ("timescaledb.hypertable_replication_factor_default", "Replication factor of a new hypertable that names none."),
+        ("timescaledb.hypertable_replication_factor_default", "Replication factor of a new hypertable that names none. Unless it is set, the default of the cluster applies."),
     ]),
     ("Formats", &[
         ("bytea_output", "Text form of bytea values."),

@@ -109,12 +109,13 @@ impl HypertableRequest {
         };
         let version = session.engine.catalog.image().catalog.cluster_version();
         let settings = &session.settings;
-        let replication_factor =
-            if settings.is_set(DEFAULT_FACTOR) || version < ClusterVersion::SAFE_DEFAULTS {
-                check_factor(settings.get(DEFAULT_FACTOR).and_then(|text| text.parse().ok()))?
-            } else {
-                HypertableSpec::DEFAULT_FACTOR
-            };
+        let replication_factor = if settings.is_set(DEFAULT_FACTOR) {
+            check_factor(settings.get(DEFAULT_FACTOR).and_then(|text| text.parse().ok()))?
+        } else if version < ClusterVersion::SAFE_DEFAULTS {
+            1
+        } else {
+            HypertableSpec::DEFAULT_FACTOR
+        };
         Ok(HypertableSpec {
             distributed: session.settings.get("timescaledb.hypertable_distributed_default")
                 == Some("distributed"),
