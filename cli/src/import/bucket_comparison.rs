@@ -85,7 +85,7 @@ impl BucketComparison {
         );
         let query = |piece: &&str| {
             format!(
-                "SELECT quote_literal(bucket) AS start, is_running, is_refreshed, exact, floats, is_source \
+                "SELECT bucket::text AS start, is_running, is_refreshed, exact, floats, is_source \
                  FROM (SELECT {items}, true FROM {} WHERE {piece} UNION ALL SELECT {items}, false FROM {} WHERE {piece}) \
                  AS sides (bucket, is_running, is_refreshed, exact, floats, is_source) ORDER BY bucket, exact, floats",
                 view.copy, view.name
@@ -124,6 +124,8 @@ impl BucketComparison {
                 bucket.end_group(&self.tolerances);
                 let verdict = bucket.decide(follows_loss, self.is_materialized_only);
                 follows_loss = bucket.target_rows == 0;
+                let start =
+                    if start.parse::<i64>().is_ok() { start } else { quote_literal(&start) };
                 if let Some(run) = runs.last_mut().filter(|run| run.verdict == verdict) {
                     run.last = start;
                     run.buckets += 1;
