@@ -1,7 +1,7 @@
 //! Search for the first place where an expression may match.
 
 use regex_automata::{Input, meta};
-use regex_syntax::hir::{Class, Hir, Look, Repetition};
+use regex_syntax::hir::{Class, Dot, Hir, Look, Repetition};
 
 use super::{
     syntax::{Position, Repeat, Syntax},
@@ -67,7 +67,13 @@ fn translate(syntax: &Syntax, exact: &mut bool) -> Hir {
         Syntax::Group(_, syntax) => translate(syntax, exact),
         Syntax::Reference(_, syntax) => {
             *exact = false;
-            translate(syntax, exact)
+            let copy = translate(syntax, exact);
+            if copy.properties().look_set().is_empty() {
+                return copy;
+            }
+            // The anchors of the group need not hold at the place of the reference.
+            let sub = Box::new(Hir::dot(Dot::AnyChar));
+            Hir::repetition(Repetition { min: 0, max: None, greedy: true, sub })
         }
         Syntax::Repeat(repeat) => {
             let Repeat { syntax, bounds, .. } = repeat.as_ref();

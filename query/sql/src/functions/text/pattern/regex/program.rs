@@ -149,7 +149,7 @@ fn join_groups(a: &Range<usize>, b: &Range<usize>) -> Range<usize> {
 impl Program {
     /// Compiles an expression.
     pub(super) fn new(syntax: &Syntax, ignore_case: bool) -> Result<Self, Error> {
-        let mut compiler = Compiler { steps: Vec::new(), compiled: 0 };
+        let mut compiler = Compiler { steps: Vec::new(), compiled: 0, is_in_reference: false };
         let root = compiler.compile(syntax)?;
         Ok(Self { steps: compiler.steps, root, ignore_case })
     }
@@ -160,6 +160,8 @@ struct Compiler {
     steps: Vec<Step>,
     /// Number of expressions so far, counted again for each repetition.
     compiled: usize,
+    /// True within the copy of a group for a reference, which repeats its text at any place.
+    is_in_reference: bool,
 }
 
 impl Compiler {
@@ -172,6 +174,7 @@ impl Compiler {
         let start = self.steps.len();
         match syntax {
             Syntax::Empty => {}
+            Syntax::Position(_) | Syntax::Lookaround(_) if self.is_in_reference => {}
             Syntax::OneOf(set) => self.steps.push(Step::OneOf(Arc::clone(set))),
             Syntax::Position(position) => self.steps.push(Step::Position(*position)),
             Syntax::Lookaround(look) => {
@@ -271,7 +274,9 @@ impl Compiler {
         preference: Option<Preference>,
     ) -> Result<Node, Error> {
         let start = self.steps.len();
+        let outer = std::mem::replace(&mut self.is_in_reference, true);
         self.copies(syntax, bounds)?;
+        self.is_in_reference = outer;
         let traits = Traits { references: true, ..Traits::prefers(preference) };
         let mut node = Node::plain(start..self.steps.len(), traits);
         node.kind = NodeKind::Reference(group, bounds);
