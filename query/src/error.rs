@@ -169,7 +169,7 @@ impl From<hypertide_meta::Error> for Error {
             Meta::Rpc(error) => error.into(),
             Meta::Unavailable(_) | Meta::NoMajority => Self::of("57P03", error),
             Meta::Unknown(_) | Meta::Undecided => Self::of("08007", error),
-            Meta::Identity(_) | Meta::Storage(_) => Self::of("58000", error),
+            Meta::Identity(_) | Meta::InUse(_) | Meta::Storage(_) => Self::of("58000", error),
         }
     }
 }
