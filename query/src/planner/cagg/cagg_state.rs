@@ -42,7 +42,7 @@ pub(crate) struct CaggState<'a> {
     pub(crate) query: &'a BucketedQuery,
     pub(super) ctx: &'a QueryContext,
     /// The catalog of the snapshot, which in REPEATABLE READ is not the newest.
-    catalog: &'a Catalog,
+    pub(super) catalog: &'a Catalog,
     pub(crate) entry: CaggView<'a>,
     /// The condition for the kept rows that rows of the source replace. Scans of the store leave them out.
     pub(super) superseded: Option<Scalar>,
