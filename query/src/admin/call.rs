@@ -33,7 +33,6 @@ use sqlparser::ast::{
 pub(crate) use self::extraction::take;
 use self::{
     bound_call::{BoundCall, arguments_of},
-    query_split::has_effects,
     row_calls::RowCalls,
 };
 use super::{registry, set_config::SET_CONFIG};
@@ -48,8 +47,6 @@ pub(crate) struct TakenCalls {
     /// Name of the table function that returns their results.
     table: String,
     form: CallForm,
-    /// True if PostgreSQL might skip calls because of the WHERE or LIMIT of a query around them.
-    ignores_clause: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -66,19 +63,6 @@ impl TakenCalls {
         match &self.form {
             CallForm::Once(call) => call.needs_block(),
             CallForm::PerRow(rows) => rows.calls.iter().any(BoundCall::needs_block),
-        }
-    }
-
-    fn warn_of_ignored_clause(&self, frame: &Frame) {
-        let calls = match &self.form {
-            CallForm::Once(call) => std::slice::from_ref(call),
-            CallForm::PerRow(rows) => rows.calls.as_slice(),
-        };
-        for call in calls.iter().filter(|call| self.ignores_clause && has_effects(call.admin)) {
-            frame.warn(format!(
-                "{} runs before the WHERE and LIMIT of the query around it; to make it depend on them, call it in that select list",
-                call.admin.name
-            ));
         }
     }
 
@@ -109,7 +93,7 @@ pub(crate) fn take_procedure(function: &Function) -> Result<TakenCalls, Error> {
             .map_or_else(unknown, Error::from));
     };
     let form = CallForm::Once(BoundCall::new(admin, arguments_of(function), None)?);
-    Ok(TakenCalls { table: admin.name.to_owned(), form, ignores_clause: false })
+    Ok(TakenCalls { table: admin.name.to_owned(), form })
 }
 
 /// Runs calls in order. Each can read the results of the earlier ones.
@@ -119,9 +103,8 @@ pub(crate) async fn run_all(
     values: &[ScalarValue],
 ) -> Result<ComputedTables, Error> {
     let mut tables: ComputedTables = Vec::with_capacity(calls.len());
-    for taken @ TakenCalls { table, form, .. } in calls {
+    for TakenCalls { table, form } in calls {
         let frame = session.frame().await?;
-        taken.warn_of_ignored_clause(&frame);
         frame.add_computed(tables.clone());
         let batch = match form {
             CallForm::Once(call) => run_once(session, &frame, call, values).await?,
@@ -150,7 +133,7 @@ pub(crate) async fn register_empty(
     calls: &[TakenCalls],
     hints: &[Option<PgType>],
 ) -> Result<(), Error> {
-    for TakenCalls { table, form, .. } in calls {
+    for TakenCalls { table, form } in calls {
         let schema: SchemaRef = match form {
             CallForm::Once(call) => Arc::new(Schema::new(call.fields())),
             CallForm::PerRow(rows) => rows.schema(frame, hints).await?,

@@ -8,7 +8,7 @@ use hypertide_sql::parser::{
 };
 use sqlparser::ast::{
     Expr, FunctionArg, Query, Select, SelectItem, SetExpr, Statement as Ast, TableFactor,
-    TableWithJoins, Value, With,
+    TableWithJoins, With,
 };
 
 use super::{
@@ -16,8 +16,7 @@ use super::{
     bound_call::{BoundCall, arguments_of, function_of, functions_in},
     lateral_call::{LateralCall, reads_columns},
     query_split::{
-        call_in_item, conjuncts, has_effects, is_limited, query_of, quoted_name, select_in,
-        split_query,
+        call_in_item, has_effects, is_limited, query_of, quoted_name, select_in, split_query,
     },
     row_calls::RowCalls,
     table_factor,
@@ -46,9 +45,7 @@ pub(crate) fn take(ast: &mut Ast) -> Result<Vec<TakenCalls>, Error> {
         .is_break();
         let taken = extraction.take_query(query);
         let is_per_row = extraction.calls.iter().any(|own| match &own.form {
-            CallForm::Once(call) => {
-                own.ignores_clause || (has_from && call.expressions.iter().any(reads_columns))
-            }
+            CallForm::Once(call) => has_from && call.expressions.iter().any(reads_columns),
             CallForm::PerRow(_) => true,
         });
         if let Some(written) = written
@@ -125,8 +122,11 @@ impl CallExtraction {
 
     fn take_select(&mut self, query: &mut Query) -> Result<(), Error> {
         let has_clauses = query.with.is_some() || is_limited(query);
-        self.take_inner_calls(query)?;
         let select = select_in(query);
+        self.has_late_call |= has_late_call(&select.projection);
+        self.take_subqueries(&mut select.projection)?;
+        self.take_subqueries(&mut select.selection)?;
+        self.take_from(select)?;
         let is_conditional = has_clauses || select.selection.is_some();
         if !select.from.is_empty()
             || has_nested_calls(&select.projection)
@@ -144,29 +144,6 @@ impl CallExtraction {
             return Ok(());
         }
         self.take_values(&mut select.projection)
-    }
-
-    /// Takes the calls out of the subqueries and the FROM clause of a SELECT, and marks those that its clauses should restrict.
-    fn take_inner_calls(&mut self, query: &mut Query) -> Result<(), Error> {
-        let has_limit = is_limited(query);
-        let is_empty =
-            query.limit_clause.as_ref().is_some_and(|limit| limit.to_string().trim() == "LIMIT 0");
-        let select = select_in(query);
-        let known = self.calls.len();
-        self.has_late_call |= has_late_call(&select.projection);
-        self.take_subqueries(&mut select.projection)?;
-        for taken in self.calls.iter_mut().skip(known) {
-            taken.ignores_clause |= is_empty || select.selection.is_some();
-        }
-        self.take_subqueries(&mut select.selection)?;
-        let known = self.calls.len();
-        self.take_from(select)?;
-        for taken in self.calls.iter_mut().skip(known) {
-            taken.ignores_clause |= is_empty
-                || (has_limit && matches!(taken.form, CallForm::PerRow(_)))
-                || conjuncts(select.selection.clone()).iter().any(may_precede_rows);
-        }
-        Ok(())
     }
 
     /// Takes the calls that run for each row of a query, after those that give their rows and arguments.
@@ -197,11 +174,7 @@ impl CallExtraction {
             }
             calls.query.with = Some(with.clone());
         }
-        self.calls.push(TakenCalls {
-            table,
-            form: CallForm::PerRow(Box::new(calls)),
-            ignores_clause: false,
-        });
+        self.calls.push(TakenCalls { table, form: CallForm::PerRow(Box::new(calls)) });
         Ok(())
     }
 
@@ -241,7 +214,7 @@ impl CallExtraction {
     fn add_call(&mut self, call: BoundCall) -> TableFactor {
         let table = self.next_table();
         let factor = table_factor(&table, call.admin.name);
-        self.calls.push(TakenCalls { table, form: CallForm::Once(call), ignores_clause: false });
+        self.calls.push(TakenCalls { table, form: CallForm::Once(call) });
         factor
     }
 
@@ -303,20 +276,6 @@ impl CallExtraction {
         self.tables += 1;
         format!("__call_{}", self.tables - 1)
     }
-}
-
-/// Returns true if a condition names no column outside of subqueries, so that PostgreSQL may test it before it reads any row.
-fn may_precede_rows(condition: &Expr) -> bool {
-    let mut outer = condition.clone();
-    let _: ControlFlow<()> = walk_expressions_mut(&mut outer, |expr| {
-        match expr {
-            Expr::Subquery(_) | Expr::Exists { .. } => *expr = Expr::value(Value::Null),
-            Expr::InSubquery { expr: tested, .. } => *expr = Expr::clone(tested),
-            _ => {}
-        }
-        ControlFlow::Continue(())
-    });
-    !reads_columns(&outer)
 }
 
 fn has_calls(tree: &dyn SyntaxTree) -> bool {

@@ -263,7 +263,7 @@ fn name_of(expr: &Expr) -> Option<String> {
 }
 
 /// Splits a condition at AND.
-pub(super) fn conjuncts(condition: Option<Expr>) -> Vec<Expr> {
+fn conjuncts(condition: Option<Expr>) -> Vec<Expr> {
     let mut pending = Vec::from_iter(condition);
     let mut parts = Vec::new();
     while let Some(part) = pending.pop() {
