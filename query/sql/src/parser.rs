@@ -24,7 +24,7 @@ mod tokens;
 pub mod tree_walk;
 pub mod value_list;
 
-pub use call_places::HasEffects;
+pub use call_places::{HasEffects, check_call_places};
 pub use filter_literals::FilterLiterals;
 pub use names::{fold, parse_name, regclass, table_name};
 pub use parsed_size::ParsedSize;

@@ -2,7 +2,8 @@
 //!
 //! Their calls are taken out of a query and run before it. This is right only where nothing in the query decides
 //! whether they run: `SELECT f(…)`, `SELECT … FROM f(…)`, `CALL f(…)`, and a call for each row of a query. A query
-//! without FROM has one row, or none if its WHERE says so.
+//! without FROM has one row, or none if its WHERE says so. A plan can call `set_config` itself, so that may stand anywhere in a
+//! query or a change.
 
 use std::ops::ControlFlow;
 
@@ -32,19 +33,30 @@ pub(super) struct CallPlaces {
     pub(super) has_effects: HasEffects,
 }
 
+/// Refuses a query whose calls cannot all run before it.
+pub fn check_call_places(query: &Ast, has_effects: HasEffects) -> Result<(), Error> {
+    let places = CallPlaces { has_effects };
+    places.check(query, places.certain_calls(query), false)
+}
+
 impl CallPlaces {
     /// Refuses the statement if one of its calls might not run as often as it says.
     pub(super) fn check_statement(self, statement: &Ast) -> Result<(), Error> {
-        self.check(statement, self.certain_calls(statement))
+        self.check(statement, self.certain_calls(statement), has_plan(statement))
     }
 
     /// Refuses every call in the query of a definition or of COPY.
     pub(super) fn check_inner_query(self, query: &Query) -> Result<(), Error> {
-        self.check(query, 0)
+        self.check(query, 0, false)
     }
 
     /// Refuses the statement if it has more than `certain` calls of functions with side effects.
-    fn check(self, statement: &dyn SyntaxTree, certain: usize) -> Result<(), Error> {
+    fn check(
+        self,
+        statement: &dyn SyntaxTree,
+        certain: usize,
+        has_plan: bool,
+    ) -> Result<(), Error> {
         let mut found: Vec<ObjectName> = Vec::new();
         let _: ControlFlow<()> = walk(statement, |step| {
             if let WalkStep::Expr(expr) = step {
@@ -54,6 +66,11 @@ impl CallPlaces {
             }
             ControlFlow::Continue(())
         });
+        let sets_config =
+            |name: &ObjectName| table_name(name).is_ok_and(|(_, name)| name == "set_config");
+        if has_plan && found.iter().all(sets_config) {
+            return Ok(());
+        }
         match found.first() {
             Some(name) if found.len() > certain => {
                 let (_, name) = table_name(name)?;
@@ -133,6 +150,14 @@ impl CallPlaces {
             _ => return None,
         };
         Some(name).filter(|name| (self.has_effects)(name))
+    }
+}
+
+fn has_plan(statement: &Ast) -> bool {
+    match statement {
+        Ast::Query(_) | Ast::Insert(_) | Ast::Update(_) | Ast::Delete(_) | Ast::Merge(_) => true,
+        Ast::Explain { statement, .. } | Ast::Prepare { statement, .. } => has_plan(statement),
+        _ => false,
     }
 }
 

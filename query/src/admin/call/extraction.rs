@@ -3,7 +3,7 @@
 use std::ops::ControlFlow;
 
 use hypertide_sql::parser::{
-    fold,
+    check_call_places, fold,
     tree_walk::{SyntaxTree, WalkStep, walk, walk_expressions, walk_expressions_mut},
 };
 use sqlparser::ast::{
@@ -32,31 +32,22 @@ const CALL_DEPTH_MAX: usize = 16;
 /// Takes the calls out of a query, in the order in which they must run. Leaves `set_config` to the plan unless it
 /// precedes all that could read the setting; only then can it also affect the names in the query.
 pub(crate) fn take(ast: &mut Ast) -> Result<Vec<TakenCalls>, Error> {
-    let mut extraction = CallExtraction::default();
-    if let Ast::Query(query) = ast
-        && has_calls(&**query)
-    {
-        let written = can_plan_calls(query).then(|| query.clone());
-        // Without FROM, a name is the variable of a routine.
-        let has_from = walk(&**query, |step| match step {
-            WalkStep::TableFactor(_) => ControlFlow::Break(()),
-            _ => ControlFlow::Continue(()),
-        })
-        .is_break();
-        let taken = extraction.take_query(query);
-        let is_per_row = extraction.calls.iter().any(|own| match &own.form {
-            CallForm::Once(call) => has_from && call.expressions.iter().any(reads_columns),
-            CallForm::PerRow(_) => true,
-        });
-        if let Some(written) = written
-            && (extraction.has_late_call || is_per_row || taken.is_err() || has_calls(&**query))
-        {
-            *query = written;
-            return Ok(Vec::new());
-        }
-        taken?;
+    if !has_calls(&*ast) {
+        return Ok(Vec::new());
     }
-    Ok(extraction.calls)
+    let checked = check_call_places(ast, registry::has_effects).map_err(Error::from);
+    let Ast::Query(query) = ast else { return Ok(Vec::new()) };
+    let written = can_plan_calls(query).then(|| query.clone());
+    let mut extraction = CallExtraction::default();
+    let taken = checked.and_then(|()| extraction.take_query(query));
+    let is_per_row = extraction.calls.iter().any(|own| matches!(own.form, CallForm::PerRow(_)));
+    if let Some(written) = written
+        && (extraction.has_late_call || is_per_row || taken.is_err())
+    {
+        *query = written;
+        return Ok(Vec::new());
+    }
+    taken.map(|()| extraction.calls)
 }
 
 #[derive(Default)]
@@ -68,7 +59,7 @@ struct CallExtraction {
     outer_clauses: Vec<With>,
     /// True within a subquery of an expression.
     in_expression: bool,
-    /// True if a call follows something that may observe it, or that decides if it runs.
+    /// True if a call follows something that may observe it.
     has_late_call: bool,
 }
 
@@ -78,8 +69,6 @@ impl CallExtraction {
         if let Some(with) = &mut query.with {
             let tables = std::mem::take(&mut with.cte_tables);
             self.outer_clauses.push(with.clone());
-            let queries: Vec<_> = tables.iter().map(|table| table.query.clone()).collect();
-            self.has_late_call |= has_late_call(&queries);
             for mut table in tables {
                 self.take_query(&mut table.query)?;
                 self.outer_clauses
@@ -93,7 +82,6 @@ impl CallExtraction {
         if matches!(*query.body, SetExpr::Select(_)) {
             self.take_select(query)?;
         } else {
-            self.has_late_call |= has_late_call(&query.body);
             self.take_operands(&mut query.body)?;
         }
         self.outer_clauses.truncate(depth);

@@ -15,7 +15,7 @@ use hypertide_sql::binder::tree::{
 
 use super::{
     CatalogFunction,
-    lock_calls::{barrier, calls_locks, is_choice, is_single_row, unlimited},
+    lock_calls::{barrier, calls_locks, is_choice, is_lock_function, is_single_row, unlimited},
     state_use::{CallCensus, SharedState, StateUse, has_subquery},
     subplan::{SubplanRunner, can_run_alone},
 };
@@ -84,7 +84,7 @@ pub(crate) fn find_batched_calls(
             part
         };
         let is_correlated = !part.outer_columns().is_empty();
-        (is_correlated || !is_single_row(part)) && is_observed(CallCensus::of(part), is_correlated)
+        (is_correlated || !has_one_row(part)) && is_observed(CallCensus::of(part), is_correlated)
     };
     let mut place = None;
     rewrite_relations(relation, &mut |part| {
@@ -257,6 +257,37 @@ impl RowPipeline {
         below.has_joins |= any_scalar(relation, has_subquery);
         below
     }
+}
+
+/// Returns true for a single row, also that of a function in FROM that returns no set.
+fn has_one_row(relation: &Relation) -> bool {
+    let Relation::Expand(expand) = relation else { return is_single_row(relation) };
+    is_single_row(&expand.input)
+        && expand.calls.iter().all(|(_, call)| matches!(call.kind, ScalarKind::External(..)))
+}
+
+/// Returns true if the calls below a sort change state, and get their rows in a defined order that differs from it.
+pub(super) fn has_own_order(sort: &Limit) -> bool {
+    let mut rows = &sort.input;
+    let mut changes_state = false;
+    while let Relation::Map { input, .. } | Relation::Filter { input, .. } = rows {
+        changes_state |= any_scalar(rows, |scalar| {
+            scalar.any(&mut |part| {
+                // Advisory locks are taken in the order of the result.
+                CatalogFunction::called_by(part).is_some_and(|own| !is_lock_function(&own.name))
+                    && !StateUse::of_call(part).changes.is_empty()
+            })
+        });
+        rows = input;
+    }
+    let differs = match rows {
+        Relation::Limit(inner) => {
+            !inner.order.starts_with(&sort.order) && !sort.order.starts_with(&inner.order)
+        }
+        Relation::Expand(expand) => expand.ordinality.is_none(),
+        other => matches!(other, Relation::Values { .. }),
+    };
+    changes_state && differs && !sort.order.is_empty()
 }
 
 /// Returns the input of a relation that computes its expressions for each row as it arrives.

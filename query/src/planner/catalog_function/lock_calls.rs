@@ -36,8 +36,8 @@ use hypertide_sql::{
 };
 
 use super::{
-    ApplyToBatch, CallEffects, CatalogFunction, FunctionBody, effects_of_call,
-    state_use::CallCensus,
+    ApplyToBatch, CallEffects, CatalogFunction, FunctionBody, call_order::has_own_order,
+    effects_of_call, state_use::CallCensus,
 };
 use crate::Error;
 
@@ -232,6 +232,13 @@ impl CallArranger {
     fn lift_calls(&mut self, relation: &mut Relation, is_cut: bool) -> bool {
         if is_single_row(relation) || !relation.outer_columns().is_empty() {
             return false;
+        }
+        // The sort needs all rows, so no limit cuts the calls below it.
+        if let Relation::Limit(sort) = relation
+            && has_own_order(sort)
+        {
+            self.arrange(&mut sort.input, false);
+            return true;
         }
         let mut limit = match relation.clone() {
             Relation::Limit(limit) => *limit,
