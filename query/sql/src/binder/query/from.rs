@@ -354,10 +354,16 @@ impl Binder<'_> {
         }
         let level = self.levels.len() - 1;
         for column in &columns {
-            let ColumnFacts { fields, source, domain, .. } =
+            let ColumnFacts { fields, source, domain, bucket_alignment, .. } =
                 std::mem::take(self.facts_mut(column.id));
-            *self.facts_mut(column.id) =
-                ColumnFacts { level, fields, source, domain, ..ColumnFacts::default() };
+            *self.facts_mut(column.id) = ColumnFacts {
+                level,
+                fields,
+                source,
+                domain,
+                bucket_alignment,
+                ..ColumnFacts::default()
+            };
         }
         let column = |column: OutputColumn| {
             let OutputColumn { id, name, pg_type } = column;
