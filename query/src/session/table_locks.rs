@@ -90,6 +90,10 @@ impl Session {
     /// Locks a table for a change of its rows or its definition. DDL that needs no fence counts as a writer, unless the table
     /// has locks to wait for.
     pub(crate) async fn lock_table(&self, id: TableId, mode: LockMode) -> Result<(), Error> {
+        // The stronger mode costs no message.
+        if mode == LockMode::AccessShare && self.locks.try_lock_for_write(id) {
+            return Ok(());
+        }
         let key = LockKey::Table(id);
         let image = self.engine.locks.image();
         let catalog = &image.catalog;

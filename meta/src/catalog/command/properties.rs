@@ -265,7 +265,7 @@ impl Command {
         match values {
             ValueEffect::Keeps if effect.changes_version() => Some(LockMode::AccessExclusive),
             // A setting disturbs no writer, but would make the commit of a migration fail.
-            ValueEffect::Keeps => is_staged.then_some(LockMode::RowExclusive),
+            ValueEffect::Keeps => is_staged.then_some(LockMode::AccessShare),
             ValueEffect::DiscardsChunks => Some(LockMode::RowExclusive),
             ValueEffect::Renames | ValueEffect::Discards => Some(LockMode::AccessExclusive),
         }
