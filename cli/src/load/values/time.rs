@@ -104,6 +104,8 @@ impl TimeNumber {
             Self::CompactDate => match digits {
                 6 => has(2..4, 1..13) || !has_month(1600),
                 12 => has_hour() && has(10..12, 0..60),
+                // With hundredths of a second, which makes a column of microseconds ambiguous.
+                16 => has_hour() && has(10..12, 0..60) && has(12..14, 0..60),
                 _ => matches!(digits, 8 | 14),
             },
             Self::CompactHour => digits == 10 && has_hour(),

@@ -59,27 +59,41 @@ pub(super) struct DashedTime<'a> {
 
 impl<'a> DashedTime<'a> {
     pub(super) fn find(text: &'a str) -> Option<Self> {
-        let colon = text.bytes().position(|byte| byte == b':')?;
-        let (start, end) = text.split_at(colon + text.get(colon..)?.find(['-', '–'])?);
+        let colon = text.bytes().position(|byte| byte == b':');
+        let clock = colon.or_else(|| text.find(' '))?;
+        let (start, end) = text.split_at(clock + text.get(clock..)?.find(['-', '–'])?);
         let is_sign = end.starts_with('-') && !end.starts_with("- ");
         let start = start.trim_end();
         let (_, first) = start.rsplit_once([' ', 'T'])?;
         let end = end.trim_start_matches(['-', '–', ' ']);
         // The end may repeat the date.
-        let dated = end.split_once([' ', 'T']).filter(|(date, _)| !date.contains(':'));
+        let dated =
+            end.split_once([' ', 'T']).filter(|(date, _)| date.len() > 4 && !date.contains(':'));
         let end = dated.map_or(end, |(_, clock)| clock);
         let (second, rest) =
             end.split_at(end.find(|c: char| !c.is_ascii_digit() && c != ':').unwrap_or(end.len()));
-        if first.len().abs_diff(second.len()) > 1 {
+        let has_one_form = first.len().abs_diff(second.len()) <= 1;
+        if is_sign && !has_one_form {
             return None;
         }
-        let clocks = [clock_seconds(first)?, clock_seconds(second)?];
+        let read = |clock: &str| match colon {
+            None if clock.len() == 4 => {
+                clock_seconds(&[clock.get(..2)?, clock.get(2..)?].join(":"))
+            }
+            _ => clock_seconds(clock),
+        };
+        let clocks = [read(first)?, read(second)?];
         let is_offset = match (clocks[1] / 3600, clocks[1] % 3600) {
             (..=12, 0) | (2..=4 | 9, 1800) => true,
             // Local mean times, as PostgreSQL prints them.
             (_, seconds) => !matches!(seconds % 60, 0 | 59),
         };
-        Some(Self { start, rest, clocks, may_be_offset: is_sign && is_offset && dated.is_none() })
+        Some(Self {
+            start,
+            rest,
+            clocks,
+            may_be_offset: (is_sign || !has_one_form) && is_offset && dated.is_none(),
+        })
     }
 }
 
