@@ -60,6 +60,27 @@ async fn appends_that_race_with_deletes_leave_no_orphan() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn writers_that_lock_or_update_the_parent_of_their_rows_do_not_deadlock() {
+    let cluster = Cluster::start(1, 1);
+    let client = cluster.connect("a1").await;
+    let sql = "CREATE TABLE p (id int PRIMARY KEY, n int); INSERT INTO p VALUES (1, 0); CREATE TABLE c (p int REFERENCES p)";
+    client.batch_execute(sql).await.unwrap();
+    let write = async |sql: &str| {
+        let writer = cluster.connect("a1").await;
+        for _ in 0..6 {
+            writer.batch_execute(sql).await.expect(sql);
+        }
+    };
+    let scripts = [
+        "SELECT FROM p FOR UPDATE; INSERT INTO c VALUES (1); UPDATE p SET n = n + 1",
+        "INSERT INTO c VALUES (1); UPDATE p SET n = n + 1",
+        "UPDATE p SET n = n + 1; INSERT INTO c VALUES (1)",
+    ];
+    join_all(scripts.repeat(2).into_iter().map(|sql| Box::pin(write(sql)))).await;
+    assert_eq!(client.execute("SELECT FROM c, p WHERE n = 36", &[]).await.unwrap(), 36);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn keys_are_restored_after_the_rows() {
     let cluster = Cluster::start(1, 1);
     let client = cluster.connect("a1").await;

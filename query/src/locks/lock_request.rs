@@ -76,7 +76,12 @@ impl WantedLock {
             let next_look =
                 async { drop(tokio::time::timeout(LOOK_INTERVAL, changes.changed()).await) };
             let gives_way = gives_way_at.is_some_and(|at| at <= Instant::now())
-                && entry.open_writers().next().is_some();
+                && (entry.open_writers().next().is_some()
+                    || image.catalog.lock_queue(key).entries().iter().any(|other| {
+                        other.is_granted
+                            && Some(other.mode) == key.writer_mode()
+                            && blockers.contains(&other.owner)
+                    }));
             if gives_way || (!waits && !blockers.is_empty()) {
                 return Ok(None);
             } else if self.are_reports_overdue(entry, began, &mut own_report)? {

@@ -3,7 +3,7 @@
 mod part_locks;
 
 use std::{
-    collections::{BTreeMap, btree_map::Entry},
+    collections::{BTreeMap, BTreeSet, btree_map::Entry},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Instant,
 };
@@ -52,8 +52,9 @@ struct HeldLocks {
     written: BTreeMap<TableId, usize>,
     /// Its parent keys and chunks; `None` before the first.
     parts: Option<SharedParts>,
-    /// The object to whose writers the last request has given way, and the number of such requests in the transaction.
-    given_way: Option<LockKey>,
+    /// The keys to whose writers the running statement has given way.
+    given_way: BTreeSet<LockKey>,
+    /// Number of times that the patience of the transaction has run out.
     times_given_way: u32,
     /// Serial number of the last request.
     last_serial: u64,
@@ -359,7 +360,7 @@ impl LockHolder {
             }
             *before < savepoints
         });
-        held.given_way = None;
+        held.given_way.clear();
         held.times_given_way = 0;
         if held.parts.as_ref().is_some_and(|parts| parts.lock().roll_back_to(savepoints)) {
             self.node.note_freed_parts();

@@ -14,7 +14,7 @@ use hypertide_proto::{
 use super::resolve_table::relation_named;
 use crate::{
     Error, Session, TransactionStatus,
-    locks::{LockPatience, LockScope},
+    locks::LockScope,
     write::writer::{Committed, WriteTag, Writer},
 };
 
@@ -122,15 +122,7 @@ impl Session {
         if keys.is_empty() || self.ddl_fences.are_forbidden {
             return Ok(());
         }
-        let locks = &self.locks;
-        let mark = locks.last_request();
-        while !locks
-            .acquire_all(keys.clone(), LockMode::Share, LockPatience::GivesWay)
-            .await?
-            .is_empty()
-        {
-            locks.give_way(mark).await?;
-        }
+        while !self.locks.acquire_or_give_way(keys.clone(), LockMode::Share).await? {}
         Ok(())
     }
 

@@ -192,7 +192,10 @@ async fn run_attempts(
                 Box::pin(session.locks.give_way(last_request)).await?;
                 Box::pin(session.locks.await_overtaking_fences()).await?;
             }
-            result => return result,
+            result => {
+                session.locks.open_gates(last_request);
+                return result;
+            }
         }
     }
 }

@@ -2,6 +2,9 @@
 //!
 //! New writers queue behind a waiting remover, so it soon *gives way*: it ends its request, waits for the open writers without
 //! stopping anybody, and asks again with twice the patience.
+//!
+//! The writer of a child may need the row of its parent. So a statement that holds this row gives way at once, and is undone. It
+//! waits behind a *gate*: an entry at which new writers only pause, so that it neither starves nor causes a deadlock.
 
 use std::{
     collections::BTreeSet,
@@ -9,7 +12,10 @@ use std::{
 };
 
 use futures::future::try_join_all;
-use hypertide_meta::catalog::{LockEntry, LockKey, LockMode, LockOwner};
+use hypertide_meta::{
+    Image,
+    catalog::{LockEntry, LockId, LockKey, LockMode, LockOwner},
+};
 use hypertide_proto::ids::TableId;
 
 use super::{LockScope, SessionLocks};
@@ -18,6 +24,10 @@ use crate::{
     locks::{TablePart, lock_request::WantedLock},
 };
 
+/// The mode of a gate. It conflicts with no other mode of a part.
+const GATE: LockMode = LockMode::AccessShare;
+/// Longest pause of a writer at gates.
+const GATE_PAUSE_MAX: Duration = Duration::from_secs(1);
 /// Time after which a request gives way at first. It ends before the default `deadlock_timeout`.
 const FIRST_PATIENCE: Duration = Duration::from_millis(200);
 /// Number of times that it doubles, after which it outlasts every statement.
@@ -31,8 +41,8 @@ const SINGLE_KEYS_MAX: usize = 1000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LockPatience {
     NoWait,
-    /// The caller goes on with [`SessionLocks::give_way`] if open writers last.
-    GivesWay,
+    /// Waits this long for open writers, and for others without a limit.
+    GivesWay(Duration),
     Waits,
 }
 
@@ -43,6 +53,21 @@ impl SessionLocks {
         table: TableId,
         mut parts: BTreeSet<TablePart>,
     ) -> Result<bool, Error> {
+        let gates = self.find_gates(table, &parts);
+        if !gates.is_empty() {
+            let is_closed = |image: &Image, gate: &LockId| {
+                image
+                    .catalog
+                    .lock_queue(gate.key)
+                    .entries()
+                    .iter()
+                    .any(|entry| entry.ticket == gate.ticket)
+            };
+            let opened =
+                self.0.node.await_image(|image| !gates.iter().any(|gate| is_closed(image, gate)));
+            // After the time limit, the owner of the gate waits for this writer too.
+            Box::pin(tokio::time::timeout(GATE_PAUSE_MAX, opened)).await.ok();
+        }
         let mut has_waited = false;
         while let Some(key) = self.try_hold_parts(table, &mut parts, has_waited) {
             let mode = key.writer_mode().expect("parts have writers");
@@ -50,6 +75,25 @@ impl SessionLocks {
             has_waited = true;
         }
         Ok(has_waited)
+    }
+
+    /// Returns the gates of these parts, except those whose owners may be waiting for the session.
+    fn find_gates(&self, table: TableId, parts: &BTreeSet<TablePart>) -> Vec<LockId> {
+        let image = self.0.node.image();
+        let mut gates = Vec::new();
+        for (key, queue) in image.catalog.part_locks(table) {
+            if TablePart::covered_by(key)
+                .is_some_and(|covered| parts.range(covered).next().is_some())
+            {
+                let entries = queue.entries().iter().filter(|entry| entry.mode == GATE);
+                gates.extend(entries.map(|entry| LockId { key, ticket: entry.ticket }));
+            }
+        }
+        let is_used = |key| self.held().parts.as_ref().is_some_and(|used| used.lock().uses(key));
+        if gates.iter().any(|gate| is_used(gate.key) || self.holds_for_write(table)) {
+            gates.clear();
+        }
+        gates
     }
 
     /// Takes the parts, or returns a lock that is in the way. It then takes the free ones only if it `is_greedy`: that risks a
@@ -101,7 +145,8 @@ impl SessionLocks {
 
     /// Returns true if the transaction may lock that many more parent keys one by one.
     pub(crate) fn has_room_for(&self, keys: usize) -> bool {
-        self.held().of_transaction.len() + keys <= SINGLE_KEYS_MAX
+        self.held().of_transaction.keys().filter(|(_, mode)| *mode != GATE).count() + keys
+            <= SINGLE_KEYS_MAX
     }
 
     /// Locks objects for the transaction. Returns those that it has not got; after giving way, only the first of them.
@@ -121,16 +166,16 @@ impl SessionLocks {
             let sending: Vec<_> = some.iter().map(WantedLock::send).collect();
             try_join_all(sending).await?;
         }
-        let factor = 1_u32 << self.held().times_given_way.min(DOUBLINGS_MAX);
-        let gives_way_at =
-            (patience == LockPatience::GivesWay).then(|| Instant::now() + FIRST_PATIENCE * factor);
+        let gives_way_at = match patience {
+            LockPatience::GivesWay(after) => Some(Instant::now() + after),
+            LockPatience::NoWait | LockPatience::Waits => None,
+        };
         let mut refused = BTreeSet::new();
         for wanted in requests {
             let key = wanted.request.key;
             if !self.keep_once_granted(wanted, LockScope::Transaction, gives_way_at).await? {
                 refused.insert(key);
-                if patience == LockPatience::GivesWay {
-                    self.held().given_way = Some(key);
+                if gives_way_at.is_some() {
                     break;
                 }
             }
@@ -143,18 +188,53 @@ impl SessionLocks {
         self.held().last_serial
     }
 
-    /// Ends the locks for removals since a mark, whose work the caller has undone. Then waits for the writers to which a request has
-    /// given way, if any.
-    pub(crate) async fn give_way(&self, mark: u64) -> Result<(), Error> {
-        self.held().of_transaction.retain(|(key, mode), entry| {
-            let removes = TablePart::covered_by(*key).is_some() && key.writer_mode() != Some(*mode);
-            !removes || entry.wanted.request.serial <= mark
-        });
-        let Some(key) = self.held().given_way.take() else { return Ok(()) };
+    /// Locks parts, and returns true. If their open writers last, gives way instead, and returns false after the wait.
+    pub(crate) async fn acquire_or_give_way(
+        &self,
+        keys: BTreeSet<LockKey>,
+        mode: LockMode,
+    ) -> Result<bool, Error> {
+        let mark = self.last_request();
+        let factor = 1_u32 << self.held().times_given_way.min(DOUBLINGS_MAX);
+        let patience = LockPatience::GivesWay(FIRST_PATIENCE * factor);
+        let Some(key) = self.acquire_all(keys, mode, patience).await?.pop_first() else {
+            return Ok(true);
+        };
+        self.end_removals(mark, |_| true);
         self.held().times_given_way += 1;
         let wanted = self.new_request(key, LockMode::RowShare, true)?;
         wanted.send().await?;
-        wanted.await_grant(&self.0.waiter, None).await.map(drop)
+        wanted.await_grant(&self.0.waiter, None).await.map(|_| false)
+    }
+
+    /// Notes the keys for which the running statement has given way.
+    pub(crate) fn note_given_way(&self, keys: BTreeSet<LockKey>) {
+        self.held().given_way = keys;
+    }
+
+    /// Ends the locks of a statement that began at a mark and was undone. If it has given way, waits for the writers of its keys.
+    pub(crate) async fn give_way(&self, mark: u64) -> Result<(), Error> {
+        let keys = std::mem::take(&mut self.held().given_way);
+        // Only a new gate waits for the writers that have passed the old one.
+        self.end_removals(mark, |mode| mode != GATE || !keys.is_empty());
+        self.acquire_or_give_way(keys, GATE).await.map(drop)
+    }
+
+    /// Ends the gates of a statement that began at a mark.
+    pub(crate) fn open_gates(&self, mark: u64) {
+        self.end_removals(mark, |mode| mode == GATE);
+    }
+
+    /// Ends the chosen entries for parts since a mark, except those of a writer.
+    fn end_removals(&self, mark: u64, is_chosen: impl Fn(LockMode) -> bool) {
+        let mut held = self.held();
+        if held.last_serial > mark {
+            held.of_transaction.retain(|(key, mode), entry| {
+                let removes =
+                    TablePart::covered_by(*key).is_some() && key.writer_mode() != Some(*mode);
+                !(removes && is_chosen(*mode) && entry.wanted.request.serial > mark)
+            });
+        }
     }
 }
 

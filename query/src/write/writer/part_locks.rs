@@ -1,6 +1,6 @@
 //! The locks of chunks and parent keys that a writer takes for its session.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, time::Duration};
 
 use hypertide_meta::catalog::{Chunk, LockKey, LockMode, Table};
 use hypertide_proto::ids::TableId;
@@ -67,18 +67,22 @@ impl Writer {
     }
 
     /// Locks the parent keys of rows that the statement holds. The writer of a child may go on to update its parent, so the
-    /// statement gives these rows up before a long wait, and runs again.
+    /// statement gives these rows up before it waits, and runs again.
     pub(crate) async fn lock_parent_keys(
         &mut self,
         keys: BTreeSet<LockKey>,
         mode: LockMode,
     ) -> Result<(), Error> {
-        let patience =
-            if self.repeats_reads { LockPatience::Waits } else { LockPatience::GivesWay };
+        let patience = if self.repeats_reads {
+            LockPatience::Waits
+        } else {
+            LockPatience::GivesWay(Duration::ZERO)
+        };
         let locks = self.statement_locks();
-        if Box::pin(locks.acquire_all(keys, mode, patience)).await?.is_empty() {
+        if Box::pin(locks.acquire_all(keys.clone(), mode, patience)).await?.is_empty() {
             return Ok(());
         }
+        locks.note_given_way(keys);
         self.end_statement().await;
         Err(self.run_again())
     }
