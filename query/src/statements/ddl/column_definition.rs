@@ -7,12 +7,12 @@ use hypertide_proto::schema::{Column, Generated};
 use hypertide_sql::{
     parser::{
         definition::{SequenceClauses, alter_table::read_collation},
-        fold, parse_expression, regclass,
-        tree_walk::{WalkStep, walk, walk_expressions_mut},
+        fold, parse_expression, regclass, table_name,
+        tree_walk::{WalkStep, walk, walk_expressions, walk_expressions_mut},
     },
-    pg_types::type_names::serial_type,
+    pg_types::{catalog::catalog, type_names::serial_type},
 };
-use sqlparser::ast::{ColumnDef, ColumnOption, Expr, GeneratedAs, ObjectName};
+use sqlparser::ast::{ColumnDef, ColumnOption, Expr, GeneratedAs, ObjectName, Value};
 
 use super::{constraints::constraint_error, sequence::new_options};
 use crate::{
@@ -187,12 +187,39 @@ async fn check_default(frame: &Frame, column: &Column) -> Result<(), Error> {
         WalkStep::Query(_) => ControlFlow::Break(()),
         _ => ControlFlow::Continue(()),
     };
-    if !frame.rights.is_superuser() && walk(&default, find_query).is_break() {
+    let has_query = walk(&default, find_query).is_break();
+    if has_query && !frame.rights.is_superuser() {
         return Err(Error::of("0A000", "cannot use subquery in DEFAULT expression"));
+    }
+    if !has_query && let ControlFlow::Break(error) = walk_expressions(&default, refuse_in_default) {
+        return Err(error);
     }
     let checked = plan_query::check_for(frame, column, &default).await;
     checked.map_err(|error| match error.state.0 {
         "42703" => Error::of("0A000", "cannot use column reference in DEFAULT expression"),
         _ => error,
     })
+}
+
+/// Stops at a part of a default that a query may have, but that gives no writer one value.
+fn refuse_in_default(part: &Expr) -> ControlFlow<Error> {
+    let returns_set = |name: &str| {
+        let known = catalog().procedures(name);
+        !known.is_empty() && known.iter().all(|procedure| procedure.returns_set)
+    };
+    match part {
+        Expr::Value(value) if matches!(value.value, Value::Placeholder(_)) => {
+            ControlFlow::Break(Error::of("42P02", format_args!("there is no parameter {value}")))
+        }
+        Expr::Function(call)
+            if table_name(&call.name)
+                .is_ok_and(|(schema, name)| schema.is_none() && returns_set(&name)) =>
+        {
+            ControlFlow::Break(Error::of(
+                "0A000",
+                "set-returning functions are not allowed in DEFAULT expressions",
+            ))
+        }
+        _ => ControlFlow::Continue(()),
+    }
 }
