@@ -193,6 +193,9 @@ impl ViewFiller<'_> {
         let closed: Vec<&BucketRun> =
             runs.iter().filter(|run| run.verdict == BucketVerdict::Final).collect();
         let (Some(first), Some(last)) = (closed.first(), closed.last()) else { return Ok(None) };
+        if self.view.buckets.as_ref().is_none_or(|buckets| buckets.column.is_none()) {
+            return Ok(Some("only a view that shows its bucket can take them".to_owned()));
+        }
         let mut windows: Vec<_> = closed.iter().map(|run| (&run.first, &run.last)).collect();
         let mut amount = count(closed.iter().map(|run| run.buckets).sum(), "bucket");
         if windows.len() > WINDOWS_MAX {
