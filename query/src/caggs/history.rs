@@ -115,7 +115,7 @@ fn thaw(state: &CaggState<'_>, thawed: &RangeSet, remaining: &RangeSet) -> Histo
     history.closed = RangeSet::of(&history.closed).difference(thawed).to_vec();
     history.pinned = RangeSet::of(&history.pinned).difference(thawed).union(&pinned).to_vec();
     history.ignored = RangeSet::of(&history.ignored).difference(&emptied).to_vec();
-    HistoryRevision { changed: thawed.to_vec(), uncovered: frozen.to_vec(), ..revision }
+    HistoryRevision { changed: thawed.to_vec(), ..revision }
 }
 
 /// Runs a query for buckets and their numbers of groups. Returns their starts, and the sum.

@@ -186,7 +186,7 @@ pub(super) async fn survey_drop(
     let mut frozen = Vec::new();
     for cagg in views {
         let mut buckets = cagg.query.grid.widen_all(&slices);
-        if reads_rows && cagg.query.lower.is_none() {
+        if reads_rows {
             buckets = CaggState::new(&cagg, &frame.ctx)?
                 .find_occupied(&chunks, &slices)
                 .await?

@@ -91,7 +91,7 @@ impl HistoryCondition {
         state: &CaggState<'_>,
         buckets: &RangeSet,
     ) -> Option<BoundQuery> {
-        // A view with `materialized_only` would lack the live rows of the thawed buckets until its next refresh.
+        // The thawed buckets stay covered, so they get the results of their live rows here.
         let nulls = self.cagg.closed.stored.iter().map(|column| column.null()).collect();
         let live = state
             .computed_rows(&state.above_floor(&state.frozen(buckets)))

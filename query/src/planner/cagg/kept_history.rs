@@ -119,12 +119,19 @@ impl<'a> CaggState<'a> {
         Ok(self.find_changed(&reads).await?.intersection(&kept))
     }
 
-    /// Finds the buckets to which these chunks of a hypertable contribute rows. `slices` are their times.
+    /// Finds the buckets to which these chunks of the source contribute rows. `slices` are their times.
     pub(crate) async fn find_occupied(
         &self,
         chunks: &BTreeSet<ChunkId>,
         slices: &RangeSet,
     ) -> Result<RangeSet, Error> {
+        if self.query.lower.is_some() {
+            // The new floor of the lower view hides all older rows, whatever their chunks.
+            let older =
+                RangeSet::between(i64::MIN, slices.hull().map_or(i64::MIN, |all| all.end()));
+            let reads = self.whole_reads(self.query.source.id, &older);
+            return Ok(self.query.grid.buckets_at(self.find_buckets(&reads).await?));
+        }
         let mut reads = self.whole_reads(self.query.source.id, slices);
         reads.retain(|read| chunks.contains(&read.chunk.id));
         let starts = self.find_starts(self.scan_source(&reads)).await?;
