@@ -175,7 +175,8 @@ fn many_locked_rows_hold_their_chunk_unless_that_would_wait() {
     let count = |session: &mut Session, rows: &str| {
         let answer =
             cluster.run(session, &format!("SELECT count(*) FROM (SELECT id FROM bulk.t {rows}) s"));
-        answer.lines().nth(1).unwrap_or(&answer).to_owned()
+        let mut lines = answer.lines().filter(|line| !line.contains("may have skipped free rows"));
+        lines.nth(1).unwrap_or(&answer).to_owned()
     };
     for (held, clause, locked, free) in [
         (0, "", "1000", "0"),
