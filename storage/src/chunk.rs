@@ -109,8 +109,6 @@ struct Pending {
     /// Number of a chunk's parts when the deletes among them were applied to the others (`chunk/own_deletes.rs`).
     own_applied: BTreeMap<ChunkId, usize>,
     own_views: OwnViews,
-    /// Held while the decision of a large transaction is applied.
-    deciding: Arc<tokio::sync::Mutex<()>>,
     /// Reservations that may not have been compared with all commits.
     doubtful: BTreeSet<(ChunkId, u32)>,
 }
@@ -319,7 +317,6 @@ impl Replicas {
             since: now,
             own_applied: BTreeMap::new(),
             own_views: OwnViews::default(),
-            deciding: Arc::default(),
             doubtful: BTreeSet::new(),
         });
         pending.parts.insert((key.chunk, key.number), rows);

@@ -10,9 +10,10 @@
 //! exactly once.
 
 use std::{
+    collections::BTreeMap,
     path::Path,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc, Mutex, MutexGuard, PoisonError, Weak,
         atomic::{AtomicBool, Ordering},
     },
     thread::JoinHandle,
@@ -209,6 +210,8 @@ pub(crate) struct Inner {
 pub struct ChunkStore {
     inner: Arc<Inner>,
     background: Mutex<Vec<JoinHandle<()>>>,
+    /// The lock of each large transaction whose decision is being applied.
+    deciding: Mutex<BTreeMap<TxnId, Weak<tokio::sync::Mutex<()>>>>,
 }
 
 impl ChunkStore {
@@ -229,7 +232,11 @@ impl ChunkStore {
         disk: Arc<dyn Disk>,
     ) -> Result<(Self, Vec<Decision>), Error> {
         let (inner, decisions) = recover::open(config, disk)?;
-        let store = Self { inner: Arc::new(inner), background: Mutex::default() };
+        let store = Self {
+            inner: Arc::new(inner),
+            background: Mutex::default(),
+            deciding: Mutex::default(),
+        };
         if store.inner.config.background {
             store.start("flush", flush::run_background)?;
             store.start("spill", spill::run_background)?;
@@ -293,18 +300,11 @@ impl ChunkStore {
     /// Like [`ChunkStore::decide`], for a thread that serves requests. A large transaction comes last, on a blocking thread,
     /// and further callers with its decision wait for the first one.
     pub async fn apply_decisions(self: &Arc<Self>, decisions: Vec<Decision>) -> Result<(), Error> {
-        let mut quick = Vec::with_capacity(decisions.len());
-        let mut slow = Vec::new();
-        for decision in decisions {
-            let turn = self.inner.replicas().slow_decision_lock(decision.txn);
-            match turn {
-                Some(turn) => slow.push((decision, turn)),
-                None => quick.push(decision),
-            }
-        }
+        let (slow, quick): (Vec<_>, Vec<_>) =
+            decisions.into_iter().partition(|one| self.inner.replicas().is_slow_to_decide(one.txn));
         self.decide(&quick)?;
-        for (decision, turn) in slow {
-            let turn = turn.lock_owned().await;
+        for decision in slow {
+            let turn = self.decision_lock(decision.txn).lock_owned().await;
             let store = Arc::clone(self);
             let work = tokio::task::spawn_blocking(move || {
                 // The work continues after the caller's timeout.
@@ -314,6 +314,14 @@ impl ChunkStore {
             work.await.map_err(|error| Error::Rpc(RpcError::new(Code::Internal, error)))??;
         }
         Ok(())
+    }
+
+    fn decision_lock(&self, txn: TxnId) -> Arc<tokio::sync::Mutex<()>> {
+        let mut deciding = lock(&self.deciding);
+        deciding.retain(|_, turn| turn.strong_count() > 0);
+        let turn = deciding.get(&txn).and_then(Weak::upgrade).unwrap_or_default();
+        deciding.insert(txn, Arc::downgrade(&turn));
+        turn
     }
 
     /// Applies decisions like [`ChunkStore::decide`], and returns once they are durable. Blocking.

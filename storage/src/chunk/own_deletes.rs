@@ -14,7 +14,6 @@ use hypertide_proto::{
     decision::{Decision, Fate},
     ids::{ChunkId, Csn, TxnId},
 };
-use tokio::sync::Mutex;
 
 use super::{Replicas, Rows};
 use crate::{
@@ -47,14 +46,13 @@ impl OwnDeletes {
 }
 
 impl Replicas {
-    /// Returns the lock for the decision of a transaction, if its tombstones can make that slow.
-    pub(crate) fn slow_decision_lock(&self, txn: TxnId) -> Option<Arc<Mutex<()>>> {
-        let pending = self.pending.get(&txn)?;
+    /// Returns true if the tombstones of a transaction can make its decision slow.
+    pub(crate) fn is_slow_to_decide(&self, txn: TxnId) -> bool {
+        let Some(pending) = self.pending.get(&txn) else { return false };
         let is_large = pending.parts.len() > QUICK_PARTS_MAX
             || self.pending_bytes(txn) > QUICK_BYTES_MAX
             || pending.parts.values().any(|rows| rows.spilled.is_some());
-        (is_large && pending.parts.values().any(|rows| rows.tombstone.is_some()))
-            .then(|| Arc::clone(&pending.deciding))
+        is_large && pending.parts.values().any(|rows| rows.tombstone.is_some())
     }
 
     /// Returns the pending parts of committed transactions whose own deletes are not applied to them yet.
