@@ -19,7 +19,8 @@ const IGNORED_RANGES_MAX: usize = 64;
 
 /// The facts about the history of a continuous aggregate that backups keep. The ranges of each list ascend and lie apart.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
+#[serde(deny_unknown_fields)]
+#[serde(default)]
 pub struct CaggHistory {
     /// See [`Cagg::lost`]; `None` stands for [`Cagg::dropped`].
     pub lost: Option<Vec<TimeRange>>,
