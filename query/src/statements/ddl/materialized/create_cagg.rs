@@ -81,6 +81,8 @@ pub(super) async fn run(
         session.block.new_caggs.push(view);
         return Ok(());
     }
+    // The creation has committed, and its lock on a prebuilt store would keep the folds out.
+    session.release_unused_locks().await;
     refresh_whole(session, view).await.map_err(|error| {
         error.with_hint("The continuous aggregate was created. Call refresh_continuous_aggregate to go on, or drop it.")
     })
