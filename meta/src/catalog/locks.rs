@@ -83,7 +83,7 @@ impl LockKey {
 
     /// Returns true if a request waits for the open writers that access nodes report. ROW SHARE on a part of a table does so
     /// without stopping new ones.
-    fn awaits_writers(self, mode: LockMode, version: ClusterVersion) -> bool {
+    fn waits_for_writers(self, mode: LockMode, version: ClusterVersion) -> bool {
         match self {
             Self::Table(_) => mode.excludes_writers(),
             Self::ParentKey(..) | Self::Chunks(..) => {

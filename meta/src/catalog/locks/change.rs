@@ -120,7 +120,7 @@ impl Catalog {
             return Ok(());
         }
         self.counters.silent.remove(&owner.access);
-        let is_fence = key.awaits_writers(mode, self.cluster_version());
+        let is_fence = key.waits_for_writers(mode, self.cluster_version());
         let asked = self.access_nodes().filter(|node| is_fence && !self.is_silent(node.id));
         let writers = asked.map(|node| (node.id, None)).collect();
         let entry =
