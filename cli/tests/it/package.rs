@@ -69,7 +69,8 @@ fn nodes_report_that_they_serve_stop_or_are_refused_for_good() {
     assert_eq!(exit_code("data", ""), Some(78));
     assert_eq!(exit_code("access", "--pg=127.0.0.1:0 --flight=127.0.0.1:0"), Some(1), "in use");
     drop(access);
-    assert_eq!(exit_code("access", "--pg=127.0.0.1:0 --flight=127.0.0.1:0 --id=2"), Some(78));
+    fs::write(dir.path().join("access/diverged"), "its catalog differs").expect("there is room");
+    assert_eq!(exit_code("access", "--pg=127.0.0.1:0 --flight=127.0.0.1:0"), Some(78));
 }
 
 #[test]
