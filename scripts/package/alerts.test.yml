@@ -119,3 +119,9 @@ tests:
     alert_rule_test: [{ alertname: HypertideUpgradeIncomplete, eval_time: 1445m, exp_alerts: [] }]
     promql_expr_test:
       - { expr: 'count(ALERTS{alertname="HypertideUpgradeIncomplete",alertstate="firing"})', eval_time: 1460m, exp_samples: [value: 1] }
+  - interval: 1m
+    input_series:
+      - { series: 'hypertide_table_unreplicated{job="hypertide",table="db.public.m"}', values: _x10 1x40 }
+    alert_rule_test: [{ alertname: HypertideTableUnreplicated, eval_time: 35m, exp_alerts: [] }]
+    promql_expr_test:
+      - { expr: 'count(ALERTS{alertname="HypertideTableUnreplicated",alertstate="firing",table="db.public.m"})', eval_time: 45m, exp_samples: [value: 1] }
