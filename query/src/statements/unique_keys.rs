@@ -80,6 +80,12 @@ pub(crate) enum Policy {
     Update(Box<Update>),
 }
 
+impl Policy {
+    const fn updates(&self) -> bool {
+        matches!(self, Self::Update(_))
+    }
+}
+
 /// The DO UPDATE clause.
 #[derive(Clone, Debug)]
 pub(crate) struct Update {
@@ -169,8 +175,7 @@ impl Keyed<'_> {
         }
         let (old, newest) = self.find_conflicts(keys, writer, &rows).await?;
         let fates = self.fates(keys, &rows, &old);
-        if matches!((self.policy, &fates), (Policy::Update(_), Err(error)) if error.state.0 == "23505")
-        {
+        if matches!(&fates, Err(error) if error.state.0 == "23505" && self.policy.updates()) {
             Box::pin(await_key_holders(self.frame, self.table, writer, &old, &rows)).await?;
         }
         let fates = fates?;

@@ -310,9 +310,7 @@ fn has_late_call(tree: &dyn SyntaxTree) -> bool {
     let found = walk(tree, |step| {
         match step {
             WalkStep::Expr(expr) if function_of(expr).is_some() => {
-                if is_late {
-                    return ControlFlow::Break(());
-                }
+                return if is_late { ControlFlow::Break(()) } else { ControlFlow::Continue(()) };
             }
             WalkStep::Expr(Expr::Value(_) | Expr::Cast { .. } | Expr::Nested(_)) => {}
             WalkStep::Expr(_) | WalkStep::TableFactor(_) => is_late = true,

@@ -33,7 +33,7 @@ impl Keyed<'_> {
         let Self { frame, table, policy, .. } = *self;
         let seen = find_visible(frame, keys, writer, rows).await?;
         if seen.num_rows() == 0
-            || matches!(policy, Policy::Update(_))
+            || policy.updates()
             || !Box::pin(await_key_holders(frame, table, writer, &seen, rows)).await?
         {
             return Ok((seen, None));
