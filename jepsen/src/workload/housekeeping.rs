@@ -23,6 +23,7 @@ pub(super) const ROTATE: Workload = Workload {
     mix: &[
         (Kind::Housekeeping(HousekeepingKind::AppendLog), 70),
         (Kind::Housekeeping(HousekeepingKind::RotateLog), 30),
+        (Kind::Probe, 30),
     ],
 };
 
@@ -35,7 +36,7 @@ pub(super) const DEVICES: Workload = Workload {
     mix: &[
         (Kind::Housekeeping(HousekeepingKind::Report), 50),
         (Kind::Claim, 40),
-        (Kind::Claims, 10),
+        (Kind::Claims, 30),
     ],
 };
 
@@ -48,6 +49,7 @@ pub(super) const EXPIRE: Workload = Workload {
     mix: &[
         (Kind::Housekeeping(HousekeepingKind::Advance), 30),
         (Kind::Housekeeping(HousekeepingKind::Expire), 70),
+        (Kind::Probe, 30),
     ],
 };
 
@@ -57,7 +59,7 @@ pub(super) const BYSTANDER: Workload = Workload {
     about: "small writes beside a transaction of thousands of changes to another table",
     times: Times::Spread,
     conduct: ClientConduct::Patient,
-    mix: &[(Kind::Housekeeping(HousekeepingKind::Churn), 100)],
+    mix: &[(Kind::Housekeeping(HousekeepingKind::Churn), 100), (Kind::Probe, 30)],
 };
 
 /// A kind of [`HousekeepingAction`].
