@@ -86,9 +86,13 @@ async fn a_lease_yields_before_deletes_are_refused() {
     let store = ChunkStore::open_on(config, Arc::new(Machine::default())).unwrap();
     filled(&store).await;
     store.hold_snapshot(Csn(19), LEASE);
-    let gone = Gone { snapshot: 10, device: rows_of(1, 1)[0].1.clone(), until: i64::MAX };
-    // A chunk takes 4,096 deletes by condition.
-    let deletes = (0..3_100).map(|number| delete(1, number, &gone)).collect();
+    let gone = |number: u32| Gone {
+        snapshot: 10,
+        device: rows_of(1, 1)[0].1.clone(),
+        until: i64::MAX - i64::from(number),
+    };
+    // A chunk takes 4,096 deletes by different conditions.
+    let deletes = (0..3_100).map(|number| delete(1, number, &gone(number))).collect();
     store.prepare(txn(2), deletes).await.unwrap();
     store.decide(&[commit(2, 20, &[(1, 10)])]).unwrap();
     store.flush(&[]).unwrap();
