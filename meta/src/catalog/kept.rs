@@ -175,6 +175,7 @@ impl Counters {
             clocks: Default::default(),
             reserved: Default::default(),
             silent: Default::default(),
+            silence_ends: Default::default(),
             first_password: false,
             ..self.clone()
         }

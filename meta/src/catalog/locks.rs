@@ -173,6 +173,13 @@ impl Catalog {
         self.counters.silent.contains(&access)
     }
 
+    /// Returns true if a lock may have passed the writers of this access node after a snapshot.
+    #[must_use]
+    pub fn was_silent_after(&self, access: AccessId, snapshot: Csn) -> bool {
+        self.is_silent(access)
+            || self.counters.silence_ends.get(&access).is_some_and(|end| *end > snapshot)
+    }
+
     /// Returns a catalog with only the lock table, for [`Self::changed_locks`].
     #[must_use]
     pub fn only_locks(&self) -> Self {

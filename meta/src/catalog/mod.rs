@@ -154,6 +154,9 @@ pub(crate) struct Counters {
     /// Access nodes for whose reports fences do not wait, because they have missed one.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) silent: BTreeSet<AccessId>,
+    /// The command that ended the last silence of each access node.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) silence_ends: BTreeMap<AccessId, Csn>,
 }
 
 impl Catalog {

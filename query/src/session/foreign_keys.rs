@@ -32,6 +32,7 @@ use crate::{
     locks::{LockPatience, LockScope, TablePart},
     settings::REPLICATION_ROLE,
     write::{
+        deliver::contended,
         references::{ChangedSide, KeyDigest, KeyLog, KeyValues},
         writer::{Committed, WriteTag, Writer},
     },
@@ -137,7 +138,8 @@ impl Session {
         Ok(())
     }
 
-    /// Checks those of the keys that `image` shows to be endangered since their last check.
+    /// Checks those of the keys that `image` shows to be endangered since their last check. If a remover may have passed
+    /// this node, a key that exists could belong to another parent by now.
     async fn check_again(
         &mut self,
         writer: &mut Writer,
@@ -149,12 +151,19 @@ impl Session {
         let checked =
             *writer.references.checked.get(&key.parent).expect("the commit relies on found keys");
         let removals = image.catalog.key_removals(key.parent);
+        let was_passed = image.catalog.cluster_version() >= ClusterVersion::SAFE_DEFAULTS
+            && image.catalog.was_silent_after(writer.access_node(), checked.snapshot);
         for rows in log.portions() {
             let keys = KeyValues { key, rows: rows? }
                 .filter_by(|digest| removals.endangers(digest.short(), checked.snapshot))?;
             KeyCheck { id, side: ChangedSide::Child, may_be_unused: true }
                 .run(self, writer, image, &keys)
                 .await?;
+            if was_passed && keys.count() > 0 {
+                return Err(contended(
+                    "A referenced key may have been replaced while this access node did not respond.",
+                ));
+            }
         }
         Ok(())
     }

@@ -105,6 +105,7 @@ impl Catalog {
     pub(in crate::catalog) fn end_locks_of(&mut self, access: AccessId, step: &mut Step) {
         self.close_temp_schemas(|id, _| id.0.access == access, step);
         self.counters.silent.remove(&access);
+        self.counters.silence_ends.remove(&access);
         self.retain_entries(step, |entry| {
             entry.writers.remove(&access);
             entry.owner.access != access
@@ -119,7 +120,7 @@ impl Catalog {
         if self.lock_queue(key).find_request(owner, serial).is_some() {
             return Ok(());
         }
-        self.counters.silent.remove(&owner.access);
+        self.end_silence(owner.access, step);
         let is_fence = key.waits_for_writers(mode, self.cluster_version());
         let asked = self.access_nodes().filter(|node| is_fence && !self.is_silent(node.id));
         let writers = asked.map(|node| (node.id, None)).collect();
@@ -138,7 +139,7 @@ impl Catalog {
         if !self.is_current_boot(report.access, report.boot) {
             return Err(Reject::LockLost);
         }
-        self.counters.silent.remove(&report.access);
+        self.end_silence(report.access, step);
         self.release_locks(&report.ended, step);
         for (fence, open) in &report.writers {
             self.edit_queue(fence.key, step, |queue| {
@@ -148,6 +149,14 @@ impl Catalog {
             });
         }
         Ok(())
+    }
+
+    fn end_silence(&mut self, access: AccessId, step: &Step) {
+        if self.counters.silent.remove(&access)
+            && self.cluster_version() >= ClusterVersion::SAFE_DEFAULTS
+        {
+            self.counters.silence_ends.insert(access, step.csn);
+        }
     }
 
     fn skip_silent_nodes(&mut self, fence: LockId, step: &mut Step) {

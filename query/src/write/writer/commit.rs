@@ -9,7 +9,11 @@ use hypertide_meta::{
     Error as MetaError,
     catalog::{Command, CommitPart, CommitRecord, Fold, Outcome, Reject},
 };
-use hypertide_proto::{decision::Decision, ids::ChunkId, time::TimeRange};
+use hypertide_proto::{
+    decision::Decision,
+    ids::{AccessId, ChunkId},
+    time::TimeRange,
+};
 
 use super::{Committed, RETRY_DELAY, Share, WriteMark, WriteTag, Writer, repartitioned};
 use crate::{
@@ -102,6 +106,11 @@ impl Writer {
         }
     }
 
+    /// Returns the access node that coordinates the transaction.
+    pub(crate) fn access_node(&self) -> AccessId {
+        self.txn.coordinator().0
+    }
+
     /// Returns true if the parts of a closed chunk can move. Reservations cannot: their statement must read its rows again.
     pub(super) fn may_leave(&self, closed: ChunkId) -> bool {
         let only_appends = self.shares.get(&closed).is_some_and(|share| share.keyed.is_none());
@@ -119,6 +128,12 @@ impl Writer {
         };
         if !chunk.slices.iter().zip(&share.chunk.slices).all(within) {
             return Err(repartitioned(&share.table));
+        }
+        if self.context.catalog.image().catalog.chunk(closed).is_none() {
+            self.waiter.warn_once(format!(
+                "the new rows of \"{}\" outlast a concurrent TRUNCATE or drop of chunks that did not wait for them",
+                share.table.name
+            ));
         }
         for place in self.found.values_mut().filter(|place| **place == closed) {
             *place = chunk.id;
