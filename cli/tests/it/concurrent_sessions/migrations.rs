@@ -7,7 +7,9 @@ use futures::{SinkExt as _, future::join_all};
 use hypertide_proto::version::ClusterVersion;
 use tokio_postgres::Client;
 
-use super::{count, run, sqlstate, waiting_writers::await_row};
+use super::{
+    SUCCESS, count, row_places::connect_with_notices, run, sqlstate, waiting_writers::await_row,
+};
 use crate::cluster::{Cluster, LIMIT, POLL_INTERVAL, run_ok};
 
 const MIGRATIONS: [&str; 4] = [
@@ -123,4 +125,31 @@ async fn a_fence_passes_a_frozen_node_and_outlives_neither_its_own_node_nor_a_ba
     // Fences wait for the writers of the node again.
     run(&frozen, "BEGIN; INSERT INTO t VALUES (1, 10)").await;
     assert_eq!(sqlstate(&other, "BEGIN; LOCK t NOWAIT").await, "55P03");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rows_of_a_frozen_node_neither_change_their_parent_nor_outlast_truncate_in_silence() {
+    let (cluster, [other, _, child]) = start().await;
+    let (appender, mut warnings) = connect_with_notices(&cluster, "a3").await;
+    run(&other, "CREATE TABLE parent (id int PRIMARY KEY); INSERT INTO parent VALUES (1)").await;
+    run(&other, "CREATE TABLE child (id int REFERENCES parent ON UPDATE CASCADE)").await;
+    run(&child, "BEGIN; INSERT INTO child VALUES (1)").await;
+    run(&appender, "BEGIN; INSERT INTO t VALUES (1, 10)").await;
+    cluster.verb("pause", &["a3"]);
+    let deadline = Instant::now() + LIMIT;
+    // The frozen node may have been the leader.
+    while sqlstate(&other, "TRUNCATE t").await != SUCCESS {
+        assert!(Instant::now() < deadline, "no leader");
+    }
+    run(&other, "UPDATE parent SET id = 7; INSERT INTO parent VALUES (1)").await;
+    cluster.verb("resume", &["a3"]);
+    let woken = cluster.connect("a3").await;
+    while sqlstate(&woken, "TABLE t").await != SUCCESS {
+        assert!(Instant::now() < deadline, "it does not catch up");
+    }
+    assert_eq!(sqlstate(&child, "COMMIT").await, "40001");
+    run(&appender, "COMMIT").await;
+    assert!(warnings().contains("outlast a concurrent TRUNCATE"));
+    assert_eq!([count(&other, "child").await, count(&other, "t").await], [0, 1]);
+    run(&child, "INSERT INTO child VALUES (1)").await;
 }

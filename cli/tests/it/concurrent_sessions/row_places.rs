@@ -8,8 +8,11 @@ use super::{SUCCESS, count, run, sqlstate, waiting_writers::while_blocked};
 use crate::cluster::{Cluster, connect_to};
 
 /// Connects, and returns a function that takes the notices so far.
-async fn connect_with_notices(cluster: &Cluster) -> (Client, impl FnMut() -> String) {
-    let url = format!("postgresql://hypertide@{}/hypertide", cluster.endpoint("a1", "pg"));
+pub(super) async fn connect_with_notices(
+    cluster: &Cluster,
+    node: &str,
+) -> (Client, impl FnMut() -> String + use<>) {
+    let url = format!("postgresql://hypertide@{}/hypertide", cluster.endpoint(node, "pg"));
     let (client, mut connection) = tokio_postgres::connect(&url, NoTls).await.expect("it answers");
     let (notices, mut received) = mpsc::channel(16);
     tokio::spawn(async move {
@@ -25,7 +28,7 @@ async fn connect_with_notices(cluster: &Cluster) -> (Client, impl FnMut() -> Str
 async fn many_rows_hold_their_range_of_time_and_other_rows_give_a_warning() {
     let cluster = Cluster::start_with_memory(1, 1, 32);
     let holder = cluster.connect("a1").await;
-    let (other, mut warnings) = connect_with_notices(&cluster).await;
+    let (other, mut warnings) = connect_with_notices(&cluster, "a1").await;
     run(&holder, "CREATE TABLE m (t int, d int, v int, PRIMARY KEY (d, t))").await;
     run(&holder, "SELECT create_hypertable('m', 't', chunk_time_interval => 100000)").await;
     run(
@@ -50,8 +53,13 @@ async fn many_rows_hold_their_range_of_time_and_other_rows_give_a_warning() {
         run(&holder, &format!("BEGIN; UPDATE m SET v = 2 WHERE d = 2; {more}")).await;
         let update = run(&other, "UPDATE m SET v = v + 1 WHERE d = 2");
         while_blocked(&holder, update, run(&holder, "COMMIT")).await;
-        assert_eq!(warnings().contains("while it waited"), warns);
+        assert_eq!(warnings().contains("had not matched before"), warns);
     }
+    let take_first =
+        "UPDATE m SET v = -1 WHERE d = 2 AND t = (SELECT min(t) FROM m WHERE d = 2 AND v >= 0)";
+    run(&holder, &format!("BEGIN; {take_first}")).await;
+    while_blocked(&holder, run(&other, take_first), run(&holder, "COMMIT")).await;
+    assert!(warnings().contains("had not matched before"));
 
     run(&other, "BEGIN; DECLARE c CURSOR FOR SELECT t FROM m WHERE d = 2 ORDER BY t FOR UPDATE")
         .await;

@@ -76,7 +76,7 @@ impl<'a> RunningStatement<'a> {
         Ok(result)
     }
 
-    /// Warns if a change that ran again has found more rows. PostgreSQL checks only those again that it had found at first.
+    /// Warns if a change that ran again has found other rows. PostgreSQL checks only those again that it had found at first.
     fn warn_of_gained_rows(
         &self,
         session: &mut Session,
@@ -89,10 +89,10 @@ impl<'a> RunningStatement<'a> {
             && !matches!(change.action, Action::Insert(_))
             && !self.triggers.is_in_action
             && let Some(table) = catalog.table_named(&change.table.schema, &change.table.name)
-            && writer.has_gained_rows(table.id, is_done)
+            && writer.has_gained_rows(table, is_done)
         {
             let message = format!(
-                "the statement has also changed rows of \"{}\" that other transactions wrote while it waited",
+                "the statement ran again after a concurrent change, and has changed rows of \"{}\" that it had not matched before",
                 table.name
             );
             session.notice("WARNING", "01000", message);

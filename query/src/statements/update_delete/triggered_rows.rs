@@ -219,7 +219,7 @@ impl<'a, 'f> TriggeredRows<'a, 'f> {
             kept.push(&frame.engine, batch).await?;
         }
         let locked = locks.acquire(writer, removes_keys).await;
-        locked.inspect_err(|_| writer.note_matches(table.id, kept.count() as u64))?;
+        locked.inspect_err(|_| writer.note_matches(table, kept.count() as u64))?;
         Ok(kept.stream())
     }
 

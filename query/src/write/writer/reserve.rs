@@ -82,6 +82,7 @@ impl Writer {
                     tombstones.iter_mut().for_each(|(_, one)| one.snapshot = snapshot);
                     return self.reserve_and_write(table, &tombstones, rows, deadline).await;
                 }
+                add_places(&mut self.places.lost, &tombstones);
                 return Err(self.run_again());
             }
         }

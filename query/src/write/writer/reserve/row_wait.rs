@@ -26,6 +26,7 @@ use crate::{
     waits::{Blocker, LOOK_INTERVAL, LockTarget, LockWait},
     write::{
         place_claims::{PlaceClaims, probe_places},
+        row_places::has_keyless_rows,
         writer::{RETRY_DELAY, Writer},
     },
 };
@@ -51,10 +52,20 @@ pub(crate) struct StatementPlaces {
     /// True if the current attempt has read rows that have changed since.
     pub(super) has_lost_rows: bool,
     keyless_waits: u32,
-    /// For each table, the number of rows that the first attempt which lost one of them had matched.
-    first_matches: BTreeMap<TableId, u64>,
+    /// Places whose change has ended the current attempt.
+    pub(super) lost: ChunkPlaces,
+    /// For each table, the rows of the first attempt that lost one of them.
+    first_matches: BTreeMap<TableId, MatchedRows>,
     /// The wait of [`Writer::pause_for_holder`], which lasts through several attempts.
     pub(crate) polling: Option<LockWait>,
+}
+
+/// The rows of one table that an attempt has found.
+#[derive(Debug)]
+struct MatchedRows {
+    count: u64,
+    /// `None` unless keys identify all of them.
+    places: Option<BTreeSet<u64>>,
 }
 
 /// A replica's refusal of a reservation.
@@ -94,23 +105,44 @@ impl Writer {
             .is_some_and(|claims| std::mem::take(&mut claims.has_skipped_range))
     }
 
-    /// Notes the end of an attempt to update or delete rows of a table. Returns true if it `is_done`, and has changed more rows
-    /// than an earlier one had matched.
-    pub(crate) fn has_gained_rows(&mut self, table: TableId, is_done: bool) -> bool {
-        let changes = self.changes.iter().filter(|(id, _)| *id == table);
+    /// Notes the end of an attempt to update or delete rows of a table. Returns true if it `is_done`, and has changed rows
+    /// that an earlier one had not matched.
+    pub(crate) fn has_gained_rows(&mut self, table: &Table, is_done: bool) -> bool {
+        let changes = self.changes.iter().filter(|(id, _)| *id == table.id);
         let matched: u64 = changes.map(|(_, rows)| rows.updated + rows.deleted).sum();
-        if is_done {
-            return self.places.first_matches.remove(&table).is_some_and(|first| first < matched);
+        if !is_done {
+            self.note_matches(table, matched);
+            return false;
         }
-        self.note_matches(table, matched);
-        false
+        let Some(first) = self.places.first_matches.remove(&table.id) else { return false };
+        // A row that both attempts have found gives them at least one common place.
+        let common = first.places.zip(self.find_key_places(table));
+        let common = common.map(|(first, last)| first.intersection(&last).count() as u64);
+        matched > first.count || common.is_some_and(|common| matched > common)
     }
 
-    /// Keeps the number of rows that an attempt had matched, if it is the first to lose one of them.
-    pub(crate) fn note_matches(&mut self, table: TableId, matched: u64) {
-        if self.places.has_lost_rows {
-            self.places.first_matches.entry(table).or_insert(matched);
+    /// Keeps the rows that an attempt had matched, if it is the first to lose one of them.
+    pub(crate) fn note_matches(&mut self, table: &Table, count: u64) {
+        if self.places.has_lost_rows && !self.places.first_matches.contains_key(&table.id) {
+            let places = self.find_key_places(table).filter(|places| places.len() as u64 >= count);
+            self.places.first_matches.insert(table.id, MatchedRows { count, places });
         }
+        self.places.lost.clear();
+    }
+
+    /// Returns the places that the current attempt has asked for in a table, if all are those of keys.
+    fn find_key_places(&self, table: &Table) -> Option<BTreeSet<u64>> {
+        if !self.has_scopes() || has_keyless_rows(table) {
+            return None;
+        }
+        let image = self.context.catalog.image();
+        let mut all = BTreeSet::new();
+        for wanted in self.places.won.values().chain(self.places.lost.values()) {
+            if image.catalog.chunk(wanted.chunk)?.table == table.id {
+                all.extend(wanted.places.as_ref()?);
+            }
+        }
+        Some(all)
     }
 
     /// Prepares a wait for rows without a key. Each update gives such a row another place, so the earlier claims are of no use,
