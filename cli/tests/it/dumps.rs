@@ -23,6 +23,10 @@ fn a_dump_restores_hypertables_and_continuous_aggregates() {
     psql("hypertide", "objects.sql");
     psql("hypertide", "hypertables.sql");
     psql("hypertide", "aggregates.sql");
+    let deleted = "CREATE TABLE visits (t int NOT NULL); SELECT create_hypertable('visits', 't', chunk_time_interval => 10); \
+        INSERT INTO visits VALUES (1), (2); CREATE MATERIALIZED VIEW visit_counts WITH (tsdb.continuous, tsdb.materialized_only) \
+        AS SELECT time_bucket(1, t), count(*) FROM visits GROUP BY 1";
+    run("psql", "hypertide", &["-Xc", deleted, "-c", "DELETE FROM visits WHERE t = 1"]);
     let file = cluster.dir().join("dump").display().to_string();
     run("pg_dump", "hypertide", &["--format=custom", "--file", &file]);
     let script = succeed(Command::new("pg_restore").args(["--file=-", &file]));
@@ -35,4 +39,5 @@ fn a_dump_restores_hypertables_and_continuous_aggregates() {
     // Outside a block, an aggregate is refreshed within the statement that creates it.
     run("psql", "hypertide", &["-Xc", "CREATE DATABASE stepwise"]);
     run("pg_restore", "stepwise", &["--exit-on-error", &file]);
+    assert_eq!(run("psql", "stepwise", &["-XAtc", "SELECT count(*) FROM visit_counts"]), "2\n");
 }

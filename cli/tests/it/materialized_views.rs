@@ -39,6 +39,7 @@ const SCHEMA: &str = r#"
     INSERT INTO timed VALUES ('2024-01-01', 1), ('2024-01-01', 3), ('2024-03-01', 2);
     SELECT drop_chunks('timed', TIMESTAMPTZ '2024-02-01');
     CALL refresh_continuous_aggregate('kept', NULL, NULL);
+    CREATE MATERIALIZED VIEW thinned WITH (tsdb.continuous, tsdb.materialized_only) AS SELECT time_bucket(10, t), dev, sum(value) FROM m GROUP BY 1, 2;
     SELECT add_continuous_aggregate_policy('daily', INTERVAL '3 days', NULL, INTERVAL '1 hour');
     SELECT add_retention_policy('daily', INTERVAL '100 years')
 "#;
@@ -47,11 +48,13 @@ const CHANGES: &str = "
     DELETE FROM m WHERE t = 25;
     SELECT drop_chunks('m', 40);
     INSERT INTO m VALUES (5, 2, 7);
+    DELETE FROM m WHERE t = 100;
     CALL refresh_continuous_aggregate('c10', NULL, NULL)
 ";
 const ANSWERS: &str = r#"
     SELECT sum(total) FROM c10; TABLE c10 ORDER BY 1, 2; TABLE c50 ORDER BY 1; TABLE "Med'ian" ORDER BY 1;
     TABLE recent ORDER BY 1; TABLE totals ORDER BY 1; TABLE stale ORDER BY 1; TABLE daily ORDER BY 1; TABLE kept ORDER BY 1;
+    TABLE thinned ORDER BY 1, 2;
     SELECT matviewname, ispopulated, hasindexes FROM pg_matviews ORDER BY 1;
     SELECT view_name, materialized_only, compression_enabled FROM timescaledb_information.continuous_aggregates ORDER BY 1;
     SELECT proc_name, schedule_interval, config - 'mat_hypertable_id' - 'hypertable_id' FROM timescaledb_information.jobs ORDER BY 1;
@@ -87,7 +90,7 @@ async fn views_and_their_history_survive_a_lost_node_rebalancing_and_a_restore()
     source.verb("kill", &["d1"]);
     run_script(&client, CHANGES).await;
     let expected = run_script(&client, ANSWERS).await;
-    assert_eq!(expected[0], (5050 + 1000 - 25 + 7).to_string());
+    assert_eq!(expected[0], (5050 + 1000 - 25 + 7 - 100).to_string());
     source.verb("restart", &["d1"]);
     source.wait_whole();
     source.verb("add-data", &[]);
@@ -111,7 +114,13 @@ async fn views_and_their_history_survive_a_lost_node_rebalancing_and_a_restore()
     assert!(restore().expect_err("the names are taken").contains("public.stale"));
     let restored = target.connect("a1").await;
     assert_eq!(run_script(&restored, ANSWERS).await, expected);
-    let later = format!("{CHANGES}; REFRESH MATERIALIZED VIEW CONCURRENTLY stale");
+    assert_eq!(
+        run_script(&restored, "SELECT sum FROM thinned WHERE time_bucket = 100").await,
+        ["100"]
+    );
+    let later = format!(
+        "{CHANGES}; REFRESH MATERIALIZED VIEW CONCURRENTLY stale; CALL refresh_continuous_aggregate('thinned', NULL, NULL)"
+    );
     run_script(&client, &later).await;
     run_script(&restored, &later).await;
     assert_eq!(run_script(&restored, ANSWERS).await, run_script(&client, ANSWERS).await);

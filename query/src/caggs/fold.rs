@@ -45,6 +45,8 @@ pub(super) struct FoldOutcome {
     pub(super) has_removed: bool,
     /// Buckets that keep their values although their rows have changed.
     pub(super) ignored: RangeSet,
+    /// Buckets that have lost groups in a fold that was to keep them.
+    pub(super) thinned: RangeSet,
     /// Buckets that now have too many rows for a group.
     pub(super) crowded: RangeSet,
 }
@@ -105,7 +107,11 @@ pub(super) async fn fold(
     if can_amend(frame) && !plan.ignored.is_empty() {
         amend_apart(session, frame, view, CaggAmendment::Ignore(plan.ignored.to_vec())).await?;
     }
-    let mut outcome = FoldOutcome { ignored: plan.ignored.clone(), ..FoldOutcome::default() };
+    let mut outcome = FoldOutcome {
+        ignored: plan.ignored.clone(),
+        thinned: plan.thinned.clone(),
+        ..FoldOutcome::default()
+    };
     let mut writer = Writer::new(&frame.engine.write_context());
     writer.set_waiter(&session.waiter);
     // Tombstones come first, since they would also delete the earlier rows of their own transaction.

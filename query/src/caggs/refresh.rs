@@ -17,7 +17,7 @@ use crate::{
         bucket_grid::BucketGrid, cagg_state::CaggState, fold_plan::FoldTask, range_set::RangeSet,
     },
     session::bound_caggs::bind_cagg,
-    system_catalog::views::caggs::describe_ignored,
+    system_catalog::views::caggs::{describe_buckets, describe_ignored},
 };
 
 /// SQLSTATEs after which a fold starts again: another fold came first, chunks have changed, or the snapshot is too old.
@@ -66,6 +66,7 @@ pub(crate) struct RefreshOutcome {
     /// False if the store was up to date.
     pub(crate) changed: bool,
     ignored: RangeSet,
+    thinned: RangeSet,
 }
 
 impl RefreshRequest {
@@ -149,6 +150,13 @@ pub(crate) fn refresh<'a>(
         {
             session.notice("WARNING", "01000", message);
         }
+        if let Some(buckets) = describe_buckets(&cagg.store, &outcome.thinned) {
+            let message = format!(
+                "continuous aggregate \"{}\" has replaced groups without rows by new groups in {buckets}",
+                cagg.name
+            );
+            session.notice("WARNING", "01000", message);
+        }
         Ok(outcome)
     })
 }
@@ -173,6 +181,7 @@ async fn run_folds(
                 outcome.partials_written += done.partials_written;
                 outcome.changed |= done.partials_written > 0 || done.has_removed;
                 outcome.ignored = outcome.ignored.union(&done.ignored);
+                outcome.thinned = outcome.thinned.union(&done.thinned);
                 if let Some(buckets) = done.crowded.hull() {
                     tasks.push_front(FoldTask {
                         buckets,

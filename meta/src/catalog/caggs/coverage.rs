@@ -4,7 +4,7 @@ use hypertide_proto::{ids::Csn, time::TimeRange};
 use serde::{Deserialize, Serialize};
 
 use super::{CaggView, RangeLog};
-use crate::catalog::Chunk;
+use crate::catalog::{Catalog, Chunk};
 
 /// The share of the source's rows that the store of a continuous aggregate holds.
 ///
@@ -136,6 +136,23 @@ impl CaggView<'_> {
         let start = self.cagg.floor.map_or(range.start(), |floor| floor.max(range.start()));
         let shown = TimeRange::new(start, range.end());
         shown.map_or_else(Vec::new, |shown| self.coverage.split_range(shown))
+    }
+}
+
+impl Catalog {
+    /// Returns true if a store may have the results of deleted rows, which the next refresh would remove.
+    #[must_use]
+    pub fn may_store_deleted_rows(&self, view: CaggView<'_>) -> bool {
+        let source = view.cagg.source;
+        let is_erased = |chunk: &Chunk| {
+            view.split_shown(chunk.time()).into_iter().any(|(range, csn)| {
+                csn.is_some_and(|csn| chunk.erased.changed_after(range, csn).next().is_some())
+            })
+        };
+        view.cagg.history.has_orphans
+            || self.table(source).is_some_and(|table| table.replaced_up_to.is_some())
+            || self.chunks_of(source).any(is_erased)
+            || self.cagg_stored_in(source).is_some_and(|lower| self.may_store_deleted_rows(lower))
     }
 }
 

@@ -36,6 +36,9 @@ pub struct CaggHistory {
     pub was_materialized_only: bool,
     /// True if some columns of the store lack the chunks that were dropped before they were added.
     pub has_late_columns: bool,
+    /// True if the store was restored with the partials of deleted rows.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_orphans: bool,
 }
 
 /// The buckets in which chunks have rows, found before their drop.

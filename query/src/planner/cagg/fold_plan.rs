@@ -50,6 +50,8 @@ pub(crate) struct FoldPlan {
     pub(crate) added: Option<Arc<QueryPlan>>,
     /// Buckets that keep their values although their rows have changed.
     pub(crate) ignored: RangeSet,
+    /// Buckets that lose groups despite [`FoldTask::keeps_groups`].
+    pub(crate) thinned: RangeSet,
 }
 
 impl CaggState<'_> {
@@ -71,25 +73,32 @@ impl CaggState<'_> {
             let reads = self.unfolded_reads(&window, task.force);
             self.superseding_reads(&window, &reads)
                 .await?
-                .plan_increment(task, &window, reads, others)?
+                .plan_increment(task, &window, reads, others)
+                .await?
         } else {
             let forced = if task.force { window.clone() } else { RangeSet::default() };
             let stale = self.find_stale(&window, &forced).await?;
             let state =
                 self.superseding(&stale, || self.source_rows(&stale, CaggReading::Stored)).await?;
-            state.plan_whole_buckets(task, &stale)?
+            state.plan_whole_buckets(task, &stale).await?
         };
         Ok(Some(FoldPlan { ignored: self.find_ignored(&window).await?, ..plan }))
     }
 
-    fn plan_whole_buckets(&self, task: &FoldTask, stale: &RangeSet) -> Result<FoldPlan, Error> {
+    async fn plan_whole_buckets(
+        &self,
+        task: &FoldTask,
+        stale: &RangeSet,
+    ) -> Result<FoldPlan, Error> {
         let replaced =
             self.scan_store(stale).map(|rows| filter(rows, self.is_history().map(negate)));
         let outdated = [replaced, self.superseded_rows(stale)];
-        let kept =
-            task.keeps_groups.then(|| self.vanished_groups(outdated.clone(), stale)).flatten();
+        let (kept, thinned) = match task.keeps_groups {
+            true => self.keep_vanished_groups(outdated.clone(), stale).await?,
+            false => Default::default(),
+        };
         let added = union([self.computed_rows(stale), kept], &self.query.store_columns());
-        self.plan_queries(union(outdated, &self.naming_columns()), added)
+        self.plan_queries(union(outdated, &self.naming_columns()), added, thinned)
     }
 
     /// Computes the stored rows of whole buckets, for a view that is not incremental.
@@ -101,7 +110,7 @@ impl CaggState<'_> {
         })
     }
 
-    fn plan_increment(
+    async fn plan_increment(
         &self,
         task: &FoldTask,
         window: &RangeSet,
@@ -124,17 +133,20 @@ impl CaggState<'_> {
             .valid_partials(&tidied, &reads)
             .map(|rows| group(rows, self.tidy_keys(&tidied), merges));
         let outdated = [replaced, self.superseded_rows(window)];
-        let kept =
-            task.keeps_groups.then(|| self.vanished_groups(outdated.clone(), window)).flatten();
+        let (kept, thinned) = match task.keeps_groups {
+            true => self.keep_vanished_groups(outdated.clone(), window).await?,
+            false => Default::default(),
+        };
         let removed =
             union(outdated.into_iter().chain([self.scan_store(&tidied)]), &self.naming_columns());
-        self.plan_queries(removed, union([new, merged, kept], &self.query.store_columns()))
+        self.plan_queries(removed, union([new, merged, kept], &self.query.store_columns()), thinned)
     }
 
     fn plan_queries(
         &self,
         removed: Option<Relation>,
         added: Option<Relation>,
+        thinned: RangeSet,
     ) -> Result<FoldPlan, Error> {
         let removed = removed.map(|rows| self.plan_removal(rows));
         let added = added.map(|rows| plan(rows, &self.query.store_columns()));
@@ -142,6 +154,7 @@ impl CaggState<'_> {
             removed: removed.transpose()?,
             added: added.transpose()?,
             ignored: RangeSet::default(),
+            thinned,
         })
     }
 

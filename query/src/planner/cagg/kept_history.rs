@@ -9,7 +9,9 @@ use super::{
     cagg_state::{CaggState, ChunkRead, times_of},
     cagg_table::CaggReading,
     range_set::RangeSet,
-    tree_builder::{ORIGIN, boolean, compare, filter, group, union, with_origin, without_groups},
+    tree_builder::{
+        ORIGIN, boolean, compare, filter, group, negate, union, with_origin, without_groups,
+    },
 };
 use crate::Error;
 
@@ -80,26 +82,33 @@ impl<'a> CaggState<'a> {
     }
 
     /// Returns those outdated rows whose groups have no rows in the source, marked as replaceable. A bucket that has gained a
-    /// group keeps none: an UPDATE may have moved their rows there.
-    pub(super) fn vanished_groups(
+    /// group keeps none, since an UPDATE may have moved their rows there; the second result has these buckets.
+    pub(super) async fn keep_vanished_groups(
         &self,
         outdated: [Option<Relation>; 2],
         window: &RangeSet,
-    ) -> Option<Relation> {
-        let outdated = union(outdated, &self.query.store_columns())?;
+    ) -> Result<(Option<Relation>, RangeSet), Error> {
+        let Some(outdated) = union(outdated, &self.query.store_columns()) else {
+            return Ok((None, RangeSet::default()));
+        };
         let keys = self.query.key_columns();
+        let bucket = self.query.bucket_column();
         let live = self
             .source_rows(window, CaggReading::Stored)
             .map(|rows| group(rows, self.query.source_keys(), Vec::new()));
-        let gained = live
-            .clone()
-            .filter(|_| keys.len() > 1)
-            .map(|live| without_groups(live, self.scan_all(window, false), &keys));
-        let vanished = without_groups(outdated, live, &keys);
-        Some(with_origin(
-            without_groups(vanished, gained, &[self.query.bucket_column()]),
-            REPLACEABLE,
-        ))
+        let vanished = without_groups(outdated, live.clone(), &keys);
+        let mut discarded = RangeSet::default();
+        if let Some(live) = live.filter(|_| keys.len() > 1) {
+            let buckets_of = |rows| group(rows, vec![bucket.key()], Vec::new());
+            let thinned = self.collect_buckets(buckets_of(vanished.clone())).await?;
+            if !thinned.is_empty() {
+                let gained = without_groups(live, self.scan_all(window, false), &keys);
+                let gained = self.collect_buckets(buckets_of(gained)).await?;
+                discarded = self.query.grid.buckets_at(thinned.intersection(&gained).copied());
+            }
+        }
+        let is_kept = (!discarded.is_empty()).then(|| negate(self.query.starts_in(&discarded)));
+        Ok((Some(with_origin(filter(vanished, is_kept), REPLACEABLE)), discarded))
     }
 
     /// Finds the buckets of a window that keep their values although their rows have changed since their folds.

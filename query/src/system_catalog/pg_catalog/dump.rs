@@ -37,7 +37,8 @@ use super::{descriptions::DescriptionRow, oid, tables::ClassRow};
 use crate::{
     Error, Settings,
     system_catalog::{
-        relation_ddl::materialized::saved_rows, row_source::SystemTableContext,
+        relation_ddl::materialized::{is_saved_whole, saved_rows},
+        row_source::SystemTableContext,
         typed_row::TypedRow as _,
     },
 };
@@ -124,8 +125,8 @@ fn partials_name(cagg: CaggView<'_>) -> String {
 }
 
 /// Returns true if a refresh cannot compute all rows of the store again.
-fn has_history(cagg: CaggView<'_>) -> bool {
-    !cagg.cagg.dropped.is_empty() || cagg.cagg.has_only_copy()
+fn has_history(catalog: &Catalog, cagg: CaggView<'_>) -> bool {
+    !cagg.cagg.dropped.is_empty() || cagg.cagg.has_only_copy() || is_saved_whole(catalog, cagg)
 }
 
 fn adjust_classes(mut rows: RecordBatch, image: &Image) -> Result<RecordBatch, Error> {
@@ -144,7 +145,7 @@ fn adjust_classes(mut rows: RecordBatch, image: &Image) -> Result<RecordBatch, E
         set("relhasindex", store, false.into());
         set("relname", store, partials_name(cagg).into());
         set("relnamespace", store, oid::of_schema(&cagg.view.header.schema).into());
-        hidden.extend((!has_history(cagg)).then(|| oid::of_relation(store)));
+        hidden.extend((!has_history(&image.catalog, cagg)).then(|| oid::of_relation(store)));
     }
     let oids = oids_in(&rows, "oid")?;
     for (column, cells) in changes {

@@ -19,7 +19,7 @@ use crate::system_catalog::{
         functions::number,
         oid::{self, SessionCatalog},
     },
-    relation_ddl::materialized::{cagg_options, saved_table},
+    relation_ddl::materialized::{cagg_options, is_saved_whole, saved_table},
     table_ddl::{self, literal, qualified, quoted},
     typed_row::signed,
     view_query,
@@ -157,19 +157,20 @@ fn aggregate_statements(image: &Image, cagg: CaggView<'_>) -> Vec<String> {
     let store =
         dumped_table(catalog, catalog.table(cagg.cagg.store).expect("the catalog keeps the store"));
     let mut statements = Vec::new();
-    if !has_history(cagg) {
+    if !has_history(catalog, cagg) {
         statements.push(table_ddl::create_table(catalog, &store));
         statements.extend(table_ddl::hypertable_statements(image, &store));
     }
     let columns: Vec<_> =
         cagg.view.query.columns.iter().map(|column| quoted(&column.name)).collect();
     statements.push(format!(
-        "CREATE MATERIALIZED VIEW {} ({}) WITH (hypertide.prebuilt, hypertide.partials = {}{}) AS {}",
+        "CREATE MATERIALIZED VIEW {} ({}) WITH (hypertide.prebuilt, hypertide.partials = {}{}) AS {}{}",
         qualified(&cagg.view.header.schema, &cagg.view.header.name),
         columns.join(", "),
         literal(&store.name),
-        cagg_options(cagg.cagg),
+        cagg_options(catalog, cagg),
         view_query::current_text(catalog, cagg.view),
+        if is_saved_whole(catalog, cagg) { " WITH NO DATA" } else { "" },
     ));
     statements.extend(index_statements(catalog, Relation::View(cagg.view)));
     statements
