@@ -1,7 +1,7 @@
 //! Projection push-down that leaves an expression which can fail behind its guard.
 //!
 //! DataFusion's rule computes `a / b` below the filter `b <> 0` if the rows get narrower by that. It also computes the parts of a
-//! nested loop's condition for all rows of their side, even those within CASE, AND and OR.
+//! nested loop's condition for all rows of their side, even those within CASE, AND and OR, and even if the other side has no rows.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use datafusion::{
         tree_node::{Transformed, TreeNode as _},
     },
     error::Result,
-    physical_expr::{PhysicalExprRef, ScalarFunctionExpr, expressions::CaseExpr},
+    physical_expr::{PhysicalExprRef, ScalarFunctionExpr},
     physical_optimizer::{PhysicalOptimizerRule, projection_pushdown::ProjectionPushdown},
     physical_plan::{
         empty::EmptyExec,
@@ -21,21 +21,17 @@ use datafusion::{
     },
 };
 
-use super::{
-    Plan,
-    short_circuit::{logical, may_fail},
-    with_inputs,
-};
+use super::{Plan, short_circuit::may_fail, with_inputs};
 
 /// Takes the place and the name of DataFusion's rule.
 #[derive(Debug, Default)]
 pub(super) struct GuardedProjections(ProjectionPushdown);
 
 impl GuardedProjections {
-    /// Lets the inputs of a nested loop compute their parts of its condition, unless one has a guard.
+    /// Lets the inputs of a nested loop compute their parts of its condition, unless one can fail.
     fn precompute(&self, node: Plan, config: &ConfigOptions) -> Result<Transformed<Plan>> {
         let filter = node.downcast_ref::<NestedLoopJoinExec>().and_then(|join| join.filter());
-        if filter.is_none_or(|filter| has_guarded_failure(filter.expression(), false)) {
+        if filter.is_none_or(|filter| can_fail(filter.expression())) {
             return Ok(Transformed::no(node));
         }
         // The rule rewrites a whole plan, so it gets the join without its inputs.
@@ -72,25 +68,20 @@ fn push_projection(node: Plan) -> Result<Transformed<Plan>> {
     if !pushed.transformed || pushed.data.downcast_ref::<ProjectionExec>().is_some() {
         return Ok(pushed);
     }
-    let mut can_fail = false;
+    let mut is_fallible = false;
     let mut below = &node;
     while let Some(projection) = below.downcast_ref::<ProjectionExec>() {
-        can_fail |= projection.expr().iter().any(|column| has_guarded_failure(&column.expr, true));
+        is_fallible |= projection.expr().iter().any(|column| can_fail(&column.expr));
         below = projection.input();
     }
     let drops_rows = below.downcast_ref::<FilterExec>().is_some() || below.fetch().is_some();
-    Ok(if can_fail && drops_rows { Transformed::no(node) } else { pushed })
+    Ok(if is_fallible && drops_rows { Transformed::no(node) } else { pushed })
 }
 
-/// Returns true if a part that can fail is computed only for some rows.
-fn has_guarded_failure(expr: &PhysicalExprRef, is_guarded: bool) -> bool {
+/// Returns true if a part of an expression can fail.
+fn can_fail(expr: &PhysicalExprRef) -> bool {
     let name = expr.downcast_ref::<ScalarFunctionExpr>().map_or("", |call| call.name());
     // Joins by ranges of time would compute these for each pair of rows. They fail only at the ends of the calendar.
     let moves_time = name.ends_with("_pl_interval") || name.ends_with("_mi_interval");
-    if is_guarded && may_fail(expr) && !moves_time {
-        return true;
-    }
-    let is_lazy = logical(expr).is_some() || expr.is::<CaseExpr>() || name == "coalesce";
-    let mut operands = expr.children().into_iter().enumerate();
-    operands.any(|(at, operand)| has_guarded_failure(operand, is_guarded || (is_lazy && at > 0)))
+    (may_fail(expr) && !moves_time) || expr.children().into_iter().any(can_fail)
 }

@@ -54,7 +54,7 @@ fn guard_outermost(
 type LogicalOperands<'a> = (&'a Arc<dyn PhysicalExpr>, Operator, &'a Arc<dyn PhysicalExpr>);
 
 /// Returns the operands of AND and OR.
-pub(super) fn logical(expr: &Arc<dyn PhysicalExpr>) -> Option<LogicalOperands<'_>> {
+fn logical(expr: &Arc<dyn PhysicalExpr>) -> Option<LogicalOperands<'_>> {
     let binary = expr.downcast_ref::<BinaryExpr>()?;
     let op = *binary.op();
     matches!(op, Operator::And | Operator::Or).then(|| (binary.left(), op, binary.right()))
