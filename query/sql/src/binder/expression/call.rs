@@ -328,10 +328,10 @@ impl Binder<'_> {
         let domain = operands.first().and_then(|first| self.domain_of(&first.scalar));
         let mut arguments = self.bind_arguments(call, operands)?;
         let procedure = procedure_for(call.procedure, &arguments);
-        if let Some(bucket) =
-            arguments.get(1).filter(|_| procedure.name.starts_with("interpolated_"))
+        if let [_, bucket, width, ..] = arguments.as_slice()
+            && procedure.name.starts_with("interpolated_")
         {
-            let alignment = self.bucket_alignment_of(bucket);
+            let alignment = self.align_interpolation(procedure, bucket, width);
             arguments.extend(alignment);
         }
         let base = arguments.first().filter(|_| populates_record(procedure));

@@ -73,6 +73,25 @@ impl Binder<'_> {
         }
     }
 
+    /// Returns the alignment of the buckets of an `interpolated_…` function, and warns if their ends depend on an unknown zone.
+    pub(super) fn align_interpolation(
+        &self,
+        procedure: &Procedure,
+        start: &Scalar,
+        width: &Scalar,
+    ) -> Vec<Scalar> {
+        let alignment = self.bucket_alignment_of(start);
+        let is_fixed = matches!(&width.kind, ScalarKind::Constant(ScalarValue::IntervalMonthDayNano(Some(width)))
+            if width.months == 0 && width.days == 0);
+        if alignment.is_empty() && !is_fixed && !start.outer_columns().is_empty() {
+            self.schema.warn(format!(
+                "{} ends buckets by the session's time zone; pass their start through time_bucket with the zone that made them",
+                procedure.name
+            ));
+        }
+        alignment
+    }
+
     /// Like [`Self::bucket_alignment_of`], for a value that is one of two.
     pub(in crate::binder) fn common_alignment(&self, left: &Scalar, right: &Scalar) -> Vec<Scalar> {
         let alignment = self.bucket_alignment_of(left);

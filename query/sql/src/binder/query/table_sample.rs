@@ -39,6 +39,14 @@ impl Binder<'_> {
         if let Some(seed) = seed {
             arguments.push(self.bind_sample_argument(seed, PgType::FLOAT8, "REPEATABLE")?);
             arguments.extend(identity);
+            if let Relation::Table(TableScan { table, .. }) = &source.relation
+                && table.primary_key.is_empty()
+            {
+                self.schema.warn(format!(
+                    "TABLESAMPLE REPEATABLE chooses equal rows of table \"{}\" together, since it has no primary key",
+                    table.name
+                ));
+            }
         }
         let kernel = if seed.is_some() { "in_repeatable_sample" } else { "in_random_sample" };
         let condition = call_kernel(kernel, arguments, PgType::BOOL);

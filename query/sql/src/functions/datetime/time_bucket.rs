@@ -307,9 +307,15 @@ fn local_bucket(
     find: impl FnOnce(Width, i64) -> Result<Bucket, Error>,
 ) -> Result<Bucket, Error> {
     let span = zone.span_at(time);
-    let bucket = find(width, time.saturating_add(span.offset))?;
-    let start = zone.to_utc(bucket.start).ok_or_else(calendar::timestamp_out_of_range)?;
     let has_days = matches!(width, Width::Months(_) | Width::Micros(DAY_MICROS..));
+    let mut local = time.saturating_add(span.offset);
+    // A day that has begun goes on when clocks are set back to before its start.
+    if has_days && time.saturating_sub(span.start) < DAY_MICROS {
+        let before = span.start.saturating_sub(1);
+        local = local.max(before.saturating_add(zone.offset_at(before)));
+    }
+    let bucket = find(width, local)?;
+    let start = zone.to_utc(bucket.start).ok_or_else(calendar::timestamp_out_of_range)?;
     let start = if has_days { zone.first_showing(start) } else { start };
     // A shorter bucket whose start clocks show twice becomes two buckets. A start that clocks skip
     // stays as it is, so that the bucket has one value, although that is later than its first rows.
