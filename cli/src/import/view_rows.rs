@@ -73,10 +73,10 @@ struct ViewFiller<'a> {
 }
 
 impl ViewFiller<'_> {
-    /// Returns the outcome in words, or the reason why the target refuses to compute the view.
+    /// Returns the outcome in words, or the reason why the view does not answer as at the source.
     async fn fill(&mut self) -> anyhow::Result<Result<String, String>> {
         let error = match self.compute_and_compare().await {
-            Ok(outcome) => return Ok(Ok(outcome)),
+            Ok(outcome) => return Ok(outcome),
             Err(error) => refusal_of(error).map_err(in_words)?,
         };
         self.show_raw_rows(false).await.map_err(in_words)?;
@@ -88,11 +88,11 @@ impl ViewFiller<'_> {
         )))
     }
 
-    async fn compute_and_compare(&mut self) -> Result<String, Error> {
+    async fn compute_and_compare(&mut self) -> Result<Result<String, String>, Error> {
         let view = self.view;
         let is_renamed = format!("SELECT to_regclass({}) IS NULL", quote_literal(&view.copy));
         if self.target.query_one(&is_renamed, &[]).await?.try_get::<_, bool>(0)? {
-            return Ok("equal".to_owned());
+            return Ok(Ok("equal".to_owned()));
         }
         if !view.is_continuous() {
             self.pieces = vec!["true"];
@@ -118,7 +118,8 @@ impl ViewFiller<'_> {
             notes.push(format!("not compared: {}", comparison.skipped.join(", ")));
         }
         notes.insert(0, self.describe_outcome(&runs));
-        Ok(notes.join("; "))
+        let differs = runs.iter().any(|run| run.verdict == BucketVerdict::Final);
+        Ok(if differs { Err(notes.join("; ")) } else { Ok(notes.join("; ")) })
     }
 
     /// Lets a view with `materialized_only` show what a refresh would compute, or ends that.

@@ -127,6 +127,13 @@ async fn views_answer_as_at_the_source_whatever_became_of_their_raw_rows() {
     ] {
         assert_eq!(answer(&target, query).await, expected, "{query}");
     }
+
+    let hides_bucket = "CALL pg_temp.add_aggregate('counts', 'public.power', true, \
+        $$SELECT count(*) FROM public.power GROUP BY extensions.time_bucket('1 day'::interval, time)$$); \
+        DELETE FROM power WHERE time < '2021-05-04'";
+    answer(&source, hides_bucket).await;
+    let output = cluster.run(&["import", &server.url(), "--database", "postgres"]);
+    assert_output(&output, 1, &["DIFFERS, and only public.counts_history has the source's rows"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
