@@ -312,6 +312,9 @@ fn parquet_values_are_exact_at_their_extremes() {
         &[parts.into()],
     );
     assert_eq!(read("lag interval", "", &[&lag]), "14 mons +3 days +3000000000 milliseconds\n");
+    let ends =
+        parquet_of::<Int64Type>("int64 at (TIMESTAMP(NANOS, false))", &[i64::MAX, -i64::MAX]);
+    assert_eq!(read(TABLE, "", &[&ends]), "infinity\n-infinity\n");
     let times = [i64::MAX, -i64::MAX, -62_167_219_200_000];
     let mut file = parquet_of::<Int64Type>("int64 at (TIMESTAMP_MILLIS)", &times);
     let rows = "infinity\n-infinity\n0001-01-01 00:00:00+00 BC\n";

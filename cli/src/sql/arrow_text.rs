@@ -1,8 +1,8 @@
 //! The text of the values that arrive over Flight SQL. Programs rely on it in `--format csv` and `--format json`.
 
 use arrow::{
-    array::{Array, ArrayRef, AsArray, RecordBatch},
-    datatypes::{DataType, Date32Type, Field, Schema, TimeUnit, TimestampMicrosecondType},
+    array::{Array, ArrayRef, RecordBatch},
+    datatypes::{DataType, Field, Schema},
     util::display::{ArrayFormatter, FormatOptions},
 };
 use hypertide_sql::pg_types::{
@@ -36,12 +36,12 @@ pub(super) fn push_batch(
     let texts = columns.map(|(column, field)| match format {
         Format::Table => Ok(postgres_texts(column, field)),
         Format::Csv if column.data_type().is_nested() => Ok(postgres_texts(column, field)),
-        Format::Csv => arrow_texts(column, &FormatOptions::default()),
+        Format::Csv => arrow_texts(column, field, &FormatOptions::default()),
         Format::Json => {
             let options = FormatOptions::default()
                 .with_timestamp_tz_format(Some("%Y-%m-%d %H:%M:%S%.f%:::z"))
                 .with_timestamp_format(Some("%Y-%m-%d %H:%M:%S%.f"));
-            arrow_texts(column, &options)
+            arrow_texts(column, field, &options)
         }
     });
     let texts = texts.collect::<anyhow::Result<Vec<_>>>()?;
@@ -64,29 +64,19 @@ fn postgres_texts(column: &ArrayRef, field: &Field) -> Vec<Option<Vec<u8>>> {
 
 fn arrow_texts(
     column: &ArrayRef,
+    field: &Field,
     options: &FormatOptions<'_>,
 ) -> anyhow::Result<Vec<Option<Vec<u8>>>> {
     let formatter = ArrayFormatter::try_new(column, options)?;
-    let text = |row| match infinity_at(column, row) {
-        _ if column.is_null(row) => Ok(None),
-        Some(word) => Ok(Some(word.into())),
-        None => Ok(Some(formatter.value(row).try_to_string()?.into_bytes())),
-    };
-    (0..column.len()).map(text).collect()
-}
-
-/// Names the greatest and the least value of a time column, which have no calendar date.
-fn infinity_at(column: &ArrayRef, row: usize) -> Option<&'static str> {
-    let end = match column.data_type() {
-        DataType::Timestamp(TimeUnit::Microsecond, _) => {
-            let value = column.as_primitive::<TimestampMicrosecondType>().value(row);
-            matches!(value, i64::MIN | i64::MAX).then_some(value)
+    let fallback = TextColumn::of_type(column, PgType::of_arrow_field(field), TextStyle::default());
+    // Arrow has no text for infinite times, 24:00 and the last years.
+    let text = |row| match formatter.value(row).try_to_string() {
+        Err(_) if column.data_type().is_temporal() => {
+            let mut text = Vec::new();
+            fallback.write(row, &mut text);
+            Ok(text)
         }
-        DataType::Date32 => {
-            let value = column.as_primitive::<Date32Type>().value(row);
-            matches!(value, i32::MIN | i32::MAX).then_some(value.into())
-        }
-        _ => None,
+        text => Ok(text?.into_bytes()),
     };
-    end.map(|value| if value > 0 { "infinity" } else { "-infinity" })
+    (0..column.len()).map(|row| column.is_valid(row).then(|| text(row)).transpose()).collect()
 }

@@ -70,6 +70,10 @@ fn programs_get_the_formats_and_exit_codes_of_the_release() {
     let sql = "SELECT '' a, NULL b, ARRAY[1, 2] c; SELECT 1 n WHERE false";
     assert_eq!(print("csv", sql), "a,b,c\n\"\",,\"{1,2}\"\nn\n");
     assert_eq!(print("json", sql), "[{\"a\":\"\",\"b\":null,\"c\":\"[1, 2]\"}]\n[]\n");
+    assert_eq!(
+        print("csv", "SELECT time '24:00' t, date '300000-01-01' d"),
+        "t,d\n24:00:00,300000-01-01\n"
+    );
     for format in ["table", "csv"] {
         let failed = cluster.run(&["sql", "--format", format, "-c", "SELECT 1 / 0; SELECT 1"]);
         assert_eq!((failed.status.code(), failed.stdout.len()), (Some(1), 0));

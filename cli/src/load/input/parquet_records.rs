@@ -274,10 +274,8 @@ fn unusual_time(count: i64, data_type: &DataType) -> anyhow::Result<Option<Strin
         DataType::Duration(unit) if in_micros(unit)?.unsigned_abs() >= 1 << 50 => {
             text.extend(format!("{} microseconds", in_micros(unit)?).bytes());
         }
-        DataType::Timestamp(unit, _)
-            if count.saturating_abs() == i64::MAX && *unit != TimeUnit::Nanosecond =>
-        {
-            text.extend(infinity.bytes());
+        DataType::Timestamp(..) if count.saturating_abs() == i64::MAX => {
+            text.extend(infinity.bytes())
         }
         DataType::Timestamp(unit, zone) => {
             let micros = in_micros(unit)?;
