@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Compares Hypertide with PostgreSQL, DuckDB and ClickHouse on this machine, and updates docs/benchmarks.md.
+# Compares Hypertide with PostgreSQL, DuckDB and ClickHouse on this machine, and updates docs/internals/benchmarks.md.
 #
 # Needs Python 3.11, and the server and pgbench of PostgreSQL 15 or later; it starts servers of its own. Python packages are
 # installed into the target directory.

@@ -219,7 +219,7 @@ mod tests {
             hypertide_query::describe_metrics();
         });
         let rows: String = table.0.into_inner().into_values().collect();
-        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join("docs/reference.md");
+        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join("docs/sql/reference.md");
         let found = fs::read_to_string(&path).unwrap();
         let head = found.split_once(MARK).unwrap().0;
         let wanted = format!("{head}{MARK}\n| Metric | Type | Meaning |\n|---|---|---|\n{rows}");

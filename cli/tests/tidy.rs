@@ -590,23 +590,26 @@ fn comments_name_what_they_describe() {
 #[test]
 fn cited_documents_exist() {
     judge(citation_faults);
-    let documents = [root().join("docs"), root()].map(|folder| {
-        fs::read_dir(folder)
-            .expect("it can be read")
-            .map(|entry| entry.expect("it can be read").path())
-    });
-    for path in documents
-        .into_iter()
-        .flatten()
-        .filter(|path| path.extension().is_some_and(|extension| extension == "md"))
-    {
+    let entries = |folder: &Path| {
+        let entries = fs::read_dir(folder).expect("it can be read");
+        entries.map(|entry| entry.expect("it can be read").path()).collect::<Vec<_>>()
+    };
+    let mut unvisited = entries(&root());
+    unvisited.retain(|path| path.is_file() || path.ends_with("docs"));
+    while let Some(path) = unvisited.pop() {
+        if path.is_dir() {
+            unvisited.extend(entries(&path));
+        }
+        if path.extension().is_none_or(|extension| extension != "md") {
+            continue;
+        }
         let text = fs::read_to_string(&path).expect("documents are text");
         let faults = citation_faults(&path.to_string_lossy(), &text);
         assert!(faults.is_empty(), "{}: {faults:?}", path.display());
     }
     let absent = ["PROTOCOL", ".md"].concat();
     assert_eq!(citation_faults("a.rs", &format!("// see {absent}, section 3")).len(), 1);
-    assert!(citation_faults("a.rs", "// see docs/architecture.md.").is_empty());
+    assert!(citation_faults("a.rs", "// see docs/internals/architecture.md.").is_empty());
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Summary of a run as a Markdown table, stored as `summary.txt`. `docs/fault-testing.md` shows one.
+//! Summary of a run as a Markdown table, stored as `summary.txt`. `docs/internals/fault-testing.md` shows one.
 
 use crate::{
     checker::evidence::Evidence,

@@ -25,7 +25,7 @@ impl ClusterVersion {
     pub const UNVERSIONED: Self = Self(0);
     /// The catalog and the directories record the version, and access nodes compare their catalogs.
     pub const COMPARED_CATALOGS: Self = Self(1);
-    /// Reservations follow a chunk that moves, and new constraints have a trial. `docs/storage-format.md` lists the commands.
+    /// Reservations follow a chunk that moves, and new constraints have a trial. `docs/internals/storage-format.md` lists the commands.
     pub const CONCURRENT_CLIENTS: Self = Self(2);
     /// Continuous aggregates, schemas, indexes, changed dimensions and the schedules of jobs.
     pub const TIMESCALE_API: Self = Self(3);

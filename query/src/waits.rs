@@ -8,7 +8,7 @@
 //!   -> wait_graph       finds cycles and their victims
 //! ```
 //!
-//! A statement that does not wait sends no message for any of this. `docs/locks.md` has the rules.
+//! A statement that does not wait sends no message for any of this. `docs/internals/lock-protocol.md` has the rules.
 
 mod deadlock_search;
 mod lock_wait;

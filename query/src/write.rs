@@ -13,7 +13,7 @@
 //! ```
 //!
 //! Tags stay dictionaries from here to the segment: as plain texts they would be two thirds of the bytes that are
-//! compressed, sent, decompressed, kept in memory and sorted. `docs/benchmarks.md` has the measured rates.
+//! compressed, sent, decompressed, kept in memory and sorted. `docs/internals/benchmarks.md` has the measured rates.
 
 pub(crate) mod abort;
 pub(crate) mod batches;

@@ -19,7 +19,7 @@ DEVICES = 10_000
 LINE_BYTES = 100
 # More different rows than one part holds, so that no compression finds the repetition.
 TEMPLATES = 32
-# Beyond memory-mib, as docs/operating.md states it.
+# Beyond memory-mib, as docs/operating/sizing.md states it.
 OVERHEAD_MIB = 512
 REWRITE_MIB = 128
 FLUSH_SECONDS_MAX = 3600

@@ -22,7 +22,7 @@ def create_parser(part: str, description: str | None) -> argparse.ArgumentParser
     parser = argparse.ArgumentParser(prog=f"scripts/bench.sh {part}", description=description)
     parser.add_argument("--baseline", metavar="BINARY", help="also measure this older binary; its figures are only printed")
     parser.add_argument("--alone", action="store_true", help="measure only Hypertide 3 + 3, and write no page")
-    parser.add_argument("--page", type=Path, default="docs/benchmarks.md", help="page to update (default: %(default)s)")
+    parser.add_argument("--page", type=Path, default="docs/internals/benchmarks.md", help="page to update (default: %(default)s)")
     return parser
 
 

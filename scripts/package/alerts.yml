@@ -44,7 +44,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "the catalog of {{ $labels.instance }} differs from another one"
-          description: See Upgrades in operating.md.
+          description: See docs/operating/upgrades.md.
       - alert: HypertideUpgradeIncomplete
         expr: max by (job) (hypertide_cluster_version) < max by (job) (hypertide_program_version)
         for: 1d
@@ -58,7 +58,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "statements fail with SQLSTATE {{ $labels.sqlstate }}"
-          description: See Troubleshooting in operating.md.
+          description: See docs/operating/troubleshooting.md.
       - alert: HypertideLockWaits
         expr: hypertide_lock_waiters > 0
         for: 15m
@@ -79,7 +79,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "a certificate of {{ $labels.instance }} expires within 30 days"
-          description: See Security in operating.md.
+          description: See docs/operating/security.md.
       - alert: HypertideManySessions
         expr: hypertide_sessions > 450
         for: 5m
@@ -114,7 +114,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} has {{ $value }} damaged replicas"
-          description: Check its disk, and see Repair in operating.md.
+          description: Check its disk, and see docs/operating/repair.md.
       - alert: HypertideTasksFail
         expr: hypertide_failed_tasks > 0
         for: 30m
@@ -135,4 +135,4 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "the failure of one data node would break {{ $labels.table }}"
-          description: Start or add a data node, or see Replication factor in operating.md.
+          description: Start or add a data node, or see docs/operating/replication.md.

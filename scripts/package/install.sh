@@ -10,4 +10,4 @@ for file in etc/hypertide/*; do
     [ -e "/$file" ] || install -D -m 644 "$file" "/$file"
 done
 sh postinst configure
-echo 'Installed. The next steps are in /usr/local/share/doc/hypertide/docs/operating.md.'
+echo 'Installed. The next steps are in /usr/local/share/doc/hypertide/docs/operating/setup.md.'

@@ -21,7 +21,7 @@
 //! - [`Scan::since`] leaves out the rows of earlier commits (scan/since.rs).
 //! - A batch may be empty: a scan that finds nothing for a while returns one, so that its reader can cancel it.
 //!
-//! `docs/benchmarks.md` has the measured speeds.
+//! `docs/internals/benchmarks.md` has the measured speeds.
 
 mod blocks;
 mod latest;

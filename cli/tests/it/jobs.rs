@@ -143,7 +143,7 @@ async fn a_restore_pauses_the_policies_that_would_drop_its_rows() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_statements_of_the_guide_run() {
     let guide = fs::read_to_string(
-        Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join("docs/hypertables.md"),
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join("docs/guide/hypertables.md"),
     )
     .unwrap();
     let blocks = guide.split("```sql\n").skip(1).map(|rest| rest.split_once("```").unwrap().0);

@@ -1,4 +1,4 @@
-//! The limits that `docs/architecture.md` states, on a hypertable: at each limit and beyond it.
+//! The limits that `docs/guide/limits.md` states, on a hypertable: at each limit and beyond it.
 
 use std::pin::pin;
 

@@ -92,7 +92,7 @@ fn the_configuration_has_exactly_the_options_of_the_help() {
 #[test]
 fn alerts_use_metrics_that_exist() {
     let rules = fs::read_to_string(format!("{FILES}/alerts.yml")).expect("it exists");
-    let known = fs::read_to_string(Path::new(FILES).join("../..").join("docs/reference.md"))
+    let known = fs::read_to_string(Path::new(FILES).join("../..").join("docs/sql/reference.md"))
         .expect("it exists");
     let words = rules.split(|c: char| !c.is_ascii_lowercase() && c != '_');
     let metrics: Vec<&str> = words.filter(|word| word.starts_with("hypertide_")).collect();

@@ -11,7 +11,7 @@ CREATE VIEW s.codes AS SELECT DISTINCT code FROM s.site;
 CREATE MATERIALIZED VIEW s.total AS SELECT count(*) AS n FROM s.site;
 INSERT INTO s.site (code) VALUES ('a'), ('b');
 
--- Every table and view has PostgreSQL's columns. Only those that docs/catalog.md names have other types.
+-- Every table and view has PostgreSQL's columns. Only those that docs/sql/catalog.md names have other types.
 SELECT relname, relkind, relisshared, relnatts, left(md5(string_agg(concat(attname, attnotnull, CASE WHEN relnamespace = 11 AND relname NOT IN ('pg_stat_activity', 'pg_locks') AND atttypid NOT IN (1009, 2277) AND atttypid < 10000 THEN atttypid END), ' ' ORDER BY attnum)), 8) FROM pg_class c JOIN pg_attribute ON attrelid = c.oid WHERE relnamespace IN (11, 'information_schema'::regnamespace) AND relkind IN ('r', 'v') AND attnum > 0 AND relname !~ '^_' GROUP BY 1, 2, 3, 4;
 
 SELECT oid IS NULL, nspname, nspowner IS NULL, nspacl FROM pg_namespace WHERE nspname = 's';

@@ -1,6 +1,6 @@
 //! Properties that the history of a run must have. Each is a pure function of the evidence, in a file of its own.
 //!
-//! The names C1 to C36 are explained in `docs/fault-testing.md`.
+//! The names C1 to C36 are explained in `docs/internals/fault-testing.md`.
 
 mod acked;
 mod atomic;

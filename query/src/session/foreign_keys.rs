@@ -1,4 +1,4 @@
-//! Checks of foreign keys at the end of a statement and at the commit. `docs/locks.md` has the rules.
+//! Checks of foreign keys at the end of a statement and at the commit. `docs/internals/lock-protocol.md` has the rules.
 //!
 //! ```text
 //! noted keys ── wait for a remover, hold ── cache of the access node ── query of the parent ── search of the child ── 23503

@@ -1,4 +1,4 @@
-//! Generates the lists in `docs/compatibility.md`, by asking a cluster for each kind of statement and for each type, operator
+//! Generates the lists in `docs/sql/compatibility.md`, by asking a cluster for each kind of statement and for each type, operator
 //! and function of the catalog. `UPDATE_GOLDENFILES=1` writes the document; otherwise it must be up to date.
 
 use std::{
@@ -27,7 +27,7 @@ type UsableTypes = BTreeMap<Oid, &'static str>;
 #[test]
 fn the_document_lists_what_is_supported() {
     let cluster = Cluster::start(1);
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join("docs/compatibility.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join("docs/sql/compatibility.md");
     let found = fs::read_to_string(&path).unwrap();
     let mut wanted = format!("{}{MARK}", found.split_once(MARK).unwrap().0);
     add_section(&mut wanted, "Statements and clauses", &statements(&cluster));

@@ -1,4 +1,4 @@
-//! Generates the functions, views and settings of `docs/reference.md`. `UPDATE_GOLDENFILES=1` writes the document; otherwise it
+//! Generates the functions, views and settings of `docs/sql/reference.md`. `UPDATE_GOLDENFILES=1` writes the document; otherwise it
 //! must be up to date.
 
 use std::{fs, path::Path};
@@ -13,7 +13,7 @@ const END_MARK: &str = "\n## Metrics\n";
 
 #[test]
 fn the_document_lists_functions_views_and_settings() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join("docs/reference.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join("docs/sql/reference.md");
     let generated = [catalog_sections(), refused_functions(), settings()].concat();
     let found = fs::read_to_string(&path).unwrap();
     let head = found.split_once(START_MARK).unwrap().0;

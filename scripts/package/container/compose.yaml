@@ -1,4 +1,4 @@
-# A secured cluster of three access nodes and three data nodes; see docs/installing.md.
+# A secured cluster of three access nodes and three data nodes; see docs/operating/installing.md.
 name: hypertide
 
 x-node: &node

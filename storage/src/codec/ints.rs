@@ -22,7 +22,7 @@
 //! symbol. For residuals of a few bits this comes closer to their entropy than one symbol each, and needs half as many
 //! symbols. Each plane is compressed separately, or stored as it is if it is noise.
 //!
-//! `docs/benchmarks.md` compares the sizes and speeds of the layouts.
+//! `docs/internals/benchmarks.md` compares the sizes and speeds of the layouts.
 
 mod decoder;
 

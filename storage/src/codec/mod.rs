@@ -11,7 +11,7 @@
 //!
 //! Decoders of numbers return only the rows that a [`row_mask`] selects.
 //!
-//! `docs/benchmarks.md` has the size and speed for each kind of column.
+//! `docs/internals/benchmarks.md` has the size and speed for each kind of column.
 //!
 //! Every decoder accepts arbitrary bytes: it returns an error, never panics, and allocates no more than its caller
 //! allows. Encodings see no nulls: each null is replaced by the value before it.

@@ -1,6 +1,6 @@
 //! Summaries: the results of the mergeable aggregates that users know from the TimescaleDB Toolkit.
 //!
-//! A summary is held, stored and sent as the Base64 text of these bytes, which `docs/storage-format.md` describes:
+//! A summary is held, stored and sent as the Base64 text of these bytes, which `docs/internals/storage-format.md` describes:
 //!
 //! ```text
 //! | version: 1 | number of the type | fields of the type ... |

@@ -1,6 +1,6 @@
 //! Splits aggregate functions into partials, their merges, and an expression that finishes them.
 //!
-//! Stores hold these partials by position, so their order, types and meaning are frozen: see `docs/storage-format.md`.
+//! Stores hold these partials by position, so their order, types and meaning are frozen: see `docs/internals/storage-format.md`.
 
 use std::sync::LazyLock;
 
