@@ -10,6 +10,7 @@ usage() {
 usage: scripts/demo.sh [--plans]    build, start a cluster, load data and run queries; --plans also shows their plans
        scripts/demo.sh --stop       stop the cluster
 
+A hypertide on PATH with the version of this checkout saves the build; HYPERTIDE_DEMO_BUILD=1 builds the checkout anyway.
 HYPERTIDE_BASE_PORT sets the first port (default 5440), HYPERTIDE_DIR the directory of the cluster.
 END
 }
@@ -24,8 +25,19 @@ case "${1:-}" in
 *) usage >&2 && exit 2 ;;
 esac
 
+# Prints the path of the hypertide on PATH, if it has the version of the workspace.
+find_installed() {
+    local installed wanted found
+    installed=$(command -v hypertide) || return 0
+    wanted=$(sed -n '/^\[workspace\.package\]/,/^\[/s/^version *= *"\(.*\)".*/\1/p' Cargo.toml)
+    found=$("$installed" --version 2>/dev/null | cut -d ' ' -f 2) || return 0
+    if [ -n "$found" ] && [ "$found" = "$wanted" ]; then echo "$installed"; fi
+}
+
 target=${CARGO_TARGET_DIR:-$PWD/target}
-hypertide=$target/debug/hypertide
+installed=''
+[ -n "${HYPERTIDE_DEMO_BUILD:-}" ] || installed=$(find_installed)
+hypertide=${installed:-$target/debug/hypertide}
 dir=${HYPERTIDE_DIR:-$target/demo}
 unset HYPERTIDE_DIR
 
@@ -33,25 +45,45 @@ if [ $stop = yes ]; then
     exec "$hypertide" cluster stop --dir "$dir"
 fi
 
-# Shows only the progress bar of a build. The list of crates would fill many screens.
-progress() {
-    local piece
-    while IFS= read -r -d $'\r' piece; do
-        piece=${piece##*$'\n'}
-        [[ $piece == *Building* ]] && printf '\r\033[K%s' "$piece"
+# Turns Cargo's progress bar into the time so far and the current step: one line that a terminal overwrites, and elsewhere a
+# new line every 15 s. Cargo is silent while it compiles a large crate, so the time goes on without input.
+show_progress() {
+    local building='Building \[.*\] +([0-9]+)/([0-9]+):? *(.*[^ ])?' downloading='Download|Updating'
+    local began=$SECONDS printed=$SECONDS step='starting' pending='' piece status line columns
+    columns=$(tput cols 2>/dev/null || echo 80)
+    while true; do
+        status=0
+        IFS= read -r -t 1 -d $'\r' piece || status=$?
+        pending+=$piece
+        # A status above 128 is the timeout, any other failure the end of the input.
+        ((status == 0 || status > 128)) || break
+        if ((status == 0)); then
+            if [[ ${pending##*$'\n'} =~ $building ]]; then
+                step="${BASH_REMATCH[1]} of ${BASH_REMATCH[2]} steps done, compiling ${BASH_REMATCH[3]}"
+            elif [[ $pending =~ $downloading ]]; then
+                step='downloading dependencies'
+            fi
+            pending=''
+        fi
+        printf -v line '%3d:%02d  %s' $(((SECONDS - began) / 60)) $(((SECONDS - began) % 60)) "$step"
+        if [ -t 1 ]; then
+            printf '\r\033[K%s' "${line:0:columns-1}"
+        elif ((SECONDS - printed >= 15)); then
+            echo "$line"
+            printed=$SECONDS
+        fi
     done
-    printf '\r\033[K'
+    [ ! -t 1 ] || printf '\r\033[K'
 }
 
 build() {
-    local build=(cargo build --bin hypertide)
-    [ -x "$hypertide" ] || echo 'Building Hypertide. The first time this takes several minutes.'
-    if [ -t 2 ]; then
-        CARGO_TERM_PROGRESS_WHEN=always CARGO_TERM_PROGRESS_WIDTH=$(tput cols 2>/dev/null || echo 80) \
-            "${build[@]}" 2>&1 | progress && return
-    fi
-    # Also prints the errors if the build with the progress bar failed.
-    "${build[@]}" --quiet
+    local log=$target/demo.build
+    [ -x "$hypertide" ] || echo 'Building Hypertide. The first time this takes up to a quarter of an hour on two cores.'
+    CARGO_TERM_COLOR=never CARGO_TERM_PROGRESS_WHEN=always CARGO_TERM_PROGRESS_WIDTH=160 \
+        cargo build --bin hypertide 2>&1 | tee "$log" | show_progress && return
+    tr '\r' '\n' <"$log" | grep -vE '^ *(Building \[|Compiling |Download|$)' >&2 || true
+    echo 'The build failed.' >&2
+    exit 1
 }
 
 now_ms() {
@@ -127,7 +159,12 @@ SELECT time_bucket('1 day', time) AS day, location, count(*), max(temperature) F
     echo 'The continuous aggregate has the late row at once, without a refresh.'
 }
 
-build
+mkdir -p "$target"
+if [ -n "$installed" ]; then
+    echo "Using $installed, which is $("$installed" --version)."
+else
+    build
+fi
 if ! "$hypertide" cluster start --access 3 --data 3 --dir "$dir" >"$target/demo.start"; then
     echo 'To use other ports, run:  HYPERTIDE_BASE_PORT=6440 scripts/demo.sh' >&2
     exit 1
