@@ -1,0 +1,1 @@
+CREATE TABLE readings (time timestamptz NOT NULL, device text, value float8);
