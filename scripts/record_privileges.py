@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Records PostgreSQL's outcomes in the files of query/src/testscripts/privileges.
+"""Records PostgreSQL's outcomes in the files of query/engine/src/testscripts/privileges.
 
     PGHOST=... PGUSER=postgres scripts/record_privileges.py FILE...
 

@@ -4,6 +4,14 @@ use std::{path::PathBuf, sync::Arc};
 
 use anyhow::Context;
 use clap::builder::FalseyValueParser;
+use hypertide_client::{
+    config::{Layer, layered, required, usage},
+    endpoints::make_dir,
+    entry::Entry,
+    listen::{own_address, public_hosts, split},
+    process::on_stop_signal,
+    systemd,
+};
 use hypertide_proto::{
     client::Channels,
     ids::AccessId,
@@ -13,13 +21,8 @@ use serde::Deserialize;
 use tokio::sync::watch;
 
 use crate::{
-    config::{Layer, layered, required, usage},
-    credentials::{Admission, Entry, JoinText, Newcomer},
-    endpoints::make_dir,
-    listen::{own_address, public_hosts, split},
-    process::on_stop_signal,
+    credentials::{Admission, JoinText, Newcomer},
     serve::{AccessSettings, BoundAccess, SharedSettings, stopping},
-    systemd,
 };
 
 /// Host to listen on by default: only this machine can connect.
@@ -227,7 +230,7 @@ async fn enter(
     };
     let entering = async {
         tokio::select! {
-            entered = entry.perform(&settings.dir, &newcomer) => {
+            entered = newcomer.enter(&settings.dir, entry) => {
                 if entered.is_err() {
                     stop.send_replace(true);
                 }

@@ -19,6 +19,7 @@ use std::{
 
 use anyhow::{Context, bail};
 use chrono::{DateTime, Utc};
+use hypertide_client::{endpoints::Node, listen::split, login::operator_in};
 use hypertide_proto::{
     client::AccessNodes,
     tls::{Authority, CertificateFiles, Identity},
@@ -27,7 +28,7 @@ use hypertide_proto::{
 use tokio::{sync::watch, task::spawn_blocking, time::timeout};
 use tonic::{Response, transport::Channel};
 
-use crate::{endpoints::Node, listen::split, login::operator_in, serve::stopping};
+use crate::serve::stopping;
 
 /// Time between two looks at the files.
 const LOOK_INTERVAL: Duration = Duration::from_secs(10);
@@ -185,10 +186,10 @@ fn renew_operator(dir: &Path) -> anyhow::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use hypertide_client::endpoints::Role;
     use hypertide_proto::{ids::AccessId, tls::Holder};
 
     use super::*;
-    use crate::endpoints::Role;
 
     #[tokio::test]
     async fn a_node_with_a_new_address_gets_a_certificate_for_it() {

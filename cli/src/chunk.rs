@@ -4,17 +4,17 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context, bail};
 use clap::Subcommand;
+use hypertide_client::{
+    format::{Format, Listing, count},
+    locate::Target,
+    remote::Remote,
+};
 use hypertide_proto::{
     ids::ChunkId,
     wire::storage::{ChunkReport, ChunksRequest},
 };
+use hypertide_sql::functions::quote_literal;
 use serde_json::{Value, json};
-
-use crate::{
-    format::{Format, Listing, count},
-    locate::Target,
-    sql::{Remote, literal},
-};
 
 /// Subcommands of `hypertide chunk`.
 #[derive(Debug, Subcommand)]
@@ -129,8 +129,10 @@ async fn rows(remote: &Remote, sql: &str) -> anyhow::Result<Vec<Vec<String>>> {
 
 /// Returns the estimated rows and the mean size of the replicas, for the chunks that the role may measure.
 async fn measure_by_sql(args: &LsArgs) -> anyhow::Result<BTreeMap<u64, ChunkReport>> {
-    let condition =
-        args.table.as_deref().map(|table| format!("AND hypertable_name = {}", literal(table)));
+    let condition = args
+        .table
+        .as_deref()
+        .map(|table| format!("AND hypertable_name = {}", quote_literal(table)));
     let chunk = "format('%I.%I', chunk_schema, chunk_name)::regclass";
     let sql = format!(
         "SELECT chunk_id, approximate_row_count({chunk}), \
@@ -159,13 +161,14 @@ async fn measure_by_sql(args: &LsArgs) -> anyhow::Result<BTreeMap<u64, ChunkRepo
 /// Starts a copy or a move of a chunk, and waits until it is done.
 async fn order(function: &str, args: MoveArgs) -> anyhow::Result<()> {
     let MoveArgs { chunk, from, to, operation, remote } = args;
-    let operation = operation.map(|operation| format!(", operation_id => {}", literal(&operation)));
+    let operation =
+        operation.map(|operation| format!(", operation_id => {}", quote_literal(&operation)));
     let sql = format!(
         "SELECT timescaledb_experimental.{function}(chunk => {}, source_node => {}, \
          destination_node => {}{})",
-        literal(&chunk),
-        literal(&from),
-        literal(&to),
+        quote_literal(&chunk),
+        quote_literal(&from),
+        quote_literal(&to),
         operation.unwrap_or_default()
     );
     rows(&remote, &sql).await?;
@@ -175,8 +178,8 @@ async fn order(function: &str, args: MoveArgs) -> anyhow::Result<()> {
 
 /// Prints which commits of a damaged chunk are lost, and accepts the loss if `--yes` is given.
 async fn accept_loss(args: LossArgs) -> anyhow::Result<()> {
-    let node = args.node.as_deref().map_or_else(|| "NULL".to_owned(), literal);
-    let (chunk, dry) = (literal(&args.chunk), !args.yes);
+    let node = args.node.as_deref().map_or_else(|| "NULL".to_owned(), quote_literal);
+    let (chunk, dry) = (quote_literal(&args.chunk), !args.yes);
     let sql = format!(
         "SELECT chunk_name, node_name, lost_after, lost_up_to \
          FROM hypertide_accept_loss({chunk}, {node}, {dry})"
@@ -202,7 +205,7 @@ async fn accept_loss(args: LossArgs) -> anyhow::Result<()> {
 
 /// Prints the result of `hypertide_check`.
 async fn check(args: CheckArgs) -> anyhow::Result<()> {
-    let relation = args.relation.as_deref().map_or_else(|| "NULL".to_owned(), literal);
+    let relation = args.relation.as_deref().map_or_else(|| "NULL".to_owned(), quote_literal);
     let sql = format!(
         "SELECT hypertable_name, chunk_name, node_name, rows, \
          CASE WHEN ok THEN 'ok' WHEN ok IS NULL THEN 'unknown' ELSE 'wrong' END, \
@@ -229,7 +232,7 @@ async fn check(args: CheckArgs) -> anyhow::Result<()> {
 }
 
 fn query(table: Option<&str>) -> String {
-    let condition = table.map(|table| format!("WHERE hypertable_name = {}", literal(table)));
+    let condition = table.map(|table| format!("WHERE hypertable_name = {}", quote_literal(table)));
     format!(
         "SELECT chunk_id, hypertable_name, chunk_name, \
          coalesce(CAST(range_start AS text), CAST(range_start_integer AS text)), \

@@ -3,19 +3,22 @@
 use std::{path::PathBuf, sync::Arc};
 
 use clap::builder::FalseyValueParser;
+use hypertide_client::{
+    config::{Layer, layered, required},
+    endpoints::{Node, make_dir},
+    entry::Entry,
+    listen::{public_hosts, split},
+    process::on_stop_signal,
+    systemd,
+};
 use hypertide_proto::tls::{Identity, JoinToken};
 use serde::Deserialize;
 use tokio::sync::watch;
 
 use crate::{
     access::{HOST_DEFAULT, MEMORY_MIB_DEFAULT},
-    config::{Layer, layered, required},
-    credentials::{Admission, Entry, JoinText},
-    endpoints::{Node, make_dir},
-    listen::{public_hosts, split},
-    process::on_stop_signal,
+    credentials::{Admission, JoinText},
     serve::{BoundData, DataSettings, SharedSettings},
-    systemd,
 };
 
 /// Options of the verb.

@@ -8,6 +8,13 @@ use std::{
 };
 
 use anyhow::Context;
+use hypertide_client::{
+    config::usage,
+    endpoints::{Endpoints, make_dir},
+    ports::Ports,
+    process::on_stop_signal,
+    psql_command::{psql_command, shell_word},
+};
 use hypertide_proto::client::Channels;
 use tokio::{
     sync::{mpsc, watch},
@@ -16,14 +23,9 @@ use tokio::{
 
 use crate::{
     access::MEMORY_MIB_DEFAULT,
-    cluster::ports::Ports,
-    config::usage,
     credentials::is_secured,
-    endpoints::{Endpoints, make_dir},
     http::console::console_url,
-    process::on_stop_signal,
     serve::{AccessSettings, BoundAccess, BoundData, DataSettings, SharedSettings, stopping},
-    sql::{psql_command, shell_word},
 };
 
 /// Time limit for forming the Raft group of the access nodes.

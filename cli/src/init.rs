@@ -9,15 +9,14 @@ use std::{
 };
 
 use anyhow::Context;
-use hypertide_proto::ids::AccessId;
-
-use crate::{
-    access::HOST_DEFAULT,
+use hypertide_client::{
     config::usage,
-    credentials::first_node,
     format::count,
     login::{Login, LoginArgs},
 };
+use hypertide_proto::ids::AccessId;
+
+use crate::{access::HOST_DEFAULT, credentials::first_node};
 
 /// Options of the verb.
 #[derive(Debug, clap::Args)]
@@ -59,7 +58,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
         ));
     }
     for address in &args.access {
-        crate::listen::split(address)?;
+        hypertide_client::listen::split(address)?;
     }
     let deadline = Instant::now() + Duration::from_secs(args.timeout);
     let login = LoginArgs { certs: args.certs, ..LoginArgs::default() };

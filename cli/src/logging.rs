@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use hypertide_client::output::escape_to_one_line;
 use tracing::{Event, Subscriber};
 use tracing_subscriber::{
     EnvFilter,
@@ -11,8 +12,6 @@ use tracing_subscriber::{
     },
     registry::LookupSpan,
 };
-
-use crate::output::escape_to_one_line;
 
 /// Default log filter of servers.
 ///

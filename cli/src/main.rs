@@ -2,62 +2,49 @@
 //!
 //! - Servers: [`access`], [`data`] and [`dev`] run the nodes that [`serve`] sets up; [`mod@relay`] forwards calls to
 //!   data nodes for access nodes that cannot reach them.
-//! - Local clusters with one process per node: [`cluster`], over [`process`] and [`endpoints`].
-//! - Clients: [`sql`], [`load`], [`import`], [`backup`] and [`mod@bench`]; for operators [`node`], [`chunk`], [`rebalance`] and
-//!   [`catalog`]. All of them connect by [`login`].
+//! - [`cluster`] runs local clusters with one process per node.
+//! - For operators: [`node`], [`chunk`], [`rebalance`] and [`catalog`].
 //! - [`credentials`] creates secured clusters, and admits new nodes to them.
-//! - [`config`] combines flags, environment variables and a configuration file; [`mod@format`] prints all listings.
 //!
-//! This crate does not interpret rows, except in [`load`], in the load generator and in checksums.
+//! [`hypertide_shell`] has `sql`, and [`hypertide_tools`] the commands that move data. All connect through [`hypertide_client`].
 
 #[macro_use]
-mod output;
+extern crate hypertide_client;
 
 mod access;
-mod backup;
-mod bench;
 mod catalog;
 mod certificates;
 mod chunk;
 mod cluster;
-mod config;
 mod credentials;
 mod data;
 mod dev;
-mod endpoints;
-mod format;
 mod gauges;
 mod guard;
 mod help;
 mod http;
-mod import;
 mod init;
-mod listen;
-mod load;
-mod locate;
 mod logging;
-mod login;
 mod manual;
 mod node;
-mod process;
 mod rebalance;
 mod relay;
 mod serve;
-mod sql;
 mod status;
-mod systemd;
 
 use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
+use hypertide_client::{config::UsageError, output::is_broken_pipe};
+use hypertide_tools::{backup, bench, import, load};
 
-use crate::{
-    config::UsageError,
-    credentials::{issue, token},
-};
+use crate::credentials::{issue, token};
 
 /// Stack of a runtime thread: planning recurses once per level of an expression.
 const THREAD_STACK_BYTES: usize = 8 << 20;
+
+/// `EX_CONFIG` of `sysexits.h`, after which the unit does not restart a node.
+const REFUSED_FOR_GOOD: u8 = 78;
 
 /// Hypertide: a distributed time-series SQL database.
 #[derive(Debug, Parser)]
@@ -99,7 +86,7 @@ enum Verb {
     #[command(subcommand)]
     Rebalance(rebalance::Verb),
     /// Run SQL: one command, a script, or a shell that answers as psql does.
-    Sql(sql::Args),
+    Sql(hypertide_shell::Args),
     /// Load CSV, JSON Lines or Parquet files into a table.
     Load(load::Args),
     /// Move a database in from PostgreSQL or TimescaleDB.
@@ -148,7 +135,7 @@ impl Verb {
             Self::Node(verb) => node::run(verb).await,
             Self::Chunk(verb) => chunk::run(verb).await,
             Self::Rebalance(verb) => rebalance::run(verb).await,
-            Self::Sql(args) => sql::run(args).await,
+            Self::Sql(args) => hypertide_shell::run(args).await,
             Self::Load(args) => load::run(args).await,
             Self::Import(args) => import::run(args).await,
             Self::Backup(verb) => backup::run(verb).await,
@@ -180,11 +167,7 @@ fn main() -> ExitCode {
         Err(error) => {
             note!("hypertide: {error:#}");
             let usage = error.downcast_ref::<UsageError>().is_some();
-            ExitCode::from(if usage {
-                2
-            } else {
-                systemd::exit_code_of_refusal(&error).unwrap_or(1)
-            })
+            ExitCode::from(if usage { 2 } else { exit_code_of_refusal(&error).unwrap_or(1) })
         }
     }
 }
@@ -200,9 +183,13 @@ fn execute(verb: Verb) -> anyhow::Result<()> {
     outcome
 }
 
-fn is_broken_pipe(error: &anyhow::Error) -> bool {
-    let broken = |io: &std::io::Error| io.kind() == std::io::ErrorKind::BrokenPipe;
-    error.chain().filter_map(|cause| cause.downcast_ref()).any(broken)
+/// Returns the exit code for an error that each further start of a service would repeat. Outside systemd it stays 1.
+fn exit_code_of_refusal(error: &anyhow::Error) -> Option<u8> {
+    let is_lasting = error.chain().any(|cause| {
+        matches!(cause.downcast_ref(), Some(hypertide_meta::Error::Identity(_)))
+            || matches!(cause.downcast_ref(), Some(hypertide_storage::Error::Identity(_)))
+    });
+    (is_lasting && std::env::var_os("NOTIFY_SOCKET").is_some()).then_some(REFUSED_FOR_GOOD)
 }
 
 #[cfg(test)]

@@ -5,8 +5,7 @@ use std::{fs, path::Path};
 use anyhow::Context as _;
 use clap::Command;
 use clap_complete::Shell;
-
-use crate::output;
+use hypertide_client::output;
 
 /// Prints the script that completes the subcommands and options in a shell.
 pub(crate) fn print_completions(mut command: Command, shell: Shell) -> anyhow::Result<()> {

@@ -7,19 +7,19 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use clap::Subcommand;
+use hypertide_client::{
+    config::usage,
+    format::{Format, count},
+    locate::Target,
+    remote::Remote,
+};
 use hypertide_proto::wire::meta::{
     ChangeMemberReply, ChangeMemberRequest, IdentityReply, IdentityRequest, Member, NodeStatus,
     StatusReply,
 };
+use hypertide_sql::functions::quote_literal;
 
-use crate::{
-    cluster,
-    config::usage,
-    format::{Format, count},
-    locate::Target,
-    sql::{Remote, literal},
-    status,
-};
+use crate::{cluster, status};
 
 /// Time between two checks of a node that is being drained.
 const LOOK_DELAY: Duration = Duration::from_millis(250);
@@ -170,7 +170,7 @@ fn access_node<'a>(status: &'a StatusReply, name: &str) -> anyhow::Result<&'a No
 
 async fn set_draining(remote: &Remote, name: &str, draining: bool) -> anyhow::Result<()> {
     let mut client = remote.connect().await?;
-    client.run(&format!("SELECT drain_data_node({}, {draining})", literal(name))).await?;
+    client.run(&format!("SELECT drain_data_node({}, {draining})", quote_literal(name))).await?;
     Ok(())
 }
 
@@ -211,7 +211,8 @@ async fn remove(remote: &Remote, name: &str, wait: Wait) -> anyhow::Result<()> {
         set_draining(remote, name, true).await?;
         drained(&remote.target, name, wait.deadline()).await?;
         let mut client = remote.connect().await?;
-        let removed = client.run(&format!("SELECT delete_data_node({})", literal(name))).await;
+        let removed =
+            client.run(&format!("SELECT delete_data_node({})", quote_literal(name))).await;
         removed.with_context(|| format!("remove data node {name}"))?;
     }
     say!("{name} was removed");
@@ -266,8 +267,9 @@ async fn change(target: &Target, status: &StatusReply, member: Member) -> anyhow
 
 #[cfg(test)]
 mod tests {
+    use hypertide_client::config::UsageError;
+
     use super::*;
-    use crate::config::UsageError;
 
     fn status() -> StatusReply {
         let node = |name: &str, role: &str| NodeStatus {

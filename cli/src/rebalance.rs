@@ -4,18 +4,18 @@
 //! rate limit.
 
 use clap::Subcommand;
+use hypertide_client::{
+    format::{Format, Listing},
+    locate::Target,
+    output,
+    remote::Remote,
+};
 use hypertide_proto::{ids::Rid, wire::meta::StatusReply};
 use indicatif::HumanBytes;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use crate::{
-    format::{Format, Listing},
-    locate::Target,
-    output,
-    sql::Remote,
-    status::chunk_name,
-};
+use crate::status::chunk_name;
 
 /// Subcommands of `hypertide rebalance`.
 #[derive(Debug, Subcommand)]

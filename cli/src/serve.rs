@@ -13,6 +13,12 @@ use std::{
 };
 
 use anyhow::{Context, bail};
+use hypertide_client::{
+    endpoints::{Endpoints, Node, Role, make_dir},
+    entry::Entry,
+    listen,
+    listen::Wish,
+};
 use hypertide_meta::{CatalogWriter as _, MetaNode, Tuning, catalog::Verifier};
 use hypertide_proto::{
     call_stream::StreamHost,
@@ -38,12 +44,10 @@ use tonic::{service::Routes, transport::Server};
 
 use crate::{
     certificates::CertificateKeeper,
-    credentials::Entry,
-    endpoints::{Endpoints, Node, Role, make_dir},
     gauges,
     guard::{guarded, know_removed},
-    http::{self, Health, HttpContent, Probe, ReadGauges, console::ConsoleSite},
-    listen::{self, Wish},
+    http,
+    http::{Health, HttpContent, Probe, ReadGauges, console::ConsoleSite},
     relay::relaying,
 };
 

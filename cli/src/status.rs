@@ -1,5 +1,9 @@
 //! Prints the state of a cluster and its nodes.
 
+use hypertide_client::{
+    format::{Format, Listing},
+    output,
+};
 use hypertide_proto::{
     ids::{AccessId, Incarnation, NodeId},
     tls::Holder,
@@ -7,11 +11,6 @@ use hypertide_proto::{
 };
 use serde::Serialize;
 use serde_json::{Value, json};
-
-use crate::{
-    format::{Format, Listing},
-    output,
-};
 
 /// Columns of `node ls` and of the nodes in the JSON of `cluster status`. Programs rely on them.
 const NODE_COLUMNS: [&str; 6] = ["name", "role", "state", "pid", "chunks", "bytes"];

@@ -12,25 +12,35 @@ use std::{
 /// Maximum lines of code in a file; inline tests do not count.
 const FILE_LINES_MAX: usize = 800;
 
-/// Crates of the workspace that each crate may depend on.
-const OWN_DEPENDENCIES: [(&str, &[&str]); 7] = [
-    ("proto", &[]),
-    ("meta", &["proto"]),
-    ("storage", &["proto"]),
-    ("query/sql", &["proto"]),
-    ("query", &["proto", "meta", "storage", "sql"]),
-    ("cli", &["proto", "meta", "storage", "sql", "query"]),
-    ("jepsen", &["proto"]),
+/// Crates of the workspace, each with those that it must not depend on although Cargo would allow it. `*` stands for all but `proto`.
+const CRATES: [(&str, &[&str]); 17] = [
+    ("proto", &["*"]),
+    ("meta", &["*"]),
+    ("storage", &["*"]),
+    ("jepsen", &["*"]),
+    ("query/syntax", &["*"]),
+    ("query/sql", &["meta", "storage"]),
+    ("query/runtime", &[]),
+    ("query/distributed", &[]),
+    ("query/planner", &["write"]),
+    ("query/write", &["planner"]),
+    ("query/system_catalog", &[]),
+    ("query/engine", &[]),
+    ("query", &[]),
+    ("cli/client", &["meta", "storage", "sql", "runtime", "query"]),
+    ("cli/shell", &["meta", "storage", "sql", "runtime", "query"]),
+    ("cli/tools", &["runtime", "query"]),
+    ("cli", &[]),
 ];
 
-/// External crates that only these crates of the workspace may depend on.
+/// External crates that only the crates in these folders may depend on.
 const DOORS: [(&str, &[&str]); 15] = [
     ("openraft", &["meta"]),
     ("redb", &["meta", "storage"]),
     // For the files of chunks and the files of a backup.
-    ("zstd", &["storage", "cli"]),
-    ("datafusion", &["query", "query/sql"]),
-    ("datafusion-proto", &["query"]),
+    ("zstd", &["storage", "cli/tools"]),
+    ("datafusion", &["query"]),
+    ("datafusion-proto", &["query/distributed", "query/planner"]),
     ("pgwire", &["query"]),
     // For the Flight clients of the command line and of the fault-injection harness.
     ("arrow-flight", &["query", "cli", "jepsen"]),
@@ -65,26 +75,17 @@ const FILE_DOORS: [(&str, &str, &[&str]); 3] = [
     ),
 ];
 
-/// Folders of a crate's sources in the order of their imports: each may import only from those before it. Files and
-/// folders that are not listed come first of all.
-const FOLDER_ORDERS: [(&str, &[&str]); 2] = [
+/// Folders of a crate's sources in the order of their imports: each may import only from its own group and those before it.
+/// `*` stands for the files and folders that are not listed.
+const FOLDER_ORDERS: [(&str, &[&str]); 5] = [
+    ("query/syntax/src/", &["*", "pg_types", "parser"]),
+    ("query/sql/src/", &["*", "functions", "binder", "lower"]),
+    ("query/planner/src/", &["*", "data_node"]),
+    ("query/write/src/", &["waits", "locks", "*"]),
     (
-        "query/src/",
-        &[
-            "distributed",
-            "locks",
-            "write",
-            "planner",
-            "system_catalog",
-            "session",
-            "caggs",
-            "admin",
-            "statements",
-            "server",
-            "data_node",
-        ],
+        "query/engine/src/",
+        &["*", "session", "caggs", "admin", "statements dml ddl routines triggers"],
     ),
-    ("query/sql/src/", &["pg_types", "parser", "functions", "binder", "lower"]),
 ];
 
 /// Files whose functions depend only on their input; a directory ends with `/`.
@@ -97,10 +98,10 @@ const PURE: [&str; 17] = [
     "storage/src/segment/",
     "storage/src/chunk.rs",
     "storage/src/compact/plan.rs",
-    "query/sql/src/parser/",
-    "query/src/planner/prune.rs",
-    "query/src/distributed/route.rs",
-    "query/src/write/split_by_chunk.rs",
+    "query/syntax/src/parser/",
+    "query/planner/src/prune.rs",
+    "query/distributed/src/route.rs",
+    "query/write/src/split_by_chunk.rs",
     "jepsen/src/seed.rs",
     "jepsen/src/history.rs",
     "jepsen/src/workload/",
@@ -159,7 +160,7 @@ fn root() -> PathBuf {
 fn sources() -> Vec<Source> {
     let root = root();
     let mut found = Vec::new();
-    for (member, _) in OWN_DEPENDENCIES {
+    for (member, _) in CRATES {
         for directory in ["src", "tests", "benches"] {
             collect(&root, &root.join(member).join(directory), &mut found);
         }
@@ -193,9 +194,12 @@ fn judge(rule: impl Fn(&str, &str) -> Vec<String>) {
     assert!(report.is_empty(), "\n{report}");
 }
 
-/// Returns the text before the inline tests.
+/// Returns the text before the inline tests. A declaration such as `mod tests;` does not begin them.
 fn code_part(text: &str) -> &str {
-    text.find("#[cfg(test)]\nmod ").and_then(|end| text.get(..end)).unwrap_or(text)
+    let is_inline = |(at, _): &(usize, &str)| {
+        text[*at..].lines().nth(1).is_some_and(|line| line.ends_with('{'))
+    };
+    text.match_indices("#[cfg(test)]\nmod ").find(is_inline).map_or(text, |(end, _)| &text[..end])
 }
 
 /// Returns the code without comments, string literals and inline tests.
@@ -246,17 +250,17 @@ fn dependencies(manifest: &str) -> Vec<String> {
 }
 
 fn import_faults(member: &str, manifest: &str) -> Vec<String> {
-    let allowed = OWN_DEPENDENCIES.iter().find(|(name, _)| *name == member).map(|(_, own)| *own);
-    let allowed = allowed.unwrap_or_default();
+    let (_, banned) = CRATES.iter().find(|(name, _)| *name == member).expect("it is listed");
     let mut faults = Vec::new();
     for name in dependencies(manifest) {
         if let Some(own) = name.strip_prefix("hypertide-")
-            && !allowed.contains(&own)
+            && (banned.contains(&own) || (*banned == ["*"] && own != "proto"))
         {
             faults.push(format!("{member} may not depend on {own}"));
         }
         let door = DOORS.iter().find(|(foreign, _)| *foreign == name);
-        if door.is_some_and(|(_, members)| !members.contains(&member)) {
+        if door.is_some_and(|(_, folders)| !folders.iter().any(|folder| member.starts_with(folder)))
+        {
             faults.push(format!("{member} may not know {name}"));
         }
     }
@@ -355,12 +359,14 @@ fn order_faults(path: &str, text: &str, root: &str) -> Vec<String> {
     if root.contains(&format!("#[cfg(test)]\nmod {own};")) {
         return Vec::new();
     }
-    let place = |folder: &str| order.iter().position(|known| *known == folder);
+    let listed =
+        |folder: &str| order.iter().position(|group| group.split(' ').any(|known| known == folder));
+    let place = |folder: &str| listed(folder).or(listed("*"));
     let code = bare_code(text);
     let mut faults = Vec::new();
     for name in root_names(&code, modules.split('/').count()) {
         let folder =
-            if place(name).is_some() { name } else { exporter(root, name).unwrap_or(name) };
+            if listed(name).is_some() { name } else { exporter(root, name).unwrap_or(name) };
         if place(folder) > place(own) {
             faults.push(format!("imports {name} of {folder}, which comes after {own}"));
         }
@@ -497,7 +503,13 @@ fn unfinished_faults(path: &str, text: &str) -> Vec<String> {
 
 #[test]
 fn crates_import_one_way() {
-    for (member, _) in OWN_DEPENDENCIES {
+    let workspace = fs::read_to_string(root().join("Cargo.toml")).expect("it has a manifest");
+    assert_eq!(
+        workspace.matches("\nhypertide-").count() + 2,
+        CRATES.len(),
+        "a crate is not listed"
+    );
+    for (member, _) in CRATES {
         let manifest = fs::read_to_string(root().join(member).join("Cargo.toml"));
         let faults = import_faults(member, &manifest.expect("every member has a manifest"));
         assert!(faults.is_empty(), "{faults:?}");
@@ -505,6 +517,7 @@ fn crates_import_one_way() {
     let bad = "[dependencies]\nhypertide-meta.workspace = true\nopenraft = \"1\"\n";
     assert_eq!(import_faults("storage", bad).len(), 2);
     assert_eq!(import_faults("query", bad), ["query may not know openraft"]);
+    assert_eq!(import_faults("query/write", "[dependencies]\nhypertide-planner = 1").len(), 1);
     let tests_only = "[dev-dependencies]\nhypertide-query.workspace = true\n";
     assert!(import_faults("meta", tests_only).is_empty());
 }
@@ -530,14 +543,16 @@ fn folders_import_one_way() {
         root.map(|(_, root)| order_faults(path, text, root)).unwrap_or_default()
     });
     let root = "#[cfg(test)]\nmod recorded;\npub use session::{Engine, Session};\npub use settings::Settings;";
-    let bad = "use crate::{\n    Engine, Settings,\n    planner::{prune, rules},\n};\nfn f() { crate::admin::f() }";
-    assert_eq!(order_faults("query/src/write/writer.rs", bad, root).len(), 3);
-    assert_eq!(order_faults("query/src/session/engine.rs", bad, root).len(), 1);
-    assert_eq!(order_faults("query/src/settings.rs", "use super::write;", root).len(), 1);
-    assert!(order_faults("query/src/server/pg.rs", bad, root).is_empty());
-    assert!(order_faults("query/src/write/writer/tests.rs", bad, root).is_empty());
-    assert!(order_faults("query/src/recorded.rs", bad, root).is_empty());
-    assert!(order_faults("query/src/write/abort.rs", "use super::deliver;", root).is_empty());
+    let bad = "use crate::{\n    Engine, Settings,\n    dml::{copy, insert},\n};\nfn f() { crate::admin::f() }";
+    let count = |path: &str, text| order_faults(&format!("query/{path}"), text, root).len();
+    assert_eq!(count("engine/src/other.rs", bad), 3);
+    assert_eq!(count("engine/src/session/engine.rs", bad), 2);
+    assert_eq!(count("engine/src/ddl/view.rs", bad), 0);
+    assert_eq!(count("engine/src/session/write_id/tests.rs", bad), 0);
+    assert_eq!(count("engine/src/recorded.rs", bad), 0);
+    assert_eq!(count("write/src/locks.rs", "use super::writer;"), 1);
+    assert_eq!(count("write/src/locks/node_locks.rs", "use super::writer;"), 0);
+    assert_eq!(count("write/src/writer.rs", "use crate::waits;"), 0);
 }
 
 #[test]
@@ -546,9 +561,9 @@ fn pure_files_are_functions_of_their_input() {
     let bad = "//! x\nfn now() -> Instant { Instant::now() }\n";
     assert_eq!(purity_faults("meta/src/placement.rs", bad).len(), 1);
     let iterated = "let mut m: HashMap<u8, u8> = HashMap::new();\nfor x in m.keys() {}";
-    assert_eq!(purity_faults("query/src/planner/prune.rs", iterated).len(), 1);
+    assert_eq!(purity_faults("query/planner/src/prune.rs", iterated).len(), 1);
     let looked_up = "fn f(m: &HashMap<u8, u8>) { m.get(&1); }";
-    assert!(purity_faults("query/src/planner/prune.rs", looked_up).is_empty());
+    assert!(purity_faults("query/planner/src/prune.rs", looked_up).is_empty());
     assert!(purity_faults("meta/src/node.rs", bad).is_empty());
     assert!(purity_faults("proto/src/client.rs", bad).is_empty());
     let tests_only = "//! x\n// async is spoken of\n#[cfg(test)]\nmod tests { use rand::Rng; }";
@@ -562,6 +577,7 @@ fn files_stay_small() {
     assert_eq!(size_faults("a.rs", &bad).len(), 1);
     let tested = format!("//! x\n#[cfg(test)]\nmod tests {{\n{bad}}}");
     assert!(size_faults("a.rs", &tested).is_empty());
+    assert_eq!(size_faults("a.rs", &format!("#[cfg(test)]\nmod tests;\n{bad}")).len(), 1);
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Client endpoints of an access node: the PostgreSQL protocol, Arrow Flight SQL and the web console.
 //!
-//! All are thin: a connection owns one [`Session`](crate::Session) and translates messages into calls of it.
+//! All are thin: a connection owns one [`Session`](hypertide_engine::Session) and translates messages into calls of it.
 
 mod console;
 mod failed_logins;

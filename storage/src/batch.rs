@@ -11,8 +11,11 @@
 //! and offset in a stream before Arrow uses it. Only the column types of `hypertide_proto::schema` are accepted.
 
 mod ipc;
+mod slices;
 #[cfg(test)]
 mod tests;
+
+pub use slices::split_by_bytes;
 
 use std::sync::Arc;
 

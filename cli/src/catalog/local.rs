@@ -6,13 +6,13 @@ use std::{
 };
 
 use anyhow::{Context, bail};
-
-use super::rebuild::Plan;
-use crate::{
-    cluster::Local,
+use hypertide_client::{
     endpoints::{Endpoints, Node, Role, make_dir},
     process,
 };
+
+use super::rebuild::Plan;
+use crate::cluster::Local;
 
 /// Temporary name for the directory of the new access node.
 const DRAFT: &str = "rebuilt";

@@ -13,6 +13,7 @@ use std::{
 };
 
 use anyhow::{Context, bail};
+use hypertide_client::format::count;
 use hypertide_meta::{
     Founder,
     catalog::rebuild::{
@@ -28,7 +29,7 @@ use hypertide_storage::{ChunkState, Remains};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::{Args, local::LocalPlan};
-use crate::{credentials::is_secured, format::count};
+use crate::credentials::is_secured;
 
 /// Input and output directories of a rebuild.
 #[derive(Debug)]
@@ -105,7 +106,7 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
 fn given(args: &Args) -> anyhow::Result<Plan> {
     let missing = "give --to, --id and --rpc with --data";
     let rpc = args.rpc.clone().context(missing)?;
-    crate::listen::split(&rpc)?;
+    hypertide_client::listen::split(&rpc)?;
     Ok(Plan {
         data: args.data.clone(),
         access: args.access.clone(),

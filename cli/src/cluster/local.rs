@@ -10,12 +10,12 @@ use std::{
 };
 
 use anyhow::{Context, bail};
-
-use super::ports::Ports;
-use crate::{
-    credentials::provide_certificate,
+use hypertide_client::{
     endpoints::{Endpoints, Node, Role, make_dir},
+    ports::Ports,
 };
+
+use crate::credentials::provide_certificate;
 
 /// Name of a node's log in its directory.
 const LOG_NAME: &str = "log";

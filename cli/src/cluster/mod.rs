@@ -7,21 +7,20 @@
 
 mod local;
 mod plan;
-pub(crate) mod ports;
 mod signal;
 mod start;
 mod wait;
 
 use std::path::PathBuf;
 
+use clap::Subcommand;
+use hypertide_client::{format::Format, locate::Target, remote::Remote};
+
 pub(crate) use self::{
     local::{Local, parse_name},
     signal::retire,
 };
-
-use clap::Subcommand;
-
-use crate::{format::Format, locate::Target, sql::Remote, status};
+use crate::status;
 
 /// Option that selects the directory of a cluster.
 #[derive(Clone, Debug, clap::Args)]

@@ -1,9 +1,12 @@
 //! Decides which processes a start of a local cluster needs, and at which addresses.
 
 use anyhow::{Context, bail};
+use hypertide_client::{
+    endpoints::{Node, Role},
+    ports::Ports,
+};
 
-use super::{local::Launch, ports::Ports};
-use crate::endpoints::{Node, Role};
+use super::local::Launch;
 
 /// Sizes of a new cluster.
 const ACCESS_DEFAULT: u16 = 3;
@@ -103,7 +106,9 @@ fn launches(
 /// Returns the ports that the addresses of these nodes follow from, or free ones if they follow no pattern.
 pub(super) fn ports_of(nodes: &[Node]) -> Ports {
     let first = nodes.iter().find_map(|node| node.pg.as_deref());
-    let port = first.and_then(|address| crate::listen::split(address).ok()).map(|(_, port)| port);
+    let port = first
+        .and_then(|address| hypertide_client::listen::split(address).ok())
+        .map(|(_, port)| port);
     let ports = Ports { base: port.unwrap_or(0) };
     let follows = |(node, offset): (&Node, u16)| {
         ports.rpc(offset).is_ok_and(|rpc| rpc == node.rpc)

@@ -7,17 +7,18 @@ use std::{
 
 use anyhow::bail;
 use futures::future::join_all;
+use hypertide_client::{
+    endpoints::{Node, Role},
+    format::Format,
+    locate::Target,
+    process,
+    process::Stopped,
+};
 use hypertide_proto::wire::meta::{NodeStatus, StatusReply};
 use nix::sys::signal::Signal;
 
 use super::local::Local;
-use crate::{
-    endpoints::{Node, Role},
-    format::Format,
-    locate::Target,
-    process::{self, Stopped},
-    status,
-};
+use crate::status;
 
 /// Time that a process has to end after SIGTERM, before it is killed.
 const STOP_LIMIT: Duration = Duration::from_secs(15);

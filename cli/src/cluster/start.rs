@@ -6,6 +6,15 @@ use std::{
 };
 
 use anyhow::{Context, bail};
+use hypertide_client::{
+    config::usage,
+    endpoints::{Node, Role},
+    listen,
+    listen::Wish,
+    locate::Target,
+    process,
+    psql_command::psql_command,
+};
 
 use super::{
     local::{Launch, Local},
@@ -13,14 +22,9 @@ use super::{
     wait::Starting,
 };
 use crate::{
-    config::usage,
     credentials::{create_authority, is_secured},
-    endpoints::{Node, Role},
     http::console::console_url,
-    listen::{self, Wish},
-    locate::Target,
-    node, process,
-    sql::psql_command,
+    node,
 };
 
 /// Time limit for the start of a cluster or a node.
@@ -265,8 +269,8 @@ fn announce(local: &Local) -> anyhow::Result<()> {
     let (access, data) = (count(Role::Access), count(Role::Data));
     say!(
         "{} and {} are up in {}",
-        crate::format::count(access as u64, "access node"),
-        crate::format::count(data as u64, "data node"),
+        hypertide_client::format::count(access as u64, "access node"),
+        hypertide_client::format::count(data as u64, "data node"),
         local.dir.display()
     );
     let certs = is_secured(&local.dir).then_some(local.dir.as_path());

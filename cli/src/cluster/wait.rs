@@ -6,6 +6,7 @@ use std::{
 };
 
 use anyhow::{Context, bail};
+use hypertide_client::{endpoints::Node, listen::split, locate::Target, process, process::Stopped};
 use hypertide_proto::tls::TlsClient;
 use indicatif::ProgressBar;
 use tokio::{
@@ -15,12 +16,6 @@ use tokio::{
 };
 
 use super::local::Local;
-use crate::{
-    endpoints::Node,
-    listen::split,
-    locate::Target,
-    process::{self, Stopped},
-};
 
 /// Time between two checks.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);

@@ -9,6 +9,7 @@ use std::{
 
 use anyhow::{Context, bail};
 use bytes::Bytes;
+use hypertide_client::{config::usage, entry::Entry};
 use hypertide_proto::{
     client::{AccessNodes, Channels},
     error::Code,
@@ -22,8 +23,7 @@ use hypertide_proto::{
 use serde::Deserialize;
 use tonic::{Response, transport::Channel};
 
-use super::{entry::Entry, folder::TlsFolder};
-use crate::config::usage;
+use super::folder::TlsFolder;
 
 /// Time limit for the cluster to answer a new node.
 const ENROLL_LIMIT: Duration = Duration::from_secs(60);

@@ -3,6 +3,13 @@
 use std::path::Path;
 
 use anyhow::Context;
+use hypertide_client::{
+    config::usage,
+    endpoints::{Endpoints, make_dir},
+    entry::Entry,
+    login::{PASSWORD_FILE, operator_in},
+    psql_command::{psql_command, shell_word},
+};
 use hypertide_proto::{
     ids::AccessId,
     tls::{Authority, Holder, write_private},
@@ -10,14 +17,7 @@ use hypertide_proto::{
 
 use super::{
     FirstPassword,
-    entry::Entry,
     folder::{TlsFolder, is_secured},
-};
-use crate::{
-    config::usage,
-    endpoints::{Endpoints, make_dir},
-    login::{PASSWORD_FILE, operator_in},
-    sql::{psql_command, shell_word},
 };
 
 /// Creates the CA of a new cluster, the certificates of its first access node and of the operator, and the password of

@@ -15,9 +15,8 @@ use std::{
 };
 
 use anyhow::Context;
+use hypertide_client::entry::Entry;
 use hypertide_proto::tls::{Authority, CertificateFiles, Credentials, write_private};
-
-use super::entry::Entry;
 
 /// Name of the folder.
 const FOLDER: &str = "tls";

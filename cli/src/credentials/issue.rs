@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use chrono::{DateTime, Utc};
 use clap::{Subcommand, builder::NonEmptyStringValueParser};
+use hypertide_client::{config::usage, endpoints::make_dir, login::role_files};
 use hypertide_proto::tls::{Authority, CertificateFiles, Holder, Identity};
 
 use super::{
@@ -11,7 +12,6 @@ use super::{
     local,
     revoke::{self, RevokeArgs},
 };
-use crate::{config::usage, endpoints::make_dir, login::role_files};
 
 /// Subcommands of `hypertide cert`.
 #[derive(Debug, Subcommand)]

@@ -6,6 +6,10 @@
 use std::{path::Path, time::SystemTime};
 
 use anyhow::Context;
+use hypertide_client::{
+    endpoints::Role,
+    login::{PASSWORD_FILE, operator_in},
+};
 use hypertide_proto::{
     ids::{AccessId, CertificateId},
     tls::{Authority, Holder, Identity, random_bytes, write_private},
@@ -15,11 +19,7 @@ use super::{
     FirstPassword,
     folder::{TlsFolder, superuser},
 };
-use crate::{
-    cluster::parse_name,
-    endpoints::Role,
-    login::{PASSWORD_FILE, operator_in},
-};
+use crate::cluster::parse_name;
 
 /// Creates the CA, the operator's certificate and the password of a new local cluster.
 pub(crate) fn create_authority(dir: &Path) -> anyhow::Result<()> {

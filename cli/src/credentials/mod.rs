@@ -24,7 +24,7 @@ pub(crate) mod token;
 
 pub(crate) use self::{
     enroll::{Admission, JoinText},
-    entry::{Entry, Newcomer},
+    entry::Newcomer,
     folder::is_secured,
     local::{create_authority, provide_certificate},
 };

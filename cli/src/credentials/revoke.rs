@@ -8,6 +8,7 @@ use std::{
 
 use anyhow::Context;
 use clap::builder::NonEmptyStringValueParser;
+use hypertide_client::{config::usage, locate::Target};
 use hypertide_proto::{
     client::AccessNodes,
     ids::CertificateId,
@@ -15,8 +16,6 @@ use hypertide_proto::{
     wire::meta::{RevokeRequest, meta_client::MetaClient, revoke_request},
 };
 use tonic::transport::Channel;
-
-use crate::{config::usage, locate::Target};
 
 /// Time limit for the answer of the cluster.
 const ANSWER_LIMIT: Duration = Duration::from_secs(15);

@@ -4,14 +4,13 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use clap::Subcommand;
+use hypertide_client::locate::Target;
 use hypertide_proto::{
     client::AccessNodes,
     tls::JoinToken,
     wire::meta::{CreateTokenReply, CreateTokenRequest, meta_client::MetaClient},
 };
 use tonic::{Response, transport::Channel};
-
-use crate::locate::Target;
 
 /// Time limit for the answer of the cluster.
 const ANSWER_LIMIT: Duration = Duration::from_secs(15);

@@ -1,21 +1,18 @@
-//! PostgreSQL's SQL, as plans of DataFusion: types, parser, functions, binder and planner.
+//! PostgreSQL's SQL, as plans of DataFusion: functions, binder and planner. Types and the parser come from `hypertide-syntax`.
 //!
 //! This crate knows neither the replicated catalog nor data nodes. A folder imports only from those before it in this
-//! order, which `cli/tests/tidy.rs` enforces: `pg_types`, `parser`, `functions`, `binder`, `lower`.
+//! order, which `cli/tests/tidy.rs` enforces: `functions`, `binder`, `lower`.
 
 #[cfg(test)]
 mod answers;
 pub mod binder;
-mod error;
 pub mod functions;
 pub mod interrupt;
 pub mod lower;
-pub mod parser;
-pub mod pg_types;
 #[cfg(test)]
+#[path = "../../syntax/src/recorded.rs"]
 mod recorded;
 
-pub use error::{Error, ErrorObject, SqlState, nearest_name};
-
-/// Name of the default database of a cluster.
-pub const DATABASE: &str = "hypertide";
+pub use hypertide_syntax::{
+    DATABASE, Error, ErrorObject, SqlState, nearest_name, parser, pg_types, quoting,
+};

@@ -11,7 +11,10 @@ mod script;
 use std::{sync::Arc, time::SystemTime};
 
 use futures::future::BoxFuture;
+use hypertide_engine::Engine;
 use hypertide_proto::tls::{Caller, Identity};
+use hypertide_runtime::{Error, access::Rights};
+use hypertide_write::writer::blocking;
 use serde::Deserialize;
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
@@ -22,7 +25,6 @@ use self::{
     editor_session::EditorSession,
     script::{Script, ScriptSession},
 };
-use crate::{Engine, Error, access::Rights, write::writer::blocking};
 
 /// The console of an access node.
 #[derive(Debug)]

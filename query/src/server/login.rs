@@ -17,18 +17,19 @@ use std::{
 };
 
 use chrono::Utc;
+use hypertide_engine::Engine;
 use hypertide_meta::catalog::Role;
 use hypertide_proto::{
     scram::ScramVerifier,
     tls::{Caller, Holder, Identity, Secret},
 };
+use hypertide_runtime::{
+    Error, SqlState,
+    access::{check_unrevoked, is_expired, valid_role},
+};
+use hypertide_write::writer::blocking;
 
 use super::failed_logins::FailedLogins;
-use crate::{
-    Engine, Error, SqlState,
-    access::{check_unrevoked, is_expired, valid_role},
-    write::writer::blocking,
-};
 
 /// SQLSTATE of a login that is refused for another reason than its password.
 const INVALID_AUTHORIZATION: SqlState = SqlState("28000");

@@ -154,7 +154,7 @@ fn known_statements() -> Vec<String> {
         known.extend(statements(&fs::read_to_string(script).expect("it is text")));
     }
     golden_statements(
-        &Path::new(env!("CARGO_MANIFEST_DIR")).join("../query/src/testscripts"),
+        &Path::new(env!("CARGO_MANIFEST_DIR")).join("../query/engine/src/testscripts"),
         &mut known,
     );
     known.retain(|sql| !sql.trim().is_empty());

@@ -31,12 +31,12 @@ mod used_zones;
 
 use std::{collections::HashMap, sync::LazyLock};
 
+pub use crate::quoting::{quote_identifier, quote_literal};
 pub use arguments::{Arguments, Output, Reader, Value};
 use arrow::array::ArrayRef;
 pub use datetime::time_bucket::bucket_series::{BucketSeries, invalid_gapfill_argument};
 pub use function_codec::{check_zone_rules, decode_function, encode_function};
 pub use fused_calls::fold_calls;
-pub use text::quoting::{quote_identifier, quote_literal};
 pub use text_runs::long_runs;
 pub use udf::{KERNEL_PREFIX, kernel_call, kernel_udf};
 

@@ -8,6 +8,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use hypertide_engine::{Engine, session::database::find_database};
 use hypertide_meta::{
     Image,
     catalog::{Role, Verifier},
@@ -16,16 +17,15 @@ use hypertide_proto::{
     ids::CertificateId,
     tls::{Caller, Identity, random_bytes},
 };
+use hypertide_runtime::{
+    Error,
+    access::{Object, Right, Rights, check_unrevoked},
+};
 use ring::digest::{SHA256, digest};
 use tokio_util::sync::CancellationToken;
 
 use super::{editor_session::EditorSession, script::ScriptSession};
-use crate::{
-    Engine, Error,
-    access::{Object, Right, Rights, check_unrevoked},
-    server::login::{Logins, check_certificate},
-    session::database::find_database,
-};
+use crate::server::login::{Logins, check_certificate};
 
 /// Time without a request after which a login ends.
 const IDLE_MAX: Duration = Duration::from_secs(12 * 3600);

@@ -6,14 +6,14 @@ use std::collections::BTreeMap;
 
 use hypertide_meta::catalog::{Catalog, Chunk, ChunkState, DataNode, Reject};
 use hypertide_proto::ids::{NodeId, TableId};
+use hypertide_runtime::{
+    Error,
+    access::{Right, Rights},
+};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::cluster_report::{may_monitor, shown_relation};
-use crate::{
-    Error,
-    access::{Right, Rights},
-};
 
 const COLUMNS_MAX: usize = 500;
 /// Number of chunks that are listed by name, the least healthy first.

@@ -1,5 +1,6 @@
 //! Reports for the pages of the console. They show a role what the system views would show it.
 
+use hypertide_engine::Engine;
 use hypertide_meta::{
     Image,
     catalog::{Catalog, Relation, Table},
@@ -9,15 +10,13 @@ use hypertide_proto::{
     version::ClusterVersion,
     wire::meta::{NodeStatus, StatusReply, Transfer},
 };
-use serde_json::{Value, json};
-
-use crate::{
-    Engine,
+use hypertide_runtime::{
     access::{Object, Right, Rights},
     statistics::DatabaseCounters,
-    system_catalog::pg_catalog::oid,
-    waits::LockWaiter,
 };
+use hypertide_system_catalog::pg_catalog::oid;
+use hypertide_write::waits::LockWaiter;
+use serde_json::{Value, json};
 
 /// Returns true if the role may see the state of the nodes and the work of others.
 pub(super) fn may_monitor(rights: &Rights) -> bool {

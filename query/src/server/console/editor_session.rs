@@ -2,11 +2,11 @@
 
 use std::{sync::Arc, time::Duration};
 
+use hypertide_runtime::{Error, backends::Backend};
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
 use super::script::{Script, ScriptSession};
-use crate::{Error, backends::Backend};
 
 /// Longest time without a script. Unlike a connection, a closed tab may give no sign.
 const IDLE_MAX: Duration = Duration::from_secs(30 * 60);

@@ -9,7 +9,14 @@ use datafusion::execution::{
     memory_pool::{MemoryConsumer, MemoryReservation},
 };
 use futures::TryStreamExt as _;
+use hypertide_engine::{Engine, Notice, Reply, Session};
 use hypertide_proto::tls::Caller;
+use hypertide_runtime::{
+    Error, TransactionStatus,
+    access::valid_role,
+    backends::{Protocol, Seat},
+    metrics,
+};
 use hypertide_sql::{
     parser::{set::SettingScope, split},
     pg_types::{
@@ -17,15 +24,8 @@ use hypertide_sql::{
         text_output::{TextColumn, TextStyle},
     },
 };
+use hypertide_write::commit_guard::CommitGuard;
 use serde_json::{Value, json};
-
-use crate::{
-    Engine, Error, Notice, Reply, Session, TransactionStatus,
-    access::valid_role,
-    backends::{Protocol, Seat},
-    metrics,
-    write::commit_guard::CommitGuard,
-};
 
 /// Greatest number of rows of one result.
 const ROWS_MAX: usize = 100_000;

@@ -15,17 +15,13 @@ use futures::{
     StreamExt as _,
     stream::{self, BoxStream},
 };
+use hypertide_runtime::{Error, SqlState, statistics::temp_files::TempFiles};
+use hypertide_write::{
+    spool::{SpoolFile, SpoolPiece},
+    writer::blocking,
+};
 use prost::Message;
 use uuid::Uuid;
-
-use crate::{
-    Error, SqlState,
-    statistics::temp_files::TempFiles,
-    write::{
-        spool::{SpoolFile, SpoolPiece},
-        writer::blocking,
-    },
-};
 
 /// Type of the tickets in their `Any` message.
 pub(super) const TICKET_TYPE: &str = "type.googleapis.com/hypertide.ResultTicket";

@@ -6,11 +6,11 @@ use arrow_flight::{
     flight_service_server::FlightService as Rpc,
     sql::{Any, Command},
 };
+use hypertide_runtime::Error;
 use prost::Message;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::{prepared::Handle, service::FlightService, status::status};
-use crate::Error;
 
 type CallResult<T> = Result<Response<T>, Status>;
 

@@ -14,8 +14,12 @@ use datafusion::{
     physical_plan::stream::RecordBatchStreamAdapter,
 };
 use futures::{TryStreamExt, stream};
+use hypertide_distributed::TableUses;
+use hypertide_engine::Session;
 use hypertide_meta::catalog::{Reject, TEMP_SCHEMA};
 use hypertide_proto::schema::ColumnType;
+use hypertide_runtime::{Error, SqlState, metrics};
+use hypertide_system_catalog::table_ddl::{qualified, quoted};
 use tonic::metadata::MetadataMap;
 
 use super::{
@@ -23,12 +27,6 @@ use super::{
     session_options::{DATABASE_HEADER, SessionOptions},
     sessions::{CallSession, SESSION_HEADER, Sessions},
     statement,
-};
-use crate::{
-    Error, Session, SqlState,
-    distributed::TableUses,
-    metrics,
-    system_catalog::table_ddl::{qualified, quoted},
 };
 
 /// Schema used if the client names none.

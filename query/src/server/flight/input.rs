@@ -21,9 +21,8 @@ use datafusion::{
     physical_plan::stream::RecordBatchStreamAdapter,
 };
 use futures::{FutureExt, Stream, StreamExt, TryStreamExt, stream};
+use hypertide_runtime::{Error, SqlState};
 use tonic::Status;
-
-use crate::{Error, SqlState};
 
 /// Greatest number of rows in a batch. Needed because columns of type null can claim any number of rows in no bytes.
 const ROWS_MAX: i64 = 16 << 20;

@@ -4,10 +4,12 @@ use std::{io, sync::Arc, time::Duration};
 
 use arrow_flight::flight_service_server::FlightServiceServer;
 use futures::future::BoxFuture;
+use hypertide_engine::Engine;
 use hypertide_proto::{
     client::FRAME_BYTES_MAX,
     tls::{Identity, Incoming},
 };
+use hypertide_runtime::{Error, SqlState};
 use tokio::{net::TcpListener, sync::watch, time::sleep};
 use tonic::transport::Server;
 
@@ -17,7 +19,6 @@ use super::{
     service::FlightService,
     upload::Uploads,
 };
-use crate::{Engine, Error, SqlState};
 
 /// Greatest size of a message in either direction: clients send a record batch as one message.
 pub(super) const MESSAGE_BYTES_MAX: usize = 64 << 20;

@@ -26,9 +26,15 @@ use bytes::Bytes;
 use chrono::Utc;
 use futures::{FutureExt, future::BoxFuture};
 use http_body::{Frame, SizeHint};
+use hypertide_engine::Engine;
 use hypertide_proto::{
     ids::CertificateId,
     tls::{Caller, Holder, Identity},
+};
+use hypertide_runtime::{
+    Error, SqlState,
+    access::{SUPERUSER, check_unrevoked},
+    backends::{Backend, Protocol, Seat},
 };
 use tonic::{
     Status,
@@ -44,12 +50,7 @@ use super::{
     status::{status, uncounted_status},
     token::{TokenSigner, named_role},
 };
-use crate::{
-    Engine, Error, SqlState,
-    access::{SUPERUSER, check_unrevoked},
-    backends::{Backend, Protocol, Seat},
-    server::login::{Logins, check_certificate},
-};
+use crate::server::login::{Logins, check_certificate};
 
 /// Header with a token or basic authentication.
 const AUTHORIZATION: &str = "authorization";

@@ -20,10 +20,10 @@ use hypertide_meta::{
     Image,
     catalog::{ReferentialAction, Table, TableLink},
 };
+use hypertide_runtime::{Error, SqlState};
 use hypertide_sql::pg_types::{catalog::catalog, pg_type::PgType};
 
 use super::sent_columns::SentColumns;
-use crate::{Error, SqlState};
 
 /// Table types.
 const TABLE: &str = "TABLE";

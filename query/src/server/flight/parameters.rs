@@ -8,6 +8,8 @@ use arrow::{
     datatypes::{DataType, Schema},
 };
 use datafusion::common::ScalarValue;
+use hypertide_engine::{Prepared, Session};
+use hypertide_runtime::{Error, SqlState};
 use hypertide_sql::{
     functions::io::read_constant,
     pg_types::{
@@ -19,7 +21,6 @@ use hypertide_sql::{
 };
 
 use super::{input::server_type, sent_columns::SentColumns};
-use crate::{Error, Prepared, Session, SqlState};
 
 /// Arrow type in which clients send uuids, unless they send texts.
 const UUID_BYTES: DataType = DataType::FixedSizeBinary(16);
@@ -86,11 +87,13 @@ impl<'a> ParameterReader<'a> {
 
 #[cfg(test)]
 mod tests {
-    use arrow::array::{
-        FixedSizeBinaryArray, Float64Array, Int64Array, LargeBinaryArray, LargeStringArray,
-        ListArray, StringArray, TimestampNanosecondArray,
+    use arrow::{
+        array::{
+            FixedSizeBinaryArray, Float64Array, Int64Array, LargeBinaryArray, LargeStringArray,
+            ListArray, StringArray, TimestampNanosecondArray,
+        },
+        datatypes::Int64Type,
     };
-    use arrow::datatypes::Int64Type;
 
     use super::*;
 

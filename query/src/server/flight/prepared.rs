@@ -13,10 +13,11 @@ use arrow_flight::{IpcMessage, SchemaAsIpc};
 use bytes::Bytes;
 use datafusion::execution::SendableRecordBatchStream;
 use futures::TryStreamExt;
+use hypertide_engine::Prepared;
+use hypertide_runtime::{Error, SqlState};
 use prost::Message;
 
 use super::sent_columns::SentColumns;
-use crate::{Error, Prepared, SqlState};
 
 /// Greatest size of bound parameters, which are sent with every use of the handle.
 const PARAMETER_BYTES_MAX: usize = 8 << 20;
@@ -121,11 +122,12 @@ pub(super) fn result_schema(statement: &Prepared) -> SchemaRef {
 mod tests {
     use std::sync::Arc;
 
-    use super::*;
     use arrow::{
         array::Int64Array,
         datatypes::{DataType, Field},
     };
+
+    use super::*;
 
     fn batch() -> RecordBatch {
         let schema = Arc::new(Schema::new(vec![Field::new("a", DataType::Int64, true)]));

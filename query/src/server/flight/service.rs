@@ -22,7 +22,9 @@ use arrow_flight::{
 };
 use bytes::Bytes;
 use futures::{FutureExt, StreamExt, TryFutureExt, future::BoxFuture, stream};
+use hypertide_engine::Engine;
 use hypertide_proto::error::shorten_for_status;
+use hypertide_runtime::{Error, SqlState};
 use prost::Message;
 use tonic::{
     Request, Response, Status, Streaming,
@@ -42,7 +44,6 @@ use super::{
     statement::{self, RowStream},
     status::status,
 };
-use crate::{Engine, Error, SqlState};
 
 type HandshakeStream = <FlightService as Rpc>::HandshakeStream;
 

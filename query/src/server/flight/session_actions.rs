@@ -4,6 +4,8 @@ use std::sync::Arc;
 
 use arrow_flight::{Action, ActionType};
 use bytes::Bytes;
+use hypertide_engine::Session;
+use hypertide_runtime::Error;
 use tonic::{Request, Response};
 use uuid::Uuid;
 
@@ -12,7 +14,6 @@ use super::{
     session_options::{SessionOptions, closed_result},
     sessions::{SESSION_HEADER, Sessions},
 };
-use crate::{Error, Session};
 
 type ActionResult = Result<Response<Bytes>, Error>;
 type ActionBody = fn(&Arc<Sessions>, &Request<Action>) -> ActionResult;

@@ -8,16 +8,15 @@
 use std::collections::BTreeMap;
 
 use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
+use hypertide_engine::{
+    Session,
+    session::{change_setting::set_one, database::find_database, write_id::WRITE_ID},
+};
+use hypertide_runtime::{Error, settings::is_of_transaction};
 use hypertide_sql::parser::set::SettingScope;
+use hypertide_system_catalog::table_ddl::quoted;
 use prost::{Message, Oneof};
 use tonic::metadata::MetadataMap;
-
-use crate::{
-    Error, Session,
-    session::{change_setting::set_one, database::find_database, write_id::WRITE_ID},
-    settings::is_of_transaction,
-    system_catalog::table_ddl::quoted,
-};
 
 /// Name of the cookie.
 const COOKIE: &str = "arrow_flight_session_id";

@@ -16,7 +16,11 @@ use std::{
     time::{Duration, Instant},
 };
 
+use hypertide_distributed::TableUses;
+use hypertide_engine::{Engine, Session};
 use hypertide_meta::catalog::{DEFAULT_DATABASE, DatabaseId, TEMP_SCHEMA};
+use hypertide_runtime::{Error, SqlState};
+use hypertide_write::{locks::SessionLocks, staged_catalog::StagedCatalog};
 use tokio::{
     sync::{Mutex as AsyncMutex, OwnedMutexGuard, OwnedSemaphorePermit, Semaphore},
     time::timeout,
@@ -25,10 +29,6 @@ use tonic::metadata::MetadataMap;
 use uuid::Uuid;
 
 use super::{login::Login, opaque_arc::OpaqueArc, session_options::SessionOptions};
-use crate::{
-    Engine, Error, Session, SqlState, distributed::TableUses, locks::SessionLocks,
-    write::staged_catalog::StagedCatalog,
-};
 
 /// Header that names an open session.
 pub(super) const SESSION_HEADER: &str = "x-session";

@@ -15,8 +15,13 @@ use futures::{
     StreamExt, TryStreamExt,
     stream::{self, BoxStream},
 };
+use hypertide_engine::{Engine, Prepared, Reply, Session};
 use hypertide_meta::Image;
+use hypertide_runtime::{
+    Error, SqlState, TransactionStatus, batch_splitter::encode_batches, metrics,
+};
 use hypertide_sql::parser::{Statement, StatementEffect, set::SettingScope};
+use hypertide_write::commit_guard::CommitGuard;
 use tokio::{task::AbortHandle, time::timeout_at};
 use tokio_util::sync::CancellationToken;
 use tonic::metadata::MetadataMap;
@@ -30,10 +35,6 @@ use super::{
     service::FlightService,
     sessions::{CallSession, NO_SESSION, SESSION_HEADER, Sessions},
     status::status,
-};
-use crate::{
-    Engine, Error, Prepared, Reply, Session, SqlState, TransactionStatus,
-    batch_splitter::encode_batches, metrics, write::commit_guard::CommitGuard,
 };
 
 /// Header with the write id, by which a repeated write is recognised and applied only once.

@@ -1,9 +1,8 @@
 //! Converts errors to gRPC: a status code for generic clients, and the SQLSTATE in the metadata.
 
 use hypertide_proto::error::shorten_for_status;
+use hypertide_runtime::{Error, metrics};
 use tonic::{Code, Status, metadata::MetadataValue};
-
-use crate::{Error, metrics};
 
 /// Metadata key of the SQLSTATE.
 const SQLSTATE_KEY: &str = "x-sqlstate";
@@ -58,8 +57,9 @@ fn code(sqlstate: &str) -> Code {
 
 #[cfg(test)]
 mod tests {
+    use hypertide_runtime::SqlState;
+
     use super::*;
-    use crate::SqlState;
 
     #[test]
     fn a_status_keeps_what_the_error_says() {

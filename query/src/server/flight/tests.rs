@@ -24,6 +24,7 @@ use arrow_flight::{
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{TryStreamExt, stream};
+use hypertide_engine::Engine;
 use hypertide_meta::{Answer, CatalogWriter, Error as MetaError, Image, OpenTxn, catalog::Command};
 use hypertide_proto::{
     client::Channels,
@@ -31,6 +32,7 @@ use hypertide_proto::{
     tls::{Authority, CertificateFiles, Holder, Identity, TlsClient},
     wire::meta::StatusReply,
 };
+use hypertide_runtime::TransactionStatus;
 use tempfile::TempDir;
 use tokio::{
     net::TcpListener,
@@ -39,7 +41,7 @@ use tokio::{
 use tonic::{metadata::MetadataMap, transport::Channel};
 
 use super::{login::as_superuser, prepared::Handle, serve_flight, sessions::Sessions, statement};
-use crate::{Engine, TransactionStatus, tests::cluster::Cluster};
+use crate::test_cluster::Cluster;
 
 type Client = FlightSqlServiceClient<Channel>;
 

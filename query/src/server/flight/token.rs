@@ -11,9 +11,8 @@ use hypertide_proto::{
     ids::CertificateId,
     tls::{Identity, Secret},
 };
+use hypertide_runtime::{Error, SqlState};
 use ring::hmac::{self, HMAC_SHA256};
-
-use crate::{Error, SqlState};
 
 /// Time for which a token is valid, in seconds.
 const LIFETIME_SECONDS: i64 = 12 * 3600;

@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use bytes::BytesMut;
+use hypertide_engine::{Notice, Prepared, session::routines::notice_queue::NoticeQueue};
 use hypertide_proto::tls::ServerStream;
+use hypertide_runtime::{Error, SqlState, TransactionStatus, metrics};
 use hypertide_sql::pg_types::encoding::TextEncoding;
 use pgwire::messages::{
     PgWireBackendMessage as Message,
@@ -20,10 +22,6 @@ use tokio::{
 };
 
 use super::{client_encoding::append_message, connection::Stop};
-use crate::{
-    Error, Notice, Prepared, SqlState, TransactionStatus, metrics,
-    session::routines::notice_queue::NoticeQueue,
-};
 
 /// Buffer size at which the buffer is sent.
 const FLUSH_BYTES: usize = 64 << 10;

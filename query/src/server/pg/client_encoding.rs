@@ -1,9 +1,9 @@
 //! Converts messages for a client whose `client_encoding` is not UTF8. The rest of the server reads and writes only UTF-8.
 
+use hypertide_runtime::Error;
 use hypertide_sql::pg_types::{binary::Transcoder, encoding::TextEncoding, pg_type::PgType};
 
 use super::frontend::{Bind, Format};
-use crate::Error;
 
 /// Size of the type and length of a message.
 const HEADER_BYTES: usize = 5;

@@ -11,6 +11,10 @@ use std::{
 };
 
 use futures::FutureExt;
+use hypertide_engine::{Prepared, Session};
+use hypertide_runtime::{Error, SqlState, TransactionStatus, backends::Seat, metrics};
+use hypertide_system_catalog::pg_catalog::dump;
+use hypertide_write::commit_guard::CommitGuard;
 use tokio::{sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;
 
@@ -19,10 +23,6 @@ use super::{
     frontend::{Frontend, Reader},
     portal::Portal,
     report::Reported,
-};
-use crate::{
-    Error, Prepared, Session, SqlState, TransactionStatus, backends::Seat, metrics,
-    system_catalog::pg_catalog::dump, write::commit_guard::CommitGuard,
 };
 
 /// SQLSTATE of a cancelled statement.

@@ -3,6 +3,8 @@
 use bytes::{Bytes, BytesMut};
 use datafusion::execution::SendableRecordBatchStream;
 use futures::{StreamExt, stream::BoxStream};
+use hypertide_engine::{CopyIn, CopyLines, CopyOut};
+use hypertide_runtime::Error;
 use hypertide_sql::pg_types::binary::SIGNATURE;
 use pgwire::messages::{PgWireBackendMessage as Message, copy::CopyDone};
 
@@ -13,7 +15,6 @@ use super::{
     frontend::{Format, Frontend, PROTOCOL_VIOLATION},
     portal::result_types,
 };
-use crate::{CopyIn, CopyLines, CopyOut, Error};
 
 /// CopyData messages are joined up to this size, since clients like psql send one per line.
 const PIECE_BYTES: usize = 256 << 10;

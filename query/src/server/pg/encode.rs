@@ -8,6 +8,7 @@ mod binary_column;
 use std::fmt;
 
 use arrow::array::{Array as _, ArrayRef, AsArray as _, RecordBatch, StringArray};
+use hypertide_runtime::Error;
 use hypertide_sql::pg_types::{
     pg_type::PgType,
     text_output::{TextColumn, TextStyle},
@@ -15,7 +16,6 @@ use hypertide_sql::pg_types::{
 
 use self::binary_column::BinaryColumn;
 use super::frontend::Format;
-use crate::Error;
 
 /// Length field of a NULL value.
 const NULL: [u8; 4] = (-1_i32).to_be_bytes();

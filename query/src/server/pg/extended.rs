@@ -5,6 +5,13 @@ mod cursor_portals;
 use std::{mem, sync::Arc};
 
 use datafusion::common::ScalarValue;
+use hypertide_engine::{
+    Prepared, Reply,
+    session::{
+        cursors::duplicate_cursor, routines::row_demand::RowDemand, transaction_block::failed_block,
+    },
+};
+use hypertide_runtime::{Error, SqlState, TransactionStatus};
 use hypertide_sql::{parser::Statement, pg_types::binary};
 use pgwire::messages::{
     PgWireBackendMessage as Message,
@@ -18,12 +25,6 @@ use super::{
     frontend::{Bind, Frontend, PROTOCOL_VIOLATION, Target},
     parameters::{self, TextContext, declared_type, names_object},
     portal::{Cursor, Portal, PortalState, describe, result_types},
-};
-use crate::{
-    Error, Prepared, Reply, SqlState, TransactionStatus,
-    session::{
-        cursors::duplicate_cursor, routines::row_demand::RowDemand, transaction_block::failed_block,
-    },
 };
 
 /// Greatest number of prepared statements, and of portals, per connection.

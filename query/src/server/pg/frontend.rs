@@ -6,13 +6,14 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::{Buf, Bytes, BytesMut};
 use datafusion::execution::memory_pool::{MemoryConsumer, MemoryPool, MemoryReservation};
+use hypertide_engine::session::append_snapshot::InputPosition;
 use hypertide_proto::tls::ServerStream;
+use hypertide_runtime::{Error, SqlState};
 use hypertide_sql::pg_types::encoding::TextEncoding;
 use tokio::io::{AsyncReadExt, ReadHalf};
 
 use self::batch_counter::BatchCounter;
 use super::connection::Stop;
-use crate::{Error, SqlState, session::append_snapshot::InputPosition};
 
 /// Greatest length of a message with a statement, parameters or data.
 const LARGE_BYTES_MAX: usize = 64 << 20;

@@ -3,7 +3,9 @@
 use std::{collections::VecDeque, io, sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
+use hypertide_engine::Engine;
 use hypertide_proto::tls::Identity;
+use hypertide_runtime::Error;
 use tokio::{
     net::{TcpListener, TcpStream},
     sync::{Semaphore, watch},
@@ -17,7 +19,7 @@ use super::{
     encryption::ALPN,
     startup::{self, Endpoint},
 };
-use crate::{Engine, Error, server::login::Logins};
+use crate::server::login::Logins;
 
 /// Greatest number of connections, including those that are starting, end or only cancel; sessions have a limit of
 /// their own.

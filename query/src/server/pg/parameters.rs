@@ -3,13 +3,13 @@
 use arrow::array::ArrayRef;
 use datafusion::common::ScalarValue;
 use hypertide_proto::schema::UTC;
+use hypertide_runtime::{Error, SqlState};
 use hypertide_sql::{
     functions::io::read_constant,
     pg_types::{binary, catalog::catalog, pg_type::PgType, text_output::TextStyle},
 };
 
 use super::frontend::{Bind, Format, PROTOCOL_VIOLATION};
-use crate::{Error, SqlState};
 
 /// Facts about the session that decide the meaning of texts.
 #[derive(Clone, Copy, Debug)]

@@ -6,6 +6,7 @@ use hypertide_proto::{
     scram::{Binding, ScramError, ScramExchange, ScramVerifier},
     tls::{Caller, random_bytes},
 };
+use hypertide_runtime::{Error, SqlState};
 use pgwire::messages::{PgWireBackendMessage as Message, startup::Authentication};
 
 use super::{
@@ -13,10 +14,7 @@ use super::{
     connection::Stop,
     frontend::{PROTOCOL_VIOLATION, Reader},
 };
-use crate::{
-    Error, SqlState,
-    server::login::{Logins, Proof},
-};
+use crate::server::login::{Logins, Proof};
 
 const SCRAM: &str = "SCRAM-SHA-256";
 const SCRAM_PLUS: &str = "SCRAM-SHA-256-PLUS";

@@ -8,8 +8,12 @@ use datafusion::{
     physical_plan::stream::RecordBatchStreamAdapter,
 };
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
-use hypertide_sql::binder::tree::ColumnSource;
-use hypertide_sql::pg_types::{catalog::catalog, pg_type::PgType, text_output::TextStyle};
+use hypertide_engine::Prepared;
+use hypertide_runtime::Error;
+use hypertide_sql::{
+    binder::tree::ColumnSource,
+    pg_types::{catalog::catalog, pg_type::PgType, text_output::TextStyle},
+};
 use pgwire::messages::{
     PgWireBackendMessage as Message,
     data::{FieldDescription, RowDescription},
@@ -22,7 +26,6 @@ use super::{
     encode::Rows,
     frontend::{Format, PROTOCOL_VIOLATION, Reader},
 };
-use crate::{Error, Prepared};
 
 /// A prepared statement with its parameters.
 #[derive(Debug)]

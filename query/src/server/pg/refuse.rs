@@ -4,6 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use datafusion::execution::memory_pool::{MemoryPool, UnboundedMemoryPool};
 use hypertide_proto::tls::{Identity, TlsServer};
+use hypertide_runtime::{Error, SqlState, backends::Backends};
 use tokio::{
     io::split,
     net::{TcpListener, TcpStream},
@@ -17,7 +18,6 @@ use super::{
     frontend::Reader,
     startup::{STARTUP_MAX, receive},
 };
-use crate::{Error, SqlState, backends::Backends};
 
 /// Pause after the system failed to accept a connection.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);

@@ -1,6 +1,6 @@
 //! Settings reported to clients in ParameterStatus: at startup and after each change.
 
-use crate::{
+use hypertide_runtime::{
     Settings,
     settings::{SERVER_VERSION, SettingsRevision},
 };

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use hypertide_engine::{Prepared, Reply};
+use hypertide_runtime::SqlState;
 use hypertide_sql::parser::Statement;
 use pgwire::messages::{PgWireBackendMessage as Message, response::EmptyQueryResponse};
 
@@ -9,7 +11,6 @@ use super::{
     connection::{Connection, Fault, Stop},
     portal::{Cursor, describe, result_types},
 };
-use crate::{Prepared, Reply, SqlState};
 
 /// SQLSTATE of a text that is no statement.
 const SYNTAX_ERROR: SqlState = SqlState("42601");

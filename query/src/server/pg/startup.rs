@@ -3,7 +3,13 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::{Buf, Bytes};
+use hypertide_engine::Session;
 use hypertide_proto::tls::TlsServer;
+use hypertide_runtime::{
+    Error, SqlState,
+    backends::{Backends, Protocol, Seat},
+};
+use hypertide_system_catalog::pg_catalog::dump::RESTORE_SETTING;
 use pgwire::messages::{
     PgWireBackendMessage as Message,
     startup::{Authentication, BackendKeyData, NegotiateProtocolVersion, SecretKey},
@@ -21,12 +27,7 @@ use super::{
     frontend::{PROTOCOL_VIOLATION, Reader},
     password::Stranger,
 };
-use crate::{
-    Error, Session, SqlState,
-    backends::{Backends, Protocol, Seat},
-    server::login::Logins,
-    system_catalog::pg_catalog::dump::RESTORE_SETTING,
-};
+use crate::server::login::Logins;
 
 /// Time limit until the session begins.
 pub(super) const STARTUP_MAX: Duration = Duration::from_secs(10);

@@ -8,8 +8,10 @@ mod values;
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
+use hypertide_engine::{Engine, EngineConfig};
 use hypertide_meta::MemoryCatalog;
 use hypertide_proto::{client::Channels, tls::Identity};
+use hypertide_runtime::Error;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpListener, TcpStream},
@@ -20,7 +22,6 @@ use tokio::{
 use tokio_postgres::{NoTls, SimpleQueryMessage};
 
 use super::serve_pg;
-use crate::{Engine, EngineConfig, Error};
 
 const DEADLINE: Duration = Duration::from_secs(30);
 

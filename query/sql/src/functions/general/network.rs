@@ -18,7 +18,7 @@ use crate::{Error, pg_types::text_input::invalid_syntax};
 
 /// An address with the length of its network part.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in super::super) struct Network {
+pub(in crate::functions) struct Network {
     version: Version,
     /// The address as a number.
     address: u128,
@@ -45,7 +45,7 @@ impl Version {
 
 impl Network {
     /// Reads a value of type `inet`, or of type `cidr`, whose host part must be zero.
-    pub(in super::super) fn parse(text: &str, is_cidr: bool) -> Result<Self, Error> {
+    pub(in crate::functions) fn parse(text: &str, is_cidr: bool) -> Result<Self, Error> {
         let (address, bits) = match text.split_once('/') {
             Some((address, bits)) => (address, Some(bits)),
             None => (text, None),

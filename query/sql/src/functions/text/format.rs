@@ -5,10 +5,14 @@ use arrow::array::ArrayRef;
 use super::{
     super::{Arguments, Function},
     concatenation::TextValues,
-    quoting::{quote_identifier, quote_literal},
     substring::{Sequence as _, to_count},
 };
-use crate::{Error, functions::growth::Growth, pg_types::text_input::parse_integer};
+use crate::{
+    Error,
+    functions::growth::Growth,
+    pg_types::text_input::parse_integer,
+    quoting::{quote_identifier, quote_literal},
+};
 
 const PERCENT_HINT: &str = "For a single \"%\" use \"%%\".";
 

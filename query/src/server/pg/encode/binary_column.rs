@@ -15,6 +15,7 @@ use arrow::{
 };
 use datafusion::error::DataFusionError;
 use hypertide_proto::schema::{NUMERIC_DEFAULT, PG_TYPE_KEY};
+use hypertide_runtime::Error;
 use hypertide_sql::pg_types::{
     binary::{EPOCH_DAYS, EPOCH_MICROS, JSONB_VERSION, write_network},
     catalog::catalog,
@@ -27,7 +28,7 @@ use hypertide_sql::pg_types::{
 };
 
 use super::{Column, LENGTH_BYTES, NULL, put, with_length};
-use crate::{Error, server::pg::frontend::Format};
+use crate::server::pg::frontend::Format;
 
 const CIDR: Oid = 650;
 const INET: Oid = 869;

@@ -66,7 +66,8 @@ fn values_have_the_bytes_that_postgres_sends() {
         assert_eq!(String::from_utf8(written).unwrap(), text, "{name}");
         let encoded = first(field, Arc::clone(&value)).unwrap();
         assert_eq!(hex::encode(&encoded), bytes, "{line}");
-        let excess = |_| hypertide_sql::Error::new(crate::SqlState("22P03"), "too long");
+        let excess =
+            |_| hypertide_sql::Error::new(hypertide_runtime::SqlState("22P03"), "too long");
         let mut values = std::iter::once(Ok(Some(encoded.as_slice())));
         let decoded = binary::read_column(pg_type, &mut values, &excess);
         assert_eq!(decoded.unwrap().as_ref(), value.as_ref(), "{line}");

@@ -6,22 +6,23 @@
 use std::sync::Arc;
 
 use datafusion::physical_plan::EmptyRecordBatchStream;
-use hypertide_sql::parser::{CursorOptions, CursorStatement, FetchDirection, Statement};
-use pgwire::messages::{PgWireBackendMessage as Message, extendedquery::PortalSuspended};
-
-use super::no_portal;
-use crate::{
-    Error, Prepared, Reply, TransactionStatus,
-    server::pg::{
-        connection::{Connection, Fault},
-        frontend::Format,
-        portal::{Cursor, Portal, PortalState, describe, result_types},
-    },
+use hypertide_engine::{
+    Prepared, Reply,
     session::{
         cursors::{OpenCursor, duplicate_cursor},
         transaction_block::failed_block,
     },
-    system_catalog::views::cursors::CursorDeclaration,
+};
+use hypertide_runtime::{Error, TransactionStatus};
+use hypertide_sql::parser::{CursorOptions, CursorStatement, FetchDirection, Statement};
+use hypertide_system_catalog::views::cursors::CursorDeclaration;
+use pgwire::messages::{PgWireBackendMessage as Message, extendedquery::PortalSuspended};
+
+use super::no_portal;
+use crate::server::pg::{
+    connection::{Connection, Fault},
+    frontend::Format,
+    portal::{Cursor, Portal, PortalState, describe, result_types},
 };
 
 impl Connection {

@@ -8,7 +8,7 @@ use super::{
 };
 use crate::Error;
 
-pub(in super::super) const FUNCTIONS: &[Function] = &[
+pub(in crate::functions::general) const FUNCTIONS: &[Function] = &[
     Function::new("inet_in", |args| {
         args.unary(|text: &str| Ok(Network::parse(text, false)?.to_string()))
     }),

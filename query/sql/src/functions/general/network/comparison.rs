@@ -10,7 +10,7 @@ use super::{
 };
 use crate::Error;
 
-pub(in super::super) const FUNCTIONS: &[Function] = &[
+pub(in crate::functions::general) const FUNCTIONS: &[Function] = &[
     Function::new("network_eq", |args| compare(args, Ordering::is_eq)),
     Function::new("network_ne", |args| compare(args, Ordering::is_ne)),
     Function::new("network_lt", |args| compare(args, Ordering::is_lt)),

@@ -14,7 +14,7 @@ use super::{
 };
 use crate::Error;
 
-pub(in super::super) const FUNCTIONS: &[Function] = &[
+pub(in crate::functions::text) const FUNCTIONS: &[Function] = &[
     Function::new("textlike", |args| like_text(args, false)),
     Function::new("textnlike", |args| like_text(args, true)),
     Function::new("namelike", |args| like_text(args, false)),

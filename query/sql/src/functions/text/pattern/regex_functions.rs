@@ -17,7 +17,7 @@ use super::{
 };
 use crate::{Error, functions::growth::Growth};
 
-pub(in super::super) const FUNCTIONS: &[Function] = &[
+pub(in crate::functions::text) const FUNCTIONS: &[Function] = &[
     Function::new("textregexeq", |args| compare(args, "", false)),
     Function::new("textregexne", |args| compare(args, "", true)),
     Function::new("texticregexeq", |args| compare(args, "i", false)),

@@ -3,7 +3,7 @@
 use super::{super::super::Function, like_pattern::escape_character};
 use crate::Error;
 
-pub(in super::super) const FUNCTIONS: &[Function] = &[
+pub(in crate::functions::text) const FUNCTIONS: &[Function] = &[
     Function::new("similar_to_escape_1", |args| {
         args.unary(|pattern: &str| to_regex(pattern, Some('\\')))
     }),

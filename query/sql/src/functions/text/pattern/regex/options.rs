@@ -5,9 +5,9 @@ use crate::Error;
 
 /// Options of a regular expression.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(in super::super) struct Options {
+pub(in crate::functions::text::pattern) struct Options {
     /// `i`: upper and lower case are the same.
-    pub(in super::super) ignore_case: bool,
+    pub(in crate::functions::text::pattern) ignore_case: bool,
     /// `x`: blanks and comments in the pattern have no meaning.
     pub(super) expanded: bool,
     /// `p`, `n`: `.` and `[^...]` do not match a newline.
@@ -17,12 +17,12 @@ pub(in super::super) struct Options {
     /// `q`: the pattern is a plain text.
     pub(super) literal: bool,
     /// `g`: all matches, not only the first.
-    pub(in super::super) global: bool,
+    pub(in crate::functions::text::pattern) global: bool,
 }
 
 impl Options {
     /// Reads the letters that a function takes as argument.
-    pub(in super::super) fn parse(letters: &str) -> Result<Self, Error> {
+    pub(in crate::functions::text::pattern) fn parse(letters: &str) -> Result<Self, Error> {
         let mut options = Self::default();
         for letter in letters.chars() {
             match letter {

@@ -1,0 +1,56 @@
+//! Queries over many data nodes: the snapshot that they read, Hypertide's physical operators, their wire format, and
+//! the calls to data nodes.
+//!
+//! ```text
+//! access node                                            data node
+//! RemoteFragmentExec -> fragment_stream -> request  ==>  operators of DataFusion
+//!    one fragment a node    |  ^                            ChunkScanExec (scan)
+//!                           v  |
+//!                        failover: another replica continues after a failed node
+//! ```
+
+#![allow(missing_docs, missing_debug_implementations, reason = "it serves only our own crates")]
+
+mod allowed_operators;
+mod codec;
+mod explain;
+mod failover;
+mod fragment_stream;
+mod own_rows;
+mod plan_recorder;
+mod remote_fragment;
+mod request;
+pub mod route;
+mod run_aggregate;
+pub mod scalar;
+mod scan;
+pub mod snapshot;
+mod snapshot_lease;
+mod statement_context;
+mod table_uses;
+pub mod template;
+mod time_merge;
+mod yield_exec;
+
+pub use allowed_operators::check_operators;
+pub use codec::{FragmentCodec, PLAN_VERSION};
+pub use explain::{explain_lines, plan_lines};
+pub use failover::{
+    LatencyTracker, PlanAttempt, Suspects, fresh_snapshot_may_do, resume::TOO_LONG_TO_RESUME,
+    rpc_error,
+};
+pub use own_rows::OwnRows;
+pub use plan_recorder::{ExplainedPart, PlanRecorder};
+pub use remote_fragment::{RemoteFragmentExec, Spread};
+pub use run_aggregate::RunAggregateExec;
+pub use scan::{
+    AnswerExec, Binding, CHUNK_COLUMN, ChunkScanExec, JoinKeysExec, KeyFilter, ScanOrder, ScanPlan,
+    ScanRows, ScanSpec, ScanTotals, ScannedChunk, State, TextCondition, TextsExec, TopBuckets,
+    bind, count_rows, fixes_value, partition_scans, scanned_field,
+};
+pub use snapshot::Snapshot;
+pub use snapshot_lease::{SnapshotLease, SnapshotLeases};
+pub use statement_context::StatementContext;
+pub use table_uses::TableUses;
+pub use time_merge::TimeMergeExec;
+pub use yield_exec::YieldExec;

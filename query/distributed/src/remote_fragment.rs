@@ -1,0 +1,429 @@
+//! Operator that runs a fragment of the plan on the data nodes that hold its chunks, with one partition per node.
+//!
+//! All nodes run the same fragment; only the chunks of its scans differ. `fragment_stream.rs` has the execution and the failover.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    sync::{Arc, OnceLock},
+};
+
+use bytes::Bytes;
+use datafusion::{
+    common::{
+        DataFusionError, Statistics,
+        tree_node::{Transformed, TreeNode, TreeNodeRecursion},
+    },
+    error::Result,
+    execution::{SendableRecordBatchStream, TaskContext},
+    physical_expr::PhysicalExpr,
+    physical_plan::{
+        DisplayAs, DisplayFormatType, ExecutionPlan, ExecutionPlanProperties, Partitioning,
+        PlanProperties, ReplaceChildrenOptions,
+        coalesce_partitions::CoalescePartitionsExec,
+        execution_plan::{Boundedness, EmissionType, SchedulingType},
+        metrics::{ExecutionPlanMetricsSet, MetricsSet},
+        sorts::sort_preserving_merge::SortPreservingMergeExec,
+        statistics::StatisticsArgs,
+    },
+};
+use datafusion_proto::bytes::physical_plan_to_bytes_with_extension_codec;
+use hypertide_proto::ids::NodeId;
+
+use super::{
+    ChunkScanExec, FragmentCodec, ScanPlan, ScanRows, StatementContext,
+    failover::hedge::Slow,
+    fragment_stream::{Reports, is_repeatable},
+    request::NodeReport,
+    route::{Fragment, ScanChunk, buckets_apart, chunks_read, route},
+    template::{EncodedFragment, TemplateRows, without_rows},
+};
+
+/// Condition on how chunks are spread over nodes, without which a fragment's result would change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Spread {
+    /// Any node may read any chunk.
+    Any,
+    /// One node must read all chunks of a bucket, since the fragment computes complete groups.
+    Buckets,
+    /// One node must read all chunks.
+    OneNode,
+}
+
+impl Spread {
+    fn allows(self, fragments: &[Fragment]) -> bool {
+        match self {
+            Self::Any => true,
+            Self::Buckets => fragments.len() <= 1 || buckets_apart(fragments),
+            Self::OneNode => fragments.len() <= 1,
+        }
+    }
+}
+
+/// Runs a fragment on data nodes.
+#[derive(Clone, Debug)]
+pub struct RemoteFragmentExec {
+    inner: Arc<dyn ExecutionPlan>,
+    /// The encoded [template](super::template) of `inner`, shared by all copies of a cached plan; `None` in other plans.
+    template: Option<Arc<OnceLock<Bytes>>>,
+    fragments: Vec<Fragment>,
+    /// Chunks of reference tables that each node reads beside its own.
+    references: Vec<ScanChunk>,
+    names: BTreeMap<NodeId, String>,
+    excluded: usize,
+    pushdown: bool,
+    summaries: bool,
+    spread: Spread,
+    /// Nodes that failed and are not tried again.
+    failed: BTreeSet<NodeId>,
+    /// True if it was started because another node is late. It then starts no second attempt for lateness itself.
+    rival: bool,
+    reports: Reports,
+    properties: Arc<PlanProperties>,
+    metrics: ExecutionPlanMetricsSet,
+}
+
+impl RemoteFragmentExec {
+    /// Creates the smallest fragment, which is the scan alone.
+    pub fn scan(scan: &ChunkScanExec) -> Self {
+        let ScanPlan { fragments, names, excluded, pushdown, summaries, .. } = scan.plan().clone();
+        // A data node uses all its cores, so operators above must expect several partitions.
+        let inner: Arc<dyn ExecutionPlan> = Arc::new(scan.with_partitions(2));
+        let properties = properties_of(&inner, fragments.len());
+        Self {
+            inner,
+            template: None,
+            fragments,
+            references: Vec::new(),
+            names,
+            excluded,
+            pushdown,
+            summaries,
+            spread: Spread::Any,
+            failed: BTreeSet::new(),
+            rival: false,
+            reports: Reports::default(),
+            properties,
+            metrics: ExecutionPlanMetricsSet::new(),
+        }
+    }
+
+    /// Returns the same chunks with a larger fragment.
+    pub fn with_inner(&self, inner: Arc<dyn ExecutionPlan>, spread: Spread) -> Self {
+        let properties = properties_of(&inner, self.fragments.len());
+        let spread = self.spread.max(spread);
+        Self { inner, template: None, spread, properties, ..self.clone() }
+    }
+
+    /// Returns the same fragment over other rows; see [`ChunkScanExec::with_rows`].
+    pub fn with_rows(&self, rows: &ScanRows) -> Result<Self> {
+        Ok(Self {
+            inner: self.map_scans(|scan| scan.with_rows(rows))?,
+            template: Some(self.template.clone().unwrap_or_default()),
+            fragments: rows.plan.fragments.clone(),
+            names: rows.plan.names.clone(),
+            excluded: rows.plan.excluded,
+            reports: Reports::default(),
+            metrics: ExecutionPlanMetricsSet::new(),
+            ..self.clone()
+        })
+    }
+
+    /// Returns the chunk of a fragment that reads only a reference table, and gives the same rows on every node.
+    pub fn reference_chunk(&self) -> Option<&ScanChunk> {
+        let first = chunks_read(&self.fragments).next();
+        first.filter(|chunk| chunk.time.is_none() && is_repeatable(&self.inner))
+    }
+
+    /// Returns a fragment whose nodes also read a reference table; `None` if one of them has no replica of it in sync.
+    pub fn with_reference(&self, reference: &ScanChunk) -> Option<Self> {
+        let mut both = self.clone();
+        both.references.push(reference.clone());
+        for chunk in both.fragments.iter_mut().flat_map(|fragment| &mut fragment.chunks) {
+            // Only a node with both can take over.
+            chunk.replicas.retain(|node| reference.replicas.contains(node));
+        }
+        self.fragments
+            .iter()
+            .all(|fragment| reference.replicas.contains(&fragment.node))
+            .then_some(both)
+    }
+
+    /// Returns a fragment that also reads the chunks of another one, equal buckets on the same node; `None` if they do not
+    /// lie so.
+    pub fn with_buckets_of(&self, other: &Self) -> Option<Self> {
+        let all = || self.fragments.iter().chain(&other.fragments);
+        let chunks: Vec<ScanChunk> = all().flat_map(|fragment| fragment.chunks.clone()).collect();
+        // Nodes that neither side has chosen may have failed.
+        let unused = self.names.keys().filter(|node| all().all(|fragment| fragment.node != **node));
+        let fragments = route(&chunks, &unused.copied().collect()).ok()?;
+        let spread = self.spread.max(other.spread).max(Spread::Buckets);
+        let excluded = self.excluded + other.excluded;
+        let both = spread.allows(&fragments).then(|| Self {
+            fragments,
+            spread,
+            excluded,
+            references: Vec::new(),
+            ..self.clone()
+        })?;
+        self.references
+            .iter()
+            .chain(&other.references)
+            .try_fold(both, |both, reference| both.with_reference(reference))
+    }
+
+    /// Returns all chunks that the node of a fragment reads.
+    pub(super) fn with_references(&self, fragment: &Fragment) -> Fragment {
+        Fragment { node: fragment.node, chunks: [&fragment.chunks[..], &self.references].concat() }
+    }
+
+    /// Returns true if each chunk may be requested separately.
+    pub(super) fn is_divisible(&self) -> bool {
+        self.spread == Spread::Any || self.scans().len() == 1
+    }
+
+    /// Returns the scans of the fragment's plan.
+    pub(super) fn scans(&self) -> Vec<&ChunkScanExec> {
+        let mut scans = Vec::new();
+        let mut open = vec![&self.inner];
+        while let Some(node) = open.pop() {
+            scans.extend(node.downcast_ref::<ChunkScanExec>());
+            open.extend(node.children());
+        }
+        scans
+    }
+
+    /// Returns the fragment's plan with other scans.
+    fn map_scans(
+        &self,
+        change: impl Fn(&ChunkScanExec) -> ChunkScanExec,
+    ) -> Result<Arc<dyn ExecutionPlan>> {
+        let plan = Arc::clone(&self.inner).transform_up(|node| {
+            Ok(match node.downcast_ref::<ChunkScanExec>() {
+                Some(scan) => Transformed::yes(Arc::new(change(scan)) as _),
+                None => Transformed::no(node),
+            })
+        });
+        Ok(plan?.data)
+    }
+
+    /// Encodes the plan with the chunks of one node.
+    pub(super) fn encode(&self, fragment: &Fragment) -> Result<EncodedFragment> {
+        let chunks = self.with_references(fragment).chunks;
+        let encode = |plan| physical_plan_to_bytes_with_extension_codec(plan, &FragmentCodec);
+        let (Some(template), [scan]) = (&self.template, &self.scans()[..]) else {
+            let plan = self.map_scans(|scan| scan.with_similar(scan.spec_for_node(&chunks)))?;
+            return Ok(EncodedFragment { plan: encode(plan)?, scan_rows: Bytes::new() });
+        };
+        let plan = match template.get() {
+            Some(plan) => plan,
+            None => {
+                let plan =
+                    encode(self.map_scans(|scan| scan.with_similar(without_rows(scan.spec())))?)?;
+                template.get_or_init(|| plan)
+            }
+        };
+        let scan_rows = TemplateRows::encode(scan.spec_for_node(&chunks))?;
+        Ok(EncodedFragment { plan: plan.clone(), scan_rows })
+    }
+
+    /// Returns true if further operators may be pushed into the fragment.
+    pub fn grows(&self) -> bool {
+        self.pushdown
+    }
+
+    /// Returns true if the scan may answer from zone maps and skip rows that operators above do not need.
+    pub fn summaries(&self) -> bool {
+        self.summaries
+    }
+
+    /// Returns the fragment's plan.
+    pub fn inner(&self) -> &Arc<dyn ExecutionPlan> {
+        &self.inner
+    }
+
+    /// Returns the chunks that each node reads.
+    pub fn fragments(&self) -> &[Fragment] {
+        &self.fragments
+    }
+
+    /// Returns the number of chunks that the filters excluded.
+    pub fn excluded(&self) -> usize {
+        self.excluded
+    }
+
+    /// Returns the name of a data node.
+    pub fn node_name(&self, node: NodeId) -> &str {
+        self.names.get(&node).map_or("?", String::as_str)
+    }
+
+    /// Returns the metrics of this partition's node, if it has run.
+    pub fn report(&self, partition: usize) -> Option<NodeReport> {
+        self.reports.of(partition)
+    }
+
+    /// Returns the store for the nodes' metrics.
+    pub(super) fn reports(&self) -> &Reports {
+        &self.reports
+    }
+
+    /// Returns the metrics of this operator.
+    pub(super) fn metric_set(&self) -> &ExecutionPlanMetricsSet {
+        &self.metrics
+    }
+
+    /// Returns true if it was started because another node is late.
+    pub(super) fn rival(&self) -> bool {
+        self.rival
+    }
+
+    /// Returns true if other replicas hold the chunks of a fragment, but only another plan can read them there.
+    pub(super) fn is_fragile(&self, fragment: &Fragment, statement: &StatementContext) -> bool {
+        (self.spread != Spread::Any || !self.references.is_empty())
+            && self.has_other_replicas(fragment, statement)
+            && self.reroute(fragment).is_none()
+    }
+
+    /// Asks for a plan without the node of a fragment, if that can help. Returns true if there will be one.
+    pub(super) fn request_new_plan(
+        &self,
+        fragment: &Fragment,
+        statement: &StatementContext,
+    ) -> bool {
+        self.has_other_replicas(fragment, statement)
+            && statement.attempt.request_plan_without(fragment.node)
+    }
+
+    /// Returns true if each chunk of a fragment has another replica that has not failed.
+    fn has_other_replicas(&self, fragment: &Fragment, statement: &StatementContext) -> bool {
+        let except = &self.failed_with(fragment.node) | statement.attempt.avoided_nodes();
+        fragment.chunks.iter().all(|chunk| {
+            // The fragment lists only the replicas beside its reference tables, and the catalog no dropped chunks.
+            let known = statement.snapshot.image.catalog.chunk(chunk.id);
+            let in_sync = known.into_iter().flat_map(|chunk| &chunk.in_sync).map(|rid| &rid.node);
+            in_sync.chain(&chunk.replicas).any(|node| !except.contains(node))
+        })
+    }
+
+    fn failed_with(&self, node: NodeId) -> BTreeSet<NodeId> {
+        self.failed.iter().copied().chain([node]).collect()
+    }
+
+    /// Assigns the chunks of a fragment to other replicas; `None` if that would change the result.
+    fn reroute(&self, fragment: &Fragment) -> Option<Vec<Fragment>> {
+        let fragments = route(&fragment.chunks, &self.failed_with(fragment.node)).ok()?;
+        self.spread.allows(&fragments).then_some(fragments)
+    }
+
+    /// Returns the same fragment on other replicas of its chunks, merged into one partition. If the node is only
+    /// late, it stays available in case one of these replicas fails.
+    pub(super) fn elsewhere(
+        &self,
+        fragment: &Fragment,
+        why: Slow,
+    ) -> Option<Arc<dyn ExecutionPlan>> {
+        let fragments = self.reroute(fragment)?;
+        let properties = properties_of(&self.inner, fragments.len());
+        let late = why == Slow::Late;
+        let rerouted = Self {
+            fragments,
+            failed: if late { self.failed.clone() } else { self.failed_with(fragment.node) },
+            rival: self.rival || late,
+            reports: Reports::default(),
+            properties,
+            metrics: ExecutionPlanMetricsSet::new(),
+            ..self.clone()
+        };
+        let ordering = rerouted.properties.output_ordering().cloned();
+        let rerouted: Arc<dyn ExecutionPlan> = Arc::new(rerouted);
+        Some(match ordering {
+            Some(ordering) => Arc::new(SortPreservingMergeExec::new(ordering, rerouted)),
+            None => Arc::new(CoalescePartitionsExec::new(rerouted)),
+        })
+    }
+}
+
+/// Derives the plan properties. The order within a node's rows is that of the fragment, if the fragment has one
+/// partition.
+fn properties_of(inner: &Arc<dyn ExecutionPlan>, nodes: usize) -> Arc<PlanProperties> {
+    let mut equivalences = inner.equivalence_properties().clone();
+    // A column may be constant on each node, but with different values.
+    equivalences.clear_per_partition_constants();
+    if inner.output_partitioning().partition_count() > 1 {
+        equivalences.clear_orderings();
+    }
+    let properties = PlanProperties::new(
+        equivalences,
+        Partitioning::UnknownPartitioning(nodes.max(1)),
+        EmissionType::Incremental,
+        Boundedness::Bounded,
+    );
+    Arc::new(properties.with_scheduling_type(SchedulingType::Cooperative))
+}
+
+impl DisplayAs for RemoteFragmentExec {
+    fn fmt_as(&self, _: DisplayFormatType, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let read = chunks_read(&self.fragments).count();
+        let nodes: Vec<&str> =
+            self.fragments.iter().map(|fragment| self.node_name(fragment.node)).collect();
+        write!(f, "RemoteFragmentExec: nodes=[{}], ", nodes.join(", "))?;
+        write!(f, "chunks read={read} excluded={}", self.excluded)
+    }
+}
+
+impl ExecutionPlan for RemoteFragmentExec {
+    fn name(&self) -> &'static str {
+        "RemoteFragmentExec"
+    }
+
+    fn properties(&self) -> &Arc<PlanProperties> {
+        &self.properties
+    }
+
+    /// No children: the fragment does not run here.
+    fn children(&self) -> Vec<&Arc<dyn ExecutionPlan>> {
+        Vec::new()
+    }
+
+    fn apply_expressions(
+        &self,
+        _f: &mut dyn FnMut(&Arc<dyn PhysicalExpr>) -> Result<TreeNodeRecursion>,
+    ) -> Result<TreeNodeRecursion> {
+        Ok(TreeNodeRecursion::Continue)
+    }
+
+    fn replace_children(
+        self: Arc<Self>,
+        _children: Vec<Arc<dyn ExecutionPlan>>,
+        _options: ReplaceChildrenOptions,
+    ) -> Result<Arc<dyn ExecutionPlan>> {
+        Ok(self)
+    }
+
+    fn with_new_children(
+        self: Arc<Self>,
+        _children: Vec<Arc<dyn ExecutionPlan>>,
+    ) -> Result<Arc<dyn ExecutionPlan>> {
+        Ok(self)
+    }
+
+    fn execute(
+        &self,
+        partition: usize,
+        context: Arc<TaskContext>,
+    ) -> Result<SendableRecordBatchStream> {
+        Arc::new(self.clone()).run(partition, context)
+    }
+
+    fn metrics(&self) -> Option<MetricsSet> {
+        Some(self.metrics.clone_inner())
+    }
+
+    fn statistics_from_inputs(
+        &self,
+        _input_stats: &[Arc<Statistics>],
+        _args: &StatisticsArgs,
+    ) -> Result<Arc<Statistics>, DataFusionError> {
+        Ok(Arc::new(Statistics::new_unknown(&self.schema())))
+    }
+}

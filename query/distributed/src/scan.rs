@@ -1,0 +1,29 @@
+//! The scan of chunks: its plan on the access node, and its execution over the chunk store of a data node.
+//!
+//! A scan is planned as [`ScanSpec`]. On the data node, [`bind()`] connects it to the store and to the operators above
+//! that work with it: aggregates that zone maps answer, sorts whose threshold ends the scan early, and groups by
+//! dictionary entries.
+
+pub mod bind;
+mod bucket_threshold;
+mod chunk_scan;
+mod count;
+mod dictionary_groups;
+mod key_filter;
+mod scan_reader;
+mod scan_spec;
+mod scan_stream;
+mod text_condition;
+mod topk_threshold;
+mod zone_map_aggregate;
+
+pub use bind::{bind, partition_scans};
+pub use bucket_threshold::TopBuckets;
+pub use chunk_scan::{ChunkScanExec, ScanPlan, ScanRows};
+pub use count::count_rows;
+pub use dictionary_groups::TextsExec;
+pub use key_filter::{JoinKeysExec, KeyFilter};
+pub use scan_reader::{Binding, ScanTotals};
+pub use scan_spec::{CHUNK_COLUMN, ScanOrder, ScanSpec, ScannedChunk, fixes_value, scanned_field};
+pub use text_condition::TextCondition;
+pub use zone_map_aggregate::{AnswerExec, State};

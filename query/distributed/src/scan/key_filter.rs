@@ -1,0 +1,196 @@
+//! Filters that the build side of a hash join produces for the scan on its probe side.
+//!
+//! The scan waits until the filter is complete. That delays nothing, since the join reads its build side first anyway.
+
+use std::{collections::HashSet, fmt, sync::Arc};
+
+use arrow::{
+    array::ArrayRef,
+    compute::{SortOptions, sort_limit},
+};
+use datafusion::{
+    common::{ScalarValue, internal_err, tree_node::TreeNodeRecursion},
+    error::Result,
+    execution::{SendableRecordBatchStream, TaskContext},
+    physical_expr::PhysicalExpr,
+    physical_plan::{
+        DisplayAs, DisplayFormatType, ExecutionPlan, PlanProperties, ReplaceChildrenOptions,
+        stream::RecordBatchStreamAdapter,
+    },
+};
+use futures::{TryStreamExt as _, stream};
+use hypertide_proto::{
+    predicate::{Term, Test},
+    schema::Column,
+};
+use tokio::sync::SetOnce;
+
+use crate::scalar::value_of;
+
+/// Number of distinct keys up to which a filter lists them. Beyond it, the filter has their range.
+const LISTED_KEYS_MAX: usize = 64;
+
+/// Conditions on one column of a scan, known once the build side of a join is read.
+#[derive(Clone, Debug, PartialEq)]
+pub struct KeyFilter {
+    pub column: String,
+    tests: Arc<SetOnce<Vec<Test>>>,
+}
+
+impl KeyFilter {
+    /// Creates a filter; `None` for a column that scans do not compare as joins do.
+    pub fn new(column: &Column) -> Option<Self> {
+        let compares_alike =
+            column.column_type.is_stored_as_is() && !column.column_type.to_arrow().is_floating();
+        compares_alike.then(|| Self { column: column.name.clone(), tests: Arc::default() })
+    }
+
+    /// Waits until the build side is read. If that fails or runs out of time, the join drops the scan that waits here.
+    pub(crate) async fn complete(&self) {
+        self.tests.wait().await;
+    }
+
+    /// Returns the conditions; none before the filter is complete.
+    pub(super) fn terms(&self) -> impl Iterator<Item = Term> {
+        let tests = self.tests.get().into_iter().flatten();
+        tests.map(|test| Term { column: self.column.clone(), test: test.clone() })
+    }
+}
+
+/// Operator that passes on the build side of a join, which has one partition, and completes a filter with its keys.
+#[derive(Debug)]
+pub struct JoinKeysExec {
+    input: Arc<dyn ExecutionPlan>,
+    key: Arc<dyn PhysicalExpr>,
+    filter: KeyFilter,
+}
+
+impl JoinKeysExec {
+    /// Creates the operator that collects the values of `key` in the rows of `input`.
+    pub fn new(
+        input: Arc<dyn ExecutionPlan>,
+        key: Arc<dyn PhysicalExpr>,
+        filter: KeyFilter,
+    ) -> Self {
+        Self { input, key, filter }
+    }
+
+    fn over(&self, children: Vec<Arc<dyn ExecutionPlan>>) -> Result<Arc<dyn ExecutionPlan>> {
+        let Ok([input]) = <[_; 1]>::try_from(children) else {
+            return internal_err!("JoinKeysExec has one input");
+        };
+        Ok(Arc::new(Self::new(input, Arc::clone(&self.key), self.filter.clone())))
+    }
+}
+
+impl DisplayAs for JoinKeysExec {
+    fn fmt_as(&self, _: DisplayFormatType, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "JoinKeysExec: {}", self.key)
+    }
+}
+
+impl ExecutionPlan for JoinKeysExec {
+    fn name(&self) -> &'static str {
+        "JoinKeysExec"
+    }
+
+    fn properties(&self) -> &Arc<PlanProperties> {
+        self.input.properties()
+    }
+
+    fn children(&self) -> Vec<&Arc<dyn ExecutionPlan>> {
+        vec![&self.input]
+    }
+
+    fn maintains_input_order(&self) -> Vec<bool> {
+        vec![true]
+    }
+
+    fn apply_expressions(
+        &self,
+        f: &mut dyn FnMut(&Arc<dyn PhysicalExpr>) -> Result<TreeNodeRecursion>,
+    ) -> Result<TreeNodeRecursion> {
+        f(&self.key)
+    }
+
+    fn replace_children(
+        self: Arc<Self>,
+        children: Vec<Arc<dyn ExecutionPlan>>,
+        _options: ReplaceChildrenOptions,
+    ) -> Result<Arc<dyn ExecutionPlan>> {
+        self.over(children)
+    }
+
+    fn with_new_children(
+        self: Arc<Self>,
+        children: Vec<Arc<dyn ExecutionPlan>>,
+    ) -> Result<Arc<dyn ExecutionPlan>> {
+        self.over(children)
+    }
+
+    fn execute(
+        &self,
+        partition: usize,
+        context: Arc<TaskContext>,
+    ) -> Result<SendableRecordBatchStream> {
+        let input = self.input.execute(partition, context)?;
+        let keys = KeyCollector {
+            key: Arc::clone(&self.key),
+            filter: self.filter.clone(),
+            seen: HashSet::new(),
+        };
+        let rows = stream::try_unfold((input, keys), |(mut input, mut keys)| async move {
+            let Some(batch) = input.try_next().await? else { return keys.finish().map(|()| None) };
+            keys.add(&keys.key.evaluate(&batch)?.into_array(batch.num_rows())?)?;
+            Ok(Some((batch, (input, keys))))
+        });
+        Ok(Box::pin(RecordBatchStreamAdapter::new(self.schema(), rows)))
+    }
+}
+
+struct KeyCollector {
+    key: Arc<dyn PhysicalExpr>,
+    filter: KeyFilter,
+    /// All keys until there are too many to list; after that only the extremes of each batch are added.
+    seen: HashSet<ScalarValue>,
+}
+
+impl KeyCollector {
+    fn add(&mut self, keys: &ArrayRef) -> Result<()> {
+        for row in 0..keys.len() {
+            if self.seen.len() > LISTED_KEYS_MAX {
+                return self.add_extremes(keys);
+            }
+            self.seen.insert(ScalarValue::try_from_array(keys, row)?);
+        }
+        Ok(())
+    }
+
+    fn add_extremes(&mut self, keys: &ArrayRef) -> Result<()> {
+        for descending in [false, true] {
+            let first =
+                sort_limit(keys, Some(SortOptions { descending, nulls_first: false }), Some(1))?;
+            self.seen.insert(ScalarValue::try_from_array(&first, 0)?);
+        }
+        Ok(())
+    }
+
+    fn finish(self) -> Result<()> {
+        let mut keys: Vec<&ScalarValue> = self.seen.iter().filter(|key| !key.is_null()).collect();
+        keys.sort_by(|one, other| {
+            one.partial_cmp(other).expect("keys have one type, and are no floats")
+        });
+        let values: Option<Vec<_>> = keys.into_iter().map(value_of).collect();
+        let tests = match values.as_deref() {
+            None => Vec::new(),
+            Some([least, .., greatest]) if self.seen.len() > LISTED_KEYS_MAX => {
+                vec![Test::GtEq(least.clone()), Test::LtEq(greatest.clone())]
+            }
+            Some(all) => vec![Test::In(all.to_vec())],
+        };
+        self.filter
+            .tests
+            .set(tests)
+            .or_else(|_| internal_err!("a join has read its build side twice"))
+    }
+}

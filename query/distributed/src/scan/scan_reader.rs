@@ -1,0 +1,327 @@
+//! Runs a scan on a data node: reads one chunk after the other and skips what the operators above do not need.
+
+use std::sync::{
+    Arc,
+    atomic::{AtomicU64, AtomicUsize, Ordering},
+};
+
+use arrow::{
+    array::{RecordBatch, RecordBatchOptions},
+    compute::concat_batches,
+    datatypes::SchemaRef,
+};
+use datafusion::{
+    common::internal_err,
+    error::{DataFusionError, Result},
+    execution::memory_pool::MemoryPool,
+    physical_plan::metrics::Count,
+};
+use hypertide_proto::{error::RpcError, ids::Csn, predicate::Term};
+use hypertide_sql::pg_types::stored_form::from_stored;
+use hypertide_storage::{ChunkStore, Scan, ScanRequest, ScanShortcuts, ScanStats, Seen, Top};
+
+use super::{
+    TextCondition,
+    bind::Above,
+    dictionary_groups::Numbered,
+    scan_spec::{ScanOrder, ScanSpec, ScannedChunk},
+    scan_stream::StepwiseScan,
+};
+use crate::OwnRows;
+
+/// Number of rows up to which the batches of a top-k scan are combined.
+const COMBINED_ROWS: usize = 256;
+
+/// Totals over the scans of a fragment, updated while they run.
+#[derive(Debug, Default)]
+pub struct ScanTotals {
+    chunks_opened: AtomicU64,
+    segments: AtomicU64,
+    segments_skipped: AtomicU64,
+    blocks: AtomicU64,
+    blocks_skipped: AtomicU64,
+    bytes_read: AtomicU64,
+    extents_read: AtomicU64,
+    extents_cached: AtomicU64,
+    bytes_skipped: AtomicU64,
+}
+
+impl ScanTotals {
+    /// Adds the difference between two readings of a scan's statistics.
+    fn add(&self, before: ScanStats, now: ScanStats) {
+        let counts = [
+            (&self.segments, now.segments - before.segments),
+            (&self.segments_skipped, now.segments_skipped - before.segments_skipped),
+            (&self.blocks, now.blocks - before.blocks),
+            (&self.blocks_skipped, now.blocks_skipped - before.blocks_skipped),
+            (&self.bytes_read, now.bytes_read - before.bytes_read),
+            (&self.extents_read, now.extents_read - before.extents_read),
+            (&self.extents_cached, now.extents_cached - before.extents_cached),
+            (&self.bytes_skipped, now.bytes_skipped - before.bytes_skipped),
+        ];
+        for (total, more) in counts {
+            total.fetch_add(more, Ordering::Relaxed);
+        }
+    }
+
+    /// Returns the current totals, without the row count.
+    pub fn now(&self) -> ScanStats {
+        ScanStats {
+            segments: self.segments.load(Ordering::Relaxed),
+            segments_skipped: self.segments_skipped.load(Ordering::Relaxed),
+            blocks: self.blocks.load(Ordering::Relaxed),
+            blocks_skipped: self.blocks_skipped.load(Ordering::Relaxed),
+            bytes_read: self.bytes_read.load(Ordering::Relaxed),
+            extents_read: self.extents_read.load(Ordering::Relaxed),
+            extents_cached: self.extents_cached.load(Ordering::Relaxed),
+            bytes_skipped: self.bytes_skipped.load(Ordering::Relaxed),
+            ..ScanStats::default()
+        }
+    }
+
+    /// Returns the number of chunks opened. All other chunks of the fragment count as skipped, even if the operator
+    /// above had enough rows before the scan reached them.
+    pub fn chunks_opened(&self) -> u64 {
+        self.chunks_opened.load(Ordering::Relaxed)
+    }
+}
+
+/// Context that a data node adds to the scans of a received plan so that they can run.
+#[derive(Clone, Debug)]
+pub struct Binding {
+    /// The chunk store.
+    pub store: Arc<ChunkStore>,
+    /// Rows are visible if their commit sequence number is at most this.
+    pub snapshot: Csn,
+    /// Rows of the statement's transaction that are visible too.
+    pub own: Option<OwnRows>,
+    /// The ways in which scans may skip blocks.
+    pub shortcuts: ScanShortcuts,
+    /// Totals to update.
+    pub totals: Arc<ScanTotals>,
+}
+
+/// State shared by the partitions of one scan.
+#[derive(Debug)]
+pub(crate) struct Bound {
+    binding: Binding,
+    /// Position of the next chunk that no partition has taken.
+    next: AtomicUsize,
+    /// Number of rows output.
+    given: AtomicU64,
+    /// State shared with the operators above.
+    above: Above,
+    /// Latest row of each key so far.
+    seen: Arc<Seen>,
+}
+
+impl Bound {
+    pub(super) fn new(binding: Binding, above: Above) -> Self {
+        let (next, given) = (AtomicUsize::new(0), AtomicU64::new(0));
+        Self { binding, next, given, above, seen: Arc::default() }
+    }
+
+    /// Returns the state of another scan at the same snapshot, which works with no operator above.
+    pub(super) fn restarted(&self) -> Self {
+        Self::new(self.binding.clone(), Above::default())
+    }
+
+    /// Like [`Self::restarted`], for a scan that the totals of the fragment leave out.
+    pub(super) fn uncounted(&self) -> Self {
+        Self::new(Binding { totals: Arc::default(), ..self.binding.clone() }, Above::default())
+    }
+}
+
+/// One partition of a running scan. Each partition takes the next chunk when it has finished one, so that all of them
+/// are busy until the end.
+#[derive(Debug)]
+pub(super) struct Reader {
+    spec: ScanSpec,
+    bound: Arc<Bound>,
+    partition: usize,
+    /// Output schema.
+    schema: SchemaRef,
+    rows: Count,
+    /// Scan of the current chunk.
+    scan: Option<Scan>,
+    has_ended: bool,
+    /// Numbers of the texts in the latest dictionaries.
+    numbered: Numbered,
+    pool: Arc<dyn MemoryPool>,
+}
+
+impl Reader {
+    pub(super) fn new(
+        (spec, bound): (ScanSpec, Arc<Bound>),
+        partition: usize,
+        (schema, rows): (SchemaRef, Count),
+        pool: &Arc<dyn MemoryPool>,
+    ) -> Self {
+        let (scan, numbered, pool) = (None, Numbered::default(), Arc::clone(pool));
+        Self { spec, bound, partition, schema, rows, scan, has_ended: false, numbered, pool }
+    }
+
+    /// Reads a little more of the current chunk, and closes it at its end. Returns the rows, if there were any.
+    fn next_of_chunk(&mut self) -> Result<Option<RecordBatch>> {
+        let wanted = self.wanted();
+        let Some(mut scan) = self.scan.take().filter(|_| wanted > 0) else { return Ok(None) };
+        if self.bound.above.threshold.is_some() || self.bound.above.buckets.is_some() {
+            scan.narrow(self.useful()?);
+        }
+        let before = scan.stats();
+        let batch = scan.next();
+        self.bound.binding.totals.add(before, scan.stats());
+        let Some(batch) = batch else { return Ok(None) };
+        self.scan = Some(scan);
+        let batch = batch.map_err(store_error)?;
+        let rows = usize::try_from(wanted).unwrap_or(usize::MAX).min(batch.num_rows());
+        self.bound.given.fetch_add(rows as u64, Ordering::Relaxed);
+        self.rows.add(rows);
+        let batch = if rows < batch.num_rows() { batch.slice(0, rows) } else { batch };
+        (rows > 0).then(|| self.fit(batch)).transpose()
+    }
+
+    /// Returns the next chunk that may hold needed rows.
+    fn next_chunk(&self) -> Result<Option<ScannedChunk>> {
+        let useful = self.useful()?;
+        loop {
+            let at = self.bound.next.fetch_add(1, Ordering::Relaxed);
+            let Some(chunk) = self.spec.chunks.get(at) else { return Ok(None) };
+            if self.wanted() > 0 && self.spec.may_hold(chunk, &useful) {
+                return Ok(Some(chunk.clone()));
+            }
+        }
+    }
+
+    /// Starts the scan of a chunk with everything that lets it skip rows.
+    fn open(&mut self, chunk: ScannedChunk) -> Result<Scan> {
+        self.spec.enter_chunk(chunk.id);
+        let binding = &self.bound.binding;
+        binding.totals.chunks_opened.fetch_add(1, Ordering::Relaxed);
+        let request = ScanRequest {
+            chunk: chunk.id,
+            last: chunk.last,
+            snapshot: binding.snapshot,
+            own: binding.own.as_ref().map(|own| own.of_chunk(chunk.id)),
+            columns: self.spec.read_schema(),
+            predicate: self.spec.predicate.clone(),
+        };
+        let scan = binding.store.scan(request).map_err(store_error)?;
+        let mut scan = scan.knowing(self.spec.tested_schema()).with_shortcuts(binding.shortcuts);
+        let texts = self.spec.text_conditions.iter().map(TextCondition::to_filter);
+        scan = scan.with_text_filters(texts.collect());
+        if let Some(ranges) = chunk.since {
+            let Some(time) = &self.spec.time else {
+                return internal_err!("a scan since a commit needs a time column");
+            };
+            scan = scan.since(time, ranges).map_err(store_error)?;
+        }
+        if let Some(latest) = &self.spec.latest {
+            scan = scan.latest(latest.clone(), Arc::clone(&self.bound.seen));
+        } else if let Some(ScanOrder { column, descending, rows }) = self.spec.order.clone() {
+            scan = match rows {
+                Some(rows) => scan.top(Top { column, descending, rows }),
+                None => scan.ordered(&column, descending),
+            };
+        } else if let (Some(top), Some(time)) = (self.spec.buckets, &self.spec.time) {
+            scan = scan.ordered(time, top.descending);
+        } else if let (Some(asked), Some(answers)) = (&self.spec.answer, &self.bound.above.answers)
+        {
+            answers.add(self.partition, scan.answer(asked));
+        }
+        binding.totals.add(ScanStats::default(), scan.stats());
+        Ok(scan)
+    }
+
+    /// Converts a batch from the form of the chunk store to the output schema.
+    fn fit(&mut self, batch: RecordBatch) -> Result<RecordBatch> {
+        let schema = &self.schema;
+        if schema.fields().is_empty() {
+            let options = RecordBatchOptions::new().with_row_count(Some(batch.num_rows()));
+            return Ok(RecordBatch::try_new_with_options(
+                Arc::clone(schema),
+                Vec::new(),
+                &options,
+            )?);
+        }
+        let mut columns = batch.columns().to_vec();
+        for (values, column) in columns.iter_mut().zip(&self.spec.columns) {
+            if !column.column_type.is_stored_as_is() || column.stored_precision.is_some() {
+                *values = from_stored(values, &column.column_type.to_arrow())?;
+            }
+        }
+        if let Some(ids) = &self.bound.above.ids {
+            for at in &self.spec.ids {
+                if let Some(column) = columns.get_mut(*at) {
+                    *column = ids.of(*at, column, &mut self.numbered, &self.pool)?;
+                }
+            }
+        } else if batch.schema_ref() == schema {
+            return Ok(batch);
+        }
+        Ok(RecordBatch::try_new(Arc::clone(schema), columns)?)
+    }
+
+    /// Returns the number of rows still needed, as far as a limit is known.
+    fn wanted(&self) -> u64 {
+        match self.spec.limit {
+            Some(limit) => limit.saturating_sub(self.bound.given.load(Ordering::Relaxed)),
+            None => u64::MAX,
+        }
+    }
+
+    /// Returns the current threshold of the sort above as conditions on rows.
+    fn useful(&self) -> Result<Vec<Term>> {
+        if let (Some(buckets), Some(time)) = (&self.bound.above.buckets, &self.spec.time) {
+            return Ok(Vec::from_iter(buckets.term(time)));
+        }
+        match (&self.bound.above.threshold, &self.spec.order) {
+            (Some(threshold), Some(order)) => threshold.terms(order),
+            _ => Ok(Vec::new()),
+        }
+    }
+}
+
+impl StepwiseScan for Reader {
+    fn schema(&self) -> SchemaRef {
+        Arc::clone(&self.schema)
+    }
+
+    fn is_narrowed(&self) -> bool {
+        self.bound.above.threshold.is_some() && self.spec.order.is_some()
+    }
+
+    fn has_ended(&self) -> bool {
+        self.has_ended
+    }
+
+    /// A top-k scan finds its own threshold within a chunk, so its few rows of each block are combined: the sort takes longer
+    /// for a batch than the scan.
+    fn step(&mut self) -> Result<Option<RecordBatch>> {
+        if self.scan.is_none() {
+            self.scan = self.next_chunk()?.map(|chunk| self.open(chunk)).transpose()?;
+            self.has_ended = self.scan.is_none();
+        }
+        let Some(first) = self.next_of_chunk()? else { return Ok(None) };
+        if self.spec.order.as_ref().is_none_or(|order| order.rows.is_none()) {
+            return Ok(Some(first));
+        }
+        let mut rows = first.num_rows();
+        let mut batches = vec![first];
+        while rows < COMBINED_ROWS && self.scan.is_some() {
+            let more = self.next_of_chunk()?;
+            rows += more.as_ref().map_or(0, RecordBatch::num_rows);
+            batches.extend(more);
+        }
+        Ok(Some(concat_batches(&self.schema, &batches)?))
+    }
+}
+
+fn store_error(error: hypertide_storage::Error) -> DataFusionError {
+    match error {
+        hypertide_storage::Error::Filter(cause) => {
+            cause.downcast().map_or_else(DataFusionError::External, |own| *own)
+        }
+        error => DataFusionError::External(Box::new(RpcError::from(error))),
+    }
+}

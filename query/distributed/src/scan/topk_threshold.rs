@@ -1,0 +1,67 @@
+//! Top-k threshold: rows beyond it can no longer reach the result of a sort with a limit.
+
+use std::sync::Arc;
+
+use datafusion::{
+    error::Result,
+    logical_expr::Operator,
+    physical_expr::{
+        PhysicalExpr,
+        expressions::{BinaryExpr, DynamicFilterPhysicalExpr, Literal},
+    },
+    physical_plan::{ExecutionPlan, sorts::sort::SortExec},
+};
+use hypertide_proto::predicate::{Term, Test};
+
+use super::scan_spec::ScanOrder;
+use crate::scalar::value_of;
+
+/// Dynamic filter of a sort with a limit. It narrows as the sort sees rows, and all partitions share it.
+#[derive(Clone, Debug)]
+pub(super) struct TopkThreshold(Arc<dyn PhysicalExpr>);
+
+impl TopkThreshold {
+    /// Returns the threshold of a sort; `None` for a sort without a limit.
+    pub(super) fn of(sort: &SortExec) -> Option<Self> {
+        sort.fetch()?;
+        let filter = sort.dynamic_expressions_produced().into_iter().next()?;
+        filter.downcast_ref::<DynamicFilterPhysicalExpr>().is_some().then_some(Self(filter))
+    }
+
+    /// Returns the current threshold as conditions on the first sort column.
+    pub(super) fn terms(&self, order: &ScanOrder) -> Result<Vec<Term>> {
+        let Some(filter) = self.0.downcast_ref::<DynamicFilterPhysicalExpr>() else {
+            return Ok(Vec::new());
+        };
+        let current = filter.current()?;
+        let (found, alone) = (threshold(&current), is_comparison(&current));
+        let Some(value) = found.and_then(|literal| value_of(literal.value())) else {
+            return Ok(Vec::new());
+        };
+        // With further sort columns, rows equal to the threshold may still reach the result.
+        let test = match (order.descending, alone) {
+            (true, true) => Test::Gt(value),
+            (true, false) => Test::GtEq(value),
+            (false, true) => Test::Lt(value),
+            (false, false) => Test::LtEq(value),
+        };
+        Ok(vec![Term { column: order.column.clone(), test }])
+    }
+}
+
+/// Finds the constant of the first comparison in `c1 OR (c1 equal AND c2) OR …`, where `c1` may be `IS NULL OR
+/// comparison`.
+fn threshold(expr: &Arc<dyn PhysicalExpr>) -> Option<&Literal> {
+    let binary = expr.downcast_ref::<BinaryExpr>()?;
+    match binary.op() {
+        Operator::Or => threshold(binary.left()).or_else(|| threshold(binary.right())),
+        Operator::Lt | Operator::Gt => binary.right().downcast_ref::<Literal>(),
+        _ => None,
+    }
+}
+
+/// Returns true if the filter is a single comparison, so that rows equal to the threshold are excluded, too.
+fn is_comparison(expr: &Arc<dyn PhysicalExpr>) -> bool {
+    let binary = expr.downcast_ref::<BinaryExpr>();
+    binary.is_some_and(|binary| matches!(binary.op(), Operator::Lt | Operator::Gt))
+}

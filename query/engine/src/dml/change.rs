@@ -1,0 +1,412 @@
+//! Runs statements that change rows, alone or in WITH.
+//!
+//! ```text
+//! bind ── steps of WITH, in order ── the statement itself ── RETURNING ── commit
+//! ```
+//!
+//! All parts read one snapshot and write to one transaction. Rows for the client are computed before the commit, since an
+//! error in them undoes the changes.
+//!
+//! A statement waits for rows that another transaction holds. If that one commits, the statement is undone and runs again at a
+//! new snapshot; in REPEATABLE READ it fails with SQLSTATE 40001.
+
+mod cagg_delete;
+mod conflict_retries;
+mod copied_tables;
+pub(crate) mod current_row;
+pub(crate) mod explained;
+mod function_calls;
+mod in_group;
+mod parent_keys;
+mod referential_actions;
+pub(crate) mod row_by_row;
+mod row_locks;
+mod running_statement;
+mod skip_locked;
+mod unplanned;
+
+use std::{collections::BTreeSet, ops::ControlFlow, sync::Arc, time::Instant};
+
+use cagg_delete::CaggDelete;
+pub(crate) use conflict_retries::Attempts;
+use copied_tables::CopiedTables;
+use datafusion::common::ScalarValue;
+use hypertide_meta::{Image, catalog::Table};
+use hypertide_planner::query_plan::QueryPlan;
+use hypertide_runtime::{Error, TransactionStatus, access::ChangeRights};
+use hypertide_sql::{
+    binder::{
+        statement::{Action, BoundChange, Part},
+        tree::BoundQuery,
+    },
+    parser::{
+        Statement, first_change, table_name,
+        tree_walk::{WalkStep, walk},
+    },
+    pg_types::pg_type::PgType,
+};
+use hypertide_system_catalog::search_path::SearchPath;
+use running_statement::{PartResult, RunningStatement};
+use sqlparser::ast::Statement as Ast;
+use unplanned::UnplannedInsert;
+
+use super::insert::{content_hash, literals_of};
+use crate::{
+    Prepared, Reply, Session,
+    session::{
+        Frame,
+        kept_rows::KeptRows,
+        plan_query,
+        resolve_table::{find_named, for_writers},
+        transaction_block::LentWriter,
+        write_id::IdentifiedWrites,
+    },
+    statements::{describe::Description, transaction::AtomicStatement},
+    triggers::StatementTriggers,
+};
+
+/// A part of a statement that changes one table.
+#[derive(Clone)]
+pub(crate) struct TableChange<'a> {
+    pub(crate) frame: &'a Frame,
+    pub(crate) table: Arc<Table>,
+    /// Values of the statement's parameters.
+    pub(crate) values: &'a [ScalarValue],
+    pub(crate) deadline: Instant,
+    /// True if an earlier part of the statement changed rows of the table. This part does not see that.
+    pub(crate) is_changed_already: bool,
+}
+
+/// Rows that a part of a statement changed.
+#[derive(Debug, Default)]
+pub(crate) struct ChangedRows {
+    pub(crate) count: u64,
+    /// The rows for RETURNING: deleted ones as they were, others in their new form.
+    pub(crate) rows: KeptRows,
+}
+
+impl TableChange<'_> {
+    /// Plans a query of the change.
+    pub(crate) async fn plan(&self, query: BoundQuery) -> Result<Arc<QueryPlan>, Error> {
+        plan_query::plan_bound(self.frame, query, self.values).await
+    }
+
+    /// Refuses a change of existing rows if the statement has changed the table before. A tombstone could delete the new
+    /// rows, too, and a row that is deleted already would be changed a second time.
+    pub(crate) fn check_order(&self, changed_rows: u64) -> Result<(), Error> {
+        match self.is_changed_already && changed_rows > 0 {
+            true => Err(Error::unsupported(format_args!(
+                "changing rows of table \"{}\" after another part of the statement wrote to it",
+                self.table.name
+            ))),
+            false => Ok(()),
+        }
+    }
+}
+
+/// Runs a statement that changes rows, or a query that does so in WITH.
+pub(crate) async fn run(
+    session: &mut Session,
+    ast: &Ast,
+    prepared: &Prepared,
+    values: Vec<ScalarValue>,
+) -> Result<Reply, Error> {
+    let identified = session.take_write_id()?.map(|mut writes| {
+        writes.returns_rows |= prepared.statement.properties().returns_rows;
+        writes.with_statement(content_hash(&prepared.sql, &values))
+    });
+    if matches!(ast, Ast::Delete(_))
+        && let Some(delete) =
+            CaggDelete::of(ast, &session.engine.catalog.image(), &session.search_path())?
+    {
+        return Box::pin(delete.run(session, &values, identified)).await;
+    }
+    let before = session.status();
+    let mut commits = 0;
+    loop {
+        let result = run_attempts(session, ast, prepared, &values, identified.as_ref()).await;
+        let Some(statement) = AtomicStatement::opened_since(session, before) else { return result };
+        if session.repeats_reads() {
+            return Box::pin(statement.end(session, result)).await;
+        }
+        if let Some(reply) = Box::pin(statement.end_attempt(session, result, &mut commits)).await? {
+            return Ok(reply);
+        }
+    }
+}
+
+/// Runs the statement until no conflict stops it.
+async fn run_attempts(
+    session: &mut Session,
+    ast: &Ast,
+    prepared: &Prepared,
+    values: &[ScalarValue],
+    identified: Option<&IdentifiedWrites>,
+) -> Result<Reply, Error> {
+    let unplanned = UnplannedInsert::of(session, prepared, values).await;
+    let unplanned = unplanned.as_ref();
+    prepared.count_plan(unplanned.is_some());
+    // The local catalog suffices to choose a shortcut, since each attempt takes a read barrier.
+    let table = match unplanned {
+        Some(insert) => Some(Arc::clone(&insert.compiled.table)),
+        None => changed_table(ast, &session.engine.catalog.image(), &session.search_path()),
+    };
+    if let Some(table) = table.as_ref().filter(|table| adds_rows_only(ast, table))
+        && (unplanned.is_some() || reads_no_rows(session, ast))
+    {
+        // No other transaction can be in the way, but the table may get a dimension meanwhile.
+        let is_first = session.block.writer().is_none() && !session.repeats_reads();
+        match Box::pin(once(session, unplanned, prepared, values, identified.cloned())).await {
+            // A migration has not waited for this node, or a constraint was added.
+            Err(error)
+                if error.state.0 == "40001" && session.status() == TransactionStatus::Idle => {}
+            Err(error) if is_first && error.state.0 == "40001" => {
+                let image = Box::pin(session.fresh_snapshot()).await?.image;
+                if image.catalog.table(table.id).is_none_or(|now| now.arity() == table.arity()) {
+                    return Err(error);
+                }
+            }
+            result => return result,
+        }
+    }
+    let is_transaction = identified.is_none() && session.status() == TransactionStatus::Idle;
+    let mut alone = None;
+    if is_transaction
+        && !session.locks.has_claim()
+        && explained::find_recorder(session, prepared).is_none()
+        && table.is_some_and(|table| in_group::may_join(ast, &table))
+        && let Some(rows) =
+            Box::pin(in_group::run(session, &prepared.statement, values, &mut alone)).await?
+    {
+        return Ok(Reply::Done(format!("{} {rows}", prepared.statement.properties().tag)));
+    }
+    let mut attempts = Box::pin(Attempts::begin(session)).await?;
+    let last_request = session.locks.last_request();
+    loop {
+        match Box::pin(once(session, unplanned, prepared, values, identified.cloned())).await {
+            Err(error) => {
+                Box::pin(attempts.retry_after(session, error)).await?;
+                Box::pin(session.locks.give_way(last_request)).await?;
+                Box::pin(session.locks.await_overtaking_fences()).await?;
+            }
+            result => {
+                session.locks.open_gates(last_request);
+                return result;
+            }
+        }
+    }
+}
+
+/// Returns true for an INSERT into a table without unique keys and triggers.
+fn adds_rows_only(ast: &Ast, table: &Table) -> bool {
+    matches!(ast, Ast::Insert(insert) if insert.on.is_none())
+        && table.columns.keys.is_empty()
+        && table.triggers.is_empty()
+}
+
+/// Returns true for an INSERT of a VALUES list without subqueries into a table without unique keys. If the local catalog lacks
+/// a key, the search for it still sends the rows of the transaction first.
+fn reads_no_rows(session: &Session, ast: &Ast) -> bool {
+    let mut queries = 0;
+    let find_subquery = |step: WalkStep<'_>| {
+        queries += usize::from(matches!(step, WalkStep::Query(_)));
+        if queries > 1 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+    };
+    literals_of(ast).is_some()
+        && changed_table(ast, &session.engine.catalog.image(), &session.search_path())
+            .is_some_and(|table| adds_rows_only(ast, &table))
+        && walk(ast, find_subquery).is_continue()
+}
+
+/// Finds the first table that a statement changes.
+fn changed_table(ast: &Ast, image: &Image, path: &SearchPath) -> Option<Arc<Table>> {
+    let name = hypertide_sql::parser::changed_table(first_change(ast)?)?;
+    let (schema, name) = table_name(name).ok()?;
+    find_named(image, schema.as_deref(), &name, path).map(for_writers).ok()
+}
+
+/// Runs the statement at a new snapshot.
+async fn once(
+    session: &mut Session,
+    unplanned: Option<&UnplannedInsert<'_>>,
+    prepared: &Prepared,
+    values: &[ScalarValue],
+    identified: Option<IdentifiedWrites>,
+) -> Result<Reply, Error> {
+    if let Some(insert) = unplanned
+        && let Some(reply) = insert.run(session, identified.clone()).await?
+    {
+        return Ok(reply);
+    }
+    let whole = prepared.has_template().then(|| session.parse_whole(&prepared.sql)).transpose()?;
+    let Statement::Change(change) = whole.as_ref().unwrap_or(prepared).statement.as_ref() else {
+        unreachable!("a statement is of the same kind as its template")
+    };
+    Box::pin(run_planned(session, &change.tree, prepared, values, identified)).await
+}
+
+/// Binds, plans and runs the statement.
+async fn run_planned(
+    session: &mut Session,
+    ast: &Ast,
+    prepared: &Prepared,
+    values: &[ScalarValue],
+    mut identified: Option<IdentifiedWrites>,
+) -> Result<Reply, Error> {
+    let command = prepared.statement.properties().tag;
+    let deadline = session.deadline();
+    // A function may read the rows that the transaction has buffered.
+    let may_call = || session.engine.catalog.image().catalog.routines().next().is_some();
+    let mut snapshot = match reads_no_rows(session, ast) && !may_call() {
+        true => session.snapshot_for_append().await?,
+        false => session.fresh_snapshot().await?,
+    };
+    let mut writer = session.take_writer()?;
+    snapshot.own = writer.written();
+    let frame = session.frame_of(snapshot)?;
+    let frame = explained::record_attempt(session, prepared, frame);
+    let parameters = frame.declared_parameters();
+    let mut bound = plan_query::bind_change(&frame, ast, parameters).await?;
+    let _abandon_calls = frame.link.abandoned.drop_guard_ref();
+    let mut copies = CopiedTables::watch(&frame);
+    let parts = bound.steps.iter().map(|step| &step.part).chain([&bound.body]);
+    for part in parts {
+        if let Part::Change(change) = part {
+            check_rights(&frame, change)?;
+            check_migration(session, &frame, change)?;
+            if let Some(writes) = &mut identified {
+                writes.add_target(
+                    &frame.snapshot.image.catalog,
+                    &change.table.schema,
+                    &change.table.name,
+                );
+            }
+            copies.add_target(change)?;
+        } else if let Part::Lock(query) = part
+            && row_locks::lock_tables(&session.locks, &frame, query).await?
+            && !session.repeats_reads()
+        {
+            return Err(writer.run_again());
+        }
+    }
+    if let Some(writes) = &mut identified
+        && writes.detect_repetition(&frame.snapshot.image.catalog)
+    {
+        // The catalog has also counted the rows of triggers. Within a block, the statement reports its own.
+        let table = changed_table(ast, &frame.snapshot.image, &frame.path);
+        if table.is_some_and(|table| !table.triggers.is_empty()) {
+            let _ended_by_statement = session.begin_calling_statement();
+        }
+        let count = listed_rows(ast).unwrap_or_else(|| writes.unreported_rows());
+        let count = session.end_write(writer, count, identified).await?;
+        return Ok(Reply::Done(format!("{command} {count}")));
+    }
+    let mut triggers = StatementTriggers::default();
+    let mut statement = RunningStatement {
+        triggers: &mut triggers,
+        frame: &frame,
+        values,
+        deadline,
+        literals: literals_of(ast),
+        written: BTreeSet::new(),
+    };
+    for step in &mut bound.steps {
+        let done = statement.run(session, &mut writer, &mut step.part).await?;
+        if let (Some(table), Some((_, rows))) = (&step.rows, done.returned) {
+            if rows.count() > 1 {
+                row_by_row::warn_of_finished_step(&frame, &mut step.part, &mut bound.body)?;
+            }
+            rows.fill_table(table)?;
+        }
+    }
+    let result = statement.run(session, &mut writer, &mut bound.body).await?;
+    copies.note();
+    finish(session, prepared, writer, result, triggers, identified).await
+}
+
+/// Commits the rows of a statement or leaves them to its transaction block, and returns its reply.
+async fn finish(
+    session: &mut Session,
+    prepared: &Prepared,
+    mut writer: LentWriter,
+    PartResult { count, returned }: PartResult,
+    mut triggers: StatementTriggers,
+    identified: Option<IdentifiedWrites>,
+) -> Result<Reply, Error> {
+    let command = prepared.statement.properties().tag;
+    // Before the commit, because drivers answer this error by running the statement again.
+    if let Some((schema, _)) = returned.as_ref().filter(|_| prepared.columns.is_some()) {
+        prepared.check_result(schema)?;
+    }
+    if !writer.references.removed.is_empty() {
+        Box::pin(referential_actions::run(session, &mut writer, &mut triggers)).await?;
+    }
+    if !triggers.is_empty() {
+        Box::pin(triggers.finish(session, &mut writer)).await?;
+    }
+    let count = session.end_write(writer, count, identified).await?;
+    Ok(match returned {
+        None => Reply::Done(format!("{command} {count}")),
+        Some((schema, rows)) => {
+            let stream = rows.result_stream(&schema);
+            Reply::Rows { schema, stream, tag: command, counted: true }
+        }
+    })
+}
+
+/// Returns the number of rows of an INSERT that writes its whole VALUES list.
+fn listed_rows(ast: &Ast) -> Option<u64> {
+    let Ast::Insert(insert) = ast else { return None };
+    let source = insert.source.as_deref()?;
+    let writes_all = insert.on.is_none() && source.limit_clause.is_none() && source.fetch.is_none();
+    literals_of(ast).filter(|_| writes_all).map(|list| list.rows.len() as u64)
+}
+
+/// Checks the rights for a change. As in PostgreSQL, a role that may only write can use no values of existing rows.
+fn check_rights(frame: &Frame, change: &BoundChange) -> Result<(), Error> {
+    let table = table_of(frame, change)?;
+    frame.rights.check_change(&ChangeRights::of(change), &table)
+}
+
+/// Refuses a change by which a migration could delete rows that it has not seen.
+fn check_migration(session: &Session, frame: &Frame, change: &BoundChange) -> Result<(), Error> {
+    if let (Some(staged), Action::Delete(_) | Action::Merge(_)) =
+        (&session.engine.staged, &change.action)
+    {
+        let visible = frame.snapshot.view.as_ref().unwrap_or(&frame.snapshot.image);
+        staged.check_delete(&*table_of(frame, change)?, &visible.catalog)?;
+    }
+    Ok(())
+}
+
+fn table_of(frame: &Frame, change: &BoundChange) -> Result<Arc<Table>, Error> {
+    let (schema, name) = (&change.table.schema, &change.table.name);
+    find_named(&frame.snapshot.image, Some(schema), name, &frame.path).map(for_writers)
+}
+
+/// Determines the types of a statement's parameters and its result columns.
+pub(crate) async fn describe(
+    frame: &Frame,
+    ast: &Ast,
+    hints: &[Option<PgType>],
+) -> Result<Description, Error> {
+    if let Some(delete) = CaggDelete::of(ast, &frame.snapshot.image, &frame.path)? {
+        let (query, _) =
+            plan_query::bind_defining_query(frame, &delete.query, hints.to_vec()).await?;
+        return Ok((query.parameters, None));
+    }
+    let bound = plan_query::bind_change(frame, ast, hints.to_vec()).await?;
+    let query = match bound.body {
+        Part::Query(query) => Some(query),
+        Part::Lock(_) => unreachable!("only steps lock rows"),
+        Part::Change(change) => change.returning.map(|returning| returning.query),
+    };
+    let columns = match query {
+        None => None,
+        Some(query) => {
+            let values = plan_query::nulls(&bound.parameters)?;
+            Some(plan_query::plan_bound(frame, query, &values).await?.columns())
+        }
+    };
+    Ok((bound.parameters, columns))
+}

@@ -1,0 +1,203 @@
+//! Runs the parts of a bound statement: queries, locks, and changes with their RETURNING.
+
+use std::{collections::BTreeSet, time::Instant};
+
+use arrow::datatypes::SchemaRef;
+use datafusion::{common::ScalarValue, execution::SendableRecordBatchStream};
+use futures::TryStreamExt as _;
+use hypertide_proto::{ids::TableId, trigger::TriggerEvent};
+use hypertide_runtime::Error;
+use hypertide_sql::binder::{
+    statement::{Action, BoundChange, Part},
+    tree::BoundQuery,
+};
+use hypertide_write::writer::Writer;
+use sqlparser::ast::Values;
+
+use super::{ChangedRows, TableChange, explained, table_of};
+use crate::{
+    Session,
+    dml::{insert, update_delete, update_delete::triggered_rows},
+    session::{Frame, kept_rows::KeptRows, plan_query},
+    triggers::{PlannedEvents, StatementTriggers, TriggerFiring},
+};
+
+/// A bound statement while it runs.
+pub(super) struct RunningStatement<'a> {
+    pub(super) triggers: &'a mut StatementTriggers,
+    pub(super) frame: &'a Frame,
+    pub(super) values: &'a [ScalarValue],
+    pub(super) deadline: Instant,
+    /// VALUES of a plain INSERT.
+    pub(super) literals: Option<&'a Values>,
+    /// Tables that earlier parts wrote rows to.
+    pub(super) written: BTreeSet<TableId>,
+}
+
+/// Result of a part of a statement.
+pub(super) struct PartResult {
+    pub(super) count: u64,
+    /// Rows for the client or for other parts, and their columns.
+    pub(super) returned: Option<(SchemaRef, KeptRows)>,
+}
+
+impl<'a> RunningStatement<'a> {
+    pub(super) fn target_of(&self, change: &BoundChange) -> Result<TableChange<'a>, Error> {
+        let Self { frame, values, deadline, .. } = *self;
+        let table = table_of(frame, change)?;
+        let is_changed_already = self.written.contains(&table.id);
+        Ok(TableChange { frame, table, values, deadline, is_changed_already })
+    }
+
+    pub(super) async fn run(
+        &mut self,
+        session: &mut Session,
+        writer: &mut Writer,
+        part: &mut Part,
+    ) -> Result<PartResult, Error> {
+        let recorder = &self.frame.ctx.statement().recorder;
+        recorder.iter().for_each(|recorder| recorder.begin_part(explained::name_part(part)));
+        let stages = self.find_stages(session, part)?;
+        let result = if let Some(stages) = stages
+            && let Part::Change(change) = &*part
+        {
+            Box::pin(self.run_row_by_row(session, writer, change, stages)).await
+        } else {
+            if self.frame.link.needs_session() {
+                Box::pin(self.compute_source(session, writer, part)).await?;
+            }
+            self.run_part(session, writer, part).await
+        };
+        self.warn_of_gained_rows(session, writer, part, result.is_ok());
+        let result = result?;
+        recorder.iter().for_each(|recorder| recorder.end_part(result.count));
+        Ok(result)
+    }
+
+    /// Warns if a change that ran again has found other rows. PostgreSQL checks only those again that it had found at first.
+    fn warn_of_gained_rows(
+        &self,
+        session: &mut Session,
+        writer: &mut Writer,
+        part: &Part,
+        is_done: bool,
+    ) {
+        let catalog = &self.frame.snapshot.image.catalog;
+        if let Part::Change(change) = part
+            && !matches!(change.action, Action::Insert(_))
+            && !self.triggers.is_in_action
+            && let Some(table) = catalog.table_named(&change.table.schema, &change.table.name)
+            && writer.has_gained_rows(table, is_done)
+        {
+            let message = format!(
+                "the statement ran again after a concurrent change, and has changed rows of \"{}\" that it had not matched before",
+                table.name
+            );
+            session.notice("WARNING", "01000", message);
+        }
+    }
+
+    async fn run_part(
+        &mut self,
+        session: &mut Session,
+        writer: &mut Writer,
+        part: &Part,
+    ) -> Result<PartResult, Error> {
+        let change = match part {
+            Part::Query(query) => {
+                let demand = Some(session.routines.demand);
+                let returned = match self.frame.link.needs_session() {
+                    true => {
+                        Box::pin(self.collect_with_calls(session, writer, query, demand)).await?
+                    }
+                    false => self.collect(query.clone()).await?,
+                };
+                let count = returned.1.count() as u64;
+                return Ok(PartResult { count, returned: Some(returned) });
+            }
+            Part::Lock(query) => {
+                let locked = Box::pin(self.lock_rows(writer, query)).await?;
+                if writer.take_skipped_range() {
+                    let message = "SKIP LOCKED may have skipped free rows, because another transaction holds a whole range";
+                    session.notice("WARNING", "01000", message);
+                }
+                return Ok(locked);
+            }
+            Part::Change(change) => change,
+        };
+        self.written.extend(&writer.nested_writes);
+        let target = self.target_of(change)?;
+        let mut firing = None;
+        if !target.table.triggers.is_empty() {
+            let events = PlannedEvents::of(&change.action);
+            firing =
+                Box::pin(self.triggers.begin(session, writer, self.frame, &target.table, events))
+                    .await?;
+        }
+        let changed = change_rows(&target, writer, change, self.literals, firing).await?;
+        if changed.count > 0 {
+            self.written.insert(target.table.id);
+        }
+        let returned = match &change.returning {
+            None => None,
+            Some(returning) => {
+                changed.rows.fill_table(&returning.rows)?;
+                if self.frame.link.needs_session() {
+                    Some(
+                        Box::pin(self.collect_with_calls(session, writer, &returning.query, None))
+                            .await?,
+                    )
+                } else {
+                    let plan = target.plan(returning.query.clone()).await?;
+                    Some(self.keep_rows(plan.execute_in_order(&self.frame.ctx).await?).await?)
+                }
+            }
+        };
+        Ok(PartResult { count: changed.count, returned })
+    }
+
+    /// Runs a query and returns its columns and rows.
+    pub(super) async fn collect(&self, query: BoundQuery) -> Result<(SchemaRef, KeptRows), Error> {
+        let plan = plan_query::plan_bound(self.frame, query, self.values).await?;
+        self.keep_rows(plan.execute(&self.frame.ctx).await?).await
+    }
+
+    pub(super) async fn keep_rows(
+        &self,
+        mut rows: SendableRecordBatchStream,
+    ) -> Result<(SchemaRef, KeptRows), Error> {
+        let mut kept = KeptRows::default();
+        while let Some(batch) = rows.try_next().await? {
+            kept.push(&self.frame.engine, batch).await?;
+        }
+        Ok((rows.schema(), kept))
+    }
+}
+
+async fn change_rows(
+    target: &TableChange<'_>,
+    writer: &mut Writer,
+    change: &BoundChange,
+    literals: Option<&Values>,
+    firing: Option<TriggerFiring<'_>>,
+) -> Result<ChangedRows, Error> {
+    let returns = change.returning.is_some();
+    writer.row_moves.begin_statement();
+    match (&change.action, firing) {
+        (Action::Insert(rows), firing) => {
+            insert::insert(target, writer, rows, (literals, returns), firing).await
+        }
+        (Action::Update(rows), None) => update_delete::update(target, writer, rows, returns).await,
+        (Action::Delete(rows), None) => update_delete::delete(target, writer, rows, returns).await,
+        (Action::Merge(rows), None) => update_delete::merge(target, writer, rows).await,
+        (Action::Merge(rows), Some(firing)) => {
+            Box::pin(triggered_rows::merge(target, writer, firing, rows)).await
+        }
+        (action @ (Action::Update(rows) | Action::Delete(rows)), Some(firing)) => {
+            let is_update = matches!(action, Action::Update(_));
+            let event = if is_update { TriggerEvent::Update } else { TriggerEvent::Delete };
+            Box::pin(triggered_rows::change_matching(target, writer, firing, event, rows, returns))
+                .await
+        }
+    }
+}

@@ -1,0 +1,419 @@
+//! INSERT with a plan, and the parts that a [compiled](crate::session::compiled) one shares with it.
+//!
+//! The binder turns the source of the rows into a query for whole rows, with defaults and casts. Only lists of literals are
+//! read from the syntax tree, column by column, so that a statement with thousands of rows needs no plan.
+
+use std::{collections::BTreeSet, sync::Arc, time::Instant};
+
+use arrow::{
+    array::{
+        ArrayRef, Int64Array, RecordBatch, RecordBatchOptions, UInt32Array, new_empty_array,
+        new_null_array,
+    },
+    compute::take,
+};
+use datafusion::common::ScalarValue;
+use futures::{StreamExt as _, TryStreamExt as _};
+use hypertide_meta::catalog::Table;
+use hypertide_proto::{schema::Column, trigger::TriggerEvent};
+use hypertide_runtime::Error;
+use hypertide_sql::{
+    binder::statement::{Arbiter, Conflict, Insertion},
+    parser::parse_expression,
+    pg_types::{datetime_parse::DateOrder, pg_type::PgType},
+};
+use hypertide_system_catalog::{indexes::constraint_name, row_expression::replace_literals};
+use hypertide_write::{spool::join_small_batches, writer::Writer};
+use sqlparser::ast::{Expr, SetExpr, Statement as Ast, Values};
+use xxhash_rust::xxh3::xxh3_128;
+
+use super::{
+    change::{ChangedRows, TableChange, row_by_row::RowStepper},
+    row_rules,
+    unique_keys::{Keyed, Policy, Update, WrittenKeys, warn_of_changed_keys},
+    update_delete::{
+        chunk_rewrite::bound_statement_lists,
+        matched_rows::{MatchedStream, measure_rows},
+    },
+    values_list::{Cell, Inputs, build, cell},
+};
+use crate::{
+    session::{
+        Frame,
+        compiled::CompiledInsert,
+        kept_rows::KeptRows,
+        plan_query,
+        resolve_table::{called_sequence, default_of},
+        sequences,
+    },
+    triggers::{RowVersions, TriggerFiring},
+};
+
+/// Writes the rows of one INSERT and counts them.
+pub(crate) struct InsertSink<'a> {
+    frame: &'a Frame,
+    writer: &'a mut Writer,
+    deadline: Instant,
+    table: &'a Arc<Table>,
+    keyed: Option<Keyed<'a>>,
+    /// True if ON CONFLICT may meet the changes of an earlier part of the statement.
+    follows_changes: bool,
+    /// Rows kept for RETURNING.
+    kept: Option<KeptRows>,
+    rows: usize,
+}
+
+impl<'a> InsertSink<'a> {
+    /// Creates a sink that keeps its rows if `returning`.
+    pub(crate) fn new(
+        change: &'a TableChange<'_>,
+        writer: &'a mut Writer,
+        policy: Option<&'a Policy>,
+        returning: bool,
+    ) -> Self {
+        let TableChange { frame, table, values, deadline, .. } = change;
+        let pool = frame.ctx.task().memory_pool();
+        let keyed = policy.map(|policy| {
+            let written = WrittenKeys::new(pool);
+            Keyed { frame, table, policy, values, written, bulk: None }
+        });
+        let kept = returning.then(KeptRows::default);
+        let follows_changes = change.is_changed_already
+            && !table.columns.keys.is_empty()
+            && matches!(policy, Some(Policy::Skip(_) | Policy::Update(_)));
+        Self { frame, writer, deadline: *deadline, table, keyed, follows_changes, kept, rows: 0 }
+    }
+
+    pub(crate) fn finish(self) -> ChangedRows {
+        ChangedRows { count: self.rows as u64, rows: self.kept.unwrap_or_default() }
+    }
+
+    /// Applies the triggers and the rules of the table to rows with all its columns, and writes them.
+    pub(crate) async fn put(
+        &mut self,
+        rows: RecordBatch,
+        firing: Option<&mut TriggerFiring<'_>>,
+    ) -> Result<(), Error> {
+        match firing {
+            None => self.write(rows, None).await,
+            Some(firing) => Box::pin(self.put_in_steps(rows, firing)).await,
+        }
+    }
+
+    /// Finishes each row before the next is computed.
+    pub(crate) async fn put_each(
+        &mut self,
+        steps: &mut RowStepper<'_>,
+        firing: &mut TriggerFiring<'_>,
+    ) -> Result<(), Error> {
+        while let Some(row) = steps.next_row(firing, self.writer).await? {
+            let row = in_column_types(self.frame, self.table, &row)?;
+            self.put(row, Some(&mut *firing)).await?;
+            let changed = self.kept.as_mut().map(std::mem::take).unwrap_or_default();
+            steps.finish_row(firing, self.writer, changed).await?;
+        }
+        Ok(())
+    }
+
+    async fn put_in_steps(
+        &mut self,
+        rows: RecordBatch,
+        firing: &mut TriggerFiring<'_>,
+    ) -> Result<(), Error> {
+        // Both triggers of an upsert fire for one row before they do for the next.
+        let alternates =
+            firing.calls_before(TriggerEvent::Insert) && firing.calls_before(TriggerEvent::Update);
+        let step = if alternates { 1 } else { firing.step_rows(&rows) };
+        for start in (0..rows.num_rows()).step_by(step) {
+            let mut some =
+                RowVersions::inserted(rows.slice(start, step.min(rows.num_rows() - start)))?;
+            firing.before_rows(self.writer, &mut some).await?;
+            if some.count() > 0 {
+                self.write(some.new, Some(firing)).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn write(
+        &mut self,
+        rows: RecordBatch,
+        firing: Option<&mut TriggerFiring<'_>>,
+    ) -> Result<(), Error> {
+        let rows = row_rules::enforce(self.frame, self.table, rows).await?;
+        if self.keyed.as_ref().is_some_and(|keyed| matches!(keyed.policy, Policy::Update(_))) {
+            bound_statement_lists(self.frame, self.writer).await?;
+        }
+        if self.follows_changes && rows.num_rows() > 0 {
+            Box::pin(warn_of_changed_keys(self.frame, self.table, self.writer, &rows)).await?;
+        }
+        let rows = match &mut self.keyed {
+            Some(keyed) => Box::pin(keyed.put(self.writer, rows, self.deadline, firing)).await?,
+            None => {
+                self.writer.note_inserted(self.table, &rows)?;
+                self.writer.write(self.table, rows.clone(), self.deadline).await?;
+                if let Some(firing) = firing {
+                    Box::pin(firing.note_rows(&RowVersions::inserted(rows.clone())?)).await?;
+                }
+                rows
+            }
+        };
+        self.rows += rows.num_rows();
+        if let Some(kept) = &mut self.kept {
+            kept.push(&self.frame.engine, rows).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Inserts rows. `literals` are those of the syntax tree, for an insertion without a query. The inserted and updated rows are
+/// kept only for RETURNING.
+pub(crate) async fn insert(
+    change: &TableChange<'_>,
+    writer: &mut Writer,
+    insertion: &Insertion,
+    (literals, returning): (Option<&Values>, bool),
+    mut firing: Option<TriggerFiring<'_>>,
+) -> Result<ChangedRows, Error> {
+    let TableChange { frame, table, .. } = change;
+    let policy = policy_of(table, insertion.conflict.as_ref())?;
+    let mut sink = InsertSink::new(change, writer, policy.as_ref(), returning);
+    match &insertion.rows {
+        None => {
+            let list = literals.ok_or_else(|| Error::unsupported("VALUES in this place"))?;
+            sink.put(literal_rows(change, &insertion.columns, list).await?, firing.as_mut())
+                .await?;
+        }
+        Some(query) => {
+            let plan = change.plan(query.clone()).await?;
+            let stream = plan.execute_for_insert(&frame.ctx).await?;
+            let mut stream = join_small_batches(stream.map_err(Error::from).boxed());
+            if let Some(firing) = &firing {
+                stream = Box::pin(firing.read_ahead(stream)).await?;
+            }
+            if let Some(keyed) = &mut sink.keyed
+                && matches!(keyed.policy, Policy::Update(_))
+            {
+                let MatchedStream { rows, is_bulk } = measure_rows(frame, stream).await?;
+                stream = rows;
+                if is_bulk {
+                    // A bulk change would overwrite the rows that triggers and earlier parts of the statement write.
+                    let writes_at_once = change.is_changed_already
+                        || firing.as_ref().is_some_and(TriggerFiring::uses_table);
+                    Box::pin(keyed.use_spool(change, writes_at_once)).await?;
+                }
+            }
+            while let Some(rows) = stream.try_next().await? {
+                sink.put(in_column_types(frame, table, &rows)?, firing.as_mut()).await?;
+            }
+            if let Some(keyed) = sink.keyed.as_mut().filter(|keyed| keyed.bulk.is_some()) {
+                Box::pin(keyed.write_spooled(sink.writer)).await?;
+            }
+        }
+    }
+    Ok(sink.finish())
+}
+
+fn in_column_types(frame: &Frame, table: &Table, rows: &RecordBatch) -> Result<RecordBatch, Error> {
+    let arrays = rows.columns().iter().zip(&table.columns.columns);
+    let arrays =
+        arrays.map(|(values, column)| plan_query::in_column_type(values, column, frame.zone));
+    rows_of(table, rows.num_rows(), arrays.collect::<Result<_, _>>()?)
+}
+
+fn rows_of(table: &Table, count: usize, columns: Vec<ArrayRef>) -> Result<RecordBatch, Error> {
+    let options = RecordBatchOptions::new().with_row_count(Some(count));
+    Ok(RecordBatch::try_new_with_options(table.columns.to_arrow(), columns, &options)?)
+}
+
+/// Returns the action for rows whose keys already exist; `None` for a table without unique keys.
+pub(crate) fn policy_of(
+    table: &Table,
+    conflict: Option<&Conflict>,
+) -> Result<Option<Policy>, Error> {
+    let keys = &table.columns.keys;
+    let Some(Conflict { arbiter, update }) = conflict else {
+        return Ok((!keys.is_empty()).then_some(Policy::Refuse));
+    };
+    // DO UPDATE replaces all rows with the key, so it must be unique already.
+    let checked = keys.iter().enumerate().take_while(|(_, key)| !table.is_on_trial(key));
+    if *arbiter == Arbiter::Any {
+        return Ok(Some(Policy::Skip((0..keys.len()).collect())));
+    }
+    let named = checked.filter(|(_, key)| match arbiter {
+        Arbiter::Any => true,
+        Arbiter::Columns(positions) => {
+            key.is_total() && BTreeSet::from_iter(table.columns.key_positions(key)) == *positions
+        }
+        Arbiter::Constraint(name) => key.is_total() && key.name == constraint_name(table, name),
+        Arbiter::Inferred(names) => names.contains(&key.name),
+    });
+    // Of several keys with the same elements, this one has the most conflicts.
+    let widest = named.clone().min_by_key(|(_, key)| {
+        (key.computed.as_ref().is_some_and(|key| key.predicate.is_some()), !key.nulls_not_distinct)
+    });
+    let (key, _) = widest.ok_or_else(|| no_arbiter(table, arbiter))?;
+    Ok(Some(match update {
+        None => Policy::Skip(named.map(|(at, _)| at).collect()),
+        Some(update) => {
+            Policy::Update(Box::new(Update { key, clause: update.clone(), compiled: None }))
+        }
+    }))
+}
+
+fn no_arbiter(table: &Table, arbiter: &Arbiter) -> Error {
+    let Arbiter::Constraint(name) = arbiter else {
+        let message =
+            "there is no unique or exclusion constraint matching the ON CONFLICT specification";
+        return Error::of("42P10", message);
+    };
+    Error::of(
+        "42704",
+        format_args!("constraint \"{name}\" for table \"{}\" does not exist", table.name),
+    )
+}
+
+/// Like [`policy_of`], for a compiled statement.
+pub(crate) fn compiled_policy(insert: &CompiledInsert) -> Result<Option<Policy>, Error> {
+    let mut policy = policy_of(&insert.table, insert.conflict.as_ref())?;
+    if let Some(Policy::Update(update)) = &mut policy {
+        update.compiled.clone_from(&insert.update);
+    }
+    Ok(policy)
+}
+
+/// Returns the VALUES list of an INSERT.
+pub(crate) fn literals_of(ast: &Ast) -> Option<&Values> {
+    let Ast::Insert(insert) = ast else { return None };
+    match insert.source.as_deref()?.body.as_ref() {
+        SetExpr::Values(values) => Some(values),
+        _ => None,
+    }
+}
+
+/// Reads a VALUES list for the columns at these positions; the result has all columns of the table.
+pub(crate) async fn literal_rows(
+    change: &TableChange<'_>,
+    positions: &[usize],
+    list: &Values,
+) -> Result<RecordBatch, Error> {
+    let (frame, table) = (change.frame, &change.table);
+    let mut given = Vec::with_capacity(table.columns.columns.len());
+    for (at, column) in table.columns.columns.iter().enumerate() {
+        let has_values = |number: &usize| {
+            let mut values = list.rows.iter().filter_map(|row| row.get(*number));
+            values.any(|value| cell(value, column.column_type) != Cell::Default)
+        };
+        given.push(
+            match positions.iter().position(|position| *position == at).filter(has_values) {
+                Some(number) => Some(literal_column(change, column, (list, number)).await?),
+                None => None,
+            },
+        );
+    }
+    // Defaults come last, so that an invalid literal takes no values of a sequence.
+    let columns = with_defaults(frame, table, given, list.rows.len()).await?;
+    rows_of(table, list.rows.len(), columns)
+}
+
+/// Reads the values of a column, which have this number in each row of a list.
+async fn literal_column(
+    change: &TableChange<'_>,
+    column: &Column,
+    (list, number): (&Values, usize),
+) -> Result<ArrayRef, Error> {
+    let frame = change.frame;
+    let types = frame.declared_parameters();
+    let default = unambiguous_default(frame, column).await?;
+    let own_type = PgType::of_column(column.column_type).oid;
+    let has_own_type =
+        |at: usize| types.get(at).copied().flatten().is_some_and(|t| t.oid == own_type);
+    let mut computed = Vec::new();
+    let cells = list.rows.iter().filter_map(|row| row.get(number)).map(|expr| {
+        let found = match (cell(expr, column.column_type), &default) {
+            (Cell::Default, Some(default)) => Cell::Computed(Box::new(default.clone())),
+            (Cell::Parameter(at), _) if !has_own_type(at) => Cell::Computed(Box::new(expr.clone())),
+            (found, _) => found,
+        };
+        if let Cell::Computed(expr) = &found {
+            computed.push(expr.as_ref().clone());
+        }
+        found
+    });
+    let cells: Vec<Cell> = cells.collect();
+    let computed = match computed.is_empty() {
+        true => None,
+        false => Some(plan_query::evaluate_for(frame, column, &computed, change.values).await?),
+    };
+    let labels = frame.user_types().enum_of(column)?;
+    let inputs = Inputs {
+        labels: labels.as_ref(),
+        parameters: change.values,
+        computed: computed.as_ref(),
+        style: frame.text_style(),
+    };
+    build(column, &cells, inputs)
+}
+
+/// Returns the default of a column in a form that can be bound together with the session's own literals.
+async fn unambiguous_default(frame: &Frame, column: &Column) -> Result<Option<Expr>, Error> {
+    let is_at_risk =
+        |text: &&String| text.contains('\'') && frame.text_style().date_order != DateOrder::Mdy;
+    let Some(mut text) = column.effective_default().filter(is_at_risk).cloned() else {
+        return default_of(column);
+    };
+    let literals =
+        plan_query::default_literals(&frame.for_stored_text(), column, parse_expression(&text)?)
+            .await?;
+    replace_literals(&mut text, &literals)?;
+    Ok(Some(parse_expression(&text)?))
+}
+
+/// Fills the columns of a table for which no values are given with their defaults.
+pub(crate) async fn with_defaults(
+    frame: &Frame,
+    table: &Table,
+    given: Vec<Option<ArrayRef>>,
+    rows: usize,
+) -> Result<Vec<ArrayRef>, Error> {
+    let mut columns = Vec::with_capacity(given.len());
+    for (values, column) in given.into_iter().zip(&table.columns.columns) {
+        columns.push(match values {
+            Some(values) => values,
+            None => fill(frame, column, rows).await?,
+        });
+    }
+    Ok(columns)
+}
+
+/// Fills a column with its default. A volatile default is evaluated for each row.
+pub(crate) async fn fill(frame: &Frame, column: &Column, rows: usize) -> Result<ArrayRef, Error> {
+    let Some(default) = default_of(column)? else {
+        return Ok(new_null_array(&column.column_type.to_arrow(), rows));
+    };
+    if rows == 0 {
+        return Ok(new_empty_array(&column.column_type.to_arrow()));
+    }
+    if let Some(sequence) = called_sequence(frame, &default) {
+        let values: ArrayRef =
+            Arc::new(Int64Array::from(sequences::next_values(frame, sequence, rows).await?));
+        return plan_query::in_column_type(&values, column, frame.zone);
+    }
+    let count = if frame.volatile_function(&default).is_some() { rows } else { 1 };
+    let expressions = vec![default; count];
+    let values =
+        plan_query::evaluate_for(&frame.for_stored_text(), column, &expressions, &[]).await?;
+    match count == rows {
+        true => Ok(values),
+        false => Ok(take(&values, &UInt32Array::from_value(0, rows), None)?),
+    }
+}
+
+/// Hash of the statement and its parameters, to recognize a retry with the same write id.
+pub(crate) fn content_hash(sql: &str, values: &[ScalarValue]) -> u128 {
+    let mut content = sql.as_bytes().to_vec();
+    for value in values {
+        content.extend_from_slice(format!("\0{value:?}").as_bytes());
+    }
+    xxh3_128(&content)
+}

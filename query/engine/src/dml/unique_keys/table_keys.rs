@@ -1,0 +1,226 @@
+//! The values that rows have in the unique keys of their table.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use arrow::{
+    array::{Array, ArrayRef, AsArray, BooleanArray, RecordBatch},
+    row::{RowConverter, SortField},
+};
+use datafusion::{
+    common::tree_node::{Transformed, TreeNode as _},
+    logical_expr::{Expr, ident},
+};
+use hypertide_meta::catalog::Table;
+use hypertide_planner::row_program::RowProgram;
+use hypertide_proto::schema::{Column, Key};
+use hypertide_runtime::{
+    Error,
+    access::{Object, Right},
+};
+use hypertide_sql::{
+    binder::{statement::RowRule, tree::Relation},
+    functions::call::comparison_keys,
+    lower::{RowExpressions, lower_per_row},
+    parser::parse_expression,
+    pg_types::pg_type::PgType,
+};
+use hypertide_system_catalog::row_expression::KeyTexts;
+use hypertide_write::{row_places::KeyPlaces, split_by_chunk::value_hashes};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use crate::session::{Frame, plan_query};
+
+/// Encoded values of a key, one for each row; `None` if the row can conflict with no other.
+pub(super) type Values = Vec<Option<Box<[u8]>>>;
+
+/// The keys of a table, with their expressions ready to run. All rows must have exactly the table's columns.
+pub(super) struct TableKeys<'a> {
+    pub(super) table: &'a Table,
+    programs: Vec<KeyProgram<'a>>,
+}
+
+/// The expressions of a computed key: its condition, and then its elements.
+struct KeyProgram<'a> {
+    key: &'a Key,
+    program: RowProgram,
+    /// The same expressions for a scan of the table.
+    scanned: Vec<Expr>,
+    types: Vec<PgType>,
+}
+
+/// The elements of one key in a batch of rows.
+pub(super) struct KeyElements {
+    pub(super) values: Vec<(ArrayRef, PgType)>,
+    /// The rows that pass the predicate; `None` for a total key.
+    pub(super) indexed: Option<BooleanArray>,
+    nulls_not_distinct: bool,
+}
+
+impl<'a> TableKeys<'a> {
+    /// Prepares the keys. Costs nothing unless one of them is computed.
+    pub(super) async fn new(frame: &Frame, table: &'a Table) -> Result<Self, Error> {
+        let mut programs = Vec::new();
+        for key in &table.columns.keys {
+            if !key.is_total() {
+                programs.push(Box::pin(KeyProgram::new(frame, table, key)).await?);
+            }
+        }
+        Ok(Self { table, programs })
+    }
+
+    pub(super) fn elements_of(&self, key: &Key, rows: &RecordBatch) -> Result<KeyElements, Error> {
+        let nulls_not_distinct = key.nulls_not_distinct;
+        let Some(KeyProgram { program, types, .. }) = self.program_of(key) else {
+            let value = |at| {
+                (
+                    Arc::clone(rows.column(at)),
+                    PgType::of_column(column_at(self.table, at).column_type),
+                )
+            };
+            let values = self.table.columns.key_positions(key).into_iter().map(value).collect();
+            return Ok(KeyElements { values, indexed: None, nulls_not_distinct });
+        };
+        let results = program.run(rows)?.expect("the program filters no rows");
+        let values = results.columns().iter().cloned().zip(types.iter().copied()).skip(1).collect();
+        Ok(KeyElements {
+            values,
+            indexed: Some(results.column(0).as_boolean().clone()),
+            nulls_not_distinct,
+        })
+    }
+
+    /// Returns the condition and the elements of a key for a scan of the table.
+    pub(super) fn expressions_of(&self, key: &Key) -> (Option<Expr>, Vec<Expr>) {
+        let Some(program) = self.program_of(key) else {
+            let positions = self.table.columns.key_positions(key).into_iter();
+            return (None, positions.map(|at| ident(&column_at(self.table, at).name)).collect());
+        };
+        let mut all = program.scanned.iter().cloned();
+        (all.next(), all.collect())
+    }
+
+    /// Encodes the values of a key.
+    pub(super) fn values_of(&self, key: &Key, rows: &RecordBatch) -> Result<Values, Error> {
+        if rows.num_rows() == 0 {
+            return Ok(Vec::new());
+        }
+        let elements = self.elements_of(key, rows)?;
+        // Values such as 1.0 and 1.00 are equal, but their bytes differ.
+        let keys = elements.values.iter().map(|(array, pg_type)| comparison_keys(array, *pg_type));
+        let arrays: Vec<ArrayRef> = keys.collect::<Result<_, _>>()?;
+        let fields = arrays.iter().map(|array| SortField::new(array.data_type().clone())).collect();
+        let converted = RowConverter::new(fields)?.convert_columns(&arrays)?;
+        let values = converted.iter().enumerate();
+        Ok(values
+            .map(|(at, row)| elements.may_conflict(at).then(|| Box::from(row.as_ref())))
+            .collect())
+    }
+
+    /// Returns the places that new rows reserve for the computed keys.
+    ///
+    /// A row that loses such a key reserves none: a writer of the key finds that row, and waits for its other places.
+    pub(super) fn computed_places(&self, rows: &RecordBatch) -> Result<Vec<KeyPlaces>, Error> {
+        let mut all = Vec::new();
+        for KeyProgram { key, .. } in &self.programs {
+            let elements = self.elements_of(key, rows)?;
+            // Unlike the name and the text of the key, these names never change.
+            let seed =
+                key.columns_read().fold(0, |seed, name| xxh3_64_with_seed(name.as_bytes(), seed));
+            let mut places = vec![seed; rows.num_rows()];
+            for (array, pg_type) in &elements.values {
+                for (place, hash) in places.iter_mut().zip(value_hashes(array, *pg_type)?) {
+                    *place = xxh3_64_with_seed(&hash.to_be_bytes(), *place);
+                }
+            }
+            let places = places.into_iter().enumerate();
+            all.push(
+                places.map(|(row, place)| elements.may_conflict(row).then_some(place)).collect(),
+            );
+        }
+        Ok(all)
+    }
+
+    /// Returns the error for a row whose key already exists.
+    pub(super) fn duplicate(
+        &self,
+        frame: &Frame,
+        key: &Key,
+        row: &RecordBatch,
+    ) -> Result<Error, Error> {
+        let mut values = Vec::new();
+        for (array, pg_type) in self.elements_of(key, row)?.values {
+            let text = frame.user_types().value_text(&array, pg_type, frame.text_style());
+            values.push(text.unwrap_or_else(|| "null".to_owned()));
+        }
+        let names = KeyTexts::of(&self.table.columns, key).elements.join(", ");
+        let message =
+            format_args!("duplicate key value violates unique constraint \"{}\"", key.name);
+        let error = Error::of("23505", message).on_constraint(self.table, &key.name);
+        // An UPDATE keeps values that its role may not read.
+        Ok(match frame.rights.allows(Right::Read, Object::Table(self.table)) {
+            true => error
+                .with_detail(format_args!("Key ({names})=({}) already exists.", values.join(", "))),
+            false => error,
+        })
+    }
+
+    fn program_of(&self, key: &Key) -> Option<&KeyProgram<'a>> {
+        self.programs.iter().find(|program| program.key == key)
+    }
+}
+
+impl<'a> KeyProgram<'a> {
+    async fn new(frame: &Frame, table: &Table, key: &'a Key) -> Result<Self, Error> {
+        let texts = KeyTexts::of(&table.columns, key);
+        let mut rules = Vec::new();
+        for text in [texts.condition()].into_iter().chain(texts.guarded_elements()) {
+            rules.push(RowRule::Indexed(parse_expression(&text)?));
+        }
+        let mut query =
+            plan_query::bind_row_rules(&frame.with_stored_names(), table, rules).await?.query;
+        if let Relation::Map { input, .. } = &mut query.relation {
+            **input = Relation::Filter { input: input.clone(), conditions: Vec::new() };
+        }
+        let lowered = lower_per_row(&query, &plan_query::lowering_environment(frame, &[]))?;
+        let lowered = lowered.expect("rules have no subqueries");
+        Ok(Self {
+            key,
+            scanned: over_table(table, &lowered)?,
+            program: RowProgram::new(lowered, &frame.ctx)?,
+            types: query.output.iter().map(|column| column.pg_type).collect(),
+        })
+    }
+}
+
+impl KeyElements {
+    fn may_conflict(&self, row: usize) -> bool {
+        self.indexed.as_ref().is_none_or(|indexed| indexed.value(row))
+            && (self.nulls_not_distinct || self.values.iter().all(|(array, _)| array.is_valid(row)))
+    }
+}
+
+/// Returns the positions of the columns in which a row that has a value of the key differs from all others.
+pub(super) fn identifying_positions(table: &Table, key: &Key) -> Vec<usize> {
+    if key.is_total() {
+        return table.columns.key_positions(key);
+    }
+    let read: BTreeSet<&str> = key.columns_read().map(String::as_str).collect();
+    let positions = 0..table.columns.columns.len();
+    positions
+        .filter(|at| read.is_empty() || read.contains(column_at(table, *at).stored_name()))
+        .collect()
+}
+
+/// Returns the outputs of a query with the names of the table's columns.
+fn over_table(table: &Table, query: &RowExpressions) -> Result<Vec<Expr>, Error> {
+    let rename = |part: Expr| {
+        let Expr::Column(column) = &part else { return Ok(Transformed::no(part)) };
+        let at = query.scanned.get(query.schema.index_of_column(column)?);
+        Ok(Transformed::yes(ident(&column_at(table, *at.expect("each column is scanned")).name)))
+    };
+    query.outputs.iter().map(|output| Ok(output.clone().transform_up(rename)?.data)).collect()
+}
+
+fn column_at(table: &Table, position: usize) -> &Column {
+    table.columns.columns.get(position).expect("it is a column's position")
+}

@@ -1,0 +1,21 @@
+//! Runs functions, procedures, DO blocks and trigger functions at the access node.
+//!
+//! ```text
+//! DO, CALL, job, trigger --entry_points--+
+//!                                        +--> interpreter --nested_statement--> run
+//! plan of a statement ----plan_calls-----+
+//! ```
+//!
+//! The statements of a body run like those of a client, in the transaction block of the calling session. A call outside a block
+//! opens an implicit one. A block with EXCEPTION is a savepoint in it.
+
+mod entry_points;
+mod interpreter;
+pub(crate) mod name_reach;
+mod nested_statement;
+pub(crate) mod plan_calls;
+mod routine_effects;
+mod support_check;
+mod trigger_call;
+
+pub(crate) use trigger_call::TriggerFacts;

@@ -1,0 +1,163 @@
+//! Calls a trigger function with NEW, OLD and the facts of its trigger.
+
+use std::sync::Arc;
+
+use arrow::array::{
+    Int32Array, ListBuilder, RecordBatch, RecordBatchOptions, StringBuilder, UInt32Array,
+};
+use hypertide_meta::catalog::Table;
+use hypertide_runtime::Error;
+use hypertide_sql::{
+    functions::io::assign,
+    pg_types::{catalog::enums::EnumDefinition, pg_type::PgType, time_zone::Zone},
+};
+use hypertide_system_catalog::user_types::{UserTypes, read_labels};
+
+use super::{
+    entry_points::compile,
+    interpreter::{check_columns, run_routine},
+};
+use crate::{
+    Session,
+    session::{
+        frame::ComputedTables,
+        routine_code::RoutineCode,
+        routines::{
+            routine_scope::CallSite,
+            value::{RecordValue, RoutineValue, in_arrow_type},
+        },
+    },
+};
+
+/// The values of `TG_NAME` and the like, and the transition tables.
+#[derive(Clone, Debug)]
+pub(crate) struct TriggerFacts {
+    pub(crate) name: String,
+    pub(crate) when: &'static str,
+    pub(crate) level: &'static str,
+    pub(crate) operation: &'static str,
+    pub(crate) table: Arc<Table>,
+    pub(crate) table_oid: u32,
+    pub(crate) arguments: Vec<String>,
+    pub(crate) transition_tables: ComputedTables,
+    /// The role that calls the function, unless it is the current user.
+    pub(crate) role: Option<String>,
+}
+
+impl Session {
+    /// Calls a trigger function. Rows have the columns of the table as they are stored. Returns the row with which a BEFORE trigger
+    /// for each row lets the change go on.
+    ///
+    /// A transaction block must be open, and have the writer.
+    pub(crate) async fn call_trigger(
+        &mut self,
+        code: &Arc<RoutineCode>,
+        facts: &TriggerFacts,
+        old: Option<&RecordBatch>,
+        new: Option<&RecordBatch>,
+    ) -> Result<Option<RecordBatch>, Error> {
+        let routine = compile(&self.routines.shared, &self.engine, code)?;
+        let rows = TableRows::of(self, &facts.table)?;
+        let given =
+            [rows.to_record(new)?, rows.to_record(old)?].into_iter().chain(facts.to_values());
+        let site = CallSite {
+            transition_tables: facts.transition_tables.clone(),
+            role: facts.role.clone(),
+            deadline: Some(self.waiter.deadline()),
+            ..CallSite::default()
+        };
+        let given = given.map(Some).collect();
+        match run_routine(self, &routine, given, site).await? {
+            RoutineValue::Record(row)
+                if !row.is_null && facts.when == "BEFORE" && facts.level == "ROW" =>
+            {
+                rows.to_stored(&row).map(Some).map_err(|mut error| {
+                    error.context =
+                        Some(format!("PL/pgSQL function {} during function exit", code.signature));
+                    error
+                })
+            }
+            RoutineValue::Record(_) | RoutineValue::Scalar(..) => Ok(None),
+        }
+    }
+}
+
+impl TriggerFacts {
+    /// Returns the values of the variables after NEW and OLD.
+    fn to_values(&self) -> [RoutineValue; 10] {
+        let mut arguments = ListBuilder::with_capacity(StringBuilder::with_capacity(0, 0), 1);
+        arguments
+            .append_option((!self.arguments.is_empty()).then(|| self.arguments.iter().map(Some)));
+        [
+            RoutineValue::text(PgType::NAME, &self.name),
+            RoutineValue::text(PgType::TEXT, self.when),
+            RoutineValue::text(PgType::TEXT, self.level),
+            RoutineValue::text(PgType::TEXT, self.operation),
+            RoutineValue::Scalar(PgType::OID, Arc::new(UInt32Array::from(vec![self.table_oid]))),
+            RoutineValue::text(PgType::NAME, &self.table.name),
+            RoutineValue::text(PgType::NAME, &self.table.name),
+            RoutineValue::text(PgType::NAME, &self.table.schema),
+            RoutineValue::Scalar(
+                PgType::INT4,
+                Arc::new(Int32Array::from(vec![self.arguments.len() as i32])),
+            ),
+            RoutineValue::Scalar(PgType::TEXT_ARRAY, Arc::new(arguments.finish())),
+        ]
+    }
+}
+
+/// Converts between the stored rows of a table and records.
+struct TableRows<'a> {
+    table: &'a Table,
+    /// The enum of each column that has one.
+    enums: Vec<Option<EnumDefinition>>,
+}
+
+impl<'a> TableRows<'a> {
+    fn of(session: &Session, table: &'a Table) -> Result<Self, Error> {
+        let types =
+            UserTypes { image: &session.engine.catalog.image(), path: &session.search_path() };
+        let enums = table.columns.columns.iter().map(|column| types.enum_of(column));
+        Ok(Self { table, enums: enums.collect::<Result<_, _>>()? })
+    }
+
+    fn to_record(&self, row: Option<&RecordBatch>) -> Result<RoutineValue, Error> {
+        let columns = self.table.columns.columns.iter().zip(&self.enums).enumerate();
+        let fields = columns.map(|(at, (column, labels))| {
+            let pg_type = PgType::of_column(column.column_type);
+            let value = match (row, labels) {
+                (None, _) => RoutineValue::null(pg_type),
+                (Some(row), None) => RoutineValue::of_row(pg_type, row.column(at), 0)?,
+                (Some(row), Some(labels)) => {
+                    RoutineValue::of_row(pg_type, &labels.to_labels(row.column(at))?, 0)?
+                }
+            };
+            Ok((column.name.clone(), value))
+        });
+        Ok(RoutineValue::Record(RecordValue {
+            fields: fields.collect::<Result<_, Error>>()?,
+            is_null: row.is_none(),
+        }))
+    }
+
+    fn to_stored(&self, row: &RecordValue) -> Result<RecordBatch, Error> {
+        const MISMATCH: &str =
+            "returned row structure does not match the structure of the triggering table";
+        let columns = &self.table.columns.columns;
+        let wanted: Vec<_> =
+            columns.iter().map(|column| PgType::of_column(column.column_type)).collect();
+        let found: Vec<_> = row.fields.iter().map(|(_, value)| value.pg_type()).collect();
+        check_columns(&found, &wanted, MISMATCH)?;
+        let mut arrays = Vec::with_capacity(columns.len());
+        for (((_, value), column), labels) in row.fields.iter().zip(columns).zip(&self.enums) {
+            let values = read_labels(value.to_array()?, labels.as_ref())?;
+            arrays.push(match value.pg_type() == PgType::of_column(column.column_type) {
+                true => in_arrow_type(&values, &column.column_type.to_arrow())?,
+                // The value has not been checked against the length or precision of the column.
+                false => assign(&values, column, Zone::UTC)?,
+            });
+        }
+        let options = RecordBatchOptions::new().with_row_count(Some(1));
+        Ok(RecordBatch::try_new_with_options(self.table.columns.to_arrow(), arrays, &options)?)
+    }
+}

@@ -1,0 +1,439 @@
+//! One SQL session: its settings, its transaction block and its statements.
+//!
+//! The statements themselves are in `statements`. This folder has what they share: the snapshot that a statement reads,
+//! the writer that takes its rows, the enclosing transaction block, and the state of the access node ([`Engine`]).
+//!
+//! - Outside a transaction block, each statement is a transaction of its own.
+//! - Statements that a client sends together also form one transaction, an implicit block ([`transaction_block`]).
+//! - In a block, all writes go to one writer, and one record commits them. Until then the transaction reads its own
+//!   pending rows through [`Snapshot::own`]. Each statement reads a new snapshot.
+//! - If a statement fails or its future is dropped, the block has failed and its rows since the last savepoint are undone.
+
+pub mod append_snapshot;
+pub(crate) mod bound_caggs;
+pub mod change_setting;
+mod changes;
+pub(crate) mod compiled;
+pub mod cursors;
+pub mod database;
+mod emptied_tables;
+mod engine;
+pub(crate) mod exported_snapshots;
+pub(crate) mod foreign_keys;
+pub(crate) mod frame;
+pub(crate) mod kept_rows;
+mod notice;
+pub(crate) mod plan_query;
+pub(crate) mod point_changes;
+mod prepared;
+mod refresh_queue;
+pub(crate) mod resolve_table;
+pub(crate) mod roles;
+mod routine_bodies;
+pub(crate) mod routine_code;
+pub mod routines;
+pub(crate) mod sequences;
+mod session_functions;
+mod session_schema;
+pub(crate) mod sizes;
+mod staging;
+pub(crate) mod statement_cache;
+mod statistics;
+pub(crate) mod table_locks;
+pub mod transaction_block;
+pub mod write_id;
+
+use std::{
+    sync::{Arc, Weak},
+    time::{Duration, Instant},
+};
+
+use append_snapshot::BarrierCoverage;
+pub use engine::{Engine, EngineConfig};
+use frame::CurrentStatement;
+pub(crate) use frame::Frame;
+use hypertide_distributed::{OwnRows, PlanRecorder, Snapshot};
+use hypertide_meta::catalog::RoleId;
+use hypertide_proto::tls::ClientCertificate;
+use hypertide_runtime::{
+    Error, SqlState, TransactionStatus, backends::Backend, metrics, settings::Settings,
+};
+use hypertide_sql::parser::Statement;
+use hypertide_system_catalog::search_path::SearchPath;
+use hypertide_write::{
+    locks::SessionLocks,
+    waits::{LockWaiter, WaitLimits},
+};
+pub use notice::Notice;
+pub use prepared::Prepared;
+use sequences::TakenValues;
+use session_functions::advisory_locks::CountedCalls;
+use table_locks::DdlFences;
+use transaction_block::TransactionBlock;
+
+/// Limit for a statement when `statement_timeout` is off.
+const STATEMENT_TIMEOUT_MAX: Duration = Duration::from_secs(24 * 3600);
+
+/// One SQL session.
+#[derive(Debug)]
+pub struct Session {
+    pub engine: Arc<Engine>,
+    pub settings: Settings,
+    /// Role that logged in.
+    pub(crate) user: String,
+    /// Id of that role, by which a later role of the same name is told from it; `None` if there was no such role.
+    user_id: Option<RoleId>,
+    /// Certificate of the connection. Its revocation ends the rights of the session.
+    pub certificate: Option<ClientCertificate>,
+    /// True while a query starts whose rows the client fetches in parts. The connection then limits the time of each fetch.
+    pub is_fetched_in_parts: bool,
+    pub block: TransactionBlock,
+    /// Hash of the TRUNCATE and DROP statements since the write id was set.
+    removals_hash: u128,
+    pub named: statement_cache::named::NamedStatements,
+    pub cursors: cursors::SessionCursors,
+    pub(crate) taken_values: Arc<TakenValues>,
+    pub routines: routines::SessionRoutines,
+    notices: Vec<Notice>,
+    /// The statement that is prepared or runs.
+    current: CurrentStatement,
+    /// The change that an EXPLAIN ANALYZE runs, and the recorder for its plans. Both end with that statement.
+    pub(crate) explained: Option<(Weak<Statement>, Weak<PlanRecorder>)>,
+    /// True while a statement runs. If it is still set between statements, the statement's future was dropped.
+    running: bool,
+    /// True while a COPY holds the block's writer; the block cannot continue without it.
+    pub(crate) copying: bool,
+    /// Log index of the session's last change, for `hypertide.read_consistency = session`.
+    pub last_index: u64,
+    pub barriers: BarrierCoverage,
+    /// Handle through which the session waits for locks.
+    pub waiter: LockWaiter,
+    counted_calls: Arc<CountedCalls>,
+    /// True if the session ends with its call of Flight SQL.
+    pub ends_with_call: bool,
+    pub locks: SessionLocks,
+    pub ddl_fences: DdlFences,
+    pub(crate) temp_schema: Option<database::TempSchema>,
+    /// Place of the session in `pg_stat_activity`; `None` for a session without a client.
+    backend: Option<Arc<Backend>>,
+    tally: statistics::SessionTally,
+    _counted: metrics::CountedSession,
+}
+
+impl Session {
+    /// Creates a session of `user` with default settings.
+    #[must_use]
+    pub fn new(engine: Arc<Engine>, user: &str) -> Self {
+        let waiter = LockWaiter::new(&engine.waits);
+        let mut session = Self::with_settings(engine, user, Settings::of_login(user), waiter);
+        session.note_superuser();
+        session
+    }
+
+    fn with_settings(
+        engine: Arc<Engine>,
+        user: &str,
+        settings: Settings,
+        waiter: LockWaiter,
+    ) -> Self {
+        Self {
+            user_id: engine.catalog.image().catalog.role(user).map(|role| role.id),
+            locks: SessionLocks::new(Arc::clone(&engine.locks), waiter.clone()),
+            ddl_fences: DdlFences::default(),
+            temp_schema: None,
+            engine,
+            settings,
+            user: user.to_owned(),
+            certificate: None,
+            is_fetched_in_parts: false,
+            block: TransactionBlock::default(),
+            removals_hash: 0,
+            named: statement_cache::named::NamedStatements::default(),
+            cursors: cursors::SessionCursors::default(),
+            taken_values: Arc::default(),
+            routines: routines::SessionRoutines::default(),
+            notices: Vec::new(),
+            current: CurrentStatement::default(),
+            explained: None,
+            running: false,
+            copying: false,
+            last_index: 0,
+            barriers: BarrierCoverage::default(),
+            waiter,
+            counted_calls: Arc::default(),
+            ends_with_call: false,
+            backend: None,
+            tally: statistics::SessionTally::default(),
+            _counted: metrics::CountedSession::new(),
+        }
+    }
+
+    /// Makes the session's statements those of a backend.
+    pub fn set_backend(&mut self, backend: Arc<Backend>) {
+        backend.set_database(self.engine.scope().database);
+        self.waiter.set_backend(&backend);
+        self.backend = Some(backend);
+        self.tally.connect();
+    }
+
+    /// Returns the shared state of the access node.
+    #[must_use]
+    pub fn engine(&self) -> &Arc<Engine> {
+        &self.engine
+    }
+
+    /// Returns the session's settings.
+    #[must_use]
+    pub fn settings(&self) -> &Settings {
+        &self.settings
+    }
+
+    /// Returns the session's settings for changes.
+    pub fn settings_mut(&mut self) -> &mut Settings {
+        &mut self.settings
+    }
+
+    /// Shows a statement in `pg_stat_activity`.
+    pub fn note_statement(&self, sql: &str) {
+        if let Some(backend) = &self.backend {
+            let application = self.settings.get("application_name").unwrap_or_default();
+            backend.begin(sql, application, self.block.began());
+        }
+    }
+
+    /// Shows in `pg_stat_activity` that the session waits for its client.
+    pub fn note_rest(&self) {
+        self.end_unused_locks();
+        if let Some(backend) = &self.backend {
+            backend.rest(
+                self.status(),
+                self.block.began(),
+                self.block.settled_view().map(|view| view.snapshot()),
+            );
+        }
+    }
+
+    /// Notes the text of a statement that is prepared now.
+    pub(crate) fn note_text(&mut self, statement: &Prepared) {
+        self.current = CurrentStatement {
+            text: Arc::clone(&statement.sql),
+            is_query: statement.is_query(),
+            ..CurrentStatement::default()
+        };
+    }
+
+    /// Notes which statement runs now. Its queries read their parameters, and errors point to its text.
+    pub(crate) fn note_running(&mut self, statement: &Prepared) {
+        self.current.text = Arc::clone(&statement.sql);
+        self.current.is_query = statement.is_query();
+        self.current.parameters = Arc::from(statement.parameters.as_slice());
+    }
+
+    /// Notes that a statement begins.
+    pub(crate) fn begin_statement(&mut self) -> Instant {
+        self.running = true;
+        self.tally.begin_statement(self.block.is_explicit());
+        self.ddl_fences.is_in_block = self.block.status() != TransactionStatus::Idle;
+        self.limit_waits();
+        self.current = CurrentStatement::default();
+        Instant::now()
+    }
+
+    /// Applies the timeouts of a statement that begins now to its waits for locks.
+    fn limit_waits(&self) {
+        self.waiter.set_limits(WaitLimits {
+            deadline: self.deadline(),
+            lock_timeout: Duration::from_millis(self.settings.millis("lock_timeout")),
+            deadlock_timeout: Duration::from_millis(self.settings.millis("deadlock_timeout")),
+        });
+    }
+
+    /// Records the statement's duration. An error fails the transaction block.
+    pub(crate) async fn end_statement<T>(
+        &mut self,
+        began: Instant,
+        result: Result<T, Error>,
+    ) -> Result<T, Error> {
+        self.running = false;
+        let took = began.elapsed();
+        metrics::statement_took(took);
+        self.count_statement(began, took, result.as_ref().err());
+        if result.is_err() {
+            self.fail();
+        }
+        self.note_superuser();
+        self.release_unused_locks().await;
+        result.map_err(hypertide_write::writer::name_lost_replicas)
+    }
+
+    /// Returns the state of the transaction block.
+    #[must_use]
+    pub fn status(&self) -> TransactionStatus {
+        match self.block.status() {
+            // The future of a statement or COPY in this block was dropped before it ended.
+            TransactionStatus::Open if self.running || self.copying => TransactionStatus::Failed,
+            status => status,
+        }
+    }
+
+    /// Marks the block as failed after an error outside of a statement, such as one while rows were being sent.
+    pub fn fail(&mut self) {
+        (self.running, self.copying) = (false, false);
+        self.block.fail();
+        self.end_unused_locks();
+    }
+
+    /// Returns the start of the transaction in microseconds since the Unix epoch: the value of `now()`.
+    pub fn transaction_start(&self) -> i64 {
+        self.block.began().unwrap_or(self.current.began).timestamp_micros()
+    }
+
+    /// Returns the notices since the last call.
+    pub fn take_notices(&mut self) -> Vec<Notice> {
+        for message in self.waiter.take_warnings() {
+            self.notice("WARNING", "01000", message);
+        }
+        self.notices.extend(self.routines.shared.notices.take());
+        std::mem::take(&mut self.notices)
+    }
+
+    /// Ends the session and rolls back an open transaction.
+    pub async fn close(&mut self) {
+        self.count_close();
+        self.routines.shared.closed.cancel();
+        self.fail();
+        self.cursors.close_all();
+        self.block = TransactionBlock::default();
+        self.end_staging();
+        self.settings.end(false);
+        self.temp_schema = None;
+        self.locks.close().await;
+    }
+}
+
+/// Methods for the statements and functions that run in the session.
+impl Session {
+    /// Adds a notice to the reply, unless `client_min_messages` filters it out.
+    pub fn notice(&mut self, severity: &'static str, code: &'static str, message: impl ToString) {
+        self.notice_with(Notice {
+            severity,
+            state: SqlState(code),
+            message: message.to_string(),
+            detail: None,
+            hint: None,
+        });
+    }
+
+    /// Adds a notice that may have a detail and a hint.
+    pub(crate) fn notice_with(&mut self, notice: Notice) {
+        let quiet = match self.settings.get("client_min_messages") {
+            _ if notice.severity == "INFO" => false,
+            Some("error") => true,
+            Some("warning") => notice.severity != "WARNING",
+            Some("notice") => ["DEBUG", "LOG"].contains(&notice.severity),
+            Some("log") => notice.severity == "DEBUG",
+            _ => false,
+        };
+        match &self.routines.scope {
+            _ if quiet => {}
+            Some(scope) => self.routines.shared.notices.push(notice, scope.trigger_depth() > 0),
+            None => self.notices.push(notice),
+        }
+    }
+
+    /// Returns the time for which the client may be silent now. A transaction that holds nothing has a limit only if the client
+    /// set one: drivers begin a transaction with the first SELECT, and leave it open.
+    pub fn idle_limit(&self) -> Option<Duration> {
+        const IN_TRANSACTION: &str = "idle_in_transaction_session_timeout";
+        let holds_data =
+            self.block.holds_data() || self.locks.holds_tables() || self.engine.has_staged_ddl();
+        let millis = match self.status() {
+            TransactionStatus::Idle => self.settings.millis("idle_session_timeout"),
+            _ if holds_data || self.settings.is_set(IN_TRANSACTION) => {
+                self.settings.millis(IN_TRANSACTION)
+            }
+            TransactionStatus::Open | TransactionStatus::Failed => return None,
+        };
+        (millis > 0).then(|| Duration::from_millis(millis))
+    }
+
+    /// Returns the deadline of a statement that begins now.
+    pub fn deadline(&self) -> Instant {
+        if let Some(scope) = &self.routines.scope {
+            return scope.deadline;
+        }
+        let limit = match self.settings.millis("statement_timeout") {
+            0 => STATEMENT_TIMEOUT_MAX,
+            millis => Duration::from_millis(millis),
+        };
+        Instant::now() + limit
+    }
+
+    /// Waits until work that begins now is cancelled or exceeds the statement timeout, and returns the error for that.
+    pub fn interruption(&self) -> impl Future<Output = Error> + use<> {
+        let backend = self.backend.clone();
+        let cancelled = tokio::time::timeout_at(self.deadline().into(), async move {
+            match backend {
+                Some(backend) => backend.interrupted().await,
+                None => std::future::pending().await,
+            }
+        });
+        async move {
+            let reason = if cancelled.await.is_ok() { "user request" } else { "statement timeout" };
+            Error::of("57014", format_args!("canceling statement due to {reason}"))
+        }
+    }
+
+    /// Returns the deadline of a catalog command or commit that begins now.
+    pub(crate) fn commit_deadline(&self) -> Instant {
+        self.deadline().min(Instant::now() + self.engine.config.commit_deadline)
+    }
+
+    /// Creates the execution context of a statement that begins now.
+    pub(crate) async fn frame(&mut self) -> Result<Frame, Error> {
+        let snapshot = self.snapshot().await?;
+        self.frame_of(snapshot)
+    }
+
+    /// Creates the execution context of a statement over this snapshot.
+    pub(crate) fn frame_of(&self, snapshot: Snapshot) -> Result<Frame, Error> {
+        let deadline = match self.is_fetched_in_parts {
+            true => Instant::now() + STATEMENT_TIMEOUT_MAX,
+            false => self.deadline(),
+        };
+        Frame::new(self, snapshot, deadline)
+    }
+
+    /// Returns the schemas in which the session looks for names without a schema.
+    pub fn search_path(&self) -> SearchPath {
+        SearchPath::parse(self.settings.get("search_path").unwrap_or_default(), self.current_user())
+    }
+
+    /// Creates a copy of this session, without its transaction, that can read while this session continues.
+    pub(crate) fn reader(&self) -> Self {
+        let (engine, settings) = (Arc::clone(&self.engine), self.settings.clone());
+        let (last_index, block) = (self.last_index, self.block.reader());
+        let (current, taken_values) = (self.current.clone(), Arc::clone(&self.taken_values));
+        Self {
+            last_index,
+            block,
+            current,
+            taken_values,
+            user_id: self.user_id,
+            routines: self.routines.share(),
+            locks: self.locks.clone(),
+            ..Self::with_settings(engine, &self.user, settings, self.waiter.clone())
+        }
+    }
+
+    /// Creates the context to repeat a read after its snapshot became too old: a fresh snapshot that still shows the
+    /// pending rows of transaction `own`.
+    pub(crate) async fn fresh_frame(
+        &mut self,
+        own: Option<OwnRows>,
+        deadline: Instant,
+    ) -> Result<Frame, Error> {
+        let snapshot = self.snapshot().await?;
+        Frame::new(self, Snapshot { own, ..snapshot }, deadline)
+    }
+}

@@ -1,0 +1,72 @@
+//! The session's part in the [order of calls](hypertide_planner::catalog_function::call_order).
+
+use std::sync::Arc;
+
+use arrow::array::ArrayRef;
+use datafusion::common::ScalarValue;
+use hypertide_planner::{
+    catalog_function::{
+        call_order::{find_batched_calls, mark_calls},
+        state_use::{CallCensus, StateUse},
+        subplan::SubplanRunner,
+    },
+    query_plan::QueryPlan,
+};
+use hypertide_runtime::{Error, Settings};
+use hypertide_sql::{
+    binder::tree::{BoundQuery, Relation},
+    lower::Environment,
+};
+
+use super::{lowering_environment, only_row};
+use crate::session::{Frame, sequences::wait_for};
+
+impl Frame {
+    /// Marks the calls that must run row by row, and warns of those that cannot. `outer` is the work between two rows of the result.
+    pub(crate) fn mark_calls(
+        &self,
+        relation: &mut Relation,
+        values: &[ScalarValue],
+        outer: &StateUse,
+    ) -> CallCensus {
+        mark_calls(relation, outer, &self.subplan_runner(values));
+        let census = CallCensus::of(relation);
+        match find_batched_calls(relation, outer) {
+            Some(place) => self.warn_of_batched_calls(place),
+            None if census.has_marks => self.note_ordered_calls(),
+            None => {}
+        }
+        census
+    }
+
+    pub(crate) fn warn_of_batched_calls(&self, place: &str) {
+        self.warn(format!(
+            "{place} is computed for all rows at once, so volatile functions may give other results than in PostgreSQL"
+        ));
+    }
+
+    pub(super) fn subplan_runner(&self, values: &[ScalarValue]) -> SubplanRunner {
+        let frame = self.clone();
+        let run =
+            move |query: BoundQuery, values: Vec<ScalarValue>| frame.run_subplan(query, &values);
+        SubplanRunner { run: Arc::new(run), parameters: values.into() }
+    }
+
+    fn run_subplan(&self, query: BoundQuery, values: &[ScalarValue]) -> Result<ArrayRef, Error> {
+        let style = self.facts.read_settings(Settings::text_style);
+        let environment = Environment { style, ..lowering_environment(self, values) };
+        let plan = Arc::new(QueryPlan::of_subplan(query, environment)?);
+        let interruption = self.detached_session().interruption();
+        let rows = wait_for(async {
+            tokio::select! {
+                biased;
+                error = interruption => Err(error),
+                () = self.link.routines.shared.closed.cancelled() => {
+                    Err(Error::of("57014", "canceling a subquery whose session has ended"))
+                }
+                rows = plan.collect(&self.ctx) => rows,
+            }
+        })?;
+        Ok(Arc::clone(only_row(&rows)?.column(0)))
+    }
+}

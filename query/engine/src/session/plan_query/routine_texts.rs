@@ -1,0 +1,158 @@
+//! Binds CALL, and the texts in the definition of a routine.
+
+use std::sync::Arc;
+
+use hypertide_meta::catalog::{Routine, StoredText, TextPlace};
+use hypertide_planner::query_task;
+use hypertide_runtime::Error;
+use hypertide_sql::{
+    binder::{
+        Binder, StatementVariables, label_results,
+        routine::{RoutineInstance, deparse::ShownNames},
+        statement::{TemporalLiteral, bind_statement},
+        tree::BoundQuery,
+    },
+    lower::{Strictness, lower_query},
+    parser::{
+        definition::routine::{body_statements, join_statements, marked_statements},
+        one_statement, parse_expression,
+    },
+    pg_types::pg_type::PgType,
+};
+use hypertide_system_catalog::user_routines::standard_body::current_definition;
+use sqlparser::{
+    ast::{Expr, Function, Statement as Ast},
+    tokenizer::Location,
+};
+
+use super::{bind, lowering_environment, nulls};
+use crate::session::Frame;
+
+/// Greatest length of a statement that is deparsed. The work grows with the square of its depth.
+const DEPARSED_BYTES_MAX: usize = 16 << 10;
+
+/// Binds CALL. Returns the procedure, and the query for one row with its inputs.
+pub(crate) async fn bind_call(
+    frame: &Frame,
+    call: &Function,
+    parameters: Vec<Option<PgType>>,
+) -> Result<(RoutineInstance, BoundQuery), Error> {
+    let tree = Ast::Call(call.clone());
+    query_task::charge_plans(&frame.ctx, &tree)?;
+    let binding = bind(frame, tree, parameters, |tree, schema, environment| {
+        let Ast::Call(call) = tree else { unreachable!("it was made of a call") };
+        let (instance, mut inputs) = Binder::new(schema, environment).bind_procedure_call(call)?;
+        label_results(&mut inputs, schema)?;
+        Ok((instance, inputs))
+    });
+    binding.await
+}
+
+/// Binds a statement of a body, which needs no rights until it runs. Returns its literals and the places of the relations that it reads.
+pub(crate) async fn bind_body_statement(
+    frame: &Frame,
+    instance: RoutineInstance,
+    statement: Ast,
+    is_last: bool,
+) -> Result<(Vec<TemporalLiteral>, Vec<Location>), Error> {
+    query_task::charge_plans(&frame.ctx, &statement)?;
+    bind(&frame.for_server(), statement, Vec::new(), move |statement, schema, environment| {
+        Ok(Binder::new(schema, environment).check_body_statement(&instance, statement, is_last)?)
+    })
+    .await
+}
+
+/// Binds the default of a parameter, and returns its literals.
+pub(crate) async fn bind_default(
+    frame: &Frame,
+    default: Expr,
+    pg_type: PgType,
+) -> Result<Vec<TemporalLiteral>, Error> {
+    bind(frame, default, Vec::new(), move |default, schema, environment| {
+        Ok(Binder::new(schema, environment).check_parameter_default(default, pg_type)?)
+    })
+    .await
+}
+
+/// Binds a stored text of a routine. Returns its statements, or the default, each with its literals.
+pub(super) async fn bind_stored(
+    frame: &Frame,
+    routine: &Routine,
+    stored: &StoredText,
+) -> Result<Vec<(String, Vec<TemporalLiteral>)>, Error> {
+    let instance = frame.user_routines().describe(routine).as_declared();
+    if let TextPlace::ParameterDefault(at) = stored.place {
+        let text = stored.content.text.clone();
+        let pg_type = *instance.parameters.get(at).expect("the text is from this routine");
+        let literals = bind_default(frame, parse_expression(&text)?, pg_type).await?;
+        return Ok(vec![(text, literals)]);
+    }
+    let mut parts = Vec::new();
+    for sql in body_statements(&current_definition(&frame.snapshot.image.catalog, routine))? {
+        let (literals, _) =
+            bind_body_statement(frame, instance.clone(), one_statement(&sql)?, false).await?;
+        parts.push((sql, literals));
+    }
+    Ok(parts)
+}
+
+/// Binds and lowers a statement of a routine for NULLs of these types. It leaves out the optimizer, which would call functions.
+pub(crate) async fn try_planning(
+    frame: &Frame,
+    statement: Ast,
+    types: Vec<PgType>,
+    variables: Option<StatementVariables>,
+) -> Result<(), Error> {
+    let values = lowering_environment(frame, &nulls(&types)?);
+    let mut frame = frame.clone();
+    frame.statement.parameters = types.into();
+    frame.statement.variables = variables.map(Arc::new);
+    query_task::charge_plans(&frame.ctx, &statement)?;
+    let planning = bind(
+        &frame,
+        statement,
+        frame.declared_parameters(),
+        move |statement, schema, environment| {
+            let mut bound = bind_statement(statement, schema, environment)?;
+            for part in bound.steps.iter_mut().map(|step| &mut step.part).chain([&mut bound.body]) {
+                for query in part.queries_mut() {
+                    lower_query(query, &values, Strictness::Eager)?;
+                }
+            }
+            Ok(())
+        },
+    );
+    planning.await
+}
+
+/// Returns a standard body in which each statement has its normal form, if the deparser knows that.
+pub(crate) async fn deparse_body(frame: &Frame, routine: &Routine) -> Result<String, Error> {
+    let definition = current_definition(&frame.snapshot.defining().catalog, routine);
+    let mut texts = Vec::new();
+    for (sql, is_return) in marked_statements(&definition)? {
+        if sql.len() > DEPARSED_BYTES_MAX {
+            texts.push(sql);
+            continue;
+        }
+        let instance = frame.user_routines().describe(routine).as_declared();
+        let own = frame.clone();
+        let normal = bind(
+            &frame.for_server(),
+            one_statement(&sql)?,
+            Vec::new(),
+            move |statement, schema, environment| {
+                let names = ShownNames {
+                    of_type: &|pg_type| own.user_types().shown_name(pg_type),
+                    is_visible: &|schema, name| {
+                        own.path.schema_of(own.snapshot.defining(), name) == Some(schema)
+                    },
+                };
+                Ok(Binder::new(schema, environment)
+                    .deparse_body_statement(&instance, statement, is_return, &names))
+            },
+        )
+        .await?;
+        texts.push(normal.unwrap_or(sql));
+    }
+    Ok(join_statements(&definition, &texts)?)
+}

@@ -1,0 +1,22 @@
+//! Tests over a whole cluster in one process, and tests that need several folders.
+
+mod append_groups;
+pub(crate) mod cluster;
+mod compatibility;
+mod compiled_writes;
+mod current_row;
+mod functions;
+mod interrupt;
+mod locks;
+mod memory;
+mod own_rows;
+mod pending_rows;
+mod pg_catalog;
+mod plans;
+mod reference;
+mod rights;
+mod scopes;
+mod scripts;
+mod series_queries;
+mod statement_cache;
+mod writes;

@@ -1,0 +1,253 @@
+//! Tests that queries from the statement cache answer as planned ones do, whatever changes between their executions.
+
+mod literals;
+
+use hypertide_runtime::TransactionStatus;
+use hypertide_sql::parser::Statement;
+use sqlparser::ast::Statement as Ast;
+
+use super::cluster::Cluster;
+use crate::Session;
+
+/// Offers a query that has just run to the cache for the second time. Returns true if it runs from there now.
+pub(super) fn is_reusable(cluster: &Cluster, session: &mut Session, sql: &str) -> bool {
+    // An error of the parser would fail an open block.
+    if session.status() != TransactionStatus::Idle {
+        return false;
+    }
+    let Ok(prepared) = session.parse(sql) else { return false };
+    let Statement::Query(ast) = &*prepared.statement else { return false };
+    let Ast::Query(query) = &**ast else { return false };
+    cluster.block_on(session.admit_statement(&prepared, query, &[])).expect("it is admitted");
+    // Binding has repeated the warnings of the statement.
+    session.take_notices();
+    session.cached_statement(&prepared).is_some()
+}
+
+/// A session with the cache and one without, which get the same statements.
+struct TwinSessions {
+    cluster: Cluster,
+    cached: Session,
+    planned: Session,
+}
+
+impl TwinSessions {
+    /// Starts a cluster with the hypertable `m`: six hosts with a row for each hour of ten days.
+    fn start() -> Self {
+        let cluster = Cluster::start(3);
+        let (cached, mut planned) = (cluster.session(), cluster.session());
+        cluster.run(&mut planned, "SET hypertide.enable_plan_cache = off");
+        let twins = Self { cluster, cached, planned };
+        twins.change("CREATE TABLE m (time timestamptz NOT NULL, host text, v int)");
+        twins.change("SELECT create_distributed_hypertable('m', 'time', 'host', chunk_time_interval => interval '1 day')");
+        twins.change(
+            "INSERT INTO m SELECT to_timestamp(i / 6 * 3600), 'h' || i % 6, i FROM generate_series(0, 1439) i",
+        );
+        twins.cluster.flush();
+        twins
+    }
+
+    /// Runs a statement in a third session.
+    fn change(&self, sql: &str) {
+        let output = self.cluster.run(&mut self.cluster.session(), sql);
+        assert!(!output.contains("ERROR"), "{sql}: {output}");
+    }
+
+    /// Runs a statement in both sessions, and returns their common output.
+    fn both(&mut self, sql: &str) -> String {
+        let output = self.cluster.run(&mut self.cached, sql);
+        assert_eq!(output, self.cluster.run(&mut self.planned, sql), "{sql}");
+        output
+    }
+
+    /// Like [`TwinSessions::both`], often enough to fill all caches.
+    fn repeat(&mut self, sql: &str) -> String {
+        (0..4).map(|_| self.both(sql)).last().expect("it ran")
+    }
+
+    /// Returns true if the prepared statement with this name runs from the cache.
+    fn is_cached(&self, name: &str) -> bool {
+        self.cached.cached_statement(&self.cached.named[name]).is_some()
+    }
+}
+
+#[test]
+fn other_parameters_give_other_rows() {
+    let mut twins = TwinSessions::start();
+    let queries = [
+        "SELECT * FROM m WHERE host = $1 AND time < $2 ORDER BY time DESC LIMIT 2",
+        "SELECT count(*), min(v), max(time) FROM m WHERE host >= $1 AND time < $2",
+        "SELECT host, sum(v) FROM m WHERE host IN ($1, 'h3') AND time < $2 GROUP BY host ORDER BY host",
+        "SELECT date_trunc('day', time), max(v) FROM m WHERE host = $1 AND time < $2 GROUP BY 1 ORDER BY 1",
+    ];
+    for query in queries {
+        twins.both(&format!("PREPARE q (text, timestamptz) AS {query}"));
+        for host in ["'h1'", "'h3'", "'none'", "NULL", "'h0'"] {
+            for end in ["'1970-01-09'", "'1970-01-01 05:00'", "'1960-01-01'", "NULL", "'infinity'"]
+            {
+                twins.both(&format!("EXECUTE q ({host}, {end})"));
+            }
+        }
+        assert!(twins.is_cached("q"), "{query}");
+        twins.both("DEALLOCATE q");
+    }
+}
+
+#[test]
+fn parameters_and_the_clock_are_never_kept_in_a_plan() {
+    let mut twins = TwinSessions::start();
+    let queries = [
+        "SELECT v FROM m ORDER BY v LIMIT 2 OFFSET $1",
+        "SELECT max(v + $1) FROM m",
+        "SELECT $1",
+        "SELECT count(*) FROM m WHERE v < $1 AND v % 2 = 0",
+        "SELECT max(v), now() > to_timestamp(0) FROM m WHERE v < $1",
+        "SELECT count(*) FROM m WHERE v < $1 AND time < 'now'",
+        "SELECT count(*) FROM m WHERE v < $1 AND host = repeat('h', 1)",
+        "SELECT count(*) FROM m WHERE time > current_date - length(repeat('x', $1))",
+        "SELECT count(*) FROM m WHERE v < $1 AND time < 'yesterday 12:00'",
+    ];
+    for query in queries {
+        twins.both(&format!("PREPARE q (int) AS {query}"));
+        for value in [0, 0, 0, 0, 5] {
+            twins.both(&format!("EXECUTE q ({value})"));
+        }
+        assert!(!twins.is_cached("q"), "{query}");
+        twins.both("DEALLOCATE q");
+    }
+    let past = "SELECT count(*) FROM m WHERE time <= now() + interval '0 days' AND v = -1";
+    assert!(twins.repeat(past).contains("\n0\n"));
+    assert!(is_reusable(&twins.cluster, &mut twins.cached, past));
+    twins.change("INSERT INTO m VALUES (now(), 'h1', -1)");
+    assert!(twins.both(past).contains("\n1\n"));
+}
+
+#[test]
+fn conditions_that_are_fast_for_all_values_are_cached() {
+    let mut twins = TwinSessions::start();
+    twins.change("ALTER TABLE m ADD COLUMN price numeric(10, 2) DEFAULT 5");
+    for condition in ["price > $1", "host = CASE WHEN $1 > 4 THEN 'h1' ELSE 'none' END"] {
+        twins.both(&format!("PREPARE q (int) AS SELECT max(v) FROM m WHERE {condition}"));
+        assert_ne!(twins.repeat("EXECUTE q (4)"), twins.both("EXECUTE q (5)"), "{condition}");
+        assert!(twins.is_cached("q"), "{condition}");
+        twins.both("DEALLOCATE q");
+    }
+}
+
+#[test]
+fn dates_without_words_are_cached_for_each_time_zone() {
+    let mut twins = TwinSessions::start();
+    let query = "SELECT count(*) FROM m WHERE time < '1970-01-02 12:00'";
+    for (zone, rows) in [("UTC", "\n216\n"), ("Asia/Tokyo", "\n162\n")] {
+        twins.both(&format!("SET timezone = '{zone}'"));
+        assert!(twins.repeat(query).contains(rows), "{zone}");
+        assert!(is_reusable(&twins.cluster, &mut twins.cached, query));
+    }
+}
+
+/// The binder copies the operand of BETWEEN, so binding this query would take all memory.
+#[test]
+fn a_query_that_is_too_complex_is_not_bound_for_the_cache() {
+    let mut twins = TwinSessions::start();
+    let query = format!("SELECT {}true{}", "(".repeat(40), " BETWEEN false AND true)".repeat(40));
+    assert!(twins.repeat(&query).contains("54001"));
+}
+
+#[test]
+fn queries_that_differ_only_in_a_hidden_part_do_not_share_an_entry() {
+    let mut twins = TwinSessions::start();
+    for host in ["h1", "h2"] {
+        twins.both(&format!("PREPARE q AS SELECT max(v) AS password FROM m WHERE host = '{host}'"));
+        twins.repeat("EXECUTE q");
+        twins.both("DEALLOCATE q");
+    }
+}
+
+#[test]
+fn changes_of_definitions_rights_and_settings_take_effect_at_once() {
+    let mut twins = TwinSessions::start();
+    twins.change("CREATE ROLE reader");
+    twins.change("GRANT pg_read_all_data TO reader");
+    twins.change("CREATE VIEW w AS SELECT time, v FROM m WHERE host = 'h1'");
+    let queries = [
+        "SELECT * FROM m ORDER BY time DESC, host LIMIT 2",
+        "SELECT date_trunc('day', time), count(*) FROM m GROUP BY 1 ORDER BY 1 LIMIT 1",
+        "SELECT max(v) FROM w",
+    ];
+    let mut answers = queries.map(|query| twins.repeat(query));
+    let changes = [
+        "ALTER TABLE m ADD COLUMN extra int DEFAULT 7",
+        "CREATE OR REPLACE VIEW w AS SELECT time, v FROM m WHERE host = 'h2'",
+        "UPDATE m SET v = -v",
+        "SET timezone = 'Asia/Tokyo'",
+        "SET search_path = elsewhere",
+        "RESET search_path",
+        "REVOKE pg_read_all_data FROM reader",
+    ];
+    twins.both("SET ROLE reader");
+    for change in changes {
+        queries.iter().for_each(|query| drop(twins.repeat(query)));
+        match change.contains("SET ") && !change.starts_with("UPDATE") {
+            true => drop(twins.both(change)),
+            false => twins.change(change),
+        }
+        let before = std::mem::replace(&mut answers, queries.map(|query| twins.both(query)));
+        assert_ne!(before, answers, "{change}");
+    }
+}
+
+/// Without a hash dimension, consecutive chunks lie on different nodes.
+#[test]
+fn the_first_rows_by_time_come_from_as_few_nodes_as_possible() {
+    let mut twins = TwinSessions::start();
+    twins.change("CREATE TABLE steps (n bigint NOT NULL, v int)");
+    twins.change("SELECT create_distributed_hypertable('steps', 'n', chunk_time_interval => 10)");
+    twins.change("INSERT INTO steps SELECT i / 2 - 30, i - 60 FROM generate_series(0, 119) i");
+    twins.cluster.run(&mut twins.planned, "SET hypertide.enable_summaries = off");
+    for order in ["n DESC, v", "n, v DESC"] {
+        for filter in ["true", "v % 7 = 0", "v < -30"] {
+            for limit in [1, 20, 21, 200] {
+                twins.repeat(&format!(
+                    "SELECT v, n FROM steps WHERE {filter} ORDER BY {order} LIMIT {limit}"
+                ));
+            }
+        }
+        for (limit, nodes) in [(20, 1), (200, 3)] {
+            let explain = format!(
+                "EXPLAIN ANALYZE VERBOSE SELECT * FROM steps ORDER BY {order} LIMIT {limit}"
+            );
+            let plan = twins.cluster.run(&mut twins.cached, &explain);
+            assert_eq!(plan.matches("(on node").count(), nodes, "{plan}");
+        }
+    }
+}
+
+#[test]
+fn a_block_sees_its_own_rows_and_tables() {
+    let mut twins = TwinSessions::start();
+    let query = "SELECT * FROM m WHERE host = 'h1' ORDER BY time DESC LIMIT 1";
+    let committed = twins.repeat(query);
+    let mut run = |sql| twins.cluster.run(&mut twins.cached, sql);
+    run("BEGIN");
+    run("INSERT INTO m VALUES ('1970-02-01', 'h1', -5)");
+    assert!(run(query).contains("|-5\n"));
+    run("ALTER TABLE m RENAME v TO renamed");
+    assert!((0..4).all(|_| run(query).starts_with("time|host|renamed\n")));
+    assert_eq!(twins.cluster.run(&mut twins.cluster.session(), query), committed);
+    twins.cluster.run(&mut twins.cached, "ROLLBACK");
+    assert_eq!(twins.repeat(query), committed);
+}
+
+#[test]
+fn cached_queries_follow_the_date_order_and_the_style_of_bytes() {
+    let mut twins = TwinSessions::start();
+    let query = "SELECT count(*), min(host::bytea::text) FROM m WHERE time < '02.01.1970'";
+    for (setting, row) in [
+        ("datestyle = mdy", r"1440|\x6830"),
+        ("datestyle = dmy", r"144|\x6830"),
+        ("bytea_output = escape", "144|h0"),
+    ] {
+        twins.both(&format!("SET {setting}"));
+        assert!(twins.repeat(query).contains(row), "{setting}");
+    }
+}

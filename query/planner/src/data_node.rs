@@ -1,0 +1,298 @@
+//! The data node's side of a fragment: decode the plan, bind its scan to the chunk store, run it, stream the rows.
+//!
+//! Plans are prepared and run on threads of their own, so that decoding and adding up never starve heartbeats and commits.
+//! Before a plan starts, transactions that are pending in its chunks are resolved at the requesting access node, whose
+//! catalog is at least as new as the snapshot: what is still open there can only be committed after the snapshot and is
+//! invisible. A replica that has the last commit of each chunk need not ask.
+
+mod preparation;
+mod replies;
+
+use std::{
+    collections::BTreeMap,
+    fmt,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::{Duration, Instant},
+};
+
+use datafusion::{
+    error::DataFusionError,
+    execution::TaskContext,
+    physical_plan::{ExecutionPlan, execute_stream},
+};
+use futures::{StreamExt, TryStreamExt};
+use hypertide_distributed::{
+    Binding, OwnRows, PLAN_VERSION, ScanTotals, bind, plan_lines, rpc_error,
+};
+use hypertide_proto::{
+    client::{Channels, MESSAGE_BYTES_MAX},
+    decision::Decision,
+    error::{Code, RpcError},
+    ids::{ChunkId, Csn, TxnId},
+    wire::{
+        check_cluster,
+        meta::{PendingTxn, ResolveRequest},
+        query::{
+            ExecuteReply, ExecuteRequest, FragmentMetrics,
+            fragments_server::{Fragments, FragmentsServer},
+        },
+    },
+};
+use hypertide_runtime::{
+    Error, batch_splitter::encode_batches, metrics, statistics::temp_files::TempFiles,
+    worker_pool::WorkerPool,
+};
+use hypertide_storage::{DataNode, ScanShortcuts};
+use tonic::{Request, Response, Status};
+
+use self::{
+    preparation::FragmentPreparer,
+    replies::{ReplySender, ReplyStream},
+};
+use crate::context::{fragment_context, runtime_env};
+
+/// Rows are split so that a message is about this large at most.
+const MESSAGE_BYTES: usize = 4 << 20;
+/// Age from which a scan asks about a pending transaction even if it lacks no commit. The decision may be lost, and the
+/// reservations of an aborted transaction hold up writers.
+const OVERDUE_AGE: Duration = Duration::from_millis(100);
+
+/// The service that runs fragments on a data node.
+#[derive(Clone)]
+pub struct FragmentService {
+    runner: Arc<FragmentRunner>,
+    pool: Arc<WorkerPool>,
+}
+
+/// The state that all running fragments share.
+struct FragmentRunner {
+    node: Arc<DataNode>,
+    channels: Channels,
+    context: Arc<TaskContext>,
+    closed: Arc<ClosedFiles>,
+    preparer: FragmentPreparer,
+}
+
+impl fmt::Debug for FragmentService {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("FragmentService").finish_non_exhaustive()
+    }
+}
+
+/// The temporary files that no fragment has reported yet.
+#[derive(Debug, Default)]
+struct ClosedFiles {
+    files: AtomicU64,
+    bytes: AtomicU64,
+}
+
+impl FragmentService {
+    /// Creates the service over a node's chunk store; all plans together use at most `memory_bytes`.
+    pub fn new(
+        node: Arc<DataNode>,
+        channels: Channels,
+        memory_bytes: usize,
+    ) -> Result<Self, Error> {
+        let pool = WorkerPool::shared("fragment").map_err(DataFusionError::IoError)?;
+        let closed = Arc::new(ClosedFiles::default());
+        let counted = Arc::clone(&closed);
+        let files = TempFiles::new(runtime_env(memory_bytes, Some(node.store().dir()))?, None)
+            .counted_by(move |bytes| {
+                counted.bytes.fetch_add(bytes, Ordering::Relaxed);
+                counted.files.fetch_add(1, Ordering::Relaxed);
+            });
+        let context = fragment_context(files.to_runtime());
+        let preparer = FragmentPreparer::new(Arc::clone(&context));
+        let runner = Arc::new(FragmentRunner { node, channels, context, preparer, closed });
+        Ok(Self { runner, pool: Arc::new(pool) })
+    }
+
+    /// Returns the gRPC routes to serve on the node's RPC address.
+    #[must_use]
+    pub fn routes(&self) -> tonic::service::Routes {
+        let server = FragmentsServer::new(self.clone())
+            .max_decoding_message_size(MESSAGE_BYTES_MAX)
+            .max_encoding_message_size(MESSAGE_BYTES_MAX);
+        tonic::service::Routes::new(server)
+    }
+}
+
+impl FragmentRunner {
+    /// Refuses a request that is not meant for this node as it is now.
+    fn check(&self, request: &ExecuteRequest) -> Result<(), RpcError> {
+        let membership = self.node.membership().filter(|_| self.node.serving());
+        let membership = membership
+            .ok_or_else(|| RpcError::new(Code::Unavailable, "the data node is still starting"))?;
+        check_cluster(&request.cluster, membership.cluster)?;
+        if request.plan_version != PLAN_VERSION {
+            let message = format_args!(
+                "this node runs plan version {PLAN_VERSION}, but the fragment has version {}",
+                request.plan_version
+            );
+            return Err(RpcError::new(Code::Version, message));
+        }
+        Ok(())
+    }
+
+    /// Runs the plan of a request, sends its rows, and returns its metrics.
+    async fn run(
+        &self,
+        request: &ExecuteRequest,
+        output: &mut ReplySender,
+    ) -> Result<FragmentMetrics, RpcError> {
+        let totals = Arc::new(ScanTotals::default());
+        let binding = Binding {
+            store: Arc::clone(self.node.store()),
+            snapshot: Csn(request.snapshot),
+            own: own_rows(request),
+            shortcuts: ScanShortcuts {
+                bloom_filters: request.uses_bloom_filters,
+                filter_cache: request.uses_filter_cache,
+            },
+            totals: Arc::clone(&totals),
+        };
+        let plan = self.preparer.prepare(request, &binding.store)?;
+        let (plan, chunks) = bind(&plan, &binding).map_err(|error| rpc_error(&error))?;
+        self.resolve(&chunks, request).await?;
+        let started = Instant::now();
+        let rows = self.send_rows(&plan, output).await?;
+        let (scanned, chunks) = (totals.now(), chunks.len() as u64);
+        metrics::fragment_done(started.elapsed(), rows, scanned.bytes_read);
+        Ok(FragmentMetrics {
+            rows,
+            elapsed_us: started.elapsed().as_micros() as u64,
+            chunks,
+            chunks_skipped: chunks.saturating_sub(totals.chunks_opened()),
+            segments: scanned.segments,
+            segments_skipped: scanned.segments_skipped,
+            blocks: scanned.blocks,
+            blocks_skipped: scanned.blocks_skipped,
+            bytes_read: scanned.bytes_read,
+            bytes_skipped: scanned.bytes_skipped,
+            extents_read: scanned.extents_read,
+            extents_cached: scanned.extents_cached,
+            temp_files: self.closed.files.swap(0, Ordering::Relaxed),
+            temp_bytes: self.closed.bytes.swap(0, Ordering::Relaxed),
+            plan: if request.reports_plan { plan_lines(plan.as_ref()) } else { String::new() },
+        })
+    }
+
+    /// Asks the access node for the outcome of transactions that are pending in these chunks.
+    async fn resolve(
+        &self,
+        chunks: &BTreeMap<ChunkId, Csn>,
+        request: &ExecuteRequest,
+    ) -> Result<(), RpcError> {
+        if chunks.is_empty() {
+            return Ok(());
+        }
+        let own = request.own_txn.map(TxnId::from);
+        let store = self.node.store();
+        let mut pending = store.pending(&chunks.keys().copied().collect::<Vec<_>>());
+        pending.retain(|(txn, _)| Some(*txn) != own);
+        let is_complete = || chunks.iter().all(|(chunk, last)| store.has_commits(*chunk, *last));
+        if !needs_resolve(&pending, is_complete) {
+            return Ok(());
+        }
+        let pending: Vec<PendingTxn> = pending
+            .into_iter()
+            .map(|(txn, age)| PendingTxn {
+                txn: Some(txn.into()),
+                age_ms: u32::try_from(age.as_millis()).unwrap_or(u32::MAX),
+            })
+            .collect();
+        let mut meta = self.channels.meta(&request.access_rpc)?;
+        let question = ResolveRequest { cluster: request.cluster.clone(), pending };
+        let answer = meta.resolve(question).await?.into_inner();
+        let decisions = answer.decisions.into_iter().map(Decision::try_from);
+        let decisions: Vec<Decision> = decisions.collect::<Result<_, _>>()?;
+        Ok(store.apply_decisions(decisions).await?)
+    }
+
+    /// Runs a plan and sends its rows. Returns their number.
+    async fn send_rows(
+        &self,
+        plan: &Arc<dyn ExecutionPlan>,
+        output: &mut ReplySender,
+    ) -> Result<u64, RpcError> {
+        let rows = Arc::new(AtomicU64::new(0));
+        let counter = Arc::clone(&rows);
+        let stream = execute_stream(Arc::clone(plan), Arc::clone(&self.context))
+            .map_err(|error| rpc_error(&error))?;
+        let schema = stream.schema();
+        let batches = stream
+            .inspect_ok(move |batch| {
+                counter.fetch_add(batch.num_rows() as u64, Ordering::Relaxed);
+            })
+            .map_err(|error| Status::from(rpc_error(&error)).into());
+        let mut messages = encode_batches(schema, batches.boxed(), MESSAGE_BYTES);
+        while let Some(message) = messages.next().await {
+            let message = message.map_err(encode_error)?;
+            let (header, body) = (message.data_header, message.data_body);
+            output.send(ExecuteReply { header, body, metrics: None }).await;
+        }
+        Ok(rows.load(Ordering::Relaxed))
+    }
+}
+
+/// Returns true if a scan must ask about these pending transactions of others. If the replicas are complete up to the snapshot,
+/// none of them is visible.
+fn needs_resolve(pending: &[(TxnId, Duration)], is_complete: impl FnOnce() -> bool) -> bool {
+    !pending.is_empty() && (pending.iter().any(|(_, age)| *age >= OVERDUE_AGE) || !is_complete())
+}
+
+/// Returns the rows of its own transaction that the statement sees.
+fn own_rows(request: &ExecuteRequest) -> Option<OwnRows> {
+    let parts = request.own_parts.iter().map(|own| (ChunkId(own.chunk), own.parts));
+    request.own_txn.map(|txn| OwnRows::new(txn.into(), parts))
+}
+
+fn out_of_time() -> RpcError {
+    RpcError::new(Code::DeadlineExceeded, "the fragment exceeded its deadline")
+}
+
+fn encode_error(error: arrow_flight::error::FlightError) -> RpcError {
+    match error {
+        arrow_flight::error::FlightError::Tonic(status) => RpcError::from(*status),
+        other => RpcError::new(Code::Internal, other),
+    }
+}
+
+#[tonic::async_trait]
+impl Fragments for FragmentService {
+    type ExecuteStream = ReplyStream;
+
+    async fn execute(
+        &self,
+        request: Request<ExecuteRequest>,
+    ) -> Result<Response<Self::ExecuteStream>, Status> {
+        let (request, runner) = (request.into_inner(), Arc::clone(&self.runner));
+        runner.check(&request)?;
+        let deadline =
+            tokio::time::Instant::now() + Duration::from_millis(request.deadline_ms.into());
+        let fragment = move |mut output: ReplySender| async move {
+            let outcome =
+                tokio::time::timeout_at(deadline, runner.run(&request, &mut output)).await;
+            let outcome = outcome.unwrap_or_else(|_| Err(out_of_time()));
+            output.finish(outcome.inspect_err(|_| metrics::fragment_failed())).await;
+        };
+        Ok(Response::new(ReplyStream::start(self.pool.handle(), fragment).await?))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_scan_asks_only_about_a_missing_commit_or_an_overdue_transaction() {
+        let [young, overdue] = [Duration::ZERO, OVERDUE_AGE].map(|age| (TxnId::default(), age));
+        assert!(!needs_resolve(&[], || false));
+        assert!(!needs_resolve(&[young], || true));
+        assert!(needs_resolve(&[young], || false));
+        assert!(needs_resolve(&[young, overdue], || true));
+    }
+}

@@ -1,0 +1,165 @@
+//! Decodes the plans that a data node receives, and adapts them to its chunks and cores. Keeps the results for
+//! [templates](hypertide_distributed::template).
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use datafusion::{
+    common::tree_node::TreeNode as _,
+    error::{DataFusionError, Result},
+    execution::TaskContext,
+    physical_plan::{ExecutionPlan, aggregates::AggregateExec},
+};
+use datafusion_proto::bytes::physical_plan_from_bytes_with_extension_codec;
+use hypertide_distributed::{
+    ChunkScanExec, FragmentCodec, ScanSpec, check_operators, partition_scans, rpc_error,
+    template::{TemplateRows, instantiate},
+};
+use hypertide_proto::{
+    error::{Code, RpcError},
+    ids::ChunkId,
+    wire::query::ExecuteRequest,
+};
+use hypertide_runtime::{generation_cache::GenerationCache, worker_pool::cores};
+use hypertide_storage::ChunkStore;
+
+use crate::rules::{
+    JoinSpilling, aggregate_in_one_step, filter_by_join_keys, filter_texts_in_scans, group_by_ids,
+    group_by_runs, merge_stored_partials, prepare_expressions, spill_joins, yield_in_joins,
+};
+
+/// Different texts of a column, in the chunks that a fragment reads, up to which groups are found by ids of the texts:
+/// they stay in memory while the fragment runs.
+const GROUP_TEXTS_MAX: u64 = 1 << 17;
+/// Greatest size of an encoded template that is kept, in bytes.
+const TEMPLATE_BYTES_MAX: usize = 128 << 10;
+
+type Plan = Arc<dyn ExecutionPlan>;
+
+/// Turns requests into plans that are ready to be bound.
+pub(super) struct FragmentPreparer {
+    context: Arc<TaskContext>,
+    templates: GenerationCache<Bytes, Arc<DecodedTemplate>>,
+}
+
+struct DecodedTemplate {
+    plan: Plan,
+    spec: ScanSpec,
+    /// True if preparing the plan depends on the texts in the chunks.
+    groups_texts: bool,
+    /// Prepared plans by the number of partitions of their scan.
+    prepared: GenerationCache<usize, Plan>,
+}
+
+impl FragmentPreparer {
+    pub(super) fn new(context: Arc<TaskContext>) -> Self {
+        Self { context, templates: GenerationCache::default() }
+    }
+
+    /// Returns the plan of a request. This may read the headers of chunk files.
+    pub(super) fn prepare(
+        &self,
+        request: &ExecuteRequest,
+        store: &ChunkStore,
+    ) -> Result<Plan, RpcError> {
+        let plan = if request.scan_rows.is_empty() {
+            adapt_to_chunks(&self.decode(&request.plan)?, store)
+        } else {
+            let template = self.template(&request.plan)?;
+            let rows = TemplateRows::decode(&request.scan_rows).map_err(invalid)?;
+            template.prepare(&rows.applied_to(&template.spec), store)
+        };
+        plan.map_err(|error| rpc_error(&error))
+    }
+
+    fn decode(&self, bytes: &[u8]) -> Result<Plan, RpcError> {
+        let plan =
+            physical_plan_from_bytes_with_extension_codec(bytes, &self.context, &FragmentCodec);
+        let plan = plan.map_err(invalid)?;
+        check_operators(plan.as_ref())?;
+        filter_texts_in_scans(plan).map_err(invalid)
+    }
+
+    fn template(&self, bytes: &Bytes) -> Result<Arc<DecodedTemplate>, RpcError> {
+        if let Some(template) = self.templates.get(bytes) {
+            return Ok(template);
+        }
+        let plan = self.decode(bytes)?;
+        let scan = only_scan(&plan)
+            .ok_or_else(|| RpcError::new(Code::Invalid, "a template must have exactly one scan"))?;
+        let template = Arc::new(DecodedTemplate {
+            spec: scan.spec().clone(),
+            groups_texts: groups_texts(&plan),
+            prepared: GenerationCache::default(),
+            plan,
+        });
+        if bytes.len() <= TEMPLATE_BYTES_MAX {
+            // A copy, since the request shares its buffer with other messages.
+            self.templates.insert(Bytes::copy_from_slice(bytes), Arc::clone(&template));
+        }
+        Ok(template)
+    }
+}
+
+impl DecodedTemplate {
+    fn prepare(&self, spec: &ScanSpec, store: &ChunkStore) -> Result<Plan> {
+        if self.groups_texts {
+            return adapt_to_chunks(&instantiate(&self.plan, spec)?, store);
+        }
+        let partitions = spec.useful_partitions(cores());
+        let prepared = match self.prepared.get(&partitions) {
+            Some(prepared) => prepared,
+            None => {
+                let prepared = adapt_to_partitions(Arc::clone(&self.plan), |_| partitions)?;
+                self.prepared.insert(partitions, Arc::clone(&prepared));
+                prepared
+            }
+        };
+        instantiate(&prepared, spec)
+    }
+}
+
+/// Applies all rules of a data node.
+fn adapt_to_chunks(plan: &Plan, store: &ChunkStore) -> Result<Plan> {
+    let plan = merge_stored_partials(filter_by_join_keys(plan)?)?;
+    let plan = group_by_ids(plan, &|spec, at| few_texts(store, spec, at))?;
+    adapt_to_partitions(plan, |spec| spec.useful_partitions(cores()))
+}
+
+/// Applies the rules that depend only on the number of partitions.
+fn adapt_to_partitions(plan: Plan, partitions: impl Fn(&ScanSpec) -> usize) -> Result<Plan> {
+    let plan = aggregate_in_one_step(partition_scans(plan, partitions)?)?;
+    let plan = prepare_expressions(&yield_in_joins(&plan)?)?;
+    spill_joins(&group_by_runs(plan)?, JoinSpilling::WhenFull)
+}
+
+fn only_scan(plan: &Plan) -> Option<&ChunkScanExec> {
+    match plan.children()[..] {
+        [input] => only_scan(input),
+        _ => plan.downcast_ref(),
+    }
+}
+
+fn groups_texts(plan: &Plan) -> bool {
+    let found = plan.exists(|node| {
+        let has_texts = || node.schema().fields().iter().any(|field| field.data_type().is_string());
+        Ok(node.is::<AggregateExec>() && has_texts())
+    });
+    found.expect("the test never fails")
+}
+
+/// Returns true if a scan's column has few distinct texts. Errors are left for the scan itself to find.
+fn few_texts(store: &ChunkStore, spec: &ScanSpec, at: usize) -> bool {
+    let chunks: Vec<ChunkId> = spec.chunks.iter().map(|chunk| chunk.id).collect();
+    let Some(column) = spec.columns.get(at) else { return false };
+    let name = spec.stored.get(&column.name).unwrap_or(&column.name);
+    store.distinct(&chunks, name).is_ok_and(|texts| texts <= GROUP_TEXTS_MAX)
+}
+
+fn invalid(error: DataFusionError) -> RpcError {
+    match rpc_error(&error) {
+        // Another replica may have the time zone data of the access node.
+        refusal if refusal.code == Code::Version => refusal,
+        _ => RpcError::new(Code::Invalid, format_args!("plan: {error}")),
+    }
+}

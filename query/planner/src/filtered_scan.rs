@@ -1,0 +1,166 @@
+//! Queries over one table whose scan can test the whole WHERE clause, such as most queries of a dashboard.
+//!
+//! The conditions move into the scan before the optimizers run, so that no rule sees their constants. The plan is then the
+//! same for all constants, and the [plan cache](super::plan_cache) can keep it.
+//!
+//! ```text
+//! SELECT max(v) FROM m WHERE host = $1 AND time > now() - interval '1 hour'
+//!
+//! shape    Aggregate max(v)             rows    host in ('a') and time > 1767222000000000
+//!            TableScan m                        chunks 7 and 12, on d2
+//! ```
+
+use std::sync::Arc;
+
+use arrow::datatypes::SchemaRef;
+use async_trait::async_trait;
+use datafusion::{
+    catalog::{Session, TableProvider},
+    common::tree_node::{Transformed, TreeNode, TreeNodeRecursion},
+    datasource::provider_as_source,
+    error::Result,
+    logical_expr::{Expr, LogicalPlan, TableType, lit, utils::split_conjunction},
+    physical_plan::ExecutionPlan,
+};
+use hypertide_distributed::{ChunkScanExec, ScanRows, ScanSpec, StatementContext};
+use hypertide_proto::predicate::{Term, Test, Value};
+use hypertide_sql::lower::constant_value;
+
+use super::{prune, stored_table::StoredTable};
+
+/// The operators of a query above the rows that it scans.
+#[derive(Clone, Debug)]
+pub(super) struct ScanShape {
+    /// The plan without its WHERE clause.
+    pub(super) plan: LogicalPlan,
+    pub(super) table: StoredTable,
+}
+
+impl ScanShape {
+    /// Splits a plan into its shape and its rows; `None` if it has another form, or a condition that a scan cannot test.
+    pub(super) fn split(
+        plan: &LogicalPlan,
+        statement: &StatementContext,
+    ) -> Result<Option<(Self, ScanRows)>> {
+        let Some((table, conditions)) = scan_of(plan) else { return Ok(None) };
+        let Some(rows) = tested_rows(&table, conditions, statement)? else { return Ok(None) };
+        let shape = plan.clone().transform_down(|node| {
+            Ok(match node {
+                LogicalPlan::Filter(filter) => Transformed::yes(Arc::unwrap_or_clone(filter.input)),
+                other => Transformed::no(other),
+            })
+        })?;
+        Ok(Some((Self { plan: shape.data, table }, rows)))
+    }
+
+    /// Returns the shape of a plan without a WHERE clause; `None` if it has another form.
+    pub(super) fn of_unfiltered(plan: LogicalPlan) -> Option<Self> {
+        let (table, conditions) = scan_of(&plan)?;
+        conditions.is_empty().then_some(Self { plan, table })
+    }
+
+    /// Returns the plan of the query over these rows.
+    pub(super) fn over(&self, rows: &ScanRows) -> Result<LogicalPlan> {
+        let tested_terms = rows.predicate.terms.len();
+        let table = FilteredTable { table: self.table.clone(), rows: rows.clone(), tested_terms };
+        let source = provider_as_source(Arc::new(table));
+        let plan = self.plan.clone().transform_up(|mut node| {
+            if let LogicalPlan::TableScan(scan) = &mut node {
+                scan.source = Arc::clone(&source);
+            }
+            Ok(Transformed::yes(node))
+        });
+        Ok(plan?.data)
+    }
+}
+
+/// Returns the rows that pass all conditions; `None` if a scan cannot test one of them.
+pub(super) fn tested_rows<'a>(
+    table: &StoredTable,
+    conditions: impl IntoIterator<Item = &'a Expr>,
+    statement: &StatementContext,
+) -> Result<Option<ScanRows>> {
+    if !statement.pushdown {
+        return Ok(None);
+    }
+    let tested = conditions.into_iter().map(|condition| as_scan_condition(condition, table));
+    let tested = tested.collect::<Option<Vec<Expr>>>();
+    tested.map(|conditions| table.rows(&conditions, statement)).transpose()
+}
+
+/// Returns the only table of a plan and the conditions on its rows; `None` if there are other tables or filters.
+fn scan_of(plan: &LogicalPlan) -> Option<(StoredTable, Vec<&Expr>)> {
+    match plan {
+        LogicalPlan::TableScan(scan) => Some((StoredTable::of_scan(scan)?, Vec::new())),
+        LogicalPlan::Filter(filter) => {
+            let LogicalPlan::TableScan(scan) = filter.input.as_ref() else { return None };
+            Some((StoredTable::of_scan(scan)?, split_conjunction(&filter.predicate)))
+        }
+        LogicalPlan::Projection(node) => scan_of(&node.input),
+        LogicalPlan::Aggregate(node) => scan_of(&node.input),
+        LogicalPlan::Sort(node) => scan_of(&node.input),
+        LogicalPlan::Limit(node) => scan_of(&node.input),
+        _ => None,
+    }
+}
+
+/// Computes the constant parts of a condition. Returns it if a scan then selects exactly the same rows by it.
+pub(super) fn as_scan_condition(condition: &Expr, table: &StoredTable) -> Option<Expr> {
+    let folded = condition.clone().transform_down(|part| {
+        Ok(match constant_value(&part)? {
+            Some(value) => Transformed::new(lit(value), true, TreeNodeRecursion::Jump),
+            None => Transformed::no(part),
+        })
+    });
+    // A constant that fails is left to the plan, which reports the error if a row needs the value.
+    let condition = folded.ok()?.data;
+    let terms = prune::predicate(table.table(), std::slice::from_ref(&condition)).terms;
+    matches!(terms.as_slice(), [term] if !has_float_zero(term)).then_some(condition)
+}
+
+/// Returns true for a comparison with a float zero, whose two signs filters and scans treat differently.
+fn has_float_zero(term: &Term) -> bool {
+    let values = match &term.test {
+        Test::Lt(value) | Test::LtEq(value) | Test::Gt(value) | Test::GtEq(value) => {
+            std::slice::from_ref(value)
+        }
+        Test::In(values) => values,
+        Test::IsNull | Test::IsNotNull => &[],
+    };
+    values.iter().any(|value| matches!(value, Value::Float(float) if *float == 0.0))
+}
+
+/// Table that consists of the chosen rows of another one.
+#[derive(Debug)]
+pub(super) struct FilteredTable {
+    pub(super) table: StoredTable,
+    pub(super) rows: ScanRows,
+    /// Number of terms at the start of the predicate that no filter above the scan repeats.
+    pub(super) tested_terms: usize,
+}
+
+#[async_trait]
+impl TableProvider for FilteredTable {
+    fn schema(&self) -> SchemaRef {
+        self.table.schema()
+    }
+
+    fn table_type(&self) -> TableType {
+        TableType::Base
+    }
+
+    async fn scan(
+        &self,
+        _session: &dyn Session,
+        projection: Option<&[usize]>,
+        _filters: &[Expr],
+        _limit: Option<usize>,
+    ) -> Result<Arc<dyn ExecutionPlan>> {
+        let table = self.table.table();
+        let terms = || self.rows.predicate.terms.iter().take(self.tested_terms);
+        let mut tested = table.columns.columns.clone();
+        tested.retain(|column| terms().any(|term| term.column == column.name));
+        let spec = ScanSpec { tested, ..ScanSpec::of(table, projection) };
+        Ok(Arc::new(ChunkScanExec::planned(spec, &self.rows)))
+    }
+}

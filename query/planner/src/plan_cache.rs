@@ -1,0 +1,187 @@
+//! Plan cache: the physical plans of [filtered scans](super::filtered_scan), shared by all sessions of an access node.
+//!
+//! The key is the query after binding, not its text. So one plan serves prepared statements and statements with literals
+//! alike, and nothing has to be invalidated: names, rights and settings are checked before, by the binder or by the
+//! statement cache. This cache saves both optimizers.
+//!
+//! - A plan is used only for the same table definition, and for chunks that are spread over nodes in the same way.
+//! - A cached plan never runs. Each use gets operators with state and metrics of their own.
+//! - The cache is a [`GenerationCache`] of shapes, each with at most [`VARIANTS_MAX`] plans.
+
+mod join_plans;
+mod join_shape;
+
+use std::{
+    collections::VecDeque,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
+
+use datafusion::{
+    catalog::Session as _,
+    common::tree_node::{Transformed, TreeNode, TreeNodeRecursion},
+    error::Result,
+    logical_expr::{Expr, LogicalPlan},
+    physical_plan::ExecutionPlan,
+};
+use hypertide_distributed::{
+    ChunkScanExec, RemoteFragmentExec, ScanRows, fixes_value, route::buckets_apart,
+};
+use hypertide_proto::{ids::TableId, predicate::Term};
+use hypertide_runtime::{generation_cache::GenerationCache, metrics};
+use hypertide_sql::lower::only_projects;
+
+pub(super) use self::join_plans::JoinCache;
+use super::{
+    catalog_function::calls_catalog_function,
+    context::{BATCH_ROWS, QueryContext},
+    filtered_scan::ScanShape,
+};
+
+/// Greatest number of plans for one shape.
+const VARIANTS_MAX: usize = 16;
+/// Greatest size of the expressions in a cached plan, with their constants.
+const EXPRESSION_BYTES_MAX: usize = 64 << 10;
+
+/// Returns the plan by which a query runs, from the cache if possible.
+pub(super) async fn physical_plan(
+    plan: &LogicalPlan,
+    ctx: &QueryContext,
+) -> Result<Arc<dyn ExecutionPlan>> {
+    let Some((shape, rows)) = ScanShape::split(plan, ctx.statement())? else {
+        return match join_plans::plan_joins(plan, ctx).await? {
+            Some(planned) => Ok(planned),
+            None => ctx.create_physical_plan(&ctx.optimize(plan)?).await,
+        };
+    };
+    let Some(plans) = ctx.plan_cache().and_then(|cache| cache.plans_of(&shape)) else {
+        return ctx.create_physical_plan(&ctx.optimize(&shape.over(&rows)?)?).await;
+    };
+    match plans.cached(&rows)? {
+        Some(plan) => Ok(plan),
+        None => plans.create(&rows, ctx).await,
+    }
+}
+
+/// Physical plans by the queries that they answer.
+#[derive(Default)]
+pub(super) struct PlanCache(GenerationCache<(LogicalPlan, TableId), Arc<ShapePlans>>);
+
+impl PlanCache {
+    /// Returns the plans of a shape, of which there may be none yet; `None` if its plans must not be cached.
+    pub(super) fn plans_of(&self, shape: &ScanShape) -> Option<Arc<ShapePlans>> {
+        if !is_worth_caching(&shape.plan) {
+            return None;
+        }
+        let table = shape.table.table();
+        let key = (shape.plan.clone(), table.id);
+        if let Some(plans) = self.0.get(&key).filter(|plans| plans.shape.table.table() == table) {
+            return Some(plans);
+        }
+        is_small(&shape.plan).then(|| {
+            let plans = Arc::new(ShapePlans { shape: shape.clone(), variants: Mutex::default() });
+            self.0.insert(key, Arc::clone(&plans));
+            plans
+        })
+    }
+}
+
+/// The plans of one shape, without chunks and conditions.
+#[derive(Debug)]
+pub(super) struct ShapePlans {
+    pub(super) shape: ScanShape,
+    /// The oldest comes first.
+    variants: Mutex<VecDeque<Variant>>,
+}
+
+type Variant = (RowTraits, Arc<dyn ExecutionPlan>);
+
+impl ShapePlans {
+    /// Returns a copy of the plan that fits these rows; `None` if there is none yet.
+    pub(super) fn cached(&self, rows: &ScanRows) -> Result<Option<Arc<dyn ExecutionPlan>>> {
+        let traits = RowTraits::of(rows);
+        let found =
+            self.lock().iter().find(|(own, _)| *own == traits).map(|(_, plan)| Arc::clone(plan));
+        metrics::plan_cache_lookup(found.is_some());
+        found.map(|plan| with_rows(&plan, rows)).transpose()
+    }
+
+    /// Runs the optimizers, and keeps the plan for similar rows.
+    pub(super) async fn create(
+        &self,
+        rows: &ScanRows,
+        ctx: &QueryContext,
+    ) -> Result<Arc<dyn ExecutionPlan>> {
+        let optimized = ctx.optimize(&self.shape.over(rows)?)?;
+        let plan = ctx.create_physical_plan(&optimized).await?;
+        if is_small(&optimized) {
+            let variant = (RowTraits::of(rows), with_rows(&plan, &ScanRows::default())?);
+            let mut variants = self.lock();
+            if variants.len() == VARIANTS_MAX {
+                variants.pop_front();
+            }
+            variants.push_back(variant);
+        }
+        Ok(plan)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, VecDeque<Variant>> {
+        self.variants.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// All facts about the scanned rows on which the optimizers decide.
+#[derive(Debug, PartialEq, Eq)]
+struct RowTraits {
+    /// Column of each condition, and true if the condition allows only one value.
+    conditions: Vec<(String, bool)>,
+    nodes: usize,
+    buckets_apart: bool,
+    has_several_batches: bool,
+    summaries: bool,
+}
+
+impl RowTraits {
+    fn of(ScanRows { predicate, plan }: &ScanRows) -> Self {
+        let condition = |term: &Term| (term.column.clone(), fixes_value(term));
+        Self {
+            conditions: predicate.terms.iter().map(condition).collect(),
+            nodes: plan.fragments.len(),
+            buckets_apart: buckets_apart(&plan.fragments),
+            has_several_batches: plan.rows > BATCH_ROWS as u64,
+            summaries: plan.summaries,
+        }
+    }
+}
+
+/// Returns false for a plan that holds values of its session. Also for one that only computes values for each row: it is
+/// planned quickly, and its constants, such as the new values of an UPDATE, would displace other plans.
+fn is_worth_caching(shape: &LogicalPlan) -> bool {
+    let computes_values =
+        only_projects(shape) && shape.inputs().iter().any(|input| !input.inputs().is_empty());
+    !computes_values && !calls_catalog_function(shape)
+}
+
+/// Copies a plan, with other rows for its scan.
+fn with_rows(plan: &Arc<dyn ExecutionPlan>, rows: &ScanRows) -> Result<Arc<dyn ExecutionPlan>> {
+    let copy = Arc::clone(plan).transform_up(|node| {
+        Ok(Transformed::yes(if let Some(fragment) = node.downcast_ref::<RemoteFragmentExec>() {
+            Arc::new(fragment.with_rows(rows)?)
+        } else if let Some(scan) = node.downcast_ref::<ChunkScanExec>() {
+            Arc::new(scan.with_rows(rows))
+        } else {
+            node.reset_state()?
+        }))
+    });
+    Ok(copy?.data)
+}
+
+/// Returns true if the expressions of a plan take at most [`EXPRESSION_BYTES_MAX`].
+fn is_small(plan: &LogicalPlan) -> bool {
+    let mut bytes = 0;
+    let mut add = |part: &Expr| {
+        bytes += size_of::<Expr>() + part.as_literal().map_or(0, |value| value.size());
+        Ok(TreeNodeRecursion::Continue)
+    };
+    let walked = plan.apply(|node| node.apply_expressions(|expr| expr.apply(&mut add)));
+    walked.is_ok() && bytes <= EXPRESSION_BYTES_MAX
+}

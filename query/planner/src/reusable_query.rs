@@ -1,0 +1,159 @@
+//! Queries that run again without being bound and planned: constants, and [filtered scans](super::filtered_scan) whose
+//! parameters are all in the WHERE clause.
+//!
+//! An execution does so little on the access node that it stays on the thread of its session. Waking another thread would
+//! take longer.
+
+use std::sync::Arc;
+
+use arrow::{
+    array::{RecordBatch, RecordBatchOptions},
+    datatypes::SchemaRef,
+};
+use datafusion::{
+    common::ScalarValue,
+    execution::SendableRecordBatchStream,
+    logical_expr::{Expr, LogicalPlan, utils::split_conjunction},
+    physical_plan::stream::RecordBatchStreamAdapter,
+};
+use hypertide_distributed::ScanRows;
+use hypertide_runtime::Error;
+use hypertide_sql::{
+    binder::tree::BoundQuery,
+    lower::{Environment, QueryTemplate, ScanConditions},
+};
+
+use super::{
+    context::QueryContext,
+    filtered_scan::{ScanShape, as_scan_condition, tested_rows},
+    plan_cache::ShapePlans,
+    plan_failover::run_with_failover,
+    query_plan::{named, result_columns},
+    query_task::{self, not_planned},
+};
+
+/// Greatest size of the parameters with which a query runs on the thread of its session, in bytes.
+const PARAMETER_BYTES_MAX: usize = 32 << 10;
+
+/// A query that is ready for any values of its parameters.
+#[derive(Debug)]
+pub enum ReusableQuery {
+    /// The row of a query that selects only literals, such as `SELECT 1`.
+    Constant(RecordBatch),
+    /// A query over one table.
+    Scan(ReusableScan),
+}
+
+impl ReusableQuery {
+    /// Prepares a query; `None` if it has another form. `example` holds the values of one execution.
+    pub fn new(query: &BoundQuery, example: &Environment, ctx: &QueryContext) -> Option<Self> {
+        let QueryTemplate { shape, conditions } = QueryTemplate::of(query, example.style)?;
+        let columns = result_columns(query, &shape);
+        if let Some(values) = literal_row(&shape) {
+            let arrays = values.iter().map(|value| value.to_array().ok()).collect::<Option<_>>()?;
+            let one = RecordBatchOptions::new().with_row_count(Some(1));
+            return RecordBatch::try_new_with_options(columns, arrays, &one)
+                .ok()
+                .map(Self::Constant);
+        }
+        let shape = ScanShape::of_unfiltered(shape)?;
+        if let Some(conditions) = &conditions {
+            let exprs = conditions.lower(example).ok()?;
+            // No scan tests a comparison with NULL, but other executions may have values.
+            let has_null = example.parameters.iter().any(ScalarValue::is_null);
+            let fits = |expr: &Expr| has_null || as_scan_condition(expr, &shape.table).is_some();
+            exprs.iter().flat_map(split_conjunction).all(fits).then_some(())?;
+        }
+        let plans = ctx.plan_cache()?.plans_of(&shape)?;
+        Some(Self::Scan(ReusableScan { conditions, plans, columns }))
+    }
+}
+
+/// The conditions of a filtered scan, and the plans above it.
+#[derive(Debug)]
+pub struct ReusableScan {
+    conditions: Option<ScanConditions>,
+    plans: Arc<ShapePlans>,
+    /// Columns of the result.
+    pub columns: SchemaRef,
+}
+
+impl ReusableScan {
+    /// Plans the conditions for one execution; `None` if that fails or may take long. Planning the query then reports the error.
+    pub fn lower_conditions(&self, environment: &Environment) -> Option<Vec<Expr>> {
+        if ScalarValue::size_of_vec(&environment.parameters) > PARAMETER_BYTES_MAX {
+            return None;
+        }
+        self.conditions.as_ref().map_or(Some(Vec::new()), |all| all.lower(environment).ok())
+    }
+
+    /// Runs the query; `None` if these values need a plan of their own, as NULL does.
+    pub async fn execute(
+        &self,
+        environment: &Environment,
+        ctx: &QueryContext,
+    ) -> Result<Option<SendableRecordBatchStream>, Error> {
+        let Some(conditions) = self.lower_conditions(environment) else { return Ok(None) };
+        let Some(rows) = find_rows(&self.plans, &conditions, ctx)? else { return Ok(None) };
+        let plans = Arc::clone(&self.plans);
+        let mut first = Some(rows);
+        let rows = run_with_failover(ctx, move |ctx| {
+            let rows =
+                first.take().map(Ok).or_else(|| find_rows(&plans, &conditions, &ctx).transpose());
+            let rows = rows.expect("the scan tested these conditions before");
+            let plans = Arc::clone(&plans);
+            Box::pin(async move { start_scan(plans, rows?, &ctx).await })
+        });
+        Ok(Some(named(rows.await?, Arc::clone(&self.columns))))
+    }
+}
+
+/// Returns the chunks to read with their nodes; `None` if the scan cannot test the conditions.
+fn find_rows(
+    plans: &ShapePlans,
+    conditions: &[Expr],
+    ctx: &QueryContext,
+) -> Result<Option<ScanRows>, Error> {
+    let conditions = conditions.iter().flat_map(split_conjunction);
+    Ok(tested_rows(&plans.shape.table, conditions, ctx.statement())?)
+}
+
+async fn start_scan(
+    plans: Arc<ShapePlans>,
+    rows: ScanRows,
+    ctx: &QueryContext,
+) -> Result<SendableRecordBatchStream, Error> {
+    let plan = match plans.cached(&rows)? {
+        Some(plan) => plan,
+        None => {
+            let owned = ctx.clone();
+            let planning = async move { plans.create(&rows, &owned).await.map_err(not_planned) };
+            query_task::on_query_threads(ctx, Box::pin(planning)).await?
+        }
+    };
+    query_task::execute_physical(ctx, plan).await
+}
+
+/// Returns a stream of one batch.
+pub fn single_batch(batch: RecordBatch) -> SendableRecordBatchStream {
+    Box::pin(RecordBatchStreamAdapter::new(batch.schema(), futures::stream::iter([Ok(batch)])))
+}
+
+/// Returns the values of a plan that only selects literals.
+fn literal_row(plan: &LogicalPlan) -> Option<Vec<&ScalarValue>> {
+    let projection = match plan {
+        LogicalPlan::EmptyRelation(empty) if empty.produce_one_row => return Some(Vec::new()),
+        LogicalPlan::Projection(projection) => projection,
+        _ => return None,
+    };
+    let below = literal_row(&projection.input)?;
+    let values = projection.expr.iter().map(|expr| {
+        match if let Expr::Alias(alias) = expr { alias.expr.as_ref() } else { expr } {
+            Expr::Column(column) => {
+                below.get(projection.input.schema().maybe_index_of_column(column)?).copied()
+            }
+            other => other.as_literal(),
+        }
+    });
+    values.collect()
+}

@@ -1,0 +1,117 @@
+//! Traces a column of a plan back to the scan that reads it.
+
+use std::sync::Arc;
+
+use datafusion::{
+    common::JoinType,
+    physical_expr::{PhysicalExpr, ScalarFunctionExpr, expressions::Column},
+    physical_plan::{
+        ExecutionPlan, WindowExpr,
+        aggregates::AggregateExec,
+        coalesce_partitions::CoalescePartitionsExec,
+        filter::FilterExec,
+        joins::HashJoinExec,
+        projection::ProjectionExec,
+        repartition::RepartitionExec,
+        sorts::{sort::SortExec, sort_preserving_merge::SortPreservingMergeExec},
+        windows::{BoundedWindowAggExec, WindowAggExec},
+    },
+};
+use hypertide_distributed::{ChunkScanExec, RemoteFragmentExec};
+use hypertide_proto::schema;
+
+use super::Plan;
+
+/// A column of a scan whose values a plan passes on unchanged. The plan's rows with one of these values depend on no rows of
+/// the scan that have another one.
+pub(super) struct ColumnSource<'a> {
+    pub(super) scan: &'a ChunkScanExec,
+    pub(super) column: &'a schema::Column,
+}
+
+/// Returns the source of an expression over `plan`; `None` if it is computed, or if a limit or a window lets rows with
+/// different values affect each other.
+pub(super) fn column_source<'a>(
+    expr: &Arc<dyn PhysicalExpr>,
+    plan: &'a Plan,
+) -> Option<ColumnSource<'a>> {
+    // These keys of floats equal the values.
+    if let Some(call) = expr.downcast_ref::<ScalarFunctionExpr>()
+        && let ("pg.float_key" | "pg.unify_nans", [value]) = (call.name(), call.args())
+    {
+        return column_source(value, plan);
+    }
+    source_at(expr.downcast_ref::<Column>()?.index(), plan)
+}
+
+/// Returns true if an expression over `plan` is the column by whose hash a hypertable is spread over the data nodes.
+pub(super) fn is_hash_column(expr: &Arc<dyn PhysicalExpr>, plan: &Plan) -> bool {
+    column_source(expr, plan)
+        .is_some_and(|source| source.scan.spec().space.as_ref() == Some(&source.column.name))
+}
+
+/// Returns the functions of a window operator.
+pub(super) fn window_functions(node: &dyn ExecutionPlan) -> Option<&[Arc<dyn WindowExpr>]> {
+    let bounded =
+        node.downcast_ref::<BoundedWindowAggExec>().map(BoundedWindowAggExec::window_expr);
+    bounded.or_else(|| node.downcast_ref::<WindowAggExec>().map(WindowAggExec::window_expr))
+}
+
+/// Returns true if a plan has a window operator.
+pub(super) fn has_window(plan: &Plan) -> bool {
+    window_functions(plan.as_ref()).is_some() || plan.children().into_iter().any(has_window)
+}
+
+fn source_at(at: usize, plan: &Plan) -> Option<ColumnSource<'_>> {
+    if let Some(scan) = plan.downcast_ref::<ChunkScanExec>() {
+        return Some(ColumnSource { scan, column: scan.spec().columns.get(at)? });
+    }
+    if let Some(fragment) = plan.downcast_ref::<RemoteFragmentExec>() {
+        return source_at(at, fragment.inner()).filter(|_| fragment.grows());
+    }
+    let input = plan.children().into_iter().next().filter(|_| plan.fetch().is_none())?;
+    if let Some(projection) = plan.downcast_ref::<ProjectionExec>() {
+        return column_source(&projection.expr().get(at)?.expr, input);
+    }
+    if let Some(filter) = plan.downcast_ref::<FilterExec>() {
+        return source_at(before_projection(at, filter.projection().as_deref())?, input);
+    }
+    if let Some(aggregate) = plan.downcast_ref::<AggregateExec>() {
+        let groups = aggregate.group_expr();
+        let (key, _) = groups.expr().get(at).filter(|_| !groups.has_grouping_set())?;
+        return column_source(key, input);
+    }
+    if let Some(join) = plan.downcast_ref::<HashJoinExec>() {
+        return source_in_join(before_projection(at, join.projection.as_deref())?, join);
+    }
+    let is_column = |key: &Arc<dyn PhysicalExpr>| {
+        key.downcast_ref::<Column>().is_some_and(|key| key.index() == at)
+    };
+    let passes_on = match window_functions(plan.as_ref()) {
+        Some(functions) => {
+            functions.iter().all(|function| function.partition_by().iter().any(is_column))
+        }
+        None => {
+            plan.is::<CoalescePartitionsExec>()
+                || plan.is::<RepartitionExec>()
+                || plan.is::<SortExec>()
+                || plan.is::<SortPreservingMergeExec>()
+        }
+    };
+    passes_on.then(|| source_at(at, input)).flatten()
+}
+
+/// Follows a column into a side of a join, unless the join fills that side with NULLs.
+fn source_in_join(at: usize, join: &HashJoinExec) -> Option<ColumnSource<'_>> {
+    use JoinType::{Inner, Left, LeftAnti, LeftSemi, Right, RightAnti, RightSemi};
+    match (join.join_type(), at.checked_sub(join.left().schema().fields().len())) {
+        (Inner | Left | LeftSemi | LeftAnti, None) => source_at(at, join.left()),
+        (Inner | Right, Some(at)) => source_at(at, join.right()),
+        (RightSemi | RightAnti, _) => source_at(at, join.right()),
+        _ => None,
+    }
+}
+
+fn before_projection(at: usize, projection: Option<&[usize]>) -> Option<usize> {
+    projection.map_or(Some(at), |kept| kept.get(at).copied())
+}

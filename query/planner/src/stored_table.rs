@@ -1,0 +1,260 @@
+//! A table whose rows lie on data nodes: its columns, and a scan of the chunks that the filters do not exclude.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use async_trait::async_trait;
+use datafusion::{
+    arrow::datatypes::{Fields, Schema, SchemaRef},
+    catalog::{Session, TableProvider},
+    datasource::{provider_as_source, source_as_provider},
+    error::{DataFusionError, Result},
+    logical_expr::{Expr, TableProviderFilterPushDown, TableScan, TableSource, TableType},
+    physical_plan::ExecutionPlan,
+};
+use hypertide_distributed::{
+    ChunkScanExec, ScanPlan, ScanRows, ScanSpec, Snapshot, StatementContext,
+    route::{Fragment, ScanChunk, route},
+    scanned_field,
+};
+use hypertide_meta::catalog::{Chunk, ChunkState, Reject, Table};
+use hypertide_proto::{
+    error::{Code, RpcError},
+    ids::ChunkId,
+    schema::Generated,
+};
+use hypertide_runtime::Error;
+use hypertide_sql::{
+    binder::schema::{ColumnDefinition, ColumnGeneration, TableDefinition},
+    pg_types::pg_type::PgType,
+};
+
+use crate::prune;
+
+/// A hypertable or a reference table. It holds only the definition, so that a plan stays valid while chunks change; each
+/// scan finds the chunks in the snapshot of its statement.
+#[derive(Clone, Debug)]
+pub struct StoredTable {
+    table: Arc<Table>,
+    schema: SchemaRef,
+}
+
+impl StoredTable {
+    /// Creates the provider of a table of the catalog.
+    pub(crate) fn new(table: &Table) -> Self {
+        let fields: Fields = table.columns.columns.iter().map(scanned_field).collect();
+        Self { table: Arc::new(table.clone()), schema: Arc::new(Schema::new(fields)) }
+    }
+
+    /// Defines a table of the catalog for the binder.
+    pub fn definition(table: &Table) -> Arc<TableDefinition> {
+        Self::definition_with_source(table, provider_as_source(Arc::new(Self::new(table))))
+    }
+
+    /// Defines a table whose rows come from another provider with the same columns.
+    pub(crate) fn definition_with_source(
+        table: &Table,
+        source: Arc<dyn TableSource>,
+    ) -> Arc<TableDefinition> {
+        let columns = table.columns.columns.iter().map(|column| ColumnDefinition {
+            name: column.name.clone(),
+            pg_type: PgType::of_column(column.column_type),
+            nullable: column.nullable,
+            generation: match column.generated {
+                Some(Generated::Identity { always: true }) => Some(ColumnGeneration::Identity),
+                Some(Generated::Stored(_)) => Some(ColumnGeneration::Expression),
+                Some(Generated::Identity { always: false }) | None => None,
+            },
+        });
+        let primary = table.columns.keys.iter().find(|key| key.primary);
+        Arc::new(TableDefinition {
+            schema: table.schema.clone(),
+            name: table.name.clone(),
+            columns: columns.collect(),
+            primary_key: primary.map(|key| table.columns.key_positions(key)).unwrap_or_default(),
+            source,
+        })
+    }
+
+    /// Returns the table that a plan scans; `None` for views and computed rows.
+    pub(super) fn of_scan(scan: &TableScan) -> Option<Self> {
+        Self::of_source(&scan.source)
+    }
+
+    /// Like [`Self::of_scan`], for the table of a bound query.
+    pub(super) fn of_source(source: &Arc<dyn TableSource>) -> Option<Self> {
+        source_as_provider(source).ok()?.downcast_ref::<Self>().cloned()
+    }
+
+    /// Returns the definition in the catalog.
+    pub(super) const fn table(&self) -> &Arc<Table> {
+        &self.table
+    }
+
+    /// Finds the chunks that may hold rows which pass the filters, and the nodes that read them. Looks only at the chunks
+    /// within the filters' time range.
+    pub(super) fn rows(&self, filters: &[Expr], statement: &StatementContext) -> Result<ScanRows> {
+        self.rows_among(filters, statement, &|_| true)
+    }
+
+    /// Like [`StoredTable::rows`], but only for chosen chunks.
+    pub(super) fn rows_among(
+        &self,
+        filters: &[Expr],
+        statement: &StatementContext,
+        is_chosen: &dyn Fn(ChunkId) -> bool,
+    ) -> Result<ScanRows> {
+        let catalog = &statement.snapshot.image.catalog;
+        if statement
+            .snapshot
+            .defining()
+            .catalog
+            .table(self.table.id)
+            .is_some_and(Table::is_unpopulated)
+        {
+            let message =
+                format_args!("materialized view \"{}\" has not been populated", self.table.name);
+            return Err(Error::of("55000", message)
+                .with_hint("Use the REFRESH MATERIALIZED VIEW command.")
+                .into());
+        }
+        if let Some(reads) = &statement.block_reads {
+            reads.note_read(&self.table, statement.snapshot.csn);
+            if self.is_newer_than(&statement.snapshot) && reads.has_read_namesake(&self.table) {
+                return Err(
+                    Error::from(Reject::ChangedConcurrently(self.table.name.clone())).into()
+                );
+            }
+        }
+        let condition = prune::condition(&self.table, filters);
+        let is_needed = |chunk: &Chunk| is_chosen(chunk.id) && condition.may_hold(&chunk.slices);
+        let dropped = self.dropped(&statement.snapshot, &is_needed)?;
+        let total = catalog.chunk_count(self.table.id) + dropped.len();
+        let span = condition.time_span();
+        let within = span.iter().flat_map(|span| catalog.chunks_overlapping(self.table.id, span));
+        let kept = within.chain(dropped).filter(|chunk| is_needed(chunk));
+        let mut chunks: Vec<_> = kept.map(|chunk| ScanChunk::new(&self.table, chunk)).collect();
+        chunks.sort_by_key(|chunk| chunk.id);
+        let plan = ScanPlan {
+            fragments: self.route(&chunks, statement)?,
+            names: catalog.data_nodes().map(|node| (node.id(), node.name.clone())).collect(),
+            excluded: total - chunks.len(),
+            rows: chunks.iter().map(|chunk| chunk.rows).sum(),
+            pushdown: statement.pushdown,
+            summaries: statement.summaries,
+        };
+        Ok(ScanRows { predicate: prune::predicate(&self.table, filters), plan: Arc::new(plan) })
+    }
+
+    /// Returns true if another transaction has created and filled the table after the snapshot, to which it looks empty.
+    fn is_newer_than(&self, snapshot: &Snapshot) -> bool {
+        snapshot.view.as_ref().is_some_and(|view| view.catalog.table(self.table.id).is_none())
+            && snapshot
+                .image
+                .catalog
+                .chunks_of(self.table.id)
+                .any(|chunk| chunk.last_csn > snapshot.csn)
+    }
+
+    /// Assigns the chunks to nodes, if possible without those that failed recently or that the leader calls silent.
+    fn route(&self, chunks: &[ScanChunk], statement: &StatementContext) -> Result<Vec<Fragment>> {
+        let catalog = &statement.snapshot.image.catalog;
+        let failed = statement.attempt.avoided_nodes();
+        let mut avoided = &statement.suspects.now() | failed;
+        let silent = catalog.data_nodes().filter(|node| !node.serves());
+        avoided.extend(silent.map(|node| node.id()));
+        let fragments = route(chunks, &avoided).or_else(|_| route(chunks, failed));
+        fragments.or_else(|_| route(chunks, &BTreeSet::new())).map_err(|error| {
+            let chunk = catalog.chunk(error.0);
+            let name = chunk.map_or_else(|| error.0.to_string(), |chunk| chunk.name.clone());
+            let table = &self.table.name;
+            let message =
+                format_args!("table \"{table}\": chunk {name} has no replica that can be read");
+            match chunk.filter(|chunk| chunk.state == ChunkState::Damaged) {
+                // A damaged chunk stays unreadable until an operator acts.
+                Some(chunk) => Error::of("XX001", message).with_hint(advice(chunk)).into(),
+                None => {
+                    DataFusionError::External(Box::new(RpcError::new(Code::Unavailable, message)))
+                }
+            }
+        })
+    }
+
+    /// Returns the needed chunks of the snapshot that have been dropped since. Statements that cannot read them get an error,
+    /// because they would otherwise miss rows.
+    fn dropped<'a>(
+        &self,
+        snapshot: &'a Snapshot,
+        is_needed: &dyn Fn(&Chunk) -> bool,
+    ) -> Result<Vec<&'a Chunk>> {
+        let old = snapshot.view.as_ref().and_then(|view| view.catalog.table(self.table.id));
+        let has_same_form = || {
+            old.is_some_and(|old| {
+                old.columns.columns == self.table.columns.columns
+                    && old.arity() == self.table.arity()
+            })
+        };
+        let is_readable = snapshot.dropped_too || (snapshot.is_before_writes && has_same_form());
+        // Filters say nothing about the slices of other columns.
+        let may_have_rows = |chunk: &Chunk| is_needed(chunk) || !(is_readable || has_same_form());
+        let before = snapshot.view.iter().flat_map(|view| view.catalog.chunks_of(self.table.id));
+        let gone = before.filter(|chunk| {
+            snapshot.image.catalog.chunk(chunk.id).is_none() && may_have_rows(chunk)
+        });
+        let gone: Vec<&Chunk> = gone.collect();
+        match gone.first().filter(|_| !is_readable) {
+            None => Ok(gone),
+            Some(first) => {
+                let (table, chunk) = (&self.table.name, first.id);
+                let what = format_args!(
+                    "snapshot too old: chunk {chunk} of table \"{table}\" has been dropped since"
+                );
+                let error = RpcError::new(Code::SnapshotTooOld, what);
+                Err(DataFusionError::External(Box::new(error)))
+            }
+        }
+    }
+}
+
+#[async_trait]
+impl TableProvider for StoredTable {
+    fn schema(&self) -> SchemaRef {
+        Arc::clone(&self.schema)
+    }
+
+    fn table_type(&self) -> TableType {
+        TableType::Base
+    }
+
+    /// Every filter is inexact: the scan uses it to skip chunks and blocks, and DataFusion applies it again above
+    /// the scan.
+    fn supports_filters_pushdown(
+        &self,
+        filters: &[&Expr],
+    ) -> Result<Vec<TableProviderFilterPushDown>> {
+        Ok(vec![TableProviderFilterPushDown::Inexact; filters.len()])
+    }
+
+    async fn scan(
+        &self,
+        session: &dyn Session,
+        projection: Option<&[usize]>,
+        filters: &[Expr],
+        _limit: Option<usize>,
+    ) -> Result<Arc<dyn ExecutionPlan>> {
+        let statement = StatementContext::of(session.config())?;
+        let spec = ScanSpec::of(&self.table, projection);
+        Ok(Arc::new(ChunkScanExec::planned(spec, &self.rows(filters, &statement)?)))
+    }
+}
+
+/// Returns advice for the operator of a damaged chunk.
+pub fn advice(chunk: &Chunk) -> String {
+    if chunk.left.is_empty() {
+        return "If a data node was replaced, start it with its old directory, and in a secured cluster with a new \
+                token. If that disk is lost, drop the chunk.".to_owned();
+    }
+    format!(
+        "Bring back a disk with a complete replica, or accept the loss: hypertide chunk accept-loss {}",
+        chunk.name
+    )
+}

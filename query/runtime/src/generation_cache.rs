@@ -1,0 +1,78 @@
+//! A bounded cache for plans. It evicts the entries that were not used during a generation.
+
+use std::{
+    collections::HashMap,
+    fmt,
+    hash::Hash,
+    sync::{Mutex, MutexGuard, PoisonError},
+};
+
+/// Number of entries after which a new generation begins.
+const GENERATION_ENTRIES: usize = 256;
+
+/// A map with at most twice [`GENERATION_ENTRIES`] entries, shared by threads.
+pub struct GenerationCache<K, V>(Mutex<CacheGenerations<K, V>>);
+
+struct CacheGenerations<K, V> {
+    current: HashMap<K, V>,
+    previous: HashMap<K, V>,
+}
+
+impl<K: Eq + Hash, V: Clone> GenerationCache<K, V> {
+    /// Returns the value of a key, and keeps it for another generation.
+    pub fn get(&self, key: &K) -> Option<V> {
+        let mut entries = self.lock();
+        if let Some(value) = entries.current.get(key) {
+            return Some(value.clone());
+        }
+        let (key, value) = entries.previous.remove_entry(key)?;
+        drop(entries);
+        self.insert(key, value.clone());
+        Some(value)
+    }
+
+    /// Adds or replaces the value of a key.
+    pub fn insert(&self, key: K, value: V) {
+        let mut entries = self.lock();
+        let CacheGenerations { current, previous } = &mut *entries;
+        let evicted = (current.len() >= GENERATION_ENTRIES)
+            .then(|| std::mem::replace(previous, std::mem::take(current)));
+        current.insert(key, value);
+        // Freeing plans takes long, so other threads need not wait for it.
+        drop(entries);
+        drop(evicted);
+    }
+
+    fn lock(&self) -> MutexGuard<'_, CacheGenerations<K, V>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl<K, V> Default for GenerationCache<K, V> {
+    fn default() -> Self {
+        Self(Mutex::new(CacheGenerations { current: HashMap::new(), previous: HashMap::new() }))
+    }
+}
+
+impl<K, V> fmt::Debug for GenerationCache<K, V> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("GenerationCache").finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn entries_in_use_stay_and_others_go() {
+        let cache = GenerationCache::default();
+        for key in 0..5 * GENERATION_ENTRIES {
+            cache.insert(key, key);
+            assert_eq!(cache.get(&0), Some(0));
+        }
+        assert_eq!(cache.get(&1), None);
+        let entries = cache.lock();
+        assert!(entries.current.len() + entries.previous.len() <= 2 * GENERATION_ENTRIES);
+    }
+}

@@ -1,7 +1,0 @@
-//! PostgreSQL's cumulative statistics: the sums of the [counters](crate::statistics) of all access nodes.
-//!
-//! Counters of work that Hypertide never does, such as vacuums and index scans, are 0.
-
-pub(crate) mod columns;
-pub(crate) mod relations;
-pub(crate) mod server;

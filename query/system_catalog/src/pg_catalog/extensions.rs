@@ -1,0 +1,157 @@
+//! The extensions that CREATE EXTENSION accepts, and their tables in `pg_catalog`. Their functions are part of the server,
+//! and work without that statement.
+
+use hypertide_meta::{
+    Image,
+    catalog::{Catalog, DEFAULT_SCHEMA},
+};
+use hypertide_sql::parser::definition::object::BUILT_IN_EXTENSIONS;
+
+use super::{PG_CATALOG, oid};
+use crate::typed_row::typed_row;
+
+/// OID of the first extension; the others follow.
+const FIRST_OID: i64 = 13_200;
+/// Added to the OIDs of the extensions that PostgreSQL ships. pg_dump leaves out those below 16384.
+const DUMPED_OFFSET: i64 = 499_000_000;
+const ONLY_FOR_INDEXES: &str =
+    "CREATE INDEX accepts its operator classes; its functions and operators are missing";
+
+#[rustfmt::skip]
+static EXTENSIONS: [AvailableExtension; 9] = [
+    extension("plpgsql", "1.0", "PL/pgSQL for DO blocks, functions, procedures and triggers"),
+    extension("timescaledb", "2.29.2", "hypertables, compression, continuous aggregates and policies"),
+    extension("timescaledb_toolkit", "1.21.0", "has mergeable statistics such as stats_agg and percentile_agg"),
+    extension("btree_gin", "1.3", ONLY_FOR_INDEXES),
+    extension("btree_gist", "1.7", ONLY_FOR_INDEXES),
+    extension("pg_stat_statements", "1.10", "only its name exists; its view and functions are missing"),
+    extension("pg_trgm", "1.6", ONLY_FOR_INDEXES),
+    extension("pgcrypto", "1.3", "of its functions, only gen_random_uuid exists"),
+    extension("uuid-ossp", "1.1", "of its functions, only uuid_generate_v4 exists"),
+];
+
+/// An extension that can be created.
+#[derive(Debug)]
+pub struct AvailableExtension {
+    pub name: &'static str,
+    /// Version of the original whose interface it follows.
+    pub version: &'static str,
+    /// The part of the original that Hypertide has.
+    pub comment: &'static str,
+}
+
+impl AvailableExtension {
+    pub fn find(name: &str) -> Option<&'static Self> {
+        EXTENSIONS.iter().find(|extension| extension.name == name)
+    }
+
+    pub fn is_built_in(&self) -> bool {
+        BUILT_IN_EXTENSIONS.contains(&self.name)
+    }
+
+    /// Returns the schema of the extension; `None` if it is not installed.
+    pub fn installed_schema<'a>(&self, catalog: &'a Catalog) -> Option<&'a str> {
+        let created = catalog.extensions().find(|extension| extension.name == self.name);
+        created.map(|extension| extension.schema.as_str()).or(self.fixed_schema())
+    }
+
+    fn fixed_schema(&self) -> Option<&'static str> {
+        self.is_built_in().then_some(if self.name == "plpgsql" {
+            PG_CATALOG
+        } else {
+            DEFAULT_SCHEMA
+        })
+    }
+}
+
+const fn extension(
+    name: &'static str,
+    version: &'static str,
+    comment: &'static str,
+) -> AvailableExtension {
+    AvailableExtension { name, version, comment }
+}
+
+/// Returns the installed extensions, each with its OID and its schema.
+pub(super) fn numbered(image: &Image) -> impl Iterator<Item = (i64, &AvailableExtension, &str)> {
+    (FIRST_OID..).zip(&EXTENSIONS).filter_map(|(oid, extension)| {
+        let is_dumped = !extension.is_built_in() && extension.name != "timescaledb_toolkit";
+        let oid = if is_dumped { oid + DUMPED_OFFSET } else { oid };
+        Some((oid, extension, extension.installed_schema(&image.catalog)?))
+    })
+}
+
+typed_row! {
+    /// Row of `pg_extension`.
+    pub(crate) struct ExtensionRow {
+        oid: Oid,
+        extname: Name,
+        extowner: Oid = oid::ROLE,
+        extnamespace: Oid,
+        extrelocatable: Bool,
+        extversion: Text,
+        extconfig: Option<OidArray> = None,
+        extcondition: Option<TextArray> = None,
+    }
+}
+
+pub(crate) fn installed(image: &Image) -> Vec<ExtensionRow> {
+    let rows = numbered(image).map(|(oid, extension, schema)| ExtensionRow {
+        oid,
+        extname: extension.name.into(),
+        extnamespace: oid::of_schema(schema),
+        extrelocatable: !extension.is_built_in(),
+        extversion: extension.version.into(),
+    });
+    rows.collect()
+}
+
+typed_row! {
+    /// Row of `pg_available_extensions`.
+    pub(crate) struct AvailableExtensionRow {
+        name: Name,
+        default_version: Text,
+        installed_version: Option<Text>,
+        comment: Text,
+    }
+}
+
+pub(crate) fn available(image: &Image) -> Vec<AvailableExtensionRow> {
+    let rows = EXTENSIONS.iter().map(|extension| AvailableExtensionRow {
+        name: extension.name.into(),
+        default_version: extension.version.into(),
+        installed_version: extension
+            .installed_schema(&image.catalog)
+            .map(|_| extension.version.into()),
+        comment: extension.comment.into(),
+    });
+    rows.collect()
+}
+
+typed_row! {
+    /// Row of `pg_available_extension_versions`.
+    pub(crate) struct ExtensionVersionRow {
+        name: Name,
+        version: Text,
+        installed: Bool,
+        superuser: Bool = true,
+        trusted: Bool,
+        relocatable: Bool,
+        schema: Option<Name>,
+        requires: Option<NameArray> = None,
+        comment: Text,
+    }
+}
+
+pub(crate) fn versions(image: &Image) -> Vec<ExtensionVersionRow> {
+    let rows = EXTENSIONS.iter().map(|extension| ExtensionVersionRow {
+        name: extension.name.into(),
+        version: extension.version.into(),
+        installed: extension.installed_schema(&image.catalog).is_some(),
+        trusted: extension.is_built_in(),
+        relocatable: !extension.is_built_in(),
+        schema: extension.fixed_schema().map(Into::into),
+        comment: extension.comment.into(),
+    });
+    rows.collect()
+}

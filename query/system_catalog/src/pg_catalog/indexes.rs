@@ -1,0 +1,133 @@
+//! Indexes in `pg_catalog`.
+
+use hypertide_meta::{
+    Image,
+    catalog::{IndexElement, ReplicaIdentity},
+};
+use hypertide_sql::pg_types::pg_type::PgType;
+
+use super::{
+    data::{TypeDetails, operator_class},
+    oid,
+};
+use crate::{
+    columns::ColumnDescription,
+    indexes::RelationIndex,
+    typed_row::{signed, typed_row},
+};
+
+typed_row! {
+    /// Row of `pg_index`.
+    pub(crate) struct IndexRow {
+        indexrelid: Oid,
+        indrelid: Oid,
+        indnatts: Int2,
+        indnkeyatts: Int2,
+        indisunique: Bool,
+        indisprimary: Bool,
+        indisexclusion: Bool = false,
+        indimmediate: Bool = true,
+        indisclustered: Bool,
+        indisvalid: Bool = true,
+        indisready: Bool = true,
+        indislive: Bool = true,
+        indisreplident: Bool,
+        indkey: Int2Vector,
+        indcollation: OidVector,
+        indclass: OidVector,
+        indoption: Int2Vector,
+        indexprs: Option<NodeTree>,
+        indpred: Option<NodeTree>,
+        indnullsnotdistinct: Bool,
+        indcheckxmin: Bool = false,
+    }
+}
+
+pub(crate) fn indexes(image: &Image) -> Vec<IndexRow> {
+    RelationIndex::all(&image.catalog).map(|index| index_row(image, &index)).collect()
+}
+
+fn index_row(image: &Image, index: &RelationIndex<'_>) -> IndexRow {
+    let hints = image.catalog.storage_hints(index.relation.id());
+    let elements = &index.definition.elements;
+    let positions = index.column_positions();
+    let expressions = elements.iter().filter_map(IndexElement::expression);
+    let expressions: Vec<String> = expressions.map(|value| index.expression_text(value)).collect();
+    let flags =
+        |element: &IndexElement| i64::from(element.descending) + 2 * i64::from(element.nulls_first);
+    let method = oid::of_index_method(&index.definition.method);
+    let columns = index_columns(index);
+    let typed = elements.iter().zip(columns.iter().map(|(_, pg_type)| *pg_type));
+    IndexRow {
+        indcollation: typed
+            .clone()
+            .map(|(element, pg_type)| {
+                let declared =
+                    element.column().and_then(|own| hints.columns.get(own)?.collation.as_deref());
+                super::data::column_collation(declared, TypeDetails::of(pg_type).collation)
+            })
+            .collect(),
+        indclass: typed
+            .map(|(element, pg_type)| {
+                operator_class(method, element.operator_class.as_deref(), pg_type)
+            })
+            .collect(),
+        indexrelid: oid::of_index(index),
+        indrelid: oid::of_relation(index.relation.id()),
+        indnatts: signed(positions.len()),
+        indnkeyatts: signed(elements.len()),
+        indisunique: index.definition.unique,
+        indisclustered: hints.cluster_index.as_deref() == Some(index.name()),
+        indisreplident: matches!(&hints.replica_identity, ReplicaIdentity::Index(name) if name == index.name()),
+        indisprimary: index.is_primary(),
+        indnullsnotdistinct: index.key().is_some_and(|key| key.nulls_not_distinct),
+        indkey: positions.into_iter().map(|at| at.map_or(0, |at| signed(at + 1))).collect(),
+        indoption: elements.iter().map(flags).collect(),
+        indexprs: (!expressions.is_empty()).then(|| expressions.join(", ")),
+        indpred: index
+            .definition
+            .predicate
+            .as_ref()
+            .map(|condition| index.expression_text(condition)),
+    }
+}
+
+/// Returns the names and types of an index's columns. The catalog does not keep the type of an expression, which counts as a
+/// text.
+pub(super) fn index_columns(index: &RelationIndex<'_>) -> Vec<(String, PgType)> {
+    let of_table = ColumnDescription::all(index.relation);
+    let mut columns: Vec<(String, PgType)> = Vec::new();
+    for (position, text) in index.column_positions().into_iter().zip(index.value_texts()) {
+        let function = text.split_once('(').map(|(name, _)| name).filter(|name| !name.is_empty());
+        let (stem, pg_type) = match position.and_then(|at| of_table.get(at)) {
+            Some(column) => (column.name, column.pg_type),
+            None => (function.unwrap_or("expr"), PgType::TEXT),
+        };
+        let mut names = std::iter::once(stem.to_owned())
+            .chain((1_u32..).map(|number| format!("{stem}{number}")));
+        let name = names.find(|name| columns.iter().all(|(taken, _)| taken != name));
+        columns.push((name.expect("some number is free"), pg_type));
+    }
+    columns
+}
+
+typed_row! {
+    /// Row of `pg_indexes`.
+    pub(crate) struct IndexListRow {
+        schemaname: Name,
+        tablename: Name,
+        indexname: Name,
+        tablespace: Option<Name> = None,
+        indexdef: Text,
+    }
+}
+
+pub(crate) fn index_list(image: &Image) -> Vec<IndexListRow> {
+    let rows = RelationIndex::all(&image.catalog).map(|index| IndexListRow {
+        schemaname: index.relation.schema().into(),
+        tablename: index.relation.name().into(),
+        indexname: index.name().into(),
+        indexdef: index.create_statement(),
+    });
+    rows.collect()
+}

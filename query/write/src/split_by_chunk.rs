@@ -1,0 +1,288 @@
+//! Groups the rows of a record batch by chunk; pure logic.
+//!
+//! The chunk of a row is given by its time slice and the bucket of the hash of each hash column. Chunk exclusion
+//! derives the same from filters ([`hypertide_planner::prune`]). Both must always agree, or queries would not find rows.
+//!
+//! After a change of the chunk interval or the number of partitions, older chunks have edges that do not match the
+//! new slices and buckets, and new chunks are fitted between them. Where such edges exist ([`Edges`]), they also
+//! separate groups.
+
+use std::collections::{BTreeSet, HashMap};
+
+use arrow::{
+    array::{Array, ArrayRef, AsArray, PrimitiveArray, RecordBatch},
+    datatypes::{
+        DataType, Date32Type, Decimal128Type, Float32Type, Float64Type, Int16Type, Int32Type,
+        Int64Type, TimestampMicrosecondType, UInt16Type,
+    },
+};
+use hypertide_meta::catalog::{Chunk, Rule, Table, TableKind};
+use hypertide_proto::{
+    partition::{HashKey, bucket, hash},
+    time::{DAY_MICROS, TimeRange},
+};
+use hypertide_runtime::Error;
+use hypertide_sql::{
+    functions::call::comparison_keys,
+    pg_types::{pg_type::PgType, stored_form::to_stored, uuid_v7::UuidTime},
+};
+
+use super::row_checks::null_in;
+
+/// Number of groups that are searched linearly for a row's key; most rows belong to the first few.
+const NEAR_GROUPS: usize = 16;
+
+/// Rows of one chunk.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Group {
+    /// Slice number, buckets, and positions between irregular edges. Rows with equal keys belong to one chunk.
+    pub(crate) key: Vec<i64>,
+    /// A point within the chunk, with one coordinate per dimension.
+    pub point: Vec<i64>,
+    /// Least and greatest coordinate of the rows in each dimension.
+    extents: Vec<(i64, i64)>,
+    /// Ascending positions of the rows in the batch.
+    pub rows: Vec<u32>,
+}
+
+impl Group {
+    /// Returns true if rows of a hypertable may have these times.
+    pub(crate) fn overlaps(&self, times: &TimeRange) -> bool {
+        self.extents
+            .first()
+            .is_some_and(|(least, greatest)| *least < times.end() && *greatest >= times.start())
+    }
+
+    /// Returns true if all rows lie within the chunk's box.
+    pub fn lies_in(&self, chunk: &Chunk) -> bool {
+        chunk.slices.len() == self.point.len()
+            && chunk.slices.iter().zip(&self.extents).all(|(slice, (least, greatest))| {
+                slice.contains(*least) && slice.contains(*greatest)
+            })
+    }
+}
+
+/// For each dimension, the ascending chunk edges that do not match the table's current slices and buckets.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Edges(Vec<Vec<i64>>);
+
+impl Edges {
+    /// Collects the irregular edges of a table's chunks.
+    pub fn of<'a>(table: &Table, chunks: impl Iterator<Item = &'a Chunk>) -> Self {
+        let Some(hypertable) = table.hypertable() else { return Self::default() };
+        let mut edges = vec![BTreeSet::new(); hypertable.dimensions.len()];
+        for chunk in chunks {
+            let sides = hypertable.dimensions.iter().zip(&chunk.slices).zip(&mut edges);
+            for ((dimension, slice), edges) in sides {
+                let ends = [slice.start(), slice.end()].into_iter();
+                edges.extend(ends.filter(|at| {
+                    !matches!(*at, i64::MIN | i64::MAX) && dimension.slice(*at).start() != *at
+                }));
+            }
+        }
+        Self(edges.into_iter().map(|edges| edges.into_iter().collect()).collect())
+    }
+
+    /// Returns the position of each point between the edges of a dimension; `None` if it has none.
+    fn numbers(&self, dimension: usize, points: &[i64]) -> Option<Vec<i64>> {
+        let edges = self.0.get(dimension).filter(|edges| !edges.is_empty())?;
+        let number = |point: &i64| edges.partition_point(|edge| edge <= point) as i64;
+        Some(points.iter().map(number).collect())
+    }
+}
+
+/// Groups rows by chunk, in order of each chunk's first row. The columns must be exactly the table's.
+pub fn split(table: &Table, edges: &Edges, rows: &RecordBatch) -> Result<Vec<Group>, Error> {
+    let count = u32::try_from(rows.num_rows());
+    let count = count.map_err(|_| Error::of("54000", "too many rows at once"))?;
+    if count == 0 {
+        return Ok(Vec::new());
+    }
+    let TableKind::Hypertable(hypertable) = &table.kind else {
+        let rows = (0..count).collect();
+        return Ok(vec![Group { key: Vec::new(), point: Vec::new(), extents: Vec::new(), rows }]);
+    };
+    let mut coordinates = Vec::with_capacity(hypertable.dimensions.len());
+    let mut keys = Vec::with_capacity(hypertable.dimensions.len());
+    for (number, dimension) in hypertable.dimensions.iter().enumerate() {
+        let array = rows
+            .column_by_name(&dimension.column)
+            .ok_or_else(|| Error::no_column(&dimension.column, &table.name))?;
+        match &dimension.rule {
+            Rule::Time { interval, .. } => {
+                let times = times(table, &dimension.column, array.as_ref())?;
+                keys.push(slices(&times, (*interval).max(1)));
+                keys.extend(edges.numbers(number, &times));
+                coordinates.push(times);
+            }
+            Rule::Hash { buckets } => {
+                let hashes = column_hashes(table, &dimension.column, array)?;
+                let partitions = u16::try_from(buckets.len()).unwrap_or(u16::MAX).max(1);
+                keys.push(hashes.iter().map(|hash| i64::from(bucket(*hash, partitions))).collect());
+                keys.extend(edges.numbers(number, &hashes));
+                coordinates.push(hashes);
+            }
+        }
+    }
+    Ok(group(count, &keys, &coordinates))
+}
+
+/// Returns the slice number of each time. The previous slice is tried first, as consecutive times mostly share one.
+fn slices(times: &[i64], interval: i64) -> Vec<i64> {
+    let (mut slice, mut start) = (0, 0i64);
+    let number = |time: &i64| {
+        // An overflow means that the time is far outside the slice.
+        if time.checked_sub(start).is_none_or(|after| !(0..interval).contains(&after)) {
+            slice = time.div_euclid(interval);
+            start = slice.saturating_mul(interval);
+        }
+        slice
+    };
+    times.iter().map(number).collect()
+}
+
+/// Returns the points of a time column; refuses NULL, infinity and UUIDs without a time.
+pub(super) fn times(table: &Table, column: &str, array: &dyn Array) -> Result<Vec<i64>, Error> {
+    if array.null_count() > 0 {
+        return Err(null_in(table, column));
+    }
+    let infinite = || {
+        let message = format_args!(
+            "value of column \"{column}\" is out of range: infinity cannot be stored in a chunk"
+        );
+        Error::of("22008", message)
+    };
+    match array.data_type() {
+        DataType::Timestamp(..) => {
+            let values = array.as_primitive::<TimestampMicrosecondType>().values();
+            if values.iter().any(|value| matches!(*value, i64::MIN | i64::MAX)) {
+                return Err(infinite());
+            }
+            Ok(values.to_vec())
+        }
+        DataType::Date32 => {
+            let day = |day: &i32| {
+                let finite = !matches!(*day, i32::MIN | i32::MAX);
+                let micros = i64::from(*day).checked_mul(DAY_MICROS);
+                micros.filter(|_| finite).ok_or_else(infinite)
+            };
+            array.as_primitive::<Date32Type>().values().iter().map(day).collect()
+        }
+        DataType::Int16 => {
+            Ok(array.as_primitive::<Int16Type>().values().iter().map(|v| (*v).into()).collect())
+        }
+        DataType::Int32 => {
+            Ok(array.as_primitive::<Int32Type>().values().iter().map(|v| (*v).into()).collect())
+        }
+        DataType::Int64 => Ok(array.as_primitive::<Int64Type>().values().to_vec()),
+        DataType::Utf8 | DataType::Dictionary(..) => {
+            let ids = arrow::compute::cast(array, &DataType::Utf8)?;
+            let time = |id: Option<&str>| {
+                Ok(UuidTime::require_of(id.ok_or_else(|| null_in(table, column))?)?.start)
+            };
+            ids.as_string::<i32>().iter().map(time).collect()
+        }
+        other => Err(Error::of(
+            "42804",
+            format_args!("column \"{column}\" of type {other} cannot be a time dimension"),
+        )),
+    }
+}
+
+/// Returns the hash of each value of a table column. Values that are equal in PostgreSQL have the same hash.
+pub fn column_hashes(table: &Table, name: &str, array: &ArrayRef) -> Result<Vec<i64>, Error> {
+    match table.columns.column(name).map(|column| column.column_type) {
+        Some(column_type) if !column_type.is_stored_as_is() => {
+            value_hashes(array, PgType::of_column(column_type))
+        }
+        _ => hashes(array.as_ref()),
+    }
+}
+
+/// Like [`column_hashes`], for values of any type.
+pub fn value_hashes(array: &ArrayRef, pg_type: PgType) -> Result<Vec<i64>, Error> {
+    hashes(to_stored(&comparison_keys(array, pg_type)?)?.as_ref())
+}
+
+/// Returns the hash of each value.
+pub(super) fn hashes(array: &dyn Array) -> Result<Vec<i64>, Error> {
+    fn each<T, A: Iterator<Item = Option<T>>>(values: A, key: impl Fn(&T) -> i64) -> Vec<i64> {
+        let null = hash(HashKey::Null);
+        values.map(|value| value.map_or(null, |value| key(&value))).collect()
+    }
+    let int = |value: i64| hash(HashKey::Int(value.into()));
+    Ok(match array.data_type() {
+        DataType::Int16 => each(array.as_primitive::<Int16Type>().iter(), |v| int((*v).into())),
+        DataType::Int32 => each(array.as_primitive::<Int32Type>().iter(), |v| int((*v).into())),
+        DataType::Int64 => each(array.as_primitive::<Int64Type>().iter(), |v| int(*v)),
+        DataType::Date32 => each(array.as_primitive::<Date32Type>().iter(), |v| int((*v).into())),
+        DataType::Timestamp(..) => {
+            let array: &PrimitiveArray<TimestampMicrosecondType> = array.as_primitive();
+            each(array.iter(), |v| int(*v))
+        }
+        DataType::Float32 => {
+            each(array.as_primitive::<Float32Type>().iter(), |v| hash(HashKey::Float((*v).into())))
+        }
+        DataType::Float64 => {
+            each(array.as_primitive::<Float64Type>().iter(), |v| hash(HashKey::Float(*v)))
+        }
+        DataType::Decimal128(..) => {
+            each(array.as_primitive::<Decimal128Type>().iter(), |v| hash(HashKey::Int(*v)))
+        }
+        DataType::Boolean => each(array.as_boolean().iter(), |v| hash(HashKey::Bool(*v))),
+        DataType::Utf8 => each(array.as_string::<i32>().iter(), |v| hash(HashKey::Text(v))),
+        // Each dictionary entry is hashed once.
+        DataType::Dictionary(key, _) if **key == DataType::UInt16 => {
+            let array = array.as_dictionary::<UInt16Type>();
+            let entries = hashes(array.values().as_ref())?;
+            #[expect(
+                clippy::indexing_slicing,
+                reason = "a key that is not null lies in its dictionary"
+            )]
+            let hash = |key: &u16| entries[usize::from(*key)];
+            each(array.keys().iter(), hash)
+        }
+        DataType::Binary => each(array.as_binary::<i32>().iter(), |v| hash(HashKey::Bytes(v))),
+        other => return Err(Error::unsupported(format_args!("a hash dimension of type {other}"))),
+    })
+}
+
+/// Groups rows by equal keys.
+fn group(count: u32, keys: &[Vec<i64>], coordinates: &[Vec<i64>]) -> Vec<Group> {
+    let mut groups: Vec<Group> = Vec::new();
+    let mut numbers: HashMap<Vec<i64>, usize> = HashMap::new();
+    let mut key = Vec::with_capacity(keys.len());
+    for (row, position) in (0..count).enumerate() {
+        fill(&mut key, keys, row);
+        let near = groups.iter().take(NEAR_GROUPS).position(|group| group.key == key);
+        if let Some(group) =
+            near.or_else(|| numbers.get(&key).copied()).and_then(|number| groups.get_mut(number))
+        {
+            group.rows.push(position);
+            for ((least, greatest), column) in group.extents.iter_mut().zip(coordinates) {
+                #[expect(clippy::indexing_slicing, reason = "a column has a value for each row")]
+                let at = column[row];
+                (*least, *greatest) = ((*least).min(at), (*greatest).max(at));
+            }
+            continue;
+        }
+        let mut point = Vec::with_capacity(coordinates.len());
+        fill(&mut point, coordinates, row);
+        if groups.len() >= NEAR_GROUPS {
+            numbers.insert(key.clone(), groups.len());
+        }
+        let extents = point.iter().map(|at| (*at, *at)).collect();
+        groups.push(Group { key: key.clone(), point, extents, rows: vec![position] });
+    }
+    groups
+}
+
+/// Copies the values of one row into `out`.
+#[expect(clippy::indexing_slicing, reason = "a column has a value for each row")]
+fn fill(out: &mut Vec<i64>, columns: &[Vec<i64>], row: usize) {
+    out.clear();
+    out.extend(columns.iter().map(|column| column[row]));
+}
+
+#[cfg(test)]
+mod tests;

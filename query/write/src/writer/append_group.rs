@@ -1,0 +1,263 @@
+//! Group commit of small appends: concurrent transactions share one part for each chunk, one round of fsyncs and one commit
+//! record.
+//!
+//! ```text
+//! first    ── prepare ── commit ─┐
+//! others      queue up meanwhile └─ group: merge the buffers ── prepare ── forbid cancellation ── commit ─┐
+//! others                            queue up meanwhile                                                    └─ …
+//! ```
+//!
+//! - A transaction takes part if all its rows are still [buffered](super::append_buffer) and it changes no definition. Its
+//!   commit then depends only on the keys that it references, which the record names for all members.
+//! - Nobody waits for a group to fill: a transaction that finds no commit under way commits at once, by itself.
+//! - A member may have built its rows without a read barrier. The group takes one beside its prepare, and commits only if the
+//!   definitions are still the same.
+//! - If a member is cancelled before the record is proposed, the group aborts and starts again without it.
+//! - Members keep their rows. If the group fails or stalls, each commits by itself and gets its own answer. They share an
+//!   error only if the outcome is unknown.
+
+mod queue;
+
+use std::{
+    collections::BTreeMap,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use futures::future::try_join;
+use hypertide_meta::{
+    Image,
+    catalog::{CheckedKeys, MemberWrite},
+};
+use hypertide_proto::{
+    ids::{ChunkId, TableId},
+    version::ClusterVersion,
+};
+use hypertide_runtime::{Error, metrics};
+pub use queue::AppendQueues;
+pub use queue::{AppendTurn, TableVersions};
+use tokio::sync::oneshot;
+
+use super::{
+    Committed, Share, WriteTag, Writer, append_buffer::AppendBuffer, commit::SETTLE_TIMEOUT,
+};
+use crate::{commit_guard::CommitGuard, deliver::contended, write_context::WriteContext};
+
+/// Greatest memory of the rows of a member.
+const MEMBER_BYTES_MAX: usize = 256 << 10;
+/// Time for the data nodes to store the rows of a group. After it, members whose own chunks are available go on alone.
+const PREPARE_PATIENCE: Duration = Duration::from_secs(1);
+/// SQLSTATE of a commit whose outcome is unknown.
+const UNKNOWN_OUTCOME: &str = "08007";
+
+/// A transaction that waits for its group.
+#[derive(Debug)]
+pub struct GroupMember {
+    context: Arc<WriteContext>,
+    buffer: AppendBuffer,
+    /// The chunks of the rows, without parts.
+    shares: BTreeMap<ChunkId, Share>,
+    write: Option<MemberWrite>,
+    pub unconfirmed: Option<Arc<Image>>,
+    checked_keys: BTreeMap<TableId, CheckedKeys>,
+    pub guard: CommitGuard,
+    deadline: Instant,
+    reply: oneshot::Sender<GroupOutcome>,
+}
+
+/// The end of a transaction's part in a group.
+#[derive(Clone, Debug)]
+pub enum GroupOutcome {
+    /// Committed by the log entry with this index.
+    Committed(u64),
+    /// The group has committed no row of the transaction, and never will.
+    Alone,
+    Unknown(Error),
+}
+
+impl Writer {
+    /// Like [`Writer::commit`], but shares the work with concurrent transactions if this one only has small appends.
+    pub async fn commit_in_group(
+        &mut self,
+        write: Option<WriteTag>,
+        deadline: Instant,
+    ) -> Result<Committed, Error> {
+        let Some(tables) = self.groupable_tables(write) else {
+            return Box::pin(self.commit_alone(write, deadline)).await;
+        };
+        let (reply, outcome) = oneshot::channel();
+        let member = GroupMember {
+            context: Arc::clone(&self.context),
+            buffer: self.buffer.clone(),
+            shares: self.shares.clone(),
+            write: write.map(|(id, hash)| MemberWrite { id, hash, rows: self.buffered_rows() }),
+            unconfirmed: self.unconfirmed.clone(),
+            checked_keys: self.references.checked.clone(),
+            guard: CommitGuard::current(),
+            deadline,
+            reply,
+        };
+        let committed = match self.context.append_queues.join(tables, member) {
+            Some(turn) => turn.hold_during(Box::pin(self.commit_alone(write, deadline))).await?,
+            None => match await_outcome(outcome, deadline).await {
+                GroupOutcome::Committed(index) => return Ok(Committed::Now(index)),
+                GroupOutcome::Unknown(error) => return Err(error),
+                GroupOutcome::Alone => Box::pin(self.commit_alone(write, deadline)).await?,
+            },
+        };
+        if matches!(committed, Committed::Now(_)) {
+            metrics::appends_committed(1);
+        }
+        Ok(committed)
+    }
+
+    async fn commit_alone(
+        &mut self,
+        write: Option<WriteTag>,
+        deadline: Instant,
+    ) -> Result<Committed, Error> {
+        if let Some(image) = self.unconfirmed.take() {
+            let context = Arc::clone(&self.context);
+            let images = [image];
+            let confirmed = confirm_definitions(&context, &images, deadline);
+            try_join(confirmed, self.flush_statement(deadline)).await?;
+        }
+        self.try_commit(write, deadline).await
+    }
+
+    /// Returns the tables of a transaction that may commit in a group.
+    fn groupable_tables(&self, write: Option<WriteTag>) -> Option<TableVersions> {
+        let version = || self.context.catalog.image().catalog.cluster_version();
+        if !self.is_all_buffered()
+            || self.buffer.bytes() > MEMBER_BYTES_MAX
+            || self.context.staged.is_some()
+            || self.locks.is_some()
+            || (write.is_some() && version() < ClusterVersion::SMALL_WRITES)
+        {
+            return None;
+        }
+        let mut tables = TableVersions::new();
+        let has_one_version = self.shares.values().all(|Share { table, .. }| {
+            *tables.entry(table.id).or_insert(table.version) == table.version
+        });
+        has_one_version.then_some(tables)
+    }
+
+    /// Creates the transaction of a group; `None` without members.
+    pub fn of_members(members: &[GroupMember]) -> Option<Self> {
+        let mut writer = Self::new(&members.first()?.context);
+        for member in members {
+            for (chunk, share) in &member.shares {
+                writer.shares.entry(*chunk).or_insert_with(|| share.clone());
+            }
+            writer.buffer.extend(&member.buffer);
+            writer.member_writes.extend(member.write);
+            for (parent, keys) in &member.checked_keys {
+                writer.references.rely_on(*parent, *keys);
+            }
+        }
+        // Encoding copies the rows.
+        writer.memory.grow(writer.buffer.bytes());
+        Some(writer)
+    }
+}
+
+impl GroupMember {
+    fn has_left(&self) -> bool {
+        self.reply.is_closed() || self.guard.is_cancelled() || Instant::now() >= self.deadline
+    }
+
+    pub fn end(self, outcome: GroupOutcome) {
+        // An error means that the statement was cancelled.
+        let _ = self.reply.send(outcome);
+    }
+}
+
+/// Waits for the group as long as a transaction with this deadline would wait for its own record.
+async fn await_outcome(
+    outcome: oneshot::Receiver<GroupOutcome>,
+    deadline: Instant,
+) -> GroupOutcome {
+    let why = match tokio::time::timeout_at((deadline + SETTLE_TIMEOUT).into(), outcome).await {
+        Ok(Ok(outcome)) => return outcome,
+        Ok(Err(_)) => "its group was stopped",
+        Err(_) => "its group got no answer in time",
+    };
+    let message = format_args!("transaction resolution unknown: {why}");
+    GroupOutcome::Unknown(Error::of(UNKNOWN_OUTCOME, message))
+}
+
+/// Commits a group and answers its members.
+pub async fn commit_group(turn: AppendTurn, mut members: Vec<GroupMember>) {
+    let outcome = turn.hold_during(Box::pin(commit_members(&mut members))).await;
+    members.into_iter().for_each(|member| member.end(outcome.clone()));
+}
+
+/// Removes the members that have left, and returns the outcome of the others. Each repetition has fewer members.
+async fn commit_members(members: &mut Vec<GroupMember>) -> GroupOutcome {
+    let mut is_first_attempt = true;
+    loop {
+        let left = members.extract_if(.., |member| member.has_left());
+        left.for_each(|member| member.end(GroupOutcome::Alone));
+        let Some(mut writer) = Writer::of_members(members) else { return GroupOutcome::Alone };
+        let deadline = Instant::now() + writer.context.commit_deadline;
+        let context = Arc::clone(&writer.context);
+        let images: Vec<_> =
+            members.iter().filter_map(|member| member.unconfirmed.clone()).collect();
+        let confirmed = confirm_definitions(&context, &images, deadline);
+        let prepared = try_join(writer.flush_statement(deadline), confirmed);
+        let prepared = tokio::time::timeout(PREPARE_PATIENCE, prepared);
+        // The members that an error concerns meet it again by themselves.
+        let Ok(Ok(_)) = prepared.await else { return GroupOutcome::Alone };
+        if !begin_commits(members, std::mem::take(&mut is_first_attempt)) {
+            continue;
+        }
+        return match writer.commit(None, deadline).await {
+            Ok(Committed::Now(index)) => {
+                metrics::appends_committed(members.len());
+                GroupOutcome::Committed(index)
+            }
+            #[cfg(feature = "bug_reply_before_apply")]
+            Ok(Committed::Before(_)) => GroupOutcome::Committed(0),
+            Ok(other) => unreachable!("a group has rows and no write id of its own: {other:?}"),
+            Err(error) if error.state.0 == UNKNOWN_OUTCOME => GroupOutcome::Unknown(error),
+            Err(_) => GroupOutcome::Alone,
+        };
+    }
+}
+
+/// Fails with 40001 unless a read barrier finds the definitions of all these catalogs.
+async fn confirm_definitions(
+    context: &WriteContext,
+    images: &[Arc<Image>],
+    deadline: Instant,
+) -> Result<(), Error> {
+    if images.is_empty() {
+        return Ok(());
+    }
+    let newest = &context.catalog.barrier(deadline).await?.catalog;
+    let is_current = |image: &Arc<Image>| {
+        image.catalog.shares_definitions(newest) || image.catalog.has_definitions_of(newest)
+    };
+    match images.iter().all(is_current) {
+        true => Ok(()),
+        false => Err(contended("A concurrent command changed a definition.")),
+    }
+}
+
+/// Forbids the cancellation of the members, and returns true if none has left.
+///
+/// A first attempt that has lost a member lets the others be cancelled. A later one does not, so that a series of
+/// cancellations cannot starve them.
+fn begin_commits(members: &[GroupMember], is_first_attempt: bool) -> bool {
+    #[cfg(feature = "bug_group_keeps_cancelled")]
+    if hypertide_proto::planted::shown("bug_group_keeps_cancelled") {
+        return true;
+    }
+    if is_first_attempt && members.iter().any(GroupMember::has_left) {
+        return false;
+    }
+    let begun =
+        members.iter().filter(|member| !member.has_left() && member.guard.begin_commit().is_ok());
+    begun.count() == members.len()
+}

@@ -1,0 +1,74 @@
+//! Notes changed rows for their [foreign keys](crate::references) and [cursors](crate::row_moves). Costs nothing
+//! for a table without any. Also counts the rows.
+
+use std::collections::BTreeMap;
+
+use arrow::array::RecordBatch;
+use hypertide_meta::catalog::Table;
+use hypertide_proto::ids::TableId;
+use hypertide_runtime::{Error, statistics::TableCounters};
+
+use super::Writer;
+use crate::write_context::WriteContext;
+
+impl Writer {
+    /// Returns the handles of the transaction. Its catalog has the changes of the block even during COMMIT.
+    pub fn context(&self) -> &WriteContext {
+        &self.context
+    }
+
+    /// Notes the moves of rows in these tables from now on, and keeps those from the given writes on.
+    pub fn watch_rows(&mut self, tables: &BTreeMap<TableId, u64>) {
+        self.row_moves.watch(tables, &self.context);
+    }
+
+    /// Returns true if a table's deleted rows must be noted, and not only counted.
+    pub fn needs_old_rows(&self, table: &Table) -> bool {
+        table.is_referenced() || self.row_moves.watches(table)
+    }
+
+    pub fn note_inserted(&mut self, table: &Table, rows: &RecordBatch) -> Result<(), Error> {
+        self.changes_of(table).inserted += rows.num_rows() as u64;
+        self.references.note_references(table, None, rows, &self.context.disk)
+    }
+
+    /// Notes rows that have at least the columns of the unique keys, and all if a cursor watches the table.
+    pub fn note_deleted(&mut self, table: &Table, rows: &RecordBatch) -> Result<(), Error> {
+        self.changes_of(table).deleted += rows.num_rows() as u64;
+        self.note_removals(table, rows, None)
+    }
+
+    /// Notes two versions of the same rows, in the same order.
+    pub fn note_updated(
+        &mut self,
+        table: &Table,
+        old: &RecordBatch,
+        new: &RecordBatch,
+    ) -> Result<(), Error> {
+        self.changes_of(table).updated += new.num_rows() as u64;
+        self.references.note_references(table, Some(old), new, &self.context.disk)?;
+        self.note_removals(table, old, Some(new))
+    }
+
+    /// Returns counters for the rows that the running statement changes in a table.
+    pub fn changes_of(&mut self, table: &Table) -> &mut TableCounters {
+        if self.changes.last().is_none_or(|(id, _)| *id != table.id) {
+            self.changes.push((table.id, TableCounters::default()));
+        }
+        &mut self.changes.last_mut().expect("the table has the last entry").1
+    }
+
+    fn note_removals(
+        &mut self,
+        table: &Table,
+        old: &RecordBatch,
+        new: Option<&RecordBatch>,
+    ) -> Result<(), Error> {
+        self.row_moves.note(table, old, new, self.step)?;
+        if !table.is_referenced() || old.num_rows() == 0 {
+            return Ok(());
+        }
+        let image = self.context.catalog.image();
+        self.references.note_removals(&image.catalog, table, old, new, &self.context.disk)
+    }
+}

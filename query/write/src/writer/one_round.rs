@@ -1,0 +1,88 @@
+//! The first keyed write of a transaction in one round: it goes to all replicas at once, and waits for nobody.
+//!
+//! After a refusal, some replicas may hold the parts, and two competitors may each hold one replica. So the writer aborts and
+//! continues as a new transaction. That is possible only because it had written nothing before.
+
+use std::{collections::BTreeMap, sync::Arc, time::Instant};
+
+use arrow::array::RecordBatch;
+use hypertide_meta::catalog::{Chunk, Table};
+use hypertide_proto::{ids::Rid, wire::storage::KeyLookup};
+use hypertide_runtime::Error;
+use hypertide_storage::{Tombstone, batch::encode_quickly};
+
+use super::{INLINE_BYTES_MAX, Members, WriteMark, Writer, undo::RELEASE_TIMEOUT};
+
+impl Writer {
+    /// Returns true if the transaction has neither rows, chunks nor claims.
+    pub fn is_unused(&self) -> bool {
+        self.shares.is_empty() && self.parked.is_empty() && !self.is_known_elsewhere
+    }
+
+    /// Like [`Writer::replace`], for a writer without parts and for rows that fit one delivery. The disks of `absent_keys`
+    /// must also find no row with these keys. Returns false if any replica refused; the writer is then unused again.
+    pub async fn try_one_round(
+        &mut self,
+        table: &Arc<Table>,
+        tombstones: Vec<(Chunk, Tombstone)>,
+        rows: RecordBatch,
+        mut absent_keys: BTreeMap<Rid, Vec<KeyLookup>>,
+        deadline: Instant,
+    ) -> Result<bool, Error> {
+        assert!(
+            self.all_shares().all(|share| share.count() == 0),
+            "a refusal would discard earlier parts"
+        );
+        let deadline = deadline.min(Instant::now() + self.context.commit_deadline);
+        self.keep_tombstones(table, &tombstones)?;
+        self.write(table, rows, deadline).await?;
+        self.keep_few_gathered()?;
+        self.encode_gathered();
+        self.keep_encoded(0).await?;
+        let deliveries = self.missing(Members::All);
+        for (rid, parts) in &deliveries {
+            let keys = absent_keys.remove(rid).unwrap_or_default();
+            self.send_unless_found(*rid, parts.clone(), keys, deadline);
+        }
+        while !self.under_way.is_empty() {
+            self.join_one().await;
+        }
+        // A replica that has left meanwhile still counts: no other has looked up its keys.
+        let is_stored = deliveries.iter().all(|(rid, parts)| {
+            let mut shares = parts.iter().map(|(chunk, _)| self.shares.get(chunk));
+            shares.all(|share| share.is_some_and(|share| share.covered().contains(rid)))
+        });
+        if is_stored && absent_keys.is_empty() {
+            self.note_won(&tombstones);
+            return Ok(true);
+        }
+        self.start_over().await;
+        Ok(false)
+    }
+
+    /// Encodes the collected rows at once, if that is quicker than waking a blocking thread for each chunk.
+    fn keep_few_gathered(&mut self) -> Result<(), Error> {
+        let bytes: usize = self.gathers.values().map(|gather| gather.bytes()).sum();
+        if bytes > INLINE_BYTES_MAX || !self.encoding.is_empty() || !self.buffer.is_empty() {
+            return Ok(());
+        }
+        for (place, mut gather) in std::mem::take(&mut self.gathers) {
+            if let Some(rows) = gather.finish()? {
+                self.keep(&place, encode_quickly(&rows)?)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Aborts the transaction and begins an empty one.
+    async fn start_over(&mut self) {
+        self.void_parts(WriteMark::START);
+        self.park_shares(|_| true);
+        self.edges.clear();
+        self.refusals.clear();
+        if let Some(aborting) = self.restart() {
+            // After a timeout the next write waits for the abort as for any reservation.
+            tokio::time::timeout(RELEASE_TIMEOUT, aborting).await.ok();
+        }
+    }
+}
