@@ -128,6 +128,19 @@ async fn a_fence_passes_a_frozen_node_and_outlives_neither_its_own_node_nor_a_ba
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_migration_goes_from_a_parent_to_its_child_beside_ingest() {
+    let (_cluster, [migration, writer, observer]) = start().await;
+    run(&migration, "CREATE TABLE p (id int PRIMARY KEY); INSERT INTO p VALUES (1)").await;
+    run(&migration, "ALTER TABLE t ADD FOREIGN KEY (c) REFERENCES p").await;
+    run(&migration, "BEGIN; ALTER TABLE p ADD x int").await;
+    tokio::join!(run(&writer, "INSERT INTO t VALUES (1, 1)"), async {
+        await_waiter(&observer).await;
+        run(&migration, "ALTER TABLE t ADD x int; UPDATE t SET x = c; COMMIT").await;
+    });
+    assert_eq!(count(&observer, "t WHERE x = 1").await, 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn rows_of_a_frozen_node_neither_change_their_parent_nor_outlast_truncate_in_silence() {
     let (cluster, [other, _, child]) = start().await;
     let (appender, mut warnings) = connect_with_notices(&cluster, "a3").await;

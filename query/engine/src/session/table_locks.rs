@@ -111,6 +111,7 @@ impl Session {
         let has_rivals =
             !catalog.lock_queue(key).entries().is_empty() && !self.locks.is_writer_of(id);
         match mode != LockMode::RowExclusive && (needs_fence || has_rivals) {
+            true if is_in_block => Box::pin(self.locks.lock_table(id, mode, true)).await?,
             true => self.locks.acquire(key, mode, LockScope::Transaction, true).await?,
             false => self.locks.lock_for_write(id).await?,
         };

@@ -2,14 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use hypertide_meta::catalog::{Catalog, LockKey, LockMode, Relation};
+use hypertide_meta::catalog::{Catalog, LockMode, Relation};
 use hypertide_runtime::{
     Error, TransactionStatus,
     access::{Right, Rights},
 };
 use hypertide_sql::parser::{DroppedKind, Statement, copy::Source, table_name};
 use hypertide_system_catalog::pg_catalog::dump;
-use hypertide_write::locks::LockScope;
 use sqlparser::ast::{Lock, LockTableMode, ObjectName};
 
 use crate::{
@@ -102,11 +101,7 @@ async fn lock_relation(
             return Ok(());
         }
         for relation in missing {
-            if !session
-                .locks
-                .acquire(LockKey::Table(relation.id()), mode, LockScope::Transaction, waits)
-                .await?
-            {
+            if !session.locks.lock_table(relation.id(), mode, waits).await? {
                 return Err(Error::of(
                     "55P03",
                     format_args!("could not obtain lock on relation \"{}\"", relation.name()),

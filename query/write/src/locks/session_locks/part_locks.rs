@@ -14,9 +14,9 @@ use std::{
 use futures::future::try_join_all;
 use hypertide_meta::{
     Image,
-    catalog::{LockEntry, LockId, LockKey, LockMode, LockOwner},
+    catalog::{LockEntry, LockId, LockKey, LockMode, LockOwner, Table},
 };
-use hypertide_proto::ids::TableId;
+use hypertide_proto::{ids::TableId, version::ClusterVersion};
 use hypertide_runtime::Error;
 
 use super::{LockScope, SessionLocks};
@@ -24,6 +24,8 @@ use crate::locks::{TablePart, lock_request::WantedLock};
 
 /// The mode of a gate. It conflicts with no other mode of a part.
 const GATE: LockMode = LockMode::AccessShare;
+/// The mode in which the holder of a parent's EXCLUSIVE lock also locks all its keys.
+const WHOLE_PARENT: LockMode = LockMode::Exclusive;
 /// Longest pause of a writer at gates.
 const GATE_PAUSE_MAX: Duration = Duration::from_secs(1);
 /// Time after which a request gives way at first. It ends before the default `deadlock_timeout`.
@@ -104,6 +106,7 @@ impl SessionLocks {
     ) -> Option<LockKey> {
         let node = &self.0.node;
         let session = self.session_number();
+        let writes_table = self.holds_for_write(table);
         let held = &mut *self.held();
         let mut used = held.parts.get_or_insert_with(|| node.watch_parts(session)).lock();
         // The image is read under the mutex: the writer either sees a lock, or the report to that lock sees the writer.
@@ -119,7 +122,8 @@ impl SessionLocks {
             }
             let own = node.owner(session);
             let stops = |entry: &LockEntry| {
-                let awaits_session = used.uses(key) && may_await(entry, own);
+                let awaits_session = (used.uses(key) && may_await(entry, own))
+                    || (entry.mode == WHOLE_PARENT && writes_table);
                 entry.owner != own && entry.mode.conflicts_with(mode) && !awaits_session
             };
             if queue.entries().iter().any(stops) {
@@ -134,6 +138,47 @@ impl SessionLocks {
             *parts = stopped;
         }
         obstacle
+    }
+
+    /// Locks a table for a transaction with further statements. Returns false if it would have to wait, and may not.
+    ///
+    /// As in PostgreSQL, EXCLUSIVE mode on a parent also excludes the writers of its children. Its keys are locked first, since
+    /// those writers may go on to change the parent. They are free while the transaction waits for the writers of a child, who
+    /// may be waiting for them.
+    pub async fn lock_table(
+        &self,
+        id: TableId,
+        mode: LockMode,
+        waits: bool,
+    ) -> Result<bool, Error> {
+        let image = self.0.node.image();
+        let keys_of = |parent| LockKey::ParentKey(parent, None);
+        let table = image.catalog.table(id).filter(|_| {
+            image.catalog.cluster_version() >= ClusterVersion::SAFE_DEFAULTS
+                && mode.excludes_writers()
+        });
+        let mut freed = BTreeSet::new();
+        if let Some(table) = table.filter(|_| !self.holds_fence(id)) {
+            freed.extend(table.foreign_keys.iter().map(|key| keys_of(key.parent)));
+            freed.retain(|key| self.held().of_transaction.remove(&(*key, WHOLE_PARENT)).is_some());
+        }
+        if table.is_some_and(Table::is_referenced)
+            && mode.conflicts_with(LockMode::RowShare)
+            && !self.lock_whole_parents([keys_of(id)].into(), waits).await?
+        {
+            return Ok(false);
+        }
+        Ok(self.acquire(LockKey::Table(id), mode, LockScope::Transaction, waits).await?
+            && self.lock_whole_parents(freed, waits).await?)
+    }
+
+    async fn lock_whole_parents(
+        &self,
+        keys: BTreeSet<LockKey>,
+        waits: bool,
+    ) -> Result<bool, Error> {
+        let patience = if waits { LockPatience::Waits } else { LockPatience::NoWait };
+        Ok(self.acquire_all(keys, WHOLE_PARENT, patience).await?.is_empty())
     }
 
     /// Returns true if the transaction has this entry in the lock table.
