@@ -24,7 +24,7 @@ use hypertide_storage::batch::bytes_of;
 
 use super::{
     catalog_function::{
-        call_order::{RowFlow, order_rows},
+        call_order::{RowFlow, keep_unread_calls, order_rows},
         lock_calls,
         state_use::CallCensus,
         subplan::SubplanRunner,
@@ -98,6 +98,7 @@ impl QueryPlan {
             .then(|| (Box::new(query.clone()), runner.clone()));
         let is_inexact = lock_calls::arrange_calls(&mut query.relation)?;
         let flow = order_rows(&mut query.relation, has_marks, runner);
+        keep_unread_calls(&mut query);
         let plan = Self::lower(query, environment, Strictness::Strict, flow)?;
         let has_surplus_calls = is_inexact || plan.lowered.ignores_demand;
         Ok(Self { takes_locks, has_surplus_calls, unarranged, ..plan })

@@ -7,15 +7,21 @@
 //!
 //! A call that changes state without a conflict only keeps its sort, and still runs for whole batches.
 
-use std::{collections::HashMap, mem::replace, sync::Arc};
+use std::{
+    collections::{BTreeSet, HashMap},
+    mem::replace,
+    sync::Arc,
+};
 
 use hypertide_sql::binder::tree::{
-    ColumnId, Limit, Relation, Scalar, ScalarKind, SharedRelation, SortKey,
+    BoundQuery, ColumnId, JoinKind, Limit, Relation, Scalar, ScalarKind, SharedRelation, SortKey,
 };
 
 use super::{
     CatalogFunction,
-    lock_calls::{barrier, calls_locks, is_choice, is_lock_function, is_single_row, unlimited},
+    lock_calls::{
+        barrier, calls_locks, is_choice, is_lock_function, is_single_row, unlimited, with_needed,
+    },
     state_use::{CallCensus, SharedState, StateUse, has_subquery},
     subplan::{SubplanRunner, can_run_alone},
 };
@@ -36,6 +42,9 @@ pub(crate) enum RowFlow {
 /// Marks the calls that conflict with each other, or with the `outer` work between two rows of the result.
 pub fn mark_calls(relation: &mut Relation, outer: &StateUse, runner: &SubplanRunner) {
     let census = CallCensus::of(relation);
+    if census.needs_order() || !outer.is_empty() {
+        rewrite_relations(relation, &mut unjoin_lateral_columns);
+    }
     let needs_mark = |used: &StateUse| {
         census.has_conflict(used)
             || used.conflicts_with(outer)
@@ -60,6 +69,42 @@ pub fn mark_calls(relation: &mut Relation, outer: &StateUse, runner: &SubplanRun
                 }
             });
         });
+    });
+}
+
+/// Turns a join with `LATERAL (SELECT …)`, which has no FROM, into further columns. Unlike a join, they keep the order of rows.
+fn unjoin_lateral_columns(relation: &mut Relation) {
+    fn find_bottom(relation: &mut Relation) -> Option<&mut Relation> {
+        match relation {
+            Relation::OneRow => Some(relation),
+            Relation::Map { input, .. } => find_bottom(input),
+            _ => None,
+        }
+    }
+    if let Relation::Join(join) = relation
+        && matches!(join.kind, JoinKind::Inner | JoinKind::Left)
+        && join.conditions.iter().all(|one| one.kind == ScalarKind::Constant(true.into()))
+        && !join.right.outer_columns().is_empty()
+        && let Some(bottom) = find_bottom(&mut join.right)
+    {
+        *bottom = replace(&mut join.left, Relation::OneRow);
+        *relation = replace(&mut join.right, Relation::OneRow);
+    }
+}
+
+/// Keeps the columns that nothing reads, if their calls change state.
+pub(crate) fn keep_unread_calls(query: &mut BoundQuery) {
+    let mut read: BTreeSet<ColumnId> = query.output.iter().map(|column| column.id).collect();
+    rewrite_relations(&mut query.relation, &mut |part| {
+        part.each_scalar(&mut |scalar| read.extend(scalar.outer_columns()));
+    });
+    rewrite_relations(&mut query.relation, &mut |part| {
+        let Relation::Map { add, .. } = part else { return };
+        let unread = add.iter().filter(|(id, value)| !read.contains(id) && needs_order(value));
+        let results = unread
+            .map(|(id, value)| Scalar { kind: ScalarKind::Column(*id), pg_type: value.pg_type })
+            .collect();
+        *part = with_needed(replace(part, Relation::OneRow), results);
     });
 }
 
@@ -98,6 +143,11 @@ pub fn find_batched_calls(relation: &mut Relation, outer: &StateUse) -> Option<&
                 });
                 (is_shifted || is_batched(part)).then_some("a window function")
             }
+            Relation::Limit(sort)
+                if !sort.order.is_empty() && has_calling_subquery(&sort.input) =>
+            {
+                Some("a subquery in a sorted select list")
+            }
             _ => None,
         });
         part.each_scalar(&mut |scalar| {
@@ -110,6 +160,17 @@ pub fn find_batched_calls(relation: &mut Relation, outer: &StateUse) -> Option<&
         });
     });
     place
+}
+
+/// Returns true if a select list has a correlated subquery whose calls need an order. PostgreSQL runs it before the sort.
+fn has_calling_subquery(list: &Relation) -> bool {
+    let Relation::Map { input, add } = list else { return false };
+    let mut is_calling = |value: &Scalar| {
+        matches!(value.kind, ScalarKind::Subquery(_))
+            && !value.outer_columns().is_empty()
+            && needs_order(value)
+    };
+    !is_single_row(input) && add.iter().any(|(_, value)| value.any(&mut is_calling))
 }
 
 /// Keeps the rows in order on their way to the calls. `has_marks` is true if the query has marked calls.

@@ -41,7 +41,7 @@ impl Frame {
 
     pub(crate) fn warn_of_batched_calls(&self, place: &str) {
         self.warn(format!(
-            "{place} is computed for all rows at once, so volatile functions may give other results than in PostgreSQL"
+            "{place} makes its calls in another order than in PostgreSQL, so volatile functions may give other results"
         ));
     }
 
