@@ -1,5 +1,7 @@
 //! Client for the Flight SQL endpoint.
 
+mod warnings;
+
 use std::{
     sync::Arc,
     time::{Duration, SystemTime},
@@ -29,8 +31,9 @@ use futures::{
     stream::{self, BoxStream},
 };
 use hypertide_proto::client::MESSAGE_BYTES_MAX;
-use tonic::{Request, Streaming, metadata::MetadataValue, transport::Channel};
+use tonic::{Request, Streaming, metadata::MetadataValue};
 
+use self::warnings::WarnedChannel;
 use crate::login::{Login, SqlAddress};
 
 /// Header with the login of a call.
@@ -71,7 +74,8 @@ pub enum StartedStatement {
 /// A connection to an access node.
 #[derive(Clone, Debug)]
 pub struct Client {
-    flight: FlightSqlServiceClient<Channel>,
+    flight: FlightSqlServiceClient<WarnedChannel>,
+    channel: WarnedChannel,
     /// Name of the open session.
     session: Option<Bytes>,
     login: Arc<Login>,
@@ -88,6 +92,11 @@ impl Client {
     /// Sets the write id of the next write, which is then applied once even if it is sent again.
     pub fn set_write_id(&mut self, id: uuid::Uuid) {
         self.flight.set_header("x-write-id", id.to_string());
+    }
+
+    /// Returns the warnings since the last call.
+    pub fn take_warnings(&self) -> Vec<String> {
+        self.channel.take_warnings()
     }
 
     /// Opens a session for all following statements, so that transactions and settings last from one to the next.
@@ -124,8 +133,8 @@ impl Client {
 
     /// Connects and logs in.
     pub async fn connect(at: &SqlAddress) -> anyhow::Result<Self> {
-        let channel = at.login.flight_channels()?.get(&at.address)?;
-        let flight = FlightServiceClient::new(channel)
+        let channel = WarnedChannel::new(at.login.flight_channels()?.get(&at.address)?);
+        let flight = FlightServiceClient::new(channel.clone())
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
         let mut flight = FlightSqlServiceClient::new_from_inner(flight);
@@ -138,7 +147,7 @@ impl Client {
         let shaken = shaken.map_err(|error| at.login.explained(error));
         shaken.with_context(|| format!("connect to {at}"))?;
         let renew_at = SystemTime::now() + TOKEN_AGE_MAX;
-        Ok(Self { flight, session: None, login: Arc::clone(&at.login), renew_at })
+        Ok(Self { flight, channel, session: None, login: Arc::clone(&at.login), renew_at })
     }
 
     /// Logs in again if the token is old. Arrow's client hides the headers in which the server sends fresh ones.
@@ -229,7 +238,7 @@ impl Client {
 
 /// Logs in with a role and its password. The server may return a token, which all later calls carry.
 async fn log_in(
-    flight: &mut FlightSqlServiceClient<Channel>,
+    flight: &mut FlightSqlServiceClient<WarnedChannel>,
     (role, password): (&str, &str),
 ) -> anyhow::Result<()> {
     let login = BASE64_STANDARD.encode(format!("{role}:{password}"));

@@ -90,6 +90,7 @@ impl Session {
             Transport::Postgres(session) => session.execute(sql, streams, &self.interrupts).await,
             Transport::Flight { client, has_ended } => tokio::select! {
                 answer = execute_by_flight(client, sql, self.destination.format) => {
+                    client.take_warnings().iter().for_each(|message| note!("WARNING:  {message}"));
                     answer.inspect_err(|error| *has_ended = session_ended(error))
                 }
                 () = self.interrupts.exceed(0) => bail!("canceled by user"),

@@ -74,6 +74,13 @@ fn programs_get_the_formats_and_exit_codes_of_the_release() {
         print("csv", "SELECT time '24:00' t, date '300000-01-01' d"),
         "t,d\n24:00:00,300000-01-01\n"
     );
+    let warn = "DO $$ BEGIN RAISE WARNING '100 %% süß'; RAISE NOTICE 'quiet'; END $$";
+    let sample =
+        "CREATE TABLE s (n int); SELECT count(*) FROM s TABLESAMPLE SYSTEM (1) REPEATABLE (1)";
+    let warned = text(&cluster.run(&["sql", "--format", "csv", "-c", warn, "-c", sample]).stderr);
+    assert!(warned.starts_with("WARNING:  100 % süß\nWARNING:  TABLESAMPLE"), "{warned}");
+    assert_eq!(warned.lines().count(), 2, "{warned}");
+    assert!(cluster.log_of("a1").contains("100 % süß"));
     for format in ["table", "csv"] {
         let failed = cluster.run(&["sql", "--format", format, "-c", "SELECT 1 / 0; SELECT 1"]);
         assert_eq!((failed.status.code(), failed.stdout.len()), (Some(1), 0));

@@ -41,5 +41,6 @@ mod status;
 mod tests;
 mod token;
 mod upload;
+mod warnings;
 
 pub use listen::serve_flight;

@@ -49,6 +49,7 @@ use tonic::{
 use super::{
     status::{status, uncounted_status},
     token::{TokenSigner, named_role},
+    warnings::CallWarnings,
 };
 use crate::server::login::{Logins, check_certificate};
 
@@ -73,6 +74,7 @@ pub(super) struct Login {
     pub(super) backend: Arc<Backend>,
     /// Number of the client's connection.
     pub(super) connection: u64,
+    pub(super) warnings: CallWarnings,
     /// Key of the client's certificate.
     key: Option<CertificateId>,
     logins: Arc<CallLogins>,
@@ -121,7 +123,14 @@ pub(super) async fn as_superuser<T>(engine: &Arc<Engine>, call: impl Future<Outp
     let backend = Arc::clone(&seat.backend);
     LOGIN
         .scope(
-            Login { role: SUPERUSER.to_owned(), backend, connection: 0, key: None, logins },
+            Login {
+                role: SUPERUSER.to_owned(),
+                backend,
+                connection: 0,
+                warnings: CallWarnings::default(),
+                key: None,
+                logins,
+            },
             call,
         )
         .await
@@ -272,8 +281,12 @@ where
             let backend = Arc::clone(&seat.backend);
             let key = caller.certificate().map(|certificate| certificate.key);
             let connection = caller.connection();
-            let login = Login { role: backend.role.clone(), backend, connection, key, logins };
+            let warnings = CallWarnings::default();
+            let role = backend.role.clone();
+            let login =
+                Login { role, backend, connection, warnings: warnings.clone(), key, logins };
             let mut response = LOGIN.scope(login, service.call(request)).await?;
+            warnings.add_to(response.headers_mut());
             if let Some(token) = renewed {
                 let mut bearer =
                     HeaderValue::try_from(format!("Bearer {token}")).expect("a token is ASCII");

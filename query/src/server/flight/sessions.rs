@@ -28,7 +28,9 @@ use tokio::{
 use tonic::metadata::MetadataMap;
 use uuid::Uuid;
 
-use super::{login::Login, opaque_arc::OpaqueArc, session_options::SessionOptions};
+use super::{
+    login::Login, opaque_arc::OpaqueArc, session_options::SessionOptions, warnings::CallWarnings,
+};
 
 /// Header that names an open session.
 pub(super) const SESSION_HEADER: &str = "x-session";
@@ -84,6 +86,7 @@ type SharedSession = OpaqueArc<AsyncMutex<Session>>;
 pub(super) struct CallSession {
     session: HeldSession,
     name: Option<Uuid>,
+    warnings: CallWarnings,
     _place: OwnedSemaphorePermit,
 }
 
@@ -134,7 +137,8 @@ impl Sessions {
                 HeldSession::Own(Box::new(self.fresh(&login.role, headers)?))
             }
         };
-        let mut session = CallSession { session, name: name.flatten(), _place: place };
+        let mut session =
+            CallSession { session, name: name.flatten(), warnings: login.warnings, _place: place };
         session.set_backend(login.backend);
         session.ends_with_call = name.is_none();
         Ok(session)
@@ -407,6 +411,11 @@ impl CallSession {
         matches!(self.session, HeldSession::Named(..))
     }
 
+    /// Passes the warnings so far on to the call.
+    pub(super) fn report_warnings(&mut self) {
+        self.warnings.clone().take_from(self);
+    }
+
     /// Ends a session that belongs to the call.
     pub(super) async fn end(mut self) {
         if let HeldSession::Own(session) = &mut self.session {
@@ -417,6 +426,7 @@ impl CallSession {
 
 impl Drop for CallSession {
     fn drop(&mut self) {
+        self.report_warnings();
         if let HeldSession::Named(session, staged) = &self.session {
             // A cancelled statement has not ended its locks.
             session.end_unused_locks();

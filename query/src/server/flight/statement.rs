@@ -216,6 +216,7 @@ async fn stream_result(
     let deadline = session.deadline();
     let (session, reply) = while_wanted(deadline, async move {
         let reply = session.execute(&statement, values).await?;
+        session.report_warnings();
         Ok((session, reply))
     })
     .await?;
