@@ -81,6 +81,8 @@ async fn guesses_are_shown_and_folders_give_columns() {
     let client = cluster.connect("a1").await;
     for (file, words) in [
         ("date,n\n24/05/13,1\n24/05/14,2", "the year may be first"),
+        ("date,n\n24-May-13,1\n24-May-14,2", "the year may be first"),
+        ("time,n\n6405130730,1\n6405130745,2", "more than a year ahead"),
         ("date,n\n2071070122,1\n2071070123,2", "the first time is 2071-07-01 22:00:00"),
         ("day,clock\n2031-05-06,07:00", "--time-column day,clock"),
         ("1700000000,1\n1700000060,2", "for a hypertable, pass --time-column"),

@@ -305,9 +305,15 @@ impl RowEncoder {
         Ok(())
     }
 
-    /// Warns of dates such as `24/05/13`.
+    /// Warns of dates such as `24/05/13`, `24-May-13` and `2405130730`.
     pub(super) fn warn_of_short_years(&self) {
         for EncodedColumn { name, reader, .. } in &self.columns {
+            if reader.time.has_distant_epoch {
+                note!(
+                    "warning: {}: as epoch seconds, numbers in column {name} lie more than a year ahead; pass --time-format epoch-s, or a pattern such as %y%m%d%H%M",
+                    self.file.source.name
+                );
+            }
             if reader.time.has_loose_year == Some(true) {
                 let place = if reader.time.unit.decided.is_some() { "first" } else { "last" };
                 note!(

@@ -1,9 +1,9 @@
 //! Times with the day or the month first, as numbers, or by a pattern.
 
-use std::{ops::Range, str::FromStr};
+use std::{ops::Range, str::FromStr, sync::LazyLock};
 
 use chrono::{
-    DateTime, NaiveDate, Utc,
+    DateTime, Month, NaiveDate, Utc,
     format::{Item, Parsed, StrftimeItems},
 };
 
@@ -17,6 +17,9 @@ use super::{
 const SECOND_NANOS: i128 = 1_000_000_000;
 /// Excel's number for 1970-01-01.
 const EXCEL_EPOCH_DAYS: f64 = 25_569.0;
+
+/// The epoch seconds of a year from now.
+static DISTANT_SECONDS: LazyLock<i64> = LazyLock::new(|| Utc::now().timestamp() + 366 * 86_400);
 
 /// Order of the parts of a date.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -193,6 +196,8 @@ pub(crate) struct TimeSpelling {
     format: Option<TimeFormat>,
     /// True if all dates have a year of two digits that could also stand at their other end; `None` before the first.
     pub(crate) has_loose_year: Option<bool>,
+    /// True if a number that was taken for epoch seconds lies years ahead, as `2405130730` does.
+    pub(crate) has_distant_epoch: bool,
     /// True if the values are ranges, which stand for their starts.
     pub(crate) has_ranges: bool,
     /// True once rows may have been sent, so that offsets can no longer turn out to be ends of ranges.
@@ -208,6 +213,7 @@ impl TimeSpelling {
             unit: Choice::new(None),
             format,
             has_loose_year: order.map(|_| false),
+            has_distant_epoch: false,
             has_ranges: false,
             is_sealed: false,
             last_clocks: None,
@@ -315,6 +321,10 @@ impl TimeSpelling {
                     unit.fits(digits) && (is_whole || unit != TimeNumber::CompactHour)
                 };
                 let unit = self.unit.read(|unit| fits(unit).then_some(unit))?;
+                if unit == Some(TimeNumber::Seconds) && digits.len() == 10 {
+                    self.has_distant_epoch |=
+                        whole.parse().is_ok_and(|at: i64| at > *DISTANT_SECONDS);
+                }
                 if unit == Some(TimeNumber::CompactDate) {
                     self.note_year(
                         digits.len() == 6 && ordered_digits(digits, DayOrder::Dmy).is_some(),
@@ -330,12 +340,27 @@ impl TimeSpelling {
         *self.has_loose_year.get_or_insert(true) &= is_loose;
     }
 
+    /// Rewrites a date such as `24-May-13` if its year is first. SQL takes the last number for it.
+    fn read_named_month(&mut self, text: &str) -> Option<String> {
+        let (first, rest) = text.split_at_checked(2).filter(|(first, _)| is_digits(first))?;
+        let (month, rest) = rest.split_at(rest.find(|c: char| c.is_ascii_digit())?);
+        let month: Month = month.trim_matches(['-', '/', '.', ' ']).parse().ok()?;
+        let (last, rest) = rest.split_at(rest.bytes().take_while(u8::is_ascii_digit).count());
+        let month = month.number_from_month().to_string();
+        let date = NumericDate { parts: [first, &month, last], separator: '/', rest };
+        let year_first = date.in_order(DayOrder::Ymd).filter(|_| last.len() == 2);
+        self.note_year(year_first.is_some());
+        year_first
+            .filter(|_| self.order.decided == Some(DayOrder::Ymd))
+            .map(|day| format!("{day}{rest}"))
+    }
+
     /// Rewrites a date of three numbers, and keeps the weekday and the time around it.
     fn read_date(&mut self, text: &str) -> Result<Option<String>, ValueFault> {
         let mut starts = std::iter::once(0).chain(text.match_indices(' ').map(|(at, _)| at + 1));
         let found =
             starts.find_map(|at| Some((text.get(..at)?, NumericDate::find(text.get(at..)?)?)));
-        let Some((before, date)) = found else { return Ok(None) };
+        let Some((before, date)) = found else { return Ok(self.read_named_month(text)) };
         let expects_year_first = self.order.decided == Some(DayOrder::Ymd);
         let is_short = date.parts.iter().all(|part| part.len() <= 2) && date.separator != '-';
         self.note_year(is_short && date.in_order(DayOrder::Ymd).is_some());
@@ -420,7 +445,8 @@ fn with_bare_offset(text: &str) -> Option<String> {
     if !has_named_offset(text) {
         return without_zone_name(text).map(str::to_owned);
     }
-    let (time, zone) = text.split_once(" GMT").or_else(|| text.split_once(" UTC"))?;
+    let (time, zone) = text.split_once("GMT").or_else(|| text.split_once("UTC"))?;
+    let time = Some(time.trim_end()).filter(|time| !time.ends_with('/'))?;
     let offset = zone.split_once(" (").map_or(zone, |(offset, _)| offset);
     offset.starts_with(['+', '-']).then(|| format!("{time} {offset}"))
 }
