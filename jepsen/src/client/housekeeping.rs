@@ -12,6 +12,11 @@ use crate::{
 /// Pairs of INSERT and DELETE in one message of a churning transaction, and the number of its messages.
 const CHURN_ROUNDS: usize = 20;
 const CHURN_MESSAGES_MAX: usize = 250;
+/// At the commit of this block, data nodes apply the deletes of the UPDATE to all its new rows.
+const REFILL: [&str; 2] = [
+    "INSERT INTO refilled SELECT n, n FROM generate_series(1, 1000000) n",
+    "UPDATE refilled SET value = -value WHERE key % 10 = 0",
+];
 
 impl Client {
     pub(super) async fn keep_house(&self, action: HousekeepingAction) -> Result<Answer, Failure> {
@@ -41,6 +46,10 @@ impl Client {
                 run(&format!("CALL run_job({})", self.query_number(job).await?)).await
             }
             HousekeepingAction::Churn => self.in_block(self.churn(action.held())).await,
+            HousekeepingAction::Refill => {
+                run("TRUNCATE refilled").await?;
+                self.block(&REFILL, Duration::ZERO).await
+            }
             HousekeepingAction::StandBy => run("INSERT INTO bystanders VALUES (0, 0)").await,
         }
     }

@@ -24,6 +24,8 @@ pub(crate) enum HousekeepingAction {
     Expire,
     /// Inserts a row and deletes all rows of a table, again and again in one block.
     Churn,
+    /// Fills an emptied table with a million rows and updates a tenth of them, in one block.
+    Refill,
     /// Inserts a row into a table that nobody locks.
     StandBy,
 }
@@ -33,7 +35,7 @@ impl HousekeepingAction {
     pub(crate) const fn held(self) -> Duration {
         match self {
             Self::AppendLog { held_ms, .. } => Duration::from_millis(held_ms),
-            Self::Churn => CHURN_TIME,
+            Self::Churn | Self::Refill => CHURN_TIME,
             Self::RotateLog
             | Self::Report { .. }
             | Self::Advance { .. }
@@ -51,6 +53,7 @@ impl HousekeepingAction {
             Self::Advance { .. } => "advance",
             Self::Expire => "expire",
             Self::Churn => "churn",
+            Self::Refill => "refill",
             Self::StandBy => "stand_by",
         }
     }

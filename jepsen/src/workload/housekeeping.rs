@@ -56,7 +56,7 @@ pub(super) const EXPIRE: Workload = Workload {
 /// Small writes whose latency is checked.
 pub(super) const BYSTANDER: Workload = Workload {
     name: "bystander",
-    about: "small writes beside a transaction of thousands of changes to another table",
+    about: "small writes beside long and large transactions on another table",
     times: Times::Spread,
     conduct: ClientConduct::Patient,
     mix: &[(Kind::Housekeeping(HousekeepingKind::Churn), 100), (Kind::Probe, 30)],
@@ -87,7 +87,8 @@ impl HousekeepingKind {
             Self::Expire => {
                 return Action::Rollup(*rng.pick(&RollupView::RETAINED).expect("there are views"));
             }
-            Self::Churn if keeps_house => HousekeepingAction::Churn,
+            Self::Churn if keeps_house && rng.range(0, 3) == 0 => HousekeepingAction::Churn,
+            Self::Churn if keeps_house => HousekeepingAction::Refill,
             Self::Churn => HousekeepingAction::StandBy,
         })
     }
@@ -105,7 +106,7 @@ pub(super) fn define_tables(workload: &Workload, replication: u8) -> Vec<String>
         script.extend(define_hypertable("readings", KEYED_COLUMNS, "", replication));
     }
     if does(HousekeepingKind::Churn) {
-        script.extend(["scratch", "bystanders"].map(pair_table));
+        script.extend(["scratch", "refilled", "bystanders"].map(pair_table));
     }
     if does(HousekeepingKind::Expire) {
         // The present time is the number of rows ever written, all of which `unexpired` keeps. So no row is late.
