@@ -114,13 +114,15 @@ pub struct RpcError {
     pub code: Code,
     /// Description of the failure that names the object concerned.
     pub message: String,
+    /// True if it ends a scan that no other replica could continue. The receiver sets it; it is never sent.
+    pub ends_long_scan: bool,
 }
 
 impl RpcError {
     /// Creates an error.
     #[must_use]
     pub fn new(code: Code, message: impl fmt::Display) -> Self {
-        Self { code, message: message.to_string() }
+        Self { code, message: message.to_string(), ends_long_scan: false }
     }
 
     /// Returns whether and where a caller may retry.
@@ -143,10 +145,7 @@ impl From<Status> for RpcError {
     fn from(status: Status) -> Self {
         let named = status.metadata().get(CODE_KEY).and_then(|name| name.to_str().ok());
         let code = named.and_then(|name| CODES.iter().find(|row| row.1 == name).map(|row| row.0));
-        Self {
-            code: code.unwrap_or_else(|| foreign_code(&status)),
-            message: status.message().to_owned(),
-        }
+        Self::new(code.unwrap_or_else(|| foreign_code(&status)), status.message())
     }
 }
 

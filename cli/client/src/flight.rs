@@ -271,7 +271,7 @@ pub fn may_pass(error: &anyhow::Error) -> bool {
 
 /// Returns true if the session of the client has ended.
 pub fn session_ended(error: &anyhow::Error) -> bool {
-    format!("{error:#}").contains("(SQLSTATE 08003)")
+    sqlstate(error).is_some_and(|state| state == "08003")
 }
 
 /// Copies a batch. The columns of a received batch share one buffer, which an encoder would send once per column.

@@ -43,7 +43,7 @@ use super::{
         answer_buffer::{AnswerBuffer, BufferedAnswer, Keep, Rows},
         error_class::{other_node_may_do, sql_error},
         hedge::{Slow, silent, slow},
-        resume::{Known, PassedOn, TOO_LONG_TO_RESUME},
+        resume::{Known, PassedOn},
     },
     request::{NodeReport, send},
     route::{Fragment, ScanChunk},
@@ -420,7 +420,10 @@ impl Passing {
             if other_node_may_do(&error) {
                 self.fragment.request_new_plan(&self.piece.fragment, &self.statement);
                 if self.piece.gives != Gives::Made && self.piece.replicated() {
-                    error.message.push_str(TOO_LONG_TO_RESUME);
+                    error
+                        .message
+                        .push_str("; the scan was too long for another replica to continue it");
+                    error.ends_long_scan = true;
                 }
             }
             let name = self.fragment.node_name(self.piece.fragment.node);

@@ -35,10 +35,7 @@ mod yield_exec;
 pub use allowed_operators::check_operators;
 pub use codec::{FragmentCodec, PLAN_VERSION};
 pub use explain::{explain_lines, plan_lines};
-pub use failover::{
-    LatencyTracker, PlanAttempt, Suspects, fresh_snapshot_may_do, resume::TOO_LONG_TO_RESUME,
-    rpc_error,
-};
+pub use failover::{LatencyTracker, PlanAttempt, Suspects, fresh_snapshot_may_do, rpc_error};
 pub use own_rows::OwnRows;
 pub use plan_recorder::{ExplainedPart, PlanRecorder};
 pub use remote_fragment::{RemoteFragmentExec, Spread};

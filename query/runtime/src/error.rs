@@ -9,8 +9,8 @@ use arrow::error::ArrowError;
 use datafusion::error::DataFusionError;
 use hypertide_meta::catalog::{Reject, Table};
 use hypertide_proto::error::RpcError;
-use hypertide_sql::ErrorObject;
 pub use hypertide_sql::SqlState;
+use hypertide_sql::{ErrorCause, ErrorObject};
 
 /// An error for a SQL client. Errors of the catalog and the chunk store convert into it, unlike into the error that it
 /// wraps.
@@ -254,9 +254,12 @@ impl From<Reject> for Error {
     }
 }
 
-/// Adds the detail and the hint that some refusals have.
+/// Adds the detail, the hint and the cause that some refusals have.
 fn explained(error: Error, reject: &Reject) -> Error {
     match reject {
+        Reject::NotEmpty(_) => {
+            Error(hypertide_sql::Error { cause: Some(ErrorCause::TableNotEmpty), ..error.0 })
+        }
         Reject::ReplicationFactor { nodes, factor, .. } => error
             .with_detail(format_args!(
                 "The hypertable has {nodes} data nodes attached, while the replication factor is {factor}."

@@ -14,5 +14,5 @@ pub mod lower;
 mod recorded;
 
 pub use hypertide_syntax::{
-    DATABASE, Error, ErrorObject, SqlState, nearest_name, parser, pg_types, quoting,
+    DATABASE, Error, ErrorCause, ErrorObject, SqlState, nearest_name, parser, pg_types, quoting,
 };

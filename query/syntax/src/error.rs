@@ -31,6 +31,19 @@ pub struct Error {
     pub context: Option<String>,
     /// The object whose constraint is violated.
     pub object: Option<Box<ErrorObject>>,
+    /// The reason, if other code acts on it and the SQLSTATE does not tell it.
+    pub cause: Option<ErrorCause>,
+}
+
+/// A reason for an error that shares its SQLSTATE with others. It does not travel between nodes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ErrorCause {
+    /// Hypertide lacks a feature that PostgreSQL has.
+    MissingFeature,
+    /// A command needs a table without rows.
+    TableNotEmpty,
+    /// A node failed during a scan that was too long for another replica to continue. It may succeed from its start.
+    ScanTooLong,
 }
 
 /// Names by which an application tells which constraint is violated, without parsing the message.
@@ -60,6 +73,7 @@ impl Error {
             position: None,
             context: None,
             object: None,
+            cause: None,
         }
     }
 
@@ -70,7 +84,8 @@ impl Error {
 
     /// Error for a valid SQL feature that Hypertide does not support.
     pub fn unsupported(what: impl fmt::Display) -> Self {
-        Self::of("0A000", format_args!("{what} is not supported"))
+        let error = Self::of("0A000", format_args!("{what} is not supported"));
+        Self { cause: Some(ErrorCause::MissingFeature), ..error }
     }
 
     /// Error for a table that does not exist.
@@ -324,7 +339,8 @@ impl From<RpcError> for Error {
             Code::Stale | Code::Reserved | Code::Contended => "40001",
             _ => "XX000",
         };
-        Self::of(state, error.message)
+        let cause = error.ends_long_scan.then_some(ErrorCause::ScanTooLong);
+        Self { cause, ..Self::of(state, error.message) }
     }
 }
 

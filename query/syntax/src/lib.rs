@@ -11,7 +11,7 @@ pub mod quoting;
 #[cfg(test)]
 mod recorded;
 
-pub use error::{Error, ErrorObject, SqlState, nearest_name};
+pub use error::{Error, ErrorCause, ErrorObject, SqlState, nearest_name};
 
 /// Name of the default database of a cluster.
 pub const DATABASE: &str = "hypertide";

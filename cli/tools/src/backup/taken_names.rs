@@ -5,7 +5,10 @@
 //! interrupted restore leaves what depends on no table.
 
 use anyhow::{Context, bail};
-use hypertide_sql::functions::quote_literal;
+use hypertide_sql::{
+    functions::quote_literal,
+    parser::{Statement, parse},
+};
 
 use super::{
     manifest::Manifest,
@@ -83,7 +86,10 @@ impl SortedStatements {
         let has_two_owners =
             matches!(both(format!("ALTER SEQUENCE {name} OWNED BY ")), (Some(_), Some(_)));
         // A sequence that is in use keeps its position, from which it must not reach the restored values.
-        let descends = options.contains("INCREMENT BY -");
+        let descends = matches!(
+            parse(&format!("CREATE SEQUENCE s {options}"), |_| false),
+            Ok(Statement::CreateSequence(create)) if create.clauses.increment.is_some_and(i64::is_negative)
+        );
         let is_behind = |value| if descends { value > saved_value } else { value < saved_value };
         has_two_owners
             || present

@@ -92,8 +92,8 @@ pub(crate) fn sql_error(node: &str, error: RpcError) -> DataFusionError {
             None => DataFusionError::External(Box::new(error)),
         };
     }
-    let message = format_args!("[{node}]: {}", error.message);
-    DataFusionError::External(Box::new(RpcError::new(error.code, message)))
+    let message = format!("[{node}]: {}", error.message);
+    DataFusionError::External(Box::new(RpcError { message, ..error }))
 }
 
 /// Converts an error to the form in which a data node reports it.

@@ -22,8 +22,6 @@ use datafusion::{
     execution::memory_pool::{MemoryConsumer, MemoryLimit, MemoryPool, MemoryReservation},
 };
 
-/// End of the message of a scan that failed only because its hashes did not fit. It succeeds if it starts again.
-pub const TOO_LONG_TO_RESUME: &str = "; the scan was too long for another replica to continue it";
 /// The hashes leave one of this many bytes of the memory to statements that cannot do without.
 const SPARED_SHARE: usize = 4;
 /// Share of the memory below which dropping the hashes of one scan would not help.

@@ -8,6 +8,7 @@ use std::{collections::BTreeSet, ops::ControlFlow, sync::Arc};
 
 use hypertide_runtime::{Error, settings::Settings};
 use hypertide_sql::{
+    ErrorCause,
     binder::{REFUSED_FUNCTIONS, StatementVariables, VariableShape, refuse_timescale_function},
     functions::{find_function, quote_identifier, quote_literal},
     parser::{
@@ -401,10 +402,10 @@ impl SupportCheck<'_> {
     }
 }
 
-/// Fails for a missing feature or a cancellation. PostgreSQL's own errors with the state 0A000 have other words.
+/// Fails for a missing feature or a cancellation. PostgreSQL's own errors with the state 0A000 have no cause.
 pub(super) fn keep_unsupported(error: Error) -> Result<(), Error> {
     match error.state.0 {
-        "0A000" if error.message.ends_with(" is not supported") => Err(error),
+        "0A000" if error.cause == Some(ErrorCause::MissingFeature) => Err(error),
         "57014" => Err(error),
         _ => Ok(()),
     }

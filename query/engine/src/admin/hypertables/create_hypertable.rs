@@ -5,6 +5,7 @@ use datafusion::common::ScalarValue;
 use hypertide_meta::catalog::{Command, HypertableSpec, Outcome, Reject, Table};
 use hypertide_proto::version::ClusterVersion;
 use hypertide_runtime::{Error, SqlState, access::Right, settings::DEFAULT_FACTOR};
+use hypertide_sql::ErrorCause;
 use hypertide_system_catalog::typed_row::{signed, typed_row};
 
 use super::{
@@ -154,9 +155,7 @@ async fn create(
     let command = Command::CreateHypertable { table: table.id, spec, if_not_exists };
     let outcome = match arguments.flag("migrate_data")? {
         true => Box::pin(convert_with_rows(session, table.id, command)).await?,
-        false => Box::pin(convert_empty(session, table.id, command))
-            .await
-            .map_err(|error| not_empty(error, &table))?,
+        false => Box::pin(convert_empty(session, table.id, command)).await.map_err(not_empty)?,
     };
     let (made, created) = changed_table(outcome)?;
     if !created {
@@ -184,10 +183,9 @@ pub(crate) fn changed_table(outcome: Outcome) -> Result<(Table, bool), Error> {
     Ok((*table, has_changed))
 }
 
-fn not_empty(error: Error, table: &Table) -> Error {
-    match error.message.contains("is not empty") {
-        true => Error::from(Reject::NotEmpty(table.name.clone()))
-            .with_hint("Add migrate_data => true to move its rows into chunks."),
+fn not_empty(error: Error) -> Error {
+    match error.cause == Some(ErrorCause::TableNotEmpty) {
+        true => error.with_hint("Add migrate_data => true to move its rows into chunks."),
         false => error,
     }
 }

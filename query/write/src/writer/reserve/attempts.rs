@@ -5,8 +5,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-use hypertide_distributed::TOO_LONG_TO_RESUME;
 use hypertide_runtime::Error;
+use hypertide_sql::ErrorCause;
 
 use crate::{
     deliver::contended,
@@ -47,7 +47,7 @@ impl WriteAttempts {
         error: Error,
     ) -> Result<(), Error> {
         let may_succeed = matches!(error.state.0, "40001" | "72000")
-            || error.message.ends_with(TOO_LONG_TO_RESUME);
+            || error.cause == Some(ErrorCause::ScanTooLong);
         if !may_succeed || writer.as_ref().is_some_and(|writer| !writer.may_run_again()) {
             return Err(error);
         }
