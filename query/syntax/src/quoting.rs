@@ -30,15 +30,32 @@ pub fn quote_identifier(text: &str) -> Cow<'_, str> {
     if starts_well && text.bytes().all(plain) && KEYWORDS.binary_search(&text).is_err() {
         return text.into();
     }
-    format!("\"{}\"", text.replace('"', "\"\"")).into()
+    quoted(text).into()
+}
+
+/// Puts a name in quotes, even if it does not need them.
+#[must_use]
+pub fn quoted(name: &str) -> String {
+    format!("\"{}\"", name.replace('"', "\"\""))
+}
+
+/// Returns a schema and a name, both in quotes.
+#[must_use]
+pub fn qualified(schema: &str, name: &str) -> String {
+    format!("{}.{}", quoted(schema), quoted(name))
+}
+
+/// Returns a text as literal, for SQL that is read with `standard_conforming_strings`.
+#[must_use]
+pub fn standard_literal(text: &str) -> String {
+    format!("'{}'", text.replace('\'', "''"))
 }
 
 /// Returns a text as literal.
 #[must_use]
 pub fn quote_literal(text: &str) -> String {
-    let quoted = text.replace('\'', "''");
-    match quoted.contains('\\') {
-        true => format!("E'{}'", quoted.replace('\\', "\\\\")),
-        false => format!("'{quoted}'"),
+    match text.contains('\\') {
+        true => format!("E{}", standard_literal(&text.replace('\\', "\\\\"))),
+        false => standard_literal(text),
     }
 }

@@ -2,9 +2,10 @@
 
 use hypertide_meta::catalog::{CheckTiming, ReferentialAction, TableLink};
 use hypertide_proto::schema::Column;
-use hypertide_sql::functions::quote_identifier;
-
-use super::table_ddl::{qualified, quoted};
+use hypertide_sql::{
+    functions::quote_identifier,
+    quoting::{qualified, quoted},
+};
 
 /// Returns the statement that adds a foreign key again.
 pub(super) fn add_statement(link: TableLink<'_>) -> String {

@@ -4,13 +4,13 @@ use hypertide_meta::catalog::{
     Catalog, Job, JobAction, JobCall, Policy, PolicyKind, Routine, Schedule, Span, Table,
 };
 use hypertide_proto::time::DAY_MICROS;
-use hypertide_sql::pg_types::{json, text_output::write_interval};
+use hypertide_sql::{
+    pg_types::{json, text_output::write_interval},
+    quoting::{qualified, standard_literal},
+};
 use serde_json::{Map, Value};
 
-use super::{
-    table_ddl::{literal, qualified},
-    views::to_micros,
-};
+use super::views::to_micros;
 
 /// Schema of TimescaleDB's procedures for jobs.
 pub(crate) const PROCEDURE_SCHEMA: &str = "_timescaledb_functions";
@@ -54,7 +54,7 @@ pub fn routine_name(routine: &Routine) -> String {
 pub fn config_literal(call: &JobCall) -> String {
     format!(
         "{}::pg_catalog.jsonb",
-        call.config.as_deref().map_or_else(|| "NULL".to_owned(), literal)
+        call.config.as_deref().map_or_else(|| "NULL".to_owned(), standard_literal)
     )
 }
 

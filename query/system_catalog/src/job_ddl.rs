@@ -1,13 +1,14 @@
 //! Generates the statements that create jobs again.
 
 use hypertide_meta::catalog::{Catalog, Job, JobOptions, Policy, PolicyKind, Table};
+use hypertide_sql::quoting::{qualified, standard_literal};
 
 use super::{
     job_config::{
         PolicySetting, config_literal, in_days, policy_settings, routine_name, schedule_interval,
     },
     relation_ddl::materialized::saved_table,
-    table_ddl::{literal, moment, qualified, span},
+    table_ddl::{moment, span},
     views::to_micros,
 };
 
@@ -19,8 +20,8 @@ pub(crate) fn job_statements(catalog: &Catalog, table: &Table) -> Vec<String> {
         let source = saved_table(catalog, source);
         format!(
             "SELECT set_integer_now_func({}, {}, true)",
-            literal(&qualified(&source.schema, &source.name)),
-            literal(&routine_name(clock))
+            standard_literal(&qualified(&source.schema, &source.name)),
+            standard_literal(&routine_name(clock))
         )
     });
     let mut statements = Vec::from_iter(clock);
@@ -37,13 +38,13 @@ pub(crate) fn job_statements(catalog: &Catalog, table: &Table) -> Vec<String> {
             continue;
         }
         // A paused policy must not drop rows between the two statements.
-        statements.push(add_policy(table, job, policy, Some(literal("infinity"))));
+        statements.push(add_policy(table, job, policy, Some(standard_literal("infinity"))));
         statements.push(format!(
             "SELECT alter_job((SELECT max(job_id) FROM timescaledb_information.jobs \
              WHERE hypertable_schema = {} AND hypertable_name = {}), initial_start => {}, {})",
-            literal(schema),
-            literal(name),
-            start.unwrap_or_else(|| literal("-infinity")),
+            standard_literal(schema),
+            standard_literal(name),
+            start.unwrap_or_else(|| standard_literal("-infinity")),
             altered.join(", ")
         ));
     }
@@ -60,9 +61,9 @@ pub(super) fn backup_statements(catalog: &Catalog) -> Vec<String> {
     let unchecked = |statement: String| {
         let body = format!(
             "BEGIN SET LOCAL check_function_bodies = off; EXECUTE {}; END",
-            literal(&statement)
+            standard_literal(&statement)
         );
-        format!("DO {}", literal(&body))
+        format!("DO {}", standard_literal(&body))
     };
     user_job_statements(catalog, None).into_iter().map(unchecked).collect()
 }
@@ -77,7 +78,7 @@ fn add_user_job(catalog: &Catalog, job: &Job, schema: Option<&str>) -> Option<St
     let options = &job.schedule.options;
     let owner = match job.owner == routine.header.owner {
         true => "pg_get_userbyid(proowner)".to_owned(),
-        false => literal(&job.owner),
+        false => standard_literal(&job.owner),
     };
     let check =
         call.check.and_then(|id| catalog.routine(id)).map_or_else(|| "-".to_owned(), routine_name);
@@ -86,30 +87,32 @@ fn add_user_job(catalog: &Catalog, job: &Job, schema: Option<&str>) -> Option<St
     let is_missing = format!(
         "(SELECT count(*) FROM timescaledb_information.jobs WHERE proc_schema = {} AND proc_name = {} \
          AND config IS NOT DISTINCT FROM {}) < {}",
-        literal(&routine.header.schema),
-        literal(&routine.header.name),
+        standard_literal(&routine.header.schema),
+        standard_literal(&routine.header.name),
         config_literal(call),
         twins.filter(|twin| twin.routine == call.routine && twin.config == call.config).count()
     );
     let mut altered = altered_arguments(options);
     altered.push(format!(
         "initial_start => {}",
-        job.schedule.from_ms.map_or_else(|| literal("-infinity"), timestamp)
+        job.schedule.from_ms.map_or_else(|| standard_literal("-infinity"), timestamp)
     ));
-    altered.extend(options.timezone.iter().map(|zone| format!("timezone => {}", literal(zone))));
+    altered.extend(
+        options.timezone.iter().map(|zone| format!("timezone => {}", standard_literal(zone))),
+    );
     Some(format!(
         "SELECT alter_job(add_job(oid, INTERVAL {}, {}, 'infinity', check_config => {}, owner => {owner}), {}) \
          FROM pg_catalog.pg_proc WHERE oid = to_regprocedure({}) AND {is_missing}",
         span(schedule_interval(&job.schedule)),
         config_literal(call),
-        literal(&check),
+        standard_literal(&check),
         altered.join(", "),
-        literal(&format!("{}(integer, jsonb)", routine_name(routine)))
+        standard_literal(&format!("{}(integer, jsonb)", routine_name(routine)))
     ))
 }
 
 fn add_policy(table: &Table, job: &Job, policy: Policy, start: Option<String>) -> String {
-    let relation = literal(&qualified(&table.schema, &table.name));
+    let relation = standard_literal(&qualified(&table.schema, &table.name));
     let function = match policy.kind() {
         PolicyKind::Retention => "add_retention_policy",
         PolicyKind::Compression => "add_compression_policy",
@@ -126,7 +129,11 @@ fn add_policy(table: &Table, job: &Job, policy: Policy, start: Option<String>) -
         .push(format!("schedule_interval => INTERVAL {}", span(schedule_interval(&job.schedule))));
     arguments.extend(start.map(|start| format!("initial_start => {start}")));
     arguments.extend(
-        job.schedule.options.timezone.iter().map(|zone| format!("timezone => {}", literal(zone))),
+        job.schedule
+            .options
+            .timezone
+            .iter()
+            .map(|zone| format!("timezone => {}", standard_literal(zone))),
     );
     format!("SELECT {function}({relation}, {})", arguments.join(", "))
 }
@@ -152,7 +159,7 @@ fn altered_arguments(options: &JobOptions) -> Vec<String> {
         ("max_runtime", (*max_runtime_ms > 0).then(|| interval(*max_runtime_ms))),
         ("max_retries", max_retries.map(|limit| limit.to_string())),
         ("retry_period", retry_ms.map(interval)),
-        ("job_name", name.as_deref().map(literal)),
+        ("job_name", name.as_deref().map(standard_literal)),
     ];
     arguments
         .into_iter()
@@ -161,5 +168,5 @@ fn altered_arguments(options: &JobOptions) -> Vec<String> {
 }
 
 fn timestamp(at_ms: u64) -> String {
-    literal(&moment(to_micros(at_ms), true))
+    standard_literal(&moment(to_micros(at_ms), true))
 }

@@ -9,13 +9,15 @@ use hypertide_meta::catalog::{
     AnyView, Catalog, Relation, Routine, Sequence, SequenceOptions, Table,
 };
 use hypertide_proto::schema::Column;
-use hypertide_sql::functions::quote_literal;
+use hypertide_sql::{
+    functions::quote_literal,
+    quoting::{qualified, quoted},
+};
 
 use super::{
     foreign_key_ddl,
     indexes::{constraint_names, index_statements},
     routine_ddl::{CreationOrder, routine_statements},
-    table_ddl::{qualified, quoted},
     user_routines::{named_routines, row_types},
     user_types, view_query,
 };

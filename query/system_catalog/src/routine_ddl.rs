@@ -13,11 +13,11 @@ use hypertide_proto::{
 use hypertide_sql::{
     functions::{quote_identifier, quote_literal},
     pg_types::pg_type::PgType,
+    quoting::quoted,
 };
 
 use super::{
     relation_ddl::privileges::{owner_and_grants, set_clause},
-    table_ddl::quoted,
     user_routines::{named_routines, row_relation, row_types, standard_body::current_definition},
     user_types::{needed_types, sql_name, type_statements, types_of_table},
     view_query::full_name,

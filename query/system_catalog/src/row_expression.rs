@@ -8,6 +8,7 @@ use hypertide_sql::{
     binder::schema::KeyDefinition,
     functions::quote_identifier,
     parser::{fold, parse_expression, tree_walk::walk_expressions_mut},
+    quoting::quoted,
 };
 use sqlparser::{
     ast::{
@@ -16,8 +17,6 @@ use sqlparser::{
     },
     tokenizer::Location,
 };
-
-use super::table_ddl::quoted;
 
 /// A unique key in SQL syntax, with the current names of its columns.
 #[derive(Debug)]

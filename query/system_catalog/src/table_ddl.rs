@@ -20,7 +20,10 @@ use hypertide_proto::{
     schema::{CheckConstraint, Column, ColumnType, Generated, Key},
     time::{DAY_MICROS, TimeRange},
 };
-use hypertide_sql::pg_types::{pg_type::PgType, text_output, time_zone::Zone, uuid_v7::uuid_at};
+use hypertide_sql::{
+    pg_types::{pg_type::PgType, text_output, time_zone::Zone, uuid_v7::uuid_at},
+    quoting::{qualified, quoted, standard_literal},
+};
 
 use super::{
     indexes::constraint_keys, job_ddl::job_statements, relation_ddl, routine_ddl, row_expression,
@@ -88,23 +91,9 @@ fn names_factor(image: &Image, table: &Table, made: &Hypertable) -> bool {
     !image.catalog.has_default_factor(table) || made.factor_floor() > 1
 }
 
-/// Puts a name in quotes, even if it does not need them.
-pub fn quoted(name: &str) -> String {
-    format!("\"{}\"", name.replace('"', "\"\""))
-}
-
-/// Returns a schema and a name, both in quotes.
-pub fn qualified(schema: &str, name: &str) -> String {
-    format!("{}.{}", quoted(schema), quoted(name))
-}
-
-pub(super) fn literal(text: &str) -> String {
-    format!("'{}'", text.replace('\'', "''"))
-}
-
 /// The table's name as a literal, for arguments of functions.
 fn relation(table: &Table) -> String {
-    literal(&qualified(&table.schema, &table.name))
+    standard_literal(&qualified(&table.schema, &table.name))
 }
 
 fn list<'a>(names: impl Iterator<Item = &'a str>) -> String {
@@ -207,7 +196,7 @@ fn late_defaults(catalog: &Catalog, table: &Table) -> Vec<String> {
 fn create_hypertable(image: &Image, table: &Table, made: &Hypertable) -> String {
     let mut arguments = vec![relation(table)];
     for dimension in made.dimensions.iter().take(CREATED_DIMENSIONS) {
-        let column = literal(&dimension.column);
+        let column = standard_literal(&dimension.column);
         match &dimension.rule {
             Rule::Time { interval, .. } => {
                 arguments.push(column);
@@ -223,12 +212,14 @@ fn create_hypertable(image: &Image, table: &Table, made: &Hypertable) -> String 
         arguments.push(format!("replication_factor => {}", made.replication_factor));
     }
     if made.chunk_schema != DEFAULT_CHUNK_SCHEMA {
-        arguments.push(format!("associated_schema_name => {}", literal(&made.chunk_schema)));
+        arguments
+            .push(format!("associated_schema_name => {}", standard_literal(&made.chunk_schema)));
     }
     if ![format!("_dist_hyper_{}", table.id.0), format!("_hyper_{}", table.id.0)]
         .contains(&made.chunk_prefix)
     {
-        arguments.push(format!("associated_table_prefix => {}", literal(&made.chunk_prefix)));
+        arguments
+            .push(format!("associated_table_prefix => {}", standard_literal(&made.chunk_prefix)));
     }
     // Each index has a statement of its own.
     arguments.push("create_default_indexes => false".to_owned());
@@ -243,7 +234,11 @@ fn added_dimensions(table: &Table, made: &Hypertable) -> impl Iterator<Item = St
         let Rule::Hash { buckets } = &dimension.rule else {
             unreachable!("only the first dimension is time")
         };
-        format!("SELECT add_dimension({name}, {}, {})", literal(&dimension.column), buckets.len())
+        format!(
+            "SELECT add_dimension({name}, {}, {})",
+            standard_literal(&dimension.column),
+            buckets.len()
+        )
     })
 }
 
@@ -306,7 +301,7 @@ pub(super) fn span(Span { months, days, micros }: Span) -> String {
 fn compression(table: &Table, made: &Hypertable, how: &Compression) -> String {
     let mut options = vec!["timescaledb.compress".to_owned()];
     let mut push = |name: &str, value: &str| {
-        options.push(format!("timescaledb.compress_{name} = {}", literal(value)));
+        options.push(format!("timescaledb.compress_{name} = {}", standard_literal(value)));
     };
     if !how.segment_by.is_empty() {
         push("segmentby", &list(how.segment_by.iter().map(String::as_str)));

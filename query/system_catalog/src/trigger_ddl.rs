@@ -11,10 +11,11 @@ use hypertide_runtime::Error;
 use hypertide_sql::{
     functions::{quote_identifier, quote_literal},
     parser::{fold, parse_expression, tree_walk::walk_expressions_mut},
+    quoting::standard_literal,
 };
 use sqlparser::ast::{Expr, Ident, ObjectName};
 
-use super::{row_expression::print_expression, table_ddl::literal, view_query::full_name};
+use super::{row_expression::print_expression, view_query::full_name};
 
 /// Parses a stored condition, and gives its columns their current names.
 pub fn parse_condition(columns: &TableSchema, stored: &RowExpression) -> Result<Expr, Error> {
@@ -96,7 +97,7 @@ impl<'a> TriggerText<'a> {
     /// Returns the clause EXECUTE FUNCTION.
     pub(super) fn call(&self) -> String {
         let arguments: Vec<_> =
-            self.trigger.rule.clauses.arguments.iter().map(|text| literal(text)).collect();
+            self.trigger.rule.clauses.arguments.iter().map(|text| standard_literal(text)).collect();
         format!("EXECUTE FUNCTION {}({})", self.function_name, arguments.join(", "))
     }
 

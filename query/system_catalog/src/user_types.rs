@@ -29,6 +29,7 @@ use hypertide_sql::{
         text_output::{TextStyle, write_text},
         type_names::{column_type, named_type_or},
     },
+    quoting::{qualified, quoted},
 };
 use sqlparser::{
     ast::{DataType as SqlType, Expr, Function, Spanned as _},
@@ -39,7 +40,6 @@ use super::{
     row_expression::print_name,
     search_path::SearchPath,
     system_tables,
-    table_ddl::{qualified, quoted},
     view_query::{full_name, parse_query},
 };
 

@@ -29,6 +29,7 @@ use hypertide_sql::{
         limits::check_expressions,
         one_statement, regclass, unsupported_statement,
     },
+    quoting::standard_literal,
 };
 use sqlparser::{
     ast::{Query, Statement as Ast},
@@ -37,7 +38,6 @@ use sqlparser::{
 
 use super::{
     chunk_relations::ChunkRelation, pg_catalog::dump::store_in_name, search_path::SearchPath,
-    table_ddl::literal,
 };
 
 /// Finds a relation by its schema, if there is one, and its name.
@@ -105,7 +105,7 @@ pub fn qualify_literals(image: &Image, path: &SearchPath, text: &str) -> Result<
 fn write_literals(text: &str, find: &RelationLookup<'_, '_>) -> Result<String, Error> {
     let edits = quoted_relations(text, find)?
         .into_iter()
-        .map(|(span, own)| (span, literal(&full_name(own.schema(), own.name()))));
+        .map(|(span, own)| (span, standard_literal(&full_name(own.schema(), own.name()))));
     Ok(replace_spans(text, edits.collect()))
 }
 

@@ -4,6 +4,7 @@ use std::{fmt::Write as _, path::PathBuf, sync::Arc, time::Instant};
 
 use anyhow::Context;
 use hypertide_client::format::count;
+use hypertide_sql::quoting::qualified;
 use indicatif::HumanBytes;
 
 use super::{
@@ -13,7 +14,7 @@ use super::{
     manifest::{MANIFEST_FILE, Manifest, SavedDatabase, Schema, Stored, Table as Listed, hex},
     read::{Files, read},
     roles::{can_save_roles, read_roles},
-    snapshot::{Snapshot, Table, qualified},
+    snapshot::{Snapshot, Table},
 };
 
 /// Options of the verb.

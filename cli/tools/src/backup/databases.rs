@@ -3,13 +3,13 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
-use hypertide_sql::DATABASE;
+use hypertide_sql::{DATABASE, quoting::quoted};
 use tokio_postgres::Client;
 
 use super::{
     manifest::{Manifest, SavedDatabase},
     schema_file::without_comments,
-    snapshot::{in_words, quoted},
+    snapshot::in_words,
 };
 
 /// The tables and other objects of one database.

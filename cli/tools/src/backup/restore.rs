@@ -14,6 +14,7 @@ use hypertide_client::{
     flight::{Client, sqlstate},
     format::count,
 };
+use hypertide_sql::quoting::qualified;
 use indicatif::HumanCount;
 
 use super::{
@@ -27,7 +28,7 @@ use super::{
     roles::restore_roles,
     row_loader::load_rows,
     schema_file::{check_syntax, read_statements, without_comments},
-    snapshot::{Snapshot, Table as Source, qualified},
+    snapshot::{Snapshot, Table as Source},
     taken_names::check_names_free,
     verify::{difference, verify_databases},
 };

@@ -4,12 +4,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use anyhow::bail;
 use hypertide_client::flight::{Client, sqlstate};
+use hypertide_sql::quoting::{qualified, quoted};
 use tokio::sync::OnceCell;
 
-use super::{
-    manifest::{Column, Table},
-    snapshot::{qualified, quoted},
-};
+use super::manifest::{Column, Table};
 
 /// Suffix of the name of a table with rejected rows.
 const REJECTED_SUFFIX: &str = "rejected";

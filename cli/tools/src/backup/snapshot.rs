@@ -4,7 +4,7 @@
 
 use anyhow::{Context, bail};
 use hypertide_client::{flight::Client, login::SqlAddress};
-use hypertide_sql::functions::quote_literal;
+use hypertide_sql::{functions::quote_literal, quoting::qualified};
 
 use super::Place;
 
@@ -53,16 +53,6 @@ impl Table {
         let public = self.schema == "public" && self.name == name;
         public || self.shown() == name || self.quoted() == name
     }
-}
-
-/// Quotes an identifier.
-pub(super) fn quoted(name: &str) -> String {
-    format!("\"{}\"", name.replace('"', "\"\""))
-}
-
-/// Quotes and joins a schema and a name.
-pub(super) fn qualified(schema: &str, name: &str) -> String {
-    format!("{}.{}", quoted(schema), quoted(name))
 }
 
 impl Snapshot {

@@ -8,13 +8,10 @@ use anyhow::{Context, bail};
 use hypertide_sql::{
     functions::quote_literal,
     parser::{Statement, parse},
+    quoting::qualified,
 };
 
-use super::{
-    manifest::Manifest,
-    schema_file::without_comments,
-    snapshot::{in_words, qualified},
-};
+use super::{manifest::Manifest, schema_file::without_comments, snapshot::in_words};
 
 /// Generated statements without their leading comments, in sorted order.
 struct SortedStatements(Vec<String>);

@@ -21,6 +21,7 @@ use hypertide_sql::{
         time_zone::{OffsetCursor, Zone},
         uuid_v7::UuidTime,
     },
+    quoting::quote_identifier,
 };
 use hypertide_system_catalog::typed_row::cell_types::Text;
 
@@ -188,15 +189,10 @@ fn parts(table: &Table) -> Option<&Hypertable> {
 /// Returns the names of chunks with their schemas, in the same order.
 fn names(table: &Table, chunks: &[Chunk]) -> Vec<String> {
     let schema = parts(table).map_or("", |hypertable| hypertable.chunk_schema.as_str());
-    chunks.iter().map(|chunk| format!("{}.{}", quoted(schema), quoted(&chunk.name))).collect()
-}
-
-/// Returns a name as SQL needs it: in quotes only if necessary.
-pub(crate) fn quoted(name: &str) -> String {
-    let plain =
-        name.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'_')
-            && !name.starts_with(|c: char| c.is_ascii_digit());
-    if plain { name.to_owned() } else { format!("\"{}\"", name.replace('"', "\"\"")) }
+    chunks
+        .iter()
+        .map(|chunk| format!("{}.{}", quote_identifier(schema), quote_identifier(&chunk.name)))
+        .collect()
 }
 
 /// Returns the chunks within the given bounds, oldest first.

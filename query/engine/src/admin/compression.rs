@@ -22,20 +22,17 @@ use hypertide_proto::{
     wire::storage::{ChunkReport, DecompressRequest},
 };
 use hypertide_runtime::{Error, access::Right};
-use hypertide_sql::parser::regclass;
+use hypertide_sql::{parser::regclass, quoting::quote_identifier};
 use hypertide_system_catalog::{
     typed_row::cell_types::Text,
     views::timescale::{STATUS_COMPRESSED, compression_status},
 };
 
-use super::{
-    chunks::quoted,
-    descriptor::{
-        AdminFunction, FunctionEffect,
-        parameters::{Arguments, ParameterType as Type, flag, optional, required},
-        result_shape::OneValue,
-        returning,
-    },
+use super::descriptor::{
+    AdminFunction, FunctionEffect,
+    parameters::{Arguments, ParameterType as Type, flag, optional, required},
+    result_shape::OneValue,
+    returning,
 };
 use crate::{
     Engine, Session,
@@ -183,7 +180,7 @@ async fn run(
         let missing = || Error::of("42P01", format_args!("chunk \"{text}\" does not exist"));
         let (chunk, table) = found.next().ok_or_else(missing)?;
         let schema = table.hypertable().map_or("", |made| made.chunk_schema.as_str());
-        names.push(Some(format!("{}.{}", quoted(schema), quoted(&chunk.name))));
+        names.push(Some(format!("{}.{}", quote_identifier(schema), quote_identifier(&chunk.name))));
         let compressed = chunk.compressed.is_some();
         let before = Rewritten { chunk: chunk.id, compressed, after_commit };
         let state = match session.block.pending_compression(chunk.id) {

@@ -25,9 +25,11 @@ use hypertide_proto::{
     time::TimeRange,
 };
 use hypertide_runtime::Error;
-use hypertide_sql::parser::one_statement;
+use hypertide_sql::{
+    parser::one_statement,
+    quoting::{qualified, quoted},
+};
 use hypertide_storage::Tombstone;
-use hypertide_system_catalog::table_ddl::{qualified, quoted};
 use hypertide_write::{
     locks::LockScope,
     spool::{RowSpool, SpoolFile, join_small_batches},

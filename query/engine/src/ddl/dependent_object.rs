@@ -3,12 +3,11 @@
 use hypertide_meta::catalog::{Catalog, Relation, Routine, TextPlace, UserType};
 use hypertide_proto::ids::TableId;
 use hypertide_runtime::Error;
-use hypertide_sql::parser::{Statement, parse};
-use hypertide_system_catalog::{
-    routine_ddl::full_signature,
-    table_ddl::{qualified, quoted},
-    view_query::full_name,
+use hypertide_sql::{
+    parser::{Statement, parse},
+    quoting::{qualified, quoted},
 };
+use hypertide_system_catalog::{routine_ddl::full_signature, view_query::full_name};
 
 use super::{alter_table, drop, objects, routines};
 use crate::Session;

@@ -11,12 +11,12 @@ use hypertide_proto::{
     version::ClusterVersion,
 };
 use hypertide_runtime::{Error, TransactionStatus};
-use hypertide_sql::{parser, pg_types::text_output::write_text};
-use hypertide_system_catalog::{
-    row_expression,
-    row_expression::KeyTexts,
-    table_ddl::{qualified, quoted},
+use hypertide_sql::{
+    parser,
+    pg_types::text_output::write_text,
+    quoting::{qualified, quoted},
 };
+use hypertide_system_catalog::{row_expression, row_expression::KeyTexts};
 use hypertide_write::abort::release_transaction;
 
 use crate::{

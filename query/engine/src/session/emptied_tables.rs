@@ -4,8 +4,7 @@ use hypertide_distributed::Snapshot;
 use hypertide_meta::catalog::{LockMode, Reject};
 use hypertide_proto::{ids::TableId, version::ClusterVersion};
 use hypertide_runtime::Error;
-use hypertide_sql::parser::one_statement;
-use hypertide_system_catalog::table_ddl::qualified;
+use hypertide_sql::{parser::one_statement, quoting::qualified};
 
 use super::plan_query;
 use crate::Session;

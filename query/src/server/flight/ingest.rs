@@ -19,7 +19,7 @@ use hypertide_engine::Session;
 use hypertide_meta::catalog::{Reject, TEMP_SCHEMA};
 use hypertide_proto::schema::ColumnType;
 use hypertide_runtime::{Error, SqlState, metrics};
-use hypertide_system_catalog::table_ddl::{qualified, quoted};
+use hypertide_sql::quoting::{qualified, quoted};
 use tonic::metadata::MetadataMap;
 
 use super::{

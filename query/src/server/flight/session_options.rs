@@ -13,8 +13,7 @@ use hypertide_engine::{
     session::{change_setting::set_one, database::find_database, write_id::WRITE_ID},
 };
 use hypertide_runtime::{Error, settings::is_of_transaction};
-use hypertide_sql::parser::set::SettingScope;
-use hypertide_system_catalog::table_ddl::quoted;
+use hypertide_sql::{parser::set::SettingScope, quoting::quoted};
 use prost::{Message, Oneof};
 use tonic::metadata::MetadataMap;
 

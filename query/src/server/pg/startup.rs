@@ -9,6 +9,7 @@ use hypertide_runtime::{
     Error, SqlState,
     backends::{Backends, Protocol, Seat},
 };
+use hypertide_sql::quoting::standard_literal;
 use hypertide_system_catalog::pg_catalog::dump::RESTORE_SETTING;
 use pgwire::messages::{
     PgWireBackendMessage as Message,
@@ -244,9 +245,9 @@ async fn set(session: &mut Session, name: &str, value: &str) -> Result<(), Error
     // Some clients quote the encoding's name, so only its letters and digits are kept.
     let value: String = match name.eq_ignore_ascii_case("client_encoding") {
         true => value.chars().filter(|letter| letter.is_ascii_alphanumeric()).collect(),
-        false => value.replace('\'', "''"),
+        false => value.to_owned(),
     };
-    let sql = format!("SET {name} TO '{value}'");
+    let sql = format!("SET {name} TO {}", standard_literal(&value));
     let statement = session.prepare(&sql, &[]).await?;
     session.execute(&statement, Vec::new()).await?;
     Ok(())

@@ -22,7 +22,10 @@ use super::{
     byte_position,
     tree_walk::{WalkStep, walk, walk_expressions, walk_expressions_mut},
 };
-use crate::pg_types::{catalog::catalog, pg_type::PgType, type_names::named_type};
+use crate::{
+    pg_types::{catalog::catalog, pg_type::PgType, type_names::named_type},
+    quoting::standard_literal,
+};
 
 /// Greatest number of literals that become parameters.
 const LITERALS_MAX: usize = 256;
@@ -144,7 +147,7 @@ impl FilterLiteral {
         let is_negated = matches!(expr, Expr::UnaryOp { .. });
         let (written, text, pg_type) = match &value.value {
             Value::SingleQuotedString(text) if !is_negated => {
-                (format!("'{}'", text.replace('\'', "''")), text.clone(), None)
+                (standard_literal(text), text.clone(), None)
             }
             Value::Number(digits, false) if !digits.contains('_') => {
                 let text = if is_negated { format!("-{digits}") } else { digits.clone() };

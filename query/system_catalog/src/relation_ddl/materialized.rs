@@ -10,10 +10,12 @@
 use hypertide_meta::catalog::{AnyView, CaggHistory, CaggView, Catalog, Table};
 use hypertide_planner::cagg::kept_history::ORPHANED;
 use hypertide_proto::{schema::Column, version::ClusterVersion};
-use hypertide_sql::functions::quote_literal;
+use hypertide_sql::{
+    functions::quote_literal,
+    quoting::{qualified, quoted},
+};
 
 use super::name_of;
-use crate::table_ddl::{qualified, quoted};
 
 /// Returns a table in the form in which a restore first creates it.
 pub(crate) fn saved_table(catalog: &Catalog, table: &Table) -> Table {

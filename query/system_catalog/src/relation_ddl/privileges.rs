@@ -7,14 +7,13 @@ use hypertide_proto::{
     acl::{AclItem, AclKind, AclMode, PUBLIC},
     version::ClusterVersion,
 };
-use hypertide_sql::functions::quote_literal;
+use hypertide_sql::{
+    functions::quote_literal,
+    quoting::{qualified, quoted},
+};
 
 use super::name_of;
-use crate::{
-    routine_ddl::full_signature,
-    search_path::split,
-    table_ddl::{qualified, quoted},
-};
+use crate::{routine_ddl::full_signature, search_path::split};
 
 /// Returns the statements for the present database. They run when all its objects exist.
 pub(super) fn statements(catalog: &Catalog) -> Vec<String> {

@@ -3,9 +3,10 @@
 use hypertide_meta::catalog::{
     ColumnHints, ReplicaIdentity, StorageHints, StorageParameters, Table,
 };
-use hypertide_sql::functions::{quote_identifier, quote_literal};
-
-use super::{qualified, quoted};
+use hypertide_sql::{
+    functions::{quote_identifier, quote_literal},
+    quoting::{qualified, quoted},
+};
 
 /// Returns the statement that sets the hints of a table again, once it has its indexes; `None` if it has no hints.
 pub(super) fn alter_statement(table: &Table, hints: &StorageHints) -> Option<String> {

@@ -7,13 +7,11 @@ use hypertide_sql::{
     functions::{io::domain_check::ConstraintNames, quote_literal},
     parser::parse_expression,
     pg_types::{catalog::catalog as built_in, pg_type::PgType},
+    quoting::{qualified, quoted},
 };
 
 use super::{UserTypes, sql_name};
-use crate::{
-    relation_ddl::{create_sequence, set_position},
-    table_ddl::{qualified, quoted},
-};
+use crate::relation_ddl::{create_sequence, set_position};
 
 impl UserTypes<'_> {
     /// Returns the type of the values of a declared type, which differs for a domain and for arrays of one.

@@ -5,7 +5,7 @@ use hypertide_meta::{
     Image,
     catalog::{AclObject, Catalog, Database, DatabaseId},
 };
-use hypertide_sql::functions::quote_literal;
+use hypertide_sql::{functions::quote_literal, quoting::quoted};
 
 use crate::{
     relation_ddl,
@@ -135,7 +135,6 @@ fn is_unused(catalog: &Catalog) -> bool {
 }
 
 fn database_statements(database: &Database) -> Vec<String> {
-    use table_ddl::quoted;
     let Database {
         id: _,
         name,

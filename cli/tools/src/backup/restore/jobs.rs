@@ -4,13 +4,13 @@
 
 use anyhow::Context;
 use hypertide_client::output::escape_to_one_line;
-use hypertide_sql::functions::quote_literal;
+use hypertide_sql::{
+    functions::quote_literal,
+    quoting::{qualified, quoted},
+};
 use tokio_postgres::{Client, Row};
 
-use crate::backup::{
-    schema_file::without_comments,
-    snapshot::{in_words, qualified, quoted},
-};
+use crate::backup::{schema_file::without_comments, snapshot::in_words};
 
 /// Starts of the statements with which the backups of all releases create a job.
 const CREATIONS: [&str; 4] = [

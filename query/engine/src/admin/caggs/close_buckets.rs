@@ -1,10 +1,8 @@
 //! The function `close_buckets`.
 
 use hypertide_runtime::{Error, access::Right};
-use hypertide_system_catalog::{
-    table_ddl::{qualified, quoted},
-    typed_row::{cell_types::Int8, signed},
-};
+use hypertide_sql::quoting::{qualified, quoted};
+use hypertide_system_catalog::typed_row::{cell_types::Int8, signed};
 
 use super::{find_cagg, invalid_value};
 use crate::{

@@ -11,8 +11,7 @@ use hypertide_distributed::Snapshot;
 use hypertide_meta::catalog::{Command, Outcome, Reject, Table};
 use hypertide_proto::ids::TableId;
 use hypertide_runtime::Error;
-use hypertide_sql::parser::one_statement;
-use hypertide_system_catalog::table_ddl::qualified;
+use hypertide_sql::{parser::one_statement, quoting::qualified};
 use hypertide_write::{
     row_checks::null_in,
     spool::{RowSpool, RowStream, SpoolFile, join_small_batches},

@@ -11,8 +11,9 @@ use hypertide_sql::{
         catalog::{CastContext, cast_method, catalog},
         pg_type::PgType,
     },
+    quoting::qualified,
 };
-use hypertide_system_catalog::{table_ddl::qualified, user_types::sql_name, view_query};
+use hypertide_system_catalog::{user_types::sql_name, view_query};
 use sqlparser::ast::{AlterColumnOperation, AlterTableOperation, DataType, Expr, Ident, Value};
 
 use super::{

@@ -16,11 +16,9 @@ use hypertide_runtime::Error;
 use hypertide_sql::{
     parser::{definition::alter_table::TableAction, fold, one_statement},
     pg_types::pg_type::PgType,
+    quoting::{qualified, quoted},
 };
-use hypertide_system_catalog::{
-    table_ddl::{qualified, quoted},
-    user_types::sql_name,
-};
+use hypertide_system_catalog::user_types::sql_name;
 use hypertide_write::spool::{RowSpool, RowStream, SpoolFile, join_small_batches};
 use sqlparser::ast::{AlterTableOperation, ColumnDef};
 

@@ -16,10 +16,10 @@ use hypertide_sql::{
         tree_walk::walk_expressions_mut,
     },
     pg_types::catalog::{ProcedureKind, catalog},
+    quoting::quoted,
 };
 use hypertide_system_catalog::{
     row_expression::print_expression,
-    table_ddl::quoted,
     view_query::{current_text, parse_query},
 };
 use sqlparser::ast::{BinaryOperator, Expr, Ident};

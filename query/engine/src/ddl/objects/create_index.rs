@@ -14,10 +14,11 @@ use hypertide_proto::{
     version::ClusterVersion,
 };
 use hypertide_runtime::Error;
-use hypertide_sql::parser::{
-    fold, one_statement, table_name, tree_walk::walk_expressions, unsupported_statement,
+use hypertide_sql::{
+    parser::{fold, one_statement, table_name, tree_walk::walk_expressions, unsupported_statement},
+    quoting::qualified,
 };
-use hypertide_system_catalog::{indexes::named_columns, row_expression, table_ddl::qualified};
+use hypertide_system_catalog::{indexes::named_columns, row_expression};
 use sqlparser::ast::{
     CreateIndex, Expr, Ident, IndexColumn, IndexType, OrderBySort, Statement as Ast,
 };

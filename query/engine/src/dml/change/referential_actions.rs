@@ -8,8 +8,8 @@ use datafusion::execution::memory_pool::MemoryConsumer;
 use hypertide_distributed::Snapshot;
 use hypertide_meta::catalog::{ForeignKeyId, ReferentialAction, Reject, Relation, TableLink};
 use hypertide_runtime::Error;
+use hypertide_sql::quoting::quoted;
 use hypertide_storage::batch::bytes_of;
-use hypertide_system_catalog::table_ddl::quoted;
 use hypertide_write::{
     references::{ChangedSide, DigestSet, KeyLog, KeyValues, RemovalCause},
     writer::Writer,

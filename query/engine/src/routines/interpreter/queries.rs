@@ -17,6 +17,7 @@ use hypertide_sql::{
         split,
     },
     pg_types::pg_type::PgType,
+    quoting::standard_literal,
 };
 
 use super::{Interpreter, NULL_VALUE_NOT_ALLOWED, SYNTAX_ERROR};
@@ -258,7 +259,7 @@ impl Interpreter<'_> {
             return error;
         }
         let shown = inputs.map(|(name, value)| match self.write_text(value)? {
-            Some(text) => Ok(format!("{name} = '{}'", text.replace('\'', "''"))),
+            Some(text) => Ok(format!("{name} = {}", standard_literal(&text))),
             None => Ok(format!("{name} = NULL")),
         });
         match shown.collect::<Result<Vec<_>, Error>>() {

@@ -10,8 +10,8 @@ use hypertide_runtime::Error;
 use hypertide_sql::{
     parser::one_statement,
     pg_types::{catalog::catalog, pg_type::PgType},
+    quoting::{qualified, quoted},
 };
-use hypertide_system_catalog::table_ddl::{qualified, quoted};
 use hypertide_write::references::{ChangedSide, DigestSet, KeyValues};
 use sqlparser::ast::Statement as Ast;
 

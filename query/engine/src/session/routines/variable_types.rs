@@ -11,6 +11,7 @@ use hypertide_sql::{
         plpgsql::tree::{TypeName, Variable, VariablePath},
     },
     pg_types::{catalog::catalog, pg_type::PgType},
+    quoting,
 };
 use sqlparser::ast::{DataType as SqlType, Statement as Ast};
 
@@ -134,8 +135,7 @@ async fn columns_of(frame: &Frame, names: &[String]) -> Result<Vec<(String, PgTy
             .map(|column| (column.name.clone(), PgType::declared_for(column)))
             .collect());
     }
-    let quoted: Vec<_> =
-        names.iter().map(|name| format!("\"{}\"", name.replace('"', "\"\""))).collect();
+    let quoted: Vec<_> = names.iter().map(|name| quoting::quoted(name)).collect();
     let Ast::Query(query) = one_statement(&format!("SELECT * FROM {}", quoted.join(".")))? else {
         unreachable!("it is a query")
     };

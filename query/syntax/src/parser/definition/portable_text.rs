@@ -16,6 +16,7 @@ use crate::{
         tokens::is_word,
         tree_walk::{WalkStep, walk},
     },
+    quoting::standard_literal,
 };
 
 /// Functions that return the size of a `regclass`.
@@ -60,7 +61,7 @@ pub fn add_schemas(
         } else if let Some(name) = relation_literal(window)
             && let Some(schema) = schema_of(SearchedName::Relation(name))
         {
-            let literal = format!("'{}'", format!("{schema}.{name}").replace('\'', "''"));
+            let literal = standard_literal(&format!("{schema}.{name}"));
             result.replace_range(offset(span.start)..offset(span.end), &literal);
         }
     }

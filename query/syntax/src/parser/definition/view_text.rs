@@ -24,6 +24,7 @@ use crate::{
         tokens::is_word,
         tree_walk::{SyntaxTree, WalkStep, walk},
     },
+    quoting::standard_literal,
 };
 
 /// A query with its text.
@@ -121,7 +122,7 @@ impl<'a> ViewText<'a> {
                 if !is_quoted_literal(&token) {
                     return Err(Error::unsupported(format_args!("storing the literal at {token}")));
                 }
-                self.literals.push((bytes, format!("'{}'", value.replace('\'', "''"))));
+                self.literals.push((bytes, standard_literal(value)));
             }
         }
         Ok(self)

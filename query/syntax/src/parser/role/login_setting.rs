@@ -9,6 +9,7 @@ use crate::{
         Statement,
         set::{Set, SettingScope, parse_reset, parse_set, setting_name},
     },
+    quoting::quoted,
 };
 
 /// A change of the settings with which sessions begin.
@@ -88,6 +89,6 @@ impl Rest<'_, '_> {
         };
         let is_plain = !name.is_empty()
             && name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'_'));
-        Ok(if is_plain { name } else { format!("\"{}\"", name.replace('"', "\"\"")) })
+        Ok(if is_plain { name } else { quoted(&name) })
     }
 }

@@ -9,12 +9,12 @@ use hypertide_meta::{
     Image,
     catalog::{Catalog, Routine},
 };
+use hypertide_sql::quoting::qualified;
 
 use super::restore_steps::as_settings;
 use crate::{
     job_ddl::user_job_statements,
     pg_catalog::{oid, roles, tables::ClassRow},
-    table_ddl::qualified,
     typed_row::signed,
 };
 

@@ -9,6 +9,7 @@ use hypertide_proto::{ids::TableId, schema::Column};
 use hypertide_sql::{
     parser::definition::object::{AGGREGATE_TRIGGER, POLICIES_TRIGGER},
     pg_types::{catalog::catalog, pg_type::PgType},
+    quoting::{qualified, quoted, standard_literal},
 };
 
 use super::{RESTORE_SETTING, has_history, job_views::JobView, partials_name};
@@ -18,7 +19,6 @@ use crate::{
     pg_catalog::{functions::number, oid, oid::SessionCatalog},
     relation_ddl::materialized::{cagg_options, is_saved_whole, saved_table},
     table_ddl,
-    table_ddl::{literal, qualified, quoted},
     typed_row::signed,
     view_query,
 };
@@ -165,7 +165,7 @@ fn aggregate_statements(image: &Image, cagg: CaggView<'_>) -> Vec<String> {
         "CREATE MATERIALIZED VIEW {} ({}) WITH (hypertide.prebuilt, hypertide.partials = {}{}) AS {}{}",
         qualified(&cagg.view.header.schema, &cagg.view.header.name),
         columns.join(", "),
-        literal(&store.name),
+        standard_literal(&store.name),
         cagg_options(catalog, cagg),
         view_query::current_text(catalog, cagg.view),
         if is_saved_whole(catalog, cagg) { " WITH NO DATA" } else { "" },
@@ -177,7 +177,7 @@ fn aggregate_statements(image: &Image, cagg: CaggView<'_>) -> Vec<String> {
 /// Wraps each statement in a SET. The last one has no semicolon.
 pub(super) fn as_settings(statements: &[String]) -> String {
     let set = |statement: &String| match statement.contains('$') {
-        true => format!("SET {RESTORE_SETTING} = {}", literal(statement)),
+        true => format!("SET {RESTORE_SETTING} = {}", standard_literal(statement)),
         false => format!("SET {RESTORE_SETTING} = $${statement}$$"),
     };
     statements.iter().map(set).collect::<Vec<_>>().join(";\n")

@@ -24,6 +24,7 @@ use crate::{
         pg_type::PgType,
         text_output::TextColumn,
     },
+    quoting::standard_literal,
 };
 
 impl BodyPrinter<'_> {
@@ -179,7 +180,7 @@ impl BodyPrinter<'_> {
     fn write_constant(&mut self, written: &str, target: PgType) -> Option<String> {
         let text = self.output_text(written, target).unwrap_or_else(|| written.to_owned());
         let is_unsigned = text.starts_with(|first: char| first.is_ascii_digit());
-        let quoted = format!("'{}'", text.replace('\'', "''"));
+        let quoted = standard_literal(&text);
         match target {
             PgType::BOOL => Some((text == "t").to_string()),
             PgType::INT4 if is_unsigned => Some(text),

@@ -5,6 +5,7 @@ use std::ops::Range;
 use sqlparser::{keywords::Keyword, parser::ParserError, tokenizer::Token};
 
 use super::{Rewrite, word};
+use crate::quoting::{quoted, standard_literal};
 
 impl Rewrite<'_> {
     /// Turns a target of ON CONFLICT with expressions or WHERE into a name that holds their texts.
@@ -55,12 +56,8 @@ impl Rewrite<'_> {
         let texts = range.filter_map(|at| self.token(at, 0)).map(|token| match token {
             Token::SingleQuotedString(text)
             | Token::EscapedStringLiteral(text)
-            | Token::UnicodeStringLiteral(text) => {
-                format!("'{}'", text.replace('\'', "''"))
-            }
-            Token::Word(name) if name.quote_style.is_some() => {
-                format!("\"{}\"", name.value.replace('"', "\"\""))
-            }
+            | Token::UnicodeStringLiteral(text) => standard_literal(text),
+            Token::Word(name) if name.quote_style.is_some() => quoted(&name.value),
             other => other.to_string(),
         });
         texts.collect::<Vec<_>>().join(" ")
