@@ -10,10 +10,9 @@ mod key_values;
 use std::{collections::BTreeMap, sync::Arc};
 
 use arrow::array::{BooleanArray, RecordBatch};
-use datafusion::execution::DiskManager;
 use hypertide_meta::catalog::{Catalog, CheckedKeys, ForeignKeyId, Table};
 use hypertide_proto::ids::TableId;
-use hypertide_runtime::Error;
+use hypertide_runtime::{Error, statistics::temp_files::TempFiles};
 
 pub use self::{
     key_log::KeyLog,
@@ -104,7 +103,7 @@ impl NotedKeys {
         table: &Table,
         old: Option<&RecordBatch>,
         new: &RecordBatch,
-        disk: &Arc<DiskManager>,
+        files: &Arc<TempFiles>,
     ) -> Result<(), Error> {
         for key in table.foreign_keys.iter().filter(|_| new.num_rows() > 0) {
             let mut values = KeyValues::of_rows(key, ChangedSide::Child, table, new)?;
@@ -129,7 +128,7 @@ impl NotedKeys {
                 false => !distinct.contains(&digest),
             };
             let are_new: Vec<bool> = values.digests()?.into_iter().map(is_new).collect();
-            log.push(values.filter(&BooleanArray::from(are_new))?.rows, disk)?;
+            log.push(values.filter(&BooleanArray::from(are_new))?.rows, files)?;
         }
         Ok(())
     }
@@ -141,7 +140,7 @@ impl NotedKeys {
         table: &Table,
         old: &RecordBatch,
         new: Option<&RecordBatch>,
-        disk: &Arc<DiskManager>,
+        files: &Arc<TempFiles>,
     ) -> Result<(), Error> {
         for link in catalog.foreign_keys_to(table.id) {
             let mut values = KeyValues::of_rows(link.key, ChangedSide::Parent, table, old)?;
@@ -153,7 +152,7 @@ impl NotedKeys {
             }
             let values = values.filter(&values.are_complete()?)?;
             if values.count() > 0 {
-                self.removed.entry((link.id(), cause)).or_default().push(values.rows, disk)?;
+                self.removed.entry((link.id(), cause)).or_default().push(values.rows, files)?;
             }
         }
         Ok(())

@@ -51,7 +51,7 @@ pub struct SpoolFile {
 /// Bytes in a [`SpoolFile`].
 #[derive(Clone, Debug)]
 pub struct SpoolPiece {
-    file: Arc<SpoolFile>,
+    pub(crate) file: Arc<SpoolFile>,
     offset: u64,
     bytes: usize,
     hash: u64,
@@ -67,8 +67,14 @@ pub struct RowSpool {
 impl SpoolFile {
     /// Creates a file in the directory of the node, or without one in the system's temporary directory.
     pub async fn create(files: &Arc<TempFiles>) -> Result<Arc<Self>, Error> {
+        let files = Arc::clone(files);
+        blocking(move || Self::create_now(&files)).await
+    }
+
+    /// Like [`Self::create`]. Blocking.
+    pub(crate) fn create_now(files: &Arc<TempFiles>) -> Result<Arc<Self>, Error> {
         let dir = files.dir.as_deref().map_or_else(std::env::temp_dir, Path::to_owned);
-        let file = blocking(move || tempfile::tempfile_in(dir).map_err(failure)).await?;
+        let file = tempfile::tempfile_in(dir).map_err(failure)?;
         Ok(Arc::new(Self {
             file,
             end: AtomicU64::new(0),
@@ -84,7 +90,15 @@ impl SpoolFile {
     /// Adds a piece with one batch.
     pub async fn append_batch(self: &Arc<Self>, rows: RecordBatch) -> Result<SpoolPiece, Error> {
         let file = Arc::clone(self);
-        blocking(move || file.append(&encode_batch(&rows)?)).await
+        blocking(move || file.append_batch_now(&rows)).await
+    }
+
+    /// Like [`Self::append_batch`]. Blocking.
+    pub(crate) fn append_batch_now(
+        self: &Arc<Self>,
+        rows: &RecordBatch,
+    ) -> Result<SpoolPiece, Error> {
+        self.append(&encode_batch(rows)?)
     }
 
     /// Adds a piece. Blocking.
@@ -111,11 +125,13 @@ impl Drop for SpoolFile {
 impl SpoolPiece {
     /// Reads a piece of [`SpoolFile::append_batch`].
     pub async fn read_batch(self) -> Result<RecordBatch, Error> {
-        blocking(move || {
-            let mut batches = StreamReader::try_new(Cursor::new(self.read()?), None)?;
-            Ok(batches.next().expect("a piece has one batch")?)
-        })
-        .await
+        blocking(move || self.read_batch_now()).await
+    }
+
+    /// Like [`Self::read_batch`]. Blocking.
+    pub(crate) fn read_batch_now(&self) -> Result<RecordBatch, Error> {
+        let mut batches = StreamReader::try_new(Cursor::new(self.read()?), None)?;
+        Ok(batches.next().expect("a piece has one batch")?)
     }
 
     /// Reads and verifies the bytes. Blocking.

@@ -5,7 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use datafusion::execution::{DiskManager, memory_pool::MemoryPool};
+use datafusion::execution::memory_pool::MemoryPool;
 use hypertide_meta::{
     CatalogWriter, Error as MetaError,
     catalog::{Chunk, Command, Health, Outcome, Reject},
@@ -35,8 +35,6 @@ pub struct WriteContext {
     pub memory_bytes: usize,
     /// Directory for the kept rows that exceed their share of it.
     pub temp_files: Arc<TempFiles>,
-    /// Temporary files for the keys that wait for their check.
-    pub disk: Arc<DiskManager>,
     /// Longest time that a step of the write may take.
     pub commit_deadline: Duration,
     /// Small appends that wait to commit in groups.

@@ -230,7 +230,6 @@ impl Engine {
             catalog: Arc::clone(&self.catalog),
             channels: self.channels.clone(),
             memory_pool: Arc::clone(&self.runtime.memory_pool),
-            disk: Arc::clone(&self.runtime.disk_manager),
             memory_bytes: self.config.memory_bytes,
             temp_files: Arc::clone(&self.temp_files),
             commit_deadline: self.config.commit_deadline,

@@ -74,7 +74,7 @@ impl Session {
             if self.block.constraint_modes.is_deferred(link) {
                 let deferred = writer.references.deferred.entry((id, side)).or_default();
                 for rows in log.portions() {
-                    deferred.push(rows?, &self.engine.runtime.disk_manager)?;
+                    deferred.push(rows?, &self.engine.temp_files)?;
                 }
                 continue;
             }
@@ -202,7 +202,7 @@ impl Session {
                     .found
                     .entry(check.id)
                     .or_default()
-                    .push(keys.rows, &self.engine.runtime.disk_manager)?;
+                    .push(keys.rows, &self.engine.temp_files)?;
             }
         }
         Ok(())

@@ -42,7 +42,7 @@ impl AfterQueue {
         // A copy, since a slice would keep its whole batch in memory.
         let kept = UInt32Array::from_iter_values(kept.map(|(_, row)| row));
         let rows = take_record_batch(&rows.side_by_side(&[lists])?, &kept)?;
-        self.0.push(rows, &frame.engine.runtime.disk_manager)
+        self.0.push(rows, &frame.engine.temp_files)
     }
 
     /// Reads the rows of a table with these columns.

@@ -29,7 +29,7 @@ impl Writer {
 
     pub fn note_inserted(&mut self, table: &Table, rows: &RecordBatch) -> Result<(), Error> {
         self.changes_of(table).inserted += rows.num_rows() as u64;
-        self.references.note_references(table, None, rows, &self.context.disk)
+        self.references.note_references(table, None, rows, &self.context.temp_files)
     }
 
     /// Notes rows that have at least the columns of the unique keys, and all if a cursor watches the table.
@@ -46,7 +46,7 @@ impl Writer {
         new: &RecordBatch,
     ) -> Result<(), Error> {
         self.changes_of(table).updated += new.num_rows() as u64;
-        self.references.note_references(table, Some(old), new, &self.context.disk)?;
+        self.references.note_references(table, Some(old), new, &self.context.temp_files)?;
         self.note_removals(table, old, Some(new))
     }
 
@@ -69,6 +69,6 @@ impl Writer {
             return Ok(());
         }
         let image = self.context.catalog.image();
-        self.references.note_removals(&image.catalog, table, old, new, &self.context.disk)
+        self.references.note_removals(&image.catalog, table, old, new, &self.context.temp_files)
     }
 }

@@ -126,7 +126,6 @@ fn context_of(catalog: Arc<dyn CatalogWriter>) -> Arc<WriteContext> {
         channels: Channels::default(),
         memory_pool: Arc::clone(&runtime.memory_pool),
         memory_bytes: 256 << 20,
-        disk: Arc::clone(&runtime.disk_manager),
         temp_files: Arc::new(TempFiles::new(runtime, None)),
         commit_deadline: Duration::from_secs(30),
         append_queues: AppendQueues::new(tokio::runtime::Handle::current()),

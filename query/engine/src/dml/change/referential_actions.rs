@@ -127,7 +127,7 @@ impl RemovedKeys {
             for rows in found.portions() {
                 let keys = KeyValues { key: link.key, rows: rows? };
                 let keys = keys.filter_by(|digest| !removed.contains(&digest))?;
-                kept.push(keys.rows, &session.engine.runtime.disk_manager)?;
+                kept.push(keys.rows, &session.engine.temp_files)?;
             }
             *found = kept;
         }
@@ -138,7 +138,7 @@ impl RemovedKeys {
         let mut old = KeyLog::default();
         for rows in self.log.portions() {
             let keys = KeyValues { key: link.key, rows: rows? }.without_new_keys()?;
-            old.push(keys.rows, &session.engine.runtime.disk_manager)?;
+            old.push(keys.rows, &session.engine.temp_files)?;
         }
         Ok(old)
     }
