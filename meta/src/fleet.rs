@@ -20,6 +20,8 @@ use hypertide_proto::{
     wire::meta::{ChunkProgress, FailedTask, HeartbeatRequest},
 };
 use imbl::OrdMap;
+use replica_search::ReplicaSearch;
+use unlisted::Unlisted;
 
 use crate::{
     catalog::{Catalog, Chunk, Command},
@@ -29,8 +31,6 @@ use crate::{
         plan::{SeenChunk, SeenCompression, SeenNode},
     },
 };
-use replica_search::ReplicaSearch;
-use unlisted::Unlisted;
 
 /// Time of silence after which a data node counts as down.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
@@ -48,12 +48,16 @@ const WALK_PAUSE_MAX: Duration = Duration::from_secs(10);
 /// Maximum number of chunks in one progress command.
 const PROGRESS_CHUNKS: usize = 4_096;
 
+/// Time after the start of an access node in which a data node that it has never heard is not down. That would seal its chunks.
+const START_GRACE: Duration = Duration::from_secs(15);
+
 /// The data nodes that have reported.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Fleet {
     nodes: Mutex<BTreeMap<NodeId, Heard>>,
     /// The time for which this process has been running without a freeze.
     running: Mutex<Option<Range<Instant>>>,
+    started: Instant,
 }
 
 /// The chunks that a disk has reported.
@@ -90,7 +94,18 @@ pub(crate) struct Summary {
     pub(crate) free_bytes: u64,
 }
 
+impl Default for Fleet {
+    fn default() -> Self {
+        Self { nodes: Mutex::default(), running: Mutex::default(), started: Instant::now() }
+    }
+}
+
 impl Fleet {
+    /// Returns true while a data node that has never reported may be starting together with this process.
+    pub(crate) fn is_starting(&self) -> bool {
+        self.started.elapsed() < START_GRACE
+    }
+
     /// Notes that this process runs, and returns the end of its last freeze. Before that it heard nobody, which is no reason to
     /// suspect a data node. A task must call this twice a second.
     pub(crate) fn note_running(&self, now: Instant) -> Instant {

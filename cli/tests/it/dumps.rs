@@ -8,10 +8,6 @@ const SCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/clients/dumps"
 
 #[test]
 fn a_dump_restores_hypertables_and_continuous_aggregates() {
-    if Command::new("pg_dump").arg("--version").output().is_err() {
-        eprintln!("pg_dump is not installed");
-        return;
-    }
     let cluster = Cluster::start(1, 1);
     let run = |program: &str, database: &str, arguments: &[&str]| {
         let url = format!("postgresql://hypertide@{}/{database}", cluster.endpoint("a1", "pg"));

@@ -85,9 +85,7 @@ async fn check_directories(stored: StoredCluster) {
     cluster.wait_whole();
     // Each access node has reached its catalog in another way: see `scripts/store_release.py`.
     for node in cluster.access() {
-        stored
-            .compare_answers(&cluster.connect(&node).await, |sql| is_comparable(&cluster, sql))
-            .await;
+        stored.compare_answers(&cluster.connect(&node).await, |_| true).await;
     }
     if stored.variant == "secured" {
         check_reader(&cluster).await;
@@ -104,16 +102,10 @@ async fn check_directories(stored: StoredCluster) {
     assert_eq!(format_answer(&client, WRITTEN).await, "6|t|5|7\n", "{stored:?}");
     execute_all(&stored, &client, &REVERTS).await;
     cluster.wait_whole();
-    stored.compare_answers(&client, |sql| is_comparable(&cluster, sql)).await;
+    stored.compare_answers(&client, |_| true).await;
     cluster.check_chunks();
     // A replica that cannot be read is copied from another one, so that only the log shows it.
     assert_eq!(cluster.complaints(&[" WARN "]), [""; 0], "{stored:?}");
-}
-
-/// A data node that starts too late counts as down. That changes lists of chunks: some are sealed, and surplus copies go.
-fn is_comparable(cluster: &Cluster, statement: &str) -> bool {
-    !statement.contains("chunks")
-        || !cluster.access().iter().any(|node| cluster.log_of(node).contains("from the write sets"))
 }
 
 /// Checks that the cluster version rises, and that the access nodes then have the same catalog. One of them has applied the

@@ -68,10 +68,6 @@ fn psql(command: &str, sql: &str) -> Output {
 
 #[test]
 fn psql_verifies_the_server_and_logs_in() {
-    if Command::new("psql").arg("--version").output().is_err() {
-        eprintln!("psql is not installed: nothing was tested");
-        return;
-    }
     let cluster = Cluster::start_secured(1, 1);
     // The second start prints the command again.
     let said = cluster.verb("start", &[]);

@@ -177,7 +177,8 @@ async fn judge_nodes(
     watch.probes = probes.into_iter().flatten().collect();
     let mut changed = false;
     for (data, (silent, steady)) in nodes.iter().zip(silences) {
-        let answered = watch.probes.get(&data.id()).copied();
+        let is_awaited = silent == Duration::MAX && node.fleet().is_starting();
+        let answered = watch.probes.get(&data.id()).copied().filter(|_| !is_awaited);
         let health = judge(Sign { health: data.health, silent, steady, answered });
         if health == data.health {
             continue;
