@@ -55,13 +55,14 @@ async fn an_endless_loop_sends_its_notices_and_can_be_cancelled() {
         run(&client, after).await;
         assert_eq!(count(&client, "t WHERE current_setting('application_name') = ''").await, rows);
     }
-    run(&client, "SET statement_timeout = 100").await;
+    // On a busy machine, even a RESET can take longer than this limit.
+    let limited = cluster.connect("a1").await;
+    run(&limited, "SET statement_timeout = 100").await;
     for endless in
         ["SELECT idle(v) FROM t", "DO $$ BEGIN SET statement_timeout = 0; LOOP END LOOP; END $$"]
     {
-        assert_eq!(sqlstate(&client, endless).await, "57014", "{endless}");
+        assert_eq!(sqlstate(&limited, endless).await, "57014", "{endless}");
     }
-    run(&client, "RESET statement_timeout").await;
     let cancel = async {
         notices.recv().await.unwrap();
         client.cancel_token().cancel_query(NoTls).await.unwrap();
