@@ -1,8 +1,8 @@
-//! Tests the scheduler of jobs, their backup, and the statements of the guide to hypertables.
+//! Tests the scheduler of jobs, and their backup.
 
 mod user_jobs;
 
-use std::{fs, path::Path, time::Instant};
+use std::time::Instant;
 
 use hypertide_proto::version::ClusterVersion;
 use tokio_postgres::Client;
@@ -138,24 +138,4 @@ async fn a_restore_pauses_the_policies_that_would_drop_its_rows() {
         );
         assert_eq!(answer(&client, state).await, expected);
     }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn the_statements_of_the_guide_run() {
-    let guide = fs::read_to_string(
-        Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join("docs/guide/hypertables.md"),
-    )
-    .unwrap();
-    let blocks = guide.split("```sql\n").skip(1).map(|rest| rest.split_once("```").unwrap().0);
-    let statements: Vec<&str> = blocks.flat_map(hypertide_sql::parser::split).collect();
-    assert!(statements.len() > 10, "the statements were not found");
-    let cluster = Cluster::start(1, 3);
-    let client = cluster.connect("a1").await;
-    let mut failed = Vec::new();
-    for statement in statements {
-        if format_answer(&client, statement).await.starts_with("ERROR") {
-            failed.push(statement);
-        }
-    }
-    assert!(failed.is_empty(), "{failed:#?}");
 }

@@ -21,6 +21,7 @@ mod jobs;
 mod large_transactions;
 mod limits;
 mod loading;
+mod manual;
 mod materialized_views;
 mod metrics;
 mod names;
