@@ -164,7 +164,7 @@ impl Session {
             ends_with_call: false,
             backend: None,
             tally: statistics::SessionTally::default(),
-            _counted: metrics::CountedSession::new(),
+            _counted: metrics::CountedSession::open(),
         }
     }
 

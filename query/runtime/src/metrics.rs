@@ -42,13 +42,13 @@ pub fn describe_metrics() {
     describe_gauge!(SESSIONS, "Open sessions over PostgreSQL and Flight SQL");
     describe_counter!(ROWS_WRITTEN, "Rows committed by statements");
     describe_counter!(COMMIT_GROUPS, "Groups in which single-row changes were committed");
-    describe_counter!(GROUPED_STATEMENTS, "Statements in these groups");
+    describe_counter!(GROUPED_STATEMENTS, "Single-row changes that were committed in groups");
     describe_counter!(APPEND_GROUPS, "Groups in which small appends were committed, also of one");
-    describe_counter!(GROUPED_APPENDS, "Transactions in these groups");
+    describe_counter!(GROUPED_APPENDS, "Small appends that were committed in groups");
     describe_counter!(KEY_CHECKS, "Batches of rows whose unique keys were checked, by method");
     describe_gauge!(LOCK_WAITERS, "Statements that wait for a lock");
     describe_counter!(LOCK_WAITS, "Waits for locks that have ended, by type of lock");
-    describe_histogram!(LOCK_WAIT_SECONDS, "Duration of these waits");
+    describe_histogram!(LOCK_WAIT_SECONDS, "Duration of the waits for locks");
     describe_counter!(DEADLOCKS, "Deadlocks whose victim was a session of this access node");
     describe_counter!(JOB_FAILURES, "Runs of jobs that failed on this access node");
     describe_counter!(FRAGMENTS, "Fragments completed on this data node, by outcome");
@@ -153,7 +153,7 @@ pub fn fragment_failed() {
 pub struct CountedSession;
 
 impl CountedSession {
-    pub fn new() -> Self {
+    pub fn open() -> Self {
         gauge!(SESSIONS).increment(1);
         Self
     }

@@ -28,6 +28,7 @@ impl StringInterner {
     pub const BYTES_MAX: usize = i32::MAX as usize;
 
     /// Number of texts.
+    #[expect(clippy::len_without_is_empty, reason = "nobody asks that")]
     pub const fn len(&self) -> usize {
         self.hashes.len()
     }
