@@ -20,7 +20,7 @@ usage: scripts/bench.sh [PART] [OPTION...]
   large    peak memory of each node for a COPY of 5 GB and UPDATEs of 10 million rows
 
 `scripts/bench.sh PART --help` lists the options of a part; `all` takes --baseline, --alone and --page.
-HYPERTIDE_BIN names a binary to measure instead of building one, and HYPERTIDE_COMMIT its commit for the page.
+HYPERTIDE_BIN names a binary to measure instead of building one.
 END
 }
 
@@ -36,8 +36,7 @@ esac
 
 if [[ -z ${HYPERTIDE_BIN:-} && " $* " != *' --help '* && " $* " != *' -h '* ]]; then
     cargo build --release --workspace --bin hypertide
-    export HYPERTIDE_BIN=$target/release/hypertide HYPERTIDE_COMMIT
-    [ ! -e .git ] || HYPERTIDE_COMMIT=$(git describe --always --dirty)
+    export HYPERTIDE_BIN=$target/release/hypertide
 fi
 # These would direct `hypertide bench load` to another cluster.
 unset HYPERTIDE_DIR HYPERTIDE_PG HYPERTIDE_FLIGHT HYPERTIDE_ACCESS HYPERTIDE_CERTS HYPERTIDE_ROLE

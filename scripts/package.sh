@@ -44,7 +44,7 @@ lay_out() {
     install -D -m 644 -t "$top/etc/hypertide" "$files"/{access,data}.toml
     install -D -m 644 -t "$share/hypertide" "$files/alerts.yml"
     install -D -m 644 "$root/LICENSE" "$share/doc/hypertide/copyright"
-    cp -R "$root/README.md" "$root/docs" "$share/doc/hypertide"
+    cp -R "$root"/{README.md,CONTRIBUTING.md,SECURITY.md,docs} "$share/doc/hypertide"
     mkdir -p "$share"/{bash-completion/completions,zsh/"$zsh",fish/vendor_completions.d}
     "$binary" completions bash >"$share/bash-completion/completions/hypertide"
     "$binary" completions zsh >"$share/zsh/$zsh/_hypertide"

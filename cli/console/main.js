@@ -47,7 +47,8 @@ function showConsole() {
     html('aside',
       html('div.brand', html('img', { src: 'console/logo.svg', alt: '' }), 'Hypertide'),
       links,
-      html('div.account', html('div', html('strong', login.role), subline(`in ${login.database}`)),
+      html('div.account', html('div', html('strong', login.role), subline(`in ${login.database}`),
+        subline(`Hypertide ${document.querySelector('meta[name=release]').content}`)),
         html('div.row', button('Theme', toggleTheme), button('Log out', logOut)))),
     html('main.stack', html('header.row.apart', heading, health), outage, content)));
 

@@ -29,6 +29,7 @@ mod manual;
 mod node;
 mod rebalance;
 mod relay;
+mod release;
 mod serve;
 mod status;
 
@@ -48,7 +49,7 @@ const REFUSED_FOR_GOOD: u8 = 78;
 
 /// Hypertide: a distributed time-series SQL database.
 #[derive(Debug, Parser)]
-#[command(name = "hypertide", version, propagate_version = true, arg_required_else_help = true)]
+#[command(name = "hypertide", version = release::RELEASE.as_str(), propagate_version = true, arg_required_else_help = true)]
 struct Cli {
     #[command(subcommand)]
     verb: Verb,

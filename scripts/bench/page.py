@@ -30,8 +30,6 @@ def describe_run(part: str, *other_versions: str) -> str:
     """Returns a paragraph with the command, the date, the machine and the versions."""
     processor = re.search(r"model name\s*: (.*)", Path("/proc/cpuinfo").read_text())
     hypertide = output(os.environ["HYPERTIDE_BIN"], "--version").split()[1]
-    if commit := os.environ.get("HYPERTIDE_COMMIT"):
-        hypertide += f" at {commit}"
     postgres = output(find_program("pg_ctl"), "--version").split()[2]
     versions = ", ".join([f"Hypertide {hypertide}", f"PostgreSQL {postgres}", *other_versions])
     return textwrap.fill(

@@ -11,13 +11,14 @@ use axum::{
     extract::{Request, State},
     http::{HeaderValue, StatusCode, header},
     middleware::{self, Next},
-    response::{IntoResponse, Response},
+    response::{Html, IntoResponse, Response},
     routing::{get, post},
 };
 use hypertide_proto::tls::Caller;
 use hypertide_query::{Error, SqlState, server::Console};
 
 use super::origin::check_origin;
+use crate::release::RELEASE;
 
 const REQUEST_BYTES_MAX: usize = 2 << 20;
 /// Time limit for receiving a request.
@@ -36,7 +37,6 @@ const RESPONSE_HEADERS: [(&str, &str); 5] = [
 macro_rules! console_files {
     ($($kind:literal: [$($path:literal),*],)*) => {
         &[
-            ("/", "text/html; charset=utf-8", include_str!("../../console/index.html")),
             $($((concat!("/console/", $path), $kind, include_str!(concat!("../../console/", $path))),)*)*
         ]
     };
@@ -74,7 +74,9 @@ impl ConsoleSite {
     }
 
     pub(crate) fn routes(self: &Arc<Self>) -> Router {
-        let mut router = Router::new().route("/api", post(answer));
+        let page = Html(include_str!("../../console/index.html").replace("@RELEASE@", &RELEASE));
+        let mut router =
+            Router::new().route("/api", post(answer)).route("/", get(move || async move { page }));
         for &(path, kind, text) in FILES {
             router = router
                 .route(path, get(move || async move { ([(header::CONTENT_TYPE, kind)], text) }));

@@ -46,6 +46,7 @@ afterEach(() => assert.deepEqual(complaints.splice(0), []));
 after(() => Promise.all([browser?.close(), open.stop(), secured.stop()]));
 
 test('the overview has nodes, rates and sizes, and names stay text', async () => {
+  await see(page.locator('.account'), /^Hypertide \d+\.\d+\.\d+ \(commit \w+, cluster version \d+\)$/);
   await see(row('Access nodes', 'a1'), 'leader');
   await see(row('Data nodes', 'd2'), 'free');
   await see(row('Tables', 'readings'), /^[\d.]+ (Ki|Mi)?B$/);
