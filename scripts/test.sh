@@ -35,9 +35,13 @@ run_filtered() {
     exec cargo test "$filter" "$@"
 }
 
+profile=()
 case "$*" in
 '') ;;
---long) export HYPERTIDE_LONG_TESTS=1 ;;
+--long)
+    export HYPERTIDE_LONG_TESTS=1
+    profile=(--config 'profile.dev.package."*".debug-assertions=true' --config 'profile.dev.package."*".overflow-checks=true')
+    ;;
 --help | -h) usage && exit ;;
 -*) usage >&2 && exit 2 ;;
 *) run_filtered "$@" ;;
@@ -88,10 +92,10 @@ with_files_in_memory() {
 run_tests() {
     if ! has_nextest; then
         echo 'Without cargo-nextest, the test programs run one after another, which takes longer.'
-        cargo test --workspace --bins --lib --tests
+        cargo test "${profile[@]}" --workspace --bins --lib --tests
         return
     fi
-    cargo nextest run --workspace --no-fail-fast --profile check --test-threads $((2 * $(nproc))) --color never 2>&1 |
+    cargo nextest run "${profile[@]}" --workspace --no-fail-fast --profile check --test-threads $((2 * $(nproc))) --color never 2>&1 |
         tee "$target/check-tests.log" || return
     printf '\nThe ten slowest tests, and all over 60 s:\n'
     sed -nE 's/^ *(PASS|LEAK) \[ *([0-9]+)\.[0-9]+s\] (\(.*\) )?/\2 /p' "$target/check-tests.log" | sort -rn |
@@ -102,7 +106,7 @@ step need npm npm
 step need "$(command -v initdb || echo '/usr/lib/postgresql/*/bin/initdb')" postgresql
 step need "${CHROMIUM:-chromium}" chromium
 step test_alerts
-step cargo test --workspace --bins --lib --tests --no-run
+step cargo test "${profile[@]}" --workspace --bins --lib --tests --no-run
 step with_files_in_memory run_tests
 step scripts/console.sh test
 step demo
