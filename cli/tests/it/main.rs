@@ -45,3 +45,4 @@ mod terminal;
 mod triggers;
 mod weather;
 mod wire;
+mod write_paths;

@@ -135,7 +135,7 @@ impl StatementTriggers {
         session: &mut Session,
         writer: &mut Writer,
     ) -> Result<(), Error> {
-        if writer.references.awaits_check() {
+        if writer.statement.keys.awaits_check() {
             Box::pin(session.check_statement_keys(writer)).await?;
         }
         for mut triggers in self.tables {

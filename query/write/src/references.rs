@@ -23,17 +23,22 @@ use super::writer::WriteMark;
 /// Number of distinct keys of a statement whose repetitions are left out. The set then takes 2 MiB.
 const DISTINCT_KEYS_MAX: usize = 100_000;
 
-/// The keys that one transaction has noted.
+/// The keys that one statement has noted.
 #[derive(Debug, Default)]
-pub struct NotedKeys {
-    /// Keys of the running statement's new rows.
+pub struct StatementKeys {
+    /// Keys of its new rows.
     pub added: BTreeMap<ForeignKeyId, AddedKeys>,
-    /// Keys that the running statement has removed, and whose actions have not run. The new key follows an updated one.
+    /// Keys that it has removed, and whose actions have not run. The new key follows an updated one.
     pub removed: BTreeMap<(ForeignKeyId, RemovalCause), KeyLog>,
     /// Removed keys that must exist again or be unused when the statement ends.
     pub orphaning: Vec<(ForeignKeyId, KeyLog)>,
-    /// True if actions may have changed rows that the running statement added.
+    /// True if actions may have changed rows that it added.
     pub has_run_actions: bool,
+}
+
+/// The keys that a transaction keeps until its commit.
+#[derive(Debug, Default)]
+pub struct NotedKeys {
     /// Keys whose check waits for the commit.
     pub deferred: BTreeMap<(ForeignKeyId, ChangedSide), KeyLog>,
     /// Keys that were found in their parents.
@@ -70,14 +75,6 @@ pub enum ChangedSide {
 }
 
 impl NotedKeys {
-    /// Forgets the notes of a statement that has failed.
-    pub fn clear_statement(&mut self) {
-        self.added.clear();
-        self.removed.clear();
-        self.orphaning.clear();
-        self.has_run_actions = false;
-    }
-
     /// Forgets the foreign keys that were first used after a savepoint. If its rollback undoes one, the next gets the same id.
     pub fn forget_since(&mut self, savepoint: WriteMark) {
         for (id, _) in self.first_steps.extract_if(.., |_, step| *step >= savepoint) {
@@ -86,15 +83,17 @@ impl NotedKeys {
         }
     }
 
+    /// Makes the commit rely on a check.
+    pub fn rely_on(&mut self, parent: TableId, keys: CheckedKeys) {
+        self.checked.entry(parent).or_insert(keys).merge(keys);
+    }
+}
+
+impl StatementKeys {
     /// Returns true if the statement that ends has noted keys.
     pub fn awaits_check(&self) -> bool {
         assert!(self.removed.is_empty(), "a statement must run the actions of its foreign keys");
         !self.added.is_empty() || !self.orphaning.is_empty()
-    }
-
-    /// Makes the commit rely on a check.
-    pub fn rely_on(&mut self, parent: TableId, keys: CheckedKeys) {
-        self.checked.entry(parent).or_insert(keys).merge(keys);
     }
 
     /// Notes the keys of new rows, unless their `old` versions had the same.

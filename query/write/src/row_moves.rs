@@ -46,8 +46,6 @@ pub struct RowMoves {
     tables: BTreeMap<TableId, TableMoves>,
     /// Number of the statements that have begun.
     statements: u64,
-    /// Number of the one that runs.
-    pub(super) statement: u64,
 }
 
 #[derive(Debug)]
@@ -132,10 +130,10 @@ impl RowMoves {
         }
     }
 
-    /// Begins a statement or a referential action.
-    pub fn begin_statement(&mut self) {
+    /// Returns the number for a statement or a referential action that begins.
+    pub(super) fn next_statement(&mut self) -> u64 {
         self.statements += 1;
-        self.statement = self.statements;
+        self.statements
     }
 
     /// Returns true if the changes of a table must be noted with all their columns.
@@ -155,6 +153,7 @@ impl RowMoves {
         old: &RecordBatch,
         new: Option<&RecordBatch>,
         step: WriteMark,
+        statement: u64,
     ) -> Result<(), Error> {
         let Some(moves) = self.tables.get_mut(&table.id).filter(|_| old.num_rows() > 0) else {
             return Ok(());
@@ -169,7 +168,7 @@ impl RowMoves {
                 continue;
             }
             let end = new.map_or(MoveEnd::Deleted, |new| MoveEnd::Key(new.data().into()));
-            if !moves.try_add(old.data(), RowMove { step, statement: self.statement, end }) {
+            if !moves.try_add(old.data(), RowMove { step, statement, end }) {
                 break;
             }
         }

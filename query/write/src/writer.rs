@@ -18,6 +18,7 @@ use std::{
 use append_buffer::AppendBuffer;
 pub use append_group::AppendQueues;
 use arrow::array::RecordBatch;
+use commit::CommitProgress;
 use datafusion::execution::memory_pool::{MemoryConsumer, MemoryReservation};
 use delete_lists::DeleteLists;
 pub use delete_lists::ListedParts;
@@ -31,13 +32,13 @@ use hypertide_proto::{
     decision::Decision,
     ids::{ChunkId, Rid, TableId, WriteId},
 };
-use hypertide_runtime::{Error, statistics::TableCounters};
+use hypertide_runtime::Error;
 use hypertide_storage::batch::{Encoded, bytes_of, encode};
 pub use lost_replicas::name_lost_replicas;
+use reserve::RowConflict;
 pub use reserve::WriteAttempts;
-use reserve::{RowConflict, StatementPlaces};
 use share::{LoggedPart, PartKind, Share};
-pub use suspended_statement::SuspendedStatement;
+pub use statement_state::StatementState;
 use tokio::task::{JoinHandle, JoinSet};
 use undo::ParkedShare;
 pub use undo::WriteMark;
@@ -70,7 +71,7 @@ mod read_back;
 mod replicate;
 mod reserve;
 mod share;
-mod suspended_statement;
+mod statement_state;
 mod undo;
 
 /// Greatest size of an encoded part, which must fit into one message. Only huge rows make a part that large.
@@ -160,15 +161,12 @@ pub struct Writer {
     memory: MemoryReservation,
     /// A chunk that was sealed or dropped before the commit.
     closed: Option<ChunkId>,
-    /// True if a commit was proposed and its answer was lost.
-    unsure: bool,
-    /// True if no majority of the access nodes responds, so that nobody can tell the outcome.
-    hopeless: bool,
+    progress: CommitProgress,
     /// True if the fence of another session has refused the last commit record.
     pub is_locked_out: bool,
     /// The latest refusal of a reservation.
     conflict: Option<RowConflict>,
-    places: StatementPlaces,
+    pub statement: StatementState,
     /// The session on whose behalf the writer waits.
     pub(crate) waiter: LockWaiter,
     /// The locks of that session; `None` for folds and groups.
@@ -185,15 +183,10 @@ pub struct Writer {
     pub locks: Option<Box<LockClaim>>,
     /// The catalog with which the rows were built, if [`Writer::commit_in_group`] has to confirm it by a read barrier.
     pub unconfirmed: Option<Arc<Image>>,
-    /// The keys that foreign keys have to check.
+    /// The keys that foreign keys have to check at the commit.
     pub references: NotedKeys,
     /// The keys that updatable cursors have to follow.
     pub row_moves: RowMoves,
-    /// Rows that the running statement has changed, for the statistics views.
-    pub changes: Vec<(TableId, TableCounters)>,
-    /// Tables that the triggers and functions of the running statement have changed.
-    pub nested_writes: BTreeSet<TableId>,
-    ended: bool,
 }
 
 impl Writer {
@@ -223,10 +216,9 @@ impl Writer {
             lists: DeleteLists::default(),
             is_locked_out: false,
             closed: None,
-            unsure: false,
-            hopeless: false,
+            progress: CommitProgress::Open,
             conflict: None,
-            places: StatementPlaces::default(),
+            statement: StatementState::default(),
             waiter: LockWaiter::default(),
             session_locks: None,
             waits: true,
@@ -237,9 +229,6 @@ impl Writer {
             unconfirmed: None,
             references: NotedKeys::default(),
             row_moves: RowMoves::default(),
-            changes: Vec::new(),
-            nested_writes: BTreeSet::new(),
-            ended: false,
         }
     }
 
@@ -458,7 +447,7 @@ impl Writer {
 impl Drop for Writer {
     fn drop(&mut self) {
         let is_unknown = self.is_all_buffered() || (self.is_unused() && self.fold.is_none());
-        if !self.ended && !is_unknown {
+        if self.progress != CommitProgress::Ended && !is_unknown {
             self.abort_in_background();
         }
     }

@@ -338,7 +338,7 @@ async fn finish(
     if let Some((schema, _)) = returned.as_ref().filter(|_| prepared.columns.is_some()) {
         prepared.check_result(schema)?;
     }
-    if !writer.references.removed.is_empty() {
+    if !writer.statement.keys.removed.is_empty() {
         Box::pin(referential_actions::run(session, &mut writer, &mut triggers)).await?;
     }
     if !triggers.is_empty() {

@@ -150,8 +150,7 @@ impl<'a> InsertSink<'a> {
         let rows = match &mut self.keyed {
             Some(keyed) => Box::pin(keyed.put(self.writer, rows, self.deadline, firing)).await?,
             None => {
-                self.writer.note_inserted(self.table, &rows)?;
-                self.writer.write(self.table, rows.clone(), self.deadline).await?;
+                self.writer.append(self.table, rows.clone(), self.deadline).await?;
                 if let Some(firing) = firing {
                     Box::pin(firing.note_rows(&RowVersions::inserted(rows.clone())?)).await?;
                 }

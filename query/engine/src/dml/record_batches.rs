@@ -115,8 +115,7 @@ pub(crate) async fn put(
     let rows = row_rules::enforce(frame, table, rows).await?;
     check_generated(table, &given, &rows)?;
     if table.columns.keys.is_empty() {
-        writer.note_inserted(table, &rows)?;
-        return writer.write(table, rows, deadline).await;
+        return writer.append(table, rows, deadline).await;
     }
     Box::pin(put_keyed(frame, table, writer, rows, deadline)).await
 }

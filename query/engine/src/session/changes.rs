@@ -80,11 +80,8 @@ impl Session {
         let mut writer = self.block.lend_writer(&self.engine);
         writer.set_waiter(&self.waiter);
         writer.session_locks = Some(self.locks.clone());
-        writer.references.clear_statement();
-        writer.changes.clear();
-        writer.nested_writes.clear();
+        writer.begin_statement();
         writer.watch_rows(&self.cursors.updatable_tables());
-        writer.row_moves.begin_statement();
         writer.repeats_reads = self.repeats_reads();
         Ok(writer)
     }
@@ -97,12 +94,12 @@ impl Session {
         rows: u64,
         identified: Option<IdentifiedWrites>,
     ) -> Result<u64, Error> {
-        if writer.references.awaits_check()
+        if writer.statement.keys.awaits_check()
             && !identified.as_ref().is_some_and(IdentifiedWrites::is_repetition)
         {
             Box::pin(self.check_statement_keys(&mut writer)).await?;
         }
-        let changes = std::mem::take(&mut writer.changes);
+        let changes = std::mem::take(&mut writer.statement.changes);
         if self.routines.scope.is_some() {
             self.routines.written.extend(changes.iter().map(|(table, _)| *table));
         }

@@ -57,7 +57,7 @@ impl Session {
     /// Checks the keys that a statement has noted, or keeps them for the commit. Its referential actions must have run.
     pub(crate) async fn check_statement_keys(&mut self, writer: &mut Writer) -> Result<(), Error> {
         let image = writer.context().catalog.image();
-        let noted = &mut writer.references;
+        let noted = &mut writer.statement.keys;
         let removed =
             take(&mut noted.orphaning).into_iter().map(|(id, log)| (id, ChangedSide::Parent, log));
         let added =

@@ -270,7 +270,7 @@ impl TriggerFiring<'_> {
             }
         }
         self.triggers.is_changed_by_trigger =
-            writer.nested_writes.contains(&self.triggers.table.id)
+            writer.statement.nested_writes.contains(&self.triggers.table.id)
                 && events != [TriggerEvent::Insert];
         Ok(())
     }

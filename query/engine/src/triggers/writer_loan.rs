@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, mem, sync::Arc};
 
 use hypertide_proto::ids::TableId;
 use hypertide_runtime::Error;
-use hypertide_write::writer::{SuspendedStatement, Writer};
+use hypertide_write::writer::{StatementState, Writer};
 
 use crate::{
     Session,
@@ -17,7 +17,7 @@ pub(crate) struct WriterLoan<'a> {
     pub(crate) session: &'a mut Session,
     /// Holds an unused writer meanwhile.
     place: &'a mut Writer,
-    statement: SuspendedStatement,
+    statement: StatementState,
     /// Nested statements are no part of the hash of a write id.
     identified: Option<IdentifiedWrites>,
     /// Tables that routines had changed before.
@@ -35,8 +35,7 @@ impl<'a> WriterLoan<'a> {
         if !place.is_buffering() {
             Box::pin(place.flush_statement(session.commit_deadline())).await?;
         }
-        let mut statement = SuspendedStatement::default();
-        place.swap_statement(&mut statement);
+        let statement = mem::take(&mut place.statement);
         let writer = mem::replace(place, Writer::new(&session.engine.write_context()));
         session.block.keep_writer(writer);
         let identified = session.block.identified.take();
@@ -60,9 +59,9 @@ impl Drop for WriterLoan<'_> {
             // A nested statement has aborted the transaction, so the outer one must not run again.
             None => self.place.repeats_reads = true,
         }
-        self.place.swap_statement(&mut self.statement);
-        self.place.references.has_run_actions |= !self.session.routines.written.is_empty();
-        self.place.nested_writes.extend(&self.session.routines.written);
+        mem::swap(&mut self.place.statement, &mut self.statement);
+        self.place.statement.keys.has_run_actions |= !self.session.routines.written.is_empty();
+        self.place.statement.nested_writes.extend(&self.session.routines.written);
         self.session.routines.written.append(&mut self.written);
     }
 }

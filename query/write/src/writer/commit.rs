@@ -27,7 +27,25 @@ pub(super) const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Longest wait, after a commit with tombstones, until the data nodes know about it.
 const TELL_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// What a writer knows of the outcome of its transaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum CommitProgress {
+    /// No earlier proposal can commit it.
+    Open,
+    /// A commit was proposed, and its answer was lost.
+    Unsure,
+    /// Like `Unsure`, and no majority of the access nodes responds, so that nobody can tell the outcome.
+    Unknowable,
+    /// It has committed, or its abort has begun.
+    Ended,
+}
+
 impl Writer {
+    /// Returns true if a proposal whose answer was lost may still commit the transaction.
+    pub(super) fn is_unsure(&self) -> bool {
+        matches!(self.progress, CommitProgress::Unsure | CommitProgress::Unknowable)
+    }
+
     /// Commits the transaction. After an error it is aborted, unless the error says that the outcome is unknown.
     pub async fn commit(
         mut self,
@@ -42,7 +60,7 @@ impl Writer {
 
     /// Ends a transaction that a fence has refused. An earlier proposal whose answer was lost may still commit it.
     pub async fn give_up_commit(&mut self, error: Error) -> Result<Committed, Error> {
-        if self.unsure { Box::pin(self.settle(error)).await } else { Err(error) }
+        if self.is_unsure() { Box::pin(self.settle(error)).await } else { Err(error) }
     }
 
     /// Like [`Writer::commit`], but the transaction can try again if its checks of foreign keys were refused. If it is
@@ -65,10 +83,10 @@ impl Writer {
             let Err(error) = result else { return result };
             match self.closed.take() {
                 _ if self.is_locked_out => return Err(error),
-                _ if self.unsure && self.hopeless => {
+                _ if self.progress == CommitProgress::Unknowable => {
                     return Err(self.unknown(&MetaError::NoMajority));
                 }
-                _ if self.unsure => return self.settle(error).await,
+                _ if self.is_unsure() => return self.settle(error).await,
                 Some(chunk) if !self.may_leave(chunk) => return Err(self.closed_error(chunk)),
                 Some(chunk) if Instant::now() < deadline => self.leave(chunk, deadline).await?,
                 _ => return Err(error),
@@ -92,7 +110,7 @@ impl Writer {
             let Err(error) = self.flush_parts(deadline).await else { return Ok(()) };
             match self.closed.take() {
                 Some(chunk) if !self.may_leave(chunk) => return Err(self.closed_error(chunk)),
-                Some(chunk) if !self.unsure && Instant::now() < deadline => {
+                Some(chunk) if !self.is_unsure() && Instant::now() < deadline => {
                     self.leave(chunk, deadline).await?;
                 }
                 _ => return Err(error),
@@ -172,7 +190,7 @@ impl Writer {
                 let context = Arc::clone(&self.context);
                 let commit = Command::Commit(record);
                 tokio::spawn(async move { context.catalog.propose(commit, deadline).await });
-                self.ended = true;
+                self.progress = CommitProgress::Ended;
                 let rows = self.shares.values().map(|share| share.rows).sum();
                 return Ok(Committed::Before(rows));
             }
@@ -196,7 +214,7 @@ impl Writer {
                 }
                 Ok((_, Err(reject @ Reject::KeysRemoved(_)))) => {
                     // An earlier proposal that is still on its way has the same checks, so it cannot commit either.
-                    self.unsure = false;
+                    self.progress = CommitProgress::Open;
                     self.references.is_refused = true;
                     return Err(reject.into());
                 }
@@ -207,9 +225,14 @@ impl Writer {
                 }
                 Ok((_, Err(reject))) => return Err(reject.into()),
                 Err(error) => {
-                    self.unsure |= matches!(error, MetaError::Unknown(_) | MetaError::Undecided);
-                    self.hopeless = matches!(error, MetaError::NoMajority | MetaError::Undecided);
-                    if self.hopeless || Instant::now() + RETRY_DELAY >= deadline {
+                    let is_lost = matches!(error, MetaError::Unknown(_) | MetaError::Undecided);
+                    let is_hopeless = matches!(error, MetaError::NoMajority | MetaError::Undecided);
+                    self.progress = match (is_lost || self.is_unsure(), is_hopeless) {
+                        (false, _) => CommitProgress::Open,
+                        (true, false) => CommitProgress::Unsure,
+                        (true, true) => CommitProgress::Unknowable,
+                    };
+                    if is_hopeless || Instant::now() + RETRY_DELAY >= deadline {
                         return Err(error.into());
                     }
                     // Another proposal is harmless: only the first one in the log counts.
@@ -220,7 +243,7 @@ impl Writer {
     }
 
     async fn committed(&mut self, index: u64, decision: Decision, deadline: Instant) -> Committed {
-        self.ended = true;
+        self.progress = CommitProgress::Ended;
         metrics::rows_written(self.shares.values().map(|share| share.rows).sum());
         let context = Arc::clone(&self.context);
         if self.reserves() {

@@ -27,7 +27,7 @@ impl Writer {
         };
         let found = self.shares.values().filter(|share| share.has_renewed()).find_map(shortage);
         // An earlier proposal may have committed, which the next one finds out.
-        let Some(reject) = found.filter(|_| !self.unsure) else { return Ok(false) };
+        let Some(reject) = found.filter(|_| !self.is_unsure()) else { return Ok(false) };
         if Instant::now() + RETRY_DELAY >= deadline {
             return Err(reject.into());
         }

@@ -1,7 +1,7 @@
 //! Notes changed rows for their [foreign keys](crate::references) and [cursors](crate::row_moves). Costs nothing
 //! for a table without any. Also counts the rows.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc, time::Instant};
 
 use arrow::array::RecordBatch;
 use hypertide_meta::catalog::Table;
@@ -27,9 +27,20 @@ impl Writer {
         table.is_referenced() || self.row_moves.watches(table)
     }
 
+    /// Notes and writes new rows of a table without unique keys, to which its rules were applied.
+    pub async fn append(
+        &mut self,
+        table: &Arc<Table>,
+        rows: RecordBatch,
+        deadline: Instant,
+    ) -> Result<(), Error> {
+        self.note_inserted(table, &rows)?;
+        self.write(table, rows, deadline).await
+    }
+
     pub fn note_inserted(&mut self, table: &Table, rows: &RecordBatch) -> Result<(), Error> {
         self.changes_of(table).inserted += rows.num_rows() as u64;
-        self.references.note_references(table, None, rows, &self.context.temp_files)
+        self.statement.keys.note_references(table, None, rows, &self.context.temp_files)
     }
 
     /// Notes rows that have at least the columns of the unique keys, and all if a cursor watches the table.
@@ -46,16 +57,16 @@ impl Writer {
         new: &RecordBatch,
     ) -> Result<(), Error> {
         self.changes_of(table).updated += new.num_rows() as u64;
-        self.references.note_references(table, Some(old), new, &self.context.temp_files)?;
+        self.statement.keys.note_references(table, Some(old), new, &self.context.temp_files)?;
         self.note_removals(table, old, Some(new))
     }
 
     /// Returns counters for the rows that the running statement changes in a table.
     pub fn changes_of(&mut self, table: &Table) -> &mut TableCounters {
-        if self.changes.last().is_none_or(|(id, _)| *id != table.id) {
-            self.changes.push((table.id, TableCounters::default()));
+        if self.statement.changes.last().is_none_or(|(id, _)| *id != table.id) {
+            self.statement.changes.push((table.id, TableCounters::default()));
         }
-        &mut self.changes.last_mut().expect("the table has the last entry").1
+        &mut self.statement.changes.last_mut().expect("the table has the last entry").1
     }
 
     fn note_removals(
@@ -64,11 +75,11 @@ impl Writer {
         old: &RecordBatch,
         new: Option<&RecordBatch>,
     ) -> Result<(), Error> {
-        self.row_moves.note(table, old, new, self.step)?;
+        self.row_moves.note(table, old, new, self.step, self.statement.number)?;
         if !table.is_referenced() || old.num_rows() == 0 {
             return Ok(());
         }
         let image = self.context.catalog.image();
-        self.references.note_removals(&image.catalog, table, old, new, &self.context.temp_files)
+        self.statement.keys.note_removals(&image.catalog, table, old, new, &self.context.temp_files)
     }
 }

@@ -212,7 +212,7 @@ impl Writer {
             let missing = self.missing(members);
             if missing.is_empty() {
                 if held_up.is_some() {
-                    self.places.polling = None;
+                    self.statement.places.polling = None;
                 }
                 return Ok(());
             }

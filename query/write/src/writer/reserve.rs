@@ -65,7 +65,7 @@ impl Writer {
                 Some(RowConflict::Changed) => return Err(self.run_again()),
                 Some(RowConflict::Held(_)) | None => return Err(error),
             };
-            self.places.polling = None;
+            self.statement.places.polling = None;
             self.void_parts(mark);
             let mut wanted = ChunkPlaces::new();
             add_places(&mut wanted, &tombstones);
@@ -83,7 +83,7 @@ impl Writer {
                     tombstones.iter_mut().for_each(|(_, one)| one.snapshot = snapshot);
                     return self.reserve_and_write(table, &tombstones, rows, deadline).await;
                 }
-                add_places(&mut self.places.lost, &tombstones);
+                add_places(&mut self.statement.places.lost, &tombstones);
                 return Err(self.run_again());
             }
         }
@@ -175,8 +175,8 @@ impl Writer {
 
     /// Records that the current attempt holds the places of these tombstones.
     pub(super) fn note_won(&mut self, tombstones: &[(Chunk, Tombstone)]) {
-        self.places.polling = None;
-        add_places(&mut self.places.won, tombstones);
+        self.statement.places.polling = None;
+        add_places(&mut self.statement.places.won, tombstones);
     }
 
     /// Finds or creates the chunks for these rows, and returns each with the positions of its rows.

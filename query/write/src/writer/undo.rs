@@ -21,7 +21,7 @@ use hypertide_proto::{
 use hypertide_runtime::Error;
 use tokio::task::{JoinHandle, JoinSet};
 
-use super::{AppendBuffer, Share, Writer, replicate::wire_part};
+use super::{AppendBuffer, CommitProgress, Share, Writer, replicate::wire_part};
 use crate::{
     deliver::{Shipment, prepare},
     write_context::WriteContext,
@@ -146,7 +146,7 @@ impl Writer {
         if self.all_shares().any(|share| share.keyed.is_some()) {
             let aborting = self.abort_in_background();
             self.releases.extend(aborting);
-            self.ended = true;
+            self.progress = CommitProgress::Ended;
         }
         self.await_releases().await;
     }

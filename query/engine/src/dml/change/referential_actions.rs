@@ -44,13 +44,13 @@ pub(super) async fn run(
     writer: &mut Writer,
     triggers: &mut StatementTriggers,
 ) -> Result<(), Error> {
-    writer.references.has_run_actions = true;
+    writer.statement.keys.has_run_actions = true;
     triggers.is_in_action = true;
     for _ in 0..CHAIN_LENGTH_MAX {
-        if writer.references.removed.is_empty() {
+        if writer.statement.keys.removed.is_empty() {
             return Ok(());
         }
-        for ((id, cause), log) in std::mem::take(&mut writer.references.removed) {
+        for ((id, cause), log) in std::mem::take(&mut writer.statement.keys.removed) {
             RemovedKeys { id, cause, log }.run_action(session, writer, triggers).await?;
         }
     }
@@ -81,7 +81,7 @@ impl RemovedKeys {
         }
         match action {
             ReferentialAction::NoAction => {
-                writer.references.orphaning.push((self.id, self.old_keys(session, link)?));
+                writer.statement.keys.orphaning.push((self.id, self.old_keys(session, link)?));
                 return Ok(());
             }
             ReferentialAction::Restrict => return self.refuse_referenced(session, writer).await,
@@ -257,7 +257,7 @@ async fn run_nested(
     // The rights of the session decide if an error shows the values of a row.
     nested.rights.clone_from(&frame.rights);
     // The frame of an action sees what triggers have written.
-    writer.nested_writes.clear();
+    writer.statement.nested_writes.clear();
     let mut running = RunningStatement {
         triggers,
         frame: &nested,

@@ -84,7 +84,7 @@ impl RunningStatement<'_> {
         change: &BoundChange,
         stages: RowStages,
     ) -> Result<PartResult, Error> {
-        self.written.extend(&writer.nested_writes);
+        self.written.extend(&writer.statement.nested_writes);
         let target = self.target_of(change)?;
         let mut source = change.action.source().cloned();
         if let Some(query) = &mut source {
@@ -93,7 +93,7 @@ impl RunningStatement<'_> {
         let events = PlannedEvents::of(&change.action).with_stages(Some(stages));
         let firing = self.triggers.begin(session, writer, self.frame, &target.table, events);
         let mut firing = Box::pin(firing).await?.expect("stages need the rows");
-        writer.row_moves.begin_statement();
+        writer.renumber_statement();
         let mut steps = RowStepper::new(&target, change.returning.as_ref());
         let count = if let Action::Insert(insertion) = &change.action {
             match source {

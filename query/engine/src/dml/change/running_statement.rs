@@ -125,7 +125,7 @@ impl<'a> RunningStatement<'a> {
             }
             Part::Change(change) => change,
         };
-        self.written.extend(&writer.nested_writes);
+        self.written.extend(&writer.statement.nested_writes);
         let target = self.target_of(change)?;
         let mut firing = None;
         if !target.table.triggers.is_empty() {
@@ -182,7 +182,7 @@ async fn change_rows(
     firing: Option<TriggerFiring<'_>>,
 ) -> Result<ChangedRows, Error> {
     let returns = change.returning.is_some();
-    writer.row_moves.begin_statement();
+    writer.renumber_statement();
     match (&change.action, firing) {
         (Action::Insert(rows), firing) => {
             insert::insert(target, writer, rows, (literals, returns), firing).await

@@ -108,8 +108,7 @@ impl<'a> UnplannedInsert<'a> {
             }
             let count = rows.num_rows() as u64;
             let kept = compiled.returning.iter().map(|_| rows.clone()).collect();
-            writer.note_inserted(table, &rows)?;
-            writer.write(table, rows, session.deadline()).await?;
+            writer.append(table, rows, session.deadline()).await?;
             ChangedRows { count, rows: kept }
         } else {
             Box::pin(self.write_keyed(session, snapshot, &mut writer, &compiled, cells)).await?

@@ -51,8 +51,9 @@ impl WriteAttempts {
         if !may_succeed || writer.as_ref().is_some_and(|writer| !writer.may_run_again()) {
             return Err(error);
         }
-        let has_lost_rows =
-            writer.as_mut().is_some_and(|writer| std::mem::take(&mut writer.places.has_lost_rows));
+        let has_lost_rows = writer
+            .as_mut()
+            .is_some_and(|writer| std::mem::take(&mut writer.statement.places.has_lost_rows));
         let (retries, most) = match has_lost_rows {
             true => (&mut self.row_retries, ROW_RETRIES_MAX),
             false => (&mut self.other_retries, OTHER_RETRIES_MAX),
@@ -83,14 +84,14 @@ impl WriteAttempts {
 impl Writer {
     /// Begins work that may run again.
     pub async fn begin_attempts(&mut self) -> Result<WriteAttempts, Error> {
-        self.places.won.clear();
+        self.statement.places.won.clear();
         let mark = self.mark().await?;
         Ok(WriteAttempts { _pin: Some(self.pin_parts(mark)), ..WriteAttempts::since(mark) })
     }
 
     /// Returns the error for rows that have changed since the snapshot. In READ COMMITTED, the statement then runs again.
     pub fn run_again(&mut self) -> Error {
-        self.places.has_lost_rows = true;
+        self.statement.places.has_lost_rows = true;
         contended("Another transaction has changed the same rows.")
     }
 

@@ -79,12 +79,15 @@ impl Writer {
     /// Returns the transaction and the claims of its running statement.
     pub fn claims(&mut self) -> (TxnId, &mut PlaceClaims) {
         self.is_known_elsewhere = true;
-        (self.txn.id(), self.places.claims.get_or_insert_with(|| PlaceClaims::new(&self.context)))
+        (
+            self.txn.id(),
+            self.statement.places.claims.get_or_insert_with(|| PlaceClaims::new(&self.context)),
+        )
     }
 
     /// Releases the places that a statement has claimed, but not reserved.
     pub async fn end_statement(&mut self) {
-        if let Some(mut claims) = std::mem::take(&mut self.places).claims {
+        if let Some(mut claims) = std::mem::take(&mut self.statement.places).claims {
             Box::pin(claims.release()).await;
             self.await_releases().await;
         }
@@ -92,12 +95,13 @@ impl Writer {
 
     /// Like [`Writer::end_statement`], in the background.
     pub fn abandon_statement(&mut self) {
-        self.places = StatementPlaces::default();
+        self.statement.places = StatementPlaces::default();
     }
 
     /// Returns true once after SKIP LOCKED has skipped rows that may be free.
     pub fn take_skipped_range(&mut self) -> bool {
-        self.places
+        self.statement
+            .places
             .claims
             .as_mut()
             .is_some_and(|claims| std::mem::take(&mut claims.has_skipped_range))
@@ -106,13 +110,15 @@ impl Writer {
     /// Notes the end of an attempt to update or delete rows of a table. Returns true if it `is_done`, and has changed rows
     /// that an earlier one had not matched.
     pub fn has_gained_rows(&mut self, table: &Table, is_done: bool) -> bool {
-        let changes = self.changes.iter().filter(|(id, _)| *id == table.id);
+        let changes = self.statement.changes.iter().filter(|(id, _)| *id == table.id);
         let matched: u64 = changes.map(|(_, rows)| rows.updated + rows.deleted).sum();
         if !is_done {
             self.note_matches(table, matched);
             return false;
         }
-        let Some(first) = self.places.first_matches.remove(&table.id) else { return false };
+        let Some(first) = self.statement.places.first_matches.remove(&table.id) else {
+            return false;
+        };
         // A row that both attempts have found gives them at least one common place.
         let common = first.places.zip(self.find_key_places(table));
         let common = common.map(|(first, last)| first.intersection(&last).count() as u64);
@@ -121,11 +127,13 @@ impl Writer {
 
     /// Keeps the rows that an attempt had matched, if it is the first to lose one of them.
     pub fn note_matches(&mut self, table: &Table, count: u64) {
-        if self.places.has_lost_rows && !self.places.first_matches.contains_key(&table.id) {
+        if self.statement.places.has_lost_rows
+            && !self.statement.places.first_matches.contains_key(&table.id)
+        {
             let places = self.find_key_places(table).filter(|places| places.len() as u64 >= count);
-            self.places.first_matches.insert(table.id, MatchedRows { count, places });
+            self.statement.places.first_matches.insert(table.id, MatchedRows { count, places });
         }
-        self.places.lost.clear();
+        self.statement.places.lost.clear();
     }
 
     /// Returns the places that the current attempt has asked for in a table, if all are those of keys.
@@ -135,7 +143,8 @@ impl Writer {
         }
         let image = self.context.catalog.image();
         let mut all = BTreeSet::new();
-        for wanted in self.places.won.values().chain(self.places.lost.values()) {
+        for wanted in self.statement.places.won.values().chain(self.statement.places.lost.values())
+        {
             if image.catalog.chunk(wanted.chunk)?.table == table.id {
                 all.extend(wanted.places.as_ref()?);
             }
@@ -146,11 +155,11 @@ impl Writer {
     /// Prepares a wait for rows without a key. Each update gives such a row another place, so the earlier claims are of no use,
     /// and only that of a range keeps newcomers from overtaking the statement for ever.
     pub(super) async fn follow_keyless_rows(&mut self, wanted: &mut ChunkPlaces) {
-        let mut outdated = self.places.granted.clone();
+        let mut outdated = self.statement.places.granted.clone();
         outdated.retain(|(chunk, _)| wanted.contains_key(chunk));
         self.release_claims(outdated).await;
-        self.places.keyless_waits += 1;
-        if self.places.keyless_waits > KEYLESS_WAITS_MAX {
+        self.statement.places.keyless_waits += 1;
+        if self.statement.places.keyless_waits > KEYLESS_WAITS_MAX {
             wanted.values_mut().for_each(|one| one.places = None);
         }
     }
@@ -207,7 +216,7 @@ impl Writer {
         wanted: ChunkPlaces,
         refused: Option<Rid>,
     ) -> Result<bool, Error> {
-        let mut earlier = self.places.granted.clone();
+        let mut earlier = self.statement.places.granted.clone();
         let mut has_changed = false;
         for places in wanted.into_values().map(sorted) {
             let Some(first) = self.replica_of(places.chunk, None) else { continue };
@@ -245,7 +254,7 @@ impl Writer {
             };
             match answer {
                 Ok(ClaimAnswer::Granted { changed }) => {
-                    self.places.granted.insert((places.chunk, rid));
+                    self.statement.places.granted.insert((places.chunk, rid));
                     return Ok(changed);
                 }
                 Ok(ClaimAnswer::Blocked(holders)) => {
@@ -268,7 +277,7 @@ impl Writer {
 
     /// Claims the places that an attempt has reserved, before it is undone.
     pub(in crate::writer) async fn claim_won_places(&mut self) {
-        let won = std::mem::take(&mut self.places.won);
+        let won = std::mem::take(&mut self.statement.places.won);
         if !self.has_undo_parts() {
             return;
         }
@@ -277,7 +286,7 @@ impl Writer {
             let (txn, claims) = self.claims();
             match claims.claim(txn, first, &places, Duration::ZERO).await {
                 Ok(ClaimAnswer::Granted { .. }) => {
-                    self.places.granted.insert((places.chunk, first));
+                    self.statement.places.granted.insert((places.chunk, first));
                 }
                 // The next attempt competes for these places again.
                 Ok(ClaimAnswer::Blocked(_)) | Err(_) => {}
@@ -287,7 +296,7 @@ impl Writer {
 
     async fn release_claims(&mut self, replicas: BTreeSet<(ChunkId, Rid)>) {
         if !replicas.is_empty() {
-            self.places.granted.retain(|replica| !replicas.contains(replica));
+            self.statement.places.granted.retain(|replica| !replicas.contains(replica));
             self.claims().1.release_where(|chunk, rid| replicas.contains(&(chunk, rid))).await;
         }
     }
@@ -301,7 +310,7 @@ impl Writer {
     /// Pauses before refused tombstones are sent again.
     pub(crate) async fn pause_for_holder(&mut self, table: TableId) -> Result<(), Error> {
         let begin = || self.waiter.begin(LockTarget::Row(table));
-        let wait = self.places.polling.get_or_insert_with(begin);
+        let wait = self.statement.places.polling.get_or_insert_with(begin);
         wait.blocked_by(Vec::new(), tokio::time::sleep(RESERVED_DELAY)).await
     }
 }
