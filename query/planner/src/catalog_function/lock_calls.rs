@@ -30,10 +30,10 @@ use datafusion::common::ScalarValue;
 use hypertide_runtime::Error;
 use hypertide_sql::{
     binder::tree::{
-        ColumnId, Comparison, JoinKind, Limit, ProcedureRef, Relation, Scalar, ScalarKind,
-        SharedRelation, SubqueryKind,
+        ColumnId, Comparison, JoinKind, Limit, Relation, Scalar, ScalarKind, SharedRelation,
+        SubqueryKind,
     },
-    pg_types::{catalog::catalog, pg_type::PgType},
+    pg_types::pg_type::PgType,
 };
 
 use super::{
@@ -272,10 +272,7 @@ impl CallArranger {
             limit.input = deciding.into_iter().fold(barrier(sorted), add_step);
         }
         // The select list also runs for the rows that OFFSET skips.
-        let skip = limit.skip.take_if(|_| !steps.is_empty());
-        if let Some(skip) = &skip {
-            limit.fetch = limit.fetch.map(|fetch| add_skipped(fetch, skip.clone()));
-        }
+        let skip = if steps.is_empty() { None } else { limit.take_skip() };
         *relation = steps.into_iter().fold(barrier(limit), add_step);
         if !order.is_empty() || skip.is_some() {
             let rows = unlimited(replace(relation, Relation::OneRow));
@@ -338,22 +335,6 @@ pub(super) fn with_needed(input: Relation, results: Vec<Scalar>) -> Relation {
         Arc::new(|_, rows| Ok(Arc::new(BooleanArray::from(vec![true; rows]))));
     let conditions = vec![volatile_condition("was_called", always, results)];
     Relation::Filter { input: Box::new(input), conditions }
-}
-
-/// Returns LIMIT plus OFFSET. A negative LIMIT stays one, so that it still fails.
-fn add_skipped(fetch: Scalar, skip: Scalar) -> Scalar {
-    let call = |name, arguments| {
-        let function = catalog().procedures(name).first().expect("it is built in");
-        Scalar { kind: ScalarKind::Call(ProcedureRef(function), arguments), pg_type: PgType::INT8 }
-    };
-    let bounded = |count| call("int8smaller", vec![count, bigint(i64::MAX / 2)]);
-    let skip = Scalar { kind: ScalarKind::Coalesce(vec![skip, bigint(0)]), pg_type: PgType::INT8 };
-    let skip = call("int8larger", vec![skip, bigint(0)]);
-    let is_negative =
-        ScalarKind::Compare(Comparison::Less, Box::new(fetch.clone()), Box::new(bigint(0)));
-    let sum = call("int8pl", vec![bounded(fetch.clone()), bounded(skip)]);
-    let branches = vec![(Scalar { kind: is_negative, pg_type: PgType::BOOL }, fetch)];
-    Scalar { kind: ScalarKind::Case(branches, Some(Box::new(sum))), pg_type: PgType::INT8 }
 }
 
 /// Makes the call that alone decides on the rows stop once the limit has enough. Returns `None` if there is no such call.

@@ -18,6 +18,7 @@
 mod column_source;
 pub(crate) mod evaluation;
 mod gap_fill;
+mod skipped_rows;
 
 use std::{collections::BTreeMap, sync::Arc};
 

@@ -64,6 +64,9 @@ impl Binder<'_> {
             let rows = std::mem::replace(&mut left.relation, Relation::OneRow);
             left.relation = ordered(rows, std::mem::take(&mut left.order));
         }
+        if is_select_list(&right.relation) {
+            return left.order.clone();
+        }
         let is_function =
             self.is_function_order(&right.order) || matches!(right.relation, Relation::Expand(_));
         if is_function
@@ -120,6 +123,14 @@ impl Binder<'_> {
 pub(super) const fn ordinality_key(id: ColumnId) -> SortKey {
     let expression = Scalar { kind: ScalarKind::Column(id), pg_type: PgType::INT8 };
     SortKey { expression, descending: false, nulls_first: false }
+}
+
+/// Returns true for a SELECT without FROM. A join with it only adds columns.
+fn is_select_list(relation: &Relation) -> bool {
+    match relation {
+        Relation::Map { input, .. } => is_select_list(input),
+        other => matches!(other, Relation::OneRow),
+    }
 }
 
 fn reads_columns_of(reader: &Relation, source: &Relation) -> bool {

@@ -379,6 +379,7 @@ impl Binder<'_> {
         arrangement: Arrangement,
     ) -> Bound<Rows> {
         let Arrangement { distinct, sort, limits } = arrangement;
+        let has_offset = limits.skip.is_some();
         let late_calls = self.take_late_sets(&distinct, &sort, &targets);
         let calls = std::mem::take(&mut self.level_mut().set_calls);
         let mut row_order = Vec::new();
@@ -386,13 +387,9 @@ impl Binder<'_> {
         let relation = self.expand(relation, calls, &mut row_order);
         let mut targets = targets;
         let mut add = Vec::new();
-        let level = self.levels.len() - 1;
         for (at, target) in targets.iter_mut().enumerate() {
             if is_key(&distinct, &sort, at) {
-                let (pg_type, start) = (target.value.pg_type(), target.value.start);
-                let value = std::mem::replace(&mut target.value, Operand::null(start));
-                let id = self.column_for(value.scalar, level, &mut add);
-                target.value = Operand::column(id, pg_type, value.start);
+                self.compute_target(target, &mut add);
             }
         }
         let relation = map(relation, add);
@@ -436,9 +433,39 @@ impl Binder<'_> {
                 self.expand(first, late_calls, order)
             }
         };
+        let mut relation = limited(relation, &order, limits);
+        if has_offset {
+            relation = self.call_before_offset(relation, &mut targets);
+        }
         let outputs = targets.into_iter().filter(|target| !target.is_hidden);
         let outputs = outputs.map(|target| (target.name, target.value)).collect();
-        Ok(Rows { relation: limited(relation, &order, limits), outputs, order })
+        Ok(Rows { relation, outputs, order })
+    }
+
+    /// Computes the targets with side effects also for the rows that OFFSET skips.
+    fn call_before_offset(&mut self, relation: Relation, targets: &mut Targets) -> Relation {
+        let Relation::Limit(mut limit) = relation else { return relation };
+        let has_calls = targets.iter().any(|target| self.has_side_effects(&target.value.scalar));
+        let Some(skip) = has_calls.then(|| limit.take_skip()).flatten() else {
+            return Relation::Limit(limit);
+        };
+        let mut add = Vec::new();
+        for target in targets.iter_mut() {
+            if self.has_side_effects(&target.value.scalar) {
+                self.compute_target(target, &mut add);
+            }
+        }
+        let order = limit.order.clone();
+        let limits = Limits { skip: Some(skip), ..Limits::default() };
+        limited(map(Relation::Limit(limit), add), &order, limits)
+    }
+
+    /// Makes a target read a column, which `add` computes.
+    fn compute_target(&mut self, target: &mut Target, add: &mut Vec<(ColumnId, Scalar)>) {
+        let (pg_type, start) = (target.value.pg_type(), target.value.start);
+        let value = std::mem::replace(&mut target.value, Operand::null(start));
+        let id = self.column_for(value.scalar, self.levels.len() - 1, add);
+        target.value = Operand::column(id, pg_type, start);
     }
 }
 
