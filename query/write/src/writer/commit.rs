@@ -7,7 +7,7 @@ use std::{
 
 use hypertide_meta::{
     Error as MetaError,
-    catalog::{Command, CommitPart, CommitRecord, Fold, Outcome, Reject},
+    catalog::{Command, CommitPart, CommitRecord, Fold, Outcome, Reject, Table},
 };
 use hypertide_proto::{
     decision::Decision,
@@ -27,7 +27,7 @@ pub(super) const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Longest wait, after a commit with tombstones, until the data nodes know about it.
 const TELL_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What a writer knows of the outcome of its transaction.
+/// The outcome of a transaction, as far as its writer knows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum CommitProgress {
     /// No earlier proposal can commit it.
@@ -141,7 +141,12 @@ impl Writer {
         if !chunk.slices.iter().zip(&share.chunk.slices).all(within) {
             return Err(repartitioned(&share.table));
         }
-        if self.context.catalog.image().catalog.chunk(closed).is_none() {
+        let image = self.context.catalog.image();
+        // Rows of an outdated version do not commit.
+        let fits = |table: &Table| table.oldest <= share.table.version;
+        if image.catalog.chunk(closed).is_none()
+            && image.catalog.table(share.table.id).is_some_and(fits)
+        {
             self.waiter.warn_once(format!(
                 "the new rows of \"{}\" outlast a concurrent TRUNCATE or drop of chunks that did not wait for them",
                 share.table.name
