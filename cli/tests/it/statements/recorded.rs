@@ -3,10 +3,11 @@
 //!
 //! Beside each `name.sql` stand the recorded answers, `name.answers`, and the statements whose answers are known to
 //! differ, `name.differs`. The test fails if another statement differs, and also if a listed one no longer does, so that
-//! the list can only shrink. `UPDATE_GOLDENFILES=1` writes the list anew.
+//! the list can only shrink. `UPDATE_GOLDENFILES=1` writes the list anew. A new script gets its test when this file
+//! is compiled again.
 //!
-//! To record answers, run this test with `HYPERTIDE_RECORD_FROM` set to the connection string of a PostgreSQL server
-//! whose cluster was made with `initdb --encoding UTF8 --locale C.UTF-8`; each script gets a new database there.
+//! To record answers, run the test of one script with `HYPERTIDE_RECORD_FROM` set to the connection string of a PostgreSQL server
+//! whose cluster was made with `initdb --encoding UTF8 --locale C.UTF-8`; the script gets a new database there.
 
 use std::{
     collections::BTreeSet,
@@ -15,6 +16,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use test_each_file::test_each_path;
 use tokio_postgres::Client;
 
 use super::answer::{ANSWER, answer, is_for_hypertide_only, new_database, statements};
@@ -113,20 +115,17 @@ fn check(script: &Path, differing: &[(String, String)]) -> Result<(), String> {
     if report.is_empty() { Ok(()) } else { Err(format!("{}:{report}", script.display())) }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn answers_are_those_of_postgresql() {
+test_each_path! {
+    #[tokio::test(flavor = "multi_thread")]
+    async for ["sql"] in "./cli/tests/postgres" as like_postgresql => compare_answers
+}
+
+async fn compare_answers([script]: [&Path; 1]) {
     if let Ok(server) = std::env::var(RECORD_FROM) {
-        for script in scripts() {
-            record(&server, &script).await;
-        }
+        record(&server, script).await;
     }
-    let mut failures = Vec::new();
-    for script in scripts() {
-        // Each script finds an empty database.
-        let cluster = Cluster::start(1, 3);
-        let client = connect(&cluster.endpoint("a1", "pg")).await;
-        let differing = differences(&client, &script).await;
-        failures.extend(check(&script, &differing).err());
-    }
-    assert!(failures.is_empty(), "{}", failures.join("\n\n"));
+    let cluster = Cluster::start(1, 3);
+    let client = connect(&cluster.endpoint("a1", "pg")).await;
+    let differing = differences(&client, script).await;
+    check(script, &differing).unwrap_or_else(|report| panic!("{report}"));
 }
