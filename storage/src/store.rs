@@ -67,6 +67,7 @@ pub(crate) mod order;
 pub(crate) mod poison;
 mod recover;
 mod remove;
+mod report;
 pub(crate) mod retries;
 mod rewrites;
 pub(crate) mod scrub;
@@ -89,6 +90,7 @@ use files::Files;
 use identity::NodeFile;
 use memory::Memory;
 use poison::Poison;
+pub use report::{ChunkReport, ChunkState};
 use retries::{FailedTask, Retries};
 use scrub::{Counters, IntegrityStats};
 use stop::Stop;
@@ -133,47 +135,6 @@ pub struct Part {
     pub payload: Bytes,
     /// Size of the payload after decompression, in bytes.
     pub decoded_bytes: u32,
-}
-
-/// Compression state of a chunk.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum ChunkState {
-    /// The chunk is not compressed.
-    #[default]
-    Plain,
-    /// All rows are compressed.
-    Compressed,
-    /// All rows are compressed except for those that arrived since the compression.
-    Partial,
-}
-
-/// Size and progress of a chunk's replica.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct ChunkReport {
-    /// The chunk.
-    pub chunk: ChunkId,
-    /// Committed rows, without deleted rows that have been purged.
-    pub rows: u64,
-    /// Compression state.
-    pub state: ChunkState,
-    /// All rows up to this commit are compressed; 0 if the chunk is not compressed.
-    pub compressed_csn: Csn,
-    /// Encoded size of the compressed rows before compression, in bytes.
-    pub before_bytes: u64,
-    /// Encoded size of the compressed rows now, in bytes.
-    pub after_bytes: u64,
-    /// Encoded size of all segments, in bytes.
-    pub segment_bytes: u64,
-    /// Number of segments.
-    pub segments: u64,
-    /// Committed rows that are not in a segment yet.
-    pub recent_rows: u64,
-    /// Encoded size of these rows in the journal, in bytes.
-    pub recent_bytes: u64,
-    /// The last applied commit: this one and all earlier ones are durable.
-    pub applied_csn: Csn,
-    /// Running hash over the commits up to `applied_csn`.
-    pub chain: u128,
 }
 
 /// State shared between the store's handle and its background threads.

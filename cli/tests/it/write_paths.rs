@@ -229,7 +229,7 @@ impl Clients {
             }
         }
         if feature.setup.iter().any(|sql| sql.contains("continuous")) {
-            self.pg.batch_execute(feature.setup[1]).await.unwrap();
+            self.pg.batch_execute(feature.setup[1]).await.expect("the view refreshes");
         }
         let sql = format!("SELECT time FROM t WHERE time = 0 OR {}", feature.proof);
         let rows = self.pg.query(&sql, &[]).await.expect(&sql);
@@ -244,9 +244,10 @@ impl Clients {
 async fn try_features(features: impl Iterator<Item = &'static Feature>, conversion: Option<&str>) {
     let cluster = Cluster::start(1, 1);
     let pg = cluster.connect("a1").await;
-    pg.batch_execute(SHARED_OBJECTS).await.unwrap();
-    let address = Target::local(cluster.dir(), Vec::new()).flight(None).await.unwrap();
-    let flight = flight::Client::connect(&address).await.unwrap();
+    pg.batch_execute(SHARED_OBJECTS).await.expect(SHARED_OBJECTS);
+    let address =
+        Target::local(cluster.dir(), Vec::new()).flight(None).await.expect("it is published");
+    let flight = flight::Client::connect(&address).await.expect("the node answers");
     let mut clients = Clients { pg, flight, schema: String::new() };
     let mut faults = Vec::new();
     for (number, feature) in features.enumerate() {

@@ -1,7 +1,7 @@
 //! Groups the rows of a record batch by chunk; pure logic.
 //!
 //! The chunk of a row is given by its time slice and the bucket of the hash of each hash column. Chunk exclusion
-//! derives the same from filters ([`hypertide_planner::prune`]). Both must always agree, or queries would not find rows.
+//! derives the same from filters (`hypertide_planner::prune`). Both must always agree, or queries would not find rows.
 //!
 //! After a change of the chunk interval or the number of partitions, older chunks have edges that do not match the
 //! new slices and buckets, and new chunks are fitted between them. Where such edges exist ([`Edges`]), they also

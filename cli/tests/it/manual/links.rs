@@ -27,9 +27,9 @@ fn links_lead_to_files_and_headings() {
 fn broken_links_are_found() {
     let count = |text| broken_links(&example_page(text)).len();
     assert_eq!(count("[a](absent.txt) ![b](absent.png) [c](#absent) [d](../LICENSE#absent)"), 4);
-    assert_eq!(count("[over two\nlines](../README.md#absent) [from the root](/LICENSE)"), 2);
+    assert_eq!(count("[over two\nlines](README.md#absent) [from the root](/LICENSE)"), 2);
     assert_eq!(count("```sh\n# comment\n```\n[a](#comment)"), 1);
-    assert_eq!(count("[a](../README.md#limits) [b](../LICENSE) [c](https://example.org/#x)"), 0);
+    assert_eq!(count("[a](README.md#guide) [b](../LICENSE) [c](https://example.org/#x)"), 0);
     assert_eq!(count("## A `b_c`, 0.3\n## A\n## A\n[a](#a-b_c-03) [b](#a) [c](#a-1)"), 0);
     assert_eq!(count("`a[1](b)`\n```\n[a](b)\n```"), 0);
 }

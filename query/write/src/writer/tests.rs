@@ -125,7 +125,7 @@ fn context_of(catalog: Arc<dyn CatalogWriter>) -> Arc<WriteContext> {
         catalog,
         channels: Channels::default(),
         memory_pool: Arc::clone(&runtime.memory_pool),
-        memory_bytes: 256 << 20,
+        memory_bytes: 2 << 30,
         temp_files: Arc::new(TempFiles::new(runtime, None)),
         commit_deadline: Duration::from_secs(30),
         append_queues: AppendQueues::new(tokio::runtime::Handle::current()),

@@ -87,7 +87,7 @@ pub struct Procedure {
     pub oid: Oid,
     /// SQL name.
     pub name: &'static str,
-    /// Name of the kernel in [`crate::functions`]: `prosrc`, or for functions whose `prosrc` is SQL text, the name and
+    /// Name of the kernel in `hypertide_sql::functions`: `prosrc`, or for functions whose `prosrc` is SQL text, the name and
     /// the argument types joined by `_` (`round_numeric`). PostgreSQL's aggregates have their SQL name. Empty if only the
     /// server itself can call the function.
     pub kernel: &'static str,
