@@ -96,6 +96,7 @@ async fn views_answer_as_at_the_source_whatever_became_of_their_raw_rows() {
         "public.days: equal but for 1 bucket",
         "6 buckets from '2021-04-28 00:00:00+00' to '2021-05-05 00:00:00+00'",
         "public.totals: equal",
+        "a UNION ALL with public.days_history would count buckets twice",
     ];
     assert_output(&cluster.run(&["import", &server.url(), "--pause-jobs"]), 0, &phrases);
     let target = cluster.connect("a1").await;

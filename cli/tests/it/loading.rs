@@ -116,6 +116,20 @@ async fn guesses_are_shown_and_folders_give_columns() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_time_that_loses_a_part_in_its_column_gives_a_warning() {
+    let cluster = Cluster::start(1, 1);
+    answer(&cluster.connect("a1").await, "CREATE TABLE t (day date, at timestamp(3))").await;
+    let whole =
+        "day,at\n2031-05-06,2031-05-06 07:00:00\n2031-05-07 00:00:00,2031-05-06T07:00:00Z\n";
+    let output = load(&cluster, "--table t", whole);
+    assert_output(&output, 0, &["2 rows"]);
+    assert!(!String::from_utf8_lossy(&output.stderr).contains("loses"));
+    let more = format!("{whole}2031-05-08 07:30:00,2031-05-06 07:00:00+02\n");
+    let words = ["line 4", "loses its time of day", "loses its offset"];
+    assert_output(&load(&cluster, "--table t", &more), 0, &words);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn errors_of_the_server_name_the_line_of_the_file() {
     let cluster = Cluster::start(1, 1);
     let client = cluster.connect("a1").await;

@@ -112,11 +112,14 @@ impl ViewFiller<'_> {
             runs = comparison.find_runs(self.target).await?;
             self.keep_runs(&runs, &[BucketVerdict::Final]).await?;
         }
+        let differs = runs.iter().any(|run| run.verdict == BucketVerdict::Final);
+        if self.has_history && !differs {
+            notes.push(format!("a UNION ALL with {} would count buckets twice", view.history));
+        }
         if !comparison.skipped.is_empty() {
             notes.push(format!("not compared: {}", comparison.skipped.join(", ")));
         }
         notes.insert(0, self.describe_outcome(&runs));
-        let differs = runs.iter().any(|run| run.verdict == BucketVerdict::Final);
         Ok(if differs { Err(notes.join("; ")) } else { Ok(notes.join("; ")) })
     }
 

@@ -20,7 +20,7 @@ use super::{
     values::{
         ValueKind, ValueReader,
         choice::{Alternative, ValueFault},
-        local_clock::{ClockCase, EqualTimes, LocalClock, RepeatedHours},
+        local_clock::{ClockCase, DroppedPart, EqualTimes, LocalClock, RepeatedHours},
         number::is_number,
         time::{DayOrder, TimeFormat},
         time_shape::TimeShape,
@@ -75,6 +75,7 @@ struct TimeFindings {
     repeated: OnceLock<RepeatedHours>,
     skipped_warning: Once,
     foreign_warning: Once,
+    dropped_warning: Once,
     shape_check: Once,
 }
 
@@ -126,10 +127,12 @@ impl RowEncoder {
         {
             reader.clock = Some(LocalClock::new(self.rules.zone));
         }
+        reader.dropped = DroppedPart::of_type(&column.sql_type);
         let findings = Arc::new(TimeFindings {
             repeated: OnceLock::new(),
             skipped_warning: Once::new(),
             foreign_warning: Once::new(),
+            dropped_warning: Once::new(),
             shape_check: Once::new(),
         });
         let name = column.name.clone();
@@ -377,6 +380,12 @@ impl RowEncoder {
             match column.reader.spell(field, &mut self.rewritten) {
                 Ok(None) => {}
                 Ok(Some(text)) => {
+                    if let Some(part) =
+                        column.reader.dropped.filter(|part| part.is_in(text.trim_ascii()))
+                    {
+                        column.reader.dropped = None;
+                        column.warn_of_loss(&self.file, record.line, text, part);
+                    }
                     let exact = column.with_offset(&self.file, record.line, row, text);
                     write_value(exact.as_deref().unwrap_or(text), out);
                 }
@@ -445,6 +454,18 @@ impl EncodedColumn {
                 );
             }
         });
+    }
+
+    /// Warns of the first time that loses a part in its column.
+    fn warn_of_loss(&self, file: &InputFile, line: u64, text: &str, part: DroppedPart) {
+        let lost = match part {
+            DroppedPart::TimeOfDay => "its time of day in a column of type date",
+            DroppedPart::Offset => "its offset in a column of type timestamp",
+        };
+        let warn = || {
+            self.warn(file, line, &format!("{} loses {lost}; timestamptz keeps it", excerpt(text)))
+        };
+        self.findings.dropped_warning.call_once(warn);
     }
 
     /// Returns a local time with its offset, if SQL would give it another one.

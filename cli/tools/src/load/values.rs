@@ -9,7 +9,10 @@ pub(super) mod time_shape;
 use serde_json::value::RawValue;
 
 use self::{
-    choice::ValueFault, local_clock::LocalClock, number::NumberSpelling, time::TimeSpelling,
+    choice::ValueFault,
+    local_clock::{DroppedPart, LocalClock},
+    number::NumberSpelling,
+    time::TimeSpelling,
 };
 use super::{
     input::record::{Field, FieldForm},
@@ -67,6 +70,8 @@ pub(crate) struct ValueReader {
     pub(crate) time: TimeSpelling,
     /// For `timestamptz`, unless the server is to read all times.
     pub(crate) clock: Option<LocalClock>,
+    /// The part of a time that the column's type drops, until a value has had it.
+    pub(crate) dropped: Option<DroppedPart>,
     null_texts: Vec<String>,
 }
 
@@ -82,6 +87,7 @@ impl ValueReader {
             time: TimeSpelling::new(options.date_order, options.time_format.clone()),
             kind,
             clock: None,
+            dropped: None,
             null_texts: options.null.clone(),
         }
     }
@@ -106,6 +112,7 @@ impl ValueReader {
                 ValueKind::Integer | ValueKind::Fraction => self.number.is_plain(text),
                 ValueKind::Time => {
                     self.time.is_plain(text)
+                        && self.dropped.is_none_or(|part| !part.is_in(text))
                         && self
                             .clock
                             .is_none_or(|clock| clock.examine(text.trim_ascii_end()).is_none())

@@ -30,6 +30,42 @@ pub(crate) enum ClockCase {
     Foreign,
 }
 
+/// A part of a time that SQL drops without a word.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum DroppedPart {
+    /// In a column of `date`.
+    TimeOfDay,
+    /// In a column of `timestamp`.
+    Offset,
+}
+
+impl DroppedPart {
+    pub(crate) fn of_type(name: &str) -> Option<Self> {
+        let is_local = name == "timestamp"
+            || (name.starts_with("timestamp") && name.ends_with("without time zone"));
+        (name == "date").then_some(Self::TimeOfDay).or(is_local.then_some(Self::Offset))
+    }
+
+    /// Returns true if a time in SQL's spelling has this part, and it is not zero.
+    #[inline]
+    pub(crate) fn is_in(self, text: &str) -> bool {
+        let local = || parse_timestamp(text, Zone::UTC).ok();
+        match (self, text.as_bytes()) {
+            (_, [_, _, _, _, b'-', _, _, b'-', _, _]) => false,
+            (Self::Offset, [.., b'Z'] | [.., b'+', b'0', b'0']) => false,
+            (Self::Offset, [_, _, _, _, b'-', _, _, b'-', _, _, _, clock @ ..])
+                if clock.iter().all(|byte| matches!(byte, b'0'..=b':' | b'.')) =>
+            {
+                false
+            }
+            (Self::Offset, _) => local() != parse_timestamptz(text, Zone::UTC).ok(),
+            (Self::TimeOfDay, _) => local().is_some_and(|at| {
+                at.unsigned_abs() < i64::MAX.unsigned_abs() && at % DAY_MICROS != 0
+            }),
+        }
+    }
+}
+
 impl LocalClock {
     pub(crate) fn new(zone: Zone) -> Self {
         Self { zone, is_fixed: zone.is_fixed() }
