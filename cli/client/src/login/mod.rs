@@ -16,6 +16,7 @@
 
 mod sql_address;
 pub mod terminal;
+pub mod tls_parameters;
 pub mod url;
 
 use std::{
@@ -121,12 +122,13 @@ impl Login {
         if url.role.as_ref().is_some_and(|named| *named != role) {
             url.password = None;
         }
-        let may_encrypt = url.is_encrypted != Some(false);
+        let may_encrypt = url.tls.is_encrypted() != Some(false);
         let place = args.certs.as_deref().or(dir).filter(|_| may_encrypt);
-        let root = url.authority.clone().filter(|_| may_encrypt);
+        let root = url.tls.authority.as_ref().map(PathBuf::from).filter(|_| may_encrypt);
         let trusted = root.clone().or_else(|| Some(place?.join("ca.crt")));
-        let identity = match (trusted, url.certificate.clone().zip(url.key.clone())) {
+        let identity = match (trusted, url.tls.identity()) {
             (Some(authority), Some((certificate, key))) => {
+                let [certificate, key] = [certificate, key].map(PathBuf::from);
                 Some(Identity::open(CertificateFiles { authority, certificate, key })?)
             }
             _ => place.map(|place| identity_in(place, &role)).transpose()?.flatten(),
@@ -139,7 +141,7 @@ impl Login {
             (None, None, Some(place)) => read_if_exists(&place.join("ca.crt"))?,
             (None, None, None) => None,
         };
-        if authority.is_none() && url.is_encrypted.unwrap_or(url.certificate.is_some()) {
+        if authority.is_none() && url.tls.is_encrypted().unwrap_or(url.tls.identity().is_some()) {
             return Err(usage(format_args!("an encrypted connection {NEEDS_AUTHORITY}")));
         }
         if let (None, Some(certs), true) = (&authority, &args.certs, may_encrypt) {

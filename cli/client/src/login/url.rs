@@ -2,11 +2,13 @@
 //!
 //! No error repeats a part of the URL that could belong to its password.
 
-use std::{fmt, path::PathBuf, time::Duration};
+use std::{fmt, time::Duration};
 
 use anyhow::{Context, bail, ensure};
 use percent_encoding::percent_decode_str;
 use rand::seq::SliceRandom;
+
+use super::tls_parameters::TlsParameters;
 
 /// Default ports of an access node.
 pub(crate) const PG_PORT: u16 = 5440;
@@ -24,11 +26,7 @@ pub struct ConnectionUrl {
     pub(super) connect_timeout: Option<Duration>,
     pub(super) application: Option<String>,
     pub(super) options: String,
-    /// True if `sslmode` demands encryption, false if it forbids it.
-    pub(super) is_encrypted: Option<bool>,
-    pub(super) authority: Option<PathBuf>,
-    pub(super) certificate: Option<PathBuf>,
-    pub(super) key: Option<PathBuf>,
+    pub(super) tls: TlsParameters,
 }
 
 impl fmt::Debug for ConnectionUrl {
@@ -40,13 +38,7 @@ impl fmt::Debug for ConnectionUrl {
 impl ConnectionUrl {
     /// Parses a URL. The TLS variables of libpq fill in what it leaves out.
     pub(crate) fn parse(text: &str) -> anyhow::Result<Self> {
-        let mut url = Self::default();
-        for name in ["sslmode", "sslrootcert", "sslcert", "sslkey"] {
-            let variable = format!("PG{}", name.to_uppercase());
-            if let Some(value) = std::env::var(&variable).ok().filter(|value| !value.is_empty()) {
-                url.set_parameter(name, value).context(variable)?;
-            }
-        }
+        let mut url = Self { tls: TlsParameters::of_variables(), ..Self::default() };
         url.read_text(text).context("invalid connection URL")?;
         Ok(url)
     }
@@ -84,8 +76,7 @@ impl ConnectionUrl {
         if shuffles {
             self.addresses.shuffle(&mut rand::rng());
         }
-        ensure!(self.certificate.is_some() == self.key.is_some(), "give both sslcert and sslkey");
-        Ok(())
+        self.tls.check()
     }
 
     fn set_parameter(&mut self, name: &str, value: String) -> anyhow::Result<()> {
@@ -99,12 +90,7 @@ impl ConnectionUrl {
                 let seconds: u32 = value.parse().context("connect_timeout")?;
                 self.connect_timeout = (seconds > 0).then(|| Duration::from_secs(seconds.into()));
             }
-            ("sslmode", "disable") => self.is_encrypted = Some(false),
-            ("sslmode", "allow" | "prefer") => self.is_encrypted = None,
-            ("sslmode", "require" | "verify-ca" | "verify-full") => self.is_encrypted = Some(true),
-            ("sslrootcert", _) => self.authority = Some(value.into()),
-            ("sslcert", _) => self.certificate = Some(value.into()),
-            ("sslkey", _) => self.key = Some(value.into()),
+            _ if let Some(place) = self.tls.value_mut(name) => *place = Some(value),
             // Every access node takes writes.
             ("target_session_attrs", "any" | "read-write" | "primary") => {}
             _ => bail!("the parameter {name} or its value is not supported"),

@@ -1,9 +1,12 @@
 //! Read-only connections to the source, by the rules of libpq for URLs, variables and TLS.
 
-use std::{collections::BTreeMap, io::IsTerminal, path::Path, time::Duration};
+use std::{io::IsTerminal, path::Path, time::Duration};
 
 use anyhow::{Context, anyhow, bail};
-use hypertide_client::config::usage;
+use hypertide_client::{
+    config::usage,
+    login::tls_parameters::{TlsParameters, variable},
+};
 use hypertide_proto::tls::{PostgresTls, ServerCheck, TlsClient, attend};
 use percent_encoding::percent_decode_str;
 use tokio_postgres::{
@@ -14,8 +17,6 @@ use tokio_postgres::{
 use crate::load::in_words;
 
 const CONNECT_TIME: Duration = Duration::from_secs(30);
-/// Parameters that `tokio_postgres` does not know, or not with all their values.
-const TLS_PARAMETERS: [&str; 4] = ["sslmode", "sslrootcert", "sslcert", "sslkey"];
 /// The system's CAs on Debian, Red Hat and macOS.
 const SYSTEM_AUTHORITIES: [&str; 3] =
     ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/cert.pem"];
@@ -119,9 +120,7 @@ impl SourceDatabase {
 
 /// Adds the variables that may be meant for the target to the error of a connection.
 fn with_set_variables(error: anyhow::Error) -> anyhow::Error {
-    let parameters = TLS_PARAMETERS.into_iter().chain(["user", "password"]);
-    let set = parameters.filter(|name| variable(name).is_some());
-    let names: Vec<String> = set.map(|name| format!("PG{}", name.to_uppercase())).collect();
+    let names = TlsParameters::set_variables(&["user", "password"]);
     if names.is_empty() {
         return error;
     }
@@ -131,38 +130,36 @@ fn with_set_variables(error: anyhow::Error) -> anyhow::Error {
     )
 }
 
-fn variable(parameter: &str) -> Option<String> {
-    std::env::var(format!("PG{}", parameter.to_uppercase())).ok().filter(|value| !value.is_empty())
-}
-
 fn read_file(path: impl AsRef<Path>) -> anyhow::Result<String> {
     std::fs::read_to_string(&path).with_context(|| format!("read {}", path.as_ref().display()))
 }
 
-fn split_tls_parameters(url: &str) -> anyhow::Result<(String, BTreeMap<&str, String>)> {
-    let mut tls: BTreeMap<&str, String> =
-        TLS_PARAMETERS.into_iter().filter_map(|name| Some((name, variable(name)?))).collect();
+/// Takes out the parameters that `tokio_postgres` does not know, or not with all their values.
+fn split_tls_parameters(url: &str) -> anyhow::Result<(String, TlsParameters)> {
+    let mut tls = TlsParameters::of_variables();
     let (address, parameters) = url.split_once('?').unwrap_or((url, ""));
     let mut others = Vec::new();
     for parameter in parameters.split('&') {
-        match parameter.split_once('=').filter(|(name, _)| TLS_PARAMETERS.contains(name)) {
-            Some((name, value)) => {
-                drop(tls.insert(name, percent_decode_str(value).decode_utf8()?.into_owned()))
-            }
+        match parameter
+            .split_once('=')
+            .and_then(|(name, value)| Some((tls.value_mut(name)?, value)))
+        {
+            Some((place, value)) => *place = Some(percent_decode_str(value).decode_utf8()?.into()),
             None => others.push(parameter),
         }
     }
+    tls.check().map_err(usage)?;
     Ok((format!("{address}?{}", others.join("&")), tls))
 }
 
-fn configure_tls(parameters: &BTreeMap<&str, String>) -> anyhow::Result<(SslMode, TlsClient)> {
-    let get = |name: &str| parameters.get(name).map(String::as_str);
-    let trusts_system = get("sslrootcert") == Some("system");
-    let mode = get("sslmode").unwrap_or(if trusts_system { "verify-full" } else { "prefer" });
+fn configure_tls(parameters: &TlsParameters) -> anyhow::Result<(SslMode, TlsClient)> {
+    let root = parameters.authority.as_deref();
+    let trusts_system = root == Some("system");
+    let mode = parameters.mode().unwrap_or(if trusts_system { "verify-full" } else { "prefer" });
     let own_default = std::env::home_dir()
         .map(|home| home.join(".postgresql/root.crt"))
         .filter(|path| path.exists());
-    let authorities = match (get("sslrootcert"), own_default, mode) {
+    let authorities = match (root, own_default, mode) {
         (_, _, "disable") => None,
         (Some("system"), _, "verify-full") | (None, None, "verify-full") => {
             let path = SYSTEM_AUTHORITIES.iter().find(|path| Path::new(path).exists());
@@ -180,20 +177,16 @@ fn configure_tls(parameters: &BTreeMap<&str, String>) -> anyhow::Result<(SslMode
         Some(text) => ServerCheck::Authority(text),
         None => ServerCheck::Nothing,
     };
-    let tls = match (get("sslcert"), get("sslkey")) {
-        (Some(certificate), Some(key)) => TlsClient::for_foreign_server(
+    let tls = match parameters.identity() {
+        Some((certificate, key)) => TlsClient::for_foreign_server(
             check,
             Some((&read_file(certificate)?, &read_file(key)?)),
         )?,
-        (None, None) => TlsClient::for_foreign_server(check, None)?,
-        _ => return Err(usage("give both sslcert and sslkey")),
+        None => TlsClient::for_foreign_server(check, None)?,
     };
-    match mode {
-        "disable" => Ok((SslMode::Disable, tls)),
-        "allow" | "prefer" => Ok((SslMode::Prefer, tls)),
-        "require" | "verify-ca" | "verify-full" => Ok((SslMode::Require, tls)),
-        _ => {
-            Err(usage("sslmode must be disable, allow, prefer, require, verify-ca or verify-full"))
-        }
-    }
+    Ok(match parameters.is_encrypted() {
+        Some(false) => (SslMode::Disable, tls),
+        None if !trusts_system => (SslMode::Prefer, tls),
+        _ => (SslMode::Require, tls),
+    })
 }
