@@ -1,6 +1,6 @@
 //! Wire messages, and the value types that several Hypertide processes share.
 //!
-//! - [`ids`], [`time`], [`schema`], [`predicate`], [`partition`], [`row_lock`] and [`decision`] hold plain values without I/O.
+//! - [`ids`], [`time`], [`calendar`], [`schema`], [`predicate`], [`partition`], [`row_lock`] and [`decision`] hold plain values without I/O.
 //! - [`error`] defines the errors that travel between processes, and maps them to and from gRPC statuses.
 //! - [`version`] decides which programs may share a cluster.
 //! - [`wire`] holds the messages generated from `proto/*.proto` and their conversion to the value types.
@@ -14,6 +14,7 @@
 //! This crate does not depend on SQL, the catalog or the format of chunks.
 
 pub mod acl;
+pub mod calendar;
 pub mod call_stream;
 pub mod client;
 pub mod decision;

@@ -1,12 +1,14 @@
-//! The proleptic Gregorian calendar: converts days since the Unix epoch to year, month and day, and back; ISO weeks and
-//! Julian days.
+//! The calendar of SQL: the range of its times, ISO weeks and Julian days.
+
+pub use hypertide_proto::{
+    calendar::{days_of_month, first_of_month, from_days, to_days},
+    time::DAY_MICROS,
+};
 
 use crate::Error;
 
 /// Microseconds in a second.
 pub const SECOND_MICROS: i64 = 1_000_000;
-/// Microseconds in a day.
-pub const DAY_MICROS: i64 = 86_400 * SECOND_MICROS;
 /// Earliest timestamp of PostgreSQL: 4714-11-24 BC, in microseconds since the Unix epoch.
 pub const TIMESTAMP_MIN: i64 = -210_866_803_200_000_000;
 /// End of the finite timestamps, in the year 294247, exclusive: the largest number stands for infinity. PostgreSQL
@@ -33,55 +35,9 @@ pub fn check_timestamp(micros: i64) -> Result<i64, Error> {
     }
 }
 
-/// Converts days since the Unix epoch to year (0 is 1 BC), month and day.
-pub fn from_days(days: i64) -> (i64, u8, u8) {
-    let shifted = days + 719_468; // days since 0000-03-01
-    let era = shifted.div_euclid(146_097);
-    let day_of_era = shifted.rem_euclid(146_097);
-    let year_of_era =
-        (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let march_month = (5 * day_of_year + 2) / 153;
-    let day = (day_of_year - (153 * march_month + 2) / 5 + 1) as u8;
-    let month = (if march_month < 10 { march_month + 3 } else { march_month - 9 }) as u8;
-    let year = year_of_era + era * 400 + i64::from(month <= 2);
-    (year, month, day)
-}
-
-/// Converts a date to days since the Unix epoch; `None` if the month or day does not exist.
-pub fn to_days(year: i64, month: u8, day: u8) -> Option<i64> {
-    if !(1..=12).contains(&month) || day == 0 || day > days_of_month(year, month) {
-        return None;
-    }
-    let year = year - i64::from(month <= 2);
-    let era = year.div_euclid(400);
-    let year_of_era = year.rem_euclid(400);
-    let march_month = i64::from(if month > 2 { month - 3 } else { month + 9 });
-    let day_of_year = (153 * march_month + 2) / 5 + i64::from(day) - 1;
-    let day_of_era = year_of_era * 365 + year_of_era / 4 - year_of_era / 100 + day_of_year;
-    Some(era * 146_097 + day_of_era - 719_468)
-}
-
-/// Returns the number of days in a month.
-pub fn days_of_month(year: i64, month: u8) -> u8 {
-    let leap = year % 4 == 0 && (year % 100 != 0 || year % 400 == 0);
-    match month {
-        2 if leap => 29,
-        2 => 28,
-        4 | 6 | 9 | 11 => 30,
-        _ => 31,
-    }
-}
-
 /// Returns the first day of a year that exists.
 pub fn first_of_year(year: i64) -> i64 {
     first_of_month(year * 12)
-}
-
-/// Returns the first day of a month, counted from January of year 0.
-pub fn first_of_month(month: i64) -> i64 {
-    let (year, month) = (month.div_euclid(12), month.rem_euclid(12) as u8 + 1);
-    to_days(year, month, 1).expect("every month has a first day")
 }
 
 /// Returns the day of the week: 0 for Sunday to 6 for Saturday.
