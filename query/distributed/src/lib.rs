@@ -17,6 +17,7 @@ mod explain;
 mod failover;
 mod fragment_stream;
 mod own_rows;
+mod plan_children;
 mod plan_recorder;
 mod remote_fragment;
 mod request;

@@ -12,13 +12,11 @@ use std::{
 
 use datafusion::{
     arrow::{array::RecordBatch, datatypes::SchemaRef},
-    common::{internal_err, tree_node::TreeNodeRecursion},
+    common::tree_node::TreeNodeRecursion,
     error::Result,
     execution::{RecordBatchStream, SendableRecordBatchStream, TaskContext},
     physical_expr::PhysicalExpr,
-    physical_plan::{
-        DisplayAs, DisplayFormatType, ExecutionPlan, PlanProperties, ReplaceChildrenOptions,
-    },
+    physical_plan::{DisplayAs, DisplayFormatType, ExecutionPlan, PlanProperties},
 };
 use futures::{Stream, StreamExt};
 
@@ -55,13 +53,6 @@ impl YieldExec {
         let properties = Arc::clone(input.properties());
         Self { input, cuts, properties }
     }
-
-    fn over(&self, children: Vec<Arc<dyn ExecutionPlan>>) -> Result<Arc<dyn ExecutionPlan>> {
-        let Ok([input]) = <[_; 1]>::try_from(children) else {
-            return internal_err!("YieldExec has one input");
-        };
-        Ok(Arc::new(Self::new(input, self.cuts)))
-    }
 }
 
 impl DisplayAs for YieldExec {
@@ -94,20 +85,7 @@ impl ExecutionPlan for YieldExec {
         Ok(TreeNodeRecursion::Continue)
     }
 
-    fn replace_children(
-        self: Arc<Self>,
-        children: Vec<Arc<dyn ExecutionPlan>>,
-        _options: ReplaceChildrenOptions,
-    ) -> Result<Arc<dyn ExecutionPlan>> {
-        self.over(children)
-    }
-
-    fn with_new_children(
-        self: Arc<Self>,
-        children: Vec<Arc<dyn ExecutionPlan>>,
-    ) -> Result<Arc<dyn ExecutionPlan>> {
-        self.over(children)
-    }
+    crate::rebuild_with_inputs!(|own, [input]| Arc::new(Self::new(input, own.cuts)));
 
     fn execute(
         &self,

@@ -19,16 +19,14 @@ use arrow::{
 use datafusion::{
     common::{
         hash_utils::{RandomState, create_hashes},
-        internal_err,
         tree_node::TreeNodeRecursion,
     },
     error::Result,
     execution::{SendableRecordBatchStream, TaskContext},
     physical_expr::{PhysicalExprRef, expressions::Column},
     physical_plan::{
-        DisplayAs, DisplayFormatType, ExecutionPlan, PlanProperties, ReplaceChildrenOptions,
-        aggregates::AggregateExec, filter::FilterExec, projection::ProjectionExec,
-        stream::RecordBatchStreamAdapter,
+        DisplayAs, DisplayFormatType, ExecutionPlan, PlanProperties, aggregates::AggregateExec,
+        filter::FilterExec, projection::ProjectionExec, stream::RecordBatchStreamAdapter,
     },
 };
 use futures::StreamExt as _;
@@ -143,15 +141,6 @@ pub(super) struct BucketWatchExec {
     pub(super) threshold: Arc<BucketThreshold>,
 }
 
-impl BucketWatchExec {
-    fn over(&self, children: Vec<Plan>) -> Result<Plan> {
-        let Ok([input]) = <[_; 1]>::try_from(children) else {
-            return internal_err!("BucketWatchExec has one input");
-        };
-        Ok(Arc::new(Self { input, threshold: Arc::clone(&self.threshold) }))
-    }
-}
-
 impl DisplayAs for BucketWatchExec {
     fn fmt_as(&self, _: DisplayFormatType, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.name())
@@ -178,17 +167,10 @@ impl ExecutionPlan for BucketWatchExec {
         Ok(TreeNodeRecursion::Continue)
     }
 
-    fn replace_children(
-        self: Arc<Self>,
-        children: Vec<Plan>,
-        _: ReplaceChildrenOptions,
-    ) -> Result<Plan> {
-        self.over(children)
-    }
-
-    fn with_new_children(self: Arc<Self>, children: Vec<Plan>) -> Result<Plan> {
-        self.over(children)
-    }
+    crate::rebuild_with_inputs!(|own, [input]| Arc::new(Self {
+        input,
+        threshold: Arc::clone(&own.threshold)
+    }));
 
     fn execute(
         &self,

@@ -15,7 +15,7 @@ use datafusion::{
         array::{Array, ArrayRef, AsArray, RecordBatch, StringBuilder, UInt32Array},
         datatypes::{Int32Type, SchemaRef, UInt32Type},
     },
-    common::{internal_datafusion_err, internal_err, tree_node::TreeNodeRecursion},
+    common::{internal_datafusion_err, tree_node::TreeNodeRecursion},
     error::{DataFusionError, Result},
     execution::{
         SendableRecordBatchStream, TaskContext,
@@ -24,7 +24,7 @@ use datafusion::{
     physical_expr::{EquivalenceProperties, PhysicalExpr},
     physical_plan::{
         DisplayAs, DisplayFormatType, ExecutionPlan, ExecutionPlanProperties, Partitioning,
-        PlanProperties, ReplaceChildrenOptions, stream::RecordBatchStreamAdapter,
+        PlanProperties, stream::RecordBatchStreamAdapter,
     },
 };
 use futures::StreamExt;
@@ -155,15 +155,6 @@ impl TextsExec {
     pub(super) fn ids(&self) -> &Arc<TextIds> {
         &self.ids
     }
-
-    /// Returns the same operator over another input.
-    fn above(&self, children: Vec<Arc<dyn ExecutionPlan>>) -> Result<Arc<dyn ExecutionPlan>> {
-        let Ok([input]) = <[_; 1]>::try_from(children) else {
-            return internal_err!("texts come from the ids of one input");
-        };
-        let properties = properties_of(&input, self.schema())?;
-        Ok(Arc::new(Self { input, properties, ..self.clone() }))
-    }
 }
 
 fn properties_of(input: &Arc<dyn ExecutionPlan>, schema: SchemaRef) -> Result<Arc<PlanProperties>> {
@@ -221,20 +212,10 @@ impl ExecutionPlan for TextsExec {
         Ok(TreeNodeRecursion::Continue)
     }
 
-    fn replace_children(
-        self: Arc<Self>,
-        children: Vec<Arc<dyn ExecutionPlan>>,
-        _options: ReplaceChildrenOptions,
-    ) -> Result<Arc<dyn ExecutionPlan>> {
-        self.above(children)
-    }
-
-    fn with_new_children(
-        self: Arc<Self>,
-        children: Vec<Arc<dyn ExecutionPlan>>,
-    ) -> Result<Arc<dyn ExecutionPlan>> {
-        self.above(children)
-    }
+    crate::rebuild_with_inputs!(|own, [input]| {
+        let properties = properties_of(&input, own.schema())?;
+        Arc::new(Self { input, properties, ..Self::clone(&own) })
+    });
 
     fn execute(
         &self,

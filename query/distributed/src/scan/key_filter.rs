@@ -14,7 +14,7 @@ use datafusion::{
     execution::{SendableRecordBatchStream, TaskContext},
     physical_expr::PhysicalExpr,
     physical_plan::{
-        DisplayAs, DisplayFormatType, ExecutionPlan, PlanProperties, ReplaceChildrenOptions,
+        DisplayAs, DisplayFormatType, ExecutionPlan, PlanProperties,
         stream::RecordBatchStreamAdapter,
     },
 };
@@ -74,13 +74,6 @@ impl JoinKeysExec {
     ) -> Self {
         Self { input, key, filter }
     }
-
-    fn over(&self, children: Vec<Arc<dyn ExecutionPlan>>) -> Result<Arc<dyn ExecutionPlan>> {
-        let Ok([input]) = <[_; 1]>::try_from(children) else {
-            return internal_err!("JoinKeysExec has one input");
-        };
-        Ok(Arc::new(Self::new(input, Arc::clone(&self.key), self.filter.clone())))
-    }
 }
 
 impl DisplayAs for JoinKeysExec {
@@ -113,20 +106,9 @@ impl ExecutionPlan for JoinKeysExec {
         f(&self.key)
     }
 
-    fn replace_children(
-        self: Arc<Self>,
-        children: Vec<Arc<dyn ExecutionPlan>>,
-        _options: ReplaceChildrenOptions,
-    ) -> Result<Arc<dyn ExecutionPlan>> {
-        self.over(children)
-    }
-
-    fn with_new_children(
-        self: Arc<Self>,
-        children: Vec<Arc<dyn ExecutionPlan>>,
-    ) -> Result<Arc<dyn ExecutionPlan>> {
-        self.over(children)
-    }
+    crate::rebuild_with_inputs!(|own, [input]| {
+        Arc::new(Self::new(input, Arc::clone(&own.key), own.filter.clone()))
+    });
 
     fn execute(
         &self,

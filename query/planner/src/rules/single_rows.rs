@@ -10,10 +10,7 @@ use arrow::{
     compute::take_record_batch,
 };
 use datafusion::{
-    common::{
-        internal_err,
-        tree_node::{TreeNode as _, TreeNodeRecursion},
-    },
+    common::tree_node::{TreeNode as _, TreeNodeRecursion},
     error::Result,
     execution::{SendableRecordBatchStream, TaskContext},
     physical_expr::{PhysicalExpr, ScalarFunctionExpr},
@@ -93,13 +90,6 @@ impl SingleRowsExec {
         let properties = Arc::clone(if merges { merged.properties() } else { input.properties() });
         Arc::new(Self { input, merges, properties })
     }
-
-    fn with_input(&self, children: Vec<Plan>) -> Result<Plan> {
-        let Ok([input]) = <[_; 1]>::try_from(children) else {
-            return internal_err!("SingleRowsExec has one input");
-        };
-        Ok(Self::over(input, self.merges))
-    }
 }
 
 impl DisplayAs for SingleRowsExec {
@@ -128,17 +118,7 @@ impl ExecutionPlan for SingleRowsExec {
         Ok(TreeNodeRecursion::Continue)
     }
 
-    fn replace_children(
-        self: Arc<Self>,
-        children: Vec<Plan>,
-        _options: ReplaceChildrenOptions,
-    ) -> Result<Plan> {
-        self.with_input(children)
-    }
-
-    fn with_new_children(self: Arc<Self>, children: Vec<Plan>) -> Result<Plan> {
-        self.with_input(children)
-    }
+    hypertide_distributed::rebuild_with_inputs!(|own, [input]| Self::over(input, own.merges));
 
     fn execute(
         &self,

@@ -12,8 +12,7 @@ use datafusion::{
     execution::{SendableRecordBatchStream, TaskContext},
     physical_expr::PhysicalExpr,
     physical_plan::{
-        DisplayAs, DisplayFormatType, ExecutionPlan, PlanProperties, ReplaceChildrenOptions,
-        empty::EmptyExec,
+        DisplayAs, DisplayFormatType, ExecutionPlan, PlanProperties, empty::EmptyExec,
     },
 };
 
@@ -75,13 +74,7 @@ impl ExecutionPlan for StreamSourceExec {
         Ok(TreeNodeRecursion::Continue)
     }
 
-    fn replace_children(self: Arc<Self>, _: Vec<Plan>, _: ReplaceChildrenOptions) -> Result<Plan> {
-        Ok(self)
-    }
-
-    fn with_new_children(self: Arc<Self>, _: Vec<Plan>) -> Result<Plan> {
-        Ok(self)
-    }
+    hypertide_distributed::rebuild_with_inputs!(|own, []| own);
 
     fn execute(&self, partition: usize, _: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
         let rows = lock(&self.streams).remove(&partition);
