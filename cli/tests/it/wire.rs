@@ -193,6 +193,11 @@ async fn a_portal_is_read_in_pages() {
     // Pages after the end are empty, however often they are requested.
     let after = [row(1, "631", 2024), row(2, "0.5", 2025)];
     assert_eq!(pages, [&after[..], &[], &[], &[]]);
+    block.batch_execute("CREATE SEQUENCE s").await.expect("a sequence");
+    let portal = block.bind("SELECT nextval('s') FROM generate_series(1, 100)", &[]).await;
+    block.query_portal(&portal.expect("a portal"), 2).await.expect("a page");
+    let next = block.query_one("SELECT nextval('s')", &[]).await.expect("a value");
+    assert_eq!(next.get::<_, i64>(0), 3, "a portal computes no row ahead");
     block.commit().await.expect("its end");
 }
 

@@ -3,6 +3,7 @@
 pub(crate) mod change;
 pub(crate) mod copy;
 pub(crate) mod insert;
+pub(crate) mod insert_sink;
 pub(crate) mod record_batches;
 pub(crate) mod row_rules;
 pub(crate) mod unique_keys;

@@ -9,12 +9,11 @@
 //! The statements of a body run like those of a client, in the transaction block of the calling session. A call outside a block
 //! opens an implicit one. A block with EXCEPTION is a savepoint in it.
 
+pub(crate) mod effects;
 mod entry_points;
 mod interpreter;
-pub(crate) mod name_reach;
 mod nested_statement;
 pub(crate) mod plan_calls;
-mod routine_effects;
 mod support_check;
 mod trigger_call;
 

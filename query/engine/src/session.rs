@@ -14,6 +14,7 @@ pub(crate) mod bound_caggs;
 pub mod change_setting;
 mod changes;
 pub(crate) mod compiled;
+mod current_statement;
 pub mod cursors;
 pub mod database;
 mod emptied_tables;
@@ -21,7 +22,6 @@ mod engine;
 pub(crate) mod exported_snapshots;
 pub(crate) mod foreign_keys;
 pub(crate) mod frame;
-pub(crate) mod kept_rows;
 mod notice;
 pub(crate) mod plan_query;
 pub(crate) mod point_changes;
@@ -33,6 +33,7 @@ mod routine_bodies;
 pub(crate) mod routine_code;
 pub mod routines;
 pub(crate) mod sequences;
+mod server_access;
 mod session_functions;
 mod session_schema;
 pub(crate) mod sizes;
@@ -42,23 +43,24 @@ mod statistics;
 pub(crate) mod table_locks;
 pub mod transaction_block;
 pub mod write_id;
+pub(crate) mod write_needs;
 
 use std::{
-    sync::{Arc, Weak},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
 use append_snapshot::BarrierCoverage;
+use current_statement::CurrentStatement;
+use cursors::SessionCursors;
 pub use engine::{Engine, EngineConfig};
-use frame::CurrentStatement;
 pub(crate) use frame::Frame;
-use hypertide_distributed::{OwnRows, PlanRecorder, Snapshot};
+use hypertide_distributed::{OwnRows, Snapshot};
 use hypertide_meta::catalog::RoleId;
 use hypertide_proto::tls::ClientCertificate;
 use hypertide_runtime::{
     Error, SqlState, TransactionStatus, backends::Backend, metrics, settings::Settings,
 };
-use hypertide_sql::parser::Statement;
 use hypertide_system_catalog::search_path::SearchPath;
 use hypertide_write::{
     locks::SessionLocks,
@@ -67,7 +69,7 @@ use hypertide_write::{
 pub use notice::Notice;
 pub use prepared::Prepared;
 use sequences::TakenValues;
-use session_functions::advisory_locks::CountedCalls;
+use statement_cache::named::NamedStatements;
 use table_locks::DdlFences;
 use transaction_block::TransactionBlock;
 
@@ -77,139 +79,97 @@ const STATEMENT_TIMEOUT_MAX: Duration = Duration::from_secs(24 * 3600);
 /// One SQL session.
 #[derive(Debug)]
 pub struct Session {
-    pub engine: Arc<Engine>,
-    pub settings: Settings,
+    pub(crate) engine: Arc<Engine>,
+    pub(crate) login: SessionLogin,
+    pub(crate) settings: Settings,
+    pub(crate) named: NamedStatements,
+    pub(crate) cursors: SessionCursors,
+    pub(crate) temp_schema: Option<database::TempSchema>,
+    pub(crate) routines: routines::SessionRoutines,
+    notices: Vec<Notice>,
+    /// Hash of the TRUNCATE and DROP statements since the write id was set.
+    removals_hash: u128,
+    /// Log index of the session's last change, for `hypertide.read_consistency = session`.
+    pub(crate) last_index: u64,
+    barriers: BarrierCoverage,
+    /// Place of the session in `pg_stat_activity`; `None` for a session without a client.
+    backend: Option<Arc<Backend>>,
+    tally: statistics::SessionTally,
+    _counted: metrics::CountedSession,
+
+    pub(crate) block: TransactionBlock,
+    pub(crate) locks: SessionLocks,
+    /// Handle through which the session waits for locks.
+    pub(crate) waiter: LockWaiter,
+    pub(crate) ddl_fences: DdlFences,
+
+    /// The statement that is prepared or runs. A call of a routine saves and restores it whole.
+    pub(crate) current: CurrentStatement,
+    /// True while a statement runs. If it is still set between statements, the statement's future was dropped.
+    running: bool,
+    /// True while a COPY holds the block's writer; the block cannot continue without it.
+    pub(crate) copying: bool,
+}
+
+/// The facts of a login. The copies of a session take them whole.
+#[derive(Clone, Debug)]
+pub(crate) struct SessionLogin {
     /// Role that logged in.
     pub(crate) user: String,
     /// Id of that role, by which a later role of the same name is told from it; `None` if there was no such role.
     user_id: Option<RoleId>,
     /// Certificate of the connection. Its revocation ends the rights of the session.
-    pub certificate: Option<ClientCertificate>,
-    /// True while a query starts whose rows the client fetches in parts. The connection then limits the time of each fetch.
-    pub is_fetched_in_parts: bool,
-    pub block: TransactionBlock,
-    /// Hash of the TRUNCATE and DROP statements since the write id was set.
-    removals_hash: u128,
-    pub named: statement_cache::named::NamedStatements,
-    pub cursors: cursors::SessionCursors,
-    pub(crate) taken_values: Arc<TakenValues>,
-    pub routines: routines::SessionRoutines,
-    notices: Vec<Notice>,
-    /// The statement that is prepared or runs.
-    current: CurrentStatement,
-    /// The change that an EXPLAIN ANALYZE runs, and the recorder for its plans. Both end with that statement.
-    pub(crate) explained: Option<(Weak<Statement>, Weak<PlanRecorder>)>,
-    /// True while a statement runs. If it is still set between statements, the statement's future was dropped.
-    running: bool,
-    /// True while a COPY holds the block's writer; the block cannot continue without it.
-    pub(crate) copying: bool,
-    /// Log index of the session's last change, for `hypertide.read_consistency = session`.
-    pub last_index: u64,
-    pub barriers: BarrierCoverage,
-    /// Handle through which the session waits for locks.
-    pub waiter: LockWaiter,
-    counted_calls: Arc<CountedCalls>,
+    certificate: Option<ClientCertificate>,
     /// True if the session ends with its call of Flight SQL.
-    pub ends_with_call: bool,
-    pub locks: SessionLocks,
-    pub ddl_fences: DdlFences,
-    pub(crate) temp_schema: Option<database::TempSchema>,
-    /// Place of the session in `pg_stat_activity`; `None` for a session without a client.
-    backend: Option<Arc<Backend>>,
-    tally: statistics::SessionTally,
-    _counted: metrics::CountedSession,
+    ends_with_call: bool,
+    pub(crate) taken_values: Arc<TakenValues>,
 }
 
 impl Session {
     /// Creates a session of `user` with default settings.
     #[must_use]
     pub fn new(engine: Arc<Engine>, user: &str) -> Self {
+        let login = SessionLogin {
+            user: user.to_owned(),
+            user_id: engine.catalog.image().catalog.role(user).map(|role| role.id),
+            certificate: None,
+            ends_with_call: false,
+            taken_values: Arc::default(),
+        };
         let waiter = LockWaiter::new(&engine.waits);
-        let mut session = Self::with_settings(engine, user, Settings::of_login(user), waiter);
+        let mut session = Self::of_login(engine, login, Settings::of_login(user), waiter);
         session.note_superuser();
         session
     }
 
-    fn with_settings(
+    fn of_login(
         engine: Arc<Engine>,
-        user: &str,
+        login: SessionLogin,
         settings: Settings,
         waiter: LockWaiter,
     ) -> Self {
         Self {
-            user_id: engine.catalog.image().catalog.role(user).map(|role| role.id),
             locks: SessionLocks::new(Arc::clone(&engine.locks), waiter.clone()),
-            ddl_fences: DdlFences::default(),
-            temp_schema: None,
             engine,
+            login,
             settings,
-            user: user.to_owned(),
-            certificate: None,
-            is_fetched_in_parts: false,
-            block: TransactionBlock::default(),
-            removals_hash: 0,
-            named: statement_cache::named::NamedStatements::default(),
-            cursors: cursors::SessionCursors::default(),
-            taken_values: Arc::default(),
+            named: NamedStatements::default(),
+            cursors: SessionCursors::default(),
+            temp_schema: None,
             routines: routines::SessionRoutines::default(),
             notices: Vec::new(),
-            current: CurrentStatement::default(),
-            explained: None,
-            running: false,
-            copying: false,
+            removals_hash: 0,
             last_index: 0,
             barriers: BarrierCoverage::default(),
-            waiter,
-            counted_calls: Arc::default(),
-            ends_with_call: false,
             backend: None,
             tally: statistics::SessionTally::default(),
             _counted: metrics::CountedSession::open(),
-        }
-    }
-
-    /// Makes the session's statements those of a backend.
-    pub fn set_backend(&mut self, backend: Arc<Backend>) {
-        backend.set_database(self.engine.scope().database);
-        self.waiter.set_backend(&backend);
-        self.backend = Some(backend);
-        self.tally.connect();
-    }
-
-    /// Returns the shared state of the access node.
-    #[must_use]
-    pub fn engine(&self) -> &Arc<Engine> {
-        &self.engine
-    }
-
-    /// Returns the session's settings.
-    #[must_use]
-    pub fn settings(&self) -> &Settings {
-        &self.settings
-    }
-
-    /// Returns the session's settings for changes.
-    pub fn settings_mut(&mut self) -> &mut Settings {
-        &mut self.settings
-    }
-
-    /// Shows a statement in `pg_stat_activity`.
-    pub fn note_statement(&self, sql: &str) {
-        if let Some(backend) = &self.backend {
-            let application = self.settings.get("application_name").unwrap_or_default();
-            backend.begin(sql, application, self.block.began());
-        }
-    }
-
-    /// Shows in `pg_stat_activity` that the session waits for its client.
-    pub fn note_rest(&self) {
-        self.end_unused_locks();
-        if let Some(backend) = &self.backend {
-            backend.rest(
-                self.status(),
-                self.block.began(),
-                self.block.settled_view().map(|view| view.snapshot()),
-            );
+            block: TransactionBlock::default(),
+            waiter,
+            ddl_fences: DdlFences::default(),
+            current: CurrentStatement::default(),
+            running: false,
+            copying: false,
         }
     }
 
@@ -255,6 +215,7 @@ impl Session {
         result: Result<T, Error>,
     ) -> Result<T, Error> {
         self.running = false;
+        self.current.read_whole();
         let took = began.elapsed();
         metrics::statement_took(took);
         self.count_statement(began, took, result.as_ref().err());
@@ -397,7 +358,7 @@ impl Session {
 
     /// Creates the execution context of a statement over this snapshot.
     pub(crate) fn frame_of(&self, snapshot: Snapshot) -> Result<Frame, Error> {
-        let deadline = match self.is_fetched_in_parts {
+        let deadline = match self.current.is_fetched_in_parts {
             true => Instant::now() + STATEMENT_TIMEOUT_MAX,
             false => self.deadline(),
         };
@@ -411,18 +372,14 @@ impl Session {
 
     /// Creates a copy of this session, without its transaction, that can read while this session continues.
     pub(crate) fn reader(&self) -> Self {
-        let (engine, settings) = (Arc::clone(&self.engine), self.settings.clone());
-        let (last_index, block) = (self.last_index, self.block.reader());
-        let (current, taken_values) = (self.current.clone(), Arc::clone(&self.taken_values));
+        let Self { engine, login, settings, waiter, .. } = self;
         Self {
-            last_index,
-            block,
-            current,
-            taken_values,
-            user_id: self.user_id,
+            last_index: self.last_index,
+            block: self.block.reader(),
+            current: self.current.clone(),
             routines: self.routines.share(),
             locks: self.locks.clone(),
-            ..Self::with_settings(engine, &self.user, settings, self.waiter.clone())
+            ..Self::of_login(Arc::clone(engine), login.clone(), settings.clone(), waiter.clone())
         }
     }
 

@@ -4,7 +4,6 @@
 //! The methods of [`Session`](crate::Session) that servers call are in [`execute`].
 
 pub(crate) mod describe;
-mod effects;
 mod execute;
 mod lock_table;
 mod prepared;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use arrow::{
     array::{ArrayRef, AsArray, RecordBatch, RecordBatchOptions, TimestampMicrosecondArray},
     compute::{cast, filter_record_batch},
-    datatypes::{DataType, Schema, SchemaRef},
+    datatypes::{DataType, Field, Schema, SchemaRef},
 };
 use datafusion::{
     catalog::Session as _,
@@ -17,7 +17,7 @@ use hypertide_sql::{
     binder::tree::{
         BoundQuery, ColumnSource, Relation, Scalar, ScalarKind, SessionValue, TableScan,
     },
-    lower::{ExpressionInput, OpenExpression},
+    lower::{ExpressionInput, OpenExpression, RowExpressions},
     parser::limits::check_columns,
     pg_types::text_output::TextStyle,
 };
@@ -41,7 +41,7 @@ pub struct ExecutionValues<'a> {
     /// Start of the statement, likewise.
     pub statement_start: i64,
     /// Threads for expressions that may take long.
-    pub queries: &'a WorkerPool,
+    pub queries: &'a Arc<WorkerPool>,
 }
 
 impl<'a> ExecutionValues<'a> {
@@ -62,7 +62,7 @@ impl<'a> ExecutionValues<'a> {
 }
 
 /// An expression that is ready to run.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct CompiledExpression {
     expr: Arc<dyn PhysicalExpr>,
     inputs: Vec<ExpressionInput>,
@@ -116,9 +116,28 @@ impl CompiledExpression {
         parameter: impl Fn(usize) -> Result<ArrayRef, Error>,
         execution: &ExecutionValues<'_>,
     ) -> Result<ArrayRef, Error> {
-        let mut arrays = Vec::new();
-        for (input, field) in self.inputs.iter().zip(self.schema.fields()) {
-            let mut values = match *input {
+        let inputs = self.input_values(rows, columns, parameter, execution)?;
+        if self.is_quick_for(rows) {
+            return self.compute(rows, inputs);
+        }
+        let own = self.clone();
+        let work = Box::pin(async move { Ok(own.compute(rows, inputs)?) });
+        Box::pin(run_interruptibly(execution.queries, work)).await
+    }
+
+    fn is_quick_for(&self, rows: usize) -> bool {
+        self.expr.is::<Column>() || (!self.may_take_long && rows <= INLINE_ROWS_MAX)
+    }
+
+    fn input_values(
+        &self,
+        rows: usize,
+        columns: &[ArrayRef],
+        parameter: impl Fn(usize) -> Result<ArrayRef, Error>,
+        execution: &ExecutionValues<'_>,
+    ) -> Result<Vec<ArrayRef>, Error> {
+        let values = self.inputs.iter().zip(self.schema.fields()).map(|(input, field)| {
+            let values = match *input {
                 ExpressionInput::Column(at) => {
                     Arc::clone(columns.get(at).expect("the rows have all columns of the table"))
                 }
@@ -126,36 +145,25 @@ impl CompiledExpression {
                 ExpressionInput::Clock(value) => execution.clock(value, rows, field.data_type()),
             };
             // Lists may differ in the nullability of their elements.
-            if values.data_type() != field.data_type() {
-                values = cast(&values, field.data_type())?;
-            }
-            if self.expr.is::<Column>() {
-                return Ok(values);
-            }
-            arrays.push(values);
-        }
-        let options = RecordBatchOptions::new().with_row_count(Some(rows));
-        let batch = RecordBatch::try_new_with_options(Arc::clone(&self.schema), arrays, &options)?;
-        if !self.may_take_long && rows <= INLINE_ROWS_MAX {
-            return Ok(self.expr.evaluate(&batch)?.into_array(rows)?);
-        }
-        let expr = Arc::clone(&self.expr);
-        let work = Box::pin(async move { expr.evaluate(&batch)?.into_array(rows) });
-        Box::pin(run_interruptibly(execution.queries, work)).await
+            let has_type = values.data_type() == field.data_type();
+            Ok(if has_type { values } else { cast(&values, field.data_type())? })
+        });
+        values.collect()
     }
 
-    async fn evaluate_over(
-        &self,
-        rows: &RecordBatch,
-        execution: &ExecutionValues<'_>,
-    ) -> Result<ArrayRef, Error> {
-        let parameter = |at| Ok(execution.parameter(at)?.to_array_of_size(rows.num_rows())?);
-        self.evaluate(rows.num_rows(), rows.columns(), parameter, execution).await
+    fn compute(&self, rows: usize, mut inputs: Vec<ArrayRef>) -> Result<ArrayRef, Error> {
+        if self.expr.is::<Column>() {
+            return Ok(inputs.swap_remove(0));
+        }
+        let options = RecordBatchOptions::new().with_row_count(Some(rows));
+        let batch = RecordBatch::try_new_with_options(Arc::clone(&self.schema), inputs, &options)?;
+        Ok(self.expr.evaluate(&batch)?.into_array(rows)?)
     }
 }
 
-/// A query that filters rows in memory and computes values from each: RETURNING, DO UPDATE, or the rules of a table.
-#[derive(Debug)]
+/// A query that filters rows in memory and computes values from each: RETURNING, DO UPDATE, a change by key, or the rules and
+/// computed keys of a table. For a few rows this is many times faster than optimizing a plan and running its operators.
+#[derive(Clone, Debug)]
 pub struct CompiledQuery {
     conditions: Vec<CompiledExpression>,
     outputs: Vec<CompiledExpression>,
@@ -196,6 +204,18 @@ impl CompiledQuery {
         Ok(Some(Self { conditions, outputs, columns }))
     }
 
+    /// Compiles a query that was planned with the values of one execution. Its columns have no names.
+    pub fn of_planned(query: RowExpressions, ctx: &QueryContext) -> Result<Self, Error> {
+        let compile = |all: Vec<OpenExpression>| -> Result<Vec<_>, Error> {
+            all.into_iter().map(|open| CompiledExpression::of_open(open, ctx)).collect()
+        };
+        let (conditions, outputs) = (compile(query.conditions)?, compile(query.outputs)?);
+        let field =
+            |own: &CompiledExpression| Ok(Field::new("", own.expr.data_type(&own.schema)?, true));
+        let fields: Vec<_> = outputs.iter().map(field).collect::<Result<_, Error>>()?;
+        Ok(Self { conditions, outputs, columns: Arc::new(Schema::new(fields)) })
+    }
+
     /// Runs the query over rows with all columns of its table. No batch of the result is empty.
     pub async fn run(
         &self,
@@ -203,23 +223,53 @@ impl CompiledQuery {
         execution: &ExecutionValues<'_>,
     ) -> Result<Vec<RecordBatch>, Error> {
         let mut results = Vec::new();
-        'batches: for start in (0..rows.num_rows()).step_by(BATCH_ROWS) {
-            let mut rows = rows.slice(start, BATCH_ROWS.min(rows.num_rows() - start));
-            for condition in &self.conditions {
-                let passed = condition.evaluate_over(&rows, execution).await?;
-                rows = filter_record_batch(&rows, cast(&passed, &DataType::Boolean)?.as_boolean())?;
-                if rows.num_rows() == 0 {
-                    continue 'batches;
-                }
+        for start in (0..rows.num_rows()).step_by(BATCH_ROWS) {
+            let rows = rows.slice(start, BATCH_ROWS.min(rows.num_rows() - start));
+            if self
+                .conditions
+                .iter()
+                .chain(&self.outputs)
+                .all(|own| own.is_quick_for(rows.num_rows()))
+            {
+                results.extend(self.run_here(rows, execution)?);
+                continue;
             }
-            let mut arrays = Vec::with_capacity(self.outputs.len());
-            for output in &self.outputs {
-                arrays.push(output.evaluate_over(&rows, execution).await?);
-            }
-            let options = RecordBatchOptions::new().with_row_count(Some(rows.num_rows()));
-            let schema = with_nested_types(&self.columns, &arrays);
-            results.push(RecordBatch::try_new_with_options(schema, arrays, &options)?);
+            let ExecutionValues { transaction_start, statement_start, .. } = *execution;
+            let (own, parameters) = (self.clone(), execution.parameters.to_vec());
+            let queries = Arc::clone(execution.queries);
+            let work = Box::pin(async move {
+                let (parameters, queries) = (parameters.as_slice(), &queries);
+                let execution =
+                    ExecutionValues { parameters, transaction_start, statement_start, queries };
+                Ok(own.run_here(rows, &execution)?)
+            });
+            results.extend(Box::pin(run_interruptibly(execution.queries, work)).await?);
         }
         Ok(results)
+    }
+
+    /// Like [`Self::run`], on the caller's thread; `None` if no row passes.
+    pub fn run_here(
+        &self,
+        mut rows: RecordBatch,
+        execution: &ExecutionValues<'_>,
+    ) -> Result<Option<RecordBatch>, Error> {
+        let evaluate = |own: &CompiledExpression, rows: &RecordBatch| {
+            let count = rows.num_rows();
+            let parameter = |at| Ok(execution.parameter(at)?.to_array_of_size(count)?);
+            own.compute(count, own.input_values(count, rows.columns(), parameter, execution)?)
+        };
+        for condition in &self.conditions {
+            let passed = cast(&evaluate(condition, &rows)?, &DataType::Boolean)?;
+            rows = filter_record_batch(&rows, passed.as_boolean())?;
+            if rows.num_rows() == 0 {
+                return Ok(None);
+            }
+        }
+        let arrays = self.outputs.iter().map(|output| evaluate(output, &rows));
+        let arrays = arrays.collect::<Result<Vec<_>, _>>()?;
+        let options = RecordBatchOptions::new().with_row_count(Some(rows.num_rows()));
+        let schema = with_nested_types(&self.columns, &arrays);
+        Ok(Some(RecordBatch::try_new_with_options(schema, arrays, &options)?))
     }
 }

@@ -24,7 +24,7 @@ use hypertide_storage::batch::bytes_of;
 
 use super::{
     catalog_function::{
-        call_order::{RowFlow, keep_unread_calls, order_rows},
+        call_order::{RowFlow, order_rows, pin_calls},
         lock_calls,
         state_use::CallCensus,
         subplan::SubplanRunner,
@@ -54,6 +54,8 @@ pub struct QueryPlan {
     /// The query as it was bound, if only its later rows need some of these calls.
     unarranged: Option<(Box<BoundQuery>, SubplanRunner)>,
     flow: RowFlow,
+    /// True if the reader can tell a row that is computed before it asks.
+    pub is_on_demand: bool,
 }
 
 impl QueryPlan {
@@ -83,6 +85,7 @@ impl QueryPlan {
             has_surplus_calls: false,
             unarranged: None,
             flow,
+            is_on_demand: false,
         })
     }
 
@@ -98,7 +101,7 @@ impl QueryPlan {
             .then(|| (Box::new(query.clone()), runner.clone()));
         let is_inexact = lock_calls::arrange_calls(&mut query.relation)?;
         let flow = order_rows(&mut query.relation, has_marks, runner);
-        keep_unread_calls(&mut query);
+        pin_calls(&mut query);
         let plan = Self::lower(query, environment, Strictness::Strict, flow)?;
         let has_surplus_calls = is_inexact || plan.lowered.ignores_demand;
         Ok(Self { takes_locks, has_surplus_calls, unarranged, ..plan })
@@ -168,6 +171,11 @@ impl QueryPlan {
         self: &Arc<Self>,
         ctx: &QueryContext,
     ) -> Result<SendableRecordBatchStream, Error> {
+        if self.is_on_demand {
+            let rows = Box::pin(self.execute_on_demand(ctx)).await?.map_err(DataFusionError::from);
+            let rows = Box::pin(RecordBatchStreamAdapter::new(self.columns(), rows));
+            return Ok(named(rows, self.columns()));
+        }
         if self.takes_locks {
             return Ok(named(Box::pin(self.execute_at_once(ctx)).await?, self.columns()));
         }

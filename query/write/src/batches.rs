@@ -1,93 +1,91 @@
-//! Combines the small batches of a query before they are written.
+//! Combines small batches.
 //!
-//! A join may return batches of a few rows each, but writing a batch has fixed costs: a lookup of existing rows for
+//! A join or a client may send batches of a few rows each, but writing a batch has fixed costs: a lookup of existing rows for
 //! tables with keys, and one part per chunk.
 
-use arrow::{array::RecordBatch, compute::concat_batches, datatypes::SchemaRef, error::ArrowError};
+use arrow::{array::RecordBatch, compute::concat_batches, datatypes::DataType};
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use hypertide_runtime::Error;
 use hypertide_storage::batch::bytes_of;
 
-/// Number of rows from which a batch is passed on.
-const ROWS: usize = 32 << 10;
-const BYTES: usize = 8 << 20;
+use crate::spool::RowStream;
 
-/// Buffer of small batches.
-#[derive(Debug)]
-pub(crate) struct Batches {
-    schema: SchemaRef,
-    waiting: Vec<RecordBatch>,
-    rows: usize,
-    bytes: usize,
+/// Returns the rows of a query in batches that are worth writing.
+pub fn join_small_batches(rows: RowStream) -> RowStream {
+    join_batches(rows, 32 << 10, 8 << 20)
 }
 
-impl Batches {
-    /// Creates an empty buffer for batches of this schema.
-    pub(crate) fn new(schema: SchemaRef) -> Self {
-        Self { schema, waiting: Vec::new(), rows: 0, bytes: 0 }
-    }
-
-    /// Adds a batch; returns the combined batch once it is large enough.
-    pub(crate) fn add(&mut self, batch: RecordBatch) -> Result<Option<RecordBatch>, ArrowError> {
-        self.rows += batch.num_rows();
-        self.bytes += bytes_of(&batch);
-        self.waiting.push(batch);
-        if self.rows < ROWS && self.bytes < BYTES { Ok(None) } else { self.finish() }
-    }
-
-    /// Returns the remaining rows; `None` if there are none.
-    pub(crate) fn finish(&mut self) -> Result<Option<RecordBatch>, ArrowError> {
-        let rows = std::mem::take(&mut self.rows);
-        self.bytes = 0;
-        let waiting = std::mem::take(&mut self.waiting);
-        match waiting.as_slice() {
-            _ if rows == 0 => Ok(None),
-            [one] => Ok(Some(one.clone())),
-            several => concat_batches(&self.schema, several).map(Some),
+/// Joins consecutive batches until they have so many rows or bytes, and leaves out empty ones. Dictionaries stay apart, since
+/// together they may have more entries than their keys can number.
+pub fn join_batches(rows: RowStream, rows_min: usize, bytes_max: usize) -> RowStream {
+    let rows =
+        Box::pin(rows.try_filter(|batch| std::future::ready(batch.num_rows() > 0)).peekable());
+    let joined = stream::try_unfold(rows, move |mut rows| async move {
+        let Some(first) = rows.try_next().await? else { return Ok(None) };
+        let schema = first.schema();
+        let mut types = schema.fields().iter().map(|field| field.data_type());
+        if types.any(|own| matches!(own, DataType::Dictionary(..))) {
+            return Ok(Some((first, rows)));
         }
-    }
+        let (mut count, mut bytes) = (first.num_rows(), bytes_of(&first));
+        let fits = |next: &Result<RecordBatch, Error>| {
+            !next.as_ref().is_ok_and(|next| next.schema() != schema)
+        };
+        let mut batches = vec![first];
+        while count < rows_min
+            && bytes < bytes_max
+            && let Some(next) = rows.as_mut().next_if(fits).await.transpose()?
+        {
+            count += next.num_rows();
+            bytes += bytes_of(&next);
+            batches.push(next);
+        }
+        let joined =
+            if batches.len() == 1 { batches.remove(0) } else { concat_batches(&schema, &batches)? };
+        Ok::<_, Error>(Some((joined, rows)))
+    });
+    joined.boxed()
 }
 
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
 
-    use arrow::array::{ArrayRef, AsArray, Int64Array, StringArray};
+    use arrow::{
+        array::{ArrayRef, AsArray, Int64Array, StringArray},
+        compute::cast,
+        datatypes::Int64Type,
+    };
+    use hypertide_storage::batch::texts_type;
 
     use super::*;
 
-    fn batch(from: i64, rows: usize, text: usize) -> RecordBatch {
-        let numbers: ArrayRef = Arc::new(Int64Array::from_iter_values(from..from + rows as i64));
-        let texts = (0..rows).map(|_| "x".repeat(text));
-        let texts: ArrayRef = Arc::new(StringArray::from_iter_values(texts));
-        RecordBatch::try_from_iter([("n", numbers), ("t", texts)]).expect("it fits")
+    /// Joins batches with these numbers of rows, whose texts have this length and type. Returns the new numbers.
+    async fn join(counts: &[usize], length: usize, data_type: &DataType) -> Vec<usize> {
+        let mut numbers = 0..;
+        let batches = counts.iter().map(|count| {
+            let own: ArrayRef = Arc::new(Int64Array::from_iter_values(
+                numbers.by_ref().take(*count).collect::<Vec<_>>(),
+            ));
+            let texts = cast(&StringArray::from(vec!["x".repeat(length); *count]), data_type);
+            Ok(RecordBatch::try_from_iter([("n", own), ("t", texts.unwrap())]).unwrap())
+        });
+        let joined = join_small_batches(stream::iter(batches.collect::<Vec<_>>()).boxed());
+        let joined: Vec<_> = joined.try_collect().await.unwrap();
+        let values = joined.iter().flat_map(|rows| rows.column(0).as_primitive::<Int64Type>());
+        assert!(values.flatten().eq(0..numbers.start), "no row is lost or moved");
+        joined.iter().map(RecordBatch::num_rows).collect()
     }
 
-    fn numbers(batches: &[RecordBatch]) -> Vec<i64> {
-        let of = |batch: &RecordBatch| {
-            batch.column(0).as_primitive::<arrow::datatypes::Int64Type>().values().to_vec()
-        };
-        batches.iter().flat_map(of).collect()
+    #[tokio::test]
+    async fn small_batches_become_few() {
+        assert_eq!(join(&[20; 5000], 1, &DataType::Utf8).await, [32_780, 32_780, 32_780, 1660]);
+        assert_eq!(join(&[40_000, 5], 1, &DataType::Utf8).await, [40_000, 5]);
     }
 
-    #[test]
-    fn small_batches_become_few_and_no_row_is_lost_or_moved() {
-        let mut batches = Batches::new(batch(0, 0, 0).schema());
-        let mut given = Vec::new();
-        for number in 0..5_000 {
-            given.extend(batches.add(batch(number * 20, 20, 1)).expect("it fits"));
-        }
-        given.extend(batches.finish().expect("it fits"));
-        assert_eq!(given.len(), 4);
-        assert!(numbers(&given).into_iter().eq(0..100_000));
-        assert!(batches.finish().expect("it is empty").is_none());
-    }
-
-    #[test]
-    fn wide_rows_do_not_wait_for_many() {
-        let mut batches = Batches::new(batch(0, 0, 0).schema());
-        assert!(batches.add(batch(0, 10, 1 << 10)).expect("it fits").is_none());
-        let given = batches.add(batch(10, 10, 1 << 20)).expect("it fits").expect("it is enough");
-        assert_eq!(given.num_rows(), 20);
-        assert!(batches.add(batch(20, 0, 0)).expect("it fits").is_none());
-        assert!(batches.finish().expect("it fits").is_none(), "no rows are nothing to write");
+    #[tokio::test]
+    async fn wide_rows_and_dictionaries_do_not_wait_for_many() {
+        assert_eq!(join(&[1, 10, 0, 10, 0], 1 << 20, &DataType::Utf8).await, [11, 10]);
+        assert_eq!(join(&[100; 3], 1, &texts_type()).await, [100; 3]);
     }
 }

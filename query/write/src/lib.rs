@@ -18,12 +18,14 @@
 #![allow(missing_docs, missing_debug_implementations, reason = "it serves only our own crates")]
 
 pub mod abort;
-pub(crate) mod batches;
+pub mod batches;
 mod chunk_buffer;
 pub mod commit_guard;
 pub mod deliver;
 mod dictionary;
 pub mod edge_cache;
+pub mod group_queues;
+pub mod kept_rows;
 pub mod locks;
 pub(crate) mod place_claims;
 pub mod references;

@@ -4,21 +4,20 @@
 //! keys. Those that the commit still needs stay until then, even if their rows are rolled back: a missing key is an error there
 //! only if a row still references it.
 
-mod key_log;
 mod key_values;
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::collections::BTreeMap;
 
 use arrow::array::{BooleanArray, RecordBatch};
 use hypertide_meta::catalog::{Catalog, CheckedKeys, ForeignKeyId, Table};
 use hypertide_proto::ids::TableId;
-use hypertide_runtime::{Error, statistics::temp_files::TempFiles};
+use hypertide_runtime::Error;
 
-pub use self::{
-    key_log::KeyLog,
-    key_values::{DigestMap, DigestSet, KeyDigest, KeyValues},
+pub use self::key_values::{DigestMap, DigestSet, KeyDigest, KeyValues};
+use super::{
+    kept_rows::{KeptRows, SpillLimit},
+    writer::WriteMark,
 };
-use super::writer::WriteMark;
 
 /// Number of distinct keys of a statement whose repetitions are left out. The set then takes 2 MiB.
 const DISTINCT_KEYS_MAX: usize = 100_000;
@@ -29,9 +28,9 @@ pub struct StatementKeys {
     /// Keys of its new rows.
     pub added: BTreeMap<ForeignKeyId, AddedKeys>,
     /// Keys that it has removed, and whose actions have not run. The new key follows an updated one.
-    pub removed: BTreeMap<(ForeignKeyId, RemovalCause), KeyLog>,
+    pub removed: BTreeMap<(ForeignKeyId, RemovalCause), KeptRows>,
     /// Removed keys that must exist again or be unused when the statement ends.
-    pub orphaning: Vec<(ForeignKeyId, KeyLog)>,
+    pub orphaning: Vec<(ForeignKeyId, KeptRows)>,
     /// True if actions may have changed rows that it added.
     pub has_run_actions: bool,
 }
@@ -40,9 +39,9 @@ pub struct StatementKeys {
 #[derive(Debug, Default)]
 pub struct NotedKeys {
     /// Keys whose check waits for the commit.
-    pub deferred: BTreeMap<(ForeignKeyId, ChangedSide), KeyLog>,
+    pub deferred: BTreeMap<(ForeignKeyId, ChangedSide), KeptRows>,
     /// Keys that were found in their parents.
-    pub found: BTreeMap<ForeignKeyId, KeyLog>,
+    pub found: BTreeMap<ForeignKeyId, KeptRows>,
     /// The step in which each foreign key got its first entry in `deferred` or `found`.
     pub first_steps: BTreeMap<ForeignKeyId, WriteMark>,
     /// Summary of `found` for the commit record, by parent.
@@ -56,7 +55,7 @@ pub struct NotedKeys {
 /// The keys of a statement's new rows for one foreign key.
 #[derive(Debug, Default)]
 pub struct AddedKeys {
-    pub log: KeyLog,
+    pub log: KeptRows,
     distinct: DigestSet,
 }
 
@@ -97,14 +96,14 @@ impl StatementKeys {
     }
 
     /// Notes the keys of new rows, unless their `old` versions had the same.
-    pub(super) fn note_references(
+    pub(super) async fn note_references(
         &mut self,
         table: &Table,
         old: Option<&RecordBatch>,
         new: &RecordBatch,
-        files: &Arc<TempFiles>,
+        limit: SpillLimit<'_>,
     ) -> Result<(), Error> {
-        for key in table.foreign_keys.iter().filter(|_| new.num_rows() > 0) {
+        for key in &table.foreign_keys {
             let mut values = KeyValues::of_rows(key, ChangedSide::Child, table, new)?;
             if let Some(old) = old {
                 values = values.filter(&values.differ_from(&KeyValues::of_rows(
@@ -127,19 +126,19 @@ impl StatementKeys {
                 false => !distinct.contains(&digest),
             };
             let are_new: Vec<bool> = values.digests()?.into_iter().map(is_new).collect();
-            log.push(values.filter(&BooleanArray::from(are_new))?.rows, files)?;
+            log.push(limit, values.filter(&BooleanArray::from(are_new))?.rows).await?;
         }
         Ok(())
     }
 
     /// Notes the referenced keys of old rows, unless their `new` versions have the same.
-    pub(super) fn note_removals(
+    pub(super) async fn note_removals(
         &mut self,
         catalog: &Catalog,
         table: &Table,
         old: &RecordBatch,
         new: Option<&RecordBatch>,
-        files: &Arc<TempFiles>,
+        limit: SpillLimit<'_>,
     ) -> Result<(), Error> {
         for link in catalog.foreign_keys_to(table.id) {
             let mut values = KeyValues::of_rows(link.key, ChangedSide::Parent, table, old)?;
@@ -151,7 +150,11 @@ impl StatementKeys {
             }
             let values = values.filter(&values.are_complete()?)?;
             if values.count() > 0 {
-                self.removed.entry((link.id(), cause)).or_default().push(values.rows, files)?;
+                self.removed
+                    .entry((link.id(), cause))
+                    .or_default()
+                    .push(limit, values.rows)
+                    .await?;
             }
         }
         Ok(())

@@ -103,6 +103,14 @@ impl Places {
         self.keys = None;
     }
 
+    /// Returns true if two of these rows lack a key and have equal values, so that a lock of one also holds the other.
+    pub fn has_twins(&self, rows: impl IntoIterator<Item = u32>) -> bool {
+        let by_values = self.keys.iter().flatten().last().filter(|_| self.depends_on_values);
+        let mut seen = BTreeSet::new();
+        let mut places = rows.into_iter().filter_map(|row| *by_values?.get(row as usize)?);
+        places.any(|place| !seen.insert(place))
+    }
+
     fn of_keys(rule: PlaceRule, table: &Table, rows: &RecordBatch) -> Result<Self, Error> {
         match rule {
             PlaceRule::WholeChunks => return Ok(Self::default()),

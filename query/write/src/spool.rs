@@ -21,14 +21,11 @@ use arrow::{
         writer::{IpcWriteOptions, StreamWriter},
     },
 };
-use futures::{
-    StreamExt as _, TryStreamExt as _,
-    stream::{self, BoxStream},
-};
+use futures::stream::BoxStream;
 use hypertide_runtime::{Error, statistics::temp_files::TempFiles};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{batches::Batches, writer::blocking};
+use super::writer::blocking;
 
 /// SQLSTATE of a node without disk space.
 pub const DISK_FULL: &str = "53100";
@@ -57,30 +54,16 @@ pub struct SpoolPiece {
     hash: u64,
 }
 
-/// A list of batches in spool files. Clones share the rows.
-#[derive(Clone, Debug, Default)]
-pub struct RowSpool {
-    pieces: Vec<SpoolPiece>,
-    rows: usize,
-}
-
 impl SpoolFile {
     /// Creates a file in the directory of the node, or without one in the system's temporary directory.
     pub async fn create(files: &Arc<TempFiles>) -> Result<Arc<Self>, Error> {
         let files = Arc::clone(files);
-        blocking(move || Self::create_now(&files)).await
-    }
-
-    /// Like [`Self::create`]. Blocking.
-    pub(crate) fn create_now(files: &Arc<TempFiles>) -> Result<Arc<Self>, Error> {
-        let dir = files.dir.as_deref().map_or_else(std::env::temp_dir, Path::to_owned);
-        let file = tempfile::tempfile_in(dir).map_err(failure)?;
-        Ok(Arc::new(Self {
-            file,
-            end: AtomicU64::new(0),
-            reserve_bytes: RESERVE_BYTES,
-            files: Arc::clone(files),
-        }))
+        blocking(move || {
+            let dir = files.dir.as_deref().map_or_else(std::env::temp_dir, Path::to_owned);
+            let file = tempfile::tempfile_in(dir).map_err(failure)?;
+            Ok(Arc::new(Self { file, end: AtomicU64::new(0), reserve_bytes: RESERVE_BYTES, files }))
+        })
+        .await
     }
 
     pub fn bytes(&self) -> u64 {
@@ -90,15 +73,7 @@ impl SpoolFile {
     /// Adds a piece with one batch.
     pub async fn append_batch(self: &Arc<Self>, rows: RecordBatch) -> Result<SpoolPiece, Error> {
         let file = Arc::clone(self);
-        blocking(move || file.append_batch_now(&rows)).await
-    }
-
-    /// Like [`Self::append_batch`]. Blocking.
-    pub(crate) fn append_batch_now(
-        self: &Arc<Self>,
-        rows: &RecordBatch,
-    ) -> Result<SpoolPiece, Error> {
-        self.append(&encode_batch(rows)?)
+        blocking(move || file.append(&encode_batch(&rows)?)).await
     }
 
     /// Adds a piece. Blocking.
@@ -125,13 +100,11 @@ impl Drop for SpoolFile {
 impl SpoolPiece {
     /// Reads a piece of [`SpoolFile::append_batch`].
     pub async fn read_batch(self) -> Result<RecordBatch, Error> {
-        blocking(move || self.read_batch_now()).await
-    }
-
-    /// Like [`Self::read_batch`]. Blocking.
-    pub(crate) fn read_batch_now(&self) -> Result<RecordBatch, Error> {
-        let mut batches = StreamReader::try_new(Cursor::new(self.read()?), None)?;
-        Ok(batches.next().expect("a piece has one batch")?)
+        blocking(move || {
+            let mut batches = StreamReader::try_new(Cursor::new(self.read()?), None)?;
+            Ok(batches.next().expect("a piece has one batch")?)
+        })
+        .await
     }
 
     /// Reads and verifies the bytes. Blocking.
@@ -143,52 +116,6 @@ impl SpoolPiece {
             false => Err(failure(io::Error::other("its bytes are corrupt"))),
         }
     }
-}
-
-impl RowSpool {
-    pub const fn rows(&self) -> usize {
-        self.rows
-    }
-
-    /// Writes all rows of a stream to a file.
-    pub async fn collect(file: &Arc<SpoolFile>, mut rows: RowStream) -> Result<Self, Error> {
-        let mut spool = Self::default();
-        while let Some(batch) = rows.try_next().await? {
-            spool.push(file, batch).await?;
-        }
-        Ok(spool)
-    }
-
-    /// Adds a batch, unless it is empty.
-    pub async fn push(&mut self, file: &Arc<SpoolFile>, rows: RecordBatch) -> Result<(), Error> {
-        let count = rows.num_rows();
-        if count > 0 {
-            self.pieces.push(file.append_batch(rows).await?);
-            self.rows += count;
-        }
-        Ok(())
-    }
-
-    /// Reads the rows in their order.
-    pub fn into_stream(self) -> RowStream {
-        join_small_batches(stream::iter(self.pieces).then(SpoolPiece::read_batch).boxed())
-    }
-}
-
-/// Returns the rows in batches that are worth writing.
-pub fn join_small_batches(rows: RowStream) -> RowStream {
-    let joined = stream::try_unfold(rows.fuse(), |mut rows| async move {
-        let mut waiting = None;
-        while let Some(batch) = rows.try_next().await? {
-            let batches = waiting.get_or_insert_with(|| Batches::new(batch.schema()));
-            if let Some(full) = batches.add(batch)? {
-                return Ok(Some((full, rows)));
-            }
-        }
-        let last = waiting.as_mut().map(Batches::finish).transpose()?.flatten();
-        Ok::<_, Error>(last.map(|last| (last, rows)))
-    });
-    joined.boxed()
 }
 
 fn encode_batch(rows: &RecordBatch) -> Result<Vec<u8>, Error> {

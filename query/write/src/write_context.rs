@@ -14,7 +14,10 @@ use hypertide_proto::{client::Channels, ids::TableId};
 use hypertide_runtime::{Error, statistics::temp_files::TempFiles};
 
 use super::{
-    deliver::DecisionOutbox, edge_cache::EdgeCache, staged_catalog::StagedCatalog,
+    deliver::DecisionOutbox,
+    edge_cache::EdgeCache,
+    kept_rows::{SMALL_LIST_BYTES, SpillLimit},
+    staged_catalog::StagedCatalog,
     writer::AppendQueues,
 };
 
@@ -48,6 +51,11 @@ pub struct WriteContext {
 }
 
 impl WriteContext {
+    /// Returns the limit for a list of keys.
+    pub fn small_limit(&self) -> SpillLimit<'_> {
+        SpillLimit { bytes_max: SMALL_LIST_BYTES, pool: &self.memory_pool, files: &self.temp_files }
+    }
+
     /// Returns the open chunks of these points, and creates the missing ones. If no data node takes them while one is only
     /// suspect, waits until that one is up or down.
     pub(super) async fn ensure_chunks(

@@ -249,8 +249,9 @@ impl Writer {
         })
     }
 
-    /// Accepts rows whose columns are exactly the table's.
-    pub async fn write(
+    /// Accepts rows whose columns are exactly the table's, and checks neither rules nor keys: rows that the table had before, or
+    /// those of a continuous aggregate.
+    pub async fn write_unchecked(
         &mut self,
         table: &Arc<Table>,
         rows: RecordBatch,

@@ -137,3 +137,17 @@ async fn neither_a_write_id_nor_a_new_key_hides_another_write() {
     run(&first, "INSERT INTO t VALUES (5)").await;
     assert_eq!(sqlstate(&first, "INSERT INTO t VALUES (4); COMMIT").await, "40001");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn skipping_equal_rows_without_a_key_gives_a_warning() {
+    let cluster = Cluster::start(1, 1);
+    let holder = cluster.connect("a1").await;
+    let (other, mut warnings) = connect_with_notices(&cluster, "a1").await;
+    run(&holder, "CREATE TABLE q (n int); INSERT INTO q VALUES (1), (2), (2), (3)").await;
+    for (held, warns) in [(1, false), (2, true)] {
+        run(&holder, &format!("BEGIN; SELECT FROM q WHERE n = {held} LIMIT 1 FOR UPDATE")).await;
+        run(&other, "SELECT FROM q ORDER BY n FOR UPDATE SKIP LOCKED").await;
+        assert_eq!(warnings().contains("equal rows without a key"), warns);
+        run(&holder, "ROLLBACK").await;
+    }
+}

@@ -132,7 +132,11 @@ pub(super) async fn fold(
                     sample.add(&batch)?;
                 }
                 writer
-                    .write(&cagg.store, store_rows(frame, &cagg.store, &batch)?, frame.deadline)
+                    .write_unchecked(
+                        &cagg.store,
+                        store_rows(frame, &cagg.store, &batch)?,
+                        frame.deadline,
+                    )
                     .await?;
             }
         }

@@ -31,7 +31,7 @@ use hypertide_proto::{
 use hypertide_runtime::{Error, TransactionStatus};
 use hypertide_sql::binder::tree::{BoundQuery, Relation};
 use hypertide_system_catalog::view_query::parse_query;
-use hypertide_write::spool::{RowSpool, SpoolFile, join_small_batches};
+use hypertide_write::{batches::join_small_batches, kept_rows::KeptRows, spool::SpoolFile};
 use sqlparser::ast::{Expr, Ident, Query};
 
 use super::{
@@ -92,12 +92,11 @@ pub(crate) async fn delete_history(
     let (starts, _) =
         count_groups(frame, condition.count_remaining(&state, &thawed), values).await?;
     let revision = thaw(&state, &thawed, &grid.buckets_at(starts).coarsened(THAWED_RANGES_MAX));
-    let mut added = RowSpool::default();
+    let mut added = KeptRows::default();
     if let Some(query) = condition.added_rows(&state, &thawed) {
         let plan = plan_bound(frame, query, values).await?;
         let rows = join_small_batches(plan.execute(&frame.ctx).await?.err_into().boxed());
-        added =
-            RowSpool::collect(&SpoolFile::create(&frame.engine.temp_files).await?, rows).await?;
+        added = KeptRows::collect(frame.engine.small_limit(), rows).await?;
     }
     let writer =
         revise(session, frame, &state, revision, state.history_rows(&thawed), added).await?;
@@ -162,7 +161,7 @@ pub(crate) async fn close_buckets(
     let plan = plan_final_rows(frame, &cagg, &columns, &rows.relation).await?;
     let mut batches = join_small_batches(plan.execute(&frame.ctx).await?.err_into().boxed());
     let file = SpoolFile::create(&frame.engine.temp_files).await?;
-    let mut added = RowSpool::default();
+    let mut added = KeptRows::default();
     let mut bounds: Vec<i64> = rows.first.into_iter().chain(rows.last).collect();
     while let Some(batch) = batches.try_next().await? {
         let mut starts = bucket_starts(&batch)?;
@@ -171,7 +170,7 @@ pub(crate) async fn close_buckets(
         starts.retain(|start| wanted.contains(*start));
         bounds.extend(starts.iter().min().into_iter().chain(starts.iter().max()));
         let batch = closed_rows(frame, &columns, &filter_record_batch(&batch, &are_wanted)?)?;
-        added.push(&file, batch).await?;
+        added.push_to(&file, batch).await?;
     }
     let window: RangeSet = grid.buckets_at(bounds).hull().into_iter().collect();
 
@@ -193,7 +192,7 @@ pub(crate) async fn close_buckets(
         .skip(cagg.store.columns.columns.len())
         .map(|(column, _)| column)
         .collect();
-    let count = added.rows();
+    let count = added.count();
     let writer = revise(session, frame, &state, revision, state.fixed_rows(&window), added).await?;
     session.end_write(writer, 0, None).await?;
     Ok(count)
@@ -270,7 +269,7 @@ async fn revise(
     state: &CaggState<'_>,
     revision: HistoryRevision,
     removed: Option<Relation>,
-    added: RowSpool,
+    added: KeptRows,
 ) -> Result<LentWriter, Error> {
     let id = revision.expected.store;
     let amendment = CaggAmendment::Revise(Box::new(revision));
@@ -283,9 +282,9 @@ async fn revise(
     };
     let mut writer = session.take_writer()?;
     writer.replace(&store, tombstones, &[], frame.deadline).await?;
-    let mut added = added.into_stream();
+    let mut added = added.joined();
     while let Some(batch) = added.try_next().await? {
-        writer.write(&store, store_rows(frame, &store, &batch)?, frame.deadline).await?;
+        writer.write_unchecked(&store, store_rows(frame, &store, &batch)?, frame.deadline).await?;
     }
     Ok(writer)
 }

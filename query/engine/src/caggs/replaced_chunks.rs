@@ -30,10 +30,7 @@ use hypertide_sql::{
     quoting::{qualified, quoted},
 };
 use hypertide_storage::Tombstone;
-use hypertide_write::{
-    locks::LockScope,
-    spool::{RowSpool, SpoolFile, join_small_batches},
-};
+use hypertide_write::{batches::join_small_batches, kept_rows::KeptRows, locks::LockScope};
 
 use super::fold::{can_amend, store_rows};
 use crate::{
@@ -144,8 +141,7 @@ async fn rewrite_store(
         format!("SELECT {} FROM {name} WHERE {} {sql}", items.join(", "), quoted(&origin.name));
     let plan = plan_query::plan_query(frame, &one_statement(&query)?, &[]).await?;
     let rows = join_small_batches(plan.execute_for_insert(&frame.ctx).await?.err_into().boxed());
-    let file = SpoolFile::create(&frame.engine.temp_files).await?;
-    let mut rows = RowSpool::collect(&file, rows).await?.into_stream();
+    let mut rows = KeptRows::collect(frame.engine.small_limit(), rows).await?.joined();
 
     let predicate =
         Predicate { terms: vec![Term { column: origin.stored_name().to_owned(), test }] };
@@ -162,7 +158,7 @@ async fn rewrite_store(
     while let Some(batch) = rows.try_next().await? {
         let batch = store_rows(frame, store, &batch)?;
         let batch = with_origins(&batch, origins_of(&batch)?)?;
-        writer.write(store, batch, frame.deadline).await?;
+        writer.write_unchecked(store, batch, frame.deadline).await?;
     }
     session.end_write(writer, 0, None).await.map(drop)
 }

@@ -46,6 +46,7 @@ use hypertide_sql::{
     pg_types::pg_type::PgType,
 };
 use hypertide_system_catalog::search_path::SearchPath;
+use hypertide_write::kept_rows::KeptRows;
 use running_statement::{PartResult, RunningStatement};
 use sqlparser::ast::Statement as Ast;
 use unplanned::UnplannedInsert;
@@ -53,13 +54,13 @@ use unplanned::UnplannedInsert;
 use super::insert::{content_hash, literals_of};
 use crate::{
     Prepared, Reply, Session,
+    dml::update_delete::group_commit,
     session::{
-        Frame,
-        kept_rows::KeptRows,
-        plan_query,
+        Frame, plan_query,
         resolve_table::{find_named, for_writers},
         transaction_block::LentWriter,
         write_id::IdentifiedWrites,
+        write_needs::WriteNeeds,
     },
     statements::{describe::Description, transaction::AtomicStatement},
     triggers::StatementTriggers,
@@ -174,7 +175,8 @@ async fn run_attempts(
     if is_transaction
         && !session.locks.has_claim()
         && explained::find_recorder(session, prepared).is_none()
-        && table.is_some_and(|table| in_group::may_join(ast, &table))
+        && matches!(ast, Ast::Update(_) | Ast::Delete(_))
+        && table.is_some_and(|table| group_commit::takes_table(&table))
         && let Some(rows) =
             Box::pin(in_group::run(session, &prepared.statement, values, &mut alone)).await?
     {
@@ -199,9 +201,9 @@ async fn run_attempts(
 
 /// Returns true for an INSERT into a table without unique keys and triggers.
 fn adds_rows_only(ast: &Ast, table: &Table) -> bool {
-    matches!(ast, Ast::Insert(insert) if insert.on.is_none())
-        && table.columns.keys.is_empty()
-        && table.triggers.is_empty()
+    let WriteNeeds { unique_keys, triggers, routing: _, row_rules: _, foreign_keys: _ } =
+        WriteNeeds::of(table);
+    matches!(ast, Ast::Insert(insert) if insert.on.is_none()) && !unique_keys && !triggers
 }
 
 /// Returns true for an INSERT of a VALUES list without subqueries into a table without unique keys. If the local catalog lacks

@@ -3,7 +3,7 @@
 //! The binder turns the source of the rows into a query for whole rows, with defaults and casts. Only lists of literals are
 //! read from the syntax tree, column by column, so that a statement with thousands of rows needs no plan.
 
-use std::{collections::BTreeSet, sync::Arc, time::Instant};
+use std::{collections::BTreeSet, sync::Arc};
 
 use arrow::{
     array::{
@@ -15,7 +15,7 @@ use arrow::{
 use datafusion::common::ScalarValue;
 use futures::{StreamExt as _, TryStreamExt as _};
 use hypertide_meta::catalog::Table;
-use hypertide_proto::{schema::Column, trigger::TriggerEvent};
+use hypertide_proto::schema::Column;
 use hypertide_runtime::Error;
 use hypertide_sql::{
     binder::statement::{Arbiter, Conflict, Insertion},
@@ -23,147 +23,26 @@ use hypertide_sql::{
     pg_types::{datetime_parse::DateOrder, pg_type::PgType},
 };
 use hypertide_system_catalog::{indexes::constraint_name, row_expression::replace_literals};
-use hypertide_write::{spool::join_small_batches, writer::Writer};
+use hypertide_write::{batches::join_small_batches, writer::Writer};
 use sqlparser::ast::{Expr, SetExpr, Statement as Ast, Values};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::{
-    change::{ChangedRows, TableChange, row_by_row::RowStepper},
-    row_rules,
-    unique_keys::{Keyed, Policy, Update, WrittenKeys, warn_of_changed_keys},
-    update_delete::{
-        chunk_rewrite::bound_statement_lists,
-        matched_rows::{MatchedStream, measure_rows},
-    },
+    change::{ChangedRows, TableChange},
+    insert_sink::InsertSink,
+    unique_keys::{Policy, Update},
     values_list::{Cell, Inputs, build, cell},
 };
 use crate::{
     session::{
         Frame,
         compiled::CompiledInsert,
-        kept_rows::KeptRows,
         plan_query,
         resolve_table::{called_sequence, default_of},
         sequences,
     },
-    triggers::{RowVersions, TriggerFiring},
+    triggers::TriggerFiring,
 };
-
-/// Writes the rows of one INSERT and counts them.
-pub(crate) struct InsertSink<'a> {
-    frame: &'a Frame,
-    writer: &'a mut Writer,
-    deadline: Instant,
-    table: &'a Arc<Table>,
-    keyed: Option<Keyed<'a>>,
-    /// True if ON CONFLICT may meet the changes of an earlier part of the statement.
-    follows_changes: bool,
-    /// Rows kept for RETURNING.
-    kept: Option<KeptRows>,
-    rows: usize,
-}
-
-impl<'a> InsertSink<'a> {
-    /// Creates a sink that keeps its rows if `returning`.
-    pub(crate) fn new(
-        change: &'a TableChange<'_>,
-        writer: &'a mut Writer,
-        policy: Option<&'a Policy>,
-        returning: bool,
-    ) -> Self {
-        let TableChange { frame, table, values, deadline, .. } = change;
-        let pool = frame.ctx.task().memory_pool();
-        let keyed = policy.map(|policy| {
-            let written = WrittenKeys::new(pool);
-            Keyed { frame, table, policy, values, written, bulk: None }
-        });
-        let kept = returning.then(KeptRows::default);
-        let follows_changes = change.is_changed_already
-            && !table.columns.keys.is_empty()
-            && matches!(policy, Some(Policy::Skip(_) | Policy::Update(_)));
-        Self { frame, writer, deadline: *deadline, table, keyed, follows_changes, kept, rows: 0 }
-    }
-
-    pub(crate) fn finish(self) -> ChangedRows {
-        ChangedRows { count: self.rows as u64, rows: self.kept.unwrap_or_default() }
-    }
-
-    /// Applies the triggers and the rules of the table to rows with all its columns, and writes them.
-    pub(crate) async fn put(
-        &mut self,
-        rows: RecordBatch,
-        firing: Option<&mut TriggerFiring<'_>>,
-    ) -> Result<(), Error> {
-        match firing {
-            None => self.write(rows, None).await,
-            Some(firing) => Box::pin(self.put_in_steps(rows, firing)).await,
-        }
-    }
-
-    /// Finishes each row before the next is computed.
-    pub(crate) async fn put_each(
-        &mut self,
-        steps: &mut RowStepper<'_>,
-        firing: &mut TriggerFiring<'_>,
-    ) -> Result<(), Error> {
-        while let Some(row) = steps.next_row(firing, self.writer).await? {
-            let row = in_column_types(self.frame, self.table, &row)?;
-            self.put(row, Some(&mut *firing)).await?;
-            let changed = self.kept.as_mut().map(std::mem::take).unwrap_or_default();
-            steps.finish_row(firing, self.writer, changed).await?;
-        }
-        Ok(())
-    }
-
-    async fn put_in_steps(
-        &mut self,
-        rows: RecordBatch,
-        firing: &mut TriggerFiring<'_>,
-    ) -> Result<(), Error> {
-        // Both triggers of an upsert fire for one row before they do for the next.
-        let alternates =
-            firing.calls_before(TriggerEvent::Insert) && firing.calls_before(TriggerEvent::Update);
-        let step = if alternates { 1 } else { firing.step_rows(&rows) };
-        for start in (0..rows.num_rows()).step_by(step) {
-            let mut some =
-                RowVersions::inserted(rows.slice(start, step.min(rows.num_rows() - start)))?;
-            firing.before_rows(self.writer, &mut some).await?;
-            if some.count() > 0 {
-                self.write(some.new, Some(firing)).await?;
-            }
-        }
-        Ok(())
-    }
-
-    async fn write(
-        &mut self,
-        rows: RecordBatch,
-        firing: Option<&mut TriggerFiring<'_>>,
-    ) -> Result<(), Error> {
-        let rows = row_rules::enforce(self.frame, self.table, rows).await?;
-        if self.keyed.as_ref().is_some_and(|keyed| matches!(keyed.policy, Policy::Update(_))) {
-            bound_statement_lists(self.frame, self.writer).await?;
-        }
-        if self.follows_changes && rows.num_rows() > 0 {
-            Box::pin(warn_of_changed_keys(self.frame, self.table, self.writer, &rows)).await?;
-        }
-        let rows = match &mut self.keyed {
-            Some(keyed) => Box::pin(keyed.put(self.writer, rows, self.deadline, firing)).await?,
-            None => {
-                self.writer.append(self.table, rows.clone(), self.deadline).await?;
-                if let Some(firing) = firing {
-                    Box::pin(firing.note_rows(&RowVersions::inserted(rows.clone())?)).await?;
-                }
-                rows
-            }
-        };
-        self.rows += rows.num_rows();
-        if let Some(kept) = &mut self.kept {
-            kept.push(&self.frame.engine, rows).await?;
-        }
-        Ok(())
-    }
-}
 
 /// Inserts rows. `literals` are those of the syntax tree, for an insertion without a query. The inserted and updated rows are
 /// kept only for RETURNING.
@@ -190,30 +69,17 @@ pub(crate) async fn insert(
             if let Some(firing) = &firing {
                 stream = Box::pin(firing.read_ahead(stream)).await?;
             }
-            if let Some(keyed) = &mut sink.keyed
-                && matches!(keyed.policy, Policy::Update(_))
-            {
-                let MatchedStream { rows, is_bulk } = measure_rows(frame, stream).await?;
-                stream = rows;
-                if is_bulk {
-                    // A bulk change would overwrite the rows that triggers and earlier parts of the statement write.
-                    let writes_at_once = change.is_changed_already
-                        || firing.as_ref().is_some_and(TriggerFiring::uses_table);
-                    Box::pin(keyed.use_spool(change, writes_at_once)).await?;
-                }
-            }
-            while let Some(rows) = stream.try_next().await? {
-                sink.put(in_column_types(frame, table, &rows)?, firing.as_mut()).await?;
-            }
-            if let Some(keyed) = sink.keyed.as_mut().filter(|keyed| keyed.bulk.is_some()) {
-                Box::pin(keyed.write_spooled(sink.writer)).await?;
-            }
+            sink.put_stream(change, stream, firing.as_mut()).await?;
         }
     }
     Ok(sink.finish())
 }
 
-fn in_column_types(frame: &Frame, table: &Table, rows: &RecordBatch) -> Result<RecordBatch, Error> {
+pub(super) fn in_column_types(
+    frame: &Frame,
+    table: &Table,
+    rows: &RecordBatch,
+) -> Result<RecordBatch, Error> {
     let arrays = rows.columns().iter().zip(&table.columns.columns);
     let arrays =
         arrays.map(|(values, column)| plan_query::in_column_type(values, column, frame.zone));

@@ -1,30 +1,26 @@
 //! Writes record batches from a client, such as Flight sends them, as one statement. Columns are matched by name and
 //! cast.
 
-use std::{sync::Arc, time::Instant};
+use std::sync::Arc;
 
 use arrow::{
     array::{Array, ArrayRef, AsArray, RecordBatch},
-    compute::{cast, concat_batches},
-    datatypes::{DataType, FieldRef, Schema},
+    compute::cast,
+    datatypes::{DataType, Schema},
 };
 use datafusion::execution::SendableRecordBatchStream;
-use futures::TryStreamExt as _;
+use futures::{StreamExt as _, TryStreamExt as _};
 use hypertide_meta::catalog::{LockMode, Table};
 use hypertide_proto::schema::{Column, ColumnType};
 use hypertide_runtime::{Error, access::Right};
 use hypertide_sql::functions::io::assign;
-use hypertide_storage::batch::{DICTIONARY_ENTRIES_MAX, bytes_of, encode, texts_type};
+use hypertide_storage::batch::{DICTIONARY_ENTRIES_MAX, encode, texts_type};
 use hypertide_system_catalog::user_types::read_labels;
-use hypertide_write::{stored_rows::stored_rows, writer::Writer};
+use hypertide_write::{batches::join_batches, stored_rows::stored_rows};
 use sqlparser::ast::Expr;
 use xxhash_rust::xxh3::Xxh3;
 
-use super::{
-    insert::fill,
-    row_rules,
-    unique_keys::{Keyed, Policy, WrittenKeys},
-};
+use super::{insert::fill, insert_sink::put_loaded};
 use crate::{
     Session,
     session::{
@@ -45,7 +41,7 @@ pub(crate) async fn ingest(
     session: &mut Session,
     schema: &str,
     table: &str,
-    mut rows: SendableRecordBatchStream,
+    rows: SendableRecordBatchStream,
 ) -> Result<u64, Error> {
     let schema = Some(schema).filter(|schema| !schema.is_empty());
     session.check_locks()?;
@@ -74,7 +70,8 @@ pub(crate) async fn ingest(
         .filter_map(|field| table.columns.position(field.name()))
         .collect();
     let mut loaded = LoadedRows::new(session, &frame, &table, &given).await?;
-    while let Some(batch) = next_rows(&mut rows).await? {
+    let mut rows = join_batches(rows.err_into().boxed(), JOINED_ROWS_MIN, JOINED_BYTES_MAX);
+    while let Some(batch) = rows.try_next().await? {
         let batch = fitted(&frame, &table, &loaded, &batch).await?;
         if let Some(hashed) = &hashed {
             content.update(&encode(&stored_rows(&batch.project(hashed)?)?)?.hash.to_be_bytes());
@@ -83,7 +80,7 @@ pub(crate) async fn ingest(
         if !identified.as_ref().is_some_and(IdentifiedWrites::is_repetition)
             && let Some(batch) = loaded.pass(&frame, batch).await?
         {
-            let written = put(&frame, &table, &mut writer, (batch, deadline)).await;
+            let written = put_loaded(&frame, &table, &mut writer, batch, deadline).await;
             written.or_else(|error| excuse_repetition(&frame, identified.as_mut(), error))?;
         }
     }
@@ -104,51 +101,6 @@ fn repeatable_columns(table: &Table, sent: &Schema) -> Result<Vec<usize>, Error>
     Ok(positions)
 }
 
-/// Writes rows; fails if one of them violates a constraint.
-pub(crate) async fn put(
-    frame: &Frame,
-    table: &Arc<Table>,
-    writer: &mut Writer,
-    (rows, deadline): (RecordBatch, Instant),
-) -> Result<(), Error> {
-    let given = rows.clone();
-    let rows = row_rules::enforce(frame, table, rows).await?;
-    check_generated(table, &given, &rows)?;
-    if table.columns.keys.is_empty() {
-        return writer.append(table, rows, deadline).await;
-    }
-    Box::pin(put_keyed(frame, table, writer, rows, deadline)).await
-}
-
-/// Writes rows with unique keys. The client cannot send its data again, so a conflict repeats only this batch at a new snapshot.
-async fn put_keyed(
-    frame: &Frame,
-    table: &Arc<Table>,
-    writer: &mut Writer,
-    rows: RecordBatch,
-    deadline: Instant,
-) -> Result<(), Error> {
-    let mut attempts = writer.begin_attempts().await?;
-    let mut frame = frame.clone();
-    loop {
-        let written = WrittenKeys::new(frame.ctx.task().memory_pool());
-        let mut keyed = Keyed {
-            frame: &frame,
-            table,
-            policy: &Policy::Refuse,
-            values: &[],
-            written,
-            bulk: None,
-        };
-        let Err(error) = keyed.put(writer, rows.clone(), deadline, None).await else {
-            return Ok(());
-        };
-        attempts.retry_after(Some(writer), error).await?;
-        let limit = deadline.min(Instant::now() + frame.engine.config.commit_deadline);
-        frame = frame.at(frame.engine.catalog.barrier(limit).await?, deadline);
-    }
-}
-
 /// Returns the error of a batch, unless its keys exist because a transaction with the same write id has committed meanwhile.
 pub(crate) fn excuse_repetition(
     frame: &Frame,
@@ -159,51 +111,6 @@ pub(crate) fn excuse_repetition(
     let is_repetition = error.state.0 == "23505"
         && identified.is_some_and(|writes| writes.detect_repetition(&image.catalog));
     if is_repetition { Ok(()) } else { Err(error) }
-}
-
-/// Refuses values for a generated column, unless they are the ones that its expression gives, as in a backup.
-fn check_generated(
-    table: &Table,
-    given: &RecordBatch,
-    computed: &RecordBatch,
-) -> Result<(), Error> {
-    let columns = table.columns.columns.iter().zip(given.columns().iter().zip(computed.columns()));
-    for (column, (given, computed)) in
-        columns.filter(|(column, _)| column.generation_expression().is_some())
-    {
-        if given.null_count() < given.len() && given != computed {
-            let message = format_args!(
-                "the values for generated column \"{}\" differ from its expression",
-                column.name
-            );
-            return Err(Error::of("428C9", message).with_hint("Leave the column out."));
-        }
-    }
-    Ok(())
-}
-
-/// Returns the next rows. Small batches are joined, since every write has a fixed cost.
-async fn next_rows(rows: &mut SendableRecordBatchStream) -> Result<Option<RecordBatch>, Error> {
-    let Some(first) = rows.try_next().await? else { return Ok(None) };
-    let dictionary = |field: &FieldRef| matches!(field.data_type(), DataType::Dictionary(..));
-    // The joined dictionaries may have more entries than the client's key type can number.
-    if first.schema_ref().fields().iter().any(dictionary) {
-        return Ok(Some(first));
-    }
-    let (mut count, mut bytes) = (first.num_rows(), bytes_of(&first));
-    let mut batches = vec![first];
-    while count < JOINED_ROWS_MIN
-        && bytes < JOINED_BYTES_MAX
-        && let Some(batch) = rows.try_next().await?
-    {
-        count += batch.num_rows();
-        bytes += bytes_of(&batch);
-        batches.push(batch);
-    }
-    match batches.as_slice() {
-        [only] => Ok(Some(only.clone())),
-        all => Ok(Some(concat_batches(&rows.schema(), all)?)),
-    }
 }
 
 /// Converts a batch to exactly the columns of the table.
@@ -257,52 +164,4 @@ fn texts(array: &ArrayRef, column: &Column) -> Result<Option<ArrayRef>, Error> {
         && entries.null_count() == 0
         && entries.len() <= DICTIONARY_ENTRIES_MAX;
     Ok(if fits { Some(cast(array, &texts_type())?) } else { None })
-}
-
-#[cfg(test)]
-mod tests {
-    use arrow::{
-        array::{Int64Array, StringArray},
-        datatypes::{Field, Int64Type},
-    };
-    use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
-    use futures::stream;
-
-    use super::*;
-
-    fn batch(start: usize, rows: usize, texts: &DataType) -> RecordBatch {
-        let numbers = Int64Array::from_iter_values((start..start + rows).map(|at| at as i64));
-        let names: ArrayRef = Arc::new(StringArray::from(vec!["a"; rows]));
-        let schema = Schema::new(vec![
-            Field::new("n", DataType::Int64, true),
-            Field::new("t", texts.clone(), true),
-        ]);
-        let names = cast(&names, texts).expect("there is one text");
-        RecordBatch::try_new(Arc::new(schema), vec![Arc::new(numbers), names]).expect("they fit")
-    }
-
-    async fn sizes(batches: Vec<RecordBatch>) -> Vec<usize> {
-        let schema = batches.first().expect("there are batches").schema();
-        let batches = stream::iter(batches.into_iter().map(Ok));
-        let mut rows: SendableRecordBatchStream =
-            Box::pin(RecordBatchStreamAdapter::new(schema, batches));
-        let (mut sizes, mut next) = (Vec::new(), 0);
-        while let Some(batch) = next_rows(&mut rows).await.expect("no batch fails") {
-            for number in batch.column(0).as_primitive::<Int64Type>().values() {
-                assert_eq!(*number, next, "rows stay in order");
-                next += 1;
-            }
-            sizes.push(batch.num_rows());
-        }
-        sizes
-    }
-
-    #[tokio::test]
-    async fn small_batches_are_joined() {
-        let small = |texts: &DataType| (0..100).map(|at| batch(at * 100, 100, texts)).collect();
-        assert_eq!(sizes(small(&DataType::Utf8)).await, [8200, 1800]);
-        assert_eq!(sizes(small(&texts_type())).await, [100; 100]);
-        let large = vec![batch(0, 9000, &DataType::Utf8), batch(9000, 5, &DataType::Utf8)];
-        assert_eq!(sizes(large).await, [9000, 5]);
-    }
 }

@@ -164,7 +164,7 @@ impl Keyed<'_> {
         check_rows(self.table, &rows)?;
         let keys = &TableKeys::new(self.frame, self.table).await?;
         if self.try_ordered_append(keys, writer, &rows, deadline).await? {
-            writer.note_inserted(self.table, &rows)?;
+            writer.note_inserted(self.table, &rows).await?;
             if let Some(firing) = firing {
                 Box::pin(firing.note_rows(&RowVersions::inserted(rows.clone())?)).await?;
             }
@@ -200,8 +200,8 @@ impl Keyed<'_> {
             let beside = (std::slice::from_ref(&gone), &inserted);
             check_free(self.frame, self.table, writer, beside, &changed).await?;
         }
-        writer.note_inserted(self.table, &inserted)?;
-        writer.note_updated(self.table, &gone, &changed)?;
+        writer.note_inserted(self.table, &inserted).await?;
+        writer.note_updated(self.table, &gone, &changed).await?;
         let mut written = concat_batches(&rows.schema(), [&inserted, &changed])?;
         if changed.num_rows() > 0 {
             // RETURNING has the order of the statement.

@@ -41,7 +41,7 @@ use super::{
     change::{ChangedRows, TableChange},
     row_rules, unique_keys,
 };
-use crate::session::plan_query::in_column_type;
+use crate::session::{plan_query::in_column_type, write_needs::WriteNeeds};
 
 /// Replaces rows by their new versions. Returns these only for RETURNING.
 pub(crate) async fn update(
@@ -61,7 +61,7 @@ pub(crate) async fn update(
         let new = new_versions(&change.table, &old, &rows.assigned, change.frame.zone)?;
         let new =
             row_rules::enforce_changed(change.frame, &change.table, old.columns(), new).await?;
-        writer.note_updated(&change.table, &old, &new)?;
+        writer.note_updated(&change.table, &old, &new).await?;
         let others = old.columns().split_at(all + rows.assigned.len()).1;
         replacement.count_rows(&beside(&new, others)?, returning).await?;
         replacement.add_old(old).await?;
@@ -114,7 +114,7 @@ pub(crate) async fn delete(
         }
     }
     while let Some(old) = matched.rows.try_next().await? {
-        writer.note_deleted(&change.table, &old)?;
+        writer.note_deleted(&change.table, &old).await?;
         replacement.count_rows(&old, returning).await?;
         replacement.add_old(old).await?;
     }
@@ -173,14 +173,14 @@ pub(crate) async fn merge(
         let new = RecordBatch::try_new(table.columns.to_arrow(), values)?;
         let old = if is(&[MergeKind::Insert]).true_count() == 0 { added.columns() } else { &[] };
         let added = row_rules::enforce_changed(change.frame, table, old, new).await?;
-        if writer.needs_old_rows(table) || !table.foreign_keys.is_empty() {
+        if writer.needs_old_rows(table) || WriteNeeds::of(table).foreign_keys {
             let old = |kind| filter_record_batch(batch, &is(&[kind]));
             let are_added = is(&[MergeKind::Update, MergeKind::Insert]);
             let new =
                 |kind| filter_record_batch(&added, filter(&is(&[kind]), &are_added)?.as_boolean());
-            writer.note_deleted(table, &old(MergeKind::Delete)?)?;
-            writer.note_updated(table, &old(MergeKind::Update)?, &new(MergeKind::Update)?)?;
-            writer.note_inserted(table, &new(MergeKind::Insert)?)?;
+            writer.note_deleted(table, &old(MergeKind::Delete)?).await?;
+            writer.note_updated(table, &old(MergeKind::Update)?, &new(MergeKind::Update)?).await?;
+            writer.note_inserted(table, &new(MergeKind::Insert)?).await?;
         } else {
             let changes = writer.changes_of(table);
             changes.deleted += is(&[MergeKind::Delete]).true_count() as u64;

@@ -16,7 +16,7 @@ use datafusion::{
     common::ScalarValue, error::DataFusionError, execution::SendableRecordBatchStream,
     logical_expr::ScalarUDF, physical_plan::stream::RecordBatchStreamAdapter,
 };
-use futures::{StreamExt as _, TryStreamExt as _};
+use futures::StreamExt as _;
 use hypertide_planner::{
     catalog_function::{
         CallEffects, CatalogFunction,
@@ -26,20 +26,19 @@ use hypertide_planner::{
 };
 use hypertide_runtime::Error;
 use hypertide_sql::binder::{RowsTable, tree::BoundQuery};
+use hypertide_write::kept_rows::KeptRows;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
 use super::{
+    effects::{effects_of, name_reach::use_of_body},
     entry_points::{call_for_row, compile},
     interpreter::{ValueMemory, result_arrow_type, unknown_record},
-    name_reach::use_of_body,
-    routine_effects::effects_of,
 };
 use crate::{
     Session,
     session::{
         Frame,
         change_setting::call_set_config,
-        kept_rows::KeptRows,
         plan_query::plan_bound,
         routine_code::RoutineCode,
         routines::{
@@ -260,7 +259,7 @@ pub(crate) async fn start_query(
         return plan.execute(&frame.ctx).await;
     }
     if frame.link.needs_session() {
-        let demand = session.routines.demand;
+        let demand = session.current.demand;
         let plan = match demand {
             RowDemand::First(count) => plan.for_first_rows(&frame.ctx, count).await?,
             RowDemand::All | RowDemand::AtLeast(_) => Arc::clone(plan),
@@ -289,12 +288,12 @@ pub(crate) async fn run_to_end(
     let reader_of_writes = || demand.filter(|_| count_writes(frame) != writes);
     let work = async {
         let mut rows = plan.execute_in_order(&frame.ctx).await?;
-        let mut kept = KeptRows::default();
-        while let Some(batch) = rows.try_next().await? {
-            kept.push(&frame.engine, batch).await?;
-        }
+        let kept = KeptRows::collect(frame.engine.row_limit(), &mut rows).await?;
         if let Some(demand) = reader_of_writes() {
             demand.check_writes(kept.count(), plan.calls_for_later_rows())?;
+        }
+        if plan.is_on_demand && demand.is_some_and(|demand| demand.leaves_some_of(kept.count())) {
+            frame.warn_of_unread_calls();
         }
         Ok((rows.schema(), kept))
     };

@@ -55,8 +55,9 @@ impl Session {
     /// Returns true if an append may build its rows with the local catalog, and take its barrier beside its prepare. A lone writer
     /// may only during a run of commits, and not with a sequence, in which a second run would leave a gap.
     pub(crate) fn may_leave_barrier_to_group(&self, insert: &CompiledInsert) -> bool {
+        let tables = [(insert.table.id, insert.table.version)].into();
         self.block.status() == TransactionStatus::Idle
-            && (self.engine.append_queues.is_busy(&insert.table)
+            && (self.engine.append_queues.waiting(&tables).is_some()
                 || (!insert.has_sequence() && self.engine.outbox.is_in_run()))
     }
 

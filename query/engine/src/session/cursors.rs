@@ -6,7 +6,6 @@
 
 mod cursor_rows;
 mod row_keys;
-mod row_store;
 mod stale_rows;
 
 use std::{collections::BTreeMap, fmt, ops::Range, sync::Arc};
@@ -236,8 +235,13 @@ impl OpenCursor {
         if self.rows.read_to(self.position, offset).await? < self.position {
             return Err(no_row());
         }
-        let row =
-            self.rows.select(offset..self.position, false).try_next().await?.ok_or_else(no_row)?;
+        let row = self
+            .rows
+            .select(offset..self.position, false)
+            .await
+            .try_next()
+            .await?
+            .ok_or_else(no_row)?;
         let before: usize = keys
             .iter()
             .take_while(|key| key.identity.table != table.id)
@@ -270,7 +274,7 @@ impl OpenCursor {
     ) -> Result<(SendableRecordBatchStream, u64), Error> {
         let visited = self.visit(direction, true).await?;
         let count = visited.end - visited.start;
-        let rows = self.rows.select(visited, matches!(direction, FetchDirection::Count(..0)));
+        let rows = self.rows.select(visited, matches!(direction, FetchDirection::Count(..0))).await;
         let shown = Vec::from_iter(0..self.columns.fields().len());
         let rows = rows.map(move |batch| Ok::<_, DataFusionError>(batch?.project(&shown)?));
         Ok((Box::pin(RecordBatchStreamAdapter::new(Arc::clone(&self.columns), rows)), count))
@@ -312,7 +316,7 @@ impl OpenCursor {
         let reads_again = target == from && needs_rows && !visited.is_empty();
         let goes_back =
             target < from || matches!(direction, Count(..0) | Relative(..0) | Absolute(..0));
-        if (reads_again || goes_back) && !self.rows.can_scroll() {
+        if (reads_again || goes_back) && !self.rows.can_scroll().await {
             return Err(Error::of(WRONG_STATE, "cursor can only scan forward")
                 .with_hint("Declare it with SCROLL option to enable backward scan."));
         }

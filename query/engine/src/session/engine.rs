@@ -27,6 +27,8 @@ use hypertide_system_catalog::pg_catalog::routines::ListedRoutine;
 use hypertide_write::{
     deliver::DecisionOutbox,
     edge_cache::EdgeCache,
+    group_queues::GroupQueues,
+    kept_rows::{SMALL_LIST_BYTES, SpillLimit},
     locks::{LockKeeper, NodeLocks},
     refusal_backoff::RefusalBackoff,
     sequence_reserves::SequenceReserves,
@@ -41,7 +43,7 @@ use super::{
     database::{ScopedCatalog, ScopedImages},
     exported_snapshots::ExportedSnapshots,
     foreign_keys::ParentKeyCache,
-    point_changes::PointQueues,
+    point_changes::{LoneRows, PointChange},
     refresh_queue::RefreshQueues,
     statement_cache::StatementCache,
 };
@@ -100,7 +102,8 @@ pub struct Engine {
     /// Tables whose optimistic writes were refused lately.
     pub backoff: RefusalBackoff,
     /// Per-table queue of single-row changes that commit in groups.
-    pub point_queues: PointQueues,
+    pub point_queues: Arc<GroupQueues<PointChange>>,
+    pub lone_rows: Arc<LoneRows>,
     /// Small appends that wait to commit in groups.
     pub append_queues: AppendQueues,
     /// Decisions that wait for the next prepare.
@@ -135,6 +138,19 @@ pub struct Engine {
 }
 
 impl Engine {
+    /// Returns the limit for the rows that a statement keeps for a later step or for its client.
+    pub(crate) fn row_limit(&self) -> SpillLimit<'_> {
+        const BYTES_MAX: usize = 64 << 20;
+        const MEMORY_SHARE: usize = 16;
+        let bytes_max = BYTES_MAX.min(self.config.memory_bytes / MEMORY_SHARE);
+        SpillLimit { bytes_max, pool: &self.runtime.memory_pool, files: &self.temp_files }
+    }
+
+    /// Returns the limit for a list of which there may be many, or whose rows must leave the memory to their writer.
+    pub(crate) fn small_limit(&self) -> SpillLimit<'_> {
+        SpillLimit { bytes_max: SMALL_LIST_BYTES, ..self.row_limit() }
+    }
+
     /// Creates an engine over this catalog, whose `pg_proc` also lists `routines`.
     pub(crate) fn with_routines(
         catalog: Arc<dyn CatalogWriter>,
@@ -170,6 +186,7 @@ impl Engine {
             runtime,
             config,
             sessions: Arc::new(sessions),
+            point_queues: GroupQueues::new(queries.handle().clone()),
             queries: Arc::new(queries),
             planner,
             statements: Arc::default(),
@@ -180,8 +197,8 @@ impl Engine {
             latencies,
             refresh_queues,
             backoff: RefusalBackoff::default(),
-            point_queues: PointQueues::default(),
-            append_queues: AppendQueues::new(node_runtime),
+            lone_rows: Arc::default(),
+            append_queues: GroupQueues::new(node_runtime),
             edges: EdgeCache::default(),
             parent_keys: Arc::default(),
             leases,
@@ -233,7 +250,7 @@ impl Engine {
             memory_bytes: self.config.memory_bytes,
             temp_files: Arc::clone(&self.temp_files),
             commit_deadline: self.config.commit_deadline,
-            append_queues: self.append_queues.clone(),
+            append_queues: Arc::clone(&self.append_queues),
             outbox: Arc::clone(&self.outbox),
             edges: self.edges.clone(),
             staged: self.staged.clone(),

@@ -14,6 +14,7 @@ pub(crate) mod violation;
 
 use std::{collections::BTreeSet, mem::take};
 
+use futures::TryStreamExt as _;
 use hypertide_distributed::Snapshot;
 use hypertide_meta::{
     Image,
@@ -25,8 +26,9 @@ use hypertide_proto::{ids::TableId, version::ClusterVersion};
 use hypertide_runtime::{Error, settings::REPLICATION_ROLE};
 use hypertide_write::{
     deliver::contended,
+    kept_rows::KeptRows,
     locks::{LockPatience, LockScope, TablePart},
-    references::{ChangedSide, KeyDigest, KeyLog, KeyValues},
+    references::{ChangedSide, KeyDigest, KeyValues},
     writer::{Committed, WriteTag, Writer},
 };
 
@@ -73,8 +75,9 @@ impl Session {
             writer.references.first_steps.entry(id).or_insert(writer.step);
             if self.block.constraint_modes.is_deferred(link) {
                 let deferred = writer.references.deferred.entry((id, side)).or_default();
-                for rows in log.portions() {
-                    deferred.push(rows?, &self.engine.temp_files)?;
+                let mut portions = log.joined();
+                while let Some(rows) = portions.try_next().await? {
+                    deferred.push(self.engine.small_limit(), rows).await?;
                 }
                 continue;
             }
@@ -144,7 +147,7 @@ impl Session {
         writer: &mut Writer,
         image: &Image,
         id: ForeignKeyId,
-        log: &KeyLog,
+        log: &KeptRows,
     ) -> Result<(), Error> {
         let Some(TableLink { key, .. }) = image.catalog.foreign_key(id) else { return Ok(()) };
         let checked =
@@ -152,8 +155,9 @@ impl Session {
         let removals = image.catalog.key_removals(key.parent);
         let was_passed = image.catalog.cluster_version() >= ClusterVersion::SAFE_DEFAULTS
             && image.catalog.was_silent_after(writer.access_node(), checked.snapshot);
-        for rows in log.portions() {
-            let keys = KeyValues { key, rows: rows? }
+        let mut portions = log.joined();
+        while let Some(rows) = portions.try_next().await? {
+            let keys = KeyValues { key, rows }
                 .filter_by(|digest| removals.endangers(digest.short(), checked.snapshot))?;
             KeyCheck { id, side: ChangedSide::Child, may_be_unused: true }
                 .run(self, writer, image, &keys)
@@ -172,14 +176,15 @@ impl Session {
         &mut self,
         writer: &mut Writer,
         check: KeyCheck,
-        log: &KeyLog,
+        log: &KeptRows,
     ) -> Result<(), Error> {
         let image = writer.context().catalog.image();
         let Some(TableLink { key, .. }) = image.catalog.foreign_key(check.id) else {
             return Ok(());
         };
-        for rows in log.portions() {
-            let keys = KeyValues { key, rows: rows? };
+        let mut portions = log.joined();
+        while let Some(rows) = portions.try_next().await? {
+            let keys = KeyValues { key, rows };
             if check.side == ChangedSide::Child {
                 self.hold_referenced(&keys).await?;
             }
@@ -202,7 +207,8 @@ impl Session {
                     .found
                     .entry(check.id)
                     .or_default()
-                    .push(keys.rows, &self.engine.temp_files)?;
+                    .push(self.engine.small_limit(), keys.rows)
+                    .await?;
             }
         }
         Ok(())
@@ -213,7 +219,7 @@ impl Session {
         &mut self,
         writer: &mut Writer,
         id: ForeignKeyId,
-        log: &KeyLog,
+        log: &KeptRows,
     ) -> Result<(), Error> {
         self.check_log(writer, KeyCheck { id, side: ChangedSide::Parent, may_be_unused: true }, log)
             .await
@@ -224,7 +230,7 @@ impl Session {
         &mut self,
         writer: &mut Writer,
         link: TableLink<'_>,
-        log: &KeyLog,
+        log: &KeptRows,
     ) -> Result<(), Error> {
         if link.child.hypertable().is_none()
             && self.engine.locks.image().catalog.cluster_version() < ClusterVersion::SAFE_DEFAULTS
@@ -233,7 +239,7 @@ impl Session {
         {
             writer.references.lock_count += log.count();
             self.locks
-                .acquire_all(key_locks(link, log)?, LockMode::Share, LockPatience::Waits)
+                .acquire_all(key_locks(link, log).await?, LockMode::Share, LockPatience::Waits)
                 .await?;
         }
         Ok(())
@@ -244,10 +250,10 @@ impl Session {
         &mut self,
         writer: &mut Writer,
         link: TableLink<'_>,
-        log: &KeyLog,
+        log: &KeptRows,
     ) -> Result<(), Error> {
         let keys = match self.locks.has_room_for(log.count()) {
-            true => key_locks(link, log)?,
+            true => key_locks(link, log).await?,
             false => [LockKey::ParentKey(link.parent.id, None)].into(),
         };
         writer.lock_parent_keys(keys, LockMode::RowExclusive).await
@@ -284,10 +290,11 @@ impl Session {
     }
 }
 
-fn key_locks(link: TableLink<'_>, log: &KeyLog) -> Result<BTreeSet<LockKey>, Error> {
+async fn key_locks(link: TableLink<'_>, log: &KeptRows) -> Result<BTreeSet<LockKey>, Error> {
     let mut locks = BTreeSet::new();
-    for rows in log.portions() {
-        for digest in (KeyValues { key: link.key, rows: rows? }).digests()? {
+    let mut portions = log.joined();
+    while let Some(rows) = portions.try_next().await? {
+        for digest in (KeyValues { key: link.key, rows }).digests()? {
             locks.insert(LockKey::ParentKey(link.parent.id, Some(digest.short())));
         }
     }

@@ -9,7 +9,6 @@ use std::{
     time::Instant,
 };
 
-use chrono::{DateTime, Utc};
 use datafusion::{datasource::MemTable, execution::memory_pool::MemoryConsumer};
 use hypertide_distributed::{Snapshot, StatementContext};
 use hypertide_meta::{
@@ -19,7 +18,7 @@ use hypertide_meta::{
 use hypertide_planner::context::QueryContext;
 use hypertide_runtime::{Error, access::Rights};
 use hypertide_sql::{
-    binder::{StatementVariables, routine::UserRoutine},
+    binder::routine::UserRoutine,
     pg_types::{
         datetime_parse::DateOrder, pg_type::PgType, text_output::TextStyle, time_zone::Zone,
     },
@@ -30,7 +29,7 @@ use hypertide_system_catalog::{
 };
 use uuid::Uuid;
 
-use super::{routines::plan_link::PlanLink, session_functions::SessionFacts};
+use super::{CurrentStatement, routines::plan_link::PlanLink, session_functions::SessionFacts};
 use crate::{Engine, Session};
 
 /// Setting that turns off push-down to data nodes.
@@ -241,8 +240,7 @@ impl Frame {
             text: text.into(),
             parameters: parameters.into(),
             began: self.statement.began,
-            variables: None,
-            is_query: false,
+            ..CurrentStatement::default()
         };
         Self {
             rights: Arc::new(self.rights.for_server()),
@@ -275,30 +273,4 @@ pub(crate) enum CatalogUse {
     Definitions,
     /// It holds rows of system tables, or functions that read the image.
     Content,
-}
-
-/// The statement that a session prepares or runs.
-#[derive(Clone, Debug)]
-pub(super) struct CurrentStatement {
-    /// SQL text, to which the positions of errors refer.
-    pub(super) text: Arc<str>,
-    /// Types of its parameters.
-    pub(super) parameters: Arc<[PgType]>,
-    pub(super) began: DateTime<Utc>,
-    /// True if it only reads rows.
-    pub(super) is_query: bool,
-    /// The variables of the routine that runs it.
-    pub(super) variables: Option<Arc<StatementVariables>>,
-}
-
-impl Default for CurrentStatement {
-    fn default() -> Self {
-        Self {
-            text: Arc::from(""),
-            parameters: Arc::from([]),
-            began: Utc::now(),
-            variables: None,
-            is_query: false,
-        }
-    }
 }

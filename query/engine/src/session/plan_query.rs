@@ -14,8 +14,7 @@ use arrow::{
 use datafusion::{common::ScalarValue, error::DataFusionError};
 use hypertide_meta::catalog::Table;
 use hypertide_planner::{
-    catalog_function::state_use::StateUse, query_plan::QueryPlan, query_task, query_task::Work,
-    row_program::RowProgram, stored_table::StoredTable,
+    query_plan::QueryPlan, query_task, query_task::Work, stored_table::StoredTable,
 };
 use hypertide_proto::schema::Column;
 use hypertide_runtime::Error;
@@ -302,8 +301,11 @@ pub(crate) async fn plan_bound(
     let calling = (frame.catalog_use() == CatalogUse::Content).then(|| frame.clone());
     let work: Work<QueryPlan> = Box::pin(async move {
         let values = &environment.parameters;
+        let between_rows = calling.as_ref().and_then(|frame| frame.use_between_rows(&query));
+        let is_on_demand = between_rows.is_some();
         let calling = calling.filter(|frame| {
-            frame.mark_calls(&mut query.relation, values, &StateUse::default()).needs_order()
+            let outer = between_rows.unwrap_or_default();
+            frame.mark_calls(&mut query.relation, values, &outer).needs_order()
                 || frame.facts.advisory.is_bound()
                 || frame.link.has_calls()
         });
@@ -312,24 +314,15 @@ pub(crate) async fn plan_bound(
             Some(runner) => QueryPlan::with_lock_calls(query, environment, &runner),
             None => QueryPlan::new(query, environment),
         };
-        plan.map_err(|error| query_task::not_planned(error.into()))
+        let mut plan = plan.map_err(|error| query_task::not_planned(error.into()))?;
+        plan.is_on_demand = is_on_demand;
+        Ok(plan)
     });
     let plan = query_task::on_query_threads(&frame.ctx, work).await?;
     if plan.has_surplus_calls {
         frame.link.has_surplus_calls.store(true, Ordering::Relaxed);
     }
     Ok(Arc::new(plan))
-}
-
-/// Prepares a bound query to run over rows in memory; `None` unless it only filters one table and computes columns.
-pub(crate) fn plan_row_program(
-    frame: &Frame,
-    query: &BoundQuery,
-    values: &[ScalarValue],
-) -> Result<Option<RowProgram>, Error> {
-    let expressions = lower::lower_per_row(query, &lowering_environment(frame, values))?;
-    let program = expressions.map(|expressions| RowProgram::new(expressions, &frame.ctx));
-    Ok(program.transpose().map_err(query_task::not_planned)?)
 }
 
 /// Returns the values that the plans of a statement take from its session.

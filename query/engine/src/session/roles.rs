@@ -48,7 +48,7 @@ impl Session {
     /// Returns the role that SET SESSION AUTHORIZATION chose, or that of the login.
     pub(crate) fn session_user(&self) -> &str {
         let chosen = self.settings.get(AUTHORIZATION).filter(|name| !name.is_empty());
-        chosen.unwrap_or(&self.user)
+        chosen.unwrap_or(&self.login.user)
     }
 
     /// Returns the role whose rights apply.
@@ -63,7 +63,7 @@ impl Session {
         if let Some(role) = self.routine_role() {
             return Ok(Arc::new(Rights::of_name(image, role)));
         }
-        let roles = [self.user.as_str(), self.session_user(), self.current_user()];
+        let roles = [self.login.user.as_str(), self.session_user(), self.current_user()];
         let rights = Rights::of_session(image, roles, Utc::now().timestamp_micros())?;
         Ok(Arc::new(rights))
     }
@@ -71,17 +71,17 @@ impl Session {
     /// Refuses statements after the login role was dropped or has expired, or the certificate was revoked.
     pub fn check_login(&self, image: &Image) -> Result<(), Error> {
         self.check_same_login_role(image)?;
-        check_unrevoked(&image.catalog, self.certificate.as_ref())?;
-        valid_role(&image.catalog, &self.user, Utc::now().timestamp_micros()).map(drop)
+        check_unrevoked(&image.catalog, self.login.certificate.as_ref())?;
+        valid_role(&image.catalog, &self.login.user, Utc::now().timestamp_micros()).map(drop)
     }
 
     /// Refuses a session whose login role was dropped, although a new role has its name.
     fn check_same_login_role(&self, image: &Image) -> Result<(), Error> {
-        match self.user_id.zip(image.catalog.role_id(&self.user)) {
+        match self.login.user_id.zip(image.catalog.role_id(&self.login.user)) {
             Some((id, current)) if id != current => {
                 let message = format_args!(
                     "permission denied: role \"{}\" of this session was dropped",
-                    self.user
+                    self.login.user
                 );
                 Err(Error::of("42501", message).with_hint("Log in again."))
             }
@@ -100,15 +100,15 @@ impl Session {
     /// Checks the right to connect, and applies the settings of the database and the login role, the most specific last.
     pub(super) fn enter_database(&mut self, database: &Database) -> Result<(), Error> {
         let image = self.engine.catalog.image();
-        Rights::of_name(&image, &self.user)
+        Rights::of_name(&image, &self.login.user)
             .check(Right::Connect, Object::Database(&database.name))?;
         let of_role = |role: Option<&String>, database| {
             let values =
                 image.catalog.login_settings(&SettingsTarget { role: role.cloned(), database });
             values.iter().map(|(name, value)| (name, value))
         };
-        let own =
-            of_role(Some(&self.user), None).chain(of_role(Some(&self.user), Some(database.id)));
+        let own = of_role(Some(&self.login.user), None)
+            .chain(of_role(Some(&self.login.user), Some(database.id)));
         for (name, value) in of_role(None, None).chain(&database.settings).chain(own) {
             // The value was valid, but this node may lack a time zone, or a membership may have ended.
             if let Err(error) = set_one(self, (name, Some(value)), SettingScope::Session) {
@@ -152,8 +152,8 @@ pub(super) fn check_becoming(session: &Session, name: &str, value: &str) -> Resu
     let session_user = session.session_user();
     let roles = match name.eq_ignore_ascii_case(ROLE) {
         true if value == NO_ROLE => return Ok(()),
-        true => [session.user.as_str(), session_user, value],
-        false => [session.user.as_str(), value, value],
+        true => [session.login.user.as_str(), session_user, value],
+        false => [session.login.user.as_str(), value, value],
     };
     let image = session.engine.catalog.image();
     let becoming = Rights::of_session(&image, roles, Utc::now().timestamp_micros());

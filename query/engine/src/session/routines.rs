@@ -13,7 +13,7 @@ mod dependency_locks;
 pub mod notice_queue;
 pub(crate) mod plan_link;
 pub(crate) mod routine_scope;
-pub mod row_demand;
+pub(crate) mod row_demand;
 pub(crate) mod simple_expression;
 pub(crate) mod value;
 pub(crate) mod variable_types;
@@ -32,7 +32,6 @@ use tokio_util::sync::CancellationToken;
 
 use self::{
     compiled_routine::CompiledRoutine, notice_queue::NoticeQueue, routine_scope::RoutineScope,
-    row_demand::RowDemand,
 };
 use super::routine_code::RoutineCode;
 
@@ -52,7 +51,6 @@ pub struct SessionRoutines {
     pub(crate) has_ended_transaction: bool,
     /// The call stack at which a cancellation has dropped the running statement.
     pub interrupted_at: Option<String>,
-    pub demand: RowDemand,
     /// True if the routines of the last query may have written for the rows after its first one.
     pub(crate) has_written_ahead: bool,
 }
@@ -87,7 +85,6 @@ impl SessionRoutines {
             last_procedure: None,
             has_ended_transaction: false,
             interrupted_at: None,
-            demand: RowDemand::All,
             has_written_ahead: false,
         }
     }

@@ -184,7 +184,7 @@ impl Session {
             deadline: self.commit_deadline(),
         };
         let values = self.engine.sequences.take_values(request).await?;
-        self.taken_values.note_taken(&image.catalog, sequence.id, &values);
+        self.login.taken_values.note_taken(&image.catalog, sequence.id, &values);
         Ok(values)
     }
 }

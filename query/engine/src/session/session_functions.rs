@@ -106,7 +106,7 @@ impl SessionFacts {
             fixed_view: session.block.settled_view().filter(|_| session.repeats_reads()).cloned(),
             cursors: session.cursors.declarations(),
             is_read_only: session.is_read_only(),
-            taken_values: Arc::clone(&session.taken_values),
+            taken_values: Arc::clone(&session.login.taken_values),
             sequence_calls: SequenceCalls::default(),
             current_user: session.current_user().to_owned(),
             session_user: session.session_user().to_owned(),

@@ -184,7 +184,7 @@ impl Session {
             text: sql.to_owned(),
             is_masked: false,
             parameters,
-            roles: [&self.user, self.session_user(), self.current_user()].map(str::to_owned),
+            roles: [&self.login.user, self.session_user(), self.current_user()].map(str::to_owned),
             scope: self.engine.scope(),
             search_path: setting("search_path"),
             text_style: self.settings.text_style().to_string(),

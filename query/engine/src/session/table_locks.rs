@@ -27,11 +27,11 @@ const FENCE_WAITS_MAX: usize = 64;
 
 /// The conditions under which DDL waits for open writers, and makes new ones wait.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct DdlFences {
+pub(crate) struct DdlFences {
     /// True if the client's transaction has further statements. Below cluster version 8, other DDL takes no fence.
     pub(crate) is_in_block: bool,
     /// True if the writers may belong to the session's own client, which waits for this session.
-    pub are_forbidden: bool,
+    pub(crate) are_forbidden: bool,
 }
 
 impl Session {

@@ -24,7 +24,7 @@ use crate::{
     dml::{copy::from::CopyIn, record_batches},
     session::{
         compiled::ListedInsert, plan_query, plan_query::prepared_literals::PreparedLiterals,
-        transaction_block::failed_block,
+        routines::row_demand::RowDemand, transaction_block::failed_block,
     },
 };
 
@@ -196,6 +196,16 @@ impl Session {
         statement: &Prepared,
         values: Vec<ScalarValue>,
     ) -> Result<Reply, Error> {
+        self.execute_in_parts(statement, values, None).await
+    }
+
+    /// Runs a statement. If it is a query, the client may fetch only the `first_rows`, and the others later or never.
+    pub async fn execute_in_parts(
+        &mut self,
+        statement: &Prepared,
+        values: Vec<ScalarValue>,
+        first_rows: Option<u32>,
+    ) -> Result<Reply, Error> {
         if self.status() == TransactionStatus::Failed {
             self.fail();
             if !statement.statement.properties().runs_in_failed_block {
@@ -204,6 +214,12 @@ impl Session {
         }
         self.note_statement(&statement.sql);
         let began = self.begin_statement();
+        if let Some(count) = first_rows
+            && matches!(self.executed_statement(statement), Statement::Query(_))
+        {
+            self.current.demand = RowDemand::AtLeast(count);
+            self.current.is_fetched_in_parts = true;
+        }
         let running = async {
             let _end = self.waiter.guard_statement();
             let removes = match &*statement.statement {

@@ -38,7 +38,7 @@ pub(crate) async fn run(
     prepared: &Prepared,
     values: Vec<ScalarValue>,
 ) -> Result<Reply, Error> {
-    if session.is_fetched_in_parts {
+    if session.current.is_fetched_in_parts {
         // An open portal pins the lists before it.
         bound_block_lists(session).await?;
     }

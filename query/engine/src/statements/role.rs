@@ -34,7 +34,7 @@ const MD5: (&str, usize) = ("md5", 35);
 /// Logs a statement about roles that has succeeded. Its transaction block may still roll it back.
 pub(super) fn log_change(session: &Session, sql: &str) {
     let in_block = session.status() != hypertide_runtime::TransactionStatus::Idle;
-    tracing::info!(by = session.user, in_block, "{}", without_password(sql.trim()));
+    tracing::info!(by = session.login.user, in_block, "{}", without_password(sql.trim()));
 }
 
 /// Runs a statement about roles.
@@ -62,7 +62,7 @@ pub(super) async fn run(session: &mut Session, statement: &RoleStatement) -> Res
         RoleStatement::Drop { roles, if_exists } => {
             let names = resolve_all(roles, session);
             let is_own = names.iter().any(|name| {
-                [session.current_user(), session.session_user(), &session.user]
+                [session.current_user(), session.session_user(), &session.login.user]
                     .contains(&name.as_str())
             });
             let command = Command::DropRole { names, if_exists: *if_exists };

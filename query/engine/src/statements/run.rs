@@ -65,7 +65,7 @@ pub(crate) async fn run(
         Statement::Reset(None) => session.settings.reset_all(),
         Statement::Show(name) => return show(session, prepared, name.as_deref()),
         Statement::Discard => Box::pin(discard_all(session)).await?,
-        Statement::DiscardSequences => session.taken_values.clear(),
+        Statement::DiscardSequences => session.login.taken_values.clear(),
         Statement::DiscardTemp => Box::pin(temporary::discard(session)).await?,
         Statement::Begin(modes) | Statement::StartTransaction(modes) => {
             transaction::begin(session, modes)?;
@@ -182,7 +182,7 @@ async fn discard_all(session: &mut Session) -> Result<(), Error> {
     session.reset_roles()?;
     session.named.clear();
     session.cursors.close_all();
-    session.taken_values.clear();
+    session.login.taken_values.clear();
     temporary::discard(session).await?;
     session.locks.release_session_locks().await
 }

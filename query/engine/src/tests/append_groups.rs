@@ -3,9 +3,10 @@
 use futures::future::join_all;
 use hypertide_write::{
     commit_guard::CommitGuard,
+    group_queues::{GroupTurn, Groupable as _},
     writer::{
         Writer,
-        append_group::{AppendTurn, GroupMember, GroupOutcome, commit_group},
+        append_group::{GroupMember, GroupOutcome},
     },
 };
 use tokio::task::JoinHandle;
@@ -55,7 +56,7 @@ async fn answer(mut session: Session, script: String) -> (String, u64) {
 
 /// Transactions that wait to commit together.
 struct WaitingGroup {
-    turn: AppendTurn,
+    turn: GroupTurn<GroupMember>,
     members: Vec<GroupMember>,
     sessions: Vec<JoinHandle<(String, u64)>>,
 }
@@ -84,7 +85,7 @@ impl WaitingGroup {
     }
 
     fn commit(self, cluster: &Cluster) -> (Vec<String>, Vec<u64>) {
-        cluster.block_on(commit_group(self.turn, self.members));
+        cluster.block_on(GroupMember::commit_group(self.turn, self.members));
         cluster.block_on(join_all(self.sessions)).into_iter().map(Result::unwrap).unzip()
     }
 }
@@ -122,7 +123,7 @@ fn members_that_are_cancelled_in_the_queue_or_during_the_fsync_write_nothing() {
     // On one thread, no delivery runs before the first poll has returned.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let answers = runtime.block_on(async {
-        let mut commit = Box::pin(commit_group(turn, members));
+        let mut commit = Box::pin(GroupMember::commit_group(turn, members));
         assert!(futures::poll!(&mut commit).is_pending());
         assert!(late.cancel());
         commit.await;

@@ -171,7 +171,7 @@ fn shown(error: &Error) -> String {
 /// Runs one statement and returns its rows as lines, followed by its command tag.
 async fn run(session: &mut Session, sql: &str, data: String) -> Result<String, Error> {
     let prepared = session.prepare(sql, &[]).await?;
-    let style = session.settings.text_style();
+    let style = session.settings().text_style();
     match session.execute(&prepared, Vec::new()).await? {
         Reply::Empty => Ok("(nothing)\n".to_owned()),
         Reply::Done(tag) => Ok(format!("{tag}\n")),

@@ -7,15 +7,16 @@ use arrow::{
     compute::take_record_batch,
     datatypes::{SchemaRef, UInt64Type},
 };
+use futures::{Stream, StreamExt as _};
 use hypertide_runtime::Error;
-use hypertide_write::references::KeyLog;
+use hypertide_write::kept_rows::KeptRows;
 
 use super::RowVersions;
 use crate::session::Frame;
 
 /// Rows in the order of their changes. Each has the columns of NEW, those of OLD, and the list of its triggers.
 #[derive(Debug, Default)]
-pub(super) struct AfterQueue(KeyLog);
+pub(super) struct AfterQueue(KeptRows);
 
 /// Consecutive rows of the queue.
 pub(super) struct QueuedRows {
@@ -26,7 +27,7 @@ pub(super) struct QueuedRows {
 
 impl AfterQueue {
     /// Adds the rows that pass a condition. `passed` has the number of each trigger with the results of its condition.
-    pub(super) fn push(
+    pub(super) async fn push(
         &mut self,
         frame: &Frame,
         rows: &RowVersions,
@@ -42,15 +43,15 @@ impl AfterQueue {
         // A copy, since a slice would keep its whole batch in memory.
         let kept = UInt32Array::from_iter_values(kept.map(|(_, row)| row));
         let rows = take_record_batch(&rows.side_by_side(&[lists])?, &kept)?;
-        self.0.push(rows, &frame.engine.temp_files)
+        self.0.push(frame.engine.small_limit(), rows).await
     }
 
     /// Reads the rows of a table with these columns.
     pub(super) fn portions(
         &self,
         columns: SchemaRef,
-    ) -> impl Iterator<Item = Result<QueuedRows, Error>> {
-        self.0.portions().map(move |rows| {
+    ) -> impl Stream<Item = Result<QueuedRows, Error>> + use<> {
+        self.0.stream().map(move |rows| {
             let rows = rows?;
             let (triggers, sides) = rows.columns().split_last().expect("there is a list");
             let (new, old) = sides.split_at(columns.fields().len());

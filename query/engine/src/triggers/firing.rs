@@ -20,7 +20,7 @@ use futures::TryStreamExt as _;
 use hypertide_meta::catalog::{Relation, Table, Trigger};
 use hypertide_proto::trigger::TriggerEvent;
 use hypertide_runtime::Error;
-use hypertide_write::{spool::RowStream, writer::Writer};
+use hypertide_write::{kept_rows::KeptRows, spool::RowStream, writer::Writer};
 
 use super::{
     PlannedEvents, RowVersions, after_queue::AfterQueue, prepared_trigger::PreparedTrigger,
@@ -30,7 +30,6 @@ use crate::{
     Session,
     session::{
         Frame,
-        kept_rows::KeptRows,
         routines::{lock, value::size_of_values},
     },
 };
@@ -241,10 +240,7 @@ impl TriggerFiring<'_> {
         if !self.calls_before_rows() {
             return Ok(rows);
         }
-        let mut kept = KeptRows::default();
-        while let Some(batch) = rows.try_next().await? {
-            kept.push(&self.triggers.frame.engine, batch).await?;
-        }
+        let kept = KeptRows::collect(self.triggers.frame.engine.row_limit(), &mut rows).await?;
         Ok(kept.stream())
     }
 
@@ -358,14 +354,18 @@ impl TriggerFiring<'_> {
             triggers.memory.try_grow(size_of_rows(&rows.old) + size_of_rows(&rows.new))?;
             triggers.transitions.entry(rows.event).or_default().push(rows.clone());
         }
-        if passed.is_empty() { Ok(()) } else { triggers.queue.push(&triggers.frame, rows, &passed) }
+        if passed.is_empty() {
+            Ok(())
+        } else {
+            triggers.queue.push(&triggers.frame, rows, &passed).await
+        }
     }
 
     pub(super) async fn after_statement(&mut self, writer: &mut Writer) -> Result<(), Error> {
         self.triggers.fill_transition_tables()?;
         let queue = take(&mut self.triggers.queue);
-        for rows in queue.portions(self.triggers.table.columns.to_arrow()) {
-            let rows = rows?;
+        let mut portions = queue.portions(self.triggers.table.columns.to_arrow());
+        while let Some(rows) = portions.try_next().await? {
             for at in 0..rows.new.num_rows() {
                 for number in rows.triggers_of(at) {
                     let trigger = self.triggers.get(number);

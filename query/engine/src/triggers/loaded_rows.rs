@@ -11,6 +11,7 @@ use hypertide_distributed::Snapshot;
 use hypertide_meta::catalog::{Reject, Table};
 use hypertide_proto::trigger::TriggerEvent;
 use hypertide_runtime::Error;
+use hypertide_write::kept_rows::KeptRows;
 
 use super::{
     PlannedEvents, RowVersions, StatementTriggers, TableTriggers,
@@ -20,11 +21,11 @@ use crate::{
     Session,
     dml::{
         change::{Attempts, TableChange, row_by_row::RowStepper},
-        insert::InsertSink,
+        insert_sink::InsertSink,
         unique_keys::Policy,
     },
     session::{
-        Frame, kept_rows::KeptRows, resolve_table::for_writers, transaction_block::LentWriter,
+        Frame, resolve_table::for_writers, transaction_block::LentWriter,
         write_id::IdentifiedWrites,
     },
 };
@@ -76,7 +77,7 @@ impl LoadedRows {
     ) -> Result<Option<RecordBatch>, Error> {
         let Some(triggers) = &self.triggers else { return Ok(Some(rows)) };
         if triggers.has_calls() || self.is_row_by_row() {
-            return self.kept.push(&frame.engine, rows).await.map(|()| None);
+            return self.kept.push(frame.engine.row_limit(), rows).await.map(|()| None);
         }
         let mut rows = RowVersions::inserted(rows)?;
         Box::pin(triggers.assign(&mut rows)).await?;

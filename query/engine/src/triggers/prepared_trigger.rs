@@ -22,7 +22,7 @@ use sqlparser::{
 use super::{RowVersions, writer_loan::WriterLoan};
 use crate::{
     Session,
-    routines::{TriggerFacts, name_reach},
+    routines::{TriggerFacts, effects::name_reach},
     session::{
         Frame, compiled::trigger_value::TriggerValue, plan_query::in_column_type,
         routine_code::RoutineCode,

@@ -14,7 +14,7 @@ use hypertide_system_catalog::user_types::types_of_table;
 use super::PlannedEvents;
 use crate::{
     Session,
-    routines::name_reach::{use_of_expression, use_of_routine},
+    routines::effects::name_reach::{use_of_expression, use_of_routine},
     session::Frame,
 };
 

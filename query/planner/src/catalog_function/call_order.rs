@@ -8,7 +8,7 @@
 //! A call that changes state without a conflict only keeps its sort, and still runs for whole batches.
 
 use std::{
-    collections::{BTreeSet, HashMap},
+    collections::{BTreeMap, BTreeSet, HashMap},
     mem::replace,
     sync::Arc,
 };
@@ -20,7 +20,8 @@ use hypertide_sql::binder::tree::{
 use super::{
     CatalogFunction,
     lock_calls::{
-        barrier, calls_locks, is_choice, is_lock_function, is_single_row, unlimited, with_needed,
+        barrier, bigint, calls_locks, is_choice, is_lock_function, is_single_row, unlimited,
+        with_needed,
     },
     state_use::{CallCensus, SharedState, StateUse, has_subquery},
     subplan::{SubplanRunner, can_run_alone},
@@ -92,18 +93,30 @@ fn unjoin_lateral_columns(relation: &mut Relation) {
     }
 }
 
-/// Keeps the columns that nothing reads, if their calls change state.
-pub(crate) fn keep_unread_calls(query: &mut BoundQuery) {
+/// Keeps the optimizer from dropping the columns whose calls change state, and from computing those that conflict in the order of
+/// their readers.
+pub(crate) fn pin_calls(query: &mut BoundQuery) {
+    let all = CallCensus::of(&query.relation);
     let mut read: BTreeSet<ColumnId> = query.output.iter().map(|column| column.id).collect();
     rewrite_relations(&mut query.relation, &mut |part| {
         part.each_scalar(&mut |scalar| read.extend(scalar.outer_columns()));
     });
     rewrite_relations(&mut query.relation, &mut |part| {
-        let Relation::Map { add, .. } = part else { return };
-        let unread = add.iter().filter(|(id, value)| !read.contains(id) && needs_order(value));
-        let results = unread
-            .map(|(id, value)| Scalar { kind: ScalarKind::Column(*id), pg_type: value.pg_type })
-            .collect();
+        let cells: Vec<(ColumnId, &Scalar)> = match &*part {
+            Relation::Map { add, .. } => add.iter().map(|(id, value)| (*id, value)).collect(),
+            Relation::Values { rows, columns } => {
+                rows.iter().flat_map(|row| columns.iter().map(|(id, _)| *id).zip(row)).collect()
+            }
+            _ => return,
+        };
+        let pinned = cells.into_iter().filter(|(id, value)| {
+            let calls = CallCensus::of_scalar(value);
+            let is_observed = calls.counts.keys().any(|used| all.has_conflict(used));
+            calls.needs_order() && (is_observed || !read.contains(id))
+        });
+        let pinned: BTreeMap<_, _> = pinned.map(|(id, value)| (id, value.pg_type)).collect();
+        let column = |(id, pg_type)| Scalar { kind: ScalarKind::Column(id), pg_type };
+        let results = pinned.into_iter().map(column).collect();
         *part = with_needed(replace(part, Relation::OneRow), results);
     });
 }
@@ -147,6 +160,11 @@ pub fn find_batched_calls(relation: &mut Relation, outer: &StateUse) -> Option<&
                 if !sort.order.is_empty() && has_calling_subquery(&sort.input) =>
             {
                 Some("a subquery in a sorted select list")
+            }
+            Relation::Limit(cut)
+                if cut.fetch.is_some() && RowPipeline::of(part).reads_shared_calls =>
+            {
+                Some("a WITH query")
             }
             _ => None,
         });
@@ -214,6 +232,13 @@ impl RowOrderer<'_> {
             }
             return;
         }
+        if is_closed
+            && let Relation::Limit(limit) = relation
+            && limit.fetch.is_some()
+            && CallCensus::of(&limit.input).needs_order()
+        {
+            return self.cut_above_calls(relation);
+        }
         let has_calls = any_scalar(relation, needs_order);
         let below = pipelined_input(relation).map(|input| RowPipeline::of(input));
         let below = below.unwrap_or_default();
@@ -224,6 +249,21 @@ impl RowOrderer<'_> {
         let is_list = has_calls && matches!(relation, Relation::Values { .. });
         let forbids_joins = is_sorted || (self.has_marks && (below.has_calls || is_list));
         relation.each_scalar_mut(&mut |scalar| self.use_subplans(scalar, forbids_joins));
+    }
+
+    /// Lets the calls below a limit run for the rows that it skips, and for none after its last.
+    fn cut_above_calls(&mut self, relation: &mut Relation) {
+        let Relation::Limit(limit) = relation else { unreachable!("the caller has matched it") };
+        let is_cut = limit.order.is_empty() && limit.fetch != Some(bigint(i64::MAX));
+        if is_cut && RowPipeline::of(&limit.input).filters_by_calls {
+            self.flow = RowFlow::RowByRow;
+        }
+        let Some(skip) = limit.take_skip() else { return };
+        let order = limit.order.clone();
+        // The optimizer would merge two adjacent limits, and move both below the calls.
+        let rows = with_needed(replace(relation, Relation::OneRow), vec![bigint(0)]);
+        *relation = Relation::Limit(Box::new(Limit { order, skip: Some(skip), ..unlimited(rows) }));
+        self.flow = self.flow.max(RowFlow::Sorted);
     }
 
     /// Makes the input of calls one stream, which keeps its sort.
@@ -296,7 +336,10 @@ impl RowOrderer<'_> {
 struct RowPipeline {
     order: Vec<SortKey>,
     has_calls: bool,
+    filters_by_calls: bool,
     has_joins: bool,
+    /// True if the rows come from a WITH query that makes all its calls at once.
+    reads_shared_calls: bool,
 }
 
 impl RowPipeline {
@@ -309,9 +352,14 @@ impl RowPipeline {
             Relation::Map { input, .. } | Relation::Filter { input, .. } => Self::of(input),
             Relation::Expand(expand) => Self::of(&expand.input),
             Relation::Values { .. } => Self::default(),
+            Relation::Shared { definition, .. } if !has_one_row(&definition.relation) => {
+                let reads_shared_calls = CallCensus::of(relation).needs_order();
+                return Self { reads_shared_calls, ..Self::default() };
+            }
             _ => return Self::default(),
         };
         below.has_calls |= any_scalar(relation, needs_order);
+        below.filters_by_calls |= below.has_calls && matches!(relation, Relation::Filter { .. });
         below.has_joins |= any_scalar(relation, has_subquery);
         below
     }

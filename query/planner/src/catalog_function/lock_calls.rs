@@ -464,7 +464,8 @@ fn has_one_row(limit: &Limit) -> bool {
     !limit.with_ties && limit.fetch == Some(bigint(1))
 }
 
-pub(super) fn is_single_row(relation: &Relation) -> bool {
+/// Returns true for a relation that has at most one row.
+pub fn is_single_row(relation: &Relation) -> bool {
     match relation {
         Relation::OneRow => true,
         Relation::Map { input, .. } | Relation::Filter { input, .. } => is_single_row(input),
@@ -493,7 +494,7 @@ pub(super) fn barrier(mut limit: Limit) -> Relation {
     Relation::Limit(Box::new(limit))
 }
 
-fn bigint(value: i64) -> Scalar {
+pub(super) fn bigint(value: i64) -> Scalar {
     Scalar { kind: ScalarKind::Constant(ScalarValue::from(value)), pg_type: PgType::INT8 }
 }
 

@@ -66,6 +66,13 @@ impl StateUse {
         Self { changes, ..Self::default() }
     }
 
+    /// Returns the use by the statements that a client may run between two fetches, as far as they use sequences.
+    pub fn of_any_sequence() -> Self {
+        let mut used = Self::default();
+        used.add_built_in("nextval", None);
+        used
+    }
+
     pub fn merge<'a>(parts: impl IntoIterator<Item = &'a Self>) -> Self {
         let mut all = Self::default();
         for part in parts {

@@ -1,11 +1,18 @@
 //! Queries that only filter one table and compute values from each row. They need expressions, but no plan.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::{BTreeSet, HashMap},
+    sync::Arc,
+};
 
-use datafusion::{common::DFSchemaRef, logical_expr::Expr};
+use datafusion::{
+    common::{DFSchema, ScalarValue},
+    logical_expr::{BinaryExpr, Expr, Operator},
+};
 
 use super::{
-    Environment, Lowering, Strictness, domain::Domain, scalar::has_subquery, subquery::conjuncts,
+    Environment, ExpressionInput, Lowering, OpenExpression, Strictness, constant_value,
+    domain::Domain, scalar::has_subquery, subquery::conjuncts,
 };
 use crate::{
     Error,
@@ -13,19 +20,32 @@ use crate::{
 };
 
 /// The expressions of a query over single rows of a table.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub struct RowExpressions {
-    /// Positions in the table of the columns that the expressions read, in ascending order.
-    pub scanned: Vec<usize>,
-    /// Names and types of these columns in the expressions.
-    pub schema: DFSchemaRef,
     /// Conditions that a row must pass, one after the other.
-    pub conditions: Vec<Expr>,
+    pub conditions: Vec<OpenExpression>,
     /// Columns of the result.
-    pub outputs: Vec<Expr>,
+    pub outputs: Vec<OpenExpression>,
 }
 
-/// Plans the expressions of a query; `None` if it has subqueries, or does more than filter a table and compute columns.
+impl RowExpressions {
+    /// Returns the only value that the table's column at a position has in the rows that pass; `None` if there may be several.
+    pub fn fixed_value(&self, position: usize) -> Option<ScalarValue> {
+        let conditions = self.conditions.iter();
+        conditions.filter(|own| own.inputs == [ExpressionInput::Column(position)]).find_map(|own| {
+            let Expr::BinaryExpr(BinaryExpr { left, op: Operator::Eq, right }) = &own.expr else {
+                return None;
+            };
+            let ((Expr::Column(_), value) | (value, Expr::Column(_))) = (&**left, &**right) else {
+                return None;
+            };
+            // A constant that fails is left to the plan, which reports the error if a row needs the value.
+            constant_value(value).ok()?
+        })
+    }
+}
+
+/// Plans the expressions of a query for one execution; `None` if it has subqueries, or does more than filter a table and compute columns.
 pub fn lower_per_row(
     query: &BoundQuery,
     environment: &Environment,
@@ -48,14 +68,22 @@ pub fn lower_per_row(
             None => rows.column(column.id),
         });
     let scanned: BTreeSet<usize> = scan.columns.iter().map(|(_, at)| *at).collect();
+    let open = |expr: Result<Expr, Error>| {
+        let expr = expr?;
+        let used = expr.column_refs();
+        let columns = rows.plan.schema().iter().zip(&scanned);
+        let (fields, inputs) = columns
+            .filter(|((_, field), _)| used.iter().any(|column| column.name == *field.name()))
+            .map(|((table, field), at)| {
+                ((table.cloned(), Arc::clone(field)), ExpressionInput::Column(*at))
+            })
+            .unzip();
+        let schema = DFSchema::new_with_metadata(fields, HashMap::new())?;
+        Ok::<_, Error>(OpenExpression { expr, schema, inputs, may_take_long: true })
+    };
+    let conditions = conditions.iter().flat_map(conjuncts).map(expression);
     Ok(Some(RowExpressions {
-        scanned: scanned.into_iter().collect(),
-        schema: Arc::clone(rows.plan.schema()),
-        conditions: conditions
-            .iter()
-            .flat_map(conjuncts)
-            .map(expression)
-            .collect::<Result<_, _>>()?,
-        outputs: outputs.collect::<Result<_, _>>()?,
+        conditions: conditions.map(open).collect::<Result<_, _>>()?,
+        outputs: outputs.map(open).collect::<Result<_, _>>()?,
     }))
 }

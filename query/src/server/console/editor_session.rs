@@ -25,7 +25,7 @@ impl EditorSession {
     pub(super) fn start(session: ScriptSession, logout: CancellationToken) -> Self {
         let (scripts, queue) = mpsc::channel(1);
         let backend = Arc::clone(&session.seat.backend);
-        let threads = session.session.engine.sessions.handle().clone();
+        let threads = session.session.engine().sessions.handle().clone();
         threads.spawn(serve_scripts(session, queue, logout));
         Self { scripts, backend }
     }

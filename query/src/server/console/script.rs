@@ -66,10 +66,13 @@ impl ScriptSession {
         )?;
         seat.backend.set_encryption(caller);
         let mut session = Session::connect(engine, user, database)?;
-        session.certificate = caller.certificate().cloned();
-        session.set_backend(Arc::clone(&seat.backend));
-        session.settings.set("application_name", "hypertide console", SettingScope::Session)?;
-        session.settings.keep_as_initial();
+        session.set_backend(Arc::clone(&seat.backend), caller.certificate().cloned());
+        session.settings_mut().set(
+            "application_name",
+            "hypertide console",
+            SettingScope::Session,
+        )?;
+        session.settings_mut().keep_as_initial();
         let memory =
             MemoryConsumer::new("results of the console").register(&engine.runtime.memory_pool);
         Ok(Self { session, seat, memory })
@@ -125,7 +128,7 @@ impl ScriptSession {
         let prepared = match script {
             Script::Statements(_) => self.session.parse(sql)?,
             Script::Plan(_) => {
-                self.session.settings.set(
+                self.session.settings_mut().set(
                     "default_transaction_read_only",
                     "on",
                     SettingScope::Session,
@@ -140,7 +143,7 @@ impl ScriptSession {
         };
         match self.session.execute(&prepared, Vec::new()).await? {
             Reply::Rows { schema, stream, .. } => {
-                collect_rows(&schema, stream, self.session.settings.text_style(), &self.memory)
+                collect_rows(&schema, stream, self.session.settings().text_style(), &self.memory)
                     .await
             }
             Reply::Done(tag) => Ok(json!({ "tag": tag })),

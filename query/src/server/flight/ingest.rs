@@ -115,8 +115,8 @@ async fn append(
     reads_of_driver: Option<Arc<TableUses>>,
 ) -> Result<u64, Error> {
     let definitions = plan_table(&session, &command, &rows.schema()).await?;
-    let before = session.engine.catalog.image();
-    session.ddl_fences.are_forbidden = reads_of_driver.is_some();
+    let before = session.engine().catalog.image();
+    session.forbid_fences(reads_of_driver.is_some());
     if !definitions.is_empty() {
         session.begin_together();
     }
@@ -134,12 +134,12 @@ async fn append(
         if !definitions.is_empty() {
             reads.pass_own_replacement(table);
         }
-        let after = session.engine.catalog.image();
+        let after = session.engine().catalog.image();
         if let Some(commit) = after
             .catalog
             .chunks_of(table.id)
             .map(|chunk| chunk.last_csn)
-            .find(|csn| csn.index() == session.last_index)
+            .find(|csn| csn.index() == session.last_index())
         {
             reads.pass_own_commit(table.id, commit, *count, &before.catalog, &after.catalog);
         }
@@ -168,8 +168,7 @@ async fn plan_table(
         }
         return Ok(vec![create_table(schema, table, columns)?]);
     }
-    let taken_id = session.block.identified.as_ref().map(|writes| writes.id);
-    let write_id = session.pending_write_id().or(taken_id);
+    let write_id = session.pending_write_id().or(session.taken_write_id());
     let is_repetition = write_id.is_some_and(|id| image.catalog.write(id).is_some());
     match options.if_exists() {
         // Without an option, an ingest appends.

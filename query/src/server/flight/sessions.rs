@@ -139,8 +139,10 @@ impl Sessions {
         };
         let mut session =
             CallSession { session, name: name.flatten(), warnings: login.warnings, _place: place };
-        session.set_backend(login.backend);
-        session.ends_with_call = name.is_none();
+        session.set_backend(login.backend, None);
+        if name.is_none() {
+            session.end_with_call();
+        }
         Ok(session)
     }
 
@@ -173,8 +175,8 @@ impl Sessions {
         let mut open = self.lock();
         let known = open.get_mut(&name).ok_or_else(|| no_session(name.as_bytes()))?;
         known.connection = connection;
-        known.reads = session.block.reads();
-        known.locks = Some(session.locks.clone());
+        known.reads = session.block_reads();
+        known.locks = Some(session.locks().clone());
         Ok(())
     }
 
@@ -249,9 +251,7 @@ impl Sessions {
                 .any(|link| locks.holds_for_write(link.parent.id));
             let shared = session.get();
             let may_have_freed_keys = !table.columns.keys.is_empty()
-                && shared.try_lock().is_ok_and(|idle| {
-                    idle.block.writer().is_some_and(|writer| writer.has_deleted_from(table))
-                });
+                && shared.try_lock().is_ok_and(|idle| idle.has_deleted_from(table));
             locks.holds_fence(table.id)
                 || (is_direct_adbc(headers) && (has_written_parent || may_have_freed_keys))
         });
@@ -277,9 +277,10 @@ impl Sessions {
         table: &str,
     ) -> Result<(), Error> {
         if let Some(locks) = self.only_transaction()?.and_then(|(_, known)| known.locks) {
-            session.waiter.set_awaited_by(locks.session_number());
-            if let Some(table) = session.engine.catalog.image().catalog.table_named(schema, table) {
-                session.locks.write_beside(&locks, table.id);
+            session.set_awaited_by(&locks);
+            if let Some(table) = session.engine().catalog.image().catalog.table_named(schema, table)
+            {
+                session.locks().write_beside(&locks, table.id);
             }
         }
         Ok(())
@@ -289,7 +290,7 @@ impl Sessions {
     pub(super) fn open(self: &Arc<Self>, headers: &MetadataMap) -> Result<Uuid, Error> {
         let Login { role, .. } = Login::of_call()?;
         let session = self.fresh(&role, headers)?;
-        let database = session.engine.scope().database;
+        let database = session.engine().scope().database;
         let session = SharedSession::new(Arc::new(AsyncMutex::new(session)));
         let name = Uuid::new_v4();
         let mut open = self.lock();
@@ -356,7 +357,7 @@ impl Sessions {
 /// Refuses a call that names another database than that of its open session.
 fn check_same_database(session: &Session, headers: &MetadataMap) -> Result<(), Error> {
     let Some(named) = SessionOptions::database_of_call(headers)? else { return Ok(()) };
-    let image = session.engine.catalog.image();
+    let image = session.engine().catalog.image();
     image.catalog.check_scope()?;
     if named == image.catalog.database_name() {
         return Ok(());

@@ -61,7 +61,7 @@ pub(super) async fn session(
     let mut session = sessions.of_call(headers, transaction).await?;
     if headers.contains_key(SNAPSHOT_HEADER) && !session.is_named() {
         // The default of one database must not stop the backup of all. An option of the call still applies.
-        session.settings.set("statement_timeout", "0", SettingScope::Session)?;
+        session.settings_mut().set("statement_timeout", "0", SettingScope::Session)?;
     }
     sessions.apply_options(&mut session, headers)?;
     if let Some(id) = headers.get(WRITE_ID_HEADER) {
@@ -70,8 +70,7 @@ pub(super) async fn session(
                 Error::new(SqlState("22023"), format!("the header {WRITE_ID_HEADER} is not a UUID"))
             })?;
         // Clients may send the header with every call of a transaction.
-        let is_taken =
-            session.block.identified.as_ref().is_some_and(|writes| writes.id.0 == *id.as_bytes());
+        let is_taken = session.taken_write_id().is_some_and(|taken| taken.0 == *id.as_bytes());
         if !is_taken && session.status() != TransactionStatus::Failed {
             set(&mut session, &format!("SET hypertide.write_id TO '{id}'")).await?;
         }

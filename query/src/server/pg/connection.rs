@@ -214,7 +214,7 @@ impl Connection {
     async fn serve(&mut self, mut shutdown: watch::Receiver<bool>) -> Result<(), Stop> {
         // pg_dump prints later warnings only with --verbose.
         if self.session.settings().get("application_name") == Some("pg_dump") {
-            for message in dump::omissions(&self.session.engine.catalog.image().catalog) {
+            for message in dump::omissions(&self.session.engine().catalog.image().catalog) {
                 self.session.notice("WARNING", "01000", message);
             }
             self.notices()?;
@@ -301,7 +301,7 @@ impl Connection {
 
     /// Starts a statement: its time limit begins, and cancel requests now apply to it.
     pub(super) fn begin_statement(&mut self) {
-        self.session.barriers.input = Some(self.reader.position());
+        self.session.note_input(self.reader.position());
         let limit = Duration::from_millis(self.session.settings().millis("statement_timeout"));
         let deadline =
             Some(limit).filter(|limit| !limit.is_zero()).map(|limit| Instant::now() + limit);
@@ -319,7 +319,7 @@ impl Connection {
         let timeout = self.watch.deadline.and_then(|at| error.as_statement_timeout(at.into_std()));
         let mut shown = timeout.unwrap_or_else(|| error.clone());
         let interrupted_at =
-            self.session.routines.interrupted_at.take().filter(|_| shown.state.0 == "57014");
+            self.session.routines_mut().interrupted_at.take().filter(|_| shown.state.0 == "57014");
         shown.context = error.context.clone().or(interrupted_at);
         let error = &shown;
         metrics::statement_failed(error);

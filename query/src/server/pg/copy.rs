@@ -36,7 +36,7 @@ impl Connection {
         let ended = match self.copy_pieces(&mut copy).await {
             Ok(Ended::Done) => {
                 // Triggers may run for long. Once the commit has begun, it runs to its end.
-                let routines = std::sync::Arc::clone(&self.session.routines.shared);
+                let routines = std::sync::Arc::clone(&self.session.routines_mut().shared);
                 let finishing =
                     self.writer.forward_notices(&routines.notices, self.session.finish_copy(copy));
                 let tag = self.watch.over(&mut self.reader, finishing).await??;

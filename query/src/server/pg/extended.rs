@@ -7,9 +7,7 @@ use std::{mem, sync::Arc};
 use datafusion::common::ScalarValue;
 use hypertide_engine::{
     Prepared, Reply,
-    session::{
-        cursors::duplicate_cursor, routines::row_demand::RowDemand, transaction_block::failed_block,
-    },
+    session::{cursors::duplicate_cursor, transaction_block::failed_block},
 };
 use hypertide_runtime::{Error, SqlState, TransactionStatus};
 use hypertide_sql::{parser::Statement, pg_types::binary};
@@ -62,11 +60,11 @@ impl Connection {
     async fn parse(&mut self, name: String, sql: &str, types: &[u32]) -> Result<(), Fault> {
         if name.is_empty() {
             self.unnamed = None;
-        } else if self.session.named.contains_key(&name) {
+        } else if self.session.named().contains_key(&name) {
             let message = format!("prepared statement \"{name}\" already exists");
             return Err(Error::new(SqlState("42P05"), message).into());
         }
-        within(self.session.named.len(), "prepared statements")?;
+        within(self.session.named().len(), "prepared statements")?;
         self.begin_statement();
         let hints: Vec<_> =
             types.iter().map(|oid| declared_type(*oid)).collect::<Result<_, _>>()?;
@@ -85,7 +83,7 @@ impl Connection {
         if bind.portal.is_empty() {
             self.portals.remove("");
         } else if self.portals.contains_key(&bind.portal)
-            || self.session.cursors.get(&bind.portal).is_some()
+            || self.session.cursors().get(&bind.portal).is_some()
         {
             return Err(duplicate_cursor(&bind.portal).into());
         }
@@ -199,17 +197,10 @@ impl Connection {
         values: Vec<ScalarValue>,
         first_portion: Option<u32>,
     ) -> Result<Reply, Fault> {
-        let executed = self.session.executed_statement(statement);
-        let first_portion = first_portion.filter(|_| matches!(executed, Statement::Query(_)));
-        self.session.is_fetched_in_parts = first_portion.is_some();
-        self.session.routines.demand = first_portion.map_or(RowDemand::All, RowDemand::AtLeast);
-        let routines = Arc::clone(&self.session.routines.shared);
-        let executing =
-            self.writer.forward_notices(&routines.notices, self.session.execute(statement, values));
-        let reply = self.watch.over(&mut self.reader, executing).await;
-        self.session.is_fetched_in_parts = false;
-        self.session.routines.demand = RowDemand::All;
-        Ok(reply??)
+        let routines = Arc::clone(&self.session.routines_mut().shared);
+        let executing = self.session.execute_in_parts(statement, values, first_portion);
+        let executing = self.writer.forward_notices(&routines.notices, executing);
+        Ok(self.watch.over(&mut self.reader, executing).await??)
     }
 
     /// Creates a cursor for a reply with rows; returns other replies unchanged.
@@ -223,10 +214,10 @@ impl Connection {
     fn close(&mut self, target: &Target) -> Result<(), Stop> {
         match target {
             Target::Statement(name) if name.is_empty() => self.unnamed = None,
-            Target::Statement(name) => drop(self.session.named.remove(name)),
+            Target::Statement(name) => drop(self.session.named_mut().remove(name)),
             Target::Portal(name) => {
                 self.portals.remove(name);
-                self.session.cursors.close(name);
+                self.session.cursors_mut().close(name);
             }
         }
         self.writer.put(&Message::CloseComplete(CloseComplete::new()))
@@ -234,7 +225,7 @@ impl Connection {
 
     fn statement(&self, name: &str) -> Result<&Arc<Prepared>, Error> {
         let found =
-            if name.is_empty() { self.unnamed.as_ref() } else { self.session.named.get(name) };
+            if name.is_empty() { self.unnamed.as_ref() } else { self.session.named().get(name) };
         found.ok_or_else(|| no_statement(name))
     }
 }

@@ -82,7 +82,7 @@ impl Connection {
         if let Statement::Cursor(statement) = &*prepared.statement {
             Box::pin(self.share_portal(statement)).await?;
         }
-        let routines = Arc::clone(&self.session.routines.shared);
+        let routines = Arc::clone(&self.session.routines_mut().shared);
         let executing = self
             .writer
             .forward_notices(&routines.notices, self.session.execute(&prepared, Vec::new()));

@@ -107,8 +107,7 @@ async fn start(
     let seat = engine.backends.enter(&role, protocol, stranger.caller.address())?;
     let mut session = Session::connect(engine, user, startup.database(user))?;
     seat.backend.set_encryption(stranger.caller);
-    session.certificate = stranger.caller.certificate().cloned();
-    session.set_backend(Arc::clone(&seat.backend));
+    session.set_backend(Arc::clone(&seat.backend), stranger.caller.certificate().cloned());
     startup.apply(&mut session).await?;
     let writer = stranger.writer;
     writer.put(&Message::Authentication(Authentication::Ok))?;

@@ -20,12 +20,13 @@ use sqlparser::{
     tokenizer::Token,
 };
 
+pub(super) use self::keywords::is_name;
+pub use self::lexer::lex;
 use self::{
     dialect::Postgres,
     lexer::{error_near, query_around, token_text},
     rewrite::rewrite,
 };
-pub(super) use self::{keywords::is_name, lexer::lex};
 use super::limits::{DEPTH_MAX, check_depth};
 use crate::Error;
 

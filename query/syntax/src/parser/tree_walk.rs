@@ -6,8 +6,8 @@
 use std::ops::ControlFlow;
 
 use sqlparser::ast::{
-    Expr, ObjectName, OrderBy, Query, Select, SelectItem, SetExpr, Statement, TableFactor, Visit,
-    VisitMut, Visitor, VisitorMut,
+    Expr, Function, ObjectName, OrderBy, Query, Select, SelectItem, SetExpr, Statement,
+    TableFactor, Visit, VisitMut, Visitor, VisitorMut,
 };
 
 /// A step of [`walk`]. A node comes before its parts, and its end after them.
@@ -119,6 +119,22 @@ pub fn walk_mut<B>(
     let mut result = None;
     let flow = tree.change_nodes(&mut |step| change(step).map_break(|value| result = Some(value)));
     flow.map_break(|()| result.expect("only the closure breaks"))
+}
+
+/// Returns the names of the functions that a tree calls, in expressions and in FROM.
+pub fn called_names(tree: &dyn SyntaxTree) -> Vec<ObjectName> {
+    let mut names = Vec::new();
+    let _ = walk(tree, |step| {
+        if let WalkStep::Expr(Expr::Function(Function { name, .. }))
+        | WalkStep::TableFactor(
+            TableFactor::Table { name, args: Some(_), .. } | TableFactor::Function { name, .. },
+        ) = step
+        {
+            names.push(name.clone());
+        }
+        ControlFlow::<()>::Continue(())
+    });
+    names
 }
 
 /// Calls `read` for the name of each relation.

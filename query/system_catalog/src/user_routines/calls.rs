@@ -1,36 +1,22 @@
 //! The routines that the calls in a syntax tree may mean.
 
-use std::ops::ControlFlow;
-
 use hypertide_meta::catalog::Routine;
 use hypertide_proto::routine::RoutineVolatility;
 use hypertide_sql::parser::{
     table_name,
-    tree_walk::{SyntaxTree, WalkStep, walk},
+    tree_walk::{SyntaxTree, called_names},
 };
-use sqlparser::ast::{Expr, Function, TableFactor};
 
 use super::UserRoutines;
 
 impl<'a> UserRoutines<'a> {
     /// Returns the routines that the calls in a tree may mean.
     pub fn called_in(self, tree: &dyn SyntaxTree) -> Vec<&'a Routine> {
-        let mut found = Vec::new();
         if self.image.catalog.all_routines().next().is_none() {
-            return found;
+            return Vec::new();
         }
-        let _ = walk(tree, |step| {
-            if let WalkStep::Expr(Expr::Function(Function { name, .. }))
-            | WalkStep::TableFactor(
-                TableFactor::Table { name, args: Some(_), .. } | TableFactor::Function { name, .. },
-            ) = step
-                && let Ok((schema, name)) = table_name(name)
-            {
-                found.extend(self.named(schema.as_deref(), &name));
-            }
-            ControlFlow::<()>::Continue(())
-        });
-        found
+        let names = called_names(tree).into_iter().filter_map(|name| table_name(&name).ok());
+        names.flat_map(|(schema, name)| self.named(schema.as_deref(), &name)).collect()
     }
 
     /// Returns a VOLATILE routine that a call in a tree may mean.

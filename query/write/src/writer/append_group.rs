@@ -16,8 +16,6 @@
 //! - Members keep their rows. If the group fails or stalls, each commits by itself and gets its own answer. They share an
 //!   error only if the outcome is unknown.
 
-mod queue;
-
 use std::{
     collections::BTreeMap,
     sync::Arc,
@@ -34,14 +32,17 @@ use hypertide_proto::{
     version::ClusterVersion,
 };
 use hypertide_runtime::{Error, metrics};
-pub use queue::AppendQueues;
-pub use queue::{AppendTurn, TableVersions};
 use tokio::sync::oneshot;
 
 use super::{
     Committed, Share, WriteTag, Writer, append_buffer::AppendBuffer, commit::SETTLE_TIMEOUT,
 };
-use crate::{commit_guard::CommitGuard, deliver::contended, write_context::WriteContext};
+use crate::{
+    commit_guard::CommitGuard,
+    deliver::contended,
+    group_queues::{GroupQueues, GroupTurn, Groupable},
+    write_context::WriteContext,
+};
 
 /// Greatest memory of the rows of a member.
 const MEMBER_BYTES_MAX: usize = 256 << 10;
@@ -49,6 +50,14 @@ const MEMBER_BYTES_MAX: usize = 256 << 10;
 const PREPARE_PATIENCE: Duration = Duration::from_secs(1);
 /// SQLSTATE of a commit whose outcome is unknown.
 const UNKNOWN_OUTCOME: &str = "08007";
+
+/// The waiting appends of an access node. Their groups run among its connections, where a task that only makes calls wakes fewer
+/// threads.
+pub type AppendQueues = Arc<GroupQueues<GroupMember>>;
+
+/// The tables of a transaction, with the versions for which its rows were built. They are equal within a group, so that
+/// neither a stale version nor the state of another table makes it fail.
+type TableVersions = BTreeMap<TableId, u32>;
 
 /// A transaction that waits for its group.
 #[derive(Debug)]
@@ -97,7 +106,8 @@ impl Writer {
             deadline,
             reply,
         };
-        let committed = match self.context.append_queues.join(tables, member) {
+        let committed = match self.context.append_queues.join(tables, member).map(|(turn, _)| turn)
+        {
             Some(turn) => turn.hold_during(Box::pin(self.commit_alone(write, deadline))).await?,
             None => match await_outcome(outcome, deadline).await {
                 GroupOutcome::Committed(index) => return Ok(Committed::Now(index)),
@@ -187,10 +197,14 @@ async fn await_outcome(
     GroupOutcome::Unknown(Error::of(UNKNOWN_OUTCOME, message))
 }
 
-/// Commits a group and answers its members.
-pub async fn commit_group(turn: AppendTurn, mut members: Vec<GroupMember>) {
-    let outcome = turn.hold_during(Box::pin(commit_members(&mut members))).await;
-    members.into_iter().for_each(|member| member.end(outcome.clone()));
+impl Groupable for GroupMember {
+    type Key = TableVersions;
+    const TURNS_MAX: usize = 3;
+
+    async fn commit_group(turn: GroupTurn<Self>, mut members: Vec<Self>) {
+        let outcome = turn.hold_during(Box::pin(commit_members(&mut members))).await;
+        members.into_iter().for_each(|member| member.end(outcome.clone()));
+    }
 }
 
 /// Removes the members that have left, and returns the outcome of the others. Each repetition has fewer members.

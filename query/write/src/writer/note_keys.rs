@@ -34,31 +34,31 @@ impl Writer {
         rows: RecordBatch,
         deadline: Instant,
     ) -> Result<(), Error> {
-        self.note_inserted(table, &rows)?;
-        self.write(table, rows, deadline).await
+        self.note_inserted(table, &rows).await?;
+        self.write_unchecked(table, rows, deadline).await
     }
 
-    pub fn note_inserted(&mut self, table: &Table, rows: &RecordBatch) -> Result<(), Error> {
+    pub async fn note_inserted(&mut self, table: &Table, rows: &RecordBatch) -> Result<(), Error> {
         self.changes_of(table).inserted += rows.num_rows() as u64;
-        self.statement.keys.note_references(table, None, rows, &self.context.temp_files)
+        self.note_references(table, None, rows).await
     }
 
     /// Notes rows that have at least the columns of the unique keys, and all if a cursor watches the table.
-    pub fn note_deleted(&mut self, table: &Table, rows: &RecordBatch) -> Result<(), Error> {
+    pub async fn note_deleted(&mut self, table: &Table, rows: &RecordBatch) -> Result<(), Error> {
         self.changes_of(table).deleted += rows.num_rows() as u64;
-        self.note_removals(table, rows, None)
+        self.note_removals(table, rows, None).await
     }
 
     /// Notes two versions of the same rows, in the same order.
-    pub fn note_updated(
+    pub async fn note_updated(
         &mut self,
         table: &Table,
         old: &RecordBatch,
         new: &RecordBatch,
     ) -> Result<(), Error> {
         self.changes_of(table).updated += new.num_rows() as u64;
-        self.statement.keys.note_references(table, Some(old), new, &self.context.temp_files)?;
-        self.note_removals(table, old, Some(new))
+        self.note_references(table, Some(old), new).await?;
+        self.note_removals(table, old, Some(new)).await
     }
 
     /// Returns counters for the rows that the running statement changes in a table.
@@ -69,7 +69,20 @@ impl Writer {
         &mut self.statement.changes.last_mut().expect("the table has the last entry").1
     }
 
-    fn note_removals(
+    async fn note_references(
+        &mut self,
+        table: &Table,
+        old: Option<&RecordBatch>,
+        new: &RecordBatch,
+    ) -> Result<(), Error> {
+        if table.foreign_keys.is_empty() || new.num_rows() == 0 {
+            return Ok(());
+        }
+        Box::pin(self.statement.keys.note_references(table, old, new, self.context.small_limit()))
+            .await
+    }
+
+    async fn note_removals(
         &mut self,
         table: &Table,
         old: &RecordBatch,
@@ -80,6 +93,7 @@ impl Writer {
             return Ok(());
         }
         let image = self.context.catalog.image();
-        self.statement.keys.note_removals(&image.catalog, table, old, new, &self.context.temp_files)
+        let limit = self.context.small_limit();
+        Box::pin(self.statement.keys.note_removals(&image.catalog, table, old, new, limit)).await
     }
 }

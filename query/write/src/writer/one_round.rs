@@ -35,7 +35,7 @@ impl Writer {
         );
         let deadline = deadline.min(Instant::now() + self.context.commit_deadline);
         self.keep_tombstones(table, &tombstones)?;
-        self.write(table, rows, deadline).await?;
+        self.write_unchecked(table, rows, deadline).await?;
         self.keep_few_gathered()?;
         self.encode_gathered();
         self.keep_encoded(0).await?;

@@ -143,7 +143,7 @@ impl Writer {
         deadline: Instant,
     ) -> Result<(), Error> {
         for rows in rows.iter().filter(|rows| rows.num_rows() > 0) {
-            self.write(table, rows.clone(), deadline).await?;
+            self.write_unchecked(table, rows.clone(), deadline).await?;
         }
         Ok(())
     }

@@ -23,7 +23,10 @@ use hypertide_runtime::statistics::temp_files::TempFiles;
 use tokio::net::TcpListener;
 
 use super::*;
-use crate::{deliver::DecisionOutbox, edge_cache::EdgeCache, staged_catalog::StagedCatalog};
+use crate::{
+    deliver::DecisionOutbox, edge_cache::EdgeCache, group_queues::GroupQueues,
+    staged_catalog::StagedCatalog,
+};
 
 /// A catalog that loses the first answers.
 #[derive(Debug)]
@@ -128,7 +131,7 @@ fn context_of(catalog: Arc<dyn CatalogWriter>) -> Arc<WriteContext> {
         memory_bytes: 2 << 30,
         temp_files: Arc::new(TempFiles::new(runtime, None)),
         commit_deadline: Duration::from_secs(30),
-        append_queues: AppendQueues::new(tokio::runtime::Handle::current()),
+        append_queues: GroupQueues::new(tokio::runtime::Handle::current()),
         outbox: Arc::new(DecisionOutbox::new(LatencyTracker::default())),
         edges: EdgeCache::default(),
         staged: None,

@@ -13,8 +13,7 @@ use hypertide_proto::ids::TableId;
 use hypertide_runtime::Error;
 use hypertide_sql::{parser::one_statement, quoting::qualified};
 use hypertide_write::{
-    row_checks::null_in,
-    spool::{RowSpool, RowStream, SpoolFile, join_small_batches},
+    batches::join_small_batches, kept_rows::KeptRows, row_checks::null_in, spool::RowStream,
 };
 
 use super::create_hypertable::changed_table;
@@ -65,8 +64,7 @@ pub(super) async fn convert_with_rows(
     let mut rows = join_small_batches(rows.err_into().boxed());
     if has_own_changes {
         // Data nodes forget these changes when the table is emptied.
-        let file = SpoolFile::create(&frame.engine.temp_files).await?;
-        rows = RowSpool::collect(&file, rows).await?.into_stream();
+        rows = KeptRows::collect(frame.engine.small_limit(), rows).await?.joined();
     }
     let chunks = catalog.chunks_of(id).map(|chunk| chunk.id).collect();
     session.propose(Command::RequireChunks { table: id, chunks }).await?;
@@ -97,7 +95,7 @@ async fn write_rows(
     };
     let mut writer = session.take_writer()?;
     while let Some(batch) = rows.try_next().await? {
-        writer.write(table, in_table_types(batch)?, frame.deadline).await?;
+        writer.write_unchecked(table, in_table_types(batch)?, frame.deadline).await?;
     }
     session.end_write(writer, 0, None).await.map(drop)
 }

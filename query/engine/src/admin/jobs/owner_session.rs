@@ -62,7 +62,7 @@ fn connect_owner(caller: &Session, job: &Job) -> Result<(Session, Seat), Error> 
     };
     let seat = engine.backends.enter(&role, Protocol::Postgres { short_key: false }, None)?;
     let mut session = Session::connect(&engine, &job.owner, image.catalog.database_name())?;
-    session.set_backend(Arc::clone(&seat.backend));
+    session.set_backend(Arc::clone(&seat.backend), None);
     session.settings.set("application_name", &application_name(job), SettingScope::Session)?;
     session.waiter.set_awaited_by(caller.waiter.session_number());
     session

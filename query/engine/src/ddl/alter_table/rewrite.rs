@@ -19,7 +19,7 @@ use hypertide_sql::{
     quoting::{qualified, quoted},
 };
 use hypertide_system_catalog::user_types::sql_name;
-use hypertide_write::spool::{RowSpool, RowStream, SpoolFile, join_small_batches};
+use hypertide_write::{batches::join_small_batches, kept_rows::KeptRows, spool::RowStream};
 use sqlparser::ast::{AlterTableOperation, ColumnDef};
 
 use super::{
@@ -127,8 +127,7 @@ async fn take_rows(
         join_small_batches(plan.execute_for_insert(&start.ctx).await?.err_into().boxed());
     if session.block.writer().is_some_and(|writer| writer.has_changed(table.id)) {
         // Data nodes forget these changes when the chunks are dropped.
-        let file = SpoolFile::create(&start.engine.temp_files).await?;
-        rows = RowSpool::collect(&file, rows).await?.into_stream();
+        rows = KeptRows::collect(start.engine.small_limit(), rows).await?.joined();
     }
     let chunks = start.snapshot.image.catalog.chunks_of(table.id).map(|chunk| chunk.id).collect();
     session.propose(Command::RequireChunks { table: table.id, chunks }).await?;
@@ -149,7 +148,7 @@ async fn write_rows(session: &mut Session, id: TableId, mut rows: RowStream) -> 
     while let Some(batch) = rows.try_next().await? {
         let batch = complete_rows(&frame, &table, &batch).await?;
         let batch = row_rules::enforce(&frame, &rules, batch).await?;
-        writer.write(&table, batch, frame.deadline).await?;
+        writer.write_unchecked(&table, batch, frame.deadline).await?;
     }
     session.end_write(writer, 0, None).await.map(drop)
 }

@@ -16,7 +16,8 @@ use hypertide_sql::{
 use hypertide_system_catalog::user_routines::type_oid;
 
 use crate::{
-    Session, routines::name_reach::names_in, session::Frame, statements::role::stored_setting,
+    Session, routines::effects::name_reach::names_in, session::Frame,
+    statements::role::stored_setting,
 };
 
 pub(crate) fn find_language(name: &str) -> Result<RoutineLanguage, Error> {

@@ -21,14 +21,16 @@ use hypertide_sql::{
         text_output::TextStyle,
     },
 };
-use hypertide_write::row_moves::{RowIdentity, equal_rows};
+use hypertide_write::{
+    kept_rows::KeptRows,
+    row_moves::{RowIdentity, equal_rows},
+};
 use sqlparser::ast::{FromTable, Ident, Statement as Ast};
 
 use crate::{
     Prepared, Reply, Session,
     session::{
-        Frame, kept_rows::KeptRows, plan_query::plan_query, resolve_table::find_named,
-        write_id::IdentifiedWrites,
+        Frame, plan_query::plan_query, resolve_table::find_named, write_id::IdentifiedWrites,
     },
 };
 
@@ -137,10 +139,7 @@ fn test_column(frame: &Frame, alias: &str, column: &Column, value: &ArrayRef) ->
 async fn count_rows(session: &Session, reply: Reply) -> Result<(Reply, usize), Error> {
     match reply {
         Reply::Rows { schema, mut stream, tag, counted } => {
-            let mut rows = KeptRows::default();
-            while let Some(batch) = stream.try_next().await? {
-                rows.push(&session.engine, batch).await?;
-            }
+            let rows = KeptRows::collect(session.engine.row_limit(), &mut stream).await?;
             let count = rows.count();
             Ok((Reply::Rows { stream: rows.result_stream(&schema), schema, tag, counted }, count))
         }

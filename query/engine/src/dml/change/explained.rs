@@ -89,7 +89,7 @@ pub(super) fn name_part(part: &Part) -> ExplainedPart {
 
 /// Returns the recorder of the EXPLAIN ANALYZE that runs this statement. The statements of its triggers have none.
 pub(super) fn find_recorder(session: &Session, prepared: &Prepared) -> Option<Arc<PlanRecorder>> {
-    let (statement, recorder) = session.explained.as_ref()?;
+    let (statement, recorder) = session.current.explained.as_ref()?;
     recorder.upgrade().filter(|_| statement.as_ptr() == Arc::as_ptr(&prepared.statement))
 }
 

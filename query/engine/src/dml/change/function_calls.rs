@@ -5,15 +5,13 @@ use arrow::datatypes::SchemaRef;
 use hypertide_meta::catalog::Table;
 use hypertide_runtime::Error;
 use hypertide_sql::binder::{statement::Part, tree::BoundQuery};
-use hypertide_write::writer::Writer;
+use hypertide_write::{kept_rows::KeptRows, writer::Writer};
 
 use super::{RunningStatement, table_of};
 use crate::{
     Session,
     routines::plan_calls::{compute_ahead, run_to_end},
-    session::{
-        Frame, kept_rows::KeptRows, plan_query::plan_bound, routines::row_demand::RowDemand,
-    },
+    session::{Frame, plan_query::plan_bound, routines::row_demand::RowDemand},
     triggers::writer_loan::WriterLoan,
 };
 

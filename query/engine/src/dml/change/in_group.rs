@@ -6,12 +6,10 @@
 use std::{sync::Arc, time::Duration};
 
 use datafusion::common::ScalarValue;
-use hypertide_meta::catalog::Table;
 use hypertide_planner::query_task;
 use hypertide_runtime::Error;
 use hypertide_sql::{binder::statement::Part, parser::Statement};
 use hypertide_write::waits::LockTarget;
-use sqlparser::ast::Statement as Ast;
 use tokio::sync::watch;
 
 use super::{TableChange, check_rights, table_of};
@@ -32,15 +30,6 @@ const BINDINGS_MAX: usize = 3;
 /// would take their place, and a busy row would never return to groups.
 const REGROUP_PATIENCE: Duration = Duration::from_millis(500);
 
-/// Returns false for a statement that certainly cannot commit in a group. Costs much less than binding it.
-pub(super) fn may_join(ast: &Ast, table: &Table) -> bool {
-    matches!(ast, Ast::Update(_) | Ast::Delete(_))
-        && table.hypertable().is_none()
-        && table.triggers.is_empty()
-        && !table.columns.has_row_expressions()
-        && table.columns.keys.iter().any(|key| key.primary)
-}
-
 /// Returns the number of changed rows; `None` if the statement had no effect and must run by itself. The caller keeps
 /// `alone` until then.
 pub(super) async fn run(
@@ -57,10 +46,10 @@ pub(super) async fn run(
         // An error may come from an old catalog. If not, the statement meets it again when it runs by itself.
         let Ok(Some(plan)) = query_task::on_query_threads(&frame.ctx, work).await else { break };
         let row = (plan.table.id, plan.key.clone());
-        if let Some(statements) = session.engine.point_queues.lone_statements(&row) {
+        if let Some(statements) = session.engine.lone_rows.lone_statements(&row) {
             let ended = tokio::time::timeout(REGROUP_PATIENCE, statements.closed());
             if session.waiter.wait_for(LockTarget::Row(row.0), ended).await?.is_err() {
-                *alone = Some(session.engine.point_queues.begin_alone(row));
+                *alone = Some(session.engine.lone_rows.begin_alone(row));
                 break;
             }
         }
@@ -77,7 +66,7 @@ pub(super) async fn run(
             PointOutcome::Failed(error) => return Err(error),
             PointOutcome::Outdated => {}
             PointOutcome::Alone => {
-                *alone = Some(session.engine.point_queues.begin_alone(row));
+                *alone = Some(session.engine.lone_rows.begin_alone(row));
                 break;
             }
         }

@@ -5,13 +5,15 @@
 use std::collections::BTreeSet;
 
 use datafusion::execution::memory_pool::MemoryConsumer;
+use futures::TryStreamExt as _;
 use hypertide_distributed::Snapshot;
 use hypertide_meta::catalog::{ForeignKeyId, ReferentialAction, Reject, Relation, TableLink};
 use hypertide_runtime::Error;
 use hypertide_sql::quoting::quoted;
 use hypertide_storage::batch::bytes_of;
 use hypertide_write::{
-    references::{ChangedSide, DigestSet, KeyLog, KeyValues, RemovalCause},
+    kept_rows::KeptRows,
+    references::{ChangedSide, DigestSet, KeyValues, RemovalCause},
     writer::Writer,
 };
 
@@ -35,7 +37,7 @@ const CHAIN_LENGTH_MAX: usize = 100_000;
 struct RemovedKeys {
     id: ForeignKeyId,
     cause: RemovalCause,
-    log: KeyLog,
+    log: KeptRows,
 }
 
 /// Runs actions until they remove no more keys.
@@ -77,11 +79,15 @@ impl RemovedKeys {
         session.lock_removed(writer, link, &self.log).await?;
         // Even an ignored key needs the locks, which take its values out of the caches of all access nodes.
         if session.ignores_key(link.parent, self.id) {
-            return self.forget_found(session, writer, link);
+            return self.forget_found(session, writer, link).await;
         }
         match action {
             ReferentialAction::NoAction => {
-                writer.statement.keys.orphaning.push((self.id, self.old_keys(session, link)?));
+                writer
+                    .statement
+                    .keys
+                    .orphaning
+                    .push((self.id, self.old_keys(session, link).await?));
                 return Ok(());
             }
             ReferentialAction::Restrict => return self.refuse_referenced(session, writer).await,
@@ -103,7 +109,7 @@ impl RemovedKeys {
         if !sets_default && !session.repeats_reads() {
             return Ok(());
         }
-        let old = self.old_keys(session, link)?;
+        let old = self.old_keys(session, link).await?;
         match session.check_removed_keys(writer, self.id, &old).await {
             Err(error) if !sets_default && error.state.0 == FOREIGN_KEY_VIOLATION => {
                 Err(concurrent_change())
@@ -113,32 +119,35 @@ impl RemovedKeys {
     }
 
     /// Lets the transaction commit although its earlier rows reference these keys.
-    fn forget_found(
+    async fn forget_found(
         &self,
         session: &Session,
         writer: &mut Writer,
         link: TableLink<'_>,
     ) -> Result<(), Error> {
         let Some(found) = writer.references.found.get_mut(&self.id) else { return Ok(()) };
-        for rows in self.log.portions() {
-            let old = KeyValues { key: link.key, rows: rows? }.without_new_keys()?;
+        let mut portions = self.log.joined();
+        while let Some(rows) = portions.try_next().await? {
+            let old = KeyValues { key: link.key, rows }.without_new_keys()?;
             let removed: DigestSet = old.digests()?.into_iter().collect();
-            let mut kept = KeyLog::default();
-            for rows in found.portions() {
-                let keys = KeyValues { key: link.key, rows: rows? };
+            let mut kept = KeptRows::default();
+            let mut of_found = found.joined();
+            while let Some(rows) = of_found.try_next().await? {
+                let keys = KeyValues { key: link.key, rows };
                 let keys = keys.filter_by(|digest| !removed.contains(&digest))?;
-                kept.push(keys.rows, &session.engine.temp_files)?;
+                kept.push(session.engine.small_limit(), keys.rows).await?;
             }
             *found = kept;
         }
         Ok(())
     }
 
-    fn old_keys(&self, session: &Session, link: TableLink<'_>) -> Result<KeyLog, Error> {
-        let mut old = KeyLog::default();
-        for rows in self.log.portions() {
-            let keys = KeyValues { key: link.key, rows: rows? }.without_new_keys()?;
-            old.push(keys.rows, &session.engine.temp_files)?;
+    async fn old_keys(&self, session: &Session, link: TableLink<'_>) -> Result<KeptRows, Error> {
+        let mut old = KeptRows::default();
+        let mut portions = self.log.joined();
+        while let Some(rows) = portions.try_next().await? {
+            let keys = KeyValues { key: link.key, rows }.without_new_keys()?;
+            old.push(session.engine.small_limit(), keys.rows).await?;
         }
         Ok(old)
     }
@@ -150,9 +159,10 @@ impl RemovedKeys {
     ) -> Result<(), Error> {
         let frame = session.frame_for_keys(writer, &[self.id.child]).await?;
         let link = self.link_in(&frame)?;
-        for rows in self.log.portions() {
+        let mut portions = self.log.joined();
+        while let Some(rows) = portions.try_next().await? {
             if let Some(used) =
-                find_referencing(&frame, link, &KeyValues { key: link.key, rows: rows? }).await?
+                find_referencing(&frame, link, &KeyValues { key: link.key, rows }).await?
             {
                 return Err(violation(&frame, link, ChangedSide::Parent, &used));
             }
@@ -168,11 +178,12 @@ impl RemovedKeys {
         triggers: &mut StatementTriggers,
         value: Option<&str>,
     ) -> Result<(), Error> {
-        for rows in self.log.portions() {
+        let mut portions = self.log.joined();
+        while let Some(rows) = portions.try_next().await? {
             let frame = self.begin_change(session, writer).await?;
             let link = self.link_in(&frame)?;
             let mut statement = KeyStatement::on(link, ChangedSide::Child);
-            let condition = statement.has_key(&KeyValues { key: link.key, rows: rows? })?;
+            let condition = statement.has_key(&KeyValues { key: link.key, rows })?;
             let table = statement.table_name();
             let sql = match value {
                 None => format!("DELETE FROM {table} AS t WHERE {condition}"),
@@ -205,8 +216,8 @@ impl RemovedKeys {
         let memory = MemoryConsumer::new("the keys of ON UPDATE CASCADE")
             .register(frame.ctx.task().memory_pool());
         let mut pairs = Vec::new();
-        for rows in self.log.portions() {
-            let rows = rows?;
+        let mut portions = self.log.joined();
+        while let Some(rows) = portions.try_next().await? {
             memory.try_grow(bytes_of(&rows))?;
             pairs.push(rows);
         }

@@ -18,7 +18,7 @@ use hypertide_sql::{
     },
     pg_types::pg_type::PgType,
 };
-use hypertide_write::{spool::RowStream, writer::Writer};
+use hypertide_write::{kept_rows::KeptRows, spool::RowStream, writer::Writer};
 use sqlparser::ast::Values;
 
 use super::{PartResult, RunningStatement, TableChange, function_calls::check_target, table_of};
@@ -26,12 +26,12 @@ use crate::{
     Session,
     dml::{
         insert,
-        insert::InsertSink,
+        insert_sink::InsertSink,
         update_delete::triggered_rows,
         values_list::{Cell, cell},
     },
     routines::plan_calls::run_to_end,
-    session::{Frame, frame::CatalogUse, kept_rows::KeptRows},
+    session::{Frame, frame::CatalogUse},
     triggers::{
         PlannedEvents, TriggerFiring,
         row_stages::{RowStages, WrittenStages},
@@ -258,7 +258,7 @@ impl<'a> RowStepper<'a> {
         }
         let mut rows = changed.stream();
         while let Some(row) = rows.try_next().await? {
-            self.returned.push(&change.frame.engine, row).await?;
+            self.returned.push(change.frame.engine.row_limit(), row).await?;
         }
         Ok(())
     }

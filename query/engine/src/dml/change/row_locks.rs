@@ -28,17 +28,17 @@ use hypertide_sql::{
 };
 use hypertide_storage::{Tombstone, batch::bytes_of};
 use hypertide_write::{
+    kept_rows::KeptRows,
     locks::SessionLocks,
     row_places::{PlaceSet, Places},
     split_by_chunk::split,
-    spool::join_small_batches,
     writer::{Writer, compute},
 };
 
 use super::{PartResult, RunningStatement, parent_keys::ParentKeys, skip_locked::FreeRowSearch};
 use crate::{
     dml::update_delete::tombstones::{FEW_PLACES_MAX, place_rule},
-    session::{Frame, kept_rows::KeptRows, resolve_table::find_lockable},
+    session::{Frame, resolve_table::find_lockable},
 };
 
 /// Rows beyond its LIMIT that SKIP LOCKED reads at first, and the factor by which it reads more if too many are held.
@@ -65,7 +65,7 @@ pub(super) struct RowPlaces {
     pub(super) strength: LockStrength,
     pub(super) policy: WaitPolicy,
     pub(super) parent_keys: ParentKeys,
-    places: Places,
+    pub(super) places: Places,
     /// For each row, all generations of its chunk.
     chunks: Vec<Arc<[Chunk]>>,
 }
@@ -118,7 +118,7 @@ impl RunningStatement<'_> {
         };
         let mut skip = skip as usize;
         let mut returned = KeptRows::default();
-        let mut batches = join_small_batches(candidates.stream());
+        let mut batches = candidates.joined();
         for RowChoice { mask, locks_chunks, places } in choices {
             let rows = batches.try_next().await?.expect("each choice has its batch");
             let tables = match places {
@@ -130,7 +130,7 @@ impl RunningStatement<'_> {
             let skipped = skip.min(chosen.len());
             skip -= skipped;
             let rows = filter_record_batch(&rows, &mask)?.slice(skipped, chosen.len() - skipped);
-            returned.push(&self.frame.engine, rows).await?;
+            returned.push(self.frame.engine.row_limit(), rows).await?;
         }
         Ok(PartResult { count: returned.count() as u64, returned: Some((schema, returned)) })
     }
@@ -174,7 +174,7 @@ impl RunningStatement<'_> {
         let are_many = needed.min(candidates.count()) > most;
         let mut choices = Vec::new();
         let locks_at_once = needed.min(candidates.count()) > self.claimed_rows_max();
-        let mut batches = join_small_batches(candidates.stream());
+        let mut batches = candidates.joined();
         while needed > 0
             && let Some(rows) = batches.try_next().await?
         {

@@ -4,21 +4,21 @@ use std::{collections::BTreeSet, time::Instant};
 
 use arrow::datatypes::SchemaRef;
 use datafusion::{common::ScalarValue, execution::SendableRecordBatchStream};
-use futures::TryStreamExt as _;
+use hypertide_planner::catalog_function::state_use::StateUse;
 use hypertide_proto::{ids::TableId, trigger::TriggerEvent};
 use hypertide_runtime::Error;
 use hypertide_sql::binder::{
     statement::{Action, BoundChange, Part},
     tree::BoundQuery,
 };
-use hypertide_write::writer::Writer;
+use hypertide_write::{kept_rows::KeptRows, writer::Writer};
 use sqlparser::ast::Values;
 
 use super::{ChangedRows, TableChange, explained, table_of};
 use crate::{
     Session,
     dml::{insert, update_delete, update_delete::triggered_rows},
-    session::{Frame, kept_rows::KeptRows, plan_query},
+    session::{Frame, plan_query},
     triggers::{PlannedEvents, StatementTriggers, TriggerFiring},
 };
 
@@ -105,15 +105,21 @@ impl<'a> RunningStatement<'a> {
     ) -> Result<PartResult, Error> {
         let change = match part {
             Part::Query(query) => {
-                let demand = Some(session.routines.demand);
+                let demand = Some(session.current.demand);
                 let returned = match self.frame.link.needs_session() {
                     true => {
                         Box::pin(self.collect_with_calls(session, writer, query, demand)).await?
                     }
                     false => self.collect(query.clone()).await?,
                 };
-                let count = returned.1.count() as u64;
-                return Ok(PartResult { count, returned: Some(returned) });
+                let count = returned.1.count();
+                if session.current.demand.leaves_some_of(count)
+                    && StateUse::of_query(&query.relation)
+                        .conflicts_with(&StateUse::of_any_sequence())
+                {
+                    self.frame.warn_of_unread_calls();
+                }
+                return Ok(PartResult { count: count as u64, returned: Some(returned) });
             }
             Part::Lock(query) => {
                 let locked = Box::pin(self.lock_rows(writer, query)).await?;
@@ -166,10 +172,7 @@ impl<'a> RunningStatement<'a> {
         &self,
         mut rows: SendableRecordBatchStream,
     ) -> Result<(SchemaRef, KeptRows), Error> {
-        let mut kept = KeptRows::default();
-        while let Some(batch) = rows.try_next().await? {
-            kept.push(&self.frame.engine, batch).await?;
-        }
+        let kept = KeptRows::collect(self.frame.engine.row_limit(), &mut rows).await?;
         Ok((rows.schema(), kept))
     }
 }

@@ -26,6 +26,8 @@ use crate::session::Frame;
 const REQUEST_ROWS_MAX: usize = 2048;
 /// Pause before a search starts again, perhaps at other replicas.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
+const TWINS_WARNING: &str =
+    "SKIP LOCKED may have skipped free rows, because equal rows without a key share one lock";
 
 /// The rows of a query, among which free ones are wanted.
 pub(super) struct FreeRowSearch<'a> {
@@ -53,6 +55,12 @@ impl FreeRowSearch<'_> {
             self.tables.iter().filter(|table| table.policy == WaitPolicy::Skip).collect();
         if !skipping.is_empty() {
             rows = self.claim_childless(writer, &skipping, rows, needed).await?;
+            let seen =
+                if rows.len() < needed { count as u32 } else { rows.last().map_or(0, |at| *at) };
+            let skipped = || (0..seen).filter(|row| rows.binary_search(row).is_err());
+            if skipping.iter().any(|table| table.places.has_twins(skipped())) {
+                self.frame.warn(TWINS_WARNING.to_owned());
+            }
         }
         for table in self.tables {
             if table.policy == WaitPolicy::Fail

@@ -11,15 +11,17 @@ use hypertide_distributed::Snapshot;
 use hypertide_meta::Image;
 use hypertide_planner::compiled_expression::CompiledQuery;
 use hypertide_runtime::Error;
-use hypertide_write::writer::Writer;
+use hypertide_write::{kept_rows::KeptRows, writer::Writer};
 
 use super::{ChangedRows, PartResult, StatementTriggers, TableChange, finish};
 use crate::{
     Prepared, Reply, Session,
-    dml::{insert, row_rules::enforce_compiled},
+    dml::{
+        insert,
+        insert_sink::{InsertSink, only_appends, put_compiled},
+    },
     session::{
         compiled::{CompiledInsert, EvaluatedCells, ListedInsert},
-        kept_rows::KeptRows,
         write_id::IdentifiedWrites,
     },
 };
@@ -96,20 +98,11 @@ impl<'a> UnplannedInsert<'a> {
         };
         let mut writer = session.take_writer()?;
         writer.unconfirmed = leaves_barrier.then(|| Arc::clone(&self.image));
-        let table = &compiled.table;
         let changed = if only_appends(&compiled) {
             if cells.uses_sequences() {
                 Box::pin(cells.take_sequence_values(session, &snapshot.image)).await?;
             }
-            let mut rows = cells.into_rows()?;
-            if !compiled.rules.is_empty() {
-                let execution = session.execution(&[]);
-                rows = Box::pin(enforce_compiled(&compiled, rows, &rights, &execution)).await?;
-            }
-            let count = rows.num_rows() as u64;
-            let kept = compiled.returning.iter().map(|_| rows.clone()).collect();
-            writer.append(table, rows, session.deadline()).await?;
-            ChangedRows { count, rows: kept }
+            put_compiled(session, &compiled, &rights, &mut writer, cells.into_rows()?).await?
         } else {
             Box::pin(self.write_keyed(session, snapshot, &mut writer, &compiled, cells)).await?
         };
@@ -157,7 +150,7 @@ impl<'a> UnplannedInsert<'a> {
             is_changed_already: false,
         };
         let mut sink =
-            insert::InsertSink::new(&change, writer, policy.as_ref(), compiled.returning.is_some());
+            InsertSink::new(&change, writer, policy.as_ref(), compiled.returning.is_some());
         sink.put(cells.into_rows()?, None).await?;
         Ok(sink.finish())
     }
@@ -173,14 +166,9 @@ impl<'a> UnplannedInsert<'a> {
         let mut changed = changed.stream();
         while let Some(rows) = changed.try_next().await? {
             for batch in query.run(&rows, &session.execution(self.values)).await? {
-                returned.push(&session.engine, batch).await?;
+                returned.push(session.engine.row_limit(), batch).await?;
             }
         }
         Ok(returned)
     }
-}
-
-/// Returns true if a statement reads no rows, not even to compare keys.
-fn only_appends(compiled: &CompiledInsert) -> bool {
-    compiled.conflict.is_none() && compiled.table.columns.keys.is_empty()
 }

@@ -26,7 +26,8 @@ use crate::{
     Reply, Session,
     dml::{
         insert::{fill, with_defaults},
-        record_batches::{excuse_repetition, put},
+        insert_sink::put_loaded,
+        record_batches::excuse_repetition,
     },
     session::{
         Frame,
@@ -237,7 +238,8 @@ impl CopyIn {
             return Ok(());
         }
         let Some(rows) = self.loaded.pass(&self.frame, rows).await? else { return Ok(()) };
-        let written = put(&self.frame, &self.table, &mut self.writer, (rows, self.deadline)).await;
+        let written =
+            put_loaded(&self.frame, &self.table, &mut self.writer, rows, self.deadline).await;
         written.or_else(|error| excuse_repetition(&self.frame, self.identified.as_mut(), error))
     }
 

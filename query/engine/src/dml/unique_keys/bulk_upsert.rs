@@ -14,10 +14,7 @@ use arrow::array::{ArrayRef, AsArray as _, BooleanArray, LargeBinaryArray, Recor
 use futures::TryStreamExt as _;
 use hypertide_proto::schema::Key;
 use hypertide_runtime::Error;
-use hypertide_write::{
-    spool::{RowSpool, SpoolFile},
-    writer::Writer,
-};
+use hypertide_write::{kept_rows::KeptRows, spool::SpoolFile, writer::Writer};
 
 use super::{
     Keyed, Policy, WrittenKeys, check_free, second_time,
@@ -25,11 +22,7 @@ use super::{
 };
 use crate::dml::{
     change::TableChange,
-    update_delete::{
-        bulk_change::BulkChange,
-        matched_rows::Matched,
-        row_hashes::{RowHasher, create_spool},
-    },
+    update_delete::{bulk_change::BulkChange, matched_rows::Matched, row_hashes::RowHasher},
 };
 
 /// The changes of an upsert that are not written yet.
@@ -41,7 +34,7 @@ pub(crate) struct BulkUpsert<'a> {
     key: &'a Key,
     file: Arc<SpoolFile>,
     /// The distinct keys of each batch, with two flags: the batch has written its row, and an earlier batch may have done so.
-    proposed: RowSpool,
+    proposed: KeptRows,
 }
 
 impl<'a> Keyed<'a> {
@@ -61,13 +54,13 @@ impl<'a> Keyed<'a> {
             true => None,
             false => Some(BulkChange::new(change, &old, None).await?),
         };
-        let file = create_spool(change.frame).await?;
+        let file = SpoolFile::create(&change.frame.engine.temp_files).await?;
         self.bulk = Some(Box::new(BulkUpsert {
             change,
             spooled,
             key,
             file,
-            proposed: RowSpool::default(),
+            proposed: KeptRows::default(),
         }));
         Ok(())
     }
@@ -106,7 +99,7 @@ impl BulkUpsert<'_> {
             ("may_exist", Arc::new(may_exist)),
         ];
         written.clear();
-        self.proposed.push(&self.file, RecordBatch::try_from_iter(columns)?).await
+        self.proposed.push_to(&self.file, RecordBatch::try_from_iter(columns)?).await
     }
 
     /// Adds a batch whose `new` rows replace `old` ones to the file. Returns false if the caller has to write it.
@@ -141,8 +134,9 @@ impl BulkUpsert<'_> {
 
     async fn refuse_repeated_keys(&self) -> Result<(), Error> {
         let hasher = RowHasher::new(vec![0]);
-        let proposed = self.proposed.clone().into_stream();
-        for mut keys in hasher.partition(self.change.frame, proposed, self.proposed.rows()).await? {
+        let proposed = self.proposed.joined();
+        for mut keys in hasher.partition(self.change.frame, proposed, self.proposed.count()).await?
+        {
             let mut written = HashSet::new();
             while let Some(batch) = keys.try_next().await? {
                 let [are_written, may_exist] = [1, 2].map(|at| batch.column(at).as_boolean());

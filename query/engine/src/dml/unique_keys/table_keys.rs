@@ -11,7 +11,7 @@ use datafusion::{
     logical_expr::{Expr, ident},
 };
 use hypertide_meta::catalog::Table;
-use hypertide_planner::row_program::RowProgram;
+use hypertide_planner::compiled_expression::CompiledQuery;
 use hypertide_proto::schema::{Column, Key};
 use hypertide_runtime::{
     Error,
@@ -20,7 +20,7 @@ use hypertide_runtime::{
 use hypertide_sql::{
     binder::{statement::RowRule, tree::Relation},
     functions::call::comparison_keys,
-    lower::{RowExpressions, lower_per_row},
+    lower::{ExpressionInput, OpenExpression, lower_per_row},
     parser::parse_expression,
     pg_types::pg_type::PgType,
 };
@@ -42,7 +42,8 @@ pub(super) struct TableKeys<'a> {
 /// The expressions of a computed key: its condition, and then its elements.
 struct KeyProgram<'a> {
     key: &'a Key,
-    program: RowProgram,
+    frame: Frame,
+    program: CompiledQuery,
     /// The same expressions for a scan of the table.
     scanned: Vec<Expr>,
     types: Vec<PgType>,
@@ -70,7 +71,7 @@ impl<'a> TableKeys<'a> {
 
     pub(super) fn elements_of(&self, key: &Key, rows: &RecordBatch) -> Result<KeyElements, Error> {
         let nulls_not_distinct = key.nulls_not_distinct;
-        let Some(KeyProgram { program, types, .. }) = self.program_of(key) else {
+        let Some(KeyProgram { frame, program, types, .. }) = self.program_of(key) else {
             let value = |at| {
                 (
                     Arc::clone(rows.column(at)),
@@ -80,7 +81,9 @@ impl<'a> TableKeys<'a> {
             let values = self.table.columns.key_positions(key).into_iter().map(value).collect();
             return Ok(KeyElements { values, indexed: None, nulls_not_distinct });
         };
-        let results = program.run(rows)?.expect("the program filters no rows");
+        let results = program
+            .run_here(rows.clone(), &frame.execution(&[]))?
+            .expect("the program filters no rows");
         let values = results.columns().iter().cloned().zip(types.iter().copied()).skip(1).collect();
         Ok(KeyElements {
             values,
@@ -185,8 +188,13 @@ impl<'a> KeyProgram<'a> {
         let lowered = lowered.expect("rules have no subqueries");
         Ok(Self {
             key,
-            scanned: over_table(table, &lowered)?,
-            program: RowProgram::new(lowered, &frame.ctx)?,
+            frame: frame.clone(),
+            scanned: lowered
+                .outputs
+                .iter()
+                .map(|output| over_table(table, output))
+                .collect::<Result<_, _>>()?,
+            program: CompiledQuery::of_planned(lowered, &frame.ctx)?,
             types: query.output.iter().map(|column| column.pg_type).collect(),
         })
     }
@@ -211,14 +219,17 @@ pub(super) fn identifying_positions(table: &Table, key: &Key) -> Vec<usize> {
         .collect()
 }
 
-/// Returns the outputs of a query with the names of the table's columns.
-fn over_table(table: &Table, query: &RowExpressions) -> Result<Vec<Expr>, Error> {
+/// Returns an expression with the names of the table's columns.
+fn over_table(table: &Table, open: &OpenExpression) -> Result<Expr, Error> {
     let rename = |part: Expr| {
         let Expr::Column(column) = &part else { return Ok(Transformed::no(part)) };
-        let at = query.scanned.get(query.schema.index_of_column(column)?);
-        Ok(Transformed::yes(ident(&column_at(table, *at.expect("each column is scanned")).name)))
+        let input = open.inputs.get(open.schema.index_of_column(column)?);
+        let Some(ExpressionInput::Column(at)) = input else {
+            unreachable!("it reads only columns")
+        };
+        Ok(Transformed::yes(ident(&column_at(table, *at).name)))
     };
-    query.outputs.iter().map(|output| Ok(output.clone().transform_up(rename)?.data)).collect()
+    Ok(open.expr.clone().transform_up(rename)?.data)
 }
 
 fn column_at(table: &Table, position: usize) -> &Column {

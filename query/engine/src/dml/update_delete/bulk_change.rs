@@ -36,16 +36,18 @@ use hypertide_proto::{
 use hypertide_runtime::Error;
 use hypertide_storage::{KeyLookup, Tombstone, batch::bytes_of};
 use hypertide_write::{
+    batches::join_small_batches,
+    kept_rows::KeptRows,
     row_checks::check_rows,
     split_by_chunk::split,
-    spool::{RowSpool, RowStream, SpoolFile, join_small_batches},
+    spool::{RowStream, SpoolFile},
     writer::Writer,
 };
 
 use super::{
     matched_rows::{Matched, ROWS_MAX, stream_in_types_of, with_keys},
     predicate_delete::Exact,
-    row_hashes::{RowHasher, create_spool},
+    row_hashes::RowHasher,
     tombstones,
 };
 use crate::dml::{
@@ -73,13 +75,13 @@ pub(crate) struct BulkChange<'a> {
     condition: Option<Exact>,
     /// Empty if there is a condition.
     old: BTreeMap<ChunkId, ChunkDeletes>,
-    new: RowSpool,
+    new: KeptRows,
 }
 
 /// The old rows in the range of a chunk. Some may belong to its other generations.
 struct ChunkDeletes {
     chunk: Chunk,
-    rows: RowSpool,
+    rows: KeptRows,
     listed_bytes: usize,
     /// The least and the greatest value of the [`time_column`].
     times: Option<[i64; 2]>,
@@ -95,13 +97,13 @@ impl<'a> BulkChange<'a> {
         let spooled = with_keys(&change.table, &matched.by);
         Ok(Self {
             change,
-            file: create_spool(change.frame).await?,
+            file: SpoolFile::create(&change.frame.engine.temp_files).await?,
             by: matched.by.clone(),
             projection: positions_in(&matched.columns, &spooled),
             spooled,
             condition,
             old: BTreeMap::new(),
-            new: RowSpool::default(),
+            new: KeptRows::default(),
         })
     }
 
@@ -119,7 +121,7 @@ impl<'a> BulkChange<'a> {
             for chunk in chunks {
                 let deletes = self.old.entry(chunk.id).or_insert_with(|| ChunkDeletes {
                     chunk: chunk.clone(),
-                    rows: RowSpool::default(),
+                    rows: KeptRows::default(),
                     listed_bytes: 0,
                     times,
                 });
@@ -127,14 +129,14 @@ impl<'a> BulkChange<'a> {
                 deletes.times =
                     both.map(|(one, other)| [one[0].min(other[0]), one[1].max(other[1])]);
                 deletes.listed_bytes += 2 * bytes_of(&rows) + LISTED_ROW_BYTES * rows.num_rows();
-                deletes.rows.push(&self.file, rows.clone()).await?;
+                deletes.rows.push_to(&self.file, rows.clone()).await?;
             }
         }
         Ok(())
     }
 
     pub(crate) async fn add_new(&mut self, rows: RecordBatch) -> Result<(), Error> {
-        self.new.push(&self.file, rows).await
+        self.new.push_to(&self.file, rows).await
     }
 
     /// Deletes the old rows and writes the new ones. `checks_keys` is true if these may have other unique keys.
@@ -147,7 +149,7 @@ impl<'a> BulkChange<'a> {
         for deletes in self.send_tombstones(writer).await? {
             self.write_unchanged(writer, deletes).await?;
         }
-        let mut new = self.new.into_stream();
+        let mut new = self.new.joined();
         while let Some(rows) = new.try_next().await? {
             let mut places = Vec::new();
             if checks_keys {
@@ -171,10 +173,10 @@ impl<'a> BulkChange<'a> {
         let mut room = LISTED_BYTES_MAX.min(frame.engine.config.memory_bytes / LISTED_SHARE);
         let mut ranges = Vec::new();
         for deletes in old {
-            let is_few = deletes.sparseness() >= DENSE_SHARE && deletes.rows.rows() <= ROWS_MAX;
+            let is_few = deletes.sparseness() >= DENSE_SHARE && deletes.rows.count() <= ROWS_MAX;
             if is_few && deletes.listed_bytes <= room {
                 room -= deletes.listed_bytes;
-                let batches = deletes.rows.into_stream().try_collect().await?;
+                let batches = deletes.rows.joined().try_collect().await?;
                 let rows = Matched { batches, columns: self.spooled.clone(), by: self.by.clone() };
                 let lists = tombstones::taking(frame, table, &rows).await?;
                 all.extend(lists.into_iter().filter(|(chunk, _)| chunk.id == deletes.chunk.id));
@@ -195,17 +197,17 @@ impl<'a> BulkChange<'a> {
         deletes: ChunkDeletes,
     ) -> Result<(), Error> {
         let TableChange { frame, ref table, deadline, .. } = *self.change;
-        let count = deletes.rows.rows();
+        let count = deletes.rows.count();
         let of_whole = RowHasher::new(self.by.clone());
         let of_spooled = of_whole.at(positions_in(&self.spooled, &self.by));
         let all = of_whole.partition(frame, self.read_range(&deletes).await?, count).await?;
-        let changed = of_spooled.partition(frame, deletes.rows.into_stream(), count).await?;
+        let changed = of_spooled.partition(frame, deletes.rows.joined(), count).await?;
         for (mut all, changed) in all.into_iter().zip(changed) {
             let changed = of_spooled.collect(changed).await?;
             while let Some(rows) = all.try_next().await? {
                 let unchanged = of_whole.filter_rows(&rows, |hash| !changed.contains(&hash))?;
                 if unchanged.num_rows() > 0 {
-                    writer.write(table, unchanged, deadline).await?;
+                    writer.write_unchecked(table, unchanged, deadline).await?;
                 }
             }
         }
@@ -232,7 +234,7 @@ impl<'a> BulkChange<'a> {
 impl ChunkDeletes {
     /// Returns the number of the chunk's rows for each changed one.
     fn sparseness(&self) -> u64 {
-        self.chunk.rows / self.rows.rows() as u64
+        self.chunk.rows / self.rows.count() as u64
     }
 
     fn predicate(&self, table: &Table) -> Predicate {

@@ -13,12 +13,14 @@ use hypertide_planner::{chosen_chunks::ChosenChunks, query_task};
 use hypertide_runtime::Error;
 use hypertide_storage::Tombstone;
 use hypertide_write::{
+    batches::join_small_batches,
     deliver::contended,
-    spool::{RowSpool, join_small_batches},
+    kept_rows::KeptRows,
+    spool::SpoolFile,
     writer::{ListedParts, Writer},
 };
 
-use super::{matched_rows::stream_in_types_of, row_hashes::create_spool};
+use super::matched_rows::stream_in_types_of;
 use crate::{Session, dml::change::Attempts, session::Frame, triggers::writer_loan::WriterLoan};
 
 /// Rewrites chunks between two statements of a block, if their lists exceed their share of the memory.
@@ -86,7 +88,7 @@ struct ChunkRewrite {
     table: Arc<Table>,
     chunk: Chunk,
     parts: ListedParts,
-    rows: RowSpool,
+    rows: KeptRows,
 }
 
 impl ChunkRewrite {
@@ -110,8 +112,8 @@ impl ChunkRewrite {
         let found = query_task::execute(&frame.ctx, plan.build()?).await?;
         let columns = (0..table.columns.columns.len()).collect();
         let mut found = join_small_batches(stream_in_types_of(&table, columns, found));
-        let file = create_spool(&frame).await?;
-        let mut rows = RowSpool::default();
+        let file = SpoolFile::create(&frame.engine.temp_files).await?;
+        let mut rows = KeptRows::default();
         let mut later = BTreeMap::new();
         while let Some(batch) = found.try_next().await? {
             if parts.has_rows && !table.columns.keys.is_empty() {
@@ -119,7 +121,7 @@ impl ChunkRewrite {
                 let others = targets.into_iter().filter(|(target, _)| target.id != chunk.id);
                 later.extend(others.map(|(target, _)| (target.id, (target, whole.clone()))));
             }
-            rows.push(&file, batch).await?;
+            rows.push_to(&file, batch).await?;
         }
         writer.replace(&table, later.into_values().collect(), &[], frame.deadline).await?;
         Ok(Self { frame, table, chunk, parts, rows })
@@ -128,9 +130,9 @@ impl ChunkRewrite {
     async fn write(self, writer: &mut Writer) -> Result<(), Error> {
         let Self { frame, table, chunk, parts, rows } = self;
         writer.clear_chunk(&table, &chunk, parts, frame.snapshot.csn, frame.deadline).await?;
-        let mut rows = rows.into_stream();
+        let mut rows = rows.joined();
         while let Some(batch) = rows.try_next().await? {
-            writer.write(&table, batch, frame.deadline).await?;
+            writer.write_unchecked(&table, batch, frame.deadline).await?;
         }
         writer.flush_for_reading(frame.deadline).await.map(drop)
     }

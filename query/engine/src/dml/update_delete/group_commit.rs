@@ -14,7 +14,6 @@
 //! - A statement that was bound with older definitions than those of the snapshot is bound again.
 //! - A statement whose expressions fail leaves the group and runs alone, which reports the error. So do all statements of a
 //!   group that keeps losing conflicts with other transactions.
-//! - Nobody waits for a group to fill: the next one consists of the statements that arrived during the last one.
 
 #[cfg(test)]
 mod tests;
@@ -28,11 +27,18 @@ use datafusion::{
 };
 use futures::TryStreamExt as _;
 use hypertide_meta::catalog::Table;
-use hypertide_planner::{query_task, stored_table::StoredTable};
+use hypertide_planner::{
+    compiled_expression::CompiledQuery, query_task, stored_table::StoredTable,
+};
+use hypertide_proto::ids::TableId;
 use hypertide_runtime::{Error, metrics};
-use hypertide_sql::binder::statement::{Action, BoundChange};
+use hypertide_sql::{
+    binder::statement::{Action, BoundChange},
+    lower::lower_per_row,
+};
 use hypertide_write::{
     commit_guard::CommitGuard,
+    group_queues::{GroupTurn, Groupable},
     row_checks::check_rows,
     writer::{Committed, Writer},
 };
@@ -43,8 +49,9 @@ use crate::{
     dml::{change::TableChange, unique_keys},
     session::{
         Frame,
-        plan_query::plan_row_program,
-        point_changes::{GroupTurn, PointChange, PointOutcome, PointPlan},
+        plan_query::lowering_environment,
+        point_changes::{PointChange, PointOutcome, PointPlan},
+        write_needs::WriteNeeds,
     },
 };
 
@@ -54,6 +61,13 @@ const ATTEMPTS: u32 = 3;
 const REPEATED_STATES: [&str; 3] = ["40001", "72000", "57014"];
 /// SQLSTATEs with which each statement would fail by itself, too, or after which it may be committed.
 const FINAL_STATES: [&str; 3] = ["08007", "53100", "57P03"];
+
+/// Returns true if changes of a table may commit in groups. [`plan`] excludes those that concern a foreign key.
+pub(crate) fn takes_table(table: &Table) -> bool {
+    let WriteNeeds { routing, row_rules, triggers, unique_keys: _, foreign_keys: _ } =
+        WriteNeeds::of(table);
+    !routing && !row_rules && !triggers && table.columns.keys.iter().any(|key| key.primary)
+}
 
 /// Plans a change as part of a group; `None` unless it has the form for that.
 pub(crate) fn plan(
@@ -72,23 +86,22 @@ pub(crate) fn plan(
         _ => return Ok(None),
     };
     let positions = key_positions(table);
-    let names_key =
-        !positions.is_empty() && positions.iter().all(|at| matching.deciding.contains(at));
-    let is_plain = table.hypertable().is_none() && !table.columns.has_row_expressions();
-    if !names_key || !is_plain || !table.triggers.is_empty() || change.returning.is_some() {
+    let names_key = positions.iter().all(|at| matching.deciding.contains(at));
+    if !takes_table(table) || !names_key || change.returning.is_some() {
         return Ok(None);
     }
     let all: Vec<usize> = (0..table.columns.columns.len()).collect();
-    let program = plan_row_program(frame, &matching.rows(&all), values)?;
-    let Some(program) = program else { return Ok(None) };
+    let lowered = lower_per_row(&matching.rows(&all), &lowering_environment(frame, values))?;
+    let Some(lowered) = lowered else { return Ok(None) };
     let key = positions.iter().map(|at| {
         let column = table.columns.columns.get(*at).expect("it is a column's position");
-        let value = program.fixed_value(*at)?;
+        let value = lowered.fixed_value(*at)?;
         // Equal floats may have different bits.
         let own = column.column_type.to_arrow();
-        (value.data_type() == own && !own.is_floating() && !value.is_null()).then(|| value.clone())
+        (value.data_type() == own && !own.is_floating() && !value.is_null()).then_some(value)
     });
     let Some(key) = key.collect() else { return Ok(None) };
+    let program = CompiledQuery::of_planned(lowered, &frame.ctx)?;
     Ok(Some(PointPlan { table: Arc::clone(table), key, program, assigned }))
 }
 
@@ -103,9 +116,9 @@ pub(crate) async fn commit(frame: Frame, plan: PointPlan) -> PointOutcome {
     let engine = Arc::clone(&frame.engine);
     let (reply, outcome) = oneshot::channel();
     let change = PointChange { frame, plan, guard: CommitGuard::current(), reply };
-    if let Some(turn) = engine.point_queues.join(change) {
+    if let Some((turn, change)) = engine.point_queues.join(change.plan.table.id, change) {
         // A task of its own, since the group must go on if this statement is cancelled.
-        engine.queries.handle().spawn(commit_groups(turn));
+        engine.point_queues.runtime().spawn(PointChange::commit_group(turn, vec![change]));
     }
     outcome.await.unwrap_or_else(|_| {
         let message = "transaction resolution unknown: its group was stopped";
@@ -121,8 +134,12 @@ fn key_positions(table: &Table) -> Vec<usize> {
     positions
 }
 
-async fn commit_groups(mut turn: GroupTurn) {
-    while let Some(mut group) = turn.next_group() {
+impl Groupable for PointChange {
+    type Key = TableId;
+    /// Two groups of a table would conflict over its busy rows, and wait for the same replicas.
+    const TURNS_MAX: usize = 1;
+
+    async fn commit_group(_turn: GroupTurn<Self>, mut group: Vec<Self>) {
         let mut attempts = 0;
         let outcome = loop {
             attempts += 1;
@@ -227,7 +244,9 @@ impl GroupRows {
         let PointPlan { table, key, program, assigned } = &change.plan;
         let Some(row) = self.0.get_mut(key) else { return Ok(0) };
         let Some(current) = &row.current else { return Ok(0) };
-        let Some(matched) = program.run(current)? else { return Ok(0) };
+        let Some(matched) = program.run_here(current.clone(), &change.frame.execution(&[]))? else {
+            return Ok(0);
+        };
         row.current = match assigned {
             None => None,
             Some(assigned) => {

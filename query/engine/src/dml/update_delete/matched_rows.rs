@@ -14,10 +14,7 @@ use hypertide_proto::version::ClusterVersion;
 use hypertide_runtime::Error;
 use hypertide_sql::binder::{statement::MatchingRows, tree::BoundQuery};
 use hypertide_storage::batch::bytes_of;
-use hypertide_write::{
-    row_places::place_columns,
-    spool::{RowStream, join_small_batches},
-};
+use hypertide_write::{batches::join_small_batches, row_places::place_columns, spool::RowStream};
 
 use super::row_ids;
 use crate::{dml::change::TableChange, session::Frame};

@@ -61,7 +61,7 @@ impl<'a> RowReplacement<'a> {
         if !returning {
             return Ok(());
         }
-        self.changed.rows.push(&self.change.frame.engine, rows.clone()).await
+        self.changed.rows.push(self.change.frame.engine.row_limit(), rows.clone()).await
     }
 
     /// Deletes the old rows and writes the new ones. `sets_key` is true if these may have other unique keys than the old ones.

@@ -3,7 +3,6 @@
 use std::{
     collections::HashSet,
     hash::{BuildHasher as _, RandomState},
-    sync::Arc,
 };
 
 use arrow::{
@@ -13,7 +12,10 @@ use arrow::{
 };
 use futures::TryStreamExt as _;
 use hypertide_runtime::Error;
-use hypertide_write::spool::{RowSpool, RowStream, SpoolFile};
+use hypertide_write::{
+    kept_rows::KeptRows,
+    spool::{RowStream, SpoolFile},
+};
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
 use crate::session::Frame;
@@ -80,8 +82,8 @@ impl RowHasher {
         if count <= 1 {
             return Ok(vec![rows]);
         }
-        let file = create_spool(frame).await?;
-        let mut spools = vec![RowSpool::default(); count];
+        let file = SpoolFile::create(&frame.engine.temp_files).await?;
+        let mut spools: Vec<_> = (0..count).map(|_| KeptRows::default()).collect();
         while let Some(batch) = rows.try_next().await? {
             let mut positions = vec![Vec::new(); count];
             for (row, hash) in (0_u32..).zip(self.hash_rows(&batch)?) {
@@ -89,15 +91,10 @@ impl RowHasher {
             }
             for (spool, positions) in spools.iter_mut().zip(positions) {
                 spool
-                    .push(&file, take_record_batch(&batch, &UInt32Array::from(positions))?)
+                    .push_to(&file, take_record_batch(&batch, &UInt32Array::from(positions))?)
                     .await?;
             }
         }
-        Ok(spools.into_iter().map(RowSpool::into_stream).collect())
+        Ok(spools.iter().map(KeptRows::joined).collect())
     }
-}
-
-/// Creates a temporary file for a statement.
-pub(crate) async fn create_spool(frame: &Frame) -> Result<Arc<SpoolFile>, Error> {
-    SpoolFile::create(&frame.engine.temp_files).await
 }

@@ -2,18 +2,16 @@
 
 use std::collections::HashSet;
 
-use arrow::{
-    array::RecordBatch,
-    compute::{filter_record_batch, is_not_null},
-};
+use arrow::compute::{filter_record_batch, is_not_null};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use hypertide_runtime::Error;
-use hypertide_write::spool::{RowSpool, RowStream, join_small_batches};
-
-use super::{
-    matched_rows::MatchedStream,
-    row_hashes::{RowHasher, create_spool},
+use hypertide_write::{
+    batches::join_small_batches,
+    kept_rows::{KeptRows, SpillLimit},
+    spool::RowStream,
 };
+
+use super::{matched_rows::MatchedStream, row_hashes::RowHasher};
 use crate::session::Frame;
 
 /// The result of a join, after all its ids were compared.
@@ -63,35 +61,27 @@ pub(super) fn second_change() -> Error {
 }
 
 async fn compare_ids(frame: &Frame, mut matched: MatchedStream) -> Result<JoinedRows, Error> {
-    let file = if matched.is_bulk { Some(create_spool(frame).await?) } else { None };
-    let mut in_memory = [Vec::new(), Vec::new()];
-    let mut spooled = [RowSpool::default(), RowSpool::default()];
+    let limit = frame.engine.row_limit();
+    let limit = if matched.is_bulk { SpillLimit { bytes_max: 0, ..limit } } else { limit };
+    let (mut rows, mut ids) = (KeptRows::default(), KeptRows::default());
     let mut column = 0;
-    let mut id_count = 0;
     while let Some(batch) = matched.rows.try_next().await? {
         column = batch.num_columns() - 1;
-        let ids =
-            filter_record_batch(&batch.project(&[column])?, &is_not_null(batch.column(column))?)?;
-        id_count += ids.num_rows();
-        if let Some(file) = &file {
-            spooled[0].push(file, batch).await?;
-            spooled[1].push(file, ids).await?;
-        } else {
-            in_memory[0].push(batch);
-            in_memory[1].push(ids);
-        }
+        let has_id = is_not_null(batch.column(column))?;
+        ids.push(limit, filter_record_batch(&batch.project(&[column])?, &has_id)?).await?;
+        rows.push(limit, batch).await?;
     }
-    let spooled_ids = spooled[1].rows();
-    let [rows, ids] = match file {
-        Some(_) => spooled.map(RowSpool::into_stream),
-        None => in_memory.map(stream_of),
-    };
     let hasher = RowHasher::new(vec![0]);
     let mut distinct_ids = 0;
-    for ids in hasher.partition(frame, ids, spooled_ids).await? {
+    for ids in hasher.partition(frame, ids.joined(), ids.count()).await? {
         distinct_ids += hasher.collect(ids).await?.len();
     }
-    Ok(JoinedRows { rows, column, distinct_ids, has_repeats: distinct_ids < id_count })
+    Ok(JoinedRows {
+        rows: rows.joined(),
+        column,
+        distinct_ids,
+        has_repeats: distinct_ids < ids.count(),
+    })
 }
 
 fn drop_repeats(partitions: Vec<RowStream>, hasher: RowHasher) -> RowStream {
@@ -105,8 +95,4 @@ fn drop_repeats(partitions: Vec<RowStream>, hasher: RowHasher) -> RowStream {
 
 fn project_rows(rows: RowStream, columns: Vec<usize>) -> RowStream {
     rows.map(move |batch| Ok(batch?.project(&columns)?)).boxed()
-}
-
-fn stream_of(batches: Vec<RecordBatch>) -> RowStream {
-    stream::iter(batches).map(Ok).boxed()
 }

@@ -18,7 +18,7 @@ use hypertide_sql::binder::{
     statement::{Action, MatchingRows, MergeKind, MergedRows},
     tree::BoundQuery,
 };
-use hypertide_write::{spool::RowStream, writer::Writer};
+use hypertide_write::{kept_rows::KeptRows, spool::RowStream, writer::Writer};
 
 use super::{
     beside,
@@ -40,7 +40,6 @@ use crate::{
         row_rules,
         unique_keys::sets_key,
     },
-    session::kept_rows::KeptRows,
     triggers::{
         RowVersions, TriggerFiring, differing_columns, event_of, old_row_locks::OldRowLocks,
     },
@@ -216,7 +215,7 @@ impl<'a, 'f> TriggeredRows<'a, 'f> {
         let mut kept = KeptRows::default();
         while let Some(batch) = rows.try_next().await? {
             locks.add(&old_rows(&batch)?)?;
-            kept.push(&frame.engine, batch).await?;
+            kept.push(frame.engine.row_limit(), batch).await?;
         }
         let locked = locks.acquire(writer, removes_keys).await;
         locked.inspect_err(|_| writer.note_matches(table, kept.count() as u64))?;
@@ -303,9 +302,9 @@ impl<'a, 'f> TriggeredRows<'a, 'f> {
             rows.new = row_rules::enforce_changed(frame, table, old, rows.new.clone()).await?;
         }
         match (rows.old_rows(), rows.new_rows()) {
-            (Some(old), Some(new)) => writer.note_updated(table, old, new)?,
-            (Some(old), None) => writer.note_deleted(table, old)?,
-            (None, _) => writer.note_inserted(table, &rows.new)?,
+            (Some(old), Some(new)) => writer.note_updated(table, old, new).await?,
+            (Some(old), None) => writer.note_deleted(table, old).await?,
+            (None, _) => writer.note_inserted(table, &rows.new).await?,
         }
         self.sets_key |= rows.event != TriggerEvent::Update
             || sets_key(table, &differing_columns(&rows.old, &rows.new));

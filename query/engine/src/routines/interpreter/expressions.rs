@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 use hypertide_runtime::Error;
 use hypertide_sql::{
     binder::{StatementVariables, VariableShape},
-    parser::{Statement, plpgsql::tree::Sql},
+    parser::{Statement, plpgsql::tree::Sql, tree_walk::called_names},
     pg_types::pg_type::PgType,
 };
 use sqlparser::ast::Statement as Ast;
@@ -20,10 +20,7 @@ use super::{Interpreter, NULL_VALUE_NOT_ALLOWED, SYNTAX_ERROR};
 use crate::{
     Prepared,
     admin::registry,
-    routines::{
-        entry_points::{call_for_row, compile},
-        routine_effects::calls_any,
-    },
+    routines::entry_points::{call_for_row, compile},
     session::routines::{
         compiled_routine::PreparedSql,
         lock,
@@ -177,7 +174,7 @@ impl Interpreter<'_> {
         let mut simple = None;
         if let Statement::Query(tree) = &*prepared.statement.statement
             && let Ast::Query(query) = &**tree
-            && !calls_any(tree, registry::has_function)
+            && !called_names(tree).iter().any(registry::has_function)
         {
             self.session.begin_nested(Some(Arc::clone(&prepared.variables)));
             self.session.note_running(&prepared.statement);

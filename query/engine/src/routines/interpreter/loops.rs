@@ -18,17 +18,15 @@ use hypertide_sql::{
         pg_type::PgType,
     },
 };
+use hypertide_write::kept_rows::KeptRows;
 
 use super::{
     DATATYPE_MISMATCH, Flow, Interpreter, NULL_VALUE_NOT_ALLOWED, assignment::as_record,
     queries::rows_of,
 };
 use crate::{
-    routines::name_reach::{use_of_body, use_of_expression},
-    session::{
-        kept_rows::KeptRows,
-        routines::{row_demand::unread_writes, value::RoutineValue},
-    },
+    routines::effects::name_reach::{use_of_body, use_of_expression},
+    session::routines::{row_demand::unread_writes, value::RoutineValue},
 };
 
 /// Rows of a FOR loop that PostgreSQL, too, computes before the first pass.
@@ -131,10 +129,7 @@ impl<'a> Interpreter<'a> {
         let text = Arc::clone(&ready.prepared.sql);
         let mut rows = rows_of(self.start(ready).await?)?;
         let has_written_ahead = self.session.routines.has_written_ahead;
-        let mut kept = KeptRows::default();
-        while let Some(batch) = rows.try_next().await? {
-            kept.push(&self.session.engine, batch).await?;
-        }
+        let kept = KeptRows::collect(self.session.engine.row_limit(), &mut rows).await?;
         self.note_sql(None);
         if kept.count() == 0 {
             let nulls =

@@ -68,9 +68,9 @@ impl Interpreter<'_> {
 
     /// Starts a statement of whose rows the routine reads only this many.
     pub(super) async fn run_for_rows(&mut self, sql: &Sql, count: u32) -> Result<Reply, Error> {
-        self.session.routines.demand = RowDemand::First(count);
+        self.session.current.demand = RowDemand::First(count);
         let reply = self.run_written(sql).await;
-        self.session.routines.demand = RowDemand::All;
+        self.session.current.demand = RowDemand::All;
         reply
     }
 

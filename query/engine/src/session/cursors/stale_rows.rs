@@ -79,7 +79,7 @@ impl Session {
                 continue;
             }
             let frame = self.frame_of(Snapshot::newest_of(self.engine.catalog.image()))?;
-            let mut batches = rows.select(offsets.clone(), false);
+            let mut batches = rows.select(offsets.clone(), false).await;
             while let Some(batch) = batches.try_next().await? {
                 let values = key.stored_values(&frame, batch.project(&columns)?.columns())?;
                 let moves = &self.block.writer().expect("it has written").row_moves;

@@ -36,7 +36,7 @@ pub(crate) struct TempSchema {
 impl Session {
     /// Creates the temporary schema unless it exists. This is not part of the transaction.
     pub(crate) async fn open_temp_schema(&mut self) -> Result<&mut TempSchema, Error> {
-        if self.ends_with_call {
+        if self.login.ends_with_call {
             return Err(Error::unsupported("a temporary relation in a call without a session")
                 .with_hint("It would end with the call. Begin a transaction, or use the action OpenSession."));
         }

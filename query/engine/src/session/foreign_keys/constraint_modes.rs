@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use futures::TryStreamExt as _;
 use hypertide_meta::{
     Image,
     catalog::{CheckTiming, ForeignKeyId, TableLink},
@@ -81,13 +82,10 @@ impl Session {
             else {
                 continue;
             };
-            for number in 0.. {
-                let Some(rows) =
-                    writer.references.deferred.get(&(id, side)).and_then(|log| log.portion(number))
-                else {
-                    break;
-                };
-                let keys = KeyValues { key: link.key, rows: rows? };
+            let log = writer.references.deferred.get(&(id, side)).expect("checks remove no keys");
+            let mut portions = log.joined();
+            while let Some(rows) = portions.try_next().await? {
+                let keys = KeyValues { key: link.key, rows };
                 if side == ChangedSide::Child {
                     self.hold_referenced(&keys).await?;
                 }

@@ -7,6 +7,7 @@ use datafusion::common::ScalarValue;
 use hypertide_planner::{
     catalog_function::{
         call_order::{find_batched_calls, mark_calls},
+        lock_calls::is_single_row,
         state_use::{CallCensus, StateUse},
         subplan::SubplanRunner,
     },
@@ -19,7 +20,9 @@ use hypertide_sql::{
 };
 
 use super::{lowering_environment, only_row};
-use crate::session::{Frame, sequences::wait_for};
+use crate::session::{
+    CurrentStatement, Frame, routines::row_demand::RowDemand, sequences::wait_for,
+};
 
 impl Frame {
     /// Marks the calls that must run row by row, and warns of those that cannot. `outer` is the work between two rows of the result.
@@ -37,6 +40,26 @@ impl Frame {
             None => {}
         }
         census
+    }
+
+    /// Returns the state that the reader of a query may use between two of its rows; `None` if no call of the query could tell.
+    pub(super) fn use_between_rows(&self, query: &BoundQuery) -> Option<StateUse> {
+        let CurrentStatement { is_query, is_fetched_in_parts, demand, .. } = self.statement;
+        let is_read_in_parts = (is_query || is_fetched_in_parts) && demand != RowDemand::All;
+        let used = StateUse::of_any_sequence();
+        let is_observed = is_read_in_parts
+            && !is_single_row(&query.relation)
+            && StateUse::of_query(&query.relation).conflicts_with(&used);
+        // Advisory locks can be taken only while their statement runs.
+        if is_observed && self.facts.advisory.is_bound() {
+            self.warn_of_unread_calls();
+            return None;
+        }
+        is_observed.then_some(used)
+    }
+
+    pub(crate) fn warn_of_unread_calls(&self) {
+        self.warn_of_batched_calls("a query whose rows are read in parts");
     }
 
     pub(crate) fn warn_of_batched_calls(&self, place: &str) {

@@ -12,7 +12,6 @@ use std::sync::{
 use arrow::array::ArrayRef;
 use datafusion::logical_expr::ScalarUDF;
 use hypertide_distributed::Snapshot;
-use hypertide_meta::catalog::RoleId;
 use hypertide_planner::catalog_function::CallEffects;
 use hypertide_runtime::{Error, Settings, backends::Backend};
 use hypertide_write::locks::SessionLocks;
@@ -23,7 +22,8 @@ use super::{SessionRoutines, lock, routine_scope::CallSite};
 use crate::{
     Session,
     session::{
-        Frame, frame::CatalogUse, routine_code::RoutineCode, transaction_block::TransactionBlock,
+        Frame, SessionLogin, frame::CatalogUse, routine_code::RoutineCode,
+        transaction_block::TransactionBlock,
     },
 };
 
@@ -41,8 +41,7 @@ pub(crate) struct PlanLink {
     pub(crate) sets_config: AtomicBool,
     /// The snapshot for volatile routines in a detached session, while the statement writes row by row.
     pub(crate) written_rows: Mutex<Option<Snapshot>>,
-    user: String,
-    user_id: Option<RoleId>,
+    login: SessionLogin,
     locks: SessionLocks,
     backend: Option<Weak<Backend>>,
 }
@@ -86,8 +85,7 @@ impl PlanLink {
             has_surplus_calls: AtomicBool::new(false),
             sets_config: AtomicBool::new(false),
             written_rows: Mutex::default(),
-            user: session.user.clone(),
-            user_id: session.user_id,
+            login: session.login.clone(),
             locks: session.locks.clone(),
             backend: session.backend.as_ref().map(Arc::downgrade),
         }
@@ -123,18 +121,16 @@ impl Frame {
     /// Creates a detached copy of the statement's session.
     pub(crate) fn detached_session(&self) -> Session {
         let Self { engine, link, facts, .. } = self;
-        let mut session = Session::with_settings(
+        let mut session = Session::of_login(
             Arc::clone(engine),
-            &link.user,
+            link.login.clone(),
             facts.read_settings(Settings::clone),
             facts.waiter.clone(),
         );
         session.routines = link.routines.share();
-        session.user_id = link.user_id;
         session.locks = link.locks.clone();
         session.backend = link.backend.as_ref().and_then(Weak::upgrade);
         session.current = self.statement.clone();
-        session.taken_values = Arc::clone(&facts.taken_values);
         session.block = TransactionBlock::detached(
             self.transaction_start,
             self.ctx.statement().block_reads.clone(),

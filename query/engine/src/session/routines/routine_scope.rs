@@ -1,7 +1,6 @@
 //! One running call of a routine: the rights, snapshot and limits that its statements get instead of the session's.
 
 use std::{
-    mem::take,
     sync::{Arc, Mutex, OnceLock},
     time::Instant,
 };
@@ -17,10 +16,10 @@ use super::{compiled_routine::CompiledRoutine, lock};
 use crate::{
     Session,
     session::{
-        frame::{ComputedTables, CurrentStatement},
+        CurrentStatement,
+        frame::ComputedTables,
         roles::check_becoming,
         routine_code::{CodeLanguage, CodeResult, RoutineCode},
-        session_functions::advisory_locks::CountedCalls,
     },
 };
 
@@ -145,9 +144,6 @@ pub(crate) struct EnteredRoutine<'a> {
     pub(crate) session: &'a mut Session,
     pub(crate) scope: Arc<RoutineScope>,
     statement: CurrentStatement,
-    counted_calls: Arc<CountedCalls>,
-    is_fetched_in_parts: bool,
-    demand: super::RowDemand,
     savepoints: usize,
     /// The local values that SET clauses have replaced.
     settings: Vec<(String, Option<String>)>,
@@ -158,9 +154,6 @@ impl Drop for EnteredRoutine<'_> {
         let session = &mut *self.session;
         session.routines.scope.clone_from(&self.scope.caller);
         session.current.clone_from(&self.statement);
-        session.counted_calls = Arc::clone(&self.counted_calls);
-        session.is_fetched_in_parts = self.is_fetched_in_parts;
-        session.routines.demand = self.demand;
         session.routines.has_written_ahead = false;
         session.release_savepoints(self.savepoints);
         for (name, value) in self.settings.drain(..).rev() {
@@ -181,13 +174,11 @@ impl Session {
         let mut entered = EnteredRoutine {
             scope,
             statement: self.current.clone(),
-            counted_calls: Arc::clone(&self.counted_calls),
-            is_fetched_in_parts: take(&mut self.is_fetched_in_parts),
-            demand: take(&mut self.routines.demand),
             savepoints: self.block.savepoint_count(),
             settings: Vec::new(),
             session: self,
         };
+        entered.session.current.read_whole();
         for (name, value) in &routine.code.settings {
             entered.session.check_role_change(name)?;
             check_becoming(entered.session, name, value)?;
@@ -251,7 +242,7 @@ impl Session {
     pub(crate) fn begin_nested(&mut self, variables: Option<Arc<StatementVariables>>) {
         self.current.variables = variables;
         self.routines.has_written_ahead = false;
-        self.counted_calls = Arc::default();
+        self.current.counted_calls = Arc::default();
         if !self.routines.is_detached {
             self.limit_waits();
         }

@@ -7,7 +7,7 @@ use hypertide_runtime::Error;
 
 /// The rows that the reader of the next query takes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum RowDemand {
+pub(crate) enum RowDemand {
     #[default]
     All,
     /// So many and no more, as with SELECT INTO.
@@ -19,14 +19,16 @@ pub enum RowDemand {
 impl RowDemand {
     /// Refuses a result for which routines have written, unless the reader certainly needs all their calls.
     pub(crate) fn check_writes(self, rows: usize, calls_for_later_rows: bool) -> Result<(), Error> {
-        match self {
-            Self::First(count) | Self::AtLeast(count)
-                if count == 0 || (calls_for_later_rows && rows > count as usize) =>
-            {
-                Err(unread_writes())
-            }
-            Self::All | Self::First(_) | Self::AtLeast(_) => Ok(()),
+        let reads_none = matches!(self, Self::First(0) | Self::AtLeast(0));
+        match reads_none || (calls_for_later_rows && self.leaves_some_of(rows)) {
+            true => Err(unread_writes()),
+            false => Ok(()),
         }
+    }
+
+    /// Returns true if the reader may stop before the last of so many rows.
+    pub(crate) fn leaves_some_of(self, rows: usize) -> bool {
+        matches!(self, Self::First(count) | Self::AtLeast(count) if rows > count as usize)
     }
 }
 

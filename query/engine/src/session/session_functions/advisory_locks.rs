@@ -112,10 +112,10 @@ impl AdvisoryCalls {
             waiter: session.waiter.clone(),
             database: session.engine.scope().database,
             statement: session.waiter.statement(),
-            ends_with_call: session.ends_with_call,
+            ends_with_call: session.login.ends_with_call,
             is_bound: AtomicBool::new(false),
             of_attempt: Mutex::default(),
-            of_statement: Arc::clone(&session.counted_calls),
+            of_statement: Arc::clone(&session.current.counted_calls),
         }
     }
 

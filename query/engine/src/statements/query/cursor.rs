@@ -105,27 +105,17 @@ async fn start_query(
 ) -> Result<SendableRecordBatchStream, Error> {
     // Outside of a block, the cursor reads all rows at once.
     if session.block.status() != TransactionStatus::Idle {
-        session.routines.demand = RowDemand::AtLeast(0);
+        session.current.demand = RowDemand::AtLeast(0);
     }
-    let partial = PartialFetch(session);
     let reply = if let Statement::Query(tree) = &*query.statement {
-        partial.0.is_fetched_in_parts = true;
-        super::run_planned(partial.0, tree, query, values, false).await?
+        session.current.is_fetched_in_parts = true;
+        super::run_planned(session, tree, query, values, false).await
     } else {
-        Box::pin(statements::run::run(partial.0, query, values)).await?
+        Box::pin(statements::run::run(session, query, values)).await
     };
-    let Reply::Rows { stream, .. } = reply else { unreachable!("a query returns rows") };
+    session.current.read_whole();
+    let Reply::Rows { stream, .. } = reply? else { unreachable!("a query returns rows") };
     Ok(stream)
-}
-
-/// Resets [`Session::is_fetched_in_parts`] and the demand for rows, also if DECLARE is cancelled.
-struct PartialFetch<'a>(&'a mut Session);
-
-impl Drop for PartialFetch<'_> {
-    fn drop(&mut self) {
-        self.0.is_fetched_in_parts = false;
-        self.0.routines.demand = RowDemand::All;
-    }
 }
 
 fn close(session: &mut Session, name: &str) -> Result<(), Error> {

@@ -103,11 +103,13 @@ impl Explain {
         }
         let statement = Arc::new(change);
         let recorder = Arc::<PlanRecorder>::default();
-        let outer =
-            session.explained.replace((Arc::downgrade(&statement), Arc::downgrade(&recorder)));
+        let outer = session
+            .current
+            .explained
+            .replace((Arc::downgrade(&statement), Arc::downgrade(&recorder)));
         let inner = Prepared { statement, columns: None, listed: None, ..prepared.clone() };
         let reply = Box::pin(run::run(session, &inner, values)).await;
-        session.explained = outer;
+        session.current.explained = outer;
         if let Reply::Rows { mut stream, .. } = reply? {
             while stream.try_next().await?.is_some() {}
         }

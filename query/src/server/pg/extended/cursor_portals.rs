@@ -31,7 +31,7 @@ impl Connection {
         let Statement::Cursor(CursorStatement::Fetch(name, _)) = &*prepared.statement else {
             return Arc::clone(prepared);
         };
-        let columns = self.session.cursors.get(name).map(|cursor| Arc::clone(&cursor.columns));
+        let columns = self.session.cursors().get(name).map(|cursor| Arc::clone(&cursor.columns));
         let columns = columns.or_else(|| self.portals.get(name)?.statement.columns.clone());
         Arc::new(Prepared { columns, ..Prepared::clone(prepared) })
     }
@@ -43,7 +43,7 @@ impl Connection {
         };
         format_of(
             self.session
-                .cursors
+                .cursors()
                 .get(name)
                 .is_some_and(|cursor| cursor.declaration.options.is_binary),
         )
@@ -51,7 +51,7 @@ impl Connection {
 
     /// Answers the Describe message for a cursor.
     pub(super) fn describe_cursor(&mut self, name: &str) -> Result<(), Fault> {
-        let cursor = self.session.cursors.get(name).ok_or_else(|| no_portal(name))?;
+        let cursor = self.session.cursors().get(name).ok_or_else(|| no_portal(name))?;
         let types = result_types(&cursor.columns, &formats_of(cursor))?;
         Ok(self.writer.put(&describe(&cursor.columns, &types))?)
     }
@@ -59,9 +59,9 @@ impl Connection {
     /// Answers the Execute message for a cursor. Zero stands for all rows.
     pub(super) async fn execute_cursor(&mut self, name: &str, rows: usize) -> Result<(), Fault> {
         self.begin_statement();
-        self.session.check_login(&self.session.engine.catalog.image())?;
+        self.session.check_login(&self.session.engine().catalog.image())?;
         let status = self.session.status();
-        let cursor = self.session.cursors.find_mut(name).map_err(|_| no_portal(name))?;
+        let cursor = self.session.cursors_mut().find_mut(name).map_err(|_| no_portal(name))?;
         if status == TransactionStatus::Failed {
             return Err(failed_block().into());
         }
@@ -100,11 +100,11 @@ impl Connection {
         if !is_read {
             portal.state = PortalState::Done(None);
         }
-        self.session.cursors.check_new(name)?;
+        self.session.cursors().check_new(name)?;
         self.session.begin_together();
         let cursor = self.convert_portal(name, portal).await?;
         // Portals outlast savepoints.
-        self.session.cursors.insert(cursor, Some(0));
+        self.session.cursors_mut().insert(cursor, Some(0));
         Ok(())
     }
 
@@ -127,7 +127,7 @@ impl Connection {
         };
         let options = CursorOptions { scrolls: Some(false), ..CursorOptions::default() };
         let declaration = CursorDeclaration::new(name, options, &statement.sql);
-        let mut cursor = OpenCursor::new(declaration, rows, position, &self.session.engine);
+        let mut cursor = OpenCursor::new(declaration, rows, position, self.session.engine());
         cursor.binary_columns = types.iter().map(|(_, format)| *format == Format::Binary).collect();
         Ok(cursor)
     }

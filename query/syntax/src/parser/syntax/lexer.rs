@@ -27,7 +27,7 @@ const UNUSUAL_OPERATORS: &[u8] = b"~!@#^&|`?%";
 pub(super) const QUERIES: [Keyword; 3] = [Keyword::SELECT, Keyword::VALUES, Keyword::WITH];
 
 /// Splits a text into tokens. After an error, `tokens` has those before it.
-pub(in crate::parser) fn lex(text: &str, tokens: &mut Vec<TokenWithSpan>) -> Result<(), Error> {
+pub fn lex(text: &str, tokens: &mut Vec<TokenWithSpan>) -> Result<(), Error> {
     let mut lexer = Lexer { text, at: 0 };
     let (mut located, mut location) = (0, Location::new(1, 1));
     let mut locate = |at: usize| {

@@ -46,14 +46,14 @@ fn run_as_group(
     meanwhile: impl FnOnce(&[CommitGuard]),
 ) -> Vec<String> {
     let (queues, table) = (&cluster.engine.point_queues, table(cluster).id);
-    let turn = queues.take_turn(table).unwrap();
+    let turn = queues.take_turn(table);
     let guards: Vec<CommitGuard> = statements.iter().map(|_| CommitGuard::default()).collect();
     let mut running = Vec::new();
     cluster.block_on(async {
         for (sql, guard) in statements.iter().zip(&guards) {
             let sql = sql.replace("WHERE", "WHERE name = 'a' AND");
             running.push(tokio::spawn(guard.over(answer(cluster.session(), sql.clone()))));
-            while queues.waiting(table) < running.len() {
+            while queues.waiting(&table).unwrap() < running.len() {
                 assert!(!running.iter().any(|task| task.is_finished()), "{sql} ran alone");
                 tokio::task::yield_now().await;
             }
@@ -61,7 +61,7 @@ fn run_as_group(
     });
     meanwhile(&guards);
     cluster.block_on(async {
-        tokio::spawn(commit_groups(turn));
+        drop(turn);
         join_all(running).await.into_iter().map(Result::unwrap).collect()
     })
 }

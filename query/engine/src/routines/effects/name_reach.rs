@@ -8,11 +8,10 @@ use std::collections::BTreeSet;
 use hypertide_meta::catalog::{Catalog, Routine};
 use hypertide_planner::catalog_function::state_use::{SharedState, StateUse};
 use hypertide_proto::{ids::TableId, routine::RoutineVolatility};
-use hypertide_sql::parser::fold;
-use sqlparser::{
-    dialect::PostgreSqlDialect,
-    tokenizer::{Span, Token, Tokenizer},
-};
+use hypertide_sql::parser::{fold, lex};
+use sqlparser::tokenizer::{Span, Token};
+
+use super::SqlEffects;
 
 const WRITING_WORDS: [&str; 5] = ["insert", "update", "delete", "merge", "truncate"];
 /// Words after which a statement begins.
@@ -22,22 +21,22 @@ const LITERAL_DEPTH_MAX: usize = 2;
 
 /// Returns true if a function may use a table: directly, by EXECUTE, or through views, functions, triggers and foreign keys.
 pub(crate) fn may_use(catalog: &Catalog, function: &Routine, wanted: TableId) -> bool {
-    let reach = NameReach::follow(catalog, NameReach::default(), vec![function.id], Links::All);
+    let reach = SqlEffects::follow(catalog, SqlEffects::default(), vec![function.id], Links::All);
     reach.is_open || reach.objects.contains(&wanted)
 }
 
 /// Returns the words of a text, apart from the fields of NEW and OLD; `None` if it may use any name.
 pub(crate) fn names_in(text: &str) -> Option<BTreeSet<String>> {
-    let mut reach = NameReach::default();
+    let mut reach = SqlEffects::default();
     let names = reach.read_text(text, 0);
     (!reach.is_open).then_some(names)
 }
 
 /// Returns the state that a routine may use. One that is not volatile reads tables at the snapshot of its caller.
 pub(crate) fn use_of_body(catalog: &Catalog, body: &str, is_volatile: bool) -> StateUse {
-    let mut start = NameReach::default();
+    let mut start = SqlEffects::default();
     let named = objects_named(catalog, &start.read_text(body, 0));
-    let mut reach = NameReach::follow(catalog, start.clone(), named.clone(), Links::None);
+    let mut reach = SqlEffects::follow(catalog, start.clone(), named.clone(), Links::None);
     reach.used.reads.insert(SharedState::BuiltInSettings);
     if !is_volatile {
         return reach.used;
@@ -45,7 +44,7 @@ pub(crate) fn use_of_body(catalog: &Catalog, body: &str, is_volatile: bool) -> S
     let writes = reach.has_any(&WRITING_WORDS);
     if writes {
         let links = if reach.has_any(&["delete"]) { Links::All } else { Links::OfWrites };
-        reach = NameReach::follow(catalog, start, named, links);
+        reach = SqlEffects::follow(catalog, start, named, links);
     }
     let is_open = reach.is_open || reach.has_any(&["create", "alter", "drop", "refresh"]);
     let is_visible = reach.has_any(&["fetch", "move", "notice", "warning"]);
@@ -74,7 +73,7 @@ pub(crate) fn use_of_routine(catalog: &Catalog, routine: &Routine) -> StateUse {
 
 /// Returns the state that a default, a check or the condition of a trigger may use.
 pub(crate) fn use_of_expression(catalog: &Catalog, text: &str) -> StateUse {
-    let mut reach = NameReach::default();
+    let mut reach = SqlEffects::default();
     let names = reach.read_text(text, 0);
     let called = names.iter().flat_map(|name| catalog.routines_named(name));
     let uses: Vec<StateUse> = called.map(|routine| use_of_routine(catalog, routine)).collect();
@@ -91,18 +90,7 @@ enum Links {
     All,
 }
 
-/// The contents of the texts that a function reaches.
-#[derive(Clone, Default)]
-struct NameReach {
-    objects: BTreeSet<TableId>,
-    words: BTreeSet<String>,
-    /// The use by built-in functions and SET.
-    used: StateUse,
-    /// True if a text may use any name.
-    is_open: bool,
-}
-
-impl NameReach {
+impl SqlEffects {
     fn follow(catalog: &Catalog, mut reach: Self, mut open: Vec<TableId>, links: Links) -> Self {
         let mut parents = Vec::new();
         while let Some(id) = open.pop() {
@@ -143,11 +131,12 @@ impl NameReach {
     /// Adds a text, and returns its words apart from the fields of NEW and OLD.
     fn read_text(&mut self, text: &str, depth: usize) -> BTreeSet<String> {
         let mut names = BTreeSet::new();
-        let Ok(mut tokens) = Tokenizer::new(&PostgreSqlDialect {}, text).tokenize() else {
+        let mut tokens = Vec::new();
+        if lex(text, &mut tokens).is_err() {
             self.is_open = true;
             return names;
-        };
-        tokens.retain(|token| !matches!(token, Token::Whitespace(_)));
+        }
+        let tokens: Vec<Token> = tokens.into_iter().map(|token| token.token).collect();
         let mut last_word = String::new();
         let mut literals = Vec::new();
         let mut is_field = false;
@@ -163,15 +152,13 @@ impl NameReach {
                         names.insert(last_word.clone());
                     }
                 }
-                // A name with Unicode escapes.
-                Token::Ampersand => self.is_open |= last_word == "u",
-                Token::DollarQuotedString(literal) => literals.push(&literal.value),
-                Token::SingleQuotedString(literal) => literals.push(literal),
+                Token::SingleQuotedString(literal) | Token::EscapedStringLiteral(literal) => {
+                    // A nested DO block.
+                    self.is_open |= matches!(last_word.as_str(), "do" | "plpgsql");
+                    literals.push(literal);
+                }
                 _ => {}
             }
-            // A nested DO block.
-            self.is_open |= matches!(last_word.as_str(), "do" | "plpgsql")
-                && matches!(token, Token::DollarQuotedString(_) | Token::SingleQuotedString(_));
             is_field = *token == Token::Period && matches!(last_word.as_str(), "new" | "old");
             is_start = *token == Token::SemiColon || OPENING_WORDS.contains(&last_word.as_str());
         }
