@@ -101,7 +101,7 @@ impl QueryPlan {
             .then(|| (Box::new(query.clone()), runner.clone()));
         let is_inexact = lock_calls::arrange_calls(&mut query.relation)?;
         let flow = order_rows(&mut query.relation, has_marks, runner);
-        pin_calls(&mut query);
+        pin_calls(&mut query, flow);
         let plan = Self::lower(query, environment, Strictness::Strict, flow)?;
         let has_surplus_calls = is_inexact || plan.lowered.ignores_demand;
         Ok(Self { takes_locks, has_surplus_calls, unarranged, ..plan })

@@ -6,7 +6,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc, Mutex, MutexGuard, PoisonError, Weak,
         atomic::{AtomicBool, Ordering},
     },
     time::Instant,
@@ -52,6 +52,8 @@ struct TakenState {
     last: Option<TableId>,
     /// Values that are not used yet, with the version of their sequence.
     cached: BTreeMap<TableId, (u32, ValueRun)>,
+    /// The engine of the session's open block, if that has DDL.
+    staging: Weak<Engine>,
 }
 
 /// Numbers of a statement's calls for each sequence; `None` stands for that of `lastval`.
@@ -98,9 +100,25 @@ impl Frame {
     pub(crate) fn note_ordered_calls(&self) {
         self.facts.sequence_calls.is_row_by_row.store(true, Ordering::Relaxed);
     }
+
+    /// Returns the context for a cursor whose block has begun to change definitions since its DECLARE.
+    fn after_later_ddl(&self) -> Option<Self> {
+        let staging = self.facts.taken_values.lock().staging.upgrade();
+        let engine = staging
+            .filter(|_| self.statement.is_fetched_in_parts && self.engine.staged.is_none())?;
+        let mut frame = self.clone();
+        frame.engine = engine;
+        Some(frame)
+    }
 }
 
 impl TakenValues {
+    /// Notes the engine that the session uses from now on.
+    pub(super) fn follow_engine(&self, engine: &Arc<Engine>) {
+        self.lock().staging =
+            engine.staged.as_ref().map_or_else(Weak::new, |_| Arc::downgrade(engine));
+    }
+
     /// Forgets all values, for DISCARD.
     pub(crate) fn clear(&self) {
         *self.lock() = TakenState::default();
@@ -229,6 +247,8 @@ pub(super) fn nextval(
     arguments: &[ArrayRef],
     rows: usize,
 ) -> Result<Int64Array, Error> {
+    let later = frame.after_later_ddl();
+    let frame = later.as_ref().unwrap_or(frame);
     let sequences = sequences_of(frame, arguments)?;
     let mut values = Vec::with_capacity(rows);
     for same in
@@ -288,7 +308,12 @@ fn set_position(
         );
         return Err(Error::of("22003", message));
     }
-    wait_for(move_sequence(frame, sequence, SequenceMove::Set(position)))?;
+    let later = frame.after_later_ddl();
+    wait_for(move_sequence(
+        later.as_ref().unwrap_or(frame),
+        sequence,
+        SequenceMove::Set(position),
+    ))?;
     let mut taken = frame.facts.taken_values.lock();
     taken.cached.remove(&sequence.id);
     if position.is_called {

@@ -44,6 +44,7 @@ impl Session {
             self.engine = self
                 .engine
                 .staging(self.block.reads().expect("only an open block stages commands"));
+            self.login.taken_values.follow_engine(&self.engine);
         }
         if let Some(writer) = self.block.writer_mut() {
             writer.set_context(self.engine.write_context());
@@ -78,6 +79,7 @@ impl Session {
     pub(crate) fn end_staging(&mut self) {
         if let Some(engine) = self.engine.without_staged() {
             self.engine = engine;
+            self.login.taken_values.follow_engine(&self.engine);
         }
     }
 }

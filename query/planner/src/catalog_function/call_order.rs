@@ -30,7 +30,8 @@ use super::{
 /// The binder counts the ids of columns up from zero, and the planner down from the maximum.
 const FIRST_COLUMN: u32 = 1 << 31;
 /// Window functions whose argument PostgreSQL computes for another row than the current one.
-const OFFSET_FUNCTIONS: [&str; 5] = ["lag", "lead", "first_value", "last_value", "nth_value"];
+const OFFSET_FUNCTIONS: [&str; 6] =
+    ["lag", "lead", "first_value", "last_value", "nth_value", "ntile"];
 
 /// The way in which a plan must pass rows to its calls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -93,9 +94,9 @@ fn unjoin_lateral_columns(relation: &mut Relation) {
     }
 }
 
-/// Keeps the optimizer from dropping the columns whose calls change state, and from computing those that conflict in the order of
-/// their readers.
-pub(crate) fn pin_calls(query: &mut BoundQuery) {
+/// Keeps the optimizer from dropping the columns whose calls change state, from computing those that conflict in the order of
+/// their readers, and from moving an OFFSET below them.
+pub(crate) fn pin_calls(query: &mut BoundQuery, flow: RowFlow) {
     let all = CallCensus::of(&query.relation);
     let mut read: BTreeSet<ColumnId> = query.output.iter().map(|column| column.id).collect();
     rewrite_relations(&mut query.relation, &mut |part| {
@@ -112,7 +113,7 @@ pub(crate) fn pin_calls(query: &mut BoundQuery) {
         let pinned = cells.into_iter().filter(|(id, value)| {
             let calls = CallCensus::of_scalar(value);
             let is_observed = calls.counts.keys().any(|used| all.has_conflict(used));
-            calls.needs_order() && (is_observed || !read.contains(id))
+            calls.needs_order() && (flow == RowFlow::RowByRow || is_observed || !read.contains(id))
         });
         let pinned: BTreeMap<_, _> = pinned.map(|(id, value)| (id, value.pg_type)).collect();
         let column = |(id, pg_type)| Scalar { kind: ScalarKind::Column(id), pg_type };
@@ -166,6 +167,7 @@ pub fn find_batched_calls(relation: &mut Relation, outer: &StateUse) -> Option<&
             {
                 Some("a WITH query")
             }
+            _ if has_computed_cut(part) => Some("a query with a computed LIMIT or OFFSET"),
             _ => None,
         });
         part.each_scalar(&mut |scalar| {
@@ -178,6 +180,35 @@ pub fn find_batched_calls(relation: &mut Relation, outer: &StateUse) -> Option<&
         });
     });
     place
+}
+
+/// Returns true if batches would make other calls than the rows up to the end of a limit need.
+fn cuts_among_calls(limit: &Limit) -> bool {
+    let has_end = limit.fetch.as_ref().is_some_and(|own| *own != bigint(i64::MAX));
+    (limit.skip.is_some() && CallCensus::of(&limit.input).needs_order())
+        || (has_end && limit.order.is_empty() && RowPipeline::of(&limit.input).filters_by_calls)
+}
+
+/// Returns true if calls run for the rows after a limit, or not for those before it, since its counts are unknown to the plan.
+fn has_computed_cut(relation: &Relation) -> bool {
+    match relation {
+        // The counts of a correlated subquery are computed once for all its runs.
+        Relation::Limit(_)
+            if any_scalar(relation, needs_order) && !relation.outer_columns().is_empty() =>
+        {
+            true
+        }
+        Relation::Limit(cut) => {
+            cut.has_computed_count()
+                && cut.order.is_empty()
+                && CallCensus::of(&cut.input).needs_order()
+        }
+        Relation::Map { input, .. } => {
+            matches!(&**input, Relation::Limit(cut) if cut.skip.is_some() && cut.has_computed_count())
+                && any_scalar(relation, needs_order)
+        }
+        _ => false,
+    }
 }
 
 /// Returns true if a select list has a correlated subquery whose calls need an order. PostgreSQL runs it before the sort.
@@ -232,12 +263,8 @@ impl RowOrderer<'_> {
             }
             return;
         }
-        if is_closed
-            && let Relation::Limit(limit) = relation
-            && limit.fetch.is_some()
-            && CallCensus::of(&limit.input).needs_order()
-        {
-            return self.cut_above_calls(relation);
+        if is_closed && matches!(relation, Relation::Limit(limit) if cuts_among_calls(limit)) {
+            self.flow = RowFlow::RowByRow;
         }
         let has_calls = any_scalar(relation, needs_order);
         let below = pipelined_input(relation).map(|input| RowPipeline::of(input));
@@ -249,21 +276,6 @@ impl RowOrderer<'_> {
         let is_list = has_calls && matches!(relation, Relation::Values { .. });
         let forbids_joins = is_sorted || (self.has_marks && (below.has_calls || is_list));
         relation.each_scalar_mut(&mut |scalar| self.use_subplans(scalar, forbids_joins));
-    }
-
-    /// Lets the calls below a limit run for the rows that it skips, and for none after its last.
-    fn cut_above_calls(&mut self, relation: &mut Relation) {
-        let Relation::Limit(limit) = relation else { unreachable!("the caller has matched it") };
-        let is_cut = limit.order.is_empty() && limit.fetch != Some(bigint(i64::MAX));
-        if is_cut && RowPipeline::of(&limit.input).filters_by_calls {
-            self.flow = RowFlow::RowByRow;
-        }
-        let Some(skip) = limit.take_skip() else { return };
-        let order = limit.order.clone();
-        // The optimizer would merge two adjacent limits, and move both below the calls.
-        let rows = with_needed(replace(relation, Relation::OneRow), vec![bigint(0)]);
-        *relation = Relation::Limit(Box::new(Limit { order, skip: Some(skip), ..unlimited(rows) }));
-        self.flow = self.flow.max(RowFlow::Sorted);
     }
 
     /// Makes the input of calls one stream, which keeps its sort.

@@ -6,7 +6,7 @@
 use std::{
     fmt,
     mem::replace,
-    sync::{Arc, OnceLock},
+    sync::{Arc, Mutex, PoisonError},
 };
 
 use arrow::{
@@ -19,6 +19,7 @@ use hypertide_sql::{
     binder::tree::{BoundQuery, Cast, ColumnId, OutputColumn, Relation, Scalar, ScalarKind},
     pg_types::{catalog::catalog, pg_type::PgType},
 };
+use tokio::task::block_in_place;
 
 use super::{
     ApplyToBatch, CatalogFunction,
@@ -93,22 +94,29 @@ impl SubplanRunner {
         let Self { run, parameters } = self.clone();
         let declared = catalog().arrow_type(value.pg_type);
         let data_type = declared.clone();
-        let first = OnceLock::<ArrayRef>::new();
+        let first = Mutex::new(None::<ArrayRef>);
         let apply: ApplyToBatch = Arc::new(move |arguments: &[ArrayRef], rows: usize| {
-            let mut results = vec![new_empty_array(&data_type)];
-            for row in 0..rows {
-                if let Some(known) = first.get().filter(|_| runs_once) {
-                    results.push(Arc::clone(known));
-                    continue;
-                }
+            let compute = |row| {
                 let mut values = parameters.to_vec();
                 for argument in arguments {
                     values.push(ScalarValue::try_from_array(argument, row)?);
                 }
                 // Lists may differ in the nullability of their elements.
-                let result = cast(&run(query.clone(), values)?, &data_type)?;
-                first.get_or_init(|| Arc::clone(&result));
-                results.push(result);
+                Ok::<_, Error>(cast(&run(query.clone(), values)?, &data_type)?)
+            };
+            // Other partitions wait for the one that runs the subquery.
+            let mut first = runs_once.then(|| {
+                let wait =
+                    |_| block_in_place(|| first.lock().unwrap_or_else(PoisonError::into_inner));
+                first.try_lock().unwrap_or_else(wait)
+            });
+            let mut results = vec![new_empty_array(&data_type)];
+            for row in 0..rows {
+                results.push(match first.as_deref_mut() {
+                    Some(Some(known)) => Arc::clone(known),
+                    Some(unknown) => Arc::clone(unknown.insert(compute(row)?)),
+                    None => compute(row)?,
+                });
             }
             let results: Vec<&dyn Array> = results.iter().map(AsRef::as_ref).collect();
             Ok(concat(&results)?)

@@ -6,15 +6,18 @@ use arrow::datatypes::DataType;
 use datafusion::{
     common::{Column, ScalarValue},
     functions::expr_fn::coalesce,
-    functions_window::expr_fn::{rank, row_number},
+    functions_window::expr_fn::{first_value, rank, row_number},
     logical_expr::{
         Expr, ExprFunctionExt as _, Limit as LimitPlan, LogicalPlan, LogicalPlanBuilder, Sort,
-        SortExpr, cast,
+        SortExpr, WindowFrame, cast,
     },
     prelude::lit,
 };
 
-use super::{Lowering, constant::constant_value, domain::Domain, rows::Rows, window::window_plan};
+use super::{
+    Lowering, constant::constant_value, domain::Domain, rows::Rows, scalar::has_volatile,
+    window::window_plan,
+};
 use crate::{
     Error,
     binder::tree::{Limit, Relation, Scalar},
@@ -32,7 +35,7 @@ enum Bound<'s> {
     None,
     /// A constant.
     Rows(i64),
-    /// An expression with a subquery or an outer column.
+    /// An expression with a subquery, an outer column or a volatile function.
     Computed(&'s Scalar),
 }
 
@@ -131,11 +134,7 @@ impl Lowering<'_> {
         if with_ties {
             numbers.push(number(rank())?);
         }
-        let columns = numbers.iter().map(|call| {
-            let column = Column::new_unqualified(call.schema_name().to_string());
-            cast(Expr::Column(column), DataType::Int64)
-        });
-        let columns: Vec<Expr> = columns.collect();
+        let columns = numbers.iter().map(window_result).collect();
         let plan = window_plan(rows.plan, numbers)?;
         let (rows, columns) = self.as_columns(Rows { plan, ..rows }, columns)?;
         let mut columns = columns.into_iter().map(Expr::Column);
@@ -154,6 +153,22 @@ impl Lowering<'_> {
         rows.filter(conditions)
     }
 
+    /// Gives all rows with the same value of the domain the values that the first of them has.
+    fn first_values(&mut self, rows: Rows, values: Vec<Expr>) -> Result<(Rows, Vec<Expr>), Error> {
+        let (rows, columns) = self.as_columns(rows, values)?;
+        let partition = rows.domain.values().map(|column| Expr::Column(column.column.clone()));
+        let partition: Vec<Expr> = partition.collect();
+        let first = |column| {
+            let call = first_value(Expr::Column(column)).partition_by(partition.clone());
+            call.window_frame(WindowFrame::new(Some(true))).build()
+        };
+        let calls: Vec<Expr> = columns.into_iter().map(first).collect::<Result<_, _>>()?;
+        let results = calls.iter().map(window_result).collect();
+        let plan = window_plan(rows.plan, calls)?;
+        let (rows, columns) = self.as_columns(Rows { plan, ..rows }, results)?;
+        Ok((rows, columns.into_iter().map(Expr::Column).collect()))
+    }
+
     /// Returns a bound as an expression over the rows, where NULL means none.
     fn bound_value(
         &mut self,
@@ -165,7 +180,10 @@ impl Lowering<'_> {
             Bound::None => (rows, None),
             Bound::Rows(count) => (rows, Some(lit(*count))),
             Bound::Computed(scalar) => {
-                let (mut rows, values) = self.scalars(rows, &[scalar], domain)?;
+                let (mut rows, mut values) = self.scalars(rows, &[scalar], domain)?;
+                if has_volatile(scalar) {
+                    (rows, values) = self.first_values(rows, values)?;
+                }
                 let checked = values.into_iter().map(|value| {
                     let value = TypedExpr { expr: value, pg_type: scalar.pg_type };
                     let clause = TypedExpr { expr: lit(clause), pg_type: PgType::TEXT };
@@ -178,6 +196,11 @@ impl Lowering<'_> {
             }
         })
     }
+}
+
+/// Reads the result of a window function that returns an integer.
+fn window_result(call: &Expr) -> Expr {
+    cast(Expr::Column(Column::new_unqualified(call.schema_name().to_string())), DataType::Int64)
 }
 
 /// Orders and limits a plan.

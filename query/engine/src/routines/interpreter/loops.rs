@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use arrow::array::{AsArray as _, Int32Array};
 use futures::TryStreamExt as _;
+use hypertide_planner::catalog_function::state_use::StateUse;
 use hypertide_runtime::Error;
 use hypertide_sql::{
     parser::{
@@ -29,7 +30,7 @@ use crate::{
     session::routines::{row_demand::unread_writes, value::RoutineValue},
 };
 
-/// Rows of a FOR loop that PostgreSQL, too, computes before the first pass.
+/// Rows of a FOR loop that PostgreSQL, too, computes before the first pass, unless the routine may commit.
 const PREFETCHED_ROWS: usize = 10;
 
 /// The statements of a loop.
@@ -137,8 +138,12 @@ impl<'a> Interpreter<'a> {
             return self.assign_row(targets, nulls).await.map(|()| None);
         }
         drop(rows);
-        if kept.count() > PREFETCHED_ROWS {
-            self.warn_of_early_calls(source, &text);
+        let prefetched = if self.scope.may_end_transaction { 1 } else { PREFETCHED_ROWS };
+        let called = (kept.count() > prefetched)
+            .then(|| use_of_expression(&self.session.engine.catalog.image().catalog, &text));
+        let called = called.filter(|used| !used.is_empty());
+        if called.as_ref().is_some_and(|used| used.conflicts_with(&self.use_after(source))) {
+            self.warn_of_early_calls();
         }
         let mut unread = kept.count();
         let mut batches = kept.stream();
@@ -148,6 +153,11 @@ impl<'a> Interpreter<'a> {
                 self.assign_row(targets, row).await?;
                 unread -= 1;
                 if let end @ Some(_) = self.run_pass(body).await? {
+                    if unread > 0
+                        && called.is_some_and(|used| used.affects(&StateUse::of_any_sequence()))
+                    {
+                        self.warn_of_early_calls();
+                    }
                     return if has_written_ahead && unread > 0 {
                         Err(unread_writes())
                     } else {
@@ -159,22 +169,18 @@ impl<'a> Interpreter<'a> {
         Ok(Some(Flow::Next))
     }
 
-    /// Warns if the later statements of the routine and the functions in the query of a loop can observe each other.
-    fn warn_of_early_calls(&self, source: &QuerySource, query: &str) {
-        let image = self.session.engine.catalog.image();
-        let called = use_of_expression(&image.catalog, query);
-        if called.is_empty() {
-            return;
-        }
+    /// Returns the state that the statements after the query of a loop may use.
+    fn use_after(&self, source: &QuerySource) -> StateUse {
         let (QuerySource::Written(sql) | QuerySource::Dynamic(sql, _)) = source;
         let later: Vec<&str> =
             self.routine.program.embedded.iter().skip(sql.id + 1).map(|own| &*own.text).collect();
-        if called.conflicts_with(&use_of_body(&image.catalog, &later.join("\n;"), true)) {
-            self.session.waiter.warn_once(
-                "the query of a FOR loop calls its functions for all rows before the first pass"
-                    .to_owned(),
-            );
-        }
+        use_of_body(&self.session.engine.catalog.image().catalog, &later.join("\n;"), true)
+    }
+
+    fn warn_of_early_calls(&self) {
+        let message =
+            "the query of a FOR loop calls its functions for all rows before the first pass";
+        self.session.waiter.warn_once(message.to_owned());
     }
 
     async fn for_cursor(

@@ -48,7 +48,7 @@ impl Frame {
         let is_read_in_parts = (is_query || is_fetched_in_parts) && demand != RowDemand::All;
         let used = StateUse::of_any_sequence();
         let is_observed = is_read_in_parts
-            && !is_single_row(&query.relation)
+            && (demand == RowDemand::AtLeast(0) || !is_single_row(&query.relation))
             && StateUse::of_query(&query.relation).conflicts_with(&used);
         // Advisory locks can be taken only while their statement runs.
         if is_observed && self.facts.advisory.is_bound() {

@@ -6,12 +6,12 @@ use super::{RowCount, Tail, target::Targets};
 use crate::{
     Error,
     binder::{
-        Binder,
+        Binder, Origin,
         expression::{is_ordered, title},
         names::refuse,
         operand::{Bound, NOWHERE, Operand, PointTo as _},
         query_level::Clause,
-        tree::{Scalar, SortKey},
+        tree::{Relation, Scalar, ScalarKind, SortKey, Subquery, SubqueryKind},
     },
     pg_types::{catalog::catalog, pg_type::PgType},
 };
@@ -97,7 +97,16 @@ impl Binder<'_> {
         let start = count.start;
         let count = self.clause_argument(count, PgType::INT8, clause.name())?;
         self.check_constant(&count.scalar, clause.name()).at(start)?;
-        Ok(count.scalar)
+        let acts = self.has_side_effects(&count.scalar);
+        Ok(if acts { self.compute_once(count.scalar) } else { count.scalar })
+    }
+
+    /// Makes an expression a subquery, which does not run again for each row.
+    pub(super) fn compute_once(&mut self, value: Scalar) -> Scalar {
+        let (id, pg_type) = (self.add_column(Origin::Input, None), value.pg_type);
+        let relation = Relation::Map { input: Box::new(Relation::OneRow), add: vec![(id, value)] };
+        let subquery = Subquery { relation, kind: SubqueryKind::Value(id) };
+        Scalar { kind: ScalarKind::Subquery(Box::new(subquery)), pg_type }
     }
 
     /// Refuses an expression that reads columns of the current query.

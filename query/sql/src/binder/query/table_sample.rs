@@ -10,7 +10,7 @@ use super::{filter, from::Source};
 use crate::{
     Error,
     binder::{
-        Binder,
+        Binder, is_volatile,
         names::{refuse, syntax_error},
         operand::Bound,
         query_level::Clause,
@@ -80,7 +80,8 @@ impl Binder<'_> {
 
     fn bind_sample_argument(&mut self, expr: &Expr, wanted: PgType, clause: &str) -> Bound<Scalar> {
         let value = self.within(Clause::FromFunction, |binder| binder.bind(expr))?;
-        Ok(self.clause_argument(value, wanted, clause)?.scalar)
+        let value = self.clause_argument(value, wanted, clause)?.scalar;
+        Ok(if is_volatile(&value) { self.compute_once(value) } else { value })
     }
 }
 

@@ -3,14 +3,23 @@
 use datafusion::common::ScalarValue;
 
 use super::{Comparison, Limit, ProcedureRef, Scalar, ScalarKind};
-use crate::pg_types::{catalog::catalog, pg_type::PgType};
+use crate::{
+    binder::is_volatile_call,
+    pg_types::{catalog::catalog, pg_type::PgType},
+};
 
 impl Limit {
-    /// Removes OFFSET, and adds its rows to LIMIT. Returns `None` if that would run a subquery twice.
-    pub fn take_skip(&mut self) -> Option<Scalar> {
-        let mut is_subquery = |part: &Scalar| matches!(part.kind, ScalarKind::Subquery(_));
+    /// Returns true if it has a LIMIT, and that or its OFFSET must not be computed twice.
+    pub fn has_computed_count(&self) -> bool {
+        let mut is_computed =
+            |part: &Scalar| matches!(part.kind, ScalarKind::Subquery(_)) || is_volatile_call(part);
         let mut counts = self.skip.iter().chain(&self.fetch);
-        if self.fetch.is_some() && counts.any(|count| count.any(&mut is_subquery)) {
+        self.fetch.is_some() && counts.any(|count| count.any(&mut is_computed))
+    }
+
+    /// Removes OFFSET, and adds its rows to LIMIT. Returns `None` if that would compute it twice.
+    pub fn take_skip(&mut self) -> Option<Scalar> {
+        if self.has_computed_count() {
             return None;
         }
         let skip = self.skip.take()?;
