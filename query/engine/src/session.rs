@@ -323,11 +323,15 @@ impl Session {
         if let Some(scope) = &self.routines.scope {
             return scope.deadline;
         }
-        let limit = match self.settings.millis("statement_timeout") {
-            0 => STATEMENT_TIMEOUT_MAX,
-            millis => Duration::from_millis(millis),
-        };
-        Instant::now() + limit
+        Instant::now() + self.statement_timeout().unwrap_or(STATEMENT_TIMEOUT_MAX)
+    }
+
+    /// Returns the time limit of a statement that begins now. The rollback of a failed block has none, since it may have to undo
+    /// the very setting that made the block fail.
+    pub fn statement_timeout(&self) -> Option<Duration> {
+        let millis = self.settings.millis("statement_timeout");
+        (millis > 0 && self.block.status() != TransactionStatus::Failed)
+            .then(|| Duration::from_millis(millis))
     }
 
     /// Waits until work that begins now is cancelled or exceeds the statement timeout, and returns the error for that.

@@ -302,9 +302,10 @@ impl Connection {
     /// Starts a statement: its time limit begins, and cancel requests now apply to it.
     pub(super) fn begin_statement(&mut self) {
         self.session.note_input(self.reader.position());
-        let limit = Duration::from_millis(self.session.settings().millis("statement_timeout"));
-        let deadline =
-            Some(limit).filter(|limit| !limit.is_zero()).map(|limit| Instant::now() + limit);
+        // The block of a cancelled statement fails only when the next one runs.
+        let has_failed = self.session.status() == TransactionStatus::Failed;
+        let limit = self.session.statement_timeout().filter(|_| !has_failed);
+        let deadline = limit.map(|limit| Instant::now() + limit);
         let backend = &self.seat.backend;
         self.watch = Watch {
             cancel: backend.arm(),
