@@ -18,7 +18,7 @@ const EARLY_MEMBERS_MIN: usize = 32;
 const TURN_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// A transaction that can commit together with others.
-pub trait Groupable: Debug + Send + Sized + 'static {
+pub trait GroupedCommit: Debug + Send + Sized + 'static {
     /// The facts that are equal within a group.
     type Key: Clone + Debug + Ord + Send;
     /// Maximum number of turns of a queue. Beyond it, groups grow with the load.
@@ -31,11 +31,11 @@ pub trait Groupable: Debug + Send + Sized + 'static {
     ) -> impl Future<Output = ()> + Send + 'static;
 }
 
-type Queues<M> = BTreeMap<<M as Groupable>::Key, GroupQueue<M>>;
+type Queues<M> = BTreeMap<<M as GroupedCommit>::Key, GroupQueue<M>>;
 
 /// Queues of an access node. Each exists exactly as long as a [`GroupTurn`] does for it.
 #[derive(Debug)]
-pub struct GroupQueues<M: Groupable> {
+pub struct GroupQueues<M: GroupedCommit> {
     queues: Mutex<Queues<M>>,
     runtime: Handle,
 }
@@ -48,12 +48,12 @@ struct GroupQueue<M> {
 
 /// A commit under way, for which a queue waits. Dropping the last one starts the next group.
 #[derive(Debug)]
-pub struct GroupTurn<M: Groupable> {
+pub struct GroupTurn<M: GroupedCommit> {
     queues: Arc<GroupQueues<M>>,
     key: M::Key,
 }
 
-impl<M: Groupable> GroupQueues<M> {
+impl<M: GroupedCommit> GroupQueues<M> {
     /// Creates queues whose groups run on this runtime.
     pub fn new(runtime: Handle) -> Arc<Self> {
         Arc::new(Self { queues: Mutex::default(), runtime })
@@ -109,7 +109,7 @@ impl<M: Groupable> GroupQueues<M> {
     }
 }
 
-impl<M: Groupable> GroupTurn<M> {
+impl<M: GroupedCommit> GroupTurn<M> {
     /// Runs a commit, and passes the turn on at its end or after [`TURN_TIMEOUT`].
     pub(crate) async fn hold_during<F: Future + Unpin>(self, mut commit: F) -> F::Output {
         let early = tokio::time::timeout(TURN_TIMEOUT, &mut commit).await;
@@ -121,7 +121,7 @@ impl<M: Groupable> GroupTurn<M> {
     }
 }
 
-impl<M: Groupable> Drop for GroupTurn<M> {
+impl<M: GroupedCommit> Drop for GroupTurn<M> {
     fn drop(&mut self) {
         let mut queues = self.queues.lock();
         queues.get_mut(&self.key).expect("the queue lasts as long as the turn").turns -= 1;
@@ -130,7 +130,7 @@ impl<M: Groupable> Drop for GroupTurn<M> {
 }
 
 /// For the tests of the engine, which decide when a group commits.
-impl<M: Groupable> GroupQueues<M> {
+impl<M: GroupedCommit> GroupQueues<M> {
     /// Takes a turn, so that transactions wait.
     pub fn take_turn(self: &Arc<Self>, key: M::Key) -> GroupTurn<M> {
         self.add_turn(&mut self.lock(), key)

@@ -3,7 +3,7 @@
 use futures::future::join_all;
 use hypertide_write::{
     commit_guard::CommitGuard,
-    group_queues::{GroupTurn, Groupable as _},
+    group_queues::{GroupTurn, GroupedCommit as _},
     writer::{
         Writer,
         append_group::{GroupMember, GroupOutcome},

@@ -40,7 +40,7 @@ use super::{
 use crate::{
     commit_guard::CommitGuard,
     deliver::contended,
-    group_queues::{GroupQueues, GroupTurn, Groupable},
+    group_queues::{GroupQueues, GroupTurn, GroupedCommit},
     write_context::WriteContext,
 };
 
@@ -197,7 +197,7 @@ async fn await_outcome(
     GroupOutcome::Unknown(Error::of(UNKNOWN_OUTCOME, message))
 }
 
-impl Groupable for GroupMember {
+impl GroupedCommit for GroupMember {
     type Key = TableVersions;
     const TURNS_MAX: usize = 3;
 

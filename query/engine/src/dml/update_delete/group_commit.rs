@@ -38,7 +38,7 @@ use hypertide_sql::{
 };
 use hypertide_write::{
     commit_guard::CommitGuard,
-    group_queues::{GroupTurn, Groupable},
+    group_queues::{GroupTurn, GroupedCommit},
     row_checks::check_rows,
     writer::{Committed, Writer},
 };
@@ -134,7 +134,7 @@ fn key_positions(table: &Table) -> Vec<usize> {
     positions
 }
 
-impl Groupable for PointChange {
+impl GroupedCommit for PointChange {
     type Key = TableId;
     /// Two groups of a table would conflict over its busy rows, and wait for the same replicas.
     const TURNS_MAX: usize = 1;
