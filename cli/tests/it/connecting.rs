@@ -37,6 +37,11 @@ fn a_role_uses_the_commands_within_its_rights() {
     assert!(refusal(format!("token create --url {url}")).contains("operator's certificate"));
     assert!(refusal(format!("rebalance stop --url {url}")).contains("42501"));
     assert!(refusal(format!("sql postgresql://app@{pg}")).contains("sslrootcert"));
+    assert!(refusal(format!("node ls --url postgresql://app@{pg}")).contains("sslrootcert"));
+    let wrong = format!("postgresql://app:wrong@{pg}?sslrootcert=ca.crt");
+    for line in [format!("sql {wrong}"), format!("node ls --url {wrong}")] {
+        assert!(refusal(line).contains("the password came from the URL"));
+    }
     assert!(refusal(format!("sql --certs . --access {pg}")).contains("--url the PostgreSQL port"));
     administer("GRANT pg_monitor, pg_read_all_data TO app");
     assert!(ok(format!("cluster status --url {url} --format json")).contains("\"leader\":\"a1\""));

@@ -16,12 +16,14 @@ use serde_json::Value;
 use tokio_postgres::{NoTls, error::SqlState};
 use tonic::{Code, Request, Status, codegen::http::uri::PathAndQuery, transport::Channel};
 
-use crate::cluster::{
-    Cluster, LIMIT, POLL_INTERVAL, Process, hypertide,
-    load::{Load, make_table},
-    log_in, run, run_ok, text, wait_for_file,
+use crate::{
+    cluster::{
+        Cluster, LIMIT, POLL_INTERVAL, Process, hypertide,
+        load::{Load, make_table},
+        log_in, run, run_ok, text, wait_for_file,
+    },
+    loading::{answer, assert_output},
 };
-use crate::loading::{answer, assert_output};
 
 fn path(path: &Path) -> &str {
     path.to_str().expect("temporary directories have plain names")
@@ -359,6 +361,7 @@ fn commands_find_their_login() {
     let refused = who(&["--certs", certs, "--password-file", path(&wrong)]);
     let said = text(&refused.stderr);
     assert!(said.contains("password authentication failed") && !said.contains("not it"), "{said}");
+    assert!(said.contains("the password came from"), "{said}");
 
     // An operator on another machine.
     run_ok(&["cert", "create", "--operator", "--dir", dir, "--to", certs]);

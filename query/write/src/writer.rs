@@ -36,7 +36,7 @@ use hypertide_runtime::Error;
 use hypertide_storage::batch::{Encoded, bytes_of, encode};
 pub use lost_replicas::name_lost_replicas;
 use reserve::RowConflict;
-pub use reserve::WriteAttempts;
+pub use reserve::{LostAttempts, WriteAttempts};
 use share::{LoggedPart, PartKind, Share};
 pub use statement_state::StatementState;
 use tokio::task::{JoinHandle, JoinSet};

@@ -14,6 +14,7 @@
 //! Next to the key of the cluster's CA, a missing or old certificate of the operator is replaced. So the commands work
 //! with the directory of each access node, until that node is removed: the certificate names it as its home.
 
+mod refusal;
 mod sql_address;
 pub mod terminal;
 pub mod tls_parameters;
@@ -37,8 +38,8 @@ use hypertide_proto::{
     },
 };
 
-pub use self::sql_address::SqlAddress;
 use self::url::ConnectionUrl;
+pub use self::{refusal::LoginRefusal, sql_address::SqlAddress};
 use crate::config::usage;
 
 /// Role that exists in every cluster.
@@ -280,20 +281,19 @@ impl Login {
         Ok(Password { text, origin: "the terminal".to_owned() })
     }
 
-    /// Adds the origin of the password to the error of a refused login.
+    /// Adds the missing certificate, or the origin of the password, to the error of a refused login.
     pub(crate) fn explained(&self, error: anyhow::Error) -> anyhow::Error {
-        let message = format!("{error:#}");
-        if self.authority.is_none()
-            && ["encrypt", "password"].iter().any(|word| message.contains(word))
-        {
-            return error.context(format!("this command {NEEDS_AUTHORITY}"));
-        }
-        let refused = message.contains("password authentication failed");
-        match self.password.get().filter(|_| refused) {
-            None => error,
-            Some(Password { origin, .. }) => anyhow::anyhow!(
-                "{error:#}; the password came from {origin}: give the current one with --password-file"
-            ),
+        match (LoginRefusal::of(&error), &self.authority, self.password.get()) {
+            (Some(LoginRefusal::Authorization), None, _) => {
+                error.context(format!("on a secured cluster, this command {NEEDS_AUTHORITY}"))
+            }
+            (Some(_), None, _) => error.context(format!("this command {NEEDS_AUTHORITY}")),
+            (Some(LoginRefusal::WrongPassword), _, Some(Password { origin, .. })) => {
+                anyhow::anyhow!(
+                    "{error:#}; the password came from {origin}: give the current one with --password-file"
+                )
+            }
+            _ => error,
         }
     }
 }
@@ -420,7 +420,7 @@ mod tests {
         let login = find(LoginArgs { password_file: Some(file), ..Default::default() }, dir.path());
         assert_eq!(login.password().expect("it is there"), Some("xyz zy"));
         assert!(!format!("{login:?}").contains("xyz"), "{login:?}");
-        let refused = anyhow::anyhow!("password authentication failed for user \"hypertide\"");
+        let refused = anyhow::anyhow!("denied (SQLSTATE 28P01)");
         let explained = login.explained(refused).to_string();
         assert!(explained.contains("secret") && !explained.contains("xyz"), "{explained}");
     }

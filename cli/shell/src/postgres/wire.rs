@@ -2,7 +2,10 @@
 
 use anyhow::{Context, bail, ensure};
 use bytes::BytesMut;
-use hypertide_client::{listen::split, login::SqlAddress};
+use hypertide_client::{
+    listen::split,
+    login::{LoginRefusal, SqlAddress},
+};
 use hypertide_proto::tls::PostgresTls;
 use postgres_protocol::{
     authentication::sasl::{ChannelBinding, SCRAM_SHA_256, SCRAM_SHA_256_PLUS, ScramSha256},
@@ -113,7 +116,7 @@ impl Wire {
 
     /// Answers the request for a password, and verifies that the server knows it, too.
     pub(super) async fn prove(&mut self, password: Option<&str>) -> anyhow::Result<()> {
-        let password = password.context("the server asks for a password")?;
+        let password = password.context(LoginRefusal::MissingPassword)?;
         let (mechanism, binding) = match self.server_hash.clone() {
             Some(hash) => (SCRAM_SHA_256_PLUS, ChannelBinding::tls_server_end_point(hash)),
             None => (SCRAM_SHA_256, ChannelBinding::unsupported()),

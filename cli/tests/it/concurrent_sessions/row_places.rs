@@ -78,6 +78,57 @@ async fn many_rows_hold_their_range_of_time_and_other_rows_give_a_warning() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_statement_that_runs_again_warns_if_postgresql_would_have_used_older_rows() {
+    const GAINED: &str = "had not matched before";
+    const NEWER: &str = "newer rows of";
+    let cluster = Cluster::start(1, 1);
+    let holder = cluster.connect("a1").await;
+    let (other, mut warnings) = connect_with_notices(&cluster, "a1").await;
+    run(
+        &holder,
+        "CREATE TABLE t (id int PRIMARY KEY, v int); CREATE TABLE u (id int PRIMARY KEY, v int);
+         CREATE TABLE triggered (id int PRIMARY KEY, v int); CREATE SEQUENCE s;
+         CREATE FUNCTION is_two(int) RETURNS bool LANGUAGE plpgsql
+           AS 'BEGIN PERFORM nextval(''s''); RETURN $1 = 2; END';
+         CREATE FUNCTION pass() RETURNS trigger LANGUAGE plpgsql
+           AS 'BEGIN PERFORM nextval(''s''); RETURN NEW; END';
+         CREATE TRIGGER pass BEFORE UPDATE ON triggered FOR EACH ROW EXECUTE FUNCTION pass()",
+    )
+    .await;
+    let first = "UPDATE t SET v = 2 WHERE id = 1";
+    let both = "UPDATE t SET v = 2 WHERE id = 1; UPDATE u SET v = 2";
+    let swap = "UPDATE t SET v = 1 - v";
+    let join = "SELECT * FROM t JOIN u USING (id) FOR UPDATE OF t";
+    let pop = "UPDATE t SET v = 9 WHERE id = (SELECT id FROM t WHERE v < 2 ORDER BY id LIMIT 1 FOR UPDATE)";
+    let upsert = "INSERT INTO t SELECT * FROM u ON CONFLICT (id) DO UPDATE SET v = excluded.v";
+    for (held, waiting, expected) in [
+        (first, "UPDATE t SET v = v + 1", None),
+        (first, "SELECT * FROM t FOR UPDATE", None),
+        (first, pop, None),
+        (first, join, None),
+        (first, upsert, None),
+        (both, join, Some(NEWER)),
+        (both, upsert, Some(NEWER)),
+        (both, "WITH d AS (DELETE FROM t) UPDATE u SET v = 0 WHERE v = 2", Some(NEWER)),
+        (first, "SELECT * FROM t a JOIN t b USING (id) FOR UPDATE OF a", Some(NEWER)),
+        (first, "UPDATE t SET v = (SELECT max(v) FROM t)", Some(NEWER)),
+        (swap, "SELECT * FROM t WHERE v = 1 FOR UPDATE", Some(GAINED)),
+        ("UPDATE triggered SET v = 2", "UPDATE triggered SET v = 0 WHERE is_two(v)", Some(GAINED)),
+    ] {
+        run(
+            &holder,
+            "DELETE FROM t; DELETE FROM u; DELETE FROM triggered; INSERT INTO u VALUES (1, 1);
+             INSERT INTO t VALUES (1, 1), (2, 0); INSERT INTO triggered VALUES (1, 1)",
+        )
+        .await;
+        run(&holder, &format!("BEGIN; {held}")).await;
+        while_blocked(&holder, run(&other, waiting), run(&holder, "COMMIT")).await;
+        let said = warnings();
+        assert!(expected.map_or(said.is_empty(), |part| said.contains(part)), "{waiting}: {said}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_table_without_a_key_loses_no_update_and_takes_any_number_of_deletes() {
     let cluster = Cluster::start(1, 2);
     let client = cluster.connect("a1").await;

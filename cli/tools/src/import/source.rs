@@ -5,7 +5,10 @@ use std::{io::IsTerminal, path::Path, time::Duration};
 use anyhow::{Context, anyhow, bail};
 use hypertide_client::{
     config::usage,
-    login::tls_parameters::{TlsParameters, variable},
+    login::{
+        LoginRefusal,
+        tls_parameters::{TlsParameters, variable},
+    },
 };
 use hypertide_proto::tls::{PostgresTls, ServerCheck, TlsClient, attend};
 use percent_encoding::percent_decode_str;
@@ -82,7 +85,7 @@ impl SourceDatabase {
     /// Connects, and asks for the password if the server wants one that is not known.
     pub(super) async fn log_in(&mut self) -> anyhow::Result<Client> {
         match self.connect().await {
-            Err(error) if format!("{error:#}").ends_with("password missing") => {
+            Err(error) if LoginRefusal::of(&error) == Some(LoginRefusal::MissingPassword) => {
                 if !std::io::stdin().is_terminal() {
                     bail!(
                         "the source wants a password: give it by --source-password-file, PGPASSWORD or the URL"

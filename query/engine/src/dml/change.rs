@@ -17,6 +17,7 @@ pub(crate) mod current_row;
 pub(crate) mod explained;
 mod function_calls;
 mod in_group;
+mod newer_rows;
 mod parent_keys;
 mod referential_actions;
 pub(crate) mod row_by_row;

@@ -162,12 +162,10 @@ pub fn find_batched_calls(relation: &mut Relation, outer: &StateUse) -> Option<&
             {
                 Some("a subquery in a sorted select list")
             }
-            Relation::Limit(cut)
-                if cut.fetch.is_some() && RowPipeline::of(part).reads_shared_calls =>
-            {
-                Some("a WITH query")
-            }
             _ if has_computed_cut(part) => Some("a query with a computed LIMIT or OFFSET"),
+            Relation::Limit(cut) if cut.fetch.as_ref().is_some_and(is_end) => {
+                RowPipeline::of(part).batched_source
+            }
             _ => None,
         });
         part.each_scalar(&mut |scalar| {
@@ -182,9 +180,14 @@ pub fn find_batched_calls(relation: &mut Relation, outer: &StateUse) -> Option<&
     place
 }
 
+/// Returns true for a LIMIT other than that of a [`barrier`].
+fn is_end(fetch: &Scalar) -> bool {
+    *fetch != bigint(i64::MAX)
+}
+
 /// Returns true if batches would make other calls than the rows up to the end of a limit need.
 fn cuts_among_calls(limit: &Limit) -> bool {
-    let has_end = limit.fetch.as_ref().is_some_and(|own| *own != bigint(i64::MAX));
+    let has_end = limit.fetch.as_ref().is_some_and(is_end);
     (limit.skip.is_some() && CallCensus::of(&limit.input).needs_order())
         || (has_end && limit.order.is_empty() && RowPipeline::of(&limit.input).filters_by_calls)
 }
@@ -192,12 +195,8 @@ fn cuts_among_calls(limit: &Limit) -> bool {
 /// Returns true if calls run for the rows after a limit, or not for those before it, since its counts are unknown to the plan.
 fn has_computed_cut(relation: &Relation) -> bool {
     match relation {
-        // The counts of a correlated subquery are computed once for all its runs.
-        Relation::Limit(_)
-            if any_scalar(relation, needs_order) && !relation.outer_columns().is_empty() =>
-        {
-            true
-        }
+        // The counts are computed once for all runs of a correlated subquery, and not at all without rows.
+        Relation::Limit(_) if any_scalar(relation, needs_order) => true,
         Relation::Limit(cut) => {
             cut.has_computed_count()
                 && cut.order.is_empty()
@@ -350,8 +349,8 @@ struct RowPipeline {
     has_calls: bool,
     filters_by_calls: bool,
     has_joins: bool,
-    /// True if the rows come from a WITH query that makes all its calls at once.
-    reads_shared_calls: bool,
+    /// Names the source of the rows if it makes all its calls at once.
+    batched_source: Option<&'static str>,
 }
 
 impl RowPipeline {
@@ -365,8 +364,10 @@ impl RowPipeline {
             Relation::Expand(expand) => Self::of(&expand.input),
             Relation::Values { .. } => Self::default(),
             Relation::Shared { definition, .. } if !has_one_row(&definition.relation) => {
-                let reads_shared_calls = CallCensus::of(relation).needs_order();
-                return Self { reads_shared_calls, ..Self::default() };
+                return Self::of_batched(relation, "a WITH query");
+            }
+            Relation::Join(_) if !is_single_row(relation) => {
+                return Self::of_batched(relation, "a join");
             }
             _ => return Self::default(),
         };
@@ -374,6 +375,11 @@ impl RowPipeline {
         below.filters_by_calls |= below.has_calls && matches!(relation, Relation::Filter { .. });
         below.has_joins |= any_scalar(relation, has_subquery);
         below
+    }
+
+    fn of_batched(source: &Relation, name: &'static str) -> Self {
+        let batched_source = CallCensus::of(source).needs_order().then_some(name);
+        Self { batched_source, ..Self::default() }
     }
 }
 

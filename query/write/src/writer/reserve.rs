@@ -5,6 +5,7 @@
 //! each replica compares them with what has been committed since their snapshots.
 
 mod attempts;
+mod lost_attempts;
 mod row_wait;
 
 use std::{
@@ -18,6 +19,7 @@ use hypertide_meta::catalog::{Chunk, Table};
 use hypertide_proto::version::ClusterVersion;
 use hypertide_runtime::Error;
 use hypertide_storage::{Tombstone, TombstoneRole};
+pub use lost_attempts::LostAttempts;
 use row_wait::{ChunkPlaces, add_places};
 pub(super) use row_wait::{RowConflict, StatementPlaces};
 use tokio::task::JoinSet;

@@ -286,6 +286,15 @@ impl SplitQuery {
         Self { candidates: BoundQuery::new(relation, output), calls }
     }
 
+    /// Returns true if calls decide which of the candidates match.
+    pub(crate) fn has_conditions(&self) -> bool {
+        let mut relation = &self.calls.relation;
+        while let Relation::Map { input, .. } = relation {
+            relation = input;
+        }
+        matches!(relation, Relation::Filter { .. })
+    }
+
     /// Returns the whole query over the rows of the candidates, which have these columns.
     pub(crate) fn join(mut self, rows: KeptRows, columns: &Schema) -> Result<BoundQuery, Error> {
         rows.fill_table(&RowsTable::in_place_of(&mut self.candidates, columns))?;

@@ -35,7 +35,12 @@ use hypertide_write::{
     writer::{Writer, compute},
 };
 
-use super::{PartResult, RunningStatement, parent_keys::ParentKeys, skip_locked::FreeRowSearch};
+use super::{
+    PartResult, RunningStatement,
+    newer_rows::{Matches, compare_matches},
+    parent_keys::ParentKeys,
+    skip_locked::FreeRowSearch,
+};
 use crate::{
     dml::update_delete::tombstones::{FEW_PLACES_MAX, place_rule},
     session::{Frame, resolve_table::find_lockable},
@@ -116,7 +121,29 @@ impl RunningStatement<'_> {
                 None => break (schema, candidates, choices),
             }
         };
-        let mut skip = skip as usize;
+        let count = choices.iter().map(|choice| choice.mask.true_count() as u64).sum();
+        let matches = Matches { count, is_limited: fetch.is_some() || skips };
+        let returned =
+            self.reserve_choices(writer, query, candidates, choices, skip as usize).await;
+        if returned.is_err() || writer.lost_attempts().is_some() {
+            for locked in &query.tables {
+                let table = find_lockable(self.frame, &locked.table)?;
+                compare_matches(self.frame, writer, &table, matches, returned.is_ok());
+            }
+        }
+        let returned = returned?;
+        Ok(PartResult { count: returned.count() as u64, returned: Some((schema, returned)) })
+    }
+
+    /// Locks the chosen rows, and returns all but the first `skip`.
+    async fn reserve_choices(
+        &self,
+        writer: &mut Writer,
+        query: &LockingQuery,
+        candidates: KeptRows,
+        choices: Vec<RowChoice>,
+        mut skip: usize,
+    ) -> Result<KeptRows, Error> {
         let mut returned = KeptRows::default();
         let mut batches = candidates.joined();
         for RowChoice { mask, locks_chunks, places } in choices {
@@ -132,7 +159,7 @@ impl RunningStatement<'_> {
             let rows = filter_record_batch(&rows, &mask)?.slice(skipped, chosen.len() - skipped);
             returned.push(self.frame.engine.row_limit(), rows).await?;
         }
-        Ok(PartResult { count: returned.count() as u64, returned: Some((schema, returned)) })
+        Ok(returned)
     }
 
     async fn reserve_rows(

@@ -14,7 +14,11 @@ use hypertide_sql::binder::{
 use hypertide_write::{kept_rows::KeptRows, writer::Writer};
 use sqlparser::ast::Values;
 
-use super::{ChangedRows, TableChange, explained, table_of};
+use super::{
+    ChangedRows, TableChange, explained,
+    newer_rows::{self, Matches},
+    table_of,
+};
 use crate::{
     Session,
     dml::{insert, update_delete, update_delete::triggered_rows},
@@ -57,6 +61,7 @@ impl<'a> RunningStatement<'a> {
     ) -> Result<PartResult, Error> {
         let recorder = &self.frame.ctx.statement().recorder;
         recorder.iter().for_each(|recorder| recorder.begin_part(explained::name_part(part)));
+        let newer = newer_rows::find_newer_table(self.frame, writer, part);
         let stages = self.find_stages(session, part)?;
         let result = if let Some(stages) = stages
             && let Part::Change(change) = &*part
@@ -68,32 +73,27 @@ impl<'a> RunningStatement<'a> {
             }
             self.run_part(session, writer, part).await
         };
-        self.warn_of_gained_rows(session, writer, part, result.is_ok());
+        self.end_attempt(writer, part, result.is_ok());
         let result = result?;
+        if let Some(table) = newer.filter(|_| !self.triggers.is_in_action) {
+            newer_rows::warn_of_newer_table(self.frame, table);
+        }
         recorder.iter().for_each(|recorder| recorder.end_part(result.count));
         Ok(result)
     }
 
-    /// Warns if a change that ran again has found other rows. PostgreSQL checks only those again that it had found at first.
-    fn warn_of_gained_rows(
-        &self,
-        session: &mut Session,
-        writer: &mut Writer,
-        part: &Part,
-        is_done: bool,
-    ) {
-        let catalog = &self.frame.snapshot.image.catalog;
-        if let Part::Change(change) = part
-            && !matches!(change.action, Action::Insert(_))
-            && !self.triggers.is_in_action
-            && let Some(table) = catalog.table_named(&change.table.schema, &change.table.name)
-            && writer.has_gained_rows(table, is_done)
-        {
-            let message = format!(
-                "the statement ran again after a concurrent change, and has changed rows of \"{}\" that it had not matched before",
-                table.name
-            );
-            session.notice("WARNING", "01000", message);
+    /// Compares an attempt of a part with the earlier ones, or notes it for a later one.
+    fn end_attempt(&self, writer: &mut Writer, part: &Part, is_done: bool) {
+        if self.triggers.is_in_action || (is_done && writer.lost_attempts().is_none()) {
+            return;
+        }
+        let targets = newer_rows::targets_of(self.frame, part);
+        if !is_done {
+            writer.note_failed_attempt(self.frame.snapshot.csn, targets.iter().map(|own| own.id));
+        }
+        if let (Part::Change(_), [table]) = (part, targets.as_slice()) {
+            let matches = Matches { count: writer.count_matches(table), is_limited: false };
+            newer_rows::compare_matches(self.frame, writer, table, matches, is_done);
         }
     }
 

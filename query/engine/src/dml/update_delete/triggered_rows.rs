@@ -122,6 +122,7 @@ pub(crate) async fn change_each(
     };
     let mut sink = TriggeredRows::new(change, firing, &by, steps.has_returning());
     let query = SplitQuery::new(query, table);
+    sink.has_later_conditions = query.has_conditions();
     let candidates = steps.collect(&mut sink.firing, writer, query.candidates.clone()).await?;
     let Some(first) = candidates.stream().try_next().await? else { return Ok(0) };
     let old_rows = |batch: &RecordBatch| -> Result<RecordBatch, Error> {
@@ -179,6 +180,8 @@ struct TriggeredRows<'a, 'f> {
     returning: bool,
     /// True if the unwritten new rows may have other unique keys than the old ones.
     sets_key: bool,
+    /// True if the rows are locked before all conditions are computed, so that none counts as matched yet.
+    has_later_conditions: bool,
 }
 
 impl<'a, 'f> TriggeredRows<'a, 'f> {
@@ -189,7 +192,14 @@ impl<'a, 'f> TriggeredRows<'a, 'f> {
         returning: bool,
     ) -> Self {
         let replacement = RowReplacement::new(change, &all_positions(&change.table), by);
-        Self { change, firing, replacement, returning, sets_key: false }
+        Self {
+            change,
+            firing,
+            replacement,
+            returning,
+            sets_key: false,
+            has_later_conditions: false,
+        }
     }
 
     /// Returns the matched rows. If functions or rewrites can precede their changes, first locks the `old_rows` of all batches.
@@ -218,7 +228,8 @@ impl<'a, 'f> TriggeredRows<'a, 'f> {
             kept.push(frame.engine.row_limit(), batch).await?;
         }
         let locked = locks.acquire(writer, removes_keys).await;
-        locked.inspect_err(|_| writer.note_matches(table, kept.count() as u64))?;
+        let matched = if self.has_later_conditions { 0 } else { kept.count() as u64 };
+        locked.inspect_err(|_| writer.note_matches(table, matched))?;
         Ok(kept.stream())
     }
 

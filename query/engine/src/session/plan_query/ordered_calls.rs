@@ -45,13 +45,16 @@ impl Frame {
     /// Returns the state that the reader of a query may use between two of its rows; `None` if no call of the query could tell.
     pub(super) fn use_between_rows(&self, query: &BoundQuery) -> Option<StateUse> {
         let CurrentStatement { is_query, is_fetched_in_parts, demand, .. } = self.statement;
-        let is_read_in_parts = (is_query || is_fetched_in_parts) && demand != RowDemand::All;
+        let is_read_in_parts = (is_query || is_fetched_in_parts)
+            && demand != RowDemand::All
+            && (demand == RowDemand::AtLeast(0) || !is_single_row(&query.relation));
+        if !is_read_in_parts {
+            return None;
+        }
         let used = StateUse::of_any_sequence();
-        let is_observed = is_read_in_parts
-            && (demand == RowDemand::AtLeast(0) || !is_single_row(&query.relation))
-            && StateUse::of_query(&query.relation).conflicts_with(&used);
-        // Advisory locks can be taken only while their statement runs.
-        if is_observed && self.facts.advisory.is_bound() {
+        let is_observed = StateUse::of_query(&query.relation).conflicts_with(&used);
+        // Advisory locks can be taken only while their statement runs, so the query runs to its end.
+        if self.facts.advisory.is_bound() && (is_observed || is_fetched_in_parts) {
             self.warn_of_unread_calls();
             return None;
         }

@@ -22,9 +22,9 @@ use hypertide_proto::{
 use hypertide_runtime::Error;
 use hypertide_storage::{ClaimAnswer, Tombstone, WantedPlaces};
 
+use super::lost_attempts::{LostAttempts, MatchedRows};
 use crate::{
     place_claims::{PlaceClaims, probe_places},
-    row_places::has_keyless_rows,
     waits::{Blocker, LOOK_INTERVAL, LockTarget, LockWait},
     writer::{RETRY_DELAY, Writer},
 };
@@ -53,17 +53,10 @@ pub(crate) struct StatementPlaces {
     /// Places whose change has ended the current attempt.
     pub(super) lost: ChunkPlaces,
     /// For each table, the rows of the first attempt that lost one of them.
-    first_matches: BTreeMap<TableId, MatchedRows>,
+    pub(super) first_matches: BTreeMap<TableId, MatchedRows>,
+    pub(super) lost_attempts: Option<LostAttempts>,
     /// The wait of [`Writer::pause_for_holder`], which lasts through several attempts.
     pub(crate) polling: Option<LockWait>,
-}
-
-/// The rows of one table that an attempt has found.
-#[derive(Debug)]
-struct MatchedRows {
-    count: u64,
-    /// `None` unless keys identify all of them.
-    places: Option<BTreeSet<u64>>,
 }
 
 /// A replica's refusal of a reservation.
@@ -105,51 +98,6 @@ impl Writer {
             .claims
             .as_mut()
             .is_some_and(|claims| std::mem::take(&mut claims.has_skipped_range))
-    }
-
-    /// Notes the end of an attempt to update or delete rows of a table. Returns true if it `is_done`, and has changed rows
-    /// that an earlier one had not matched.
-    pub fn has_gained_rows(&mut self, table: &Table, is_done: bool) -> bool {
-        let changes = self.statement.changes.iter().filter(|(id, _)| *id == table.id);
-        let matched: u64 = changes.map(|(_, rows)| rows.updated + rows.deleted).sum();
-        if !is_done {
-            self.note_matches(table, matched);
-            return false;
-        }
-        let Some(first) = self.statement.places.first_matches.remove(&table.id) else {
-            return false;
-        };
-        // A row that both attempts have found gives them at least one common place.
-        let common = first.places.zip(self.find_key_places(table));
-        let common = common.map(|(first, last)| first.intersection(&last).count() as u64);
-        matched > first.count || common.is_some_and(|common| matched > common)
-    }
-
-    /// Keeps the rows that an attempt had matched, if it is the first to lose one of them.
-    pub fn note_matches(&mut self, table: &Table, count: u64) {
-        if self.statement.places.has_lost_rows
-            && !self.statement.places.first_matches.contains_key(&table.id)
-        {
-            let places = self.find_key_places(table).filter(|places| places.len() as u64 >= count);
-            self.statement.places.first_matches.insert(table.id, MatchedRows { count, places });
-        }
-        self.statement.places.lost.clear();
-    }
-
-    /// Returns the places that the current attempt has asked for in a table, if all are those of keys.
-    fn find_key_places(&self, table: &Table) -> Option<BTreeSet<u64>> {
-        if !self.has_scopes() || has_keyless_rows(table) {
-            return None;
-        }
-        let image = self.context.catalog.image();
-        let mut all = BTreeSet::new();
-        for wanted in self.statement.places.won.values().chain(self.statement.places.lost.values())
-        {
-            if image.catalog.chunk(wanted.chunk)?.table == table.id {
-                all.extend(wanted.places.as_ref()?);
-            }
-        }
-        Some(all)
     }
 
     /// Prepares a wait for rows without a key. Each update gives such a row another place, so the earlier claims are of no use,
@@ -277,6 +225,7 @@ impl Writer {
 
     /// Claims the places that an attempt has reserved, before it is undone.
     pub(in crate::writer) async fn claim_won_places(&mut self) {
+        self.statement.places.lost.clear();
         let won = std::mem::take(&mut self.statement.places.won);
         if !self.has_undo_parts() {
             return;

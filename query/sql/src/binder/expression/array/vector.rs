@@ -41,6 +41,14 @@ impl Binder<'_> {
         let subscript = Operand::new(subscript.kind, subscript.pg_type, NOWHERE);
         Ok(self.operate("+", subscript, Operand::text("1", NOWHERE))?.scalar)
     }
+
+    /// Warns of a column that is a vector cast to an array. Only the cast itself knows its first subscript.
+    pub(in crate::binder) fn warn_of_shifted_array(&self, name: &str, value: &Scalar) {
+        if !value.pg_type.is_vector() && counts_from_zero(value) {
+            self.schema
+                .warn(format!("the subscripts of column \"{name}\" begin at 1 instead of 0"));
+        }
+    }
 }
 
 /// Returns the variant of a function that fits the first subscript of its first argument.

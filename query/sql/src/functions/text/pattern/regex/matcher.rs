@@ -184,12 +184,18 @@ impl<'a> Matcher<'a> {
                 continue;
             };
             let count = stack.len();
-            // An empty match only helps to reach the minimum.
-            let useless = end == begin && count >= min;
-            if (useless && end != span.end) || !self.assign(child, &(begin..end)) {
+            let is_last = end == span.end;
+            // An empty match only helps to reach the minimum. As in PostgreSQL, none follows the match that ends the text.
+            let rest =
+                || self.text.get(end..span.end).map_or(0, |rest| rest.chars().take(min).count());
+            let is_useless = match is_last {
+                true => count < min,
+                false => end == begin && (count >= min || min - count < rest()),
+            };
+            if is_useless || !self.assign(child, &(begin..end)) {
                 continue;
             }
-            if end == span.end && count >= min {
+            if is_last {
                 return true;
             }
             if bounds.max.is_none_or(|max| count < max) {
