@@ -183,6 +183,7 @@ async fn the_source_is_verified_and_read_whole() {
         (":p%40ss@127.0.0.1", "require other.crt", 1, "no encrypted connection"),
         (":p%40ss@127.0.0.1", "disable", 1, "pg_hba.conf"),
         (":wrong@127.0.0.1", "require", 1, "password authentication failed"),
+        ("@127.0.0.1", "require", 1, "--source-password-file"),
         (":p@ss@127.0.0.1", "require", 2, "%40"),
     ] {
         assert_output(&cluster.run(&["import", &url(login, mode), "--dry-run"]), code, &[words]);

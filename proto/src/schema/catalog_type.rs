@@ -204,7 +204,7 @@ impl ColumnType {
         if let Self::Catalog(own) = self { EnumOid::of_oid(own.oid) } else { None }
     }
 
-    /// `character varying` without a length. Only a declaration gives a column this type; otherwise it gets `text`.
+    /// `character varying` without a length. [`Self::of_catalog`] gives `text` instead, which all cluster versions have.
     pub const UNLIMITED_VARCHAR: Self = Self::Varchar(u32::MAX);
 
     /// Returns the first cluster version in which columns can have this type.

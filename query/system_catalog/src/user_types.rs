@@ -94,12 +94,18 @@ impl<'a> UserTypes<'a> {
         };
         self.check_dimensions(named)?;
         let base = self.base_type(named);
-        let varchar = ColumnType::UNLIMITED_VARCHAR;
-        if base == PgType::VARCHAR && self.image.catalog.cluster_version() >= varchar.since() {
-            return Ok(varchar);
-        }
-        let own = base.to_column().filter(|_| named.enum_id().is_some());
+        let own =
+            self.to_column(base).filter(|_| base == PgType::VARCHAR || named.enum_id().is_some());
         Ok(own.map_or_else(|| column_type(sql_type), Ok)?)
+    }
+
+    /// Returns the type of a new column for values of a base type; `None` if columns cannot have it.
+    pub fn to_column(self, base: PgType) -> Option<ColumnType> {
+        let varchar = ColumnType::UNLIMITED_VARCHAR;
+        match base == PgType::VARCHAR && self.image.catalog.cluster_version() >= varchar.since() {
+            true => Some(varchar),
+            false => base.to_column(),
+        }
     }
 
     /// Returns true if a table or a view has this name.

@@ -84,8 +84,11 @@ impl Replicas {
 
     /// Returns a commit after the snapshot that changed one of the places, or whose places are no longer known.
     pub(super) fn possible_change(&self, request: PlaceRequest<'_>) -> Option<Csn> {
-        let known = self.chunks.get(&request.chunk)?.known;
-        self.known_change(request).or((known > request.snapshot).then_some(known))
+        self.known_change(request).or_else(|| self.forgotten_commit(request))
+    }
+
+    fn forgotten_commit(&self, request: PlaceRequest<'_>) -> Option<Csn> {
+        Some(self.chunks.get(&request.chunk)?.known).filter(|known| *known > request.snapshot)
     }
 
     /// Returns a commit after the snapshot that changed one of the places.
@@ -93,6 +96,15 @@ impl Replicas {
     /// A lock counts as a change if the epoch may have begun after the snapshot. The request may then renew a reservation that
     /// only other replicas knew, and both transactions would have held the place at the same time.
     pub(super) fn known_change(&self, request: PlaceRequest<'_>) -> Option<Csn> {
+        self.find_change(request, |commit| request.strength.conflicts_with(commit.strength))
+    }
+
+    /// Like [`Self::known_change`], among the commits that `conflict`.
+    fn find_change(
+        &self,
+        request: PlaceRequest<'_>,
+        conflict: impl Fn(&CommittedPlaces) -> bool,
+    ) -> Option<Csn> {
         let replica = self.chunks.get(&request.chunk)?;
         let ignores_locks = replica
             .epoch_start
@@ -109,11 +121,7 @@ impl Replicas {
                 .overlaps(ScopedPlaces { hashes: commit.all.as_deref(), scope: commit.scope }),
         };
         let mut later = replica.reserved.range(request.snapshot.next()..);
-        later
-            .find(|(_, commit)| {
-                request.strength.conflicts_with(commit.strength) && is_change(commit)
-            })
-            .map(|(csn, _)| *csn)
+        later.find(|(_, commit)| conflict(commit) && is_change(commit)).map(|(csn, _)| *csn)
     }
 
     /// Returns the pending transactions with reservations in a chunk.
@@ -137,15 +145,20 @@ impl Replicas {
             .map(|held| held.txn)
     }
 
-    /// Answers like a claim for which only pending deletes count as holders, but claims nothing.
+    /// Answers like a claim for which only pending deletes count as holders, but claims nothing. For `KeyShare`, only the
+    /// removal of a key is a change, however strongly its commit had locked the row.
     pub(crate) fn probe_places(&self, txn: Option<TxnId>, wanted: &WantedPlaces) -> ClaimAnswer {
         let request = wanted.request_of(txn.unwrap_or(UNNUMBERED));
         let deletes = |one: &Tombstone| one.takes_rows() && one.places().overlaps(request.places);
         let mut parts = self.parts_of_others(request.txn, request.chunk);
-        match parts.find(|rows| rows.reservation().is_some_and(deletes)) {
-            Some(rows) => ClaimAnswer::Blocked(vec![rows.key.txn]),
-            None => ClaimAnswer::Granted { changed: self.possible_change(request).is_some() },
+        if let Some(rows) = parts.find(|rows| rows.reservation().is_some_and(deletes)) {
+            return ClaimAnswer::Blocked(vec![rows.key.txn]);
         }
+        let change = match request.strength == LockStrength::KeyShare {
+            true => self.find_change(request, |commit| commit.removes_keys),
+            false => self.known_change(request),
+        };
+        ClaimAnswer::Granted { changed: change.or(self.forgotten_commit(request)).is_some() }
     }
 
     /// Returns true if another transaction holds a single row only as a part of a range of time.

@@ -17,7 +17,7 @@ use hypertide_proto::{
 
 use super::{Commit, Replica, Replicas, Rows};
 use crate::{
-    PlaceScope, Tombstone, store::DELETES_COST_MAX, tables::RecentReservations,
+    PlaceScope, Tombstone, TombstoneRole, store::DELETES_COST_MAX, tables::RecentReservations,
     tombstone::ScopedPlaces,
 };
 
@@ -35,6 +35,8 @@ pub(super) struct CommittedPlaces {
     pub(super) changed: ChangedPlaces,
     /// The greatest strength with which it held one of them.
     pub(super) strength: LockStrength,
+    /// False if every row that it deleted has a new version with the same keys.
+    pub(super) removes_keys: bool,
 }
 
 /// The reserved places that a commit changed. It only locked the others.
@@ -133,6 +135,8 @@ impl Replica {
         let tombstones = parts.iter().filter_map(|rows| rows.reservation());
         let Some(strength) = tombstones.clone().map(Tombstone::strength).max() else { return };
         let (all, scope) = ScopedPlaces::merge(tombstones.clone().map(Tombstone::places));
+        let removes_keys =
+            tombstones.clone().any(|one| one.role == TombstoneRole::Change && one.takes_rows());
         let mut changed = ChangedPlaces::All;
         if !tombstones.clone().all(|one| one.role.is_change()) {
             let changes = tombstones.filter(|one| one.role.is_change());
@@ -142,7 +146,7 @@ impl Replica {
                 changed = ChangedPlaces::Listed(hashes);
             }
         }
-        self.keep_reserved(csn, CommittedPlaces { all, scope, changed, strength });
+        self.keep_reserved(csn, CommittedPlaces { all, scope, changed, strength, removes_keys });
     }
 
     /// Replaces the reservations of the commits up to `to` by those of the replica from which they were copied.
@@ -162,6 +166,7 @@ impl Replica {
                     scope: scopes.get(&csn).copied().unwrap_or(PlaceScope::UNBOUNDED),
                     changed: ChangedPlaces::All,
                     strength: LockStrength::Update,
+                    removes_keys: true,
                 },
             );
         }

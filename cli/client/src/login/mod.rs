@@ -285,7 +285,7 @@ impl Login {
     pub(crate) fn explained(&self, error: anyhow::Error) -> anyhow::Error {
         match (LoginRefusal::of(&error), &self.authority, self.password.get()) {
             (Some(LoginRefusal::Authorization), None, _) => {
-                error.context(format!("on a secured cluster, this command {NEEDS_AUTHORITY}"))
+                anyhow::anyhow!("{error:#}; on a secured cluster, this command {NEEDS_AUTHORITY}")
             }
             (Some(_), None, _) => error.context(format!("this command {NEEDS_AUTHORITY}")),
             (Some(LoginRefusal::WrongPassword), _, Some(Password { origin, .. })) => {

@@ -23,15 +23,23 @@ impl LoginRefusal {
         if let Some(refusal) = error.downcast_ref::<Self>() {
             return Some(*refusal);
         }
-        let state = match error.downcast_ref::<tokio_postgres::Error>() {
-            // This error of tokio-postgres has neither a code nor a public kind.
-            Some(own) if own.source().is_some_and(|why| why.to_string() == "password missing") => {
-                return Some(Self::MissingPassword);
-            }
-            Some(own) => own.code()?.clone(),
-            None => SqlState::from_code(&sqlstate(error)?),
-        };
-        match state {
+        match error.downcast_ref::<tokio_postgres::Error>() {
+            Some(own) => Self::of_postgres(own),
+            None => Self::of_state(&SqlState::from_code(&sqlstate(error)?)),
+        }
+    }
+
+    /// Like [`Self::of`], for an error of tokio-postgres.
+    pub fn of_postgres(error: &tokio_postgres::Error) -> Option<Self> {
+        // This error has neither a code nor a public kind.
+        match error.source().is_some_and(|cause| cause.to_string() == "password missing") {
+            true => Some(Self::MissingPassword),
+            false => Self::of_state(error.code()?),
+        }
+    }
+
+    fn of_state(state: &SqlState) -> Option<Self> {
+        match *state {
             SqlState::INVALID_PASSWORD => Some(Self::WrongPassword),
             SqlState::INVALID_AUTHORIZATION_SPECIFICATION => Some(Self::Authorization),
             _ => None,

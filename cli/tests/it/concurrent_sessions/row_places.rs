@@ -53,13 +53,13 @@ async fn many_rows_hold_their_range_of_time_and_other_rows_give_a_warning() {
         run(&holder, &format!("BEGIN; UPDATE m SET v = 2 WHERE d = 2; {more}")).await;
         let update = run(&other, "UPDATE m SET v = v + 1 WHERE d = 2");
         while_blocked(&holder, update, run(&holder, "COMMIT")).await;
-        assert_eq!(warnings().contains("had not matched before"), warns);
+        assert_eq!(warnings().contains("ran again"), warns);
     }
     let take_first =
         "UPDATE m SET v = -1 WHERE d = 2 AND t = (SELECT min(t) FROM m WHERE d = 2 AND v >= 0)";
     run(&holder, &format!("BEGIN; {take_first}")).await;
     while_blocked(&holder, run(&other, take_first), run(&holder, "COMMIT")).await;
-    assert!(warnings().contains("had not matched before"));
+    assert!(warnings().contains("ran again"));
 
     run(&other, "BEGIN; DECLARE c CURSOR FOR SELECT t FROM m WHERE d = 2 ORDER BY t FOR UPDATE")
         .await;
@@ -79,8 +79,6 @@ async fn many_rows_hold_their_range_of_time_and_other_rows_give_a_warning() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_statement_that_runs_again_warns_if_postgresql_would_have_used_older_rows() {
-    const GAINED: &str = "had not matched before";
-    const NEWER: &str = "newer rows of";
     let cluster = Cluster::start(1, 1);
     let holder = cluster.connect("a1").await;
     let (other, mut warnings) = connect_with_notices(&cluster, "a1").await;
@@ -88,6 +86,8 @@ async fn a_statement_that_runs_again_warns_if_postgresql_would_have_used_older_r
         &holder,
         "CREATE TABLE t (id int PRIMARY KEY, v int); CREATE TABLE u (id int PRIMARY KEY, v int);
          CREATE TABLE triggered (id int PRIMARY KEY, v int); CREATE SEQUENCE s;
+         CREATE TABLE keyless (v int); CREATE TABLE child (id int REFERENCES u ON DELETE CASCADE);
+         CREATE FUNCTION of_u() RETURNS int STABLE LANGUAGE plpgsql AS 'BEGIN RETURN (SELECT max(v) FROM u); END';
          CREATE FUNCTION is_two(int) RETURNS bool LANGUAGE plpgsql
            AS 'BEGIN PERFORM nextval(''s''); RETURN $1 = 2; END';
          CREATE FUNCTION pass() RETURNS trigger LANGUAGE plpgsql
@@ -97,34 +97,50 @@ async fn a_statement_that_runs_again_warns_if_postgresql_would_have_used_older_r
     .await;
     let first = "UPDATE t SET v = 2 WHERE id = 1";
     let both = "UPDATE t SET v = 2 WHERE id = 1; UPDATE u SET v = 2";
+    let locked = "SELECT FROM t FOR UPDATE; UPDATE t SET v = 2; INSERT INTO t VALUES (3, 3)";
     let swap = "UPDATE t SET v = 1 - v";
-    let join = "SELECT * FROM t JOIN u USING (id) FOR UPDATE OF t";
-    let pop = "UPDATE t SET v = 9 WHERE id = (SELECT id FROM t WHERE v < 2 ORDER BY id LIMIT 1 FOR UPDATE)";
     let upsert = "INSERT INTO t SELECT * FROM u ON CONFLICT (id) DO UPDATE SET v = excluded.v";
-    for (held, waiting, expected) in [
-        (first, "UPDATE t SET v = v + 1", None),
-        (first, "SELECT * FROM t FOR UPDATE", None),
-        (first, pop, None),
-        (first, join, None),
-        (first, upsert, None),
-        (both, join, Some(NEWER)),
-        (both, upsert, Some(NEWER)),
-        (both, "WITH d AS (DELETE FROM t) UPDATE u SET v = 0 WHERE v = 2", Some(NEWER)),
-        (first, "SELECT * FROM t a JOIN t b USING (id) FOR UPDATE OF a", Some(NEWER)),
-        (first, "UPDATE t SET v = (SELECT max(v) FROM t)", Some(NEWER)),
-        (swap, "SELECT * FROM t WHERE v = 1 FOR UPDATE", Some(GAINED)),
-        ("UPDATE triggered SET v = 2", "UPDATE triggered SET v = 0 WHERE is_two(v)", Some(GAINED)),
+    for (held, waiting, warns) in [
+        (first, "UPDATE t SET v = v + 1", false),
+        (first, "SELECT * FROM t FOR UPDATE", false),
+        (locked, "SELECT * FROM t WHERE id = 1 FOR UPDATE", false),
+        (
+            first,
+            "UPDATE t SET v = 9 WHERE id = (SELECT id FROM t ORDER BY id LIMIT 1 FOR UPDATE)",
+            false,
+        ),
+        (first, upsert, false),
+        ("DELETE FROM t", "UPDATE t SET v = 0", false),
+        (first, "SELECT * FROM t JOIN u USING (v) FOR UPDATE OF t", true),
+        (both, upsert, true),
+        (both, "WITH d AS (DELETE FROM t) UPDATE u SET v = 0 WHERE v = 2", true),
+        (both, "UPDATE t SET v = of_u() WHERE id = 1", true),
+        (first, "UPDATE t SET v = (SELECT max(v) FROM t)", true),
+        (swap, "SELECT * FROM t WHERE v = 1 LIMIT 5 FOR UPDATE", true),
+        ("DELETE FROM t; INSERT INTO t VALUES (1, 8)", "UPDATE t SET v = 0 WHERE id = 1", true),
+        ("UPDATE keyless SET v = 1 - v", "DELETE FROM keyless WHERE v = 1", true),
+        (
+            "UPDATE child SET id = 1; UPDATE u SET v = 1 WHERE id = 2",
+            "DELETE FROM u WHERE v = 1",
+            true,
+        ),
+        (
+            "INSERT INTO t VALUES (4, 4)",
+            "MERGE INTO t USING (VALUES (4)) x (id) ON t.id = x.id WHEN NOT MATCHED THEN INSERT VALUES (4, 5)",
+            true,
+        ),
+        ("UPDATE triggered SET v = 2", "UPDATE triggered SET v = 0 WHERE is_two(v)", true),
     ] {
         run(
             &holder,
-            "DELETE FROM t; DELETE FROM u; DELETE FROM triggered; INSERT INTO u VALUES (1, 1);
-             INSERT INTO t VALUES (1, 1), (2, 0); INSERT INTO triggered VALUES (1, 1)",
+            "DELETE FROM t; DELETE FROM u; DELETE FROM triggered; DELETE FROM keyless;
+             INSERT INTO t VALUES (1, 1), (2, 0); INSERT INTO u VALUES (1, 1), (2, 0);
+             INSERT INTO triggered VALUES (1, 1); INSERT INTO keyless VALUES (1), (0); INSERT INTO child VALUES (1)",
         )
         .await;
         run(&holder, &format!("BEGIN; {held}")).await;
         while_blocked(&holder, run(&other, waiting), run(&holder, "COMMIT")).await;
-        let said = warnings();
-        assert!(expected.map_or(said.is_empty(), |part| said.contains(part)), "{waiting}: {said}");
+        assert_eq!(warnings().contains("ran again"), warns, "{held}; {waiting}");
     }
 }
 

@@ -108,7 +108,10 @@ impl SourceDatabase {
             Ok(client)
         };
         let connected = match tokio::time::timeout(CONNECT_TIME, connecting).await {
-            Ok(connected) => connected.map_err(in_words),
+            Ok(connected) => connected.map_err(|error| match LoginRefusal::of_postgres(&error) {
+                Some(missing @ LoginRefusal::MissingPassword) => anyhow!(missing),
+                _ => in_words(error),
+            }),
             Err(_) => Err(anyhow!("no answer within {} s", CONNECT_TIME.as_secs())),
         };
         connected.with_context(|| match self.config.get_hosts().first() {

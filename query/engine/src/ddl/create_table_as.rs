@@ -83,7 +83,10 @@ pub(super) fn columns_of(
             let unsupported = || {
                 Error::unsupported(format_args!("a column of type {}", format_type(column.pg_type)))
             };
-            Ok(Column::new(&name, column.pg_type.to_column().ok_or_else(unsupported)?))
+            Ok(Column::new(
+                &name,
+                frame.user_types().to_column(column.pg_type).ok_or_else(unsupported)?,
+            ))
         });
     let mut columns = TableSchema::of(columns.collect::<Result<_, Error>>()?);
     for (at, column) in columns.columns.iter_mut().enumerate() {

@@ -11,7 +11,7 @@ pub(super) mod view_options;
 use hypertide_meta::catalog::{
     CaggChange, Command, MaterializedChange, Reject, Relation, RelationChange, Table, TableChange,
 };
-use hypertide_proto::schema::{Column, TableSchema};
+use hypertide_proto::schema::{Column, ColumnType, TableSchema};
 use hypertide_runtime::{Error, access::Right};
 use hypertide_sql::parser::{
     definition::materialized_view::{
@@ -167,7 +167,11 @@ async fn set_schema(session: &mut Session, view: Relation<'_>, schema: &str) -> 
 
 /// Refuses a prebuilt table that lacks the columns which the view needs, or whose rows obey rules of their own.
 fn check_prebuilt(table: &Table, needed: &TableSchema) -> Result<(), Error> {
-    let describe = |column: &Column| format!("{} {}", column.name, column.column_type);
+    // Views from before release 0.4 have `text` in place of `varchar`.
+    let describe = |column: &Column| match column.column_type {
+        ColumnType::UNLIMITED_VARCHAR => format!("{} {}", column.name, ColumnType::Text),
+        other => format!("{} {other}", column.name),
+    };
     let needed: Vec<String> = needed.columns.iter().map(describe).collect();
     let columns = &table.columns.columns;
     if columns.iter().map(describe).collect::<Vec<_>>() == needed

@@ -268,8 +268,7 @@ async fn run_planned(
     snapshot.own = writer.written();
     let frame = session.frame_of(snapshot)?;
     let frame = explained::record_attempt(session, prepared, frame);
-    let parameters = frame.declared_parameters();
-    let mut bound = plan_query::bind_change(&frame, ast, parameters).await?;
+    let mut bound = plan_query::bind_change(&frame, ast, frame.declared_parameters()).await?;
     let _abandon_calls = frame.link.abandoned.drop_guard_ref();
     let mut copies = CopiedTables::watch(&frame);
     let parts = bound.steps.iter().map(|step| &step.part).chain([&bound.body]);
@@ -324,28 +323,38 @@ async fn run_planned(
     }
     let result = statement.run(session, &mut writer, &mut bound.body).await?;
     copies.note();
-    finish(session, prepared, writer, result, triggers, identified).await
+    let acted = run_actions(session, &mut writer, triggers).await;
+    acted.inspect_err(|_| writer.note_failed_attempt(frame.snapshot.csn, std::iter::empty()))?;
+    finish(session, prepared, writer, result, identified).await
+}
+
+/// Runs the referential actions and the AFTER triggers of a statement.
+async fn run_actions(
+    session: &mut Session,
+    writer: &mut LentWriter,
+    mut triggers: StatementTriggers,
+) -> Result<(), Error> {
+    if !writer.statement.keys.removed.is_empty() {
+        Box::pin(referential_actions::run(session, writer, &mut triggers)).await?;
+    }
+    if !triggers.is_empty() {
+        Box::pin(triggers.finish(session, writer)).await?;
+    }
+    Ok(())
 }
 
 /// Commits the rows of a statement or leaves them to its transaction block, and returns its reply.
 async fn finish(
     session: &mut Session,
     prepared: &Prepared,
-    mut writer: LentWriter,
+    writer: LentWriter,
     PartResult { count, returned }: PartResult,
-    mut triggers: StatementTriggers,
     identified: Option<IdentifiedWrites>,
 ) -> Result<Reply, Error> {
     let command = prepared.statement.properties().tag;
     // Before the commit, because drivers answer this error by running the statement again.
     if let Some((schema, _)) = returned.as_ref().filter(|_| prepared.columns.is_some()) {
         prepared.check_result(schema)?;
-    }
-    if !writer.statement.keys.removed.is_empty() {
-        Box::pin(referential_actions::run(session, &mut writer, &mut triggers)).await?;
-    }
-    if !triggers.is_empty() {
-        Box::pin(triggers.finish(session, &mut writer)).await?;
     }
     let count = session.end_write(writer, count, identified).await?;
     Ok(match returned {

@@ -382,6 +382,10 @@ impl Schema for SessionSchema<'_> {
         self.frame.warn(message);
     }
 
+    fn has_user_types(&self) -> bool {
+        self.frame.snapshot.defining().catalog.user_types().next().is_some()
+    }
+
     fn precedes_catalog(&self, schema: &str) -> bool {
         let path = self.frame.path.existing(&self.frame.snapshot.image, true);
         path.into_iter().take_while(|own| *own != "pg_catalog").any(|own| own == schema)

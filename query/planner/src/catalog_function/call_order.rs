@@ -162,6 +162,7 @@ pub fn find_batched_calls(relation: &mut Relation, outer: &StateUse) -> Option<&
             {
                 Some("a subquery in a sorted select list")
             }
+            _ if reads_changed_setting(part) => Some("a sorted select list"),
             _ if has_computed_cut(part) => Some("a query with a computed LIMIT or OFFSET"),
             Relation::Limit(cut) if cut.fetch.as_ref().is_some_and(is_end) => {
                 RowPipeline::of(part).batched_source
@@ -219,6 +220,22 @@ fn has_calling_subquery(list: &Relation) -> bool {
             && needs_order(value)
     };
     !is_single_row(input) && add.iter().any(|(_, value)| value.any(&mut is_calling))
+}
+
+/// Returns true if one column of a sorted select list only reads settings that another changes. PostgreSQL may compute it before the sort.
+fn reads_changed_setting(list: &Relation) -> bool {
+    let Relation::Map { input, add } = list else { return false };
+    if !matches!(&**input, Relation::Limit(sort) if !sort.order.is_empty()) {
+        return false;
+    }
+    let uses =
+        add.iter().map(|(_, value)| StateUse::merge(CallCensus::of_scalar(value).counts.keys()));
+    let (readers, writers): (Vec<_>, Vec<_>) = uses.partition(|used| used.changes.is_empty());
+    let mut changed = StateUse::merge(&writers);
+    changed
+        .changes
+        .retain(|state| matches!(state, SharedState::Settings | SharedState::BuiltInSettings));
+    changed.affects(&StateUse::merge(&readers))
 }
 
 /// Keeps the rows in order on their way to the calls. `has_marks` is true if the query has marked calls.

@@ -166,6 +166,11 @@ pub trait Schema {
     /// Sends a warning with the result of the statement.
     fn warn(&self, _message: String) {}
 
+    /// Returns true if a user has created a type.
+    fn has_user_types(&self) -> bool {
+        false
+    }
+
     /// Returns true if the search path has a schema before `pg_catalog`.
     fn precedes_catalog(&self, _schema: &str) -> bool {
         false

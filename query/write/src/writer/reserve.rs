@@ -85,7 +85,7 @@ impl Writer {
                     tombstones.iter_mut().for_each(|(_, one)| one.snapshot = snapshot);
                     return self.reserve_and_write(table, &tombstones, rows, deadline).await;
                 }
-                add_places(&mut self.statement.places.lost, &tombstones);
+                Box::pin(self.note_lost(table, &tombstones)).await;
                 return Err(self.run_again());
             }
         }

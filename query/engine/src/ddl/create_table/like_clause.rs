@@ -90,10 +90,11 @@ impl<'a> LikeClause<'a> {
                 .collect());
         }
         let copy = |column: ColumnDescription<'_>| {
-            let column_type = column.pg_type.to_column().ok_or_else(|| {
-                let name = self.frame.user_types().shown_name(column.pg_type);
-                Error::unsupported(format_args!("a column of type {name}"))
-            })?;
+            let column_type =
+                self.frame.user_types().to_column(column.pg_type).ok_or_else(|| {
+                    let name = self.frame.user_types().shown_name(column.pg_type);
+                    Error::unsupported(format_args!("a column of type {name}"))
+                })?;
             let domain =
                 self.frame.snapshot.image.catalog.column_domain(column.declared_type().oid);
             Ok(NewColumn::plain(Column { domain, ..Column::new(column.name, column_type) }))

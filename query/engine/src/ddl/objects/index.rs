@@ -5,7 +5,7 @@ use hypertide_runtime::Error;
 use hypertide_sql::parser::{
     DropRelations, definition::object::AlteredName, table_options::OptionChange,
 };
-use hypertide_system_catalog::indexes::{RelationIndex, find_index};
+use hypertide_system_catalog::indexes::{IndexOrigin, RelationIndex, find_index};
 use sqlparser::ast::ObjectName;
 
 use super::{object_command, propose, skip_missing};
@@ -64,6 +64,13 @@ pub(super) async fn drop_all(
             Ok(index) => {
                 frame.rights.check_drops(&[index.relation.id()])?;
                 let command = drop_command(&index)?;
+                if matches!(index.origin, IndexOrigin::Constraint { .. }) {
+                    let message = format_args!(
+                        "dropping index {} also drops its unique constraint",
+                        index.name()
+                    );
+                    session.notice("WARNING", "01000", message);
+                }
                 let mut links = frame.snapshot.image.catalog.foreign_keys_to(index.relation.id());
                 links.retain(|link| dropped.cascade && link.unique_key().name == index.name());
                 commands.extend(foreign_keys::drop_dependent(session, &links));

@@ -1,14 +1,11 @@
 //! Warnings for a statement that ran again after a wait, and so read a newer snapshot.
 //!
-//! PostgreSQL keeps its first snapshot, and reads only the changed rows of its target again. The results can differ if
-//!
-//! - more rows of the target match now, or others;
-//! - the statement also reads rows in another role, as in a join or a subquery, and their table has changed.
+//! PostgreSQL keeps its first snapshot, and reads only the changed rows of its target again. The results are certainly equal if the
+//! statement reads nothing else, and finds no row that it had not found before. Otherwise it warns.
 
 use std::collections::BTreeMap;
 
 use hypertide_meta::catalog::{Catalog, Table};
-use hypertide_planner::catalog_function::state_use::{SharedState, StateUse};
 use hypertide_proto::ids::TableId;
 use hypertide_sql::binder::{
     statement::{Action, Part},
@@ -18,56 +15,45 @@ use hypertide_write::writer::Writer;
 
 use crate::session::Frame;
 
-/// Returns a table that has changed since the first attempt, and that a part reads other than as its target.
-pub(super) fn find_newer_table<'a>(
-    frame: &'a Frame,
-    writer: &Writer,
-    part: &mut Part,
-) -> Option<&'a Table> {
-    let lost = writer.lost_attempts()?;
+/// Warns before a part runs again, if it reads other rows than those of the targets that it has lost.
+pub(super) fn check_reads(frame: &Frame, writer: &Writer, part: &mut Part) {
+    let Some(lost) = writer.lost_attempts() else { return };
     let catalog = &frame.snapshot.image.catalog;
     let mut reads = BTreeMap::<TableId, i32>::new();
-    for query in part.queries_mut() {
-        count_scans(catalog, &query.relation, &mut reads);
-        for state in StateUse::of_query(&query.relation).reads {
-            if let SharedState::Table(table) = state {
-                *reads.entry(table).or_default() += 1;
-            }
-        }
-    }
-    for target in targets_of(frame, part).iter().filter(|own| lost.targets.contains(&own.id)) {
-        *reads.entry(target.id).or_default() -= 1;
-    }
+    part.queries_mut().iter().for_each(|query| count_scans(catalog, &query.relation, &mut reads));
+    let mut targets = targets_of(frame, part);
+    targets.retain(|target| lost.targets.contains(&target.id));
+    // A changed row can have other partners, even in a table that has not changed.
+    let is_joined = !targets.is_empty() && reads.values().sum::<i32>() > 1;
+    let is_merge =
+        matches!(part, Part::Change(change) if matches!(change.action, Action::Merge(_)));
+    targets.iter().for_each(|target| *reads.entry(target.id).or_default() -= 1);
     let has_changed = |id| catalog.chunks_of(id).any(|chunk| chunk.last_csn > lost.snapshot);
-    catalog.table(reads.into_iter().find(|(id, count)| *count > 0 && has_changed(*id))?.0)
+    if is_joined || is_merge || reads.into_iter().any(|(id, count)| count > 0 && has_changed(id)) {
+        warn(frame);
+    }
 }
 
-pub(super) fn warn_of_newer_table(frame: &Frame, table: &Table) {
-    warn(frame, format_args!("may have read newer rows of \"{}\"", table.name));
+/// Warns after a part has run again, if it calls a routine that reads the statement's snapshot.
+pub(super) fn check_calls(frame: &Frame, writer: &Writer) {
+    if writer.lost_attempts().is_some() && frame.link.calls_stable_routine() {
+        warn(frame);
+    }
 }
 
-/// Notes the `count` rows that an attempt has matched in its targets. If it `is_done`, warns if the first had not matched all.
+/// Notes the `count` rows that an attempt has matched in a target. If it `is_done`, warns unless the first had matched them.
 pub(super) fn compare_matches(
     frame: &Frame,
     writer: &mut Writer,
     table: &Table,
-    matches: Matches,
+    count: u64,
     is_done: bool,
 ) {
     if !is_done {
-        writer.note_matches(table, matches.count);
-    } else if writer.has_gained_rows(table, matches.count, matches.is_limited) {
-        let name = &table.name;
-        warn(frame, format_args!("has taken rows of \"{name}\" that it had not matched before"));
+        writer.note_matches(table, count);
+    } else if writer.may_have_other_rows(table, count) {
+        warn(frame);
     }
-}
-
-/// The rows that an attempt has changed or locked in a table.
-#[derive(Clone, Copy)]
-pub(super) struct Matches {
-    pub(super) count: u64,
-    /// True if a LIMIT has chosen them.
-    pub(super) is_limited: bool,
 }
 
 /// Returns the tables whose existing rows a part finds by a query, and then changes or locks.
@@ -81,8 +67,8 @@ pub(super) fn targets_of<'a>(frame: &'a Frame, part: &Part) -> Vec<&'a Table> {
     targets.into_iter().filter_map(|own| catalog.table_named(&own.schema, &own.name)).collect()
 }
 
-fn warn(frame: &Frame, what: std::fmt::Arguments<'_>) {
-    frame.warn(format!("the statement ran again after a concurrent change, and {what}"));
+fn warn(frame: &Frame) {
+    frame.warn("the statement ran again after a concurrent change, so it may have used rows that were committed while it waited".to_owned());
 }
 
 fn count_scans(catalog: &Catalog, relation: &Relation, reads: &mut BTreeMap<TableId, i32>) {

@@ -36,9 +36,7 @@ use hypertide_write::{
 };
 
 use super::{
-    PartResult, RunningStatement,
-    newer_rows::{Matches, compare_matches},
-    parent_keys::ParentKeys,
+    PartResult, RunningStatement, newer_rows::compare_matches, parent_keys::ParentKeys,
     skip_locked::FreeRowSearch,
 };
 use crate::{
@@ -122,13 +120,12 @@ impl RunningStatement<'_> {
             }
         };
         let count = choices.iter().map(|choice| choice.mask.true_count() as u64).sum();
-        let matches = Matches { count, is_limited: fetch.is_some() || skips };
         let returned =
             self.reserve_choices(writer, query, candidates, choices, skip as usize).await;
         if returned.is_err() || writer.lost_attempts().is_some() {
             for locked in &query.tables {
                 let table = find_lockable(self.frame, &locked.table)?;
-                compare_matches(self.frame, writer, &table, matches, returned.is_ok());
+                compare_matches(self.frame, writer, &table, count, returned.is_ok());
             }
         }
         let returned = returned?;

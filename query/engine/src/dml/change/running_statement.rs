@@ -14,11 +14,7 @@ use hypertide_sql::binder::{
 use hypertide_write::{kept_rows::KeptRows, writer::Writer};
 use sqlparser::ast::Values;
 
-use super::{
-    ChangedRows, TableChange, explained,
-    newer_rows::{self, Matches},
-    table_of,
-};
+use super::{ChangedRows, TableChange, explained, newer_rows, table_of};
 use crate::{
     Session,
     dml::{insert, update_delete, update_delete::triggered_rows},
@@ -61,7 +57,9 @@ impl<'a> RunningStatement<'a> {
     ) -> Result<PartResult, Error> {
         let recorder = &self.frame.ctx.statement().recorder;
         recorder.iter().for_each(|recorder| recorder.begin_part(explained::name_part(part)));
-        let newer = newer_rows::find_newer_table(self.frame, writer, part);
+        if !self.triggers.is_in_action {
+            newer_rows::check_reads(self.frame, writer, part);
+        }
         let stages = self.find_stages(session, part)?;
         let result = if let Some(stages) = stages
             && let Part::Change(change) = &*part
@@ -75,9 +73,6 @@ impl<'a> RunningStatement<'a> {
         };
         self.end_attempt(writer, part, result.is_ok());
         let result = result?;
-        if let Some(table) = newer.filter(|_| !self.triggers.is_in_action) {
-            newer_rows::warn_of_newer_table(self.frame, table);
-        }
         recorder.iter().for_each(|recorder| recorder.end_part(result.count));
         Ok(result)
     }
@@ -88,12 +83,14 @@ impl<'a> RunningStatement<'a> {
             return;
         }
         let targets = newer_rows::targets_of(self.frame, part);
-        if !is_done {
-            writer.note_failed_attempt(self.frame.snapshot.csn, targets.iter().map(|own| own.id));
+        match is_done {
+            true => newer_rows::check_calls(self.frame, writer),
+            false => writer
+                .note_failed_attempt(self.frame.snapshot.csn, targets.iter().map(|own| own.id)),
         }
         if let (Part::Change(_), [table]) = (part, targets.as_slice()) {
-            let matches = Matches { count: writer.count_matches(table), is_limited: false };
-            newer_rows::compare_matches(self.frame, writer, table, matches, is_done);
+            let count = writer.count_matches(table);
+            newer_rows::compare_matches(self.frame, writer, table, count, is_done);
         }
     }
 

@@ -13,7 +13,7 @@ use hypertide_planner::compiled_expression::CompiledQuery;
 use hypertide_runtime::Error;
 use hypertide_write::{kept_rows::KeptRows, writer::Writer};
 
-use super::{ChangedRows, PartResult, StatementTriggers, TableChange, finish};
+use super::{ChangedRows, PartResult, StatementTriggers, TableChange, finish, run_actions};
 use crate::{
     Prepared, Reply, Session,
     dml::{
@@ -111,9 +111,8 @@ impl<'a> UnplannedInsert<'a> {
             let rows = Box::pin(self.return_rows(session, query, &changed.rows)).await?;
             result.returned = Some((Arc::clone(&query.columns), rows));
         }
-        finish(session, self.prepared, writer, result, StatementTriggers::default(), identified)
-            .await
-            .map(Some)
+        run_actions(session, &mut writer, StatementTriggers::default()).await?;
+        finish(session, self.prepared, writer, result, identified).await.map(Some)
     }
 
     /// Returns the compiled form for the catalog of the snapshot; `None` also if it needs another kind of snapshot.

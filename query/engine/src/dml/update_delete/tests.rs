@@ -278,12 +278,11 @@ fn no_update_of_a_counter_is_lost() {
                     must(&cluster, &mut session, "INSERT INTO t VALUES (3, 1, 0)", "INSERT 0 1");
                 }
                 // The rows lie in two chunks, of which two sessions may win one each.
-                must(
-                    &cluster,
-                    &mut session,
-                    "UPDATE t SET v = v + 1 WHERE time IN (1, 101)",
-                    "UPDATE 2",
-                );
+                let said =
+                    cluster.run(&mut session, "UPDATE t SET v = v + 1 WHERE time IN (1, 101)");
+                // Without a key, a statement that has waited cannot prove that it took the same rows.
+                let said = said.lines().filter(|line| !line.contains("the statement ran again"));
+                assert_eq!(said.collect::<Vec<_>>(), ["UPDATE 2"]);
                 if is_block {
                     must(&cluster, &mut session, "COMMIT", "COMMIT");
                 }

@@ -104,6 +104,11 @@ impl PlanLink {
         self.sets_config.load(Ordering::Relaxed) || !lock(&self.bound).is_empty()
     }
 
+    /// Returns true if the statement calls a routine that is STABLE or IMMUTABLE.
+    pub(crate) fn calls_stable_routine(&self) -> bool {
+        lock(&self.bound).iter().any(|bound| !bound.code.is_volatile)
+    }
+
     /// Returns true if the statement calls a routine for which a detached session does not suffice.
     pub(crate) fn needs_session(&self) -> bool {
         self.sets_config.load(Ordering::Relaxed)

@@ -24,7 +24,6 @@ pub(super) use cast::title;
 pub(super) use comparison::is_ordered;
 pub(super) use literal::text_of;
 pub(super) use operator::{logic, operator_name};
-
 use sqlparser::ast::{CastKind, Expr, UnaryOperator};
 
 use self::array::row;
@@ -69,10 +68,12 @@ impl Binder<'_> {
             }
             _ => binder.bind_condition(expr),
         });
-        if let (Some(_), Ok(value)) = (&self.notes, &bound) {
-            self.note_expression(expr, &value.scalar);
+        let bound = bound?;
+        self.warn_of_shifted_operands(&bound.scalar);
+        if self.notes.is_some() {
+            self.note_expression(expr, &bound.scalar);
         }
-        bound
+        Ok(bound)
     }
 
     /// Binds the expressions that are true or false by their form, and CASE.

@@ -137,9 +137,19 @@ impl Binder<'_> {
         Ok(BoundQuery { sources, domains, ..BoundQuery::new(ordered(relation, order), output) })
     }
 
-    /// Warns of a record for a client that has a field of a type such as `regclass`.
+    /// Warns of a value for a client that shows OIDs where PostgreSQL shows names.
     fn warn_of_numbered_fields(&self, value: &Scalar) {
-        if value.pg_type != PgType::RECORD || self.schema.variables().is_some() {
+        if self.schema.variables().is_some() {
+            return;
+        }
+        if catalog().element_of(value.pg_type) == Some(PgType::REGTYPE)
+            && self.schema.has_user_types()
+        {
+            self.schema.warn(
+                "an array of regtype shows the OIDs of users' types; cast it to text[]".to_owned(),
+            );
+        }
+        if value.pg_type != PgType::RECORD {
             return;
         }
         for (name, pg_type) in self.fields_of(value) {

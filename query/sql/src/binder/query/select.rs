@@ -184,7 +184,7 @@ impl Binder<'_> {
             let message = format_args!("target lists can have at most {COLUMNS_MAX} entries");
             return Err(Error::of("54011", message).into());
         }
-        targets.iter().for_each(|(name, value)| self.warn_of_shifted_array(name, &value.scalar));
+        targets.iter().for_each(|(_, value)| self.warn_of_shifted_array(&value.scalar));
         let target = |(name, value)| Target { name, value, is_hidden: false };
         Ok(targets.into_iter().map(target).collect())
     }

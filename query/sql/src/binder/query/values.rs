@@ -40,6 +40,7 @@ impl Binder<'_> {
                 return Err(BindError::new(start, error));
             }
             for (column, value) in columns.iter_mut().zip(row) {
+                self.warn_of_shifted_array(&value.scalar);
                 column.push(value);
             }
         }

@@ -2,9 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use hypertide_meta::catalog::Table;
+use hypertide_meta::catalog::{Chunk, Table};
 use hypertide_proto::ids::{Csn, TableId};
+use hypertide_storage::Tombstone;
 
+use super::row_wait::{ChunkPlaces, add_places};
 use crate::{row_places::has_keyless_rows, writer::Writer};
 
 /// The attempts of the running statement that have lost rows.
@@ -54,16 +56,27 @@ impl Writer {
         }
     }
 
-    /// Returns true if the `count` rows that the last attempt has matched include some that the first had not. Below a LIMIT,
-    /// other rows take the place of lost ones in PostgreSQL too, so only their number is compared.
-    pub fn has_gained_rows(&mut self, table: &Table, count: u64, is_limited: bool) -> bool {
-        let Some(first) = self.statement.places.first_matches.remove(&table.id) else {
-            return false;
-        };
-        // A row that both attempts have found gives them at least one common place.
-        let common = first.places.filter(|_| !is_limited).zip(self.find_key_places(table));
-        let common = common.map(|(first, last)| first.intersection(&last).count() as u64);
-        count > first.count || common.is_some_and(|common| count > common)
+    /// Returns true if the `count` rows that the last attempt has matched may include one that the first had not. Only keys can
+    /// prove the opposite, and only if none was removed meanwhile: another row may have it now.
+    pub fn may_have_other_rows(&self, table: &Table, count: u64) -> bool {
+        let places = &self.statement.places;
+        let Some(first) = places.first_matches.get(&table.id) else { return false };
+        let both = first.places.as_ref().zip(self.find_key_places(table));
+        let are_same = count <= first.count
+            && !places.has_lost_keys
+            && both.is_some_and(|(first, last)| last.is_subset(first));
+        count > 0 && !are_same
+    }
+
+    /// Notes the tombstones that a commit has refused, and asks whether it has removed one of their keys.
+    pub(super) async fn note_lost(&mut self, table: &Table, tombstones: &[(Chunk, Tombstone)]) {
+        add_places(&mut self.statement.places.lost, tombstones);
+        if self.has_scopes() && !has_keyless_rows(table) && !self.statement.places.has_lost_keys {
+            let mut removed = ChunkPlaces::new();
+            add_places(&mut removed, tombstones);
+            self.drop_undisturbed(&mut removed).await;
+            self.statement.places.has_lost_keys = !removed.is_empty();
+        }
     }
 
     /// Returns the places that the current attempt has asked for in a table, if all are those of keys.

@@ -54,6 +54,8 @@ pub(crate) struct StatementPlaces {
     pub(super) lost: ChunkPlaces,
     /// For each table, the rows of the first attempt that lost one of them.
     pub(super) first_matches: BTreeMap<TableId, MatchedRows>,
+    /// True if the commit that ended an attempt may have deleted one of its rows, or changed a key.
+    pub(super) has_lost_keys: bool,
     pub(super) lost_attempts: Option<LostAttempts>,
     /// The wait of [`Writer::pause_for_holder`], which lasts through several attempts.
     pub(crate) polling: Option<LockWait>,
@@ -134,7 +136,7 @@ impl Writer {
     }
 
     /// Removes the chunks in which nobody changes the rows. A claim would also wait for mere locks, and need a record in the log.
-    async fn drop_undisturbed(&mut self, wanted: &mut ChunkPlaces) {
+    pub(super) async fn drop_undisturbed(&mut self, wanted: &mut ChunkPlaces) {
         let txn = self.reserves().then(|| self.txn.id());
         // In READ COMMITTED, a committed update that has kept the keys makes no difference.
         let strength =

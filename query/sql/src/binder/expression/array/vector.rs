@@ -42,11 +42,27 @@ impl Binder<'_> {
         Ok(self.operate("+", subscript, Operand::text("1", NOWHERE))?.scalar)
     }
 
-    /// Warns of a column that is a vector cast to an array. Only the cast itself knows its first subscript.
-    pub(in crate::binder) fn warn_of_shifted_array(&self, name: &str, value: &Scalar) {
+    /// Warns if a value is a vector cast to an array. Its reader will not know the first subscript.
+    pub(in crate::binder) fn warn_of_shifted_array(&self, value: &Scalar) {
         if !value.pg_type.is_vector() && counts_from_zero(value) {
-            self.schema
-                .warn(format!("the subscripts of column \"{name}\" begin at 1 instead of 0"));
+            let message =
+                "the subscripts of a vector that is cast to an array begin at 1 instead of 0 here";
+            self.schema.warn(message.to_owned());
+        }
+    }
+
+    /// Warns of such operands, unless the expression only reads their elements or knows their first subscript.
+    pub(in crate::binder) fn warn_of_shifted_operands(&self, value: &Scalar) {
+        let is_aware = match &value.kind {
+            ScalarKind::Element(..) | ScalarKind::Slice(..) | ScalarKind::AnyElement { .. } => true,
+            ScalarKind::Cast(_, cast) => matches!(cast, Cast::Elements(_)),
+            ScalarKind::Call(function, _) => {
+                function.returns_set || catalog().element_of(value.pg_type).is_none()
+            }
+            _ => false,
+        };
+        if !is_aware {
+            value.each_operand(&mut |operand| self.warn_of_shifted_array(operand));
         }
     }
 }
