@@ -13,7 +13,7 @@ use metrics::{counter, describe_counter, describe_gauge, gauge};
 use metrics_exporter_prometheus::PrometheusBuilder;
 
 /// Names and descriptions of the gauges.
-const GAUGES: [(&str, &str); 24] = [
+const GAUGES: [(&str, &str); 25] = [
     ("hypertide_program_version", "Newest cluster version that the program of this node supports"),
     ("hypertide_cluster_version", "Cluster version in the catalog"),
     ("hypertide_catalog_differs", "1 if the catalog of another access node differs from this one"),
@@ -36,6 +36,7 @@ const GAUGES: [(&str, &str); 24] = [
     ("hypertide_segment_bytes", "Size of all segments"),
     ("hypertide_memory_rows_bytes", "Memory used by rows that are not flushed to a segment yet"),
     ("hypertide_cache_bytes", "Memory used by cached segment blocks"),
+    ("hypertide_index_bytes", "Memory used by the indexes of ordinary tables"),
     ("hypertide_disk_free_bytes", "Free disk space"),
     ("hypertide_open_files", "Open chunk files"),
     (
@@ -154,6 +155,7 @@ pub(crate) fn of_data(node: &DataNode, identity: Option<&Identity>) {
     set("hypertide_pending_oldest_seconds", oldest.as_secs_f64());
     let cache = store.cache_stats();
     set("hypertide_cache_bytes", cache.bytes as f64);
+    set("hypertide_index_bytes", store.index_bytes() as f64);
     count("hypertide_cache_hits_total", cache.hits);
     count("hypertide_cache_misses_total", cache.misses);
     let integrity = store.integrity_stats();

@@ -44,8 +44,8 @@ pub use hypertide_proto::schema::OLDER_ROWS_KEY;
 pub use node::{DataNode, Membership, NodeConfig, TransferStats};
 pub use remains::{RemainingReplica, Remains};
 pub use scan::{
-    Answer, Asked, ColumnAnswer, Latest, LatestBy, OwnParts, RowsSince, Scan, ScanRequest,
-    ScanShortcuts, ScanStats, Seen, TextFilter, Top,
+    Answer, Asked, ColumnAnswer, IndexLookup, Latest, LatestBy, OwnParts, RowsSince, Scan,
+    ScanRequest, ScanShortcuts, ScanStats, Seen, TextFilter, Top,
 };
 pub use store::{
     ChunkReport, ChunkSpec, ChunkState, ChunkStore, Part, StoreConfig,
@@ -53,6 +53,7 @@ pub use store::{
     check::{CheckReport, Fault},
     contain::quiet_contained_panics,
     disk::{Disk, FileDisk},
+    indexes::IndexKey,
     key_lookup::{FoundRows, KEY_LOOKUP_TIMEOUT, KeyLookup},
     order::{CompressionSpec, OrderBy},
     retries::FailedTask,

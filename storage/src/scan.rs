@@ -4,8 +4,8 @@
 //! reads as little as possible, in this order:
 //!
 //! ```text
-//! segments   excluded by zone map, or because no series in them matches
-//! blocks     excluded by zone map, because they hold no matching series, by the filter cache or by a Bloom filter
+//! segments   excluded by zone map, because no series in them matches, or by an index      (scan/indexed.rs)
+//! blocks     excluded by zone map, because they hold no matching series or indexed row, by the filter cache or a Bloom filter
 //! rows       the columns of the predicate are decoded, and rows that fail it are excluded      (scan/blocks.rs)
 //! columns    the other columns are decoded, only where rows remain
 //! ```
@@ -24,6 +24,7 @@
 //! `docs/internals/benchmarks.md` has the measured speeds.
 
 mod blocks;
+mod indexed;
 mod latest;
 mod listed;
 mod numbers;
@@ -42,6 +43,7 @@ use hypertide_proto::{
 pub(crate) use self::blocks::older;
 use self::{
     blocks::Blocks,
+    indexed::IndexedRows,
     latest::Finder,
     recent::RecentCursor,
     since::PassingShare,
@@ -49,6 +51,7 @@ use self::{
 };
 pub use self::{
     blocks::{ScanShortcuts, TextFilter},
+    indexed::IndexLookup,
     latest::{Latest, LatestBy, Seen},
     listed::{Answer, Asked, ColumnAnswer},
     since::RowsSince,
@@ -153,6 +156,7 @@ struct Candidate {
     segment: Arc<Segment>,
     /// Row ranges of matching series, in order; `None` if all rows may match.
     series: Option<Arc<Vec<Range<u64>>>>,
+    indexed: IndexedRows,
 }
 
 /// The remaining work of a scan.
@@ -185,6 +189,8 @@ pub struct Scan {
     finder: Option<Finder>,
     /// Selects the useful rows in a top-k scan.
     best: Option<BestRows>,
+    lookups: Arc<[IndexLookup]>,
+    has_built_index: bool,
     stats: ScanStats,
     ended: bool,
     on_damage: OnDamage,
@@ -217,6 +223,8 @@ impl Scan {
             narrowed: Vec::new(),
             finder: None,
             best: None,
+            lookups: Arc::default(),
+            has_built_index: false,
             stats,
             ended: false,
             on_damage,
@@ -288,8 +296,11 @@ impl Scan {
         if visible && predicate.may_pass(|column| segment.zone(column)) {
             let series = segment.rows_of_series(predicate).map(Arc::new);
             if series.as_ref().is_none_or(|series| !series.is_empty()) {
-                self.stats.blocks += segment.block_count() as u64;
-                return Some(Candidate { segment, series });
+                let indexed = self.look_up(&segment);
+                if !matches!(&indexed, IndexedRows::Listed(rows) if rows.is_empty()) {
+                    self.stats.blocks += segment.block_count() as u64;
+                    return Some(Candidate { segment, series, indexed });
+                }
             }
         }
         self.stats.segments_skipped += 1;
@@ -307,7 +318,7 @@ impl Scan {
         let predicate = &self.request.predicate;
         let may = visible
             && self.blocks.share_since(segment, Some(block)) != PassingShare::None
-            && !candidate.at(block).series.is_empty()
+            && !candidate.at(block).is_empty()
             && predicate.may_pass(|column| segment.block_zone(block, column));
         if !may {
             self.stats.blocks_skipped += 1;
@@ -387,7 +398,13 @@ impl Candidate {
                 blocks::Series::Some(within.map(inside).collect())
             }
         };
-        blocks::Place { segment: Arc::clone(&self.segment), block, series }
+        blocks::Place {
+            segment: Arc::clone(&self.segment),
+            block,
+            series,
+            indexed: self.indexed.within(&rows),
+            is_looked_up: !matches!(self.indexed, IndexedRows::Unknown),
+        }
     }
 }
 

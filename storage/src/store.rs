@@ -59,6 +59,7 @@ pub(crate) mod handle;
 pub(crate) mod held;
 pub(crate) mod history;
 pub(crate) mod identity;
+pub(crate) mod indexes;
 pub(crate) mod key_lookup;
 mod lease;
 mod load;
@@ -471,7 +472,13 @@ impl ChunkStore {
     /// Returns the hit counters and the size of the extent cache.
     #[must_use]
     pub fn cache_stats(&self) -> CacheStats {
-        self.inner.files.cache_stats()
+        self.inner.files.caches().extents.stats()
+    }
+
+    /// Returns the memory of the indexes of segments, in bytes.
+    #[must_use]
+    pub fn index_bytes(&self) -> usize {
+        self.inner.files.caches().indexes.bytes()
     }
 
     /// Reports the replicas of these chunks (all if empty).

@@ -42,9 +42,10 @@ pub use plan_recorder::{ExplainedPart, PlanRecorder};
 pub use remote_fragment::{RemoteFragmentExec, Spread};
 pub use run_aggregate::RunAggregateExec;
 pub use scan::{
-    AnswerExec, Binding, CHUNK_COLUMN, ChunkScanExec, JoinKeysExec, KeyFilter, ScanOrder, ScanPlan,
-    ScanRows, ScanSpec, ScanTotals, ScannedChunk, State, TextCondition, TextsExec, TopBuckets,
-    bind, count_rows, fixes_value, partition_scans, scanned_field,
+    AnswerExec, Binding, CHUNK_COLUMN, ChunkScanExec, ExpressionLookup, JoinKeysExec, KeyFilter,
+    ScanIndex, ScanOrder, ScanPlan, ScanRows, ScanSpec, ScanTotals, ScannedChunk, State,
+    TextCondition, TextsExec, TopBuckets, bind, count_rows, fixes_value, partition_scans,
+    scanned_field,
 };
 pub use snapshot::Snapshot;
 pub use snapshot_lease::{SnapshotLease, SnapshotLeases};

@@ -48,6 +48,8 @@ pub struct StatementContext {
     pub pushdown: bool,
     /// True if scans may answer from zone maps and skip rows that cannot reach the result.
     pub summaries: bool,
+    /// True if scans of ordinary tables may use their indexes.
+    pub uses_indexes: bool,
     /// The ways in which scans may skip blocks.
     pub shortcuts: ScanShortcuts,
     /// True if the statement uses the plan cache.

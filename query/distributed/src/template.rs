@@ -1,4 +1,4 @@
-//! Templates: fragments without the predicate and the chunks of their scan.
+//! Templates: fragments without the predicate, the indexes and the chunks of their scan.
 //!
 //! All executions of a cached plan send the same template. So the access node encodes it once, and a data node decodes and
 //! prepares it once.
@@ -14,7 +14,7 @@ use datafusion::{
 use hypertide_proto::predicate::{Predicate, Term, Test, Value};
 use serde::{Deserialize, Serialize};
 
-use super::{ChunkScanExec, ScanSpec, fixes_value, scan::ScannedChunk};
+use super::{ChunkScanExec, ScanIndex, ScanSpec, fixes_value, scan::ScannedChunk};
 
 /// A fragment as it is sent to one data node.
 #[derive(Clone, Debug)]
@@ -28,13 +28,15 @@ pub(super) struct EncodedFragment {
 #[derive(Debug, Serialize, Deserialize)]
 pub struct TemplateRows {
     predicate: Predicate,
+    indexes: Vec<ScanIndex>,
     chunks: Vec<ScannedChunk>,
 }
 
 impl TemplateRows {
     /// Encodes the rows of a scan.
     pub(super) fn encode(spec: ScanSpec) -> Result<Bytes> {
-        let bytes = rmp_serde::to_vec(&Self { predicate: spec.predicate, chunks: spec.chunks });
+        let ScanSpec { predicate, indexes, chunks, .. } = spec;
+        let bytes = rmp_serde::to_vec(&Self { predicate, indexes, chunks });
         bytes.map(Bytes::from).map_err(|error| DataFusionError::External(Box::new(error)))
     }
 
@@ -45,7 +47,8 @@ impl TemplateRows {
 
     /// Returns the scan of a template over these rows.
     pub fn applied_to(self, template: &ScanSpec) -> ScanSpec {
-        ScanSpec { predicate: self.predicate, chunks: self.chunks, ..template.clone() }
+        let Self { predicate, indexes, chunks } = self;
+        ScanSpec { predicate, indexes, chunks, ..template.clone() }
     }
 }
 
@@ -54,7 +57,12 @@ pub(super) fn without_rows(spec: &ScanSpec) -> ScanSpec {
     let blank =
         |term: &Term| Term { column: term.column.clone(), test: Test::In(vec![Value::Int(0)]) };
     let terms = spec.predicate.terms.iter().filter(|term| fixes_value(term)).map(blank).collect();
-    ScanSpec { predicate: Predicate { terms }, chunks: Vec::new(), ..spec.clone() }
+    ScanSpec {
+        predicate: Predicate { terms },
+        indexes: Vec::new(),
+        chunks: Vec::new(),
+        ..spec.clone()
+    }
 }
 
 /// Copies a template for one execution: its operators get state of their own, and its scan this specification.

@@ -6,6 +6,7 @@ mod compatibility;
 mod compiled_writes;
 mod current_row;
 mod functions;
+mod indexes;
 mod interrupt;
 mod locks;
 mod memory;

@@ -141,7 +141,7 @@ struct RowTraits {
 }
 
 impl RowTraits {
-    fn of(ScanRows { predicate, plan }: &ScanRows) -> Self {
+    fn of(ScanRows { predicate, plan, indexes: _ }: &ScanRows) -> Self {
         let condition = |term: &Term| (term.column.clone(), fixes_value(term));
         Self {
             conditions: predicate.terms.iter().map(condition).collect(),

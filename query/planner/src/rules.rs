@@ -4,8 +4,8 @@
 //! partial and which final, and which sorts have a limit.
 //!
 //! After each rule the plan can run and returns the same rows. With push-down off, fragments stay as small as `scan_remotely`
-//! makes them. A data node applies [`filter_texts_in_scans`], [`filter_by_join_keys`], [`merge_stored_partials`], [`group_by_ids`],
-//! [`yield_in_joins()`], [`aggregate_in_one_step`], [`prepare_expressions()`] and [`group_by_runs()`] to its fragments.
+//! makes them. A data node applies [`look_up_expressions`], [`filter_texts_in_scans`], [`filter_by_join_keys`], [`merge_stored_partials`],
+//! [`group_by_ids`], [`yield_in_joins()`], [`aggregate_in_one_step`], [`prepare_expressions()`] and [`group_by_runs()`] to its fragments.
 //! [`keep_source_order`] is for plans of INSERT only.
 //! [`spill_joins`] is the last step on both kinds of nodes.
 
@@ -47,7 +47,10 @@ use hypertide_sql::interrupt::check_interrupt;
 pub(crate) use join_keys::filter_by_join_keys;
 pub(crate) use partial_merge::merge_stored_partials;
 pub(crate) use prepare_expressions::{prepare_expression, prepare_expressions};
-pub(crate) use push_down::{aggregate::aggregate_in_one_step, text_filters::filter_texts_in_scans};
+pub(crate) use push_down::{
+    aggregate::aggregate_in_one_step, expression_lookups::look_up_expressions,
+    text_filters::filter_texts_in_scans,
+};
 pub use single_rows::copy_row;
 pub(crate) use single_rows::pass_single_rows;
 pub(crate) use source_order::keep_source_order;

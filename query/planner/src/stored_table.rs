@@ -12,7 +12,7 @@ use datafusion::{
     physical_plan::ExecutionPlan,
 };
 use hypertide_distributed::{
-    ChunkScanExec, ScanPlan, ScanRows, ScanSpec, Snapshot, StatementContext,
+    ChunkScanExec, ScanIndex, ScanPlan, ScanRows, ScanSpec, Snapshot, StatementContext,
     route::{Fragment, ScanChunk, route},
     scanned_field,
 };
@@ -134,15 +134,23 @@ impl StoredTable {
         let kept = within.chain(dropped).filter(|chunk| is_needed(chunk));
         let mut chunks: Vec<_> = kept.map(|chunk| ScanChunk::new(&self.table, chunk)).collect();
         chunks.sort_by_key(|chunk| chunk.id);
+        let predicate = prune::predicate(&self.table, filters);
+        let indexes = match statement.uses_indexes {
+            true => ScanIndex::all_of(&statement.snapshot.defining().catalog, &self.table),
+            false => Vec::new(),
+        };
+        let rows = chunks.iter().map(|chunk| chunk.rows).sum();
+        let found =
+            indexes.iter().filter_map(|own| own.estimate_rows(&self.table, &predicate, rows));
         let plan = ScanPlan {
             fragments: self.route(&chunks, statement)?,
             names: catalog.data_nodes().map(|node| (node.id(), node.name.clone())).collect(),
             excluded: total - chunks.len(),
-            rows: chunks.iter().map(|chunk| chunk.rows).sum(),
+            rows: found.fold(rows, u64::min),
             pushdown: statement.pushdown,
             summaries: statement.summaries,
         };
-        Ok(ScanRows { predicate: prune::predicate(&self.table, filters), plan: Arc::new(plan) })
+        Ok(ScanRows { predicate, indexes, plan: Arc::new(plan) })
     }
 
     /// Returns true if another transaction has created and filled the table after the snapshot, to which it looks empty.

@@ -1,6 +1,7 @@
 //! Reads the matching rows of a block: first the columns of the predicate, then the others, if any rows remain.
 
 mod columns;
+mod looked_up;
 mod selection;
 mod shortcuts;
 mod text_filter;
@@ -9,7 +10,7 @@ use std::{cell::OnceCell, collections::BTreeMap, ops::Range, sync::Arc};
 
 use arrow::{
     array::{ArrayRef, Int32Array, RecordBatch},
-    buffer::BooleanBuffer,
+    buffer::{BooleanBuffer, ScalarBuffer},
     compute,
     datatypes::{DataType, Field, SchemaRef},
 };
@@ -62,6 +63,10 @@ pub(super) struct Place {
     pub(super) segment: Arc<Segment>,
     pub(super) block: usize,
     pub(super) series: Series,
+    /// The rows that an index has found, in order.
+    pub(super) indexed: Option<Vec<Range<usize>>>,
+    /// True if few rows are wanted by their key. The cache of columns then serves the block.
+    pub(super) is_looked_up: bool,
 }
 
 /// The rows of a block whose series match.
@@ -73,9 +78,11 @@ pub(super) enum Series {
     Some(Vec<Range<usize>>),
 }
 
-impl Series {
-    pub(super) const fn is_empty(&self) -> bool {
-        matches!(self, Self::Some(ranges) if ranges.is_empty())
+impl Place {
+    /// Returns true if the series or an index leave no row.
+    pub(super) fn is_empty(&self) -> bool {
+        matches!(&self.series, Series::Some(ranges) if ranges.is_empty())
+            || self.indexed.as_ref().is_some_and(Vec::is_empty)
     }
 }
 
@@ -130,7 +137,7 @@ impl Blocks {
         self.known = Some(columns);
     }
 
-    fn file(&self) -> &ChunkFile {
+    pub(super) fn file(&self) -> &ChunkFile {
         self.file.as_ref().expect("a scan with segments has a file")
     }
 
@@ -247,17 +254,21 @@ impl Blocks {
         decoded: &mut BTreeMap<usize, ArrayRef>,
         stats: &mut ScanStats,
     ) -> Result<Option<RowSelection>, Error> {
-        let Place { segment, block, series } = place;
-        let name = self.filter_name(place);
+        let Place { segment, block, series, indexed, .. } = place;
+        // An index may exclude rows by other conditions than those in this name.
+        let name = indexed.is_none().then(|| self.filter_name(place)).flatten();
         if self.deletes.as_ref().is_some_and(|deletes| deletes.is_dead((segment.key(), *block)))
             || name.as_ref().is_some_and(|name| self.is_known_empty(name))
-            || self.is_excluded_by_bloom_filter(place, stats)?
+            || (indexed.is_none() && self.is_excluded_by_bloom_filter(place, stats)?)
         {
             return Ok(None);
         }
         let range = segment.block_rows(*block);
         let mut left = RowSelection::all((range.end - range.start) as usize);
         if let Series::Some(ranges) = series {
+            left.and(&mask_of(left.rows, ranges));
+        }
+        if let Some(ranges) = indexed {
             left.and(&mask_of(left.rows, ranges));
         }
         self.leave_out_failing(place, &Arc::clone(&self.terms), (&mut left, decoded), stats)?;
@@ -288,6 +299,9 @@ impl Blocks {
             arrays.push(match (constant, decoded.get(&position)) {
                 (Some(constant), _) => constant,
                 (None, Some(array)) => filter.apply(array)?,
+                (None, None) if place.is_looked_up => {
+                    filter.apply(&self.cached_column(place, position, stats)?)?
+                }
                 (None, None) => {
                     match self.decode_selected(place, (position, &wanted), left, stats)? {
                         Some(selected) => selected,
@@ -411,7 +425,7 @@ impl Blocks {
         if since.share_of(&place.segment, Some(place.block)) != PassingShare::All {
             let times = self.deciding(place, Some(&since.column), decoded, stats)?;
             let times = times.ok_or_else(|| since.no_time())?;
-            left.and(&since.passing(&times, self.csns(place, stats)?.into_iter().map(Csn))?);
+            left.and(&since.passing(&times, self.csns(place, stats)?.iter().copied().map(Csn))?);
         }
         Ok(())
     }
@@ -447,7 +461,14 @@ impl Blocks {
     }
 
     /// Returns the commits of a block's rows.
-    fn csns(&mut self, place: &Place, stats: &mut ScanStats) -> Result<Vec<u64>, Error> {
+    fn csns(&mut self, place: &Place, stats: &mut ScanStats) -> Result<ScalarBuffer<u64>, Error> {
+        if place.is_looked_up {
+            return self.cached_csns(place, stats);
+        }
+        self.decode_csns(place, stats).map(ScalarBuffer::from)
+    }
+
+    fn decode_csns(&mut self, place: &Place, stats: &mut ScanStats) -> Result<Vec<u64>, Error> {
         let Place { segment, block, .. } = place;
         let extent = self.extent(segment, segment.csn_place(*block), stats)?;
         let csns = segment.decode_csns(*block, &extent);
@@ -462,7 +483,7 @@ impl Blocks {
         (left, decoded): (&mut RowSelection, &mut BTreeMap<usize, ArrayRef>),
         stats: &mut ScanStats,
     ) -> Result<(), Error> {
-        let Place { segment, block, series } = place;
+        let Place { segment, block, series, .. } = place;
         for term in terms {
             if left.count() == 0 {
                 return Ok(());
@@ -491,7 +512,10 @@ impl Blocks {
                 slot.insert(self.decode(place, (position, wanted), stats)?);
             }
             if let Some(array) = decoded.get(&position) {
-                left.and(exact::passing(&term.test, array).values());
+                match place.indexed {
+                    Some(_) => left.test_each(&term.test, array)?,
+                    None => left.and(exact::passing(&term.test, array).values()),
+                }
             }
         }
         Ok(())
@@ -518,7 +542,20 @@ impl Blocks {
         Ok(decoded.get(&position).map(Arc::clone))
     }
 
+    /// Returns a column in the wanted type, or in its stored one if the block is looked up.
     fn decode(
+        &mut self,
+        place: &Place,
+        column: (usize, DataType),
+        stats: &mut ScanStats,
+    ) -> Result<ArrayRef, Error> {
+        match place.is_looked_up {
+            true => self.cached_column(place, column.0, stats),
+            false => self.decode_stored(place, column, stats),
+        }
+    }
+
+    fn decode_stored(
         &mut self,
         place: &Place,
         (position, wanted): (usize, DataType),

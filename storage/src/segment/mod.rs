@@ -48,7 +48,7 @@
 //! - Zone maps in the header and Bloom filters decide whether a block is read. They never exclude a matching row.
 //! - Stored bytes are not trusted: every frame is verified on every read, sizes are bounded by what the rows can take,
 //!   and any fault is returned as a [`SegmentError`].
-//! - Segments deliberately have no deletes, row versions or value indexes. A new encoding gets a new number; the format
+//! - Segments deliberately store no deletes, row versions or value indexes. A new encoding gets a new number; the format
 //!   version stays the same.
 
 mod bloom;
@@ -66,6 +66,7 @@ mod sketch;
 mod stats;
 #[cfg(test)]
 mod tests;
+mod value_index;
 
 pub use decode::Segment;
 pub use encode::{EncodeOptions, EncodedSegment, encode, encode_with};
@@ -73,6 +74,7 @@ pub use error::SegmentError;
 pub(crate) use reframe::Reframe;
 pub(crate) use size::batch_bytes;
 pub(crate) use sketch::Sketch;
+pub(crate) use value_index::{ValueIndex, ValueIndexBuilder};
 
 pub use crate::codec::Effort;
 

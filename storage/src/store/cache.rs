@@ -5,6 +5,7 @@
 //!   saves the lookup in the file, the copy and the checksum. Only the decoding remains.
 //! - The cache of rows holds the few rows of a block that a scan for last values has chosen. Dashboards ask for the same ones
 //!   again and again, and each would cost the decoding of a whole block for every column.
+//! - The cache of columns holds the decoded blocks in which an index has found rows, so that one row does not cost a block.
 //! - The filter cache holds the blocks in which no row passed a predicate.
 
 use std::{
@@ -13,18 +14,27 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-use arrow::{array::RecordBatch, datatypes::SchemaRef};
+use arrow::{
+    array::{ArrayRef, RecordBatch},
+    datatypes::SchemaRef,
+};
 use bytes::Bytes;
 
+use super::indexes::SegmentIndexes;
 use crate::segment::SegmentKey;
 
 /// A single entry may take at most the budget divided by this number.
 const SHARE: usize = 8;
+/// Indexes, and likewise the cache of columns, may take the memory for rows divided by this number.
+const LOOKUP_SHARE: usize = 8;
 /// Estimated memory overhead of an entry, in bytes.
 const ENTRY_BYTES: usize = 128;
 
 /// Unique name of an extent: file, segment, number.
 pub(crate) type ExtentName = ([u8; 16], u64, usize);
+
+/// Unique name of a column's block: segment, block, position. The commit numbers follow the last column.
+pub(crate) type ColumnName = (SegmentKey, usize, usize);
 
 /// The caches of a store.
 #[derive(Debug)]
@@ -35,15 +45,21 @@ pub(crate) struct StoreCaches {
     pub(crate) rows: LruCache<RowsName, RecordBatch>,
     /// The filter cache.
     pub(crate) empty_blocks: LruCache<FilterName, ()>,
+    /// Decoded blocks, in their stored type.
+    pub(crate) columns: LruCache<ColumnName, ArrayRef>,
+    pub(crate) indexes: SegmentIndexes,
 }
 
 impl StoreCaches {
-    /// Creates caches with `extent_bytes` for extents, half as much for rows, and an eighth for the filter cache.
-    pub(crate) fn new(extent_bytes: usize) -> Self {
+    /// Creates caches with `extent_bytes` for extents, half as much for rows, and an eighth for the filter cache. Indexes and
+    /// columns get a share of `memory_bytes`.
+    pub(crate) fn new(extent_bytes: usize, memory_bytes: usize) -> Self {
         Self {
             extents: LruCache::new(extent_bytes),
             rows: LruCache::new(extent_bytes / 2),
             empty_blocks: LruCache::new(extent_bytes / 8),
+            columns: LruCache::new(memory_bytes / LOOKUP_SHARE),
+            indexes: SegmentIndexes::new(memory_bytes / LOOKUP_SHARE),
         }
     }
 }

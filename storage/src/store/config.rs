@@ -11,7 +11,8 @@ pub struct StoreConfig {
     pub flush_bytes: usize,
     /// Committed rows are flushed at this age.
     pub flush_age: Duration,
-    /// Memory for rows that are not flushed yet, in bytes. Writers wait when it is full.
+    /// Memory for rows that are not flushed yet, in bytes. Writers wait when it is full. Indexes and the columns that
+    /// they lead to take up to a quarter of that in addition.
     pub memory_bytes: usize,
     /// The rows of a transaction spill to a file beyond this size in bytes, or beyond an eighth of the memory.
     pub spill_bytes: usize,

@@ -9,7 +9,7 @@ use std::{
 use hypertide_proto::ids::ChunkId;
 
 use super::{
-    cache::{CacheStats, StoreCaches},
+    cache::StoreCaches,
     disk::{Disk, failed, sync_dir},
     draft::Draft,
     file::{ChunkFile, Known, New},
@@ -286,8 +286,8 @@ impl Files {
         }
     }
 
-    pub(crate) fn cache_stats(&self) -> CacheStats {
-        self.limits.caches.extents.stats()
+    pub(crate) fn caches(&self) -> &StoreCaches {
+        &self.limits.caches
     }
 
     /// Returns the number of open files.

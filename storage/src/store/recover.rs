@@ -23,7 +23,6 @@ use std::{
 };
 
 use bytes::Bytes;
-
 use hypertide_proto::{
     decision::{ChunkLink, Decision, Fate},
     ids::{ChunkId, DiskId, TxnId},
@@ -141,7 +140,7 @@ fn file_limits(config: &StoreConfig) -> FileLimits {
         open: OpenFiles::new(config.open_files_max),
         directory: Memory::new(config.directory_bytes),
         deletes: Memory::new(config.deletes_bytes),
-        caches: Arc::new(StoreCaches::new(config.cache_bytes)),
+        caches: Arc::new(StoreCaches::new(config.cache_bytes, config.memory_bytes)),
     }
 }
 

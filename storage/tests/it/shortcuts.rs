@@ -1,4 +1,4 @@
-//! Bloom filters, the filter cache and the zone maps of commits skip blocks, but never a row.
+//! Indexes, Bloom filters, the filter cache and the zone maps of commits skip blocks, but never a row.
 
 use std::{path::Path, sync::Arc};
 
@@ -13,8 +13,8 @@ use hypertide_proto::{
     time::TimeRange,
 };
 use hypertide_storage::{
-    ChunkStore, CompressionSpec, Latest, LatestBy, RowsSince, Scan, ScanRequest, ScanShortcuts,
-    ScanStats, Top, batch,
+    ChunkStore, CompressionSpec, Error, IndexKey, IndexLookup, Latest, LatestBy, RowsSince, Scan,
+    ScanRequest, ScanShortcuts, ScanStats, StoreConfig, Top, batch,
 };
 use rand::{Rng, SeedableRng, rngs::StdRng};
 
@@ -160,6 +160,93 @@ async fn each_shortcut_leaves_only_the_block_with_the_row() {
     let with_range = [by_trace[0].clone(), term("time", Test::GtEq(Value::Int(-7)))];
     assert_eq!(blocks_read(&with_range, cache), 1, "all rows pass the new term");
     assert!(store.check(ChunkId(1)).unwrap().faults.is_empty());
+}
+
+fn lookups_of(terms: &[Term]) -> Vec<IndexLookup> {
+    let lookup = |term: &Term| IndexLookup {
+        key: IndexKey::of_column(&term.column),
+        tests: vec![term.test.clone()],
+    };
+    terms.iter().filter(|term| IndexLookup::supports(&term.test)).map(lookup).collect()
+}
+
+/// Returns a lookup of the row at a time by its trace in capitals. The key fails for the rows of `failing`.
+fn by_capitals(time: i64, failing: Option<i64>) -> Vec<IndexLookup> {
+    let definition = format!("upper {failing:?}").into();
+    let key = IndexKey::computed(vec!["trace".into()], definition, move |columns| {
+        let texts = columns[0].as_string::<i32>();
+        if failing.is_some_and(|time| texts.iter().any(|own| own == trace(time).as_deref())) {
+            return Err(Error::Invalid("no capitals".into()));
+        }
+        Ok(Arc::new(texts.iter().map(|own| own.map(str::to_uppercase)).collect::<StringArray>()))
+    });
+    let capitals = Value::Text(trace(time).unwrap().to_uppercase());
+    vec![IndexLookup { key, tests: vec![Test::In(vec![capitals])] }]
+}
+
+#[tokio::test]
+async fn random_scans_return_the_same_rows_with_and_without_indexes() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = filled(dir.path()).await;
+    insert(&store, 4).await;
+    let mut random = StdRng::seed_from_u64(18);
+    let mut saved = 0;
+    for round in 0..120 {
+        if round == 60 {
+            let spec = CompressionSpec { segment_by: vec!["device".into()], order_by: vec![] };
+            store.compress(ChunkId(1), spec).unwrap();
+        }
+        let mut terms: Vec<Term> = (0..2).map(|_| random_term(&mut random)).collect();
+        if round % 5 == 0 {
+            terms[0] = term("user", Test::Gt(Value::Int((i64::MAX / 100 * 98).into())));
+        }
+        let snapshot = [10, 20, 30, 40][random.random_range(0..4)];
+        let (wanted, without) = times(&store, &terms, snapshot, NONE);
+        let scan = open_scan(&store, &terms, snapshot).with_shortcuts(NONE);
+        let (found, with) = read_times(scan.with_lookups(lookups_of(&terms)));
+        assert_eq!(found, wanted, "{terms:?} at {snapshot}");
+        saved += (without.blocks - without.blocks_skipped) - (with.blocks - with.blocks_skipped);
+    }
+    assert!(saved > 100, "{saved} more blocks were skipped");
+}
+
+#[tokio::test]
+async fn an_index_is_built_by_the_second_lookup_and_then_reads_no_byte() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = filled(dir.path()).await;
+    let look_up =
+        |failing| read_times(open_scan(&store, &[], 20).with_lookups(by_capitals(25_001, failing)));
+    // Each scan builds the index of one segment.
+    let counts = [0; 3].map(|_| look_up(None).0.len() as i64);
+    assert_eq!(counts, [2 * ROWS, ROWS, 1]);
+    let (found, stats) = look_up(None);
+    assert_eq!((found, stats.segments_skipped, stats.bytes_read), (vec![25_001], 1, 0));
+    assert!(store.index_bytes() > 16 * ROWS as usize);
+    // A key that fails leaves its segment without an index.
+    let counts = [0; 4].map(|_| look_up(Some(7)).0.len() as i64);
+    assert_eq!(counts, [2 * ROWS, 2 * ROWS, ROWS + 1, ROWS + 1]);
+
+    // The rows that an index excludes do not fail the predicate, so the filter cache must not note their block.
+    let terms = [user_in(&[25_008])];
+    let (found, _) =
+        read_times(open_scan(&store, &terms, 20).with_lookups(by_capitals(25_001, None)));
+    assert!(found.is_empty());
+    assert_eq!(times(&store, &terms, 20, ScanShortcuts::default()).0, [25_008, 25_009]);
+}
+
+#[tokio::test]
+async fn indexes_that_exceed_their_memory_are_not_built() {
+    let dir = tempfile::tempdir().unwrap();
+    drop(filled(dir.path()).await);
+    let room = 12 * ROWS as usize;
+    let store =
+        ChunkStore::open(StoreConfig { memory_bytes: 8 * room, ..config(dir.path()) }).unwrap();
+    for _ in 0..5 {
+        let (found, _) =
+            read_times(open_scan(&store, &[], 20).with_lookups(by_capitals(25_001, None)));
+        assert!(found.len() >= ROWS as usize && found.contains(&25_001));
+    }
+    assert!((room / 2..=room).contains(&store.index_bytes()));
 }
 
 /// Returns disjoint ranges with gaps between some of them.

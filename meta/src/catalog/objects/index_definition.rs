@@ -1,5 +1,4 @@
-//! The definition of an index. No index is built, since segments are sorted and have zone maps; migrations and tools need
-//! the catalog to remember it.
+//! The definition of an index. Data nodes derive those of ordinary tables from their segments; a hypertable's is only remembered.
 
 use hypertide_proto::schema::{Key, NAME_BYTES_MAX, RowExpression};
 use serde::{Deserialize, Serialize};
@@ -54,6 +53,12 @@ impl IndexDefinition {
     pub fn of_key(key: &Key) -> Self {
         let elements = key.columns.iter().map(|stored| IndexElement::of_column(stored, false));
         Self { unique: true, ..Self::btree(key.name.clone(), elements.collect()) }
+    }
+
+    /// Returns true if its method finds rows by the values of its elements.
+    #[must_use]
+    pub fn is_searchable(&self) -> bool {
+        matches!(self.method.as_str(), "btree" | "hash")
     }
 
     pub(super) fn btree(name: String, elements: Vec<IndexElement>) -> Self {

@@ -29,7 +29,7 @@ use hypertide_proto::{ids::NodeId, predicate::Predicate, schema};
 use hypertide_runtime::worker_pool::cores;
 
 use super::{
-    KeyFilter,
+    KeyFilter, ScanIndex,
     scan_reader::{Bound, Reader},
     scan_spec::{ScanSpec, ScannedChunk},
     scan_stream::scan_stream,
@@ -45,7 +45,7 @@ pub struct ScanPlan {
     pub names: BTreeMap<NodeId, String>,
     /// Number of chunks that the filters excluded.
     pub excluded: usize,
-    /// Number of rows in the chunks, according to the catalog.
+    /// Number of rows in the chunks according to the catalog, or of those that an index is expected to find.
     pub rows: u64,
     /// True if operators above the scan may run on the data nodes.
     pub pushdown: bool,
@@ -57,13 +57,15 @@ pub struct ScanPlan {
 #[derive(Clone, Debug, Default)]
 pub struct ScanRows {
     pub predicate: Predicate,
+    pub indexes: Vec<ScanIndex>,
     pub plan: Arc<ScanPlan>,
 }
 
 impl ScanRows {
     fn applied_to(&self, spec: &ScanSpec) -> ScanSpec {
         let chunks = chunks_read(&self.plan.fragments);
-        ScanSpec { predicate: self.predicate.clone(), ..spec.of_chunks(chunks) }
+        let Self { predicate, indexes, .. } = self.clone();
+        ScanSpec { predicate, indexes, ..spec.of_chunks(chunks) }
     }
 }
 

@@ -29,20 +29,27 @@ use crate::scalar::value_of;
 
 /// Number of distinct keys up to which a filter lists them. Beyond it, the filter has their range.
 const LISTED_KEYS_MAX: usize = 64;
+/// The same for a column with an index.
+const INDEXED_KEYS_MAX: usize = 1024;
 
 /// Conditions on one column of a scan, known once the build side of a join is read.
 #[derive(Clone, Debug, PartialEq)]
 pub struct KeyFilter {
     pub column: String,
+    listed_max: usize,
     tests: Arc<SetOnce<Vec<Test>>>,
 }
 
 impl KeyFilter {
     /// Creates a filter; `None` for a column that scans do not compare as joins do.
-    pub fn new(column: &Column) -> Option<Self> {
+    pub fn new(column: &Column, is_indexed: bool) -> Option<Self> {
         let compares_alike =
             column.column_type.is_stored_as_is() && !column.column_type.to_arrow().is_floating();
-        compares_alike.then(|| Self { column: column.name.clone(), tests: Arc::default() })
+        compares_alike.then(|| Self {
+            column: column.name.clone(),
+            listed_max: if is_indexed { INDEXED_KEYS_MAX } else { LISTED_KEYS_MAX },
+            tests: Arc::default(),
+        })
     }
 
     /// Waits until the build side is read. If that fails or runs out of time, the join drops the scan that waits here.
@@ -140,7 +147,7 @@ struct KeyCollector {
 impl KeyCollector {
     fn add(&mut self, keys: &ArrayRef) -> Result<()> {
         for row in 0..keys.len() {
-            if self.seen.len() > LISTED_KEYS_MAX {
+            if self.seen.len() > self.filter.listed_max {
                 return self.add_extremes(keys);
             }
             self.seen.insert(ScalarValue::try_from_array(keys, row)?);
@@ -165,7 +172,7 @@ impl KeyCollector {
         let values: Option<Vec<_>> = keys.into_iter().map(value_of).collect();
         let tests = match values.as_deref() {
             None => Vec::new(),
-            Some([least, .., greatest]) if self.seen.len() > LISTED_KEYS_MAX => {
+            Some([least, .., greatest]) if self.seen.len() > self.filter.listed_max => {
                 vec![Test::GtEq(least.clone()), Test::LtEq(greatest.clone())]
             }
             Some(all) => vec![Test::In(all.to_vec())],

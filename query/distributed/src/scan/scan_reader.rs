@@ -209,7 +209,7 @@ impl Reader {
         let scan = binding.store.scan(request).map_err(store_error)?;
         let mut scan = scan.knowing(self.spec.tested_schema()).with_shortcuts(binding.shortcuts);
         let texts = self.spec.text_conditions.iter().map(TextCondition::to_filter);
-        scan = scan.with_text_filters(texts.collect());
+        scan = scan.with_text_filters(texts.collect()).with_lookups(self.spec.index_lookups());
         if let Some(ranges) = chunk.since {
             let Some(time) = &self.spec.time else {
                 return internal_err!("a scan since a commit needs a time column");

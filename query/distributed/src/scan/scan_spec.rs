@@ -18,7 +18,7 @@ use hypertide_proto::{
 use hypertide_storage::{Asked, Latest, LatestBy, RowsSince};
 use serde::{Deserialize, Serialize};
 
-use super::{KeyFilter, TextCondition, TopBuckets};
+use super::{ExpressionLookup, KeyFilter, ScanIndex, TextCondition, TopBuckets};
 use crate::route::ScanChunk;
 
 /// Up to this limit, a single partition reads all rows.
@@ -87,6 +87,11 @@ pub struct ScanSpec {
     /// Conditions that the scan tests after the predicate. Set by the data node.
     #[serde(skip)]
     pub text_conditions: Vec<TextCondition>,
+    /// The indexes of the table.
+    pub indexes: Vec<ScanIndex>,
+    /// Conditions of the filter above that these indexes serve. Each node derives them from that filter.
+    #[serde(skip)]
+    pub expression_lookups: Vec<ExpressionLookup>,
     /// For an aggregate of which only the groups of the first or last time buckets are needed.
     pub buckets: Option<TopBuckets>,
     /// Order in which rows are needed, so that the scan can stop before it has read all.
@@ -141,6 +146,8 @@ impl ScanSpec {
             tested: Vec::new(),
             key_filters: Vec::new(),
             text_conditions: Vec::new(),
+            indexes: Vec::new(),
+            expression_lookups: Vec::new(),
             buckets: None,
             order: None,
             limit: None,
@@ -361,6 +368,10 @@ impl fmt::Display for ScanSpec {
         }
         if !prune.is_empty() {
             write!(f, ", prune={}", shown(prune))?;
+        }
+        let indexes = self.used_indexes();
+        if !indexes.is_empty() {
+            write!(f, ", indexes=[{}]", indexes.join(", "))?;
         }
         let since = self.describe_since();
         if !since.is_empty() {

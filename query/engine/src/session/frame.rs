@@ -44,6 +44,8 @@ const IN_MEMORY_JOINS: &str = "hypertide.enable_in_memory_joins";
 pub(super) const PLAN_CACHE: &str = "hypertide.enable_plan_cache";
 /// Setting that turns off answers from zone maps and scans that end early.
 pub(crate) const SUMMARIES: &str = "hypertide.enable_summaries";
+/// Setting that turns off the indexes of ordinary tables.
+const INDEXES: &str = "hypertide.enable_indexes";
 /// Setting that turns off the Bloom filters of blocks.
 pub(crate) const BLOOM_FILTERS: &str = "hypertide.enable_bloom_filters";
 /// Setting that turns off the cache of blocks in which no row passed a filter.
@@ -116,6 +118,7 @@ impl Frame {
             recorder: None,
             pushdown: settings.on(PUSHDOWN),
             summaries: settings.on(SUMMARIES),
+            uses_indexes: settings.on(INDEXES),
             shortcuts: ScanShortcuts {
                 bloom_filters: settings.on(BLOOM_FILTERS),
                 filter_cache: settings.on(FILTER_CACHE),

@@ -25,7 +25,8 @@ use hypertide_storage::ChunkStore;
 
 use crate::rules::{
     JoinSpilling, aggregate_in_one_step, filter_by_join_keys, filter_texts_in_scans, group_by_ids,
-    group_by_runs, merge_stored_partials, prepare_expressions, spill_joins, yield_in_joins,
+    group_by_runs, look_up_expressions, merge_stored_partials, prepare_expressions, spill_joins,
+    yield_in_joins,
 };
 
 /// Different texts of a column, in the chunks that a fragment reads, up to which groups are found by ids of the texts:
@@ -77,7 +78,7 @@ impl FragmentPreparer {
             physical_plan_from_bytes_with_extension_codec(bytes, &self.context, &FragmentCodec);
         let plan = plan.map_err(invalid)?;
         check_operators(plan.as_ref())?;
-        filter_texts_in_scans(plan).map_err(invalid)
+        look_up_expressions(plan).and_then(filter_texts_in_scans).map_err(invalid)
     }
 
     fn template(&self, bytes: &Bytes) -> Result<Arc<DecodedTemplate>, RpcError> {

@@ -4,7 +4,10 @@ use std::sync::Arc;
 
 use datafusion::{
     common::JoinType,
-    physical_expr::{PhysicalExpr, ScalarFunctionExpr, expressions::Column},
+    physical_expr::{
+        PhysicalExpr, ScalarFunctionExpr,
+        expressions::{CastExpr, Column},
+    },
     physical_plan::{
         ExecutionPlan, WindowExpr,
         aggregates::AggregateExec,
@@ -27,6 +30,8 @@ use super::Plan;
 pub(super) struct ColumnSource<'a> {
     pub(super) scan: &'a ChunkScanExec,
     pub(super) column: &'a schema::Column,
+    /// True if its integers have another width by now.
+    is_cast: bool,
 }
 
 /// Returns the source of an expression over `plan`; `None` if it is computed, or if a limit or a window lets rows with
@@ -41,12 +46,19 @@ pub(super) fn column_source<'a>(
     {
         return column_source(value, plan);
     }
+    if let Some(cast) = expr.downcast_ref::<CastExpr>() {
+        let source = column_source(cast.expr(), plan)?;
+        let keeps_value =
+            cast.cast_type().is_signed_integer() && source.column.column_type.integer();
+        return keeps_value.then_some(ColumnSource { is_cast: true, ..source });
+    }
     source_at(expr.downcast_ref::<Column>()?.index(), plan)
 }
 
 /// Returns true if an expression over `plan` is the column by whose hash a hypertable is spread over the data nodes.
 pub(super) fn is_hash_column(expr: &Arc<dyn PhysicalExpr>, plan: &Plan) -> bool {
     column_source(expr, plan)
+        .filter(|source| !source.is_cast)
         .is_some_and(|source| source.scan.spec().space.as_ref() == Some(&source.column.name))
 }
 
@@ -64,7 +76,7 @@ pub(super) fn has_window(plan: &Plan) -> bool {
 
 fn source_at(at: usize, plan: &Plan) -> Option<ColumnSource<'_>> {
     if let Some(scan) = plan.downcast_ref::<ChunkScanExec>() {
-        return Some(ColumnSource { scan, column: scan.spec().columns.get(at)? });
+        return Some(ColumnSource { scan, column: scan.spec().columns.get(at)?, is_cast: false });
     }
     if let Some(fragment) = plan.downcast_ref::<RemoteFragmentExec>() {
         return source_at(at, fragment.inner()).filter(|_| fragment.grows());

@@ -28,7 +28,8 @@ pub(crate) fn filter_by_join_keys(plan: &Plan) -> Result<Plan> {
     {
         for (build_key, probe_key) in join.on() {
             let Some(source) = column_source(probe_key, probe) else { continue };
-            let Some(filter) = KeyFilter::new(source.column) else { continue };
+            let is_indexed = source.scan.spec().index_on(&source.column.name).is_some();
+            let Some(filter) = KeyFilter::new(source.column, is_indexed) else { continue };
             *probe = with_key_filter(probe, source.scan, &filter)?;
             *build = Arc::new(JoinKeysExec::new(Arc::clone(build), Arc::clone(build_key), filter));
         }

@@ -2,6 +2,7 @@
 //! rows.
 
 pub(super) mod aggregate;
+pub(super) mod expression_lookups;
 mod filter_and_project;
 mod fragment_depth;
 mod join;

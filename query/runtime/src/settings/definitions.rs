@@ -53,6 +53,7 @@ const SETTINGS: &[Known] = &[
     Known("hypertide.enable_filter_cache", "on", Kind::Bool),
     Known("hypertide.enable_hedged_reads", "on", Kind::Bool),
     Known("hypertide.enable_in_memory_joins", "on", Kind::Bool),
+    Known("hypertide.enable_indexes", "on", Kind::Bool),
     Known("hypertide.enable_plan_cache", "on", Kind::Bool),
     Known("hypertide.enable_pushdown", "on", Kind::Bool),
     Known("hypertide.enable_summaries", "on", Kind::Bool),

@@ -39,6 +39,7 @@ const SUMMARIES: &[(&str, &[(&str, &str)])] = &[
         ("hypertide.enable_filter_cache", "Lets scans skip blocks in which no row passed the same filter before."),
         ("hypertide.enable_hedged_reads", "Sends a slow fragment to a second replica."),
         ("hypertide.enable_in_memory_joins", "Lets joins on the access node run without spilling."),
+        ("hypertide.enable_indexes", "Lets scans of ordinary tables use their keys and indexes."),
         ("hypertide.enable_plan_cache", "Reuses the plans of earlier statements."),
         ("hypertide.enable_pushdown", "Runs filters, aggregates and joins on data nodes."),
         ("hypertide.enable_summaries", "Lets scans answer from zone maps and end early."),

@@ -200,7 +200,7 @@ impl Scope<'_> {
                 self.kernel("array_slice", vec![array, lower, upper], result)
             }
             ScalarKind::AnyElement { value, array, operator, all } => {
-                self.any_element(self.typed(value)?, self.typed(array)?, *operator, *all)
+                self.any_element(self.typed(value)?, self.folded(array)?, *operator, *all)
             }
             ScalarKind::Row(fields) => self.row(fields),
             ScalarKind::Field(record, at) => self.field(self.expression(record)?, *at),
@@ -216,6 +216,19 @@ impl Scope<'_> {
     /// Plans an expression, with its PostgreSQL type.
     pub(super) fn typed(&self, scalar: &Scalar) -> Result<TypedExpr, Error> {
         Ok(TypedExpr { expr: self.expression(scalar)?, pg_type: scalar.pg_type })
+    }
+
+    /// Like [`Self::typed`], but computes a constant such as `ARRAY[1, 2]`. One that fails is left to the plan.
+    fn folded(&self, scalar: &Scalar) -> Result<TypedExpr, Error> {
+        let mut typed = self.typed(scalar)?;
+        let mut needs_session =
+            |part: &Scalar| matches!(part.kind, ScalarKind::External(..) | ScalarKind::Subquery(_));
+        if !scalar.any(&mut needs_session)
+            && let Ok(Some(value)) = constant_value(&typed.expr)
+        {
+            typed.expr = lit(value);
+        }
+        Ok(typed)
     }
 
     pub(super) fn typed_all(&self, scalars: &[Scalar]) -> Result<Vec<TypedExpr>, Error> {

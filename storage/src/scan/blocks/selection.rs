@@ -7,8 +7,9 @@ use arrow::{
     buffer::BooleanBuffer,
     compute::{FilterBuilder, FilterPredicate},
 };
+use hypertide_proto::predicate::Test;
 
-use crate::Error;
+use crate::{Error, exact};
 
 /// The remaining rows of a batch.
 #[derive(Debug)]
@@ -30,6 +31,18 @@ impl RowSelection {
         };
         // A mask that excludes nothing only costs time.
         self.mask = (joined.count_set_bits() < self.rows).then_some(joined);
+    }
+
+    /// Excludes the rows whose value fails a test. Looks only at the remaining ones, which pays if they are few.
+    pub(super) fn test_each(&mut self, test: &Test, values: &ArrayRef) -> Result<(), Error> {
+        let passed = exact::passing(test, &self.filter().apply(values)?);
+        if passed.false_count() > 0 {
+            let bits = self.bits();
+            let kept = bits.set_indices().zip(passed.values()).filter(|(_, passes)| *passes);
+            let kept: Vec<_> = kept.map(|(row, _)| row..row + 1).collect();
+            self.and(&mask_of(self.rows, &kept));
+        }
+        Ok(())
     }
 
     /// Returns one bit per row, set if the row remains.

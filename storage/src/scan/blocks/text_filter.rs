@@ -102,7 +102,7 @@ impl Blocks {
     /// Excludes the rows of a block that fail a text filter.
     pub(super) fn filter_stored_texts(
         &mut self,
-        Place { segment, block, .. }: &Place,
+        place @ Place { segment, block, .. }: &Place,
         left: &mut RowSelection,
         decoded: &mut BTreeMap<usize, ArrayRef>,
         stats: &mut ScanStats,
@@ -115,6 +115,10 @@ impl Blocks {
                 None => filter.older_texts(left.rows)?,
                 Some((position, _)) => match decoded.get(&position) {
                     Some(texts) => StoredTexts { texts: Arc::clone(texts), run_rows: None },
+                    None if place.is_looked_up => {
+                        let texts = self.cached_column(place, position, stats)?;
+                        StoredTexts { texts, run_rows: None }
+                    }
                     None => {
                         let extent =
                             self.extent(segment, segment.place(*block, position), stats)?;

@@ -1,4 +1,4 @@
-//! CREATE INDEX. A unique index adds a key to its table; of any other the catalog only keeps the definition.
+//! CREATE INDEX. A unique index adds a key to its table; the catalog keeps the definition of each, by which scans of ordinary tables use it.
 //!
 //! Existing scripts rely on the success of statements that PostgreSQL refuses, such as one that repeats a name. These get
 //! PostgreSQL's error as a warning, and leave no definition. The key of a unique index is enforced all the same.
@@ -55,7 +55,7 @@ pub(crate) async fn run(
                 return skip_existing(session, exists, create.if_not_exists);
             }
             let index = define(session, frame, relation, create, name).await?;
-            note_options(session, create, tablespace);
+            note_options(session, create, tablespace, true);
             let nulls_not_distinct = create.nulls_distinct == Some(false);
             return Box::pin(computed_index::create(
                 session,
@@ -78,6 +78,11 @@ pub(crate) async fn run(
     }
     let definition =
         if is_taken { Err(exists) } else { define(session, frame, relation, create, name).await };
+    let is_ordinary = matches!(relation, Relation::Table(table) if table.hypertable().is_none());
+    let has_effect = create.unique
+        || (is_ordinary
+            && catalog.cluster_version() >= ClusterVersion::TIMESCALE_API
+            && definition.as_ref().is_ok_and(IndexDefinition::is_searchable));
     match definition {
         Ok(_) if catalog.cluster_version() < ClusterVersion::TIMESCALE_API => {}
         Ok(index) => {
@@ -95,12 +100,17 @@ pub(crate) async fn run(
         }
         Err(error) => return Err(error),
     }
-    note_options(session, create, tablespace);
+    note_options(session, create, tablespace, has_effect);
     Ok(())
 }
 
-fn note_options(session: &mut Session, create: &CreateIndex, tablespace: Option<&str>) {
-    if !create.unique {
+fn note_options(
+    session: &mut Session,
+    create: &CreateIndex,
+    tablespace: Option<&str>,
+    has_effect: bool,
+) {
+    if !has_effect {
         note(
             session,
             "CREATE INDEX has no effect: segments are sorted and have min/max statistics",

@@ -8,9 +8,9 @@ use arrow::{
 };
 use datafusion::{
     common::{ScalarValue, TableReference},
-    logical_expr::{Expr as Logical, LogicalPlanBuilder, lit},
+    logical_expr::{Expr as Logical, LogicalPlanBuilder, lit, utils::conjunction},
 };
-use futures::TryStreamExt as _;
+use futures::{TryStreamExt as _, future::try_join_all};
 use hypertide_meta::catalog::{Rule, Table};
 use hypertide_planner::{context::QueryContext, query_task, stored_table::StoredTable};
 use hypertide_proto::schema::Key;
@@ -30,7 +30,7 @@ use crate::{dml::update_delete::row_hashes::RowHasher, session::Frame};
 
 /// Maximum number of distinct values of a key column that a search lists; beyond it the search uses a range.
 const VALUES_MAX: usize = 64;
-/// The same for a hash column, whose range would cover nearly all series.
+/// The same for a hash column, whose range would cover nearly all series, and for a column with an index.
 const SERIES_MAX: usize = 1024;
 /// Maximum number of existing rows that one batch may conflict with.
 const EXISTING_ROWS_MAX: usize = 2_000_000;
@@ -84,40 +84,39 @@ pub(crate) async fn warn_of_changed_keys(
     Ok(())
 }
 
-/// Reads exactly the rows that a context sees with a key of these rows.
+/// Reads exactly the rows that a context sees with a key of these rows. Each key has a query of its own, which can use its index.
 async fn scan_for_keys(
     ctx: &QueryContext,
     keys: &TableKeys<'_>,
     rows: &RecordBatch,
 ) -> Result<RecordBatch, Error> {
     let table = keys.table;
-    let schema = table.columns.to_arrow();
-    let mut filter: Option<Logical> = None;
-    let wanted = WantedKeys::of(keys, rows)?;
-    for key in &table.columns.keys {
-        let near = near(keys, key, rows)?;
-        filter = Some(match filter {
-            Some(filter) => filter.or(near),
-            None => near,
-        });
-    }
-    let source = Arc::clone(&StoredTable::definition(table).source);
-    let scan = LogicalPlanBuilder::scan(TableReference::bare(table.name.as_str()), source, None)?;
-    let plan = scan.filter(filter.unwrap_or_else(|| lit(true)))?.build()?;
-    let mut stream = query_task::execute(ctx, plan).await?;
-    let (mut kept, mut count) = (Vec::new(), 0);
-    while let Some(batch) = stream.try_next().await? {
-        let batch = wanted.select_rows(keys, &plain(table, &batch)?)?;
-        count += batch.num_rows();
-        if count > EXISTING_ROWS_MAX {
-            let what = "rows of the statement conflict with too many existing rows";
-            return Err(Error::of("54000", what));
+    let wanted = &WantedKeys::of(keys, rows)?;
+    let searched = table.columns.keys.iter().zip(&wanted.0).enumerate();
+    let searched = searched.filter(|(_, (_, values))| !values.is_empty());
+    let searches = searched.map(|(number, (key, _))| async move {
+        let source = Arc::clone(&StoredTable::definition(table).source);
+        let scan =
+            LogicalPlanBuilder::scan(TableReference::bare(table.name.as_str()), source, None)?;
+        let scan = match near(keys, key, rows)? {
+            Some(filter) => scan.filter(filter)?,
+            None => scan,
+        };
+        let mut stream = query_task::execute(ctx, scan.build()?).await?;
+        let (mut kept, mut count) = (Vec::new(), 0);
+        while let Some(batch) = stream.try_next().await? {
+            let batch = wanted.select_by(keys, &plain(table, &batch)?, |first| first == number)?;
+            count += batch.num_rows();
+            if count > EXISTING_ROWS_MAX {
+                let what = "rows of the statement conflict with too many existing rows";
+                return Err(Error::of("54000", what));
+            }
+            kept.extend((batch.num_rows() > 0).then_some(batch));
         }
-        if batch.num_rows() > 0 {
-            kept.push(batch);
-        }
-    }
-    Ok(concat_batches(&schema, &kept)?)
+        Ok(kept)
+    });
+    let found = try_join_all(searches.collect::<Vec<_>>()).await?;
+    Ok(concat_batches(&table.columns.to_arrow(), found.iter().flatten())?)
 }
 
 /// The values that some rows have in each key of their table.
@@ -138,13 +137,24 @@ impl WantedKeys {
         keys: &TableKeys<'_>,
         rows: &RecordBatch,
     ) -> Result<RecordBatch, Error> {
-        let mut alike = vec![false; rows.num_rows()];
-        for (key, wanted) in keys.table.columns.keys.iter().zip(&self.0) {
-            for (alike, value) in alike.iter_mut().zip(keys.values_of(key, rows)?) {
-                *alike |= value.is_some_and(|value| wanted.contains(&value));
+        self.select_by(keys, rows, |_| true)
+    }
+
+    /// Like [`Self::select_rows`], for the rows whose first key with such a value has a chosen position.
+    fn select_by(
+        &self,
+        keys: &TableKeys<'_>,
+        rows: &RecordBatch,
+        is_chosen: impl Fn(usize) -> bool,
+    ) -> Result<RecordBatch, Error> {
+        let mut first_keys = vec![None; rows.num_rows()];
+        for (number, (key, wanted)) in keys.table.columns.keys.iter().zip(&self.0).enumerate() {
+            for (first, value) in first_keys.iter_mut().zip(keys.values_of(key, rows)?) {
+                *first = first.or(value.filter(|value| wanted.contains(value)).map(|_| number));
             }
         }
-        let positions = (0..).zip(alike).filter_map(|(at, alike)| alike.then_some(at));
+        let positions = (0..).zip(first_keys).filter(|(_, first)| first.is_some_and(&is_chosen));
+        let positions = positions.map(|(at, _)| at);
         Ok(take_record_batch(rows, &UInt32Array::from(positions.collect::<Vec<u32>>()))?)
     }
 }
@@ -164,11 +174,12 @@ fn comparable(
     Ok((key, comparison_keys(values, pg_type)?))
 }
 
-/// Returns a filter that all rows with one of these keys pass. Scans use it to skip chunks and segments.
-fn near(keys: &TableKeys<'_>, key: &Key, rows: &RecordBatch) -> Result<Logical, Error> {
+/// Returns a filter that all rows with one of these keys pass. Where possible it consists of conditions that a scan can test, so that
+/// the plan cache serves the query.
+fn near(keys: &TableKeys<'_>, key: &Key, rows: &RecordBatch) -> Result<Option<Logical>, Error> {
     let (condition, expressions) = keys.expressions_of(key);
     let KeyElements { values: elements, indexed, .. } = keys.elements_of(key, rows)?;
-    let mut all = condition.unwrap_or_else(|| lit(true));
+    let mut all = Vec::from_iter(condition);
     for (element, (mut array, pg_type)) in expressions.into_iter().zip(elements) {
         if let Some(indexed) = &indexed {
             array = filter(&array, indexed)?;
@@ -182,7 +193,8 @@ fn near(keys: &TableKeys<'_>, key: &Key, rows: &RecordBatch) -> Result<Logical, 
         let (value, array) = comparable(element, pg_type, &array)?;
         let (mut values, mut least, mut greatest): (Vec<ScalarValue>, _, _) =
             (Vec::new(), None::<ScalarValue>, None::<ScalarValue>);
-        let most = if is_series { SERIES_MAX } else { VALUES_MAX };
+        let most =
+            if is_series || keys.table.hypertable().is_none() { SERIES_MAX } else { VALUES_MAX };
         let mut seen = HashSet::new();
         for row in 0..array.len() {
             let value = ScalarValue::try_from_array(&array, row)?;
@@ -205,11 +217,13 @@ fn near(keys: &TableKeys<'_>, key: &Key, rows: &RecordBatch) -> Result<Logical, 
             (Some(_), Some(_)) if seen.len() <= most => {
                 value.in_list(values.into_iter().map(lit).collect(), false)
             }
-            (Some(least), Some(greatest)) => value.between(lit(least), lit(greatest)),
+            (Some(least), Some(greatest)) => {
+                value.clone().gt_eq(lit(least)).and(value.lt_eq(lit(greatest)))
+            }
             // All values are NULL.
             _ => lit(false),
         };
-        all = all.and(null.into_iter().fold(term, Logical::or));
+        all.push(null.into_iter().fold(term, Logical::or));
     }
-    Ok(all)
+    Ok(conjunction(all))
 }

@@ -13,7 +13,7 @@ use datafusion::{
 };
 use hypertide_distributed::{ChunkScanExec, Spread};
 
-use super::{fragment_below, scan_filters};
+use super::{expression_lookups::with_lookups, fragment_below, scan_filters};
 use crate::{catalog_function, rules::with_inputs};
 
 /// Moves a filter or projection into the fragment below it.
@@ -27,10 +27,10 @@ pub(super) fn push(node: &Arc<dyn ExecutionPlan>) -> Result<Option<Arc<dyn Execu
         && let Some(scan) = fragment.inner().downcast_ref::<ChunkScanExec>()
         && let Some(inner) = scan_filters::absorb(filter, scan)?
     {
-        return Ok(Some(Arc::new(fragment.with_inner(inner, Spread::Any))));
+        return Ok(Some(Arc::new(fragment.with_inner(with_lookups(inner)?, Spread::Any))));
     }
     let inner = with_input(node, Arc::clone(fragment.inner()))?;
-    Ok(Some(Arc::new(fragment.with_inner(inner, Spread::Any))))
+    Ok(Some(Arc::new(fragment.with_inner(with_lookups(inner)?, Spread::Any))))
 }
 
 /// Returns the input of a filter or projection.

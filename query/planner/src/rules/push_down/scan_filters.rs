@@ -5,12 +5,13 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use arrow::datatypes::{DataType, Schema};
 use datafusion::{
     common::ScalarValue,
     error::Result,
     logical_expr::Operator,
     physical_expr::{
-        PhysicalExpr, conjunction,
+        PhysicalExpr, PhysicalExprRef, conjunction,
         expressions::{
             BinaryExpr, Column, InListExpr, IsNotNullExpr, IsNullExpr, Literal, NotExpr,
         },
@@ -22,10 +23,7 @@ use datafusion::{
     },
 };
 use hypertide_distributed::{ChunkScanExec, ScanSpec, scalar::value_of};
-use hypertide_proto::{
-    predicate::{Term, Test, Value},
-    schema::{self, ColumnType},
-};
+use hypertide_proto::predicate::{Term, Test, Value};
 
 /// Moves as much of a filter as possible into the scan; returns `None` if nothing can move.
 pub(super) fn absorb(
@@ -35,7 +33,7 @@ pub(super) fn absorb(
     let spec = scan.spec();
     let (mut terms, mut rest) = (Vec::new(), Vec::new());
     for part in split_conjunction(filter.predicate()) {
-        match term_of(part, &spec.columns) {
+        match term_of(part, scan) {
             Some(term) => terms.push(term),
             None => rest.push(Arc::clone(part)),
         }
@@ -85,62 +83,65 @@ fn projected(mut spec: ScanSpec, kept: Option<&[usize]>) -> ScanSpec {
 }
 
 /// Converts one part of a conjunction into a term that is true for exactly the same rows.
-fn term_of(expr: &Arc<dyn PhysicalExpr>, columns: &[schema::Column]) -> Option<Term> {
+fn term_of(expr: &PhysicalExprRef, scan: &ChunkScanExec) -> Option<Term> {
+    let (operand, test) = test_of(expr, &scan.schema())?;
+    let column = scan.spec().columns.get(operand.downcast_ref::<Column>()?.index())?;
+    Some(Term { column: column.name.clone(), test })
+}
+
+/// Converts a condition over rows of this schema into an operand and a test that it passes for exactly the same rows.
+pub(super) fn test_of<'a>(
+    expr: &'a PhysicalExprRef,
+    schema: &Schema,
+) -> Option<(&'a PhysicalExprRef, Test)> {
     if let Some(binary) = expr.downcast_ref::<BinaryExpr>() {
         return match binary.op() {
-            Operator::Or => either(binary, columns),
-            op => comparison(binary.left(), *op, binary.right(), columns),
+            Operator::Or => either(binary, schema),
+            _ => comparison(binary, schema),
         };
     }
     if let Some(list) = expr.downcast_ref::<InListExpr>() {
-        let column = column_of(list.expr(), columns).filter(|_| !list.negated())?;
+        let data_type = list.expr().data_type(schema).ok().filter(|_| !list.negated())?;
         // A comparison with NULL is never true.
         let values = list.list().iter().map(|value| match literal(value)? {
             value if value.is_null() => Some(None),
-            value => constant(column, value).map(Some),
+            value => constant(&data_type, value).map(Some),
         });
         let values: Vec<Option<Value>> = values.collect::<Option<_>>()?;
-        return Some(term(column, Test::In(values.into_iter().flatten().collect())));
+        return Some((list.expr(), Test::In(values.into_iter().flatten().collect())));
     }
     if let Some(test) = expr.downcast_ref::<IsNullExpr>() {
-        return column_of(test.arg(), columns).map(|column| term(column, Test::IsNull));
+        return Some((test.arg(), Test::IsNull));
     }
     if let Some(test) = expr.downcast_ref::<IsNotNullExpr>() {
-        return column_of(test.arg(), columns).map(|column| term(column, Test::IsNotNull));
+        return Some((test.arg(), Test::IsNotNull));
     }
-    let (column, value) = match expr.downcast_ref::<NotExpr>() {
-        Some(not) => (column_of(not.arg(), columns)?, false),
-        None => (column_of(expr, columns)?, true),
+    let (operand, value) = match expr.downcast_ref::<NotExpr>() {
+        Some(not) => (not.arg(), false),
+        None => (expr, true),
     };
-    let test = Test::In(vec![Value::Bool(value)]);
-    (column.column_type == ColumnType::Boolean).then(|| term(column, test))
+    let is_boolean = operand.data_type(schema).ok()? == DataType::Boolean;
+    is_boolean.then(|| (operand, Test::In(vec![Value::Bool(value)])))
 }
 
-/// Converts `a = 1 OR a = 2`, DataFusion's form of a short IN list, into one term.
-fn either(binary: &BinaryExpr, columns: &[schema::Column]) -> Option<Term> {
-    let (one, other) = (term_of(binary.left(), columns)?, term_of(binary.right(), columns)?);
-    match (one.test, other.test) {
-        (Test::In(mut values), Test::In(more)) if one.column == other.column => {
+/// Converts `a = 1 OR a = 2`, DataFusion's form of a short IN list, into one test.
+fn either<'a>(binary: &'a BinaryExpr, schema: &Schema) -> Option<(&'a PhysicalExprRef, Test)> {
+    match (test_of(binary.left(), schema)?, test_of(binary.right(), schema)?) {
+        ((one, Test::In(mut values)), (other, Test::In(more))) if one == other => {
             values.extend(more);
-            Some(Term { column: one.column, test: Test::In(values) })
+            Some((one, Test::In(values)))
         }
         _ => None,
     }
 }
 
-fn comparison(
-    left: &Arc<dyn PhysicalExpr>,
-    op: Operator,
-    right: &Arc<dyn PhysicalExpr>,
-    columns: &[schema::Column],
-) -> Option<Term> {
-    let (expr, op, value) = match (literal(left), literal(right)) {
-        (None, Some(value)) => (left, op, value),
-        (Some(value), None) => (right, op.swap()?, value),
+fn comparison<'a>(binary: &'a BinaryExpr, schema: &Schema) -> Option<(&'a PhysicalExprRef, Test)> {
+    let (operand, op, value) = match (literal(binary.left()), literal(binary.right())) {
+        (None, Some(value)) => (binary.left(), *binary.op(), value),
+        (Some(value), None) => (binary.right(), binary.op().swap()?, value),
         _ => return None,
     };
-    let column = column_of(expr, columns)?;
-    let value = constant(column, value)?;
+    let value = constant(&operand.data_type(schema).ok()?, value)?;
     let test = match op {
         Operator::Lt => Test::Lt(value),
         Operator::LtEq => Test::LtEq(value),
@@ -149,28 +150,17 @@ fn comparison(
         Operator::Eq => Test::In(vec![value]),
         _ => return None,
     };
-    Some(term(column, test))
+    Some((operand, test))
 }
 
-fn term(column: &schema::Column, test: Test) -> Term {
-    Term { column: column.name.clone(), test }
-}
-
-fn literal(expr: &Arc<dyn PhysicalExpr>) -> Option<&ScalarValue> {
+fn literal(expr: &PhysicalExprRef) -> Option<&ScalarValue> {
     expr.downcast_ref::<Literal>().map(Literal::value)
 }
 
-fn column_of<'a>(
-    expr: &Arc<dyn PhysicalExpr>,
-    columns: &'a [schema::Column],
-) -> Option<&'a schema::Column> {
-    columns.get(expr.downcast_ref::<Column>()?.index())
-}
-
-/// Converts a constant of the column's own type. Refuses a float zero: arrow distinguishes -0 from 0, the store does
+/// Converts a constant of the operand's own type. Refuses a float zero: arrow distinguishes -0 from 0, the store does
 /// not.
-fn constant(column: &schema::Column, value: &ScalarValue) -> Option<Value> {
-    if value.data_type() != column.column_type.to_arrow() {
+fn constant(operand: &DataType, value: &ScalarValue) -> Option<Value> {
+    if value.data_type() != *operand {
         return None;
     }
     value_of(value).filter(|value| !matches!(value, Value::Float(float) if *float == 0.0))

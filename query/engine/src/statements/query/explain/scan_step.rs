@@ -38,6 +38,7 @@ pub(super) fn describe_scan(
     let mut node = PlanNode::new("Chunk Scan")
         .with_text("Alias", alias.filter(|alias| *alias != spec.name))
         .with_list("Columns", &names)
+        .with_list("Indexes", &spec.used_indexes())
         .with_text("Filter", print_terms(true))
         .with_text("Block Filter", print_terms(false))
         .with_list("Reads Only", &list_shortcuts(spec));

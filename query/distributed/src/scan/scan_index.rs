@@ -1,0 +1,208 @@
+//! The indexes of an ordinary table, and the lookups by which a scan uses them.
+//!
+//! Data nodes index each element by itself, and intersect the rows that several of them find. An index has all rows, whatever its
+//! predicate. For an element that is an expression, they index the query's own expression over the same columns, so the answer
+//! does not depend on whether the two are equal.
+
+use std::{collections::BTreeSet, iter::zip, sync::Arc};
+
+use arrow::{
+    array::{ArrayRef, RecordBatch},
+    datatypes::{Schema, SchemaRef},
+};
+use bytes::Bytes;
+use datafusion::{
+    error::Result,
+    physical_expr::PhysicalExprRef,
+    physical_plan::{empty::EmptyExec, projection::ProjectionExec},
+};
+use datafusion_proto::bytes::physical_plan_to_bytes_with_extension_codec;
+use hypertide_meta::catalog::{Catalog, IndexDefinition, IndexValue, Table};
+use hypertide_proto::{
+    predicate::{Predicate, Term, Test},
+    schema::{Column, RowExpression},
+};
+use hypertide_sql::pg_types::stored_form::from_stored;
+use hypertide_storage::{Error, IndexKey, IndexLookup};
+use serde::{Deserialize, Serialize};
+
+use super::{ScanSpec, scanned_field};
+use crate::FragmentCodec;
+
+/// One in this number of rows is expected to have a value of an index that is not unique, as in PostgreSQL without statistics.
+const EQUAL_SHARE: u64 = 200;
+
+/// An index of a table. Columns have the names of chunk stores.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ScanIndex {
+    name: String,
+    /// The elements that are columns.
+    columns: Vec<String>,
+    /// The columns that each of the other elements reads.
+    expressions: Vec<BTreeSet<String>>,
+    /// True if `columns` are unique among all rows.
+    is_key: bool,
+}
+
+/// Conditions on an expression that an index serves. A filter above the scan repeats them.
+#[derive(Clone, Debug)]
+pub struct ExpressionLookup {
+    /// Name of the index.
+    pub index: String,
+    /// The columns that the expression reads.
+    pub columns: Vec<Column>,
+    /// The expression over rows that consist of these columns, ready to run.
+    pub expression: PhysicalExprRef,
+    /// The [encoded](Self::encode) expression.
+    pub definition: Bytes,
+    pub test: Test,
+}
+
+impl ScanIndex {
+    /// Returns the keys and indexes of a table; none for a hypertable.
+    pub fn all_of(catalog: &Catalog, table: &Table) -> Vec<Self> {
+        if table.hypertable().is_some() {
+            return Vec::new();
+        }
+        let keys = || table.columns.keys.iter().filter(|key| key.is_total());
+        let definitions = catalog.index_definitions(table.id).map(|(_, index)| index);
+        let others = definitions
+            .filter(|index| index.is_searchable() && keys().all(|key| key.name != index.name));
+        let keys = keys().map(|key| Self {
+            name: key.name.clone(),
+            columns: key.columns.clone(),
+            expressions: Vec::new(),
+            is_key: true,
+        });
+        keys.chain(others.map(Self::of_definition)).collect()
+    }
+
+    fn of_definition(index: &IndexDefinition) -> Self {
+        let read = |expression: &RowExpression| -> BTreeSet<String> {
+            expression.columns.iter().map(|column| column.stored.clone()).collect()
+        };
+        let mut own = Self {
+            name: index.name.clone(),
+            columns: Vec::new(),
+            expressions: Vec::new(),
+            is_key: false,
+        };
+        for element in &index.elements {
+            let columns = match &element.value {
+                IndexValue::Column(stored) => {
+                    own.columns.push(stored.clone());
+                    BTreeSet::from([stored.clone()])
+                }
+                IndexValue::Expression(expression) => {
+                    own.expressions.push(read(expression));
+                    read(expression)
+                }
+            };
+            // The search for a partial key computes its elements only for the rows that pass the predicate.
+            let guard = index.predicate.as_ref().filter(|_| index.unique);
+            own.expressions.extend(guard.map(|predicate| &columns | &read(predicate)));
+        }
+        own
+    }
+
+    /// Estimates how many of the `rows` of a table pass a predicate; `None` unless it lists values of the first column.
+    pub fn estimate_rows(&self, table: &Table, predicate: &Predicate, rows: u64) -> Option<u64> {
+        let count_listed = |stored: &String| {
+            let name = &table.columns.column_stored_as(stored)?.name;
+            predicate.terms.iter().find_map(|Term { column, test }| match test {
+                Test::In(values) if column == name && IndexLookup::supports(test) => {
+                    Some(values.len() as u64)
+                }
+                _ => None,
+            })
+        };
+        let counts: Vec<u64> = self.columns.iter().map_while(count_listed).collect();
+        let is_unique = self.is_key && counts.len() == self.columns.len();
+        let keys = counts.into_iter().reduce(u64::saturating_mul)?;
+        Some(keys.saturating_mul(if is_unique { 1 } else { rows.div_ceil(EQUAL_SHARE) }))
+    }
+}
+
+impl ScanSpec {
+    /// Returns the name of an index that has a column, if possible as its first.
+    pub fn index_on(&self, column: &str) -> Option<&str> {
+        self.index_on_stored(self.stored.get(column).map_or(column, String::as_str))
+    }
+
+    fn index_on_stored(&self, stored: &str) -> Option<&str> {
+        let positions = self.indexes.iter().filter_map(|index| {
+            Some((index.columns.iter().position(|own| own == stored)?, index.name.as_str()))
+        });
+        positions.min_by_key(|(position, _)| *position).map(|(_, name)| name)
+    }
+
+    /// Returns the name of an index that has an expression over exactly these columns.
+    pub fn index_on_expression(&self, columns: &[Column]) -> Option<&str> {
+        let read = columns.iter().map(|column| column.stored_name().to_owned()).collect();
+        let index = self.indexes.iter().find(|index| index.expressions.contains(&read))?;
+        Some(&index.name)
+    }
+
+    /// Returns the names of the indexes that the scan may use.
+    pub fn used_indexes(&self) -> Vec<&str> {
+        let terms = self.predicate.terms.iter().filter(|term| IndexLookup::supports(&term.test));
+        let keys = self.key_filters.iter().map(|filter| &filter.column);
+        let columns = terms.map(|term| &term.column).chain(keys);
+        let names = columns.filter_map(|column| self.index_on(column));
+        let names = names.chain(self.expression_lookups.iter().map(|own| own.index.as_str()));
+        names.collect::<BTreeSet<_>>().into_iter().collect()
+    }
+
+    /// Returns the lookups of a scan whose columns have the names of the chunk store.
+    pub(super) fn index_lookups(&self) -> Vec<IndexLookup> {
+        let is_indexed = |term: &&Term| {
+            self.index_on_stored(&term.column).is_some() && IndexLookup::supports(&term.test)
+        };
+        let terms = || self.predicate.terms.iter().filter(is_indexed);
+        let columns: BTreeSet<&String> = terms().map(|term| &term.column).collect();
+        let lookups = columns.into_iter().map(|column| {
+            let tests = terms().filter(|term| term.column == *column).map(|term| term.test.clone());
+            IndexLookup { key: IndexKey::of_column(column), tests: tests.collect() }
+        });
+        lookups.chain(self.expression_lookups.iter().map(ExpressionLookup::to_lookup)).collect()
+    }
+}
+
+impl ExpressionLookup {
+    /// Returns the schema of rows that consist of these columns.
+    pub fn schema_of(columns: &[Column]) -> SchemaRef {
+        Arc::new(Schema::new(columns.iter().map(scanned_field).collect::<Vec<_>>()))
+    }
+
+    /// Returns bytes that differ for any two expressions over these columns, and for other types of the columns.
+    pub fn encode(expression: &PhysicalExprRef, columns: &[Column]) -> Result<Bytes> {
+        let rows = Arc::new(EmptyExec::new(Self::schema_of(columns)));
+        let plan = ProjectionExec::try_new([(Arc::clone(expression), String::new())], rows)?;
+        physical_plan_to_bytes_with_extension_codec(Arc::new(plan), &FragmentCodec)
+    }
+
+    fn to_lookup(&self) -> IndexLookup {
+        let schema = Self::schema_of(&self.columns);
+        let expression = Arc::clone(&self.expression);
+        let compute = move |stored: Vec<ArrayRef>| -> Result<ArrayRef> {
+            let columns = zip(&stored, schema.fields());
+            let columns = columns.map(|(values, field)| from_stored(values, field.data_type()));
+            let rows =
+                RecordBatch::try_new(Arc::clone(&schema), columns.collect::<Result<_, _>>()?)?;
+            expression.evaluate(&rows)?.into_array_of_size(rows.num_rows())
+        };
+        let names = self.columns.iter().map(|column| column.stored_name().to_owned()).collect();
+        let key = IndexKey::computed(names, self.definition.clone(), move |stored| {
+            compute(stored).map_err(|error| Error::Filter(Box::new(error)))
+        });
+        IndexLookup { key, tests: vec![self.test.clone()] }
+    }
+}
+
+impl PartialEq for ExpressionLookup {
+    fn eq(&self, other: &Self) -> bool {
+        self.columns == other.columns
+            && self.definition == other.definition
+            && self.test == other.test
+    }
+}

@@ -1,0 +1,130 @@
+//! Indexes of ordinary tables: they give the same answers as scans, read few blocks, and appear in plans.
+
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use super::cluster::Cluster;
+use crate::Session;
+
+/// Enough for three blocks, of which zone maps exclude none.
+const ROWS: u64 = 17_000;
+
+fn must(cluster: &Cluster, session: &mut Session, sql: &str) -> String {
+    let output = cluster.run(session, sql);
+    assert!(!output.contains("ERROR"), "{sql}: {output}");
+    output
+}
+
+fn start() -> (Cluster, Session) {
+    let cluster = Cluster::start(1);
+    let mut session = cluster.session();
+    for sql in [
+        "CREATE TABLE t (id int PRIMARY KEY, mail text, team bigint, code char(8), gone bool)",
+        &format!(
+            "INSERT INTO t SELECT n, 'M' || k, k % 1000, k, false \
+             FROM generate_series(1, {ROWS}) n, LATERAL (SELECT n * 7919 % {ROWS} AS k) x"
+        ),
+        "CREATE UNIQUE INDEX by_mail ON t (lower(mail)) WHERE NOT gone",
+        "CREATE INDEX by_team ON t (team, id)",
+        "CREATE INDEX by_code ON t USING hash (code)",
+    ] {
+        let output = must(&cluster, &mut session, sql);
+        assert!(!output.contains("no effect"), "{output}");
+    }
+    cluster.flush();
+    (cluster, session)
+}
+
+/// Returns the number of blocks that all scans of a query read.
+fn blocks_read(cluster: &Cluster, session: &mut Session, query: &str) -> u64 {
+    let plan = must(cluster, session, &format!("EXPLAIN (ANALYZE, VERBOSE) {query}"));
+    let number = |word: &str| word.split_once('=').unwrap().1.parse::<u64>().unwrap();
+    let read = plan.lines().filter_map(|line| {
+        let mut words = line.split(' ').skip_while(|word| !word.starts_with("blocks="));
+        Some(number(words.next()?) - number(words.next()?))
+    });
+    read.sum()
+}
+
+#[test]
+fn plans_name_their_indexes_and_read_only_the_blocks_with_rows() {
+    let (cluster, mut session) = start();
+    let join =
+        "SELECT c.mail FROM t a JOIN t b ON b.id = a.team JOIN t c ON c.id = b.team WHERE a.id = 9";
+    for (query, index, blocks) in [
+        ("SELECT * FROM t WHERE id = 9", "t_pkey", 1),
+        ("SELECT * FROM t WHERE id = ANY (ARRAY[9, 10])", "t_pkey", 1),
+        ("SELECT id FROM t WHERE lower(mail) = 'm77' AND NOT gone", "by_mail", 1),
+        ("SELECT count(*) FROM t WHERE lower(mail) IN ('m77', 'none')", "by_mail", 1),
+        ("SELECT mail FROM t WHERE code = '77'", "by_code", 1),
+        ("SELECT mail FROM t WHERE team = 1000 - 1 AND id < 8000", "by_team, t_pkey", 1),
+        (join, "t_pkey", 3),
+    ] {
+        let plan = must(&cluster, &mut session, &format!("EXPLAIN {query}"));
+        assert!(plan.contains(&format!("Indexes: {index}\n")), "{query}: {plan}");
+        must(&cluster, &mut session, query);
+        assert_eq!(blocks_read(&cluster, &mut session, query), blocks, "{query}");
+    }
+    let query = "SELECT id FROM t WHERE lower(mail) = 'm77'";
+    for sql in ["SET hypertide.enable_indexes = off", "RESET ALL; DROP INDEX by_mail"] {
+        sql.split("; ").for_each(|sql| _ = must(&cluster, &mut session, sql));
+        assert!(!must(&cluster, &mut session, &format!("EXPLAIN {query}")).contains("Indexes"));
+        assert_eq!(blocks_read(&cluster, &mut session, query), 3, "{sql}");
+    }
+}
+
+fn random_change(step: u64, key: u64, below: &mut impl FnMut(u64) -> u64) -> String {
+    let new =
+        format!("INSERT INTO t VALUES ({}, 'm{key}', {key}, '{key}', false)", ROWS + below(9));
+    match below(12) {
+        0 => new,
+        1 => format!("{new} ON CONFLICT DO NOTHING"),
+        2 => format!("{new} ON CONFLICT (lower(mail)) WHERE NOT gone DO UPDATE SET team = {step}"),
+        3 => format!("UPDATE t SET gone = true WHERE lower(mail) = 'm{key}'"),
+        4 => format!("UPDATE t SET team = team + 1, code = '{}' WHERE team = {key}", key + 1),
+        5 => format!("DELETE FROM t WHERE code = '{key}'"),
+        6 => "BEGIN".to_owned(),
+        7 => "SAVEPOINT s".to_owned(),
+        8 => "ROLLBACK TO s".to_owned(),
+        9 => format!("ALTER TABLE t ADD COLUMN c{step} int DEFAULT {step}"),
+        _ => "COMMIT".to_owned(),
+    }
+}
+
+#[test]
+fn random_histories_give_the_same_answers_with_and_without_indexes() {
+    let (indexed, mut indexed_session) = start();
+    let (scanned, mut scanned_session) = start();
+    must(&scanned, &mut scanned_session, "SET hypertide.enable_indexes = off");
+    let mut compare = |sql: &str| {
+        let expected = scanned.run(&mut scanned_session, sql);
+        assert!(!expected.contains("XX000"), "{sql}: {expected}");
+        assert_eq!(indexed.run(&mut indexed_session, sql), expected, "{sql}");
+    };
+    let mut draws = 0_u64;
+    let mut below = |end| {
+        draws += 1;
+        xxh3_64_with_seed(&draws.to_le_bytes(), 1) % end
+    };
+    for step in 0..70 {
+        let key = below(6);
+        compare(&random_change(step, key, &mut below));
+        let condition = match below(6) {
+            0 => format!("lower(mail) = 'm{key}'"),
+            1 => format!("upper(mail) IN ('M{key}', 'M9')"),
+            2 => format!("team BETWEEN {key} AND 4"),
+            3 => format!("team = {key} AND code = '{key}'"),
+            4 => format!("code = '{key}  ' AND 1 / (id - {}) = 0", ROWS * 2),
+            _ => format!("team IN (SELECT team FROM t WHERE code = '{key}')"),
+        };
+        compare(&format!("SELECT * FROM t WHERE {condition} ORDER BY id"));
+        if below(8) == 0 {
+            indexed.flush();
+        }
+    }
+    // The names that chunk stores know are now those of other columns.
+    for sql in ["COMMIT", "ALTER TABLE t RENAME id TO n", "ALTER TABLE t RENAME team TO id"] {
+        compare(sql);
+    }
+    compare("SELECT n FROM t WHERE id = 7 ORDER BY n");
+    compare("SELECT id FROM t WHERE n = 7");
+}

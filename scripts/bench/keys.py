@@ -1,0 +1,133 @@
+#!/usr/bin/env python3
+"""Measures reads and writes of ordinary tables by their keys and indexes with pgbench, on Hypertide and on PostgreSQL."""
+
+import argparse
+import os
+import statistics
+import sys
+import time
+from contextlib import ExitStack
+from typing import NamedTuple
+from urllib.request import urlopen
+
+import servers
+from pgbench import PgbenchScript
+from servers import RunningServer
+
+FLUSH_SECONDS_MAX = 180
+SCHEMA = [
+    "CREATE TABLE customers (id int PRIMARY KEY, email text, name text)",
+    "INSERT INTO customers SELECT n, 'User' || n || '@example.com', md5(n::text) FROM generate_series(1, {rows}) n",
+    "CREATE UNIQUE INDEX ON customers (lower(email))",
+    "CREATE TABLE orders (id int PRIMARY KEY, customer int, total float8, note text)",
+    "INSERT INTO orders SELECT n, 1 + n::bigint * 7919 % ({rows} / 20), n % 977, left(md5(n::text), 12) FROM generate_series(1, {rows}) n",
+    "CREATE INDEX ON orders (customer)",
+    "CREATE TABLE items (id int PRIMARY KEY, order_id int, amount int)",
+    "INSERT INTO items SELECT n, 1 + n::bigint * 104729 % {rows}, n % 9 FROM generate_series(1, {rows}) n",
+    "CREATE TABLE events (id uuid PRIMARY KEY DEFAULT gen_random_uuid(), kind int)",
+    "INSERT INTO events (kind) SELECT n % 9 FROM generate_series(1, {rows}) n",
+    "CREATE TABLE accounts (id int PRIMARY KEY, balance int)",
+    "INSERT INTO accounts SELECT n, 0 FROM generate_series(1, 50000) n",
+    "CREATE TABLE latest (device int PRIMARY KEY, value float8)",
+    "CREATE TABLE readings (device int, value float8)",
+    """CREATE FUNCTION keep_latest() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+       INSERT INTO latest VALUES (NEW.device, NEW.value) ON CONFLICT (device) DO UPDATE SET value = excluded.value;
+       RETURN NULL; END $$""",
+    "CREATE TRIGGER keep_latest AFTER INSERT ON readings FOR EACH ROW EXECUTE FUNCTION keep_latest()",
+    "CREATE TABLE jobs (id int PRIMARY KEY, payload text)",
+    "INSERT INTO jobs SELECT n, 'job' FROM generate_series(1, 100000) n",
+    """CREATE FUNCTION clamp(n int) RETURNS int LANGUAGE plpgsql IMMUTABLE AS $$ BEGIN
+       IF n > 5000 THEN RETURN 5000; END IF; RETURN n; END $$""",
+    "ANALYZE",
+]
+
+
+class KeyLoad(NamedTuple):
+    """Statements of pgbench, in which `:k` is a random key."""
+
+    name: str
+    text: str
+    # The share of PostgreSQL's rate that Hypertide aims at.
+    goal: float
+    clients: int = 8
+
+
+LOADS = [
+    KeyLoad("a row by its primary key", "SELECT * FROM customers WHERE id = :k", 0.2),
+    KeyLoad("20 scattered rows by an index", "\\set customer 1 + (:k - 1) / 20\nSELECT * FROM orders WHERE customer = :customer", 0.15),
+    KeyLoad("a row by a unique index on `lower(email)`", "SELECT * FROM customers WHERE lower(email) = 'user:k@example.com'", 0.15),
+    KeyLoad("one row through three tables, joined by their keys",
+            "SELECT c.name, o.total, i.amount FROM items i JOIN orders o ON o.id = i.order_id "
+            "JOIN customers c ON c.id = o.customer WHERE i.id = :k", 0.15),
+    KeyLoad("INSERT with a random UUID as key, RETURNING", "INSERT INTO events (kind) VALUES (1) RETURNING id", 0.15),
+    KeyLoad("INSERT into the table with `lower(email)`",
+            "\\set id :timed * 1000000000 + 100000000 + :n\nINSERT INTO customers VALUES (:id, 'User:id@example.com', 'new')", 0.15),
+    KeyLoad("UPDATE by key", "UPDATE orders SET total = total + 1 WHERE id = :k", 0.15),
+    KeyLoad("BEGIN, SELECT, UPDATE, COMMIT; 50,000 rows",
+            "\\set id random(1, 50000)\nBEGIN;\nSELECT balance FROM accounts WHERE id = :id;\n"
+            "UPDATE accounts SET balance = balance + 1 WHERE id = :id;\nCOMMIT", 0.15),
+    KeyLoad("upsert of the last value of one of 1,000 devices",
+            "\\set device random(1, 1000)\n"
+            "INSERT INTO latest VALUES (:device, :k) ON CONFLICT (device) DO UPDATE SET value = excluded.value", 0.15),
+    KeyLoad("100 rows whose AFTER trigger does that upsert, 2 clients",
+            "INSERT INTO readings SELECT :client_id * 100 + d, :k FROM generate_series(1, 100) d", 0.1, clients=2),
+    KeyLoad("take the oldest of 100,000 jobs by SKIP LOCKED, 4 clients",
+            "DELETE FROM jobs WHERE id = (SELECT id FROM jobs ORDER BY id LIMIT 1 FOR UPDATE SKIP LOCKED) RETURNING payload", 0.1, clients=4),
+    KeyLoad("a PL/pgSQL function of one IF over 10,000 rows, 1 client", "SELECT sum(clamp(id)) FROM accounts WHERE id <= 10000", 0.5, clients=1),
+]
+
+
+def count_unflushed(server: RunningServer) -> float:
+    """Returns the number of rows that data nodes hold only in memory."""
+    rows = 0.0
+    for address in servers.read_endpoints(server.directory, "http").values():
+        with urlopen(f"http://{address}/metrics", timeout=60) as metrics:
+            rows += sum(float(line.split()[-1]) for line in metrics if line.startswith(b"hypertide_rows_in_memory"))
+    return rows
+
+
+def await_flush(server: RunningServer) -> None:
+    """Waits until the loaded rows lie in segments, as those of an application do. Each table's last ones take a minute."""
+    deadline = time.monotonic() + FLUSH_SECONDS_MAX
+    while count_unflushed(server) > 0:
+        if time.monotonic() > deadline:
+            sys.exit("the rows were not flushed")
+        time.sleep(1)
+
+
+def measure_rates(server: RunningServer, loads: list[KeyLoad], options: argparse.Namespace) -> list[float]:
+    """Fills the tables, and returns the transactions per second of each load."""
+    server.execute(*(statement.replace("{rows}", str(options.rows)) for statement in SCHEMA))
+    if server.is_hypertide:
+        await_flush(server)
+    rates = []
+    for load in loads:
+        script = PgbenchScript(f"\\set k random(1, {options.rows})\n{load.text}", load.clients, "simple")
+        script.warm_up(server)
+        rates.append(script.run(server, options.seconds).rate)
+    return rates
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--rows", type=int, default=1_000_000, help="rows of each large table")
+    parser.add_argument("--seconds", type=int, default=3, help="length of each load on each server")
+    parser.add_argument("--only", default="", metavar="TEXT", help="runs the loads whose name contains this text")
+    options = parser.parse_args()
+    loads = [load for load in LOADS if options.only in load.name]
+    if not loads:
+        parser.error(f"no load has {options.only!r} in its name")
+    servers.clean_up_on_sigterm()
+    with ExitStack() as cleanup:
+        hypertide = measure_rates(servers.start_hypertide(os.environ["HYPERTIDE_BIN"], cleanup), loads, options)
+    with ExitStack() as cleanup:
+        postgres = measure_rates(servers.start_postgres(cleanup), loads, options)
+    print("| Each second | Hypertide | PostgreSQL | Ratio | Goal |\n|---|--:|--:|--:|--:|")
+    for load, own, other in zip(loads, hypertide, postgres, strict=True):
+        print(f"| {load.name} | {own:,.{int(own < 10)}f} | {other:,.0f} | {own / other:.3f} | {load.goal} |")
+    reached = [own / other / load.goal for load, own, other in zip(loads, hypertide, postgres, strict=True)]
+    print(f"\nGeometric mean of ratio over goal: {statistics.geometric_mean(reached):.2f}")
+
+
+if __name__ == "__main__":
+    main()

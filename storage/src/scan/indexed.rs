@@ -1,0 +1,127 @@
+//! Finds the rows of a segment by [indexes](crate::store::indexes). They only exclude rows; the scan still tests the others.
+
+use std::{ops::Range, sync::Arc};
+
+use hypertide_proto::predicate::{Test, Value};
+
+use super::Scan;
+use crate::{
+    IndexKey, exact,
+    segment::{Segment, ValueIndex},
+    store::indexes::IndexState,
+};
+
+/// Number of blocks up to which testing their rows is as quick as an index.
+const UNINDEXED_BLOCKS_MAX: usize = 2;
+/// An index is of use if it leaves at most the rows of a segment divided by this number, or else so few.
+const FOUND_SHARE: usize = 32;
+const FEW_ROWS: usize = 64;
+
+/// Conditions on a value by which rows may be indexed. The reader needs no row that fails one of them.
+#[derive(Debug)]
+pub struct IndexLookup {
+    /// The value.
+    pub key: IndexKey,
+    /// The conditions.
+    pub tests: Vec<Test>,
+}
+
+/// The rows of a segment that lookups leave.
+#[derive(Clone, Debug)]
+pub(super) enum IndexedRows {
+    /// They may be many.
+    Unknown,
+    /// They are few, and zone maps find their blocks.
+    InFewBlocks,
+    /// Their sorted positions.
+    Listed(Arc<[u32]>),
+}
+
+impl IndexLookup {
+    /// Returns true if an index can find the rows that pass a test.
+    #[must_use]
+    pub fn supports(test: &Test) -> bool {
+        let is_listed =
+            |value| matches!(value, &Value::Int(_) | &Value::Text(_) | &Value::Bytes(_));
+        match test {
+            Test::In(values) => values.iter().all(is_listed),
+            range => matches!(exact::values_of(range), [Value::Int(_)]),
+        }
+    }
+}
+
+impl IndexedRows {
+    /// Returns the listed rows within a block, as positions in it.
+    pub(super) fn within(&self, block: &Range<u64>) -> Option<Vec<Range<usize>>> {
+        let Self::Listed(rows) = self else { return None };
+        let rows = rows.split_at(rows.partition_point(|row| u64::from(*row) < block.start)).1;
+        let rows = rows.iter().map(|row| u64::from(*row)).take_while(|row| *row < block.end);
+        Some(rows.map(|row| (row - block.start) as usize).map(|row| row..row + 1).collect())
+    }
+}
+
+impl Scan {
+    /// Lets the scan use indexes for these conditions. Call this before any method that lists blocks.
+    #[must_use]
+    pub fn with_lookups(mut self, lookups: Vec<IndexLookup>) -> Self {
+        self.lookups = lookups.into();
+        self
+    }
+
+    /// Returns the rows of a segment that may pass all lookups.
+    pub(super) fn look_up(&mut self, segment: &Arc<Segment>) -> IndexedRows {
+        let most = FEW_ROWS.max(segment.rows() as usize / FOUND_SHARE);
+        let mut found: Option<Vec<u32>> = None;
+        let mut unlisted = IndexedRows::Unknown;
+        for lookup in Arc::clone(&self.lookups).iter() {
+            if self.is_decided_by_zones(segment, lookup) {
+                let is_list = lookup.tests.iter().any(|test| matches!(test, Test::In(_)));
+                if is_list && self.has_few_blocks(segment, |_| true) {
+                    unlisted = IndexedRows::InFewBlocks;
+                }
+            } else if let Some(index) = self.index_of(segment, &lookup.key)
+                && let Some(mut rows) = index.find(&lookup.tests, most)
+            {
+                if let Some(earlier) = &found {
+                    rows.retain(|row| earlier.binary_search(row).is_ok());
+                }
+                if found.insert(rows).len() <= 1 {
+                    break;
+                }
+            }
+        }
+        found.map_or(unlisted, |rows| IndexedRows::Listed(rows.into()))
+    }
+
+    /// Returns true if zone maps decide a lookup for nearly all blocks, as they do for a serial key.
+    fn is_decided_by_zones(&self, segment: &Segment, lookup: &IndexLookup) -> bool {
+        let Some(column) = lookup.key.column() else { return false };
+        self.has_few_blocks(segment, |block| {
+            let zone = segment.block_zone(block, column);
+            zone.is_some_and(|zone| !lookup.tests.iter().all(|own| exact::all_pass(own, zone)))
+        })
+    }
+
+    /// Returns true if few of the blocks that zone maps leave are counted.
+    fn has_few_blocks(&self, segment: &Segment, is_counted: impl Fn(usize) -> bool) -> bool {
+        let may_pass =
+            |block| self.request.predicate.may_pass(|name| segment.block_zone(block, name));
+        let mut blocks =
+            (0..segment.block_count()).filter(|block| may_pass(*block) && is_counted(*block));
+        blocks.nth(UNINDEXED_BLOCKS_MAX).is_none()
+    }
+
+    /// Returns the index of a segment. A scan builds at most one, since it cannot be cancelled meanwhile.
+    fn index_of(&mut self, segment: &Arc<Segment>, key: &IndexKey) -> Option<Arc<ValueIndex>> {
+        let file = self.blocks.file();
+        let indexes = &file.caches().indexes;
+        match indexes.use_index(segment, key, !self.has_built_index) {
+            IndexState::Built(index) => Some(index),
+            IndexState::Missing => None,
+            IndexState::Due => {
+                self.has_built_index = true;
+                indexes.build(file, self.request.chunk, segment, key)
+            }
+        }
+    }
+}
