@@ -61,7 +61,8 @@ impl IndexedRows {
 }
 
 impl Scan {
-    /// Lets the scan use indexes for these conditions. Call this before any method that lists blocks.
+    /// Lets the scan use indexes for these conditions, of which those on columns come first. Call this before any method that
+    /// lists blocks.
     #[must_use]
     pub fn with_lookups(mut self, lookups: Vec<IndexLookup>) -> Self {
         self.lookups = lookups.into();
@@ -74,6 +75,11 @@ impl Scan {
         let mut found: Option<Vec<u32>> = None;
         let mut unlisted = IndexedRows::Unknown;
         for lookup in Arc::clone(&self.lookups).iter() {
+            // Computing an expression for few rows costs less than for all.
+            let is_narrowed = found.is_some() || matches!(unlisted, IndexedRows::InFewBlocks);
+            if is_narrowed && lookup.key.column().is_none() {
+                continue;
+            }
             if self.is_decided_by_zones(segment, lookup) {
                 let is_list = lookup.tests.iter().any(|test| matches!(test, Test::In(_)));
                 if is_list && self.has_few_blocks(segment, |_| true) {

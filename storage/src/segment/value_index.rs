@@ -103,7 +103,7 @@ impl ValueIndex {
 }
 
 impl ValueIndexBuilder {
-    /// Adds the values of the next block. Returns `None` if they have a type that cannot be indexed.
+    /// Adds the values of the next rows. Returns `None` if they have a type that cannot be indexed.
     pub(crate) fn add(&mut self, values: &dyn Array) -> Option<()> {
         use DataType::{Binary, Date32, Decimal128, Int16, Int32, Int64, Timestamp, Utf8};
         let kind = match values.data_type() {

@@ -26,6 +26,10 @@ use crate::{
 /// The use at which an index is built, and the factor by which that number grows if the build fails or finds no room.
 const FIRST_BUILD_USE: u64 = 2;
 const RETRY_FACTOR: u64 = 8;
+/// Time after which a build is given up, since its scan cannot be cancelled meanwhile.
+const BUILD_TIME_MAX: Duration = Duration::from_secs(5);
+/// Number of rows whose keys are computed at once. A key may need much time and memory for each.
+const COMPUTED_ROWS: usize = 256;
 /// Time after which an unused index makes room for another one.
 const IDLE_MAX: Duration = Duration::from_secs(60);
 /// Number of slots beyond which no further one is made. It bounds the work of an eviction.
@@ -234,11 +238,20 @@ fn read_index(
     let positions = key.name.columns.iter().map(|name| segment.schema().index_of(name).ok());
     let Some(positions) = positions.collect::<Option<Vec<usize>>>() else { return Ok(None) };
     let mut builder = ValueIndexBuilder::default();
+    let deadline = Instant::now() + BUILD_TIME_MAX;
     for block in 0..segment.block_count() {
         let columns = positions.iter().map(|position| reader.column(segment, block, *position));
-        let keys = (key.compute)(columns.collect::<Result<_, _>>()?)?;
-        if builder.add(&keys).is_none() {
-            return Ok(None);
+        let columns: Vec<ArrayRef> = columns.collect::<Result<_, _>>()?;
+        let rows = segment.block_rows(block).count();
+        for start in (0..rows).step_by(COMPUTED_ROWS) {
+            if Instant::now() > deadline {
+                return Err(Error::Overloaded("its keys take too long".to_owned()));
+            }
+            let count = COMPUTED_ROWS.min(rows - start);
+            let keys = (key.compute)(columns.iter().map(|all| all.slice(start, count)).collect())?;
+            if builder.add(&keys).is_none() {
+                return Ok(None);
+            }
         }
     }
     Ok(builder.finish())

@@ -226,12 +226,22 @@ async fn an_index_is_built_by_the_second_lookup_and_then_reads_no_byte() {
     let counts = [0; 4].map(|_| look_up(Some(7)).0.len() as i64);
     assert_eq!(counts, [2 * ROWS, 2 * ROWS, ROWS + 1, ROWS + 1]);
 
-    // The rows that an index excludes do not fail the predicate, so the filter cache must not note their block.
+    // A key is not computed for all rows if a column has found few.
     let terms = [user_in(&[25_008])];
+    for _ in 0..5 {
+        let key = IndexKey::computed(vec!["trace".into()], "costly".into(), |_| unreachable!());
+        let mut lookups = lookups_of(&terms);
+        lookups.push(IndexLookup { key, tests: vec![Test::In(Vec::new())] });
+        let (found, _) = read_times(open_scan(&store, &terms, 20).with_lookups(lookups));
+        assert_eq!(found, [25_008, 25_009]);
+    }
+
+    // The rows that an index excludes do not fail the predicate, so the filter cache must not note their block.
+    let terms = [user_in(&[25_010])];
     let (found, _) =
         read_times(open_scan(&store, &terms, 20).with_lookups(by_capitals(25_001, None)));
     assert!(found.is_empty());
-    assert_eq!(times(&store, &terms, 20, ScanShortcuts::default()).0, [25_008, 25_009]);
+    assert_eq!(times(&store, &terms, 20, ScanShortcuts::default()).0, [25_010, 25_011]);
 }
 
 #[tokio::test]

@@ -32,7 +32,7 @@ use crate::{dml::update_delete::row_hashes::RowHasher, session::Frame};
 const VALUES_MAX: usize = 64;
 /// The same for a hash column, whose range would cover nearly all series, and for a column with an index.
 const SERIES_MAX: usize = 1024;
-/// Maximum number of existing rows that one batch may conflict with.
+/// Maximum number of existing rows that one batch may conflict with in each key.
 const EXISTING_ROWS_MAX: usize = 2_000_000;
 
 /// Reads the existing rows that have a key in common with these rows, also those that the writer has written. The result
