@@ -7,7 +7,7 @@ use hypertide_meta::catalog::{Command, RelationHeader, Table};
 use hypertide_proto::schema::{Column, TableSchema};
 use hypertide_runtime::Error;
 use hypertide_sql::{
-    binder::{statement::Insertion, tree::BoundQuery},
+    binder::{lost_domain_warning, statement::Insertion, tree::BoundQuery},
     parser::definition::CreateTableAs,
     pg_types::catalog::format_type,
 };
@@ -96,6 +96,9 @@ pub(super) fn columns_of(
             .and_then(|own| frame.snapshot.image.catalog.column_domain(own.oid));
     }
     check_schema(&columns)?;
+    if query.loses_domain {
+        frame.warn(lost_domain_warning("a new column"));
+    }
     Ok(columns)
 }
 

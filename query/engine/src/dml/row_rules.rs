@@ -20,10 +20,13 @@ use hypertide_sql::{
 use hypertide_system_catalog::{row_expression, user_types::value_text};
 use hypertide_write::row_checks::check_rows;
 
-use crate::session::{
-    Frame,
-    compiled::{CompiledInsert, RuleKind},
-    plan_query,
+use crate::{
+    session::{
+        Frame,
+        compiled::{CompiledInsert, RuleKind},
+        plan_query,
+    },
+    triggers::RowVersions,
 };
 
 /// Characters of each value that the error about a row shows, as in PostgreSQL.
@@ -63,15 +66,53 @@ pub(crate) async fn enforce_changed(
                 continue;
             }
             ruled.check_before(kind)?;
-            let results = match kind.compile(frame, table).await {
-                Some(query) => query.run(&ruled.rows, &frame.execution(&[])).await?,
-                None => Box::pin(run_plan(frame, table, kind.parse(table)?, &ruled.rows)).await?,
-            };
+            let results = evaluate(frame, table, kind, &ruled.rows).await?;
             ruled.apply(kind, &results)?;
         }
         ruled.finish()
     })
     .await
+}
+
+/// Warns if a domain refuses a value of `given` that BEFORE triggers have replaced or skipped. PostgreSQL checks it before they run.
+pub(crate) async fn warn_of_replaced_values(
+    frame: &Frame,
+    table: &Table,
+    given: &RowVersions,
+    returned: &RecordBatch,
+) -> Result<(), Error> {
+    let columns = table.columns.columns.iter().zip(given.new.columns()).enumerate();
+    for (at, (column, values)) in columns {
+        let is_checked = column.has_domain_rules() && column.generation_expression().is_none();
+        let is_kept = |rows: &RecordBatch| rows.columns().get(at) == Some(values);
+        if !is_checked || is_kept(returned) || given.old_rows().is_some_and(is_kept) {
+            continue;
+        }
+        match evaluate(frame, table, RuleKind::Domain(at), &given.new).await {
+            Ok(_) => {}
+            // Wrong data, a violated constraint, or an exception of a function in a check.
+            Err(error) if matches!(error.state.0.get(..2), Some("22" | "23" | "P0")) => {
+                frame.warn(format!(
+                    "the domain of column \"{}\" is checked only after the BEFORE triggers; before them: {}",
+                    column.name, error.message
+                ));
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(())
+}
+
+async fn evaluate(
+    frame: &Frame,
+    table: &Table,
+    kind: RuleKind,
+    rows: &RecordBatch,
+) -> Result<Vec<RecordBatch>, Error> {
+    match kind.compile(frame, table).await {
+        Some(query) => query.run(rows, &frame.execution(&[])).await,
+        None => Box::pin(run_plan(frame, table, kind.parse(table)?, rows)).await,
+    }
 }
 
 /// Like [`enforce`], for the rows of a compiled statement.

@@ -69,7 +69,7 @@ impl Session {
         if self.is_read_only() { Err(Error::read_only(what)) } else { self.check_attached(what) }
     }
 
-    pub(super) fn is_read_only(&self) -> bool {
+    pub(crate) fn is_read_only(&self) -> bool {
         self.settings.on("transaction_read_only")
             || (!self.block.is_explicit() && self.settings.on("default_transaction_read_only"))
     }

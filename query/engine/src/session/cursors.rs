@@ -60,6 +60,8 @@ pub struct OpenCursor {
     number: u64,
     /// True during a move, and so after one that failed or was cancelled: it may have discarded rows.
     is_moving: bool,
+    /// True if its query may change something, and was started while that was allowed.
+    pub(crate) may_write: bool,
     has_warned: bool,
 }
 
@@ -202,6 +204,7 @@ impl OpenCursor {
             savepoints: None,
             number: 0,
             is_moving: false,
+            may_write: false,
             has_warned: false,
         }
     }

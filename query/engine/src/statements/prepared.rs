@@ -151,7 +151,16 @@ pub(crate) async fn execute(
             plan_query::evaluate_arguments(&frame, arguments, types, outer).await?
         }
     };
-    Box::pin(run::run(session, &prepared, values)).await
+    let reply = Box::pin(run::run(session, &prepared, values)).await?;
+    if let Reply::Rows { schema, .. } = &reply
+        && prepared.columns.is_some()
+        && prepared.check_result(schema).is_err()
+    {
+        let message =
+            format_args!("statement \"{name}\" returns other columns than when it was prepared");
+        session.notice("WARNING", "01000", message);
+    }
+    Ok(reply)
 }
 
 fn check_depth<'a>(session: &'a Session, mut prepared: &'a Prepared) -> Result<(), Error> {

@@ -18,7 +18,7 @@ use datafusion::{
 };
 use futures::TryStreamExt as _;
 use hypertide_meta::catalog::{Relation, Table, Trigger};
-use hypertide_proto::trigger::TriggerEvent;
+use hypertide_proto::{schema::Column, trigger::TriggerEvent};
 use hypertide_runtime::Error;
 use hypertide_write::{kept_rows::KeptRows, spool::RowStream, writer::Writer};
 
@@ -28,6 +28,7 @@ use super::{
 };
 use crate::{
     Session,
+    dml::row_rules::warn_of_replaced_values,
     session::{
         Frame,
         routines::{lock, value::size_of_values},
@@ -280,6 +281,23 @@ impl TriggerFiring<'_> {
         if rows.event == TriggerEvent::Update {
             rows.clear_generated(&self.triggers.table)?;
         }
+        let columns = &self.triggers.table.columns.columns;
+        let has_domains =
+            rows.event != TriggerEvent::Delete && columns.iter().any(Column::has_domain_rules);
+        let given = has_domains.then(|| rows.clone());
+        let kept = self.pass_rows(writer, rows).await?;
+        if let Some(given) = given {
+            let (frame, table) = (&self.triggers.frame, &self.triggers.table);
+            Box::pin(warn_of_replaced_values(frame, table, &given, &rows.new)).await?;
+        }
+        Ok(kept)
+    }
+
+    async fn pass_rows(
+        &mut self,
+        writer: &mut Writer,
+        rows: &mut RowVersions,
+    ) -> Result<BooleanArray, Error> {
         self.triggers.publish_changes(self.session, writer).await?;
         if !self.calls_before(rows.event) {
             self.triggers.assign(rows).await?;

@@ -44,6 +44,7 @@ use std::{
 pub use catalog_star::match_catalog_columns;
 pub use change::{Assignment, ChangeScope, ValuePlace};
 use datafusion::logical_expr::Volatility;
+pub use expression::domains::lost_domain_warning;
 pub use expression::enums::label_results;
 pub use expression::variables::{StatementVariables, VariableShape};
 pub use refused_functions::{REFUSED_FUNCTIONS, refuse_timescale_function};
@@ -163,6 +164,8 @@ pub struct Binder<'a> {
     temporal_literals: Option<RefCell<Vec<TemporalLiteral>>>,
     /// True if a literal was read whose value may depend on the clock.
     reads_clock: Cell<bool>,
+    /// The base types that values have got where PostgreSQL keeps their domains; for arrays, those of the elements.
+    lost_domains: RefCell<BTreeSet<u32>>,
     routines: routine::RoutineState,
     /// The meanings of expressions; `None` unless the statement is deparsed.
     notes: Option<routine::deparse::ExpressionNotes>,
@@ -199,6 +202,7 @@ impl<'a> Binder<'a> {
             enclosing_view: None,
             temporal_literals: None,
             reads_clock: Cell::new(false),
+            lost_domains: RefCell::default(),
             routines: routine::RoutineState::default(),
             notes: None,
             depth: 0,

@@ -46,6 +46,8 @@ pub struct BoundQuery {
     pub sources: Vec<Option<ColumnSource>>,
     /// The domains of the columns that have one, by position.
     pub domains: BTreeMap<usize, PgType>,
+    /// True if other columns may have a domain in PostgreSQL.
+    pub loses_domain: bool,
 }
 
 impl BoundQuery {
@@ -58,6 +60,7 @@ impl BoundQuery {
             parameters: Vec::new(),
             sources: Vec::new(),
             domains: BTreeMap::new(),
+            loses_domain: false,
         }
     }
 }

@@ -23,6 +23,7 @@ impl Session {
         name: &str,
         direction: FetchDirection,
     ) -> Result<(SendableRecordBatchStream, u64), Error> {
+        self.warn_of_writing_cursor(name)?;
         let cursor = self.cursors.find_mut(name)?;
         let before = cursor.position;
         let (rows, count) = cursor.fetch(direction).await?;
@@ -41,6 +42,18 @@ impl Session {
             )?;
         }
         Ok((rows, count))
+    }
+
+    /// Warns before a move if the cursor's functions may still write in a transaction that has become read-only.
+    pub(crate) fn warn_of_writing_cursor(&mut self, name: &str) -> Result<(), Error> {
+        let cursor = self.cursors.find_mut(name)?;
+        if cursor.may_write && cursor.savepoints.is_some() && self.is_read_only() {
+            self.warn_once(
+                name,
+                "was declared before READ ONLY, so its functions may still write",
+            )?;
+        }
+        Ok(())
     }
 
     /// Warns before `WHERE CURRENT OF` if another transaction can have replaced the row by one with the same key.

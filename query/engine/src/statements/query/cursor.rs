@@ -60,6 +60,7 @@ pub(crate) async fn run(
             return Ok(Reply::Rows { schema: stream.schema(), stream, tag, counted: true });
         }
         CursorStatement::Move(name, direction) => {
+            session.warn_of_writing_cursor(name)?;
             let count = session.cursors.find_mut(name)?.skip(*direction).await?;
             return Ok(Reply::Done(format!("{tag} {count}")));
         }
@@ -91,7 +92,9 @@ async fn declare(
     let mut cursor = OpenCursor::new(declaration, rows, 0, &session.engine).with_keys(keys)?;
     if !is_in_block {
         cursor.read_all().await?;
-    } else if !session.has_effects(&query)? {
+    } else if session.has_effects(&query)? {
+        cursor.may_write = !session.is_read_only();
+    } else {
         cursor.read_in_pauses(&session.engine);
     }
     session.cursors.insert(cursor, is_in_block.then(|| session.block.savepoint_count()));

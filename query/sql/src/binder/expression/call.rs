@@ -29,7 +29,7 @@ use crate::{
     pg_types::{
         catalog::{
             ArgumentSource, CastContext, Procedure, ProcedureKind, ResolvedCall, ResolvedFunction,
-            catalog, resolve_function,
+            catalog, is_polymorphic, resolve_function,
         },
         pg_type::{Oid, PgType},
     },
@@ -285,6 +285,9 @@ impl Binder<'_> {
         call: &ResolvedCall,
         operands: Vec<Operand>,
     ) -> Bound<Vec<Scalar>> {
+        if is_polymorphic(call.procedure.result) {
+            self.note_lost_domain(operands.first().map(|first| &first.scalar));
+        }
         let mut given: Vec<Option<Operand>> = operands.into_iter().map(Some).collect();
         let mut arguments = Vec::with_capacity(call.arguments.len());
         for (at, (wanted, source)) in call.arguments.iter().zip(&call.sources).enumerate() {
@@ -326,6 +329,11 @@ impl Binder<'_> {
         start: Location,
     ) -> Bound<CallValue> {
         let domain = operands.first().and_then(|first| self.domain_of(&first.scalar));
+        if call.procedure.name == "pg_typeof"
+            && operands.iter().any(|own| self.may_lack_domain(&own.scalar))
+        {
+            self.schema.warn(super::domains::lost_domain_warning("pg_typeof"));
+        }
         let mut arguments = self.bind_arguments(call, operands)?;
         let procedure = procedure_for(call.procedure, &arguments);
         if let [_, bucket, width, ..] = arguments.as_slice()

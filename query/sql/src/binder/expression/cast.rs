@@ -129,6 +129,9 @@ impl Binder<'_> {
             external(function, operand)
         } else {
             let Some(method) = cast_method(source, target, context) else { return Ok(None) };
+            if matches!(method, CastMethod::Text) {
+                self.warn_of_numbered_elements(source);
+            }
             if source == PgType::RECORD {
                 operand.scalar = self.with_object_names(operand.scalar);
             }

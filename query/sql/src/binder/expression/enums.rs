@@ -146,9 +146,9 @@ impl Binder<'_> {
         procedure: &Procedure,
         mut arguments: Vec<Scalar>,
     ) -> Bound<Vec<Scalar>> {
-        let found = arguments
-            .iter()
-            .find(|value| may_hold_enums(value.pg_type) || names_objects(value.pg_type));
+        let found = arguments.iter().find(|Scalar { pg_type, .. }| {
+            may_hold_enums(*pg_type) || names_objects(*pg_type) || lists_types(*pg_type)
+        });
         let Some(first) = found else { return Ok(arguments) };
         if reads_labels(procedure) {
             arguments.push(constant_of(&[definition_of(first.pg_type, self.schema)?]));
@@ -169,6 +169,7 @@ impl Binder<'_> {
                 fields.into_iter().map(|(name, field)| (name, self.with_object_names(field)));
             return Scalar { kind: ScalarKind::Row(fields.collect()), pg_type: value.pg_type };
         }
+        self.warn_of_numbered_elements(value.pg_type);
         let entry =
             catalog().type_entry(value.pg_type.oid).filter(|_| names_objects(value.pg_type));
         match entry
@@ -179,6 +180,15 @@ impl Binder<'_> {
                 pg_type: writer.result,
             },
             None => value,
+        }
+    }
+
+    /// Warns of an array whose text has OIDs where PostgreSQL's has names.
+    pub(in crate::binder) fn warn_of_numbered_elements(&self, array: PgType) {
+        if lists_types(array) && self.schema.has_user_types() {
+            self.schema.warn(
+                "an array of regtype shows the OIDs of users' types; cast it to text[]".to_owned(),
+            );
         }
     }
 
@@ -212,6 +222,10 @@ fn with_labels(value: Scalar, schema: &dyn Schema) -> Result<Scalar, Error> {
 
 fn names_objects(pg_type: PgType) -> bool {
     NAMES_OF_OBJECTS.contains(&pg_type.oid) || pg_type == PgType::REGCLASS_ARRAY
+}
+
+fn lists_types(pg_type: PgType) -> bool {
+    catalog().element_of(pg_type) == Some(PgType::REGTYPE)
 }
 
 fn may_hold_enums(pg_type: PgType) -> bool {

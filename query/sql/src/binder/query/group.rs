@@ -244,7 +244,10 @@ impl Binder<'_> {
             let id = match &scalar.kind {
                 // A column of an outer query gets an id in this one.
                 ScalarKind::Column(id) if self.facts(*id).level == level => *id,
-                _ => self.add_column(Origin::Input, None),
+                _ => {
+                    self.note_lost_domain([&scalar]);
+                    self.add_column(Origin::Input, None)
+                }
             };
             self.facts_mut(id).bucket_alignment = self.bucket_alignment_of(&scalar);
             keys.push((id, scalar));

@@ -134,7 +134,11 @@ impl Binder<'_> {
             .enumerate()
             .filter_map(|(at, column)| Some((at, self.facts(column.id).domain?)))
             .collect();
-        Ok(BoundQuery { sources, domains, ..BoundQuery::new(ordered(relation, order), output) })
+        let loses_domain = output.iter().any(|OutputColumn { id, pg_type, .. }| {
+            self.may_lack_domain(&Scalar { kind: ScalarKind::Column(*id), pg_type: *pg_type })
+        });
+        let query = BoundQuery::new(ordered(relation, order), output);
+        Ok(BoundQuery { sources, domains, loses_domain, ..query })
     }
 
     /// Warns of a value for a client that shows OIDs where PostgreSQL shows names.
@@ -142,13 +146,7 @@ impl Binder<'_> {
         if self.schema.variables().is_some() {
             return;
         }
-        if catalog().element_of(value.pg_type) == Some(PgType::REGTYPE)
-            && self.schema.has_user_types()
-        {
-            self.schema.warn(
-                "an array of regtype shows the OIDs of users' types; cast it to text[]".to_owned(),
-            );
-        }
+        self.warn_of_numbered_elements(value.pg_type);
         if value.pg_type != PgType::RECORD {
             return;
         }

@@ -115,6 +115,7 @@ impl Binder<'_> {
             if !all {
                 self.check_equality(common).at(start)?;
             }
+            self.note_lost_domain([&left.scalar, &right.scalar]);
             let (left, right) = (self.agree(left, common)?, self.agree(right, common)?);
             let id = self.add_column_at(level, Origin::Input, None);
             self.facts_mut(id).bucket_alignment =

@@ -48,6 +48,7 @@ impl Binder<'_> {
         let mut bound: Vec<Vec<Scalar>> = vec![Vec::with_capacity(width); rows.len()];
         let mut output = Vec::with_capacity(width);
         for (at, column) in columns.into_iter().enumerate() {
+            self.note_lost_domain(column.iter().map(|value| &value.scalar));
             let (column, pg_type) = self.unify(column, "VALUES")?;
             for (row, value) in bound.iter_mut().zip(column) {
                 row.push(value.scalar);

@@ -209,6 +209,14 @@ found
         let signatures: Vec<_> = own.chain(built_in).collect();
         let schema = search.schema.iter().flat_map(|schema| [schema, "."]);
         let name: String = schema.chain([syntax.name.as_str()]).collect();
+        let has_domain = |declared| self.base_type(value_type(declared)) != value_type(declared);
+        if signatures.len() > 1
+            && operands.iter().any(|own| self.may_lack_domain(&own.scalar))
+            && routines.iter().flat_map(|own| &own.parameters).any(|own| has_domain(own.declared))
+        {
+            let routine = format!("overloaded {} {name}", search.wanted.noun());
+            self.schema.warn(crate::binder::lost_domain_warning(&routine));
+        }
         choose_signature(&name, &signatures, given).map_err(|mut error| {
             let noun = search.wanted.noun();
             error.message = error.message.replacen("function", noun, 1);
