@@ -29,6 +29,7 @@ pub mod row_lock;
 pub mod running_clock;
 pub mod schema;
 pub mod scram;
+pub mod self_check;
 pub mod tail_file;
 pub mod time;
 pub mod tls;

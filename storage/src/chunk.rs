@@ -332,7 +332,7 @@ impl Replicas {
     /// Applies a commit or abort decided by the Raft log. `durable` is true if the journal already has the decision.
     /// [`Replicas::own_deletes`] must have been applied.
     pub(crate) fn decide(&mut self, decision: &Decision, durable: bool, now: Instant) -> Decided {
-        debug_assert!(self.own_deletes(std::slice::from_ref(decision)).is_empty());
+        hypertide_proto::self_check!(self.own_deletes(std::slice::from_ref(decision)).is_empty());
         let pending = self.pending.remove(&decision.txn);
         let lost = self.lost.remove(&decision.txn);
         if pending.is_none() && lost.is_none() {

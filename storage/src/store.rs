@@ -252,7 +252,7 @@ impl ChunkStore {
             journal_changes(decision, replicas.decide(decision, false, now), &mut changes);
         }
         replicas.end_claims(decisions.iter().map(|decision| decision.txn), now);
-        debug_assert_eq!(replicas.check(), Ok(()));
+        hypertide_proto::self_check_eq!(replicas.check(), Ok(()));
         // Submitted under the lock, so that the journal receives the changes of a part in the order in which they
         // happened.
         self.inner.journal.submit_lazily(changes);

@@ -303,7 +303,7 @@ impl PartKey {
         let mut bytes = txn_bytes(self.txn);
         bytes.extend_from_slice(&self.chunk.0.to_be_bytes());
         bytes.extend_from_slice(&self.number.to_be_bytes());
-        debug_assert_eq!(bytes.len(), PART_BYTES);
+        hypertide_proto::self_check_eq!(bytes.len(), PART_BYTES);
         bytes
     }
 

@@ -41,7 +41,11 @@ impl Listing {
 
     /// Adds a row, which must have one value per column.
     pub fn push(&mut self, row: Vec<Value>) {
-        debug_assert_eq!(row.len(), self.columns.len(), "a row has one value per column");
+        hypertide_proto::self_check_eq!(
+            row.len(),
+            self.columns.len(),
+            "a row has one value per column"
+        );
         self.rows.push(row);
     }
 

@@ -153,7 +153,7 @@ impl<'a> Facts<'a> {
             _ => {}
         }
         // An aborted COPY must never be acknowledged, because the client has sent only half of its rows.
-        debug_assert!(!matches!(path, Path::CopyCut) || op.outcome != Outcome::Ok);
+        hypertide_proto::self_check!(!matches!(path, Path::CopyCut) || op.outcome != Outcome::Ok);
     }
 
     /// Returns the rows of all write attempts that satisfy a filter.

@@ -56,7 +56,11 @@ impl Catalog {
         self.counters.time_ms = step.at_ms;
         step.changes.touch(RowKey::Counters);
         self.sweep(&mut step);
-        debug_assert_eq!(self.check_touched(&step.changes), Ok(()), "after {command}");
+        hypertide_proto::self_check_eq!(
+            self.check_touched(&step.changes),
+            Ok(()),
+            "after {command}"
+        );
         changes.merge(step.changes);
         Ok(outcome)
     }

@@ -272,7 +272,7 @@ fn read_head(path: &Path, mut input: impl Read) -> io::Result<Head> {
     let mut head = [0; HEAD_BYTES];
     input.read_exact(&mut head)?;
     let (signed, sum) = head.split_last_chunk::<8>().ok_or_else(wrong)?;
-    debug_assert_eq!(signed.len(), HEAD_SUM_OFFSET);
+    hypertide_proto::self_check_eq!(signed.len(), HEAD_SUM_OFFSET);
     if u64::from_le_bytes(*sum) != xxh3_64(signed) {
         return Err(wrong());
     }

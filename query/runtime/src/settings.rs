@@ -113,7 +113,7 @@ impl Settings {
     #[inline]
     pub fn get(&self, name: &str) -> Option<&str> {
         let value = self.frequent().get(name).or_else(|| self.look_up(name));
-        debug_assert_eq!(value, self.look_up(name));
+        hypertide_proto::self_check_eq!(value, self.look_up(name));
         value
     }
 

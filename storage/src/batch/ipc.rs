@@ -120,7 +120,9 @@ fn read_schema(message: &Message<'_>) -> Result<SchemaRef, Wrong> {
         }
     }
     let schema = try_fb_to_schema(schema).map_err(|error| error.to_string())?;
-    debug_assert!(schema.fields().iter().all(|field| super::supports(field.data_type())));
+    hypertide_proto::self_check!(
+        schema.fields().iter().all(|field| super::supports(field.data_type()))
+    );
     Ok(Arc::new(schema))
 }
 

@@ -68,7 +68,7 @@ pub(super) fn wrap(address: Address, shape: &Shape, body: &[u8]) -> Vec<u8> {
     for number in [column, block, shape.rows, shape.nulls, shape.body_bytes, shape.value_bytes] {
         out.extend_from_slice(&number.to_le_bytes());
     }
-    debug_assert_eq!(out.len(), HEAD_BYTES);
+    hypertide_proto::self_check_eq!(out.len(), HEAD_BYTES);
     out.extend_from_slice(body);
     let checksum = xxhash_rust::xxh3::xxh3_64(&out);
     out.extend_from_slice(&checksum.to_le_bytes());

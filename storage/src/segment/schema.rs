@@ -63,7 +63,7 @@ fn put_type(out: &mut Vec<u8>, data_type: &DataType) {
             put_sized(out, zone.as_bytes());
         }
         DataType::Date32 => out.push(DATE32),
-        other => debug_assert!(false, "the caller checked the type {other}"),
+        other => hypertide_proto::self_check!(false, "the caller checked the type {other}"),
     }
 }
 

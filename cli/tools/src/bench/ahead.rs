@@ -26,7 +26,7 @@ fn filled<T>(items: Vec<T>) -> mpsc::Receiver<T> {
     for item in items {
         // The channel has room for all items, and its receiver exists.
         let given = give.try_send(item);
-        debug_assert!(given.is_ok(), "the channel has room");
+        hypertide_proto::self_check!(given.is_ok(), "the channel has room");
     }
     take
 }

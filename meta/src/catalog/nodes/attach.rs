@@ -281,7 +281,10 @@ impl Catalog {
         let ids: Vec<ChunkId> = self.chunks_of(table).filter(held).map(|chunk| chunk.id).collect();
         for id in ids {
             let removed = self.remove_replica(id, rid, step);
-            debug_assert!(removed.is_ok(), "the rules of detaching were checked: {removed:?}");
+            hypertide_proto::self_check!(
+                removed.is_ok(),
+                "the rules of detaching were checked: {removed:?}"
+            );
         }
     }
 

@@ -98,7 +98,7 @@ pub(crate) async fn describe(
         | Statement::Comment(_)
         | Statement::Unsupported(_) => (Vec::new(), None),
     };
-    debug_assert!(columns.is_none() || statement.properties().returns_rows);
+    hypertide_proto::self_check!(columns.is_none() || statement.properties().returns_rows);
     Ok((parameters, columns))
 }
 

@@ -1,5 +1,6 @@
 //! The relations by which queries read a continuous aggregate. Each is `None` if it has no rows for certain.
 
+use hypertide_proto::self_check::SELF_CHECKS;
 use hypertide_runtime::Error;
 use hypertide_sql::binder::tree::{Comparison, Relation, Scalar, ScalarKind};
 
@@ -18,7 +19,7 @@ const OWN_BRANCH_ROWS: u64 = 10_000;
 /// Number of rows, in the chunks of the store whose times have changed, from which a query first asks for the changed buckets. The
 /// catalog knows only the chunks of new rows, and the access node would merge all their buckets. Debug builds ask earlier, so
 /// that small tests reach this plan.
-const SEARCH_ROWS: u64 = if cfg!(debug_assertions) { OWN_BRANCH_ROWS } else { 100_000 };
+const SEARCH_ROWS: u64 = if SELF_CHECKS { OWN_BRANCH_ROWS } else { 100_000 };
 
 impl CaggState<'_> {
     /// Returns the groups as of their last folds.

@@ -254,7 +254,10 @@ impl Lowering<'_> {
             return None;
         }
         let result = catalog().arrow_type(PgType::of(target.oid));
-        debug_assert!(matches!(result, DataType::Timestamp(TimeUnit::Microsecond, _)));
+        hypertide_proto::self_check!(matches!(
+            result,
+            DataType::Timestamp(TimeUnit::Microsecond, _)
+        ));
         let call = self.calls.call(kernel, vec![value.clone()], result).ok()?;
         Some(lit(constant_value(&call).ok()??))
     }
