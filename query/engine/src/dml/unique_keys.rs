@@ -54,6 +54,7 @@ use upsert_triggers::note_in_order;
 use super::{
     row_rules,
     update_delete::{
+        beside,
         matched_rows::Matched,
         tombstones::{reserving, share_keys, taking},
     },
@@ -152,13 +153,32 @@ struct Fates {
 
 impl Keyed<'_> {
     /// Writes rows that have exactly the table's columns. Returns the rows that were inserted or updated, in their new
-    /// form.
+    /// form, and with `xmax` if the statement returns it.
     pub(crate) async fn put(
         &mut self,
         writer: &mut Writer,
         rows: RecordBatch,
         deadline: Instant,
+        firing: Option<&mut TriggerFiring<'_>>,
+    ) -> Result<RecordBatch, Error> {
+        let mut updated = Vec::new();
+        let written = self.write(writer, rows, deadline, firing, &mut updated).await?;
+        if !matches!(self.policy, Policy::Update(update) if update.clause.returns_xmax) {
+            return Ok(written);
+        }
+        updated.resize(written.num_rows(), false);
+        let xmax = UInt32Array::from_iter_values(updated.into_iter().map(u32::from));
+        beside(&written, &[Arc::new(xmax)])
+    }
+
+    /// Like [`Self::put`]. If it updates rows, `are_updated` tells for each row of the result whether it existed.
+    async fn write(
+        &mut self,
+        writer: &mut Writer,
+        rows: RecordBatch,
+        deadline: Instant,
         mut firing: Option<&mut TriggerFiring<'_>>,
+        are_updated: &mut Vec<bool>,
     ) -> Result<RecordBatch, Error> {
         let rows = plain(self.table, &rows)?;
         check_rows(self.table, &rows)?;
@@ -171,11 +191,7 @@ impl Keyed<'_> {
             return Ok(rows);
         }
         let (old, newest) = self.find_conflicts(keys, writer, &rows).await?;
-        let fates = self.fates(keys, &rows, &old);
-        if matches!(&fates, Err(error) if error.state.0 == "23505" && self.policy.updates()) {
-            Box::pin(await_key_holders(self.frame, self.table, writer, &old, &rows)).await?;
-        }
-        let fates = fates?;
+        let fates = self.settled_fates(keys, writer, &rows, &old).await?;
         let inserted = take_record_batch(&rows, &UInt32Array::from(fates.inserted.clone()))?;
         let mut updated = self.changed(keys, &old, &rows, &fates.updated).await?;
         let mut keeps_keys = matches!(self.policy, Policy::Update(update) if !sets_key(self.table, &update.clause.assigned));
@@ -197,15 +213,17 @@ impl Keyed<'_> {
             keeps_keys = !sets_key(self.table, &differing_columns(&gone, &changed));
         }
         if !keeps_keys && changed.num_rows() > 0 {
-            let beside = (std::slice::from_ref(&gone), &inserted);
-            check_free(self.frame, self.table, writer, beside, &changed).await?;
+            let others = (std::slice::from_ref(&gone), &inserted);
+            check_free(self.frame, self.table, writer, others, &changed).await?;
         }
         writer.note_inserted(self.table, &inserted).await?;
         writer.note_updated(self.table, &gone, &changed).await?;
         let mut written = concat_batches(&rows.schema(), [&inserted, &changed])?;
         if changed.num_rows() > 0 {
             // RETURNING has the order of the statement.
-            written = take_record_batch(&written, &order_of(&fates.inserted, &excluded))?;
+            let order = order_of(&fates.inserted, &excluded);
+            written = take_record_batch(&written, &order)?;
+            are_updated.extend(order.values().iter().map(|at| *at as usize >= inserted.num_rows()));
         }
         let locks = match excluded.len() < fates.updated.len() {
             true => self.lock_skipped_rows(writer, &old, &fates.updated, &excluded)?,
@@ -255,6 +273,21 @@ impl Keyed<'_> {
             }
             _ => Ok(Vec::new()),
         }
+    }
+
+    /// Like [`Self::fates`]. An upsert fails only after the open changes of the rows in its way have ended.
+    async fn settled_fates(
+        &mut self,
+        keys: &TableKeys<'_>,
+        writer: &mut Writer,
+        rows: &RecordBatch,
+        old: &RecordBatch,
+    ) -> Result<Fates, Error> {
+        let fates = self.fates(keys, rows, old);
+        if matches!(&fates, Err(error) if error.state.0 == "23505" && self.policy.updates()) {
+            Box::pin(await_key_holders(self.frame, self.table, writer, old, rows)).await?;
+        }
+        fates
     }
 
     /// Decides for each row of the batch.
@@ -378,7 +411,7 @@ impl Keyed<'_> {
         let (olds, news): (Vec<u32>, Vec<u32>) = pairs.iter().copied().unzip();
         let old = take_record_batch(old, &UInt32Array::from(olds.clone()))?;
         let excluded_rows = take_record_batch(new, &UInt32Array::from(news.clone()))?;
-        let ConflictUpdate { rows, query, assigned } = &update.clause;
+        let ConflictUpdate { rows, query, assigned, .. } = &update.clause;
         let conflicts = conflicts(&old, &excluded_rows)?;
         let results = match &update.compiled {
             Some(query) => query.run(&conflicts, &self.frame.execution(self.values)).await?,

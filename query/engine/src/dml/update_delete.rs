@@ -8,6 +8,7 @@
 pub(crate) mod bulk_change;
 pub(crate) mod chunk_rewrite;
 pub(crate) mod group_commit;
+mod identical_rows;
 pub(crate) mod matched_rows;
 mod predicate_delete;
 pub(crate) mod present_rows;
@@ -67,7 +68,8 @@ pub(crate) async fn update(
         replacement.add_old(old).await?;
         replacement.add_new(new).await?;
     }
-    replacement.write(writer, unique_keys::sets_key(&change.table, &rows.assigned)).await
+    let spares = reading.identical.restore_spared(&mut replacement).await?;
+    replacement.write(writer, spares || unique_keys::sets_key(&change.table, &rows.assigned)).await
 }
 
 /// Returns rows after an update. `rows` has the columns of the table, then new values for those at the positions `assigned`.
@@ -118,7 +120,8 @@ pub(crate) async fn delete(
         replacement.count_rows(&old, returning).await?;
         replacement.add_old(old).await?;
     }
-    replacement.write(writer, false).await
+    let spares = reading.identical.restore_spared(&mut replacement).await?;
+    replacement.write(writer, spares).await
 }
 
 /// Deletes rows without reading them: the tombstones carry the condition.
@@ -194,7 +197,7 @@ pub(crate) async fn merge(
 }
 
 /// Adds columns to rows.
-fn beside(rows: &RecordBatch, others: &[ArrayRef]) -> Result<RecordBatch, Error> {
+pub(super) fn beside(rows: &RecordBatch, others: &[ArrayRef]) -> Result<RecordBatch, Error> {
     let mut fields = rows.schema().fields().to_vec();
     let field = |array: &ArrayRef| Arc::new(Field::new("", array.data_type().clone(), true));
     fields.extend(others.iter().map(field));

@@ -249,6 +249,13 @@ impl<'b, 'a> ChangeScope<'b, 'a> {
         row.columns.into_iter().map(|(id, _)| id).collect()
     }
 
+    /// Gives the rows of the table a `ctid`, which its rules must not read, and this `xmax`.
+    pub(super) fn show_system_columns(&mut self, xmax: Option<Scalar>) {
+        if let Some(table) = &mut self.binder.level_mut().scope.table_mut(0).definition {
+            (table.has_addresses, table.xmax) = (true, xmax);
+        }
+    }
+
     /// Makes only the first `tables` visible, of those that were opened and added.
     pub(super) fn show_tables(&mut self, tables: usize) {
         let scope = &mut self.binder.level_mut().scope;

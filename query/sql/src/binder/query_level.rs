@@ -215,4 +215,6 @@ pub(super) struct QueryLevel {
     pub(super) has_lateral_function: bool,
     /// Names and rows of the items of FROM, if the query has a locking clause.
     pub(super) lockable_items: Option<Vec<(String, Relation)>>,
+    /// The scans whose identical rows `ctid` tells apart; `None` if the query cannot number them.
+    pub(super) numbered_scans: Option<Vec<super::expression::row_address::NumberedScan>>,
 }

@@ -87,7 +87,8 @@ pub(crate) fn plan(
     };
     let positions = key_positions(table);
     let names_key = positions.iter().all(|at| matching.deciding.contains(at));
-    if !takes_table(table) || !names_key || change.returning.is_some() {
+    if !takes_table(table) || !names_key || matching.counts_identical || change.returning.is_some()
+    {
         return Ok(None);
     }
     let all: Vec<usize> = (0..table.columns.columns.len()).collect();

@@ -16,7 +16,7 @@ use hypertide_sql::binder::{statement::MatchingRows, tree::BoundQuery};
 use hypertide_storage::batch::bytes_of;
 use hypertide_write::{batches::join_small_batches, row_places::place_columns, spool::RowStream};
 
-use super::row_ids;
+use super::{identical_rows::IdenticalRows, row_ids};
 use crate::{dml::change::TableChange, session::Frame};
 
 /// Maximum number of rows that a statement changes in memory.
@@ -33,6 +33,7 @@ pub(super) struct Reading<'a> {
     pub(super) columns: Vec<usize>,
     /// Positions of the columns that identify a row; a subset of `columns`.
     pub(super) by: Vec<usize>,
+    pub(super) identical: IdenticalRows,
 }
 
 /// The rows that a statement changes, and the columns that identify them.
@@ -66,16 +67,17 @@ impl<'a> Reading<'a> {
             true => (0..table.columns.columns.len()).collect(),
             false => columns_to_delete_by(table, matching)?,
         };
-        Ok(Self { change, matching, columns, by })
+        let identical = IdenticalRows::new(change, matching.counts_identical)?;
+        Ok(Self { change, matching, columns, by, identical })
     }
 
     /// Reads each matching row once.
     pub(super) async fn rows(&self) -> Result<MatchedStream, Error> {
         let rows = read_rows(self.change, self.matching.rows(&self.columns), &self.columns).await?;
-        match self.matching.has_row_ids {
-            true => Box::pin(row_ids::keep_first(self.change.frame, rows)).await,
-            false => Ok(rows),
-        }
+        Ok(self.identical.count(match self.matching.has_row_ids {
+            true => Box::pin(row_ids::keep_first(self.change.frame, rows)).await?,
+            false => rows,
+        }))
     }
 
     /// Counts the matching rows.

@@ -36,7 +36,7 @@ impl Exact {
 /// filter.
 pub(super) async fn find(reading: &Reading<'_>) -> Result<Option<Exact>, Error> {
     let (frame, table) = (reading.change.frame, &reading.change.table);
-    if reading.matching.has_row_ids {
+    if reading.matching.has_row_ids || reading.matching.counts_identical {
         return Ok(None);
     }
     if !reading.matching.is_selective {

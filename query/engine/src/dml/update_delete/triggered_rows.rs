@@ -23,6 +23,7 @@ use hypertide_write::{kept_rows::KeptRows, spool::RowStream, writer::Writer};
 use super::{
     beside,
     chunk_rewrite::bound_triggered_lists,
+    identical_rows,
     matched_rows::{
         MatchedStream, Reading, identifying_columns, in_types_of, measure_rows, read_rows,
     },
@@ -64,6 +65,7 @@ pub(crate) async fn change_matching(
     while let Some(batch) = matched.try_next().await? {
         sink.put_matched(writer, event, rows, &batch).await?;
     }
+    reading.identical.refuse_spared()?;
     sink.replacement.write(writer, sink.sets_key).await
 }
 
@@ -108,6 +110,9 @@ pub(crate) async fn change_each(
     let table = &change.table;
     let all = all_positions(table);
     let (by, has_ids, removes_keys) = match action {
+        Action::Update(rows) | Action::Delete(rows) if rows.counts_identical => {
+            return Err(identical_rows::in_steps());
+        }
         Action::Update(rows) | Action::Delete(rows) => (
             identifying_columns(table, &rows.deciding, rows.is_volatile)?,
             rows.has_row_ids,

@@ -11,6 +11,7 @@ pub(super) mod enums;
 mod literal;
 mod operator;
 mod reference;
+pub(super) mod row_address;
 mod row_types;
 pub(super) mod shared_operands;
 mod subquery;

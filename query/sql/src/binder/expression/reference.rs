@@ -126,7 +126,7 @@ impl Binder<'_> {
         Ok(None)
     }
 
-    /// Binds a system column as a constant, which is NULL where an outer join found no row.
+    /// Binds a system column, which is NULL where an outer join found no row.
     fn system_column(
         &mut self,
         table: &ScopeTable,
@@ -134,10 +134,18 @@ impl Binder<'_> {
         start: Location,
     ) -> Option<Operand> {
         let definition = table.definition.as_ref()?;
-        let (value, pg_type) =
-            self.schema.system_column(&definition.schema, &definition.name, name)?;
+        let value = match name {
+            "ctid" => self.row_address(table)?,
+            "xmax" => definition.xmax.clone()?,
+            _ => {
+                let (value, pg_type) =
+                    self.schema.system_column(&definition.schema, &definition.name, name)?;
+                Scalar { kind: ScalarKind::Constant(value.into()), pg_type }
+            }
+        };
+        value.each_column(&mut |id| self.uses.push((id, start)));
         self.uses.extend(table.marker.map(|marker| (marker, start)));
-        Some(where_present(table, Operand::new(ScalarKind::Constant(value.into()), pg_type, start)))
+        Some(where_present(table, Operand::new(value.kind, value.pg_type, start)))
     }
 
     fn missing_column(&self, table: Option<&str>, name: &str) -> Error {

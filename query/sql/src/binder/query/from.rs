@@ -240,7 +240,10 @@ impl Binder<'_> {
         };
         Ok(Item {
             name: definition.name.clone(),
-            definition: Some(ItemDefinition::of(&definition)),
+            definition: Some(ItemDefinition {
+                has_addresses: true,
+                ..ItemDefinition::of(&definition)
+            }),
             columns,
             relation: Relation::Table(scan),
             order: Vec::new(),
@@ -275,6 +278,8 @@ impl Binder<'_> {
             schema: view.schema.clone(),
             name: name.to_owned(),
             primary_key: Vec::new(),
+            has_addresses: false,
+            xmax: None,
         };
         Ok(Item {
             name: name.to_owned(),

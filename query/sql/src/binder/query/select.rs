@@ -71,10 +71,11 @@ impl Binder<'_> {
     pub(super) fn bind_select(&mut self, select: &Select, tail: Tail<'_>) -> Bound<Rows> {
         check_clauses(select)?;
         let lockable_items = (!tail.locks.is_empty()).then(Vec::new);
-        self.levels.push(QueryLevel { lockable_items, ..QueryLevel::default() });
+        let numbered_scans = Some(Vec::new());
+        self.levels.push(QueryLevel { lockable_items, numbered_scans, ..QueryLevel::default() });
         let level = self.levels.len() - 1;
         let first_use = self.uses.len();
-        let relation = self.bind_from(&select.from)?;
+        let mut relation = self.bind_from(&select.from)?;
         self.forget_uses(first_use, level);
         self.bind_named_windows(&select.named_window)?;
         let mut targets = self.bind_select_list(&select.projection)?;
@@ -92,6 +93,8 @@ impl Binder<'_> {
         let grouping = self.bind_group_by(&select.group_by, &mut targets)?;
         let distinct = self.bind_distinct(select.distinct.as_ref(), &mut targets, &sort)?;
         let limits = self.bind_limits(tail)?;
+        let numbered = self.take_numbered_scans();
+        self.number_scans(&mut relation, &numbered);
         let has_group_by = grouping.is_given;
         let relation = match tail.locks.is_empty() {
             true => self.sort_source(relation, condition.as_ref(), &targets),

@@ -12,7 +12,7 @@ use sqlparser::ast::{
 use super::{
     Action, BoundChange,
     conflict_target::infer_keys,
-    returning::types_of,
+    returning::{other_columns, types_of},
     row_rules::check_insertable,
     update_delete::{columns_of, outputs_of},
 };
@@ -26,7 +26,7 @@ use crate::{
         query::filter,
         query_level::{Clause, QueryLevel},
         schema::TableDefinition,
-        tree::{BoundQuery, OutputColumn, Relation, Scalar, TableScan},
+        tree::{BoundQuery, OutputColumn, Relation, Scalar, ScalarKind, TableScan},
     },
     parser::{fold, table_name},
     pg_types::{pg_type::PgType, type_names::named_type},
@@ -75,6 +75,8 @@ pub struct ConflictUpdate {
     pub query: BoundQuery,
     /// Positions of the columns that get these values.
     pub assigned: Vec<usize>,
+    /// True if RETURNING reads `xmax`, which then follows the columns of each row: 0 if it is new, and else 1.
+    pub returns_xmax: bool,
 }
 
 impl Insertion {
@@ -119,19 +121,29 @@ impl Binder<'_> {
         scope.show_tables(1);
         let table = scope.table().clone();
         let mut read = BTreeSet::new();
-        let conflict = match on {
+        let mut conflict = match on {
             None => None,
             Some(OnInsert::OnConflict(conflict)) => {
                 Some(bind_conflict(&mut scope, conflict, &mut read)?)
             }
             Some(_) => return Err(syntax_error("DUPLICATE")),
         };
+        let update = conflict.as_mut().and_then(|conflict| conflict.update.as_mut());
+        let kind = match update {
+            Some(_) => ScalarKind::Column(scope.binder.add_column(Origin::Input, None)),
+            None => ScalarKind::Constant(0_u32.into()),
+        };
+        scope.show_system_columns(Some(Scalar { kind, pg_type: PgType::XID }));
         let returning = returning.as_ref().map(|items| scope.bind_returning(items)).transpose()?;
         drop(scope);
         for (_, value) in returning.iter().flatten() {
             read.extend(columns_of(&table, value));
         }
-        let returning = returning.map(|values| self.returning(&table, &[], values));
+        let xmax = other_columns(&table, returning.iter().flatten().map(|(_, value)| value))?;
+        if let Some(update) = update {
+            update.returns_xmax = !xmax.is_empty();
+        }
+        let returning = returning.map(|values| self.returning(&table, &xmax, values));
         let action = Action::Insert(Insertion { columns: positions, rows, conflict });
         Ok(BoundChange { table: definition, action, returning, reads_rows: !read.is_empty() })
     }
@@ -426,7 +438,10 @@ fn bind_conflict(
     }
     let relation = Relation::Map { input: Box::new(filter(scan, condition)), add };
     let query = BoundQuery::new(relation, output);
-    Ok(Conflict { arbiter, update: Some(ConflictUpdate { rows, query, assigned }) })
+    Ok(Conflict {
+        arbiter,
+        update: Some(ConflictUpdate { rows, query, assigned, returns_xmax: false }),
+    })
 }
 
 /// Returns the rows of a query that consists only of VALUES.

@@ -93,6 +93,7 @@ impl Binder<'_> {
         }
         let (definition, alias) = self.bind_changed_table(table)?;
         let mut scope = ChangeScope::open(self, &definition, &alias);
+        scope.show_system_columns(None);
         let mut source = bind_source(&mut scope, source)?;
         let order = scope.binder.level().source_order.clone();
         let on = scope.binder.within(Clause::Join, |binder| binder.bind_boolean(on, "JOIN/ON"))?;

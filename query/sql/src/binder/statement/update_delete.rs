@@ -30,7 +30,7 @@ use crate::{
 #[derive(Debug)]
 pub struct MatchingRows {
     /// Query for the rows. Its columns are those of the table, then the new values, then the columns of FROM that RETURNING
-    /// reads, and last the [row id](Self::has_row_ids).
+    /// reads, then the [count of identical rows](Self::counts_identical), and last the [row id](Self::has_row_ids).
     pub(super) query: BoundQuery,
     /// Number of columns of the table.
     width: usize,
@@ -39,6 +39,8 @@ pub struct MatchingRows {
     /// True if a row may match several rows of FROM or USING. Then the query returns it once for each of them, always with the
     /// same unique id.
     pub has_row_ids: bool,
+    /// True if `ctid` may choose some of several identical rows. Then each row comes with the number of these in the table.
+    pub counts_identical: bool,
     /// True if the statement has a condition or joins other tables, so that it may leave out rows.
     pub is_selective: bool,
     /// Positions of the table's columns that decide if a row matches.
@@ -176,7 +178,9 @@ impl Binder<'_> {
         refuse(!clauses.table.joins.is_empty(), "JOIN")?;
         let (definition, alias) = self.bind_changed_table(&clauses.table.relation)?;
         let mut scope = ChangeScope::open(self, &definition, &alias);
-        let from = scope.add_from(clauses.from)?;
+        scope.show_system_columns(None);
+        scope.binder.level_mut().numbered_scans = Some(Vec::new());
+        let mut from = scope.add_from(clauses.from)?;
         // The row of a cursor is known only when the statement runs.
         let no_row = Expr::value(ast::Value::Boolean(false));
         let condition = clauses.selection.map(|own| cursor_in(own).map_or(own, |_| &no_row));
@@ -186,13 +190,18 @@ impl Binder<'_> {
         let values = clauses.assignments.map(|assignments| scope.bind_set(assignments));
         let values = values.transpose()?;
         let table = scope.table().clone();
+        let numbered = scope.binder.take_numbered_scans();
         drop(scope);
+        let mut scan = Relation::Table(table.clone());
+        for relation in from.iter_mut().chain([&mut scan]) {
+            self.number_scans(relation, &numbered);
+        }
         let returned = returning.iter().flatten().map(|(_, value)| value);
         let others = other_columns(&table, returned.clone())?;
         let read = returned.chain(values.iter().flatten().map(|(_, value)| value));
         let reads_rows = read.chain(&condition).any(|value| !columns_of(&table, value).is_empty());
         let is_update = values.is_some();
-        let rows = self.matching_rows(&table, (from, condition), values, &others)?;
+        let rows = self.matching_rows(&table, (scan, from, condition), values, &others)?;
         let returning = returning.map(|values| self.returning(&table, &others, values));
         let action = if is_update { Action::Update(rows) } else { Action::Delete(rows) };
         Ok(BoundChange { table: definition, action, returning, reads_rows })
@@ -260,15 +269,19 @@ impl Binder<'_> {
     fn matching_rows(
         &mut self,
         table: &TableScan,
-        (from, condition): (Option<Relation>, Option<Scalar>),
+        (mut relation, from, condition): (Relation, Option<Relation>, Option<Scalar>),
         values: Option<Vec<(usize, Scalar)>>,
         others: &[OutputColumn],
     ) -> Bound<MatchingRows> {
         let is_selective = from.is_some() || condition.is_some();
-        let deciding = condition.iter().flat_map(|condition| columns_of(table, condition));
-        let (deciding, is_volatile) =
-            (deciding.collect(), condition.as_ref().is_some_and(is_volatile));
-        let mut relation = Relation::Table(table.clone());
+        let identical = self.count_identical_rows(&mut relation);
+        let (deciding, is_volatile) = match identical {
+            Some(_) => ((0..table.columns.len()).collect(), false),
+            None => (
+                condition.iter().flat_map(|condition| columns_of(table, condition)).collect(),
+                condition.as_ref().is_some_and(is_volatile),
+            ),
+        };
         let row_id = from.is_some().then(|| self.add_row_ids(&mut relation));
         if let Some(from) = from {
             relation = Relation::Join(Box::new(Join {
@@ -296,7 +309,7 @@ impl Binder<'_> {
             add.push((id, value));
         }
         output.extend(others);
-        output.extend(row_id.clone());
+        output.extend(identical.iter().chain(&row_id).cloned());
         let relation = match add.is_empty() {
             true => relation,
             false => Relation::Map { input: Box::new(relation), add },
@@ -306,6 +319,7 @@ impl Binder<'_> {
             width,
             assigned,
             has_row_ids: row_id.is_some(),
+            counts_identical: identical.is_some(),
             is_selective,
             deciding,
             is_volatile,

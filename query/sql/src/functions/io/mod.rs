@@ -8,6 +8,7 @@ pub mod domain_check;
 pub mod enum_labels;
 mod input;
 mod object_name;
+pub(crate) mod row_address;
 #[cfg(test)]
 mod tests;
 mod value_builder;
@@ -30,4 +31,5 @@ pub(super) const FUNCTIONS: &[&[Function]] = &[
     enum_labels::FUNCTIONS,
     input::FUNCTIONS,
     object_name::FUNCTIONS,
+    row_address::FUNCTIONS,
 ];

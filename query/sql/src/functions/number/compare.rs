@@ -80,6 +80,12 @@ pub(super) const PATTERNS: &[Function] = &[
     Function::new("bpchar_pattern_ge", |args| padded(args, cmp::gt_eq, Ordering::is_ge)),
 ];
 
+/// Transaction ids have no order. They can also be compared with an `int4`.
+pub(super) const XIDS: &[Function] = &[
+    Function::new("xideq", |args| integers(args, cmp::eq, Ordering::is_eq)),
+    Function::new("xidneq", |args| integers(args, cmp::neq, Ordering::is_ne)),
+];
+
 /// Test of the order of two values.
 type Test = fn(Ordering) -> bool;
 

@@ -23,6 +23,7 @@ pub(super) const FUNCTIONS: &[&[Function]] = &[
     compare::NUMBERS,
     compare::OTHERS,
     compare::PATTERNS,
+    compare::XIDS,
     conversion::NARROWING,
     conversion::NUMERIC,
     conversion::WIDENING,
