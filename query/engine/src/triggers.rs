@@ -8,6 +8,7 @@
 //! with its own. A table without triggers costs one test of an empty list.
 
 mod after_queue;
+mod batched_insert;
 mod firing;
 pub(crate) mod loaded_rows;
 pub(crate) mod old_row_locks;

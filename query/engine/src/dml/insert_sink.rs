@@ -90,6 +90,7 @@ impl<'a> InsertSink<'a> {
         let TableChange { frame, table, .. } = change;
         if let Some(keyed) = &mut self.keyed
             && matches!(keyed.policy, Policy::Update(_))
+            && !frame.is_batch
         {
             let MatchedStream { rows, is_bulk } = measure_rows(frame, stream).await?;
             stream = rows;
@@ -147,10 +148,17 @@ impl<'a> InsertSink<'a> {
     async fn write(
         &mut self,
         rows: RecordBatch,
-        firing: Option<&mut TriggerFiring<'_>>,
+        mut firing: Option<&mut TriggerFiring<'_>>,
     ) -> Result<(), Error> {
         let rows = row_rules::enforce(self.frame, self.table, rows).await?;
-        self.write_ruled(rows, firing).await
+        let Some(keyed) = self.keyed.as_ref().filter(|_| self.frame.is_batch) else {
+            return self.write_ruled(rows, firing).await;
+        };
+        for turn in Box::pin(keyed.turns(rows)).await? {
+            self.write_ruled(turn, firing.as_deref_mut()).await?;
+            self.keyed.iter_mut().for_each(Keyed::end_turn);
+        }
+        Ok(())
     }
 
     async fn write_ruled(

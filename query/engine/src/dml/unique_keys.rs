@@ -22,6 +22,7 @@ mod table_keys;
 #[cfg(test)]
 mod tests;
 mod upsert_triggers;
+mod upsert_turns;
 
 use std::{
     collections::{HashMap, HashSet},

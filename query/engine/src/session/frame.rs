@@ -72,6 +72,8 @@ pub(crate) struct Frame {
     pub(super) keeps_sort_keys: bool,
     /// True if texts come from the catalog or the server, and name the routines of users with their schemas.
     pub(super) has_stored_names: bool,
+    /// True if each row of an INSERT counts as a statement of its own.
+    pub(crate) is_batch: bool,
     /// Schemas of names without a schema.
     pub(crate) path: SearchPath,
     /// Rights of the role that runs the statement.
@@ -148,6 +150,7 @@ impl Frame {
             transaction_start: session.transaction_start(),
             facts: Arc::new(SessionFacts::of(session)),
             link: Arc::new(PlanLink::of(session)),
+            is_batch: session.routines.scope.as_ref().is_some_and(|scope| scope.code.is_batch),
             catalog_use: Arc::default(),
             computed: Arc::new(Mutex::new(
                 session

@@ -118,6 +118,7 @@ impl RoutineCode {
             is_strict: attributes.is_strict,
             definer: attributes.is_security_definer.then(|| routine.header.owner.clone()),
             settings: attributes.settings.clone(),
+            is_batch: false,
         })
     }
 }

@@ -26,6 +26,8 @@ pub(crate) struct RoutineCode {
     pub(crate) definer: Option<String>,
     /// Names and values of its SET clauses.
     pub(crate) settings: Vec<(String, String)>,
+    /// True if one call stands for several, so that each row of its INSERT counts as a statement of its own.
+    pub(crate) is_batch: bool,
 }
 
 /// Language of a body.

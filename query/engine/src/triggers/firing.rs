@@ -6,7 +6,7 @@
 //! | cannot use the table | for each row | in batches |
 //! | may use the table | for each row | one by one, so that the next call sees them |
 
-use std::{collections::BTreeMap, mem::take, sync::Arc};
+use std::{collections::BTreeMap, mem::take, ops::Range, sync::Arc};
 
 use arrow::{
     array::{BooleanArray, RecordBatch},
@@ -23,8 +23,11 @@ use hypertide_runtime::Error;
 use hypertide_write::{kept_rows::KeptRows, spool::RowStream, writer::Writer};
 
 use super::{
-    PlannedEvents, RowVersions, after_queue::AfterQueue, prepared_trigger::PreparedTrigger,
-    row_stages::RowStages, row_versions::null_rows,
+    PlannedEvents, RowVersions,
+    after_queue::{AfterQueue, QueuedRows},
+    prepared_trigger::PreparedTrigger,
+    row_stages::RowStages,
+    row_versions::null_rows,
 };
 use crate::{
     Session,
@@ -37,6 +40,9 @@ use crate::{
 
 /// Number of rows whose results are joined into one batch. Until then, each is a batch of its own.
 const CALLED_ROWS_MAX: usize = 2048;
+/// Numbers of rows for which one call can stand. Fewer are not worth a plan, and a plan could reorder more.
+const BATCH_ROWS_MIN: usize = 3;
+const BATCH_ROWS_MAX: usize = 4096;
 /// Approximate maximum size of these rows.
 const CALLED_BYTES_MAX: usize = 1 << 20;
 
@@ -384,20 +390,46 @@ impl TriggerFiring<'_> {
         let queue = take(&mut self.triggers.queue);
         let mut portions = queue.portions(self.triggers.table.columns.to_arrow());
         while let Some(rows) = portions.try_next().await? {
-            for at in 0..rows.new.num_rows() {
-                for number in rows.triggers_of(at) {
-                    let trigger = self.triggers.get(number);
-                    let row = RowVersions {
-                        event: trigger.event,
-                        old: rows.old.slice(at, 1),
-                        new: rows.new.slice(at, 1),
-                    };
-                    trigger.call(self.session, writer, Some(&row)).await?;
-                }
+            let count = rows.new.num_rows();
+            for start in (0..count).step_by(BATCH_ROWS_MAX) {
+                self.fire_after_rows(writer, &rows, start..count.min(start + BATCH_ROWS_MAX))
+                    .await?;
             }
         }
         while let Some(event) = self.triggers.begun.pop() {
             self.fire_for_statement(writer, event, false).await?;
+        }
+        Ok(())
+    }
+
+    /// Fires the AFTER ROW triggers of some queued rows.
+    async fn fire_after_rows(
+        &mut self,
+        writer: &mut Writer,
+        rows: &QueuedRows,
+        some: Range<usize>,
+    ) -> Result<(), Error> {
+        let versions = |event, start, count| RowVersions {
+            event,
+            old: rows.old.slice(start, count),
+            new: rows.new.slice(start, count),
+        };
+        // Two triggers take turns, and may see each other's rows.
+        if let [only] = *rows.triggers_of(some.start)
+            && some.len() >= BATCH_ROWS_MIN
+            && some.clone().all(|at| rows.triggers_of(at) == [only])
+        {
+            let trigger = self.triggers.get(only);
+            let all = versions(trigger.event, some.start, some.len());
+            if Box::pin(trigger.call_for_all(self.session, writer, &all)).await? {
+                return Ok(());
+            }
+        }
+        for at in some {
+            for number in rows.triggers_of(at) {
+                let trigger = self.triggers.get(number);
+                trigger.call(self.session, writer, Some(&versions(trigger.event, at, 1))).await?;
+            }
         }
         Ok(())
     }

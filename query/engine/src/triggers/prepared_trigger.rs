@@ -7,6 +7,7 @@ use arrow::{
     compute::{cast, interleave},
     datatypes::DataType,
 };
+use datafusion::datasource::MemTable;
 use hypertide_meta::catalog::{Routine, Table, Trigger};
 use hypertide_planner::catalog_function::state_use::SharedState;
 use hypertide_proto::trigger::{TriggerClauses, TriggerEvent};
@@ -19,7 +20,11 @@ use sqlparser::{
     tokenizer::{Token, Tokenizer},
 };
 
-use super::{RowVersions, writer_loan::WriterLoan};
+use super::{
+    RowVersions,
+    batched_insert::{BatchedInsert, ROWS},
+    writer_loan::WriterLoan,
+};
 use crate::{
     Session,
     routines::{TriggerFacts, effects::name_reach},
@@ -30,7 +35,7 @@ use crate::{
 };
 
 /// Words with which an assigned value may depend on other rows, or on the call of the trigger.
-const CALLED_WORDS: [&str; 8] =
+pub(super) const CALLED_WORDS: [&str; 8] =
     ["select", "table", "values", "currval", "lastval", "setval", "set_config", "pg_trigger_depth"];
 
 /// Words and operators after which the subscripts of an array do not matter, or are those of `TG_ARGV`.
@@ -133,6 +138,27 @@ impl PreparedTrigger {
             chosen.new = with_column(&chosen.new, *at, values)?;
         }
         Ok(())
+    }
+
+    /// Calls the function of an AFTER trigger once for all these rows. Returns false if it must be called for each.
+    pub(super) async fn call_for_all(
+        &self,
+        session: &mut Session,
+        writer: &mut Writer,
+        rows: &RowVersions,
+    ) -> Result<bool, Error> {
+        let (image, source) = (session.engine.catalog.image(), (&*self.facts.table, self.event));
+        let Some(insert) = BatchedInsert::new(&self.code, source, &image, &session.search_path())
+        else {
+            return Ok(false);
+        };
+        let rows = if insert.reads_old { &rows.old } else { &rows.new };
+        let mut facts = self.facts.clone();
+        let table = MemTable::try_new(rows.schema(), vec![vec![rows.clone()]])?;
+        facts.transition_tables.push((ROWS.to_owned(), Arc::new(table)));
+        let loan = WriterLoan::new(session, writer).await?;
+        let called = Box::pin(loan.session.call_trigger(&insert.code, &facts, None, None)).await;
+        called.map(|_| true).map_err(|error| insert.as_written(error))
     }
 
     /// Calls the function for one row, or for the statement.

@@ -13,9 +13,11 @@ mod name_scopes;
 mod sql_statements;
 pub mod tree;
 
+use std::ops::Range;
+
 pub use messages::{condition_states, is_sql_state};
 pub use sql_statements::check_nested;
-use sqlparser::ast::Expr;
+use sqlparser::{ast::Expr, tokenizer::Token};
 
 use self::{
     body_tokens::BodyTokens,
@@ -123,6 +125,11 @@ pub fn new_assignments(body: &str) -> Option<Vec<(String, Expr)>> {
         Some((target.field.clone()?, parse_expression(&value.written).ok()?))
     };
     steps.iter().map(assignment).collect()
+}
+
+/// Returns the tokens of a body, each with its bytes.
+pub fn placed_tokens(body: &str) -> Result<Vec<(Token, Range<usize>)>, Error> {
+    Ok(BodyTokens::of(body)?.all.into_iter().map(|own| (own.token, own.bytes)).collect())
 }
 
 /// The state of parsing one body.

@@ -35,7 +35,7 @@ const SHOWN_BYTES_MAX: usize = 1000;
 /// A running call.
 #[derive(Debug)]
 pub(crate) struct RoutineScope {
-    code: Arc<RoutineCode>,
+    pub(crate) code: Arc<RoutineCode>,
     caller: Option<Arc<Self>>,
     depth: usize,
     /// The current user, if a call has replaced that of the session.
