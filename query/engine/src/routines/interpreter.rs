@@ -7,6 +7,7 @@ mod assignment;
 mod cursors;
 mod expressions;
 mod loops;
+mod many_rows;
 mod messages;
 mod queries;
 mod results;
@@ -30,6 +31,7 @@ use hypertide_sql::{
 
 use self::results::ReturnedSet;
 pub(super) use self::{
+    many_rows::run_for_many,
     results::{check_columns, result_arrow_type, unknown_record},
     value_memory::ValueMemory,
 };
@@ -94,20 +96,8 @@ pub(super) fn run_routine<'a>(
 ) -> BoxFuture<'a, Result<RoutineValue, Error>> {
     Box::pin(async move {
         let entered = session.enter_routine(routine, site)?;
-        let mut interpreter = Interpreter {
-            routine,
-            scope: Arc::clone(&entered.scope),
-            plans: routine.plans_for(entered.session),
-            types: Arc::default(),
-            values: vec![(RoutineValue::UNASSIGNED, 0); routine.program.variables.len()],
-            memory: ValueMemory::new(entered.session),
-            row_count: 0,
-            handled: None,
-            returned: ReturnedSet::default(),
-            loop_cursors: Vec::new(),
-            is_running: false,
-            session: &mut *entered.session,
-        };
+        let scope = Arc::clone(&entered.scope);
+        let mut interpreter = Interpreter::new(&mut *entered.session, routine, scope);
         interpreter.find_types().await?;
         interpreter.is_running = true;
         let result = interpreter.run(given).await;
@@ -128,6 +118,27 @@ impl Drop for Interpreter<'_> {
 }
 
 impl<'a> Interpreter<'a> {
+    fn new(
+        session: &'a mut Session,
+        routine: &'a CompiledRoutine,
+        scope: Arc<RoutineScope>,
+    ) -> Self {
+        Self {
+            routine,
+            scope,
+            plans: routine.plans_for(session),
+            types: Arc::default(),
+            values: vec![(RoutineValue::UNASSIGNED, 0); routine.program.variables.len()],
+            memory: ValueMemory::new(session),
+            row_count: 0,
+            handled: None,
+            returned: ReturnedSet::default(),
+            loop_cursors: Vec::new(),
+            is_running: false,
+            session,
+        }
+    }
+
     async fn find_types(&mut self) -> Result<(), Error> {
         self.types = match self.plans.types.get() {
             Some(types) => Arc::clone(types),

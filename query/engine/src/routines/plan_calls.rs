@@ -32,7 +32,7 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 use super::{
     effects::{effects_of, name_reach::use_of_body},
     entry_points::{call_for_row, compile},
-    interpreter::{ValueMemory, result_arrow_type, unknown_record},
+    interpreter::{ValueMemory, result_arrow_type, run_for_many, unknown_record},
 };
 use crate::{
     Session,
@@ -58,6 +58,9 @@ use crate::{
 static NESTED_WAITS: Semaphore = Semaphore::const_new(512);
 /// Calls that wait for their session. Each partition of a plan has at most one.
 const WAITING_CALLS_MAX: usize = 16;
+/// Numbers of rows for which a function may run once.
+const JOINT_ROWS_MIN: usize = 4;
+const JOINT_ROWS_MAX: usize = 1024;
 
 /// The arguments and the error of a failed call. Each pass of the optimizer tries such a call again, and so would those of all
 /// queries within it.
@@ -326,12 +329,25 @@ async fn call_for_rows(session: &mut Session, batch: &CallBatch) -> Result<Array
     let Some(code) = &batch.code else { return set_for_rows(session, &batch.arguments) };
     let routine = compile(&session.routines.shared, &session.engine, code)?;
     let mut memory = ValueMemory::new(session);
-    let mut results = Vec::with_capacity(batch.rows);
-    for row in 0..batch.rows {
-        let result =
-            call_for_row(session, &routine, &batch.arguments, row, batch.site.clone()).await?;
-        memory.replace(0, size_of_values(&result))?;
-        results.push(result);
+    let mut results = Vec::new();
+    for start in (0..batch.rows).step_by(JOINT_ROWS_MAX) {
+        let count = JOINT_ROWS_MAX.min(batch.rows - start);
+        if count >= JOINT_ROWS_MIN {
+            let arguments: Vec<_> =
+                batch.arguments.iter().map(|all| all.slice(start, count)).collect();
+            let joint = run_for_many(session, &routine, &arguments, count, batch.site.clone());
+            if let Some(result) = Box::pin(joint).await {
+                memory.replace(0, size_of_values(&result))?;
+                results.push(result);
+                continue;
+            }
+        }
+        for row in start..start + count {
+            let result =
+                call_for_row(session, &routine, &batch.arguments, row, batch.site.clone()).await?;
+            memory.replace(0, size_of_values(&result))?;
+            results.push(result);
+        }
     }
     Ok(concat(&results.iter().map(AsRef::as_ref).collect::<Vec<_>>())?)
 }

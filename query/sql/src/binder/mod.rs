@@ -380,7 +380,7 @@ fn is_volatile(scalar: &Scalar) -> bool {
 }
 
 /// Returns true for a call of a volatile function. Its arguments are not tested.
-fn is_volatile_call(scalar: &Scalar) -> bool {
+pub fn is_volatile_call(scalar: &Scalar) -> bool {
     match &scalar.kind {
         ScalarKind::Call(procedure, _) => procedure.volatility == 'v',
         ScalarKind::External(function, _) => {

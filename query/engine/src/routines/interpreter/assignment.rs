@@ -282,21 +282,25 @@ impl Interpreter<'_> {
                 |text| RoutineValue::text(PgType::TEXT, &text),
             );
         }
-        let types = [PgType::of(value.pg_type().oid), target];
-        let known = lock(&self.plans.conversions).get(&types).cloned();
-        let conversion = match known {
-            Some(known) => known,
-            None => {
-                let new = Arc::new(
-                    Box::pin(SimpleExpression::of_conversion(&self.local_frame()?, types)).await?,
-                );
-                lock(&self.plans.conversions)
-                    .extend(new.is_reusable.then(|| (types, Arc::clone(&new))));
-                new
-            }
-        };
+        let conversion = self.conversion(value.pg_type(), target).await?;
         let converted = self.compute(&conversion.root, &[value.to_array()?]).await?;
         RoutineValue::of_row(conversion.pg_type, &converted, 0)
+    }
+
+    /// Returns the expression that converts its parameter.
+    pub(super) async fn conversion(
+        &mut self,
+        source: PgType,
+        target: PgType,
+    ) -> Result<Arc<SimpleExpression>, Error> {
+        let types = [PgType::of(source.oid), target];
+        if let Some(known) = lock(&self.plans.conversions).get(&types) {
+            return Ok(Arc::clone(known));
+        }
+        let new =
+            Arc::new(Box::pin(SimpleExpression::of_conversion(&self.local_frame()?, types)).await?);
+        lock(&self.plans.conversions).extend(new.is_reusable.then(|| (types, Arc::clone(&new))));
+        Ok(new)
     }
 }
 

@@ -66,13 +66,20 @@ impl Interpreter<'_> {
             return self.read(input).cloned().map(Some);
         }
         let (prepared, parameters) = self.prepare(sql)?;
-        let simple = match prepared.simple.get() {
-            Some(known) => known.clone(),
-            None => Box::pin(self.compile_simple(&prepared)).await?,
-        };
-        let Some(simple) = simple else { return Ok(None) };
+        let Some(simple) = self.simple_form(&prepared).await? else { return Ok(None) };
         let value = self.compute(&simple.root, &parameters).await?;
         RoutineValue::of_row(simple.pg_type, &value, 0).map(Some)
+    }
+
+    /// Returns `None` if a query needs a plan.
+    pub(super) async fn simple_form(
+        &mut self,
+        prepared: &PreparedSql,
+    ) -> Result<Option<Arc<SimpleExpression>>, Error> {
+        match prepared.simple.get() {
+            Some(known) => Ok(known.clone()),
+            None => Box::pin(self.compile_simple(prepared)).await,
+        }
     }
 
     async fn evaluate_by_query(&mut self, sql: &Sql) -> Result<RoutineValue, Error> {

@@ -15,7 +15,7 @@ use hypertide_planner::{
 use hypertide_runtime::Error;
 use hypertide_sql::{
     binder::{
-        Binder, label_results,
+        Binder, is_volatile_call, label_results,
         tree::{ColumnId, Relation, Scalar, ScalarKind},
     },
     functions::io::domain_check::DOMAIN_EACH,
@@ -34,6 +34,8 @@ pub(crate) struct SimpleExpression {
     pub(crate) pg_type: PgType,
     /// False if it holds the state of the session, or a literal such as `'now'`.
     pub(crate) is_reusable: bool,
+    /// True if nobody can tell how often and when it is computed.
+    pub(crate) is_pure: bool,
 }
 
 /// A part of a [`SimpleExpression`].
@@ -84,6 +86,7 @@ impl SimpleExpression {
                     root: compiler.compile(&scalar)?,
                     pg_type: column.pg_type,
                     is_reusable,
+                    is_pure: is_pure(&scalar),
                 }))
             },
         )
@@ -105,10 +108,15 @@ impl SimpleExpression {
                 ),
                 pg_type: owned.user_types().base_type(target),
                 is_reusable: !scalar.any(&mut is_external),
+                is_pure: is_pure(&scalar),
             })
         })
         .await
     }
+}
+
+fn is_pure(scalar: &Scalar) -> bool {
+    !scalar.any(&mut |part| is_external(part) || is_volatile_call(part))
 }
 
 struct NodeCompiler<'a>(&'a Frame);

@@ -75,6 +75,11 @@ impl RoutineValue {
             }));
         }
         let value = if values.len() == 1 { Arc::clone(values) } else { values.slice(row, 1) };
+        Self::of_scalars(pg_type, value)
+    }
+
+    /// Like [`Self::of_row`] for values that are no records, of which it keeps all.
+    pub(crate) fn of_scalars(pg_type: PgType, value: ArrayRef) -> Result<Self, Error> {
         Ok(match (pg_type, text_type_of_names(pg_type, value.data_type())) {
             (PgType::RECORD, _) => Self::UNASSIGNED,
             (PgType::VOID | PgType::UNKNOWN, _) => {
