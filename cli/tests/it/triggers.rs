@@ -159,3 +159,24 @@ async fn pg_restore_loads_tables_that_reference_each_other() {
         assert_eq!(refused.code().unwrap().code(), "23503");
     }
 }
+
+#[test]
+fn copy_warns_if_a_trigger_replaces_a_value_that_its_domain_refuses() {
+    let cluster = Cluster::start(1, 1);
+    let rows = cluster.dir().join("rows.csv");
+    std::fs::write(&rows, "-1\n").expect("it can be written");
+    let script = format!(
+        "CREATE DOMAIN positive AS int CHECK (VALUE > 0);
+         CREATE TABLE counted (n positive);
+         CREATE FUNCTION mend() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN NEW.n := abs(NEW.n); RETURN NEW; END $$;
+         CREATE TRIGGER mend BEFORE INSERT ON counted FOR EACH ROW EXECUTE FUNCTION mend();
+         \\copy counted FROM '{}'\n",
+        rows.display()
+    );
+    let file = cluster.dir().join("load.sql");
+    std::fs::write(&file, script).expect("it can be written");
+    let output = cluster.run(&["sql", "-f", file.to_str().expect("it has a plain name")]);
+    let messages = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{messages}");
+    assert!(messages.contains("is checked only after the BEFORE triggers"), "{messages}");
+}

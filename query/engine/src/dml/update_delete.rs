@@ -68,7 +68,7 @@ pub(crate) async fn update(
         replacement.add_old(old).await?;
         replacement.add_new(new).await?;
     }
-    let spares = reading.identical.restore_spared(&mut replacement).await?;
+    let spares = reading.restore_spared(&mut replacement).await?;
     replacement.write(writer, spares || unique_keys::sets_key(&change.table, &rows.assigned)).await
 }
 
@@ -120,7 +120,7 @@ pub(crate) async fn delete(
         replacement.count_rows(&old, returning).await?;
         replacement.add_old(old).await?;
     }
-    let spares = reading.identical.restore_spared(&mut replacement).await?;
+    let spares = reading.restore_spared(&mut replacement).await?;
     replacement.write(writer, spares).await
 }
 

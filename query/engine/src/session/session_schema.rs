@@ -391,6 +391,15 @@ impl Schema for SessionSchema<'_> {
         path.into_iter().take_while(|own| *own != "pg_catalog").any(|own| own == schema)
     }
 
+    fn has_domain_over(&self, base: u32) -> bool {
+        let mut domains = self.frame.snapshot.defining().catalog.domains();
+        domains.any(|(own, _)| {
+            let values = self.base_type(PgType::of(own.oid(false)));
+            hypertide_sql::pg_types::catalog::catalog().element_of(values).unwrap_or(values).oid
+                == base
+        })
+    }
+
     fn has_domain_rules(&self, fields: &[(String, PgType)]) -> bool {
         let catalog = &self.frame.snapshot.defining().catalog;
         catalog.domains().next().is_some()

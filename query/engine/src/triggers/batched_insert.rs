@@ -247,6 +247,10 @@ impl Body {
         }
         for at in values.clone() {
             if self.is_variable(at, side) {
+                // The error for a missing field would name the rows.
+                if let Some(field) = self.word(at + 2).filter(|_| self.is(at + 1, &Token::Period)) {
+                    source.columns.position(&field)?;
+                }
                 self.replace(at, &rows);
             }
         }

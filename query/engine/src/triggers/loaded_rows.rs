@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use crate::dml::row_rules::warn_of_replaced_values;
 use arrow::array::{ArrayRef, RecordBatch, new_null_array};
 use futures::TryStreamExt as _;
 use hypertide_distributed::Snapshot;
@@ -80,7 +81,9 @@ impl LoadedRows {
             return self.kept.push(frame.engine.row_limit(), rows).await.map(|()| None);
         }
         let mut rows = RowVersions::inserted(rows)?;
+        let given = rows.clone();
         Box::pin(triggers.assign(&mut rows)).await?;
+        Box::pin(warn_of_replaced_values(frame, &triggers.table, &given, &rows.new)).await?;
         Ok(Some(rows.new))
     }
 

@@ -375,6 +375,7 @@ impl Drop for ChangeScope<'_, '_> {
 fn add_table(binder: &mut Binder<'_>, definition: &Arc<TableDefinition>, alias: &str) -> TableScan {
     let columns = definition.columns.iter().map(|column| {
         let id = binder.add_column(Origin::Input, None);
+        binder.facts_mut(id).lineage.has_declared_type = true;
         ScopeColumn { name: column.name.clone(), id, pg_type: column.pg_type }
     });
     let columns: Vec<ScopeColumn> = columns.collect();

@@ -44,8 +44,8 @@ use std::{
 pub use catalog_star::match_catalog_columns;
 pub use change::{Assignment, ChangeScope, ValuePlace};
 use datafusion::logical_expr::Volatility;
-pub use expression::domains::lost_domain_warning;
 pub use expression::enums::label_results;
+pub use expression::lineage::lost_domain_warning;
 pub use expression::variables::{StatementVariables, VariableShape};
 pub use refused_functions::{REFUSED_FUNCTIONS, refuse_timescale_function};
 pub use rows_table::RowsTable;
@@ -124,6 +124,7 @@ struct ColumnFacts {
     source: Option<ColumnSource>,
     /// Its declared type, if that is a domain or an array of one.
     domain: Option<PgType>,
+    lineage: expression::lineage::Lineage,
     /// Zone, origin and offset of the `time_bucket` that computes it; empty for other columns.
     bucket_alignment: Vec<Scalar>,
 }
@@ -150,6 +151,8 @@ pub struct Binder<'a> {
     with: StatementWith,
     /// Number of recursions so far.
     recursions: u32,
+    /// Number of scans so far whose identical rows `ctid` tells apart.
+    numbered_scans: usize,
     /// Places of the names that stand for relations of the [`Schema`].
     relation_starts: Vec<Location>,
     /// Number of expressions in all uses of views so far.
@@ -195,6 +198,7 @@ impl<'a> Binder<'a> {
             field_aliases: BTreeSet::new(),
             with: StatementWith::default(),
             recursions: 0,
+            numbered_scans: 0,
             relation_starts: Vec::new(),
             view_expressions: 0,
             hidden_levels: 0,

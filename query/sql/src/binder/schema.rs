@@ -176,6 +176,11 @@ pub trait Schema {
         false
     }
 
+    /// Returns true if the values of some domain have this type, or are arrays of it.
+    fn has_domain_over(&self, _base: u32) -> bool {
+        false
+    }
+
     /// Returns true if a table with these columns has a domain that may refuse values.
     fn has_domain_rules(&self, _fields: &[(String, PgType)]) -> bool {
         false

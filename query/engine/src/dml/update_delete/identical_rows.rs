@@ -14,7 +14,10 @@ use datafusion::execution::memory_pool::{MemoryConsumer, MemoryReservation};
 use futures::StreamExt as _;
 use hypertide_runtime::Error;
 
-use super::{matched_rows::MatchedStream, replacement::RowReplacement};
+use super::{
+    matched_rows::{MatchedStream, Reading},
+    replacement::RowReplacement,
+};
 use crate::{dml::change::TableChange, session::routines::lock};
 
 /// Memory of a counted row, apart from its values.
@@ -54,8 +57,7 @@ impl IdenticalRows {
         MatchedStream { rows, ..matched }
     }
 
-    /// Adds the spared rows as new ones, once all rows are counted. Returns true if there are any.
-    pub(super) async fn restore_spared(&self, to: &mut RowReplacement<'_>) -> Result<bool, Error> {
+    async fn restore_spared(&self, to: &mut RowReplacement<'_>) -> Result<bool, Error> {
         let Some(spared) = &self.0 else { return Ok(false) };
         let counts = std::mem::take(&mut lock(spared).counts);
         let mut rows = counts.iter().flat_map(|(row, count)| std::iter::repeat_n(row, *count));
@@ -75,6 +77,20 @@ impl IdenticalRows {
             true => Err(in_steps()),
             false => Ok(()),
         }
+    }
+}
+
+impl Reading<'_> {
+    /// Adds the spared rows as new ones, once all rows are read. Returns true if there are any.
+    pub(super) async fn restore_spared(&self, to: &mut RowReplacement<'_>) -> Result<bool, Error> {
+        let spares = self.identical.restore_spared(to).await?;
+        if spares && self.matching.has_earlier_addresses {
+            let table = &self.change.table.name;
+            self.change.frame.warn(format!(
+                "identical rows of table \"{table}\" have got another ctid, so a later statement may miss some; change them in one statement"
+            ));
+        }
+        Ok(spares)
     }
 }
 

@@ -286,7 +286,11 @@ impl Binder<'_> {
         operands: Vec<Operand>,
     ) -> Bound<Vec<Scalar>> {
         if is_polymorphic(call.procedure.result) {
-            self.note_lost_domain(operands.first().map(|first| &first.scalar));
+            // The columns of aggregates, windows and sets have no lineage.
+            self.merged_lineage(operands.first().map(|first| &first.scalar));
+        }
+        if let ("min" | "max", [only]) = (call.procedure.name, operands.as_slice()) {
+            self.warn_of_ordered_address(&only.scalar);
         }
         let mut given: Vec<Option<Operand>> = operands.into_iter().map(Some).collect();
         let mut arguments = Vec::with_capacity(call.arguments.len());
@@ -332,7 +336,7 @@ impl Binder<'_> {
         if call.procedure.name == "pg_typeof"
             && operands.iter().any(|own| self.may_lack_domain(&own.scalar))
         {
-            self.schema.warn(super::domains::lost_domain_warning("pg_typeof"));
+            self.schema.warn(super::lineage::lost_domain_warning("pg_typeof"));
         }
         let mut arguments = self.bind_arguments(call, operands)?;
         let procedure = procedure_for(call.procedure, &arguments);

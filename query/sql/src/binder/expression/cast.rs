@@ -58,7 +58,7 @@ impl Binder<'_> {
         };
         let source = operand.pg_type();
         if let Some(converted) = self.convert(operand, target, CastContext::Explicit)? {
-            let is_declared = self.declared_type(&converted.scalar) == target;
+            let is_declared = self.domain_of(&converted.scalar) == Some(target);
             return Ok(if is_declared { converted } else { self.without_domain(converted) });
         }
         let (error, span) = (no_cast(source, target), expr.span());

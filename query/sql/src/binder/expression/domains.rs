@@ -71,10 +71,6 @@ impl Binder<'_> {
             }
             ScalarKind::Array(elements) => catalog().array_of(self.shared_domain(elements.iter())?),
             ScalarKind::Element(array, _) => catalog().element_of(self.domain_of(array)?),
-            ScalarKind::Slice(array, ..) => {
-                self.note_lost_domain([&**array]);
-                None
-            }
             ScalarKind::Subquery(subquery) => {
                 let SubqueryKind::Value(id) = subquery.kind else { return None };
                 self.facts(id).domain
@@ -88,25 +84,12 @@ impl Binder<'_> {
         values.all(|other| self.domain_of(other) == Some(first)).then_some(first)
     }
 
-    /// Notes that these values become one of the base type, if they all have the same domain.
-    pub(in crate::binder) fn note_lost_domain<'s>(
-        &self,
-        values: impl IntoIterator<Item = &'s Scalar>,
-    ) {
-        if let Some(domain) = self.shared_domain(values.into_iter()) {
-            self.lost_domains.borrow_mut().insert(element_oid(self.base_type(domain)));
-        }
-    }
-
-    /// Returns true if a value has no domain here, but may have one in PostgreSQL.
-    pub(in crate::binder) fn may_lack_domain(&self, value: &Scalar) -> bool {
-        self.domain_of(value).is_none()
-            && self.lost_domains.borrow().contains(&element_oid(value.pg_type))
-    }
-
     /// Casts a value of a domain to its base type.
     pub(in crate::binder) fn without_domain(&self, operand: Operand) -> Operand {
-        if self.domain_of(&operand.scalar).is_none() {
+        let is_column = matches!(operand.scalar.kind, ScalarKind::Column(_));
+        if self.domain_of(&operand.scalar).is_none()
+            && !(is_column && self.may_lack_domain(&operand.scalar))
+        {
             return operand;
         }
         let pg_type = operand.pg_type();
@@ -193,14 +176,6 @@ impl Binder<'_> {
     }
 }
 
-/// Returns the warning for something that depends on declared types, after a value has lost its domain.
-#[must_use]
-pub fn lost_domain_warning(reader: &str) -> String {
-    format!(
-        "{reader} may get the base type in place of a domain, which UNION, VALUES, GROUP BY and built-in functions do not keep; cast to the domain"
-    )
-}
-
 /// Declares that a value, which is checked already, belongs to a domain.
 pub(in crate::binder) fn with_domain(value: Scalar, domain: PgType) -> Scalar {
     let oid = Scalar { kind: ScalarKind::Constant(domain.oid.into()), pg_type: PgType::OID };
@@ -210,10 +185,6 @@ pub(in crate::binder) fn with_domain(value: Scalar, domain: PgType) -> Scalar {
 
 const fn call(procedure: &'static Procedure, arguments: Vec<Scalar>, pg_type: PgType) -> Scalar {
     Scalar { kind: ScalarKind::Call(ProcedureRef(procedure), arguments), pg_type }
-}
-
-fn element_oid(pg_type: PgType) -> u32 {
-    catalog().element_of(pg_type).unwrap_or(pg_type).oid
 }
 
 fn can_be_copied(value: &Scalar) -> bool {

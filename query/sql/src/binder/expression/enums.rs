@@ -147,7 +147,7 @@ impl Binder<'_> {
         mut arguments: Vec<Scalar>,
     ) -> Bound<Vec<Scalar>> {
         let found = arguments.iter().find(|Scalar { pg_type, .. }| {
-            may_hold_enums(*pg_type) || names_objects(*pg_type) || lists_types(*pg_type)
+            may_hold_enums(*pg_type) || names_objects(*pg_type) || lists_objects(*pg_type)
         });
         let Some(first) = found else { return Ok(arguments) };
         if reads_labels(procedure) {
@@ -185,10 +185,14 @@ impl Binder<'_> {
 
     /// Warns of an array whose text has OIDs where PostgreSQL's has names.
     pub(in crate::binder) fn warn_of_numbered_elements(&self, array: PgType) {
-        if lists_types(array) && self.schema.has_user_types() {
-            self.schema.warn(
-                "an array of regtype shows the OIDs of users' types; cast it to text[]".to_owned(),
-            );
+        let element = catalog().element_of(array).and_then(|own| catalog().type_entry(own.oid));
+        if let Some(element) = element.filter(|_| lists_objects(array))
+            && (element.oid != PgType::REGTYPE.oid || self.schema.has_user_types())
+        {
+            let name = element.name;
+            self.schema.warn(format!(
+                "an array of {name} shows the OIDs of users' objects; cast it to text[]"
+            ));
         }
     }
 
@@ -224,8 +228,9 @@ fn names_objects(pg_type: PgType) -> bool {
     NAMES_OF_OBJECTS.contains(&pg_type.oid) || pg_type == PgType::REGCLASS_ARRAY
 }
 
-fn lists_types(pg_type: PgType) -> bool {
-    catalog().element_of(pg_type) == Some(PgType::REGTYPE)
+fn lists_objects(pg_type: PgType) -> bool {
+    let element = catalog().element_of(pg_type).filter(|_| pg_type != PgType::REGCLASS_ARRAY);
+    element.is_some_and(|own| NAMES_OF_OBJECTS.contains(&own.oid))
 }
 
 fn may_hold_enums(pg_type: PgType) -> bool {

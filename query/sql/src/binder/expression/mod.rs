@@ -8,6 +8,7 @@ mod comparison;
 mod condition;
 pub(super) mod domains;
 pub(super) mod enums;
+pub(super) mod lineage;
 mod literal;
 mod operator;
 mod reference;

@@ -133,6 +133,7 @@ impl Binder<'_> {
         if let (Some(comparison), Some(compared)) = (comparison(name), compared_type(&call)) {
             let operands = first_start([&left, &right]);
             let (left, right) = self.cast_compared(&call, compared, left, right)?;
+            self.warn_of_compared_address(name, [&left, &right]);
             let kind = ScalarKind::Compare(comparison, left.into(), right.into());
             return Ok(Operand::boolean(kind, operands));
         }

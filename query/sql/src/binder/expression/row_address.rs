@@ -43,6 +43,7 @@ impl Binder<'_> {
         let number = match known {
             Some(scan) => scan.number,
             None => {
+                self.numbered_scans += 1;
                 let number = self.add_column_at(level, Origin::Input, None);
                 let scans = self.levels.get_mut(level)?.numbered_scans.as_mut()?;
                 scans.push(NumberedScan { columns: columns.clone(), number });

@@ -230,6 +230,7 @@ impl Binder<'_> {
         };
         let columns = definition.columns.iter().map(|column| {
             let id = self.add_column(Origin::Input, None);
+            self.facts_mut(id).lineage.has_declared_type = true;
             OutputColumn { id, name: column.name.clone(), pg_type: column.pg_type }
         });
         let columns: Vec<OutputColumn> = columns.collect();
@@ -359,13 +360,14 @@ impl Binder<'_> {
         }
         let level = self.levels.len() - 1;
         for column in &columns {
-            let ColumnFacts { fields, source, domain, bucket_alignment, .. } =
+            let ColumnFacts { fields, source, domain, lineage, bucket_alignment, .. } =
                 std::mem::take(self.facts_mut(column.id));
             *self.facts_mut(column.id) = ColumnFacts {
                 level,
                 fields,
                 source,
                 domain,
+                lineage,
                 bucket_alignment,
                 ..ColumnFacts::default()
             };

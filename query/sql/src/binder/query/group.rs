@@ -245,8 +245,9 @@ impl Binder<'_> {
                 // A column of an outer query gets an id in this one.
                 ScalarKind::Column(id) if self.facts(*id).level == level => *id,
                 _ => {
-                    self.note_lost_domain([&scalar]);
-                    self.add_column(Origin::Input, None)
+                    let id = self.add_column(Origin::Input, None);
+                    self.facts_mut(id).lineage = self.merged_lineage([&scalar]);
+                    id
                 }
             };
             self.facts_mut(id).bucket_alignment = self.bucket_alignment_of(&scalar);

@@ -151,6 +151,7 @@ impl Binder<'_> {
             return;
         }
         for (name, pg_type) in self.fields_of(value) {
+            self.warn_of_numbered_elements(pg_type);
             if catalog().type_entry(pg_type.oid).is_some_and(|own| own.name.starts_with("reg")) {
                 self.schema.warn(format!("field \"{name}\" of a record shows an OID instead of a name; cast the field to text"));
             }
@@ -245,6 +246,7 @@ impl Binder<'_> {
         self.facts_mut(id).fields = fields;
         self.facts_mut(id).source = self.source_of(&scalar);
         self.facts_mut(id).domain = self.domain_of(&scalar);
+        self.facts_mut(id).lineage = self.lineage_of(&scalar);
         self.facts_mut(id).bucket_alignment = self.bucket_alignment_of(&scalar);
         add.push((id, scalar));
         id

@@ -46,6 +46,7 @@ impl Binder<'_> {
             self.know_target(targets, target)?;
             if let Some(target) = targets.get(target) {
                 check_order(target.value.pg_type()).at(expr.span().start)?;
+                self.warn_of_ordered_address(&target.value.scalar);
             }
             let (descending, nulls_first) = direction(options)?;
             // A later key of the same value changes nothing.
@@ -67,6 +68,7 @@ impl Binder<'_> {
             let value = self.bind(expr)?;
             let value = self.known(value)?;
             check_order(value.pg_type()).at(value.start)?;
+            self.warn_of_ordered_address(&value.scalar);
             let (descending, nulls_first) = direction(options)?;
             keys.push(SortKey { expression: value.scalar, descending, nulls_first });
         }

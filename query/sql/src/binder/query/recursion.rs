@@ -12,7 +12,7 @@ use crate::{
         Binder, Origin,
         names::refuse,
         operand::{BindError, Bound, PointTo as _},
-        tree::{ColumnId, OutputColumn, Recursive, Relation, SetColumn},
+        tree::{ColumnId, OutputColumn, Recursive, Relation, Scalar, ScalarKind, SetColumn},
     },
     pg_types::{
         catalog::{common_type, format_type},
@@ -104,9 +104,12 @@ impl Binder<'_> {
             if distinct {
                 self.check_equality(pg_type).at(value.start)?;
             }
+            let first = Scalar { kind: ScalarKind::Column(left), pg_type };
+            let lineage = self.merged_lineage([&first, &value.scalar]);
             let value = self.agree(value, pg_type)?;
             let right = self.column_for(value.scalar, level, &mut add);
             let id = self.add_column_at(level, Origin::Input, None);
+            self.facts_mut(id).lineage = lineage;
             columns.push(SetColumn { id, left, right, pg_type });
             output.push(OutputColumn { id, name: column, pg_type });
         }

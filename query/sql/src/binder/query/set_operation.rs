@@ -115,9 +115,10 @@ impl Binder<'_> {
             if !all {
                 self.check_equality(common).at(start)?;
             }
-            self.note_lost_domain([&left.scalar, &right.scalar]);
+            let lineage = self.merged_lineage([&left.scalar, &right.scalar]);
             let (left, right) = (self.agree(left, common)?, self.agree(right, common)?);
             let id = self.add_column_at(level, Origin::Input, None);
+            self.facts_mut(id).lineage = lineage;
             self.facts_mut(id).bucket_alignment =
                 self.common_alignment(&left.scalar, &right.scalar);
             columns.push(SetColumn {

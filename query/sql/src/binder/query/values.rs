@@ -48,12 +48,13 @@ impl Binder<'_> {
         let mut bound: Vec<Vec<Scalar>> = vec![Vec::with_capacity(width); rows.len()];
         let mut output = Vec::with_capacity(width);
         for (at, column) in columns.into_iter().enumerate() {
-            self.note_lost_domain(column.iter().map(|value| &value.scalar));
+            let lineage = self.merged_lineage(column.iter().map(|value| &value.scalar));
             let (column, pg_type) = self.unify(column, "VALUES")?;
             for (row, value) in bound.iter_mut().zip(column) {
                 row.push(value.scalar);
             }
             let id = self.add_column(Origin::Input, None);
+            self.facts_mut(id).lineage = lineage;
             output.push(OutputColumn { id, name: format!("column{}", at + 1), pg_type });
         }
         let mut columns = output.iter().map(|column| (column.id, column.pg_type)).collect();

@@ -220,6 +220,7 @@ impl Binder<'_> {
         self.facts_mut(copy).source = self.facts(id).source;
         self.facts_mut(copy).bucket_alignment = self.facts(id).bucket_alignment.clone();
         self.facts_mut(copy).domain = self.facts(id).domain;
+        self.facts_mut(copy).lineage = self.facts(id).lineage;
         self.facts_mut(copy).is_hidden_ordinality = self.facts(id).is_hidden_ordinality;
         copy
     }

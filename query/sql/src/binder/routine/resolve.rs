@@ -149,8 +149,21 @@ found
         }
         check_plain(syntax)?;
         self.note_call(called.routine, syntax.start)?;
+        self.note_returned_domains(called.routine);
         let call = self.pass_arguments(called, &places, std::mem::take(operands))?;
         Ok(Some(RoutineCall { start: syntax.start, ..call }))
+    }
+
+    /// Notes the domains among the results of a routine, which its rows do not keep.
+    fn note_returned_domains(&self, routine: &UserRoutine) {
+        let outputs = routine.definition.parameters.iter().filter(|own| own.mode.is_output());
+        for declared in outputs.map(|own| own.declared).chain([routine.definition.result]) {
+            let fields = routine.fields_of(declared).iter().map(|(_, own)| *own);
+            let types = fields.chain([value_type(declared)]);
+            types
+                .filter(|own| self.base_type(*own) != *own)
+                .for_each(|own| self.note_lost_domain(own));
+        }
     }
 
     /// CALL also has arguments for output parameters.

@@ -41,6 +41,8 @@ pub struct MatchingRows {
     pub has_row_ids: bool,
     /// True if `ctid` may choose some of several identical rows. Then each row comes with the number of these in the table.
     pub counts_identical: bool,
+    /// True if the addresses that choose them come from an earlier statement.
+    pub has_earlier_addresses: bool,
     /// True if the statement has a condition or joins other tables, so that it may leave out rows.
     pub is_selective: bool,
     /// Positions of the table's columns that decide if a row matches.
@@ -320,6 +322,7 @@ impl Binder<'_> {
             assigned,
             has_row_ids: row_id.is_some(),
             counts_identical: identical.is_some(),
+            has_earlier_addresses: identical.is_some() && self.numbered_scans == 1,
             is_selective,
             deciding,
             is_volatile,
