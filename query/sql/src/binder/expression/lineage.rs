@@ -1,4 +1,4 @@
-//! What the binder knows about the origin of a value, to warn where PostgreSQL would give other results.
+//! The origin of a value, by which the binder warns where PostgreSQL would give other results.
 //!
 //! UNION, VALUES, variables and functions return the base type of a domain, and the order of `ctid` has no meaning.
 
