@@ -41,7 +41,7 @@ pub(super) struct BatchedInsert {
 }
 
 /// The tokens of a body without blanks and comments.
-struct Body {
+struct TriggerBody {
     tokens: Vec<Token>,
     /// The blanks before each token, and its text.
     texts: Vec<[String; 2]>,
@@ -65,7 +65,7 @@ impl BatchedInsert {
     ) -> Option<Self> {
         // Both could change the search path.
         (code.definer.is_none() && code.settings.is_empty()).then_some(())?;
-        let mut body = Body::of(&code.body)?;
+        let mut body = TriggerBody::of(&code.body)?;
         let parts = body.insert_parts()?;
         let (name, schema) = parts.name.split_last()?;
         let target = find_named(image, schema.last().map(String::as_str), name, path).ok()?;
@@ -105,7 +105,7 @@ fn calls_routines(objects: &Catalog, table: &Table) -> bool {
     callers.flat_map(|id| reachable_objects(objects, id)).any(|id| objects.routine(id).is_some())
 }
 
-impl Body {
+impl TriggerBody {
     fn of(text: &str) -> Option<Self> {
         let (mut tokens, mut texts, mut end) = (Vec::new(), Vec::new(), 0);
         for (token, bytes) in placed_tokens(text).ok()? {

@@ -124,7 +124,7 @@ struct ColumnFacts {
     source: Option<ColumnSource>,
     /// Its declared type, if that is a domain or an array of one.
     domain: Option<PgType>,
-    lineage: expression::lineage::Lineage,
+    lineage: expression::lineage::ValueLineage,
     /// Zone, origin and offset of the `time_bucket` that computes it; empty for other columns.
     bucket_alignment: Vec<Scalar>,
 }

@@ -39,7 +39,7 @@ type Values = (PgType, ArrayRef);
 
 /// The calls that have reached the same statement.
 #[derive(Clone)]
-struct Calls {
+struct CallGroup {
     /// Their positions among all calls.
     positions: ArrayRef,
     /// The values of each variable, if it has been set.
@@ -74,7 +74,7 @@ pub(in crate::routines) async fn run_for_many(
     let nulls: Vec<_> = arguments.iter().filter_map(|values| values.logical_nulls()).collect();
     let is_called = |row| Some(!code.is_strict || nulls.iter().all(|own| own.is_valid(row)));
     let positions = Arc::new(UInt32Array::from_iter_values((0..).take(rows)));
-    let calls = Calls { positions, variables }.filter(&(0..rows).map(is_called).collect())?;
+    let calls = CallGroup { positions, variables }.filter(&(0..rows).map(is_called).collect())?;
 
     let entered = session.enter_routine(routine, site).ok()?;
     let interpreter = Interpreter::new(&mut *entered.session, routine, Arc::clone(&entered.scope));
@@ -93,7 +93,7 @@ pub(in crate::routines) async fn run_for_many(
     in_arrow_type(&results, &data_type).ok()
 }
 
-impl Calls {
+impl CallGroup {
     fn filter(&self, chosen: &BooleanArray) -> Option<Self> {
         let mut variables = self.variables.clone();
         for (_, values) in variables.iter_mut().flatten() {
@@ -120,7 +120,7 @@ impl Calls {
 
 impl<'a> JointRun<'a> {
     /// Returns the calls that reach the end of a block.
-    async fn run_block(&mut self, block: &'a Block, mut calls: Calls) -> Option<Calls> {
+    async fn run_block(&mut self, block: &'a Block, mut calls: CallGroup) -> Option<CallGroup> {
         block.exceptions.is_none().then_some(())?;
         for id in &block.variables {
             let variable = self.interpreter.declaration(*id);
@@ -144,8 +144,8 @@ impl<'a> JointRun<'a> {
     fn run_steps<'s>(
         &'s mut self,
         steps: &'a [ProgramStep],
-        mut calls: Calls,
-    ) -> BoxFuture<'s, Option<Calls>> {
+        mut calls: CallGroup,
+    ) -> BoxFuture<'s, Option<CallGroup>> {
         Box::pin(async move {
             for step in steps {
                 if calls.positions.is_empty() {
@@ -166,7 +166,7 @@ impl<'a> JointRun<'a> {
                             .await?;
                         let none = calls.positions.slice(0, 0);
                         self.returned.push((calls.positions, results));
-                        return Some(Calls { positions: none, variables: Vec::new() });
+                        return Some(CallGroup { positions: none, variables: Vec::new() });
                     }
                     _ => return None,
                 }
@@ -175,12 +175,16 @@ impl<'a> JointRun<'a> {
         })
     }
 
-    async fn run_branches(&mut self, choice: &'a Branches, mut rest: Calls) -> Option<Calls> {
+    async fn run_branches(
+        &mut self,
+        choice: &'a Branches,
+        mut rest: CallGroup,
+    ) -> Option<CallGroup> {
         if let Some((variable, value)) = &choice.subject {
             let values = self.evaluate(value, &rest).await?;
             *rest.variables.get_mut(*variable)? = Some(values);
         }
-        let mut passed = Calls { positions: rest.positions.slice(0, 0), variables: Vec::new() };
+        let mut passed = CallGroup { positions: rest.positions.slice(0, 0), variables: Vec::new() };
         for (condition, steps) in &choice.branches {
             let values = self.evaluate(condition, &rest).await?;
             let (_, values) = self.convert_to(values, &VariableType::Scalar(PgType::BOOL)).await?;
@@ -195,7 +199,12 @@ impl<'a> JointRun<'a> {
         passed.union(self.run_steps(choice.otherwise.as_ref()?, rest).await?)
     }
 
-    async fn assign(&mut self, id: VariableId, values: Values, calls: &mut Calls) -> Option<()> {
+    async fn assign(
+        &mut self,
+        id: VariableId,
+        values: Values,
+        calls: &mut CallGroup,
+    ) -> Option<()> {
         let values = self.convert_to(values, &self.interpreter.type_of(id).clone()).await?;
         let is_refused =
             self.interpreter.declaration(id).refuses_null && values.1.logical_null_count() > 0;
@@ -212,7 +221,7 @@ impl<'a> JointRun<'a> {
         self.compute(&conversion, values.len(), &[values]).await
     }
 
-    async fn evaluate(&mut self, sql: &Sql, calls: &Calls) -> Option<Values> {
+    async fn evaluate(&mut self, sql: &Sql, calls: &CallGroup) -> Option<Values> {
         let mut inputs = Vec::with_capacity(sql.inputs.len());
         for input in &sql.inputs {
             let known = calls.variables.get(input.variable).filter(|_| input.field.is_none());

@@ -21,7 +21,7 @@ const FOREIGN_ADDRESS_BYTES_MAX: usize = "(4294967295,65535)".len();
 
 /// Facts that a column takes over from the values that it holds.
 #[derive(Clone, Copy, Debug, Default)]
-pub(in crate::binder) struct Lineage {
+pub(in crate::binder) struct ValueLineage {
     /// True if it has the same domain as in PostgreSQL, or none in both.
     pub(in crate::binder) has_declared_type: bool,
     /// True if it holds a `ctid`.
@@ -30,11 +30,11 @@ pub(in crate::binder) struct Lineage {
 
 impl Binder<'_> {
     /// Returns the lineage of a column that holds one value.
-    pub(in crate::binder) fn lineage_of(&self, value: &Scalar) -> Lineage {
+    pub(in crate::binder) fn lineage_of(&self, value: &Scalar) -> ValueLineage {
         if self.may_lack_domain(value) {
             self.note_lost_domain(value.pg_type);
         }
-        Lineage {
+        ValueLineage {
             has_declared_type: self.has_declared_type(value),
             is_address: self.is_address(value),
         }
@@ -44,8 +44,8 @@ impl Binder<'_> {
     pub(in crate::binder) fn merged_lineage<'s>(
         &self,
         values: impl IntoIterator<Item = &'s Scalar>,
-    ) -> Lineage {
-        let mut merged = Lineage::default();
+    ) -> ValueLineage {
+        let mut merged = ValueLineage::default();
         let mut domain = None;
         for value in values {
             let (own, lineage) = (self.domain_of(value), self.lineage_of(value));
