@@ -87,6 +87,9 @@ impl Binder<'_> {
             || match &value.kind {
                 ScalarKind::Column(id) => self.facts(*id).lineage.has_declared_type,
                 ScalarKind::Parameter(_) | ScalarKind::Field(..) => false,
+                ScalarKind::External(..) => {
+                    !self.lost_domains.borrow().contains(&element_oid(value.pg_type))
+                }
                 ScalarKind::Element(array, _) | ScalarKind::Slice(array, ..) => is_plain(array),
                 ScalarKind::Call(function, arguments) if is_polymorphic(function.result) => {
                     arguments.first().is_none_or(is_plain)

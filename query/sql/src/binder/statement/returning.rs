@@ -43,6 +43,7 @@ impl Binder<'_> {
         for (name, value) in values {
             let id = self.add_column(Origin::Input, None);
             self.facts_mut(id).source = self.source_of(&value);
+            self.facts_mut(id).lineage = self.merged_lineage([&value]);
             output.push(OutputColumn { id, name, pg_type: value.pg_type });
             add.push((id, value));
         }
