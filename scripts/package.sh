@@ -84,6 +84,8 @@ Priority: optional
 Description: distributed time-series SQL database
  Hypertide spreads time series over several machines, keeps replicas of them,
  and answers SQL over the PostgreSQL protocol and Flight SQL.
+ .
+ This is $("$binary" --version).
 END
     dpkg-deb --root-owner-group -Zgzip -z6 --build "$top" "$out" >/dev/null
     echo "$out/hypertide_${version}_$architecture.deb"
