@@ -85,10 +85,10 @@ impl Reading<'_> {
     pub(super) async fn restore_spared(&self, to: &mut RowReplacement<'_>) -> Result<bool, Error> {
         let spares = self.identical.restore_spared(to).await?;
         if spares && self.matching.has_earlier_addresses {
-            let table = &self.change.table.name;
-            self.change.frame.warn(format!(
-                "identical rows of table \"{table}\" have got another ctid, so a later statement may miss some; change them in one statement"
-            ));
+            // The spared rows would get other addresses, which the next statement would miss.
+            let what = "a change of some identical rows by a ctid from an earlier statement";
+            return Err(Error::unsupported(what)
+                .with_hint("Choose the rows in a subquery, or give the table a primary key."));
         }
         Ok(spares)
     }
