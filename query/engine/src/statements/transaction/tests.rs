@@ -260,11 +260,13 @@ fn a_cancelled_commit_leaves_no_table_changes_in_the_session() {
     let mut beside = Beside::start();
     beside.block("BEGIN");
     beside.block("TRUNCATE t");
+    beside.block("INSERT INTO t VALUES (2, 1, 1)");
     assert!(beside.block.engine.has_staged_ddl());
-    let Beside { cluster, block, .. } = &mut beside;
-    cluster.block_on(async {
+    // On one thread, the row is not delivered before the first poll has returned.
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    runtime.block_on(async {
         // Dropping the future is what a cancel request or a timeout does.
-        let mut commit = Box::pin(super::commit(block));
+        let mut commit = Box::pin(super::commit(&mut beside.block));
         assert!(futures::poll!(&mut commit).is_pending());
     });
     assert!(!beside.block.engine.has_staged_ddl(), "the next statement would commit them");
