@@ -141,6 +141,7 @@ impl SegmentIndexes {
             *bytes += slot_bytes;
             IndexSlot::new(segment, slot_bytes)
         });
+        slot.segment = Arc::downgrade(segment);
         slot.uses += 1;
         slot.last_use = Instant::now();
         if let Some(index) = &slot.index {
@@ -190,14 +191,18 @@ impl SegmentIndexes {
         index
     }
 
-    /// Drops the indexes of segments that are gone, and idle ones if others need room.
+    /// Drops the indexes that are idle and whose segment is not in memory. If others need room, one of the two suffices.
+    ///
+    /// A segment also leaves the memory when its file is closed, as by the scrub, and returns with the next scan.
     pub(crate) fn evict(&self, now: Instant) {
         let mut state = lock(&self.state);
         let is_full = std::mem::take(&mut state.is_full);
         let is_idle = |slot: &IndexSlot| now.saturating_duration_since(slot.last_use) > IDLE_MAX;
-        state
-            .slots
-            .retain(|_, slot| slot.segment.strong_count() > 0 && !(is_full && is_idle(slot)));
+        state.slots.retain(|_, slot| match (slot.segment.strong_count() > 0, is_idle(slot)) {
+            (true, false) => true,
+            (false, true) => false,
+            (true, true) | (false, false) => !is_full,
+        });
         let bytes = state.slots.values().map(|slot| slot.bytes).sum();
         if bytes < state.bytes && is_full {
             // Those that were refused need not wait for their next turn.
@@ -255,4 +260,35 @@ fn read_index(
         }
     }
     Ok(builder.finish())
+}
+
+#[cfg(test)]
+mod tests {
+    use arrow::array::{Int64Array, RecordBatch};
+
+    use super::*;
+    use crate::segment::encode;
+
+    /// Returns a new copy of the same segment, as opening its file does.
+    fn open_segment() -> Arc<Segment> {
+        let values: ArrayRef = Arc::new(Int64Array::from(vec![1]));
+        let rows = RecordBatch::try_from_iter([("k", values)]).unwrap();
+        let key = SegmentKey { file: [7; 16], segment: 1 };
+        Arc::new(Segment::open(key, &encode(key, &rows, &[1]).unwrap().header).unwrap())
+    }
+
+    #[test]
+    fn a_slot_outlives_the_closing_of_its_file_until_it_is_idle() {
+        let (indexes, key) = (SegmentIndexes::new(1 << 20), IndexKey::of_column("k"));
+        assert!(matches!(indexes.use_index(&open_segment(), &key, true), IndexState::Missing));
+        indexes.evict(Instant::now());
+        let segment = open_segment();
+        assert!(matches!(indexes.use_index(&segment, &key, true), IndexState::Due));
+        let later = Instant::now() + 2 * IDLE_MAX;
+        indexes.evict(later);
+        assert!(indexes.bytes() > 0);
+        drop(segment);
+        indexes.evict(later);
+        assert_eq!(indexes.bytes(), 0);
+    }
 }
